@@ -318,7 +318,7 @@ func stableID(instance, id string) string {
 func (c *simClient) randomizeProtocols() {
 	word := func() []byte { return fmt.Appendf(nil, "%s%d", c.name, c.s.rnd.IntN(1000)) }
 	c.protocols = []Protocol{{Name: "range", Metadata: word()}}
-	for _, other := range []string{Name: "sticky", Metadata: "roundrobin"} {
+	for _, other := range []string{"sticky", "roundrobin"} {
 		switch c.s.rnd.IntN(3) {
 		case 0:
 			c.protocols = append(c.protocols, Protocol{Name: other, Metadata: word()})
