@@ -294,7 +294,7 @@ var mutants = []mutant{
 	},
 	{
 		name: "projection acknowledges a rejected write", file: "replica/projection/write.go",
-		correct: "s.complete(b, err)", faulty: "s.complete(b, nil)",
+		correct: "\t\ts.complete(b, err)", faulty: "s.complete(b, nil)",
 		pkg: "./replica/projection", test: ".",
 	},
 }
