@@ -57,7 +57,6 @@ func (b *bench) consumeThroughput(ctx context.Context) error {
 			"franz", 1, total / 2, total,
 		},
 		{"hot/franz/4", "As hot/franz/1, with four independent consumers.", "franz", 4, total / 8, total / 4},
-		{"hot/confluent/1", "confluent-kafka-go, one consumer of 4 partitions, 1 KiB records in 64 KiB batches, page cache.", "confluent", 1, total / 8, total / 4},
 	} {
 		spec := base
 		spec.Client, spec.Consumers, spec.WarmBytes, spec.Bytes = sub.client, sub.consumers, sub.warm, sub.bytes

@@ -3,7 +3,6 @@ module github.com/felixlog/felix/compat/bench
 go 1.26.0
 
 require (
-	github.com/confluentinc/confluent-kafka-go/v2 v2.11.1
 	github.com/felixlog/felix v0.0.0
 	github.com/google/pprof v0.0.0-20261105003125-4bf881d7fb0b
 	github.com/nats-io/nats.go v1.55.0

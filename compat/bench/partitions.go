@@ -204,8 +204,8 @@ func timeRestart(ctx context.Context, srv *server.Server, spec load.Spec) (float
 		return 0, err
 	}
 	defer func() { _ = c.Close() }()
-	n, err := c.Fetch(spec.TopicNames()[spec.Topics-1], int32(spec.Partitions-1), time.Minute)
-	if err != nil || n == 0 {
+	last := rawkafka.Partition{Topic: spec.TopicNames()[spec.Topics-1], Index: int32(spec.Partitions - 1)}
+	if p, err := c.Fetch(last, 0, time.Minute); err != nil || len(p.RecordBatches) == 0 {
 		return 0, fmt.Errorf("fetch: %w", orNoResult(err))
 	}
 	took := time.Since(began).Seconds()

@@ -29,7 +29,7 @@ func (b *bench) produceSpec(client, codec string, recordBytes int) load.Spec {
 // produceThroughput measures acks=1 throughput for several clients, record sizes and codecs.
 func (b *bench) produceThroughput(ctx context.Context) error {
 	var errs []error
-	for _, client := range []string{"franz", "confluent"} {
+	for _, client := range []string{"franz"} {
 		for _, size := range []struct {
 			name  string
 			bytes int
@@ -65,7 +65,7 @@ func (b *bench) produceThroughput(ctx context.Context) error {
 }
 
 func clientName(c string) string {
-	return map[string]string{"franz": "franz-go", "confluent": "confluent-kafka-go"}[c]
+	return map[string]string{"franz": "franz-go"}[c]
 }
 
 // runProduce runs one produce scenario and checks its targets.

@@ -175,8 +175,8 @@ func (b *bench) timeFirstFetches(ctx context.Context, srv *server.Server) (repor
 			}
 		}
 		for ; next < crashPartitions; next++ {
-			n, err := conn.Fetch(topic, next, time.Minute)
-			if err != nil || n == 0 {
+			p, err := conn.Fetch(rawkafka.Partition{Topic: topic, Index: next}, 0, time.Minute)
+			if err != nil || len(p.RecordBatches) == 0 {
 				last = orNoResult(err)
 				break
 			}

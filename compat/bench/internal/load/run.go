@@ -14,8 +14,8 @@ func Run(ctx context.Context, in io.Reader, out io.Writer) error {
 		return fmt.Errorf("read the load: %w", err)
 	}
 	run := map[string]func(context.Context, *Spec, io.Writer) (*Result, error){
-		Produce + "/franz": runProduce, Produce + "/confluent": runProduceConfluent,
-		Consume + "/franz": runConsume, Consume + "/confluent": runConsumeConfluent,
+		Produce + "/franz": runProduce, Produce + "/raw": runRawProduce,
+		Consume + "/franz": runConsume, Consume + "/raw": runRawConsume,
 		Sync + "/franz": runSync, Latency + "/franz": runOpenLoop, Sustain + "/franz": runOpenLoop,
 		Cold + "/franz": runCold, Transact + "/franz": runTransact,
 		Rebalance + "/franz": runRebalance, Commit + "/raw": runCommit,

@@ -33,8 +33,10 @@ const (
 // Spec describes a load. Kind determines which fields apply. Zero values generally select the client's defaults.
 type Spec struct {
 	Kind   string `json:"kind"`
-	Client string `json:"client"` // "franz", "confluent", "raw" or "pubsub"
+	Client string `json:"client"` // "franz", "raw" or "pubsub"
 	Broker string `json:"broker"`
+	// CAFile makes the raw clients connect with TLS.
+	CAFile string `json:"ca_file,omitempty"`
 	// ServerPID identifies the process whose CPU time is measured.
 	ServerPID int `json:"server_pid"`
 	// PeerPIDs identifies the other nodes of a cluster. Their CPU time counts as the server's.

@@ -1,13 +1,16 @@
-// Package rawkafka is a minimal single-connection Kafka client. It has no retries or backoff, which would distort
-// start-up measurements.
+// Package rawkafka is a minimal single-connection Kafka client. It has no backoff, which would distort
+// start-up measurements, and it encodes and decodes as little as possible, so that the server limits throughput.
 package rawkafka
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -26,11 +29,25 @@ type Conn struct {
 	in       []byte
 }
 
-// Dial connects to a broker.
-func Dial(addr string, timeout time.Duration) (*Conn, error) {
+// Dial connects to a broker in plaintext.
+func Dial(addr string, timeout time.Duration) (*Conn, error) { return DialTLS(addr, "", timeout) }
+
+// DialTLS connects to a broker whose certificate is signed by the CA in caFile. It uses plaintext if caFile is empty.
+func DialTLS(addr, caFile string, timeout time.Duration) (*Conn, error) {
+	conf := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "localhost", MinVersion: tls.VersionTLS13}
+	if caFile != "" {
+		ca, err := os.ReadFile(caFile)
+		if err != nil {
+			return nil, err
+		}
+		conf.RootCAs.AppendCertsFromPEM(ca)
+	}
 	c, err := net.DialTimeout("tcp", addr, timeout)
 	if err != nil {
 		return nil, err
+	}
+	if caFile != "" {
+		c = tls.Client(c, conf)
 	}
 	return &Conn{c: c, f: kmsg.NewRequestFormatter(kmsg.FormatterClientID("bench"))}, nil
 }
@@ -139,30 +156,4 @@ func AllHaveLeaders(m *kmsg.MetadataResponse) (ok bool, partitions int) {
 		}
 	}
 	return true, partitions
-}
-
-// Fetch sends a non-blocking fetch at offset 0 and returns the size of the returned batches.
-func (c *Conn) Fetch(topic string, partition int32, timeout time.Duration) (int, error) {
-	req := kmsg.NewPtrFetchRequest()
-	req.Version = 11
-	req.MaxWaitMillis, req.MinBytes, req.MaxBytes = 0, 1, 1<<20
-	req.SessionEpoch = -1
-	t := kmsg.NewFetchRequestTopic()
-	t.Topic = topic
-	p := kmsg.NewFetchRequestTopicPartition()
-	p.Partition, p.PartitionMaxBytes, p.CurrentLeaderEpoch = partition, 1<<20, -1
-	t.Partitions = append(t.Partitions, p)
-	req.Topics = append(req.Topics, t)
-	resp, err := c.Do(req, timeout)
-	if err != nil {
-		return 0, err
-	}
-	f := resp.(*kmsg.FetchResponse)
-	if f.ErrorCode != 0 || len(f.Topics) != 1 || len(f.Topics[0].Partitions) != 1 {
-		return 0, fmt.Errorf("fetch error code %d, %d topics", f.ErrorCode, len(f.Topics))
-	}
-	if code := f.Topics[0].Partitions[0].ErrorCode; code != 0 {
-		return 0, fmt.Errorf("partition error code %d", code)
-	}
-	return len(f.Topics[0].Partitions[0].RecordBatches), nil
 }

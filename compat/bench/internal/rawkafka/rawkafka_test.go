@@ -42,8 +42,8 @@ func TestRequestsAgainstNullServer(t *testing.T) {
 	if ok, n := AllHaveLeaders(m); !ok || n != 6 || len(m.Brokers) != 1 {
 		t.Errorf("led %v, %d partitions, %d brokers", ok, n, len(m.Brokers))
 	}
-	if n, err := c.Fetch("a", 2, time.Second); err != nil || n == 0 {
-		t.Errorf("fetched %d bytes, error %v", n, err)
+	if p, err := c.Fetch(Partition{"a", 2}, 0, time.Second); err != nil || len(p.RecordBatches) == 0 {
+		t.Errorf("fetched nothing, error %v", err)
 	}
 	m.Topics[0].Partitions[1].Leader = -1
 	if ok, _ := AllHaveLeaders(m); ok {
