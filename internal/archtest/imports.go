@@ -45,8 +45,8 @@ var allowedImports = map[string][]string{
 // internal APIs.
 var restrictedModules = map[string][]string{
 	"github.com/twmb/franz-go/pkg/kmsg": {"kafkaproto"},
-	"github.com/twmb/franz-go/pkg/kgo":  {"cmd/felixctl"},
-	"github.com/twmb/franz-go/pkg/kadm": {"cmd/felixctl"},
+	"github.com/twmb/franz-go/pkg/kgo":  {"cmd/felixctl", "internal/kafkaadmin"},
+	"github.com/twmb/franz-go/pkg/kadm": {"cmd/felixctl", "internal/kafkaadmin"},
 	"github.com/quic-go/quic-go":        {"felixproto", "client"},
 	"github.com/hashicorp/raft":         {"controller/raftstore"},
 	"github.com/minio/minio-go":         {"internal/backup/objectstore"},

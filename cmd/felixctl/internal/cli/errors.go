@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 // Exit statuses, as documented in docs/reference/felixctl.md.
@@ -82,6 +83,10 @@ func ExitStatusOf(err error) int {
 	switch {
 	case errors.As(err, &s):
 		return s.status
+	case errors.Is(err, kafkaadmin.ErrNotFound):
+		return ExitNotFound
+	case errors.Is(err, kafkaadmin.ErrRejected):
+		return ExitRejected
 	case errors.As(err, &file):
 		return ExitFailure // checked first because the wrapped syscall.Errno also implements net.Error
 	case errors.As(err, &kafkaErr):

@@ -9,13 +9,13 @@ import (
 	"net"
 
 	"github.com/spf13/cobra"
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
+	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 // app adds this package's commands to the shared CLI state.
@@ -28,14 +28,8 @@ func Commands(shared *cli.App) []*cobra.Command {
 		a.txnCommand())
 }
 
-// kafkaClient combines a franz-go client with an admin client that shares its connections.
-type kafkaClient struct {
-	*kgo.Client
-	admin *kadm.Client
-}
-
 // connect creates a Kafka client and checks that a broker responds within --timeout. The caller must close the client.
-func (a *app) connect(ctx context.Context, extra ...kgo.Opt) (*kafkaClient, error) {
+func (a *app) connect(ctx context.Context, extra ...kgo.Opt) (*kafkaadmin.Client, error) {
 	opts, err := a.clientOptions()
 	if err != nil {
 		return nil, err
@@ -44,8 +38,8 @@ func (a *app) connect(ctx context.Context, extra ...kgo.Opt) (*kafkaClient, erro
 	if err != nil {
 		return nil, cli.UsageErrorf("%w", err)
 	}
-	c := &kafkaClient{Client: kc, admin: kadm.NewClient(kc)}
-	c.admin.SetTimeoutMillis(int32(a.Timeout.Milliseconds()))
+	c := kafkaadmin.New(kc)
+	c.Admin.SetTimeoutMillis(int32(a.Timeout.Milliseconds()))
 	if err := a.ping(ctx, c); err != nil {
 		kc.Close()
 		return nil, err
@@ -86,7 +80,7 @@ func (a *app) clientOptions() ([]kgo.Opt, error) {
 
 // completeKafka provides shell completion from the names that list returns. It offers nothing on error.
 func (a *app) completeKafka(
-	cmd *cobra.Command, given []string, prefix string, list func(context.Context, *kafkaClient) ([]string, error),
+	cmd *cobra.Command, given []string, prefix string, list func(context.Context, *kafkaadmin.Client) ([]string, error),
 ) ([]string, cobra.ShellCompDirective) {
 	if a.ResolveSettings(cmd) != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
@@ -113,7 +107,7 @@ func (a *app) tlsConfig() (*tls.Config, error) {
 
 // ping checks that a seed broker responds, and explains common TLS, SASL and address mistakes. Without this check the
 // client library would retry silently for minutes.
-func (a *app) ping(ctx context.Context, c *kafkaClient) error {
+func (a *app) ping(ctx context.Context, c *kafkaadmin.Client) error {
 	wait, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
 	err := c.Ping(wait)
@@ -127,7 +121,7 @@ func (a *app) ping(ctx context.Context, c *kafkaClient) error {
 	}
 	var kafkaErr *kerr.Error
 	if errors.As(err, &kafkaErr) {
-		return kafkaError("authenticate to "+a.Brokers, err, "")
+		return kafkaadmin.Wrap("authenticate to "+a.Brokers, err, "")
 	}
 	var unknown x509.UnknownAuthorityError
 	if errors.As(err, &unknown) {

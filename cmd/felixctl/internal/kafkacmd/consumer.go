@@ -17,13 +17,15 @@ import (
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
+	"github.com/felixlog/felix/internal/kafkaadmin"
+	"github.com/felixlog/felix/internal/logpos"
 )
 
 // consumer holds the state of one consume command.
 type consumer struct {
 	app     *app
 	flags   *consumeFlags
-	client  *kafkaClient
+	client  *kafkaadmin.Client
 	monitor *recordio.ConnMonitor
 	topic   string
 	print   recordio.Formatter
@@ -51,7 +53,7 @@ func (r *consumer) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _ int32, m k
 }
 
 // start resolves the start offsets and creates the consuming client.
-func (r *consumer) start(ctx context.Context, from recordio.Position) error {
+func (r *consumer) start(ctx context.Context, from logpos.Position) error {
 	setup, cancel := context.WithTimeout(ctx, r.app.Timeout)
 	defer cancel()
 	// The consuming client needs its offsets at construction, so a separate client looks them up.
@@ -75,12 +77,12 @@ func (r *consumer) start(ctx context.Context, from recordio.Position) error {
 }
 
 // plan returns the start offset of each partition to read, and stores the end offsets and leaders in r.
-func (r *consumer) plan(ctx context.Context, c *kafkaClient, from recordio.Position) (map[int32]kgo.Offset, error) {
-	details, err := c.topics(ctx, []string{r.topic})
+func (r *consumer) plan(ctx context.Context, c *kafkaadmin.Client, from logpos.Position) (map[int32]kgo.Offset, error) {
+	details, err := lookupTopics(ctx, c, []string{r.topic})
 	if err != nil {
 		return nil, err
 	}
-	all, err := c.logRanges(ctx, []string{r.topic})
+	all, err := c.LogRanges(ctx, []string{r.topic})
 	if err != nil {
 		return nil, err
 	}
@@ -90,20 +92,20 @@ func (r *consumer) plan(ctx context.Context, c *kafkaClient, from recordio.Posit
 				len(details[r.topic].Partitions))
 		}
 	}
-	ranges := map[partitionKey]logRange{}
+	ranges := map[kafkaadmin.Partition]kafkaadmin.LogRange{}
 	for key, s := range all {
-		if len(r.flags.partitions) == 0 || slices.Contains(r.flags.partitions, key.partition) {
+		if len(r.flags.partitions) == 0 || slices.Contains(r.flags.partitions, key.Index) {
 			ranges[key] = s
 		}
 	}
 	r.stopAtOpenTransactions(ctx, c, ranges)
-	starts, err := resolvePosition(ctx, from, c, r.topic, ranges)
+	starts, err := c.ResolvePosition(ctx, from, r.topic, ranges)
 	if err != nil {
 		return nil, err
 	}
 	offsets := map[int32]kgo.Offset{}
 	for p, at := range starts {
-		end := ranges[partitionKey{r.topic, p}].end
+		end := ranges[kafkaadmin.Partition{Topic: r.topic, Index: p}].End
 		if r.flags.exit && at >= end {
 			continue // already at the end
 		}
@@ -116,15 +118,17 @@ func (r *consumer) plan(ctx context.Context, c *kafkaClient, from recordio.Posit
 
 // stopAtOpenTransactions lowers the end of each range to its last stable offset, if only committed records are read. If
 // that offset is unavailable, checkIdle finds the end instead.
-func (r *consumer) stopAtOpenTransactions(ctx context.Context, c *kafkaClient, ranges map[partitionKey]logRange) {
+func (r *consumer) stopAtOpenTransactions(
+	ctx context.Context, c *kafkaadmin.Client, ranges map[kafkaadmin.Partition]kafkaadmin.LogRange,
+) {
 	if r.flags.isolation != readCommitted {
 		return
 	}
-	stable, _ := c.admin.ListCommittedOffsets(ctx, r.topic)
+	stable, _ := c.Admin.ListCommittedOffsets(ctx, r.topic)
 	for key, s := range ranges {
-		if o, ok := stable.Lookup(key.topic, key.partition); ok && o.Err == nil && 0 <= o.Offset && o.Offset < s.end {
-			r.app.Infof("partition %d has an open transaction at offset %d: see felixctl txn list", key.partition, o.Offset)
-			s.end = o.Offset
+		if o, ok := stable.Lookup(key.Topic, key.Index); ok && o.Err == nil && 0 <= o.Offset && o.Offset < s.End {
+			r.app.Infof("partition %d has an open transaction at offset %d: see felixctl txn list", key.Index, o.Offset)
+			s.End = o.Offset
 			ranges[key] = s
 		}
 	}
@@ -207,9 +211,9 @@ func (r *consumer) handleFetchErrors(ctx context.Context, fetches kgo.Fetches) e
 			continue // this partition is finished
 		}
 		if !isTransient(e.Err) {
-			return kafkaError(where, e.Err, "")
+			return kafkaadmin.Wrap(where, e.Err, "")
 		}
-		transientErr = kafkaError(where, e.Err, "")
+		transientErr = kafkaadmin.Wrap(where, e.Err, "")
 	}
 	if transientErr == nil {
 		return nil
@@ -294,21 +298,21 @@ func (r *consumer) drained() bool {
 func (r *consumer) verifyEndOffsets(ctx context.Context) error {
 	wait, cancel := context.WithTimeout(ctx, r.app.Timeout)
 	defer cancel()
-	ranges, err := r.client.logRanges(wait, []string{r.topic})
+	ranges, err := r.client.LogRanges(wait, []string{r.topic})
 	if err != nil {
 		return err
 	}
 	for _, p := range slices.Sorted(maps.Keys(r.ends)) {
-		s, ok := ranges[partitionKey{r.topic, p}]
+		s, ok := ranges[kafkaadmin.Partition{Topic: r.topic, Index: p}]
 		switch {
 		case !ok:
 			return cli.NotFoundErrorf("%s partition %d no longer exists: read up to offset %d of %d", r.topic, p,
 				r.next[p], r.ends[p])
-		case s.err != nil:
-			return kafkaError(fmt.Sprintf("read %s partition %d at offset %d", r.topic, p, r.next[p]), s.err, "")
-		case s.end < r.ends[p]:
+		case s.Err != nil:
+			return kafkaadmin.Wrap(fmt.Sprintf("read %s partition %d at offset %d", r.topic, p, r.next[p]), s.Err, "")
+		case s.End < r.ends[p]:
 			return fmt.Errorf("%s partition %d was truncated to offset %d from %d while reading: records were lost",
-				r.topic, p, s.end, r.ends[p])
+				r.topic, p, s.End, r.ends[p])
 		}
 		delete(r.ends, p)
 	}

@@ -49,7 +49,7 @@ func newTestConsumer(t *testing.T, at, end int64) *consumer {
 		t.Fatal(err)
 	}
 	t.Cleanup(r.client.Close)
-	details, err := r.client.topics(t.Context(), []string{"orders"})
+	details, err := lookupTopics(t.Context(), r.client, []string{"orders"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 func (a *app) groupDeleteCommand() *cobra.Command {
@@ -32,14 +33,15 @@ func (a *app) groupDeleteCommand() *cobra.Command {
 			if err := a.checkDeletable(ctx, c, names); err != nil {
 				return err
 			}
-			if err := a.Confirm(fmt.Sprintf("permanently delete %s and all committed offsets", cli.EscapeUnprintable(formatGroupNames(names)))); err != nil {
+			groups := cli.EscapeUnprintable(kafkaadmin.FormatGroupNames(names))
+			if err := a.Confirm("permanently delete " + groups + " and all committed offsets"); err != nil {
 				return err
 			}
 			ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 			defer cancel()
-			responses, err := c.admin.DeleteGroups(ctx, names...)
+			responses, err := c.Admin.DeleteGroups(ctx, names...)
 			if err != nil && len(responses) == 0 {
-				return kafkaError("delete "+formatGroupNames(names), err, "")
+				return kafkaadmin.Wrap("delete "+kafkaadmin.FormatGroupNames(names), err, "")
 			}
 			return a.reportGroupsDeleted(responses, err, names)
 		},
@@ -47,19 +49,19 @@ func (a *app) groupDeleteCommand() *cobra.Command {
 }
 
 // checkDeletable returns an error if any of the groups does not exist or has members.
-func (a *app) checkDeletable(ctx context.Context, c *kafkaClient, names []string) error {
+func (a *app) checkDeletable(ctx context.Context, c *kafkaadmin.Client, names []string) error {
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
-	views, err := c.groups(ctx, names)
+	views, err := c.Groups(ctx, names)
 	if err != nil {
 		return err
 	}
 	for _, name := range names {
 		v, ok := views[name]
 		if !ok {
-			err = c.undescribedGroupError(ctx, name)
+			err = c.UndescribedGroupError(ctx, name)
 		} else {
-			err = v.requireEmpty("delete it")
+			err = v.RequireEmpty("delete it")
 		}
 		if err != nil {
 			if len(names) > 1 {
@@ -87,7 +89,7 @@ func (a *app) reportGroupsDeleted(responses kadm.DeleteGroupResponses, cause err
 				r.Err = errors.New("the group is missing from the server's response")
 			}
 		}
-		err := kafkaError("delete group "+name, r.Err, r.ErrMessage)
+		err := kafkaadmin.Wrap("delete group "+name, r.Err, r.ErrMessage)
 		out.Add(deleted{name, err == nil, cli.ErrorText(err)}, "deleted", err, name)
 	}
 	return out.Print(a.App, "GROUP")
@@ -124,7 +126,7 @@ provided that none of them is subscribed to those topics.`,
 			return err
 		}
 		action := fmt.Sprintf("permanently delete %d committed offset%s of group %s in %s", len(commits),
-			cli.Plural(len(commits)), args[0], strings.Join(sc.topics(), ", "))
+			cli.Plural(len(commits)), args[0], strings.Join(sc.Topics(), ", "))
 		if err := a.Confirm(cli.EscapeUnprintable(action)); err != nil {
 			return err
 		}
@@ -136,31 +138,31 @@ provided that none of them is subscribed to those topics.`,
 // committedInScope returns the group's committed offsets within sc. It fails if sc names a topic or partition without
 // one.
 func (a *app) committedInScope(
-	ctx context.Context, c *kafkaClient, group string, sc partitionScope,
-) (map[partitionKey]committedOffset, error) {
+	ctx context.Context, c *kafkaadmin.Client, group string, sc kafkaadmin.Scope,
+) (map[kafkaadmin.Partition]kafkaadmin.CommittedOffset, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
-	if _, err := c.group(ctx, group); err != nil {
+	if _, err := c.Group(ctx, group); err != nil {
 		return nil, err
 	}
-	all, err := c.fetchCommitted(ctx, group)
+	all, err := c.FetchCommitted(ctx, group)
 	if err != nil {
 		return nil, err
 	}
-	out := map[partitionKey]committedOffset{}
+	out := map[kafkaadmin.Partition]kafkaadmin.CommittedOffset{}
 	for key, committed := range all {
-		if sc.has(key) {
+		if sc.Has(key) {
 			out[key] = committed
 		}
 	}
-	topics := topicsOf(out)
+	topics := kafkaadmin.TopicsOf(out)
 	for topic, partitions := range sc {
 		if !slices.Contains(topics, topic) {
 			return nil, cli.NotFoundErrorf("group %q has no committed offset in topic %q: "+
 				"see felixctl group describe %s --offsets", group, topic, group)
 		}
 		for _, p := range partitions {
-			if _, ok := out[partitionKey{topic, p}]; !ok {
+			if _, ok := out[kafkaadmin.Partition{Topic: topic, Index: p}]; !ok {
 				return nil, cli.NotFoundErrorf("group %q has no committed offset in topic %q partition %d: "+
 					"see felixctl group describe %s --offsets", group, topic, p, group)
 			}
@@ -170,7 +172,7 @@ func (a *app) committedInScope(
 }
 
 func (a *app) deleteOffsets(
-	ctx context.Context, c *kafkaClient, group string, commits map[partitionKey]committedOffset,
+	ctx context.Context, c *kafkaadmin.Client, group string, commits map[kafkaadmin.Partition]kafkaadmin.CommittedOffset,
 ) error {
 	type deleted struct {
 		Topic     string `json:"topic"`
@@ -183,23 +185,24 @@ func (a *app) deleteOffsets(
 	defer cancel()
 	set := kadm.TopicsSet{}
 	for key := range commits {
-		set.Add(key.topic, key.partition)
+		set.Add(key.Topic, key.Index)
 	}
-	responses, err := c.admin.DeleteOffsets(ctx, group, set)
+	responses, err := c.Admin.DeleteOffsets(ctx, group, set)
 	if err != nil {
-		return kafkaError(fmt.Sprintf("delete offsets of group %s in %s", group, strings.Join(topicsOf(commits), ", ")),
-			err, "")
+		topics := strings.Join(kafkaadmin.TopicsOf(commits), ", ")
+		return kafkaadmin.Wrap(fmt.Sprintf("delete offsets of group %s in %s", group, topics), err, "")
 	}
 	var out cli.Results[deleted]
-	for _, key := range sortedPartitions(commits) {
-		err, ok := responses.Lookup(key.topic, key.partition)
+	for _, key := range kafkaadmin.SortedPartitions(commits) {
+		err, ok := responses.Lookup(key.Topic, key.Index)
 		if !ok {
-			err = errPartitionOmitted
+			err = kafkaadmin.ErrPartitionOmitted
 		}
-		err = kafkaError(fmt.Sprintf("delete offsets of group %s, topic %s partition %d", group, key.topic, key.partition), err, "")
-		before := commits[key].offset
-		out.Add(deleted{key.topic, key.partition, before, err == nil, cli.ErrorText(err)}, "deleted", err, key.topic,
-			fmt.Sprint(key.partition), cli.IntOrDash(before))
+		op := fmt.Sprintf("delete offsets of group %s, topic %s partition %d", group, key.Topic, key.Index)
+		err = kafkaadmin.Wrap(op, err, "")
+		before := commits[key].Offset
+		out.Add(deleted{key.Topic, key.Index, before, err == nil, cli.ErrorText(err)}, "deleted", err, key.Topic,
+			fmt.Sprint(key.Index), cli.IntOrDash(before))
 	}
 	return out.Print(a.App, "TOPIC", "PARTITION", "COMMITTED")
 }

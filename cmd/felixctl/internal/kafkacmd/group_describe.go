@@ -7,43 +7,25 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 // GroupInfo is the output of "group describe" for one group. Sections that were not requested are omitted.
 type GroupInfo struct {
-	Group        string        `json:"group"`
-	State        string        `json:"state"`
-	Type         string        `json:"type"` // classic or consumer
-	ProtocolType string        `json:"protocol_type"`
-	Protocol     string        `json:"protocol"`
-	Coordinator  Coordinator   `json:"coordinator"`
-	MemberCount  int           `json:"member_count"`
-	Members      []GroupMember `json:"members,omitzero"`
-	Offsets      []GroupOffset `json:"offsets,omitzero"`
+	Group        string                   `json:"group"`
+	State        string                   `json:"state"`
+	Type         string                   `json:"type"` // classic or consumer
+	ProtocolType string                   `json:"protocol_type"`
+	Protocol     string                   `json:"protocol"`
+	Coordinator  kafkaadmin.Coordinator   `json:"coordinator"`
+	MemberCount  int                      `json:"member_count"`
+	Members      []kafkaadmin.GroupMember `json:"members,omitzero"`
+	Offsets      []kafkaadmin.GroupOffset `json:"offsets,omitzero"`
 	// TotalLag is the sum of the partition lags. It is nil if offsets were not requested, and -1 if any partition
 	// reported an error.
 	TotalLag *int64 `json:"total_lag,omitempty"`
-}
-
-// GroupOffset is a group's position in a partition that has a committed offset or an assigned member. Unknown numbers
-// are -1.
-type GroupOffset struct {
-	Topic     string `json:"topic"`
-	Partition int32  `json:"partition"`
-	Committed int64  `json:"committed_offset"`
-	Metadata  string `json:"metadata,omitempty"` // metadata committed with the offset
-	Start     int64  `json:"log_start_offset"`
-	End       int64  `json:"high_watermark"`
-	Lag       int64  `json:"lag"`   // End - Committed; -1 if no offset is committed
-	Owner     string `json:"owner"` // ID of the assigned member
-	Error     string `json:"error,omitempty"`
-
-	instance string // the owner's group.instance.id; tables prefer it to the longer member ID
 }
 
 // groupSections selects the sections that "group describe" prints.
@@ -78,7 +60,7 @@ To back up a group's offsets, save the JSON output. Restore them with reset-offs
 			return err
 		}
 		defer c.Close()
-		infos, err := c.describeGroups(ctx, cli.Unique(names), parts)
+		infos, err := describeGroups(ctx, c, cli.Unique(names), parts)
 		if err != nil {
 			return err
 		}
@@ -96,8 +78,10 @@ To back up a group's offsets, save the JSON output. Restore them with reset-offs
 }
 
 // describeGroups describes the groups in the order given. It fails if any of them does not exist.
-func (c *kafkaClient) describeGroups(ctx context.Context, names []string, parts groupSections) ([]GroupInfo, error) {
-	views, err := c.groups(ctx, names)
+func describeGroups(
+	ctx context.Context, c *kafkaadmin.Client, names []string, parts groupSections,
+) ([]GroupInfo, error) {
+	views, err := c.Groups(ctx, names)
 	if err != nil {
 		return nil, err
 	}
@@ -105,7 +89,7 @@ func (c *kafkaClient) describeGroups(ctx context.Context, names []string, parts 
 	for _, name := range names {
 		v, ok := views[name]
 		if !ok {
-			return nil, c.undescribedGroupError(ctx, name)
+			return nil, c.UndescribedGroupError(ctx, name)
 		}
 		info := GroupInfo{
 			Group: name, State: v.State, Type: v.Type, ProtocolType: v.ProtocolType, Protocol: v.Protocol,
@@ -116,113 +100,15 @@ func (c *kafkaClient) describeGroups(ctx context.Context, names []string, parts 
 			info.Members = v.Members
 		}
 		if parts.offsets {
-			if info.Offsets, err = c.groupOffsets(ctx, v); err != nil {
+			if info.Offsets, err = c.GroupOffsets(ctx, v); err != nil {
 				return nil, err
 			}
-			total := totalLag(info.Offsets)
+			total := kafkaadmin.TotalLag(info.Offsets)
 			info.TotalLag = &total
 		}
 		infos = append(infos, info)
 	}
 	return infos, nil
-}
-
-// committedOffset is the OffsetFetch result for one partition.
-type committedOffset struct {
-	offset   int64
-	metadata string
-	err      error
-}
-
-// fetchCommitted returns all committed offsets of a group.
-func (c *kafkaClient) fetchCommitted(ctx context.Context, group string) (map[partitionKey]committedOffset, error) {
-	fetched, err := c.admin.FetchOffsets(ctx, group)
-	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) { // a nonexistent group simply has no offsets
-		return nil, kafkaError("read committed offsets of group "+group, err, "")
-	}
-	out := map[partitionKey]committedOffset{}
-	fetched.Each(func(o kadm.OffsetResponse) {
-		topic := o.Topic
-		if topic == "" {
-			topic = ids.TopicID(o.TopicID).String() // the topic was deleted, so only its ID is known
-		}
-		if o.Err != nil || o.At >= 0 {
-			out[partitionKey{topic, o.Partition}] = committedOffset{offset: o.At, metadata: o.Metadata, err: o.Err}
-		}
-	})
-	return out, nil
-}
-
-// groupOffsets combines the group's committed offsets, member assignments and log ranges into one sorted row per
-// partition.
-func (c *kafkaClient) groupOffsets(ctx context.Context, v groupView) ([]GroupOffset, error) {
-	commits, err := c.fetchCommitted(ctx, v.Name)
-	if err != nil {
-		return nil, err
-	}
-	rows := map[partitionKey]*GroupOffset{}
-	row := func(key partitionKey) *GroupOffset {
-		if rows[key] == nil {
-			rows[key] = &GroupOffset{
-				Topic: key.topic, Partition: key.partition, Committed: -1, Start: -1, End: -1, Lag: -1,
-			}
-		}
-		return rows[key]
-	}
-	for key, committed := range commits {
-		r := row(key)
-		r.Committed, r.Metadata = committed.offset, committed.metadata
-		if committed.err != nil {
-			r.Committed, r.Error = -1, committed.err.Error()
-		}
-	}
-	for _, m := range v.Members {
-		for _, t := range m.Partitions {
-			for _, p := range t.Partitions {
-				r := row(partitionKey{t.Topic, p})
-				r.Owner, r.instance = m.MemberID, m.InstanceID
-			}
-		}
-	}
-	ranges := map[partitionKey]logRange{}
-	if topics := topicsOf(rows); len(topics) > 0 { // an empty list would request every topic
-		if ranges, err = c.logRanges(ctx, topics); err != nil {
-			return nil, err
-		}
-	}
-	out := make([]GroupOffset, 0, len(rows))
-	for _, key := range sortedPartitions(rows) {
-		r := rows[key]
-		r.setLogRange(lookupLogRange(ranges, key))
-		out = append(out, *r)
-	}
-	return out, nil
-}
-
-// setLogRange stores the log start offset and high watermark in r and computes the lag.
-func (r *GroupOffset) setLogRange(s logRange) {
-	if s.err != nil {
-		if r.Error == "" {
-			r.Error = s.err.Error()
-		}
-		return
-	}
-	r.Start, r.End = s.start, s.end
-	if r.Committed >= 0 {
-		r.Lag = max(s.end-r.Committed, 0)
-	}
-}
-
-// totalLag returns the sum of the lags, or -1 if any partition has an error, because a partial sum would be misleading.
-func totalLag(offsets []GroupOffset) int64 {
-	var total int64
-	for _, o := range offsets {
-		if o.Error != "" {
-			return -1
-		}
-		total += max(o.Lag, 0)
-	}
-	return total
 }
 
 // printGroup prints the selected sections of one group. If several is true, the output always starts with the group
@@ -271,7 +157,7 @@ func formatProtocol(info GroupInfo) string {
 	return cli.OrDash(info.ProtocolType) + ", " + info.Protocol
 }
 
-func (a *app) printMembers(members []GroupMember) error {
+func (a *app) printMembers(members []kafkaadmin.GroupMember) error {
 	rows := make([][]string, len(members))
 	for i, m := range members {
 		rows[i] = []string{m.MemberID, cli.OrDash(m.InstanceID), cli.OrDash(m.ClientID), m.Host, formatAssignment(m)}
@@ -281,33 +167,15 @@ func (a *app) printMembers(members []GroupMember) error {
 
 // formatAssignment formats a member's partitions as "orders:0-3,5 payments:1". For an opaque assignment it shows the
 // size.
-func formatAssignment(m GroupMember) string {
+func formatAssignment(m kafkaadmin.GroupMember) string {
 	if m.AssignmentBytes > 0 {
 		return "assignment of " + cli.FormatBytes(int64(m.AssignmentBytes))
 	}
 	parts := make([]string, len(m.Partitions))
 	for i, t := range m.Partitions {
-		parts[i] = t.Topic + ":" + formatRanges(t.Partitions)
+		parts[i] = t.Topic + ":" + kafkaadmin.FormatRanges(t.Partitions)
 	}
 	return cli.OrDash(strings.Join(parts, " "))
-}
-
-// formatRanges formats sorted numbers and collapses consecutive runs, as in "0-2,5".
-func formatRanges(list []int32) string {
-	var parts []string
-	for i := 0; i < len(list); {
-		j := i
-		for j+1 < len(list) && list[j+1] == list[j]+1 {
-			j++
-		}
-		word := fmt.Sprint(list[i])
-		if j > i {
-			word += "-" + fmt.Sprint(list[j])
-		}
-		parts = append(parts, word)
-		i = j + 1
-	}
-	return strings.Join(parts, ",")
 }
 
 func (a *app) printOffsets(info GroupInfo) error {
@@ -318,7 +186,7 @@ func (a *app) printOffsets(info GroupInfo) error {
 	var failures []string
 	rows := make([][]string, 0, len(info.Offsets)+1)
 	for _, o := range info.Offsets {
-		owner := o.instance
+		owner := o.Instance
 		if owner == "" {
 			owner = cli.OrDash(o.Owner)
 		}

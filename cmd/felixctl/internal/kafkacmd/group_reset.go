@@ -4,18 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
+	"github.com/felixlog/felix/internal/kafkaadmin"
+	"github.com/felixlog/felix/internal/logpos"
 )
 
 // resetFlags holds the flags of "group reset-offsets".
@@ -88,26 +86,8 @@ unless --topic selects a subset.`,
 	return reset
 }
 
-// targetKind selects how reset-offsets computes a partition's new offset.
-type targetKind int
-
-const (
-	toPosition targetKind = iota
-	toShifted
-	toCurrent
-	toFile
-)
-
-// resetTarget describes the new offsets requested from reset-offsets.
-type resetTarget struct {
-	kind  targetKind
-	to    recordio.Position                // used by toPosition
-	shift int64                            // used by toShifted
-	file  map[partitionKey]committedOffset // used by toFile
-}
-
 // target validates the flag combination and returns the reset target. The caller loads the --from-file offsets.
-func (f *resetFlags) target(fl *pflag.FlagSet, now time.Time) (resetTarget, error) {
+func (f *resetFlags) target(fl *pflag.FlagSet, now time.Time) (kafkaadmin.ResetTarget, error) {
 	var chosen []string
 	for _, name := range targetFlags {
 		if fl.Changed(name) {
@@ -116,60 +96,61 @@ func (f *resetFlags) target(fl *pflag.FlagSet, now time.Time) (resetTarget, erro
 	}
 	switch {
 	case len(chosen) != 1:
-		return resetTarget{}, cli.UsageErrorf("specify exactly one of --%s", strings.Join(targetFlags, ", --"))
+		return kafkaadmin.ResetTarget{}, cli.UsageErrorf("specify exactly one of --%s", strings.Join(targetFlags, ", --"))
 	case f.execute && f.dryRun:
-		return resetTarget{}, cli.UsageErrorf("--execute and --dry-run are mutually exclusive")
+		return kafkaadmin.ResetTarget{}, cli.UsageErrorf("--execute and --dry-run are mutually exclusive")
 	case len(f.topics) > 0 && f.allTopics:
-		return resetTarget{}, cli.UsageErrorf("--topic and --all-topics are mutually exclusive")
+		return kafkaadmin.ResetTarget{}, cli.UsageErrorf("--topic and --all-topics are mutually exclusive")
 	case len(f.topics) == 0 && !f.allTopics && chosen[0] != "from-file":
-		return resetTarget{}, cli.UsageErrorf("select partitions with --topic NAME, --topic NAME:0,1,2 or --all-topics")
+		return kafkaadmin.ResetTarget{},
+			cli.UsageErrorf("select partitions with --topic NAME, --topic NAME:0,1,2 or --all-topics")
 	}
 	for name, given := range map[string]bool{"to-earliest": f.earliest, "to-latest": f.latest, "to-current": f.current} {
 		if chosen[0] == name && !given {
-			return resetTarget{}, cli.UsageErrorf("--%s=false does not select a target", name)
+			return kafkaadmin.ResetTarget{}, cli.UsageErrorf("--%s=false does not select a target", name)
 		}
 	}
 	switch chosen[0] {
 	case "to-earliest":
-		return resetTarget{to: recordio.Position{Kind: recordio.FromEarliest}}, nil
+		return kafkaadmin.ResetTarget{To: logpos.Position{Kind: logpos.FromEarliest}}, nil
 	case "to-latest":
-		return resetTarget{to: recordio.Position{Kind: recordio.FromLatest}}, nil
+		return kafkaadmin.ResetTarget{To: logpos.Position{Kind: logpos.FromLatest}}, nil
 	case "to-offset":
 		if f.offset < 0 {
-			return resetTarget{}, cli.UsageErrorf("--to-offset must not be negative")
+			return kafkaadmin.ResetTarget{}, cli.UsageErrorf("--to-offset must not be negative")
 		}
-		return resetTarget{to: recordio.Position{Kind: recordio.FromOffset, Value: f.offset}}, nil
+		return kafkaadmin.ResetTarget{To: logpos.Position{Kind: logpos.FromOffset, Value: f.offset}}, nil
 	case "shift-by":
-		return resetTarget{kind: toShifted, shift: f.shift}, nil
+		return kafkaadmin.ResetTarget{Kind: kafkaadmin.ToShifted, Shift: f.shift}, nil
 	case "to-datetime":
-		ms, err := recordio.ParseTime(f.datetime, now)
-		if err != nil {
-			return resetTarget{},
+		ms, ok := logpos.ParseTime(f.datetime, now)
+		if !ok {
+			return kafkaadmin.ResetTarget{},
 				cli.UsageErrorf("--to-datetime: invalid time %q: use a form like 2026-01-31T12:00:00Z, "+
 					"2026-01-31T12:00:00+02:00 or 2026-01-31", f.datetime)
 		}
-		return atTime(ms), nil
+		return kafkaadmin.AtTime(ms), nil
 	case "by-duration":
 		d, err := time.ParseDuration(f.ago)
 		if err != nil || d < 0 {
-			return resetTarget{},
+			return kafkaadmin.ResetTarget{},
 				cli.UsageErrorf("--by-duration: invalid duration %q: use a form like 30s, 90m or 36h", f.ago)
 		}
-		return atTime(now.Add(-d).UnixMilli()), nil
+		return kafkaadmin.AtTime(now.Add(-d).UnixMilli()), nil
 	case "to-current":
-		return resetTarget{kind: toCurrent}, nil
+		return kafkaadmin.ResetTarget{Kind: kafkaadmin.ToCurrent}, nil
 	default:
-		return resetTarget{kind: toFile}, nil
+		return kafkaadmin.ResetTarget{Kind: kafkaadmin.ToSaved}, nil
 	}
 }
 
-func (a *app) resetOffsets(ctx context.Context, group string, f *resetFlags, t resetTarget) error {
+func (a *app) resetOffsets(ctx context.Context, group string, f *resetFlags, t kafkaadmin.ResetTarget) error {
 	sc, err := parseScope(f.topics)
 	if err != nil {
 		return err
 	}
-	if t.kind == toFile {
-		if t.file, err = a.readOffsetFile(f.file, group); err != nil {
+	if t.Kind == kafkaadmin.ToSaved {
+		if t.Saved, err = a.readOffsetFile(f.file, group); err != nil {
 			return err
 		}
 	}
@@ -180,321 +161,34 @@ func (a *app) resetOffsets(ctx context.Context, group string, f *resetFlags, t r
 		return err
 	}
 	defer c.Close()
-	views, err := c.groups(ctx, []string{group})
+	r, err := c.PlanReset(ctx, group, sc, t)
 	if err != nil {
 		return err
 	}
-	v, exists := views[group]
-	if err := v.requireEmpty("reset its offsets"); err != nil {
-		return err
-	}
-	if !exists {
-		if err := c.undescribedGroupError(ctx, group); f.allTopics || cli.ExitStatusOf(err) != cli.ExitNotFound {
-			return err
-		}
-	}
-	r := &resetter{app: a, client: c, group: group, scope: sc, target: t}
-	if err := r.plan(ctx); err != nil {
-		return err
+	for _, p := range r.Skipped {
+		a.Warnf("%s partition %d does not exist: skipped", p.Topic, p.Index)
 	}
 	var failed error
 	if f.execute {
-		failed = r.commit(ctx)
+		failed = r.Commit(ctx)
 	}
-	return errors.Join(r.print(f.execute, exists), failed)
+	return errors.Join(a.printReset(group, r, f.execute), failed)
 }
 
-// resetter plans and applies an offset reset for one group.
-type resetter struct {
-	app    *app
-	client *kafkaClient
-	group  string
-	scope  partitionScope // empty selects all committed partitions, or all partitions in the file
-	target resetTarget
-
-	commits map[partitionKey]committedOffset
-	rows    []*ResetRow // sorted by topic and partition
-}
-
-// atTime returns a target for a Unix time in milliseconds. It clamps the time to 0 because negative timestamps have
-// special meanings in ListOffsets.
-func atTime(ms int64) resetTarget {
-	return resetTarget{to: recordio.Position{Kind: recordio.FromTime, Value: max(ms, 0)}}
-}
-
-// ResetRow is the planned offset change for one partition, and its result.
-type ResetRow struct {
-	Topic     string `json:"topic"`
-	Partition int32  `json:"partition"`
-	Old       int64  `json:"old"` // -1 if no offset was committed
-	New       int64  `json:"new"`
-	Start     int64  `json:"log_start_offset"`
-	End       int64  `json:"high_watermark"`
-	Result    string `json:"result"` // planned, reset or failed
-	Note      string `json:"note,omitempty"`
-	Error     string `json:"error,omitempty"`
-
-	metadata string // committed together with New
-}
-
-// Values of ResetRow.Result.
-const (
-	resultPlanned = "planned"
-	resultReset   = "reset"
-)
-
-// plan computes the new offset of each selected partition and stores it in r.rows. It commits nothing.
-func (r *resetter) plan(ctx context.Context) error {
-	var err error
-	if r.commits, err = r.client.fetchCommitted(ctx, r.group); err != nil {
-		return err
-	}
-	keys, err := r.partitions(ctx)
-	if err != nil {
-		return err
-	}
-	chosen := map[partitionKey]bool{}
-	for _, key := range keys {
-		if committed := r.commits[key]; committed.err != nil {
-			return kafkaError(r.errorPrefix(key), committed.err, "")
-		}
-		chosen[key] = true
-	}
-	ranges, err := r.client.logRanges(ctx, topicsOf(chosen))
-	if err != nil {
-		return err
-	}
-	byTopic := map[string]map[partitionKey]logRange{}
-	for _, key := range keys {
-		s := lookupLogRange(ranges, key)
-		if s.err != nil {
-			return kafkaError(r.errorPrefix(key), s.err, "")
-		}
-		if byTopic[key.topic] == nil {
-			byTopic[key.topic] = map[partitionKey]logRange{}
-		}
-		byTopic[key.topic][key] = s
-	}
-	at := map[partitionKey]int64{}
-	if r.target.kind == toPosition {
-		for _, topic := range topicsOf(chosen) {
-			found, err := resolvePosition(ctx, r.target.to, r.client, topic, byTopic[topic])
-			if err != nil {
-				return err
-			}
-			for p, offset := range found {
-				at[partitionKey{topic, p}] = offset
-			}
-		}
-	}
-	for _, key := range keys {
-		row, err := r.planPartition(key, byTopic[key.topic][key], at[key])
-		if err != nil {
-			return err
-		}
-		r.rows = append(r.rows, row)
-	}
-	return nil
-}
-
-// errorPrefix returns the error message prefix that identifies the group and partition.
-func (r *resetter) errorPrefix(key partitionKey) string {
-	return fmt.Sprintf("reset offsets of group %s, topic %s partition %d", r.group, key.topic, key.partition)
-}
-
-// partitions returns the sorted partitions to reset. A nonexistent partition is an error if --topic names it. If it
-// comes from the committed offsets or the file, it is skipped with a warning.
-func (r *resetter) partitions(ctx context.Context) ([]partitionKey, error) {
-	known := map[partitionKey]bool{} // partitions that have an offset in the group or the file
-	for key := range r.commits {
-		known[key] = true
-	}
-	if r.target.kind == toFile {
-		clear(known)
-		for key := range r.target.file {
-			known[key] = true
-		}
-	}
-	topics := r.scope.topics()
-	if len(topics) == 0 {
-		topics = topicsOf(known)
-	}
-	if len(topics) == 0 {
-		return nil, cli.NotFoundErrorf("group %q has no committed offsets: select topics with --topic", r.group)
-	}
-	numbers, err := r.client.partitionNumbers(ctx, topics)
-	if err != nil {
-		return nil, err
-	}
-	chosen := map[partitionKey]bool{}
-	for topic, partitions := range r.scope {
-		if partitions == nil {
-			partitions = numbers[topic]
-		}
-		if len(numbers[topic]) == 0 {
-			return nil, cli.NotFoundErrorf("reset offsets of group %s: topic %q does not exist: "+
-				"see felixctl topic list", r.group, topic)
-		}
-		for _, p := range partitions {
-			key := partitionKey{topic, p}
-			if !slices.Contains(numbers[topic], p) {
-				return nil, cli.NotFoundErrorf("reset offsets of group %s: "+
-					"%s has no partition %d (partition count: %d)", r.group, topic, p, len(numbers[topic]))
-			}
-			if r.target.kind != toFile || known[key] {
-				chosen[key] = true
-			}
-		}
-	}
-	if len(r.scope) == 0 {
-		for _, key := range sortedPartitions(known) {
-			if !slices.Contains(numbers[key.topic], key.partition) {
-				r.app.Warnf("%s partition %d does not exist: skipped", key.topic, key.partition)
-				continue
-			}
-			chosen[key] = true
-		}
-	}
-	if len(chosen) == 0 {
-		return nil, cli.NotFoundErrorf("reset offsets of group %s: no partitions to reset", r.group)
-	}
-	return sortedPartitions(chosen), nil
-}
-
-// partitionNumbers returns the sorted partition numbers of each topic. Nonexistent topics are omitted.
-func (c *kafkaClient) partitionNumbers(ctx context.Context, topics []string) (map[string][]int32, error) {
-	details, err := c.admin.ListTopicsWithInternal(ctx, topics...)
-	if err != nil {
-		return nil, kafkaError("look up topics", err, "")
-	}
-	out := map[string][]int32{}
-	for _, topic := range topics {
-		t, ok := details[topic]
-		switch {
-		case !ok || errors.Is(t.Err, kerr.UnknownTopicOrPartition):
-		case t.Err != nil:
-			return nil, kafkaError("look up topic "+topic, t.Err, "")
-		default:
-			out[topic] = t.Partitions.Numbers()
-		}
-	}
-	return out, nil
-}
-
-// planPartition computes the new offset of one partition. For a toPosition target, at is the resolved position.
-func (r *resetter) planPartition(key partitionKey, s logRange, at int64) (*ResetRow, error) {
-	current, has := r.commits[key]
-	row := &ResetRow{
-		Topic: key.topic, Partition: key.partition, Old: -1, Start: s.start, End: s.end, Result: resultPlanned,
-	}
-	if has {
-		row.Old = current.offset
-	}
-	requested := at
-	switch r.target.kind {
-	case toPosition:
-		if row.New = at; r.target.to.Kind == recordio.FromOffset {
-			requested = r.target.to.Value
-		}
-	case toShifted:
-		if !has {
-			return nil, cli.NotFoundErrorf("%s: no committed offset to shift: use a target other than --shift-by",
-				r.errorPrefix(key))
-		}
-		requested = saturatingAdd(current.offset, r.target.shift)
-	case toCurrent:
-		if row.New = s.end; has {
-			row.New = current.offset // keep the offset even if it is out of range
-		} else {
-			row.Note = "no committed offset; using the high watermark"
-		}
-		requested = row.New
-	case toFile:
-		requested = r.target.file[key].offset
-	}
-	if r.target.kind == toShifted || r.target.kind == toFile {
-		row.New = min(max(requested, s.start), s.end)
-	}
-	if row.New != requested {
-		row.Note = fmt.Sprintf("%d is out of range", requested)
-	}
-	switch {
-	case r.target.kind == toFile && row.New == requested:
-		row.metadata = r.target.file[key].metadata
-	case has && row.New == current.offset:
-		row.metadata = current.metadata // an unchanged offset keeps its metadata
-	}
-	return row, nil
-}
-
-// saturatingAdd returns offset + by, or math.MaxInt64 if the sum overflows.
-func saturatingAdd(offset, by int64) int64 {
-	if by > 0 && offset > math.MaxInt64-by {
-		return math.MaxInt64
-	}
-	return offset + by // offset is never negative, so the sum cannot underflow
-}
-
-var errPartitionOmitted = errors.New("the partition is missing from the server's response")
-
-// commit commits the planned offsets and stores the result in each row. The request has no member ID and generation -1,
-// so the broker rejects it if a member has joined since the group was checked.
-func (r *resetter) commit(ctx context.Context) error {
-	offsets := kadm.Offsets{}
-	for _, row := range r.rows {
-		// The old leader epoch does not apply to the new offset.
-		offsets.Add(kadm.Offset{
-			Topic: row.Topic, Partition: row.Partition, At: row.New, LeaderEpoch: -1,
-			Metadata: row.metadata,
-		})
-	}
-	responses, err := r.client.admin.CommitOffsets(ctx, r.group, offsets)
-	if err != nil {
-		err = kafkaError("reset offsets of group "+r.group, err, "")
-		for _, row := range r.rows {
-			row.Result, row.Error = cli.ResultFailed, err.Error()
-		}
-		return err
-	}
-	var failed error
-	causes := map[error]bool{} // distinct results; nil stands for success
-	topics := map[partitionKey]bool{}
-	for _, row := range r.rows {
-		key := partitionKey{row.Topic, row.Partition}
-		resp, ok := responses.Lookup(row.Topic, row.Partition)
-		if !ok {
-			resp.Err = errPartitionOmitted
-		}
-		causes[resp.Err], topics[key] = true, true
-		if row.Result = resultReset; resp.Err != nil {
-			err := kafkaError(r.errorPrefix(key), resp.Err, "")
-			row.Result, row.Error = cli.ResultFailed, err.Error()
-			failed = errors.Join(failed, err)
-		}
-	}
-	if len(causes) == 1 && failed != nil {
-		for cause := range causes { // every partition failed with the same error, so report it once
-			return kafkaError(fmt.Sprintf("reset offsets of group %s in %s", r.group, strings.Join(topicsOf(topics), ", ")), cause, "")
-		}
-	}
-	return failed
-}
-
-// print prints the planned or applied changes, followed by a notice if this was a dry run. exists is false if the reset
-// would create the group.
-func (r *resetter) print(executed, exists bool) error {
+// printReset prints the planned or applied changes, followed by a notice if this was a dry run.
+func (a *app) printReset(group string, r *kafkaadmin.Reset, executed bool) error {
 	out := struct {
-		Group      string      `json:"group"`
-		DryRun     bool        `json:"dry_run"`
-		Partitions []*ResetRow `json:"partitions"`
-	}{r.group, !executed, r.rows}
+		Group      string                 `json:"group"`
+		DryRun     bool                   `json:"dry_run"`
+		Partitions []*kafkaadmin.ResetRow `json:"partitions"`
+	}{group, !executed, r.Rows}
 	header := []string{"TOPIC", "PARTITION", "BEFORE", "AFTER", "CHANGE", "START", "HIGH WATERMARK", "RESULT"}
-	noted := slices.ContainsFunc(r.rows, func(row *ResetRow) bool { return row.Note != "" })
+	noted := slices.ContainsFunc(r.Rows, func(row *kafkaadmin.ResetRow) bool { return row.Note != "" })
 	if noted {
 		header = append(header, "NOTE")
 	}
-	rows := make([][]string, len(r.rows))
-	for i, row := range r.rows {
+	rows := make([][]string, len(r.Rows))
+	for i, row := range r.Rows {
 		change := "-"
 		switch {
 		case row.Old == row.New:
@@ -510,12 +204,12 @@ func (r *resetter) print(executed, exists bool) error {
 			rows[i] = append(rows[i], row.Note)
 		}
 	}
-	err := r.app.PrintResult(out, header, rows)
+	err := a.PrintResult(out, header, rows)
 	if !executed {
-		if !exists {
-			r.app.Infof("group %s does not exist yet: --execute will create it", r.group)
+		if !r.GroupExists {
+			a.Infof("group %s does not exist yet: --execute will create it", group)
 		}
-		r.app.Infof("dry run: nothing was changed; add --execute to reset the offsets of group %s", r.group)
+		a.Infof("dry run: nothing was changed; add --execute to reset the offsets of group %s", group)
 	}
 	return err
 }

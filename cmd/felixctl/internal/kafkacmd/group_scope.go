@@ -6,22 +6,19 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/kafkaadmin"
 )
-
-// partitionScope maps each selected topic to its selected partitions. A nil slice selects the whole topic.
-type partitionScope map[string][]int32
 
 // parseScope parses --topic values of the form NAME or NAME:0,1,2. A bare NAME overrides partition lists for that
 // topic.
-func parseScope(list []string) (partitionScope, error) {
-	out := partitionScope{}
+func parseScope(list []string) (kafkaadmin.Scope, error) {
+	out := kafkaadmin.Scope{}
 	for _, text := range list {
 		topic, numbers, some := strings.Cut(text, ":")
 		if topic == "" {
@@ -49,22 +46,11 @@ func parseScope(list []string) (partitionScope, error) {
 	return out, nil
 }
 
-// has reports whether the scope includes the partition. An empty scope includes nothing.
-func (s partitionScope) has(key partitionKey) bool {
-	partitions, ok := s[key.topic]
-	return ok && (partitions == nil || slices.Contains(partitions, key.partition))
-}
-
-// topics returns the sorted topic names.
-func (s partitionScope) topics() []string {
-	return slices.Sorted(maps.Keys(s))
-}
-
 // maxOffsetFileBytes limits the size of --from-file. It is enough for about 200,000 partitions.
 const maxOffsetFileBytes = 64 << 20
 
 // readOffsetFile loads the offsets for --from-file. The path "-" means standard input.
-func (a *app) readOffsetFile(path, group string) (map[partitionKey]committedOffset, error) {
+func (a *app) readOffsetFile(path, group string) (map[kafkaadmin.Partition]kafkaadmin.CommittedOffset, error) {
 	var text []byte
 	var err error
 	if path == "-" {
@@ -102,7 +88,9 @@ var errBadOffsetFile = errors.New("expected the output of `felixctl group descri
 
 // parseOffsetFile parses the output of "group describe -o json", either the array or one element. It returns the name
 // and committed offsets of group, or of the only group in the file. Partitions without a committed offset are skipped.
-func parseOffsetFile(text []byte, group string) (from string, offsets map[partitionKey]committedOffset, err error) {
+func parseOffsetFile(
+	text []byte, group string,
+) (from string, offsets map[kafkaadmin.Partition]kafkaadmin.CommittedOffset, err error) {
 	var infos []GroupInfo
 	if text = bytes.TrimSpace(text); bytes.HasPrefix(text, []byte("{")) {
 		infos = make([]GroupInfo, 1)
@@ -120,15 +108,15 @@ func parseOffsetFile(text []byte, group string) (from string, offsets map[partit
 	case i < 0:
 		return "", nil, fmt.Errorf("the file describes %d groups, but not group %q", len(infos), group)
 	}
-	offsets = map[partitionKey]committedOffset{}
+	offsets = map[kafkaadmin.Partition]kafkaadmin.CommittedOffset{}
 	for _, o := range infos[i].Offsets {
-		key := partitionKey{o.Topic, o.Partition}
+		key := kafkaadmin.Partition{Topic: o.Topic, Index: o.Partition}
 		if _, twice := offsets[key]; twice || o.Topic == "" || o.Partition < 0 {
 			return "", nil, fmt.Errorf("%w: invalid or duplicate entry for topic %q partition %d", errBadOffsetFile,
 				o.Topic, o.Partition)
 		}
 		if o.Committed >= 0 {
-			offsets[key] = committedOffset{offset: o.Committed, metadata: o.Metadata}
+			offsets[key] = kafkaadmin.CommittedOffset{Offset: o.Committed, Metadata: o.Metadata}
 		}
 	}
 	if len(offsets) == 0 {

@@ -7,20 +7,21 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 func TestParseScope(t *testing.T) {
 	tests := []struct {
 		name string
 		in   []string
-		want partitionScope
+		want kafkaadmin.Scope
 	}{
-		{"none", nil, partitionScope{}},
-		{"whole", []string{"a"}, partitionScope{"a": nil}},
-		{"some", []string{"a:0,2"}, partitionScope{"a": {0, 2}}},
-		{"in_pieces", []string{"a:0", "b", "a:1,0"}, partitionScope{"a": {0, 1}, "b": nil}},
-		{"whole_after_some", []string{"a:0", "a"}, partitionScope{"a": nil}},
-		{"some_after_whole", []string{"a", "a:0"}, partitionScope{"a": nil}},
+		{"none", nil, kafkaadmin.Scope{}},
+		{"whole", []string{"a"}, kafkaadmin.Scope{"a": nil}},
+		{"some", []string{"a:0,2"}, kafkaadmin.Scope{"a": {0, 2}}},
+		{"in_pieces", []string{"a:0", "b", "a:1,0"}, kafkaadmin.Scope{"a": {0, 1}, "b": nil}},
+		{"whole_after_some", []string{"a:0", "a"}, kafkaadmin.Scope{"a": nil}},
+		{"some_after_whole", []string{"a", "a:0"}, kafkaadmin.Scope{"a": nil}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -74,7 +75,7 @@ func TestParseOffsetFile(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			from, got, err := parseOffsetFile([]byte(tt.text), "a")
-			if err != nil || from != tt.from || len(got) != 1 || got[partitionKey{"t", 1}].offset != tt.offset {
+			if err != nil || from != tt.from || len(got) != 1 || got[kafkaadmin.Partition{Topic: "t", Index: 1}].Offset != tt.offset {
 				t.Errorf("got %q, %v, %v", from, got, err)
 			}
 		})
@@ -106,7 +107,7 @@ func FuzzParseOffsetFile(f *testing.F) {
 			t.Errorf("got %d offsets of %d bytes from %q", len(got), len(text), from)
 		}
 		for key, c := range got {
-			if key.topic == "" || key.partition < 0 || c.offset < 0 {
+			if key.Topic == "" || key.Index < 0 || c.Offset < 0 {
 				t.Errorf("got %v at %v", c, key)
 			}
 		}

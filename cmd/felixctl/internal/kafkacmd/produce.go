@@ -14,6 +14,7 @@ import (
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
+	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 // produceFlags holds the flags of the produce command.
@@ -133,10 +134,10 @@ func (a *app) produce(cmd *cobra.Command, f produceFlags, args []string) error {
 const defaultBatchBytes = 1_000_012
 
 // maxBatchBytes returns the topic's max.message.bytes, capped at the maximum request size, or 0 if it is unknown.
-func (a *app) maxBatchBytes(ctx context.Context, c *kafkaClient, topic string) int32 {
+func (a *app) maxBatchBytes(ctx context.Context, c *kafkaadmin.Client, topic string) int32 {
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
-	configs, err := c.configs(ctx, []string{topic})
+	configs, err := describeConfigs(ctx, c, []string{topic})
 	if err != nil {
 		return 0 // the topic may not exist yet, or permission may be missing
 	}
@@ -150,15 +151,15 @@ func (a *app) maxBatchBytes(ctx context.Context, c *kafkaClient, topic string) i
 
 // checkPartition returns an error if --partition is out of range. A nonexistent topic is accepted, because producing
 // may auto-create it.
-func (f *produceFlags) checkPartition(ctx context.Context, a *app, c *kafkaClient, topic string) error {
+func (f *produceFlags) checkPartition(ctx context.Context, a *app, c *kafkaadmin.Client, topic string) error {
 	if f.partition < 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
-	details, err := c.admin.ListTopicsWithInternal(ctx, topic)
+	details, err := c.Admin.ListTopicsWithInternal(ctx, topic)
 	if err != nil {
-		return kafkaError("look up topics", err, "")
+		return kafkaadmin.Wrap("look up topics", err, "")
 	}
 	t, ok := details[topic]
 	if _, has := t.Partitions[f.partition]; ok && t.Err == nil && !has {

@@ -12,11 +12,12 @@ import (
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
+	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 // producer holds the state of one produce command.
 type producer struct {
-	client       *kafkaClient
+	client       *kafkaadmin.Client
 	flags        *produceFlags
 	headers      []kgo.RecordHeader
 	monitor      *recordio.ConnMonitor
@@ -95,7 +96,7 @@ func (w *producer) stallError(ctx context.Context, pending int) error {
 	// The producer silently retries errors such as KAFKA_STORAGE_ERROR. ListOffsets exposes them.
 	probeCtx, cancel := context.WithTimeout(ctx, min(w.app.Timeout, recordio.InterruptGrace))
 	defer cancel()
-	ranges, err := w.client.logRanges(probeCtx, []string{w.acks.Topic})
+	ranges, err := w.client.LogRanges(probeCtx, []string{w.acks.Topic})
 	if err != nil {
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -103,9 +104,9 @@ func (w *producer) stallError(ctx context.Context, pending int) error {
 		return cli.UnreachableErrorf("%s: the server at %s is not responding and may be overloaded", rest,
 			w.app.Brokers)
 	}
-	for _, key := range sortedPartitions(ranges) {
-		if err := ranges[key].err; err != nil {
-			return kafkaError(fmt.Sprintf("%s: partition %d", rest, key.partition), err, "")
+	for _, key := range kafkaadmin.SortedPartitions(ranges) {
+		if err := ranges[key].Err; err != nil {
+			return kafkaadmin.Wrap(fmt.Sprintf("%s: partition %d", rest, key.Index), err, "")
 		}
 	}
 	return fmt.Errorf("%s, although the server at %s is responding: try a longer --timeout", rest, w.app.Brokers)
@@ -148,7 +149,7 @@ func (w *producer) onAck(r *kgo.Record, err error) {
 		if errors.Is(err, kerr.PolicyViolation) { // the client library drops the server's message
 			message = "a storage quota or another policy rejected the record: see felixctl quota ls"
 		}
-		err = kafkaError("produce to "+w.acks.Topic, err, message)
+		err = kafkaadmin.Wrap("produce to "+w.acks.Topic, err, message)
 	}
 	w.acks.Complete(r.Partition, r.Offset, err)
 }

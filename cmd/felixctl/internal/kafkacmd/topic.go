@@ -12,6 +12,7 @@ import (
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 func (a *app) topicCommand() *cobra.Command {
@@ -54,14 +55,14 @@ func (a *app) topicListCommand() *cobra.Command {
 			return err
 		}
 		defer c.Close()
-		details, err := c.admin.ListTopicsWithInternal(ctx)
+		details, err := c.Admin.ListTopicsWithInternal(ctx)
 		if err != nil {
-			return kafkaError("list topics", err, "")
+			return kafkaadmin.Wrap("list topics", err, "")
 		}
 		if !internal {
 			details.FilterInternal()
 		}
-		rows, err := c.summarize(ctx, details)
+		rows, err := summarizeTopics(ctx, c, details)
 		if err != nil {
 			return err
 		}
@@ -94,35 +95,35 @@ func (a *app) printTopics(rows []TopicRow) error {
 	return err
 }
 
-// summarize fetches the offsets and disk usage of the topics and returns one row per topic, sorted by name.
-func (c *kafkaClient) summarize(ctx context.Context, details kadm.TopicDetails) ([]TopicRow, error) {
+// summarizeTopics fetches the offsets and disk usage of the topics and returns one row per topic, sorted by name.
+func summarizeTopics(ctx context.Context, c *kafkaadmin.Client, details kadm.TopicDetails) ([]TopicRow, error) {
 	rows := make([]TopicRow, 0, len(details))
 	if len(details) == 0 {
 		return rows, nil
 	}
-	ranges, err := c.logRanges(ctx, details.Names())
+	ranges, err := c.LogRanges(ctx, details.Names())
 	if err != nil {
 		return nil, err
 	}
-	sizes := c.sizes(ctx, details)
+	sizes := partitionSizes(ctx, c, details)
 	for _, t := range details.Sorted() {
 		row := TopicRow{
 			Name: t.Topic, ID: ids.TopicID(t.ID).String(), Partitions: len(t.Partitions),
 			Replicas: t.Partitions.NumReplicas(), Bytes: -1,
 		}
 		for _, p := range t.Partitions.Numbers() {
-			s := ranges[partitionKey{t.Topic, p}]
-			if s.err != nil {
-				row.Failed = append(row.Failed, FailedPartition{Partition: p, Error: s.err.Error()})
+			s := ranges[kafkaadmin.Partition{Topic: t.Topic, Index: p}]
+			if s.Err != nil {
+				row.Failed = append(row.Failed, FailedPartition{Partition: p, Error: s.Err.Error()})
 			}
-			row.Records += s.end - s.start
+			row.Records += s.End - s.Start
 		}
 		if len(row.Failed) > 0 {
 			row.Records = -1 // a partial sum would be misleading
 		} else if sizes != nil {
 			row.Bytes = 0
 			for p := range t.Partitions {
-				row.Bytes += sizes[partitionKey{t.Topic, p}]
+				row.Bytes += sizes[kafkaadmin.Partition{Topic: t.Topic, Index: p}]
 			}
 		}
 		rows = append(rows, row)
@@ -130,9 +131,11 @@ func (c *kafkaClient) summarize(ctx context.Context, details kadm.TopicDetails) 
 	return rows, nil
 }
 
-// sizes returns the size in bytes of each partition on its leader, or nil if DescribeLogDirs is unsupported or
+// partitionSizes returns the size in bytes of each partition on its leader, or nil if DescribeLogDirs is unsupported or
 // denied, or if a partition's leader did not respond.
-func (c *kafkaClient) sizes(ctx context.Context, details kadm.TopicDetails) map[partitionKey]int64 {
+func partitionSizes(
+	ctx context.Context, c *kafkaadmin.Client, details kadm.TopicDetails,
+) map[kafkaadmin.Partition]int64 {
 	sets := map[int32]kadm.TopicsSet{}
 	details.EachPartition(func(p kadm.PartitionDetail) {
 		if set := sets[p.Leader]; p.Leader >= 0 {
@@ -140,13 +143,15 @@ func (c *kafkaClient) sizes(ctx context.Context, details kadm.TopicDetails) map[
 			sets[p.Leader] = set
 		}
 	})
-	out := map[partitionKey]int64{}
+	out := map[kafkaadmin.Partition]int64{}
 	for leader, set := range sets {
-		dirs, err := c.admin.DescribeBrokerLogDirs(ctx, leader, set)
+		dirs, err := c.Admin.DescribeBrokerLogDirs(ctx, leader, set)
 		if err != nil || dirs.Error() != nil {
 			return nil
 		}
-		dirs.EachPartition(func(p kadm.DescribedLogDirPartition) { out[partitionKey{p.Topic, p.Partition}] += p.Size })
+		dirs.EachPartition(func(p kadm.DescribedLogDirPartition) {
+			out[kafkaadmin.Partition{Topic: p.Topic, Index: p.Partition}] += p.Size
+		})
 	}
 	return out
 }
@@ -178,9 +183,9 @@ func (a *app) topicCreateCommand() *cobra.Command {
 			return err
 		}
 		defer c.Close()
-		result, err := c.admin.CreateTopics(ctx, partitions, replicas, values, names...)
+		result, err := c.Admin.CreateTopics(ctx, partitions, replicas, values, names...)
 		if err != nil {
-			return kafkaError("create topics", err, "")
+			return kafkaadmin.Wrap("create topics", err, "")
 		}
 		return a.reportCreated(result, names, ifNotExists)
 	}
@@ -255,7 +260,7 @@ func (a *app) reportCreated(result kadm.CreateTopicResponses, names []string, if
 		case ifNotExists && errors.Is(r.Err, kerr.TopicAlreadyExists):
 			result = "exists"
 		default:
-			err = kafkaError("create topic "+name, r.Err, r.ErrMessage)
+			err = kafkaadmin.Wrap("create topic "+name, r.Err, r.ErrMessage)
 			line.Error = err.Error()
 		}
 		out.Add(line, result, err, name, counts[0], counts[1])
@@ -289,14 +294,14 @@ func (a *app) topicDeleteCommand() *cobra.Command {
 				return err
 			}
 			defer c.Close()
-			details, err := c.topics(ctx, names)
+			details, err := lookupTopics(ctx, c, names)
 			if err != nil {
 				if len(names) > 1 {
 					a.Infof("nothing was deleted")
 				}
 				return err
 			}
-			rows, err := c.summarize(ctx, details)
+			rows, err := summarizeTopics(ctx, c, details)
 			if err != nil {
 				return err
 			}
@@ -305,9 +310,9 @@ func (a *app) topicDeleteCommand() *cobra.Command {
 			}
 			ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 			defer cancel()
-			responses, err := c.admin.DeleteTopics(ctx, names...)
+			responses, err := c.Admin.DeleteTopics(ctx, names...)
 			if err != nil {
-				return kafkaError("delete topics", err, "")
+				return kafkaadmin.Wrap("delete topics", err, "")
 			}
 			return a.reportDeleted(responses, names)
 		},
@@ -333,17 +338,17 @@ func (a *app) reportDeleted(responses kadm.DeleteTopicResponses, names []string)
 		if !ok {
 			r.Err = errors.New("the topic is missing from the server's response")
 		}
-		err := kafkaError("delete topic "+name, r.Err, r.ErrMessage)
+		err := kafkaadmin.Wrap("delete topic "+name, r.Err, r.ErrMessage)
 		out.Add(cli.DeleteResult{Name: name, Deleted: err == nil, Error: cli.ErrorText(err)}, "deleted", err, name)
 	}
 	return out.Print(a.App, "NAME")
 }
 
-// topics returns the metadata of the named topics. It fails if any of them does not exist.
-func (c *kafkaClient) topics(ctx context.Context, names []string) (kadm.TopicDetails, error) {
-	details, err := c.admin.ListTopicsWithInternal(ctx, names...)
+// lookupTopics returns the metadata of the named topics. It fails if any of them does not exist.
+func lookupTopics(ctx context.Context, c *kafkaadmin.Client, names []string) (kadm.TopicDetails, error) {
+	details, err := c.Admin.ListTopicsWithInternal(ctx, names...)
 	if err != nil {
-		return nil, kafkaError("look up topics", err, "")
+		return nil, kafkaadmin.Wrap("look up topics", err, "")
 	}
 	for _, name := range names {
 		t, ok := details[name]
@@ -352,7 +357,7 @@ func (c *kafkaClient) topics(ctx context.Context, names []string) (kadm.TopicDet
 			return nil, cli.NotFoundErrorf("topic %q does not exist: see felixctl topic list, "+
 				"or create it with felixctl topic create %s", name, name)
 		case t.Err != nil:
-			return nil, kafkaError("look up topic "+name, t.Err, "")
+			return nil, kafkaadmin.Wrap("look up topic "+name, t.Err, "")
 		}
 	}
 	return details, nil
@@ -360,8 +365,8 @@ func (c *kafkaClient) topics(ctx context.Context, names []string) (kadm.TopicDet
 
 // completeTopics provides shell completion of topic names by querying the server.
 func (a *app) completeTopics(cmd *cobra.Command, given []string, prefix string) ([]string, cobra.ShellCompDirective) {
-	return a.completeKafka(cmd, given, prefix, func(ctx context.Context, c *kafkaClient) ([]string, error) {
-		details, err := c.admin.ListTopics(ctx)
+	return a.completeKafka(cmd, given, prefix, func(ctx context.Context, c *kafkaadmin.Client) ([]string, error) {
+		details, err := c.Admin.ListTopics(ctx)
 		return details.Names(), err
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 // configEntry is one topic config value and its source.
@@ -55,10 +56,10 @@ configs and print their old and new values.`,
 			return err
 		}
 		defer c.Close()
-		if _, err := c.topics(ctx, args); err != nil {
+		if _, err := lookupTopics(ctx, c, args); err != nil {
 			return err
 		}
-		before, err := c.configs(ctx, args)
+		before, err := describeConfigs(ctx, c, args)
 		if err != nil {
 			return err
 		}
@@ -101,16 +102,16 @@ func parseChanges(set, unset []string) ([]kadm.AlterConfig, error) {
 	return out, nil
 }
 
-// configs returns the configuration of each topic, sorted by name.
-func (c *kafkaClient) configs(ctx context.Context, topics []string) (map[string][]configEntry, error) {
-	responses, err := c.admin.DescribeTopicConfigs(ctx, topics...)
+// describeConfigs returns the configuration of each topic, sorted by name.
+func describeConfigs(ctx context.Context, c *kafkaadmin.Client, topics []string) (map[string][]configEntry, error) {
+	responses, err := c.Admin.DescribeTopicConfigs(ctx, topics...)
 	if err != nil {
-		return nil, kafkaError("read configuration", err, "")
+		return nil, kafkaadmin.Wrap("read configuration", err, "")
 	}
 	out := map[string][]configEntry{}
 	for _, r := range responses {
 		if r.Err != nil {
-			return nil, kafkaError("read configuration of "+r.Name, r.Err, r.ErrMessage)
+			return nil, kafkaadmin.Wrap("read configuration of "+r.Name, r.Err, r.ErrMessage)
 		}
 		for _, e := range r.Configs {
 			entry := configEntry{Name: e.Key, Value: e.MaybeValue(), Source: "broker", Secret: e.Sensitive}
@@ -148,18 +149,18 @@ func (a *app) printConfigs(entries []configEntry, all bool) error {
 }
 
 func (a *app) changeConfigs(
-	ctx context.Context, c *kafkaClient, topic string, changes []kadm.AlterConfig, before []configEntry,
+	ctx context.Context, c *kafkaadmin.Client, topic string, changes []kadm.AlterConfig, before []configEntry,
 ) error {
-	responses, err := c.admin.AlterTopicConfigs(ctx, changes, topic)
+	responses, err := c.Admin.AlterTopicConfigs(ctx, changes, topic)
 	if err != nil {
-		return kafkaError("change configuration", err, "")
+		return kafkaadmin.Wrap("change configuration", err, "")
 	}
 	for _, r := range responses {
 		if r.Err != nil {
-			return kafkaError("change configuration of "+topic, r.Err, r.ErrMessage)
+			return kafkaadmin.Wrap("change configuration of "+topic, r.Err, r.ErrMessage)
 		}
 	}
-	after, err := c.configs(ctx, []string{topic})
+	after, err := describeConfigs(ctx, c, []string{topic})
 	if err != nil {
 		return err
 	}

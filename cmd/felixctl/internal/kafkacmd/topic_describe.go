@@ -12,6 +12,7 @@ import (
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 // TopicInfo is the output of "topic describe" for one topic.
@@ -51,7 +52,7 @@ func (a *app) topicDescribeCommand() *cobra.Command {
 				return err
 			}
 			defer c.Close()
-			infos, err := c.describe(ctx, names)
+			infos, err := describeTopics(ctx, c, names)
 			if err != nil {
 				return err
 			}
@@ -68,17 +69,17 @@ func (a *app) topicDescribeCommand() *cobra.Command {
 	}
 }
 
-func (c *kafkaClient) describe(ctx context.Context, names []string) ([]TopicInfo, error) {
-	details, err := c.topics(ctx, names)
+func describeTopics(ctx context.Context, c *kafkaadmin.Client, names []string) ([]TopicInfo, error) {
+	details, err := lookupTopics(ctx, c, names)
 	if err != nil {
 		return nil, err
 	}
-	ranges, err := c.logRanges(ctx, names)
+	ranges, err := c.LogRanges(ctx, names)
 	if err != nil {
 		return nil, err
 	}
-	sizes := c.sizes(ctx, details)
-	configs, err := c.configs(ctx, names)
+	sizes := partitionSizes(ctx, c, details)
+	configs, err := describeConfigs(ctx, c, names)
 	if err != nil {
 		return nil, err
 	}
@@ -103,17 +104,17 @@ func (c *kafkaClient) describe(ctx context.Context, names []string) ([]TopicInfo
 }
 
 func describePartition(
-	p kadm.PartitionDetail, ranges map[partitionKey]logRange, sizes map[partitionKey]int64,
+	p kadm.PartitionDetail, ranges map[kafkaadmin.Partition]kafkaadmin.LogRange, sizes map[kafkaadmin.Partition]int64,
 ) PartitionInfo {
-	key := partitionKey{p.Topic, p.Partition}
+	key := kafkaadmin.Partition{Topic: p.Topic, Index: p.Partition}
 	info := PartitionInfo{
 		Partition: p.Partition, Leader: p.Leader, Epoch: p.LeaderEpoch, Replicas: p.Replicas, InSync: p.ISR, Start: -1,
 		End: -1, Bytes: -1,
 	}
-	if s := ranges[key]; s.err == nil {
-		info.Start, info.End = s.start, s.end
+	if s := ranges[key]; s.Err == nil {
+		info.Start, info.End = s.Start, s.End
 	} else {
-		info.Error = s.err.Error()
+		info.Error = s.Err.Error()
 	}
 	if p.Err != nil {
 		info.Error = p.Err.Error()

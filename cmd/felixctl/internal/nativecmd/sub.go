@@ -17,6 +17,7 @@ import (
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
+	"github.com/felixlog/felix/internal/logpos"
 )
 
 // subFlags holds the flags of the sub command.
@@ -120,7 +121,7 @@ func (a *app) sub(ctx context.Context, f *subFlags, name string) error {
 
 // subPlan holds the parsed --from and --until positions.
 type subPlan struct {
-	from, until recordio.Position
+	from, until logpos.Position
 	hasUntil    bool
 }
 
@@ -149,10 +150,10 @@ func (f *subFlags) parse(now time.Time) (p subPlan, err error) {
 	if p.until, err = recordio.ParsePosition(f.until, now); err != nil {
 		return p, err
 	}
-	if p.until.Kind == recordio.FromEarliest || p.until.Kind == recordio.FromLast {
+	if p.until.Kind == logpos.FromEarliest || p.until.Kind == logpos.FromLast {
 		return p, cli.UsageErrorf("invalid --until %q: use an offset, @TIME or latest", f.until)
 	}
-	if p.from.Kind == p.until.Kind && (p.from.Kind == recordio.FromOffset || p.from.Kind == recordio.FromTime) &&
+	if p.from.Kind == p.until.Kind && (p.from.Kind == logpos.FromOffset || p.from.Kind == logpos.FromTime) &&
 		p.until.Value < p.from.Value {
 		return p, cli.UsageErrorf("--until %s is before --from %s", f.until, from)
 	}
@@ -171,7 +172,7 @@ func (r *subscriber) run(ctx context.Context, plan subPlan) error {
 	if err != nil {
 		return err
 	}
-	endsInFuture := plan.hasUntil && plan.until.Kind == recordio.FromTime && plan.until.Value > time.Now().UnixMilli()
+	endsInFuture := plan.hasUntil && plan.until.Kind == logpos.FromTime && plan.until.Value > time.Now().UnixMilli()
 	if endsInFuture && !r.flags.exit {
 		bounded, cancel := context.WithDeadlineCause(ctx, time.UnixMilli(plan.until.Value), errUntilReached)
 		defer cancel()
@@ -181,7 +182,7 @@ func (r *subscriber) run(ctx context.Context, plan subPlan) error {
 		}
 		return err
 	}
-	if r.flags.exit || plan.hasUntil && plan.until.Kind != recordio.FromOffset {
+	if r.flags.exit || plan.hasUntil && plan.until.Kind != logpos.FromOffset {
 		return r.readAll(ctx, plan, shards)
 	}
 	return r.follow(ctx, plan, shards)
@@ -244,15 +245,15 @@ func (r *subscriber) follow(ctx context.Context, plan subPlan, shards []uint32) 
 	o := client.SubscribeOptions{Shards: shards, FollowLag: true, Timestamps: true, ReuseBuffers: true}
 	op := "subscribe to " + r.stream.String()
 	switch plan.from.Kind {
-	case recordio.FromEarliest:
+	case logpos.FromEarliest:
 		o.Start = client.Earliest()
-	case recordio.FromLatest:
+	case logpos.FromLatest:
 		o.Start = client.Latest()
-	case recordio.FromTime:
+	case logpos.FromTime:
 		o.Start = client.Since(time.UnixMilli(plan.from.Value))
-	case recordio.FromOffset:
+	case logpos.FromOffset:
 		o.Start = client.FromOffset(plan.from.Value)
-	case recordio.FromLast:
+	case logpos.FromLast:
 		o.Offsets = map[uint32]int64{}
 		for _, shard := range shards {
 			b, err := r.bounds(ctx, shard)
@@ -284,14 +285,14 @@ func (r *subscriber) follow(ctx context.Context, plan subPlan, shards []uint32) 
 		}
 		for i := range events {
 			e := &events[i]
-			if plan.hasUntil && plan.until.Kind == recordio.FromOffset && e.Offset >= plan.until.Value {
+			if plan.hasUntil && plan.until.Kind == logpos.FromOffset && e.Offset >= plan.until.Value {
 				return r.out.Flush()
 			}
 			done, err := r.printRecord(r.record(e.Shard, e.Offset, e.Value, e.Time))
 			if err != nil {
 				return err
 			}
-			if done || plan.hasUntil && plan.until.Kind == recordio.FromOffset && e.Offset == plan.until.Value-1 {
+			if done || plan.hasUntil && plan.until.Kind == logpos.FromOffset && e.Offset == plan.until.Value-1 {
 				return r.out.Flush()
 			}
 		}
@@ -352,15 +353,15 @@ func (r *subscriber) offsetRange(ctx context.Context, plan subPlan, shard uint32
 	if err != nil {
 		return 0, 0, err
 	}
-	resolve := func(p recordio.Position) (int64, error) {
+	resolve := func(p logpos.Position) (int64, error) {
 		switch p.Kind {
-		case recordio.FromEarliest:
+		case logpos.FromEarliest:
 			return b.Start, nil
-		case recordio.FromOffset:
+		case logpos.FromOffset:
 			return p.Value, nil // checked against the end offset below
-		case recordio.FromLast:
+		case logpos.FromLast:
 			return max(b.Start, b.End-p.Value), nil
-		case recordio.FromTime:
+		case logpos.FromTime:
 			offset, err := r.OffsetForTime(ctx, r.stream, shard, time.UnixMilli(p.Value))
 			if err != nil {
 				return 0, r.WrapError(ctx, "look up offsets by time in "+r.stream.String(), err)
@@ -368,14 +369,14 @@ func (r *subscriber) offsetRange(ctx context.Context, plan subPlan, shard uint32
 			if offset != client.NoOffset {
 				return offset, nil
 			}
-		case recordio.FromLatest:
+		case logpos.FromLatest:
 		}
 		return b.End, nil
 	}
 	if from, err = resolve(plan.from); err != nil {
 		return 0, 0, err
 	}
-	if plan.from.Kind == recordio.FromOffset && from > b.End {
+	if plan.from.Kind == logpos.FromOffset && from > b.End {
 		return 0, 0, cli.RejectedErrorf("read %s: shard %d: offset %d is past the end: start at the end offset, %d, "+
 			"or use --from latest",
 			r.stream, shard, from, b.End)

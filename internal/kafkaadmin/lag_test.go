@@ -1,4 +1,4 @@
-package kafkacmd
+package kafkaadmin
 
 import (
 	"testing"
@@ -9,7 +9,7 @@ func TestFormatRanges(t *testing.T) {
 		in   []int32
 		want string
 	}{{nil, ""}, {[]int32{3}, "3"}, {[]int32{0, 1}, "0-1"}, {[]int32{0, 1, 2, 5, 7, 8}, "0-2,5,7-8"}} {
-		if got := formatRanges(tt.in); got != tt.want {
+		if got := FormatRanges(tt.in); got != tt.want {
 			t.Errorf("%v: got %q, want %q", tt.in, got, tt.want)
 		}
 	}

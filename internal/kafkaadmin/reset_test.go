@@ -1,4 +1,4 @@
-package kafkacmd
+package kafkaadmin
 
 import (
 	"testing"

@@ -1,4 +1,4 @@
-package kafkacmd
+package kafkaadmin
 
 import (
 	"errors"
@@ -6,13 +6,41 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
-
-	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 )
 
-// kafkaError converts an error from the Kafka operation op into a user-facing error with a hint and an exit status.
+// Errors that this package detects itself match one of these. Errors from a broker match a *kerr.Error.
+var (
+	ErrNotFound = errors.New("not found")
+	ErrRejected = errors.New("rejected")
+)
+
+// messageError replaces the message of its cause.
+type messageError struct {
+	text  string
+	cause error
+}
+
+func (e *messageError) Error() string { return e.text }
+func (e *messageError) Unwrap() error { return e.cause }
+
+func notFoundf(format string, args ...any) error {
+	return &messageError{fmt.Sprintf(format, args...), ErrNotFound}
+}
+
+func rejectedf(format string, args ...any) error {
+	return &messageError{fmt.Sprintf(format, args...), ErrRejected}
+}
+
+func plural(n int) string {
+	if n == 1 {
+		return ""
+	}
+	return "s"
+}
+
+// Wrap converts an error from the Kafka operation op into a user-facing error with a hint.
 // message is the broker's error message, if any. It returns nil if err is nil.
-func kafkaError(op string, err error, message string) error {
+func Wrap(op string, err error, message string) error {
 	if err == nil {
 		return nil
 	}
@@ -33,7 +61,7 @@ func kafkaError(op string, err error, message string) error {
 	if hint := kafkaHint(err); hint != "" {
 		text += ": " + hint
 	}
-	return cli.WithMessage(cli.ExitStatusOf(err), err, op+": "+text)
+	return &messageError{op + ": " + text, err}
 }
 
 // kafkaHint returns a suggested fix for common Kafka errors, or "" if there is none.
