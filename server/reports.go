@@ -29,12 +29,13 @@ func (n *Node) serveReports() {
 func (n *Node) ownReport() api.NodeReport {
 	leadership, _ := n.controller.Leadership()
 	r := api.NodeReport{
-		Node: ids.NodeID(n.config.NodeID), Responding: true,
+		Node: ids.NodeID(n.config.NodeID), Responding: true, Version: Version,
 		Controller: n.config.HasRole(config.RoleController), ControllerLeader: leadership.Local,
 	}
 	if n.broker == nil {
 		return r
 	}
+	r.HeartbeatAge = n.fleet.options.Metrics.HeartbeatAge()
 	self, _ := n.controller.Image().NodeByID(r.Node)
 	for _, f := range n.broker.Faults() {
 		r.Faults = append(r.Faults, api.ReplicaReport{Shard: f.Shard, Broker: self.Broker, Problem: f.Fault.String()})

@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/controller/api/apitypes"
@@ -16,6 +17,8 @@ type NodeReport struct {
 	Responding       bool // if false, only Node and Controller are set
 	Controller       bool
 	ControllerLeader bool
+	Version          string
+	HeartbeatAge     time.Duration   // 0 if the node has sent none
 	Faults           []ReplicaReport // storage faults
 	Replicas         []ReplicaReport // the node's own replicas, and their followers, that lag or have a problem
 }
@@ -200,6 +203,10 @@ func (h *healthView) nodes() (out []apitypes.NodeHealth) {
 	for _, r := range h.reports {
 		row := apitypes.NodeHealth{
 			NodeID: string(r.Node), Roles: []string{}, Responding: r.Responding, ControllerLeader: r.ControllerLeader,
+			Version: r.Version,
+		}
+		if r.HeartbeatAge > 0 {
+			row.HeartbeatAgeMillis = new(r.HeartbeatAge.Milliseconds())
 		}
 		if n, isBroker := h.image.NodeByID(r.Node); isBroker {
 			load := h.image.Load(n.Broker)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
@@ -13,7 +14,10 @@ func TestReplicationUsesNodeReports(t *testing.T) {
 	r := newFixtureWithDownNode(t, func(o *Options) {
 		o.Reports = func(context.Context) []NodeReport {
 			lag := ReplicaReport{Shard: ids.ShardID{Topic: ids.TopicID{3}}, Broker: 2, Lag: 7}
-			return []NodeReport{{Node: "node-1", Responding: true, Replicas: []ReplicaReport{lag}}, {Node: "node-2"}}
+			return []NodeReport{
+				{Node: "node-1", Responding: true, Version: "v1", HeartbeatAge: time.Second, Replicas: []ReplicaReport{lag}},
+				{Node: "node-2"},
+			}
 		}
 	})
 	r.propose(cluster.RegisterNode{ID: "node-2"}) // live according to the metadata
@@ -22,6 +26,10 @@ func TestReplicationUsesNodeReports(t *testing.T) {
 	if len(items) != 2 || items[0].(map[string]any)["offline"] != "leader_unreachable" ||
 		nodes[1].(map[string]any)["lag_records"] != 7.0 {
 		t.Errorf("got %s", res)
+	}
+	up, down := nodes[0].(map[string]any), nodes[1].(map[string]any)
+	if up["version"] != "v1" || up["heartbeat_age_ms"] != 1000.0 || down["heartbeat_age_ms"] != nil {
+		t.Errorf("got nodes %v", nodes)
 	}
 }
 

@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
@@ -61,15 +62,16 @@ func NewMetrics(reg prometheus.Registerer, image func() *cluster.Image) *Metrics
 	f.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "felix_broker_heartbeat_age_seconds",
 		Help: "Time since this node sent its last accepted heartbeat, or 0 if there was none.",
-	}, m.heartbeatAge)
+	}, func() float64 { return m.HeartbeatAge().Seconds() })
 	reg.MustRegister(prometheus.CollectorFunc(func(ch chan<- prometheus.Metric) { collectHealth(image(), ch) }))
 	return m
 }
 
-func (m *Metrics) heartbeatAge() float64 {
+// HeartbeatAge returns the time since this node sent its last accepted heartbeat, or 0 if there was none.
+func (m *Metrics) HeartbeatAge() time.Duration {
 	if l := m.lease.Load(); l != nil {
 		if g := l.grant.Load(); g != nil {
-			return g.sent.elapsed().Seconds()
+			return g.sent.elapsed()
 		}
 	}
 	return 0

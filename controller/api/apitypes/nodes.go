@@ -70,4 +70,7 @@ type NodeHealth struct {
 	Leaders          int      `json:"leaders"`
 	Replicas         int      `json:"replicas"`
 	LagRecords       int64    `json:"lag_records" jsonschema_description:"Total lag of the node's follower replicas."`
+
+	Version            string `json:"version,omitempty" jsonschema_description:"The node's release. Omitted if it did not respond."`
+	HeartbeatAgeMillis *int64 `json:"heartbeat_age_ms,omitempty" jsonschema_description:"Time since the broker sent its last accepted heartbeat. Omitted if it did not respond or is standalone."`
 }
