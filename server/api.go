@@ -62,6 +62,10 @@ func (n *Node) serveAPI(l apiListeners, now func() time.Time) error {
 	if bootstrapTLS != nil {
 		n.watchCert(bootstrapTLS, c.BootstrapCertFile, c.BootstrapKeyFile, n.metrics.certificate.WithoutExpiry(), now)
 	}
+	web, err := n.openConsole(now)
+	if err != nil {
+		return fmt.Errorf("create the console: %w", err)
+	}
 	var developer string
 	if n.config.Development {
 		developer = auth.DeveloperPrincipal
@@ -76,7 +80,7 @@ func (n *Node) serveAPI(l apiListeners, now func() time.Time) error {
 		Usage:                    n.tenantUsage,
 		MoveLimits:               n.config.Cluster.MoveLimits, Lost: n.fleet.mover.Lost,
 
-		Queues:       queueLister{n},
+		Queues: queueLister{n}, Console: web,
 		ReadyTimeout: c.ReadyTimeout, ReadyCache: c.ReadyCache,
 		Access: n.access, Audit: n.audit,
 		Providers: idp.Options{
@@ -126,6 +130,7 @@ func (n *Node) drainAPI(ctx context.Context, timeout time.Duration) error {
 	if n.api == nil {
 		return nil
 	}
+	n.closeConsole()
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errDrainDeadline)
 	defer cancel()
 	err := n.api.Close(ctx)

@@ -38,6 +38,7 @@ import (
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/config"
+	"github.com/felixlog/felix/server/internal/console"
 	"github.com/felixlog/felix/server/internal/datadir"
 	"github.com/felixlog/felix/server/internal/devmode"
 	"github.com/felixlog/felix/server/internal/recovery"
@@ -69,6 +70,7 @@ type Node struct {
 	native     *felixproto.Server  // nil if disabled
 	groups     *groups.Coordinator // nil if the Kafka listener is disabled
 	api        *api.Server         // nil if the API and bootstrap listeners are disabled
+	console    *console.Console    // nil if it or the API listener is disabled
 	txns       *txn.Service        // nil without the broker role
 	stopTxns   func()              // stops the orphan check and the peer service
 	verifiers  verifiers
@@ -89,6 +91,7 @@ type Node struct {
 	membership     datadir.Membership // zero on a standalone node
 	addrs          Addresses
 	kafkaListeners []kafkaListener
+	consoleKafka   *pipeListener // nil if the Kafka listener is disabled
 
 	// failed receives the error of each listener that stops unexpectedly. It has one slot per listener.
 	failed chan error
@@ -170,6 +173,7 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) error {
 	n.serveUsage(ctx)
 	n.serveQueueListings()
 	n.serveBackups()
+	n.serveConsolePeers()
 	if fresh && n.peers == nil { // a member has claimed the directory in recordCluster
 		err := datadir.Claim(n.config.DataDir, n.config.NodeID, n.config.Kafka.DefaultNamespace, n.membership)
 		if err != nil {

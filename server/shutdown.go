@@ -220,6 +220,7 @@ func (n *Node) Abort() {
 func (n *Node) closeFrontEnds(ctx context.Context) (failed error) {
 	n.stopDevMode()
 	n.closeGroups(ctx)
+	n.closeConsole()
 	if n.api != nil {
 		failed = n.api.Close(ctx)
 	}

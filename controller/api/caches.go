@@ -27,10 +27,7 @@ func (c *call) authorizeCache(namespace, cache string) error {
 
 func listCaches(c *call) (response, error) {
 	tenant, namespace := c.params["tenant"], c.params["namespace"]
-	err := c.authorizeAny(auth.CacheManage,
-		"at least one cache in namespace "+truncate(namespace), func(o auth.Object) bool {
-			return o.Namespace == auth.Any || o.Namespace == namespace
-		})
+	selects, err := c.parseSelection(auth.CacheManage, "cache", c.mayUseCache)
 	if err != nil {
 		return response{}, err
 	}
@@ -46,7 +43,7 @@ func listCaches(c *call) (response, error) {
 		after = p.after[0]
 	}
 	allowed := filter(c.image.CachesAfter(tenant, namespace, after), func(k *cluster.Cache) bool {
-		return c.identity.Grants.AllowedCache(auth.CacheManage, tenant, namespace, k.Name)
+		return selects(k.Name, c.identity.Grants.AllowedCache(auth.CacheManage, tenant, namespace, k.Name))
 	})
 	return ok(paginate(p, allowed, func(k *cluster.Cache) []string { return []string{k.Name} },
 		func(k *cluster.Cache) any { return cacheOf(k) })), nil
@@ -60,12 +57,25 @@ func (c *call) cache() (*cluster.Cache, error) {
 	}
 	k := c.image.Cache(c.params["tenant"], namespace, name)
 	if k == nil {
-		return nil, notFound("cache %s does not exist in namespace %s", truncate(name), truncate(namespace))
+		return nil, cacheNotFound(namespace, name)
 	}
 	return k, nil
 }
 
+func cacheNotFound(namespace, name string) error {
+	return notFound("cache %s does not exist in namespace %s", truncate(name), truncate(namespace))
+}
+
 func getCache(c *call) (response, error) {
+	namespace, name := c.params["namespace"], c.params["cache"]
+	if visible, err := c.wantsVisible(); err != nil {
+		return response{}, err
+	} else if visible && c.mayUseCache(name) {
+		if k := c.image.Cache(c.params["tenant"], namespace, name); k != nil {
+			return ok(cacheOf(k)), nil
+		}
+		return response{}, cacheNotFound(namespace, name)
+	}
 	k, err := c.cache()
 	if err != nil {
 		return response{}, err

@@ -16,8 +16,11 @@ func namespaceOf(n *cluster.Namespace) any {
 
 func listNamespaces(c *call) (response, error) {
 	tenant := c.params["tenant"]
-	err := c.authorizeAny(auth.NamespaceManage,
-		"at least one namespace in tenant "+tenant, func(auth.Object) bool { return true })
+	visible, err := c.wantsVisible()
+	if err == nil && !visible {
+		err = c.authorizeAny(auth.NamespaceManage,
+			"at least one namespace in tenant "+tenant, func(auth.Object) bool { return true })
+	}
 	if err != nil {
 		return response{}, err
 	}
@@ -27,7 +30,8 @@ func listNamespaces(c *call) (response, error) {
 	}
 	all := itemsAfter(c.image.Namespaces(tenant), p, func(n *cluster.Namespace) string { return n.Name })
 	allowed := filter(all, func(n *cluster.Namespace) bool {
-		return c.identity.Grants.AllowedNamespace(auth.NamespaceManage, tenant, n.Name)
+		return c.identity.Grants.AllowedNamespace(auth.NamespaceManage, tenant, n.Name) ||
+			visible && c.mayUseNamespace(n.Name)
 	})
 	return ok(paginate(p, allowed, func(n *cluster.Namespace) []string { return []string{n.Name} }, namespaceOf)), nil
 }

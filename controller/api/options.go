@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"net/http"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -72,6 +73,8 @@ type Options struct {
 	Lost func() []ids.BrokerID
 	// Backup provides the data for backups. It is optional.
 	Backup backup.Source
+	// Console serves the paths "/" and "/console/..." on the API listener. It is optional.
+	Console http.Handler
 	// Bootstrap configures ServeBootstrap.
 	Bootstrap BootstrapOptions
 

@@ -80,6 +80,7 @@ func New(opts Options) (*Server, error) {
 		workerSlots:  make(chan struct{}, maxWorkers),
 	}
 	s.httpAPI = s.newHTTP(s.api)
+	s.httpAPI.Handler = s
 	s.httpBootstrap = s.newHTTP(s.bootstrap)
 	for h, conf := range map[*http.Server]*tls.Config{s.httpAPI: opts.TLS, s.httpBootstrap: opts.Bootstrap.TLS} {
 		if conf != nil {
@@ -108,6 +109,16 @@ func (s *Server) newHTTP(t *router) *http.Server {
 		MaxHeaderBytes: maxHeaderBytes, Protocols: protocols, DisableGeneralOptionsHandler: true,
 		ErrorLog: zap.NewStdLog(s.logger.WithOptions(zap.IncreaseLevel(zap.ErrorLevel))),
 	}
+}
+
+// ServeHTTP handles one request to the API listener.
+func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	first, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
+	if s.opts.Console != nil && (r.URL.Path == "/" || first == "console") {
+		s.opts.Console.ServeHTTP(w, r)
+		return
+	}
+	s.serve(s.api, w, r)
 }
 
 // Serve serves the API on ln, using TLS if configured. It returns ErrServerClosed after Close.

@@ -57,10 +57,7 @@ func isUserStream(t *cluster.Topic) bool { return t != nil && !t.Internal }
 
 func listStreams(c *call) (response, error) {
 	tenant, namespace := c.params["tenant"], c.params["namespace"]
-	err := c.authorizeAny(auth.StreamManage,
-		"at least one stream in namespace "+truncate(namespace), func(o auth.Object) bool {
-			return o.Namespace == auth.Any || o.Namespace == namespace
-		})
+	selects, err := c.parseSelection(auth.StreamManage, "stream", c.mayUseStream)
 	if err != nil {
 		return response{}, err
 	}
@@ -72,7 +69,7 @@ func listStreams(c *call) (response, error) {
 		return response{}, notFound("namespace %s does not exist", truncate(namespace))
 	}
 	allowed := filter(streamsAfter(c.image, tenant, namespace, p), func(t *cluster.Topic) bool {
-		return isUserStream(t) && c.identity.Grants.Allowed(auth.StreamManage, tenant, namespace, t.Name)
+		return isUserStream(t) && selects(t.Name, c.identity.Grants.Allowed(auth.StreamManage, tenant, namespace, t.Name))
 	})
 	return ok(paginate(p, allowed, func(t *cluster.Topic) []string { return []string{t.Name} },
 		func(t *cluster.Topic) any { return streamOf(t) })), nil
@@ -116,6 +113,15 @@ func streamNotFound(namespace, name string) error {
 }
 
 func getStream(c *call) (response, error) {
+	namespace, name := c.params["namespace"], c.params["stream"]
+	if visible, err := c.wantsVisible(); err != nil {
+		return response{}, err
+	} else if visible && c.mayUseStream(name) {
+		if t := c.image.Topic(c.params["tenant"], namespace, name); isUserStream(t) {
+			return ok(streamOf(t)), nil
+		}
+		return response{}, streamNotFound(namespace, name)
+	}
 	t, err := c.stream()
 	if err != nil {
 		return response{}, err

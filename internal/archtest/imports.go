@@ -19,8 +19,11 @@ var allowedImports = map[string][]string{
 	"server": {
 		"kafkaproto", "felixproto", "broker", "groups", "cache", "log", "log/recordbatch", "controller", "auth",
 		"client", // server/servertest returns a client configuration
-		"controller/api/apitypes", "internal/cluster",
+		"controller/api/apitypes", "internal/cluster", "server/internal/console",
 	},
+	// The console is a client of the front ends, so it cannot bypass their authorization.
+	"server/internal/console": {"client", "auth", "controller/api/apitypes"},
+
 	"kafkaproto": {"broker", "groups", "log/recordbatch", "auth", "internal/cluster"},
 	"felixproto": {"broker", "groups", "cache", "log/recordbatch", "auth", "felixproto/wire", "internal/cluster"},
 	"broker":     {"replica", "log", "log/recordbatch", "auth", "internal/cluster"},
@@ -44,9 +47,9 @@ var allowedImports = map[string][]string{
 // restrictedModules confines third-party modules to the listed directories, so that their types do not spread into
 // internal APIs.
 var restrictedModules = map[string][]string{
-	"github.com/twmb/franz-go/pkg/kmsg": {"kafkaproto"},
-	"github.com/twmb/franz-go/pkg/kgo":  {"cmd/felixctl", "internal/kafkaadmin"},
-	"github.com/twmb/franz-go/pkg/kadm": {"cmd/felixctl", "internal/kafkaadmin"},
+	"github.com/twmb/franz-go/pkg/kmsg": {"kafkaproto", "server/internal/console"},
+	"github.com/twmb/franz-go/pkg/kgo":  {"cmd/felixctl", "internal/kafkaadmin", "server/internal/console"},
+	"github.com/twmb/franz-go/pkg/kadm": {"cmd/felixctl", "internal/kafkaadmin", "server/internal/console"},
 	"github.com/quic-go/quic-go":        {"felixproto", "client"},
 	"github.com/hashicorp/raft":         {"controller/raftstore"},
 	"github.com/minio/minio-go":         {"internal/backup/objectstore"},

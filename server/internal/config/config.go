@@ -34,6 +34,7 @@ type Config struct {
 	TLS      TLSConfig
 	Admin    AdminConfig
 	API      APIConfig
+	Console  ConsoleConfig
 	Quotas   broker.PublishQuotas
 	Storage  StorageConfig
 	Cluster  ClusterConfig

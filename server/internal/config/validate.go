@@ -43,6 +43,7 @@ func (l *Loaded) validate() error {
 	}
 	errs = append(errs, l.validateTLS()...)
 	errs = append(errs, c.API.validate(c.AllowInsecure)...)
+	errs = append(errs, c.Console.validate()...)
 	errs = append(errs, c.validateAdmin()...)
 	errs = append(errs, l.validateNames()...)
 	errs = append(errs, l.validatePorts()...)

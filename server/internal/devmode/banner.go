@@ -3,6 +3,7 @@ package devmode
 import (
 	"fmt"
 	"io"
+	"os"
 	"strings"
 
 	"github.com/felixlog/felix/server/internal/certs"
@@ -28,7 +29,7 @@ func PrintBanner(w io.Writer, version string, a Addresses, c *config.Config, lin
 	if a.API != "" {
 		line("    API       http://%s   (token %s)", config.Dialable(a.API), files.APIToken())
 	}
-	line("    metrics   %s\n\n  Try it in another terminal:", metrics)
+	line("    metrics   %s\n\n%s  Try it in another terminal:", metrics, ConsoleLines(c))
 	if a.Kafka != "" {
 		line("    echo hello | kcat -b %[1]s -P -t greetings\n    kcat -b %[1]s -C -t greetings -e\n    "+
 			"bin/felixctl topic list%[2]s", a.Kafka, brokersFlag(a.Kafka))
@@ -39,6 +40,15 @@ func PrintBanner(w io.Writer, version string, a Addresses, c *config.Config, lin
 	}
 	line("\n  Press Ctrl-C to shut down gracefully.\n")
 	_, _ = io.WriteString(w, b.String()) // the banner is best effort
+}
+
+// ConsoleLines returns the banner's paragraph with a node's sign-in link, or "" if the node has no console.
+func ConsoleLines(c *config.Config) string {
+	link, err := os.ReadFile(Files{c.LocalDevDir()}.ConsoleLink())
+	if err != nil || !c.Console.Enabled || c.APIListen == "" {
+		return ""
+	}
+	return "  Open the console with this single-use link:\n    " + string(link) + "\n"
 }
 
 // brokersFlag returns the felixctl flag for a Kafka address, or "" for the default address.

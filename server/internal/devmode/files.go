@@ -31,6 +31,9 @@ func (d Files) Token() string { return filepath.Join(d.Dir, "token") }
 // APIToken returns the path of the token for the control-plane API.
 func (d Files) APIToken() string { return filepath.Join(d.Dir, "api-token") }
 
+// ConsoleLink returns the path of the file with the console's next single-use sign-in link.
+func (d Files) ConsoleLink() string { return filepath.Join(d.Dir, "console-link") }
+
 // FelixctlConfig returns the path of the generated felixctl configuration.
 func (d Files) FelixctlConfig() string { return filepath.Join(d.Dir, "felixctl.toml") }
 

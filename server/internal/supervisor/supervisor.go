@@ -122,7 +122,12 @@ func (s *supervisor) announce() error {
 		return err
 	}
 	s.linked = devlink.Create(s.Environ, addrs[0].API, devmode.Files{Dir: s.Cluster.DevDir()}.FelixctlConfig())
-	s.printBanner()
+	// The banner suggests killing the first node, so it links to the console of the last one.
+	last, err := config.Load(config.Sources{ConfigFile: s.running[len(s.running)-1].Config, Environ: s.Environ})
+	if err != nil {
+		return err
+	}
+	s.printBanner(devmode.ConsoleLines(&last.Config))
 	if s.ReadyFile == "" {
 		return nil
 	}
@@ -133,7 +138,7 @@ func (s *supervisor) announce() error {
 	return datadir.WriteFileNoSync(s.ReadyFile, append(text, '\n'), 0o644)
 }
 
-func (s *supervisor) printBanner() {
+func (s *supervisor) printBanner(console string) {
 	var table strings.Builder
 	w := tabwriter.NewWriter(&table, 0, 0, 3, ' ', 0)
 	_, _ = fmt.Fprintln(w, "    NODE\tPID\tKAFKA\tNATIVE\tAPI\tMETRICS")
@@ -145,7 +150,7 @@ func (s *supervisor) printBanner() {
   A Felix cluster is running in development mode with its data in %s.
 
 %s
-  Try it in another terminal:
+%s  Try it in another terminal:
 %s    bin/felixctl topic create orders --partitions 3
     echo hello | bin/felixctl produce orders
     kill -9 %d
@@ -154,7 +159,7 @@ func (s *supervisor) printBanner() {
 
   Press Ctrl-C to stop all nodes.
 
-`, s.Cluster.Dir, &table, devmode.Files{Dir: s.Cluster.DevDir()}.ExportLine(s.linked), s.running[0].PID)
+`, s.Cluster.Dir, &table, console, devmode.Files{Dir: s.Cluster.DevDir()}.ExportLine(s.linked), s.running[0].PID)
 }
 
 // stop stops the running nodes and waits for them.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/controller/api/apitypes"
+	"github.com/felixlog/felix/internal/units"
 )
 
 // parseShard converts the arguments TENANT NAMESPACE NAME SHARD.
@@ -126,7 +127,7 @@ func (a *app) placementThrottleCommand() *cobra.Command {
 		Use: "throttle RATE", Short: "Limit the bytes per second that each broker copies to new replicas",
 		Args: cli.ExactArgs(1), Example: "  felixctl placement throttle 50MiB\n  felixctl placement throttle default",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
-			rate, err := parseLimit("rate", args[0], byteUnits)
+			rate, err := parseLimit("rate", args[0], units.Bytes)
 			if err != nil {
 				return cli.UsageErrorf("invalid rate %q: must be a size such as 50MiB, or default", args[0])
 			}

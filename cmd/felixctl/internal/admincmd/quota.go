@@ -9,6 +9,7 @@ import (
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/controller/api/apitypes"
+	"github.com/felixlog/felix/internal/units"
 )
 
 func (a *app) quotaCommand() *cobra.Command {
@@ -79,22 +80,22 @@ func (a *app) quotaSetCommand() *cobra.Command {
 		ValidArgsFunction: a.completeNamespaces(),
 	}
 	var limits apitypes.QuotaLimits
-	flag := func(limit **int64, name string, units []unit, usage string) {
+	flag := func(limit **int64, name string, accepted []units.Unit, usage string) {
 		cmd.Flags().Func(name, usage, func(s string) (err error) {
 			if s == "unlimited" {
 				*limit = new(int64)
-			} else if *limit, err = parseLimit(name, s, units); err != nil || *limit == nil {
+			} else if *limit, err = parseLimit(name, s, accepted); err != nil || *limit == nil {
 				return cli.UsageErrorf("expected \"unlimited\" or a positive integer (sizes accept units such as MB and GiB)")
 			}
 			return nil
 		})
 	}
-	count := []unit{{factor: 1}}
-	flag(&limits.PublishBytes, "publish-bytes", byteUnits, "published `bytes` per second on each node")
+	count := units.Count
+	flag(&limits.PublishBytes, "publish-bytes", units.Bytes, "published `bytes` per second on each node")
 	flag(&limits.PublishRecords, "publish-records", count, "published `records` per second on each node")
 	flag(&limits.Subscriptions, "subscriptions", count, "`number` of subscriptions and cache watches on each node")
-	flag(&limits.CacheBytes, "cache-bytes", byteUnits, "`bytes` of cache keys and values in the cluster")
-	flag(&limits.StorageBytes, "storage-bytes", byteUnits, "`bytes` of durable streams in the cluster, before replication")
+	flag(&limits.CacheBytes, "cache-bytes", units.Bytes, "`bytes` of cache keys and values in the cluster")
+	flag(&limits.StorageBytes, "storage-bytes", units.Bytes, "`bytes` of durable streams in the cluster, before replication")
 	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		if limits == (apitypes.QuotaLimits{}) {
 			return cli.UsageErrorf("nothing to change: specify a limit, such as --storage-bytes 10GiB")

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"net/http"
 	"strconv"
 	"strings"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/controller/api/apitypes"
+	"github.com/felixlog/felix/internal/units"
 )
 
 const routingModulo = "modulo"
@@ -144,49 +144,13 @@ func (f *streamFlags) registerMutable(cmd *cobra.Command, consistency, delivery 
 	deliveries.registerCompletion(cmd, "delivery")
 }
 
-// unit is a number suffix, such as "h" or "MiB", and its multiplier.
-type unit struct {
-	suffix string
-	factor int64
-}
-
-// Units accepted by the retention flags. A number without a suffix is in seconds or bytes.
-var (
-	secondUnits = []unit{{"", 1}, {"s", 1}, {"m", 60}, {"h", 3600}, {"d", 86400}, {"w", 604800}}
-	byteUnits   = []unit{
-		{"", 1},
-		{"B", 1},
-		{"kB", 1e3},
-		{"KB", 1e3},
-		{"MB", 1e6},
-		{"GB", 1e9},
-		{"TB", 1e12},
-		{"KiB", 1 << 10},
-		{"MiB", 1 << 20},
-		{"GiB", 1 << 30},
-		{"TiB", 1 << 40},
+// parseLimit parses the value of a flag with units.ParseLimit.
+func parseLimit(flag, s string, accepted []units.Unit) (*int64, error) {
+	n, err := units.ParseLimit(s, accepted)
+	if err != nil {
+		return nil, cli.UsageErrorf("invalid --%s %q: %w", flag, s, err)
 	}
-)
-
-// parseLimit parses a positive integer with an optional unit suffix. It returns nil for "" and "default".
-func parseLimit(flag, s string, units []unit) (*int64, error) {
-	if s == "" || s == "default" {
-		return nil, nil
-	}
-	suffix := strings.TrimLeft(s, "0123456789")
-	n, err := strconv.ParseInt(strings.TrimSuffix(s, suffix), 10, 64)
-	for _, u := range units {
-		if err == nil && u.suffix == suffix && n > 0 && n <= math.MaxInt64/u.factor {
-			n *= u.factor
-			return &n, nil
-		}
-	}
-	var parts []string
-	for _, u := range units[1:] {
-		parts = append(parts, u.suffix)
-	}
-	return nil, cli.UsageErrorf("invalid --%s %q: expected \"default\" or a positive integer with an "+
-		"optional unit (%s)", flag, s, strings.Join(parts, ", "))
+	return n, nil
 }
 
 func (a *app) streamCreateCommand() *cobra.Command {
@@ -306,10 +270,10 @@ func (f *streamFlags) newStream(name string) (s apitypes.Stream, err error) {
 			return s, err
 		}
 	}
-	if s.Retention.MaxAgeSeconds, err = parseLimit("retention-secs", f.retentionSecs, secondUnits); err != nil {
+	if s.Retention.MaxAgeSeconds, err = parseLimit("retention-secs", f.retentionSecs, units.Seconds); err != nil {
 		return s, err
 	}
-	s.Retention.MaxSizeBytes, err = parseLimit("retention-bytes", f.retentionBytes, byteUnits)
+	s.Retention.MaxSizeBytes, err = parseLimit("retention-bytes", f.retentionBytes, units.Bytes)
 	return s, err
 }
 

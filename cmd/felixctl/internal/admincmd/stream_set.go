@@ -9,6 +9,7 @@ import (
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/controller/api/apitypes"
+	"github.com/felixlog/felix/internal/units"
 )
 
 // FieldChange holds the old and new value of one field.
@@ -75,11 +76,11 @@ func (a *app) setStream(
 ) error {
 	patch := apitypes.StreamPatch{ReplicationFactor: factor.requested(cmd)}
 	changed := cmd.Flags().Changed
-	seconds, err := parseLimit("retention-secs", f.retentionSecs, secondUnits)
+	seconds, err := parseLimit("retention-secs", f.retentionSecs, units.Seconds)
 	if err != nil {
 		return err
 	}
-	bytes, err := parseLimit("retention-bytes", f.retentionBytes, byteUnits)
+	bytes, err := parseLimit("retention-bytes", f.retentionBytes, units.Bytes)
 	if err != nil {
 		return err
 	}

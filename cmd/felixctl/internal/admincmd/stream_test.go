@@ -2,6 +2,8 @@ package admincmd
 
 import (
 	"testing"
+
+	"github.com/felixlog/felix/internal/units"
 )
 
 func TestFormatSeconds(t *testing.T) {
@@ -15,29 +17,29 @@ func TestFormatSeconds(t *testing.T) {
 func TestParseLimit(t *testing.T) {
 	for _, tt := range []struct {
 		text  string
-		units []unit
+		units []units.Unit
 		want  int64 // 0 means an error is expected
 	}{
-		{"90", secondUnits, 90},
-		{"7d", secondUnits, 604800},
-		{"2w", secondUnits, 1209600},
-		{"1GiB", byteUnits, 1 << 30},
-		{"500MB", byteUnits, 500_000_000},
-		{"7d", byteUnits, 0},
-		{"0h", secondUnits, 0},
-		{"-1", secondUnits, 0},
-		{"d", secondUnits, 0},
-		{"1.5h", secondUnits, 0},
-		{"9223372036854775807", byteUnits, 9223372036854775807},
-		{"9223372036854775807w", secondUnits, 0},
-		{"92233720368547758070", byteUnits, 0},
+		{"90", units.Seconds, 90},
+		{"7d", units.Seconds, 604800},
+		{"2w", units.Seconds, 1209600},
+		{"1GiB", units.Bytes, 1 << 30},
+		{"500MB", units.Bytes, 500_000_000},
+		{"7d", units.Bytes, 0},
+		{"0h", units.Seconds, 0},
+		{"-1", units.Seconds, 0},
+		{"d", units.Seconds, 0},
+		{"1.5h", units.Seconds, 0},
+		{"9223372036854775807", units.Bytes, 9223372036854775807},
+		{"9223372036854775807w", units.Seconds, 0},
+		{"92233720368547758070", units.Bytes, 0},
 	} {
 		n, err := parseLimit("flag", tt.text, tt.units)
 		if (err != nil) != (tt.want == 0) || err == nil && *n != tt.want {
 			t.Errorf("%s: got %v, %v, want %d", tt.text, n, err, tt.want)
 		}
 	}
-	if n, err := parseLimit("flag", "default", byteUnits); n != nil || err != nil {
+	if n, err := parseLimit("flag", "default", units.Bytes); n != nil || err != nil {
 		t.Errorf("default: got %v, %v", n, err)
 	}
 }

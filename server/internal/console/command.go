@@ -1,0 +1,62 @@
+package console
+
+import (
+	"cmp"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// command is a felixctl command line. Its methods return a modified copy.
+type command struct{ name, args, flags []string }
+
+func felixctl(subcommand ...string) command { return command{name: subcommand} }
+
+// arg adds a positional argument, or a placeholder if the user has not entered it yet.
+func (c command) arg(value string) command {
+	c.args = append(slices.Clip(c.args), cmp.Or(value, "NAME"))
+	return c
+}
+
+// flag adds a flag with a value, unless the value is empty.
+func (c command) flag(name, value string) command {
+	if value != "" {
+		c.flags = append(slices.Clip(c.flags), "--"+name, value)
+	}
+	return c
+}
+
+// on adds a flag without a separate value, such as "yes" or "durable=false", if set is true.
+func (c command) on(name string, set bool) command {
+	if set {
+		c.flags = append(slices.Clip(c.flags), "--"+name)
+	}
+	return c
+}
+
+// scoped adds the request's namespace to c, unless it is felixctl's default.
+func (r *request) scoped(c command) command {
+	if r.namespace() == "default" {
+		return c
+	}
+	return c.flag("namespace", r.namespace())
+}
+
+// String returns the command line, quoted for a POSIX shell.
+func (c command) String() string {
+	if c.name == nil {
+		return ""
+	}
+	words := slices.Concat(c.name, c.args, c.flags)
+	if slices.ContainsFunc(c.args, func(arg string) bool { return strings.HasPrefix(arg, "-") }) {
+		words = slices.Concat(c.name, c.flags, []string{"--"}, c.args)
+	}
+	for i, w := range words {
+		if !plainWord.MatchString(w) {
+			words[i] = "'" + strings.ReplaceAll(w, "'", `'\''`) + "'"
+		}
+	}
+	return "felixctl " + strings.Join(words, " ")
+}
+
+var plainWord = regexp.MustCompile(`^[\w@%+:,./-][\w@%+=:,./-]*$`)

@@ -1,0 +1,119 @@
+package console
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"sync"
+	"time"
+)
+
+const (
+	eventStreamType = "text/event-stream"
+	maxEventStreams = 64 // per node
+	// heartbeatInterval is how often an event stream checks that the browser and the session still exist.
+	heartbeatInterval = time.Second
+)
+
+// eventStream sends HTML fragments as server-sent events. It is safe for concurrent use.
+type eventStream struct {
+	request *request
+	cancel  context.CancelFunc
+	wg      sync.WaitGroup
+
+	mu sync.Mutex // serializes writes
+}
+
+// event is the message that console.js receives.
+type event struct {
+	Mode   string `json:"mode"` // replace, prepend, append, done or error
+	Target string `json:"target,omitempty"`
+	HTML   string `json:"html,omitempty"`
+	Error  string `json:"error,omitempty"`
+}
+
+// events starts an event stream. If the handler then returns an error, the page shows it.
+func (r *request) events() (*eventStream, error) {
+	c := r.console
+	select {
+	case c.streams <- struct{}{}:
+	default:
+		c.metrics.rejected.WithLabelValues(rejectLimit).Inc()
+		return nil, unavailable("This node is running too many live views. Close one, or use another node.")
+	}
+	c.metrics.streams.Inc()
+	ctx, cancel := context.WithCancel(r.ctx)
+	s := &eventStream{request: r, cancel: cancel}
+	r.ctx, r.stream = ctx, s
+	r.writer.Header().Set("Content-Type", eventStreamType)
+	r.writer.Header().Set("X-Accel-Buffering", "no") // for nginx
+	s.wg.Go(func() {
+		defer cancel()
+		for s.write(":\n\n") == nil && sleep(ctx, heartbeatInterval) == nil {
+			if _, err := r.session.current(); err != nil {
+				return
+			}
+		}
+	})
+	return s, nil
+}
+
+// send renders a template of the screen into the element with the ID target. mode is replace, prepend or append.
+func (s *eventStream) send(mode, target, template string, data any) error {
+	html, err := execute(s.request.screen.template, template, data)
+	if err != nil {
+		return err
+	}
+	return s.emit(event{Mode: mode, Target: target, HTML: html})
+}
+
+// done tells the browser that the stream is complete.
+func (s *eventStream) done() error { return s.emit(event{Mode: "done"}) }
+
+func (s *eventStream) emit(e event) error {
+	text, err := json.Marshal(e)
+	if err != nil {
+		return err
+	}
+	return s.write(fmt.Sprintf("data: %s\n\n", text))
+}
+
+func (s *eventStream) write(text string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	w := http.NewResponseController(s.request.writer)
+	if err := w.SetWriteDeadline(time.Now().Add(requestTimeout)); err != nil {
+		return err
+	}
+	if _, err := s.request.writer.Write([]byte(text)); err != nil {
+		return err
+	}
+	return w.Flush()
+}
+
+// close ends the stream, and reports err to the page.
+func (s *eventStream) close(err error) {
+	s.cancel()
+	s.wg.Wait()
+	if s.request.session.ctx.Err() != nil {
+		err = errSessionEnded
+	}
+	if err != nil {
+		_ = s.emit(event{Mode: "error", Error: messageOf(err)}) // the browser may have gone
+	}
+	<-s.request.console.streams
+	s.request.console.metrics.streams.Dec()
+}
+
+// sleep waits for d, or until ctx is done.
+func sleep(ctx context.Context, d time.Duration) error {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}

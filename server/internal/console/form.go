@@ -1,0 +1,126 @@
+package console
+
+import (
+	"cmp"
+	"errors"
+	"net/http"
+)
+
+// action handles one form.
+type action struct {
+	// command returns the equivalent felixctl command. It must accept an incomplete form.
+	command func(*request) command
+	// confirm returns the name that the user must type. It is nil unless the action is destructive.
+	confirm func(*request) string
+	run     func(*request) (outcome, error)
+}
+
+// outcome describes a successful action.
+type outcome struct {
+	message string
+	secret  string // shown once
+	next    string // the page to show; the default is the form's page
+}
+
+// flash is the message about an action on the page that follows it.
+type flash struct{ Message, Secret, Command string }
+
+// submit handles a form, or returns its command while the user is typing.
+func (r *request) submit() error {
+	if err := r.http.ParseForm(); err != nil {
+		return invalid("The form is malformed or larger than %s.", formatBytes(maxFormBytes))
+	}
+	a, ok := r.screen.actions[r.http.PostForm.Get("action")]
+	if !ok {
+		return invalid("This page has no such action.")
+	}
+	command := a.command(r).String()
+	if r.http.PostForm.Has("show_command") {
+		html, err := execute(r.screen.template, "command", command)
+		if err == nil {
+			r.writeHTML(http.StatusOK, html)
+		}
+		return err
+	}
+	if a.confirm != nil && r.value("confirm") != a.confirm(r) {
+		return r.show(invalid("Type %s to confirm.", a.confirm(r)))
+	}
+	restore := r.limitTime()
+	out, err := a.run(r)
+	restore()
+	if errors.Is(err, errSessionEnded) {
+		return err
+	} else if err != nil {
+		return r.show(err)
+	}
+	r.session.swapFlash(&flash{Message: out.message, Secret: out.secret, Command: command})
+	r.redirect(cmp.Or(out.next, r.http.URL.RequestURI()))
+	return nil
+}
+
+// form is the state of one form, for templates.
+type form struct {
+	Action string
+	Failed bool // the form was submitted and failed
+	Error  string
+	URL    string
+
+	Label, Text string // set by Submit and Confirm
+
+	request *request
+}
+
+// Form returns the form of the named action.
+func (v *view) Form(name string) form {
+	f := form{Action: name, URL: v.With(), request: v.request}
+	if v.failure != nil && v.request.http.PostForm.Get("action") == name {
+		f.Failed, f.Error, v.failureShown = true, messageOf(v.failure), true
+	}
+	return f
+}
+
+// Value returns the submitted value of a field if the form failed, and otherwise initial.
+func (f form) Value(name string, initial any) any {
+	if f.Failed {
+		return f.request.http.PostForm.Get(name)
+	}
+	return initial
+}
+
+// Checked is like Value for a checkbox.
+func (f form) Checked(name string, initial bool) bool {
+	if f.Failed {
+		return f.request.http.PostForm.Has(name)
+	}
+	return initial
+}
+
+// Options is like Value for a select element.
+func (f form) Options(name, initial string, choices ...string) []option {
+	return options(f.Value(name, initial).(string), choices)
+}
+
+// Command returns the action's felixctl command.
+func (f form) Command() string {
+	return f.request.screen.actions[f.Action].command(f.request).String()
+}
+
+// ConfirmName returns the name that the user must type, or "".
+func (f form) ConfirmName() string {
+	if confirm := f.request.screen.actions[f.Action].confirm; confirm != nil {
+		return confirm(f.request)
+	}
+	return ""
+}
+
+// Submit returns the argument of the "form-end" template.
+func (f form) Submit(label string) form {
+	f.Label = label
+	return f
+}
+
+// Confirm returns the argument of the "confirm" template.
+func (f form) Confirm(label, text string) form {
+	f.Label, f.Text = label, text
+	return f
+}

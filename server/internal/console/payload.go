@@ -1,0 +1,135 @@
+package console
+
+import (
+	"bytes"
+	"encoding/hex"
+	"encoding/json"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// previewBytes is how much of a key or value a list shows.
+const previewBytes = 2 << 10
+
+// Views of a payload.
+const (
+	viewJSON = "json"
+	viewText = "text"
+	viewHex  = "hex"
+)
+
+// payload is a key or value, prepared for display. It does not refer to the original bytes.
+type payload struct {
+	View      string // viewJSON, viewText or viewHex
+	Text      string
+	Tokens    []jsonToken // Text, split for syntax highlighting; only for viewJSON
+	Summary   string      // the start, on one line
+	Size      int
+	Null      bool
+	Truncated bool
+}
+
+// newPayload formats the first limit bytes of b. If view is empty, or b is not the JSON that it asks for, the content
+// decides the view.
+func newPayload(b []byte, view string, limit int) payload {
+	p := payload{View: view, Size: len(b), Null: b == nil, Truncated: len(b) > limit}
+	head := cutText(b, limit)
+	if view != viewText && view != viewHex {
+		p.View = detectView(head, p.Truncated)
+	}
+	const summaryBytes = 160
+	if p.View == viewHex {
+		head = b[:min(len(b), limit)]
+		p.Text, p.Summary = hex.Dump(head), hex.EncodeToString(head[:min(len(head), summaryBytes/2)])
+		return p
+	}
+	p.Text = strings.ToValidUTF8(string(head), "\uFFFD")
+	p.Summary = strings.Join(strings.Fields(string(cutText([]byte(p.Text), summaryBytes))), " ")
+	if p.View == viewJSON {
+		var indented bytes.Buffer
+		// Indentation grows quadratically with the nesting depth.
+		if nestingDepth(head) <= maxIndentDepth && json.Indent(&indented, head, "", "  ") == nil {
+			p.Text = indented.String()
+		}
+		p.Tokens = splitJSON(p.Text)
+	}
+	return p
+}
+
+// cutText returns at most limit bytes of b, without splitting a UTF-8 sequence.
+func cutText(b []byte, limit int) []byte {
+	if len(b) <= limit {
+		return b
+	}
+	end := limit
+	for end > max(0, limit-utf8.UTFMax) && !utf8.RuneStart(b[end]) {
+		end--
+	}
+	return b[:end]
+}
+
+func detectView(b []byte, truncated bool) string {
+	isControl := func(r rune) bool { return unicode.IsControl(r) && !unicode.IsSpace(r) }
+	switch trimmed := bytes.TrimSpace(b); {
+	case !utf8.Valid(b) || bytes.ContainsFunc(b, isControl):
+		return viewHex
+	case !truncated && len(trimmed) > 0 && (trimmed[0] == '{' || trimmed[0] == '[') && json.Valid(b):
+		return viewJSON
+	default:
+		return viewText
+	}
+}
+
+const maxIndentDepth = 24
+
+// nestingDepth returns the deepest nesting of a JSON text.
+func nestingDepth(b []byte) (deepest int) {
+	depth := 0
+	for _, t := range splitJSON(string(b)) {
+		if t.Class != "" {
+			continue
+		}
+		for _, c := range t.Text {
+			switch c {
+			case '{', '[':
+				depth++
+				deepest = max(deepest, depth)
+			case '}', ']':
+				depth--
+			}
+		}
+	}
+	return deepest
+}
+
+// jsonToken is a part of a JSON text. Class is key, string or literal, or empty for punctuation and white space.
+type jsonToken struct{ Class, Text string }
+
+// splitJSON splits a valid JSON text into tokens.
+func splitJSON(text string) (tokens []jsonToken) {
+	const punctuation = "{}[],: \t\r\n"
+	for text != "" {
+		t := jsonToken{}
+		end := len(text) - len(strings.TrimLeft(text, punctuation))
+		switch {
+		case end > 0:
+		case text[0] == '"':
+			for end = 1; text[end] != '"'; end++ {
+				if text[end] == '\\' {
+					end++
+				}
+			}
+			if end++; strings.HasPrefix(text[end:], ":") {
+				t.Class = "key"
+			} else {
+				t.Class = "string"
+			}
+		default:
+			t.Class, end = "literal", strings.IndexAny(text, punctuation) // a bracket ends the text
+		}
+		t.Text, text = text[:end], text[end:]
+		tokens = append(tokens, t)
+	}
+	return tokens
+}

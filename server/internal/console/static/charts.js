@@ -1,0 +1,85 @@
+// Time series charts. A data-chart element draws the values of the data-sample elements with the same name, which
+// arrive in live regions. The history is kept in the tab, so the server stores none.
+"use strict";
+
+const historySeconds = 300;
+const palette = ["#6e6ade", "#12a594", "#e5880c", "#d6409f", "#0090ff", "#8da315", "#e5484d", "#8b8d98"];
+const charts = new Map();
+
+function scaled(value, base, units) {
+  let i = 0;
+  for (; Math.abs(value) >= base && i < units.length - 1; i++) value /= base;
+  return Number(value.toPrecision(3)) + units[i];
+}
+
+const formats = {
+  count: (v) => scaled(v, 1000, ["", "k", "M", "G"]),
+  bytes: (v) => scaled(v, 1024, [" B", " KiB", " MiB", " GiB"]),
+  seconds: (v) => (v ? scaled(v * 1e6, 1000, [" µs", " ms", " s"]) : "0"),
+};
+
+const clock = (seconds) => new Date(seconds * 1000).toISOString().slice(11, 19);
+
+function createPlot(element, names) {
+  const format = formats[element.dataset.unit ?? "count"];
+  const style = getComputedStyle(element);
+  const axis = {
+    stroke: () => style.color, font: `11px ${style.fontFamily}`, ticks: { show: false },
+    grid: { stroke: () => style.borderTopColor, width: 1 },
+  };
+  // Without a cursor, the legend shows the latest values.
+  const legend = (text) => (plot, value, series, index) => {
+    if (index === null) value = plot.data[series].at(-1);
+    return value == null ? "–" : text(value);
+  };
+  return new uPlot({
+    width: element.clientWidth, height: 170, cursor: { y: false, drag: { x: false } },
+    scales: {
+      x: { range: (_, min, max) => [Math.min(min, max - 60), max] },
+      y: { range: (_, min, max) => [0, max > 0 ? max * 1.15 : element.dataset.unit === "seconds" ? 0.001 : 4] },
+    },
+    axes: [
+      { ...axis, size: 28, space: 90, grid: { show: false }, values: (_, ticks) => ticks.map(clock) },
+      { ...axis, size: 62, values: (_, ticks) => ticks.map(format) },
+    ],
+    series: [{ label: "UTC", value: legend(clock) }, ...names.map((label, i) => ({
+      label, value: legend(format), width: 1.75, points: { show: false },
+      stroke: palette[i % palette.length], fill: palette[i % palette.length] + "14",
+    }))],
+  }, [], element);
+}
+
+function drawChart(element, points) {
+  const names = [...new Set(points.flatMap((p) => Object.keys(p.values)))].sort();
+  let chart = charts.get(element);
+  if (chart?.names !== names.join()) {
+    chart?.plot.destroy();
+    chart = { names: names.join(), plot: createPlot(element, names) };
+    charts.set(element, chart);
+  }
+  chart.plot.setData([points.map((p) => p.time), ...names.map((name) => points.map((p) => p.values[name] ?? null))]);
+}
+
+function collectSamples(root) {
+  for (const sample of root.querySelectorAll("[data-sample]")) {
+    const element = document.querySelector(`[data-chart="${CSS.escape(sample.dataset.sample)}"]`);
+    if (!element) continue;
+    const key = `felix-chart ${location.pathname} ${sample.dataset.sample}`, time = Date.now() / 1000;
+    const points = JSON.parse(sessionStorage.getItem(key) ?? "[]").filter((p) => p.time > time - historySeconds);
+    if (time - points.at(-1)?.time > 20) points.push({ time: time - 1, values: {} }); // the page was not open
+    points.push({ time, values: JSON.parse(sample.dataset.values) ?? {} });
+    try {
+      sessionStorage.setItem(key, JSON.stringify(points));
+    } catch {
+      sessionStorage.clear(); // the quota is used up
+    }
+    drawChart(element, points);
+  }
+}
+
+function redrawCharts() {
+  charts.forEach(({ plot }, element) => plot.setSize({ width: element.clientWidth, height: plot.height }));
+}
+
+addEventListener("resize", redrawCharts);
+collectSamples(document);

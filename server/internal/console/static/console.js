@@ -1,0 +1,138 @@
+// Behaviour that templates select with data attributes.
+"use strict";
+
+const all = (selector) => document.querySelectorAll(selector);
+
+function on(type, selector, handle) {
+  document.addEventListener(type, (event) => {
+    const element = event.target.closest?.(selector);
+    if (element) handle(element, event);
+  });
+}
+
+// showProblem explains why the page is not updating. An empty message hides the notice.
+function showProblem(message) {
+  const notice = document.getElementById("offline");
+  notice.textContent = message;
+  notice.hidden = !message;
+}
+
+const unreachable = "The console's node is not responding, so this page is out of date. Retrying…";
+
+on("click", "[data-theme-toggle]", () => {
+  const root = document.documentElement;
+  const dark = root.dataset.theme === "system" ? matchMedia("(prefers-color-scheme: dark)").matches
+    : root.dataset.theme === "dark";
+  root.dataset.theme = dark ? "light" : "dark";
+  localStorage.setItem("felix-theme", root.dataset.theme);
+  redrawCharts();
+});
+
+on("click", "[data-copy]", async (button) => {
+  const source = button.previousElementSibling;
+  try {
+    await navigator.clipboard.writeText(source.textContent);
+    button.classList.add("copied");
+    setTimeout(() => button.classList.remove("copied"), 1000);
+  } catch {
+    getSelection().selectAllChildren(source); // the clipboard requires HTTPS or loopback
+  }
+});
+
+on("click", "[data-dialog]", (button) => document.getElementById(button.dataset.dialog).showModal());
+on("click", "[data-close]", (button) => button.closest("dialog").close());
+all("dialog[data-open]").forEach((dialog) => dialog.showModal());
+
+on("change", "[data-submit]", (field) => field.form.requestSubmit());
+
+// A link with data-fields carries a field of its form.
+on("click", "a[data-fields]", (link) => {
+  const url = new URL(link.href), name = link.dataset.fields;
+  url.searchParams.set(name, link.closest("form").elements[name].value);
+  link.href = url;
+});
+
+on("input", "[data-confirm]", (input) => {
+  const name = input.dataset.confirm;
+  input.setCustomValidity(input.value.trim() === name ? "" : `Type ${name} to confirm.`);
+});
+
+document.addEventListener("keydown", (event) => {
+  const search = document.querySelector("input[type=search]");
+  if (event.key === "/" && search && !event.target.closest("input, textarea, select")) {
+    event.preventDefault();
+    search.focus();
+  }
+});
+
+// A data-refresh element is fetched again from the page's URL. Morphing preserves focus, selection and open details.
+Idiomorph.defaults.callbacks.beforeAttributeUpdated = (name) => name !== "open";
+
+async function refresh(region) {
+  try {
+    const response = await fetch(region.dataset.url ?? location.href, {
+      headers: { "HX-Request": "true" }, signal: AbortSignal.timeout(15000),
+    });
+    if (response.headers.has("HX-Redirect")) return location.assign(response.headers.get("HX-Redirect"));
+    const text = await response.text();
+    if (!response.ok) return showProblem(`This page is out of date. ${text}`);
+    const next = new DOMParser().parseFromString(text, "text/html").getElementById(region.id);
+    if (!next) return location.assign(location.href);
+    Idiomorph.morph(region, next.innerHTML, { morphStyle: "innerHTML" });
+    showProblem("");
+    collectSamples(region);
+  } catch {
+    showProblem(unreachable);
+  }
+}
+
+all("[data-refresh]").forEach(async (region) => {
+  for (;;) {
+    await new Promise((resolve) => setTimeout(resolve, 1000 * region.dataset.refresh));
+    if (!document.hidden) await refresh(region);
+  }
+});
+
+// A data-events element receives HTML fragments as server-sent events. Its data-state is running, paused or done.
+function applyEvent({ mode, target, html }) {
+  const element = document.getElementById(target);
+  if (mode === "replace") {
+    Idiomorph.morph(element, html, { morphStyle: "innerHTML" });
+    return;
+  }
+  element.insertAdjacentHTML(mode === "prepend" ? "afterbegin" : "beforeend", html);
+  while (element.children.length > (element.dataset.keep ?? Infinity)) {
+    (mode === "prepend" ? element.lastElementChild : element.firstElementChild).remove();
+  }
+}
+
+all("[data-events]").forEach((element) => {
+  const button = document.querySelector("[data-pause]"), label = button?.textContent;
+  let source;
+  function stop(state) {
+    source.close();
+    element.dataset.state = state;
+    if (button) button.textContent = button.dataset.pause || "Resume";
+    if (button) button.hidden = state === "done";
+  }
+  function start() {
+    element.dataset.state = "running";
+    if (button) button.textContent = label;
+    // The server can provide a URL that continues the stream, in a data-resume attribute.
+    source = new EventSource(element.querySelector("[data-resume]")?.dataset.resume ?? element.dataset.events);
+    source.onopen = () => showProblem("");
+    source.onerror = () => {
+      stop("paused");
+      showProblem("The connection to the console's node was lost or rejected, so this view has stopped.");
+    };
+    source.onmessage = ({ data }) => {
+      const event = JSON.parse(data);
+      if (event.mode === "error") showProblem(event.error);
+      if (event.target) applyEvent(event);
+      else stop(event.mode === "done" ? "done" : "paused");
+    };
+  }
+  button?.addEventListener("click", () => (element.dataset.state === "running" ? stop("paused") : start()));
+  addEventListener("pagehide", () => element.dataset.state === "running" && stop("paused"));
+  start();
+});

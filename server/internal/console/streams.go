@@ -1,0 +1,146 @@
+package console
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/controller/api/apitypes"
+	"github.com/felixlog/felix/internal/units"
+)
+
+const (
+	pageSize = 50
+	// detailTimeout limits requests for optional details, so that a page still loads while a node is down.
+	detailTimeout = 2 * time.Second
+)
+
+func streamScreens() []screen {
+	return []screen{{
+		path: "/streams", section: "streams", template: "streams", load: listStreams,
+		actions: map[string]action{"create": {command: createStreamCommand, run: createStream}},
+	}}
+}
+
+type streamList struct {
+	Streams    []streamRow
+	NextCursor string
+	MayCreate  bool
+}
+
+type streamRow struct {
+	apitypes.Stream
+	Limits  string
+	Records int64 // -1 if unknown
+}
+
+func listStreams(r *request) (any, error) {
+	query := url.Values{"visible": {"true"}, "limit": {strconv.Itoa(pageSize)}, "search": {r.value("search")}}
+	if cursor := r.value("cursor"); cursor != "" {
+		query.Set("cursor", cursor)
+	}
+	var page apitypes.Page[apitypes.Stream]
+	err := r.get(r.namespacePath("streams")+"?"+query.Encode(), &page)
+	if err != nil && statusOf(err) != http.StatusForbidden { // the user may have access to another namespace
+		return nil, err
+	}
+	list := streamList{NextCursor: page.NextCursor}
+	list.MayCreate = slices.ContainsFunc(r.grants().Permissions(),
+		func(p auth.Permission) bool { return p.Action == auth.StreamManage })
+	counts := r.countRecords(page.Items)
+	for _, s := range page.Items {
+		list.Streams = append(list.Streams, streamRow{s, formatRetention(s.Retention), counts(s)})
+	}
+	return list, nil
+}
+
+// countRecords returns a function that reports the length of each stream's offset ranges, or -1.
+func (r *request) countRecords(streams []apitypes.Stream) func(apitypes.Stream) int64 {
+	var topics []string
+	for _, s := range streams {
+		topic := r.topic(s.Namespace, s.Stream)
+		if s.Durable && topic != "" && r.grants().Allowed(auth.StreamSubscribe, s.TenantID, s.Namespace, s.Stream) {
+			topics = append(topics, topic)
+		}
+	}
+	var starts, ends kadm.ListedOffsets
+	if admin, err := r.admin(); err == nil && len(topics) > 0 {
+		ctx, cancel := context.WithTimeout(r.ctx, detailTimeout)
+		defer cancel()
+		starts, _ = admin.ListStartOffsets(ctx, topics...) // the results can be partial
+		ends, _ = admin.ListEndOffsets(ctx, topics...)
+	}
+	return func(s apitypes.Stream) (total int64) {
+		for shard := range int32(s.Shards) { //nolint:gosec // the API limits the number of shards
+			start, hasStart := starts.Lookup(r.topic(s.Namespace, s.Stream), shard)
+			end, hasEnd := ends.Lookup(start.Topic, shard)
+			if !hasStart || !hasEnd || start.Err != nil || end.Err != nil {
+				return -1
+			}
+			total += end.Offset - start.Offset
+		}
+		return total
+	}
+}
+
+func formatRetention(r apitypes.Retention) string {
+	var limits []string
+	if r.MaxAgeSeconds != nil {
+		limits = append(limits, formatDuration(time.Duration(*r.MaxAgeSeconds)*time.Second))
+	}
+	if r.MaxSizeBytes != nil {
+		limits = append(limits, formatBytes(*r.MaxSizeBytes)+" per shard")
+	}
+	return strings.Join(limits, " or ")
+}
+
+func createStreamCommand(r *request) command {
+	return r.scoped(felixctl("stream", "create").arg(r.value("name")).
+		flag("shards", r.value("shards")).flag("replication", r.value("replicas")).
+		flag("consistency", strings.ToLower(r.value("consistency"))).
+		flag("retention-secs", r.value("max_age")).flag("retention-bytes", r.value("max_size")).
+		on("durable=false", r.value("ephemeral") != ""))
+}
+
+func createStream(r *request) (outcome, error) {
+	settings, err := parseStreamSettings(r)
+	if err != nil {
+		return outcome{}, err
+	}
+	shards, err := r.number("shards", 1)
+	if err != nil {
+		return outcome{}, err
+	}
+	name := r.value("name")
+	err = r.rest(http.MethodPost, r.namespacePath("streams"), apitypes.StreamRequest{
+		Stream: name, Shards: &shards, Durable: r.value("ephemeral") == "",
+		ReplicationFactor: settings.ReplicationFactor, Consistency: settings.Consistency, Retention: settings.Retention,
+	}, nil)
+	return outcome{message: "Created the stream " + name + ".", next: link("streams", r.namespace(), name)}, err
+}
+
+// parseStreamSettings parses the fields that can also be changed later.
+func parseStreamSettings(r *request) (p apitypes.StreamPatch, err error) {
+	p.Retention = new(apitypes.Retention)
+	if p.Retention.MaxAgeSeconds, err = units.ParseLimit(r.value("max_age"), units.Seconds); err != nil {
+		return p, invalid("Invalid maximum age: %s", err)
+	}
+	if p.Retention.MaxSizeBytes, err = units.ParseLimit(r.value("max_size"), units.Bytes); err != nil {
+		return p, invalid("Invalid maximum size: %s", err)
+	}
+	if consistency := r.value("consistency"); consistency != "" {
+		p.Consistency = &consistency
+	}
+	replicas, err := r.number("replicas", 0)
+	if r.value("replicas") != "" {
+		p.ReplicationFactor = &replicas
+	}
+	return p, err
+}
