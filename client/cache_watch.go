@@ -9,8 +9,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/quic-go/quic-go"
-
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
@@ -152,7 +151,7 @@ func (w *shardWatch) follow(ctx context.Context) error {
 	id, streams := cn.awaitEventStream()
 	w.request.SubscriptionID = wire.Some(id)
 	started, err := expect[*wire.CacheWatchStarted](cn.roundTrip(ctx, &w.request))
-	var q *quic.ReceiveStream
+	var q transport.ReceiveStream
 	if err == nil {
 		select {
 		case q = <-streams:

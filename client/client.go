@@ -55,6 +55,8 @@ type Client struct {
 	ctx    context.Context //nolint:containedctx // lifetime of all goroutines; canceled by Close
 	cancel context.CancelCauseFunc
 
+	preferTCPUntil atomic.Pointer[time.Time] // set when TransportAuto falls back
+
 	clustered atomic.Bool    // responses have named more than one node
 	wg        sync.WaitGroup // cache pipelines, background dials and discovery; incremented under mu
 

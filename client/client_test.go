@@ -181,6 +181,7 @@ func TestFailoverToLastLiveServer(t *testing.T) {
 	must(t, err)
 	for _, f := range fakes[:4] {
 		f.disconnect()
+		f.stopTCP()
 		_ = f.tr.Close()
 	}
 	_, err = p.Publish(ctx, client.Record{Value: []byte("b")})

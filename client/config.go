@@ -27,7 +27,7 @@ type Config struct {
 	Addrs []string
 	// Tenant is the tenant of the token. Default: "default".
 	Tenant string
-	// Token is called for every new QUIC stream, so tokens can be renewed while the client runs.
+	// Token is called for every new request stream, so tokens can be renewed while the client runs.
 	Token TokenSource
 
 	// CAFile (a PEM file) or RootCAs specifies the CAs that verify servers. Default: the system roots. A node in
@@ -39,6 +39,8 @@ type Config struct {
 	// Certificates are the client certificates for mutual TLS.
 	Certificates []tls.Certificate
 
+	// Transport selects QUIC or TCP. Default: TransportAuto.
+	Transport Transport
 	// Connections is the number of connections per server for publishes and requests. Shards are spread across them.
 	// Default: 1.
 	Connections int
@@ -46,12 +48,13 @@ type Config struct {
 	// 512.
 	SubscriptionsPerConnection int
 	// StreamWindowBytes is the flow control window for each subscribed shard. The connection window covers all of
-	// them, so an unread shard never blocks another. Default: 1 MiB.
+	// them, so an unread shard never blocks another. Over TCP it is the socket's receive buffer, which the operating
+	// system may limit. Default: 1 MiB.
 	StreamWindowBytes int
 	// MaxFrameBytes is the largest frame accepted from a server. Default and maximum: 16 MiB.
 	MaxFrameBytes int
 
-	// MTUDiscovery grows packets from 1,232 to at most 1,452 bytes, which saves CPU time. Enable it only on a network
+	// MTUDiscovery grows QUIC packets from 1,232 to at most 1,452 bytes, which saves CPU time. Enable it only on a network
 	// with a fixed MTU: if the path MTU shrinks, open connections stall.
 	MTUDiscovery bool
 	// IdleTimeout is the time without any packets after which a connection is considered lost. Default: 6 s.
@@ -74,6 +77,7 @@ type Config struct {
 func (c Config) withDefaults() Config {
 	c.Tenant = cmp.Or(c.Tenant, "default")
 	c.ServerName = cmp.Or(c.ServerName, "localhost")
+	c.Transport = cmp.Or(c.Transport, TransportAuto)
 	c.Connections = cmp.Or(c.Connections, 1)
 	c.SubscriptionsPerConnection = cmp.Or(c.SubscriptionsPerConnection, 64)
 	c.StreamWindowBytes = cmp.Or(c.StreamWindowBytes, 1<<20)
@@ -95,6 +99,8 @@ func (c *Config) validate() error {
 		return errors.New("felix: Config.Addrs is empty")
 	case c.Token == nil:
 		return errors.New("felix: Config.Token is not set")
+	case c.Transport != TransportAuto && c.Transport != TransportQUIC && c.Transport != TransportTCP:
+		return fmt.Errorf("felix: unknown transport %q: use auto, quic or tcp", c.Transport)
 	case c.CAFile != "" && c.RootCAs != nil:
 		return errors.New("felix: Config.CAFile and Config.RootCAs are mutually exclusive")
 	case c.Connections < 1 || c.StreamWindowBytes < 1<<12 || c.MaxFrameBytes < 1<<12 ||
@@ -144,7 +150,7 @@ func (c *Config) quicConfig() *quic.Config {
 // responseWindowBytes is the part of the connection's flow control window that is reserved for responses.
 const responseWindowBytes = 16 << 20
 
-// TokenSource provides access tokens. Token is called for every new QUIC stream, so it must be fast and safe for
+// TokenSource provides access tokens. Token is called for every new request stream, so it must be fast and safe for
 // concurrent use.
 type TokenSource interface {
 	Token(ctx context.Context) (string, error)

@@ -5,18 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/quic-go/quic-go"
-
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
-	"github.com/felixlog/felix/internal/udp"
 )
 
-// The frame flags and protocol features that every QUIC stream offers during authentication.
+// The frame flags and protocol features that every stream offers during authentication.
 const (
 	defaultFlags    = wire.KnownFlags &^ (wire.FlagPublisher | wire.FlagTimestamps)
 	defaultFeatures = wire.FeatureTopology | wire.FeatureRedirect | wire.FeatureStreamShards | wire.FeatureIdempotentProducer |
@@ -32,16 +29,14 @@ const noError = 0
 // helloTimeout limits the wait for the first frame of an event stream.
 const helloTimeout = 10 * time.Second
 
-// conn is a QUIC connection to one server. After an idle timeout it closes, and its users get a ConnectionError.
+// conn is a connection to one server. After an idle timeout it closes, and its users get a ConnectionError.
 type conn struct {
 	c    *Client
 	addr string
-	q    *quic.Conn
 	wg   sync.WaitGroup // monitor, acceptEventStreams and the goroutines it starts
 
-	transport *quic.Transport
-	socket    net.PacketConn
-	streams   streamPool // for queue requests
+	link
+	streams streamPool // for queue requests, and for all single requests over TCP
 
 	subscriptions atomic.Int32 // event streams that are open or being opened
 	silent        atomic.Bool  // no packet has arrived for silenceTimeout
@@ -50,20 +45,18 @@ type conn struct {
 	lanes [cacheLanes]cacheLane
 
 	mu      sync.Mutex
-	waiting map[uint64]chan *quic.ReceiveStream // guarded by mu: subscriptions awaiting their event stream
-	lastID  uint64                              // guarded by mu: last subscription ID
+	waiting map[uint64]chan transport.ReceiveStream // guarded by mu: subscriptions awaiting their event stream
+	lastID  uint64                                  // guarded by mu: last subscription ID
 }
 
-// dial opens a connection. Authentication happens later, on each QUIC stream.
+// dial opens a connection. Authentication happens later, on each stream.
 func (c *Client) dial(ctx context.Context, addr string) (*conn, error) {
 	caller := ctx
 	ctx, cancel := context.WithTimeoutCause(ctx, c.cfg.DialTimeout, errDialTimeout)
 	defer cancel()
-	cn := &conn{c: c, addr: addr, waiting: map[uint64]chan *quic.ReceiveStream{}}
-	if err := cn.open(ctx); err != nil {
-		if ctx.Err() != nil {
-			err = context.Cause(ctx)
-		}
+	cn := &conn{c: c, addr: addr, waiting: map[uint64]chan transport.ReceiveStream{}}
+	var err error
+	if cn.link, err = c.openLink(ctx, addr); err != nil {
 		if caller.Err() == nil { // a canceled dial says nothing about the server
 			c.notifyConnection(addr, err)
 		}
@@ -95,72 +88,10 @@ func (cn *conn) reportClosed() {
 		delete(c.newest, cn.addr)
 	}
 	c.mu.Unlock()
-	var closed *quic.ApplicationError
+	var closed *transport.CloseError
 	if closedLocally := errors.As(cause, &closed) && !closed.Remote; newest && !closedLocally {
 		c.notifyConnection(cn.addr, cause)
 	}
-}
-
-// open resolves the address and tries each IP with an equal share of the remaining time. Each connection has its own
-// UDP socket, so that connections receive in parallel.
-func (cn *conn) open(ctx context.Context) error {
-	remotes, err := resolveUDPAddrs(ctx, cn.addr)
-	if err != nil {
-		return err
-	}
-	var listen net.ListenConfig
-	packets, err := listen.ListenPacket(ctx, "udp", ":0")
-	if err != nil {
-		return err
-	}
-	cn.socket = packets
-	if socket, ok := packets.(*net.UDPConn); ok {
-		if packets, err = udp.New(socket); err != nil {
-			return errors.Join(err, socket.Close())
-		}
-	}
-	cn.transport = &quic.Transport{Conn: packets}
-	deadline, _ := ctx.Deadline()
-	for i, remote := range remotes {
-		part, cancel := context.WithTimeoutCause(ctx, time.Until(deadline)/time.Duration(len(remotes)-i), errDialTimeout)
-		cn.q, err = cn.transport.Dial(part, remote, cn.c.tls, cn.c.quic)
-		if err != nil && part.Err() != nil {
-			err = context.Cause(part)
-		}
-		cancel()
-		if err == nil {
-			return nil
-		}
-	}
-	cn.closeSocket()
-	return err
-}
-
-// resolveUDPAddrs returns all UDP addresses for a host:port.
-func resolveUDPAddrs(ctx context.Context, addr string) ([]*net.UDPAddr, error) {
-	host, port, err := net.SplitHostPort(addr)
-	if err != nil {
-		return nil, err
-	}
-	number, err := net.DefaultResolver.LookupPort(ctx, "udp", port)
-	if err != nil {
-		return nil, err
-	}
-	ips, err := net.DefaultResolver.LookupIPAddr(ctx, host)
-	if err != nil {
-		return nil, err
-	}
-	out := make([]*net.UDPAddr, len(ips))
-	for i, ip := range ips {
-		out[i] = &net.UDPAddr{IP: ip.IP, Zone: ip.Zone, Port: number}
-	}
-	return out, nil
-}
-
-// closeSocket closes the QUIC transport and its socket.
-func (cn *conn) closeSocket() {
-	_ = cn.transport.Close()
-	_ = cn.socket.Close()
 }
 
 var (
@@ -168,7 +99,7 @@ var (
 	errUnresponsive = errors.New("server is connected but not responding")
 )
 
-// responseContext applies DialTimeout to authentication and metadata requests. QUIC's idle timeout cannot detect a
+// responseContext applies DialTimeout to authentication and metadata requests. The idle timeout cannot detect a
 // hung server, which still sends keep-alives.
 func (cn *conn) responseContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(ctx, cn.c.cfg.DialTimeout, &ConnectionError{Addr: cn.addr, Err: errUnresponsive})
@@ -184,7 +115,7 @@ func (cn *conn) alive() bool { return cn.q.Context().Err() == nil }
 
 // acceptEventStreams accepts server-initiated streams until the connection closes, and then releases the socket.
 func (cn *conn) acceptEventStreams() {
-	defer cn.closeSocket()
+	defer cn.release()
 	defer cn.reportClosed()
 	ctx := cn.q.Context()
 	for {
@@ -198,7 +129,7 @@ func (cn *conn) acceptEventStreams() {
 
 // routeEventStream reads the subscription ID from the first frame and passes the stream to that subscription. It
 // cancels the stream if no subscription is waiting.
-func (cn *conn) routeEventStream(q *quic.ReceiveStream) {
+func (cn *conn) routeEventStream(q transport.ReceiveStream) {
 	_ = q.SetReadDeadline(time.Now().Add(helloTimeout))
 	_, payload, err := wire.ReadFrame(q, nil, wire.PreAuthMaxFrameBytes)
 	if err == nil {
@@ -217,7 +148,7 @@ func (cn *conn) routeEventStream(q *quic.ReceiveStream) {
 }
 
 // claimWaiter removes and returns the buffered channel on which subscription id awaits its event stream, or nil.
-func (cn *conn) claimWaiter(id uint64) chan *quic.ReceiveStream {
+func (cn *conn) claimWaiter(id uint64) chan transport.ReceiveStream {
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
 	ch := cn.waiting[id]
@@ -226,8 +157,8 @@ func (cn *conn) claimWaiter(id uint64) chan *quic.ReceiveStream {
 }
 
 // awaitEventStream allocates a subscription ID and a channel that will receive its event stream.
-func (cn *conn) awaitEventStream() (uint64, chan *quic.ReceiveStream) {
-	ch := make(chan *quic.ReceiveStream, 1)
+func (cn *conn) awaitEventStream() (uint64, chan transport.ReceiveStream) {
+	ch := make(chan transport.ReceiveStream, 1)
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
 	cn.lastID++
@@ -236,7 +167,7 @@ func (cn *conn) awaitEventStream() (uint64, chan *quic.ReceiveStream) {
 }
 
 // cancelAwait undoes awaitEventStream, and cancels the event stream if it has already arrived.
-func (cn *conn) cancelAwait(id uint64, ch chan *quic.ReceiveStream) {
+func (cn *conn) cancelAwait(id uint64, ch chan transport.ReceiveStream) {
 	cn.mu.Lock()
 	_, unclaimed := cn.waiting[id]
 	delete(cn.waiting, id)

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // serveDNS responds to every A query with ips, and to other queries with no records, until the socket is closed.
@@ -95,6 +96,7 @@ func TestRejectedTokenIsRefreshed(t *testing.T) {
 	_, err = c.ShardOf(ctx, testStream, nil)
 	must(t, err)
 	f.withLock(func() { f.tokens = map[string]bool{} })
+	testutil.Eventually(t, "authenticated streams expire", func() bool { return c.IdleStreams() == 0 })
 	// The server rejects the token before it has read the whole pipelined request.
 	if _, err := c.PublishIf(ctx, testStream, 0, nil, make([]byte, 4<<20)); !errors.Is(err, client.ErrUnauthenticated) {
 		t.Errorf("got %v", err)

@@ -18,3 +18,18 @@ func (c *Client) ExpireRoutes() {
 
 // HasWaiters reports whether any call is blocked waiting for buffer space.
 func (p *Publisher) HasWaiters() bool { return !p.budget.sem.TryAcquire(0) }
+
+// PrefersTCP reports whether TransportAuto has fallen back.
+func (c *Client) PrefersTCP() bool { return c.preferTCPUntil.Load() != nil }
+
+// IdleStreams returns the number of pooled request streams.
+func (c *Client) IdleStreams() (n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, cn := range c.newest {
+		cn.streams.mu.Lock()
+		n += len(cn.streams.idle)
+		cn.streams.mu.Unlock()
+	}
+	return n
+}

@@ -18,9 +18,8 @@ const (
 	// discoveryInterval is how often the client refreshes its list of a cluster's servers.
 	discoveryInterval = 30 * time.Second
 
-	// The interval and payload size of probes.
+	// probeInterval is how often an idle connection is probed, so that a restart of its server is noticed.
 	probeInterval = time.Second
-	probeBytes    = 24
 )
 
 var (
@@ -138,11 +137,6 @@ func (c *Client) startDial(k slotKey, s *connSlot) *backgroundDial {
 	return d
 }
 
-// probe sends a QUIC datagram (RFC 9221), which a live server acknowledges and a restarted server responds to with a
-// stateless reset. Keep-alive packets are too small to trigger one (RFC 9000, section 10.3.3). It returns false if the
-// connection is closed or the server does not support datagrams.
-func (cn *conn) probe() bool { return cn.q.SendDatagram(make([]byte, probeBytes)) == nil }
-
 // monitor probes the server until the connection closes.
 //
 // In a cluster, new requests avoid a silent server. Requests in flight are abandoned only when another server confirms
@@ -151,7 +145,7 @@ func (cn *conn) probe() bool { return cn.q.SendDatagram(make([]byte, probeBytes)
 func (cn *conn) monitor() {
 	ctx := cn.q.Context()
 	for wait := silenceCheckInterval; sleep(ctx, wait) == nil && !cn.c.clustered.Load(); wait = probeInterval {
-		if !cn.probe() {
+		if !cn.q.Probe() {
 			return
 		}
 	}
@@ -161,14 +155,14 @@ func (cn *conn) monitor() {
 	)
 	for sleep(ctx, silenceCheckInterval) == nil {
 		silence += silenceCheckInterval
-		if n := cn.q.ConnectionStats().PacketsReceived; n != received {
+		if n := cn.q.Received(); n != received {
 			received, silence = n, 0
 		}
-		if silence%probeInterval == silenceTimeout/2 && !cn.probe() {
+		if silence%probeInterval == silenceTimeout/2 && !cn.q.Probe() {
 			return
 		}
 		cn.silent.Store(silence >= silenceTimeout)
-		if cn.silent.Load() && cn.isReportedDown(ctx) && cn.q.ConnectionStats().PacketsReceived == received {
+		if cn.silent.Load() && cn.isReportedDown(ctx) && cn.q.Received() == received {
 			cn.c.notifyConnection(cn.addr, errServerLost)
 			_ = cn.q.CloseWithError(noError, errServerLost.Error())
 		}

@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
-	"net"
 	"sync"
 	"testing"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/testcert"
 )
@@ -26,13 +26,15 @@ type fakeServer struct {
 	tr    *quic.Transport
 	wg    sync.WaitGroup
 
+	stopTCP func()
+
 	mu     sync.Mutex
 	tokens map[string]bool // accepted tokens; nil accepts all
 	// supportsExplicitShard enables publishes to an explicit shard. Set it before connecting.
 	supportsExplicitShard bool
 	shards                uint32
 	owners                []wire.ShardOwner
-	conns                 map[*quic.Conn]struct{}
+	conns                 map[transport.Conn]struct{}
 	log                   [][]byte // stored payloads of all shards
 	nextSequence          map[uint64]uint64
 	offsets               map[uint64]map[uint64]uint64 // offset by producer and sequence
@@ -59,17 +61,18 @@ type publishFault struct {
 func newFakeServer(t testing.TB, node string) *fakeServer {
 	t.Helper()
 	f := &fakeServer{
-		t: t, node: node, shards: 1, conns: map[*quic.Conn]struct{}{}, nextSequence: map[uint64]uint64{},
+		t: t, node: node, shards: 1, conns: map[transport.Conn]struct{}{}, nextSequence: map[uint64]uint64{},
 		offsets: map[uint64]map[uint64]uint64{},
 		gate:    make(chan struct{}),
 	}
 	cert := fakeCA.Server().TLS
 	f.roots = fakeCA.Pool()
-	udp, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	udp, tcp, err := transport.Listen(t.Context(), "127.0.0.1:0", true)
 	must(t, err)
 	f.addr = udp.LocalAddr().String()
 	f.tr = &quic.Transport{Conn: udp}
-	l, err := f.tr.Listen(&tls.Config{Certificates: []tls.Certificate{cert}, NextProtos: []string{"felix/1"}}, &quic.Config{
+	conf := &tls.Config{Certificates: []tls.Certificate{cert}, NextProtos: []string{"felix/1"}}
+	l, err := f.tr.Listen(conf, &quic.Config{
 		MaxIncomingStreams: 1024, MaxIdleTimeout: 6 * time.Second, KeepAlivePeriod: time.Second,
 	})
 	must(t, err)
@@ -79,15 +82,25 @@ func newFakeServer(t testing.TB, node string) *fakeServer {
 			if err != nil {
 				return
 			}
-			f.mu.Lock()
-			f.conns[q] = struct{}{}
-			f.mu.Unlock()
-			f.wg.Go(func() { f.serve(q) })
+			f.wg.Go(func() { f.serve(transport.QUIC(q)) })
 		}
+	})
+	serving, stop := context.WithCancel(context.Background())
+	var tcpServer sync.WaitGroup
+	f.stopTCP = func() {
+		stop()
+		tcpServer.Wait()
+	}
+	tcpServer.Go(func() {
+		transport.NewTCPServer(transport.ServerOptions{
+			TCPOptions: transport.TCPOptions{TLS: conf},
+			Handle:     func(q transport.Conn) { f.wg.Go(func() { f.serve(q) }) },
+		}).Serve(serving, tcp)
 	})
 	t.Cleanup(func() {
 		_ = l.Close()
 		f.disconnect()
+		f.stopTCP()
 		_ = f.tr.Close()
 		_ = udp.Close()
 		f.wg.Wait()
@@ -117,7 +130,10 @@ func crossHookBarrier() {
 	defer hookBarrier.Unlock()
 }
 
-func (f *fakeServer) serve(q *quic.Conn) {
+func (f *fakeServer) serve(q transport.Conn) {
+	f.mu.Lock()
+	f.conns[q] = struct{}{}
+	f.mu.Unlock()
 	for {
 		s, err := q.AcceptStream(context.Background())
 		if err != nil {
@@ -130,8 +146,8 @@ func (f *fakeServer) serve(q *quic.Conn) {
 // fakeStream is the server side of one client-initiated QUIC stream.
 type fakeStream struct {
 	f    *fakeServer
-	conn *quic.Conn
-	q    *quic.Stream
+	conn transport.Conn
+	q    transport.Stream
 	mu   sync.Mutex
 }
 
@@ -353,7 +369,7 @@ func (f *fakeServer) config() client.Config {
 	crossHookBarrier()
 	return client.Config{
 		Addrs: []string{f.addr}, RootCAs: f.roots, Token: client.StaticToken("t"), BackoffMin: time.Millisecond,
-		BackoffMax: 20 * time.Millisecond,
+		BackoffMax: 20 * time.Millisecond, Transport: testTransport(),
 	}
 }
 
@@ -381,7 +397,7 @@ func (st *fakeStream) acceptSubscribe(m *wire.Subscribe, start, live wire.Opt[ui
 }
 
 type fakeEventStream struct {
-	q  *quic.SendStream
+	q  transport.SendStream
 	id uint64
 }
 

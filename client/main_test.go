@@ -10,6 +10,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
 
@@ -18,6 +19,18 @@ const testTimeout = 90 * time.Second
 
 func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
+}
+
+func TestAllOverTCP(t *testing.T) {
+	t.Parallel()
+	testutil.RerunOverTCP(t, "^(Fuzz|Example|TestAutoTransport)")
+}
+
+func testTransport() client.Transport {
+	if testutil.OverTCP() {
+		return client.TransportTCP
+	}
+	return client.TransportQUIC
 }
 
 // testServer is a real in-process node.
@@ -37,6 +50,7 @@ const streamsPath = "/v1/tenants/default/namespaces/default/streams"
 func (s *testServer) connect(change ...func(*client.Config)) *client.Client {
 	s.t.Helper()
 	cfg := s.ClientConfig()
+	cfg.Transport = testTransport()
 	for _, f := range change {
 		f(&cfg)
 	}

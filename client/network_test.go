@@ -29,6 +29,7 @@ func connectThroughPath(
 	t *testing.T, onConnection func(string, error), options ...func(*client.Config),
 ) (*testServer, *client.Client, *udpPath) {
 	t.Helper()
+	testutil.RequireQUIC(t)
 	front, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	must(t, err)
 	p, addr := &udpPath{front: front}, front.LocalAddr().String()

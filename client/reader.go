@@ -11,8 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/quic-go/quic-go"
-
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
@@ -73,7 +72,7 @@ func (r *shardReader) deliver(d *delivery) bool {
 // eventStream is the server-initiated QUIC stream that carries one shard's events.
 type eventStream struct {
 	cn   *conn
-	q    *quic.ReceiveStream
+	q    transport.ReceiveStream
 	in   *bufio.Reader
 	stop func() bool
 }
@@ -271,7 +270,7 @@ func (r *shardReader) subscribeOn(ctx context.Context, cn *conn) (src *eventStre
 			Available: clampInt64(ok.StartOffset.Value),
 		}
 	}
-	var q *quic.ReceiveStream
+	var q transport.ReceiveStream
 	late := time.NewTimer(eventStreamTimeout)
 	defer late.Stop()
 	select {

@@ -7,15 +7,14 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/quic-go/quic-go"
-
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
-// requestStream is an authenticated bidirectional QUIC stream opened by the client.
+// requestStream is an authenticated bidirectional stream opened by the client.
 type requestStream struct {
 	cn   *conn
-	q    *quic.Stream
+	q    transport.Stream
 	in   *bufio.Reader
 	buf  []byte // read buffer; holds the last frame
 	auth *wire.AuthOK
@@ -30,7 +29,7 @@ type streamOptions struct {
 	closeAfter bool
 }
 
-// openStream opens and authenticates a QUIC stream. If the token is rejected and the token source now returns a
+// openStream opens and authenticates a stream. If the token is rejected and the token source now returns a
 // different one, it retries once.
 func (cn *conn) openStream(ctx context.Context, o streamOptions) (*requestStream, error) {
 	token, err := cn.token(ctx)
@@ -189,34 +188,51 @@ func responseError(m wire.Message) error {
 	return fmt.Errorf("%w: unexpected response %s", ErrProtocol, wire.TypeOf(m))
 }
 
-// roundTrip sends one request and returns the response. Except for queue requests, it uses a new QUIC stream.
+// roundTrip sends one request and returns the response. Queue requests reuse streams, and so do all requests over TCP,
+// where a new stream costs a handshake.
 func (cn *conn) roundTrip(ctx context.Context, m wire.Message) (wire.Message, error) {
-	if _, ok := m.(wire.GroupRequest); ok {
+	if _, ok := m.(wire.GroupRequest); ok || cn.tcp {
 		return cn.streams.roundTrip(ctx, cn, m)
 	}
-	o := streamOptions{flags: defaultFlags, features: defaultFeatures, request: m, closeAfter: true}
-	explicitShard := hasExplicitShard(m)
-	if explicitShard {
-		// Do not pipeline the request: a server without the feature would silently ignore the shard.
-		o.request, o.closeAfter = nil, false
-	}
-	rs, err := cn.openStream(ctx, o)
+	rs, err := cn.openRequest(ctx, m, true)
 	if err != nil {
 		return nil, err
 	}
 	defer rs.finish()
 	stop := rs.abortOnDone(ctx)
 	defer stop()
-	if explicitShard {
-		if !rs.auth.Features().Has(wire.FeatureExplicitShard) {
-			return nil, errExplicitShardUnsupported
-		}
-		if err := rs.write(ctx, wire.AppendMessage(nil, m)); err != nil {
-			return nil, err
-		}
+	return rs.readMessage(ctx)
+}
+
+// openRequest opens a stream and sends m on it. closeAfter closes the send side after m.
+func (cn *conn) openRequest(ctx context.Context, m wire.Message, closeAfter bool) (*requestStream, error) {
+	o := streamOptions{flags: defaultFlags, features: defaultFeatures}
+	if !hasExplicitShard(m) {
+		o.request, o.closeAfter = m, closeAfter
+		return cn.openStream(ctx, o)
+	}
+	// Do not pipeline the request: a server without the feature would silently ignore the shard.
+	rs, err := cn.openStream(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	defer rs.abortOnDone(ctx)()
+	if err = errExplicitShardUnsupported; rs.accepts(m) {
+		err = rs.write(ctx, wire.AppendMessage(nil, m))
+	}
+	if err != nil {
+		rs.finish()
+		return nil, err
+	}
+	if closeAfter {
 		_ = rs.q.Close()
 	}
-	return rs.readMessage(ctx)
+	return rs, nil
+}
+
+// accepts reports whether the server would honor m's explicit shard, if m has one.
+func (rs *requestStream) accepts(m wire.Message) bool {
+	return !hasExplicitShard(m) || rs.auth.Features().Has(wire.FeatureExplicitShard)
 }
 
 // hasExplicitShard reports whether a key-routed request overrides its shard.

@@ -70,12 +70,16 @@ func (p *streamPool) roundTrip(ctx context.Context, cn *conn, m wire.Message) (w
 		return nil, context.Cause(ctx)
 	}
 	if s := p.get(); s != nil {
+		if !s.accepts(m) {
+			p.put(s)
+			return nil, errExplicitShardUnsupported
+		}
 		response, err := p.exchange(ctx, s, wire.AppendMessage(nil, m))
 		if e, ok := response.(*wire.Error); !ok || Code(e.Code) != CodeUnauthenticated && !isRevoked(e) {
 			return response, err
 		}
 	}
-	rs, err := cn.openStream(ctx, streamOptions{flags: defaultFlags, features: defaultFeatures, request: m})
+	rs, err := cn.openRequest(ctx, m, false)
 	if err != nil {
 		return nil, err
 	}

@@ -15,6 +15,6 @@ COPY --from=build --chown=65532:65532 /empty /var/lib/felix
 COPY --from=build --chown=65532:65532 /empty /etc/felix
 USER 65532:65532
 ENV FELIX_CONFIG=/etc/felix/felix.yml FELIX_DATA_DIR=/var/lib/felix FELIX_METRICS_LISTEN=0.0.0.0:8080
-EXPOSE 9092 5000/udp 8443 5001 8080
+EXPOSE 9092 5000/udp 5000/tcp 8443 5001 8080
 ENTRYPOINT ["felix"]
 CMD ["serve"]

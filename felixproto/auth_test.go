@@ -7,12 +7,14 @@ import (
 	"crypto/x509/pkix"
 	"encoding/binary"
 	"errors"
+	"net"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/quic-go/quic-go"
 
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/testcert"
 )
@@ -64,7 +66,9 @@ func TestClientCertificates(t *testing.T) {
 					err = context.Cause(conn.q.Context())
 				}
 				var refused *quic.TransportError
-				if !errors.As(err, &refused) || !refused.ErrorCode.IsCryptoError() {
+				var alert *net.OpError
+				if (!errors.As(err, &refused) || !refused.ErrorCode.IsCryptoError()) &&
+					(!errors.As(err, &alert) || alert.Op != "remote error") {
 					t.Errorf("got %v, want a TLS error", err)
 				}
 				return
@@ -90,7 +94,7 @@ func TestAuthDeadline(t *testing.T) {
 		case <-time.After(time.Minute):
 			t.Fatal("the connection was not closed")
 		}
-		var app *quic.ApplicationError
+		var app *transport.CloseError
 		if err := context.Cause(c.q.Context()); !errors.As(err, &app) || app.ErrorCode != 1 ||
 			app.ErrorMessage != "authentication timeout" {
 			t.Errorf("closed with %v", err)

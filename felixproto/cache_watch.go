@@ -5,11 +5,10 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/quic-go/quic-go"
-
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/cache"
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
@@ -110,7 +109,7 @@ func (st *stream) openWatch(ctx context.Context, m *wire.CacheWatch) (*cache.Wat
 
 // deliverWatch writes events to out until the watch or the stream ends. A failure resets the stream, so that the
 // client cannot mistake it for a complete history.
-func (c *conn) deliverWatch(tenant string, id uint64, w *cache.Watch, out *quic.SendStream, notifyMoved bool) {
+func (c *conn) deliverWatch(tenant string, id uint64, w *cache.Watch, out transport.SendStream, notifyMoved bool) {
 	var err error
 	for err == nil {
 		err = c.deliverWatchPage(tenant, w, out)
@@ -130,7 +129,7 @@ func (c *conn) deliverWatch(tenant string, id uint64, w *cache.Watch, out *quic.
 	}
 }
 
-func (c *conn) deliverWatchPage(tenant string, w *cache.Watch, out *quic.SendStream) error {
+func (c *conn) deliverWatchPage(tenant string, w *cache.Watch, out transport.SendStream) error {
 	size, err := w.Wait(out.Context())
 	if err != nil {
 		return err

@@ -8,20 +8,20 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/quic-go/quic-go"
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/felixproto/internal/delivery"
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/cluster"
 )
 
-// conn is the server side of one QUIC connection.
+// conn is the server side of one connection.
 type conn struct {
 	s  *Server
-	q  *quic.Conn
+	q  transport.Conn
 	id uint64
 
 	authenticated atomic.Bool
@@ -57,7 +57,7 @@ type principalUsage struct {
 	publishBytes  int // size of in-flight publishes
 }
 
-func newConn(s *Server, q *quic.Conn) *conn {
+func newConn(s *Server, q transport.Conn) *conn {
 	c := &conn{
 		s: s, q: q, id: s.connectionIDs.Add(1),
 		preAuthSlots:    make(chan struct{}, s.opts.PreAuthStreams),
@@ -99,6 +99,7 @@ func (c *conn) markAuthenticated() {
 	if c.authenticated.Swap(true) {
 		return
 	}
+	c.q.MarkAuthenticated()
 	if c.authTimer != nil {
 		c.authTimer.Stop()
 	}
@@ -423,7 +424,7 @@ func (c *conn) waitForCapacityLocked(u *principalUsage, n int, timeout time.Dura
 
 // checkCertificate verifies that the client presented a TLS certificate that matches id.
 func (c *conn) checkCertificate(id *auth.Identity) error {
-	certs := c.q.ConnectionState().TLS.PeerCertificates
+	certs := c.q.TLS().PeerCertificates
 	if len(certs) == 0 {
 		return errNoCertificate
 	}

@@ -8,8 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quic-go/quic-go"
-
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/testutil"
@@ -148,19 +146,14 @@ func TestAcquirePublishBytesTimesOut(t *testing.T) {
 
 // All subscriptions up to the default limit receive events. One more is rejected without affecting them.
 func TestMaxSubscriptionsOnOneConnection(t *testing.T) {
+	testutil.RequireQUIC(t) // TCP would need too many descriptors
 	const n = 4096
 	r := newTestServer(t, testOptions{})
 	r.createStream("demo", 1, true)
 	conf := &tls.Config{RootCAs: r.roots, ServerName: "localhost", NextProtos: []string{Protocol}}
-	q, err := quic.DialAddr(t.Context(), r.addr.String(), conf, &quic.Config{
-		MaxIncomingUniStreams: n + 10, KeepAlivePeriod: time.Second, HandshakeIdleTimeout: time.Minute,
-		MaxIdleTimeout: time.Minute,
-		// The test reads the subscriptions one by one, so the connection window must hold the events of all of them.
-		InitialConnectionReceiveWindow: 8 << 20, MaxConnectionReceiveWindow: 8 << 20,
-	})
+	// The test reads the subscriptions one by one, so the connection window must hold the events of all of them.
+	c, err := r.dialWith(conf, 512<<10, 8<<20, n+10)
 	must(t, err)
-	defer func() { _ = q.CloseWithError(0, "") }()
-	c := &testConn{t: t, q: q, events: map[uint64]*eventReader{}}
 	s := c.open("admin")
 	all := make([]*eventReader, n)
 	for i := range all {
@@ -189,6 +182,10 @@ func TestUnauthenticatedStreamsWait(t *testing.T) {
 		s.write([]byte("FLX"))
 		held = append(held, s)
 	}
+	testutil.Eventually(t, "two streams are read", func() bool {
+		conns := r.server.connList()
+		return len(conns) == 1 && len(conns[0].preAuthSlots) == 2
+	})
 	third := c.openUnauthenticated()
 	a := &wire.Auth{TenantID: "t1", Token: "admin", ClientFlags: wire.Some(defaultFlags)}
 	third.send(a)

@@ -1,12 +1,12 @@
-// Package felixproto serves the native Felix protocol over QUIC. It handles connections, authentication, publishes,
-// subscriptions, reads and discovery on top of package broker. Package wire is the codec, and package delivery streams
-// events to subscribers. See docs/reference/native-protocol.md.
+// Package felixproto serves the native Felix protocol over QUIC and TCP. It handles connections, authentication,
+// publishes, subscriptions, reads and discovery on top of package broker. Package wire is the codec, package transport
+// carries the streams, and package delivery sends events to subscribers. See docs/reference/native-protocol.md.
 //
-// The word "stream" has two meanings. A QUIC stream carries requests or events. A Felix stream is a topic.
+// The word "stream" has two meanings. A transport stream carries requests or events. A Felix stream is a topic.
 //
 // # Request handling
 //
-// One goroutine per QUIC stream reads requests and handles most of them synchronously. It converts a publish to a record
+// One goroutine per request stream reads requests and handles most of them synchronously. It converts a publish to a record
 // batch and submits it to the broker, whose completion callback sends the ack. If the client negotiated pipelining, acks
 // are sent in request order. Sending never blocks: a temporary writer goroutine handles responses that flow control
 // delays, and the stream pauses reading while too many are pending.
@@ -16,13 +16,13 @@
 //
 // # Invariants
 //
-//   - Every QUIC stream authenticates and negotiates features independently.
+//   - Every request stream authenticates and negotiates features independently.
 //   - Authorization is checked before existence, so an unauthorized client cannot discover names.
 //   - A publish gets exactly one response if it requested an ack, and none otherwise.
 //   - Buffers grow with the data received, never with a declared length. Large frames, receive windows and event
 //     delivery each have a memory budget.
 //   - An event stream's hello frame is written before the subscribe response, and that response before any event.
-//   - A subscription outlives the QUIC stream that requested it.
+//   - A subscription outlives the stream that requested it.
 //   - An idle stream holds one goroutine, a small buffer and no timer.
 //
 // # Lock order

@@ -20,7 +20,7 @@ var (
 	errOtherTenant   = errcode.New(errcode.UnauthorizedTopic, "forbidden: tenant mismatch")
 
 	errStreamMemoryFull = limitExceeded(
-		"no memory for more QUIC streams: close some publishers or subscribers, or raise memory_budget_bytes",
+		"no memory for more streams: close some publishers or subscribers, or raise memory_budget_bytes",
 	)
 )
 

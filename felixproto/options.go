@@ -64,6 +64,7 @@ type Options struct {
 
 	MaxConnections           int // default 8,192
 	MaxConnectionsPerAddress int // default 512; negative means no limit
+	MaxSockets               int // TCP sockets, one per connection and one per stream; 0 means no limit
 	// AuthTimeout is the time a new connection or stream has to authenticate. The default is 10 s; a negative value
 	// disables it.
 	AuthTimeout      time.Duration

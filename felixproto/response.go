@@ -3,8 +3,7 @@ package felixproto
 import (
 	"errors"
 
-	"github.com/quic-go/quic-go"
-
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/budget"
 )
@@ -28,7 +27,7 @@ func (st *stream) sendLocked(frame []byte) {
 			st.directBytes += len(frame)
 			return
 		}
-		if !errors.Is(err, quic.ErrWouldBlock) {
+		if !errors.Is(err, transport.ErrWouldBlock) {
 			st.markBrokenLocked()
 			return
 		}

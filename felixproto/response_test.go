@@ -88,6 +88,7 @@ func (r *testServer) startLossyProxy() (dropResponses *atomic.Bool) {
 // Small responses must not accumulate without limit when flow control allows them but the client acknowledges no
 // packets.
 func TestResponseBufferIsLimitedUnderPacketLoss(t *testing.T) {
+	testutil.RequireQUIC(t)
 	r := newTestServer(t, testOptions{})
 	r.createStream("demo", 30, true) // many shards make the response much larger than the request
 	dropResponses := r.startLossyProxy()

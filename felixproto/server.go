@@ -2,14 +2,9 @@ package felixproto
 
 import (
 	"context"
-	"crypto/tls"
-	"errors"
 	"fmt"
 	"maps"
 	"math"
-	"net"
-	"net/netip"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -23,11 +18,11 @@ import (
 
 	"github.com/felixlog/felix/cache"
 	"github.com/felixlog/felix/felixproto/internal/delivery"
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/stall"
-	"github.com/felixlog/felix/internal/udp"
 )
 
 // Protocol is the ALPN identifier of the native protocol.
@@ -44,13 +39,14 @@ const (
 	subscriptionMemoryBytes = 2 << 10
 )
 
-// Server serves the native protocol on one or more UDP sockets.
+// Server serves the native protocol over QUIC and TCP.
 type Server struct {
 	opts        Options
 	logger      *zap.Logger
 	peerLog     *zap.Logger // rate-limited, for messages that a client can trigger
 	metrics     *metrics
 	connLimiter *connlimit.Limiter
+	tcp         *transport.TCPServer
 	caches      *cache.Store
 	delivery    *delivery.Manager
 	states      *cache.States
@@ -75,17 +71,11 @@ type Server struct {
 	stopForwards func() // stops serving other nodes; set by the first Serve in a cluster
 
 	mu         sync.Mutex // guards the fields below
-	listeners  map[*listener]struct{}
+	listeners  map[*quic.Listener]struct{}
 	conns      map[*conn]struct{}
 	sweeping   bool          // the sweep goroutine has been started
 	stopSweeps chan struct{} // closed by Close
 	closed     chan struct{} // closed when all goroutines have exited
-}
-
-// listener is the QUIC listener for one UDP socket.
-type listener struct {
-	transport *quic.Transport
-	quic      *quic.Listener
 }
 
 // New returns a server. Call Serve to accept connections.
@@ -118,7 +108,7 @@ func New(opts Options) (*Server, error) {
 			TenantBytes: frames.Limit() / 4 * 3, ConnBytes: frames.Limit() / 2,
 			Stall: stall.Policy{Window: opts.frameStallWindow, MinBytes: 64 << 10},
 		}),
-		listeners:   map[*listener]struct{}{},
+		listeners:   map[*quic.Listener]struct{}{},
 		conns:       map[*conn]struct{}{},
 		stopSweeps:  make(chan struct{}),
 		closed:      make(chan struct{}),
@@ -135,181 +125,13 @@ func New(opts Options) (*Server, error) {
 		Logger: logger, PeerLogger: s.peerLog, Registerer: opts.Registerer,
 	})
 	s.forwardMemory = opts.Memory.ShareOr(budget.PublishQueue, share).Child(budget.Unlimited)
+	s.tcp = s.newTCPServer()
 	s.metrics = newMetrics(opts.Registerer, s)
 	s.subscriptionIDs.Store(1)
 	return s, nil
 }
 
-// Listen opens a UDP socket and requests the given kernel buffer sizes in bytes.
-func Listen(ctx context.Context, addr string, receiveBuffer, sendBuffer int) (*net.UDPConn, error) {
-	network := "udp"
-	if at, err := netip.ParseAddrPort(addr); err == nil && at.Addr().Is4() {
-		network = "udp4"
-	}
-	var lc net.ListenConfig
-	pc, err := lc.ListenPacket(ctx, network, addr)
-	if err != nil {
-		return nil, err
-	}
-	socket, ok := pc.(*net.UDPConn)
-	if !ok {
-		return nil, errors.Join(fmt.Errorf("felixproto: %s is not a UDP address", addr), pc.Close())
-	}
-	// Best effort: smaller buffers only increase packet loss under load.
-	_, _ = socket.SetReadBuffer(receiveBuffer), socket.SetWriteBuffer(sendBuffer)
-	return socket, nil
-}
-
-// Serve accepts connections on socket until Close is called, ctx ends or the socket fails. After Close it returns
-// ErrServerClosed. It always closes the socket.
-func (s *Server) Serve(ctx context.Context, socket *net.UDPConn) error {
-	// Stop quic-go from printing buffer size warnings to the standard logger.
-	if err := os.Setenv("QUIC_GO_DISABLE_RECEIVE_BUFFER_WARNING", "true"); err != nil {
-		return errors.Join(err, socket.Close())
-	}
-	pc, err := udp.New(socket)
-	if err != nil {
-		return errors.Join(err, socket.Close())
-	}
-	l := &listener{transport: &quic.Transport{Conn: pc, ConnContext: s.admit}}
-	if s.opts.ResetKey != ([32]byte{}) {
-		l.transport.StatelessResetKey = (*quic.StatelessResetKey)(&s.opts.ResetKey)
-	}
-	if l.quic, err = l.transport.Listen(s.tlsConfig(), s.quicConfig()); err != nil {
-		return errors.Join(err, socket.Close())
-	}
-	defer func() { _ = errors.Join(l.transport.Close(), socket.Close()) }()
-	if !s.addListener(l) {
-		return ErrServerClosed
-	}
-	defer s.removeListener(l)
-	for {
-		q, err := l.quic.Accept(ctx)
-		if err != nil {
-			if s.draining.Load() {
-				// Keep the socket open until all connections have been closed.
-				<-s.stopSweeps
-				return ErrServerClosed
-			}
-			return fmt.Errorf("accept: %w", err)
-		}
-		s.startConn(q)
-	}
-}
-
-// tlsConfig returns a TLS configuration that chooses the ALPN list per client. A QUIC handshake fails if the server
-// lists a protocol and the client offers none (RFC 9001, section 8.1), so such clients get an empty list unless
-// RequireALPN is set.
-func (s *Server) tlsConfig() *tls.Config {
-	base := s.opts.TLS.Clone()
-	base.MinVersion = tls.VersionTLS13
-	base.NextProtos = []string{Protocol}
-	noALPN := base.Clone()
-	noALPN.NextProtos = nil
-	conf := base.Clone()
-	getConfig := s.opts.TLS.GetConfigForClient
-	conf.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		with, without := base, noALPN
-		if getConfig != nil {
-			custom, err := getConfig(hello)
-			if err != nil {
-				return nil, err
-			}
-			if custom != nil {
-				with, without = custom.Clone(), custom.Clone()
-				with.MinVersion, without.MinVersion = tls.VersionTLS13, tls.VersionTLS13
-				with.NextProtos, without.NextProtos = []string{Protocol}, nil
-			}
-		}
-		if len(hello.SupportedProtos) == 0 && !s.opts.RequireALPN {
-			return without, nil
-		}
-		if !slices.Contains(hello.SupportedProtos, Protocol) {
-			s.metrics.handshakeFailed.Inc()
-		}
-		return with, nil
-	}
-	return conf
-}
-
-func (s *Server) quicConfig() *quic.Config {
-	o := &s.opts
-	return &quic.Config{
-		Versions:                       []quic.Version{quic.Version1},
-		MaxIdleTimeout:                 o.IdleTimeout,
-		InitialPacketSize:              udp.SafePayloadBytes,
-		DisablePathMTUDiscovery:        !o.MTUDiscovery,
-		EnableDatagrams:                true, // for clients' restart probes, which are never read
-		KeepAlivePeriod:                o.KeepAlive,
-		InitialStreamReceiveWindow:     uint64(o.StreamWindow),
-		MaxStreamReceiveWindow:         uint64(o.MaxStreamWindow),
-		InitialConnectionReceiveWindow: uint64(o.ConnectionWindow),
-		MaxConnectionReceiveWindow:     uint64(o.MaxConnWindow),
-		AllowConnectionWindowIncrease:  s.allowWindowIncrease,
-		MaxIncomingStreams:             int64(o.MaxStreams),
-		MaxIncomingUniStreams:          int64(o.MaxStreams),
-	}
-}
-
-// admissionKey is the context key for a connection's admission.
-type admissionKey struct{}
-
-// admission tracks a connection's resources from its first packet until its context ends.
-type admission struct {
-	// conn is set when the handshake completes.
-	conn atomic.Pointer[conn]
-	// windowGrowth is the number of bytes charged to Server.windowMemory.
-	windowGrowth atomic.Int64
-}
-
-// admit applies the connection limits before the handshake. If it returns an error, the client receives
-// CONNECTION_REFUSED.
-func (s *Server) admit(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
-	if s.draining.Load() || s.suspended.Load() {
-		return nil, ErrServerClosed
-	}
-	ip := connlimit.IP(info.RemoteAddr)
-	if err := s.connLimiter.Acquire(ip); err != nil {
-		reason := "limit"
-		if errors.Is(err, connlimit.ErrPerIPLimit) {
-			reason = "per_ip_limit"
-		}
-		s.metrics.rejected.WithLabelValues(reason).Inc()
-		return nil, err
-	}
-	if !s.connMemory.TryAcquire(connMemoryBytes) {
-		s.connLimiter.Release(ip)
-		s.metrics.rejected.WithLabelValues("limit").Inc()
-		return nil, connlimit.ErrTotalLimit
-	}
-	a := &admission{}
-	context.AfterFunc(ctx, func() {
-		s.connMemory.Release(connMemoryBytes)
-		s.windowMemory.Release(a.windowGrowth.Swap(0))
-		s.connLimiter.Release(ip)
-	})
-	return context.WithValue(ctx, admissionKey{}, a), nil
-}
-
-// allowWindowIncrease lets an authenticated connection's receive window grow by delta bytes if the memory budget
-// allows it.
-func (s *Server) allowWindowIncrease(q *quic.Conn, delta uint64) bool {
-	a, ok := q.Context().Value(admissionKey{}).(*admission)
-	if !ok {
-		return false
-	}
-	c := a.conn.Load()
-	if c == nil || !c.authenticated.Load() || !s.windowMemory.TryAcquire(int64(delta)) {
-		return false
-	}
-	a.windowGrowth.Add(int64(delta))
-	if q.Context().Err() != nil {
-		s.windowMemory.Release(a.windowGrowth.Swap(0)) // the connection closed concurrently
-	}
-	return true
-}
-
-func (s *Server) addListener(l *listener) bool {
+func (s *Server) addListener(l *quic.Listener) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.draining.Load() {
@@ -326,20 +148,20 @@ func (s *Server) addListener(l *listener) bool {
 	return true
 }
 
-func (s *Server) listenerList() []*listener {
+func (s *Server) listenerList() []*quic.Listener {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Collect(maps.Keys(s.listeners))
 }
 
-func (s *Server) removeListener(l *listener) {
+func (s *Server) removeListener(l *quic.Listener) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.listeners, l)
 }
 
 // startConn starts serving a connection after its handshake, or closes it if the server is shutting down.
-func (s *Server) startConn(q *quic.Conn) {
+func (s *Server) startConn(q transport.Conn) {
 	c := newConn(s, q)
 	s.mu.Lock()
 	draining := s.draining.Load() || s.suspended.Load()
@@ -425,7 +247,7 @@ func (s *Server) Close(ctx context.Context) error {
 	close(s.stopSweeps)
 	// Do not hold s.mu here: closing a listener blocks until pending handshakes end.
 	for _, l := range s.listenerList() {
-		_ = l.quic.Close()
+		_ = l.Close()
 	}
 	if s.stopForwards != nil {
 		s.stopForwards()

@@ -14,8 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quic-go/quic-go"
-
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/testutil"
@@ -170,7 +169,7 @@ func (c *churnWorkload) verifyEvents(conn *testConn, resp *wire.Subscribed, e *e
 		}
 		b, last, err := e.batch()
 		if err != nil {
-			if gone := (*quic.ApplicationError)(nil); !errors.As(err, &gone) {
+			if gone := (*transport.CloseError)(nil); !errors.As(err, &gone) {
 				c.t.Errorf("a subscription ended: %v", err)
 			}
 			return

@@ -12,10 +12,16 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log"
 )
+
+func TestAllOverTCP(t *testing.T) {
+	t.Parallel()
+	testutil.RerunOverTCP(t, "^TestCloseWhileConnecting$")
+}
 
 func TestALPNNegotiation(t *testing.T) {
 	for _, c := range []struct {
@@ -50,7 +56,7 @@ func TestALPNNegotiation(t *testing.T) {
 				}
 				return
 			}
-			if got := conn.q.ConnectionState().TLS.NegotiatedProtocol; got != c.chosen {
+			if got := conn.q.TLS().NegotiatedProtocol; got != c.chosen {
 				t.Errorf("protocol %q, want %q", got, c.chosen)
 			}
 			conn.open("admin")
@@ -80,10 +86,14 @@ func TestConnectionLimits(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			r := newTestServer(t, testOptions{server: c.conf})
 			first := r.connect()
+			first.open("admin")
 			second := r.connect()
+			second.open("admin")
 			_, err := r.dial()
 			var refused *quic.TransportError
-			if !errors.As(err, &refused) || refused.ErrorCode != quic.ConnectionRefused {
+			var rejected *transport.RejectError
+			if (!errors.As(err, &refused) || refused.ErrorCode != quic.ConnectionRefused) &&
+				(!errors.As(err, &rejected) || rejected.Code != transport.RejectRefused) {
 				t.Fatalf("third connection: %v", err)
 			}
 			if metricValue(t, r, "felix_quic_connections_refused_total", c.reason) == 0 {

@@ -9,9 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/quic-go/quic-go"
-
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/internal/cluster"
@@ -188,7 +187,7 @@ func TestIdleSubscriberIsNotifiedOfRevocation(t *testing.T) {
 		t.Errorf("the control stream ended with %s", got)
 	}
 	s.expectEnd()
-	if _, _, err := events.batch(); !errors.As(err, new(*quic.StreamError)) {
+	if _, _, err := events.batch(); !errors.As(err, new(*transport.StreamError)) {
 		t.Errorf("the event stream ended with %v, want a reset", err)
 	}
 }

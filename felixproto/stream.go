@@ -7,26 +7,18 @@ import (
 	"sync"
 	"time"
 
-	"github.com/quic-go/quic-go"
-
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/budget"
 )
 
-// receiver is the read side of a bidirectional or unidirectional QUIC stream.
-type receiver interface {
-	io.Reader
-	CancelRead(quic.StreamErrorCode)
-	SetReadDeadline(time.Time) error
-}
-
-// stream is a client-initiated QUIC stream that carries requests. One goroutine reads the requests and handles most
+// stream is a client-initiated stream that carries requests. One goroutine reads the requests and handles most
 // of them synchronously. Publish acks are sent by the goroutine that completes the publish.
 type stream struct {
 	c         *conn
-	in        receiver
-	out       *quic.Stream // nil for a unidirectional stream, which gets no responses
+	in        transport.ReceiveStream
+	out       transport.Stream // nil for a unidirectional stream, which gets no responses
 	startTime time.Time
 
 	frames frameReader
@@ -80,7 +72,7 @@ const (
 	maxPendingBytes = 64 << 10
 )
 
-func newStream(c *conn, in receiver, out *quic.Stream) *stream {
+func newStream(c *conn, in transport.ReceiveStream, out transport.Stream) *stream {
 	st := &stream{c: c, in: in, out: out}
 	st.changed = sync.NewCond(&st.mu)
 	st.readCtx, st.cancelRead = context.WithCancel(c.q.Context())

@@ -4,11 +4,10 @@ import (
 	"errors"
 	"time"
 
-	"github.com/quic-go/quic-go"
-
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/felixproto/internal/delivery"
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/cluster"
 )
@@ -109,17 +108,17 @@ func (st *stream) deliveryParams(
 
 // openEventStream opens a subscription's unidirectional stream and writes the hello frame immediately, because clients
 // do not accept the next event stream until they have read it.
-func (c *conn) openEventStream(id uint64) (*quic.SendStream, error) {
+func (c *conn) openEventStream(id uint64) (transport.SendStream, error) {
 	out, err := c.q.OpenUniStream()
 	if err != nil {
-		if _, ok := errors.AsType[*quic.StreamLimitReachedError](err); ok {
+		if _, ok := errors.AsType[*transport.StreamLimitError](err); ok {
 			return nil, limitExceeded("the client allows no more event streams")
 		}
 		return nil, errors.Join(delivery.ErrClosed, err)
 	}
 	if err := out.TryWriteAll(wire.AppendMessage(nil, &wire.EventStreamHello{SubscriptionID: id})); err != nil {
 		out.CancelWrite(streamNoError)
-		if errors.Is(err, quic.ErrWouldBlock) {
+		if errors.Is(err, transport.ErrWouldBlock) {
 			return nil, limitExceeded("cannot open an event stream: the client's flow-control window is full")
 		}
 		return nil, errors.Join(delivery.ErrClosed, err)

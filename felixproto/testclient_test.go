@@ -13,13 +13,15 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // testConn is a minimal client connection that lets tests send raw frames.
 type testConn struct {
 	t  testing.TB
-	q  *quic.Conn
+	q  transport.Conn
 	mu sync.Mutex
 	// events holds the accepted event streams by subscription ID.
 	events map[uint64]*eventReader
@@ -31,15 +33,31 @@ func (r *testServer) dial(change ...func(*tls.Config)) (*testConn, error) {
 	for _, f := range change {
 		f(conf)
 	}
+	// An unread stream must not exhaust the connection window.
+	return r.dialWith(conf, 1<<20, 8<<20, 1024)
+}
+
+// dialWith connects over the transport under test, with the given receive windows and limit on event streams.
+func (r *testServer) dialWith(conf *tls.Config, streamWindow, connWindow, eventStreams int) (*testConn, error) {
 	ctx, cancel := context.WithTimeout(r.t.Context(), time.Minute)
 	defer cancel()
-	q, err := quic.DialAddr(ctx, r.addr.String(), conf, &quic.Config{
-		HandshakeIdleTimeout: time.Minute, MaxIdleTimeout: time.Minute, KeepAlivePeriod: time.Second,
-		MaxIncomingUniStreams:      1024,
-		InitialStreamReceiveWindow: 1 << 20, MaxStreamReceiveWindow: 1 << 20,
-		// An unread stream must not exhaust the connection window.
-		InitialConnectionReceiveWindow: 8 << 20, MaxConnectionReceiveWindow: 8 << 20,
-	})
+	var q transport.Conn
+	var err error
+	if testutil.OverTCP() {
+		q, err = transport.DialTCP(ctx, r.addr.String(), transport.TCPOptions{
+			TLS: conf, HandshakeTimeout: time.Minute, IdleTimeout: time.Minute, MaxStreams: eventStreams,
+			ReceiveBufferBytes: streamWindow / 2, // Linux doubles it
+		})
+	} else {
+		var raw *quic.Conn
+		raw, err = quic.DialAddr(ctx, r.addr.String(), conf, &quic.Config{
+			HandshakeIdleTimeout: time.Minute, MaxIdleTimeout: time.Minute, KeepAlivePeriod: time.Second,
+			MaxIncomingUniStreams:      int64(eventStreams),
+			InitialStreamReceiveWindow: uint64(streamWindow), MaxStreamReceiveWindow: uint64(streamWindow),
+			InitialConnectionReceiveWindow: uint64(connWindow), MaxConnectionReceiveWindow: uint64(connWindow),
+		})
+		q = transport.QUIC(raw)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -59,7 +77,7 @@ func (r *testServer) connect() *testConn {
 type testStream struct {
 	t  testing.TB
 	c  *testConn
-	q  *quic.Stream
+	q  transport.Stream
 	ok *wire.AuthOK
 }
 
@@ -143,7 +161,7 @@ func (s *testStream) ack() wire.PublishAck {
 func (s *testStream) expectEnd() {
 	s.t.Helper()
 	h, payload, err := s.frame()
-	var reset *quic.StreamError
+	var reset *transport.StreamError
 	if !errors.Is(err, io.EOF) && !errors.As(err, &reset) {
 		s.t.Fatalf("got %v %q %v, want the end of the stream", h, payload, err)
 	}
@@ -173,7 +191,7 @@ func (s *testStream) publishAs(p *wire.BinaryPublish, payloads ...string) {
 // eventReader is the client side of a subscription's event stream.
 type eventReader struct {
 	t        testing.TB
-	q        *quic.ReceiveStream
+	q        transport.ReceiveStream
 	id       uint64
 	buffered []wire.Event // events of the last batch that next has not yet returned
 }
@@ -315,13 +333,9 @@ func jsonFrame(payload string) []byte {
 func (r *testServer) connectWithSmallWindows() *testConn {
 	r.t.Helper()
 	conf := &tls.Config{RootCAs: r.roots, ServerName: "localhost", NextProtos: []string{Protocol}}
-	q, err := quic.DialAddr(r.t.Context(), r.addr.String(), conf, &quic.Config{
-		HandshakeIdleTimeout: time.Minute, MaxIdleTimeout: time.Minute, KeepAlivePeriod: time.Second,
-		InitialStreamReceiveWindow: 16 << 10, MaxStreamReceiveWindow: 16 << 10,
-		InitialConnectionReceiveWindow: 64 << 10, MaxConnectionReceiveWindow: 64 << 10,
-	})
+	c, err := r.dialWith(conf, 16<<10, 64<<10, 100)
 	must(r.t, err)
-	return &testConn{t: r.t, q: q, events: map[uint64]*eventReader{}}
+	return c
 }
 
 // The flags and features that a typical client offers. allFeatures adds the opt-in features.

@@ -195,11 +195,11 @@ func newTestServer(t testing.TB, o testOptions) *testServer {
 	}
 	r.server, err = New(so)
 	must(t, err)
-	udp, err := Listen(t.Context(), "127.0.0.1:0", 1<<20, 1<<20)
+	ln, err := Listen(t.Context(), "127.0.0.1:0", true, 1<<20, 1<<20)
 	must(t, err)
-	r.addr, _ = udp.LocalAddr().(*net.UDPAddr)
+	r.addr, _ = ln.Addr().(*net.UDPAddr)
 	ctx := context.WithoutCancel(t.Context())
-	go func() { r.served <- r.server.Serve(ctx, udp) }()
+	go func() { r.served <- r.server.Serve(ctx, ln) }()
 	t.Cleanup(r.close)
 	return r
 }

@@ -20,17 +20,19 @@ const (
 	maxHTTPConnections = 1024
 )
 
-// descriptorLimits divides RLIMIT_NOFILE so that connections cannot use the descriptors that storage needs. Native
+// descriptorLimits divides RLIMIT_NOFILE so that connections cannot use the descriptors that storage needs. QUIC
 // connections share one UDP socket.
 type descriptorLimits struct {
 	segmentFiles     int
 	httpConnections  int // per listener
 	kafkaConnections int
+	nativeSockets    int // native clients over TCP
 }
 
-// divideDescriptors splits total file descriptors among segment files, HTTP connections and Kafka connections.
+// divideDescriptors splits total file descriptors among segment files, HTTP connections and clients.
 // segmentFiles and kafkaConnections are the configured limits, or zero if unset. They are lowered if they do not fit.
-func divideDescriptors(total, segmentFiles, kafkaConnections int) descriptorLimits {
+// If nativeTCP is set, native clients get the descriptors that Kafka clients leave, and at least an eighth.
+func divideDescriptors(total, segmentFiles, kafkaConnections int, nativeTCP bool) descriptorLimits {
 	d := descriptorLimits{
 		segmentFiles:    min(cmp.Or(segmentFiles, min(total/4, log.DefaultMaxFiles)), total/2),
 		httpConnections: min(total/32, maxHTTPConnections),
@@ -38,6 +40,10 @@ func divideDescriptors(total, segmentFiles, kafkaConnections int) descriptorLimi
 	spare := max(total/8, 32) // listeners, metadata, directories, indexes and busy segments beyond the cache limit
 	rest := total - spare - d.segmentFiles - httpListeners*d.httpConnections
 	d.kafkaConnections = min(cmp.Or(kafkaConnections, rest), rest)
+	if nativeTCP {
+		d.nativeSockets = max(rest-d.kafkaConnections, rest/8)
+		d.kafkaConnections = rest - d.nativeSockets
+	}
 	return d
 }
 
@@ -52,7 +58,7 @@ func (n *Node) limitDescriptors() error {
 		return fmt.Errorf("the open file limit is %d: raise it to at least %d with ulimit -n", total, minDescriptors)
 	}
 	files, connections := n.config.Storage.MaxOpenFiles, n.config.Kafka.MaxConnections
-	d := divideDescriptors(total, files, connections)
+	d := divideDescriptors(total, files, connections, n.config.NativeListen != "" && n.config.Native.TCP)
 	if d.segmentFiles < files || d.kafkaConnections < connections {
 		n.logger.Warn("settings lowered to fit the open file limit; raise it with ulimit -n", zap.Int("limit", total),
 			zap.Int("max_open_files", d.segmentFiles), zap.Int("kafka_max_connections", d.kafkaConnections))

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"net"
 	"net/netip"
 	"os"
 	"time"
@@ -17,18 +16,18 @@ import (
 	"github.com/felixlog/felix/felixproto"
 )
 
-// bindNative binds the native listener's UDP socket. It returns nil if the listener is disabled.
-func (n *Node) bindNative(ctx context.Context) (*net.UDPConn, error) {
+// bindNative binds the native listener's sockets. It returns nil if the listener is disabled.
+func (n *Node) bindNative(ctx context.Context) (*felixproto.Listener, error) {
 	if n.config.NativeListen == "" {
 		return nil, nil
 	}
 	c := &n.config.Native
-	udp, err := felixproto.Listen(ctx, n.config.NativeListen, int(c.UDPReceiveBuffer), int(c.UDPSendBuffer))
+	ln, err := felixproto.Listen(ctx, n.config.NativeListen, c.TCP, int(c.UDPReceiveBuffer), int(c.UDPSendBuffer))
 	if err != nil {
 		return nil, listenError("native clients", "native-listen", err)
 	}
-	n.addrs.Native = udp.LocalAddr().String()
-	return udp, nil
+	n.addrs.Native = ln.Addr().String()
+	return ln, nil
 }
 
 // nativeAddress returns the IP:port advertised to native clients, or "" if only a wildcard address is known.
@@ -43,8 +42,10 @@ func (n *Node) nativeAddress() string {
 	return n.addrs.Native
 }
 
-// serveNative starts the native protocol server, which takes ownership of udp.
-func (n *Node) serveNative(ctx context.Context, udp *net.UDPConn, verifier felixproto.Verifier, now func() time.Time) error {
+// serveNative starts the native protocol server, which takes ownership of ln.
+func (n *Node) serveNative(
+	ctx context.Context, ln *felixproto.Listener, verifier felixproto.Verifier, now func() time.Time,
+) error {
 	c := &n.config.Native
 	conf, err := n.clientTLS(now)
 	if err != nil {
@@ -63,6 +64,7 @@ func (n *Node) serveNative(ctx context.Context, udp *net.UDPConn, verifier felix
 		RequireALPN: n.config.TLS.RequireALPN, BindCertificates: n.config.TLS.BindSubject,
 		Queues: n.queues, NodeID: n.config.NodeID, Advertise: n.nativeAddress(),
 		MaxConnections:           cmp.Or(c.MaxConnections, math.MaxInt32),
+		MaxSockets:               n.descriptors.nativeSockets,
 		MaxConnectionsPerAddress: cmp.Or(c.MaxConnectionsPerIP, -1),
 		AuthTimeout:              cmp.Or(c.AuthTimeout, -1), PreAuthFrame: int(c.PreAuthFrame), PreAuthStreams: c.PreAuthStreams,
 		MaxFrame:    int(c.MaxFrame),
@@ -83,7 +85,7 @@ func (n *Node) serveNative(ctx context.Context, udp *net.UDPConn, verifier felix
 	n.native = server
 	serving := context.WithoutCancel(ctx)
 	n.wg.Go(func() {
-		if err := server.Serve(serving, udp); !errors.Is(err, felixproto.ErrServerClosed) {
+		if err := server.Serve(serving, ln); !errors.Is(err, felixproto.ErrServerClosed) {
 			n.failed <- fmt.Errorf("listen for native clients: %w", err)
 		}
 	})
@@ -115,14 +117,4 @@ func loadOrCreateSecret(name string) (secret [32]byte, err error) {
 		return secret, err
 	}
 	return secret, os.WriteFile(name, secret[:], 0o600)
-}
-
-func closeSocket(udp *net.UDPConn) error {
-	if udp == nil {
-		return nil
-	}
-	if err := udp.Close(); err != nil && !errors.Is(err, net.ErrClosed) {
-		return err
-	}
-	return nil
 }

@@ -158,16 +158,18 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) error {
 	if err := n.bindKafka(ctx); err != nil {
 		return err
 	}
-	nativeSocket, err := n.bindNative(ctx)
+	native, err := n.bindNative(ctx)
 	if err != nil {
 		return errors.Join(err, n.unbindKafka())
 	}
 	apis, err := n.bindAPI(ctx)
 	if err != nil {
-		return errors.Join(err, n.unbindKafka(), closeSocket(nativeSocket))
+		native.Close()
+		return errors.Join(err, n.unbindKafka())
 	}
-	if err := n.openData(ctx, opts, nativeSocket); err != nil {
-		return errors.Join(err, n.unbindKafka(), closeSocket(nativeSocket), apis.close())
+	if err := n.openData(ctx, opts, native); err != nil {
+		native.Close()
+		return errors.Join(err, n.unbindKafka(), apis.close())
 	}
 	n.serveReports()
 	n.serveUsage(ctx)
@@ -298,8 +300,8 @@ func listen(ctx context.Context, addr string) (net.Listener, error) {
 	return lc.Listen(ctx, network, addr)
 }
 
-// openData opens the journal, controller and broker, and starts serving clients. udp is the native listener, or nil.
-func (n *Node) openData(ctx context.Context, opts nodeOptions, udp *net.UDPConn) error {
+// openData opens the journal, controller and broker, and starts serving clients. native is the native listener, or nil.
+func (n *Node) openData(ctx context.Context, opts nodeOptions, native *felixproto.Listener) error {
 	if err := n.openPeers(ctx, opts.Now); err != nil {
 		return err
 	}
@@ -332,11 +334,11 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions, udp *net.UDPConn)
 	if !n.config.HasRole(config.RoleBroker) {
 		return nil
 	}
-	return n.startBroker(ctx, self, opts, udp)
+	return n.startBroker(ctx, self, opts, native)
 }
 
 // startBroker opens the shards and serves the client protocols.
-func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOptions, udp *net.UDPConn) error {
+func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOptions, native *felixproto.Listener) error {
 	if err := n.openBroker(self, opts.Now); err != nil {
 		return err
 	}
@@ -352,8 +354,8 @@ func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOpti
 			return err
 		}
 	}
-	if udp != nil {
-		if err := n.serveNative(ctx, udp, n.verifiers.broker, opts.Now); err != nil {
+	if native != nil {
+		if err := n.serveNative(ctx, native, n.verifiers.broker, opts.Now); err != nil {
 			return err
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/felixlog/felix/compat/bench/relay"
 )
 
-// runRelay runs the QUIC relay until ctx is done.
+// runRelay runs the relay until ctx is done.
 func runRelay(ctx context.Context, args []string) error {
 	fs := flag.NewFlagSet("relay", flag.ContinueOnError)
 	listen := fs.String("listen", "127.0.0.1:0", "address")

@@ -14,7 +14,7 @@ const Module = "github.com/felixlog/felix"
 var allowedImports = map[string][]string{
 	"cmd/felix":    {"server"},
 	"cmd/felixctl": {"client", "auth", "controller/api/apitypes"},
-	"client":       {"felixproto/wire"},
+	"client":       {"felixproto/wire", "felixproto/transport"},
 
 	"server": {
 		"kafkaproto", "felixproto", "broker", "groups", "cache", "log", "log/recordbatch", "controller", "auth",
@@ -25,7 +25,10 @@ var allowedImports = map[string][]string{
 	"server/internal/console": {"client", "auth", "controller/api/apitypes"},
 
 	"kafkaproto": {"broker", "groups", "log/recordbatch", "auth", "internal/cluster"},
-	"felixproto": {"broker", "groups", "cache", "log/recordbatch", "auth", "felixproto/wire", "internal/cluster"},
+	"felixproto": {
+		"broker", "groups", "cache", "log/recordbatch", "auth", "felixproto/wire", "internal/cluster",
+		"felixproto/transport",
+	},
 	"broker":     {"replica", "log", "log/recordbatch", "auth", "internal/cluster"},
 	"groups":     {"replica", "log/recordbatch", "internal/cluster"},
 	"cache":      {"replica", "log/recordbatch", "internal/cluster"},
@@ -40,6 +43,8 @@ var allowedImports = map[string][]string{
 	"log/recordbatch":         {},
 	"controller/api/apitypes": {},
 	"internal/cluster":        {},
+
+	"felixproto/transport": {},
 
 	"internal": {},
 }

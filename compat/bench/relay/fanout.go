@@ -4,8 +4,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/quic-go/quic-go"
-
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
@@ -26,7 +25,7 @@ func (f *frame) release() {
 // subscriber is an event stream with its queue of unsent frames.
 type subscriber struct {
 	s   *Server
-	out *quic.SendStream
+	out transport.SendStream
 
 	mu      sync.Mutex
 	queue   []*frame // guarded by mu
@@ -34,7 +33,7 @@ type subscriber struct {
 	closed  bool     // guarded by mu
 }
 
-func (s *Server) subscribe(conn *quic.Conn, q *quic.Stream) error {
+func (s *Server) subscribe(conn transport.Conn, q transport.Stream) error {
 	out, err := conn.OpenUniStream()
 	if err != nil {
 		return err

@@ -1,7 +1,7 @@
 // Package relay is a minimal native protocol server that forwards every publish to all subscribers. It has no
 // storage, authentication or metrics.
 //
-// It uses the same QUIC library, windows, sockets, framing and per-subscriber write queues as Felix, so the native
+// It uses the same transports, windows, sockets, framing and per-subscriber write queues as Felix, so the native
 // benchmarks use it as a baseline for transport cost.
 package relay
 
@@ -20,6 +20,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/felixlog/felix/compat/bench/internal/native"
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/udp"
 )
@@ -37,11 +38,13 @@ const (
 	writeBytes = 64 << 10
 )
 
-// Server forwards publishes to subscribers over QUIC.
+// Server forwards publishes to subscribers over QUIC and TCP.
 type Server struct {
-	transport *quic.Transport
-	listener  *quic.Listener
-	wg        sync.WaitGroup
+	endpoint *quic.Transport
+	tcp      *net.TCPListener
+	tls      *tls.Config
+	listener *quic.Listener
+	wg       sync.WaitGroup
 
 	mu   sync.Mutex
 	subs []*subscriber // guarded by mu; copy-on-write
@@ -58,21 +61,21 @@ type Options struct {
 
 // Listen returns a Server bound to addr.
 func Listen(addr string, cert tls.Certificate, opts Options) (*Server, error) {
-	at, err := net.ResolveUDPAddr("udp4", addr)
+	socket, tcp, err := transport.Listen(context.Background(), addr, true)
 	if err != nil {
 		return nil, err
 	}
-	socket, err := native.Socket(at, cmp.Or(opts.SocketBytes, socketBytes))
-	if err != nil {
-		return nil, err
-	}
+	buffers := cmp.Or(opts.SocketBytes, socketBytes)
+	_, _ = socket.SetReadBuffer(buffers), socket.SetWriteBuffer(buffers)
 	var pc net.PacketConn = socket
 	if !opts.PlainSocket {
 		if pc, err = udp.New(socket); err != nil {
-			return nil, errors.Join(err, socket.Close())
+			return nil, errors.Join(err, socket.Close(), tcp.Close())
 		}
 	}
-	s := &Server{transport: &quic.Transport{Conn: pc}}
+	s := &Server{endpoint: &quic.Transport{Conn: pc}, tcp: tcp, tls: &tls.Config{
+		Certificates: []tls.Certificate{cert}, NextProtos: []string{native.Protocol}, MinVersion: tls.VersionTLS13,
+	}}
 	window := uint64(cmp.Or(opts.WindowBytes, maxWindow))
 	conf := &quic.Config{
 		Versions: []quic.Version{quic.Version1}, MaxIdleTimeout: 6 * time.Second, KeepAlivePeriod: 2 * time.Second,
@@ -83,12 +86,9 @@ func Listen(addr string, cert tls.Certificate, opts Options) (*Server, error) {
 	if opts.LargePackets {
 		conf.InitialPacketSize, conf.DisablePathMTUDiscovery = largestPacket, true
 	}
-	s.listener, err = s.transport.Listen(&tls.Config{
-		Certificates: []tls.Certificate{cert},
-		NextProtos:   []string{native.Protocol}, MinVersion: tls.VersionTLS13,
-	}, conf)
+	s.listener, err = s.endpoint.Listen(s.tls, conf)
 	if err != nil {
-		return nil, errors.Join(err, s.transport.Conn.Close())
+		return nil, errors.Join(err, socket.Close(), tcp.Close())
 	}
 	return s, nil
 }
@@ -99,21 +99,26 @@ func (s *Server) Addr() net.Addr { return s.listener.Addr() }
 // Serve accepts connections until ctx is done, in which case it returns nil.
 func (s *Server) Serve(ctx context.Context) error {
 	defer s.wg.Wait()
+	serving, stop := context.WithCancel(ctx)
+	defer stop()
+	handle := func(conn transport.Conn) { s.wg.Go(func() { s.connection(conn) }) }
+	tcp := transport.NewTCPServer(transport.ServerOptions{TCPOptions: transport.TCPOptions{TLS: s.tls}, Handle: handle})
+	s.wg.Go(func() { tcp.Serve(serving, s.tcp) })
 	for {
 		conn, err := s.listener.Accept(ctx)
 		if err != nil {
-			_ = errors.Join(s.listener.Close(), s.transport.Close(), s.transport.Conn.Close())
+			_ = errors.Join(s.listener.Close(), s.endpoint.Close(), s.endpoint.Conn.Close())
 			if ctx.Err() != nil {
 				return nil
 			}
 			return err
 		}
-		s.wg.Go(func() { s.connection(conn) })
+		handle(transport.QUIC(conn))
 	}
 }
 
 // connection serves each stream of conn in a new goroutine until conn closes.
-func (s *Server) connection(conn *quic.Conn) {
+func (s *Server) connection(conn transport.Conn) {
 	for {
 		q, err := conn.AcceptStream(conn.Context())
 		if err != nil {
@@ -128,7 +133,7 @@ func (s *Server) connection(conn *quic.Conn) {
 }
 
 // stream handles the requests on one stream. It always returns a non-nil error.
-func (s *Server) stream(conn *quic.Conn, q *quic.Stream) error {
+func (s *Server) stream(conn transport.Conn, q transport.Stream) error {
 	in := native.NewReader(q)
 	var ack []byte
 	for {
@@ -160,7 +165,7 @@ func (s *Server) stream(conn *quic.Conn, q *quic.Stream) error {
 }
 
 // message handles an auth or subscribe request.
-func (s *Server) message(conn *quic.Conn, q *quic.Stream, payload []byte) error {
+func (s *Server) message(conn transport.Conn, q transport.Stream, payload []byte) error {
 	m, err := wire.ParseRequest(payload)
 	if err != nil {
 		return err

@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/quic-go/quic-go"
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
@@ -40,7 +40,7 @@ const (
 // Params describes a subscription. It does not change after NewSubscription.
 type Params struct {
 	ID        uint64 // unique within the connection
-	Conn      *quic.Conn
+	Conn      transport.Conn
 	ConnID    uint64
 	Topic     *cluster.Topic
 	Shard     Shard
@@ -75,7 +75,7 @@ type Subscription struct {
 
 // NewSubscription returns a subscription that will write the events from offset start onward to out. The caller must
 // call Start, and may call TryJoin before that.
-func (m *Manager) NewSubscription(out *quic.SendStream, start ids.Offset, p Params) *Subscription {
+func (m *Manager) NewSubscription(out transport.SendStream, start ids.Offset, p Params) *Subscription {
 	s := &Subscription{Params: p, m: m, replayEnd: start, running: true, w: eventWriter{
 		opts: &m.opts, out: out, flags: p.Flags, metrics: m.metrics.forTenant(p.Topic.Tenant), position: start,
 		reservation: budget.Reservation{
@@ -96,7 +96,7 @@ func (s *Subscription) TryJoin() {
 func (s *Subscription) Start() {
 	ctx := s.w.out.Context()
 	context.AfterFunc(ctx, func() {
-		if !errors.Is(context.Cause(ctx), quic.ErrStreamClosed) {
+		if !errors.Is(context.Cause(ctx), transport.ErrStreamClosed) {
 			s.w.out.CancelWrite(0) // quic-go keeps a stream that the peer stopped until we cancel it too
 		}
 		s.Close()
@@ -259,7 +259,7 @@ func (s *Subscription) abortAfterDrain(err error) {
 
 // abort resets the stream and closes the subscription. Clients treat the reset as a lost connection and resubscribe.
 func (s *Subscription) abort(err error) {
-	if _, cancelled := errors.AsType[*quic.StreamError](err); !cancelled && s.Conn.Context().Err() == nil {
+	if _, cancelled := errors.AsType[*transport.StreamError](err); !cancelled && s.Conn.Context().Err() == nil {
 		s.log("subscription ended", zap.Stringer("kind", errcode.Of(err)), zap.Error(err))
 	}
 	s.w.out.CancelWrite(0)

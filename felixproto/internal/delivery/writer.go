@@ -5,10 +5,10 @@ import (
 	"errors"
 	"os"
 	"slices"
+	"sync"
 	"sync/atomic"
 
-	"github.com/quic-go/quic-go"
-
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
@@ -28,11 +28,15 @@ const (
 	maxDirectBytes = 4 << 10
 )
 
-// eventWriter adds per-subscriber headers to frames and writes them to a QUIC stream. Only its atomic fields may be
+type directBuffer [maxHeaderBytes + maxDirectFrameBytes]byte
+
+var directBuffers = sync.Pool{New: func() any { return new(directBuffer) }}
+
+// eventWriter adds per-subscriber headers to frames and writes them to an event stream. Only its atomic fields may be
 // used concurrently.
 type eventWriter struct {
 	opts    *Options
-	out     *quic.SendStream
+	out     transport.SendStream
 	flags   wire.Flags
 	metrics *tenantMetrics
 	// reservation holds the memory of the page being replayed. Its progress fields track all blocking writes.
@@ -165,7 +169,8 @@ func (w *eventWriter) tryWriteDirect(f *frame) bool {
 	if len(events) > maxDirectFrameBytes || w.directBytes+size > maxDirectBytes || w.hasDropped.Load() {
 		return false
 	}
-	var scratch [maxHeaderBytes + maxDirectFrameBytes]byte
+	scratch, _ := directBuffers.Get().(*directBuffer)
+	defer directBuffers.Put(scratch)
 	if w.out.TryWriteAll(append(w.appendHeader(scratch[:0], f, f.base, len(events)), events...)) != nil {
 		return false // blocked by flow control, or a stream error that the writer goroutine will handle
 	}

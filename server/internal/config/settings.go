@@ -142,8 +142,8 @@ func processSettings() []setting {
 		{
 			Key: "quic_bind", Env: "FELIX_QUIC_BIND", Flag: "native-listen", Kind: "addr", Default: "",
 			DevDefault: "127.0.0.1:5000",
-			Doc: "Address of the native protocol listener (QUIC over UDP), which always requires TLS 1.3 and a " +
-				"token. Empty disables it; port 0 picks a free port.",
+			Doc: "Address of the native protocol listener (QUIC on UDP, and TCP), which always requires TLS 1.3 " +
+				"and a token. Empty disables it; port 0 picks a free port.",
 			bind: func(c *Config) binding { return bindAddr(&c.NativeListen) },
 		},
 		{

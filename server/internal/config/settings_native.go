@@ -19,6 +19,7 @@ type NativeConfig struct {
 	IdleTimeout, KeepAlive          time.Duration
 	UDPSendBuffer, UDPReceiveBuffer int64
 	StreamWindow, ConnWindow        int64
+	TCP                             bool
 	MTUDiscovery                    bool
 
 	AckOnCommit, IngressWait                  bool
@@ -97,6 +98,11 @@ func nativeConnectionSettings() []setting {
 			bind: func(c *Config) binding {
 				return bindDuration(&c.Native.KeepAlive, time.Millisecond, 100*time.Millisecond, time.Hour)
 			},
+		},
+		{
+			Key: "native_tcp", Env: "FELIX_NATIVE_TCP", Kind: "bool", Default: "true",
+			Doc:  "Also serve the native protocol over TLS on TCP, at the address and port number of quic_bind.",
+			bind: func(c *Config) binding { return bindBool(&c.Native.TCP) },
 		},
 		{
 			Key: "quic_mtu_discovery", Env: "FELIX_QUIC_MTU_DISCOVERY", Kind: "bool", Default: "false",

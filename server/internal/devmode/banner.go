@@ -24,7 +24,12 @@ func PrintBanner(w io.Writer, version string, a Addresses, c *config.Config, lin
 		line("    Kafka     %s   (plaintext, no authentication, tenant %s)", a.Kafka, c.Kafka.AnonymousTenant)
 	}
 	if a.Native != "" {
-		line("    native    %s   (QUIC; CA certificate %s, token %s)", a.Native, certs.CAFile(files.Dir), files.Token())
+		transports := "QUIC"
+		if c.Native.TCP {
+			transports = "QUIC and TCP"
+		}
+		line("    native    %s   (%s; CA certificate %s, token %s)",
+			a.Native, transports, certs.CAFile(files.Dir), files.Token())
 	}
 	if a.API != "" {
 		line("    API       http://%s   (token %s)", config.Dialable(a.API), files.APIToken())

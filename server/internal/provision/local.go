@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"net"
 	"os"
@@ -109,15 +108,17 @@ func (l Local) chooseAddr(ctx context.Context, key string, port int, taken map[i
 	return "", err
 }
 
+// tryBind checks that addr is free on TCP, and also on UDP if udp is set.
 func tryBind(ctx context.Context, addr string, udp bool) error {
 	var lc net.ListenConfig
-	var socket io.Closer
-	var err error
-	if udp {
-		socket, err = lc.ListenPacket(ctx, "udp", addr)
-	} else {
-		socket, err = lc.Listen(ctx, "tcp", addr)
+	ln, err := lc.Listen(ctx, "tcp", addr)
+	if err != nil {
+		return err
 	}
+	if err := ln.Close(); err != nil || !udp {
+		return err
+	}
+	socket, err := lc.ListenPacket(ctx, "udp", addr)
 	if err != nil {
 		return err
 	}

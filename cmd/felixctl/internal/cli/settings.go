@@ -38,6 +38,7 @@ type Settings struct {
 	ClientCertFile string
 	ClientKeyFile  string
 	ServerName     string
+	Transport      string
 
 	ControlURL       string
 	ControlToken     string
@@ -65,6 +66,9 @@ type setting struct {
 	field             func(*Settings) *string
 	usage             string
 }
+
+// Transports lists the values of --transport.
+var Transports = []string{"auto", "quic", "tcp"}
 
 // settingTable lists the global string settings. Environment values are not used as flag defaults, because help prints
 // defaults and would reveal tokens.
@@ -122,6 +126,10 @@ var settingTable = []setting{
 		"host name to verify in broker certificates",
 	},
 	{
+		"transport", "FELIX_TRANSPORT", "transport", func(s *Settings) *string { return &s.Transport },
+		"transport for native commands: quic, tcp or auto; defaults to auto, which uses TCP if UDP is blocked",
+	},
+	{
 		"controlplane-url", "FELIX_CONTROLPLANE_URL", "controlplane_url",
 		func(s *Settings) *string { return &s.ControlURL },
 		"control API `URL`, or several separated by commas; defaults to " + defaultControlURL,
@@ -169,6 +177,7 @@ func (a *App) AddGlobalFlags(root *cobra.Command) {
 	f.BoolVarP(&a.yes, "yes", "y", false, "skip confirmation prompts")
 	f.DurationVar(&a.Timeout, "timeout", 10*time.Second, "how long to wait for a server response")
 	CompleteFlag(root, "output", outputTable, OutputJSON)
+	CompleteFlag(root, "transport", Transports...)
 	Must(root.RegisterFlagCompletionFunc("context",
 		func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 			return a.ContextNames(), cobra.ShellCompDirectiveNoFileComp

@@ -83,6 +83,8 @@ func TestNativeConnectionErrors(t *testing.T) {
 			"contains no certificate",
 		},
 		{"other_name", []string{"--server-name", "felix.example"}, cli.ExitUnreachable, "--server-name"},
+		{"other_name_tcp", []string{"--server-name=a.example", "--transport=tcp"}, cli.ExitUnreachable, "--server-name"},
+		{"unknown_transport", []string{"--transport", "udp"}, cli.ExitUsage, "auto, quic or tcp"},
 		{"unreachable", []string{"--brokers", unusedAddr(t), "--timeout", "500ms"}, cli.ExitUnreachable, "felix serve"},
 	}
 	for _, tt := range tests {
@@ -100,6 +102,7 @@ func TestNativeConnectionErrors(t *testing.T) {
 	}
 	expectRun(t, cli.ExitUsage, "", []string{"sub", "orders"}, "no broker token", "data/dev/felixctl.toml")
 	expectRun(t, cli.ExitOK, "", []string{"sub", "orders", "--exit", "--token", reading, c})
+	expectRun(t, cli.ExitOK, "", []string{"sub", "orders", "--exit", "--transport", "tcp", c})
 	expectRun(t, cli.ExitRejected, "", []string{"inspect", "shard", "orders", "--token", reading, c}, "inspect shard")
 }
 

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"time"
 
@@ -53,6 +54,9 @@ func Dial(ctx context.Context, a *cli.App) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	if a.Transport != "" && !slices.Contains(cli.Transports, a.Transport) {
+		return nil, cli.UsageErrorf("unknown transport %q: set --transport to auto, quic or tcp", a.Transport)
+	}
 	tokens, err := a.TokenProvider(auth.AudienceBroker)
 	if err != nil {
 		return nil, err
@@ -74,6 +78,7 @@ func Dial(ctx context.Context, a *cli.App) (*Conn, error) {
 		ServerName:     cmp.Or(a.ServerName, defaultServerName(seeds[0])),
 		DialTimeout:    min(dialTimeout, a.AttemptTimeout(len(seeds))),
 		RequestTimeout: a.Timeout,
+		Transport:      client.Transport(a.Transport),
 		OnConnection:   n.monitor.OnConnect,
 	}
 	n.Client, err = client.Connect(ctx, conf)

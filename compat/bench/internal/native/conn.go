@@ -1,4 +1,4 @@
-// Package native is a minimal native protocol client built directly on QUIC, with UDP_GRO. The benchmarks use it for
+// Package native is a minimal native protocol client for QUIC and TCP. The benchmarks use it for
 // both Felix and the relay.
 package native
 
@@ -15,6 +15,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/udp"
 )
@@ -42,14 +43,14 @@ type Target struct {
 	Addr      string `json:"addr"`
 	CAFile    string `json:"ca_file"`
 	TokenFile string `json:"token_file,omitempty"` // empty if the server requires no token
+	TCP       bool   `json:"tcp,omitempty"`        // use TCP instead of QUIC
 }
 
-// Conn is a QUIC connection with a dedicated UDP socket.
+// Conn is a connection with its own sockets.
 type Conn struct {
-	target    Target
-	token     string
-	transport *quic.Transport
-	q         *quic.Conn
+	token    string
+	endpoint *quic.Transport // nil over TCP
+	q        transport.Conn
 }
 
 // Dial connects to the target.
@@ -68,64 +69,63 @@ func (t Target) Dial(ctx context.Context) (*Conn, error) {
 			return nil, err
 		}
 	}
-	addr, err := net.ResolveUDPAddr("udp4", t.Addr)
-	if err != nil {
-		return nil, err
-	}
-	transport, err := Transport(&net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	if err != nil {
-		return nil, err
-	}
 	ctx, cancel := context.WithTimeout(ctx, setupTimeout)
 	defer cancel()
 	conf := &tls.Config{
 		RootCAs: roots, ServerName: "localhost", NextProtos: []string{Protocol},
 		MinVersion: tls.VersionTLS13,
 	}
-	q, err := transport.Dial(ctx, addr, conf, &quic.Config{
+	c := &Conn{token: strings.TrimSpace(string(token))}
+	if t.TCP {
+		c.q, err = transport.DialTCP(ctx, t.Addr, transport.TCPOptions{TLS: conf})
+	} else {
+		err = c.dialQUIC(ctx, t.Addr, conf)
+	}
+	if err != nil {
+		return nil, errors.Join(err, c.closeSocket())
+	}
+	return c, nil
+}
+
+// dialQUIC connects from a new socket with UDP_GRO.
+func (c *Conn) dialQUIC(ctx context.Context, addr string, conf *tls.Config) error {
+	remote, err := net.ResolveUDPAddr("udp4", addr)
+	if err != nil {
+		return err
+	}
+	socket, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	if err != nil {
+		return err
+	}
+	_, _ = socket.SetReadBuffer(socketBytes), socket.SetWriteBuffer(socketBytes)
+	pc, err := udp.New(socket)
+	if err != nil {
+		return errors.Join(err, socket.Close())
+	}
+	c.endpoint = &quic.Transport{Conn: pc}
+	q, err := c.endpoint.Dial(ctx, remote, conf, &quic.Config{
 		Versions: []quic.Version{quic.Version1}, KeepAlivePeriod: 2 * time.Second, MaxIdleTimeout: 6 * time.Second,
 		MaxIncomingUniStreams:      1024,
 		InitialStreamReceiveWindow: 16 << 20, MaxStreamReceiveWindow: 16 << 20,
 		InitialConnectionReceiveWindow: 24 << 20, MaxConnectionReceiveWindow: 24 << 20,
 	})
-	if err != nil {
-		return nil, errors.Join(err, closeTransport(transport))
-	}
-	return &Conn{target: t, token: strings.TrimSpace(string(token)), transport: transport, q: q}, nil
+	c.q = transport.QUIC(q)
+	return err
 }
 
-// Transport returns a QUIC transport on a new socket with UDP_GRO. The caller must close both.
-func Transport(at *net.UDPAddr) (*quic.Transport, error) {
-	socket, err := Socket(at, socketBytes)
-	if err != nil {
-		return nil, err
+func (c *Conn) closeSocket() error {
+	if c.endpoint == nil {
+		return nil
 	}
-	pc, err := udp.New(socket)
-	if err != nil {
-		return nil, errors.Join(err, socket.Close())
-	}
-	return &quic.Transport{Conn: pc}, nil
+	return errors.Join(c.endpoint.Close(), c.endpoint.Conn.Close())
 }
 
-// Socket binds a UDP socket and requests send and receive buffers of the given size.
-func Socket(at *net.UDPAddr, buffers int) (*net.UDPConn, error) {
-	socket, err := net.ListenUDP("udp4", at)
-	if err == nil {
-		_, _ = socket.SetReadBuffer(buffers), socket.SetWriteBuffer(buffers)
-	}
-	return socket, err
-}
-
-func closeTransport(t *quic.Transport) error { return errors.Join(t.Close(), t.Conn.Close()) }
-
-// Close closes the connection and its socket.
-func (c *Conn) Close() error {
-	return errors.Join(c.q.CloseWithError(0, ""), closeTransport(c.transport))
-}
+// Close closes the connection and its sockets.
+func (c *Conn) Close() error { return errors.Join(c.q.CloseWithError(0, ""), c.closeSocket()) }
 
 // Stream is an authenticated request stream.
 type Stream struct {
-	q  *quic.Stream
+	q  transport.Stream
 	in *frameReader
 }
 
@@ -233,6 +233,7 @@ func (c *Conn) Subscribe(ctx context.Context, stream string) (*Subscription, err
 	if err := s.q.Close(); err != nil {
 		return nil, err
 	}
+	s.q.CancelRead(0)
 	ctx, cancel := context.WithTimeout(ctx, setupTimeout)
 	defer cancel()
 	q, err := c.q.AcceptUniStream(ctx)

@@ -11,5 +11,6 @@ spec:
   ports:
     - {name: kafka, port: 9092}
     - {name: native, port: 5000, protocol: UDP}
+    - {name: native-tcp, port: 5000, protocol: TCP}
     - {name: api, port: 8443}
     - {name: peer, port: 5001}

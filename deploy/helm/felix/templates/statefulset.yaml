@@ -62,6 +62,7 @@ spec:
           ports:
             - {name: kafka, containerPort: 9092}
             - {name: native, containerPort: 5000, protocol: UDP}
+            - {name: native-tcp, containerPort: 5000, protocol: TCP}
             - {name: api, containerPort: 8443}
             - {name: peer, containerPort: 5001}
             - {name: metrics, containerPort: 8080}

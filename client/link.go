@@ -1,0 +1,190 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"net"
+	"time"
+
+	"github.com/quic-go/quic-go"
+
+	"github.com/felixlog/felix/felixproto/transport"
+	"github.com/felixlog/felix/internal/udp"
+)
+
+// Transport selects how a Client reaches servers. Both transports use the same address, TLS settings and token.
+type Transport string
+
+// Transports.
+const (
+	// TransportAuto uses QUIC, and falls back to TCP if QUIC gets no response.
+	TransportAuto Transport = "auto"
+	// TransportQUIC uses only QUIC, with one UDP socket for each connection.
+	TransportQUIC Transport = "quic"
+	// TransportTCP uses only TLS on TCP. It needs less CPU time than QUIC, but a socket for each shard that is
+	// published or subscribed to.
+	TransportTCP Transport = "tcp"
+)
+
+const (
+	// fallbackDelay is the head start of the preferred transport, as in Happy Eyeballs (RFC 8305).
+	fallbackDelay = 250 * time.Millisecond
+	// fallbackMemory is how long TCP is preferred for new connections after a fallback.
+	fallbackMemory = 5 * time.Minute
+)
+
+// link is an established connection of either transport.
+type link struct {
+	q       transport.Conn
+	tcp     bool
+	release func() // frees the socket after q has closed
+}
+
+// openLink connects to addr with the configured transport. ctx must have a deadline.
+func (c *Client) openLink(ctx context.Context, addr string) (link, error) {
+	remotes, err := resolveAddrs(ctx, addr)
+	if err != nil {
+		if ctx.Err() != nil {
+			err = context.Cause(ctx)
+		}
+		return link{}, err
+	}
+	if c.cfg.Transport != TransportAuto {
+		return c.dialEach(ctx, remotes, c.cfg.Transport == TransportTCP)
+	}
+	until := c.preferTCPUntil.Load()
+	preferTCP := until != nil && time.Now().Before(*until)
+	l, err := c.raceTransports(ctx, remotes, preferTCP)
+	switch {
+	case err != nil:
+	case !l.tcp:
+		c.preferTCPUntil.Store(nil)
+	case !preferTCP:
+		c.preferTCPUntil.Store(new(time.Now().Add(fallbackMemory)))
+	}
+	return l, err
+}
+
+// raceTransports starts the second transport when the first has failed or has used its head start. A rejection over
+// QUIC is final. A failure over TCP is not, because another program may own that port.
+func (c *Client) raceTransports(ctx context.Context, remotes []*net.UDPAddr, tcpFirst bool) (link, error) {
+	type result struct {
+		link
+		err error
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	results, pending := make(chan result), 0
+	defer func() {
+		for cancel(); pending > 0; pending-- {
+			if loser := <-results; loser.err == nil {
+				_ = loser.q.CloseWithError(noError, "")
+				loser.release()
+			}
+		}
+	}()
+	var err error
+	for order := []bool{tcpFirst, !tcpFirst}; len(order)+pending > 0; {
+		var headStart <-chan time.Time
+		if len(order) > 0 {
+			tcp := order[0]
+			order, pending, headStart = order[1:], pending+1, time.After(fallbackDelay)
+			go func() {
+				l, err := c.dialEach(ctx, remotes, tcp)
+				results <- result{l, err}
+			}()
+		}
+		select {
+		case <-headStart:
+		case r := <-results:
+			if pending--; r.err == nil || !r.tcp && !isUnreachable(r.err) {
+				return r.link, r.err
+			}
+			if err == nil || !isUnreachable(r.err) || !r.tcp && isUnreachable(err) {
+				err = r.err // the most informative error: a server's, and otherwise QUIC's
+			}
+		}
+	}
+	return link{}, err
+}
+
+// isUnreachable reports whether a dial failed without a response from a server.
+func isUnreachable(err error) bool {
+	if op, ok := errors.AsType[*net.OpError](err); ok {
+		return op.Op != "remote error" // a TLS alert
+	}
+	timeout, ok := errors.AsType[net.Error](err)
+	return ok && timeout.Timeout() || errors.Is(err, errDialTimeout) || errors.Is(err, context.Canceled)
+}
+
+// dialEach tries each address with an equal share of the remaining time.
+func (c *Client) dialEach(ctx context.Context, remotes []*net.UDPAddr, tcp bool) (l link, err error) {
+	dial := c.dialQUIC
+	if tcp {
+		dial = c.dialTCP
+	}
+	deadline, _ := ctx.Deadline()
+	for i, remote := range remotes {
+		part, cancel := context.WithTimeoutCause(ctx, time.Until(deadline)/time.Duration(len(remotes)-i), errDialTimeout)
+		next, nextErr := dial(part, remote)
+		if nextErr != nil && part.Err() != nil {
+			nextErr = context.Cause(part)
+		}
+		cancel()
+		if nextErr == nil {
+			return next, nil
+		}
+		if err == nil || isUnreachable(err) {
+			err = nextErr
+		}
+	}
+	return link{tcp: tcp}, err
+}
+
+func (c *Client) dialTCP(ctx context.Context, remote *net.UDPAddr) (link, error) {
+	q, err := transport.DialTCP(ctx, remote.String(), transport.TCPOptions{
+		TLS: c.tls, IdleTimeout: c.cfg.IdleTimeout, HandshakeTimeout: c.cfg.DialTimeout,
+		MaxStreams: int(c.quic.MaxIncomingUniStreams), ReceiveBufferBytes: c.cfg.StreamWindowBytes,
+	})
+	return link{q: q, tcp: true, release: func() {}}, err
+}
+
+// dialQUIC gives each connection its own UDP socket, so that connections receive in parallel.
+func (c *Client) dialQUIC(ctx context.Context, remote *net.UDPAddr) (link, error) {
+	socket, err := net.ListenUDP("udp", nil)
+	if err != nil {
+		return link{}, err
+	}
+	packets, err := udp.New(socket)
+	if err != nil {
+		return link{}, errors.Join(err, socket.Close())
+	}
+	endpoint := &quic.Transport{Conn: packets}
+	release := func() { _, _ = endpoint.Close(), socket.Close() }
+	q, err := endpoint.Dial(ctx, remote, c.tls, c.quic)
+	if err != nil {
+		release()
+		return link{}, err
+	}
+	return link{q: transport.QUIC(q), release: release}, nil
+}
+
+// resolveAddrs returns all addresses for a host:port.
+func resolveAddrs(ctx context.Context, addr string) ([]*net.UDPAddr, error) {
+	host, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		return nil, err
+	}
+	number, err := net.DefaultResolver.LookupPort(ctx, "udp", port)
+	if err != nil {
+		return nil, err
+	}
+	ips, err := net.DefaultResolver.LookupIPAddr(ctx, host)
+	if err != nil {
+		return nil, err
+	}
+	out := make([]*net.UDPAddr, len(ips))
+	for i, ip := range ips {
+		out[i] = &net.UDPAddr{IP: ip.IP, Zone: ip.Zone, Port: number}
+	}
+	return out, nil
+}

@@ -1,0 +1,150 @@
+package transport
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+)
+
+// maxHandshakes limits the TLS connections that a client sets up concurrently for one session.
+const maxHandshakes = 16
+
+// clientSession is the client side of a TCP Conn.
+type clientSession struct {
+	session
+	addr       string
+	handshakes chan struct{} // semaphore
+	opening    int           // guarded by mu: event streams that are being connected
+}
+
+// DialTCP connects to the server at addr. Streams connect to the same IP address and resume the TLS session.
+func DialTCP(ctx context.Context, addr string, opts TCPOptions) (Conn, error) {
+	opts = opts.withDefaults()
+	opts.TLS.ClientSessionCache = tls.NewLRUClientSessionCache(1)
+	c := &clientSession{addr: addr, handshakes: make(chan struct{}, maxHandshakes)}
+	c.init(context.WithoutCancel(ctx), &opts, "")
+	control, accepted, err := c.connect(ctx, message{kind: msgSession})
+	if err != nil {
+		c.cancel(err)
+		return nil, err
+	}
+	c.control, c.id, c.addr = control, accepted.data, control.sock.RemoteAddr().String()
+	go c.run(c.handleControl)
+	return c, nil
+}
+
+// connect opens a TLS connection, sends hello and waits for the server to accept it.
+func (c *clientSession) connect(ctx context.Context, hello message) (*tcpStream, message, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.opts.HandshakeTimeout)
+	defer cancel()
+	defer context.AfterFunc(c.ctx, cancel)()
+	dialer := net.Dialer{KeepAlive: -1} // newSocket configures it
+	nc, err := dialer.DialContext(ctx, "tcp", c.addr)
+	if err != nil {
+		return nil, message{}, err
+	}
+	tcp, _ := nc.(*net.TCPConn)
+	if hello.kind == msgEventStream && c.opts.ReceiveBufferBytes > 0 {
+		_ = tcp.SetReadBuffer(max(c.opts.ReceiveBufferBytes, minReceiveBufferBytes)) // best effort
+	}
+	sock := newSocket(tcp)
+	conn := tls.Client(sock, c.opts.TLS)
+	stop := context.AfterFunc(ctx, sock.reset)
+	response, err := exchangeHello(conn, hello)
+	if !stop() {
+		err = context.Cause(ctx)
+	}
+	if err != nil {
+		sock.reset()
+		return nil, message{}, err
+	}
+	sock.startBuffering()
+	return newStream(&c.session, hello.kind, sock, conn, nil), response, nil
+}
+
+// minReceiveBufferBytes covers the window that TCP has already advertised when the buffer size is set.
+const minReceiveBufferBytes = 64 << 10
+
+func exchangeHello(conn *tls.Conn, hello message) (message, error) {
+	if _, err := conn.Write(hello.encode()); err != nil {
+		return message{}, err
+	}
+	m, err := (&messageReader{src: conn}).next()
+	switch {
+	case err != nil:
+		return m, err
+	case m.kind == msgReject:
+		return m, &RejectError{Code: RejectCode(m.value), Reason: m.data}
+	case m.kind != msgAccept:
+		return m, fmt.Errorf("unexpected message type %d: the server does not serve the native protocol", m.kind)
+	}
+	return m, nil
+}
+
+// open connects a stream of the given kind. number is used only for event streams.
+func (c *clientSession) open(ctx context.Context, kind messageType, number uint64) (Stream, error) {
+	select {
+	case c.handshakes <- struct{}{}:
+		defer func() { <-c.handshakes }()
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+	st, accepted, err := c.connect(ctx, message{kind: kind, value: number, data: c.id})
+	if rejected, ok := errors.AsType[*RejectError](err); ok && rejected.Code == RejectUnknownSession {
+		c.close(err)
+	}
+	if err == nil {
+		c.mu.Lock()
+		added := c.addLocked(st, accepted.value)
+		c.mu.Unlock()
+		if added {
+			return st, nil
+		}
+		err = fmt.Errorf("the server reused stream number %d", accepted.value)
+		st.reset(err, false)
+	}
+	if c.ctx.Err() != nil {
+		err = context.Cause(c.ctx)
+	}
+	return nil, err
+}
+
+func (c *clientSession) OpenStreamSync(ctx context.Context) (Stream, error) {
+	return c.open(ctx, msgRequestStream, 0)
+}
+
+func (c *clientSession) OpenUniStream() (SendStream, error) { return c.open(c.ctx, msgSendStream, 0) }
+func (c *clientSession) MarkAuthenticated()                 {}
+
+func (c *clientSession) handleControl(m message) {
+	if m.kind == msgStop {
+		c.stopStream(m.value)
+		return
+	}
+	c.mu.Lock()
+	allowed := c.counts[msgEventStream]+c.opening < c.opts.MaxStreams
+	if allowed {
+		c.opening++
+	}
+	c.mu.Unlock()
+	if allowed {
+		go c.openEventStream(m.value)
+	} else {
+		c.send(message{kind: msgStop, value: m.value})
+	}
+}
+
+func (c *clientSession) openEventStream(number uint64) {
+	opened, err := c.open(c.ctx, msgEventStream, number)
+	c.mu.Lock()
+	c.opening--
+	c.mu.Unlock()
+	if err != nil {
+		c.send(message{kind: msgStop, value: number})
+		return
+	}
+	st, _ := opened.(*tcpStream)
+	c.offer(st)
+}

@@ -1,0 +1,287 @@
+package transport
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"math"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/felixlog/felix/internal/connlimit"
+)
+
+const (
+	sessionIDBytes = 16
+	// acceptRetryDelay is the pause after a failed accept, which usually means that no descriptor is free.
+	acceptRetryDelay = 50 * time.Millisecond
+)
+
+// ServerOptions configures a TCPServer. TLS and Handle are required.
+type ServerOptions struct {
+	TCPOptions
+	// Handle receives each new connection. It must not block.
+	Handle func(Conn)
+	// Admit may reject a new connection. The context that it is given ends when the connection closes, and the one that
+	// it returns becomes the parent of Conn.Context.
+	Admit func(ctx context.Context, remote net.Addr) (context.Context, error)
+	// OnReject is called with a metric label when a socket is rejected for any other reason.
+	OnReject func(reason string)
+
+	// MaxSockets limits the TLS connections of all sessions. Zero means no limit.
+	MaxSockets int
+	// MaxUnauthenticatedPerIP limits the sockets from one address that belong to no authenticated connection. It is
+	// ignored unless it is positive.
+	MaxUnauthenticatedPerIP int
+	// Memory, if set, is charged for each socket.
+	Memory Memory
+}
+
+// TCPServer accepts connections over TCP.
+type TCPServer struct {
+	opts    ServerOptions
+	limiter *socketLimiter
+
+	mu       sync.Mutex
+	sessions map[string]*serverSession // guarded by mu
+}
+
+// NewTCPServer returns a server. Call Serve to accept connections.
+func NewTCPServer(opts ServerOptions) *TCPServer {
+	opts.TCPOptions = opts.withDefaults()
+	opts.MaxSockets = cmp.Or(opts.MaxSockets, math.MaxInt32)
+	if opts.Admit == nil {
+		opts.Admit = func(ctx context.Context, _ net.Addr) (context.Context, error) { return ctx, nil }
+	}
+	if opts.OnReject == nil {
+		opts.OnReject = func(string) {}
+	}
+	return &TCPServer{opts: opts, limiter: newSocketLimiter(&opts), sessions: map[string]*serverSession{}}
+}
+
+// Sockets returns the number of open sockets.
+func (s *TCPServer) Sockets() int { return s.limiter.all.Open() }
+
+// Serve accepts sockets until ctx ends. It then closes ln and the connections, and waits for its goroutines.
+func (s *TCPServer) Serve(ctx context.Context, ln *net.TCPListener) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() {
+		<-ctx.Done()
+		_ = ln.Close()
+	})
+	for ctx.Err() == nil {
+		c, err := ln.AcceptTCP()
+		if err != nil {
+			select {
+			case <-ctx.Done():
+			case <-time.After(acceptRetryDelay):
+			}
+			continue
+		}
+		lease, reason := s.limiter.acquire(connlimit.IP(c.RemoteAddr()))
+		if lease == nil {
+			s.opts.OnReject(reason)
+			_ = c.Close()
+			continue
+		}
+		wg.Go(func() { s.serveSocket(ctx, newSocket(c), lease) })
+	}
+}
+
+// serveSocket completes the handshake, and then runs a new session or adds a stream to one.
+func (s *TCPServer) serveSocket(ctx context.Context, sock *socket, lease *socketLease) {
+	conn := tls.Server(sock, s.opts.TLS)
+	setup, cancel := context.WithTimeout(ctx, s.opts.HandshakeTimeout)
+	stop := context.AfterFunc(setup, sock.reset)
+	hello, err := (&messageReader{src: conn}).next()
+	stop()
+	cancel()
+	sock.startBuffering()
+	var rejected *RejectError
+	switch {
+	case err != nil:
+		s.opts.OnReject("handshake")
+	case hello.kind == msgSession:
+		rejected = s.runSession(ctx, sock, conn, lease)
+	case hello.kind > msgSession && hello.kind <= msgEventStream:
+		rejected = s.addStream(hello, sock, conn, lease)
+	default:
+		s.opts.OnReject("handshake")
+		rejected = &RejectError{RejectMalformed, "the first message must start a session or a stream"}
+	}
+	if rejected != nil {
+		// Best effort. The socket's send buffer is empty unless the client has ignored the handshake.
+		_, _ = conn.Write(message{msgReject, uint64(rejected.Code), rejected.Reason}.encode())
+		if b := sock.takeOutput(); b != nil {
+			_ = sock.TCPConn.SetWriteDeadline(time.Now().Add(time.Second))
+			_, _ = sock.TCPConn.Write(*b)
+		}
+	}
+	if err != nil || rejected != nil {
+		_ = sock.Close()
+		lease.release()
+	}
+}
+
+// runSession serves a control connection until its session ends.
+func (s *TCPServer) runSession(server context.Context, sock *socket, conn *tls.Conn, lease *socketLease) *RejectError {
+	lifetime, cancel := context.WithCancel(context.WithoutCancel(server))
+	defer cancel()
+	ctx, err := s.opts.Admit(lifetime, sock.RemoteAddr())
+	if err != nil {
+		return &RejectError{RejectRefused, err.Error()}
+	}
+	id := make([]byte, sessionIDBytes)
+	_, _ = rand.Read(id) // never fails
+	c := &serverSession{requested: map[uint64]chan *tcpStream{}}
+	c.init(ctx, &s.opts.TCPOptions, string(id))
+	c.control = newStream(&c.session, msgSession, sock, conn, lease)
+	s.mu.Lock()
+	s.sessions[c.id] = c
+	s.mu.Unlock()
+	defer context.AfterFunc(server, func() { c.close(net.ErrClosed) })()
+	c.send(message{kind: msgAccept, data: c.id})
+	s.opts.Handle(c)
+	c.run(c.handleControl)
+	s.mu.Lock()
+	delete(s.sessions, c.id)
+	s.mu.Unlock()
+	return nil
+}
+
+var errUnknownSession = &RejectError{
+	RejectUnknownSession, "unknown session: a load balancer must send all connections of a client to the same node",
+}
+
+// addStream adds a socket to the session that hello names, and waits until the application has it.
+func (s *TCPServer) addStream(hello message, sock *socket, conn *tls.Conn, lease *socketLease) *RejectError {
+	s.mu.Lock()
+	c := s.sessions[hello.data]
+	s.mu.Unlock()
+	if c == nil || !sameCertificate(c.TLS().PeerCertificates, conn.ConnectionState().PeerCertificates) {
+		s.opts.OnReject("unknown_session")
+		return errUnknownSession
+	}
+	st := newStream(&c.session, hello.kind, sock, conn, lease)
+	opener, rejected := c.register(st, hello.value)
+	if rejected != nil {
+		st.cancel(rejected)
+		s.opts.OnReject("stream_limit")
+		return rejected
+	}
+	st.accept()
+	if opener != nil {
+		opener <- st
+	} else {
+		c.offer(st)
+	}
+	return nil
+}
+
+func sameCertificate(a, b []*x509.Certificate) bool {
+	return slices.EqualFunc(a[:min(len(a), 1)], b[:min(len(b), 1)], func(x, y *x509.Certificate) bool {
+		return bytes.Equal(x.Raw, y.Raw)
+	})
+}
+
+// accept sends msgAccept, even on a stream that has no write side.
+func (st *tcpStream) accept() {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	if _, err := st.tls.Write(message{kind: msgAccept, value: st.number}.encode()); err != nil {
+		st.resetLocked(brokenError(err))
+	}
+	st.flushLocked()
+}
+
+// serverSession is the server side of a TCP Conn. Its fields are guarded by mu.
+type serverSession struct {
+	session
+	authenticated bool
+	lastNumber    uint64
+	// requested holds the event streams that the client has yet to connect. The goroutine that removes an entry sends
+	// it the stream, or nil.
+	requested map[uint64]chan *tcpStream
+}
+
+// register numbers a new stream. For an event stream, it returns the channel on which OpenUniStream waits.
+func (c *serverSession) register(st *tcpStream, number uint64) (opener chan *tcpStream, err *RejectError) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if st.kind == msgEventStream {
+		if opener = c.requested[number]; opener == nil {
+			return nil, &RejectError{RejectStreamLimit, "the server is not waiting for this event stream"}
+		}
+	} else {
+		if c.counts[st.kind] >= c.opts.MaxStreams {
+			return nil, &RejectError{RejectStreamLimit, "too many streams on this connection"}
+		}
+		c.lastNumber++
+		number = c.lastNumber
+	}
+	if !c.addLocked(st, number) {
+		return nil, errUnknownSession
+	}
+	delete(c.requested, number)
+	if c.authenticated {
+		st.lease.markAuthenticated()
+	}
+	return opener, nil
+}
+
+func (c *serverSession) MarkAuthenticated() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.authenticated = true
+	c.control.lease.markAuthenticated()
+	for _, st := range c.streams {
+		st.lease.markAuthenticated()
+	}
+}
+
+func (c *serverSession) OpenStreamSync(context.Context) (Stream, error) {
+	return nil, errors.ErrUnsupported
+}
+
+// OpenUniStream asks the client to connect an event stream. It returns a *StreamLimitError if the client declines or
+// does not connect in time.
+func (c *serverSession) OpenUniStream() (SendStream, error) {
+	opened := make(chan *tcpStream, 1)
+	c.mu.Lock()
+	c.lastNumber++
+	number := c.lastNumber
+	c.requested[number] = opened
+	c.mu.Unlock()
+	ctx, cancel := context.WithTimeout(c.ctx, c.opts.HandshakeTimeout)
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { c.cancelRequest(number) })()
+	c.send(message{kind: msgOpen, value: number})
+	if st := <-opened; st != nil {
+		return st, nil
+	}
+	return nil, cmp.Or[error](context.Cause(c.ctx), &StreamLimitError{})
+}
+
+// cancelRequest fails the OpenUniStream call that waits for a stream, if there is one.
+func (c *serverSession) cancelRequest(number uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if opener := c.requested[number]; opener != nil {
+		delete(c.requested, number)
+		opener <- nil
+	}
+}
+
+func (c *serverSession) handleControl(m message) {
+	if m.kind == msgStop {
+		c.cancelRequest(m.value)
+		c.stopStream(m.value)
+	}
+}
