@@ -1,4 +1,4 @@
-// Package client is the Go client for Felix's native protocol (QUIC, ALPN felix/1). It publishes to streams,
+// Package client is the Go client for Felix's native protocol over QUIC or TCP. It publishes to streams,
 // subscribes to them, reads ranges of records and inspects servers.
 //
 // # Getting started

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"sync"
 	"time"
 
 	"github.com/quic-go/quic-go"
@@ -72,6 +73,8 @@ func (c *Client) raceTransports(ctx context.Context, remotes []*net.UDPAddr, tcp
 		link
 		err error
 	}
+	var dials sync.WaitGroup
+	defer dials.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	results, pending := make(chan result), 0
 	defer func() {
@@ -88,10 +91,10 @@ func (c *Client) raceTransports(ctx context.Context, remotes []*net.UDPAddr, tcp
 		if len(order) > 0 {
 			tcp := order[0]
 			order, pending, headStart = order[1:], pending+1, time.After(fallbackDelay)
-			go func() {
+			dials.Go(func() {
 				l, err := c.dialEach(ctx, remotes, tcp)
 				results <- result{l, err}
-			}()
+			})
 		}
 		select {
 		case <-headStart:

@@ -60,6 +60,7 @@ func main() {
 	flag.Float64Var(&o.TrafficRate, "traffic-rate", 2, "hostile: actions per second per background connection")
 	flag.StringVar(&o.Only, "only", "",
 		"hostile: send only this kind of frame; streams, connect, cluster, moves, mutants: filter faults by substring")
+	flag.BoolVar(&o.TCP, "tcp", false, "native, client: connect over TCP instead of QUIC")
 	flag.IntVar(&o.Nodes, "nodes", 3, "cluster: number of nodes, 3 or 5")
 	flag.StringVar(&o.Workloads, "workloads", "", "cluster: run only the workloads that match this regular expression")
 	flag.StringVar(&o.Previous, "previous", "", "upgrade: felix binary to start from; by default it is built from git")

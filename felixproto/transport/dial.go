@@ -31,7 +31,7 @@ func DialTCP(ctx context.Context, addr string, opts TCPOptions) (Conn, error) {
 		return nil, err
 	}
 	c.control, c.id, c.addr = control, accepted.data, control.sock.RemoteAddr().String()
-	go c.run(c.handleControl)
+	c.wg.Go(func() { c.run(c.handleControl) })
 	return c, nil
 }
 
@@ -118,6 +118,11 @@ func (c *clientSession) OpenStreamSync(ctx context.Context) (Stream, error) {
 func (c *clientSession) OpenUniStream() (SendStream, error) { return c.open(c.ctx, msgSendStream, 0) }
 func (c *clientSession) MarkAuthenticated()                 {}
 
+func (c *clientSession) CloseWithError(code CloseCode, reason string) error {
+	defer c.wg.Wait()
+	return c.session.CloseWithError(code, reason)
+}
+
 func (c *clientSession) handleControl(m message) {
 	if m.kind == msgStop {
 		c.stopStream(m.value)
@@ -130,7 +135,7 @@ func (c *clientSession) handleControl(m message) {
 	}
 	c.mu.Unlock()
 	if allowed {
-		go c.openEventStream(m.value)
+		c.wg.Go(func() { c.openEventStream(m.value) })
 	} else {
 		c.send(message{kind: msgStop, value: m.value})
 	}

@@ -85,4 +85,5 @@ type RejectError struct {
 	Reason string
 }
 
+// Error includes the server's reason.
 func (e *RejectError) Error() string { return "server rejected the connection: " + e.Reason }

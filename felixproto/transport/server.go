@@ -150,6 +150,7 @@ func (s *TCPServer) runSession(server context.Context, sock *socket, conn *tls.C
 	c.send(message{kind: msgAccept, data: c.id})
 	s.opts.Handle(c)
 	c.run(c.handleControl)
+	c.wg.Wait()
 	s.mu.Lock()
 	delete(s.sessions, c.id)
 	s.mu.Unlock()

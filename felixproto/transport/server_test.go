@@ -60,7 +60,8 @@ func startServer(t testing.TB, change ...func(*ServerOptions)) *testServer {
 	}
 	s.TCPServer = NewTCPServer(opts)
 	var serving sync.WaitGroup
-	serving.Go(func() { s.Serve(t.Context(), ln) })
+	ctx := t.Context()
+	serving.Go(func() { s.Serve(ctx, ln) })
 	t.Cleanup(func() {
 		serving.Wait()
 		s.expectSockets(0)

@@ -55,6 +55,7 @@ type session struct {
 	incoming     chan *tcpStream // bidirectional streams for AcceptStream
 	incomingUni  chan *tcpStream
 	closeStreams sync.Once
+	wg           sync.WaitGroup // its goroutines end promptly after close
 
 	mu      sync.Mutex // guards the fields below
 	streams map[uint64]*tcpStream

@@ -179,7 +179,7 @@ func (st *tcpStream) sendLocked(p []byte) error {
 
 // flushLocked sends the buffered bytes without blocking, and leaves what does not fit to a goroutine.
 func (st *tcpStream) flushLocked() {
-	if st.flushing {
+	if st.flushing || st.released {
 		return
 	}
 	b := st.sock.takeOutput()
@@ -189,7 +189,7 @@ func (st *tcpStream) flushLocked() {
 	rest, err := st.sock.sys.trySend(*b)
 	if err == nil && len(rest) > 0 {
 		st.flushing = true
-		go st.flush(b, rest)
+		st.session.wg.Go(func() { st.flush(b, rest) })
 		return
 	}
 	buffers.Put(b)
@@ -303,7 +303,7 @@ func (st *tcpStream) maybeFinishLocked() {
 		st.releaseLocked()
 	case !st.flushing && !st.lingering:
 		st.lingering = true
-		go st.linger()
+		st.session.wg.Go(st.linger)
 	}
 }
 

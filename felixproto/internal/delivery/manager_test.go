@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
@@ -121,7 +122,7 @@ func newFixture(t *testing.T, durable bool, queueCapacity int) *fixture {
 	m := newTestManager(func(f func()) bool { wg.Go(f); return true })
 	f := &fixture{t: t, events: in}
 	f.sub = m.NewSubscription(out, 0, Params{
-		Conn: server, Topic: &cluster.Topic{Tenant: "t1", Durable: durable}, Shard: &f.shard,
+		Conn: transport.QUIC(server), Topic: &cluster.Topic{Tenant: "t1", Durable: durable}, Shard: &f.shard,
 		Flags: wire.FlagOffsets, Capacity: queueCapacity, OnClose: func() {},
 	})
 	t.Cleanup(func() {

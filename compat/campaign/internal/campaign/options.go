@@ -15,6 +15,7 @@ type Options struct {
 	Size   int    // bytes per value
 	Fsync  string
 	Verify bool
+	TCP    bool // native clients use TCP instead of QUIC
 
 	// Options of the cluster campaign.
 	Nodes     int
@@ -31,6 +32,14 @@ type Options struct {
 	SteadyRate  int           // records per second of the healthy producer
 	TrafficRate float64       // actions per second per background connection
 	Only        string        // if set, selects one kind of bad frame, or faults by substring
+}
+
+// Transport names the transport of the native and client campaigns.
+func (o Options) Transport() string {
+	if o.TCP {
+		return "tcp"
+	}
+	return "quic"
 }
 
 // Result is the outcome of a campaign run.

@@ -74,7 +74,7 @@ func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 		}
 	}
 	err = errors.Join(err, c.finish(ctx, err == nil))
-	v := campaign.Result{Violations: c.check.Failures(), Summary: c.counts()}
+	v := campaign.Result{Violations: c.check.Failures(), Summary: o.Transport() + ", " + c.counts()}
 	if ctx.Err() == nil && err == nil && len(v.Violations) == 0 {
 		return v, os.RemoveAll(c.dir)
 	}
@@ -134,7 +134,7 @@ func (c *runner) open(ctx context.Context) error {
 	config := client.Config{
 		Addrs: []string{c.server.ListenerAddr("native")}, CAFile: filepath.Join(dev, "ca.pem"),
 		Token:          client.TokenFile(filepath.Join(dev, "token")),
-		RequestTimeout: callTimeout,
+		RequestTimeout: callTimeout, Transport: client.Transport(c.o.Transport()),
 	}
 	if c.writers, err = client.Connect(ctx, config); err != nil {
 		return err

@@ -1,4 +1,4 @@
-// Package native checks the native protocol under restarts, using its own minimal QUIC client. Run it for at least 6
+// Package native checks the native protocol under restarts, using its own minimal client. Run it for at least 6
 // minutes.
 //
 // Seven publishers write single, batched, keyed and idempotent records to two durable streams. Tail readers consume

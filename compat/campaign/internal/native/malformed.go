@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/quic-go/quic-go"
+
+	"github.com/felixlog/felix/felixproto/transport"
 )
 
 const (
@@ -89,9 +91,13 @@ func (c *runner) runMalformedPeers(ctx, stop context.Context, random *rand.Rand)
 	}
 }
 
-// sendGarbage sends random datagrams, some with a plausible QUIC header.
+// sendGarbage sends random datagrams or TCP segments, some with a plausible QUIC header.
 func sendGarbage(ctx context.Context, t endpoint, random *rand.Rand) error {
-	conn, err := new(net.Dialer).DialContext(ctx, "udp", t.addr)
+	network := "udp"
+	if t.tcp {
+		network = "tcp"
+	}
+	conn, err := new(net.Dialer).DialContext(ctx, network, t.addr)
 	if err != nil {
 		return err
 	}
@@ -114,7 +120,7 @@ func sendGarbage(ctx context.Context, t endpoint, random *rand.Rand) error {
 			b[0] = b[0]&0x3F | 0x40
 		}
 		if _, err := conn.Write(b); err != nil {
-			return nil // ICMP port unreachable: the server is down
+			return nil // the server is down, or has closed the TCP connection
 		}
 	}
 	return nil
@@ -136,7 +142,7 @@ func neverAuthenticate(ctx context.Context, t endpoint, _ *rand.Rand) error {
 	case <-ctx.Done():
 		return nil
 	}
-	var closed *quic.ApplicationError
+	var closed *transport.CloseError
 	if err := context.Cause(conn.Context()); !errors.As(err, &closed) || !closed.Remote || closed.ErrorCode != 1 {
 		return fmt.Errorf("closed with %w", err)
 	}
@@ -150,7 +156,7 @@ func offerWrongALPN(ctx context.Context, t endpoint, random *rand.Rand) error {
 		return err
 	}
 	conf.NextProtos = []string{[]string{"h3", "felix-internal/1", "felix/2"}[random.IntN(3)]}
-	conn, err := quic.DialAddr(ctx, t.addr, conf, &quic.Config{HandshakeIdleTimeout: responseTimeout})
+	conn, err := t.dialTLS(ctx, conf, 0)
 	if err == nil {
 		_ = conn.CloseWithError(0, "")
 		return fmt.Errorf("server accepted ALPN protocol %s", conf.NextProtos[0])
@@ -164,7 +170,7 @@ func abandonConnection(ctx context.Context, t endpoint, _ *rand.Rand) error {
 	if err != nil {
 		return err
 	}
-	transport := &quic.Transport{Conn: udp}
+	socket := &quic.Transport{Conn: udp}
 	conf, err := t.tls()
 	if err != nil {
 		return errors.Join(err, udp.Close())
@@ -175,13 +181,13 @@ func abandonConnection(ctx context.Context, t endpoint, _ *rand.Rand) error {
 	}
 	dialCtx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
-	conn, err := transport.Dial(dialCtx, to, conf, &quic.Config{})
+	conn, err := socket.Dial(dialCtx, to, conf, &quic.Config{})
 	if err != nil {
 		return errors.Join(err, udp.Close())
 	}
-	_, err = t.open(ctx, conn, offeredFeatures)
+	_, err = t.open(ctx, transport.QUIC(conn), offeredFeatures)
 	_ = udp.Close() // close the socket first, so that no CONNECTION_CLOSE is sent
-	_ = transport.Close()
+	_ = socket.Close()
 	return err
 }
 
@@ -213,8 +219,8 @@ func expectStreamEnd(s *frameStream) error {
 	for {
 		_, _, err := s.readFrame(closeTimeout)
 		var (
-			reset *quic.StreamError
-			gone  *quic.ApplicationError
+			reset *transport.StreamError
+			gone  *transport.CloseError
 		)
 		switch {
 		case err == nil:
@@ -383,7 +389,7 @@ func resetInFrame(_ endpoint, s *frameStream, random *rand.Rand) error {
 	if _, err := s.out.Write(frame[:1+random.IntN(len(frame)-1)]); err != nil {
 		return err
 	}
-	s.out.CancelWrite(quic.StreamErrorCode(random.Uint32()))
+	s.out.CancelWrite(transport.StreamErrorCode(random.Uint32()))
 	return expectStreamEnd(s)
 }
 
@@ -410,7 +416,7 @@ func manyStreams(ctx context.Context, t endpoint, _ *rand.Rand) error {
 	}
 	defer func() { _ = conn.CloseWithError(0, "") }()
 	for range 200 {
-		s, err := conn.OpenStream()
+		s, err := conn.OpenStreamSync(ctx)
 		if err != nil {
 			return nil // stream limit reached
 		}
@@ -427,7 +433,7 @@ func subscribeAndLeave(ctx context.Context, t endpoint, random *rand.Rand) error
 	if err != nil {
 		return err
 	}
-	defer func() { _ = conn.CloseWithError(quic.ApplicationErrorCode(random.Uint32()), "left") }()
+	defer func() { _ = conn.CloseWithError(transport.CloseCode(random.Uint32()), "left") }()
 	for range 20 {
 		s, err := t.open(ctx, conn, offeredFeatures)
 		if err != nil {

@@ -94,10 +94,11 @@ func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 	for _, f := range c.tailReaders {
 		subscriptions += f.count.Load()
 	}
-	v.Summary = fmt.Sprintf("%v, %d phases, %d clean restarts, %d kills, %d acknowledged (%d resent on purpose, %d rejected), "+
+	v.Summary = fmt.Sprintf("%s, %v, %d phases, %d clean restarts, %d kills, "+
+		"%d acknowledged (%d resent on purpose, %d rejected), "+
 		"%d events, %d tail readers with %d subscriptions, %d replays (%d too old), %d lag notifications (%d forced), "+
 		"%d of %d drop check records missed by stalled subscribers, %d malformed peers; %s",
-		time.Since(began).Round(time.Second), len(c.result.phases), c.stops, c.kills, acked, c.repeats.Load(),
+		o.Transport(), time.Since(began).Round(time.Second), len(c.result.phases), c.stops, c.kills, acked, c.repeats.Load(),
 		rejected, events, len(c.tailReaders), subscriptions,
 		c.replays.Load(), c.tooOld.Load(), c.lags.Load()+c.forcedLags.Load(), c.forcedLags.Load(), c.missed.Load(),
 		c.dropCheckRecords.Load(), c.hostile.Load(), c.result)
@@ -128,7 +129,9 @@ func (c *runner) open(ctx context.Context) error {
 		return err
 	}
 	c.setDown(false)
-	c.target = endpoint{addr: c.server.ListenerAddr("native"), dir: filepath.Join(c.server.DataDir(), "dev")}
+	c.target = endpoint{
+		addr: c.server.ListenerAddr("native"), dir: filepath.Join(c.server.DataDir(), "dev"), tcp: c.o.TCP,
+	}
 	for _, s := range []struct {
 		name      string
 		shards    int32

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/quic-go/quic-go"
+
+	"github.com/felixlog/felix/felixproto/transport"
 )
 
 // Protocol constants from docs/reference/native-protocol.md.
@@ -43,6 +45,7 @@ const responseTimeout = 30 * time.Second
 // endpoint holds the address and credentials directory of a server in development mode.
 type endpoint struct {
 	addr, dir string // dir holds ca.pem, token and api-token
+	tcp       bool
 }
 
 // read returns the contents of a credentials file. It does not cache, because tokens change on restart.
@@ -64,18 +67,28 @@ func (t endpoint) tls() (*tls.Config, error) {
 	return &tls.Config{RootCAs: roots, ServerName: "localhost", NextProtos: []string{alpn}}, nil
 }
 
-// dial opens a QUIC connection. window is the stream receive window in bytes, or 0 for the default.
-func (t endpoint) dial(ctx context.Context, window uint64) (*quic.Conn, error) {
+// dial opens a connection. window is the stream receive window in bytes, or 0 for the default.
+func (t endpoint) dial(ctx context.Context, window uint64) (transport.Conn, error) {
 	conf, err := t.tls()
 	if err != nil {
 		return nil, err
 	}
+	return t.dialTLS(ctx, conf, window)
+}
+
+func (t endpoint) dialTLS(ctx context.Context, conf *tls.Config, window uint64) (transport.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
-	return quic.DialAddr(ctx, t.addr, conf, &quic.Config{
+	if t.tcp {
+		return transport.DialTCP(ctx, t.addr, transport.TCPOptions{
+			TLS: conf, HandshakeTimeout: responseTimeout, MaxStreams: 64, ReceiveBufferBytes: int(window),
+		})
+	}
+	q, err := quic.DialAddr(ctx, t.addr, conf, &quic.Config{
 		KeepAlivePeriod: 2 * time.Second, MaxIdleTimeout: 6 * time.Second, MaxIncomingUniStreams: 64,
 		InitialStreamReceiveWindow: window, MaxStreamReceiveWindow: window,
 	})
+	return transport.QUIC(q), err
 }
 
 // serverMessage is the union of the fields of the server's JSON messages.
@@ -109,13 +122,13 @@ func (r *serverError) Error() string { return fmt.Sprintf("%s (%s): %s", r.code,
 // frameStream reads and writes frames on a request stream or an event stream.
 type frameStream struct {
 	in          *bufio.Reader
-	out         *quic.Stream // nil for an event stream
+	out         transport.Stream // nil for an event stream
 	setDeadline func(time.Time) error
 	buf         []byte
 }
 
 // open opens a stream and authenticates it.
-func (t endpoint) open(ctx context.Context, conn *quic.Conn, features uint32) (*frameStream, error) {
+func (t endpoint) open(ctx context.Context, conn transport.Conn, features uint32) (*frameStream, error) {
 	token, err := t.read("token")
 	if err != nil {
 		return nil, err
@@ -135,7 +148,7 @@ func (t endpoint) open(ctx context.Context, conn *quic.Conn, features uint32) (*
 }
 
 // openRaw opens a stream without authenticating.
-func openRaw(ctx context.Context, conn *quic.Conn) (*frameStream, error) {
+func openRaw(ctx context.Context, conn transport.Conn) (*frameStream, error) {
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 	q, err := conn.OpenStreamSync(ctx)
@@ -394,7 +407,7 @@ func parseEvents(flags uint16, payload []byte) (eventBatch, error) {
 
 // subscription is an event stream on a dedicated connection.
 type subscription struct {
-	conn        *quic.Conn
+	conn        transport.Conn
 	events      *frameStream
 	start, live int64 // -1 without offsets
 	capacity    int
