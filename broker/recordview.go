@@ -11,7 +11,11 @@ import (
 // RecordView is a Shard without its generation-start batches, for Kafka clients. Reads skip these batches, and the high
 // watermark stays below them until a record follows. Some clients would deliver them to the application, and others
 // would never reach the end of a log that ends in one.
-type RecordView struct{ *Shard }
+type RecordView struct {
+	*Shard
+	// Regions lets Read return chunks that have a log.Region instead of data.
+	Regions bool
+}
 
 // generationRun is the range [from, end) of the consecutive generation-start batches that precede a high watermark.
 type generationRun struct {
@@ -91,18 +95,18 @@ func (v RecordView) Available(from ids.Offset, limit int) int {
 
 // Read is like Shard.Read, but skips leading generation-start batches and stops at a later one.
 func (v RecordView) Read(from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk) ([]Chunk, int, error) {
-	return v.read(v.term.Read, from, maxBytes, firstWhole, dst)
+	return v.read(replica.ReadOptions{Regions: v.Regions}, from, maxBytes, firstWhole, dst)
 }
 
-type readFunc func(from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk) ([]Chunk, int, error)
-
-func (v RecordView) read(read readFunc, from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk) ([]Chunk, int, error) {
+func (v RecordView) read(
+	opts replica.ReadOptions, from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk,
+) ([]Chunk, int, error) {
 	if err := v.term.CheckRead(); err != nil {
 		return dst, 0, err
 	}
 	first := len(dst)
 	for {
-		all, _, err := read(from, maxBytes, firstWhole, dst)
+		all, _, err := v.term.ReadWith(opts, from, maxBytes, firstWhole, dst)
 		kept, n, resume := cutAtGenerationStart(all[first:])
 		if dst = all[:first+len(kept)]; err != nil || n > 0 || resume == ids.NoOffset {
 			return dst, n, err
@@ -131,7 +135,7 @@ func cutAtGenerationStart(chunks []Chunk) (kept []Chunk, bytes int, resume ids.O
 			}
 			rest = tail
 		}
-		bytes += len(c.Data)
+		bytes += c.Len() // a region has no generation start
 	}
 	return chunks, bytes, ids.NoOffset
 }

@@ -22,6 +22,12 @@ type Waiter = replica.Waiter
 // Chunk is a sequence of whole batches in their stored form. The reader must release it. See log.Chunk.
 type Chunk = log.Chunk
 
+// Region is a range of batches that can be sent directly from the page cache.
+type Region = log.Region
+
+// ErrEvicted means that a Region must be loaded instead of sent.
+var ErrEvicted = log.ErrEvicted
+
 // TimeOffset is the result of an offset lookup by timestamp. See log.TimeOffset.
 type TimeOffset = log.TimeOffset
 

@@ -51,6 +51,7 @@ type fetchOp struct {
 	minBytes      int
 	maxBytes      int
 	readCommitted bool
+	sendfile      bool // the response may contain regions
 	full          bool // the response includes every partition, not only the changed ones
 	session       *fetchSession
 	sessionID     int32
@@ -126,6 +127,8 @@ func handleFetch(c *call) {
 		f.maxBytes = min(f.maxBytes, req.maxBytes)
 	}
 	f.readCommitted = req.readCommitted
+	// A region keeps its file open, so its response must not wait in the queue for another request.
+	f.sendfile = c.conn.raw != nil && c.conn.hasSingleRequest()
 	f.openSession(c.caller(), &req)
 	if f.topError == nil {
 		f.prepare(c, req.replica)
@@ -362,7 +365,7 @@ func (f *fetchOp) recordMetrics(read int) {
 			p := &f.parts[i]
 			for _, chunk := range f.chunks[p.firstChunk:p.endChunk] {
 				var n int
-				n, p.next = scanBatchHeaders(chunk.Data)
+				n, p.next = scanChunk(chunk)
 				records += n
 			}
 		}

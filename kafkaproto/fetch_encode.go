@@ -3,6 +3,7 @@ package kafkaproto
 import (
 	"encoding/binary"
 
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/kafkaproto/internal/wire"
@@ -142,6 +143,14 @@ func (f *fetchOp) encodePartTags(dst []byte, p *fetchPart, h *leaderHints, flexi
 		dst = hint.appendLeader(dst, 1)
 	}
 	return dst
+}
+
+// scanChunk is like scanBatchHeaders. For a region, it assumes that every offset has a record.
+func scanChunk(c broker.Chunk) (records int, next ids.Offset) {
+	if c.Region != nil {
+		return int(c.Region.End - c.Region.Base), c.Region.End
+	}
+	return scanBatchHeaders(c.Data)
 }
 
 // scanBatchHeaders returns the number of records in the consecutive batches in b and the offset after the last

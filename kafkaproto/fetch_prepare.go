@@ -68,8 +68,11 @@ func (f *fetchOp) openPartition(c *call, p *fetchPart) (err error) {
 	if err != nil {
 		return err
 	}
-	if view, ok := sh.(broker.RecordView); ok && f.readCommitted {
-		sh, p.stable = broker.StableView{RecordView: view}, true
+	if view, ok := sh.(broker.RecordView); ok {
+		view.Regions = f.sendfile
+		if sh = view; f.readCommitted {
+			sh, p.stable = broker.StableView{RecordView: view}, true
+		}
 	}
 	p.shard = sh
 	p.bounds = sh.Bounds()

@@ -125,7 +125,7 @@ func (f *fetchOp) maybePrefetch() {
 		}
 		total += f.parts[i].bytes
 	}
-	if total < minPrefetchBytes {
+	if total < minPrefetchBytes || hasRegion(f.chunks) {
 		return
 	}
 	if f.usedPrefetch {
@@ -187,6 +187,13 @@ func (a *prefetch) fill(parts []fetchPart) {
 		var err error
 		if a.chunks, n, err = p.shard.Read(p.next, min(left, p.maxBytes), false, a.chunks); err != nil || n == 0 {
 			continue // the next fetch reports a read error
+		}
+		if hasRegion(a.chunks[from:]) { // the next fetch is cheap, and must not find an old region
+			for _, c := range a.chunks[from:] {
+				c.Ref.Release()
+			}
+			a.chunks = a.chunks[:from]
+			continue
 		}
 		_, next := scanBatchHeaders(a.chunks[len(a.chunks)-1].Data)
 		a.parts = append(a.parts, prefetchPart{

@@ -2,6 +2,7 @@ package kafkaproto
 
 import (
 	"encoding/binary"
+	"slices"
 	"sync"
 
 	"github.com/felixlog/felix/broker"
@@ -9,7 +10,7 @@ import (
 )
 
 // response is an encoded response. The record batches of a Fetch response are kept as separate chunks and spliced in
-// by a vectored write, so they are never copied.
+// by a vectored write or sendfile, so they are never copied.
 type response struct {
 	head       []byte         // everything except the chunks, starting with the length prefix
 	spliceAt   []int          // chunk i is written before head[spliceAt[i]:]; ascending
@@ -43,7 +44,7 @@ func (r *response) splice(chunks []broker.Chunk) {
 	for _, c := range chunks {
 		r.spliceAt = append(r.spliceAt, len(r.head))
 		r.chunks = append(r.chunks, c)
-		r.chunkBytes += len(c.Data)
+		r.chunkBytes += c.Len()
 	}
 }
 
@@ -55,22 +56,46 @@ func (r *response) seal() {
 	binary.BigEndian.PutUint32(r.head, uint32(r.size()-4))
 }
 
-// appendTo appends the response's buffers to vecs in wire order.
-func (r *response) appendTo(vecs [][]byte) [][]byte {
+// appendTo appends the response's buffers to vecs in wire order. For a region, it appends a nil buffer to vecs and the
+// region to regions.
+func (r *response) appendTo(vecs [][]byte, regions []*broker.Region) ([][]byte, []*broker.Region) {
 	from := 0
 	for i, c := range r.chunks {
 		if at := r.spliceAt[i]; at > from {
 			vecs = append(vecs, r.head[from:at])
 			from = at
 		}
-		if len(c.Data) > 0 {
+		if c.Region != nil {
+			vecs, regions = append(vecs, nil), append(regions, c.Region)
+		} else if len(c.Data) > 0 {
 			vecs = append(vecs, c.Data)
 		}
 	}
 	if from < len(r.head) {
 		vecs = append(vecs, r.head[from:])
 	}
-	return vecs
+	return vecs, regions
+}
+
+func hasRegion(chunks []broker.Chunk) bool {
+	return slices.ContainsFunc(chunks, func(c broker.Chunk) bool { return c.Region != nil })
+}
+
+// loadRegions replaces the response's regions with verified copies, which its memory charge already covers. It may wait
+// for the disk.
+func (r *response) loadRegions() error {
+	for i, c := range r.chunks {
+		if c.Region == nil {
+			continue
+		}
+		loaded, err := c.Region.Load()
+		if err != nil {
+			return err
+		}
+		c.Ref.Release()
+		r.chunks[i] = loaded
+	}
+	return nil
 }
 
 // release frees the response's chunks and memory charge and returns it to the pool.

@@ -40,23 +40,3 @@ func (s *Server) writeUnlessStalled(nc net.Conn, write func(written int64) (int6
 		}
 	}
 }
-
-// tlsTransport wraps the socket under a TLS connection to detect slow clients. The check must run below crypto/tls,
-// which treats any write timeout as fatal.
-type tlsTransport struct {
-	net.Conn
-
-	c *conn
-}
-
-// Write implements net.Conn.
-func (w *tlsTransport) Write(b []byte) (int, error) {
-	if w.c.closed.Load() || !w.c.in.handshakeDone {
-		return w.Conn.Write(b) // the handshake and the close alert set their own deadlines
-	}
-	total, err := w.c.srv.writeUnlessStalled(w.Conn, func(written int64) (int64, error) {
-		n, err := w.Conn.Write(b[written:])
-		return int64(n), err
-	})
-	return int(total), err
-}

@@ -26,28 +26,27 @@ func readSocket(fd int, b []byte) (int, error) {
 	return int(n), nil
 }
 
-// writeSocket calls writev(2) once on a non-blocking socket with a prefix of bufs. vectors is scratch space, returned
-// for reuse.
+// writeSocket calls sendmsg(2) once on a non-blocking socket with a prefix of bufs. It stops at a nil buffer, and then
+// lets the kernel wait for the region that follows. vectors is scratch space, returned for reuse.
 func writeSocket(fd int, bufs [][]byte, vectors []unix.Iovec) (int, []unix.Iovec, error) {
 	vectors = vectors[:0]
-	remaining := maxSyscallBytes
+	remaining, flags := maxSyscallBytes, 0
 	for _, p := range bufs {
 		if len(vectors) == maxVectors || remaining == 0 {
 			break
 		}
-		if len(p) == 0 {
-			continue
+		if p == nil {
+			flags = unix.MSG_MORE
+			break
 		}
 		v := unix.Iovec{Base: &p[0]}
 		v.SetLen(min(len(p), remaining))
 		remaining -= min(len(p), remaining)
 		vectors = append(vectors, v)
 	}
-	if len(vectors) == 0 {
-		return 0, vectors, nil
-	}
-	n, _, errno := unix.RawSyscall(unix.SYS_WRITEV, uintptr(fd), uintptr(unsafe.Pointer(&vectors[0])),
-		uintptr(len(vectors)))
+	msg := unix.Msghdr{Iov: &vectors[0]}
+	msg.SetIovlen(len(vectors))
+	n, _, errno := unix.RawSyscall(unix.SYS_SENDMSG, uintptr(fd), uintptr(unsafe.Pointer(&msg)), uintptr(flags))
 	clear(vectors) // do not keep the buffers reachable
 	if errno != 0 {
 		return 0, vectors, errno

@@ -1,12 +1,17 @@
 package kafkaproto
 
 import (
+	"cmp"
 	"crypto/tls"
 	"errors"
 	"net"
+	"os"
+	"slices"
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/felixlog/felix/broker"
 )
 
 // maxVectors is the maximum number of buffers in one writev call (IOV_MAX).
@@ -15,11 +20,15 @@ const maxVectors = 1024
 // writeBatch is a sequence of completed responses that are written together.
 type writeBatch struct {
 	resps   []*response
-	vecs    net.Buffers
-	backing [][]byte // backing array of vecs, kept for reuse because writing advances vecs
-	bytes   int      // total size of resps
+	vecs    net.Buffers // the unwritten data; a nil buffer stands for the next element of regions
+	backing [][]byte    // backing array of vecs, kept for reuse because writing advances vecs
+	bytes   int         // total size of resps
+	written int         // bytes written to a raw socket
 
-	// State of a non-blocking write. fn is writeNonblocking, bound once to avoid allocations.
+	regions       []*broker.Region
+	regionWritten int // bytes of regions[0]
+
+	// State of a write to a raw socket. fn is writeNonblocking, bound once to avoid allocations.
 	fn      func(fd uintptr) bool
 	err     error
 	vectors []unix.Iovec // scratch space for writeSocket
@@ -139,12 +148,18 @@ func (c *conn) collectCompleted(o *writeBatch) bool {
 		c.progress.Signal()
 		return false
 	}
-	o.vecs = o.backing[:0]
+	o.layOut()
+	return true
+}
+
+// layOut sets o.vecs and o.regions to the unwritten part of o.resps.
+func (o *writeBatch) layOut() {
+	o.vecs, o.regions, o.regionWritten = o.backing[:0], nil, 0
 	for _, r := range o.resps {
-		o.vecs = r.appendTo(o.vecs)
+		o.vecs, o.regions = r.appendTo(o.vecs, o.regions)
 	}
 	o.backing = o.vecs
-	return true
+	o.consume(o.written)
 }
 
 // releaseBatch releases the responses in o after they were written or dropped, and resets o.
@@ -161,7 +176,7 @@ func (c *conn) releaseBatch(o *writeBatch) {
 	if cap(o.backing) > maxVectors {
 		o.backing = nil
 	}
-	o.resps, o.vecs, o.bytes, o.err = o.resps[:0], nil, 0, nil
+	o.resps, o.vecs, o.regions, o.bytes, o.written, o.err = o.resps[:0], nil, nil, 0, 0, nil
 }
 
 // tryWrite writes o without blocking and reports whether it finished. On error it closes the connection and returns
@@ -174,7 +189,7 @@ func (c *conn) tryWrite(o *writeBatch) bool {
 	switch {
 	case err == nil:
 		return len(o.vecs) == 0
-	case errors.Is(err, unix.EAGAIN):
+	case errors.Is(err, unix.EAGAIN), errors.Is(err, broker.ErrEvicted):
 		return false
 	default:
 		c.close(err)
@@ -187,8 +202,13 @@ func (c *conn) tryWrite(o *writeBatch) bool {
 func (o *writeBatch) writeNonblocking(fd uintptr) bool {
 	for len(o.vecs) > 0 {
 		var n int
-		n, o.vectors, o.err = writeSocket(int(fd), o.vecs, o.vectors)
+		if o.vecs[0] == nil {
+			n, o.err = o.regions[0].SendTo(int(fd), o.regionWritten)
+		} else {
+			n, o.vectors, o.err = writeSocket(int(fd), o.vecs, o.vectors)
+		}
 		if n > 0 {
+			o.written += n
 			o.consume(n)
 		}
 		switch {
@@ -203,7 +223,13 @@ func (o *writeBatch) writeNonblocking(fd uintptr) bool {
 // consume removes n written bytes from the front of o.vecs.
 func (o *writeBatch) consume(n int) {
 	for n > 0 {
-		if head := len(o.vecs[0]); n >= head {
+		if o.vecs[0] == nil {
+			sent := min(n, o.regions[0].Len()-o.regionWritten)
+			n -= sent
+			if o.regionWritten += sent; o.regionWritten == o.regions[0].Len() {
+				o.vecs, o.regions, o.regionWritten = o.vecs[1:], o.regions[1:], 0
+			}
+		} else if head := len(o.vecs[0]); n >= head {
 			n -= head
 			o.vecs = o.vecs[1:]
 		} else {
@@ -216,12 +242,52 @@ func (o *writeBatch) consume(n int) {
 // writeAll writes o, waiting for the client.
 func (c *conn) writeAll(o *writeBatch) {
 	var err error
-	if _, ok := c.nc.(*tls.Conn); ok {
-		_, err = o.vecs.WriteTo(c.nc) // tlsTransport detects slow clients
-	} else {
+	switch t, isTLS := c.nc.(*tls.Conn); {
+	case isTLS:
+		err = writeTLS(t, o.vecs)
+	case c.raw != nil:
+		_, err = c.srv.writeUnlessStalled(c.nc, func(int64) (int64, error) { return c.writeRaw(o) })
+	default:
 		_, err = c.srv.writeUnlessStalled(c.nc, func(int64) (int64, error) { return o.vecs.WriteTo(c.nc) })
 	}
 	if err != nil {
 		c.close(err)
 	}
+}
+
+// writeRaw writes o until it is complete or the write deadline expires, and returns the number of bytes written. It
+// loads the regions if they leave the page cache or the deadline expires, so that a slow client cannot keep a deleted
+// segment on the disk.
+func (c *conn) writeRaw(o *writeBatch) (int64, error) {
+	before := o.written
+	for {
+		err := c.raw.Write(func(fd uintptr) bool { return o.writeNonblocking(fd) && !errors.Is(o.err, unix.EAGAIN) })
+		err = cmp.Or(err, o.err)
+		evicted := errors.Is(err, broker.ErrEvicted)
+		if evicted || errors.Is(err, os.ErrDeadlineExceeded) {
+			if err := c.loadRegions(o); err != nil {
+				return 0, err
+			}
+		}
+		if !evicted {
+			return int64(o.written - before), err
+		}
+	}
+}
+
+// loadRegions loads the regions of o and of the next response. Later responses have none; see fetchOp.sendfile.
+func (c *conn) loadRegions(o *writeBatch) error {
+	resps := slices.Clip(o.resps)
+	c.mu.Lock()
+	if s := c.slots.Front(); s != nil && s.resp != nil {
+		resps = append(resps, s.resp) // only the writer uses a completed response
+	}
+	c.mu.Unlock()
+	for _, r := range resps {
+		if err := r.loadRegions(); err != nil {
+			return err
+		}
+	}
+	o.layOut()
+	return nil
 }

@@ -3,6 +3,7 @@ package log
 import (
 	"errors"
 	"math"
+	"sync/atomic"
 
 	"go.uber.org/zap"
 
@@ -174,6 +175,10 @@ func (l *Log) recordAppendLocked(in *AppendInput, pos int64, next ids.Offset, ep
 	s, h := l.active, &in.Header
 	base := ids.Offset(h.BaseOffset)
 	s.addBatch(pos, h, in.Batch, int64(l.cfg.IndexIntervalBytes))
+	if x := s.idx.Load(); x.lastEntryPos == pos {
+		list := x.view()
+		atomic.StoreUint32(&list[len(list)-1].verifiedAt, l.shared.cacheTime())
+	}
 	if h.MaxTimestamp < 0 {
 		s.lastWrite.Store(l.shared.nowMs())
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -93,6 +94,20 @@ func (l *Log) readAt(s *segment, b []byte, pos int64) error {
 		return err
 	}
 	defer l.shared.Files.release(&s.h)
+	return l.readFile(s, f, b, pos)
+}
+
+// readFile fills b from f, the open file of s.
+func (l *Log) readFile(s *segment, f vfs.File, b []byte, pos int64) error {
+	if cache := f.PageCache(); cache != nil {
+		n := cache.ReadCached(b, pos)
+		if n == len(b) {
+			return nil
+		}
+		b, pos = b[n:], pos+int64(n)
+		l.shared.Metrics.PageCacheMisses.Inc()
+		s.missedAt.Store(l.shared.cacheTime())
+	}
 	n, err := f.ReadAt(b, pos)
 	if isEOF(err) && n < len(b) {
 		return l.corruptionAt(s, pos+int64(n), "unexpected end of file")

@@ -25,7 +25,8 @@
 //   - The durable mark is recorded only after all segments up to it, and their directory entries, are synced.
 //   - Recovery truncates only at or after the durable mark. Without a mark it truncates only a recognizable torn
 //     write.
-//   - Every batch read from a file has its header, checksum, offset order and leader epoch verified.
+//   - Every batch read from a file has its header, checksum, offset order and leader epoch verified. Only a
+//     Region skips this, for batches that this process recently wrote or verified and that are still in memory.
 //   - Retention and compaction never modify the active segment or a segment that extends past the floor.
 //
 // # Concurrency

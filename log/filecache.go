@@ -37,7 +37,8 @@ type FileCache struct {
 
 	openMu [16]sync.Mutex // striped locks that prevent concurrent opens of one handle
 
-	pinned atomic.Int64 // handles that stay open until their bytes are synced
+	pinned  atomic.Int64 // handles that stay open until their bytes are synced
+	regions atomic.Int64 // unreleased Regions, each of which keeps a handle open
 
 	mu   sync.Mutex
 	ring []*fileHandle // open handles, swept by the CLOCK hand

@@ -26,6 +26,9 @@ type indexEntry struct {
 	rel          uint32 // the batch's base offset, relative to the segment's
 	pos          uint32 // file position of the batch
 	prevBlockCRC uint32 // prefix checksum of the previous block; 0 in the first entry
+	// verifiedAt is the cacheTime at which the block was last written or verified, or 0. It is accessed atomically and
+	// is not stored.
+	verifiedAt uint32
 	// maxTimestampBefore is the largest timestamp of the segment's earlier batches, or noTimestamp.
 	maxTimestampBefore int64
 }
@@ -66,8 +69,12 @@ func (x *index) push(e indexEntry) {
 	list := x.entries.Load()
 	if list == nil || n == len(*list) {
 		grown := make([]indexEntry, max(2, 2*n))
-		if list != nil {
-			copy(grown, *list)
+		for i := range n {
+			old := &(*list)[i]
+			grown[i] = indexEntry{
+				rel: old.rel, pos: old.pos, prevBlockCRC: old.prevBlockCRC, maxTimestampBefore: old.maxTimestampBefore,
+				verifiedAt: atomic.LoadUint32(&old.verifiedAt),
+			}
 		}
 		list = &grown
 		x.entries.Store(list)

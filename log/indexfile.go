@@ -58,7 +58,8 @@ func appendIndexFile(dst []byte, h indexHeader, list []indexEntry) []byte {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(e.offset))
 	}
 	entriesAt := len(dst)
-	for _, e := range list {
+	for i := range list {
+		e := &list[i] // a copy would race with updates of verifiedAt
 		dst = binary.BigEndian.AppendUint32(dst, e.rel)
 		dst = binary.BigEndian.AppendUint32(dst, e.pos)
 		dst = binary.BigEndian.AppendUint32(dst, e.prevBlockCRC)

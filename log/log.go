@@ -21,6 +21,16 @@ import (
 type Chunk struct {
 	Data []byte
 	Ref  *buf.Ref
+	// Region, if not nil, takes the place of Data. Only ReadRegions sets it.
+	Region *Region
+}
+
+// Len returns the size of the batches in bytes.
+func (c *Chunk) Len() int {
+	if c.Region != nil {
+		return c.Region.Len()
+	}
+	return len(c.Data)
 }
 
 // Bounds is a snapshot of a log's offsets, leader epoch and size.

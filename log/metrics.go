@@ -27,6 +27,8 @@ type Metrics struct {
 	CompactionReclaimed prometheus.Counter
 	TailHits            prometheus.Counter
 	TailMisses          prometheus.Counter
+	RegionBytes         prometheus.Counter
+	PageCacheMisses     prometheus.Counter
 	TailBytes           prometheus.Gauge
 	OpenFiles           prometheus.Gauge
 	FileOpens           prometheus.Counter
@@ -82,6 +84,10 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			"Reads served from the in-memory cache of recent batches."),
 		TailMisses: counter("felix_log_tail_misses_total",
 			"Reads that missed the cache of recent batches and used segment files."),
+		RegionBytes: counter("felix_log_sendfile_bytes_total",
+			"Bytes sent to Kafka consumers directly from the page cache."),
+		PageCacheMisses: counter("felix_log_page_cache_misses_total",
+			"Reads of segment files that had to wait for the disk."),
 		TailBytes: gauge("felix_log_tail_bytes", "Memory used by the cache of recent batches."),
 		OpenFiles: gauge("felix_log_open_files", "Segment files that are open."),
 		FileOpens: counter("felix_log_file_opens_total", "Segment files opened."),

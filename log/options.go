@@ -60,6 +60,7 @@ type Shared struct {
 	MaxCompactionKeys int
 
 	producerMemory *budget.Budget
+	started        time.Time
 
 	once    sync.Once
 	initErr error
@@ -97,6 +98,7 @@ func (s *Shared) Init() error {
 		if s.Now == nil {
 			s.Now = time.Now
 		}
+		s.started = s.Now()
 		if s.MaxProducers <= 0 {
 			s.MaxProducers = DefaultMaxProducers
 		}

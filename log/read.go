@@ -29,6 +29,14 @@ var errSegmentReplaced = errors.New("segment was replaced")
 // It returns an *errcode.RangeError if from is out of range, a *CorruptionError if the first batch is corrupt, or a
 // StorageFailed error if I/O fails. On error nothing is added.
 func (l *Log) Read(from, limit ids.Offset, maxBytes int, minOneBatch bool, dst []Chunk) ([]Chunk, int, error) {
+	return l.ReadRegions(from, limit, 0, maxBytes, minOneBatch, dst)
+}
+
+// ReadRegions is like Read, but may return batches below regionLimit as Regions instead of copying them. The caller
+// must ensure that the log is never truncated below regionLimit.
+func (l *Log) ReadRegions(
+	from, limit, regionLimit ids.Offset, maxBytes int, minOneBatch bool, dst []Chunk,
+) ([]Chunk, int, error) {
 	if err := l.checkRange(from); err != nil {
 		return dst, 0, err
 	}
@@ -41,7 +49,10 @@ func (l *Log) Read(from, limit ids.Offset, maxBytes int, minOneBatch bool, dst [
 		return out, n, nil
 	}
 	l.shared.Metrics.TailMisses.Inc()
-	r := reader{l: l, from: from, limit: limit, maxBytes: maxBytes, minOneBatch: minOneBatch, dst: dst, first: len(dst)}
+	r := reader{
+		l: l, from: from, limit: limit, regionLimit: min(regionLimit, limit), maxBytes: maxBytes,
+		minOneBatch: minOneBatch, dst: dst, first: len(dst),
+	}
 	err := r.run()
 	if err == nil {
 		return r.dst, r.total, nil
@@ -77,6 +88,7 @@ func (l *Log) readError(from ids.Offset, err error) error {
 type reader struct {
 	l           *Log
 	from, limit ids.Offset
+	regionLimit ids.Offset // offsets at and after it are copied
 	maxBytes    int
 	minOneBatch bool
 	dst         []Chunk
@@ -164,7 +176,14 @@ func (r *reader) readChunk(next *ids.Offset) (more bool, err error) {
 	if r.total > 0 && !r.l.blockFits(s, *next, r.maxBytes-r.total) {
 		return false, nil // avoid reading a large block only to discard most of it
 	}
-	b, err := r.l.readBlocks(s, *next, r.limit, r.maxBytes-r.total)
+	now, budget := r.l.shared.cacheTime(), r.maxBytes-r.total
+	if region := r.findRegion(v, s, *next, now); region != nil && region.Base > *next {
+		budget = 1 // copy only the block before the region
+	} else if region != nil && r.addRegion(region) {
+		*next = region.End
+		return true, nil
+	}
+	b, err := r.l.readBlocks(s, *next, r.limit, budget)
 	if err != nil {
 		return false, r.l.wrapIfReplaced(s, err)
 	}
@@ -173,7 +192,7 @@ func (r *reader) readChunk(next *ids.Offset) (more bool, err error) {
 		return true, nil
 	}
 	w := batchIterator{blockRange: b, epochs: v.epochs, order: b.newOrderChecker(s)}
-	more, err = r.collectBatches(&w, next)
+	more, err = r.collectBatches(&w, next, now)
 	b.ref.Release()
 	if err != nil {
 		return false, r.l.wrapIfReplaced(s, err)
@@ -185,7 +204,7 @@ func (r *reader) readChunk(next *ids.Offset) (more bool, err error) {
 //
 // It then verifies the rest of the last block, because only the block's prefix checksum detects a corrupt base offset
 // in a compacted segment. No batch is returned from a block that fails this check.
-func (r *reader) collectBatches(w *batchIterator, next *ids.Offset) (more bool, err error) {
+func (r *reader) collectBatches(w *batchIterator, next *ids.Offset, now uint32) (more bool, err error) {
 	begin, end := -1, 0
 	from := *next
 	more = true
@@ -230,6 +249,9 @@ func (r *reader) collectBatches(w *batchIterator, next *ids.Offset) (more bool, 
 	}
 	if begin >= 0 {
 		r.dst = append(r.dst, Chunk{Data: w.data[begin:end:end], Ref: w.ref.Retain()})
+		if w.err == nil {
+			w.markVerified(w.pos+int64(begin), w.pos+int64(end), now)
+		}
 	}
 	return more, nil
 }

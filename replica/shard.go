@@ -34,6 +34,7 @@ type shard struct {
 	public struct {
 		epoch, inSync atomic.Int32
 		isolated      atomic.Bool
+		replicated    atomic.Bool
 		// These are set if the operation fails without the lease.
 		writesNeedLease, readsNeedLease atomic.Bool
 	}
@@ -119,6 +120,7 @@ func (s *shard) assign(t *cluster.Topic, p *cluster.Partition) {
 	s.inMemory = !t.Durable
 	s.assignment, s.level, s.held = *p, t.ConsistencyOf(p), holds(t, p, s.self())
 	s.replicated, s.quorum = t.Durable && len(p.Replicas) > 1, t.UsesQuorum(p)
+	s.public.replicated.Store(s.replicated)
 	s.reports = s.replicated && s.level == cluster.ConsistencyReported
 	s.withdrawOnWrite = s.replicated && !s.needsMajority() && !t.CreatedByKafka
 	self, _ := s.m.image.Load().Node(s.self())

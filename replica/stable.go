@@ -29,16 +29,14 @@ func (r *Replica) lastStable() ids.Offset {
 	return min(r.readLimit(), r.log.LastStable())
 }
 
-// ReadStable is like Read, but stops at the last stable offset. The result includes aborted batches; see Aborted.
-func (t *Term) ReadStable(from ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk) ([]log.Chunk, int, error) {
-	return t.read(from, ids.Offset(t.lastStable.Load()), maxBytes, firstWhole, dst)
-}
-
-// Aborted returns the aborted transactions that overlap chunks, which ReadStable returned for offset from. Its errors are
-// those of Read.
+// Aborted returns the aborted transactions that overlap chunks, which a stable read returned for offset from. Its errors
+// are those of Read.
 func (t *Term) Aborted(from ids.Offset, chunks []log.Chunk) ([]log.AbortedTransaction, error) {
 	end := from
 	for i := range chunks {
+		if region := chunks[i].Region; region != nil {
+			end = region.End
+		}
 		for rest := chunks[i].Data; len(rest) > 0; {
 			h, _, tail, err := recordbatch.Next(rest)
 			if err != nil {
@@ -56,10 +54,11 @@ func (t *Term) Aborted(from ids.Offset, chunks []log.Chunk) ([]log.AbortedTransa
 	return list, cmp.Or(t.Ended(), err)
 }
 
-// ReadCommitted is like ReadStable, but replaces each aborted batch with an empty batch that has the same offsets.
+// ReadCommitted is like Read, but stops at the last stable offset and replaces each aborted batch with an empty batch
+// that has the same offsets.
 func (t *Term) ReadCommitted(from ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk) ([]log.Chunk, int, error) {
 	first := len(dst)
-	dst, n, err := t.ReadStable(from, maxBytes, firstWhole, dst)
+	dst, n, err := t.ReadWith(ReadOptions{Stable: true}, from, maxBytes, firstWhole, dst)
 	if err != nil {
 		return dst, n, err
 	}

@@ -228,18 +228,39 @@ func (t *Term) Bounds() Bounds {
 // It returns an *errcode.RangeError if from is outside the log, and may fail with CorruptBatch, StorageFailed or the
 // error from Ended. The caller must release every chunk, even after an error.
 func (t *Term) Read(from ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk) ([]log.Chunk, int, error) {
-	return t.read(from, t.ReadLimit(), maxBytes, firstWhole, dst)
+	return t.ReadWith(ReadOptions{}, from, maxBytes, firstWhole, dst)
 }
 
-func (t *Term) read(
-	from, limit ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk,
+// ReadOptions modifies a read.
+type ReadOptions struct {
+	// Stable stops at the last stable offset. The result includes aborted batches; see Term.Aborted.
+	Stable bool
+	// Regions allows chunks that have a log.Region instead of data.
+	Regions bool
+}
+
+// ReadWith is like Read, with options.
+func (t *Term) ReadWith(
+	opts ReadOptions, from ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk,
 ) (_ []log.Chunk, n int, err error) {
+	limit := t.ReadLimit()
+	if opts.Stable {
+		limit = ids.Offset(t.lastStable.Load())
+	}
 	first := len(dst)
 	switch b := t.Bounds(); {
 	case from < b.Start || from > b.End:
 		err = &errcode.RangeError{Requested: int64(from), Start: int64(b.Start), End: int64(b.End)}
 	case from < limit:
-		dst, n, err = t.r.store.Read(from, limit, maxBytes, firstWhole, dst)
+		if l, ok := t.r.store.(*log.Log); ok && opts.Regions {
+			regionLimit := limit
+			if t.r.shard.public.replicated.Load() {
+				regionLimit = l.Commit() // a truncation would change pages that a socket still refers to
+			}
+			dst, n, err = l.ReadRegions(from, limit, regionLimit, maxBytes, firstWhole, dst)
+		} else {
+			dst, n, err = t.r.store.Read(from, limit, maxBytes, firstWhole, dst)
+		}
 	}
 	// Check last: if the term ended during the read, the result may come from another leader's log.
 	if cause := t.Ended(); cause != nil {

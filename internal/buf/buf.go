@@ -18,6 +18,7 @@ type Ref struct {
 	refs  atomic.Int32
 	class int8 // -1: not pooled
 	pool  *Pool
+	free  func() // see OnRelease
 }
 
 // Bytes returns the buffer's contents. The slice is valid until the caller releases its reference.
@@ -46,6 +47,8 @@ func (r *Ref) Release() {
 	case n == 0:
 		if r.pool != nil {
 			r.pool.put(r)
+		} else if r.free != nil {
+			r.free()
 		}
 	case n < 0:
 		panic("buf: released more often than retained")
@@ -56,6 +59,13 @@ func (r *Ref) Release() {
 func Wrap(b []byte) *Ref {
 	r := &Ref{data: b, class: -1}
 	r.refs.Store(1)
+	return r
+}
+
+// OnRelease returns a Ref without a buffer, with one reference. Dropping the last reference calls free.
+func OnRelease(free func()) *Ref {
+	r := Wrap(nil)
+	r.free = free
 	return r
 }
 

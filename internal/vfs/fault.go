@@ -275,3 +275,6 @@ func (f *faultFile) Preallocate(off, n int64) error {
 	}
 	return f.inner.Preallocate(off, n)
 }
+
+// PageCache implements File. It returns nil, so that every read can fail.
+func (*faultFile) PageCache() PageCache { return nil }

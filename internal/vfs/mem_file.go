@@ -209,3 +209,6 @@ func (f *memFile) dropUnsynced() {
 	defer f.fs.mu.Unlock()
 	f.node.dropPendingWrites()
 }
+
+// PageCache implements File. It returns nil.
+func (*memFile) PageCache() PageCache { return nil }

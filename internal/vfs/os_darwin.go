@@ -12,5 +12,5 @@ func fdatasync(fd int) error { return fsync(fd) }
 
 func preallocate(int, int64, int64) error { return nil }
 
-// preadCached always returns 0, because macOS has no non-blocking file read.
-func preadCached(int, []byte, int64) int { return 0 }
+// PageCache implements File. It returns nil, because macOS has no non-blocking file read.
+func (*osFile) PageCache() PageCache { return nil }

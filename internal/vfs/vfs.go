@@ -48,6 +48,20 @@ type File interface {
 	// Preallocate reserves disk blocks for [off, off+n) without changing the file size. It does nothing if the file
 	// system lacks support, but does report ENOSPC.
 	Preallocate(off, n int64) error
+	// PageCache returns the file's view of the operating system's page cache, or nil if it has none.
+	PageCache() PageCache
+}
+
+// PageCache gives access to the cached pages of an open File. Its methods do not wait for the disk.
+type PageCache interface {
+	// Contains reports whether all of [off, off+n) is in memory.
+	Contains(off, n int64) bool
+	// ReadCached copies the leading cached bytes of [off, off+len(p)) to p and returns their number.
+	ReadCached(p []byte, off int64) int
+	// SendTo writes up to n bytes at off to a non-blocking socket with sendfile(2), and returns the number written.
+	// The range must be cached. The kernel refers to the pages until the peer has received them, so they must not be
+	// overwritten or truncated. The error is a bare errno, such as EAGAIN.
+	SendTo(socket int, off int64, n int) (int, error)
 }
 
 // DirEntry is one name in a directory.
