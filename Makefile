@@ -1,7 +1,7 @@
 # Run `make help` to list the targets.
 #
 # `make run`, `make test` and `make lint` need only Go 1.26. `make compat`, `make bench` and `make campaign` also need
-# Java 17, Maven, Python 3, Node, PostgreSQL and a C compiler; compat/install.sh installs them.
+# Java 17, Maven, Python 3, Node, PostgreSQL, Chromium and a C compiler; compat/install.sh installs them.
 
 SHELL       := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
@@ -135,7 +135,7 @@ fuzz: ## Run every fuzz target in turn for FUZZTIME each: make fuzz FUZZTIME=10m
 compat: build ## Run real clients and applications against a server: make compat PEER=felix|kafka|host:port.
 	compat/install.sh
 	cd compat && PEER='$(PEER)' $(GO) test -count=1 -timeout 30m -run '$(RUN)' ./raw/... ./clients/...
-	cd compat && PEER='$(PEER)' $(GO) test -count=1 -timeout 30m -p 1 -run '$(RUN)' ./streams/... ./connect/... ./native/... ./goclient/... ./exhaustion/... ./production/... ./deploy/... ./backup/...
+	cd compat && PEER='$(PEER)' $(GO) test -count=1 -timeout 30m -p 1 -run '$(RUN)' ./streams/... ./connect/... ./native/... ./goclient/... ./exhaustion/... ./production/... ./deploy/... ./backup/... ./console/...
 	cd compat && $(GO) test -count=1 -timeout 30m -run '$(RUN)' ./postgres/...
 
 .PHONY: bench

@@ -74,11 +74,14 @@ build_go kafkago
 install_venv .cache/venv clients/python/requirements.txt
 install_venv .cache/native native/python/requirements.txt # the upstream client of the native protocol
 install_node clients/node
-install_node native/oidc # the identity provider for felixctl login
+install_node native/oidc # the identity provider for felixctl login and the console
 build_java bin/java clients/java
 
 # --- streams: the Kafka Streams word count application ---
 build_java bin/streams streams/java
+
+# --- console: the browser ---
+apt chromium chromium
 
 # --- backup: SeaweedFS, an S3 server ---
 weed=.cache/seaweedfs-4.18

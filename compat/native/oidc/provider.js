@@ -10,7 +10,7 @@ const server = createServer().listen(0, "127.0.0.1", () => {
       client_id: "felix",
       application_type: "native",
       token_endpoint_auth_method: "none",
-      redirect_uris: ["http://127.0.0.1/callback"],
+      redirect_uris: ["http://127.0.0.1/callback", "http://127.0.0.1/console/signin/callback"],
       grant_types: ["authorization_code", "urn:ietf:params:oauth:grant-type:device_code"],
     }],
     claims: { groups: ["groups"] },

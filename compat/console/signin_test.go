@@ -1,0 +1,133 @@
+package console
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/felixlog/felix/compat/harness"
+	"github.com/felixlog/felix/internal/testutil"
+)
+
+func TestSignInLinkWorksOnce(t *testing.T) {
+	link := shared.link(t)
+	first, second := newPage(t, shared.url(0)), newPage(t, shared.url(0))
+	first.open(link)
+	first.seeIn("nav", "Streams")
+	if cookies := first.eval("document.cookie"); cookies != "" {
+		t.Errorf("scripts can read the cookies %q", cookies)
+	}
+	second.open(link)
+	second.see("already been used")
+
+	first.click("Sign out")
+	first.open("/streams")
+	first.seeIn("h1", "Sign in")
+}
+
+func TestPasswordSignInReturnsToTheRequestedPage(t *testing.T) {
+	secret := shared.createUser(t, "pat", "--grant 'stream.subscribe:*'")
+	p := newPage(t, shared.url(0))
+	p.open("/streams?search=abc")
+	p.screenshot("signin")
+	p.fill("user", "pat", "password", "wrong")
+	p.click("Sign in")
+	p.seeIn("[role=alert]", "wrong")
+	p.expectValue("user", "pat")
+	p.fill("password", secret)
+	p.click("Sign in")
+	p.expectValue("search", "abc")
+
+	shared.run(t, "felixctl user rm pat --yes")
+	eventually(t, "the session ends", func() bool { return strings.Contains(p.fetch("/streams"), "<h1>Sign in") })
+}
+
+// startProvider starts an OpenID Connect provider and returns its URL.
+func startProvider(t *testing.T) (issuer string) {
+	t.Helper()
+	provider, err := harness.StartProcess(filepath.Join(t.TempDir(), "provider.log"),
+		"node", filepath.Join(harness.ModuleDir(), "native", "oidc", "provider.js"))
+	check(t, err)
+	t.Cleanup(func() { check(t, provider.Kill()) })
+	check(t, provider.WaitReady(t.Context(), func() bool {
+		issuer = regexp.MustCompile(`(?m)^http://\S+$`).FindString(provider.LogTail())
+		return issuer != ""
+	}))
+	return issuer
+}
+
+func TestSignInWithIdentityProvider(t *testing.T) {
+	issuer := startProvider(t)
+	c := newCluster(t, "FELIX_CONSOLE_OIDC_ISSUER="+issuer, "FELIX_CONSOLE_OIDC_CLIENT_ID=felix",
+		"FELIX_CONSOLE_OIDC_SCOPES=groups")
+	c.run(t, fmt.Sprintf(`felixctl issuer add %s --audience felix --groups-claim groups
+		felixctl rbac policy add 'group:%[1]s#devs' namespace:default/default ns.manage`, issuer))
+	signInAs := func(name string) *page {
+		p := newPage(t, c.url(0))
+		p.open("/streams")
+		p.click("Continue with " + strings.TrimPrefix(issuer, "http://"))
+		p.fill("login", name, "password", "any")
+		p.click("Sign-in")
+		p.click("Continue")
+		return p
+	}
+	signInAs("mallory").seeIn("[role=alert]", "no permissions")
+
+	p := signInAs("alice")
+	p.seeIn(".who", "alice")
+	p.click("Create stream")
+	p.fill("name", "by-alice")
+	p.submit()
+	c.expect(t, "felixctl stream ls", "by-alice")
+
+	c.run(t, "felixctl issuer revoke "+issuer+" alice")
+	eventually(t, "the session ends", func() bool { return strings.Contains(p.fetch("/streams"), "<h1>Sign in") })
+}
+
+// securedCluster follows docs/guides/production.md. The guide uses fixed ports, so each node has its own loopback
+// address. It returns the URL of the first node's console and the directory that felix init wrote.
+func securedCluster(t *testing.T) (url, dir string) {
+	t.Helper()
+	felix, err := harness.FelixBinary()
+	check(t, err)
+	dir = t.TempDir()
+	subnet := fmt.Sprintf("127.%d.%d.", 1+rand.IntN(254), rand.IntN(256))
+	_, err = shell(t, "", fmt.Sprintf("felix init --dir %s node-1@%[2]s1 node-2@%[2]s2 node-3@%[2]s3", dir, subnet))
+	check(t, err)
+	var nodes []*harness.Process
+	for _, n := range []string{"1", "2", "3"} {
+		home := filepath.Join(dir, "node-"+n)
+		node, err := harness.Command{
+			Argv:    []string{felix, "serve", "--config", filepath.Join(home, "felix.yml"), "--ready-file", home + ".ready"},
+			Env:     []string{"FELIX_DATA_DIR=" + home + ".data", "FELIX_METRICS_LISTEN=" + subnet + n + ":8080"},
+			LogPath: home + ".log",
+		}.Start()
+		check(t, err)
+		t.Cleanup(func() { check(t, node.Kill()) })
+		nodes = append(nodes, node)
+	}
+	for _, node := range nodes {
+		readyFile := node.Argv[len(node.Argv)-1]
+		check(t, node.WaitReady(t.Context(), func() bool { return harness.ReadReadyFile(readyFile) != nil }))
+	}
+	return "https://" + subnet + "1:8443/console", dir
+}
+
+func TestSecuredCluster(t *testing.T) {
+	url, dir := securedCluster(t)
+	_, err := shell(t, filepath.Join(dir, "felixctl.toml"), `export NO_PROXY='*'
+		felixctl stream create orders --shards 3 --consistency quorum
+		seq -f %g:x 30 | felixctl pub orders --key-delim :`)
+	check(t, err)
+	p := signIn(t, url, "admin", strings.TrimSpace(testutil.ReadFile(t, filepath.Join(dir, "admin.secret"))))
+	p.click("Streams")
+	p.seeRow("orders", "Quorum", "30")
+
+	p.click("Sign out")
+	p.open("/signin/link?code=")
+	p.seeIn("h1", "Sign in")
+	p.seeNo("body", "development mode")
+}
