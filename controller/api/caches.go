@@ -68,7 +68,7 @@ func cacheNotFound(namespace, name string) error {
 
 func getCache(c *call) (response, error) {
 	namespace, name := c.params["namespace"], c.params["cache"]
-	if visible, err := c.wantsVisible(); err != nil {
+	if visible, err := c.boolQuery("visible"); err != nil {
 		return response{}, err
 	} else if visible && c.mayUseCache(name) {
 		if k := c.image.Cache(c.params["tenant"], namespace, name); k != nil {

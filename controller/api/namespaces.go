@@ -16,7 +16,7 @@ func namespaceOf(n *cluster.Namespace) any {
 
 func listNamespaces(c *call) (response, error) {
 	tenant := c.params["tenant"]
-	visible, err := c.wantsVisible()
+	visible, err := c.boolQuery("visible")
 	if err == nil && !visible {
 		err = c.authorizeAny(auth.NamespaceManage,
 			"at least one namespace in tenant "+tenant, func(auth.Object) bool { return true })

@@ -114,7 +114,7 @@ func streamNotFound(namespace, name string) error {
 
 func getStream(c *call) (response, error) {
 	namespace, name := c.params["namespace"], c.params["stream"]
-	if visible, err := c.wantsVisible(); err != nil {
+	if visible, err := c.boolQuery("visible"); err != nil {
 		return response{}, err
 	} else if visible && c.mayUseStream(name) {
 		if t := c.image.Topic(c.params["tenant"], namespace, name); isUserStream(t) {

@@ -17,21 +17,12 @@ var (
 	}
 )
 
-// wantsVisible parses visibleParameter.
-func (c *call) wantsVisible() (bool, error) {
-	value, err := c.query("visible")
-	if err == nil && value != "" && value != "true" && value != "false" {
-		err = badRequest("visible must be true or false")
-	}
-	return value == "true", err
-}
-
 // parseSelection authorizes a list of streams or caches, and returns a function that selects its items.
 func (c *call) parseSelection(
 	manage auth.Action, kind string, mayUse func(name string) bool,
 ) (selects func(name string, mayManage bool) bool, err error) {
 	namespace := c.params["namespace"]
-	visible, err := c.wantsVisible()
+	visible, err := c.boolQuery("visible")
 	if err == nil && (!visible || !c.mayUseNamespace(namespace)) {
 		err = c.authorizeAny(manage, "at least one "+kind+" in namespace "+truncate(namespace),
 			func(o auth.Object) bool { return o.Namespace == auth.Any || o.Namespace == namespace })

@@ -37,10 +37,9 @@ func consoleSettings() []setting {
 			bind: func(c *Config) binding { return bindString(&c.Console.OIDCClientID) },
 		},
 		{
-			Key: "console.oidc_client_secret", Env: "FELIX_CONSOLE_OIDC_CLIENT_SECRET", Kind: "text", Default: "",
-			Secret: true,
-			Doc:    "The console's client secret. Leave it empty for a public client.",
-			bind:   func(c *Config) binding { return bindString(&c.Console.OIDCClientSecret) },
+			Env: "FELIX_CONSOLE_OIDC_CLIENT_SECRET", Kind: "text", Default: "", Secret: true,
+			Doc:  "The console's client secret. Leave it empty for a public client.",
+			bind: func(c *Config) binding { return bindString(&c.Console.OIDCClientSecret) },
 		},
 		{
 			Key: "console.oidc_scopes", Env: "FELIX_CONSOLE_OIDC_SCOPES", Kind: "text", Default: "profile,email",
