@@ -1,6 +1,8 @@
 package server
 
 import (
+	"context"
+	"encoding/json"
 	"errors"
 	"net/http"
 	"os"
@@ -21,6 +23,7 @@ func (n *Node) openConsole(now func() time.Time) (_ http.Handler, err error) {
 	n.console, err = console.New(console.Options{
 		API:    http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.api.ServeHTTP(w, r) }),
 		Verify: n.verifiers.api.Verify, DialKafka: n.dialKafka, NativeConfig: n.nativeClientConfig,
+		HasKafka: n.hasKafkaBroker, NodeName: n.brokerName, Activity: n.collectActivity,
 		URL: c.URL, Developer: n.consoleDeveloper(),
 		OIDC: console.OIDCOptions{
 			Issuer: c.OIDCIssuer, ClientID: c.OIDCClientID, ClientSecret: c.OIDCClientSecret,
@@ -50,6 +53,26 @@ func (n *Node) consoleDeveloper() *console.Developer {
 			return datadir.WriteFileNoSync(linkFile, []byte(n.apiURL()+path+"\n"), 0o600)
 		},
 	}
+}
+
+// ownActivity returns this node's encoded console.Activity.
+func (n *Node) ownActivity() ([]byte, error) {
+	families, err := n.registry.Gather()
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(console.NewActivity(families))
+}
+
+func (n *Node) collectActivity(ctx context.Context) map[string]console.Activity {
+	all := map[string]console.Activity{}
+	for node, body := range n.callBrokers(ctx, activityService, n.ownActivity) {
+		var a console.Activity
+		if json.Unmarshal(body, &a) == nil {
+			all[string(node)] = a
+		}
+	}
+	return all
 }
 
 // closeConsole ends the console's sessions. Their event streams would otherwise keep the API from draining.

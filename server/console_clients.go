@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/server/internal/config"
@@ -25,6 +26,7 @@ import (
 const (
 	consoleKafkaService = "console-kafka"
 	certificateService  = "certificate"
+	activityService     = "activity"
 )
 
 // serveConsolePeers accepts the connections of this node's console and of those on other nodes.
@@ -43,6 +45,7 @@ func (n *Node) serveConsolePeers() {
 		}
 	}
 	n.handleForConsoles(certificateService, n.nativeCertificate)
+	n.handleForConsoles(activityService, n.ownActivity)
 }
 
 func (n *Node) handleForConsoles(service string, respond func() ([]byte, error)) {
@@ -79,6 +82,15 @@ func (n *Node) callBrokers(ctx context.Context, service string, own func() ([]by
 	return responses
 }
 
+func (n *Node) hasKafkaBroker() bool {
+	return slices.ContainsFunc(n.controller.Image().Nodes(), func(node cluster.Node) bool { return node.KafkaHost != "" })
+}
+
+func (n *Node) brokerName(broker int32) string {
+	node, _ := n.controller.Image().Node(ids.BrokerID(broker))
+	return string(node.ID)
+}
+
 // dialKafka implements console.Options.DialKafka.
 func (n *Node) dialKafka(ctx context.Context, addr string) (net.Conn, error) {
 	seed := addr == console.KafkaSeed
@@ -100,9 +112,6 @@ func (n *Node) dialKafka(ctx context.Context, addr string) (net.Conn, error) {
 			}
 			return conn, nil
 		}
-	}
-	if seed {
-		return nil, errors.New("this page requires a Kafka listener, and no running broker has one: set kafka.listen")
 	}
 	return nil, &net.OpError{Op: "dial", Net: "tcp", Err: fmt.Errorf("the broker at %s is down", addr)}
 }

@@ -22,7 +22,7 @@ var allowedImports = map[string][]string{
 		"controller/api/apitypes", "internal/cluster", "server/internal/console",
 	},
 	// The console is a client of the front ends, so it cannot bypass their authorization.
-	"server/internal/console": {"client", "auth", "controller/api/apitypes"},
+	"server/internal/console": {"client", "auth", "controller/api/apitypes", "log/recordbatch"},
 
 	"kafkaproto": {"broker", "groups", "log/recordbatch", "auth", "internal/cluster"},
 	"felixproto": {

@@ -134,6 +134,9 @@ func (r *request) kafka() (_ *kgo.Client, err error) {
 	if r.session.ctx.Err() != nil {
 		return nil, errSessionEnded
 	}
+	if !r.console.opts.HasKafka() {
+		return nil, unavailable("This page requires a Kafka listener, and no broker has one. Set kafka.listen.")
+	}
 	if c.kafka == nil {
 		c.kafka, err = r.session.newKafkaClient()
 	}

@@ -41,6 +41,10 @@ type Options struct {
 	Verify func(ctx context.Context, tenant, token string) (*auth.Identity, error)
 	// DialKafka connects to KafkaSeed or a broker's advertised address. The connection must require OAUTHBEARER.
 	DialKafka func(ctx context.Context, addr string) (net.Conn, error)
+	// HasKafka reports whether any broker has a Kafka listener.
+	HasKafka func() bool
+	// NodeName returns the ID of the node with a Kafka broker ID, or "".
+	NodeName func(broker int32) string
 	// NativeConfig returns the addresses and trusted certificates of the native listeners.
 	NativeConfig func(ctx context.Context) (client.Config, error)
 	// Activity returns the traffic counters of the nodes that respond, by node ID.
@@ -71,6 +75,8 @@ type Console struct {
 	links    linkIssuer
 	handler  func() http.Handler // built on first use
 	streams  chan struct{}       // semaphore for event streams
+	reads    chan struct{}       // semaphore for reading records
+	rates    rateTracker
 }
 
 // New returns a Console. In development mode it also issues the first sign-in link.
@@ -80,7 +86,7 @@ func New(opts Options) (*Console, error) {
 		return nil, err
 	}
 	c := &Console{opts: opts, url: external, metrics: newMetrics(opts.Registerer)}
-	c.streams = make(chan struct{}, maxEventStreams)
+	c.streams, c.reads = make(chan struct{}, maxEventStreams), make(chan struct{}, maxReads)
 	c.sessions = newSessionStore(c.metrics)
 	c.handler = sync.OnceValue(c.routes)
 	if opts.Developer != nil {

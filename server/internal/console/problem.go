@@ -68,6 +68,14 @@ func messageOf(err error) string {
 	} else if errors.Is(err, context.DeadlineExceeded) {
 		text = "the cluster did not respond in time. A node may be down, and a change may still take effect"
 	}
+	return sentence(text)
+}
+
+// sentence capitalizes text and ends it with a full stop.
+func sentence(text string) string {
+	if text == "" {
+		return ""
+	}
 	if first, _, _ := strings.Cut(text, " "); !strings.ContainsAny(first, "._:-") { // not an identifier
 		initial, size := utf8.DecodeRuneInString(text)
 		text = string(unicode.ToUpper(initial)) + text[size:]

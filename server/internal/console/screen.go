@@ -36,6 +36,7 @@ func allScreens() []screen {
 	return slices.Concat(
 		overviewScreens(),
 		streamScreens(),
+		recordScreens(),
 	)
 }
 
@@ -89,9 +90,11 @@ type errorPage struct {
 }
 
 // limitTime applies requestTimeout to r.ctx until restore is called.
-func (r *request) limitTime() (restore func()) {
+func (r *request) limitTime() (restore func()) { return r.limitTimeTo(requestTimeout) }
+
+func (r *request) limitTimeTo(timeout time.Duration) (restore func()) {
 	parent := r.ctx
-	ctx, cancel := context.WithTimeout(parent, requestTimeout)
+	ctx, cancel := context.WithTimeout(parent, timeout)
 	r.ctx = ctx
 	return func() {
 		cancel()

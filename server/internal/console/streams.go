@@ -17,6 +17,8 @@ import (
 )
 
 const (
+	streamPath = "/streams/{ns}/{stream}"
+
 	pageSize = 50
 	// detailTimeout limits requests for optional details, so that a page still loads while a node is down.
 	detailTimeout = 2 * time.Second
@@ -26,6 +28,19 @@ func streamScreens() []screen {
 	return []screen{{
 		path: "/streams", section: "streams", template: "streams", load: listStreams,
 		actions: map[string]action{"create": {command: createStreamCommand, run: createStream}},
+	}, {
+		path: streamPath + "/shards", section: "streams", template: "stream", load: loadShards,
+	}, {
+		path: streamPath + "/consumers", section: "streams", template: "stream", load: loadConsumers,
+	}, {
+		path: streamPath + "/publish", section: "streams", template: "stream", load: loadTab("publish"),
+		actions: map[string]action{"publish": {command: publishCommand, run: publish}},
+	}, {
+		path: streamPath + "/settings", section: "streams", template: "stream", load: loadTab("settings"),
+		actions: map[string]action{
+			"configure": {command: configureCommand, run: configureStream},
+			"delete":    {command: deleteStreamCommand, confirm: streamName, run: deleteStream},
+		},
 	}}
 }
 
@@ -65,9 +80,8 @@ func listStreams(r *request) (any, error) {
 func (r *request) countRecords(streams []apitypes.Stream) func(apitypes.Stream) int64 {
 	var topics []string
 	for _, s := range streams {
-		topic := r.topic(s.Namespace, s.Stream)
-		if s.Durable && topic != "" && r.grants().Allowed(auth.StreamSubscribe, s.TenantID, s.Namespace, s.Stream) {
-			topics = append(topics, topic)
+		if r.hasTopic(s) && r.grants().Allowed(auth.StreamSubscribe, s.TenantID, s.Namespace, s.Stream) {
+			topics = append(topics, r.topic(s.Namespace, s.Stream))
 		}
 	}
 	var starts, ends kadm.ListedOffsets

@@ -35,6 +35,9 @@ func (v *view) With(pairs ...string) string {
 	return (&url.URL{Path: u.Path, RawPath: u.RawPath, RawQuery: query.Encode()}).String()
 }
 
+// RawQuery returns the page's query string, with its question mark.
+func (v *view) RawQuery() string { return "?" + v.request.http.URL.Query().Encode() }
+
 // Namespace returns the selected namespace.
 func (v *view) Namespace() string { return v.request.namespace() }
 

@@ -45,6 +45,17 @@ all("dialog[data-open]").forEach((dialog) => dialog.showModal());
 
 on("change", "[data-submit]", (field) => field.form.requestSubmit());
 
+// A data-when="name=value" element is shown, and its fields are submitted, only while that field has that value.
+function updateConditions() {
+  all("[data-when]").forEach((element) => {
+    const [name, value] = element.dataset.when.split("=");
+    element.hidden = element.closest("form").elements[name].value !== value;
+    element.querySelectorAll("input, textarea").forEach((field) => (field.disabled = element.hidden));
+  });
+}
+on("input", "select", updateConditions);
+updateConditions();
+
 // A link with data-fields carries a field of its form.
 on("click", "a[data-fields]", (link) => {
   const url = new URL(link.href), name = link.dataset.fields;
@@ -68,30 +79,40 @@ document.addEventListener("keydown", (event) => {
 // A data-refresh element is fetched again from the page's URL. Morphing preserves focus, selection and open details.
 Idiomorph.defaults.callbacks.beforeAttributeUpdated = (name) => name !== "open";
 
-async function refresh(region) {
-  try {
-    const response = await fetch(region.dataset.url ?? location.href, {
-      headers: { "HX-Request": "true" }, signal: AbortSignal.timeout(15000),
-    });
-    if (response.headers.has("HX-Redirect")) return location.assign(response.headers.get("HX-Redirect"));
-    const text = await response.text();
-    if (!response.ok) return showProblem(`This page is out of date. ${text}`);
-    const next = new DOMParser().parseFromString(text, "text/html").getElementById(region.id);
-    if (!next) return location.assign(location.href);
-    Idiomorph.morph(region, next.innerHTML, { morphStyle: "innerHTML" });
-    showProblem("");
-    collectSamples(region);
-  } catch {
-    showProblem(unreachable);
-  }
+// highlight outlines an element whose data-highlight attribute has changed.
+function highlight(element) {
+  const colour = getComputedStyle(element).borderTopColor;
+  element.animate({ outline: [`3px solid ${colour}`, "3px solid transparent"], outlineOffset: ["2px", "2px"] }, 6000);
 }
 
-all("[data-refresh]").forEach(async (region) => {
-  for (;;) {
-    await new Promise((resolve) => setTimeout(resolve, 1000 * region.dataset.refresh));
-    if (!document.hidden) await refresh(region);
+async function refresh(regions) {
+  let response, text;
+  try {
+    response = await fetch(location.href, { headers: { "HX-Request": "true" }, signal: AbortSignal.timeout(15000) });
+    text = await response.text();
+  } catch {
+    return showProblem(unreachable);
   }
-});
+  if (response.headers.has("HX-Redirect")) return location.assign(response.headers.get("HX-Redirect"));
+  if (!response.ok) return showProblem(`This page is out of date. ${text}`);
+  const page = new DOMParser().parseFromString(text, "text/html");
+  if (regions.some((region) => !page.getElementById(region.id))) return location.replace(location.pathname + location.search);
+  const before = new Map([...all("[data-highlight]")].map((e) => [e.id, e.dataset.highlight]));
+  for (const region of regions) {
+    Idiomorph.morph(region, page.getElementById(region.id).innerHTML, { morphStyle: "innerHTML" });
+    collectSamples(region);
+  }
+  all("[data-highlight]").forEach((e) => before.get(e.id) !== e.dataset.highlight && highlight(e));
+  showProblem("");
+}
+
+// One request refreshes all regions, at the interval of the first.
+(async (regions) => {
+  while (regions.length > 0) {
+    await new Promise((resolve) => setTimeout(resolve, 1000 * regions[0].dataset.refresh));
+    if (!document.hidden) await refresh(regions);
+  }
+})([...all("[data-refresh]")]);
 
 // A data-events element receives HTML fragments as server-sent events. Its data-state is running, paused or done.
 function applyEvent({ mode, target, html }) {
@@ -112,14 +133,13 @@ all("[data-events]").forEach((element) => {
   function stop(state) {
     source.close();
     element.dataset.state = state;
-    if (button) button.textContent = button.dataset.pause || "Resume";
+    if (button) button.textContent = "Resume";
     if (button) button.hidden = state === "done";
   }
   function start() {
     element.dataset.state = "running";
     if (button) button.textContent = label;
-    // The server can provide a URL that continues the stream, in a data-resume attribute.
-    source = new EventSource(element.querySelector("[data-resume]")?.dataset.resume ?? element.dataset.events);
+    source = new EventSource(element.dataset.events);
     source.onopen = () => showProblem("");
     source.onerror = () => {
       stop("paused");

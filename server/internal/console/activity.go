@@ -1,0 +1,119 @@
+package console
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	dto "github.com/prometheus/client_model/go"
+)
+
+// Activity holds a node's counters since its start. Nodes exchange it as JSON.
+type Activity struct {
+	RecordsIn, RecordsOut, BytesIn, BytesOut float64
+	// Produces counts the Kafka produce requests, and Latency those up to each duration.
+	Produces float64
+	Latency  []Bucket
+	// CertificateExpiry is the Unix time at which the first of the node's certificates expires, or 0.
+	CertificateExpiry int64
+}
+
+// Bucket is a bucket of a cumulative histogram.
+type Bucket struct{ Seconds, Count float64 }
+
+// NewActivity extracts an Activity from a node's metrics.
+func NewActivity(families []*dto.MetricFamily) (a Activity) {
+	counters := map[string]*float64{
+		"felix_tenant_published_messages_total": &a.RecordsIn, "felix_tenant_published_bytes_total": &a.BytesIn,
+		"felix_tenant_delivered_messages_total": &a.RecordsOut, "felix_tenant_delivered_bytes_total": &a.BytesOut,
+		"felix_kafka_fetch_records_total": &a.RecordsOut, "felix_kafka_fetch_bytes_total": &a.BytesOut,
+	}
+	for _, f := range families {
+		for _, m := range f.GetMetric() {
+			switch name := f.GetName(); name {
+			case "felix_storage_append_duration_seconds":
+				a.Produces = float64(m.GetHistogram().GetSampleCount())
+				for _, b := range m.GetHistogram().GetBucket() {
+					a.Latency = append(a.Latency, Bucket{b.GetUpperBound(), float64(b.GetCumulativeCount())})
+				}
+			case "felix_tls_certificate_expiry_timestamp_seconds", "felix_peer_certificate_expiry_timestamp_seconds":
+				if at := int64(m.GetGauge().GetValue()); at > 0 && (a.CertificateExpiry == 0 || at < a.CertificateExpiry) {
+					a.CertificateExpiry = at
+				}
+			default:
+				if total := counters[name]; total != nil {
+					*total += m.GetCounter().GetValue()
+				}
+			}
+		}
+	}
+	return a
+}
+
+// rates holds the series of the overview's charts. They are empty until two samples have been taken.
+type rates struct{ Records, Bytes, Latency map[string]float64 }
+
+// rateTracker derives rates from the counters. It samples only while an overview is open, and its viewers share the
+// samples.
+type rateTracker struct {
+	mu       sync.Mutex // held while sampling
+	taken    time.Time
+	activity map[string]Activity
+	rates    rates
+}
+
+func (t *rateTracker) sample(ctx context.Context, opts *Options) (rates, map[string]Activity) {
+	const minAge, maxAge = time.Second, 30 * time.Second
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if now := opts.Now(); now.Sub(t.taken) >= minAge {
+		next := opts.Activity(context.WithoutCancel(ctx))
+		if t.rates = (rates{}); now.Sub(t.taken) <= maxAge {
+			t.rates = ratesBetween(t.activity, next, now.Sub(t.taken))
+		}
+		t.taken, t.activity = now, next
+	}
+	return t.rates, t.activity
+}
+
+// ratesBetween sums the changes of the nodes that have run for the whole interval.
+func ratesBetween(before, after map[string]Activity, interval time.Duration) rates {
+	r := rates{Records: map[string]float64{}, Bytes: map[string]float64{}}
+	var produces float64
+	var latency []Bucket
+	for node, b := range after {
+		a, ok := before[node]
+		if !ok || b.BytesIn < a.BytesIn || b.BytesOut < a.BytesOut || b.Produces < a.Produces {
+			continue
+		}
+		r.Records["in"] += (b.RecordsIn - a.RecordsIn) / interval.Seconds()
+		r.Records["out"] += (b.RecordsOut - a.RecordsOut) / interval.Seconds()
+		r.Bytes["in"] += (b.BytesIn - a.BytesIn) / interval.Seconds()
+		r.Bytes["out"] += (b.BytesOut - a.BytesOut) / interval.Seconds()
+		if latency == nil {
+			latency = make([]Bucket, len(b.Latency))
+		}
+		if len(a.Latency) == len(latency) && len(b.Latency) == len(latency) {
+			produces += b.Produces - a.Produces
+			for i, bucket := range b.Latency {
+				latency[i] = Bucket{bucket.Seconds, latency[i].Count + bucket.Count - a.Latency[i].Count}
+			}
+		}
+	}
+	if produces > 0 {
+		r.Latency = map[string]float64{"p50": quantile(latency, 0.5*produces), "p99": quantile(latency, 0.99*produces)}
+	}
+	return r
+}
+
+// quantile estimates the duration of the observation with the given rank, by interpolating within its bucket.
+func quantile(buckets []Bucket, rank float64) float64 {
+	var lower Bucket
+	for _, b := range buckets {
+		if b.Count >= rank {
+			return lower.Seconds + (b.Seconds-lower.Seconds)*(rank-lower.Count)/(b.Count-lower.Count)
+		}
+		lower = b
+	}
+	return lower.Seconds
+}

@@ -1,0 +1,83 @@
+package console
+
+import (
+	"bytes"
+	"cmp"
+	"strconv"
+	"time"
+)
+
+// excerpt is a copy of the start of a key or value.
+type excerpt struct {
+	head []byte
+	size int
+}
+
+// newExcerpt copies one byte more than limit, so that newPayload can find the start of a split character.
+func newExcerpt(b []byte, limit int) excerpt {
+	return excerpt{bytes.Clone(b[:min(len(b), limit+1)]), len(b)}
+}
+
+func (e excerpt) payload(view string, limit int) payload {
+	p := newPayload(e.head, view, limit)
+	p.Size = e.size
+	return p
+}
+
+// row is a record, truncated for display.
+type row struct {
+	Shard  int32
+	Offset int64 // negative in an in-memory stream
+	Time   time.Time
+
+	layout     rowLayout
+	digest     string // identifies a record without an offset
+	key, value excerpt
+	headers    [][2]excerpt
+}
+
+// rowLayout holds what the rows of a page have in common.
+type rowLayout struct {
+	link  string // of the stream
+	view  string
+	limit int // bytes of a value; a key gets a quarter, and so do the headers together
+}
+
+func (r *request) rowLayout(limit int) rowLayout {
+	return rowLayout{link("streams", r.namespace(), streamName(r)), r.value("view"), limit}
+}
+
+func (l rowLayout) newRow(rec *record) row {
+	out := row{
+		Shard: rec.shard, Offset: rec.offset, Time: rec.time, layout: l,
+		key: newExcerpt(rec.key, l.limit/4), value: newExcerpt(rec.value, l.limit),
+	}
+	for _, h := range rec.headers {
+		limit := l.headerLimit(len(rec.headers))
+		out.headers = append(out.headers, [2]excerpt{newExcerpt(h.name, limit), newExcerpt(h.value, limit)})
+	}
+	return out
+}
+
+func (l rowLayout) headerLimit(headers int) int { return max(16, l.limit/4/headers) }
+
+// Key returns the record's key.
+func (r row) Key() payload { return r.key.payload("", r.layout.limit/4) }
+
+// Value returns the record's value in the selected view.
+func (r row) Value() payload { return r.value.payload(r.layout.view, r.layout.limit) }
+
+// Headers returns the names and values of the record's headers.
+func (r row) Headers() (out [][2]payload) {
+	for _, h := range r.headers {
+		limit := r.layout.headerLimit(len(r.headers))
+		out = append(out, [2]payload{h[0].payload("", limit), h[1].payload("", limit)})
+	}
+	return out
+}
+
+// Link returns the URL of the record's page.
+func (r row) Link() string {
+	id := cmp.Or(r.digest, strconv.FormatInt(r.Offset, 10))
+	return joinPath(r.layout.link, []string{"records", strconv.Itoa(int(r.Shard)), id})
+}

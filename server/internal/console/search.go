@@ -1,0 +1,116 @@
+package console
+
+import (
+	"bytes"
+	"net/url"
+	"slices"
+	"time"
+)
+
+// A search stops at any of these limits, and offers to continue.
+const (
+	searchMatches = 100
+	searchBytes   = 1 << 30
+	searchTimeout = time.Minute
+
+	searchReadBytes = 1 << 20
+	// searchStepMatches is the number of matches after which a search moves on to the next shard.
+	searchStepMatches = 10
+	progressInterval  = 200 * time.Millisecond
+)
+
+// searchProgress reports how much a search has scanned.
+type searchProgress struct {
+	Matches        int
+	Records, Bytes int64
+	Offsets, Total int64 // covered, and in the searched range
+	Elapsed        time.Duration
+	Finished       bool
+	Continue       string // URL of the rest of the search, if there is one
+	Failure        shardFailure
+}
+
+// containing returns a function that reports whether a record's key, value or headers contain text.
+func containing(text []byte) func(*record) bool {
+	inHeader := func(h header) bool { return bytes.Contains(h.name, text) || bytes.Contains(h.value, text) }
+	return func(rec *record) bool {
+		return bytes.Contains(rec.value, text) || bytes.Contains(rec.key, text) || slices.ContainsFunc(rec.headers, inHeader)
+	}
+}
+
+// search scans the shards in turn and sends matches as it finds them. It stops when the browser disconnects.
+func search(r *request) error {
+	events, err := r.events()
+	if err != nil {
+		return err
+	}
+	s, err := r.newSearch()
+	if err != nil {
+		return err
+	}
+	started, matches := time.Now(), 0
+	var reported time.Time
+	report := func(finished bool) error {
+		p := r.searchProgress(s)
+		p.Matches, p.Elapsed, p.Finished, reported = matches, time.Since(started), finished, time.Now()
+		return events.send("replace", "progress", "progress", p)
+	}
+	active := slices.Clone(s.cursors)
+	for size := int64(0); len(active) > 0 && matches < searchMatches && size < searchBytes &&
+		time.Since(started) < searchTimeout; {
+		c := active[0]
+		if active = active[1:]; s.remaining(c) == 0 {
+			continue
+		}
+		before := c.bytes
+		s.step(r.ctx, c, min(searchStepMatches, searchMatches-matches))
+		rows := c.rows
+		size, matches, c.rows, active = size+c.bytes-before, matches+len(rows), nil, append(active, c)
+		if err = r.ctx.Err(); err == nil && len(rows) > 0 {
+			err = events.send("append", "rows", "rows", rows)
+		}
+		if err == nil && (len(rows) > 0 || time.Since(reported) > progressInterval) {
+			err = report(false)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := report(true); err != nil {
+		return err
+	}
+	return events.done()
+}
+
+func (r *request) newSearch() (*scanner, error) {
+	defer r.limitTime()()
+	page, err := r.loadStream("records")
+	if err != nil {
+		return nil, err
+	}
+	s, err := r.newScanner(page.Stream)
+	if err != nil {
+		return nil, err
+	}
+	s.maxBytes, s.match = searchReadBytes, containing([]byte(r.raw("q")))
+	for _, c := range s.cursors {
+		c.span = 256
+	}
+	return s, nil
+}
+
+func (r *request) searchProgress(s *scanner) searchProgress {
+	p := searchProgress{Failure: s.failure()}
+	for _, c := range s.cursors {
+		p.Records, p.Bytes = p.Records+c.records, p.Bytes+c.bytes
+		p.Offsets += max(c.position-c.first, c.first-c.position)
+		p.Total += s.remaining(c)
+	}
+	if p.Total > 0 || len(p.Failure.Shards) > 0 {
+		query := r.http.URL.Query()
+		query.Set("cursor", s.encodePositions(s.resumePosition))
+		p.Continue = (&url.URL{Path: s.layout.link, RawQuery: query.Encode()}).String()
+	}
+	p.Total += p.Offsets
+	return p
+}
