@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// cacheLanes is the number of QUIC streams for cache requests.
+	// cacheLanes is the number of pipelined streams for cache requests.
 	cacheLanes = 32
 	// laneBurst is the number of similar calls that share a lane before another is used. The server executes the
 	// requests that arrive together as one batch.
@@ -61,47 +61,6 @@ type pipelinedCall struct {
 	response chan wire.Message
 }
 
-// cacheRequest sends m to the leader of key's shard and expects a response of type A. A write is retried only if it
-// was certainly not applied.
-func cacheRequest[A wire.Message](
-	ctx context.Context, cache *Cache, key string, isRead bool, m wire.Message,
-) (a A, err error) {
-	c, frame := cache.c, wire.AppendMessage(make([]byte, 0, cacheRequestBytes(key, m)), m)
-	if len(frame) > c.cfg.MaxFrameBytes {
-		return a, fmt.Errorf("%w: a request of %d bytes as JSON", ErrTooLarge, len(frame))
-	}
-	ctx, cancel := c.requestContext(ctx)
-	defer cancel()
-	err = c.retry(ctx, isRead, func() error {
-		owner, shard := cache.ownerOf(ctx, key)
-		cn, err := c.connectAny(ctx, owner, roleRequests, 0)
-		if err != nil {
-			return err
-		}
-		lane := cn.chooseLane(len(frame), callClass{cache.scope, shard, isRead})
-		lane.calls.Add(1)
-		defer lane.calls.Add(-1)
-		p, err := lane.open(ctx, cn)
-		if err != nil {
-			return err
-		}
-		if a, err = expect[A](p.roundTrip(ctx, frame, isRead)); needsNewToken(err) && !p.retired.Swap(true) {
-			_ = p.rs.q.SetReadDeadline(time.Now().Add(c.cfg.RequestTimeout)) // ends it after the calls in flight
-		}
-		return err
-	})
-	return a, err
-}
-
-// cacheRequestBytes estimates the encoded size of m.
-func cacheRequestBytes(key string, m wire.Message) int {
-	size := 176 + len(key)
-	if put, ok := m.(*wire.CachePut); ok {
-		size += len(put.Value) * 4 / 3
-	}
-	return size
-}
-
 // chooseLane returns a lane that carries calls of the same class and has capacity, or else the least busy lane.
 func (cn *conn) chooseLane(size int, class callClass) *cacheLane {
 	best, hash := &cn.lanes[0], maphash.Comparable(callClassSeed, class)
@@ -139,13 +98,14 @@ func (l *cacheLane) open(ctx context.Context, cn *conn) (*pipeline, error) {
 	if p := l.pipeline.Load(); p.usable() {
 		return p, nil
 	}
-	rs, err := cn.openStream(ctx, streamOptions{
-		flags: defaultFlags, features: defaultFeatures | wire.FeatureCacheConditional,
-	})
+	rs, err := cn.openStream(ctx, cacheStreamOptions)
 	if err != nil {
 		return nil, err
 	}
-	p := &pipeline{rs: rs, requests: make(chan pipelinedCall), sent: make(chan chan wire.Message, pipelineDepth)}
+	p := &pipeline{
+		rs:       rs,
+		requests: make(chan pipelinedCall, laneBurst), sent: make(chan chan wire.Message, pipelineDepth),
+	}
 	c := cn.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -164,28 +124,59 @@ func (l *cacheLane) open(ctx context.Context, cn *conn) (*pipeline, error) {
 
 func (p *pipeline) usable() bool { return p != nil && p.ctx.Err() == nil && !p.retired.Load() }
 
-func (p *pipeline) roundTrip(ctx context.Context, frame []byte, isRead bool) (wire.Message, error) {
-	if ctx.Err() != nil {
-		return nil, context.Cause(ctx)
+// responseWaiter is the reusable state of a call that waits for a pipeline.
+type responseWaiter struct {
+	response chan wire.Message
+	timeout  *time.Timer
+}
+
+var responseWaiters = sync.Pool{New: func() any {
+	return &responseWaiter{make(chan wire.Message, 1), time.NewTimer(time.Hour)}
+}}
+
+func (p *pipeline) roundTrip(ctx context.Context, call *cacheCall) (wire.Message, error) {
+	w, _ := responseWaiters.Get().(*responseWaiter)
+	w.timeout.Reset(time.Until(call.deadline))
+	if err := p.enqueue(ctx, call.frame, w); err != nil {
+		w.timeout.Stop()
+		return nil, err
 	}
-	call := pipelinedCall{frame: frame, response: make(chan wire.Message, 1)}
+	var err error
 	select {
-	case p.requests <- call:
-	case <-ctx.Done():
-		return nil, context.Cause(ctx)
-	case <-p.ctx.Done():
-		return nil, context.Cause(p.ctx)
-	}
-	select {
-	case m := <-call.response:
+	case m := <-w.response:
+		w.timeout.Stop()
+		responseWaiters.Put(w)
 		return m, nil
+	case <-w.timeout.C:
+		err = context.DeadlineExceeded
 	case <-ctx.Done():
-		return nil, markOutcomeUnknown(context.Cause(ctx), isRead)
+		err = context.Cause(ctx)
 	case <-p.ctx.Done():
-		if len(call.response) > 0 {
-			return <-call.response, nil
-		}
-		return nil, markOutcomeUnknown(context.Cause(p.ctx), isRead)
+		err = context.Cause(p.ctx)
+	}
+	if w.timeout.Stop(); len(w.response) > 0 {
+		return <-w.response, nil
+	}
+	return nil, markOutcomeUnknown(err, call.isRead)
+}
+
+// enqueue passes a request to writeLoop. After an error, the request was not sent.
+func (p *pipeline) enqueue(ctx context.Context, frame []byte, w *responseWaiter) error {
+	request := pipelinedCall{frame: frame, response: w.response}
+	select {
+	case p.requests <- request: // much cheaper than the full select
+		return nil
+	default:
+	}
+	select {
+	case p.requests <- request:
+		return nil
+	case <-w.timeout.C:
+		return context.DeadlineExceeded
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case <-p.ctx.Done():
+		return context.Cause(p.ctx)
 	}
 }
 

@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"context"
 	"errors"
 	"sync/atomic"
 	"testing"
@@ -69,5 +70,34 @@ func TestStalledCacheDoesNotDelayAnother(t *testing.T) {
 	close(release)
 	if err = errors.Join(err, <-result); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestAbandonedCacheCallDoesNotAffectNext(t *testing.T) {
+	f, ctx := newFakeServer(t, "n1"), testContext(t)
+	abandoned, abandon := context.WithCancel(ctx)
+	release := make(chan struct{})
+	f.withLock(func() {
+		f.onRequest = func(st *fakeStream, m wire.Message) bool {
+			add, ok := m.(*wire.CounterAdd)
+			if ok && add.Delta == 2 {
+				abandon()
+				<-release
+			}
+			if ok {
+				st.send(&wire.CounterValue{Value: wire.Some(add.Delta)})
+			}
+			return ok
+		}
+	})
+	kv := f.connect().Cache("kv")
+	_, err := kv.Add(ctx, "k", 1)
+	must(t, err)
+	if _, err := kv.Add(abandoned, "k", 2); !errors.Is(err, client.ErrOutcomeUnknown) || !errors.Is(err, context.Canceled) {
+		t.Errorf("canceled call: %v", err)
+	}
+	close(release)
+	if got, err := kv.Add(ctx, "k", 3); got != 3 || err != nil {
+		t.Errorf("next call: %d, %v", got, err)
 	}
 }

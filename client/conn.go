@@ -42,7 +42,9 @@ type conn struct {
 	silent        atomic.Bool  // no packet has arrived for silenceTimeout
 	draining      atomic.Bool  // the server has reported that it is shutting down
 
-	lanes [cacheLanes]cacheLane
+	lanes      [cacheLanes]cacheLane
+	cacheCalls atomic.Int32                  // in progress
+	soloStream atomic.Pointer[requestStream] // see soloRoundTrip; nil while it is in use
 
 	mu      sync.Mutex
 	waiting map[uint64]chan transport.ReceiveStream // guarded by mu: subscriptions awaiting their event stream

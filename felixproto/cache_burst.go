@@ -61,8 +61,8 @@ func (c *cacheCall) responseBytes() int {
 func (st *stream) readCacheBurst(first *cacheCall) []*cacheCall {
 	calls := []*cacheCall{first}
 	for len(calls) < maxCacheBurst {
-		payload, ok := st.frames.peekJSON(st.c.s.opts.MaxFrame)
-		if !ok {
+		h, payload, ok := st.frames.peek(st.c.s.opts.MaxFrame)
+		if !ok || h.Flags != 0 {
 			break
 		}
 		m, err := wire.ParseRequest(payload)

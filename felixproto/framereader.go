@@ -79,20 +79,20 @@ func (r *frameReader) next(ctx context.Context, maxPayload int) (wire.Header, []
 
 func (r *frameReader) buffered() []byte { return r.ref.Bytes()[r.start:r.end] }
 
-// peekJSON returns the payload of the next frame if that is a JSON message and is completely buffered.
-func (r *frameReader) peekJSON(maxPayload int) ([]byte, bool) {
+// peek returns the next frame if it is completely buffered.
+func (r *frameReader) peek(maxPayload int) (h wire.Header, payload []byte, ok bool) {
 	if r.end-r.start < wire.HeaderSize {
-		return nil, false
+		return h, nil, false
 	}
 	h, err := wire.ParseHeader(r.buffered(), maxPayload)
 	rest := r.buffered()[wire.HeaderSize:]
-	if err != nil || h.Flags != 0 || int(h.Length) > len(rest) {
-		return nil, false
+	if err != nil || int(h.Length) > len(rest) {
+		return h, nil, false
 	}
-	return rest[:h.Length:h.Length], true
+	return h, rest[:h.Length:h.Length], true
 }
 
-// skip consumes the frame whose payload peekJSON returned.
+// skip consumes the frame whose payload peek returned.
 func (r *frameReader) skip(payload []byte) { r.start += wire.HeaderSize + len(payload) }
 
 // grow enlarges the buffer to size, which is at most smallFrameBytes, so that one read can return more frames.

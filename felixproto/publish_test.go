@@ -299,3 +299,31 @@ func TestBatchSizeIncludesRepeatedKey(t *testing.T) {
 		t.Errorf("120 records with a key of 32 KiB count as %d bytes", n)
 	}
 }
+
+// Over TCP, the acks of pipelined publishes are held back so that they share a write.
+func TestBlockedPublishDoesNotHoldBackEarlierAck(t *testing.T) {
+	r := newTestServer(t, testOptions{sync: log.SyncOnCommit, pauseSync: true, server: func(o *Options) {
+		o.ConnBytes, o.EnqueueTimeout, o.AckTimeout = 1, time.Hour, time.Hour
+	}})
+	r.createStream("demo", 1, true)
+	var frames []byte
+	for id, name := range []string{"missing", "demo", "demo", "demo"} { // the third waits for the second's sync
+		var err error
+		frames, err = wire.AppendBinaryPublish(frames, &wire.BinaryPublish{
+			RequestID: uint64(id), Ack: wire.AckPerBatch, TenantID: []byte("t1"), Namespace: []byte("default"),
+			Stream: []byte(name), Payloads: wire.MakePayloads([]byte("value")),
+		})
+		must(t, err)
+	}
+	s := r.connect().open("admin")
+	s.write(frames)
+	if a := s.ack(); a.Code != wire.CodeNotFound {
+		t.Errorf("first ack: %+v", a)
+	}
+	r.syncer.Start()
+	for range 3 {
+		if a := s.ack(); a.Failed {
+			t.Errorf("got %+v", a)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package felixproto
 
 import (
 	"errors"
+	"time"
 
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
@@ -19,9 +20,11 @@ func (st *stream) sendLocked(frame []byte) {
 	if st.out == nil || st.broken || len(frame) == 0 {
 		return
 	}
-	// quic-go copies non-blocking writes, so use them only for small responses. Larger ones stay accounted for until
-	// sent.
-	if !st.writing && len(frame) <= smallResponseBytes && st.directBytes+len(frame) <= maxDirectBytes {
+	if st.corked && !st.writing {
+		st.pending = append(st.pending, frame...)
+		return
+	}
+	if !st.writing && st.mayWriteDirectlyLocked(len(frame)) {
 		err := st.out.TryWriteAll(frame)
 		if err == nil {
 			st.directBytes += len(frame)
@@ -44,6 +47,55 @@ func (st *stream) sendLocked(frame []byte) {
 		return
 	}
 	st.pending = append(st.pending, frame...)
+}
+
+// mayWriteDirectlyLocked reports whether n bytes may bypass the writer goroutine. The transport copies non-blocking
+// writes, so large responses do not: they stay accounted for until sent.
+func (st *stream) mayWriteDirectlyLocked(n int) bool {
+	if st.c.q.IsTCP() {
+		return n <= cacheBurstBytes
+	}
+	return n <= smallResponseBytes && st.directBytes+n <= maxDirectBytes
+}
+
+// maxCorkTime limits how long a publish that blocks delays the acks of earlier ones.
+const maxCorkTime = time.Millisecond
+
+// cork holds responses back until uncork, so that pipelined publishes share one system call. It also makes
+// subscriptions combine their writes.
+func (st *stream) cork() {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	if st.corked {
+		return
+	}
+	st.corked = true
+	st.c.s.delivery.BeginBurst()
+	if st.corkTimer == nil {
+		st.corkTimer = time.AfterFunc(maxCorkTime, st.uncork)
+	} else {
+		st.corkTimer.Reset(maxCorkTime)
+	}
+}
+
+func (st *stream) uncork() {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	st.uncorkLocked()
+}
+
+func (st *stream) uncorkLocked() {
+	if !st.corked {
+		return
+	}
+	st.corked = false
+	st.corkTimer.Stop()
+	st.c.s.delivery.EndBurst()
+	if !st.writing {
+		held := st.pending
+		st.pending = nil
+		st.sendLocked(held)
+	}
 }
 
 // writePending is the writer goroutine. It writes queued responses and exits when none remain.

@@ -48,6 +48,8 @@ type stream struct {
 	writing       bool                  // the writer goroutine is running
 	directBytes   int                   // bytes written without blocking since the last blocking write
 	reservation   *budget.Reservation   // memory of a large response in pending, or nil
+	corked        bool                  // responses are collected in pending; see cork
+	corkTimer     *time.Timer           // nil until the first cork
 	broken        bool                  // responses can no longer be written
 	stopping      bool                  // no more requests are read
 	scratch       [ackScratchBytes]byte // reusable buffer for encoding acks
@@ -101,6 +103,7 @@ func (st *stream) run() {
 	defer stop()
 	defer st.cancelRead()
 	err := st.readLoop(ctx)
+	st.uncork()
 	st.frames.close()
 	if st.sess != nil {
 		st.c.closeSession(st.sess.usage)
@@ -144,10 +147,28 @@ func (st *stream) handleNextFrame(ctx context.Context) error {
 	case wire.LayoutJSON:
 		return st.handleMessage(ctx, payload)
 	case wire.LayoutPublish:
+		if st.c.q.IsTCP() {
+			return st.handleTCPPublish(h.Flags, payload)
+		}
 		return st.handleBinaryPublish(h.Flags, payload)
 	default:
 		return invalidRequest("this frame type is not valid in a request")
 	}
+}
+
+// publishBurstBytes is the size of the read buffer of a TCP stream that pipelines publishes. It holds one TLS record.
+const publishBurstBytes = 16 << 10
+
+// handleTCPPublish handles a binary publish. The stream stays corked while further publishes are buffered.
+func (st *stream) handleTCPPublish(flags wire.Flags, payload []byte) error {
+	next, _, more := st.frames.peek(st.c.s.opts.MaxFrame)
+	if layout, _ := next.Flags.Layout(); !more || layout != wire.LayoutPublish {
+		defer st.uncork()
+		return st.handleBinaryPublish(flags, payload)
+	}
+	st.cork()
+	defer st.frames.grow(publishBurstBytes)
+	return st.handleBinaryPublish(flags, payload)
 }
 
 // largeFrameTimeout is how long a client may take to send a frame that holds a memory reservation.
@@ -170,6 +191,10 @@ func (st *stream) waitForCapacity() bool {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	for !st.broken && !st.stopping && st.fullLocked() {
+		if st.corked {
+			st.uncorkLocked()
+			continue
+		}
 		st.changed.Wait()
 	}
 	return !st.broken && !st.stopping

@@ -69,6 +69,7 @@ func (s *session) init(ctx context.Context, opts *TCPOptions, id string) {
 }
 
 func (s *session) Context() context.Context { return s.ctx }
+func (s *session) IsTCP() bool              { return true }
 func (s *session) RemoteAddr() net.Addr     { return s.control.sock.RemoteAddr() }
 func (s *session) TLS() tls.ConnectionState { return s.control.tls.ConnectionState() }
 func (s *session) Received() uint64         { return s.received.Load() }

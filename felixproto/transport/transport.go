@@ -45,6 +45,9 @@ type Conn interface {
 	CloseWithError(code CloseCode, reason string) error
 	// Context ends when the connection closes. Its cause is the reason.
 	Context() context.Context
+	// IsTCP reports whether the transport is TCP. There each write is a system call, and TryWriteAll buffers only one
+	// write. Over QUIC, TryWriteAll is a copy, and may buffer a whole flow-control window.
+	IsTCP() bool
 	RemoteAddr() net.Addr
 	TLS() tls.ConnectionState
 	// Probe prompts a live peer to send something, which increases Received. It returns false if that is impossible.
@@ -99,6 +102,7 @@ func (c quicConn) AcceptUniStream(ctx context.Context) (ReceiveStream, error) {
 }
 func (c quicConn) TLS() tls.ConnectionState { return c.ConnectionState().TLS }
 func (c quicConn) Received() uint64         { return c.ConnectionStats().PacketsReceived }
+func (c quicConn) IsTCP() bool              { return false }
 func (c quicConn) MarkAuthenticated()       {}
 
 // probeBytes is the payload size of a probe.

@@ -200,8 +200,9 @@ func (h *hub) readPage() ([]*frame, error) {
 // deliver offers frames to every subscription and releases them. It reports whether run should read another page.
 func (h *hub) deliver(frames []*frame) (more bool, err error) {
 	h.mu.Lock()
+	inBurst := len(frames) > 1 || h.m.bursts.Load() > 0
 	for _, f := range frames {
-		h.subs = slices.DeleteFunc(h.subs, func(s *Subscription) bool { return !s.offer(f) })
+		h.subs = slices.DeleteFunc(h.subs, func(s *Subscription) bool { return !s.offer(f, inBurst) })
 		f.release()
 	}
 	h.next = h.encoder.next

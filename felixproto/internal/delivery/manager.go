@@ -4,6 +4,7 @@ import (
 	"errors"
 	"runtime"
 	"sync"
+	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
@@ -53,6 +54,8 @@ type Options struct {
 
 // Manager holds the hubs and memory budgets that a server's subscriptions share. It is safe for concurrent use.
 type Manager struct {
+	bursts atomic.Int32 // see BeginBurst
+
 	opts         Options
 	metrics      *metrics
 	replayMemory *budget.Pool
@@ -111,3 +114,10 @@ func logStartOf(err error) (start ids.Offset, ok bool) {
 	}
 	return 0, false
 }
+
+// BeginBurst announces that a publisher has more records to append at once. Until the matching EndBurst, frames for TCP
+// subscribers go through their queues, whose writer goroutines combine them.
+func (m *Manager) BeginBurst() { m.bursts.Add(1) }
+
+// EndBurst undoes BeginBurst.
+func (m *Manager) EndBurst() { m.bursts.Add(-1) }

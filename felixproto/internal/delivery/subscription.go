@@ -56,7 +56,7 @@ type Params struct {
 	Moved func() *wire.ShardMoved
 }
 
-// Subscription delivers the events of one shard on one unidirectional QUIC stream.
+// Subscription delivers the events of one shard on one unidirectional stream.
 type Subscription struct {
 	Params
 	m *Manager
@@ -78,6 +78,7 @@ type Subscription struct {
 func (m *Manager) NewSubscription(out transport.SendStream, start ids.Offset, p Params) *Subscription {
 	s := &Subscription{Params: p, m: m, replayEnd: start, running: true, w: eventWriter{
 		opts: &m.opts, out: out, flags: p.Flags, metrics: m.metrics.forTenant(p.Topic.Tenant), position: start,
+		tcp: p.Conn.IsTCP(),
 		reservation: budget.Reservation{
 			Tenant: p.Topic.Tenant, Conn: p.ConnID,
 			OnStall: func() { _ = out.SetWriteDeadline(time.Unix(1, 0)) }, // interrupts the blocked write
@@ -135,7 +136,7 @@ func (s *Subscription) becomeLive(h *hub) bool {
 
 // offer passes a live frame to the subscription without blocking. The caller keeps its reference to f. It returns
 // false if the subscription has ended and the hub should remove it.
-func (s *Subscription) offer(f *frame) bool {
+func (s *Subscription) offer(f *frame, inBurst bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	from := max(f.base, s.replayEnd)
@@ -147,7 +148,7 @@ func (s *Subscription) offer(f *frame) bool {
 	case s.state == CatchingUp:
 		s.backlog.end = f.end()
 		s.backlog.records += count
-	case !s.running && from == f.base && s.w.tryWriteDirect(f):
+	case !s.running && from == f.base && s.w.tryWriteDirect(f, inBurst):
 		s.m.metrics.enqueued.Add(float64(count))
 	case s.queue.tryPush(f, s.Capacity, s.m.opts.QueueBytes):
 		s.m.metrics.enqueued.Add(float64(count))

@@ -22,9 +22,9 @@ const (
 	// maxRetainedInfos is the largest capacity of eventWriter.buffered that is kept between writes.
 	maxRetainedInfos = 8
 	// maxDirectFrameBytes is the size of the largest frame that can bypass the queue.
-	maxDirectFrameBytes = 1 << 10
+	maxDirectFrameBytes = 2 << 10
 	// maxDirectBytes is how many bytes can bypass the queue before a blocking write is required. It limits the data
-	// that quic-go buffers for an unresponsive client.
+	// that quic-go buffers for an unresponsive client, and does not apply to TCP.
 	maxDirectBytes = 4 << 10
 )
 
@@ -37,6 +37,7 @@ var directBuffers = sync.Pool{New: func() any { return new(directBuffer) }}
 type eventWriter struct {
 	opts    *Options
 	out     transport.SendStream
+	tcp     bool
 	flags   wire.Flags
 	metrics *tenantMetrics
 	// reservation holds the memory of the page being replayed. Its progress fields track all blocking writes.
@@ -162,11 +163,12 @@ func (w *eventWriter) writeChunks(b []byte) (total int, err error) {
 }
 
 // tryWriteDirect writes a small frame without blocking, which avoids starting a writer goroutine. It returns false if
-// the frame must be queued instead.
-func (w *eventWriter) tryWriteDirect(f *frame) bool {
+// the frame must be queued instead. inBurst is true if more frames follow at once, so that queueing saves system calls.
+func (w *eventWriter) tryWriteDirect(f *frame, inBurst bool) bool {
 	events, count := f.events(f.base, w.timestamps())
 	size := maxHeaderBytes + len(events)
-	if len(events) > maxDirectFrameBytes || w.directBytes+size > maxDirectBytes || w.hasDropped.Load() {
+	if len(events) > maxDirectFrameBytes || w.hasDropped.Load() ||
+		w.tcp && inBurst || !w.tcp && w.directBytes+size > maxDirectBytes {
 		return false
 	}
 	scratch, _ := directBuffers.Get().(*directBuffer)

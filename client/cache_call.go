@@ -1,0 +1,159 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/felixlog/felix/felixproto/wire"
+)
+
+var cacheStreamOptions = streamOptions{flags: defaultFlags, features: defaultFeatures | wire.FeatureCacheConditional}
+
+// cacheCall is an encoded cache request.
+type cacheCall struct {
+	callClass
+	frame    []byte
+	deadline time.Time // from RequestTimeout
+}
+
+// errNotOpen means that an attempt would have to open a stream, but was not allowed to.
+var errNotOpen = errors.New("no open stream")
+
+// cacheRequest sends m to the leader of key's shard and expects a response of type A. A write is retried only if it
+// was certainly not applied.
+func cacheRequest[A wire.Message](
+	ctx context.Context, cache *Cache, key string, isRead bool, m wire.Message,
+) (a A, err error) {
+	c, frame := cache.c, wire.AppendMessage(make([]byte, 0, cacheRequestBytes(key, m)), m)
+	if len(frame) > c.cfg.MaxFrameBytes {
+		return a, fmt.Errorf("%w: a request of %d bytes as JSON", ErrTooLarge, len(frame))
+	}
+	call := cacheCall{callClass{scope: cache.scope, isRead: isRead}, frame, time.Now().Add(c.cfg.RequestTimeout)}
+	// A request context costs as much as the rest of a call, so try an open stream without one.
+	var owner string
+	owner, call.shard = cache.ownerOf(ctx, key)
+	first := errNotOpen
+	if cn := c.openConnection(owner); cn != nil {
+		if a, first = expect[A](cn.cacheRoundTrip(ctx, &call, false)); first == nil {
+			return a, nil
+		}
+	}
+	ctx, cancel := c.timeoutContext(ctx, time.Until(call.deadline))
+	defer cancel()
+	err = c.retry(ctx, isRead, func() error {
+		if err := first; !errors.Is(err, errNotOpen) {
+			first = errNotOpen
+			return err
+		}
+		owner, call.shard = cache.ownerOf(ctx, key)
+		cn, err := c.connectAny(ctx, owner, roleRequests, 0)
+		if err == nil {
+			a, err = expect[A](cn.cacheRoundTrip(ctx, &call, true))
+		}
+		return err
+	})
+	return a, err
+}
+
+// cacheRequestBytes estimates the encoded size of m.
+func cacheRequestBytes(key string, m wire.Message) int {
+	size := 176 + len(key)
+	if put, ok := m.(*wire.CachePut); ok {
+		size += len(put.Value) * 4 / 3
+	}
+	return size
+}
+
+// openConnection returns the healthy request connection to addr, or to the preferred server if addr is empty. It
+// returns nil if there is none.
+func (c *Client) openConnection(addr string) *conn {
+	c.mu.Lock()
+	if addr == "" {
+		addr = c.servers[c.preferred]
+	}
+	s, closed := c.slots[slotKey{addr, roleRequests, 0}], c.closed
+	c.mu.Unlock()
+	if s == nil || closed {
+		return nil
+	}
+	if cn := s.cn.Load(); cn != nil && cn.alive() && !cn.silent.Load() && !cn.draining.Load() {
+		return cn
+	}
+	return nil
+}
+
+// cacheRoundTrip makes one attempt. Unless mayOpen is set, it returns errNotOpen instead of opening a stream.
+func (cn *conn) cacheRoundTrip(ctx context.Context, call *cacheCall, mayOpen bool) (wire.Message, error) {
+	if ctx.Err() != nil {
+		return nil, context.Cause(ctx)
+	}
+	defer cn.cacheCalls.Add(-1)
+	if cn.cacheCalls.Add(1) == 1 && cn.tcp && len(call.frame) <= pipelineWriteBytes {
+		return cn.soloRoundTrip(ctx, call, mayOpen)
+	}
+	lane := cn.chooseLane(len(call.frame), call.callClass)
+	if !mayOpen && !lane.pipeline.Load().usable() {
+		return nil, errNotOpen
+	}
+	lane.calls.Add(1)
+	defer lane.calls.Add(-1)
+	p, err := lane.open(ctx, cn)
+	if err != nil {
+		return nil, err
+	}
+	m, err := p.roundTrip(ctx, call)
+	if (needsNewToken(err) || rejectsToken(m)) && !p.retired.Swap(true) {
+		_ = p.rs.q.SetReadDeadline(time.Now().Add(cn.c.cfg.RequestTimeout)) // ends it after the calls in flight
+	}
+	return m, err
+}
+
+func rejectsToken(m wire.Message) bool {
+	_, failed := m.(*wire.Error)
+	return failed && needsNewToken(responseError(m))
+}
+
+// soloRoundTrip executes the connection's only cache call on the calling goroutine. Over TCP, passing it to a
+// pipeline's goroutines and back would take longer than the round trip.
+func (cn *conn) soloRoundTrip(ctx context.Context, call *cacheCall, mayOpen bool) (m wire.Message, err error) {
+	rs := cn.soloStream.Swap(nil)
+	if rs != nil && rs.q.Context().Err() != nil { // the server has ended it
+		rs.abort()
+		rs = nil
+	}
+	if rs == nil && !mayOpen {
+		return nil, errNotOpen
+	}
+	if rs == nil {
+		if rs, err = cn.openStream(ctx, cacheStreamOptions); err != nil {
+			return nil, err
+		}
+	}
+	stop := func() bool { return true }
+	if ctx.Done() != nil {
+		stop = rs.abortOnDone(ctx)
+	}
+	_ = rs.q.SetReadDeadline(call.deadline)
+	_ = rs.write(ctx, call.frame) // if the server has stopped reading, its response has the reason
+	m, err = rs.readMessage(ctx)
+	if cap(rs.buf) > pipelineWriteBytes {
+		rs.buf = nil
+	}
+	if stop() && err == nil && !isDraining(m) && !rejectsToken(m) {
+		cn.soloStream.Store(rs)
+		return m, nil
+	}
+	rs.abort()
+	switch {
+	case err == nil:
+		return m, nil
+	case cn.c.ctx.Err() != nil:
+		err = ErrClosed
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		err = context.DeadlineExceeded
+	}
+	return nil, markOutcomeUnknown(err, call.isRead)
+}
