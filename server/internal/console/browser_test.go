@@ -2,6 +2,7 @@ package console_test
 
 import (
 	"encoding/json"
+	"fmt"
 	"html"
 	"io"
 	"net/http"
@@ -16,6 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/felixlog/felix/controller/api/apitypes"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
 
@@ -117,6 +119,16 @@ func (b *browser) get(path string) page {
 func (b *browser) post(path string, fields ...string) page {
 	b.t.Helper()
 	return b.do(b.newRequest(http.MethodPost, path, fields...))
+}
+
+// await reloads a page until it contains all the texts.
+func (b *browser) await(path string, texts ...string) (p page) {
+	b.t.Helper()
+	testutil.Eventually(b.t, fmt.Sprintf("%s contains %q", path, texts), func() bool {
+		p = b.get(path)
+		return !slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(p.body, text) })
+	})
+	return p
 }
 
 // want checks the status, and that the page contains each text once entities are decoded.

@@ -96,8 +96,8 @@ func (s *eventStream) write(text string) error {
 func (s *eventStream) close(err error) {
 	s.cancel()
 	s.wg.Wait()
-	if s.request.session.ctx.Err() != nil {
-		err = errSessionEnded
+	if _, ended := s.request.session.current(); ended != nil {
+		err = ended
 	}
 	if err != nil {
 		_ = s.emit(event{Mode: "error", Error: messageOf(err)}) // the browser may have gone

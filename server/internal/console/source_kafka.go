@@ -86,7 +86,7 @@ func (k *kafkaSource) listOffsets(ctx context.Context, timestamp int64, set func
 		}
 	}
 	inParallel(brokers, func(_ int, broker int32) {
-		ctx, cancel := context.WithTimeout(ctx, detailTimeout)
+		ctx, cancel := context.WithTimeout(ctx, readTimeout)
 		defer cancel()
 		req := kmsg.NewPtrListOffsetsRequest()
 		req.IsolationLevel = readCommitted

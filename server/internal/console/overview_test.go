@@ -1,0 +1,58 @@
+package console_test
+
+import (
+	"crypto/tls"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/felixlog/felix/internal/testcert"
+	"github.com/felixlog/felix/server/servertest"
+)
+
+// The nodes require TLS and SASL. Each has its own certificate, from a CA that no node knows.
+func TestSecuredClusterIsUsableThroughOneNodeAndShowsAFailover(t *testing.T) {
+	t.Parallel()
+	const secret = "0123456789abcdef"
+	dir, ca := t.TempDir(), testcert.NewCA()
+	secretFile := filepath.Join(dir, "admin.secret")
+	if err := os.WriteFile(secretFile, []byte(secret), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	cluster := servertest.NewCluster(t, 3, servertest.WithSetting("development_dir", ""),
+		servertest.WithSetting("admin.secret_file", secretFile))
+	for _, node := range cluster.Nodes {
+		cert, key, err := ca.Server().WriteFiles(dir, node.ID())
+		if err != nil {
+			t.Fatal(err)
+		}
+		for name, value := range map[string]string{"tls.cert": cert, "tls.key": key, "api_tls_cert": cert, "api_tls_key": key} {
+			node.Configure(servertest.WithSetting(name, value))
+		}
+	}
+	cluster.Start()
+	b := newBrowser(t, cluster.Nodes[0])
+	b.base = strings.Replace(b.base, "http:", "https:", 1)
+	b.client.Transport = &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: ca.Pool(), ServerName: "localhost"}}
+	b.get("/signin/link?code=").want(http.StatusUnauthorized).without("development mode")
+	b.post("/signin", "user", "admin", "password", secret).want(http.StatusOK, "Overview")
+
+	b.post("/streams", "action", "create", "name", "positions", "shards", "3", "ephemeral", "on").want(http.StatusOK)
+	b.post("/streams", "action", "create", "name", "orders", "shards", "3", "consistency", "Quorum").want(http.StatusOK)
+	for shard := range 3 {
+		b.post("/streams/default/orders/publish", "action", "publish", "protocol", "Kafka", "shard", fmt.Sprint(shard),
+			"value", fmt.Sprint("value-", shard)).want(http.StatusOK, "Published")
+	}
+	b.post("/streams/default/positions/publish", "action", "publish", "value", "in-memory").want(http.StatusOK, "Published")
+	b.await("/streams/default/positions", "in-memory")
+	b.post("/streams/default/positions/settings", "action", "delete", "confirm", "positions").want(http.StatusOK)
+	b.await("/streams/default/orders/shards", "<td>node-1</td>", "<td>node-2</td>", "<td>node-3</td>")
+	b.await("/", "3 of 3", "certificate of node-2 is valid only until")
+
+	cluster.Nodes[2].Kill()
+	b.await("/", "node-3 is not responding", "Under-replicated: ", "Shard 0: down", "Shard 1: down", "Shard 2: down")
+	b.await("/streams/default/orders", "value-0", "value-1", "value-2")
+}
