@@ -44,6 +44,13 @@ func ExactArgs(n int) cobra.PositionalArgs {
 	}
 }
 
+// MinArgs returns a validator that requires at least n positional arguments.
+func MinArgs(n int) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		return explainArgs(cmd, args, cobra.MinimumNArgs(n)(cmd, args))
+	}
+}
+
 // OptionalArg is a cobra argument validator that accepts at most one positional argument.
 func OptionalArg(cmd *cobra.Command, args []string) error {
 	return explainArgs(cmd, args, cobra.MaximumNArgs(1)(cmd, args))

@@ -3,7 +3,10 @@ package nativecmd
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -107,29 +110,45 @@ func (a *app) queueDeadLettersCommand() *cobra.Command {
 
 func (a *app) queueSeekCommand() *cobra.Command {
 	return a.withQueue(&cobra.Command{
-		Use: "seek STREAM GROUP POSITION", Short: "Move or create a queue group",
-		Long: `Move or create a queue group. POSITION is earliest or latest for all shards, or SHARD:OFFSET for one shard.
-All claims end, and dead letters are kept.`,
-		Args: cli.ExactArgs(3), Example: "  felixctl queue seek emails senders earliest --yes",
+		Use: "seek STREAM GROUP POSITION...", Short: "Move or create a queue group",
+		Long: `Move or create a queue group. POSITION is earliest or latest for all shards, or SHARD:OFFSET for one shard,
+which can be repeated. All claims end, and dead letters are kept.`,
+		Args: cli.MinArgs(3), Example: "  felixctl queue seek emails senders earliest --yes",
 	}, func(ctx context.Context, q *queueTarget, args []string) error {
-		start, named := map[string]client.Start{"earliest": client.Earliest(), "latest": client.Latest()}[args[0]]
-		if !named {
-			job, err := parseJob(args[0])
-			if err != nil {
-				return cli.UsageErrorf("invalid position %s: use earliest, latest or SHARD:OFFSET", strconv.Quote(args[0]))
-			}
-			start, q.shards = client.FromOffset(job.Offset), []uint32{job.Shard}
-		}
-		if err := a.Confirm("move " + q.name + " to " + args[0]); err != nil {
+		starts, err := q.parseStarts(args)
+		if err != nil {
 			return err
 		}
-		for _, shard := range q.shards {
-			if _, err := q.Seek(ctx, shard, start); err != nil {
+		position := strings.Join(args, " ")
+		if err := a.Confirm("move " + q.name + " to " + position); err != nil {
+			return err
+		}
+		for _, shard := range slices.Sorted(maps.Keys(starts)) {
+			if _, err := q.Seek(ctx, shard, starts[shard]); err != nil {
 				return q.wrapError(ctx, shard, err)
 			}
 		}
-		return a.PrintDone(map[string]string{"position": args[0]}, "moved %s to %s", q.name, args[0])
+		return a.PrintDone(map[string]string{"position": position}, "moved %s to %s", q.name, position)
 	})
+}
+
+// parseStarts returns the new position of each shard that the arguments select. A later argument overrides earlier ones.
+func (q *queueTarget) parseStarts(args []string) (map[uint32]client.Start, error) {
+	starts := map[uint32]client.Start{}
+	for _, arg := range args {
+		if start, named := map[string]client.Start{"earliest": client.Earliest(), "latest": client.Latest()}[arg]; named {
+			for _, shard := range q.shards {
+				starts[shard] = start
+			}
+			continue
+		}
+		job, err := parseJob(arg)
+		if err != nil {
+			return nil, cli.UsageErrorf("invalid position %s: use earliest, latest or SHARD:OFFSET", strconv.Quote(arg))
+		}
+		starts[job.Shard] = client.FromOffset(job.Offset)
+	}
+	return starts, nil
 }
 
 func (a *app) queueDeleteCommand() *cobra.Command {
