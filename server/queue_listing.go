@@ -93,7 +93,13 @@ func (l queueLister) queryLocal(ctx context.Context, q queueQuery) (out queueLis
 		}
 		return out, err
 	}
-	groups, err := l.n.queues.Groups(ctx, topic.Shard(q.Partition))
+	shard := topic.Shard(q.Partition)
+	if !l.n.broker.HasLog(shard.WithKind(ids.QueueLog)) {
+		// Most shards have no queue state, and opening an empty log for each would waste memory.
+		_, err := l.n.broker.Term(shard)
+		return out, err
+	}
+	groups, err := l.n.queues.Groups(ctx, shard)
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
 		g := groups[name]
 		out.Groups = append(out.Groups, apitypes.QueueGroup{

@@ -2,8 +2,11 @@ package servertest_test
 
 import (
 	"encoding/json"
+	"io"
 	"net/http"
+	"regexp"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -63,5 +66,22 @@ func TestEveryNodeListsQueues(t *testing.T) {
 			!slices.Contains(letters, apitypes.DeadLetter{Offset: dead[0]}) {
 			t.Errorf("%s: got %+v and %+v, want dead letters %v", s.ID(), groups, letters, dead)
 		}
+	}
+}
+
+func TestListingQueuesOpensNoStateLog(t *testing.T) {
+	s := servertest.Start(t)
+	s.CreateStream("jobs", 8)
+	listItems[apitypes.QueueGroup](t, s, "/v1/tenants/default/namespaces/default/streams/jobs/queue-groups")
+	resp, err := http.Get("http://" + s.Addrs().Metrics + "/metrics")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer http.DefaultClient.CloseIdleConnections()
+	defer func() { _ = resp.Body.Close() }()
+	metrics, _ := io.ReadAll(resp.Body)
+	open := regexp.MustCompile(`felix_broker_shard_phase\{phase="active"\} (\d+)`).FindSubmatch(metrics)
+	if n, err := strconv.Atoi(string(open[1])); err != nil || n > 8 {
+		t.Errorf("%s logs are open, want at most the stream's 8", open[1])
 	}
 }
