@@ -54,7 +54,7 @@ func (r *request) submit() error {
 		return r.show(err)
 	}
 	r.session.swapFlash(&flash{Message: out.message, Secret: out.secret, Command: command})
-	r.redirect(cmp.Or(out.next, r.http.URL.RequestURI()))
+	r.redirect(cmp.Or(out.next, (&view{request: r}).With("dialog", "")))
 	return nil
 }
 
@@ -77,6 +77,12 @@ func (v *view) Form(name string) form {
 		f.Failed, f.Error, v.failureShown = true, messageOf(v.failure), true
 	}
 	return f
+}
+
+// Open reports whether the form's dialog is open when the page loads. A link in a table row opens a dialog with the
+// query parameter "dialog", and passes the row's values in further parameters.
+func (f form) Open() bool {
+	return f.Failed || f.request.http.Method == http.MethodGet && f.request.value("dialog") == f.Action
 }
 
 // Value returns the submitted value of a field if the form failed, and otherwise initial.

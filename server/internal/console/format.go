@@ -20,6 +20,7 @@ var templateFuncs = template.FuncMap{
 	"add":      func(a, b any) int64 { return toInt(a) + toInt(b) },
 	"duration": formatDuration,
 	"time":     func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05.000 MST") },
+	"second":   func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 MST") },
 	"join":     strings.Join,
 	"list":     func(items ...any) []any { return items },
 	"payload":  func(b []byte) payload { return newPayload(b, "", previewBytes) },

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 // problem is an error with an HTTP status and a message for the user.
@@ -46,9 +47,10 @@ func statusOf(err error) int {
 	case errors.Is(err, client.ErrForbidden), isKafka && strings.HasSuffix(kafka.Message, "_AUTHORIZATION_FAILED"):
 		return http.StatusForbidden
 	case errors.Is(err, client.ErrNotFound), errors.Is(err, kerr.UnknownTopicOrPartition),
-		errors.Is(err, kerr.GroupIDNotFound), errors.Is(err, kerr.TransactionalIDNotFound):
+		errors.Is(err, kerr.GroupIDNotFound), errors.Is(err, kerr.TransactionalIDNotFound),
+		errors.Is(err, kafkaadmin.ErrNotFound):
 		return http.StatusNotFound
-	case errors.Is(err, client.ErrInvalidRequest), isKafka && !kafka.Retriable:
+	case errors.Is(err, client.ErrInvalidRequest), errors.Is(err, kafkaadmin.ErrRejected), isKafka && !kafka.Retriable:
 		return http.StatusBadRequest
 	default:
 		return http.StatusServiceUnavailable

@@ -13,7 +13,7 @@ import (
 const protocolKafka = "Kafka"
 
 // publishValue returns the value to publish. Browsers send the line breaks of a text area as CRLF.
-func publishValue(r *request) string { return strings.ReplaceAll(r.raw("value"), "\r\n", "\n") }
+func publishValue(r *request) string { return r.textArea("value") }
 
 func headerLines(r *request) (lines []string) {
 	for line := range strings.Lines(r.value("headers")) {

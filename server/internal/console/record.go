@@ -4,10 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
-	"mime"
-	"net/http"
 	"strconv"
-	"time"
 
 	"github.com/felixlog/felix/controller/api/apitypes"
 )
@@ -87,9 +84,6 @@ func downloadRecord(r *request) error {
 	if err != nil {
 		return err
 	}
-	name := fmt.Sprintf("%s-%s-%s.%s", streamName(r), r.path("shard"), r.path("id"), part)
-	r.writer.Header().Set("Content-Type", "application/octet-stream")
-	r.writer.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": name}))
-	http.ServeContent(r.writer, r.http, "", time.Time{}, bytes.NewReader(content))
+	r.attach(fmt.Sprintf("%s-%s-%s.%s", streamName(r), r.path("shard"), r.path("id"), part), content)
 	return nil
 }

@@ -1,12 +1,16 @@
 package console
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
+	"mime"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/controller/api/apitypes"
@@ -56,6 +60,12 @@ func (r *request) tenant() string { return r.session.tenant }
 // grants returns the user's permissions. They only decide what to show; the front ends authorize each operation.
 func (r *request) grants() *auth.Grants { return r.identity.Grants }
 
+// hasAny reports whether the user may perform one of the actions on some object.
+func (r *request) hasAny(actions ...auth.Action) bool {
+	return slices.ContainsFunc(r.grants().Permissions(),
+		func(p auth.Permission) bool { return slices.Contains(actions, p.Action) })
+}
+
 func (r *request) namespace() string {
 	return cmp.Or(r.path("ns"), r.value("ns"), r.console.opts.DefaultNamespace)
 }
@@ -94,4 +104,11 @@ func (r *request) redirect(target string) {
 func (r *request) json(v any) error {
 	r.writer.Header().Set("Content-Type", "application/json")
 	return json.NewEncoder(r.writer).Encode(v)
+}
+
+// attach responds with a file that the browser saves and never displays.
+func (r *request) attach(name string, content []byte) {
+	r.writer.Header().Set("Content-Type", "application/octet-stream")
+	r.writer.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": name}))
+	http.ServeContent(r.writer, r.http, "", time.Time{}, bytes.NewReader(content))
 }

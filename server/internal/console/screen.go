@@ -37,6 +37,12 @@ func allScreens() []screen {
 		overviewScreens(),
 		streamScreens(),
 		recordScreens(),
+		groupScreens(),
+		queueScreens(),
+		transactionScreens(),
+		cacheScreens(),
+		nodeScreens(),
+		accessScreens(),
 	)
 }
 

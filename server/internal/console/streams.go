@@ -4,7 +4,6 @@ import (
 	"context"
 	"net/http"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -67,8 +66,7 @@ func listStreams(r *request) (any, error) {
 		return nil, err
 	}
 	list := streamList{NextCursor: page.NextCursor}
-	list.MayCreate = slices.ContainsFunc(r.grants().Permissions(),
-		func(p auth.Permission) bool { return p.Action == auth.StreamManage })
+	list.MayCreate = r.hasAny(auth.StreamManage)
 	counts := r.countRecords(page.Items)
 	for _, s := range page.Items {
 		list.Streams = append(list.Streams, streamRow{s, formatRetention(s.Retention), counts(s)})

@@ -35,7 +35,7 @@ function createPlot(element, names) {
   return new uPlot({
     width: element.clientWidth, height: 170, cursor: { y: false, drag: { x: false } },
     scales: {
-      x: { range: (_, min, max) => [Math.min(min, max - 60), max] },
+      x: { range: ({ data: [times = []] }) => [Math.min(times[0], times.at(-1) - 60), times.at(-1)] },
       y: { range: (_, min, max) => [0, max > 0 ? max * 1.15 : element.dataset.unit === "seconds" ? 0.001 : 4] },
     },
     axes: [

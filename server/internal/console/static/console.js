@@ -78,6 +78,7 @@ document.addEventListener("keydown", (event) => {
 
 // A data-refresh element is fetched again from the page's URL. Morphing preserves focus, selection and open details.
 Idiomorph.defaults.callbacks.beforeAttributeUpdated = (name) => name !== "open";
+Idiomorph.defaults.callbacks.beforeNodeMorphed = (node) => !node.dataset?.chart;
 
 // highlight outlines an element whose data-highlight attribute has changed.
 function highlight(element) {
@@ -115,7 +116,7 @@ async function refresh(regions) {
 })([...all("[data-refresh]")]);
 
 // A data-events element receives HTML fragments as server-sent events. Its data-state is running, paused or done.
-function applyEvent({ mode, target, html }) {
+function applyEvent({ mode, target, html = "" }) {
   const element = document.getElementById(target);
   if (mode === "replace") {
     Idiomorph.morph(element, html, { morphStyle: "innerHTML" });

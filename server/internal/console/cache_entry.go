@@ -1,0 +1,149 @@
+package console
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/felixlog/felix/client"
+)
+
+const (
+	// maxEditBytes limits the values that the page of an entry shows and lets the user edit.
+	maxEditBytes = 64 << 10
+	// maxCommandValueBytes limits a value in a command line. A longer one is read from standard input.
+	maxCommandValueBytes = 200
+)
+
+// entryPage shows the value and the counter of a key, which are independent.
+type entryPage struct {
+	Cache cacheInfo
+	cacheEntry
+	Editable bool   // a text area preserves the value
+	Text     string // the value, if it is editable
+	Counter  *int64
+}
+
+func loadEntry(r *request) (_ any, err error) {
+	page := entryPage{cacheEntry: cacheEntry{Key: r.raw("key"), Version: client.NoVersion}, Editable: true}
+	if page.Cache, err = r.describeCache(); err != nil {
+		return nil, err
+	}
+	cache, err := r.cache()
+	if err != nil {
+		return nil, err
+	}
+	e, err := currentEntry(r.ctx, cache, page.Key, page.Cache.Durable)
+	if err == nil {
+		page.cacheEntry = newCacheEntry(&e, maxEditBytes)
+		page.Editable = !page.Value.Truncated && page.Value.View != viewHex && !bytes.ContainsRune(e.Value, '\r')
+		if page.Editable {
+			page.Text = string(e.Value)
+		}
+	} else if !errors.Is(err, client.ErrCacheMiss) {
+		return nil, err
+	}
+	switch sum, err := cache.Counter(r.ctx, page.Key); {
+	case err == nil:
+		page.Counter = &sum
+	case !errors.Is(err, client.ErrCacheMiss) && page.Cache.Durable:
+		return nil, err
+	}
+	return page, nil
+}
+
+// currentEntry reads a key. Only a watch reports the expiry time, and only a durable cache supports watches.
+func currentEntry(ctx context.Context, c *client.Cache, key string, durable bool) (e client.CacheEvent, err error) {
+	if !durable {
+		e.Key = key
+		e.Value, e.Offset, err = c.GetVersioned(ctx, key)
+		return e, err
+	}
+	for e, err := range c.Watch(ctx, key, client.WatchOptions{Current: true}) {
+		if err != nil || e.Kind == client.CachePut {
+			return e, err
+		} else if e.Kind == client.CacheReady {
+			break
+		}
+	}
+	return e, client.ErrCacheMiss
+}
+
+// textArea returns a field with the line endings that the user saw. Browsers submit them as CRLF.
+func (r *request) textArea(name string) string { return strings.ReplaceAll(r.raw(name), "\r\n", "\n") }
+
+func putCommand(r *request) command {
+	value := r.textArea("value")
+	if value == "" || len(value) > maxCommandValueBytes {
+		value = "-"
+	}
+	return r.cacheCommand("cache", "put").arg(cmp.Or(r.raw("key"), "KEY")).arg(value).flag("ttl", r.value("ttl"))
+}
+
+// putEntry stores a value unless the key has changed since the form was loaded. Without a version, the key must be new.
+func putEntry(r *request) (outcome, error) {
+	ttl, err := time.ParseDuration(cmp.Or(r.value("ttl"), "0"))
+	if err != nil || ttl < 0 {
+		return outcome{}, invalid("Enter a TTL such as 90s, 30m or 24h, or leave it empty for a key that never expires.")
+	}
+	version, err := r.number("version", client.NoVersion)
+	if err != nil {
+		return outcome{}, err
+	}
+	cache, err := r.cache()
+	if err != nil {
+		return outcome{}, err
+	}
+	key := r.raw("key")
+	switch applied, _, err := cache.PutIf(r.ctx, key, []byte(r.textArea("value")), ttl, version); {
+	case err != nil:
+		return outcome{}, err
+	case !applied && r.value("version") == "":
+		return outcome{}, invalid("The key already exists. Open it to change its value.")
+	case !applied:
+		return outcome{}, invalid("The key has changed since you opened it. Check its value, and save again to replace it.")
+	}
+	next := link("caches", r.namespace(), r.path("cache"), "entry") + "?key=" + url.QueryEscape(key)
+	return outcome{message: "Stored the value.", next: next}, nil
+}
+
+func deleteEntry(r *request) (outcome, error) {
+	cache, err := r.cache()
+	if err == nil {
+		_, err = cache.Delete(r.ctx, r.raw("key"))
+	}
+	return outcome{message: "Deleted key " + r.raw("key") + ".", next: link("caches", r.namespace(), r.path("cache"))}, err
+}
+
+func addToCounter(r *request) (outcome, error) {
+	delta, err := r.number("delta", 1)
+	if err != nil {
+		return outcome{}, err
+	}
+	cache, err := r.cache()
+	if err != nil {
+		return outcome{}, err
+	}
+	sum, err := cache.Add(r.ctx, r.raw("key"), delta)
+	return outcome{message: "The counter is now " + formatCount(sum) + "."}, err
+}
+
+func downloadEntry(r *request) error {
+	defer r.limitTime()()
+	cache, err := r.cache()
+	if err != nil {
+		return err
+	}
+	value, err := cache.Get(r.ctx, r.raw("key"))
+	if errors.Is(err, client.ErrCacheMiss) {
+		return notFound("The key does not exist.")
+	} else if err != nil {
+		return err
+	}
+	r.attach(r.raw("key"), value)
+	return nil
+}

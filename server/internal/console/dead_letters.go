@@ -1,0 +1,128 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/felixlog/felix/client"
+)
+
+const deadLettersPerPage = 20
+
+type deadLetter struct {
+	Shard   uint32
+	Offset  int64
+	Time    time.Time
+	Payload payload
+	Error   string // why there is no payload
+}
+
+// ID returns the job's name in felixctl.
+func (d deadLetter) ID() string { return fmt.Sprintf("%d:%d", d.Shard, d.Offset) }
+
+func parseJob(text string) (client.Job, error) {
+	before, after, _ := strings.Cut(text, ":")
+	shard, shardErr := strconv.ParseUint(before, 10, 32)
+	offset, offsetErr := strconv.ParseUint(after, 10, 63)
+	if shardErr != nil || offsetErr != nil {
+		return client.Job{}, invalid("A position has the form SHARD:OFFSET, for example 0:42.")
+	}
+	return client.Job{Shard: uint32(shard), Offset: int64(offset)}, nil
+}
+
+type deadLetterList struct {
+	queue
+	Letters    []deadLetter
+	NextCursor string
+}
+
+func loadDeadLetters(r *request) (any, error) {
+	from, err := parseJob(cmp.Or(r.value("cursor"), "0:0"))
+	if err != nil {
+		return nil, err
+	}
+	var list deadLetterList
+	if list.queue, err = r.describeQueue(); err != nil {
+		return nil, err
+	}
+	c, err := r.native()
+	if err != nil {
+		return nil, err
+	}
+	for shard := from.Shard; int(shard) < len(list.Shards) && list.NextCursor == ""; shard, from.Offset = shard+1, 0 {
+		if list.Shards[shard].DeadLetters == 0 {
+			continue
+		}
+		offsets, err := c.Queue(r.queueStream(), list.Group).DeadLetters(r.ctx, shard)
+		if err != nil {
+			return nil, err
+		}
+		first, _ := slices.BinarySearch(offsets, from.Offset)
+		for _, offset := range offsets[first:] {
+			letter := deadLetter{Shard: shard, Offset: offset}
+			if len(list.Letters) == deadLettersPerPage {
+				list.NextCursor = letter.ID()
+				break
+			}
+			record, err := r.readJob(c, shard, offset) // one at a time, because a record may be large
+			letter.Time, letter.Payload, letter.Error = record.Time, newPayload(record.Value, "", previewBytes), messageOf(err)
+			list.Letters = append(list.Letters, letter)
+		}
+	}
+	return list, nil
+}
+
+func (r *request) readJob(c *client.Client, shard uint32, offset int64) (client.StoredRecord, error) {
+	page, err := c.Read(r.ctx, r.queueStream(), shard, client.ReadOptions{From: offset, To: offset + 1})
+	if len(page.Records) > 0 {
+		return page.Records[0], nil
+	}
+	if _, outOfRange := errors.AsType[*client.CursorError](err); err == nil || outOfRange {
+		err = notFound("Retention or compaction has deleted this record.")
+	}
+	return client.StoredRecord{}, err
+}
+
+func downloadJob(r *request) error {
+	defer r.limitTime()()
+	job, err := parseJob(r.value("job"))
+	if err != nil {
+		return err
+	}
+	c, err := r.native()
+	if err != nil {
+		return err
+	}
+	record, err := r.readJob(c, job.Shard, job.Offset)
+	if err == nil {
+		r.attach(fmt.Sprintf("%s-%d-%d", r.path("stream"), job.Shard, job.Offset), record.Value)
+	}
+	return err
+}
+
+func deadLetterAction(
+	name, done string, act func(*client.Queue, context.Context, uint32, int64) error, confirm func(*request) string,
+) action {
+	return action{
+		command: func(r *request) command { return r.queueCommand(name).arg(r.value("job")) },
+		confirm: confirm,
+		run: func(r *request) (outcome, error) {
+			job, err := parseJob(r.value("job"))
+			if err != nil {
+				return outcome{}, err
+			}
+			q, err := r.queue()
+			if err != nil {
+				return outcome{}, err
+			}
+			next := (&view{request: r}).With("dialog", "", "job", "")
+			return outcome{message: fmt.Sprintf(done, r.value("job")), next: next}, act(q, r.ctx, job.Shard, job.Offset)
+		},
+	}
+}

@@ -1,0 +1,58 @@
+package console_test
+
+import (
+	"fmt"
+	"math"
+	"net/http"
+	"slices"
+	"testing"
+
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/server/servertest"
+)
+
+func TestQueues(t *testing.T) {
+	node, ctx := servertest.Start(t), t.Context()
+	b, c, stream := signInByLink(t, node), connect(t, node), node.CreateStream("jobs", 2)
+	var dead []string
+	for shard := range uint32(2) {
+		must[client.Ack](t)(c.PublishIfTo(ctx, stream, shard, 0, nil, slices.Repeat([][]byte{[]byte("job")}, 20)...))
+		q := c.Queue(stream, "a/b")
+		for _, job := range must[[]client.Job](t)(q.Poll(ctx, shard, client.PollOptions{MaxJobs: 15})) {
+			if err := q.DeadLetter(ctx, job); err != nil {
+				t.Fatal(err)
+			}
+			dead = append(dead, fmt.Sprintf("%d:%d", shard, job.Offset))
+		}
+	}
+	const path = "/queues/default/jobs/a%2Fb"
+
+	t.Run("dead letters of all shards are paged", func(t *testing.T) {
+		if got, pages := b.collect(path+"/dead-letters", `name="job" value="([\d:]+)"`); !slices.Equal(got, dead) || pages != 2 {
+			t.Errorf("got %d pages with %v, want %v", pages, got, dead)
+		}
+	})
+	t.Run("a seek is previewed", func(*testing.T) {
+		for query, want := range map[string]string{
+			"to=earliest":                                `value="0:0 1:0"`,
+			"to=latest&shards=1":                         `value="1:20"`,
+			"to=offset&value=7":                          `value="0:7 1:7"`,
+			"to=time&value=1h":                           `value="0:0 1:0"`,
+			"to=time&value=2999-01-01":                   `value="0:20 1:20"`,
+			"to=time&value=noon":                         "Enter a time",
+			"to=latest&shards=2":                         "only shards 0 to 1",
+			fmt.Sprint("to=shift&value=", math.MaxInt64): `value="0:20 1:20"`,
+			fmt.Sprint("to=shift&value=", math.MinInt64): `value="0:0 1:0"`,
+		} {
+			b.get(path+"/seek?"+query).want(http.StatusOK, want)
+		}
+	})
+	t.Run("a group is opened by name", func(*testing.T) {
+		b.get("/queues/open?stream=jobs&group=a/b").want(http.StatusOK, "<h1>a/b")
+		b.get("/queues/open?stream=jobs&group=c").want(http.StatusNotFound, "has no queue group c")
+	})
+	t.Run("deletion requires the name", func(*testing.T) {
+		b.post(path, "action", "delete", "confirm", "a").want(http.StatusUnprocessableEntity, "Type a/b to confirm")
+		b.post(path, "action", "delete", "confirm", "a/b").want(http.StatusOK, "No queue groups found")
+	})
+}
