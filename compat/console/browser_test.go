@@ -205,6 +205,18 @@ func (p *page) expectValue(name, want string) {
 	}
 }
 
+// command returns the felixctl command that the page shows for the latest action.
+func (p *page) command() string {
+	p.Helper()
+	return p.eval(`document.querySelector("#flash .command:not(.secret) code")?.textContent`)
+}
+
+// secret returns the password that the latest action generated.
+func (p *page) secret() string {
+	p.Helper()
+	return p.eval(`document.querySelector("#flash .secret code")?.textContent`)
+}
+
 // fetch sends a request from the page, bypassing its forms. With pairs of name and value, the request is a POST.
 // It returns the status code, a space and the body.
 func (p *page) fetch(path string, pairs ...string) string {

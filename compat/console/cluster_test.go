@@ -42,7 +42,7 @@ func run(m *testing.M) (err error) {
 		return err
 	}
 	defer stop()
-	if shared, err = startCluster(context.Background()); err != nil {
+	if shared, err = startCluster(context.Background(), 3); err != nil {
 		return err
 	}
 	m.Run()
@@ -58,19 +58,19 @@ func check(t *testing.T, err error) {
 
 var eventually = testutil.Eventually
 
-// cluster is a three-node cluster in development mode.
+// cluster is a cluster in development mode.
 type cluster struct{ *harness.Cluster }
 
-func startCluster(ctx context.Context, env ...string) (cluster, error) {
+func startCluster(ctx context.Context, nodes int, env ...string) (cluster, error) {
 	c, err := harness.StartCluster(ctx, harness.Felix,
-		harness.ClusterOptions{FelixEnv: append(harness.FastFelixEnv(), env...)})
+		harness.ClusterOptions{Nodes: nodes, FelixEnv: append(harness.FastFelixEnv(), env...)})
 	return cluster{c}, err
 }
 
 // newCluster starts a cluster for a test that stops or changes nodes. env holds extra settings.
-func newCluster(t *testing.T, env ...string) cluster {
+func newCluster(t *testing.T, nodes int, env ...string) cluster {
 	t.Helper()
-	c, err := startCluster(t.Context(), env...)
+	c, err := startCluster(t.Context(), nodes, env...)
 	check(t, err)
 	t.Cleanup(func() { check(t, c.Stop()) })
 	return c

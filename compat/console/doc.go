@@ -1,4 +1,4 @@
-// Package console tests the web console in headless Chromium against three-node clusters. It requires chromium on the
+// Package console tests the web console in headless Chromium against real clusters. It requires chromium on the
 // PATH, and Node for the identity provider. Every test fails on a script error or a violation of the content security
 // policy.
 //

@@ -61,7 +61,7 @@ func startProvider(t *testing.T) (issuer string) {
 
 func TestSignInWithIdentityProvider(t *testing.T) {
 	issuer := startProvider(t)
-	c := newCluster(t, "FELIX_CONSOLE_OIDC_ISSUER="+issuer, "FELIX_CONSOLE_OIDC_CLIENT_ID=felix",
+	c := newCluster(t, 3, "FELIX_CONSOLE_OIDC_ISSUER="+issuer, "FELIX_CONSOLE_OIDC_CLIENT_ID=felix",
 		"FELIX_CONSOLE_OIDC_SCOPES=groups")
 	c.run(t, fmt.Sprintf(`felixctl issuer add %s --audience felix --groups-claim groups
 		felixctl rbac policy add 'group:%[1]s#devs' namespace:default/default ns.manage`, issuer))
@@ -120,11 +120,31 @@ func TestSecuredCluster(t *testing.T) {
 	url, dir := securedCluster(t)
 	_, err := shell(t, filepath.Join(dir, "felixctl.toml"), `export NO_PROXY='*'
 		felixctl stream create orders --shards 3 --consistency quorum
-		seq -f %g:x 30 | felixctl pub orders --key-delim :`)
+		seq -f %g:parcel 30 | felixctl pub orders --key-delim :
+		felixctl group reset-offsets packers --topic orders --to-earliest --execute
+		felixctl cache create sessions --shards 3; felixctl cache put sessions anna online`)
 	check(t, err)
 	p := signIn(t, url, "admin", strings.TrimSpace(testutil.ReadFile(t, filepath.Join(dir, "admin.secret"))))
+	p.seeIn(".health", "Healthy")
 	p.click("Streams")
 	p.seeRow("orders", "Quorum", "30")
+	p.click("Groups")
+	p.seeRow("packers", "orders 0 30")
+	p.open("/caches/default/sessions")
+	p.seeRow("anna online")
+	p.click("Access")
+	p.click("Create user")
+	p.fill("name", "shop")
+	p.submit()
+	secret := p.secret()
+	p.click("Add rule")
+	p.fill("allow", "stream.subscribe", "object", "stream:default/default/orders")
+	p.submit()
+	shop := signIn(t, url, "shop", secret)
+	shop.open("/streams/default/orders")
+	shop.see("parcel")
+	shop.open("/nodes")
+	shop.see("node.view")
 
 	p.click("Sign out")
 	p.open("/signin/link?code=")

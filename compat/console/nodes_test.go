@@ -1,0 +1,81 @@
+package console
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestNodeCanBeDrainedAndRemoved(t *testing.T) {
+	c := newCluster(t, 4) // the shards have three replicas
+	c.run(t, `felixctl stream create orders --shards 4 --consistency quorum
+		seq -f %g:x 300 | felixctl pub orders --key-delim :
+		felixctl placement pause`)
+	last := c.Nodes[3].ID
+	p := c.admin(t)
+	p.click("Nodes")
+	p.seeRow(last, "live", "broker", "ago")
+	p.screenshot("nodes")
+
+	p.click(last)
+	p.click("Drain")
+	p.see("planned moves", "orders")
+	p.screenshot("node-drain")
+	p.confirm("Start the drain", last)
+	p.seeIn("#drain", "Draining 0 of", "Placement is paused")
+	p.screenshot("node")
+	p.click("Cancel drain")
+	p.submit()
+	p.seeIn("#state", "live")
+
+	p.click("Drain")
+	p.confirm("Start the drain", last)
+	p.seeIn("#drain", "Draining 0 of")
+	p.withoutReload(func() {
+		c.run(t, "felixctl placement resume")
+		p.seeIn("#drain", "The drain is complete")
+	})
+	p.confirm("Remove", last)
+	p.see("Removed " + last)
+	eventually(t, "the node exits", func() bool { return c.Nodes[3].CheckAlive() != nil })
+	check(t, c.Nodes[3].Kill())
+}
+
+func TestDrainWithoutASpareNodeIsRejected(t *testing.T) {
+	shared.run(t, "felixctl stream create everywhere --replication 3")
+	p := shared.admin(t)
+	p.open("/nodes/node-3/drain")
+	p.see("too few brokers")
+	if got := p.fetch("/nodes/node-3/drain", "action", "drain", "confirm", "node-3"); !strings.HasPrefix(got, "422 ") {
+		t.Errorf("got status %.3s", got)
+	}
+	p.open("/nodes/node-3")
+	p.confirm("Remove", "node-3")
+	p.seeIn("dialog[open] [role=alert]", "drain")
+	p.seeIn("#state", "live")
+}
+
+func TestShardMoveCanBeStartedAndCancelled(t *testing.T) {
+	shared.run(t, "felixctl stream create archive --replication 1; seq 100 | felixctl pub archive")
+	before := shared.run(t, "felixctl shard ls --name archive -o json")
+	destination := shared.Nodes[0].ID
+	if strings.Contains(before, destination) {
+		destination = shared.Nodes[1].ID
+	}
+	shared.run(t, "felixctl placement pause --copies")
+	p := shared.admin(t)
+	p.open("/moves")
+	p.click("Move a shard")
+	p.fill("name", "archive", "destination", destination)
+	p.submit()
+	p.seeRow("archive", destination, "operator")
+	p.screenshot("moves")
+	p.clickInRow("archive", "Cancel move")
+	p.submit()
+	p.see("felixctl placement cancel default default archive 0")
+	p.click("Resume")
+	p.submit()
+	p.see("No shards are moving", "Placement automatic")
+	if after := shared.run(t, "felixctl shard ls --name archive -o json"); strings.Contains(after, destination) {
+		t.Errorf("the shard has moved: %s", after)
+	}
+}

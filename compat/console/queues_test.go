@@ -1,0 +1,62 @@
+package console
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestDeadLettersCanBeRedrivenAndDiscarded(t *testing.T) {
+	shared.run(t, `felixctl stream create emails
+		{ echo '{"to":"anna@example.com","template":"welcome","locale":"de"}'; echo '<img src=x onerror=alert(1)>'
+		  head -c 300000 /dev/zero | tr '\0' x; echo; seq 20; } | felixctl pub emails
+		felixctl queue poll emails senders --count 5 --visibility 10m >/dev/null
+		for job in 0 1 2; do felixctl queue reject emails senders 0:$job; done`)
+	p := shared.admin(t)
+	p.open("/queues?stream=emails")
+	p.seeRow("senders emails 20 2 0 3")
+	p.screenshot("queues")
+	p.click("senders")
+	p.seeIn(".chart", "dead letters", "3")
+	p.screenshot("queue")
+
+	p.click("Dead letters")
+	p.seeRow("0:1", "<img src=x onerror=alert(1)>")
+	p.eval(`document.querySelector("summary").click() ?? true`)
+	p.seeRow("0:0", `"template": "welcome"`)
+	p.seeRow("0:2", "293 KiB")
+	p.screenshot("dead-letters")
+	if got := p.fetch("/queues/default/emails/senders/download?job=0:2"); got != "200 "+strings.Repeat("x", 300000) {
+		t.Errorf("downloaded %d bytes: %.100s", len(got), got)
+	}
+
+	p.clickInRow("0:0", "Redrive")
+	p.see("felixctl queue redrive emails senders 0:0", "2 dead letters")
+	shared.expect(t, "felixctl queue poll emails senders", "anna@example.com")
+	p.clickInRow("0:1", "Discard")
+	p.fill("confirm", "0:1")
+	p.submit()
+	p.see("Discarded job 0:1", "1 dead letter")
+	if got := shared.run(t, "felixctl queue dead-letters emails senders"); got != "JOB\n0:2" {
+		t.Errorf("got dead letters %q", got)
+	}
+}
+
+func TestQueueSeekAppliesThePreview(t *testing.T) {
+	shared.run(t, "felixctl stream create thumbnails --shards 2")
+	produce(t, shared.kafka(t), "thumbnails", 2, 100)
+	shared.run(t, "felixctl queue seek thumbnails resizers 0:40 1:60 --yes")
+	p := shared.admin(t)
+	p.open("/queues/default/thumbnails/resizers")
+	p.click("Seek")
+	p.fill("to", "shift", "value", "-50")
+	p.click("Preview")
+	p.see("90 records delivered again")
+	p.screenshot("queue-seek")
+	p.confirm("Apply", "resizers")
+	p.see("felixctl queue seek thumbnails resizers 0:0 1:10 --yes")
+	p.seeRow("1 10 100 90")
+
+	p.confirm("Delete", "resizers")
+	p.see("Deleted queue group resizers")
+	p.seeNo("tr", "resizers")
+}
