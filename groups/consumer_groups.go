@@ -3,7 +3,6 @@ package groups
 import (
 	"cmp"
 	"crypto/rand"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -12,6 +11,7 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/pattern"
 )
 
 const (
@@ -19,7 +19,6 @@ const (
 	maxConsumerGroupBytes = 24 << 20
 	// maxMemberKeyBytes limits the copies of the group's ID in that batch, of which there is one per member.
 	maxMemberKeyBytes = 3 << 20
-	maxRegexBytes     = 4 << 10
 	maxNameBytes      = 1<<15 - 1 // a string in a non-flexible Kafka message
 )
 
@@ -93,15 +92,11 @@ func (c *Coordinator) matchRegex(r *ConsumerHeartbeatRequest) error {
 	if match.Regex == "" {
 		return nil
 	}
-	if len(match.Regex) > maxRegexBytes {
-		return errcode.Newf(errcode.InvalidRegularExpression, "the expression exceeds %d bytes", maxRegexBytes)
-	}
-	re, err := regexp.Compile(match.Regex)
+	matches, err := pattern.Compile(match.Regex)
 	if err != nil {
-		return errcode.Newf(errcode.InvalidRegularExpression, "%v", err)
+		return err
 	}
-	re.Longest()
-	match.Topics, r.Match = r.FindTopics(func(name string) bool { return re.FindString(name) == name }), match
+	match.Topics, r.Match = r.FindTopics(matches), match
 	return nil
 }
 

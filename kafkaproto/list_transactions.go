@@ -2,14 +2,13 @@ package kafkaproto
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups/txn"
-	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/pattern"
 )
 
 // ListTransactions, versions 0 to 2, flexible.
@@ -18,10 +17,6 @@ import (
 //	2  transactional id pattern (KIP-1152)
 //
 // The response lists the IDs that this node coordinates and the caller may describe.
-
-const maxTransactionPatternBytes = 1024
-
-var errTransactionPattern = errcode.New(errcode.InvalidRegularExpression, "the pattern is invalid or too long")
 
 type transactionListing = kmsg.ListTransactionsResponseTransactionState
 
@@ -45,16 +40,9 @@ func handleListTransactions(c *call) {
 }
 
 func (c *call) listTransactions(req *kmsg.ListTransactionsRequest, states map[string]bool) ([]transactionListing, error) {
-	expr := cmp.Or(orEmpty(req.TransactionalIDPattern), "(?s).*")
-	if len(expr) > maxTransactionPatternBytes {
-		return nil, errTransactionPattern
-	}
-	pattern, err := regexp.Compile("^(?:" + expr + ")$")
-	switch {
-	case err != nil:
-		return nil, errTransactionPattern
-	case c.srv.opts.Transactions == nil:
-		return nil, nil
+	matches, err := pattern.Compile(cmp.Or(orEmpty(req.TransactionalIDPattern), "(?s).*"))
+	if err != nil || c.srv.opts.Transactions == nil {
+		return nil, err
 	}
 	var list []transactionListing
 	caller, now := c.caller(), c.srv.opts.Now().UnixMilli()
@@ -70,6 +58,6 @@ func (c *call) listTransactions(req *kmsg.ListTransactionsRequest, states map[st
 	return slices.DeleteFunc(list, func(t transactionListing) bool { // outside the coordinator's lock
 		_, listed := slices.BinarySearch(req.ProducerIDFilters, t.ProducerID)
 		return !listed && len(req.ProducerIDFilters) > 0 ||
-			!caller.Allowed(broker.TransactionDescribe, "", t.TransactionalID) || !pattern.MatchString(t.TransactionalID)
+			!caller.Allowed(broker.TransactionDescribe, "", t.TransactionalID) || !matches(t.TransactionalID)
 	}), nil
 }
