@@ -9,6 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
+	"golang.org/x/time/rate"
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
@@ -49,6 +50,8 @@ type Coordinator struct {
 	metrics *metrics
 	shards  [cluster.TransactionsPartitions]*projection.Runtime[*shard]
 	wg      sync.WaitGroup // for the goroutines that write markers
+
+	memoryWarning rate.Sometimes
 }
 
 // New returns a Coordinator. It does no I/O and starts no goroutines.
@@ -58,6 +61,7 @@ func New(opts Options) *Coordinator {
 		opts.Now = time.Now
 	}
 	c := &Coordinator{opts: opts, logger: cmp.Or(opts.Logger, zap.NewNop()).Named("transactions")}
+	c.memoryWarning.Interval = time.Minute
 	for p := range c.shards {
 		c.shards[p] = projection.New(projection.Options[*shard]{
 			Term: func() (*replica.Term, error) { return c.term(p) },
@@ -150,8 +154,8 @@ func (c *Coordinator) Describe(ctx context.Context, k Key) (Transaction, error) 
 	return t, err
 }
 
-// Each calls visit, under a lock, for each transactional ID on this node. The state may not be committed yet. It returns
-// ErrLoading if it skipped a shard that this node leads.
+// Each calls visit, under a lock, for each transactional ID on this node. The state may not be committed yet. If it
+// skips a shard that this node leads, it returns ErrLoading or ErrNotAvailable.
 func (c *Coordinator) Each(visit func(Key, *Transaction)) (err error) {
 	for p, runtime := range c.shards {
 		skipped := runtime.Do(func(s *shard, _ *projection.Tx) error {
@@ -160,8 +164,12 @@ func (c *Coordinator) Each(visit func(Key, *Transaction)) (err error) {
 			}
 			return nil
 		})
-		if _, cause := c.term(p); skipped != nil && (cause == nil || errcode.Of(cause) == errcode.NotReady) {
+		switch _, cause := c.term(p); {
+		case skipped == nil:
+		case cause == nil, errcode.Of(cause) == errcode.NotReady:
 			err = ErrLoading
+		case !errors.Is(clientError(cause), ErrNotCoordinator):
+			err = ErrNotAvailable
 		}
 	}
 	return err

@@ -14,6 +14,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"go.uber.org/goleak"
 
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection/projectiontest"
@@ -57,6 +59,7 @@ func run(t *testing.T, test func(context.Context, *fixture)) {
 				f.markers <- m
 				return nil, nil
 			},
+			Memory: budget.New(16 << 10),
 		})
 		defer f.Close(t.Context())
 		f.failOver()
@@ -191,6 +194,38 @@ func TestExhaustedEpochGetsANewProducerID(t *testing.T) {
 	timedOut.complete()
 	if err := timedOut.init(last, timeoutMs, 2); err != nil || timedOut.Producer != (Producer{ID: 2}) {
 		t.Errorf("got %+v, %v", timedOut, err)
+	}
+}
+
+func TestNewIDsLeaveMemoryForExistingProducers(t *testing.T) {
+	run(t, func(ctx context.Context, f *fixture) {
+		var err error
+		other := key
+		for i := 0; err == nil; i++ {
+			if other.ID = fmt.Sprint(i); ShardOf(other) == ShardOf(key) {
+				_, err = f.Init(ctx, other, NoProducer, timeoutMs)
+			}
+		}
+		f.want(err, ErrMemoryFull)
+		many := make([]ids.ShardID, 100)
+		for i := range many {
+			many[i].Partition = int32(i)
+		}
+		f.want(f.Add(ctx, key, f.producer, many), nil)
+		time.Sleep(f.opts.IDExpiry + time.Second)
+		f.must(f.Init(ctx, other, NoProducer, timeoutMs))
+	})
+}
+
+func TestListingFailsWhileAShardIsOffline(t *testing.T) {
+	for cause, want := range map[error]error{
+		errcode.New(errcode.StorageFailed, "damaged"): ErrNotAvailable,
+		errcode.New(errcode.NoLeader, "elsewhere"):    nil,
+	} {
+		c := New(Options{Term: func(ids.ShardID) (*replica.Term, error) { return nil, cause }})
+		if err := c.Each(func(Key, *Transaction) {}); !errors.Is(err, want) {
+			t.Errorf("%v: got %v, want %v", cause, err, want)
+		}
 	}
 }
 

@@ -97,12 +97,30 @@ func (s *shard) update(tx *projection.Tx, k Key, transition func(*Transaction) e
 	case t.Status == old.Status && len(t.Partitions) == len(old.Partitions):
 	case tx.CheckCapacity() != nil:
 		return old, ErrNotAvailable
-	case growth > 0 && !s.c.opts.Memory.Admit(growth):
+	case !s.c.admit(tx, k, growth, oldBytes == 0):
 		return old, ErrMemoryFull
 	default:
 		s.put(tx, k, t)
 	}
 	return t, err
+}
+
+// admit reports whether there is memory for the state of k to grow. New IDs leave a quarter of the budget free, so that an
+// application that keeps creating IDs stops neither the existing producers nor the groups, which share the budget.
+func (c *Coordinator) admit(tx *projection.Tx, k Key, growth int64, isNew bool) bool {
+	if isNew && c.opts.Memory != nil {
+		growth += c.opts.Memory.Limit() / 4
+	}
+	if c.opts.Memory.Admit(growth) {
+		return true
+	}
+	tx.Defer(func() {
+		c.memoryWarning.Do(func() {
+			c.logger.Warn("no memory for transaction state: lower kafka.transactional_id_expiration_ms, or raise "+
+				"memory_budget_bytes", k.logFields()...)
+		})
+	})
+	return false
 }
 
 // Apply implements projection.Machine. After the replay, it only starts the markers of committed decisions.
