@@ -46,7 +46,7 @@ func (p *produceOp) appendTransactional(c *call) {
 			parts = append(parts, transactionalPart{producePart: part, requested: t})
 		}
 	}
-	// A marker that arrives during the verification usually ends the previous transaction, so verify once more.
+	// A classic marker that arrives during the verification usually ends the previous transaction, so verify once more.
 	for _, part := range p.verifyAndAppend(c, key, p.verifyAndAppend(c, key, parts)) {
 		part.err = errNotVerified
 	}

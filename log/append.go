@@ -197,8 +197,7 @@ func (l *Log) recordAppendLocked(in *AppendInput, pos int64, next ids.Offset, ep
 			l.unstable.Store(true)
 		}
 		if in.End != nil {
-			p := l.producers.byID[h.ProducerID]
-			p.markerSerial = max(p.markerSerial, in.End.Serial)
+			l.producers.byID[h.ProducerID].applyEnd(in.End, next)
 		}
 		if n := l.producers.evicted - before; n > 0 {
 			l.shared.Metrics.ProducersEvicted.Add(float64(n))

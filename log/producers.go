@@ -76,7 +76,7 @@ type producer struct {
 	nextSeq uint64
 
 	txnStart         ids.Offset // NoOffset outside a transaction
-	markerEnd        ids.Offset // after the last marker; not stored, because it only invalidates a Verification
+	markerEnd        ids.Offset // after the last marker that invalidates a Verification; not stored
 	markerSerial     int64      // the highest EndTransaction.Serial; not stored
 	coordinatorEpoch int32
 

@@ -21,8 +21,8 @@ var (
 	ErrCoordinatorFenced = errcode.New(errcode.TransactionCoordinatorFenced, "log: stale coordinator epoch")
 )
 
-// Verification permits a batch to open a transaction, unless a marker of its producer arrives first (KIP-890). It is
-// valid until the log is truncated or reopened. The zero value permits nothing.
+// Verification permits a batch to open a transaction, unless a marker that may end it arrives first (KIP-890). It is
+// valid until the log is truncated, reopened or appended to as a follower. The zero value permits nothing.
 type Verification struct {
 	valid bool
 	end   ids.Offset
@@ -145,6 +145,16 @@ func (l *Log) buildMarkerLocked(in *AppendInput) error {
 	return err
 }
 
+// applyEnd updates the state that is not stored, after e was appended as the record before next.
+func (p *producer) applyEnd(e *EndTransaction, next ids.Offset) {
+	p.markerSerial = max(p.markerSerial, e.Serial)
+	// A bumped marker fences the batches of its transaction by their epoch. The next transaction's Verification, which
+	// often begins before the marker arrives, stays valid.
+	if !e.Bumped {
+		p.markerEnd = next
+	}
+}
+
 // apply updates the table for a stored batch that has a producer. now is in Unix milliseconds.
 func (t *producerTable) apply(h *recordbatch.Header, batch []byte, now int64) {
 	base := ids.Offset(h.BaseOffset)
@@ -154,7 +164,7 @@ func (t *producerTable) apply(h *recordbatch.Header, batch []byte, now int64) {
 	}
 	p := t.byID[h.ProducerID]
 	if m, ok := recordbatch.ParseMarker(h, batch); ok {
-		p.coordinatorEpoch, p.markerEnd = max(0, m.CoordinatorEpoch), base+1
+		p.coordinatorEpoch = max(0, m.CoordinatorEpoch)
 		if i := slices.Index(t.open, p); i >= 0 {
 			t.ended = append(t.ended, endedTransaction{marker: base, stableBefore: t.open[0].txnStart})
 			t.open, p.txnStart = slices.Delete(t.open, i, i+1), ids.NoOffset

@@ -92,6 +92,15 @@ func TestDelayedBatchesAndMarkersAreRejected(t *testing.T) {
 	}
 }
 
+func TestBumpedMarkerKeepsTheNextTransactionVerified(t *testing.T) {
+	l := newEnv(t, vfs.NewMem()).open()
+	delayed := transactionalBatch(t, l, recordbatch.Producer{ID: 1}, "k", "v")
+	next := transactionalBatch(t, l, recordbatch.Producer{ID: 1, Epoch: 1}, "k", "v")
+	wantAppendError(t, l, AppendInput{End: &EndTransaction{ProducerID: 1, ProducerEpoch: 1, Bumped: true}}, nil)
+	wantAppendError(t, l, delayed, ErrInvalidProducerEpoch)
+	wantAppendError(t, l, next, nil)
+}
+
 func TestAbortedTransactionsSurviveTheLossOfDerivedFiles(t *testing.T) {
 	e := newEnv(t, vfs.NewMem())
 	l := e.open()
