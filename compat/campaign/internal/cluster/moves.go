@@ -86,22 +86,24 @@ type moveScenario struct {
 	*runner
 	faults []moveFault
 
-	started, completed int
-	byName, byStep     map[string]int
+	started                   int
+	completed, byName, byStep map[string]int // completed is by stream
 }
 
 // RunMoves starts o.Rounds shard moves and disrupts them.
 func RunMoves(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 	r := &moveScenario{
-		runner: newRunner(o, layout{hosts: 4, initial: 4, controllers: 3}),
-		byName: map[string]int{}, byStep: map[string]int{},
+		runner:    newRunner(o, layout{hosts: 4, initial: 4, controllers: 3}),
+		completed: map[string]int{}, byName: map[string]int{}, byStep: map[string]int{},
 		faults: slices.DeleteFunc(moveFaults(), func(f moveFault) bool { return !strings.Contains(f.name, o.Only) }),
 	}
 	if len(r.faults) == 0 {
 		return campaign.Result{}, errors.New("-only must match a fault")
 	}
 	r.replicas.factors = []int{1, 3}
-	return r.execute(ctx, r, newMoveWorkloads())
+	workloads := newMoveWorkloads()
+	workloads["transfer"], workloads["owners"] = &transferWorkload{}, &ownerWorkload{}
+	return r.execute(ctx, r, workloads)
 }
 
 func (r *moveScenario) play(ctx context.Context) error {
@@ -150,7 +152,7 @@ func (r *moveScenario) round(ctx context.Context, random *rand.Rand, f moveFault
 	all, err := r.assignments(ctx, controller)
 	for _, m := range moves {
 		if err == nil && m.stepIn(all) == deleting {
-			r.completed++
+			r.completed[m.shard.Stream]++
 		}
 	}
 	return err
@@ -236,6 +238,6 @@ func (r *moveScenario) awaitStep(ctx context.Context, m move, want moveStep, via
 }
 
 func (r *moveScenario) summary() string {
-	return fmt.Sprintf("%d moves, %d completed; faults: %s; step before the fault: %s",
-		r.started, r.completed, formatCounts(r.byName), formatCounts(r.byStep))
+	return fmt.Sprintf("%d moves; completed: %s; faults: %s; step before the fault: %s",
+		r.started, formatCounts(r.completed), formatCounts(r.byName), formatCounts(r.byStep))
 }

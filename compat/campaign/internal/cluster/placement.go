@@ -8,10 +8,10 @@ import (
 	"github.com/felixlog/felix/controller/api/apitypes"
 )
 
-// assignments returns n's view of all shards of streams and caches.
+// assignments returns n's view of all shards of streams, caches and coordinators.
 func (d *deployment) assignments(ctx context.Context, n *node) ([]apitypes.Assignment, error) {
 	var page struct{ Items []apitypes.Assignment }
-	err := d.getJSON(ctx, n, "/v1/shard-assignments?limit=1000", &page)
+	err := d.getJSON(ctx, n, "/v1/shard-assignments?limit=1000&internal=true", &page)
 	return page.Items, err
 }
 

@@ -48,7 +48,7 @@ func (r *resizeScenario) formCluster(ctx context.Context) error {
 	all, err := r.assignments(ctx, r.nodes[0])
 	err = errors.Join(err, r.nodes[0].terminate(), r.setMembers(3), r.startStopped())
 	for _, a := range all {
-		if err == nil && a.Shard == 0 && a.Stream != unreplicated {
+		if err == nil && a.Shard == 0 && a.Stream != unreplicated && a.TenantID != "$system" {
 			err = r.felixctl(ctx, "%s set %s --replication 3", a.Kind, a.Stream)
 		}
 	}

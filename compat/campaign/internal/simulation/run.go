@@ -106,6 +106,8 @@ type mutant struct {
 	file, correct, faulty string
 	// pkg and test select the tests that must fail. The default is the replication simulation.
 	pkg, test string
+	// workload, for a cluster mutant, is the workload whose checker must report a violation.
+	workload string
 }
 
 // writeOverlay writes the mutated file to dir and returns the argument for -overlay.

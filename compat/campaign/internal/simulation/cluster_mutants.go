@@ -1,0 +1,85 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"github.com/felixlog/felix/compat/campaign/internal/campaign"
+)
+
+// clusterMutants test the checkers of the cluster campaign against a faulty server.
+var clusterMutants = []mutant{
+	droppedMarker("commit", "m.Commit"),
+	droppedMarker("abort", "!m.Commit"),
+	{
+		name: "partition is assigned before it is revoked", file: "groups/consumer/member.go", workload: "owners",
+		correct: "if mayOwn(m.Revoking) {", faulty: "if false {",
+	},
+}
+
+// droppedMarker acknowledges one in 23 markers of a kind in partition 0 without writing it.
+func droppedMarker(kind, condition string) mutant {
+	const line = "participant := s.node.Records"
+	return mutant{
+		name: kind + " marker is dropped", file: "groups/txn/markers.go", workload: "transfer", correct: line,
+		faulty: "if " + condition + " && m.Serial%23 == 1 && to.Shard.Partition == 0 { return func() error { return nil } }\n" +
+			line,
+	}
+}
+
+// RunClusterMutants builds a server with each mutant, and reports those that pass a cluster campaign of o.Rounds faults.
+func RunClusterMutants(ctx context.Context, o campaign.Options) (result campaign.Result, err error) {
+	dir, err := os.MkdirTemp("", "felix-mutants-")
+	if err != nil {
+		return result, err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	var detected []string
+	for _, m := range clusterMutants {
+		if !strings.Contains(m.name, o.Only) {
+			continue
+		}
+		out, err := m.runCluster(ctx, o, dir)
+		if err != nil {
+			return result, err
+		}
+		// Only the checker's own violations start with the workload's name. A timeout does not count.
+		if found := regexp.MustCompile("VIOLATION: " + m.workload + ": (.*)").FindSubmatch(out); found != nil {
+			detected = append(detected, fmt.Sprintf("%s (%s)", m.name, found[1]))
+			fmt.Printf("%s: %s\n", m.name, found[1])
+		} else {
+			fmt.Printf("%s: NOT DETECTED:\n%s\n", m.name, out)
+			result.Violations = append(result.Violations, "not detected: "+m.name)
+		}
+	}
+	result.Summary = "detected: " + strings.Join(detected, "; ")
+	return result, nil
+}
+
+// runCluster builds the faulty server in dir and returns the output of its campaign. The campaign runs in a child
+// process, because it enters private namespaces.
+func (m mutant) runCluster(ctx context.Context, o campaign.Options, dir string) ([]byte, error) {
+	overlay, err := m.writeOverlay(dir)
+	self, selfErr := os.Executable()
+	if err := errors.Join(err, selfErr); err != nil {
+		return nil, err
+	}
+	server := filepath.Join(dir, "felix")
+	build := exec.CommandContext(ctx, "go", "build", "-overlay", overlay, "-o", server, "./cmd/felix")
+	build.Dir, build.Env = repositoryPath("."), append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := build.CombinedOutput(); err != nil {
+		return nil, fmt.Errorf("build mutant %q: %w: %s", m.name, err, out)
+	}
+	run := exec.CommandContext(ctx, self, "-kind=cluster", "-ledger=", "-out", dir, "-workloads", m.workload,
+		"-n", fmt.Sprint(o.Rounds), "-seed", fmt.Sprint(o.Seed))
+	run.Env = append(os.Environ(), "FELIX_BIN="+server)
+	run.Cancel = func() error { return run.Process.Signal(os.Interrupt) } // lets it stop its nodes
+	out, _ := run.CombinedOutput()                                        // the output has the result
+	return out, ctx.Err()
+}
