@@ -34,7 +34,9 @@ func countRecords(t *testing.T, c *driver.Client, topic, isolation string) int {
 }
 
 func TestTransactions(t *testing.T) {
-	for _, name := range []string{"java", "confluent-kafka", "sarama", "kafkajs"} {
+	for _, name := range []string{
+		"java", "librdkafka 1", "librdkafka 2", "confluent-kafka", "kafka-python", "aiokafka", "sarama", "kafkajs",
+	} {
 		forClient(t, "transactions", client(t, name), func(t *testing.T, c *driver.Client) {
 			topic := newTopic(t, 3, nil)
 			call(t, c, agent.Request{Op: agent.OpTransact, Topic: topic, Group: &agent.Group{ID: topic}})

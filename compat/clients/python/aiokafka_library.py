@@ -15,6 +15,7 @@ SETTINGS = {
     "acks": ("acks", lambda v: v if v == "all" else int(v)),
     "enable.idempotence": ("enable_idempotence", lambda v: v == "true"),
     "fetch.wait.max.ms": ("fetch_max_wait_ms", int),
+    "isolation.level": ("isolation_level", str),
 }
 
 
@@ -107,6 +108,18 @@ class Library:
             finally:
                 await producer.stop()
         return self.run(work(), req)
+
+    def transact(self, req):
+        async def work():
+            topic = req["topic"]
+            async with AIOKafkaProducer(**config(req, transactional_id=topic)) as producer:
+                for i, end in enumerate((producer.commit_transaction, producer.abort_transaction, producer.commit_transaction)):
+                    await producer.begin_transaction()
+                    for partition in (0, 1):
+                        await producer.send_and_wait(topic, b"x", partition=partition)
+                    await producer.send_offsets_to_transaction({TopicPartition(topic, i): i + 1}, req["group"]["id"])
+                    await end()
+        self.run(work(), req)
 
     def consume(self, req):
         async def work(c):

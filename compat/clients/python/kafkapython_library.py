@@ -17,6 +17,7 @@ SETTINGS = {
     "acks": ("acks", lambda v: v if v == "all" else int(v)),
     "enable.idempotence": ("enable_idempotence", lambda v: v == "true"),
     "fetch.wait.max.ms": ("fetch_max_wait_ms", int),
+    "isolation.level": ("isolation_level", str),
 }
 ASSIGNORS = {"range": RangePartitionAssignor, "cooperative-sticky": CooperativeStickyAssignor}
 
@@ -90,6 +91,20 @@ class Library:
                                   timestamp_ms=r["timestamp"] or None) for r in req["records"]]
             producer.flush(timeout(req))
             return {"offsets": [f.get(timeout(req)).offset for f in sent]}
+        finally:
+            producer.close()
+
+    def transact(self, req):
+        topic = req["topic"]
+        producer = KafkaProducer(**config(req, transactional_id=topic))
+        try:
+            producer.init_transactions()
+            for i, end in enumerate((producer.commit_transaction, producer.abort_transaction, producer.commit_transaction)):
+                producer.begin_transaction()
+                for partition in (0, 1):
+                    producer.send(topic, b"x", partition=partition).get(timeout(req))
+                producer.send_offsets_to_transaction({TopicPartition(topic, i): OffsetAndMetadata(i + 1, "", -1)}, req["group"]["id"])
+                end()
         finally:
             producer.close()
 

@@ -139,6 +139,38 @@ func (library) Produce(ctx context.Context, req agent.Request) ([]int64, error) 
 	return offsets, nil
 }
 
+// Transact implements agent.TransactionLibrary.
+func (library) Transact(req agent.Request) error {
+	ctx, cancel := context.WithTimeout(context.Background(), agent.DefaultTimeout)
+	defer cancel()
+	consumer, err := kafka.NewConsumer(config(req, kafka.ConfigMap{"group.id": req.Group.ID}))
+	if err != nil {
+		return err
+	}
+	defer func() { _ = consumer.Close() }()
+	group, err := consumer.GetConsumerGroupMetadata()
+	if err != nil {
+		return err
+	}
+	p, err := kafka.NewProducer(config(req, kafka.ConfigMap{"transactional.id": req.Topic, "go.delivery.reports": false}))
+	if err != nil {
+		return err
+	}
+	defer p.Close()
+	err = p.InitTransactions(ctx)
+	for i, end := range []func(context.Context) error{p.CommitTransaction, p.AbortTransaction, p.CommitTransaction} {
+		if err != nil {
+			break
+		}
+		err = errors.Join(p.BeginTransaction(), p.Produce(message(req.Topic, agent.Record{Partition: 0}, nil), nil),
+			p.Produce(message(req.Topic, agent.Record{Partition: 1}, nil), nil))
+		p.Flush(callTimeoutMS) // an abort would discard unsent records
+		offsets := []kafka.TopicPartition{{Topic: &req.Topic, Partition: int32(i), Offset: kafka.Offset(i + 1)}}
+		err = errors.Join(err, p.SendOffsetsToTransaction(ctx, offsets, group), end(ctx))
+	}
+	return withCode(err)
+}
+
 // message converts r to a librdkafka message. opaque is returned in the delivery report.
 func message(topic string, r agent.Record, opaque any) *kafka.Message {
 	m := &kafka.Message{
