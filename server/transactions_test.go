@@ -31,6 +31,18 @@ func (c *kafkaConn) initProducer() []any {
 	return []any{"ProducerID", p.ProducerID, "ProducerEpoch", p.ProducerEpoch}
 }
 
+// Clients choose the KIP-890 flow by its feature level, and otherwise fall back silently.
+func TestFeatureLevelsAreAdvertised(t *testing.T) {
+	req := &kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: "test", ClientSoftwareVersion: "1"}
+	levels := map[string]int16{}
+	for _, f := range startSecuredNode(t).login("default").want(req, 0).(*kmsg.ApiVersionsResponse).FinalizedFeatures {
+		levels[f.Name] = f.MaxVersionLevel
+	}
+	if levels["transaction.version"] != 2 || levels["group.version"] != 1 {
+		t.Errorf("got %v", levels)
+	}
+}
+
 func TestTransactionalIDsRequirePermission(t *testing.T) {
 	s := startSecuredNode(t)
 	s.addUser("default", "app", "stream.publish:stream:default/default/orders")

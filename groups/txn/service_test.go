@@ -3,10 +3,13 @@ package txn
 import (
 	"context"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
@@ -23,6 +26,8 @@ type serviceFixture struct {
 	logs    [cluster.TransactionsPartitions]*projectiontest.Log
 	open    []replica.OpenTransaction
 	reject  error
+
+	registry *prometheus.Registry
 }
 
 func (s *serviceFixture) OpenTransactions() []replica.OpenTransaction { return slices.Clone(s.open) }
@@ -54,7 +59,7 @@ func serviceImage(t *testing.T) *cluster.Image {
 // runService calls test with a transaction that is open in one partition.
 func runService(t *testing.T, test func(context.Context, *serviceFixture, *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		s, image, ctx := &serviceFixture{}, serviceImage(t), t.Context()
+		s, image, ctx := &serviceFixture{registry: prometheus.NewRegistry()}, serviceImage(t), t.Context()
 		for i := range s.logs {
 			s.logs[i] = projectiontest.NewLog()
 		}
@@ -63,6 +68,7 @@ func runService(t *testing.T, test func(context.Context, *serviceFixture, *fixtu
 			Options: Options{
 				Term:          func(id ids.ShardID) (*replica.Term, error) { return s.logs[id.Partition].Term() },
 				NewProducerID: func(context.Context) (int64, error) { return lastID.Add(1), nil },
+				Registerer:    s.registry,
 			},
 			Self: 1, Image: func() *cluster.Image { return image }, Records: s,
 			Sync: context.Cause, EnsureTopic: context.Cause,
@@ -93,6 +99,26 @@ func TestLostMarkerIsWrittenAgain(t *testing.T) {
 			f.wantMarker(f.producer, bump) // a classic epoch may belong to a later transaction
 		})
 	}
+}
+
+func TestMetricsShowAnOpenTransaction(t *testing.T) {
+	runService(t, func(ctx context.Context, s *serviceFixture, f *fixture) {
+		time.Sleep(7 * time.Second)
+		f.want(s.EndOrphans(ctx), nil)
+		families, err := s.registry.Gather()
+		f.want(err, nil)
+		got := map[string]float64{}
+		for _, m := range families {
+			got[strings.TrimPrefix(m.GetName(), "felix_transactions_")] = m.GetMetric()[0].GetGauge().GetValue()
+		}
+		for name, want := range map[string]float64{
+			"ids": 1, "open": 1, "oldest_open_seconds": 7, "blocked_partitions": 1, "blocked_seconds": 7,
+		} {
+			if got[name] != want {
+				t.Errorf("%s is %v, want %v", name, got[name], want)
+			}
+		}
+	})
 }
 
 func TestOrphanCheckNeedsEveryCoordinator(t *testing.T) {
