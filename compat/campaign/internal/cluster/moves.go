@@ -101,9 +101,7 @@ func RunMoves(ctx context.Context, o campaign.Options) (campaign.Result, error) 
 		return campaign.Result{}, errors.New("-only must match a fault")
 	}
 	r.replicas.factors = []int{1, 3}
-	workloads := newMoveWorkloads()
-	workloads["transfer"], workloads["owners"] = &transferWorkload{}, &ownerWorkload{}
-	return r.execute(ctx, r, workloads)
+	return r.execute(ctx, r, newMoveWorkloads())
 }
 
 func (r *moveScenario) play(ctx context.Context) error {

@@ -34,7 +34,10 @@ func RunUpgrade(ctx context.Context, o campaign.Options) (campaign.Result, error
 	r := &upgradeScenario{runner: newRunner(o, layout{hosts: 4, initial: 3, controllers: 3})}
 	r.previous, r.current, r.binary = previous, campaign.FelixBinary(), previous
 	r.replicas.factors = []int{1, 3}
-	return r.execute(ctx, r, newMoveWorkloads())
+	workloads := newMoveWorkloads()
+	delete(workloads, "transfer") // the previous release has neither transactions nor KIP-848
+	delete(workloads, "owners")
+	return r.execute(ctx, r, workloads)
 }
 
 func (r *upgradeScenario) play(ctx context.Context) error {

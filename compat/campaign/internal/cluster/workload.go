@@ -50,6 +50,8 @@ func newMoveWorkloads() map[string]workload {
 		"cache":      &cacheWorkload{},
 		"watch":      &watchWorkload{},
 		"queue":      &queueWorkload{},
+		"transfer":   &transferWorkload{},
+		"owners":     &ownerWorkload{},
 	}
 }
 

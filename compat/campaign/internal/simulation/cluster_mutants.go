@@ -19,16 +19,17 @@ var clusterMutants = []mutant{
 	droppedMarker("abort", "!m.Commit"),
 	{
 		name: "partition is assigned before it is revoked", file: "groups/consumer/member.go", workload: "owners",
-		correct: "if mayOwn(m.Revoking) {", faulty: "if false {",
+		correct: "if mayOwn(m.Revoking) {",
+		faulty:  "if mayOwn(m.Revoking) { for _, p := range m.Revoking { delete(g.owned, p) }",
 	},
 }
 
-// droppedMarker acknowledges one in 23 markers of a kind in partition 0 without writing it.
+// droppedMarker acknowledges one in 11 markers of a kind in partition 0 without writing it.
 func droppedMarker(kind, condition string) mutant {
 	const line = "participant := s.node.Records"
 	return mutant{
 		name: kind + " marker is dropped", file: "groups/txn/markers.go", workload: "transfer", correct: line,
-		faulty: "if " + condition + " && m.Serial%23 == 1 && to.Shard.Partition == 0 { return func() error { return nil } }\n" +
+		faulty: "if " + condition + " && m.Serial%11 == 1 && to.Shard.Partition == 0 { return func() error { return nil } }\n" +
 			line,
 	}
 }
