@@ -112,12 +112,14 @@ func (b *bench) readCommitted(ctx context.Context, all clusters, nodes int) erro
 func (b *bench) idleTransactionalIDs(ctx context.Context) error {
 	const column = "heap B/ID"
 	count := pick(b, 2000, 100_000)
-	s := b.newScenario("transactions", "idle-ids", fmt.Sprintf("%d transactional IDs of 36 bytes each commit one record "+
-		"on one node. The heap after a GC includes the coordinator, the partitions' producer state and caches.", count), column)
+	s := b.newScenario("transactions", "idle-ids",
+		fmt.Sprintf("%d transactional IDs of 36 bytes each commit one record on one node. The heap after a GC includes "+
+			"the coordinator, the partitions' producer state and caches.", count), column)
 	if s == nil {
 		return nil
 	}
-	err := b.interleave(ctx, s, []server.Kind{server.Felix}, func(ctx context.Context, k server.Kind) (report.Figures, error) {
+	kinds := []server.Kind{server.Felix}
+	err := b.interleave(ctx, s, kinds, func(ctx context.Context, k server.Kind) (report.Figures, error) {
 		c, err := b.startCluster(ctx, k, 1)
 		if err != nil {
 			return nil, err

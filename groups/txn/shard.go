@@ -105,8 +105,8 @@ func (s *shard) update(tx *projection.Tx, k Key, transition func(*Transaction) e
 	return t, err
 }
 
-// admit reports whether there is memory for the state of k to grow. New IDs leave a quarter of the budget free, so that an
-// application that keeps creating IDs stops neither the existing producers nor the groups, which share the budget.
+// admit reports whether there is memory for the state of k to grow. New IDs leave a quarter of the budget free, so
+// that an application that keeps creating IDs stops neither existing producers nor the groups, which share the budget.
 func (c *Coordinator) admit(tx *projection.Tx, k Key, growth int64, isNew bool) bool {
 	if isNew && c.opts.Memory != nil {
 		growth += c.opts.Memory.Limit() / 4

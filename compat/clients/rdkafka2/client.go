@@ -152,7 +152,8 @@ func (library) Transact(req agent.Request) error {
 	if err != nil {
 		return err
 	}
-	p, err := kafka.NewProducer(config(req, kafka.ConfigMap{"transactional.id": req.Topic, "go.delivery.reports": false}))
+	defaults := kafka.ConfigMap{"transactional.id": req.Topic, "go.delivery.reports": false}
+	p, err := kafka.NewProducer(config(req, defaults))
 	if err != nil {
 		return err
 	}

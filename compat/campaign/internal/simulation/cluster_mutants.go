@@ -29,12 +29,12 @@ func droppedMarker(kind, condition string) mutant {
 	const line = "participant := s.node.Records"
 	return mutant{
 		name: kind + " marker is dropped", file: "groups/txn/markers.go", workload: "transfer", correct: line,
-		faulty: "if " + condition + " && m.Serial%11 == 1 && to.Shard.Partition == 0 { return func() error { return nil } }\n" +
-			line,
+		faulty: "if " + condition + " && m.Serial%11 == 1 && to.Shard.Partition == 0 " +
+			"{ return func() error { return nil } }\n" + line,
 	}
 }
 
-// RunClusterMutants builds a server with each mutant, and reports those that pass a cluster campaign of o.Rounds faults.
+// RunClusterMutants builds a server with each mutant, and reports those that pass the cluster campaign.
 func RunClusterMutants(ctx context.Context, o campaign.Options) (result campaign.Result, err error) {
 	dir, err := os.MkdirTemp("", "felix-mutants-")
 	if err != nil {
