@@ -18,9 +18,8 @@ var clusterMutants = []mutant{
 	droppedMarker("commit", "m.Commit"),
 	droppedMarker("abort", "!m.Commit"),
 	{
-		name: "partition is assigned before it is revoked", file: "groups/consumer/member.go", workload: "owners",
-		correct: "if mayOwn(m.Revoking) {",
-		faulty:  "if mayOwn(m.Revoking) { for _, p := range m.Revoking { delete(g.owned, p) }",
+		name: "partition is assigned before it is revoked", file: "groups/consumer/heartbeat.go", workload: "owners",
+		correct: "res.Assignment = new(m.Assigned)", faulty: "res.Assignment = new(m.Target)",
 	},
 }
 
