@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"net/http"
+	"strings"
 )
 
 // action handles one form.
@@ -42,7 +43,7 @@ func (r *request) submit() error {
 		}
 		return err
 	}
-	if a.confirm != nil && r.value("confirm") != a.confirm(r) {
+	if a.confirm != nil && r.value("confirm") != strings.TrimSpace(a.confirm(r)) {
 		return r.show(invalid("Type %s to confirm.", a.confirm(r)))
 	}
 	restore := r.limitTime()
@@ -114,7 +115,7 @@ func (f form) Command() string {
 // ConfirmName returns the name that the user must type, or "".
 func (f form) ConfirmName() string {
 	if confirm := f.request.screen.actions[f.Action].confirm; confirm != nil {
-		return confirm(f.request)
+		return strings.TrimSpace(confirm(f.request))
 	}
 	return ""
 }

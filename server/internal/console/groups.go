@@ -141,6 +141,7 @@ func (group) Ranges(partitions []int32) string { return kafkaadmin.FormatRanges(
 type groupList struct {
 	Groups     []group
 	NextCursor string
+	Problem    string // why the list is incomplete
 }
 
 func loadGroups(r *request) (any, error) {
@@ -149,12 +150,12 @@ func loadGroups(r *request) (any, error) {
 		return nil, err
 	}
 	listed, err := c.Admin.ListGroups(r.ctx)
-	if err != nil {
-		return nil, kafkaadmin.Wrap("list groups", err, "")
+	if err = kafkaadmin.Wrap("list groups", err, ""); err != nil && len(listed) == 0 {
+		return nil, err
 	}
 	search := r.value("search")
 	names := slices.DeleteFunc(listed.Groups(), func(name string) bool { return !strings.Contains(name, search) })
-	var list groupList
+	list := groupList{Problem: messageOf(err)}
 	first, _ := slices.BinarySearch(names, r.raw("cursor"))
 	if names = names[first:]; len(names) > pageSize {
 		names, list.NextCursor = names[:pageSize], names[pageSize]

@@ -63,10 +63,10 @@ func messageOf(err error) string {
 		return ""
 	}
 	text := err.Error()
-	if native, ok := errors.AsType[*client.Error](err); ok && native.Message != "" {
-		text = native.Message
-	} else if _, ok := errors.AsType[*kerr.Error](err); ok && statusOf(err) == http.StatusForbidden {
+	if _, explained := errors.AsType[*problem](err); !explained && statusOf(err) == http.StatusForbidden {
 		text = "you do not have the permission for this operation"
+	} else if native, ok := errors.AsType[*client.Error](err); ok && native.Message != "" {
+		text = native.Message
 	} else if errors.Is(err, context.DeadlineExceeded) {
 		text = "the cluster did not respond in time. A node may be down, and a change may still take effect"
 	}
