@@ -1,0 +1,126 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/felixlog/felix/compat/harness"
+)
+
+func TestStreamIsCreatedChangedAndDeleted(t *testing.T) {
+	p := shared.admin(t)
+	p.click("Streams")
+	p.click("Create stream")
+	p.fill("name", "invoices", "shards", "3", "max_age", "soon")
+	p.seeIn(".equivalent", "felixctl stream create invoices --shards 3")
+	p.submit()
+	p.seeIn("dialog", "Invalid maximum age")
+	p.expectValue("name", "invoices")
+	p.screenshot("stream-create")
+	p.fill("max_age", "7d")
+	p.submit()
+	p.see("No records yet")
+
+	p.click("Publish")
+	p.fill("key", "<i>k</i>", "value", `{"note": "<img src=x onerror=alert(1)>"}`, "headers", "trace=it's", "shard", "1")
+	p.screenshot("stream-publish")
+	p.click("Publish record")
+	shared.run(t, p.eval(`document.querySelector("#flash code").textContent`))
+	p.click("Show records")
+	p.see("2 records of about 2", "<i>k</i>", "<img src=x onerror=alert(1)>")
+	shared.expect(t, p.eval(`document.querySelector("main > .command code").textContent`)+" --format %h", "trace=it's")
+
+	p.click("Settings")
+	p.fill("max_size", "1GiB")
+	p.click("Save changes")
+	p.seeIn("#flash", "felixctl stream set invoices --retention-bytes 1GiB")
+	p.screenshot("stream-settings")
+	p.confirm("Delete stream", "invoices")
+	p.seeIn("#flash", "Deleted the stream invoices")
+}
+
+func TestRecordsAreBrowsedAndSearched(t *testing.T) {
+	shared.run(t, `felixctl stream create parcels --shards 3
+		seq -f '%g' 120 | sed 's/.*/p&:{"parcel":&}/' | felixctl produce parcels --key-delim :`)
+	p := shared.admin(t)
+	p.open("/streams/default/parcels")
+	p.see("50 records of about 120")
+	p.click("Older")
+	p.click("Older")
+	p.see("20 records of about 120")
+
+	p.fill("start", "offset", "offset", "7", "shard", "2")
+	p.click("Show records")
+	p.eval(`document.querySelector("#rows details").dataset.record === "2:7"`)
+	p.eval(`document.querySelector("#rows summary").focus() ?? true`)
+	p.do(chromedp.KeyEvent("\r"))
+	p.screenshot("stream-records")
+	p.click("Open record")
+	p.click("HEX")
+	p.see("Shard 2, offset 7", "7b 22 70 61")
+
+	p.click("Records")
+	p.do(chromedp.KeyEvent("/"), chromedp.KeyEvent(":77}\r"))
+	p.seeIn("#progress", "1 match.", "Scanned 120 records", "The search is complete")
+	p.seeIn("#rows", "p77")
+	p.screenshot("stream-search")
+}
+
+// produceSteadily writes about 100,000 records per second to a topic, until stop is called.
+func produceSteadily(t *testing.T, topic string) (stop func()) {
+	producer := shared.kafka(t, kgo.DefaultProduceTopic(topic))
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for next := time.Now(); harness.Sleep(ctx, time.Until(next)) == nil; next = next.Add(10 * time.Millisecond) {
+			for i := range 1000 {
+				producer.Produce(ctx, &kgo.Record{Value: fmt.Appendf(nil, `{"sensor":%d,"celsius":21.5}`, i)}, nil)
+			}
+		}
+	})
+	return sync.OnceFunc(func() { cancel(); wg.Wait() })
+}
+
+func TestTailOfAFastStreamIsSampledAndCanBePaused(t *testing.T) {
+	shared.run(t, "felixctl stream create sensors --replication 1")
+	p := shared.admin(t)
+	p.open("/streams/default/sensors/tail")
+	p.seeIn("#tail-status", "Live")
+	p.eval(`(window.longest = 0, new PerformanceObserver((list) => {
+		longest = Math.max(longest, ...list.getEntries().map((task) => task.duration));
+	}).observe({type: "longtask"}), true)`)
+	stop := produceSteadily(t, "sensors")
+	defer stop()
+	p.seeIn("#tail-status", "Sampling")
+	p.eval(`(window.first = document.querySelector("#rows details")) !== null`)
+	p.eval(`!first.isConnected && document.querySelectorAll("#rows details").length === 200`)
+	t.Logf("status: %s; longest task above 50 ms: %s ms",
+		strings.TrimSpace(p.eval(`document.querySelector("#tail-status").innerText`)), p.eval("longest"))
+	p.screenshot("stream-tail")
+
+	p.click("Pause")
+	p.see("Paused.")
+	stop()
+	p.click("Resume")
+	p.seeIn("#tail-status", "Live")
+	shared.run(t, "felixctl produce sensors last-reading")
+	p.seeIn("#rows", "last-reading")
+}
+
+func TestThemeIsRemembered(t *testing.T) {
+	const background = `getComputedStyle(document.body).backgroundColor`
+	p := shared.admin(t)
+	before := p.eval(background)
+	p.click("Switch theme")
+	p.click("Streams")
+	if after := p.eval(background); after == before {
+		t.Errorf("the background is still %s", after)
+	}
+}
