@@ -67,7 +67,10 @@ func TestRecordsAreBrowsedAndSearched(t *testing.T) {
 	p.see("Shard 2, offset 7", "7b 22 70 61")
 
 	p.click("Records")
-	p.do(chromedp.KeyEvent("/"), chromedp.KeyEvent(":77}\r"))
+	p.do(chromedp.KeyEvent("/"))
+	p.eval(`document.activeElement.name === "q"`)
+	p.fill("q", ":77}")
+	p.click("Show records")
 	p.seeIn("#progress", "1 match.", "Scanned 120 records", "The search is complete")
 	p.seeIn("#rows", "p77")
 	p.screenshot("stream-search")

@@ -68,15 +68,16 @@ type Options struct {
 
 // Console is an http.Handler. It is safe for concurrent use.
 type Console struct {
-	opts     Options
-	url      *url.URL // Options.URL; empty if that is not set
-	metrics  *metrics
-	sessions *sessionStore
-	links    linkIssuer
-	handler  func() http.Handler // built on first use
-	streams  chan struct{}       // semaphore for event streams
-	reads    chan struct{}       // semaphore for reading records
-	rates    rateTracker
+	opts      Options
+	url       *url.URL // Options.URL; empty if that is not set
+	metrics   *metrics
+	sessions  *sessionStore
+	links     linkIssuer
+	handler   func() http.Handler // built on first use
+	streams   chan struct{}       // semaphore for event streams
+	reads     chan struct{}       // semaphore for reading records
+	transfers chan struct{}       // semaphore for downloads and large forms
+	rates     rateTracker
 }
 
 // New returns a Console. In development mode it also issues the first sign-in link.
@@ -87,6 +88,7 @@ func New(opts Options) (*Console, error) {
 	}
 	c := &Console{opts: opts, url: external, metrics: newMetrics(opts.Registerer)}
 	c.streams, c.reads = make(chan struct{}, maxEventStreams), make(chan struct{}, maxReads)
+	c.transfers = make(chan struct{}, maxTransfers)
 	c.sessions = newSessionStore(c.metrics)
 	c.handler = sync.OnceValue(c.routes)
 	if opts.Developer != nil {
@@ -134,7 +136,6 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		c.metrics.rejected.WithLabelValues(rejectCrossSite).Inc()
 		http.Error(w, "The console rejects requests from other sites.", http.StatusForbidden)
 	default:
-		r.Body = http.MaxBytesReader(w, r.Body, maxFormBytes)
 		c.handler().ServeHTTP(w, r)
 	}
 }
@@ -165,6 +166,16 @@ func (c *Console) origin(r *http.Request) string {
 		return "https://" + r.Host
 	default:
 		return "http://" + r.Host
+	}
+}
+
+// acquire waits for a slot of a semaphore.
+func acquire(ctx context.Context, semaphore chan struct{}) (release func(), err error) {
+	select {
+	case semaphore <- struct{}{}:
+		return func() { <-semaphore }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
 	}
 }
 

@@ -28,6 +28,14 @@ type flash struct{ Message, Secret, Command string }
 
 // submit handles a form, or returns its command while the user is typing.
 func (r *request) submit() error {
+	if size := r.http.ContentLength; size < 0 || size > smallFormBytes {
+		release, err := acquire(r.ctx, r.console.transfers)
+		if err != nil {
+			return err
+		}
+		defer release()
+	}
+	r.http.Body = http.MaxBytesReader(r.writer, r.http.Body, maxFormBytes)
 	if err := r.http.ParseForm(); err != nil {
 		return invalid("The form is malformed or larger than %s.", formatBytes(maxFormBytes))
 	}

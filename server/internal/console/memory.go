@@ -72,6 +72,11 @@ func nextEvents(ctx context.Context, sub *client.Subscription, wait time.Duratio
 
 // replay calls visit for the records that the server still holds, until visit returns false.
 func (r *request) replay(stream apitypes.Stream, shard string, visit func(*client.Event) bool) error {
+	release, err := acquire(r.ctx, r.console.reads)
+	if err != nil {
+		return err
+	}
+	defer release()
 	sub, err := r.subscribe(stream, shard, client.Earliest())
 	if err != nil {
 		return err

@@ -75,7 +75,7 @@ func TestSignInThroughAProvider(t *testing.T) {
 	b.get("/signin/oidc?next=/console/streams").want(http.StatusOK, "ann@example.com", "orders").without(`data-dialog="create"`)
 
 	testutil.Eventually(t, "both tokens have been refreshed twice", func() bool {
-		b.get("/streams/default/orders/settings").want(http.StatusOK, "Fixed at creation")
+		b.get("/streams/default/orders/settings").want(http.StatusOK, "Properties")
 		return metric(t, node, `felix_controlplane_request_duration_seconds_count{class="2xx",route="/v1/tenants/{tenant}/token/refresh"}`) >= 4
 	})
 }

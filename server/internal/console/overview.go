@@ -68,8 +68,8 @@ func loadOverview(r *request) (any, error) {
 	o := &overview{Nodes: report.Nodes, UnderReplicated: report.UnderReplicated, NextCursor: assignments.NextCursor}
 	var activity map[string]Activity
 	o.Rates, activity = r.console.rates.sample(r.ctx, &r.console.opts)
-	o.checkShards(&report)
 	o.checkNodes(activity, r.console.opts.Now())
+	o.checkShards(&report)
 	if slices.ContainsFunc(o.Nodes, func(n apitypes.NodeHealth) bool { return n.ControllerLeader }) {
 		o.checkMoves(r)
 	} else {

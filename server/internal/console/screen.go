@@ -16,6 +16,10 @@ import (
 const (
 	requestTimeout = 10 * time.Second // for loading a page or running an action
 	maxFormBytes   = 4 << 20
+	// smallFormBytes limits the forms that need no session. A larger form counts as a transfer.
+	smallFormBytes = 16 << 10
+	// maxTransfers limits a node's concurrent downloads and large forms, which are held in memory.
+	maxTransfers = 4
 )
 
 // screen describes one URL of the console. Either load or serve is set.

@@ -18,6 +18,7 @@ const (
 	sessionLifetime    = 12 * time.Hour
 	sessionIdleTimeout = 2 * time.Hour
 	clientIdleTimeout  = time.Minute // closes the Kafka and native connections of a session
+	renewRetryDelay    = 30 * time.Second
 	sweepInterval      = 30 * time.Second
 
 	maxSessions             = 1024
@@ -80,6 +81,8 @@ func (s *session) validTokens() (tokens, error) {
 				return tokens{}, errSessionEnded
 			case err != nil && !s.opts.Now().Before(id.Expires):
 				return tokens{}, err
+			case err != nil: // an outage of the controllers must not delay every request
+				s.renewAt = s.opts.Now().Add(min(renewRetryDelay, id.Expires.Sub(s.opts.Now())))
 			}
 		}
 		return s.tokens, nil

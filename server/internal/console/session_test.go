@@ -54,6 +54,7 @@ func TestSessionRenewsItsTokensAndSurvivesAnOutage(t *testing.T) {
 			{after: time.Minute, want: "1"},
 			{after: 5 * time.Minute, want: "2"},
 			{after: 6 * time.Minute, failure: outage, want: "2"},
+			{after: time.Second, want: "2"},
 			{after: 6 * time.Minute, failure: outage, wantErr: outage},
 			{want: "5"},
 			{after: 6 * time.Minute, failure: denial, wantErr: errSessionEnded},

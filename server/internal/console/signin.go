@@ -54,6 +54,7 @@ func (c *Console) addSignInRoutes(mux *http.ServeMux) {
 	handle := func(pattern string, signIn func(*request) error) {
 		method, path, _ := strings.Cut(pattern, " ")
 		mux.HandleFunc(method+" "+Root+path, func(w http.ResponseWriter, hr *http.Request) {
+			hr.Body = http.MaxBytesReader(w, hr.Body, smallFormBytes)
 			r := &request{console: c, writer: w, http: hr, ctx: hr.Context(), screen: &screen{template: "signin"}}
 			if err := signIn(r); err != nil {
 				c.metrics.rejected.WithLabelValues(rejectSignIn).Inc()

@@ -30,6 +30,7 @@ func TestSignInReturnsToTheRequestedPage(t *testing.T) {
 	b.get("/streams?search=x").want(http.StatusOK, `name="next" value="/console/streams?search=x"`)
 	b.post("/signin", "user", "ann", "password", "wrong").
 		want(http.StatusUnauthorized, "secret is wrong", `value="ann"`).without(`value="wrong"`)
+	b.post("/signin", "user", "ann", "password", secret, "padding", strings.Repeat("x", 16<<10)).want(http.StatusUnauthorized)
 	for next, want := range map[string]string{
 		"/console/streams?search=x": "/streams?search=x", "//example.com": "/", "https://example.com/console/": "/",
 		`/console/../\example.com`: "/",

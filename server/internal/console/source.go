@@ -74,12 +74,11 @@ func (r *request) source(s apitypes.Stream) (recordSource, error) {
 func (c *Console) read(
 	ctx context.Context, src recordSource, s *shardState, from int64, maxBytes int32, visit func(*record) bool,
 ) (next int64, size int, err error) {
-	select {
-	case c.reads <- struct{}{}:
-		defer func() { <-c.reads }()
-	case <-ctx.Done():
-		return from, 0, ctx.Err()
+	release, err := acquire(ctx, c.reads)
+	if err != nil {
+		return from, 0, err
 	}
+	defer release()
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	next, size, err = src.read(ctx, s, from, maxBytes, visit)

@@ -17,6 +17,8 @@ func TestFailedFormKeepsItsInput(t *testing.T) {
 	node.CreateStream("orders", 2)
 	b := signInByLink(t, node)
 	b.await("/streams", "orders", `<td class="num">0</td>`)
+	b.post("/streams/default/orders/publish", "action", "publish", "value", strings.Repeat("x", 100<<10)).
+		want(http.StatusOK, "Published", "--file FILE --whole")
 	b.post("/streams", "action", "create", "name", "<b>x", "shards", "7").
 		want(http.StatusUnprocessableEntity, `value="<b>x"`, `value="7"`, "data-open", "only letters").without("<b>x")
 }

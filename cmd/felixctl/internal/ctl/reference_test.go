@@ -97,6 +97,18 @@ func TestCommandsAreDescribed(t *testing.T) {
 	}
 }
 
+func TestConsoleCommandsAreValid(t *testing.T) {
+	for line := range strings.Lines(testutil.ReadFile(t, "../../../../server/internal/console/testdata/commands.txt")) {
+		line = strings.TrimSpace(line)
+		c, _, err := (&app{&cli.App{}}).root().Find(shellWords(strings.TrimPrefix(line, "felixctl ")))
+		if err != nil || c.HasSubCommands() {
+			t.Errorf("%q names no command: %v", line, err)
+			continue
+		}
+		checkExample(t, c, line)
+	}
+}
+
 // checkExample checks that an example line invokes c with valid flags and arguments. It does not run the command.
 func checkExample(t *testing.T, c *cobra.Command, line string) {
 	t.Helper()

@@ -18,10 +18,13 @@ const formats = {
   seconds: (v) => (v ? scaled(v * 1e6, 1000, [" µs", " ms", " s"]) : "0"),
 };
 
+const decimalSteps = (from) => [...Array(15).keys()].flatMap((i) => [1, 2, 5].map((n) => Number(`${n}e${from + i}`)));
+const increments = { count: decimalSteps(0), bytes: [...Array(40).keys()].map((i) => 2 ** i), seconds: decimalSteps(-6) };
+
 const clock = (seconds) => new Date(seconds * 1000).toISOString().slice(11, 19);
 
 function createPlot(element, names) {
-  const format = formats[element.dataset.unit ?? "count"];
+  const unit = element.dataset.unit ?? "count", format = formats[unit];
   const style = getComputedStyle(element);
   const axis = {
     stroke: () => style.color, font: `11px ${style.fontFamily}`, ticks: { show: false },
@@ -33,14 +36,14 @@ function createPlot(element, names) {
     return value == null ? "–" : text(value);
   };
   return new uPlot({
-    width: element.clientWidth, height: 170, cursor: { y: false, drag: { x: false } },
+    width: element.clientWidth, height: 170, padding: [8, 4, 0, 0], cursor: { y: false, drag: { x: false } },
     scales: {
       x: { range: ({ data: [times = []] }) => [Math.min(times[0], times.at(-1) - 60), times.at(-1)] },
-      y: { range: (_, min, max) => [0, max > 0 ? max * 1.15 : element.dataset.unit === "seconds" ? 0.001 : 4] },
+      y: { range: (_, min, max) => [0, Math.max(max * 1.15, unit === "seconds" ? 0.0001 : 4)] },
     },
     axes: [
       { ...axis, size: 28, space: 90, grid: { show: false }, values: (_, ticks) => ticks.map(clock) },
-      { ...axis, size: 62, values: (_, ticks) => ticks.map(format) },
+      { ...axis, size: 58, space: 32, incrs: increments[unit], values: (_, ticks) => ticks.map(format) },
     ],
     series: [{ label: "UTC", value: legend(clock) }, ...names.map((label, i) => ({
       label, value: legend(format), width: 1.75, points: { show: false },
