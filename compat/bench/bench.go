@@ -2,12 +2,15 @@ package main
 
 import (
 	"context"
+	"debug/buildinfo"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"time"
@@ -19,202 +22,234 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// maxIdleBusyShare is the highest CPU utilization at which the machine counts as idle.
-const maxIdleBusyShare = 0.03
-
-// bench holds the options and results of one invocation.
+// bench holds the options and state of one invocation.
 type bench struct {
 	in       *server.Installation
-	root     string
 	work     string // scratch directory, removed on exit
+	results  string // directory for results; empty to discard them
+	patterns []string
+	servers  []string // nil selects all that are not optional
+	baseline string   // a second Felix binary
 	trials   int
+	window   time.Duration
 	quick    bool
-	only     string // substring filter for scenario names
-	servers  []server.Kind
-	java     bool
-	profiles string  // directory for CPU profiles of Felix; empty for none
+	profiles string  // directory for CPU profiles; empty for none
 	seconds  float64 // duration of the sustained benchmark
-	run      *report.Run
+	run      report.Run
+
+	scenarios []*report.Scenario
+	saved     int                       // number of scenarios that are complete
+	shared    map[string]*server.Server // by configuration; see sharedServer
+	warmUps   map[warmKey]report.WarmUp
+	cleanups  []func() error
+	topics    int // number of topic names used
 }
 
-// benchmark is a named group of scenarios that the -bench flag can select.
+// benchmark is a named group of scenarios. Consecutive benchmarks with sharesServers set use the same processes.
 type benchmark struct {
-	name string
-	run  func(*bench, context.Context) error
+	name          string
+	run           func(*bench, context.Context)
+	sharesServers bool
 }
 
 var benchmarks = []benchmark{
-	{"produce", (*bench).produceThroughput},
-	{"sync-produce", (*bench).syncProduce},
-	{"consume", (*bench).consumeThroughput},
-	{"latency", (*bench).endToEndLatency},
-	{"startup", (*bench).startupTime},
-	{"partitions", (*bench).manyPartitions},
-	{"footprint", (*bench).idleFootprint},
-	{"sustained", (*bench).sustainedLoad},
-	{"groups", (*bench).consumerGroups},
-	{"offset-recovery", (*bench).offsetRecovery},
-	{"cluster", (*bench).replicatedCluster},
-	{"cluster-moves", (*bench).shardMoves},
-	{"cluster-idle", (*bench).idleCluster},
-	{"cluster-saturated", (*bench).saturatedCluster},
-	{"transactions", (*bench).transactions},
-	{"native-latency", (*bench).nativeLatency},
-	{"native-ingest", (*bench).nativeIngest},
-	{"native-fanout", (*bench).nativeFanout},
-	{"native-durable", (*bench).nativeDurablePublish},
-	{"native-idle", (*bench).nativeIdle},
-	{"cache", (*bench).keyValueCache},
-	{"queue", (*bench).workQueue},
+	{"produce", (*bench).produceThroughput, true},
+	{"consume", (*bench).consumeThroughput, true},
+	{"latency", (*bench).endToEndLatency, true},
+	{"connections", (*bench).manyConnections, true},
+	{"sync-produce", (*bench).syncProduce, true},
+	{"groups", (*bench).consumerGroups, true},
+	{"partitions", (*bench).manyPartitions, true},
+	{"startup", (*bench).startupTime, false},
+	{"footprint", (*bench).idleFootprint, false},
+	{"offset-recovery", (*bench).offsetRecovery, false},
+	{"sustained", (*bench).sustainedLoad, false},
+	{"cluster", (*bench).replicatedCluster, false},
+	{"cluster-moves", (*bench).shardMoves, false},
+	{"cluster-idle", (*bench).idleCluster, false},
+	{"cluster-saturated", (*bench).saturatedCluster, false},
+	{"transactions", (*bench).transactions, false},
+	{"native-latency", (*bench).nativeLatency, false},
+	{"native-ingest", (*bench).nativeIngest, false},
+	{"native-fanout", (*bench).nativeFanout, false},
+	{"native-durable", (*bench).nativeDurablePublish, false},
+	{"native-idle", (*bench).nativeIdle, false},
+	{"cache", (*bench).keyValueCache, false},
+	{"queue", (*bench).workQueue, false},
 }
 
-// runBench parses the flags, runs the selected benchmarks and publishes the results.
-func runBench(ctx context.Context, args []string) error {
-	b := &bench{root: repoRoot(), run: &report.Run{Started: time.Now()}}
+// flags returns the command-line flags, which set the options of b.
+func (b *bench) flags(root string) *flag.FlagSet {
 	fs := flag.NewFlagSet("bench", flag.ContinueOnError)
-	selection := fs.String("bench", "", "comma-separated benchmarks, such as produce,native-fanout (default all)")
-	fs.StringVar(&b.only, "only", "", "run only scenarios whose name contains this string")
+	list := func(name string, values *[]string, usage string) {
+		fs.Func(name, "comma-separated "+usage, func(s string) error {
+			*values = strings.Split(s, ",")
+			return nil
+		})
+	}
+	list("bench", &b.patterns, "benchmarks or scenarios, such as produce,consume/tls,cache/tcp/*-1 (default all)")
+	list("servers", &b.servers, "servers, such as kafka,felix (default all but the optional ones)")
 	fs.IntVar(&b.trials, "trials", 5, "trials per server")
-	fs.BoolVar(&b.quick, "quick", false, "run one short trial per scenario, as a smoke test")
-	serverList := fs.String("servers", "kafka,felix,null,relay,nats,nats-tls,redis,redis-tls", "servers to run")
-	fs.BoolVar(&b.java, "java", true, "include Kafka's producer-perf-test in the produce benchmark")
-	fs.StringVar(&b.profiles, "cpuprofile", "",
-		"directory for CPU profiles of Felix, taken in one extra trial per scenario")
-	fs.Float64Var(&b.seconds, "sustained-seconds", 300, "duration of the sustained and cluster-saturated benchmarks")
-	felix := fs.String("felix", filepath.Join(b.root, "bin", "felix"), "Felix's binary")
-	work := fs.String("work", "", "parent directory for up to 20 GiB of scratch data (default $TMPDIR)")
-	noDocs := fs.Bool("no-docs", false, "do not update docs/benchmarks.md or results/")
+	fs.DurationVar(&b.window, "window", 10*time.Second, "duration of a trial")
+	fs.BoolVar(&b.quick, "quick", false, "smoke test: one short trial per server and no warm-up; implies -no-docs")
+	fs.StringVar(&b.profiles, "cpuprofile", "", "directory for CPU profiles of Felix, taken in one extra trial")
+	fs.Float64Var(&b.seconds, "sustained-seconds", 1800, "duration of the sustained and cluster-saturated benchmarks")
+	fs.StringVar(&b.in.FelixBinary, "felix", filepath.Join(root, "bin", "felix"), "Felix's binary")
+	fs.StringVar(&b.baseline, "baseline", "", "a second Felix binary to compare with, in alternating trials")
+	fs.StringVar(&b.results, "results", "", "save results in this directory instead; implies -no-docs")
+	return fs
+}
+
+// runBench parses the flags, runs the selected scenarios and publishes the results.
+func runBench(ctx context.Context, args []string) error {
+	b, root := &bench{in: &server.Installation{}, patterns: []string{"*"}}, repoRoot()
+	fs := b.flags(root)
+	work := fs.String("work", "", "parent directory for up to 30 GiB of scratch data (default $TMPDIR)")
+	noDocs := fs.Bool("no-docs", false, "do not update the stored results or the documentation")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
-	for name := range strings.SplitSeq(*selection, ",") {
-		if !anySelected(name, func(string) bool { return true }) {
-			return fmt.Errorf("unknown benchmark %q: see docs/benchmarks.md", name)
-		}
+	if fs.NArg() > 0 {
+		return fmt.Errorf("unexpected argument %q", fs.Arg(0))
 	}
-	if b.quick {
-		b.trials, b.seconds, b.java = 1, min(b.seconds, 6), false
-	}
-	for s := range strings.SplitSeq(*serverList, ",") {
-		b.servers = append(b.servers, server.Kind(s))
-	}
-	if err := b.prepare(ctx, *felix, *work, *selection); err != nil {
-		return err
-	}
-	defer func() { _ = os.RemoveAll(b.work) }()
-	runErr := b.runSelected(ctx, *selection)
-	if slices.ContainsFunc(b.run.Scenarios, (*report.Scenario).NeedsWarmJVM) {
-		b.logf("not publishing throughput, CPU or latency comparisons with Kafka: the warm-up is too short for its JVM")
-		b.run.Scenarios = slices.DeleteFunc(b.run.Scenarios, (*report.Scenario).NeedsWarmJVM)
-	}
-	if len(b.run.Scenarios) == 0 || *noDocs {
-		return runErr
-	}
-	path, err := b.run.Save(filepath.Join(b.root, "compat", "bench", "results"))
+	selected, err := selectBenchmarks(b.patterns)
 	if err != nil {
 		return err
 	}
-	b.logf("results: %s", path)
-	if err := rewriteDocs(b.root); err != nil {
+	if b.quick {
+		b.trials, b.window, b.seconds = 1, 500*time.Millisecond, min(b.seconds, 6)
+	}
+	publish := !*noDocs && !b.quick && b.results == ""
+	if publish {
+		b.results = resultsDir(root)
+	}
+	defer func() { _ = os.RemoveAll(b.work) }()
+	if err := b.prepare(*work); err != nil {
 		return err
 	}
-	return runErr
+	if err := b.describeRun(ctx, root); err != nil {
+		return err
+	}
+	err = b.runAll(ctx, selected)
+	if publish {
+		err = errors.Join(err, rewriteDocs(b.results, filepath.Join(root, "docs")))
+	}
+	return err
 }
 
-// runSelected runs the benchmarks in a comma-separated list, or all if it is empty. It continues after a failure.
-func (b *bench) runSelected(ctx context.Context, list string) error {
-	var failed []string
-	for _, r := range benchmarks {
-		if list != "" && !slices.Contains(strings.Split(list, ","), r.name) {
-			continue
+// selectBenchmarks returns the benchmarks that the patterns name, in the order of the patterns.
+func selectBenchmarks(patterns []string) (selected []benchmark, _ error) {
+	for _, pattern := range patterns {
+		name, _, _ := strings.Cut(pattern, "/")
+		found := false
+		for _, r := range benchmarks {
+			if (&report.Scenario{Benchmark: r.name}).Matches(name) {
+				found = true
+				if !slices.ContainsFunc(selected, func(other benchmark) bool { return other.name == r.name }) {
+					selected = append(selected, r)
+				}
+			}
 		}
-		start := time.Now()
-		if err := r.run(b, ctx); err != nil {
-			b.logf("%s is incomplete: %.300v", r.name, err)
-			failed = append(failed, r.name)
+		if !found {
+			return nil, fmt.Errorf("unknown benchmark %q: see docs/benchmarks/method.md", name)
 		}
-		b.logf("%s took %.0f s", r.name, time.Since(start).Seconds())
+	}
+	return selected, nil
+}
+
+// runAll runs the benchmarks. It continues after a failure, and returns an error that lists all failures.
+func (b *bench) runAll(ctx context.Context, selected []benchmark) error {
+	defer b.stopSharedServers()
+	for _, r := range selected {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
+		if !r.sharesServers {
+			b.stopSharedServers()
+		}
+		start := time.Now()
+		b.scoped(ctx, func(ctx context.Context) { r.run(b, ctx) })
+		b.saveScenarios()
+		b.logf("%s took %.0f s", r.name, time.Since(start).Seconds())
 	}
-	if len(failed) > 0 {
-		return fmt.Errorf("failed benchmarks: %s", strings.Join(failed, ", "))
+	var errs []error
+	for _, s := range b.scenarios {
+		if s.Failed {
+			errs = append(errs, fmt.Errorf("%s failed", s.ID()))
+		}
 	}
-	return nil
+	for _, pattern := range b.patterns {
+		measured := func(s *report.Scenario) bool { return s.Matches(pattern) && len(s.Trials) > 0 }
+		if !slices.ContainsFunc(b.scenarios, measured) {
+			errs = append(errs, fmt.Errorf("%s has no results: check -bench and -servers", pattern))
+		}
+	}
+	return errors.Join(errs...)
 }
 
-// prepare locates the servers, creates the scratch directory and measures the machine's background load.
-func (b *bench) prepare(ctx context.Context, felix, work, selection string) (err error) {
-	self, err := os.Executable()
-	if err != nil {
-		return err
+// newScenario saves the earlier scenarios and begins a new one. It returns nil if -bench excludes the scenario.
+// workload describes the load, and columns names the figures to report.
+func (b *bench) newScenario(benchmark, name, workload string, columns ...string) *report.Scenario {
+	b.saveScenarios()
+	s := &report.Scenario{
+		Benchmark: benchmark, Name: name, Workload: workload, Columns: columns, Run: b.run,
+		WarmUps: map[string]report.WarmUp{},
 	}
-	if work == "" {
-		work = os.TempDir()
+	if !slices.ContainsFunc(b.patterns, s.Matches) {
+		return nil
 	}
-	if err := os.MkdirAll(work, 0o755); err != nil {
+	b.scenarios = append(b.scenarios, s)
+	return s
+}
+
+// saveScenarios prints and stores the scenarios that have ended since the last call.
+func (b *bench) saveScenarios() {
+	for _, s := range b.scenarios[b.saved:] {
+		if len(s.Trials) > 0 {
+			fmt.Printf("\n%s\n%s\n", s.ID(), s.Table())
+		}
+		if b.results != "" {
+			b.fail(s, "the result", s.Save(b.results))
+		}
+	}
+	b.saved = len(b.scenarios)
+}
+
+// prepare creates the scratch directory and the certificates.
+func (b *bench) prepare(work string) (err error) {
+	if b.in.Self, err = os.Executable(); err != nil {
 		return err
 	}
 	if b.work, err = os.MkdirTemp(work, "felix-bench-"); err != nil {
 		return err
 	}
-	b.in = &server.Installation{FelixBinary: felix, Self: self, LogDir: filepath.Join(b.work, "logs")}
-	isNative := func(name string) bool { return slices.Contains(nativeBenchmarks, name) }
-	if anySelected(selection, isNative) {
-		if err := b.prepareBaselines(ctx); err != nil {
-			return err
-		}
-	}
-	if b.has(server.Kafka) && anySelected(selection, func(name string) bool { return !isNative(name) }) {
-		if b.in.KafkaLibs, err = server.FindKafka(ctx, filepath.Join(b.root, "compat")); err != nil {
-			return err
-		}
-	}
-	b.run.Quick, b.run.Trials = b.quick, b.trials
-	b.run.Commit = output(ctx, "git", "-C", b.root, "rev-parse", "--short", "HEAD")
-	b.run.Machine = describeMachine(b.work)
-	b.run.Before, err = measureIdle(ctx, 2*time.Second)
-	if err != nil {
-		return err
-	}
-	b.logf("machine: %s; busy %.1f %%, stolen %.1f %%, quiet: %v", b.run.Machine, 100*b.run.Before.BusyShare,
-		100*b.run.Before.Steal, b.run.Before.Quiet)
-	return nil
+	b.shared, b.warmUps = map[string]*server.Server{}, map[warmKey]report.WarmUp{}
+	b.in.CompatDir, b.in.WorkDir = filepath.Join(repoRoot(), "compat"), b.work
+	b.in.TLS, err = server.NewTLSDir(filepath.Join(b.work, "tls"))
+	return err
 }
 
-// prepareBaselines creates certificates and builds the NATS server for the native benchmarks.
-func (b *bench) prepareBaselines(ctx context.Context) (err error) {
-	if b.in.TLS, err = server.NewTLSDir(filepath.Join(b.work, "tls")); err != nil {
-		return err
-	}
-	if !b.has(server.NATS) && !b.has(server.NATSTLS) {
-		return nil
-	}
-	b.in.NATSBinary = filepath.Join(b.work, "nats-server")
-	return server.BuildNATS(ctx, filepath.Join(b.root, "compat", "bench"), b.in.NATSBinary)
-}
-
-// measureIdle measures the machine's CPU utilization over d.
-func measureIdle(ctx context.Context, d time.Duration) (report.Idle, error) {
-	before, err := harness.ReadMachineCPU()
+// describeRun records the build and the machine, and measures the background load.
+func (b *bench) describeRun(ctx context.Context, root string) error {
+	info, err := buildinfo.ReadFile(b.in.FelixBinary)
 	if err != nil {
-		return report.Idle{}, err
+		return fmt.Errorf("no Felix binary (run make release): %w", err)
 	}
-	if err := harness.Sleep(ctx, d); err != nil {
-		return report.Idle{}, err
+	b.run = report.Run{
+		Started: time.Now().Truncate(time.Second), Quick: b.quick, Build: "make release", Machine: describeMachine(b.work),
+		Commit: output(ctx, "git", "-C", root, "rev-parse", "--short", "HEAD"), WindowSeconds: b.window.Seconds(),
 	}
+	if !slices.ContainsFunc(info.Settings, func(s debug.BuildSetting) bool { return s.Key == "-pgo" }) {
+		b.run.Build = "make build"
+		b.logf("warning: %s is not the build that users get; run make release", b.in.FelixBinary)
+	}
+	before, beforeErr := harness.ReadMachineCPU()
+	sleepErr := harness.Sleep(ctx, time.Second)
 	after, err := harness.ReadMachineCPU()
-	if err != nil {
-		return report.Idle{}, err
-	}
 	m := after.Sub(before)
-	i := report.Idle{
-		Seconds: d.Seconds(), BusyShare: m.Busy.Seconds() / m.Total.Seconds(),
-		Steal: m.Steal.Seconds() / m.Total.Seconds(),
-	}
-	i.Quiet = i.BusyShare+i.Steal <= maxIdleBusyShare
-	return i, nil
+	b.run.BusyShare = (m.Busy + m.Steal).Seconds() / m.Total.Seconds()
+	b.logf("machine: %s; %.1f%% busy", b.run.Machine, 100*b.run.BusyShare)
+	return errors.Join(beforeErr, sleepErr, err)
 }
 
 // describeMachine summarizes the CPUs, memory, kernel, file system and Go version.
@@ -248,11 +283,4 @@ func output(ctx context.Context, name string, args ...string) string {
 // logf prints a timestamped progress line.
 func (b *bench) logf(format string, args ...any) {
 	fmt.Fprintf(os.Stderr, "%s "+format+"\n", append([]any{time.Now().Format("15:04:05")}, args...)...)
-}
-
-// anySelected reports whether keep accepts any benchmark in a comma-separated list. An empty list selects all.
-func anySelected(list string, keep func(string) bool) bool {
-	names := strings.Split(list, ",")
-	return slices.ContainsFunc(benchmarks,
-		func(r benchmark) bool { return (list == "" || slices.Contains(names, r.name)) && keep(r.name) })
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -30,78 +29,53 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// testBench returns a bench with only the null server enabled.
-func testBench(t *testing.T) *bench {
+// testBench returns a bench that runs one short trial of the scenarios that match pattern, on the given servers.
+func testBench(t *testing.T, pattern string, servers ...string) *bench {
 	t.Helper()
 	b := &bench{
-		root: repoRoot(), trials: 2, quick: true, servers: []server.Kind{server.Null},
-		run: &report.Run{Started: time.Now(), Trials: 2, Quick: true},
+		in: &server.Installation{}, patterns: []string{pattern}, servers: servers, trials: 1, quick: true,
+		window: 200 * time.Millisecond,
 	}
-	work := t.TempDir()
-	self, err := os.Executable()
-	if err != nil {
+	if err := b.prepare(t.TempDir()); err != nil {
 		t.Fatal(err)
-	}
-	b.work = work
-	b.in = &server.Installation{
-		FelixBinary: filepath.Join(work, "no-such-binary"), Self: self,
-		LogDir: filepath.Join(work, "logs"),
 	}
 	return b
 }
 
-func TestProduceAgainstNullServer(t *testing.T) {
-	b := testBench(t)
-	s := b.newScenario("produce", "franz/100B/none", "a test", throughputColumns...)
-	spec := b.produceSpec("franz", "none", 100)
-	spec.WarmBytes, spec.Bytes = 1e6, 5e6
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	if err := b.runProduce(ctx, s, spec); err != nil {
+// runSelected runs the scenarios of b.
+func runSelected(t *testing.T, b *bench) error {
+	t.Helper()
+	selected, err := selectBenchmarks(b.patterns)
+	if err != nil {
 		t.Fatal(err)
 	}
-	if got := len(s.Trials["null"]); got != 2 {
-		t.Fatalf("%d trials", got)
-	}
-	for _, column := range []string{"MB/s", "krec/s", "core-s/GB", "wire MB/s", "batch KB"} {
-		if !s.Has("null", column) {
-			t.Errorf("no %s in %v", column, s.Trials["null"][0])
-		}
-	}
-	if s.Median("null", "MB/s") <= 0 || len(s.Checks) != 0 {
-		t.Errorf("median %v, checks %v", s.Median("null", "MB/s"), s.Checks)
-	}
+	return b.runAll(t.Context(), selected)
 }
 
-func TestStartFailureDoesNotStopOtherServers(t *testing.T) {
-	b := testBench(t)
-	b.servers = []server.Kind{server.Felix, server.Null}
-	s := b.newScenario("produce", "x", "a test", "MB/s")
-	spec := b.produceSpec("franz", "none", 100)
-	spec.WarmBytes, spec.Bytes = 0, 1e6
-	err := b.runProduce(t.Context(), s, spec)
-	if err == nil || !strings.Contains(err.Error(), "no Felix binary") {
+func TestFailureKeepsOtherServersAndScenarios(t *testing.T) {
+	b := testBench(t, "produce/batch-*", "felix", "null")
+	b.in.FelixBinary, b.results = filepath.Join(b.work, "no-such-binary"), t.TempDir()
+	if err := runSelected(t, b); err == nil || !strings.Contains(err.Error(), "produce/batch-1MB failed") {
 		t.Errorf("error %v", err)
 	}
-	if len(s.Trials["null"]) != 2 || len(s.Trials["felix"]) != 0 || len(s.Notes) != 1 {
-		t.Errorf("trials %v, notes %v", s.Trials, s.Notes)
+	results, err := report.Load(b.results)
+	if err != nil || len(results) != 2 {
+		t.Fatalf("%d results, error %v", len(results), err)
+	}
+	for _, s := range results {
+		if s.Median("null", "MB/s") <= 0 || len(s.Checks) != 0 || !strings.Contains(s.Table(), "no Felix binary") {
+			t.Errorf("%s:\n%s", s.ID(), s.Table())
+		}
 	}
 }
 
-func TestOnlyFlagFiltersScenarios(t *testing.T) {
-	b := testBench(t)
-	b.only = "lz4"
-	if b.newScenario("produce", "franz/none", "") != nil || b.newScenario("produce", "franz/lz4", "") == nil {
-		t.Error("-only selected the wrong scenarios")
+func TestSelectionWithoutResultsIsRejected(t *testing.T) {
+	if _, err := selectBenchmarks([]string{"produce", "juggle"}); err == nil {
+		t.Error("an unknown benchmark was accepted")
 	}
-}
-
-func TestAnySelected(t *testing.T) {
-	isNative := func(name string) bool { return slices.Contains(nativeBenchmarks, name) }
-	tests := map[string]bool{"": true, "produce,native-latency": true, "produce,sync-produce": false, "native-idle": true}
-	for list, want := range tests {
-		if anySelected(list, isNative) != want {
-			t.Errorf("%q: %v", list, !want)
+	for _, b := range []*bench{testBench(t, "produce/juggle", "null"), testBench(t, "produce/batch-1MB", "juggler")} {
+		if err := runSelected(t, b); err == nil {
+			t.Errorf("%v on %v: no error", b.patterns, b.servers)
 		}
 	}
 }

@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"strconv"
 	"sync"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/compat/bench/internal/hist"
+	"github.com/felixlog/felix/compat/bench/internal/load"
 	"github.com/felixlog/felix/compat/bench/internal/report"
 	"github.com/felixlog/felix/compat/bench/internal/server"
 )
@@ -18,109 +18,117 @@ import (
 var (
 	// cacheVariant syncs once per second, like Redis with appendfsync everysec.
 	cacheVariant = variant{
-		name: "felix", kind: server.Felix, args: nativeListenArgs, env: []string{"FELIX_DURABLE_FSYNC_INTERVAL_MS=1000"},
+		name: "felix", Config: server.Config{Kind: server.Felix, Env: []string{"FELIX_DURABLE_FSYNC_INTERVAL_MS=1000"}},
 	}
-	redisVariant     = variant{name: "redis", kind: server.Redis}
-	redisTLSVariant  = variant{name: "redis-tls", kind: server.RedisTLS}
-	pipelinedVariant = variant{name: "redis-tls pipelined", kind: server.RedisTLS, pipeline: true}
-	jetStreamVariant = variant{name: "jetstream", kind: server.NATSTLS}
+	cacheTCPVariant  = variant{name: tcpVariant.name, Config: cacheVariant.Config, tcp: true}
+	redisVariant     = variant{name: "redis", Config: server.Config{Kind: server.Redis}, optional: true}
+	redisTLSVariant  = variant{name: "redis-tls", Config: server.Config{Kind: server.RedisTLS}}
+	pipelinedVariant = variant{name: "redis-tls-pipelined", Config: redisTLSVariant.Config, pipeline: true}
 )
 
-func (b *bench) keyValueCache(ctx context.Context) error {
-	all := b.trials
-	defer func() { b.trials = all }()
-	b.trials = min(all, 2) // a round takes almost three minutes
-	return errors.Join(
-		b.cacheCalls(ctx, 1, 1, relayVariant, redisVariant, redisTLSVariant),
-		b.cacheCalls(ctx, 1, 50, redisVariant, redisTLSVariant, pipelinedVariant),
-		b.cacheCalls(ctx, 1, 800, redisVariant, redisTLSVariant, pipelinedVariant),
-		b.cacheCalls(ctx, clusterNodes, 50, jetStreamVariant),
-		b.cacheCalls(ctx, clusterNodes, 800, jetStreamVariant),
-		b.cacheWatchers(ctx), b.largeCache(ctx),
-	)
-}
-
-func (b *bench) cacheCalls(ctx context.Context, nodes, callers int, baselines ...variant) error {
-	const keys = 1000
-	s := b.newScenario("cache", fmt.Sprintf("replicas-%d/callers-%d", nodes, callers),
-		"Closed loop over 1,000 keys with 256 B values.",
-		"get/s", "put/s", "get p50 ms", "put p50 ms", "server µs/get", "server µs/put")
-	if s == nil {
-		return nil
-	}
-	window := pick(b, 200*time.Millisecond, 3*time.Second)
-	err := b.compareDeployments(ctx, s, append(baselines, cacheVariant), nodes,
-		func(ctx context.Context, d *deployment, f report.Figures) error {
-			if err := forEachKey(ctx, callers, keys, d.put); err != nil {
-				return err
-			}
-			return errors.Join(d.measure(ctx, f, "put", d.put, callers, keys, window),
-				d.measure(ctx, f, "get", d.get, callers, keys, window))
-		})
-	for _, op := range []string{"get", "put"} {
-		checkRatio(s, s.AtMost, op+" p50 ms", relayVariant, 1.2)
-		checkRatio(s, s.AtLeast, op+"/s", jetStreamVariant, 2)
-		if callers > 1 {
-			checkRatio(s, s.AtLeast, op+"/s", redisTLSVariant, 1)
-		} else if r, ok := ratio(s, op+" p50 ms", cacheVariant, redisTLSVariant); ok {
-			s.Notes = append(s.Notes, fmt.Sprintf("The p50 of %s is %.2f times that of Redis with TLS.", op, r))
+func (b *bench) keyValueCache(ctx context.Context) {
+	const oneNode = " Felix and Redis log every write and sync once per second."
+	tcp := func(name string, callers int, text string, peers ...variant) {
+		s := b.cacheCalls(ctx, "tcp/"+name, 1, callers, text+oneNode, append(peers, cacheTCPVariant, redisVariant)...)
+		for i := 0; s != nil && i < len(peers); i++ {
+			s.Compare(cacheTCPVariant.name, peers[i].name, report.Higher("throughput", "op/s", 1))
 		}
 	}
-	return err
+	tcp("callers-1", 1, "", redisTLSVariant)
+	tcp("callers-50", 50, " Felix's client combines concurrent calls on one connection. go-redis uses a connection for "+
+		"each caller, or combines the calls when pipelined.", redisTLSVariant, pipelinedVariant)
+	tcp("pipelined", 800, " Both clients combine concurrent calls.", pipelinedVariant)
+	if s := b.cacheCalls(ctx, "quic/callers-1", 1, 1, oneNode, relayVariant, cacheVariant, redisTLSVariant); s != nil {
+		s.Compare("felix", relayVariant.name,
+			report.Lower("get p50", "get p50 ms", 1.2), report.Lower("put p50", "put p50 ms", 1.2))
+		s.Compare("felix", redisTLSVariant.name, report.Higher("throughput", "op/s", 0))
+	}
+	for _, callers := range []int{50, 800} {
+		s := b.cacheCalls(ctx, fmt.Sprintf("replicas-3/callers-%d", callers), clusterNodes, callers,
+			" Three replicas. Felix uses QUIC and syncs once per second.", jetStreamVariant, cacheVariant)
+		if s != nil {
+			s.Compare("felix", jetStreamVariant.name, report.Higher("throughput", "op/s", 2))
+		}
+	}
+	b.cacheWatchers(ctx)
+	b.largeCache(ctx)
 }
 
-func (b *bench) cacheWatchers(ctx context.Context) error {
+// cacheCalls runs a scenario in which each caller alternates between put and get. It returns nil if it is not selected.
+func (b *bench) cacheCalls(
+	ctx context.Context, name string, nodes, callers int, text string, all ...variant,
+) *report.Scenario {
+	const keys = 1000
+	s := b.newScenario("cache", name, fmt.Sprintf("A closed loop of alternating puts and gets over 1,000 keys with "+
+		"256 B values. Callers: %d.%s", callers, text),
+		"op/s", "get p50 ms", "get p99 ms", "put p50 ms", "put p99 ms", "server µs/op", report.ClientShare)
+	run := func(ctx context.Context, d *deployment, window time.Duration, f report.Figures) error {
+		var mu sync.Mutex
+		var put, get hist.Hist
+		putAndGet := func(ctx context.Context, key string) error {
+			start := time.Now()
+			putErr := d.put(ctx, key)
+			stored := time.Now()
+			getErr := d.get(ctx, key)
+			elapsed := time.Since(stored)
+			mu.Lock()
+			defer mu.Unlock()
+			put.Add(stored.Sub(start))
+			get.Add(elapsed)
+			return cmp.Or(putErr, getErr)
+		}
+		return d.meter(f, "op", func() (int64, error) {
+			h, err := closedLoop(ctx, callers, keys, putAndGet, during(window))
+			quantiles(f, "put ", new(load.QuantilesOf(&put)))
+			quantiles(f, "get ", new(load.QuantilesOf(&get)))
+			return 2 * h.Count(), err
+		})
+	}
+	// Without the fill, a JetStream follower could serve a get before it has the key.
+	fill := func(ctx context.Context, d *deployment) error { return forEachKey(ctx, callers, keys, d.put) }
+	b.compare(ctx, s, comparison{variants: all, cost: "server µs/op", setUp: b.deploymentTrials(nodes, fill, run)})
+	return s
+}
+
+func (b *bench) cacheWatchers(ctx context.Context) {
 	const connections, perConnection = 100, 10
 	s := b.newScenario("cache", "watchers",
 		"1,000 watchers of one key on 100 connections. Time from a put until the last watcher has it, one put at a time.",
 		"change p50 ms", "change p99 ms", "server µs/change")
 	if s == nil {
-		return nil
+		return
 	}
-	err := b.compareDeployments(ctx, s, []variant{relayVariant, cacheVariant}, 1,
-		func(ctx context.Context, d *deployment, f report.Figures) error {
-			seen := make(chan struct{}, connections*perConnection)
-			for range connections {
-				if err := d.watch(ctx, perConnection, func() { seen <- struct{}{} }); err != nil {
-					return err
+	seen := map[*deployment]chan struct{}{}
+	watch := func(ctx context.Context, d *deployment) (err error) {
+		changes := make(chan struct{}, connections*perConnection)
+		seen[d] = changes
+		for i := 0; i < connections && err == nil; i++ {
+			err = d.watch(ctx, perConnection, func() { changes <- struct{}{} })
+		}
+		return err
+	}
+	run := func(ctx context.Context, d *deployment, window time.Duration, f report.Figures) error {
+		change := func(ctx context.Context, key string) error {
+			err := d.put(ctx, key)
+			for i := 0; i < connections*perConnection && err == nil; i++ {
+				select {
+				case <-seen[d]:
+				case <-ctx.Done():
+					err = ctx.Err()
 				}
 			}
-			change := func(ctx context.Context, key string) error {
-				err := d.put(ctx, key)
-				for i := 0; i < cap(seen) && err == nil; i++ {
-					select {
-					case <-seen:
-					case <-ctx.Done():
-						err = ctx.Err()
-					}
-				}
-				return err
-			}
-			return errors.Join(change(ctx, cacheKey(0)), // warm-up
-				d.measure(ctx, f, "change", change, 1, 1, pick(b, time.Second, 3*time.Second)))
+			return err
+		}
+		return d.meter(f, "change", func() (int64, error) {
+			h, err := closedLoop(ctx, 1, 1, change, during(window))
+			quantiles(f, "change ", new(load.QuantilesOf(h)))
+			return h.Count(), err
 		})
-	checkRatio(s, s.AtMost, "change p99 ms", relayVariant, 1.5)
-	return err
-}
-
-// checkRatio passes Felix's ratio to a baseline to check, if both were measured.
-func checkRatio[T any](
-	s *report.Scenario, check func(string, float64, float64) T, column string, baseline variant, limit float64,
-) {
-	if r, ok := ratio(s, column, cacheVariant, baseline); ok {
-		check(column+" relative to "+baseline.name, r, limit)
 	}
-}
-
-// measure runs op for the given time, and adds its rate, cost and latency to f.
-func (d *deployment) measure(
-	ctx context.Context, f report.Figures, name string, op operation, callers, keys int, window time.Duration,
-) error {
-	return d.meter(f, name, func() (int64, error) {
-		h, err := closedLoop(ctx, callers, keys, op, during(window))
-		f[name+" p50 ms"], f[name+" p99 ms"] = 1e3*h.Quantile(0.5).Seconds(), 1e3*h.Quantile(0.99).Seconds()
-		return h.Count(), err
+	b.compare(ctx, s, comparison{
+		variants: []variant{relayVariant, cacheVariant}, cost: "server µs/change", setUp: b.deploymentTrials(1, watch, run),
 	})
+	s.Compare("felix", relayVariant.name, report.Lower("p99", "change p99 ms", 1.5))
 }
 
 // cacheKey returns a key of 12 bytes.

@@ -19,16 +19,27 @@ import (
 func (b *bench) largeCacheKeys() int { return pick(b, 20_000, 1_000_000) }
 
 // largeCache measures the memory, compaction and recovery of one large shard.
-func (b *bench) largeCache(ctx context.Context) error {
-	run := func(name string, nodes int, limits map[string]float64, trial deploymentTrial) error {
+func (b *bench) largeCache(ctx context.Context) {
+	type measureFunc func(context.Context, *deployment, report.Figures) error
+	run := func(name string, nodes int, limits map[string]float64, measure measureFunc) {
 		s := b.newScenario("cache", name, fmt.Sprintf("%d keys of 12 B in one shard, in scattered order. "+
 			"Values have 256 B, except for the index size. Recovery is the time from SIGKILL until a get succeeds.",
 			b.largeCacheKeys()),
 			slices.Sorted(maps.Keys(limits))...)
 		if s == nil {
-			return nil
+			return
 		}
-		err := b.compareDeployments(ctx, s, []variant{cacheVariant}, nodes, trial)
+		setUp := b.coldTrials(func(ctx context.Context, v variant) (report.Figures, error) {
+			ctx, cancel := context.WithTimeout(ctx, loadTimeout)
+			defer cancel()
+			d, err := b.deploy(ctx, v, nodes)
+			if err != nil {
+				return nil, err
+			}
+			f := report.Figures{}
+			return f, measure(ctx, d, f)
+		})
+		b.compare(ctx, s, comparison{variants: []variant{cacheVariant}, setUp: setUp, maxTrials: 2})
 		for _, c := range s.Columns {
 			if s.Has(cacheVariant.name, c) {
 				s.AtMost(c, s.Median(cacheVariant.name, c), limits[c])
@@ -36,13 +47,10 @@ func (b *bench) largeCache(ctx context.Context) error {
 				s.Notes = append(s.Notes, "Not measured: "+c+".")
 			}
 		}
-		return err
 	}
-	return errors.Join(
-		run("large/index", 1, map[string]float64{"index B/key": 100}, b.measureIndex),
-		run("large/restart", 1, map[string]float64{"restart s": 3, compactionColumn: 2}, b.restartCache),
-		run("large/failover", clusterNodes, map[string]float64{"failover s": 2}, b.failOverCache),
-	)
+	run("large/index", 1, map[string]float64{"index B/key": 100}, b.measureIndex)
+	run("large/restart", 1, map[string]float64{"restart s": 3, compactionColumn: 2}, b.restartCache)
+	run("large/failover", clusterNodes, map[string]float64{"failover s": 2}, b.failOverCache)
 }
 
 const compactionColumn = "put p99 ratio during compaction"
@@ -65,18 +73,21 @@ func (b *bench) afterRestart(ctx context.Context, d *deployment, intervalSeconds
 	if err := d.felix.Kill(); err != nil {
 		return err
 	}
-	env := append(slices.Clone(cacheVariant.env), "FELIX_DURABLE_RETENTION_INTERVAL_SECONDS="+intervalSeconds)
-	cfg := server.Config{Kind: server.Felix, DataDir: d.felix.DataDir, Args: cacheVariant.args, Env: env}
-	return b.withServer(ctx, cfg, func(srv *server.Server) error {
-		d.felix = *srv
-		if err := d.connectFelix(ctx); err != nil {
-			return err
-		}
-		if err := d.awaitKey(ctx, 0); err != nil {
-			return err
-		}
-		return f()
-	})
+	cfg := d.variant.Config
+	cfg.DataDir = d.felix.DataDir
+	cfg.Env = append(slices.Clone(cfg.Env), "FELIX_DURABLE_RETENTION_INTERVAL_SECONDS="+intervalSeconds)
+	srv, err := b.startNative(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	d.felix = *srv
+	if err := d.connectFelix(ctx); err != nil {
+		return err
+	}
+	if err := d.awaitKey(ctx, 0); err != nil {
+		return err
+	}
+	return f()
 }
 
 // measureIndex stores empty values, and restarts the server to empty its write buffers.

@@ -1,13 +1,16 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -37,73 +40,87 @@ type cluster struct {
 	pausedAddr string  // Kafka address of the paused node, if any
 }
 
-// clusters holds the clusters under comparison.
-type clusters map[server.Kind]*cluster
+// clusters holds the clusters under comparison, and starts each on first use.
+type clusters struct {
+	nodes    int
+	variants []variant
+	running  map[string]*cluster // by variant name
+}
 
 // replicatedCluster compares three Felix nodes with three Kafka brokers. The scenarios that restart nodes run last,
 // because a restarted JVM is no longer warm.
-func (b *bench) replicatedCluster(ctx context.Context) error {
-	return b.withClusters(ctx, clusterNodes, func(all clusters) error {
-		return errors.Join(b.replicatedThroughput(ctx, all), b.pausedFollower(ctx, all), b.replicatedLatency(ctx, all),
-			b.failover(ctx, all))
-	})
+func (b *bench) replicatedCluster(ctx context.Context) {
+	all := b.newClusters(clusterNodes, kafkaVariant, felixVariant)
+	b.replicatedThroughput(ctx, all)
+	b.pausedFollower(ctx, all)
+	b.replicatedLatency(ctx, all)
+	b.failover(ctx, all)
 }
 
-// withClusters calls f with a temporary cluster of each selected kind.
-func (b *bench) withClusters(ctx context.Context, nodes int, f func(clusters) error) (err error) {
-	all := clusters{}
-	defer func() {
-		for _, c := range all {
+// newClusters returns clusters that last until the end of the current scope.
+func (b *bench) newClusters(nodes int, variants ...variant) clusters {
+	all := clusters{nodes, variants, map[string]*cluster{}}
+	b.cleanup(func() (err error) {
+		for _, c := range all.running {
 			err = errors.Join(err, c.stop())
 		}
-	}()
-	for _, k := range []server.Kind{server.Kafka, server.Felix} {
-		if b.has(k) {
-			c, err := b.startCluster(ctx, k, nodes)
+		clear(b.warmUps)
+		return err
+	})
+	return all
+}
+
+// clusterComparison returns a comparison that passes each cluster to setUp. Variants whose names differ only after a
+// comma share a cluster. All trials must leave all nodes running.
+func (b *bench) clusterComparison(all clusters, cost string, setUp clusterSetUp) comparison {
+	return comparison{variants: all.variants, cost: cost, setUp: func(ctx context.Context, v variant) (trial, error) {
+		name, _, _ := strings.Cut(v.name, ",")
+		if all.running[name] == nil {
+			c, err := b.startCluster(ctx, v, all.nodes)
 			if err != nil {
-				return err
+				return nil, err
 			}
-			all[k] = c
+			all.running[name] = c
 		}
+		return setUp(ctx, v, all.running[name])
+	}}
+}
+
+// clusterSetUp is a setUpFunc for a running cluster.
+type clusterSetUp func(context.Context, variant, *cluster) (trial, error)
+
+// clusterTrials returns a clusterSetUp for trials that need no preparation.
+func clusterTrials(run func(context.Context, *cluster, time.Duration) (report.Figures, error)) clusterSetUp {
+	return func(_ context.Context, _ variant, c *cluster) (trial, error) {
+		return func(ctx context.Context, window time.Duration) (report.Figures, error) { return run(ctx, c, window) }, nil
 	}
-	return f(all)
 }
 
-// compareClusters runs the trials of s, alternating between the clusters.
-func (b *bench) compareClusters(
-	ctx context.Context, s *report.Scenario, all clusters, trial clusterTrial,
-) error {
-	s.Warm = !b.quick && b.only == "" // later scenarios rely on the warm-up of the first
-	return b.interleave(ctx, s, []server.Kind{server.Kafka, server.Felix},
-		func(ctx context.Context, k server.Kind) (report.Figures, error) { return trial(ctx, all[k]) })
+// clusterProperties returns the settings of the brokers in a Kafka cluster.
+func clusterProperties() map[string]string {
+	properties := server.KafkaTuning()
+	maps.Copy(properties, map[string]string{
+		"replica.socket.receive.buffer.bytes": "-1", "replica.fetch.max.bytes": "4194304",
+		// Restore the preferred leaders between trials.
+		"leader.imbalance.check.interval.seconds": "3",
+		// By default, a transaction that closely follows another waits for 20 ms.
+		"add.partitions.to.txn.retry.backoff.ms": "1",
+	})
+	return properties
 }
 
-// clusterTrial runs one trial and leaves all nodes running.
-type clusterTrial func(context.Context, *cluster) (report.Figures, error)
-
-// ratioToKafka returns Felix's median of a column divided by Kafka's, and whether both were measured.
-func ratioToKafka(s *report.Scenario, column string) (float64, bool) {
-	kafka, felix := string(server.Kafka), string(server.Felix)
-	return s.Median(felix, column) / s.Median(kafka, column), s.Has(felix, column) && s.Has(kafka, column)
-}
-
-func (b *bench) startCluster(ctx context.Context, k server.Kind, nodes int) (*cluster, error) {
-	dir, err := b.dir(k)
+func (b *bench) startCluster(ctx context.Context, v variant, nodes int) (*cluster, error) {
+	dir, err := b.dir(v.Kind)
+	if err == nil && v.Kind == server.Kafka {
+		err = b.in.FetchKafka(ctx)
+	}
 	if err != nil {
 		return nil, err
 	}
-	h, err := harness.StartCluster(ctx, harness.Kind(k), harness.ClusterOptions{
-		Dir: dir, Nodes: nodes, NewSession: true, FelixBinary: b.in.FelixBinary, KafkaPeerTLS: true,
-		KafkaProperties: map[string]string{
-			// Free the disk space of a trial's topic promptly, let the kernel size the socket buffers, and restore
-			// the preferred leaders between trials.
-			"log.segment.delete.delay.ms": "100", "log.initial.task.delay.ms": "100",
-			"socket.send.buffer.bytes": "-1", "socket.receive.buffer.bytes": "-1",
-			"replica.socket.receive.buffer.bytes": "-1", "replica.fetch.max.bytes": "4194304",
-			"leader.imbalance.check.interval.seconds": "3",
-			// By default, a transaction that closely follows another waits for 20 ms.
-			"add.partitions.to.txn.retry.backoff.ms": "1",
-		},
+	h, err := harness.StartCluster(ctx, harness.Kind(v.Kind), harness.ClusterOptions{
+		Dir: dir, Nodes: nodes, NewSession: true, KafkaPeerTLS: true, KafkaProperties: clusterProperties(),
+		FelixBinary: cmp.Or(v.Binary, b.in.FelixBinary),
+		FelixEnv:    append([]string{"FELIX_DURABLE_FSYNC_MODE=" + cmp.Or(v.Fsync, "periodic")}, v.Env...),
 	})
 	if err != nil {
 		return nil, err
@@ -172,7 +189,7 @@ func (c *cluster) awaitInSync(ctx context.Context, topic string, n int) error {
 func (c *cluster) createTopic(ctx context.Context, partitions, leaders int) (string, error) {
 	c.topics++
 	factor := min(clusterNodes, len(c.Nodes))
-	t := kmsg.CreateTopicsRequestTopic{Topic: topic + strconv.Itoa(c.topics), NumPartitions: -1, ReplicationFactor: -1}
+	t := kmsg.CreateTopicsRequestTopic{Topic: "bench" + strconv.Itoa(c.topics), NumPartitions: -1, ReplicationFactor: -1}
 	for p := range partitions {
 		replicas := slices.Concat(c.brokerIDs[p%leaders:factor], c.brokerIDs[:p%leaders])
 		t.ReplicaAssignment = append(t.ReplicaAssignment,

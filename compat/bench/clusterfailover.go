@@ -6,14 +6,12 @@ import (
 	"errors"
 	"os/exec"
 	"runtime"
-	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/compat/bench/internal/report"
-	"github.com/felixlog/felix/compat/bench/internal/server"
 	"github.com/felixlog/felix/compat/harness"
 )
 
@@ -80,54 +78,42 @@ var disruptions = []disruption{
 }
 
 // failover measures each disruption. Successive trials disrupt successive nodes.
-func (b *bench) failover(ctx context.Context, all clusters) error {
-	createTopic := sync.OnceValues(func() (names map[*cluster]string, err error) {
-		names = map[*cluster]string{}
-		for _, c := range all {
-			if names[c], err = c.createNonEmptyTopic(ctx, failoverPartitions); err != nil {
-				return nil, err
-			}
-		}
-		return names, nil
-	})
-	var errs []error
+func (b *bench) failover(ctx context.Context, all clusters) {
+	topics := map[*cluster]string{}
 	for _, d := range disruptions {
 		s := b.newScenario("cluster", "failover/"+d.name,
 			d.workload+" 1,000 partitions, 3 replicas, franz-go with a 100 ms retry backoff.", stallColumn)
 		if s == nil {
 			continue
 		}
-		topics, err := createTopic()
-		if err != nil {
-			return err
-		}
-		errs = append(errs, b.compareClusters(ctx, s, all, func(ctx context.Context, c *cluster) (report.Figures, error) {
-			if c.Kind == harness.Kafka && d.name != killedLeader {
-				return report.Figures{}, nil
+		c := b.clusterComparison(all, "", func(ctx context.Context, v variant, c *cluster) (_ trial, err error) {
+			if topics[c] == "" {
+				topics[c], err = c.createNonEmptyTopic(ctx, failoverPartitions)
 			}
-			n := c.Nodes[len(s.Trials[string(c.Kind)])%clusterNodes]
-			stall, err := d.run(ctx, c, n, topics[c])
-			return report.Figures{stallColumn: float64(stall.Milliseconds())},
-				errors.Join(err, c.awaitInSync(ctx, topics[c], clusterNodes))
-		}))
+			return func(ctx context.Context, _ time.Duration) (report.Figures, error) {
+				stall, err := d.run(ctx, c, c.Nodes[len(s.Trials[v.name])%clusterNodes], topics[c])
+				return report.Figures{stallColumn: float64(stall.Milliseconds())},
+					errors.Join(err, c.awaitInSync(ctx, topics[c], clusterNodes))
+			}, err
+		})
+		c.reuseWarmUp = true
+		if d.name != killedLeader {
+			c.variants = []variant{felixVariant}
+		}
+		b.compare(ctx, s, c)
 		d.checkTargets(s)
 	}
-	return errors.Join(errs...)
 }
 
 func (d disruption) checkTargets(s *report.Scenario) {
-	felix := string(server.Felix)
-	if !s.Has(felix, stallColumn) {
+	if !s.Has("felix", stallColumn) {
 		return
 	}
-	_, worst := s.Spread(felix, stallColumn)
+	_, worst := s.Spread("felix", stallColumn)
 	s.AtMost("worst stall ms", worst, float64(d.maxStall.Milliseconds()))
-	if d.name != killedLeader {
-		return
-	}
-	s.AtMost("median stall ms", s.Median(felix, stallColumn), 1000)
-	if r, ok := ratioToKafka(s, stallColumn); ok {
-		s.AtMost("stall relative to Kafka", r, 0.2)
+	if d.name == killedLeader {
+		s.AtMost("median stall ms", s.Median("felix", stallColumn), 1000)
+		s.Compare("felix", "kafka", report.Lower("write stall", stallColumn, 0.2))
 	}
 }
 
@@ -154,10 +140,10 @@ func restartLeader(ctx context.Context, c *cluster, n *harness.Node, topic strin
 }
 
 // saturatedCluster counts the leader elections of a healthy Felix cluster while producers and busy loops use all CPUs.
-func (b *bench) saturatedCluster(ctx context.Context) error {
+func (b *bench) saturatedCluster(ctx context.Context) {
 	s := b.newScenario("cluster-saturated", "elections",
 		"1,000 partitions, 3 replicas, the throughput workload and two busy loops per CPU.", "elections", "seconds")
-	err := b.measureFelixCluster(ctx, s, func(ctx context.Context, c *cluster) (report.Figures, error) {
+	b.measureFelixCluster(ctx, s, func(ctx context.Context, c *cluster) (report.Figures, error) {
 		watched, err := c.createNonEmptyTopic(ctx, failoverPartitions)
 		start := time.Now()
 		running, stop := context.WithTimeout(ctx, time.Duration(b.seconds*float64(time.Second)))
@@ -179,8 +165,7 @@ func (b *bench) saturatedCluster(ctx context.Context) error {
 			return true
 		}))
 	})
-	if s != nil && s.Has(string(server.Felix), "elections") {
-		s.AtMost("leader elections", s.Median(string(server.Felix), "elections"), 0)
+	if s != nil && s.Has("felix", "elections") {
+		s.AtMost("leader elections", s.Median("felix", "elections"), 0)
 	}
-	return err
 }

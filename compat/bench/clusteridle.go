@@ -13,28 +13,21 @@ import (
 )
 
 // measureFelixCluster runs one trial of s on a new Felix cluster. It does nothing if s is nil.
-func (b *bench) measureFelixCluster(ctx context.Context, s *report.Scenario, trial clusterTrial) error {
-	if s == nil || !b.has(server.Felix) {
-		return nil
-	}
-	c, err := b.startCluster(ctx, server.Felix, clusterNodes)
-	if err != nil {
-		return err
-	}
-	f, err := trial(ctx, c)
-	if err == nil {
-		s.Add(string(server.Felix), f)
-		b.logf("%s %s %s", s.Benchmark, s.Name, formatFigures(s.Columns, f))
-	}
-	return errors.Join(err, c.stop())
+func (b *bench) measureFelixCluster(
+	ctx context.Context, s *report.Scenario, run func(context.Context, *cluster) (report.Figures, error),
+) {
+	c := b.clusterComparison(b.newClusters(clusterNodes, felixVariant), "",
+		clusterTrials(func(ctx context.Context, c *cluster, _ time.Duration) (report.Figures, error) { return run(ctx, c) }))
+	c.maxTrials = 1
+	b.compare(ctx, s, c)
 }
 
 // idleCluster measures the cost of replicated shards that receive no requests.
-func (b *bench) idleCluster(ctx context.Context) error {
+func (b *bench) idleCluster(ctx context.Context) {
 	s := b.newScenario("cluster-idle", "10000-shards",
 		"10,000 shards with 3 replicas and one record each. CPU and memory are those of the most expensive node.",
 		"core %", "RSS MiB", "traffic KB/s", "traffic without shards KB/s")
-	err := b.measureFelixCluster(ctx, s, func(ctx context.Context, c *cluster) (report.Figures, error) {
+	b.measureFelixCluster(ctx, s, func(ctx context.Context, c *cluster) (report.Figures, error) {
 		empty, err := c.measureIdle(ctx, 3*time.Second)
 		for i := 0; i < 10 && err == nil; i++ {
 			_, err = c.createNonEmptyTopic(ctx, 1000)
@@ -50,9 +43,8 @@ func (b *bench) idleCluster(ctx context.Context) error {
 		s.AtMost("core %", s.Median(felix, "core %"), 5)
 		s.AtMost("RSS MiB", s.Median(felix, "RSS MiB"), 200)
 		s.AtMost("traffic relative to an empty cluster",
-			s.Median(felix, "traffic KB/s")/s.Median(felix, "traffic without shards KB/s"), 1.1).Quiet = true
+			s.Median(felix, "traffic KB/s")/s.Median(felix, "traffic without shards KB/s"), 1.1)
 	}
-	return err
 }
 
 // measureIdle waits for d to let background work finish, and then measures the cluster for d.

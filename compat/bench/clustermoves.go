@@ -13,44 +13,58 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/compat/bench/internal/hist"
+	"github.com/felixlog/felix/compat/bench/internal/load"
 	"github.com/felixlog/felix/compat/bench/internal/report"
-	"github.com/felixlog/felix/compat/bench/internal/server"
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// drainWarmUp is the least time for which Kafka repeats the drain before it is measured.
-const drainWarmUp = time.Minute
-
 // shardMoves measures planned moves on clusters that have one more node than a shard has replicas.
-func (b *bench) shardMoves(ctx context.Context) error {
-	return b.withClusters(ctx, clusterNodes+1, func(all clusters) error {
-		if c := all[server.Felix]; c != nil {
-			// Rebalancing would move shards to the spare node.
-			err := errors.Join(c.CallAPI(ctx, http.MethodPost, "/v1/placement/pause", nil, nil),
-				b.cutOver(ctx, c, "plain", client.AtMostOnce), b.cutOver(ctx, c, "idempotent", client.Idempotent))
-			if err != nil {
-				return err
-			}
-		}
-		return b.drainNode(ctx, all)
-	})
+func (b *bench) shardMoves(ctx context.Context) {
+	all := b.newClusters(clusterNodes+1, kafkaVariant, felixVariant)
+	b.cutOver(ctx, all, "plain", client.AtMostOnce)
+	b.cutOver(ctx, all, "idempotent", client.Idempotent)
+	b.drainNode(ctx, all)
 }
 
 // cutOver measures how long a move stalls a native publisher. An AtMostOnce publisher never retries, so it reports
 // every rejection.
-func (b *bench) cutOver(ctx context.Context, c *cluster, name string, guarantee client.Guarantee) error {
-	moves, felix := pick(b, 10, 100), string(server.Felix)
+func (b *bench) cutOver(ctx context.Context, all clusters, name string, guarantee client.Guarantee) {
+	moves := pick(b, 10, 100)
 	s := b.newScenario("cluster-moves", "cut-over/"+name, fmt.Sprintf("Slowest publish during each of %d moves of a "+
 		"Quorum shard with 3 replicas. Go client, one record at a time, up to 1,000/s.", moves),
 		"p50 ms", "p99 ms", "max ms", "rejected")
 	if s == nil {
+		return
+	}
+	run := func(ctx context.Context, c *cluster, _ time.Duration) (report.Figures, error) {
+		return c.moveUnderLoad(ctx, moves, guarantee)
+	}
+	c := b.clusterComparison(all, "", clusterTrials(run))
+	c.variants, c.maxTrials = []variant{felixVariant}, 1
+	b.compare(ctx, s, c)
+	if s.Has("felix", "p99 ms") {
+		s.AtMost("p99 stall ms", s.Median("felix", "p99 ms"), 50)
+		s.AtMost("rejected publishes", s.Median("felix", "rejected"), 0)
+	}
+}
+
+// pausePlacement keeps a Felix cluster from moving shards to its spare node.
+func (c *cluster) pausePlacement(ctx context.Context) error {
+	if c.Kind != harness.Felix {
 		return nil
+	}
+	return c.CallAPI(ctx, http.MethodPost, "/v1/placement/pause", nil, nil)
+}
+
+func (c *cluster) moveUnderLoad(ctx context.Context, moves int, guarantee client.Guarantee) (report.Figures, error) {
+	if err := c.pausePlacement(ctx); err != nil {
+		return nil, err
 	}
 	cl, err := client.Connect(ctx, client.Config{
 		Addrs: c.Addrs("native"), CAFile: c.DevFile("ca.pem"), Token: client.TokenFile(c.DevFile("token")),
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	var m stallMeter
 	err = c.withTopic(ctx, 1, 1, func(topic string) error {
@@ -63,18 +77,9 @@ func (b *bench) cutOver(ctx context.Context, c *cluster, name string, guarantee 
 		}
 		return err
 	})
-	if err := errors.Join(err, cl.Close()); err != nil {
-		return err
-	}
-	f := report.Figures{
-		"p50 ms": m.stalls.Quantile(0.5).Seconds() * 1e3, "p99 ms": m.stalls.Quantile(0.99).Seconds() * 1e3,
-		"max ms": m.stalls.Max().Seconds() * 1e3, "rejected": float64(m.rejected),
-	}
-	s.Add(felix, f)
-	b.logf("%s %s %s", s.Benchmark, s.Name, formatFigures(s.Columns, f))
-	s.AtMost("p99 stall ms", f["p99 ms"], 50)
-	s.AtMost("rejected publishes", f["rejected"], 0)
-	return nil
+	f := report.Figures{"rejected": float64(m.rejected)}
+	quantiles(f, "", new(load.QuantilesOf(&m.stalls)))
+	return f, errors.Join(err, cl.Close())
 }
 
 // stallMeter records the slowest publish of each move.
@@ -99,38 +104,24 @@ func (m *stallMeter) publishDuring(ctx context.Context, p *client.Publisher, mov
 }
 
 // drainNode compares a Felix drain with the equivalent Kafka reassignment.
-func (b *bench) drainNode(ctx context.Context, all clusters) error {
+func (b *bench) drainNode(ctx context.Context, all clusters) {
 	partitions, size := pick(b, 50, 1000), pick[int64](b, 20<<20, 2<<30)
 	s := b.newScenario("cluster-moves", "drain", fmt.Sprintf("Time to move a node's %d MiB in %d partitions to an "+
 		"empty node, with 3 replicas, no throttle and a 1,000 records/s producer.", size>>20, partitions),
 		"seconds", stallColumn)
 	if s == nil {
-		return nil
+		return
 	}
-	drainers := map[server.Kind]*drainer{}
-	for k, c := range all {
+	b.compare(ctx, s, b.clusterComparison(all, "seconds", func(ctx context.Context, _ variant, c *cluster) (trial, error) {
+		pauseErr := c.pausePlacement(ctx)
 		topic, err := c.createNonEmptyTopic(ctx, partitions)
-		if err != nil {
-			return err
+		if err := errors.Join(pauseErr, err); err != nil {
+			return nil, err
 		}
-		drainers[k] = &drainer{c: c, load: pacedProducer{topic: topic, partitions: partitions, recordsPerTick: 10}}
-		if err := drainers[k].fill(ctx, size); err != nil {
-			return err
-		}
-	}
-	for start := time.Now(); !b.quick && b.has(server.Kafka) && time.Since(start) < drainWarmUp; s.Warm = true {
-		f, err := drainers[server.Kafka].trial(ctx)
-		if err != nil {
-			return err
-		}
-		b.logf("warming up kafka: %s", formatFigures(s.Columns, f))
-	}
-	err := b.interleave(ctx, s, []server.Kind{server.Kafka, server.Felix},
-		func(ctx context.Context, k server.Kind) (report.Figures, error) { return drainers[k].trial(ctx) })
-	if r, ok := ratioToKafka(s, "seconds"); ok {
-		s.AtMost("time relative to Kafka", r, 0.5)
-	}
-	return err
+		d := &drainer{c: c, load: pacedProducer{topic: topic, partitions: partitions, recordsPerTick: 10}}
+		return d.trial, d.fill(ctx, size)
+	}))
+	s.Compare("felix", "kafka", report.Lower("time", "seconds", 0.5))
 }
 
 // drainer moves a topic's replicas back and forth between the last two nodes of a cluster.
@@ -154,7 +145,7 @@ func (d *drainer) fill(ctx context.Context, size int64) error {
 	})
 }
 
-func (d *drainer) trial(ctx context.Context) (report.Figures, error) {
+func (d *drainer) trial(ctx context.Context, _ time.Duration) (report.Figures, error) {
 	c, f := d.c, report.Figures{}
 	from, to := clusterNodes-1+d.trials%2, clusterNodes-d.trials%2
 	d.trials++
@@ -182,7 +173,7 @@ func (d *drainer) trial(ctx context.Context) (report.Figures, error) {
 // drain makes the node at index to, which the previous trial drained, the only possible destination.
 func (d *drainer) drain(ctx context.Context, from, to int) error {
 	c := d.c
-	return errors.Join(c.CallAPI(ctx, http.MethodPost, "/v1/placement/pause", nil, nil),
+	return errors.Join(c.pausePlacement(ctx),
 		c.CallAPI(ctx, http.MethodPatch, "/v1/nodes/"+c.Nodes[to].ID, map[string]string{"lifecycle": "live"}, nil),
 		c.CallAPI(ctx, http.MethodPost, "/v1/nodes/"+c.Nodes[from].ID+"/drain", nil, nil),
 		c.CallAPI(ctx, http.MethodPost, "/v1/placement/resume", nil, nil))

@@ -3,15 +3,11 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
-	"maps"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/felixlog/felix/compat/bench/internal/load"
 	"github.com/felixlog/felix/compat/bench/internal/report"
-	"github.com/felixlog/felix/compat/bench/internal/server"
 	"github.com/felixlog/felix/compat/harness"
 )
 
@@ -25,121 +21,72 @@ func replicatedSpec(topic string, n int64) load.Spec {
 	}
 }
 
-// warmUp repeats a trial on each cluster until the server's CPU time per record varies by less than 10% over three
-// trials. Kafka runs for at least minKafka. warmUp notes the outcome in s.
-func (b *bench) warmUp(
-	ctx context.Context, s *report.Scenario, all clusters, minKafka time.Duration, trial clusterTrial,
-) error {
-	if b.quick {
-		return nil
-	}
-	for _, k := range slices.Sorted(maps.Keys(all)) {
-		var least time.Duration
-		if k == server.Kafka {
-			least = minKafka
-		}
-		start, spread := time.Now(), math.Inf(1)
-		var costs []float64
-		for time.Since(start) < least || spread > 0.1 && time.Since(start) < least+time.Minute {
-			f, err := trial(ctx, all[k])
-			if err != nil {
-				return fmt.Errorf("warm up %s: %w", k, err)
-			}
-			b.logf("warming up %s: %s", k, formatFigures(s.Columns, f))
-			if costs = append(costs, f["core-s/Mrec"]); len(costs) >= 3 {
-				last := costs[len(costs)-3:]
-				spread = slices.Max(last)/slices.Min(last) - 1
-			}
-		}
-		s.Notes = append(s.Notes, fmt.Sprintf(
-			"Warm-up of %s: %.0f s; CPU time per record varied by %.0f%% over the last three windows.",
-			k, time.Since(start).Seconds(), 100*spread,
-		))
-	}
-	return nil
-}
+// unequalSyncText states the durability of the cluster benchmark.
+const unequalSyncText = " Felix syncs every 250 ms, its default, and Kafka does not sync."
 
-func (b *bench) replicatedThroughput(ctx context.Context, all clusters) error {
+func (b *bench) replicatedThroughput(ctx context.Context, all clusters) {
 	s := b.newScenario("cluster", "throughput",
 		"franz-go, idempotent acks=all, 3 replicas, 6 partitions, 1 KiB records in 256 KiB batches. "+
-			"CPU time is the sum of all nodes.", throughputColumns...)
+			"CPU time is the sum of all nodes."+unequalSyncText, throughputColumns...)
 	if s == nil {
-		return nil
+		return
 	}
-	trial := b.loadTrial(replicatedSpec("", pick[int64](b, 500e6, 1000e6)))
-	if err := b.warmUp(ctx, s, all, 3*time.Minute, trial); err != nil {
-		return err
-	}
-	err := b.compareClusters(ctx, s, all, trial)
-	if r, ok := ratioToKafka(s, "MB/s"); ok {
-		s.AtLeast("rate relative to Kafka", r, 2)
-	}
-	if r, ok := ratioToKafka(s, "core-s/GB"); ok {
-		s.AtMost("server core-s/GB relative to Kafka", r, 0.5)
-	}
-	return err
+	c := b.clusterComparison(all, "core-s/GB", b.loadTrials(replicatedSpec("", math.MaxInt64), throughput))
+	c.jvmWarmUp = 3 * time.Minute
+	b.compare(ctx, s, c)
+	s.Compare("felix", "kafka", throughputTargets(2, 0.5)...)
 }
 
-func (b *bench) replicatedLatency(ctx context.Context, all clusters) error {
+func (b *bench) replicatedLatency(ctx context.Context, all clusters) {
 	s := b.newScenario("cluster", "latency",
-		"franz-go, idempotent acks=all, 3 replicas, 6 partitions, 1 KiB records at 1,000/s, open loop, linger 0.",
-		latencyColumns...)
+		"franz-go, idempotent acks=all, 3 replicas, 6 partitions, 1 KiB records at 1,000/s, open loop, linger 0."+
+			unequalSyncText, latencyColumns...)
 	if s == nil {
-		return nil
+		return
 	}
-	trial := b.loadTrial(load.Spec{
+	c := b.clusterComparison(all, "core-s/Mrec", b.loadTrials(load.Spec{
 		Kind: load.Latency, Partitions: replicatedPartitions, RecordBytes: 1024, Acks: -1, Idempotent: true,
-		Producers: 1, Consumers: 1, Spread: "each", Rate: 1000, WarmSeconds: 1, Seconds: pick(b, 3.0, 10.0),
-	})
-	if err := b.warmUp(ctx, s, all, 90*time.Second, trial); err != nil {
-		return err
-	}
-	err := b.compareClusters(ctx, s, all, trial)
-	if r, ok := ratioToKafka(s, "e2e p99 ms"); ok {
-		s.AtMost("p99 relative to Kafka", r, 1.0/3)
-	}
-	return err
+		Producers: 1, Consumers: 1, Spread: "each", Rate: 1000,
+	}, loadFigures))
+	c.family, c.jvmWarmUp = s.ID(), 90*time.Second
+	b.compare(ctx, s, c)
+	s.Compare("felix", "kafka", report.Lower("p99", "e2e p99 ms", 1.0/3))
 }
 
-// loadTrial returns a trial that runs spec on a new topic.
-func (b *bench) loadTrial(spec load.Spec) clusterTrial {
-	return func(ctx context.Context, c *cluster) (f report.Figures, err error) {
+// loadTrials returns a clusterSetUp whose trials each run spec on a new topic.
+func (b *bench) loadTrials(spec load.Spec, figures func(*load.Result) report.Figures) clusterSetUp {
+	return clusterTrials(func(ctx context.Context, c *cluster, window time.Duration) (f report.Figures, err error) {
 		err = c.withTopic(ctx, spec.Partitions, min(clusterNodes, len(c.Nodes)), func(topic string) error {
 			spec.Topic = topic
-			res, err := b.loadCluster(ctx, c, spec)
-			if err != nil {
-				return err
+			res, err := b.loadCluster(ctx, c, timed(spec, window))
+			if err == nil {
+				f = figures(res)
 			}
-			f = throughput(res)
-			quantiles(f, "e2e ", res.EndToEnd)
-			quantiles(f, "ack ", res.Ack)
-			return nil
+			return err
 		})
 		return f, err
-	}
+	})
 }
 
-func (b *bench) pausedFollower(ctx context.Context, all clusters) error {
+func (b *bench) pausedFollower(ctx context.Context, all clusters) {
 	s := b.newScenario("cluster", "paused-follower",
 		"The throughput workload writes 2 GiB while a follower is paused and out of sync. "+
 			"The follower then catches up beside a 20 MB/s producer.", "catch-up MB/s", "healthy MB/s", "degraded MB/s")
 	if s == nil {
-		return nil
+		return
 	}
-	err := b.compareClusters(ctx, s, all, func(ctx context.Context, c *cluster) (report.Figures, error) {
+	run := func(ctx context.Context, c *cluster, _ time.Duration) (report.Figures, error) {
 		f := report.Figures{}
 		return f, c.withTopic(ctx, replicatedPartitions, clusterNodes-1, func(topic string) error {
 			return b.pausedFollowerTrial(ctx, c, topic, f)
 		})
-	})
-	if felix := string(server.Felix); s.Has(felix, "healthy MB/s") {
-		s.AtLeast("degraded rate relative to healthy",
-			s.Median(felix, "degraded MB/s")/s.Median(felix, "healthy MB/s"), 0.9)
 	}
-	if r, ok := ratioToKafka(s, "catch-up MB/s"); ok {
-		s.AtLeast("catch-up rate relative to Kafka", r, 1)
-	}
-	return err
+	c := b.clusterComparison(all, "healthy MB/s", clusterTrials(run))
+	c.reuseWarmUp = true
+	b.compare(ctx, s, c)
+	s.AtLeast("degraded rate relative to healthy",
+		s.Median("felix", "degraded MB/s")/s.Median("felix", "healthy MB/s"), 0.9)
+	s.Compare("felix", "kafka", report.Higher("catch-up rate", "catch-up MB/s", 1))
 }
 
 // pausedFollowerTrial adds its results to f. The last node must lead no partition of topic.

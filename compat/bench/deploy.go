@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 
 // deployment is a running server or cluster with a connected client. Operations that it does not support are nil.
 type deployment struct {
+	variant  variant
 	pids     []int
 	get, put operation
 	putEmpty operation
@@ -31,52 +33,58 @@ type deployment struct {
 // operation reads or writes the value of one key.
 type operation func(ctx context.Context, key string) error
 
-// deploymentTrial measures a deployment and adds the results to f.
-type deploymentTrial func(ctx context.Context, d *deployment, f report.Figures) error
-
 // payload is the value of every cache entry and job.
 var payload = make([]byte, 256)
 
-// compareDeployments runs each trial of s on a new deployment. Clients are closed when the trial's context ends.
-func (b *bench) compareDeployments(
-	ctx context.Context, s *report.Scenario, all []variant, nodes int, trial deploymentTrial,
-) error {
-	return b.runVariants(ctx, s, all, func(ctx context.Context, v variant) (report.Figures, error) {
-		ctx, cancel := context.WithTimeout(ctx, pick(b, 30*time.Second, 2*time.Minute))
-		defer cancel()
-		d, f := &deployment{}, report.Figures{}
-		run := func(connectErr error) error {
-			if connectErr != nil {
-				return connectErr
-			}
-			profiled := b.startProfile(ctx, d.felix.Metrics)
-			return errors.Join(trial(ctx, d, f), profiled())
+// deploymentTrials returns a setUp function whose trials each call run on the same deployment. prepare may be nil.
+func (b *bench) deploymentTrials(
+	nodes int, prepare func(context.Context, *deployment) error,
+	run func(context.Context, *deployment, time.Duration, report.Figures) error,
+) setUpFunc {
+	return func(ctx context.Context, v variant) (trial, error) {
+		d, err := b.deploy(ctx, v, nodes)
+		if err == nil && prepare != nil {
+			err = prepare(ctx, d)
 		}
-		switch {
-		case v.kind == server.NATSTLS:
-			return f, b.withJetStream(ctx, d, nodes, run)
-		case nodes > 1:
-			return f, b.withFelixCluster(ctx, d, run)
-		}
-		return f, b.withServer(ctx, server.Config{Kind: v.kind, Args: v.args, Env: v.env}, func(srv *server.Server) error {
-			d.pids = []int{srv.PID()}
-			switch v.kind {
-			case server.Felix:
-				d.felix = *srv
-				return run(d.setUpFelix(ctx, "Leader"))
-			case server.Relay:
-				return run(d.connectRelay(ctx, native.Target{Addr: srv.Native, CAFile: b.in.TLS.CA()}))
-			default:
-				return run(d.connectRedis(ctx, srv, b.in.TLS.CA(), v.pipeline))
-			}
-		})
-	})
+		return func(ctx context.Context, window time.Duration) (report.Figures, error) {
+			ctx, cancel := context.WithTimeout(ctx, window+loadTimeout)
+			defer cancel()
+			f, profiled := report.Figures{}, b.startProfile(ctx, d.felix.Metrics)
+			return f, errors.Join(run(ctx, d, window, f), profiled())
+		}, err
+	}
 }
 
-func (b *bench) withFelixCluster(ctx context.Context, d *deployment, run func(error) error) (err error) {
-	if d.cluster, err = b.startCluster(ctx, server.Felix, clusterNodes); err != nil {
+// deploy starts servers for the rest of the current scope. Their clients are closed when ctx ends.
+func (b *bench) deploy(ctx context.Context, v variant, nodes int) (*deployment, error) {
+	d := &deployment{variant: v}
+	switch {
+	case v.Kind == server.NATSTLS:
+		return d, b.deployJetStream(ctx, d, nodes)
+	case nodes > 1:
+		return d, b.deployFelixCluster(ctx, d)
+	}
+	srv, err := b.startNative(ctx, v.Config)
+	if err != nil {
+		return nil, err
+	}
+	d.pids = []int{srv.PID()}
+	switch v.Kind {
+	case server.Felix:
+		d.felix = *srv
+		return d, d.setUpFelix(ctx, "Leader")
+	case server.Relay:
+		return d, d.connectRelay(ctx, native.Target{Addr: srv.Native, CAFile: b.in.TLS.CA()})
+	default:
+		return d, d.connectRedis(ctx, srv, b.in.TLS.CA(), v.pipeline)
+	}
+}
+
+func (b *bench) deployFelixCluster(ctx context.Context, d *deployment) (err error) {
+	if d.cluster, err = b.startCluster(ctx, d.variant, clusterNodes); err != nil {
 		return err
 	}
+	b.cleanup(d.cluster.stop)
 	for _, n := range d.cluster.Nodes {
 		d.pids = append(d.pids, n.PID())
 	}
@@ -84,7 +92,7 @@ func (b *bench) withFelixCluster(ctx context.Context, d *deployment, run func(er
 	d.felix = server.Server{
 		DataDir: d.cluster.DataDir(), Native: addr("native"), API: addr("api"), Metrics: addr("metrics"),
 	}
-	return errors.Join(run(d.setUpFelix(ctx, "Quorum")), d.cluster.stop())
+	return d.setUpFelix(ctx, "Quorum")
 }
 
 // setUpFelix creates a cache and a stream, each with one shard and a replica on every node.
@@ -102,8 +110,12 @@ func (d *deployment) setUpFelix(ctx context.Context, consistency string) error {
 
 func (d *deployment) dialFelix(ctx context.Context) (*client.Client, error) {
 	dev := filepath.Join(d.felix.DataDir, "dev")
+	transport := client.TransportQUIC
+	if d.variant.tcp {
+		transport = client.TransportTCP
+	}
 	c, err := client.Connect(ctx, client.Config{
-		Addrs: []string{d.felix.Native}, Tenant: native.Tenant, Connections: 1,
+		Addrs: []string{d.felix.Native}, Tenant: native.Tenant, Connections: 1, Transport: transport,
 		CAFile: filepath.Join(dev, "ca.pem"), Token: client.TokenFile(filepath.Join(dev, "token")),
 	})
 	if err == nil {
@@ -159,13 +171,19 @@ func retry(ctx context.Context, f func(context.Context) error) error {
 	}
 }
 
-// meter adds the rate and server CPU cost of run, which returns its number of operations, to f.
+// meter adds the rate and CPU cost of run, which returns its number of operations, to f.
 func (d *deployment) meter(f report.Figures, name string, run func() (int64, error)) error {
-	before, beforeErr := harness.CPUTime(d.pids...)
-	start := time.Now()
+	var errs []error
+	micros := func(pids ...int) float64 {
+		used, err := harness.CPUTime(pids...)
+		errs = append(errs, err)
+		return float64(used.Microseconds())
+	}
+	serverCPU, clientCPU, start := micros(d.pids...), micros(os.Getpid()), time.Now()
 	n, err := run()
 	f[name+"/s"] = float64(n) / time.Since(start).Seconds()
-	after, afterErr := harness.CPUTime(d.pids...)
-	f["server µs/"+name] = float64((after - before).Microseconds()) / float64(max(n, 1))
-	return errors.Join(beforeErr, err, afterErr)
+	serverCPU, clientCPU = micros(d.pids...)-serverCPU, micros(os.Getpid())-clientCPU
+	f["server µs/"+name], f["client µs/"+name] = serverCPU/float64(n), clientCPU/float64(n)
+	f[report.ClientShare] = 100 * clientCPU / (clientCPU + serverCPU)
+	return errors.Join(append(errs, err)...)
 }

@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -87,26 +88,23 @@ func watchRelay(ctx context.Context, t native.Target, n int, changed func()) err
 	return nil
 }
 
-// withJetStream starts NATS servers with file storage, and TLS for both clients and routes.
-func (b *bench) withJetStream(ctx context.Context, d *deployment, nodes int, run func(error) error) error {
+// deployJetStream starts NATS servers with file storage, and TLS for both clients and routes.
+func (b *bench) deployJetStream(ctx context.Context, d *deployment, nodes int) error {
 	ports, err := harness.FreePorts(nodes)
 	if err != nil {
 		return err
 	}
 	urls := map[string]string{}
-	var start func(i int) error
-	start = func(i int) error {
-		if i == nodes {
-			return run(d.connectJetStream(ctx, urls, b.in.TLS.CA()))
-		}
+	for i := range nodes {
 		name := strconv.Itoa(i)
-		cfg := server.Config{Kind: server.NATSTLS, JetStreamName: name, RoutePorts: slices.Concat(ports[i:], ports[:i])}
-		return b.withServer(ctx, cfg, func(srv *server.Server) error {
-			d.pids, urls[name] = append(d.pids, srv.PID()), "tls://"+srv.Addr
-			return start(i + 1)
-		})
+		srv, err := b.start(ctx,
+			server.Config{Kind: server.NATSTLS, JetStreamName: name, RoutePorts: slices.Concat(ports[i:], ports[:i])})
+		if err != nil {
+			return err
+		}
+		d.pids, urls[name] = append(d.pids, srv.PID()), "tls://"+srv.Addr
 	}
-	return start(0)
+	return d.connectJetStream(ctx, urls, b.in.TLS.CA())
 }
 
 // connectJetStream creates a bucket and a queue, and connects to the leader of each. urls is keyed by server name.
@@ -124,6 +122,8 @@ func (d *deployment) connectJetStream(ctx context.Context, urls map[string]strin
 	}
 	q := &jetStreamQueue{servers: servers}
 	d.enqueue, d.work = q.enqueue, q.work
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
 	return retry(ctx, func(ctx context.Context) error {
 		js := servers.leader(nil)
 		if _, err := js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "kv", Replicas: len(urls)}); err != nil {

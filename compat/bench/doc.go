@@ -1,15 +1,13 @@
-// Command bench compares Felix with Apache Kafka, NATS and a minimal QUIC relay on one machine. See
-// docs/benchmarks.md for the method.
+// Command bench compares Felix with Apache Kafka, NATS, Redis and a minimal relay on one machine. See
+// docs/benchmarks/method.md.
 //
-//	bench [flags]    run benchmarks, then write results/<time>.json and the tables in docs/benchmarks.md
-//	bench report     regenerate the tables from the stored results
-//	bench load       internal: run a client process (package load)
-//	bench null       internal: run the null server (package null)
-//	bench relay      internal: run the QUIC relay (package relay)
+//	bench [flags]                   run scenarios, store their results and update the documentation
+//	bench report [results docs]     regenerate the documentation from the stored results
+//	bench load                      internal: run a client process (package load)
+//	bench null                      internal: run the null server (package null)
+//	bench relay                     internal: run the relay (package relay)
 //
-// A benchmark consists of scenarios. A scenario runs one workload for several trials, alternating between the
-// servers, and reports medians. Each trial uses new server and client processes.
-//
-// That warm-up is too short for Kafka's JVM, so single-node throughput, CPU and latency comparisons with Kafka are
-// never published. The cluster benchmark instead keeps its servers running and warms them up to a steady state.
+// A benchmark consists of scenarios. A scenario keeps one process per server, warms each up to a steady state, runs
+// trials that alternate between the servers, and reports medians. Each trial uses a new client. Only the scenarios that
+// measure a new process, such as start-up time, start a server for each trial.
 package main

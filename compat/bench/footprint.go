@@ -1,12 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"time"
 
 	"github.com/felixlog/felix/compat/bench/internal/rawkafka"
@@ -16,40 +14,38 @@ import (
 )
 
 // idleFootprint measures idle memory, memory per connection and binary size.
-func (b *bench) idleFootprint(ctx context.Context) error {
+func (b *bench) idleFootprint(ctx context.Context) {
 	n := pick(b, 1000, 5000)
 	s := b.newScenario("footprint", "idle",
 		fmt.Sprintf("RSS shortly after start-up, extra RSS for each of %d idle connections, "+
 			"and the size of the stripped binary.", n), "idle RSS MiB", "file-backed MiB", "KiB/connection", "idle %",
 		"binary MiB")
 	if s == nil {
-		return nil
+		return
 	}
-	all := b.trials
-	defer func() { b.trials = all }()
-	b.trials = min(all, 3)
-	err := b.interleave(ctx, s, []server.Kind{server.Kafka, server.Felix}, func(ctx context.Context, k server.Kind) (f report.Figures, err error) {
-		err = b.withServer(ctx, server.Config{Kind: k}, func(srv *server.Server) error {
-			f, err = b.footprintTrial(ctx, srv, n)
-			if k == server.Kafka {
-				delete(f, "idle %") // would include JIT compilation
-			}
-			return err
-		})
+	setUp := b.coldTrials(func(ctx context.Context, v variant) (report.Figures, error) {
+		srv, err := b.start(ctx, v.Config)
+		if err != nil {
+			return nil, err
+		}
+		f, err := b.footprintTrial(ctx, srv, n)
+		if err != nil || v.Kind == server.Kafka {
+			delete(f, "idle %") // would include JIT compilation
+			return f, err
+		}
+		info, err := os.Stat(cmp.Or(v.Binary, b.in.FelixBinary))
+		if err == nil {
+			f["binary MiB"] = float64(info.Size()) / (1 << 20)
+		}
 		return f, err
 	})
-	felix := string(server.Felix)
-	if !s.Has(felix, "idle RSS MiB") {
-		return err
+	b.compare(ctx, s, comparison{variants: []variant{kafkaVariant, felixVariant}, setUp: setUp, maxTrials: 3})
+	if s.Has("felix", "idle RSS MiB") {
+		s.AtMost("idle RSS MiB", s.Median("felix", "idle RSS MiB"), 20)
+		s.AtMost("KiB per connection", s.Median("felix", "KiB/connection"), 8)
+		s.AtMost("stripped binary MiB", s.Median("felix", "binary MiB"), 25)
 	}
-	s.AtMost("idle RSS MiB", s.Median(felix, "idle RSS MiB"), 20)
-	s.AtMost("KiB per connection", s.Median(felix, "KiB/connection"), 8)
-	size, sizeErr := b.strippedSize(ctx)
-	if sizeErr == nil {
-		s.Trials[felix][0]["binary MiB"] = size
-		s.AtMost("stripped binary MiB", size, 25)
-	}
-	return errors.Join(err, sizeErr)
+	s.Compare("felix", "kafka", report.Lower("memory per idle connection", "KiB/connection", 0))
 }
 
 func (b *bench) footprintTrial(ctx context.Context, srv *server.Server, connections int) (report.Figures, error) {
@@ -92,19 +88,4 @@ func (b *bench) footprintTrial(ctx context.Context, srv *server.Server, connecti
 		"idle %":         share,
 		"KiB/connection": float64(after.RSS-before.RSS) / 1024 / float64(connections),
 	}, nil
-}
-
-// strippedSize builds the server without symbols and returns its size in MiB.
-func (b *bench) strippedSize(ctx context.Context) (float64, error) {
-	path := filepath.Join(b.work, "felix-stripped")
-	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-ldflags=-s -w", "-o", path, "./cmd/felix")
-	cmd.Dir = b.root
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return 0, fmt.Errorf("build the stripped binary: %w: %s", err, out)
-	}
-	info, err := os.Stat(path)
-	if err != nil {
-		return 0, err
-	}
-	return float64(info.Size()) / (1 << 20), os.Remove(path)
 }

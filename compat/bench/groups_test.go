@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"flag"
 	"net"
 	"os"
@@ -10,12 +9,10 @@ import (
 	"strconv"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kfake"
 
 	"github.com/felixlog/felix/compat/bench/internal/report"
-	"github.com/felixlog/felix/compat/bench/internal/server"
 )
 
 // serveFake imitates `felix serve` with a persistent kfake cluster.
@@ -51,13 +48,15 @@ func serveFake(args []string) error {
 	return nil
 }
 
-// groupBench returns a bench that runs serveFake in place of Felix.
-func groupBench(t *testing.T) *bench {
+// runOnFake runs the scenarios that match pattern with serveFake in place of Felix.
+func runOnFake(t *testing.T, pattern string) []*report.Scenario {
 	t.Helper()
-	b := testBench(t)
-	b.servers, b.trials = []server.Kind{server.Felix}, 1
-	b.in.FelixBinary = b.in.Self
-	return b
+	b := testBench(t, pattern, "felix")
+	b.in.FelixBinary, b.in.TLS = b.in.Self, ""
+	if err := runSelected(t, b); err != nil {
+		t.Fatal(err)
+	}
+	return b.scenarios
 }
 
 // mayBeZero lists the CPU columns, which can be zero in a short run because of their 10 ms resolution.
@@ -80,16 +79,11 @@ func wantColumns(t *testing.T, s *report.Scenario) {
 }
 
 func TestConsumerGroupsFillsAllColumns(t *testing.T) {
-	b := groupBench(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
-	if err := b.consumerGroups(ctx); err != nil {
-		t.Fatal(err)
+	scenarios := runOnFake(t, "groups")
+	if len(scenarios) != 3 {
+		t.Fatalf("%d scenarios, want 3", len(scenarios))
 	}
-	if len(b.run.Scenarios) != 3 {
-		t.Fatalf("%d scenarios, want 3", len(b.run.Scenarios))
-	}
-	for _, s := range b.run.Scenarios {
+	for _, s := range scenarios {
 		wantColumns(t, s)
 		if len(s.Checks) != 0 {
 			t.Errorf("%s has checks without Kafka results: %v", s.Name, s.Checks)

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -10,86 +9,90 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
+	"time"
 
-	"github.com/felixlog/felix/compat/bench/internal/gen"
-	"github.com/felixlog/felix/compat/bench/internal/load"
 	"github.com/felixlog/felix/compat/bench/internal/report"
 	"github.com/felixlog/felix/compat/bench/internal/server"
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// perfLine matches a progress or summary line of Kafka's producer-perf-test.
-var perfLine = regexp.MustCompile(`(\d+) records sent, ([0-9.]+) records/sec`)
+var perfTestColumns = []string{"MB/s", "core-s/GB", report.ClientShare, "seconds"}
 
-// javaProduce adds one run of Kafka's producer-perf-test per server to a scenario. Its rate includes the tool's own
-// warm-up.
-func (b *bench) javaProduce(ctx context.Context, s *report.Scenario, spec load.Spec) error {
-	if b.in.KafkaLibs == "" {
-		return nil
+// These match the record count and the records per second in the summaries of Kafka's tools. The consumer's rate
+// excludes the time to join its group.
+var (
+	producerSummary = regexp.MustCompile(`(\d+) records sent, ([0-9.]+) records/sec.*99\.9th`)
+	consumerSummary = regexp.MustCompile(`(?m), (\d+), [0-9.]+, -?\d+, \d+, [0-9.]+, ([0-9.]+)$`)
+)
+
+// producerPerformance cross-checks the produce benchmark with Kafka's own tool.
+func (b *bench) producerPerformance(ctx context.Context) {
+	s := b.newScenario("produce", "perf-test", "Kafka's ProducerPerformance sends 1 KiB records in 64 KiB batches "+
+		"to 4 partitions, with idempotent acks=all and 5 ms linger. Each trial includes the warm-up of the tool's JVM."+
+		noSyncText, perfTestColumns...)
+	if s == nil {
+		return
 	}
-	payload := filepath.Join(b.work, fmt.Sprintf("payload-%d", spec.RecordBytes))
-	if err := os.WriteFile(payload, bytes.Join(gen.Values(spec.RecordBytes), []byte("\n")), 0o644); err != nil {
-		return err
-	}
-	var errs []error
-	for _, k := range []server.Kind{server.Kafka, server.Felix} {
-		if !b.has(k) {
-			continue
+	c := b.produceComparison(rawProduceSpec(0))
+	c.reuseWarmUp, c.maxTrials = true, 3
+	c.setUp = func(ctx context.Context, v variant) (trial, error) {
+		srv, err := b.sharedServer(ctx, v)
+		if err != nil {
+			return nil, err
 		}
-		err := b.withServer(ctx, server.Config{Kind: k}, func(srv *server.Server) error {
-			if err := b.createTopic(ctx, srv, spec.Topic, spec.Partitions, topicConfigs(k, false)); err != nil {
-				return err
-			}
-			f, err := b.javaTool(ctx, srv, spec, payload)
-			if err != nil {
-				return err
-			}
-			s.Add("producer-perf-test on "+string(k), f)
-			b.logf("%s %-28s producer-perf-test on %s %s", s.Benchmark, s.Name, k, formatFigures(s.Columns, f))
-			return nil
-		})
-		errs = append(errs, err)
+		// With --record-size, the tool would spend most of its time generating random values.
+		spec, payload := rawProduceSpec(0), filepath.Join(b.work, "payload")
+		err = errors.Join(os.WriteFile(payload, fmt.Appendf(nil, "%01024d", 0), 0o600),
+			b.newTopics(ctx, srv, &spec, topicConfigs(v, segmentBytes)))
+		return func(ctx context.Context, window time.Duration) (report.Figures, error) {
+			const recordsPerSecond = 400_000
+			return runPerfTest(ctx, srv, producerSummary, "ProducerPerformance", "--topic", spec.Topic,
+				"--num-records", strconv.Itoa(int(recordsPerSecond*window.Seconds())), "--payload-file", payload,
+				"--throughput", "-1", "--command-property", "acks=all", "linger.ms=5", "batch.size=65536")
+		}, err
 	}
-	return errors.Join(errs...)
+	b.compare(ctx, s, c)
+	s.Compare("felix", "kafka", throughputTargets(0, 0)...)
 }
 
-// javaTool runs Kafka's producer-perf-test against srv and returns its measurements. payload is the path of a file of
-// record values.
-func (b *bench) javaTool(
-	ctx context.Context, srv *server.Server, spec load.Spec, payload string,
+// consumerPerformance cross-checks the consume benchmark with Kafka's own tool.
+func (b *bench) consumerPerformance(ctx context.Context, all datasets) {
+	s := b.newScenario("consume", "perf-test", "Kafka's ConsumerPerformance reads the data of `consume/plaintext` once. "+
+		"Each trial includes the warm-up of the tool's JVM.", perfTestColumns...)
+	if s == nil {
+		return
+	}
+	c := b.consumeComparison(all, func(ctx context.Context, d *dataset, _ time.Duration) (report.Figures, error) {
+		return runPerfTest(ctx, d.srv, consumerSummary, "ConsumerPerformance", "--topic", d.spec.Topic,
+			"--num-records", strconv.FormatInt(d.records, 10), "--group", b.newTopicName(), "--timeout", "60000")
+	})
+	c.reuseWarmUp, c.maxTrials = true, 3
+	b.compare(ctx, s, c)
+	s.Compare("felix", "kafka", throughputTargets(0, 0)...)
+}
+
+// runPerfTest runs one of Kafka's tools with 1 KiB records.
+func runPerfTest(
+	ctx context.Context, srv *server.Server, summary *regexp.Regexp, tool string, args ...string,
 ) (report.Figures, error) {
-	records := spec.Bytes / int64(spec.RecordBytes)
+	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
+	defer cancel()
 	cmd := exec.CommandContext(ctx, "java", "-Xmx512m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
-		"-cp", filepath.Join(b.in.KafkaLibs, "*"), "org.apache.kafka.tools.ProducerPerformance",
-		"--topic", spec.Topic, "--num-records", strconv.FormatInt(records, 10), "--payload-file", payload,
-		"--throughput", "-1",
-		"--producer-props", "bootstrap.servers="+srv.Addr, "acks="+strconv.Itoa(spec.Acks), "enable.idempotence=false",
-		fmt.Sprintf("linger.ms=%d", spec.LingerMS), "batch.size=1000000", "compression.type="+spec.Codec)
-	before, err := harness.CPUTime(srv.PID())
-	if err != nil {
-		return nil, err
+		"-cp", filepath.Join(harness.KafkaJars(), "*"), "org.apache.kafka.tools."+tool, "--bootstrap-server", srv.Addr)
+	cmd.Args = append(cmd.Args, args...)
+	before, beforeErr := harness.CPUTime(srv.PID())
+	out, runErr := cmd.CombinedOutput()
+	after, afterErr := harness.CPUTime(srv.PID())
+	m := summary.FindSubmatch(out)
+	if err := errors.Join(beforeErr, runErr, afterErr); err != nil || m == nil {
+		return nil, fmt.Errorf("%s: %w: %s", tool, orNoResult(err), out[max(0, len(out)-1000):])
 	}
-	out, err := cmd.CombinedOutput()
-	if err != nil {
-		return nil, fmt.Errorf("producer-perf-test: %w: %s", err, out)
-	}
-	after, err := harness.CPUTime(srv.PID())
-	if err != nil {
-		return nil, err
-	}
-	lines := perfLine.FindAllSubmatch(out, -1)
-	if len(lines) == 0 {
-		return nil, fmt.Errorf("producer-perf-test printed no rate: %s", out)
-	}
-	last := lines[len(lines)-1]
-	rate, err := strconv.ParseFloat(string(last[2]), 64)
-	if err != nil {
-		return nil, err
-	}
-	bytesSent := float64(records) * float64(spec.RecordBytes)
+	records, recordsErr := strconv.ParseFloat(string(m[1]), 64)
+	rate, rateErr := strconv.ParseFloat(string(m[2]), 64)
+	serverCPU := (after - before).Seconds()
+	clientCPU := (cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()).Seconds()
 	return report.Figures{
-		"MB/s": rate * float64(spec.RecordBytes) / 1e6, "krec/s": rate / 1e3,
-		"core-s/GB":   (after - before).Seconds() / (bytesSent / 1e9),
-		"core-s/Mrec": (after - before).Seconds() / (float64(records) / 1e6),
-	}, nil
+		"MB/s": rate * 1024 / 1e6, "core-s/GB": serverCPU / (records * 1024 / 1e9), "seconds": records / rate,
+		report.ClientShare: 100 * clientCPU / (clientCPU + serverCPU),
+	}, errors.Join(recordsErr, rateErr)
 }

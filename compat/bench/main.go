@@ -28,8 +28,10 @@ func main() {
 		err = runNull(ctx, args[1:])
 	case len(args) > 0 && args[0] == "relay":
 		err = runRelay(ctx, args[1:])
-	case len(args) > 0 && args[0] == "report":
-		err = rewriteDocs(repoRoot())
+	case len(args) == 1 && args[0] == "report":
+		err = rewriteDocs(resultsDir(repoRoot()), filepath.Join(repoRoot(), "docs"))
+	case len(args) == 3 && args[0] == "report":
+		err = rewriteDocs(args[1], args[2])
 	default:
 		err = runBench(ctx, args)
 	}
@@ -75,11 +77,13 @@ func repoRoot() string {
 	return "."
 }
 
-// rewriteDocs regenerates the tables in docs/benchmarks.md from the stored results.
-func rewriteDocs(root string) error {
-	runs, err := report.Load(filepath.Join(root, "compat", "bench", "results"))
+func resultsDir(root string) string { return filepath.Join(root, "compat", "bench", "results") }
+
+// rewriteDocs regenerates the benchmark pages and charts in docs from the results in dir.
+func rewriteDocs(dir, docs string) error {
+	results, err := report.Load(dir)
 	if err != nil {
 		return err
 	}
-	return report.UpdateDocs(filepath.Join(root, "docs", "benchmarks.md"), runs)
+	return results.UpdateDocs(docs)
 }

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/felixlog/felix/compat/bench/internal/load"
 	"github.com/felixlog/felix/compat/bench/internal/native"
@@ -18,107 +19,91 @@ import (
 	"github.com/felixlog/felix/compat/bench/internal/server"
 )
 
-// nativeBenchmarks lists the benchmarks that need NATS and the relay instead of Kafka.
-var nativeBenchmarks = []string{
-	"native-latency", "native-ingest", "native-fanout", "native-durable", "native-idle", "cache", "queue",
-}
-
-// variant is a server configuration compared in a native benchmark.
-type variant struct {
-	name     string // in the tables
-	kind     server.Kind
-	durable  bool   // Felix only: store the stream on disk
-	fsync    string // Felix only: the default is periodic
-	args     []string
-	env      []string // for both server and client
-	pipeline bool     // Redis only: combine concurrent commands
-}
-
 var (
-	relayVariant     = variant{name: "relay", kind: server.Relay}
-	natsVariant      = variant{name: "nats", kind: server.NATS}
-	natsTLSVariant   = variant{name: "nats-tls", kind: server.NATSTLS}
-	felixVariant     = variant{name: "felix", kind: server.Felix}
-	durableVariant   = variant{name: "felix durable", kind: server.Felix, durable: true}
-	onCommitVariant  = variant{name: "felix on_commit", kind: server.Felix, durable: true, fsync: "on_commit"}
-	nativeListenArgs = []string{"--native-listen", "127.0.0.1:0", "--api-listen", "127.0.0.1:0"}
+	relayVariant     = variant{name: "relay", Config: server.Config{Kind: server.Relay}}
+	relayTCPVariant  = variant{name: "relay-tcp", Config: relayVariant.Config, tcp: true, optional: true}
+	natsVariant      = variant{name: "nats", Config: server.Config{Kind: server.NATS}, optional: true}
+	natsTLSVariant   = variant{name: "nats-tls", Config: server.Config{Kind: server.NATSTLS}}
+	jetStreamVariant = variant{name: "jetstream", Config: server.Config{Kind: server.NATSTLS, JetStreamName: "0"}}
+	tcpVariant       = variant{name: "felix-tcp", Config: felixVariant.Config, tcp: true}
+	durableVariant   = variant{name: "felix, durable", Config: felixVariant.Config, durable: true}
 )
+
+// transports lists the servers that are compared on each native transport.
+var transports = []struct {
+	name     string
+	variants []variant
+}{
+	{"tcp", []variant{natsTLSVariant, tcpVariant, natsVariant, relayTCPVariant}},
+	{"quic", []variant{relayVariant, felixVariant, natsTLSVariant}},
+}
 
 // streamName is the stream used by all native benchmarks.
 const streamName = "bench"
 
-// runVariants calls runTrials for the variants whose server is enabled.
-func (b *bench) runVariants(
-	ctx context.Context, s *report.Scenario, all []variant, trial func(context.Context, variant) (report.Figures, error),
-) error {
-	byName := map[server.Kind]variant{}
-	names := make([]server.Kind, 0, len(all))
-	for _, v := range all {
-		if b.has(v.kind) {
-			byName[server.Kind(v.name)] = v
-			names = append(names, server.Kind(v.name))
-		}
+// startNative starts a server for the rest of the current scope. Felix gets its native and API listeners.
+func (b *bench) startNative(ctx context.Context, cfg server.Config) (*server.Server, error) {
+	if cfg.Kind == server.Felix {
+		cfg.Args = []string{"--native-listen", "127.0.0.1:0", "--api-listen", "127.0.0.1:0"}
 	}
-	return b.runTrials(ctx, s, names,
-		func(ctx context.Context, k server.Kind) (report.Figures, error) { return trial(ctx, byName[k]) })
+	return b.start(ctx, cfg)
 }
 
-// pubSubTrial runs a native or NATS load against a new server and passes the result to measured.
-func (b *bench) pubSubTrial(
-	ctx context.Context, v variant, spec load.Spec, measured func(*server.Server, *load.Result) error,
-) error {
-	return b.pubSubTrialWithSetup(ctx, v, spec, func(context.Context, *server.Server) error { return nil }, measured)
-}
+// pubSubLoad runs a native or NATS load for a window.
+type pubSubLoad func(ctx context.Context, window time.Duration) (*load.Result, error)
 
-// pubSubTrialWithSetup is like pubSubTrial, but calls first before starting the load.
-func (b *bench) pubSubTrialWithSetup(ctx context.Context, v variant, spec load.Spec, first func(context.Context, *server.Server) error,
-	measured func(*server.Server, *load.Result) error,
-) error {
-	cfg := server.Config{Kind: v.kind, Fsync: v.fsync, Args: v.args, Env: v.env}
-	if v.kind == server.Felix {
-		cfg.Args = append(cfg.Args, nativeListenArgs...)
+// pubSubTrials returns a setUp function whose trials run spec on one server and stream.
+func (b *bench) pubSubTrials(spec load.Spec, figures func(*load.Result) report.Figures) setUpFunc {
+	return func(ctx context.Context, v variant) (trial, error) {
+		_, run, err := b.startPubSub(ctx, v, spec)
+		return func(ctx context.Context, window time.Duration) (report.Figures, error) {
+			res, err := run(ctx, window)
+			if err != nil {
+				return nil, err
+			}
+			return figures(res), nil
+		}, err
 	}
-	spec.Env = v.env
-	return b.withServer(ctx, cfg, func(srv *server.Server) error {
-		bus := *spec.PubSub
-		bus.Stream = streamName
-		spec.PubSub, spec.Client, spec.Metrics = &bus, "pubsub", srv.Metrics
-		switch v.kind {
-		case server.Felix:
-			dev := filepath.Join(srv.DataDir, "dev")
-			bus.Native = &native.Target{
-				Addr: srv.Native, CAFile: filepath.Join(dev, "ca.pem"),
-				TokenFile: filepath.Join(dev, "token"),
-			}
-			if err := createStream(ctx, srv, streamName, v.durable); err != nil {
-				return err
-			}
-		case server.Relay:
-			bus.Native = &native.Target{Addr: srv.Native, CAFile: b.in.TLS.CA()}
-		case server.NATSTLS:
-			bus.NATS, bus.CAFile = "tls://"+srv.Addr, b.in.TLS.CA()
-		default:
-			bus.NATS = "nats://" + srv.Addr
-		}
-		if err := first(ctx, srv); err != nil {
-			return err
-		}
-		res, err := b.load(ctx, srv, spec)
-		if err != nil {
-			return err
-		}
-		if v.kind == server.Felix {
-			if err := checkNoDrops(ctx, srv); err != nil {
-				return err
-			}
-		}
-		return measured(srv, res)
-	})
 }
 
-// createStream creates a single-shard stream through the REST API.
-func createStream(ctx context.Context, srv *server.Server, name string, durable bool) error {
-	return createResource(ctx, srv, "stream", map[string]any{"stream": name, "durable": durable})
+func (b *bench) startPubSub(ctx context.Context, v variant, spec load.Spec) (*server.Server, pubSubLoad, error) {
+	v.Env = append([]string{"FELIX_DURABLE_RETENTION_BYTES=1GiB"}, v.Env...)
+	srv, err := b.startNative(ctx, v.Config)
+	if err != nil {
+		return nil, nil, err
+	}
+	run, err := b.connectPubSub(ctx, srv, v, streamName, spec)
+	return srv, run, err
+}
+
+// connectPubSub creates a stream on srv, and returns a function that runs spec on it.
+func (b *bench) connectPubSub(
+	ctx context.Context, srv *server.Server, v variant, stream string, spec load.Spec,
+) (_ pubSubLoad, err error) {
+	bus := *spec.PubSub
+	bus.Stream, bus.JetStream = stream, v.JetStreamName != ""
+	spec.PubSub, spec.Client, spec.Metrics, spec.Env = &bus, "pubsub", srv.Metrics, v.Env
+	switch v.Kind {
+	case server.Felix:
+		dev := filepath.Join(srv.DataDir, "dev")
+		bus.Native = &native.Target{
+			Addr: srv.Native, CAFile: filepath.Join(dev, "ca.pem"), TokenFile: filepath.Join(dev, "token"), TCP: v.tcp,
+		}
+		err = createResource(ctx, srv, "stream", map[string]any{"stream": stream, "durable": v.durable})
+	case server.Relay:
+		bus.Native = &native.Target{Addr: srv.Native, CAFile: b.in.TLS.CA(), TCP: v.tcp}
+	case server.NATSTLS:
+		bus.NATS, bus.CAFile = "tls://"+srv.Addr, b.in.TLS.CA()
+	default:
+		bus.NATS = "nats://" + srv.Addr
+	}
+	return func(ctx context.Context, window time.Duration) (*load.Result, error) {
+		res, err := b.load(ctx, srv, timed(spec, window))
+		if err == nil && v.Kind == server.Felix {
+			err = checkNoDrops(ctx, srv)
+		}
+		return res, err
+	}, err
 }
 
 // createResource creates a "stream" or "cache" through the REST API.
@@ -193,13 +178,4 @@ func checkNoDrops(ctx context.Context, srv *server.Server) error {
 		}
 	}
 	return nil
-}
-
-// ratio returns v's median for column divided by the baseline's, and reports whether both exist.
-func ratio(s *report.Scenario, column string, v, baseline variant) (float64, bool) {
-	below := s.Median(baseline.name, column)
-	if !s.Has(v.name, column) || below == 0 {
-		return 0, false
-	}
-	return s.Median(v.name, column) / below, true
 }

@@ -1,64 +1,31 @@
 package main
 
-import (
-	"context"
-	"path/filepath"
-	"testing"
-	"time"
-
-	"github.com/felixlog/felix/compat/bench/internal/server"
-)
-
-// relayBench returns a bench with only the relay enabled.
-func relayBench(t *testing.T) *bench {
-	t.Helper()
-	b := testBench(t)
-	b.servers, b.trials = []server.Kind{server.Relay}, 1
-	var err error
-	if b.in.TLS, err = server.NewTLSDir(filepath.Join(b.work, "tls")); err != nil {
-		t.Fatal(err)
-	}
-	return b
-}
+import "testing"
 
 func TestNativeBenchmarksAgainstRelay(t *testing.T) {
-	tests := []struct {
-		run       func(*bench, context.Context) error
-		name      string
-		only      string
-		scenarios int
-		columns   []string
+	for _, tt := range []struct {
+		scenario, server string
+		columns          []string
 	}{
-		{(*bench).nativeLatency, "native-latency", "fanout-10", 2, []string{"p50 ms", "p99 ms", "max ms"}},
-		{(*bench).nativeIngest, "native-ingest", "acked", 1, []string{"MB/s"}},
-		{(*bench).nativeFanout, "native-fanout", "256B/fanout-10", 2, []string{"kdeliveries/s", "MB/s"}},
-		{(*bench).nativeDurablePublish, "native-durable", "", 1, []string{"krec/s"}},
-		{
-			(*bench).nativeIdle, "native-idle", "", 1,
-			[]string{"KiB/connection", "KiB/stream", "KiB/subscription", "RSS MiB"},
-		},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			b := relayBench(t)
-			b.only = tt.only
-			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-			defer cancel()
-			if err := tt.run(b, ctx); err != nil {
-				t.Fatal(err)
+		{"native-latency/tcp/fanout-10", "relay-tcp", []string{"256 B p50 ms", "1024 B p99 ms"}},
+		{"native-ingest/acked", "relay", []string{"MB/s"}},
+		{"native-fanout/quic/256B/fanout-10", "relay", []string{"kdeliveries/s", "MB/s"}},
+		{"native-durable/singles", "relay", []string{"krec/s"}},
+		{"native-idle", "relay", []string{"KiB/connection", "KiB/stream", "KiB/subscription", "RSS MiB"}},
+	} {
+		t.Run(tt.scenario, func(t *testing.T) {
+			b := testBench(t, tt.scenario, tt.server)
+			if err := runSelected(t, b); err != nil || len(b.scenarios) != 1 {
+				t.Fatalf("%d scenarios, error %v", len(b.scenarios), err)
 			}
-			if len(b.run.Scenarios) != tt.scenarios {
-				t.Fatalf("%d scenarios, want %d", len(b.run.Scenarios), tt.scenarios)
+			s := b.scenarios[0]
+			for _, column := range tt.columns {
+				if s.Median(tt.server, column) <= 0 {
+					t.Errorf("%s is missing from %v", column, s.Trials)
+				}
 			}
-			for _, s := range b.run.Scenarios {
-				for _, column := range tt.columns {
-					if s.Median("relay", column) <= 0 {
-						t.Errorf("%s: %s is %v", s.Name, column, s.Trials["relay"])
-					}
-				}
-				if len(s.Checks) != 0 {
-					t.Errorf("%s has checks without Felix results: %v", s.Name, s.Checks)
-				}
+			if len(s.Checks) != 0 {
+				t.Errorf("checks without Felix results: %v", s.Checks)
 			}
 		})
 	}

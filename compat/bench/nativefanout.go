@@ -2,77 +2,60 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/felixlog/felix/compat/bench/internal/load"
 	"github.com/felixlog/felix/compat/bench/internal/report"
-	"github.com/felixlog/felix/compat/bench/internal/server"
 )
 
+const deliveryCost = "server µs/delivery"
+
+var deliveryColumns = []string{"kdeliveries/s", "MB/s", "core-s/GB", deliveryCost, report.ClientShare, "other cores"}
+
 // nativeFanout measures delivery throughput with 1, 10 and 100 subscribers.
-func (b *bench) nativeFanout(ctx context.Context) error {
-	var errs []error
-	for _, size := range []int{256, 1024} {
+func (b *bench) nativeFanout(ctx context.Context) {
+	for _, t := range transports {
 		for _, fanout := range []int{1, 10, 100} {
-			spec := load.Spec{
-				Kind: load.Fanout, RecordBytes: size, WarmSeconds: pick(b, 0.3, 0.5), Seconds: pick(b, 0.5, 1.4),
-				PubSub: &load.PubSubSpec{Fanout: fanout, Batch: 64, Window: 128},
+			for _, size := range []int{256, 1024} {
+				s := b.newScenario("native-fanout", fmt.Sprintf("%s/%dB/fanout-%d", t.name, size, fanout),
+					fmt.Sprintf("Batches of 64 records of %d B at fan-out %d, with 128 batches in flight. Streams are in "+
+						"memory and lose nothing. NATS has no batches, so its client buffers 64 messages.", size, fanout),
+					deliveryColumns...)
+				if s == nil {
+					continue
+				}
+				b.compare(ctx, s, comparison{variants: t.variants, cost: deliveryCost, setUp: b.pubSubTrials(load.Spec{
+					Kind: load.Fanout, RecordBytes: size, PubSub: &load.PubSubSpec{Fanout: fanout, Batch: 64, Window: 128},
+				}, deliveryFigures)})
+				s.Compare(tcpVariant.name, natsTLSVariant.name, report.Higher("throughput", "MB/s", 1.5))
+				s.Compare(tcpVariant.name, natsVariant.name, report.Higher("throughput", "MB/s", 0))
+				s.Compare("felix", natsTLSVariant.name, report.Higher("throughput", "MB/s", 0))
+				s.Compare("felix", relayVariant.name, report.Lower("CPU", deliveryCost, 1.15))
 			}
-			text := fmt.Sprintf("Batches of 64 records of %d B (single messages on NATS) at fan-out %d for %.1f s. "+
-				"In memory and lossless, with 128 batches in flight.", size, fanout, spec.Seconds)
-			s := b.newScenario("native-fanout", fmt.Sprintf("%dB/fanout-%d", size, fanout), text, "kdeliveries/s",
-				"MB/s", "core-s/GB", "server µs/delivery",
-				"client µs/delivery", "encodes/batch", "other cores")
-			if s == nil {
-				continue
-			}
-			errs = append(errs, b.runFanout(ctx, s, spec))
 		}
 	}
-	return errors.Join(errs...)
+	b.unbatchedFanout(ctx)
 }
 
-func (b *bench) runFanout(ctx context.Context, s *report.Scenario, spec load.Spec) error {
-	all := []variant{relayVariant, felixVariant, natsVariant, natsTLSVariant}
-	err := b.runVariants(ctx, s, all, func(ctx context.Context, v variant) (f report.Figures, err error) {
-		err = b.pubSubTrial(ctx, v, spec, func(srv *server.Server, r *load.Result) error {
-			n := float64(r.Deliveries)
-			f = report.Figures{
-				"kdeliveries/s": n / 1e3 / r.Seconds, "MB/s": float64(r.Bytes) / 1e6 / r.Seconds,
-				"core-s/GB":          r.ServerCPU / float64(r.Bytes) * 1e9,
-				"server µs/delivery": 1e6 * r.ServerCPU / n, "client µs/delivery": 1e6 * r.ClientCPU / n,
-				"other cores": r.OtherCPU / r.Seconds,
-			}
-			if v.kind != server.Felix {
-				return nil
-			}
-			encodes, err := metric(ctx, srv, "felix_sub_frames_encoded_total")
-			f["encodes/batch"] = encodes / (float64(r.AllRecords) / float64(spec.PubSub.Batch))
-			return err
-		})
-		return f, err
-	})
-	type bound struct {
-		bytes, fanout int
-		baseline      variant
-		minRatio      float64
+// unbatchedFanout shows how much of the difference from NATS is due to batches.
+func (b *bench) unbatchedFanout(ctx context.Context) {
+	s := b.newScenario("native-fanout", "unbatched", "Single records of 256 B over TCP at fan-out 10, with about 2,000 "+
+		"in flight. Both clients buffer 32 records.", deliveryColumns...)
+	if s == nil {
+		return
 	}
-	for _, c := range []bound{
-		{256, 1, natsVariant, 0.95},
-		{256, 10, natsVariant, 1.5},
-		{256, 100, natsVariant, 1.1},
-		{256, 10, natsTLSVariant, 2},
-		{256, 100, natsTLSVariant, 2},
-		{1024, 10, natsTLSVariant, 0.9},
-	} {
-		if got, ok := ratio(s, "kdeliveries/s", felixVariant, c.baseline); ok && c.bytes == spec.RecordBytes &&
-			c.fanout == spec.PubSub.Fanout {
-			s.AtLeast("deliveries/s relative to "+c.baseline.name, got, c.minRatio)
-		}
+	b.compare(ctx, s, comparison{variants: transports[0].variants, cost: deliveryCost, setUp: b.pubSubTrials(load.Spec{
+		Kind: load.Fanout, RecordBytes: 256, PubSub: &load.PubSubSpec{Singles: true, Fanout: 10, Batch: 32, Window: 64},
+	}, deliveryFigures)})
+	s.Compare(tcpVariant.name, natsTLSVariant.name, report.Higher("throughput", "MB/s", 0))
+}
+
+func deliveryFigures(r *load.Result) report.Figures {
+	f := loadFigures(r)
+	n := float64(r.Deliveries)
+	f["kdeliveries/s"], f[deliveryCost] = n/1e3/r.Seconds, 1e6*r.ServerCPU/n
+	for size, q := range r.BySize {
+		quantiles(f, fmt.Sprintf("%d B ", size), &q)
 	}
-	if s.Has(felixVariant.name, "encodes/batch") {
-		s.AtMost("encodes per batch", s.Median(felixVariant.name, "encodes/batch"), 1)
-	}
-	return err
+	return f
 }

@@ -10,43 +10,37 @@ import (
 )
 
 // nativeIdle measures the memory and CPU cost of idle connections, streams and subscriptions.
-func (b *bench) nativeIdle(ctx context.Context) error {
+func (b *bench) nativeIdle(ctx context.Context) {
 	spec := load.Spec{
-		Kind: load.Idle, Seconds: pick(b, 1.0, 8.0),
+		Kind:   load.Idle,
 		PubSub: &load.PubSubSpec{Connections: pick(b, 20, 100), Streams: 40, Subscriptions: 10},
 	}
 	registered := pick(b, 100, 10_000)
-	text := fmt.Sprintf("%d connections, each with %d extra QUIC streams and %d subscriptions, idle for %.0f s. "+
+	text := fmt.Sprintf("%d connections, each with %d extra QUIC streams and %d subscriptions. "+
 		"Felix has %d streams registered. Targets apply to heap and stacks after a GC.", spec.PubSub.Connections,
 		spec.PubSub.Streams,
-		spec.PubSub.Subscriptions, spec.Seconds, registered)
+		spec.PubSub.Subscriptions, registered)
 	s := b.newScenario("native-idle", "idle", text, "KiB/connection", "KiB/stream", "KiB/subscription",
 		"RSS KiB/connection", "RSS KiB/stream", "RSS KiB/subscription",
 		"RSS MiB", "idle %", "other cores")
 	if s == nil {
-		return nil
+		return
 	}
-	keep := b.trials
-	defer func() { b.trials = keep }()
-	b.trials = min(keep, 3)
-	all := []variant{relayVariant, felixVariant}
-	err := b.runVariants(ctx, s, all, func(ctx context.Context, v variant) (f report.Figures, err error) {
-		before := func(context.Context, *server.Server) error { return nil }
-		if v.kind == server.Felix {
-			before = func(ctx context.Context, srv *server.Server) error {
-				names := make([]string, registered)
-				for i := range names {
-					names[i] = fmt.Sprintf("registered-%05d", i)
-				}
-				return b.createTopics(ctx, srv, names, 1, nil)
-			}
+	setUp := b.coldTrials(func(ctx context.Context, v variant) (report.Figures, error) {
+		srv, run, err := b.startPubSub(ctx, v, spec)
+		if err == nil && v.Kind == server.Felix {
+			err = createTopics(ctx, srv, (&load.Spec{Topic: "registered", Topics: registered}).TopicNames(), 1, nil)
 		}
-		err = b.pubSubTrialWithSetup(ctx, v, spec, before, func(_ *server.Server, r *load.Result) error {
-			f = idleFigures(r, spec.PubSub)
-			return nil
-		})
-		return f, err
+		if err != nil {
+			return nil, err
+		}
+		res, err := run(ctx, b.window)
+		if err != nil {
+			return nil, err
+		}
+		return idleFigures(res, spec.PubSub), nil
 	})
+	b.compare(ctx, s, comparison{variants: []variant{relayVariant, felixVariant}, setUp: setUp, maxTrials: 3})
 	for _, c := range []struct {
 		column string
 		limit  float64
@@ -59,7 +53,6 @@ func (b *bench) nativeIdle(ctx context.Context) error {
 	if s.Has(felixVariant.name, "idle %") {
 		s.AtMost("idle % of a core", s.Median(felixVariant.name, "idle %"), 2)
 	}
-	return err
 }
 
 // idleFigures converts the Idle load's samples to memory per connection, stream and subscription.

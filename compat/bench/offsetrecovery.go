@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"sync"
 	"time"
 
@@ -17,6 +15,7 @@ import (
 )
 
 const (
+	offsetTopic = "bench"
 	// offsetPartitions is the number of partitions for which each group commits an offset.
 	offsetPartitions = 100
 	// offsetWriters is the number of connections that commit offsets in parallel.
@@ -26,7 +25,7 @@ const (
 )
 
 // offsetRecovery measures the start-up time of a server with a million committed offsets.
-func (b *bench) offsetRecovery(ctx context.Context) error {
+func (b *bench) offsetRecovery(ctx context.Context) {
 	groups := pick(b, 100, 10_000)
 	s := b.newScenario("offset-recovery", "offsets",
 		fmt.Sprintf("Restart with %d committed offsets (%d groups, %d partitions each) and a warm page cache. "+
@@ -35,34 +34,17 @@ func (b *bench) offsetRecovery(ctx context.Context) error {
 		"first s", "sample s", "CPU s", "first after kill s", "sample after kill s", "CPU after kill s", "RSS MiB",
 		"stored MiB")
 	if s == nil {
-		return nil
+		return
 	}
-	var errs []error
-	for _, k := range []server.Kind{server.Kafka, server.Felix} {
-		if !b.has(k) {
-			continue
-		}
-		dir, err := b.fillOffsets(ctx, k, groups)
-		if err == nil {
-			err = b.offsetTrials(ctx, s, k, dir, groups)
-		}
-		if err != nil {
-			b.logf("offset-recovery offsets on %s: %v", k, err)
-			s.Notes = append(s.Notes, fmt.Sprintf("%s could not be measured: %v", k, err))
-			errs = append(errs, fmt.Errorf("offsets on %s: %w", k, err))
-		}
-		errs = append(errs, os.RemoveAll(filepath.Dir(dir)))
-		syncDisks()
+	b.compare(ctx, s, comparison{
+		variants: []variant{kafkaVariant, felixVariant},
+		setUp:    func(ctx context.Context, v variant) (trial, error) { return b.offsetTrials(ctx, v.Config, groups) },
+	})
+	if s.Has("felix", "first s") {
+		s.AtMost("first s", s.Median("felix", "first s"), 1)
+		s.AtMost("first s after kill -9", s.Median("felix", "first after kill s"), 1)
 	}
-	kafka, felix := string(server.Kafka), string(server.Felix)
-	if s.Has(felix, "first s") {
-		s.AtMost("first s", s.Median(felix, "first s"), 1)
-		s.AtMost("first s after kill -9", s.Median(felix, "first after kill s"), 1)
-		if s.Has(kafka, "first s") {
-			s.AtMost("time relative to Kafka", s.Median(felix, "first s")/s.Median(kafka, "first s"), 1)
-		}
-	}
-	return errors.Join(errs...)
+	s.Compare("felix", "kafka", report.Lower("time", "first s", 1))
 }
 
 // offsetGroup returns the ID of the ith consumer group.
@@ -71,24 +53,18 @@ func offsetGroup(i int) string { return fmt.Sprintf("group-%05d", i) }
 // offsetOf returns the offset that group i commits for a partition.
 func offsetOf(i, partition int) int64 { return int64(1000*i + partition) }
 
-// fillOffsets returns a new data directory that holds the committed offsets of all groups.
-func (b *bench) fillOffsets(ctx context.Context, k server.Kind, groups int) (dir string, err error) {
-	if dir, err = b.dir(k); err != nil {
-		return dir, err
+// fillOffsets commits the offsets of all groups.
+func fillOffsets(ctx context.Context, srv *server.Server, groups int) error {
+	if err := createTopics(ctx, srv, []string{offsetTopic}, offsetPartitions, nil); err != nil {
+		return err
 	}
-	err = b.withServer(ctx, server.Config{Kind: k, DataDir: dir}, func(srv *server.Server) error {
-		if err := b.createTopic(ctx, srv, topic, offsetPartitions, nil); err != nil {
-			return err
-		}
-		errs := make([]error, offsetWriters)
-		var wg sync.WaitGroup
-		for w := range offsetWriters {
-			wg.Go(func() { errs[w] = commitGroups(ctx, srv.Addr, w, groups) })
-		}
-		wg.Wait()
-		return errors.Join(errs...)
-	})
-	return dir, err
+	errs := make([]error, offsetWriters)
+	var wg sync.WaitGroup
+	for w := range offsetWriters {
+		wg.Go(func() { errs[w] = commitGroups(ctx, srv.Addr, w, groups) })
+	}
+	wg.Wait()
+	return errors.Join(errs...)
 }
 
 // commitGroups commits the offsets of groups w, w+offsetWriters, and so on.
@@ -116,7 +92,7 @@ func commitGroups(ctx context.Context, addr string, w, groups int) error {
 // commitWithRetry commits the offsets of group i, retrying while its coordinator is loading.
 func commitWithRetry(ctx context.Context, c *rawkafka.Conn, i int, offsets []int64) error {
 	for {
-		err := c.Commit(offsetGroup(i), topic, offsets)
+		err := c.Commit(offsetGroup(i), offsetTopic, offsets)
 		if !errors.Is(err, rawkafka.ErrCoordinatorNotReady) {
 			return err
 		}
@@ -126,48 +102,39 @@ func commitWithRetry(ctx context.Context, c *rawkafka.Conn, i int, offsets []int
 	}
 }
 
-// offsetTrials repeatedly restarts a server on dir, after a clean stop and after a kill. It adds to s the time until
-// committed offsets can be fetched.
-func (b *bench) offsetTrials(ctx context.Context, s *report.Scenario, k server.Kind, dir string, groups int) error {
-	cfg := server.Config{Kind: k, DataDir: dir}
-	files, total, err := disk.List(dir, 1)
+// offsetTrials fills a server with offsets. Each trial starts it after a clean stop and again after a kill, and
+// measures the time until the offsets can be fetched.
+func (b *bench) offsetTrials(ctx context.Context, cfg server.Config, groups int) (trial, error) {
+	srv, err := b.start(ctx, cfg)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	srv, err := b.in.Start(ctx, cfg)
-	if err != nil {
-		return err
-	}
-	for range b.trials {
-		f := report.Figures{"stored MiB": float64(total) / (1 << 20)}
-		for _, end := range []struct {
-			suffix string
-			stop   func() error
-		}{{"", srv.Stop}, {" after kill", func() error { return srv.Kill() }}} {
-			if err := end.stop(); err != nil {
-				return err
+	cfg.DataDir = srv.DataDir
+	return func(ctx context.Context, _ time.Duration) (report.Figures, error) {
+		f := report.Figures{}
+		for _, suffix := range []string{"", " after kill"} {
+			if err := srv.Kill(); err != nil {
+				return nil, err
 			}
-			if _, _, err := disk.Read(files); err != nil && !errors.Is(err, os.ErrNotExist) { // warm the page cache
-				return err
+			files, total, err := disk.List(cfg.DataDir, 1)
+			if _, _, readErr := disk.Read(files); err != nil || readErr != nil { // warm the page cache
+				return nil, errors.Join(err, readErr)
+			}
+			if suffix == "" {
+				f["stored MiB"] = float64(total) / (1 << 20)
 			}
 			if srv, err = b.in.Launch(ctx, cfg); err != nil {
-				return err
+				return nil, err
 			}
-			if err := timeOffsetFetches(ctx, srv, groups, end.suffix, f); err != nil {
-				_ = srv.Kill()
-				return fmt.Errorf("%w%s", err, lastLogError(srv.LogPath))
+			b.cleanup(srv.Kill)
+			if err := timeOffsetFetches(ctx, srv, groups, suffix, f); err != nil {
+				return nil, fmt.Errorf("%w%s", err, lastLogError(srv.LogPath))
 			}
 		}
 		m, err := harness.ReadMemory(srv.PID())
-		if err != nil {
-			_ = srv.Kill()
-			return err
-		}
 		f["RSS MiB"] = float64(m.RSS) / (1 << 20)
-		s.Add(string(k), f)
-		b.logf("%s %-28s %-5s %s", s.Benchmark, s.Name, k, formatFigures(s.Columns, f))
-	}
-	return srv.Stop()
+		return f, errors.Join(err, srv.Stop())
+	}, errors.Join(fillOffsets(ctx, srv, groups), srv.Stop())
 }
 
 // timeOffsetFetches stores in f how long a just-launched server takes to return the correct offsets for one group and
@@ -196,7 +163,7 @@ func timeOffsetFetches(ctx context.Context, srv *server.Server, groups int, suff
 		}
 		for ; next < sample; next++ {
 			i := next * (groups / sample)
-			at, err := conn.CommittedOffset(offsetGroup(i), topic, offsetPartitions-1)
+			at, err := conn.CommittedOffset(offsetGroup(i), offsetTopic, offsetPartitions-1)
 			if err != nil {
 				last = err
 				break

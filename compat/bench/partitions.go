@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/felixlog/felix/compat/bench/internal/load"
@@ -15,117 +15,101 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-var partitionColumns = []string{
-	"create s", "MB/s", "core-s/GB", "KiB/partition created", "KiB/partition used", "idle % created", "idle % used",
-	"files open",
-	"restart s", "restart after kill s", "empty RSS MiB", "used RSS MiB",
-}
-
-// fileLimit is Felix's open file limit in the partitions benchmark.
+// fileLimit is Felix's open file limit when the cost of partitions is measured.
 const fileLimit = 12_000
 
-// manyPartitions measures creating, writing and restarting 10,000 partitions on one node.
-func (b *bench) manyPartitions(ctx context.Context) error {
-	n := pick(b, 1000, 10_000)
-	s := b.newScenario("partitions", "partitions",
-		fmt.Sprintf("%d partitions (100 per topic) are created, written round-robin in 64 KiB batches "+
-			"(franz-go, acks=1) and restarted. Felix may open %d files. The baseline is the produce load on 4 partitions.",
-			n, fileLimit), partitionColumns...)
+// partitionsSpec returns a produce load that visits n partitions in turn. Its lead-in writes to each of them.
+func partitionsSpec(n int) load.Spec {
+	spec := rawProduceSpec(64 << 10)
+	spec.Partitions, spec.Topics, spec.WarmBytes = min(n, 100), n/100, int64(max(n, 1000))<<16
+	return spec
+}
+
+// manyPartitions measures produce throughput with a growing number of partitions, and the cost of each.
+func (b *bench) manyPartitions(ctx context.Context) {
+	const most = 10_000
+	few := noSyncVariant.named("felix, 4 partitions")
+	for _, n := range []int{4, 100, 1000, most} {
+		s := b.newScenario("partitions", strconv.Itoa(n), fmt.Sprintf("The load of `produce/batch-64KiB` visits %d "+
+			"partitions in turn. Each trial uses new topics without retention.%s", n, noSyncText), throughputColumns...)
+		if s == nil {
+			continue
+		}
+		s.X = float64(n)
+		c := comparison{variants: []variant{kafkaVariant, noSyncVariant}, cost: "core-s/GB", family: "produce"}
+		c.setUp = func(ctx context.Context, v variant) (trial, error) {
+			if strings.HasSuffix(v.name, " 4 partitions") {
+				return b.newTopicTrials(partitionsSpec(4), throughput)(ctx, v)
+			}
+			return b.newTopicTrials(partitionsSpec(n), throughput)(ctx, v)
+		}
+		if n == most { // Kafka would need minutes to create the topics of each trial
+			c.variants, c.reuseWarmUp = []variant{noSyncVariant, few}, true
+		} else {
+			c = c.sweep()
+		}
+		b.compare(ctx, s, c)
+		s.Compare("felix", few.name, report.Higher("throughput", "MB/s", 0.8))
+		s.Compare("felix", "kafka", throughputTargets(0, 0)...)
+	}
+	b.partitionCost(ctx, pick(b, 1000, most))
+}
+
+// partitionCost measures creating, writing and restarting n partitions on one node.
+func (b *bench) partitionCost(ctx context.Context, n int) {
+	s := b.newScenario("partitions", "cost", fmt.Sprintf("%d partitions (100 per topic) are created, written and "+
+		"restarted. Felix may open %d files.", n, fileLimit),
+		"create s", "KiB/partition created", "KiB/partition used", "idle % created", "idle % used", "files open",
+		"restart s", "restart after kill s", "empty RSS MiB", "used RSS MiB")
 	if s == nil {
-		return nil
+		return
 	}
-	spec := load.Spec{
-		Kind: load.Produce, Topic: topic, Topics: n / 100, Partitions: 100, RecordBytes: 1024, Acks: 1, LingerMS: 5,
-		BatchBytes: 64 << 10, Spread: "turn",
-	}
-	round := int64(n) * 63 * 1024 // one batch per partition
-	spec.WarmBytes, spec.Bytes = round, pick[int64](b, 4, 2)*round
-	few := b.produceSpec("franz", "none", 1024)
-	all := b.trials
-	defer func() { b.trials = all }()
-	b.trials = min(all, 3) // a trial takes half a minute
-	var kafkaErr error
-	if b.has(server.Kafka) && !b.quick {
-		// Kafka needs many minutes at full size and no target depends on it, so run one trial at a tenth.
-		tenth := spec
-		tenth.Topics, tenth.WarmBytes, tenth.Bytes = n/1000, round/10, 4*round/10
-		f, err := b.partitionTrial(ctx, server.Kafka, tenth)
-		if err == nil {
-			s.Add(fmt.Sprintf("kafka, %d partitions", n/10), f)
-			b.logf("%s %-28s kafka with a tenth %s", s.Benchmark, s.Name, formatFigures(s.Columns, f))
-		}
-		kafkaErr = err
-	}
-	err := b.interleave(ctx, s, []server.Kind{server.Felix, server.Null}, func(ctx context.Context, k server.Kind) (report.Figures, error) {
-		if k == server.Null {
-			return b.produceTrial(ctx, k, spec, "periodic")
-		}
-		f, err := b.produceTrial(ctx, k, few, "periodic")
-		if err != nil {
-			return nil, fmt.Errorf("4 partitions: %w", err)
-		}
-		s.Add("felix, 4 partitions", f)
-		return b.partitionTrial(ctx, k, spec)
+	spec := partitionsSpec(n)
+	spec.Topic, spec.Bytes = b.newTopicName(), 2*spec.WarmBytes
+	b.compare(ctx, s, comparison{
+		variants: []variant{felixVariant}, maxTrials: 3,
+		setUp: b.coldTrials(func(ctx context.Context, v variant) (report.Figures, error) {
+			return b.partitionTrial(ctx, v.Config, spec)
+		}),
 	})
-	err = errors.Join(err, kafkaErr)
-	felix := string(server.Felix)
-	if !s.Has(felix, "create s") {
-		return err
+	if !s.Has("felix", "create s") {
+		return
 	}
-	m := func(column string) float64 { return s.Median(felix, column) }
+	m := func(column string) float64 { return s.Median("felix", column) }
 	s.AtMost("create s", m("create s"), 2)
-	s.AtLeast("rate relative to 4 partitions", m("MB/s")/s.Median("felix, 4 partitions", "MB/s"), 0.8)
 	s.AtMost("KiB per partition after creation", m("KiB/partition created"), 4)
 	s.AtMost("KiB per partition after use", m("KiB/partition used"), 8)
 	s.AtMost("idle % of a core", max(m("idle % created"), m("idle % used")), 2)
 	s.AtMost("restart s", m("restart s"), 1)
 	s.AtMost("restart s after kill -9", m("restart after kill s"), 1)
 	s.AtMost("open files", m("files open"), fileLimit)
-	return err
 }
 
 // partitionTrial runs measurePartitions on a new server, then times a clean restart and a restart after a kill.
-func (b *bench) partitionTrial(ctx context.Context, k server.Kind, spec load.Spec) (report.Figures, error) {
-	dir, err := b.dir(k)
+func (b *bench) partitionTrial(ctx context.Context, cfg server.Config, spec load.Spec) (report.Figures, error) {
+	cfg.NoFile = fileLimit
+	srv, err := b.start(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}
-	defer syncDisks()
-	defer func() { _ = os.RemoveAll(filepath.Dir(dir)) }()
-	cfg := server.Config{Kind: k, DataDir: dir}
-	if k == server.Felix {
-		cfg.NoFile = fileLimit
-	}
-	srv, err := b.in.Start(ctx, cfg)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = srv.Kill() }()
+	cfg.DataDir = srv.DataDir
 	f := report.Figures{}
-	if err := b.measurePartitions(ctx, srv, spec, f); err != nil {
-		return nil, fmt.Errorf("%w%s", err, lastLogError(srv.LogPath))
+	if err := errors.Join(b.measurePartitions(ctx, srv, spec, f), srv.Stop()); err != nil {
+		return nil, err
 	}
-	for _, end := range []struct {
-		column string
-		stop   func() error
-	}{{"restart s", func() error { return srv.Stop() }}, {"restart after kill s", func() error { return srv.Kill() }}} {
-		if k == server.Kafka && end.column == "restart after kill s" {
-			break // takes several minutes, and no target depends on it
-		}
-		if err := end.stop(); err != nil {
-			return nil, err
-		}
+	for _, column := range []string{"restart s", "restart after kill s"} {
 		if srv, err = b.in.Launch(ctx, cfg); err != nil {
 			return nil, err
 		}
-		if f[end.column], err = timeRestart(ctx, srv, spec); err != nil {
-			return nil, fmt.Errorf("%s: %w%s", end.column, err, lastLogError(srv.LogPath))
+		f[column], err = timeRestart(ctx, srv, spec)
+		if err := errors.Join(err, srv.Kill()); err != nil {
+			return nil, fmt.Errorf("%s: %w%s", column, err, lastLogError(srv.LogPath))
 		}
 	}
 	return f, nil
 }
 
-// measurePartitions stores topic creation time, memory, idle CPU and produce throughput in f.
+// measurePartitions stores topic creation time, memory and idle CPU in f.
 func (b *bench) measurePartitions(ctx context.Context, srv *server.Server, spec load.Spec, f report.Figures) error {
 	if err := harness.Sleep(ctx, 2*time.Second); err != nil {
 		return err
@@ -135,7 +119,7 @@ func (b *bench) measurePartitions(ctx context.Context, srv *server.Server, spec 
 		return err
 	}
 	start := time.Now()
-	if err := b.createTopics(ctx, srv, spec.TopicNames(), spec.Partitions,
+	if err := createTopics(ctx, srv, spec.TopicNames(), spec.Partitions,
 		map[string]string{"segment.bytes": "1073741824"}); err != nil {
 		return err
 	}
@@ -157,10 +141,7 @@ func (b *bench) measurePartitions(ctx context.Context, srv *server.Server, spec 
 	if err != nil {
 		return err
 	}
-	for k, v := range throughput(res) {
-		f[k] = v
-	}
-	if err := b.checkRecords(ctx, srv, res.AllRecords, spec.TopicNames()...); err != nil {
+	if err := checkRecords(ctx, srv, res.AllRecords, spec.TopicNames()...); err != nil {
 		return err
 	}
 	open, err := harness.OpenFiles(srv.PID())

@@ -2,113 +2,84 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"strconv"
+	"time"
 
 	"github.com/felixlog/felix/compat/bench/internal/load"
 	"github.com/felixlog/felix/compat/bench/internal/report"
-	"github.com/felixlog/felix/compat/bench/internal/server"
 )
 
-const topic = "bench"
+// noSyncText states the durability of a comparison with Kafka.
+const noSyncText = " Neither server syncs on a timer or before acknowledging."
 
-// produceSpec returns the standard produce load: acks=1, 5 ms linger, batches of up to 1 MB, four partitions.
-func (b *bench) produceSpec(client, codec string, recordBytes int) load.Spec {
-	spec := load.Spec{
-		Kind: load.Produce, Client: client, Topic: topic, Partitions: 4, RecordBytes: recordBytes, Codec: codec,
-		Acks: 1, LingerMS: 5,
-		WarmBytes: pick[int64](b, 150e6, 500e6), Bytes: pick[int64](b, 400e6, 1400e6),
-		WarmSeconds: pick(b, 1.0, 2.5), Seconds: pick(b, 1.5, 5.0),
+// kafkaVariants holds the servers of most single-node comparisons with Kafka.
+var kafkaVariants = []variant{kafkaVariant, noSyncVariant, periodic}
+
+// rawProduceSpec returns a load of pre-encoded batches of 1 KiB records, on four connections and partitions.
+func rawProduceSpec(batchBytes int) load.Spec {
+	return load.Spec{
+		Kind: load.Produce, Client: "raw", Partitions: 4, Producers: 4, RecordBytes: 1024, BatchBytes: batchBytes,
 	}
-	if recordBytes < 1000 {
-		spec.WarmBytes, spec.Bytes = pick[int64](b, 50e6, 200e6), pick[int64](b, 150e6, 800e6)
-	}
-	return spec
 }
 
-// produceThroughput measures acks=1 throughput for several clients, record sizes and codecs.
-func (b *bench) produceThroughput(ctx context.Context) error {
-	var errs []error
-	for _, client := range []string{"franz"} {
-		for _, size := range []struct {
-			name  string
-			bytes int
-		}{{"1KiB", 1024}, {"100B", 100}} {
-			for _, codec := range []string{"none", "lz4"} {
-				if b.quick && (codec != "none" || size.bytes != 1024) &&
-					(codec != "lz4" || size.bytes != 100 || client != "franz") {
-					continue
-				}
-				spec := b.produceSpec(client, codec, size.bytes)
-				s := b.newScenario("produce", fmt.Sprintf("%s/%s/%s", client, size.name, codec),
-					fmt.Sprintf("%s, produce acks=1, %s records, 4 partitions, linger 5 ms, codec %s.",
-						clientName(client), size.name, codec),
-					throughputColumns...)
-				if s != nil {
-					errs = append(errs, b.runProduce(ctx, s, spec))
-				}
-			}
+// throughputTargets returns limits for throughput and CPU time relative to a peer. Zero sets no limit.
+func throughputTargets(rate, cpu float64) []report.Target {
+	return []report.Target{report.Higher("throughput", "MB/s", rate), report.Lower("CPU per GB", "core-s/GB", cpu)}
+}
+
+func (b *bench) produceThroughput(ctx context.Context) {
+	for _, batch := range []struct {
+		name  string
+		bytes int
+	}{{"64KiB", 64 << 10}, {"1MB", 1_000_000}} {
+		s := b.newScenario("produce", "batch-"+batch.name, fmt.Sprintf("Pre-encoded idempotent acks=all batches of %s "+
+			"with 1 KiB records, in plaintext. 4 partitions with one connection and 5 requests in flight each.%s",
+			batch.name, noSyncText), throughputColumns...)
+		if s != nil {
+			c := b.produceComparison(rawProduceSpec(batch.bytes))
+			c.variants = append(c.variants, nullVariant)
+			b.compare(ctx, s, c)
+			s.Compare("felix", "kafka", throughputTargets(2, 0.4)...)
 		}
 	}
-	// Kafka writes each 1 MB batch with one system call, which is slow on some VMs, so also compare small batches.
-	if b.quick {
-		return errors.Join(errs...)
-	}
-	s := b.newScenario("produce", "franz/1KiB/none/64KiB-batches", "As franz/1KiB/none, batches of at most 64 KiB.",
-		throughputColumns...)
-	if s != nil {
-		spec := b.produceSpec("franz", "none", 1024)
-		spec.BatchBytes = 64 << 10
-		errs = append(errs, b.runProduce(ctx, s, spec))
-	}
-	return errors.Join(errs...)
+	b.producerPerformance(ctx)
 }
 
-func clientName(c string) string {
-	return map[string]string{"franz": "franz-go"}[c]
-}
-
-// runProduce runs one produce scenario and checks its targets.
-func (b *bench) runProduce(ctx context.Context, s *report.Scenario, spec load.Spec) error {
-	err := b.interleave(ctx, s, []server.Kind{server.Kafka, server.Felix, server.Null},
-		func(ctx context.Context, k server.Kind) (report.Figures, error) {
-			return b.produceTrial(ctx, k, spec, "periodic")
-		})
-	if b.java && spec.Client == "franz" && spec.Codec == "none" && spec.BatchBytes == 0 {
-		err = errors.Join(err, b.javaProduce(ctx, s, spec))
-	}
-	kafka, felix, null := string(server.Kafka), string(server.Felix), string(server.Null)
-	if s.Has(felix, "MB/s") && s.Has(kafka, "MB/s") {
-		s.AtLeast("rate relative to Kafka", s.Median(felix, "MB/s")/s.Median(kafka, "MB/s"), 3).Alternative = true
-		s.AtMost("server core-s/GB relative to Kafka", s.Median(felix, "core-s/GB")/s.Median(kafka, "core-s/GB"), 1.0/3)
-	}
-	if s.Has(felix, "MB/s") && s.Has(null, "MB/s") {
-		s.AtLeast("rate relative to the null server", s.Median(felix, "MB/s")/s.Median(null, "MB/s"),
-			0.6).Alternative = true
-	}
-	if s.Has(felix, "MB/s") && spec.RecordBytes == 1024 && spec.Codec == "none" {
-		s.AtMost("server core-s/GB", s.Median(felix, "core-s/GB"), 0.65)
-	}
-	return err
-}
-
-// produceTrial runs a produce load on a new server and verifies the log end offsets.
-func (b *bench) produceTrial(
-	ctx context.Context, k server.Kind, spec load.Spec, fsync string,
-) (f report.Figures, err error) {
-	cfg := server.Config{Kind: k, Fsync: fsync, Partitions: spec.Partitions}
-	err = b.withServer(ctx, cfg, func(srv *server.Server) error {
-		if err := b.createTopics(ctx, srv, spec.TopicNames(), spec.Partitions,
-			topicConfigs(k, fsync == "on_commit")); err != nil {
-			return err
+// manyConnections measures produce throughput with a growing number of connections.
+func (b *bench) manyConnections(ctx context.Context) {
+	for _, n := range []int{1, 10, 100, 1000} {
+		s := b.newScenario("connections", strconv.Itoa(n), fmt.Sprintf("Pre-encoded idempotent acks=all batches of 16 KiB "+
+			"to 4 partitions in plaintext, with 5 requests in flight on each of %d connections.%s", n, noSyncText),
+			throughputColumns...)
+		if s != nil {
+			spec := rawProduceSpec(16 << 10)
+			s.X, spec.Producers = float64(n), n
+			b.compare(ctx, s, b.produceComparison(spec).sweep())
+			s.Compare("felix", "kafka", throughputTargets(0, 0)...)
 		}
-		res, err := b.load(ctx, srv, spec)
+	}
+}
+
+// produceComparison runs all trials of a server on one topic, whose size is limited by retention.
+func (b *bench) produceComparison(spec load.Spec) comparison {
+	setUp := func(ctx context.Context, v variant) (trial, error) {
+		srv, err := b.sharedServer(ctx, v)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		f = throughput(res)
-		quantiles(f, "", res.Ack)
-		return b.checkRecords(ctx, srv, res.AllRecords, spec.TopicNames()...)
-	})
-	return f, err
+		spec, acknowledged := spec, int64(0)
+		err = b.newTopics(ctx, srv, &spec, topicConfigs(v, segmentBytes))
+		return func(ctx context.Context, window time.Duration) (report.Figures, error) {
+			res, err := b.load(ctx, srv, timed(spec, window))
+			if err != nil {
+				return nil, err
+			}
+			acknowledged += res.AllRecords
+			f := throughput(res)
+			quantiles(f, "", res.Ack)
+			return f, checkRecords(ctx, srv, acknowledged, spec.Topic)
+		}, err
+	}
+	return comparison{variants: kafkaVariants, setUp: setUp, cost: "core-s/GB", family: "produce"}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/compat/bench/internal/report"
-	"github.com/felixlog/felix/compat/harness"
 )
 
 const (
@@ -24,37 +22,33 @@ const (
 )
 
 // workQueue measures how fast workers drain a backlog.
-func (b *bench) workQueue(ctx context.Context) error {
-	var errs []error
-	window := pick(b, 100*time.Millisecond, 3*time.Second)
+func (b *bench) workQueue(ctx context.Context) {
 	for _, nodes := range []int{1, clusterNodes} {
 		s := b.newScenario("queue", fmt.Sprintf("replicas-%d", nodes),
-			fmt.Sprintf("%d workers drain a backlog of 256 B jobs for at least %v, after a warm-up. Both clients "+
-				"prefetch %d jobs over TLS, and each worker waits for the server to confirm its ack. Both servers "+
-				"use files and sync them in the background.", queueWorkers, window, queuePrefetch),
-			"job/s", "server µs/job", "client µs/job")
+			fmt.Sprintf("%d workers drain a backlog of 256 B jobs. Both clients prefetch %d jobs over TLS, and each "+
+				"worker waits for the server to confirm its ack. Both servers use files and sync them in the background.",
+				queueWorkers, queuePrefetch),
+			"job/s", "server µs/job", "client µs/job", report.ClientShare)
 		if s == nil {
 			continue
 		}
-		errs = append(errs, b.compareDeployments(ctx, s, []variant{cacheVariant, jetStreamVariant}, nodes,
-			func(ctx context.Context, d *deployment, f report.Figures) error { return d.drain(ctx, f, window) }))
-		checkRatio(s, s.AtLeast, "job/s", jetStreamVariant, 2)
-		checkRatio(s, s.AtMost, "server µs/job", jetStreamVariant, 1)
+		b.compare(ctx, s, comparison{
+			variants: []variant{cacheVariant, jetStreamVariant}, cost: "server µs/job",
+			setUp: b.deploymentTrials(nodes, nil, drainQueue),
+		})
+		s.Compare("felix", jetStreamVariant.name,
+			report.Higher("throughput", "job/s", 2), report.Lower("CPU", "server µs/job", 1))
 	}
-	return errors.Join(errs...)
 }
 
-// drain measures growing backlogs until one lasts for window. The earlier ones are the warm-up.
-func (d *deployment) drain(ctx context.Context, f report.Figures, window time.Duration) error {
+// drainQueue measures growing backlogs until one lasts for window.
+func drainQueue(ctx context.Context, d *deployment, window time.Duration, f report.Figures) error {
 	for jobs := 10_000 * window.Seconds(); ; jobs = 1.4 * f["job/s"] * window.Seconds() {
 		if err := d.enqueue(ctx, int(jobs)); err != nil {
 			return err
 		}
-		before, beforeErr := harness.CPUTime(os.Getpid())
 		err := d.meter(f, "job", func() (int64, error) { return int64(jobs), d.work(ctx, int(jobs)) })
-		after, afterErr := harness.CPUTime(os.Getpid())
-		f["client µs/job"] = float64((after - before).Microseconds()) / jobs
-		if err := errors.Join(beforeErr, err, afterErr); err != nil || jobs/f["job/s"] >= window.Seconds() {
+		if err != nil || jobs/f["job/s"] >= window.Seconds() {
 			return err
 		}
 	}

@@ -1,12 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"sync"
 	"time"
 
@@ -22,108 +21,85 @@ import (
 const crashPartitions = 10
 
 // startupTime measures start-up on an empty directory and after a crash, and the speed of `felix log verify`.
-func (b *bench) startupTime(ctx context.Context) error {
-	var errs []error
+func (b *bench) startupTime(ctx context.Context) {
+	variants := []variant{kafkaVariant, felixVariant}
 	if s := b.newScenario("startup", "empty",
 		"Time from launch to the first Metadata response, with no data. Kafka's directory is preformatted.",
 		"ms"); s != nil {
-		errs = append(errs, b.emptyStart(ctx, s))
+		b.compare(ctx, s, comparison{variants: variants, setUp: b.coldTrials(b.emptyStart)})
+		if s.Has("felix", "ms") {
+			s.AtMost("ms", s.Median("felix", "ms"), 25)
+		}
+		s.Compare("felix", "kafka", report.Lower("time", "ms", 0.02))
 	}
-	text := fmt.Sprintf("Time from launch to the first fetch, and to a fetch of every partition, after kill -9 at 20 MB/s "+
-		"with %.2g GiB in 10 partitions (256 MiB segments, warm page cache).", pick(b, 0.5, 10))
+	text := fmt.Sprintf("Time from launch to the first fetch, and to a fetch of every partition, after kill -9 "+
+		"at 20 MB/s with %.2g GiB in 10 partitions (256 MiB segments, warm page cache).", pick(b, 0.5, 10))
 	if s := b.newScenario("startup", "crash", text, "first fetch s", "all partitions s", "metadata s", "GiB"); s != nil {
-		errs = append(errs, b.crashStart(ctx, s))
+		for _, v := range variants { // one at a time, so that the data fits into the page cache
+			b.compare(ctx, s, comparison{variants: []variant{v}, setUp: b.crashTrials})
+		}
+		if s.Has("felix", "first fetch s") {
+			s.AtMost("first fetch s", s.Median("felix", "first fetch s"), 0.5)
+		}
+		s.Compare("felix", "kafka", report.Lower("time", "first fetch s", 0.1))
 	}
-	return errors.Join(errs...)
+	if s := b.newScenario("startup", "verify", "`felix log verify` on the crash scenario's data, "+
+		"compared with a sequential read. Both use the page cache.", "GB/s", "file read GB/s", "GB"); s != nil {
+		b.compare(ctx, s, comparison{variants: []variant{felixVariant}, setUp: b.verifyTrials})
+		s.AtLeast("rate relative to a direct read", s.Median("felix", "GB/s")/s.Median("felix", "file read GB/s"), 0.9)
+	}
 }
 
 // emptyStart measures start-up time on an empty data directory.
-func (b *bench) emptyStart(ctx context.Context, s *report.Scenario) error {
-	err := b.interleave(ctx, s, []server.Kind{server.Kafka, server.Felix}, func(ctx context.Context, k server.Kind) (f report.Figures, err error) {
-		err = b.withServer(ctx, server.Config{Kind: k}, func(srv *server.Server) error {
-			f = report.Figures{"ms": float64(srv.StartupTime) / 1e6}
-			return nil
-		})
-		return f, err
-	})
-	kafka, felix := string(server.Kafka), string(server.Felix)
-	if s.Has(felix, "ms") {
-		s.AtMost("ms", s.Median(felix, "ms"), 25)
-		if s.Has(kafka, "ms") {
-			s.AtMost("time relative to Kafka", s.Median(felix, "ms")/s.Median(kafka, "ms"), 1.0/50)
-		}
+func (b *bench) emptyStart(ctx context.Context, v variant) (report.Figures, error) {
+	srv, err := b.start(ctx, v.Config)
+	if err != nil {
+		return nil, err
 	}
-	return err
+	return report.Figures{"ms": float64(srv.StartupTime) / 1e6}, nil
 }
 
-// crashStart measures crash recovery. It handles one server at a time, so that only one 10 GiB dataset exists.
-func (b *bench) crashStart(ctx context.Context, s *report.Scenario) error {
-	var errs []error
-	for _, k := range []server.Kind{server.Kafka, server.Felix} {
-		if !b.has(k) {
-			continue
-		}
-		d, err := b.fill(ctx, k, crashPartitions, pick[int64](b, 1<<29, 10<<30))
-		if err == nil {
-			err = b.crashTrials(ctx, s, k, d)
-		}
-		if err != nil {
-			b.logf("startup crash on %s: %v", k, err)
-			s.Notes = append(s.Notes, fmt.Sprintf("%s could not be measured: %v", k, err))
-			errs = append(errs, fmt.Errorf("crash on %s: %w", k, err))
-		}
-		if k == server.Felix && err == nil {
-			errs = append(errs, b.verify(ctx, d))
-		}
-		errs = append(errs, os.RemoveAll(filepath.Dir(d.dir)))
-		syncDisks()
+// largeDataset returns a dataset whose server has stopped cleanly.
+func (b *bench) largeDataset(ctx context.Context, v variant) (*dataset, error) {
+	srv, err := b.start(ctx, v.Config)
+	if err != nil {
+		return nil, err
 	}
-	kafka, felix := string(server.Kafka), string(server.Felix)
-	if s.Has(felix, "first fetch s") {
-		s.AtMost("first fetch s", s.Median(felix, "first fetch s"), 0.5)
-		if s.Has(kafka, "first fetch s") {
-			s.AtMost("time relative to Kafka", s.Median(felix, "first fetch s")/s.Median(kafka, "first fetch s"), 0.1)
-		}
-	}
-	return errors.Join(errs...)
+	d, err := b.fill(ctx, srv, crashPartitions, pick[int64](b, 1<<29, 10<<30))
+	return d, errors.Join(err, srv.Stop())
 }
 
-// crashTrials repeatedly kills a server under load and restarts it on d. It adds to s the time until fetches succeed.
-func (b *bench) crashTrials(ctx context.Context, s *report.Scenario, k server.Kind, d dataset) error {
-	cfg := server.Config{Kind: k, DataDir: d.dir}
-	files, total, err := disk.List(d.dir, 1<<20)
+// crashTrials is a setUpFunc whose trials kill a server under load, restart it, and time the first fetches.
+func (b *bench) crashTrials(ctx context.Context, v variant) (trial, error) {
+	d, err := b.largeDataset(ctx, v)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	srv, err := b.in.Start(ctx, cfg)
-	if err != nil {
-		return err
-	}
-	for range b.trials {
-		if err := b.killUnderLoad(ctx, srv); err != nil {
-			_ = srv.Kill()
-			return err
+	v.DataDir = d.srv.DataDir
+	srv, err := b.start(ctx, v.Config)
+	return func(ctx context.Context, _ time.Duration) (report.Figures, error) {
+		if err := b.killUnderLoad(ctx, srv, d.spec.Topic); err != nil {
+			return nil, err
 		}
-		if _, _, err := disk.Read(files); err != nil { // warm the page cache
-			return err
-		}
-		if srv, err = b.in.Launch(ctx, cfg); err != nil {
-			return err
-		}
-		f, err := b.timeFirstFetches(ctx, srv)
+		total, _, err := disk.Read(d.files) // warm the page cache
 		if err != nil {
-			_ = srv.Kill()
-			return fmt.Errorf("%w%s", err, lastLogError(srv.LogPath))
+			return nil, err
+		}
+		if srv, err = b.in.Launch(ctx, v.Config); err != nil {
+			return nil, err
+		}
+		b.cleanup(srv.Kill)
+		f, err := b.timeFirstFetches(ctx, srv, d.spec.Topic)
+		if err != nil {
+			return nil, fmt.Errorf("%w%s", err, lastLogError(srv.LogPath))
 		}
 		f["GiB"] = float64(total) / (1 << 30)
-		s.Add(string(k), f)
-		b.logf("%s %-28s %-5s %s", s.Benchmark, s.Name, k, formatFigures(s.Columns, f))
-	}
-	return srv.Stop()
+		return f, nil
+	}, err
 }
 
 // killUnderLoad kills the server one second after producers began to write.
-func (b *bench) killUnderLoad(ctx context.Context, srv *server.Server) error {
+func (b *bench) killUnderLoad(ctx context.Context, srv *server.Server, topic string) error {
 	loadCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	began := make(chan struct{})
@@ -152,7 +128,7 @@ func (b *bench) killUnderLoad(ctx context.Context, srv *server.Server) error {
 
 // timeFirstFetches measures how long a just-launched server takes to serve a fetch of the first and of every
 // partition.
-func (b *bench) timeFirstFetches(ctx context.Context, srv *server.Server) (report.Figures, error) {
+func (b *bench) timeFirstFetches(ctx context.Context, srv *server.Server, topic string) (report.Figures, error) {
 	began := srv.StartedAt
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
@@ -198,36 +174,19 @@ func (b *bench) timeFirstFetches(ctx context.Context, srv *server.Server) (repor
 	return f, nil
 }
 
-// verify compares the throughput of `felix log verify` with reading the same cached files directly.
-func (b *bench) verify(ctx context.Context, d dataset) error {
-	s := b.newScenario("startup", "verify", "`felix log verify` on the crash scenario's data, "+
-		"compared with a sequential read. Both use the page cache.", "GB/s", "seconds", "GB")
-	if s == nil {
-		return nil
-	}
-	files, total, err := disk.List(d.dir, 1)
-	if err != nil {
-		return err
-	}
-	for range b.trials {
-		n, took, err := disk.Read(files)
+// verifyTrials is a setUpFunc whose trials compare `felix log verify` with reading the same cached files directly.
+func (b *bench) verifyTrials(ctx context.Context, v variant) (trial, error) {
+	d, err := b.largeDataset(ctx, v)
+	return func(ctx context.Context, _ time.Duration) (report.Figures, error) {
+		n, took, err := disk.Read(d.files)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		s.Add("buffered read", report.Figures{
-			"GB/s": float64(n) / 1e9 / took.Seconds(), "seconds": took.Seconds(),
-			"GB": float64(n) / 1e9,
-		})
-		start := time.Now()
-		out, err := exec.CommandContext(ctx, b.in.FelixBinary, "log", "verify", "--data-dir", d.dir).CombinedOutput()
-		if err != nil {
-			return fmt.Errorf("felix log verify: %w: %s", err, out[max(0, len(out)-600):])
+		gb, start := float64(n)/1e9, time.Now()
+		verify := exec.CommandContext(ctx, cmp.Or(v.Binary, b.in.FelixBinary), "log", "verify", "--data-dir", d.srv.DataDir)
+		if out, err := verify.CombinedOutput(); err != nil {
+			return nil, fmt.Errorf("felix log verify: %w: %s", err, out[max(0, len(out)-600):])
 		}
-		sec := time.Since(start).Seconds()
-		s.Add("felix", report.Figures{"GB/s": float64(total) / 1e9 / sec, "seconds": sec, "GB": float64(total) / 1e9})
-	}
-	s.AtLeast("rate relative to a direct read", s.Median("felix", "GB/s")/s.Median("buffered read", "GB/s"), 0.9)
-	b.logf("%s %-28s felix %.3g GB/s, read %.3g GB/s", s.Benchmark, s.Name, s.Median("felix", "GB/s"),
-		s.Median("buffered read", "GB/s"))
-	return nil
+		return report.Figures{"GB/s": gb / time.Since(start).Seconds(), "file read GB/s": gb / took.Seconds(), "GB": gb}, nil
+	}, err
 }

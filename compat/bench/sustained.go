@@ -5,71 +5,90 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"time"
 
-	"github.com/felixlog/felix/compat/bench/internal/disk"
+	"golang.org/x/sync/errgroup"
+
 	"github.com/felixlog/felix/compat/bench/internal/load"
 	"github.com/felixlog/felix/compat/bench/internal/report"
-	"github.com/felixlog/felix/compat/bench/internal/server"
+	"github.com/felixlog/felix/compat/harness"
 )
 
-// sustainedLoad measures latency and memory over minutes of constant load with retention active.
-func (b *bench) sustainedLoad(ctx context.Context) error {
-	s := b.newScenario("sustained", "steady",
-		fmt.Sprintf("franz-go, %.0f s of 200 MB/s produced (1 KiB, acks=1, linger 5 ms) and consumed, 4 producers, 4 "+
-			"consumers, 4 partitions, retention.bytes 1 GiB per partition.", b.seconds),
-		"ack p50 ms", "ack p99 ms", "ack p99.9 ms", "ack max ms", "e2e p99.9 ms", "MB/s", "core-s/GB", "RSS max MiB",
-		"RSS first third MiB",
-		"RSS last third MiB", "disk GiB", "other cores")
+const sustainedBudgetMiB = 256
+
+// sustainedLoad measures Felix's memory under a constant mixed load, with retention and compaction active.
+func (b *bench) sustainedLoad(ctx context.Context) {
+	s := b.newScenario("sustained", "mixed", fmt.Sprintf("%.0f s with a memory budget of %d MiB and default syncing. "+
+		"Kafka clients produce and consume 20 MB/s. One native publisher on each transport sends 500 records/s to 4 "+
+		"subscribers. A cache with 10,000 keys serves about 500 puts and gets per second.", b.seconds, sustainedBudgetMiB),
+		"RSS max MiB", "RSS first third MiB", "RSS second third MiB", "RSS last third MiB", "MB/s", "ack p99 ms",
+		"e2e p99 ms", "other cores")
 	if s == nil {
-		return nil
+		return
 	}
-	all := b.trials
-	defer func() { b.trials = all }()
-	if b.seconds > 30 {
-		b.trials = 1
+	v := felixVariant
+	v.Env = []string{"FELIX_MEMORY_BUDGET_BYTES=" + strconv.Itoa(sustainedBudgetMiB<<20)}
+	b.compare(ctx, s, comparison{variants: []variant{v}, setUp: b.coldTrials(b.mixedTrial), maxTrials: 1})
+	check := func(name, peer string, got, want float64) {
+		s.Check(report.Check{Name: name, Server: "felix", Peer: peer, Got: got, Want: want, Upper: true})
 	}
-	err := b.interleave(ctx, s, []server.Kind{server.Kafka, server.Felix}, b.steadyTrial)
-	kafka, felix := string(server.Kafka), string(server.Felix)
-	if !s.Has(felix, "ack p99.9 ms") {
-		return err
+	if m := func(column string) float64 { return s.Median("felix", column) }; m("RSS max MiB") > 0 {
+		check("peak RSS", "the budget", m("RSS max MiB")/sustainedBudgetMiB, 1)
+		check("RSS in the last third", "the first third", m("RSS last third MiB")/m("RSS first third MiB"), 1.1)
 	}
-	s.AtMost("RSS MiB", s.Median(felix, "RSS max MiB"), 300)
-	s.AtMost("RSS in the last third relative to the first",
-		s.Median(felix, "RSS last third MiB")/s.Median(felix, "RSS first third MiB"), 1.1)
-	if s.Has(kafka, "ack p99.9 ms") {
-		s.AtMost("produce p99.9 relative to Kafka", s.Median(felix, "ack p99.9 ms")/s.Median(kafka, "ack p99.9 ms"), 0.5)
-	}
-	return err
 }
 
-// steadyTrial produces and consumes 200 MB/s on a new server, and returns throughput, latency, memory and disk usage.
-func (b *bench) steadyTrial(ctx context.Context, k server.Kind) (f report.Figures, err error) {
-	err = b.withServer(ctx, server.Config{Kind: k}, func(srv *server.Server) error {
-		configs := map[string]string{"segment.bytes": strconv.Itoa(128 << 20), "retention.bytes": strconv.Itoa(1 << 30)}
-		if err := b.createTopic(ctx, srv, topic, 4, configs); err != nil {
-			return err
-		}
-		res, err := b.load(ctx, srv, load.Spec{
-			Kind: load.Sustain, Topic: topic, Partitions: 4, RecordBytes: 1024, Acks: 1, LingerMS: 5,
-			Rate: 200e6 / 1024, Spread: "own",
-			Producers: 4, Consumers: 4, WarmSeconds: pick(b, 1.0, 3.0), Seconds: b.seconds,
-		})
-		if err != nil {
-			return err
-		}
-		f = throughput(res)
-		quantiles(f, "ack ", res.Ack)
-		quantiles(f, "e2e ", res.EndToEnd)
-		f["disk GiB"] = float64(disk.Used(srv.DataDir)) / (1 << 30)
-		if n := len(res.RSS); n > 0 {
-			const mib = 1 << 20
-			f["RSS max MiB"] = float64(slices.Max(res.RSS)) / mib
-			f["RSS first third MiB"] = mean(res.RSS[:(n+2)/3]) / mib
-			f["RSS last third MiB"] = mean(res.RSS[n-(n+2)/3:]) / mib
-		}
-		return b.checkRecords(ctx, srv, res.AllRecords, topic)
+func (b *bench) mixedTrial(ctx context.Context, v variant) (report.Figures, error) {
+	d, err := b.deploy(ctx, v, 1)
+	if err != nil {
+		return nil, err
+	}
+	srv, window := &d.felix, time.Duration(b.seconds*float64(time.Second))
+	kafka := load.Spec{
+		Kind: load.Sustain, Partitions: 4, RecordBytes: 1024, Acks: -1, Idempotent: true, LingerMS: 5, Rate: 20e6 / 1024,
+		Spread: "own", Producers: 4, Consumers: 4, WarmSeconds: 1, Seconds: b.seconds,
+	}
+	if err := b.newTopics(ctx, srv, &kafka, topicConfigs(v, segmentBytes)); err != nil {
+		return nil, err
+	}
+	var res *load.Result
+	g, running := errgroup.WithContext(ctx)
+	g.Go(func() (err error) {
+		res, err = b.load(running, srv, kafka)
+		return err
 	})
-	return f, err
+	for _, v.tcp = range []bool{false, true} {
+		v.durable = v.tcp
+		run, err := b.connectPubSub(ctx, srv, v, b.newTopicName(), load.Spec{
+			Kind: load.Deliver, RecordBytes: 256, Rate: 500, PubSub: &load.PubSubSpec{Acked: true, Fanout: 4, Batch: 1},
+		})
+		g.Go(func() error {
+			if err != nil {
+				return err
+			}
+			return errorOf(run(running, window))
+		})
+	}
+	g.Go(func() error { return errorOf(closedLoop(running, 1, 10_000, d.putGetAndPause, during(window))) })
+	if err := g.Wait(); err != nil {
+		return nil, err
+	}
+	f := loadFigures(res)
+	f["RSS max MiB"] = float64(slices.Max(res.RSS)) / (1 << 20)
+	for i, name := range []string{"first", "second", "last"} {
+		f["RSS "+name+" third MiB"] = mean(res.RSS[i*len(res.RSS)/3:(i+1)*len(res.RSS)/3]) / (1 << 20)
+	}
+	return f, checkRecords(ctx, srv, res.AllRecords, kafka.Topic)
+}
+
+func (d *deployment) putGetAndPause(ctx context.Context, key string) error {
+	if err := d.put(ctx, key); err != nil {
+		return err
+	}
+	if err := d.get(ctx, key); err != nil {
+		return err
+	}
+	return harness.Sleep(ctx, 3*time.Millisecond)
 }
 
 func mean(v []int64) float64 {

@@ -9,10 +9,13 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/felixlog/felix/compat/bench/internal/load"
 	"github.com/felixlog/felix/compat/bench/internal/rawkafka"
 	"github.com/felixlog/felix/compat/bench/internal/server"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // waitForLeaders polls Metadata until the topics have the given total number of partitions, all with a leader.
@@ -59,79 +62,108 @@ func checkLeaders(addr string, conn **rawkafka.Conn, topics []string) (ok bool, 
 	return ok, partitions, nil
 }
 
-// createTopic creates a topic and waits for its partition leaders. It does nothing on the null server.
-func (b *bench) createTopic(
-	ctx context.Context, s *server.Server, topic string, partitions int, configs map[string]string,
-) error {
-	return b.createTopics(ctx, s, []string{topic}, partitions, configs)
+func (b *bench) newTopicName() string {
+	b.topics++
+	return "bench" + strconv.Itoa(b.topics)
+}
+
+// newTopics sets spec.Topic to a new name, and creates the topics of spec for the rest of the current scope.
+func (b *bench) newTopics(ctx context.Context, s *server.Server, spec *load.Spec, configs map[string]string) error {
+	spec.Topic = b.newTopicName()
+	names := spec.TopicNames()
+	b.cleanup(func() error { return deleteTopics(s, names...) })
+	return createTopics(ctx, s, names, spec.Partitions, configs)
+}
+
+// withAdmin calls f with an admin client. It does nothing on the null server, which has no topics.
+func withAdmin(ctx context.Context, s *server.Server, f func(context.Context, *kadm.Client) error) error {
+	if s.Kind == server.Null {
+		return nil
+	}
+	if err := s.CheckAlive(); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	cl, err := kgo.NewClient(kgo.SeedBrokers(s.Addr), kgo.MetadataMinAge(50*time.Millisecond))
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	admin := kadm.NewClient(cl)
+	admin.SetTimeoutMillis(100_000)
+	return f(ctx, admin)
+}
+
+// deleteTopics deletes topics and waits until the server is nearly idle, because it removes files in the background.
+func deleteTopics(s *server.Server, topics ...string) error {
+	return withAdmin(context.Background(), s, func(ctx context.Context, admin *kadm.Client) error {
+		const interval = 200 * time.Millisecond
+		resp, err := admin.DeleteTopics(ctx, topics...)
+		err = errors.Join(err, resp.Error())
+		for previous, start := -interval, time.Now(); err == nil && time.Since(start) < 30*time.Second; {
+			used, cpuErr := harness.CPUTime(s.PID())
+			if cpuErr != nil || used-previous < interval/5 {
+				return cpuErr
+			}
+			previous, err = used, harness.Sleep(ctx, interval)
+		}
+		return err
+	})
 }
 
 // maxPartitionsPerCreate limits one CreateTopics request, because Kafka rejects 10,000 partitions.
 const maxPartitionsPerCreate = 5000
 
-// createTopics is like createTopic for several topics.
-func (b *bench) createTopics(
+// createTopics creates topics and waits for their partition leaders.
+func createTopics(
 	ctx context.Context, s *server.Server, topics []string, partitions int, configs map[string]string,
 ) error {
-	if s.Kind == server.Null {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
-	defer cancel()
-	cl, err := kgo.NewClient(kgo.SeedBrokers(s.Addr))
-	if err != nil {
-		return err
-	}
-	defer cl.Close()
-	adm := kadm.NewClient(cl)
-	adm.SetTimeoutMillis(100_000)
 	values := map[string]*string{}
 	for k, v := range configs {
 		values[k] = &v
 	}
-	for some := range slices.Chunk(topics, max(1, maxPartitionsPerCreate/partitions)) {
-		resp, err := adm.CreateTopics(ctx, int32(partitions), 1, values, some...)
-		if err == nil {
-			err = resp.Error()
+	return withAdmin(ctx, s, func(ctx context.Context, admin *kadm.Client) error {
+		for some := range slices.Chunk(topics, max(1, maxPartitionsPerCreate/partitions)) {
+			resp, err := admin.CreateTopics(ctx, int32(partitions), 1, values, some...)
+			if err := errors.Join(err, resp.Error()); err != nil {
+				return fmt.Errorf("create topics: %w", err)
+			}
 		}
-		if err != nil {
-			return fmt.Errorf("create topics: %w", err)
+		if err := waitForLeaders(ctx, s.Addr, topics, len(topics)*partitions); err != nil {
+			return err
 		}
-	}
-	return waitForLeaders(ctx, s.Addr, topics, len(topics)*partitions)
+		// Kafka names a leader before it has opened the log. This request is retried until it has.
+		ends, err := admin.ListEndOffsets(ctx, topics...)
+		for ; err == nil && kerr.IsRetriable(ends.Error()); ends, err = admin.ListEndOffsets(ctx, topics...) {
+			time.Sleep(50 * time.Millisecond)
+		}
+		return errors.Join(err, ends.Error())
+	})
 }
 
 // checkRecords compares the end offsets of topics with the records that were acknowledged.
-func (b *bench) checkRecords(ctx context.Context, s *server.Server, want int64, topics ...string) error {
-	if s.Kind == server.Null {
+func checkRecords(ctx context.Context, s *server.Server, want int64, topics ...string) error {
+	return withAdmin(ctx, s, func(ctx context.Context, admin *kadm.Client) error {
+		ends, err := admin.ListEndOffsets(ctx, topics...)
+		if err := errors.Join(err, ends.Error()); err != nil {
+			return fmt.Errorf("end offsets: %w", err)
+		}
+		var got int64
+		ends.Each(func(o kadm.ListedOffset) { got += o.Offset })
+		if got != want {
+			return fmt.Errorf("the log holds %d records, %d were acknowledged", got, want)
+		}
 		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	cl, err := kgo.NewClient(kgo.SeedBrokers(s.Addr))
-	if err != nil {
-		return err
-	}
-	defer cl.Close()
-	ends, err := kadm.NewClient(cl).ListEndOffsets(ctx, topics...)
-	if err == nil {
-		err = ends.Error()
-	}
-	if err != nil {
-		return fmt.Errorf("end offsets: %w", err)
-	}
-	var got int64
-	ends.Each(func(o kadm.ListedOffset) { got += o.Offset })
-	if got != want {
-		return fmt.Errorf("the log holds %d records, %d were acknowledged", got, want)
-	}
-	return nil
+	})
 }
 
-// topicConfigs returns a trial's topic configuration. syncEach makes Kafka fsync every append.
-func topicConfigs(k server.Kind, syncEach bool) map[string]string {
-	m := map[string]string{"segment.bytes": strconv.Itoa(256 << 20)}
-	if syncEach && k == server.Kafka {
+const segmentBytes = 256 << 20
+
+// topicConfigs returns a topic's configuration. A retentionBytes of -1 retains everything.
+func topicConfigs(v variant, retentionBytes int) map[string]string {
+	m := map[string]string{"segment.bytes": strconv.Itoa(segmentBytes), "retention.bytes": strconv.Itoa(retentionBytes)}
+	if v.Kind == server.Kafka && v.Fsync == "on_commit" {
 		m["flush.messages"] = "1"
 	}
 	return m

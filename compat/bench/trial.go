@@ -7,10 +7,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -22,101 +22,17 @@ import (
 	"github.com/felixlog/felix/compat/bench/internal/server"
 )
 
-// loadTimeout limits the run time of a client process.
-const loadTimeout = 15 * time.Minute
+// loadTimeout limits the time that a client process may take in addition to its windows.
+const loadTimeout = 3 * time.Minute
 
-// newScenario adds a scenario to the run. It returns nil if -only excludes the scenario. row is the benchmark's name,
-// workload describes the load, and columns names the figures to report.
-func (b *bench) newScenario(row, name, workload string, columns ...string) *report.Scenario {
-	if !strings.Contains(name, b.only) {
-		return nil
-	}
-	s := &report.Scenario{Benchmark: row, Name: name, Workload: workload, Columns: columns}
-	b.run.Scenarios = append(b.run.Scenarios, s)
-	return s
-}
+// noDelay disables Felix's initial rebalance delay, matching Kafka's configuration.
+const noDelay = "FELIX_KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS=0"
 
-// has reports whether -servers enables k.
-func (b *bench) has(k server.Kind) bool { return slices.Contains(b.servers, k) }
-
-// interleave runs trials that alternate between the servers in kinds, skipping those that -servers disables.
-func (b *bench) interleave(
-	ctx context.Context, s *report.Scenario, kinds []server.Kind,
-	trial func(ctx context.Context, k server.Kind) (report.Figures, error),
-) error {
-	var some []server.Kind
-	for _, k := range kinds {
-		if b.has(k) {
-			some = append(some, k)
-		}
-	}
-	return b.runTrials(ctx, s, some, trial)
-}
-
-// runTrials runs b.trials rounds with one trial per server, plus a profiled Felix trial if requested. A server whose
-// trial fails is skipped in later rounds, and its error is returned at the end.
-func (b *bench) runTrials(
-	ctx context.Context, s *report.Scenario, kinds []server.Kind,
-	trial func(ctx context.Context, k server.Kind) (report.Figures, error),
-) error {
-	var errs []error
-	broken := map[server.Kind]bool{}
-	one := func(k server.Kind, counted bool) {
-		if broken[k] {
-			return
-		}
-		f, err := trial(ctx, k)
-		if err != nil {
-			broken[k] = true
-			err = fmt.Errorf("%s %s on %s: %w", s.Benchmark, s.Name, k, err)
-			b.logf("%v", err)
-			errs = append(errs, err)
-			s.Notes = append(s.Notes, fmt.Sprintf("%s could not be measured: %v", k, err))
-			return
-		}
-		if counted && len(f) > 0 {
-			s.Add(string(k), f)
-			b.logf("%s %-28s %-8s %s", s.Benchmark, s.Name, k, formatFigures(s.Columns, f))
-		}
-	}
-	for range b.trials {
-		for _, k := range kinds {
-			if ctx.Err() != nil {
-				return ctx.Err()
-			}
-			one(k, true)
-		}
-	}
-	for _, k := range kinds {
-		if b.profiles == "" || !strings.HasPrefix(string(k), string(server.Felix)) { // also matches Felix variants
-			continue
-		}
-		ctx := context.WithValue(ctx, profileKey{},
-			filepath.Join(b.profiles, safeFileName(s.Benchmark+"-"+s.Name+"-"+string(k))+".pprof"))
-		f, err := trial(ctx, k)
-		b.logf("%s %-28s profiled %s %s %v", s.Benchmark, s.Name, k, formatFigures(s.Columns, f), errorText(err))
-	}
-	return errors.Join(errs...)
-}
+// retentionEverySecond makes Felix check retention as often as Kafka does.
+const retentionEverySecond = "FELIX_DURABLE_RETENTION_INTERVAL_SECONDS=1"
 
 // profileKey is the context key for the output path of a trial's CPU profile.
 type profileKey struct{}
-
-func errorText(err error) string {
-	if err == nil {
-		return ""
-	}
-	return err.Error()
-}
-
-func safeFileName(s string) string {
-	return strings.Map(func(r rune) rune {
-		if strings.ContainsRune("/ ,", r) {
-			return '-'
-		}
-		return r
-	}, s)
-}
 
 func formatFigures(columns []string, f report.Figures) string {
 	var sb strings.Builder
@@ -137,31 +53,66 @@ func (b *bench) dir(k server.Kind) (string, error) {
 // syncDisks writes back dirty pages so that they do not slow the next trial.
 func syncDisks() { unix.Sync() }
 
-// withServer starts a server, calls f and stops the server. It uses a temporary directory unless cfg.DataDir is set.
-func (b *bench) withServer(ctx context.Context, cfg server.Config, f func(*server.Server) error) (err error) {
-	keep := cfg.DataDir != ""
-	if !keep {
-		if cfg.DataDir, err = b.dir(cfg.Kind); err != nil {
-			return err
+// start starts a server that lasts until the end of the current scope. It creates a data directory if cfg has none.
+func (b *bench) start(ctx context.Context, cfg server.Config) (srv *server.Server, err error) {
+	if cfg.DataDir == "" {
+		if cfg.DataDir, err = b.scratchDir(cfg.Kind); err != nil {
+			return nil, err
 		}
-		defer func() {
-			err = errors.Join(err, os.RemoveAll(filepath.Dir(cfg.DataDir)))
-			syncDisks()
-		}()
 	}
-	s, err := b.in.Start(ctx, cfg)
-	if err != nil {
-		return err
+	if srv, err = b.in.Start(ctx, cfg); err == nil {
+		b.cleanup(srv.Kill)
 	}
-	if err := f(s); err != nil {
-		_ = s.Kill()
-		return fmt.Errorf("%w%s", err, lastLogError(s.LogPath))
+	return srv, err
+}
+
+// scratchDir returns a data directory that lasts until the end of the current scope.
+func (b *bench) scratchDir(k server.Kind) (string, error) {
+	dir, err := b.dir(k)
+	if err == nil {
+		b.cleanup(func() error { return os.RemoveAll(filepath.Dir(dir)) })
 	}
-	if keep {
-		return s.Stop()
+	return dir, err
+}
+
+// sharedServer returns a Kafka protocol server that keeps running for later scenarios, so that it stays warm.
+func (b *bench) sharedServer(ctx context.Context, v variant) (srv *server.Server, err error) {
+	cfg := v.Config
+	if cfg.Kind == server.Kafka {
+		cfg.Fsync = "" // a setting of each topic
 	}
-	// The data is discarded, so a clean shutdown is unnecessary.
-	return s.Kill()
+	cfg.TLS, cfg.Env = b.in.TLS != "", []string{noDelay, retentionEverySecond}
+	key := fmt.Sprint(cfg)
+	if srv := b.shared[key]; srv != nil && srv.CheckAlive() == nil {
+		return srv, nil
+	}
+	maps.DeleteFunc(b.warmUps, func(k warmKey, _ report.WarmUp) bool { return k.server == v.name && b.shared[key] != nil })
+	if cfg.DataDir, err = b.dir(cfg.Kind); err != nil {
+		return nil, err
+	}
+	if srv, err = b.in.Start(ctx, cfg); err == nil {
+		b.shared[key] = srv
+	}
+	return srv, err
+}
+
+func (b *bench) stopSharedServers() {
+	for _, srv := range b.shared {
+		if err := errors.Join(srv.Kill(), os.RemoveAll(filepath.Dir(srv.DataDir))); err != nil {
+			b.logf("stop %s: %v", srv.Kind, err)
+		}
+	}
+	clear(b.shared)
+	clear(b.warmUps)
+}
+
+// timed limits spec to a window. A short lead-in opens the connections and fills the client's buffers.
+func timed(spec load.Spec, window time.Duration) load.Spec {
+	spec.Seconds = window.Seconds()
+	if spec.WarmBytes == 0 {
+		spec.WarmSeconds = 0.3
+	}
+	return spec
 }
 
 // lastLogError formats the last warning or error in a server's log as an error message suffix.
@@ -182,7 +133,7 @@ func lastLogError(path string) string {
 	return "; last logged error: " + last[:min(len(last), 300)]
 }
 
-// load runs a client process against s and returns its measurements.
+// load runs a client process against s and returns its measurements, which are empty after an error.
 func (b *bench) load(ctx context.Context, s *server.Server, spec load.Spec) (*load.Result, error) {
 	return b.loadWithCallback(ctx, s, spec, func() {})
 }
@@ -192,12 +143,19 @@ func (b *bench) loadWithCallback(
 	ctx context.Context, s *server.Server, spec load.Spec, began func(),
 ) (*load.Result, error) {
 	spec.Broker, spec.ServerPID = s.Addr, s.PID()
-	return b.runClient(ctx, s.Metrics, spec, began)
+	if spec.CAFile != "" {
+		spec.Broker, spec.User, spec.Password = s.TLSAddr, server.User, server.Password
+	}
+	res, err := b.runClient(ctx, s.Metrics, spec, began)
+	if err != nil {
+		return &load.Result{}, fmt.Errorf("%w%s", err, lastLogError(s.LogPath))
+	}
+	return res, nil
 }
 
 // runClient runs a client process against spec.Broker. metrics is the address of the server to profile, if any.
 func (b *bench) runClient(ctx context.Context, metrics string, spec load.Spec, began func()) (*load.Result, error) {
-	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
+	ctx, cancel := context.WithTimeout(ctx, loadTimeout+time.Duration(3*spec.Seconds*float64(time.Second)))
 	defer cancel()
 	if spec.Client == "" {
 		spec.Client = "franz"
@@ -254,25 +212,16 @@ func orNoResult(err error) error {
 // throughput computes the throughputColumns from a load result.
 func throughput(r *load.Result) report.Figures {
 	gb := float64(r.Bytes) / 1e9
-	f := report.Figures{
+	return report.Figures{
 		"MB/s": float64(r.Bytes) / 1e6 / r.Seconds, "krec/s": float64(r.Records) / 1e3 / r.Seconds,
 		"core-s/GB": r.ServerCPU / gb, "core-s/Mrec": r.ServerCPU / (float64(r.Records) / 1e6),
-		"client core-s/GB": r.ClientCPU / gb, "other cores": r.OtherCPU / r.Seconds, "seconds": r.Seconds,
+		"client core-s/GB": r.ClientCPU / gb, report.ClientShare: 100 * r.ClientCPU / (r.ClientCPU + r.ServerCPU),
+		"other cores": r.OtherCPU / r.Seconds, "seconds": r.Seconds,
 	}
-	if r.WireBytes > 0 {
-		f["wire MB/s"] = float64(r.WireBytes) / 1e6 / r.Seconds
-	}
-	if r.Batches > 0 {
-		f["batch KB"] = float64(r.Bytes) / 1e3 / float64(r.Batches)
-	}
-	return f
 }
 
 // throughputColumns lists the table columns of throughput scenarios.
-var throughputColumns = []string{
-	"MB/s", "krec/s", "core-s/GB", "core-s/Mrec", "wire MB/s", "batch KB",
-	"client core-s/GB", "other cores", "seconds",
-}
+var throughputColumns = []string{"MB/s", "core-s/GB", "client core-s/GB", report.ClientShare, "other cores", "seconds"}
 
 // quantiles adds latencies to f under a prefix.
 func quantiles(f report.Figures, prefix string, q *load.Quantiles) {

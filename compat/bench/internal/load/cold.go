@@ -13,55 +13,69 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// runCold runs the Cold load. It measures a producer to SideTopic alone, and again while a consumer reads Topic from
-// disk. The result's throughput and CPU time cover the second phase.
+// runCold runs the Cold load. It measures a producer to SideTopic alone, and again while a raw client reads Topic from
+// disk. The result's throughput and CPU time cover the second phase, without the evictions between passes.
 func runCold(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
-	side := *spec
-	side.Topic, side.Consumers, side.Partitions = spec.SideTopic, 0, 1
+	res, side := &Result{}, *spec
+	side.Topic, side.Consumers, side.Producers, side.Partitions, side.BatchBytes = spec.SideTopic, 0, 1, 1, 0
 	f, err := newOpenLoop(ctx, &side)
 	defer f.close()
 	if err != nil {
 		return nil, err
 	}
-	second := func(s float64) time.Duration { return time.Duration(s * float64(time.Second)) }
-	pace(ctx, false, spec.Rate, second(spec.WarmSeconds), f.send(ctx))
-	res := &Result{}
-
+	if res.FileReadRate, err = readUncached(spec.Files, seconds(spec.Seconds)); err != nil {
+		return nil, err
+	}
+	pace(ctx, false, spec.Rate, seconds(spec.WarmSeconds), f.send(ctx))
 	f.measureFrom.Store(int64(time.Since(epoch)))
-	pace(ctx, false, spec.Rate, second(spec.Seconds), f.send(ctx))
+	pace(ctx, false, spec.Rate, seconds(spec.Seconds), f.send(ctx))
 	if err := f.drain(ctx); err != nil {
 		return nil, fmt.Errorf("producer alone: %w", err)
 	}
-	base := QuantilesOf(&f.ack)
-	res.Base = &base
+	res.Base = new(QuantilesOf(&f.ack))
 	f.ack = hist.Hist{} // nothing is in flight
-
-	if res.Resident, err = disk.Evict(spec.Files); err != nil {
-		return nil, fmt.Errorf("evict: %w", err)
+	for ; res.Seconds < spec.Seconds; out = io.Discard {
+		if err := coldPass(ctx, spec, f, res, out); err != nil {
+			return nil, err
+		}
 	}
-	f.measureFrom.Store(int64(time.Since(epoch)))
-	stop, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var wg sync.WaitGroup
-	wg.Go(func() { pace(stop, false, spec.Rate, time.Hour, f.send(ctx)) })
-	m, err := startMeter(out, spec)
-	if err != nil {
-		cancel()
-		wg.Wait()
-		return nil, err
-	}
-	w := &wireStats{}
-	res.Records, err = readPass(ctx, spec, spec.PassBytes, w)
-	err = errors.Join(err, m.end(res))
-	cancel()
-	wg.Wait()
-	if err := errors.Join(err, f.drain(ctx)); err != nil {
-		return nil, err
-	}
-	res.Bytes, res.WireBytes = res.Records*int64(spec.RecordBytes), w.read.Load()
-	ack := QuantilesOf(&f.ack)
-	res.Ack = &ack
+	res.Ack, res.Bytes = new(QuantilesOf(&f.ack)), res.Records*int64(spec.RecordBytes)
 	return res, nil
+}
+
+// readUncached returns the rate of a sequential read in bytes per second. It reads no further files after limit.
+func readUncached(files []disk.File, limit time.Duration) (float64, error) {
+	_, err := disk.Evict(files)
+	var bytes int64
+	var elapsed time.Duration
+	for i := 0; i < len(files) && err == nil && elapsed < limit; i++ {
+		n, took, readErr := disk.Read(files[i : i+1])
+		bytes, elapsed, err = bytes+n, elapsed+took, readErr
+	}
+	if err == nil && bytes == 0 {
+		err = errors.New("there are no files to read")
+	}
+	return float64(bytes) / elapsed.Seconds(), err
+}
+
+// coldPass evicts the topic and reads it beside the producer, until it ends or res has lasted for spec.Seconds.
+func coldPass(ctx context.Context, spec *Spec, producer *openLoop, res *Result, out io.Writer) error {
+	reader, dialErr := dialRaw(spec, 1)
+	defer reader.close()
+	resident, evictErr := disk.Evict(spec.Files)
+	m, err := startMeter(out, spec)
+	if err := errors.Join(dialErr, evictErr, err); err != nil {
+		return err
+	}
+	producing, stop := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() { pace(producing, false, spec.Rate, time.Hour, producer.send(ctx)) })
+	records, err := reader[0].fetch(ctx, false, limit{until: deadline(spec.Seconds - res.Seconds)})
+	err = errors.Join(err, m.end(res))
+	res.Records, res.Resident = res.Records+records, max(res.Resident, resident)
+	stop()
+	wg.Wait()
+	return errors.Join(err, producer.drain(ctx))
 }
 
 // sampleRSS reads a process's resident memory once a second until the returned function is called, which returns the

@@ -62,7 +62,7 @@ func runCommit(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) 
 	c.measureFrom.Store(1 << 62)
 	defer c.close()
 	for i := range spec.Groups {
-		m, err := newCommitter(ctx, spec, fmt.Sprintf("committer-%04d", i))
+		m, err := newCommitter(ctx, spec, fmt.Sprintf("%s-committer-%04d", spec.Topic, i))
 		if err != nil {
 			return nil, fmt.Errorf("group %d: %w", i, err)
 		}
@@ -70,7 +70,7 @@ func runCommit(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) 
 		c.wg.Go(func() { c.read(m) })
 	}
 	if spec.WarmSeconds > 0 {
-		pace(ctx, false, max(spec.WarmRate, spec.Rate), seconds(spec.WarmSeconds), c.send)
+		pace(ctx, false, spec.Rate, seconds(spec.WarmSeconds), c.send)
 		if err := c.drain(ctx); err != nil {
 			return nil, fmt.Errorf("warm-up: %w", err)
 		}

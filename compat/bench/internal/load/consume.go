@@ -2,10 +2,10 @@ package load
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
-	"sync"
-	"sync/atomic"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -38,41 +38,22 @@ func readPass(ctx context.Context, spec *Spec, bytes int64, w *wireStats) (recor
 	return records, nil
 }
 
-// runConsume runs the Consume load with franz-go. Each consumer reads the topic independently and restarts at offset
-// 0 after PassBytes.
+// runConsume runs the Consume load with franz-go. It repeats whole passes over the topic for the given time.
 func runConsume(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
-	w := &wireStats{}
-	phase := func(bytes int64) (int64, error) {
-		var wg sync.WaitGroup
-		var total atomic.Int64
-		var failed atomic.Pointer[error]
-		for range max(spec.Consumers, 1) {
-			wg.Go(func() {
-				for left := bytes; left > 0; {
-					pass := left
-					if spec.PassBytes > 0 {
-						pass = min(left, spec.PassBytes)
-					}
-					n, err := readPass(ctx, spec, pass, w)
-					total.Add(n)
-					if err != nil {
-						failed.CompareAndSwap(nil, &err)
-						return
-					}
-					left -= pass
-				}
-			})
-		}
-		wg.Wait()
-		if err := failed.Load(); err != nil {
-			return total.Load(), *err
-		}
-		return total.Load(), nil
+	if spec.PassBytes <= 0 {
+		return nil, errors.New("a consume load needs the size of the topic")
 	}
-	if spec.WarmBytes > 0 {
-		if _, err := phase(spec.WarmBytes); err != nil {
-			return nil, fmt.Errorf("warm-up: %w", err)
+	w := &wireStats{}
+	phase := func(seconds float64) (records int64, err error) {
+		for until := deadline(seconds); err == nil && (records == 0 || time.Now().Before(until)); {
+			var n int64
+			n, err = readPass(ctx, spec, spec.PassBytes, w)
+			records += n
 		}
+		return records, err
+	}
+	if _, err := phase(spec.WarmSeconds); err != nil {
+		return nil, fmt.Errorf("warm-up: %w", err)
 	}
 	res := &Result{}
 	m, err := startMeter(out, spec)
@@ -80,7 +61,7 @@ func runConsume(ctx context.Context, spec *Spec, out io.Writer) (*Result, error)
 		return nil, err
 	}
 	wireBefore := w.read.Load()
-	if res.Records, err = phase(spec.Bytes); err != nil {
+	if res.Records, err = phase(spec.Seconds); err != nil {
 		return nil, err
 	}
 	if err := m.end(res); err != nil {

@@ -1,10 +1,12 @@
 package load
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -28,8 +30,8 @@ type deliveryLoad struct {
 type receiver struct {
 	received    atomic.Int64
 	measureFrom atomic.Int64 // start of the measurement, in nanoseconds since epoch
-	end         hist.Hist
-	_           [64]byte // prevents false sharing
+	end         [2]hist.Hist // for RecordBytes and OtherRecordBytes
+	_           [64]byte     // prevents false sharing
 }
 
 // wakeEvery is the number of batches after which a subscriber wakes the publisher. Window must be a multiple of it.
@@ -98,7 +100,11 @@ func (d *deliveryLoad) latencyHandler(r *receiver) func([]byte) {
 	return func(payload []byte) {
 		now := time.Now()
 		if t := stampOf(payload); int64(t.Sub(epoch)) >= r.measureFrom.Load() {
-			r.end.Add(now.Sub(t))
+			h := &r.end[0]
+			if len(payload) != d.spec.RecordBytes {
+				h = &r.end[1]
+			}
+			h.Add(now.Sub(t))
 		}
 		r.received.Add(1)
 	}
@@ -172,6 +178,19 @@ func (d *deliveryLoad) checkCounts() error {
 	return nil
 }
 
+// latencies merges the latencies of all subscribers for each record size.
+func (d *deliveryLoad) latencies(sizes [2]int) map[int]Quantiles {
+	bySize := map[int]Quantiles{}
+	for i, size := range slices.Compact(sizes[:]) {
+		var h hist.Hist
+		for _, r := range d.subs {
+			h.Merge(&r.end[i])
+		}
+		bySize[size] = QuantilesOf(&h)
+	}
+	return bySize
+}
+
 // runDeliver runs the Deliver load, which measures latency from the scheduled send time to each subscriber.
 func runDeliver(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 	if spec.PubSub == nil || spec.PubSub.Batch != 1 || spec.Rate <= 0 || spec.RecordBytes < 16 || spec.PubSub.Fanout < 1 {
@@ -182,9 +201,11 @@ func runDeliver(ctx context.Context, spec *Spec, out io.Writer) (*Result, error)
 	if err != nil {
 		return nil, err
 	}
-	values := gen.Values(spec.RecordBytes)
+	sizes := [2]int{spec.RecordBytes, cmp.Or(spec.PubSub.OtherRecordBytes, spec.RecordBytes)}
+	pools := [2][][]byte{gen.Values(sizes[0]), gen.Values(sizes[1])}
 	one := make([][]byte, 1)
 	send := func(i int64, intended time.Time) {
+		values := pools[i%2]
 		one[0] = stamped(values[int(i)%len(values)], intended)
 		if err := d.bus.publish(one); err != nil {
 			d.fail(err)
@@ -210,14 +231,9 @@ func runDeliver(ctx context.Context, spec *Spec, out io.Writer) (*Result, error)
 		return nil, err
 	}
 	d.close()
-	end := &hist.Hist{}
-	for _, r := range d.subs {
-		end.Merge(&r.end)
-	}
-	e2e := QuantilesOf(end)
-	res.EndToEnd, res.AllRecords = &e2e, d.sent
+	res.BySize, res.AllRecords = d.latencies(sizes), d.sent
 	res.Deliveries = res.Records * int64(spec.PubSub.Fanout)
-	res.Bytes = res.Deliveries * int64(spec.RecordBytes)
+	res.Bytes = res.Deliveries * int64(sizes[0]+sizes[1]) / 2
 	return res, nil
 }
 

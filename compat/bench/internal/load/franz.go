@@ -12,13 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// wireStats counts a client's network bytes and produced batches.
-type wireStats struct{ written, read, batches atomic.Int64 }
-
-// OnProduceBatchWritten implements kgo.HookProduceBatchWritten.
-func (w *wireStats) OnProduceBatchWritten(kgo.BrokerMetadata, string, int32, kgo.ProduceBatchMetrics) {
-	w.batches.Add(1)
-}
+// wireStats counts a client's network bytes.
+type wireStats struct{ written, read atomic.Int64 }
 
 // OnBrokerWrite implements kgo.HookBrokerWrite.
 func (w *wireStats) OnBrokerWrite(_ kgo.BrokerMetadata, _ int16, n int, _, _ time.Duration, _ error) {
@@ -37,7 +32,7 @@ func producerOpts(spec *Spec, w *wireStats) ([]kgo.Opt, error) {
 		kgo.ProducerLinger(time.Duration(spec.LingerMS) * time.Millisecond),
 		kgo.RecordDeliveryTimeout(time.Minute), kgo.RequestTimeoutOverhead(30 * time.Second),
 		kgo.ProduceRequestTimeout(30 * time.Second),
-		DialExcept(spec.Unreachable),
+		DialExcept(spec.Unreachable), kgo.ProducerBatchCompression(kgo.NoCompression()),
 	}
 	switch spec.Acks {
 	case 0:
@@ -51,14 +46,6 @@ func producerOpts(spec *Spec, w *wireStats) ([]kgo.Opt, error) {
 	}
 	if !spec.Idempotent {
 		opts = append(opts, kgo.DisableIdempotentWrite(), kgo.MaxProduceRequestsInflightPerBroker(max(spec.InFlight, 5)))
-	}
-	switch spec.Codec {
-	case "", "none":
-		opts = append(opts, kgo.ProducerBatchCompression(kgo.NoCompression()))
-	case "lz4":
-		opts = append(opts, kgo.ProducerBatchCompression(kgo.Lz4Compression()))
-	default:
-		return nil, fmt.Errorf("codec %q", spec.Codec)
 	}
 	batch := spec.BatchBytes
 	if batch == 0 {

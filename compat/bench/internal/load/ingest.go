@@ -175,6 +175,10 @@ func runIngest(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) 
 	if spec.Kind == Singles {
 		run = in.runSingles
 	}
+	if err := in.run(ctx, 0); err != nil { // one publish, to learn the first offset
+		return nil, err
+	}
+	first := in.offset.Load()
 	if err := run(ctx, seconds(spec.WarmSeconds)); err != nil {
 		return nil, fmt.Errorf("warm-up: %w", err)
 	}
@@ -188,11 +192,11 @@ func runIngest(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) 
 		return nil, err
 	}
 	per := int64(spec.PubSub.Batch)
-	res.Records, res.AllRecords, res.Batches = (in.sent-sent)*per, in.sent*per, in.sent-sent
+	res.Records, res.AllRecords = (in.sent-sent)*per, in.sent*per
 	res.Bytes = res.Records * int64(spec.RecordBytes)
 	// Offsets have no gaps, so the last one gives the number of stored records.
-	if o := in.offset.Load(); o >= 0 && o+per != res.AllRecords {
-		return nil, fmt.Errorf("%d records published, the last one's offset is %d", res.AllRecords, o+per-1)
+	if o := in.offset.Load(); o >= 0 && o+per-first != res.AllRecords {
+		return nil, fmt.Errorf("%d records published, %d stored", res.AllRecords, o+per-first)
 	}
 	return res, nil
 }

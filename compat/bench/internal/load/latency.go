@@ -199,7 +199,7 @@ func runOpenLoop(ctx context.Context, spec *Spec, out io.Writer) (*Result, error
 		return nil, err
 	}
 	f.consume(ctx)
-	exact := spec.Kind == Latency
+	exact := spec.Kind == Latency && spec.Rate <= maxExactRate
 	// Always warm up briefly, so that connections are open and consumers are long-polling.
 	pace(ctx, exact, spec.Rate, time.Duration(max(spec.WarmSeconds, 0.1)*float64(time.Second)), f.send(ctx))
 	if err := f.drain(ctx); err != nil {

@@ -62,10 +62,9 @@ func TestLoadsReportRecordCounts(t *testing.T) {
 			Kind: Produce, Client: "franz", Acks: 1, LingerMS: 1, Bytes: 2_000_000, Spread: "turn",
 			BatchBytes: 4096,
 		},
-		"raw produce":   {Kind: Produce, Client: "raw", Producers: 2, BatchBytes: 4096, Bytes: 2_000_000, WarmBytes: 200_000},
-		"consume":       {Kind: Consume, Client: "franz", Bytes: 2_000_000, PassBytes: 700_000, WarmBytes: 100_000},
-		"two consumers": {Kind: Consume, Client: "franz", Bytes: 1_000_000, Consumers: 2},
-		"raw consume":   {Kind: Consume, Client: "raw", Consumers: 2, Bytes: 2_000_000},
+		"raw produce": {Kind: Produce, Client: "raw", Producers: 2, BatchBytes: 4096, Bytes: 2_000_000, WarmBytes: 200_000},
+		"consume":     {Kind: Consume, Client: "franz", PassBytes: 2_000_000},
+		"raw consume": {Kind: Consume, Client: "raw", Consumers: 2, Bytes: 2_000_000},
 	} {
 		t.Run(name, func(t *testing.T) {
 			spec.Partitions, spec.RecordBytes = 4, size

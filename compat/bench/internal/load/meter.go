@@ -37,9 +37,9 @@ func startMeter(out io.Writer, spec *Spec) (*meter, error) {
 	return m, nil
 }
 
-// end stores the elapsed and CPU times in res.
+// end adds the elapsed and CPU times to res.
 func (m *meter) end(res *Result) error {
-	res.Seconds = time.Since(m.start).Seconds()
+	res.Seconds += time.Since(m.start).Seconds()
 	server, err := harness.CPUTime(m.pids...)
 	if err != nil {
 		return fmt.Errorf("read server CPU time: %w", err)
@@ -53,8 +53,9 @@ func (m *meter) end(res *Result) error {
 		return err
 	}
 	d := machine.Sub(m.machine)
-	res.ServerCPU = (server - m.server).Seconds()
-	res.ClientCPU = (client - m.client).Seconds()
-	res.OtherCPU = max(0, (d.Busy+d.Steal).Seconds()-res.ServerCPU-res.ClientCPU)
+	server, client = server-m.server, client-m.client
+	res.ServerCPU += server.Seconds()
+	res.ClientCPU += client.Seconds()
+	res.OtherCPU += max(0, d.Busy+d.Steal-server-client).Seconds()
 	return nil
 }

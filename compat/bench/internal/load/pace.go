@@ -14,6 +14,9 @@ const burstInterval = 200 * time.Microsecond
 // spinTime is how long pace busy-waits before each send in exact mode.
 const spinTime = 20 * time.Microsecond
 
+// maxExactRate is the highest rate for exact mode. Above it, the sender would spin for most of the time.
+const maxExactRate = 10_000
+
 // pace calls send at a constant rate for d or until ctx is done, and returns the number of calls. In exact mode it
 // wakes for each call on a dedicated thread without timer slack; otherwise it sends in bursts. The schedule never
 // shifts after a delay, which avoids coordinated omission.
@@ -43,7 +46,7 @@ func pace(ctx context.Context, exact bool, rate float64, d time.Duration, send f
 			ts := unix.NsecToTimespec(int64(burstInterval))
 			_ = unix.Nanosleep(&ts, nil) // the loop resumes an interrupted sleep
 		}
-		if i&1023 == 0 && ctx.Err() != nil {
+		if ctx.Err() != nil {
 			return i
 		}
 		send(i, intended)

@@ -102,7 +102,7 @@ func runProduce(ctx context.Context, spec *Spec, out io.Writer) (*Result, error)
 	if err != nil {
 		return nil, err
 	}
-	wireBefore, batchesBefore := w.written.Load(), w.batches.Load()
+	wireBefore := w.written.Load()
 	if res.Records, err = phase(spec.Bytes, spec.Seconds); err != nil {
 		return nil, err
 	}
@@ -110,7 +110,7 @@ func runProduce(ctx context.Context, spec *Spec, out io.Writer) (*Result, error)
 		return nil, err
 	}
 	res.Bytes = res.Records * int64(spec.RecordBytes)
-	res.WireBytes, res.Batches = w.written.Load()-wireBefore, w.batches.Load()-batchesBefore
+	res.WireBytes = w.written.Load() - wireBefore
 	for _, p := range producers {
 		if p.acked.Load() != p.n {
 			return nil, fmt.Errorf("%d records sent, %d acknowledged", p.n, p.acked.Load())

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"sync"
 
 	"github.com/nats-io/nats.go"
@@ -25,6 +26,12 @@ type PubSubSpec struct {
 	Fanout int `json:"fanout,omitempty"`
 	// Batch is the number of records per publish. NATS sends them individually.
 	Batch int `json:"batch"`
+	// Singles makes a native client send each record of a batch as a publish of its own, all in one write.
+	Singles bool `json:"singles,omitempty"`
+	// OtherRecordBytes, if set, is the size of every second record of the Deliver load.
+	OtherRecordBytes int `json:"other_record_bytes,omitempty"`
+	// JetStream makes the NATS clients use a stream in files.
+	JetStream bool `json:"jetstream,omitempty"`
 	// Window limits the publishes that are unacknowledged or not yet delivered to every subscriber.
 	Window int `json:"window,omitempty"`
 	// The Idle load opens this many connections, and this many streams and subscriptions on each.
@@ -48,6 +55,9 @@ type pubSub interface {
 func newPubSub(ctx context.Context, spec *PubSubSpec, failed func(error)) (pubSub, error) {
 	if spec.Native != nil {
 		return newNativePubSub(ctx, spec, failed)
+	}
+	if spec.JetStream {
+		return newJetStreamPubSub(ctx, spec, failed)
 	}
 	return newNATSPubSub(spec)
 }
@@ -109,9 +119,16 @@ func (b *nativePubSub) subscribe(ctx context.Context, deliver func([]byte), fail
 }
 
 func (b *nativePubSub) publish(payloads [][]byte) (err error) {
-	b.id++
-	if b.frame, err = native.AppendPublish(b.frame[:0], b.spec.Stream, b.id, b.spec.Acked, payloads...); err != nil {
-		return err
+	perPublish := len(payloads)
+	if b.spec.Singles {
+		perPublish = 1
+	}
+	b.frame = b.frame[:0]
+	for some := range slices.Chunk(payloads, perPublish) {
+		b.id++
+		if b.frame, err = native.AppendPublish(b.frame, b.spec.Stream, b.id, b.spec.Acked, some...); err != nil {
+			return err
+		}
 	}
 	return b.out.Write(b.frame)
 }

@@ -48,6 +48,11 @@ func dialRaw(spec *Spec, n int) (clients rawClients, _ error) {
 			c.partitions, c.positions = append(c.partitions, all[p]), append(c.positions, 0)
 		}
 		clients = append(clients, c)
+		if spec.User != "" {
+			if err := conn.Authenticate(spec.User, spec.Password, stallTimeout); err != nil {
+				return clients, fmt.Errorf("authenticate: %w", err)
+			}
+		}
 	}
 	return clients, nil
 }
@@ -121,7 +126,9 @@ func (c *rawClient) fetch(ctx context.Context, repeat bool, l limit) (records in
 }
 
 // measure runs the warm-up and the measurement, calling run concurrently for each client in both.
-func (clients rawClients) measure(spec *Spec, out io.Writer, run func(*rawClient, limit) (int64, error)) (*Result, error) {
+func (clients rawClients) measure(
+	spec *Spec, out io.Writer, run func(*rawClient, limit) (int64, error),
+) (*Result, error) {
 	if spec.Bytes <= 0 && spec.Seconds <= 0 {
 		return nil, errors.New("a raw load needs a limit in bytes or seconds")
 	}

@@ -18,18 +18,13 @@ func runRebalance(ctx context.Context, spec *Spec, out io.Writer) (*Result, erro
 	if spec.Members <= 0 || spec.Partitions%spec.Members != 0 {
 		return nil, fmt.Errorf("%d partitions cannot be shared evenly by %d members", spec.Partitions, spec.Members)
 	}
-	for i := range spec.WarmRounds {
-		if _, _, err := rebalanceRound(ctx, spec, fmt.Sprintf("warm-%s-%d", spec.Balancer, i)); err != nil {
-			return nil, fmt.Errorf("warm-up: %w", err)
-		}
-	}
 	res := &Result{}
 	m, err := startMeter(out, spec)
 	if err != nil {
 		return nil, err
 	}
-	for i := range spec.Rounds {
-		took, generation, err := rebalanceRound(ctx, spec, fmt.Sprintf("round-%s-%d", spec.Balancer, i))
+	for i, until := 0, deadline(spec.Seconds); i == 0 || time.Now().Before(until); i++ {
+		took, generation, err := rebalanceRound(ctx, spec, fmt.Sprintf("%s-round-%d", spec.Topic, i))
 		if err != nil {
 			return nil, fmt.Errorf("round %d: %w", i, err)
 		}

@@ -17,7 +17,7 @@ func Run(ctx context.Context, in io.Reader, out io.Writer) error {
 		Produce + "/franz": runProduce, Produce + "/raw": runRawProduce,
 		Consume + "/franz": runConsume, Consume + "/raw": runRawConsume,
 		Sync + "/franz": runSync, Latency + "/franz": runOpenLoop, Sustain + "/franz": runOpenLoop,
-		Cold + "/franz": runCold, Transact + "/franz": runTransact,
+		Cold + "/raw": runCold, Transact + "/franz": runTransact,
 		Rebalance + "/franz": runRebalance, Commit + "/raw": runCommit,
 		Deliver + "/pubsub": runDeliver, Fanout + "/pubsub": runFanout, Ingest + "/pubsub": runIngest,
 		Singles + "/pubsub": runIngest, Idle + "/pubsub": runIdle,

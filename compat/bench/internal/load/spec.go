@@ -35,8 +35,10 @@ type Spec struct {
 	Kind   string `json:"kind"`
 	Client string `json:"client"` // "franz", "raw" or "pubsub"
 	Broker string `json:"broker"`
-	// CAFile makes the raw clients connect with TLS.
-	CAFile string `json:"ca_file,omitempty"`
+	// CAFile makes the raw clients connect with TLS, and User makes them authenticate with SASL/PLAIN.
+	CAFile   string `json:"ca_file,omitempty"`
+	User     string `json:"user,omitempty"`
+	Password string `json:"password,omitempty"`
 	// ServerPID identifies the process whose CPU time is measured.
 	ServerPID int `json:"server_pid"`
 	// PeerPIDs identifies the other nodes of a cluster. Their CPU time counts as the server's.
@@ -49,27 +51,25 @@ type Spec struct {
 	// Topics is the number of topics for a Produce load. See TopicNames.
 	Topics int `json:"topics,omitempty"`
 	// Partitions of each topic.
-	Partitions  int    `json:"partitions"`
-	RecordBytes int    `json:"record_bytes"`
-	Codec       string `json:"codec"` // none or lz4
-	Acks        int    `json:"acks"`  // 0, 1, -1
-	Idempotent  bool   `json:"idempotent"`
-	LingerMS    int    `json:"linger_ms"`
-	BatchBytes  int    `json:"batch_bytes"`
-	InFlight    int    `json:"in_flight"` // requests per connection; for Sync, workers per producer
-	Producers   int    `json:"producers"` // client objects; default 1
-	Consumers   int    `json:"consumers"` // client objects; default 1
+	Partitions  int  `json:"partitions"`
+	RecordBytes int  `json:"record_bytes"`
+	Acks        int  `json:"acks"` // 0, 1, -1
+	Idempotent  bool `json:"idempotent"`
+	LingerMS    int  `json:"linger_ms"`
+	BatchBytes  int  `json:"batch_bytes"`
+	InFlight    int  `json:"in_flight"` // requests per connection; for Sync, workers per producer
+	Producers   int  `json:"producers"` // client objects; default 1
+	Consumers   int  `json:"consumers"` // client objects; default 1
 	// Spread selects the partitioner: "" is the client's default, "own" sends producer i to partition i, "turn" is
 	// round-robin by batch, and "each" is round-robin by record.
 	Spread string `json:"spread"`
-	// WarmBytes and Bytes limit the record bytes of the warm-up and the measurement. For Consume they are per
-	// consumer.
+	// WarmBytes and Bytes limit the record bytes of the warm-up and the measurement.
 	WarmBytes int64 `json:"warm_bytes"`
 	Bytes     int64 `json:"bytes"`
 	// WarmSeconds and Seconds limit the same phases by time. Zero means no limit.
 	WarmSeconds float64 `json:"warm_seconds"`
 	Seconds     float64 `json:"seconds"`
-	// PassBytes is the size of the topic. A consumer restarts at offset 0 after reading that much.
+	// PassBytes is the size of the topic. A franz-go consumer restarts at offset 0 after reading that much.
 	PassBytes int64   `json:"pass_bytes"`
 	Rate      float64 `json:"rate"` // total records per second
 	// The Cold load evicts Files from the page cache and produces to SideTopic.
@@ -81,11 +81,6 @@ type Spec struct {
 	// Balancer is the assignor for Rebalance: "range" or "cooperative-sticky".
 	Balancer    string `json:"balancer,omitempty"`
 	HeartbeatMS int    `json:"heartbeat_ms,omitempty"`
-	// WarmRounds and Rounds are the numbers of warm-up and measured groups for Rebalance.
-	WarmRounds int `json:"warm_rounds,omitempty"`
-	Rounds     int `json:"rounds,omitempty"`
-	// WarmRate is the rate of the Commit load during warm-up.
-	WarmRate float64 `json:"warm_rate,omitempty"`
 	// TransactionRecords is the size of a transaction. If AbortEvery is set, one in that many is aborted.
 	TransactionRecords int `json:"transaction_records,omitempty"`
 	AbortEvery         int `json:"abort_every,omitempty"`
@@ -131,7 +126,6 @@ type Result struct {
 	// Deliveries is the total number of records received by all subscribers.
 	Deliveries int64   `json:"deliveries,omitempty"`
 	WireBytes  int64   `json:"wire_bytes"` // client network bytes, or 0 if unavailable
-	Batches    int64   `json:"batches"`    // batches sent, or 0 if unavailable
 	Seconds    float64 `json:"seconds"`
 	ServerCPU  float64 `json:"server_cpu_s"`
 	ClientCPU  float64 `json:"client_cpu_s"`
@@ -142,6 +136,10 @@ type Result struct {
 	Ack        *Quantiles `json:"ack,omitempty"`  // from the intended send time to the acknowledgement
 	EndToEnd   *Quantiles `json:"end,omitempty"`  // from the intended send time to the consumer
 	Base       *Quantiles `json:"base,omitempty"` // for Cold: Ack before the consumer starts
+	// BySize holds the latencies of Deliver by record size.
+	BySize map[int]Quantiles `json:"by_size,omitempty"`
+	// FileReadRate is the rate at which Cold read the evicted files directly, in bytes per second.
+	FileReadRate float64 `json:"file_read_rate,omitempty"`
 	// Resident is the fraction of the evicted files that stayed in the page cache.
 	Resident float64 `json:"resident,omitempty"`
 	// RSS holds the server's resident bytes, sampled once per second.

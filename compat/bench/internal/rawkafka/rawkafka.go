@@ -13,6 +13,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -123,6 +124,18 @@ func (c *Conn) ApiVersions(timeout time.Duration) error {
 		return fmt.Errorf("ApiVersions error code %d", code)
 	}
 	return nil
+}
+
+// Authenticate logs in with SASL/PLAIN.
+func (c *Conn) Authenticate(user, password string, timeout time.Duration) error {
+	if _, err := c.Do(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"}, timeout); err != nil {
+		return err
+	}
+	resp, err := c.Do(&kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00" + user + "\x00" + password)}, timeout)
+	if err != nil {
+		return err
+	}
+	return kerr.ErrorForCode(resp.(*kmsg.SASLAuthenticateResponse).ErrorCode)
 }
 
 // Metadata requests the brokers and the given topics, with auto-creation disabled.

@@ -1,10 +1,14 @@
-// Package report stores benchmark results as JSON and renders the tables of docs/benchmarks.md.
+// Package report stores the latest result of each scenario as JSON, and generates the benchmark pages and charts.
 package report
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"maps"
+	"math"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -12,60 +16,123 @@ import (
 	"time"
 )
 
+// ClientShare is the column for the client's percentage of the CPU time of client and server together. Only scenarios
+// that run at maximum rate list it.
+const ClientShare = "client CPU %"
+
 // Figures holds the measurements of one trial, by column name.
 type Figures map[string]float64
 
 // Check compares a measurement with its target.
 type Check struct {
-	Name  string  `json:"name"`
-	Got   float64 `json:"got"`
-	Want  float64 `json:"want"`
-	Upper bool    `json:"upper"` // Want is a maximum rather than a minimum
-	OK    bool    `json:"ok"`
-	// Alternative marks checks of which only one per scenario has to pass.
-	Alternative bool `json:"alternative,omitempty"`
-	// Quiet marks a check that applies only on an otherwise idle machine.
-	Quiet bool `json:"quiet,omitempty"`
+	Name string `json:"name"`
+	// If Peer is set, Got is the result of Server divided by that of Peer, and a Want of zero means no target.
+	Server string  `json:"server,omitempty"`
+	Peer   string  `json:"peer,omitempty"`
+	Column string  `json:"column,omitempty"`
+	Got    float64 `json:"got"`
+	Want   float64 `json:"want"`
+	Upper  bool    `json:"upper"` // lower is better, and Want is a maximum
+}
+
+func (c Check) hasTarget() bool { return c.Peer == "" || c.Want != 0 }
+
+func (c Check) missed() bool { return c.hasTarget() && c.worseThan(c.Want) }
+
+func (c Check) worseThan(limit float64) bool {
+	return c.Upper && c.Got > limit || !c.Upper && c.Got < limit
+}
+
+// WarmUp describes how a server was warmed up.
+type WarmUp struct {
+	Scenario string    `json:"scenario"` // the ID of the scenario whose load was used
+	Seconds  float64   `json:"seconds"`
+	Column   string    `json:"column"`
+	Costs    []float64 `json:"costs"` // the value of Column in each window
+}
+
+// Spread returns the relative difference between the costs of the last three windows, or infinity if there are fewer.
+func (w WarmUp) Spread() float64 {
+	if len(w.Costs) < 3 {
+		return math.Inf(1)
+	}
+	last := w.Costs[len(w.Costs)-3:]
+	return slices.Max(last)/slices.Min(last) - 1
+}
+
+// Steady reports whether the cost varied by at most 10% over the last three windows.
+func (w WarmUp) Steady() bool { return w.Spread() <= 0.1 }
+
+// Run describes an invocation of the benchmarks.
+type Run struct {
+	Started time.Time `json:"started"`
+	Commit  string    `json:"commit"`
+	Build   string    `json:"build"` // the make target that built Felix
+	Machine string    `json:"machine"`
+	// WindowSeconds is the duration of the trials that are limited by time.
+	WindowSeconds float64 `json:"window_seconds,omitempty"`
+	Quick         bool    `json:"quick,omitempty"`
+	// BusyShare is the fraction of all cores that was in use or stolen by the hypervisor just before the run.
+	BusyShare float64 `json:"busy_share"`
 }
 
 // Scenario holds the results of one workload on each server.
 type Scenario struct {
-	Benchmark string               `json:"benchmark"`
-	Name      string               `json:"name"`
-	Workload  string               `json:"workload"`
-	Columns   []string             `json:"columns"` // in the order of the table
-	Trials    map[string][]Figures `json:"trials"`  // by server, in the order run
-	Checks    []Check              `json:"checks,omitempty"`
-	Notes     []string             `json:"notes,omitempty"`
-	// Warm reports that long-lived servers were warmed up until their CPU time per operation was stable.
-	Warm bool `json:"warm,omitempty"`
+	Benchmark string `json:"benchmark"`
+	Name      string `json:"name"`
+	Workload  string `json:"workload"`
+	Run       Run    `json:"run"`
+	// X is the position of the scenario on the horizontal axis of its benchmark's chart, or zero.
+	X       float64              `json:"x,omitempty"`
+	Columns []string             `json:"columns"`            // in the order of the table
+	WarmUps map[string]WarmUp    `json:"warm_ups,omitempty"` // by server
+	Trials  map[string][]Figures `json:"trials"`             // by server, in the order run
+	Checks  []Check              `json:"checks,omitempty"`
+	Notes   []string             `json:"notes,omitempty"`
+	Failed  bool                 `json:"failed,omitempty"`
 }
 
-// Add appends a trial for a server, rounding the figures to five significant digits.
+// ID returns the names of the benchmark and the scenario, such as "produce/64KiB".
+func (s *Scenario) ID() string { return s.Benchmark + "/" + s.Name }
+
+// Matches reports whether the leading elements of the ID match pattern, which has the syntax of path.Match.
+func (s *Scenario) Matches(pattern string) bool {
+	elements := strings.Split(s.ID(), "/")
+	ok, _ := path.Match(pattern, path.Join(elements[:min(len(elements), strings.Count(pattern, "/")+1)]...))
+	return ok
+}
+
+// FileName returns the ID with all separators replaced.
+func (s *Scenario) FileName() string { return strings.ReplaceAll(s.ID(), "/", "_") }
+
+// Add appends a trial for a server. It rounds the figures to five significant digits and omits undefined ones.
 func (s *Scenario) Add(server string, f Figures) {
 	if s.Trials == nil {
 		s.Trials = map[string][]Figures{}
 	}
+	maps.DeleteFunc(f, func(_ string, v float64) bool { return !finite(v) })
 	for k, v := range f {
-		if rounded, err := strconv.ParseFloat(strconv.FormatFloat(v, 'g', 5, 64), 64); err == nil {
-			f[k] = rounded
-		}
+		f[k] = round(v)
 	}
 	s.Trials[server] = append(s.Trials[server], f)
 }
 
-// coldStartBenchmarks lists the benchmarks that are meant to measure a newly started process.
-var coldStartBenchmarks = []string{"startup", "offset-recovery", "footprint"}
+func finite(v float64) bool { return !math.IsNaN(v) && !math.IsInf(v, 0) }
 
-// NeedsWarmJVM reports whether s includes Kafka results that depend on JIT warm-up. Such a scenario must not be
-// published: trials warm up for seconds, the JVM needs a minute or more, and the comparison would favour Felix.
-func (s *Scenario) NeedsWarmJVM() bool {
-	for server := range s.Trials {
-		if strings.Contains(server, "kafka") {
-			return !s.Warm && !slices.Contains(coldStartBenchmarks, s.Benchmark)
-		}
-	}
-	return false
+func round(v float64) float64 {
+	rounded, _ := strconv.ParseFloat(strconv.FormatFloat(v, 'g', 5, 64), 64)
+	return rounded
+}
+
+// Fail records that a server could not be measured.
+func (s *Scenario) Fail(server string, err error) {
+	s.Failed = true
+	s.Notes = append(s.Notes, fmt.Sprintf("%s could not be measured: %v", server, err))
+}
+
+// ClientBound reports whether the client ran at maximum rate and used more CPU time than the server.
+func (s *Scenario) ClientBound(server string) bool {
+	return slices.Contains(s.Columns, ClientShare) && s.Median(server, ClientShare) > 50
 }
 
 // Has reports whether any trial of the server has a value for column.
@@ -105,91 +172,82 @@ func (s *Scenario) values(server, column string) []float64 {
 	return v
 }
 
-// AtMost adds a check with an upper bound.
-func (s *Scenario) AtMost(name string, got, want float64) *Check {
-	return s.check(Check{Name: name, Got: got, Want: want, Upper: true, OK: got <= want})
+// AtMost adds a check with an upper limit.
+func (s *Scenario) AtMost(name string, got, want float64) {
+	s.Check(Check{Name: name, Got: got, Want: want, Upper: true})
 }
 
-// AtLeast adds a check with a lower bound.
-func (s *Scenario) AtLeast(name string, got, want float64) *Check {
-	return s.check(Check{Name: name, Got: got, Want: want, OK: got >= want})
+// AtLeast adds a check with a lower limit.
+func (s *Scenario) AtLeast(name string, got, want float64) {
+	s.Check(Check{Name: name, Got: got, Want: want})
 }
 
-func (s *Scenario) check(c Check) *Check {
-	s.Checks = append(s.Checks, c)
-	return &s.Checks[len(s.Checks)-1]
+// Check adds c unless its result is undefined.
+func (s *Scenario) Check(c Check) {
+	if finite(c.Got) {
+		c.Got = round(c.Got)
+		s.Checks = append(s.Checks, c)
+	}
 }
 
-// Passed reports whether all required checks and at least one of any alternatives passed. Quiet checks are skipped
-// unless quiet is set. evaluated is false if no check applied.
-func (s *Scenario) Passed(quiet bool) (passed, evaluated bool) {
-	passed = true
-	alternatives, oneOf := 0, false
-	for _, c := range s.Checks {
-		switch {
-		case c.Quiet && !quiet:
-			continue
-		case c.Alternative:
-			alternatives++
-			oneOf = oneOf || c.OK
-		default:
-			passed = passed && c.OK
+// Target limits the ratio between the medians of two servers. A Want of zero reports the ratio without a limit.
+type Target struct {
+	Name, Column string
+	Want         float64
+	Upper        bool
+}
+
+// Higher returns a target for a column in which higher values are better.
+func Higher(name, column string, want float64) Target { return Target{name, column, want, false} }
+
+// Lower returns a target for a column in which lower values are better.
+func Lower(name, column string, want float64) Target { return Target{name, column, want, true} }
+
+// Compare adds a check for each target whose column was measured on both servers.
+func (s *Scenario) Compare(server, peer string, targets ...Target) {
+	for _, t := range targets {
+		if s.Has(server, t.Column) && s.Has(peer, t.Column) {
+			got := s.Median(server, t.Column) / s.Median(peer, t.Column)
+			s.Check(Check{Name: t.Name, Server: server, Peer: peer, Column: t.Column, Got: got, Want: t.Want, Upper: t.Upper})
 		}
-		evaluated = true
 	}
-	return passed && (alternatives == 0 || oneOf), evaluated
 }
 
-// Idle is the machine's CPU utilization just before a run.
-type Idle struct {
-	Seconds   float64 `json:"seconds"`
-	BusyShare float64 `json:"busy_share"`  // fraction of all cores
-	Steal     float64 `json:"steal_share"` // fraction taken by the hypervisor
-	Quiet     bool    `json:"quiet"`
-}
-
-// Run is one invocation of the benchmarks.
-type Run struct {
-	Started   time.Time   `json:"started"`
-	Commit    string      `json:"commit"`
-	Machine   string      `json:"machine"`
-	Quick     bool        `json:"quick"`
-	Trials    int         `json:"trials"`
-	Before    Idle        `json:"idle_before"`
-	Scenarios []*Scenario `json:"scenarios"`
-}
-
-// Save writes the run to a timestamped JSON file in dir and returns its path.
-func (r *Run) Save(dir string) (string, error) {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return "", err
+// Save replaces the scenario's result in dir. A failed scenario never replaces an earlier result.
+func (s *Scenario) Save(dir string) error {
+	file := filepath.Join(dir, s.FileName()+".json")
+	if _, err := os.Stat(file); len(s.Trials) == 0 || s.Failed && err == nil {
+		return nil
 	}
-	b, err := json.MarshalIndent(r, "", " ")
+	b, err := json.MarshalIndent(s, "", " ")
 	if err != nil {
-		return "", err
+		return err
 	}
-	path := filepath.Join(dir, r.Started.UTC().Format("20060102T150405Z")+".json")
-	return path, os.WriteFile(path, append(b, '\n'), 0o644)
+	return errors.Join(os.MkdirAll(dir, 0o755), os.WriteFile(file, append(b, '\n'), 0o644))
 }
 
-// Load reads all runs below dir, oldest first.
-func Load(dir string) ([]*Run, error) {
-	paths, err := filepath.Glob(filepath.Join(dir, "*.json"))
+// Results holds the latest result of each scenario.
+type Results []*Scenario
+
+// Load reads the results in dir, in the order of their file names.
+func Load(dir string) (Results, error) {
+	files, err := filepath.Glob(filepath.Join(dir, "*.json"))
 	if err != nil {
 		return nil, err
 	}
-	slices.Sort(paths) // the names are timestamps
-	runs := make([]*Run, 0, len(paths))
-	for _, p := range paths {
-		b, err := os.ReadFile(p)
+	results := make(Results, len(files))
+	for i, file := range files {
+		b, err := os.ReadFile(file)
 		if err != nil {
 			return nil, err
 		}
-		r := &Run{}
-		if err := json.Unmarshal(b, r); err != nil {
-			return nil, fmt.Errorf("%s: %w", p, err)
+		if err := json.Unmarshal(b, &results[i]); err != nil {
+			return nil, fmt.Errorf("%s: %w", file, err)
 		}
-		runs = append(runs, r)
 	}
-	return runs, nil
+	return results, nil
+}
+
+func (r Results) matching(pattern string) Results {
+	return slices.DeleteFunc(slices.Clone(r), func(s *Scenario) bool { return !s.Matches(pattern) })
 }

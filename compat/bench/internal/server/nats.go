@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -12,10 +11,13 @@ import (
 // natsPackage is the NATS server's main package. go.mod pins its version.
 const natsPackage = "github.com/nats-io/nats-server/v2"
 
-// BuildNATS builds the NATS server at path. moduleDir is the folder of this module.
-func BuildNATS(ctx context.Context, moduleDir, path string) error {
+// buildNATS builds the NATS server at path, unless it exists.
+func (in *Installation) buildNATS(ctx context.Context, path string) error {
+	if _, err := os.Stat(path); err == nil {
+		return nil
+	}
 	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-ldflags=-s -w", "-o", path, natsPackage)
-	cmd.Dir, cmd.Env = moduleDir, append(os.Environ(), "CGO_ENABLED=0")
+	cmd.Dir, cmd.Env = filepath.Join(in.CompatDir, "bench"), append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("build the NATS server: %w: %s", err, out)
 	}
@@ -24,9 +26,10 @@ func BuildNATS(ctx context.Context, moduleDir, path string) error {
 
 // natsArgs configures a NATS server and returns its command line. The high max_pending prevents slow-consumer
 // disconnects.
-func (in *Installation) natsArgs(cfg Config, s *Server) ([]string, error) {
-	if in.NATSBinary == "" {
-		return nil, errors.New("no NATS server")
+func (in *Installation) natsArgs(ctx context.Context, cfg Config, s *Server) ([]string, error) {
+	binary := filepath.Join(in.WorkDir, "nats-server")
+	if err := in.buildNATS(ctx, binary); err != nil {
+		return nil, err
 	}
 	conf := fmt.Sprintf("listen: \"%s\"\nmax_pending: 1GB\nmax_payload: 8MB\n", s.Addr)
 	if cfg.Kind == NATSTLS {
@@ -44,5 +47,5 @@ func (in *Installation) natsArgs(cfg Config, s *Server) ([]string, error) {
 			in.TLS.Cert(), in.TLS.Key(), in.TLS.CA())
 	}
 	path := filepath.Clean(cfg.DataDir) + ".conf"
-	return []string{in.NATSBinary, "-c", path}, os.WriteFile(path, []byte(conf), 0o600)
+	return []string{binary, "-c", path}, os.WriteFile(path, []byte(conf), 0o600)
 }

@@ -35,11 +35,19 @@ const (
 	RedisTLS Kind = "redis-tls"
 )
 
+// The SASL/PLAIN credentials for the Kafka listener with TLS. The user is also Felix's tenant.
+const (
+	User     = "default"
+	Password = "benchmark-password"
+)
+
 // Config configures one server process.
 type Config struct {
 	Kind    Kind
 	DataDir string // created if missing; optional for Null
-	Fsync   string // Felix only: none, periodic (default) or on_commit
+	Binary  string // Felix only: overrides Installation.FelixBinary
+	Fsync   string // none, periodic (default) or on_commit; only Felix applies it
+	TLS     bool   // adds a Kafka listener with TLS and SASL
 	NoFile  int    // open file limit; 0 inherits the caller's
 	Env     []string
 	Args    []string // extra command-line arguments
@@ -54,17 +62,17 @@ type Config struct {
 // Installation holds the paths of the server programs.
 type Installation struct {
 	FelixBinary string // bin/felix
-	KafkaLibs   string // directory of Kafka's jars
 	Self        string // this executable, which also runs the null server and the relay
-	NATSBinary  string
-	TLS         TLSDir // for the relay and NATS
-	LogDir      string // directory for server logs
+	CompatDir   string // the repository's compat directory
+	TLS         TLSDir
+	WorkDir     string // directory for server logs and the NATS server
 }
 
 // Server is a running server.
 type Server struct {
 	Kind    Kind
 	Addr    string // Kafka listener
+	TLSAddr string // Kafka listener with TLS, if enabled
 	Metrics string // metrics and profiles of Felix and the relay; empty for the others
 	Native  string // native protocol address, if enabled
 	API     string // Felix's REST API address, if enabled
@@ -82,7 +90,7 @@ func (in *Installation) Start(ctx context.Context, cfg Config) (*Server, error) 
 		return nil, err
 	}
 	if err := s.WaitReady(ctx); err != nil {
-		err = fmt.Errorf("%s did not start: %w; its output is in %s", cfg.Kind, err, s.LogPath)
+		err = fmt.Errorf("%s did not start: %w", cfg.Kind, err)
 		_ = s.Kill()
 		return nil, err
 	}
@@ -91,7 +99,7 @@ func (in *Installation) Start(ctx context.Context, cfg Config) (*Server, error) 
 
 // Launch starts the process and does not wait for it to serve.
 func (in *Installation) Launch(ctx context.Context, cfg Config) (*Server, error) {
-	port, err := harness.FreePort()
+	ports, err := harness.FreePorts(3)
 	if err != nil {
 		return nil, err
 	}
@@ -100,28 +108,25 @@ func (in *Installation) Launch(ctx context.Context, cfg Config) (*Server, error)
 			return nil, err
 		}
 	}
-	s := &Server{
-		Kind: cfg.Kind, Addr: net.JoinHostPort("127.0.0.1", strconv.Itoa(port)), DataDir: cfg.DataDir,
+	s := &Server{Kind: cfg.Kind, Addr: loopback(ports[0]), DataDir: cfg.DataDir}
+	if cfg.TLS {
+		s.TLSAddr = loopback(ports[1])
 	}
 	var argv []string
 	switch cfg.Kind {
 	case Kafka:
-		argv, err = in.kafkaArgs(ctx, cfg, port)
+		argv, err = in.kafkaArgs(ctx, s, loopback(ports[2]))
 	case Felix:
 		argv, err = in.felixArgs(cfg, s)
-		cfg.Env = append(slices.Clip(cfg.Env), "FELIX_DURABLE_FSYNC_MODE="+cmp.Or(cfg.Fsync, "periodic"),
-			"FELIX_DURABLE_RETENTION_INTERVAL_SECONDS=5") // the same interval as Kafka
+		cfg.Env = append(in.felixEnv(cfg, s), cfg.Env...)
 	case Relay:
 		argv = append(in.relayArgs(cfg), cfg.Args...)
 	case NATS, NATSTLS:
-		argv, err = in.natsArgs(cfg, s)
+		argv, err = in.natsArgs(ctx, cfg, s)
 	case Redis, RedisTLS:
-		argv = in.redisArgs(cfg, port)
+		argv = in.redisArgs(cfg, ports[0])
 	case Null:
-		argv = append([]string{
-			in.Self, "null", "-listen", s.Addr, "-partitions",
-			strconv.Itoa(max(cfg.Partitions, 1)),
-		}, cfg.Args...)
+		argv = []string{in.Self, "null", "-listen", s.Addr, "-partitions", strconv.Itoa(max(cfg.Partitions, 1))}
 	default:
 		err = fmt.Errorf("unknown server %q", cfg.Kind)
 	}
@@ -131,12 +136,9 @@ func (in *Installation) Launch(ctx context.Context, cfg Config) (*Server, error)
 	if cfg.NoFile > 0 {
 		argv = append([]string{"sh", "-c", fmt.Sprintf(`ulimit -n %d && exec "$@"`, cfg.NoFile), "sh"}, argv...)
 	}
-	if err := os.MkdirAll(in.LogDir, 0o755); err != nil {
-		return nil, err
-	}
 	s.Process, err = harness.Command{
 		Argv: argv, Env: cfg.Env, NewSession: true,
-		LogPath:      filepath.Join(in.LogDir, fmt.Sprintf("%s-%d.log", cfg.Kind, time.Now().UnixNano())),
+		LogPath:      filepath.Join(in.WorkDir, fmt.Sprintf("%s-%d.log", cfg.Kind, time.Now().UnixNano())),
 		PollInterval: 250 * time.Microsecond, // the resolution of StartupTime
 	}.Start()
 	if err != nil {
@@ -145,14 +147,30 @@ func (in *Installation) Launch(ctx context.Context, cfg Config) (*Server, error)
 	return s, nil
 }
 
+func loopback(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }
+
 // felixArgs returns Felix's command line. The native and API listeners are disabled unless cfg.Args enables them.
 func (in *Installation) felixArgs(cfg Config, s *Server) ([]string, error) {
-	if _, err := os.Stat(in.FelixBinary); err != nil {
-		return nil, fmt.Errorf("no Felix binary (run make build): %w", err)
+	binary := cmp.Or(cfg.Binary, in.FelixBinary)
+	if _, err := os.Stat(binary); err != nil {
+		return nil, fmt.Errorf("no Felix binary (run make release): %w", err)
 	}
-	listeners := map[string]string{"kafka": s.Addr, "metrics": "127.0.0.1:0", "native": "", "api": ""}
+	listeners := map[string]string{"kafka": cmp.Or(s.TLSAddr, s.Addr), "metrics": "127.0.0.1:0", "native": "", "api": ""}
 	ready := readyFile(cfg.DataDir)
-	return append(harness.FelixArgv(in.FelixBinary, cfg.DataDir, ready, listeners), cfg.Args...), os.RemoveAll(ready)
+	return append(harness.FelixArgv(binary, cfg.DataDir, ready, listeners), cfg.Args...), os.RemoveAll(ready)
+}
+
+// felixEnv returns Felix's settings. With TLS, the main Kafka listener encrypts and a second one does not.
+func (in *Installation) felixEnv(cfg Config, s *Server) []string {
+	env := []string{
+		"FELIX_DURABLE_FSYNC_MODE=" + cmp.Or(cfg.Fsync, "periodic"), "FELIX_DURABLE_RETENTION_INTERVAL_SECONDS=5",
+	}
+	if !cfg.TLS {
+		return env
+	}
+	return append(env, "FELIX_KAFKA_TLS=true", "FELIX_TLS_CERT="+in.TLS.Cert(), "FELIX_TLS_KEY="+in.TLS.Key(),
+		"FELIX_KAFKA_LISTENERS=PLAINTEXT://"+s.Addr, "FELIX_KAFKA_ANONYMOUS_TENANT="+User,
+		"FELIX_KAFKA_SASL_PLAIN_USERS="+User+":"+Password, "FELIX_KAFKA_DEFAULT_NAMESPACE=default")
 }
 
 func readyFile(dataDir string) string { return filepath.Clean(dataDir) + ".ready.json" }

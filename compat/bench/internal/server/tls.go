@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/felixlog/felix/internal/testcert"
 )
@@ -20,6 +21,9 @@ func (d TLSDir) Cert() string { return filepath.Join(string(d), "cert.pem") }
 // Key returns the path of the server's private key.
 func (d TLSDir) Key() string { return filepath.Join(string(d), "cert-key.pem") }
 
+// keystore returns the path of a file with the server's key and certificate, for Kafka.
+func (d TLSDir) keystore() string { return filepath.Join(string(d), "keystore.pem") }
+
 // NewTLSDir writes a new CA and server certificate to dir. They use P-256, like Felix's development mode.
 func NewTLSDir(dir string) (TLSDir, error) {
 	d := TLSDir(dir)
@@ -27,6 +31,8 @@ func NewTLSDir(dir string) (TLSDir, error) {
 		return d, err
 	}
 	ca := testcert.NewCA()
-	_, _, err := ca.Server().WriteFiles(dir, "cert")
-	return d, errors.Join(err, os.WriteFile(d.CA(), ca.CertPEM, 0o600))
+	cert := ca.Server()
+	_, _, err := cert.WriteFiles(dir, "cert")
+	return d, errors.Join(err, os.WriteFile(d.CA(), ca.CertPEM, 0o600),
+		os.WriteFile(d.keystore(), slices.Concat(cert.KeyPEM, cert.CertPEM), 0o600))
 }

@@ -1,0 +1,143 @@
+package report
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// headline is a row of the summary. It combines the checks against peer in all scenarios that match pattern.
+type headline struct{ workload, pattern, peer string }
+
+var headlines = []headline{
+	{"Produce, 64 KiB and 1 MB batches", "produce/batch-*", "kafka"},
+	{"Consume from the page cache", "consume/plaintext", "kafka"},
+	{"Consume with TLS", "consume/tls", "kafka"},
+	{"Consume from disk beside a producer", "consume/cold", ""},
+	{"End-to-end latency, 1,000/s and 10,000/s", "latency/rate-*", "kafka"},
+	{"Produce to 10,000 partitions", "partitions/10000", ""},
+	{"Produce with three replicas", "cluster/throughput", "kafka"},
+	{"Failover after `kill -9`", "cluster/failover/killed-leader", "kafka"},
+	{"Transactions, one and three nodes", "transactions/*/producers-*", "kafka"},
+	{"Consume with `read_committed`", "transactions/*/read-committed", ""},
+	{"Native fan-out over TCP, in batches", "native-fanout/tcp", "nats-tls"},
+	{"Native latency over TCP", "native-latency/tcp", "nats-tls"},
+	{"Native fan-out and latency over QUIC", "native-*/quic", "relay"},
+	{"Durable publish to delivery", "native-durable/delivery", "jetstream"},
+	{"Cache over TCP", "cache/tcp", "redis-tls*"},
+	{"Memory under a sustained mixed load", "sustained", ""},
+	{"Start-up, empty and after a crash", "startup", "kafka"},
+}
+
+// products holds the display names of the peers that are other systems rather than reference points.
+var products = map[string]string{
+	"kafka": "Kafka", "nats": "NATS without TLS", "nats-tls": "NATS with TLS", "jetstream": "JetStream",
+	"redis": "Redis without TLS", "redis-tls": "Redis with TLS", "redis-tls-pipelined": "pipelined Redis with TLS",
+}
+
+func (r Results) summary(images []string) string {
+	var b strings.Builder
+	b.WriteString("\n| Workload | Compared with | Felix ÷ peer (target) | Targets met |\n|---|---|---|---|\n")
+	var missing []string
+	for _, h := range headlines {
+		if row := h.row(r); row != "" {
+			b.WriteString(row)
+		} else {
+			missing = append(missing, h.workload)
+		}
+	}
+	b.WriteString("\n**Bold** ratios miss their target. A range covers several scenarios. † marks a result in which " +
+		"a client used more CPU time than its server, so the client limits throughput.\n")
+	if len(missing) > 0 {
+		fmt.Fprintf(&b, "\nNot measured yet: %s.\n", strings.Join(missing, "; "))
+	}
+	fmt.Fprintf(&b, "\n%s\n\n## Where Felix loses\n\n%s", strings.Join(images, "\n"), r.losses())
+	return b.String()
+}
+
+// row returns a line of the summary table, or "" if there are no results.
+func (h headline) row(r Results) string {
+	var names, peers []string
+	byName, mark := map[string][]Check{}, ""
+	met, targets := 0, 0
+	for _, s := range r.matching(h.pattern) {
+		for _, c := range s.Checks {
+			if c.Peer == "" || !c.hasTarget() || !h.includes(c.Peer) {
+				continue
+			}
+			if byName[c.Name] = append(byName[c.Name], c); len(byName[c.Name]) == 1 {
+				names = append(names, c.Name)
+			}
+			peers = append(peers, displayName(strings.TrimSuffix(c.Peer, "-pipelined")))
+			if targets++; !c.missed() {
+				met++
+			}
+			if s.ClientBound(c.Server) || s.ClientBound(c.Peer) {
+				mark = " †"
+			}
+		}
+	}
+	if targets == 0 {
+		return ""
+	}
+	for i, name := range names {
+		names[i] = name + " " + ratios(byName[name])
+	}
+	return fmt.Sprintf("| %s%s | %s | %s | %d of %d |\n", h.workload, mark, strings.Join(slices.Compact(peers), "; "),
+		strings.Join(names, ", "), met, targets)
+}
+
+// includes reports whether the row shows comparisons with peer. By default it shows all but those with other systems
+// and other Felix binaries.
+func (h headline) includes(peer string) bool {
+	if prefix, ok := strings.CutSuffix(h.peer, "*"); ok {
+		return strings.HasPrefix(peer, prefix)
+	}
+	return peer == h.peer || h.peer == "" && products[peer] == "" && !strings.HasPrefix(peer, "baseline")
+}
+
+func displayName(peer string) string {
+	if name, ok := products[peer]; ok {
+		return name
+	}
+	return strings.NewReplacer("felix, ", "Felix with ", "relay", "a bare QUIC relay").Replace(peer)
+}
+
+// ratios formats the range of the results of checks, and their targets.
+func ratios(checks []Check) string {
+	var got []float64
+	var targets []string
+	for _, c := range checks {
+		got, targets = append(got, c.Got), append(targets, c.target())
+	}
+	text := strings.Join(slices.Compact([]string{number(slices.Min(got)), number(slices.Max(got))}), "–")
+	if slices.ContainsFunc(checks, Check.missed) {
+		text = "**" + text + "**"
+	}
+	return fmt.Sprintf("%s (%s)", text, strings.Join(slices.Compact(targets), " or "))
+}
+
+// losses lists every measure in which another system did better than Felix, whether or not it has a target. If a
+// scenario has several ratios for a measure, it shows the worst.
+func (r Results) losses() string {
+	var b strings.Builder
+	for _, s := range r {
+		var lost []string
+		worst := slices.DeleteFunc(slices.Clone(s.Checks), func(c Check) bool {
+			return products[c.Peer] == "" || !c.worseThan(1) || slices.ContainsFunc(s.Checks, func(other Check) bool {
+				return other.Name == c.Name && other.Peer == c.Peer && other.worseThan(c.Got)
+			})
+		})
+		for _, c := range worst {
+			lost = append(lost, fmt.Sprintf("%s is %s times that of %s", c.Name, number(c.Got), products[c.Peer]))
+		}
+		if len(lost) > 0 {
+			anchor := strings.ToLower(strings.ReplaceAll(s.ID(), "/", ""))
+			fmt.Fprintf(&b, "- [%s](benchmarks/results.md#%s): %s.\n", s.ID(), anchor, strings.Join(slices.Compact(lost), "; "))
+		}
+	}
+	if b.Len() == 0 {
+		return "No stored result favours another system.\n"
+	}
+	return b.String()
+}
