@@ -95,7 +95,8 @@ func (b *browser) newRequest(method, path string, fields ...string) *http.Reques
 		form.Add(pair[0], pair[1])
 	}
 	req := must[*http.Request](b.t)(
-		http.NewRequestWithContext(b.t.Context(), method, b.base+path, strings.NewReader(form.Encode())))
+		http.NewRequestWithContext(b.t.Context(), method, b.base+path, strings.NewReader(form.Encode())),
+	)
 	req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	return req
 }

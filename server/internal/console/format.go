@@ -43,7 +43,8 @@ func link(segments ...any) string {
 func icon(name string) template.HTML {
 	return template.HTML(fmt.Sprintf( //nolint:gosec // the name is escaped
 		`<svg class="icon" aria-hidden="true"><use href="%s/static/icons.svg?v=%s#%s"/></svg>`,
-		Root, assetVersion(), template.HTMLEscapeString(name)))
+		Root, assetVersion(), template.HTMLEscapeString(name),
+	))
 }
 
 // toInt converts any number, or a pointer to one, so that templates can pass their fields as they are.
