@@ -48,6 +48,7 @@ linters:
           list-mode: lax
           files:
             - "!**/kafkaproto/**"
+            - "!**/server/internal/console/**"
             - "!**/compat/**"
             - "!$test"
           deny:

@@ -43,7 +43,7 @@ func cacheScreens() []screen {
 				},
 			},
 		},
-		{path: path + "/download", section: "caches", serve: downloadEntry},
+		{path: path + "/download", section: "caches", serve: download(downloadEntry)},
 		{path: path + "/watch", section: "caches", template: "cache-watch", load: func(r *request) (any, error) {
 			return r.describeCache()
 		}},

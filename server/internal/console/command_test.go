@@ -35,7 +35,7 @@ var sampleVariants = []string{
 func sampleRequest(variant string) *request {
 	r := &request{
 		console: &Console{opts: Options{DefaultNamespace: "default", Now: time.Now}}, session: &session{tenant: "default"},
-		http: httptest.NewRequest("GET", "/?"+variant+"&"+sampleForm, nil), //nolint:noctx // never sent
+		http: httptest.NewRequest("GET", "/?"+variant+"&"+sampleForm, nil),
 	}
 	for name, values := range r.http.URL.Query() {
 		r.http.SetPathValue(name, values[0])

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"html/template"
+	"math"
 	"reflect"
 	"strconv"
 	"strings"
@@ -55,7 +56,7 @@ func toInt(n any) int64 {
 	case v.CanUint():
 		return int64(v.Uint()) //nolint:gosec // for display only
 	case v.CanFloat():
-		return int64(v.Float())
+		return int64(math.Round(v.Float()))
 	default:
 		return 0
 	}

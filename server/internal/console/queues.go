@@ -37,7 +37,7 @@ func queueScreens() []screen {
 			path: path + "/seek", section: "queues", template: "seek", load: loadQueueSeek,
 			actions: map[string]action{"apply": {command: seekQueueCommand, confirm: name, run: seekQueue}},
 		},
-		{path: path + "/download", section: "queues", serve: downloadJob},
+		{path: path + "/download", section: "queues", serve: download(downloadJob)},
 		{
 			path: path + "/dead-letters", section: "queues", template: "dead-letters", load: loadDeadLetters,
 			actions: map[string]action{

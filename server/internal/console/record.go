@@ -74,11 +74,6 @@ func downloadRecord(r *request) error {
 	if err != nil {
 		return err
 	}
-	release, err := acquire(r.ctx, r.console.transfers)
-	if err != nil {
-		return err
-	}
-	defer release()
 	var content []byte
 	err = r.findRecord(page.Stream, func(rec *record) {
 		if content = rec.value; part == "key" {

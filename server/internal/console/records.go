@@ -40,7 +40,7 @@ func recordScreens() []screen {
 		{path: streamPath + "/tail", section: "streams", template: "stream", load: loadTab("tail")},
 		{path: streamPath + "/tail/events", section: "streams", template: "stream", serve: tail},
 		{path: recordPath, section: "streams", template: "stream", load: loadRecord},
-		{path: recordPath + "/{part}", section: "streams", serve: downloadRecord},
+		{path: recordPath + "/{part}", section: "streams", serve: download(downloadRecord)},
 	}
 }
 

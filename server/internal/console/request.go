@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"mime"
 	"net/http"
 	"slices"
@@ -101,9 +100,16 @@ func (r *request) redirect(target string) {
 	http.Redirect(r.writer, r.http, target, http.StatusSeeOther) //nolint:gosec // callers pass localPath or their own
 }
 
-func (r *request) json(v any) error {
-	r.writer.Header().Set("Content-Type", "application/json")
-	return json.NewEncoder(r.writer).Encode(v)
+// download limits the concurrency of a handler that calls attach.
+func download(serve func(*request) error) func(*request) error {
+	return func(r *request) error {
+		release, err := acquire(r.ctx, r.console.transfers)
+		if err != nil {
+			return err
+		}
+		defer release()
+		return serve(r)
+	}
 }
 
 // attach responds with a file that the browser saves and never displays.

@@ -62,22 +62,22 @@ func (p seekPage) Skipped() (n int64) {
 
 // seekTarget parses the fields "to" and "value".
 func (r *request) seekTarget() (t kafkaadmin.ResetTarget, err error) {
-	switch to := r.value("to"); {
-	case to == "earliest":
+	switch r.value("to") {
+	case "earliest":
 		t.To.Kind = logpos.FromEarliest
-	case to == "latest":
+	case "latest":
 		t.To.Kind = logpos.FromLatest
-	case to == "time":
+	case "time":
 		ms, ok := logpos.ParseTime(r.value("value"), time.Now().UTC())
 		if t = kafkaadmin.AtTime(ms); !ok {
 			err = invalid("Enter a time such as 2026-01-31T12:00:00Z, or an age such as 15m.")
 		}
-	case to == "offset":
+	case "offset":
 		t.To.Kind = logpos.FromOffset
 		if t.To.Value, err = r.number("value", -1); err != nil || t.To.Value < 0 {
 			err = invalid("Enter an offset of 0 or more.")
 		}
-	case to == "shift":
+	case "shift":
 		t.Kind = kafkaadmin.ToShifted
 		if t.Shift, err = r.number("value", 0); err != nil || t.Shift == 0 {
 			err = invalid("Enter a number of records. A negative number moves the group back.")

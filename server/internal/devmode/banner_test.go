@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/fstest"
 
 	"github.com/felixlog/felix/server/internal/config"
 )
@@ -83,6 +84,20 @@ func TestBannerDoesNotConflictWithReadme(t *testing.T) {
 	for _, m := range made {
 		if strings.Contains(string(readme), " create "+m[1]) {
 			t.Errorf("the banner and the README both create %s", m[1])
+		}
+	}
+}
+
+func TestBannerShowsTheConsoleLinkUnlessTheConsoleIsDisabled(t *testing.T) {
+	const link = "http://127.0.0.1:8443/console/signin/link?code=X\n"
+	c := &config.Config{DataDir: t.TempDir(), APIListen: "127.0.0.1:8443"}
+	if err := os.CopyFS(c.LocalDevDir(), fstest.MapFS{"console-link": {Data: []byte(link)}}); err != nil {
+		t.Fatal(err)
+	}
+	for _, c.Console.Enabled = range []bool{true, false} {
+		var out strings.Builder
+		if PrintBanner(&out, "1.0", Addresses{}, c, true); strings.Contains(out.String(), link) != c.Console.Enabled {
+			t.Errorf("with console.enabled = %v, the banner is:\n%s", c.Console.Enabled, &out)
 		}
 	}
 }
