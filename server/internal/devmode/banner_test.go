@@ -68,12 +68,12 @@ func TestPrintBanner(t *testing.T) {
 	}
 }
 
-// The banner's example commands must not create a stream that the README also creates.
-func TestBannerDoesNotConflictWithReadme(t *testing.T) {
+// The banner's example commands must not create a stream that the tour also creates.
+func TestBannerDoesNotConflictWithTour(t *testing.T) {
 	var out strings.Builder
 	PrintBanner(&out, "1.0", Addresses{Kafka: "127.0.0.1:9092", Native: "127.0.0.1:5000", API: "127.0.0.1:8443"},
 		&config.Config{DataDir: "data"}, true)
-	readme, err := os.ReadFile("../../../README.md")
+	tour, err := os.ReadFile("../../../docs/guides/tour.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,8 +82,8 @@ func TestBannerDoesNotConflictWithReadme(t *testing.T) {
 		t.Errorf("got %s, want a command that creates a stream", out.String())
 	}
 	for _, m := range made {
-		if strings.Contains(string(readme), " create "+m[1]) {
-			t.Errorf("the banner and the README both create %s", m[1])
+		if strings.Contains(string(tour), " create "+m[1]) {
+			t.Errorf("the banner and the tour both create %s", m[1])
 		}
 	}
 }
