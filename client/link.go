@@ -56,6 +56,9 @@ func (c *Client) openLink(ctx context.Context, addr string) (link, error) {
 	until := c.preferTCPUntil.Load()
 	preferTCP := until != nil && time.Now().Before(*until)
 	l, err := c.raceTransports(ctx, remotes, preferTCP)
+	if err == nil && l.tcp && !preferTCP {
+		l = c.retryQUIC(ctx, l)
+	}
 	switch {
 	case err != nil:
 	case !l.tcp:
@@ -64,6 +67,20 @@ func (c *Client) openLink(ctx context.Context, addr string) (link, error) {
 		c.preferTCPUntil.Store(new(time.Now().Add(fallbackMemory)))
 	}
 	return l, err
+}
+
+// retryQUIC replaces a TCP link if its server responds to a new QUIC handshake. TCP may have won only because the
+// server started after the first QUIC packets were sent.
+func (c *Client) retryQUIC(ctx context.Context, tcp link) link {
+	ctx, cancel := context.WithTimeout(ctx, fallbackDelay)
+	defer cancel()
+	remote, _ := tcp.q.RemoteAddr().(*net.TCPAddr)
+	l, err := c.dialQUIC(ctx, net.UDPAddrFromAddrPort(remote.AddrPort()))
+	if err != nil {
+		return tcp
+	}
+	_ = tcp.q.CloseWithError(noError, "")
+	return l
 }
 
 // raceTransports starts the second transport when the first has failed or has used its head start. A rejection over

@@ -10,8 +10,10 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/quic-go/quic-go"
+	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/internal/connlimit"
@@ -102,16 +104,31 @@ func (s *Server) acceptQUIC(ctx context.Context, ln *quic.Listener) error {
 	}
 }
 
+const (
+	// minUnauthenticatedSockets lets an address connect its first streams even if it is allowed few connections.
+	minUnauthenticatedSockets = 64
+	minHandshakeTimeout       = 10 * time.Second
+)
+
 func (s *Server) newTCPServer() *transport.TCPServer {
 	o := &s.opts
+	perIP := o.MaxConnectionsPerAddress
+	if perIP > 0 {
+		perIP = max(perIP, minUnauthenticatedSockets)
+	}
 	return transport.NewTCPServer(transport.ServerOptions{
 		TCPOptions: transport.TCPOptions{
 			TLS: s.tlsConfig(), IdleTimeout: o.IdleTimeout, KeepAlive: o.KeepAlive, MaxStreams: o.MaxStreams,
-			HandshakeTimeout: max(o.AuthTimeout, 0),
+			HandshakeTimeout: max(o.AuthTimeout, minHandshakeTimeout),
 		},
-		MaxSockets: o.MaxSockets, MaxUnauthenticatedPerIP: o.MaxConnectionsPerAddress, Memory: s.connMemory,
+		MaxSockets: o.MaxSockets, MaxUnauthenticatedPerIP: perIP, Memory: s.connMemory,
 		Admit: s.admit, Handle: s.startConn,
-		OnReject: func(reason string) { s.metrics.socketsRejected.WithLabelValues(reason).Inc() },
+		OnReject: func(reason string) {
+			s.metrics.socketsRejected.WithLabelValues(reason).Inc()
+			if reason == "socket_limit" {
+				s.peerLog.Warn("native TCP socket limit reached; raise it with ulimit -n", zap.Int("limit", o.MaxSockets))
+			}
+		},
 	})
 }
 

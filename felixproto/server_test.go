@@ -86,9 +86,7 @@ func TestConnectionLimits(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			r := newTestServer(t, testOptions{server: c.conf})
 			first := r.connect()
-			first.open("admin")
 			second := r.connect()
-			second.open("admin")
 			_, err := r.dial()
 			var refused *quic.TransportError
 			var rejected *transport.RejectError

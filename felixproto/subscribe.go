@@ -114,6 +114,9 @@ func (c *conn) openEventStream(id uint64) (transport.SendStream, error) {
 		if _, ok := errors.AsType[*transport.StreamLimitError](err); ok {
 			return nil, limitExceeded("the client allows no more event streams")
 		}
+		if errors.Is(err, transport.ErrNotConnected) {
+			return nil, &requestError{code: wire.CodeOverloaded, message: err.Error() + ": the server may be out of sockets"}
+		}
 		return nil, errors.Join(delivery.ErrClosed, err)
 	}
 	if err := out.TryWriteAll(wire.AppendMessage(nil, &wire.EventStreamHello{SubscriptionID: id})); err != nil {

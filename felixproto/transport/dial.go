@@ -147,7 +147,7 @@ func (c *clientSession) openEventStream(number uint64) {
 	c.opening--
 	c.mu.Unlock()
 	if err != nil {
-		c.send(message{kind: msgStop, value: number})
+		c.send(message{kind: msgStop, value: number, data: err.Error()})
 		return
 	}
 	st, _ := opened.(*tcpStream)

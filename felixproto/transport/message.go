@@ -24,7 +24,7 @@ const (
 	msgPing
 	msgPong
 	msgOpen  // the server asks for an event stream; value is the stream number
-	msgStop  // the sender no longer reads a stream; value is the stream number
+	msgStop  // the sender no longer reads a stream; value is the stream number, and data why it did not connect
 	msgClose // value is a CloseCode and data the reason
 )
 

@@ -140,7 +140,7 @@ func (s *TCPServer) runSession(server context.Context, sock *socket, conn *tls.C
 	}
 	id := make([]byte, sessionIDBytes)
 	_, _ = rand.Read(id) // never fails
-	c := &serverSession{requested: map[uint64]chan *tcpStream{}}
+	c := &serverSession{requested: map[uint64]chan<- openResult{}}
 	c.init(ctx, &s.opts.TCPOptions, string(id))
 	c.control = newStream(&c.session, msgSession, sock, conn, lease)
 	s.mu.Lock()
@@ -179,7 +179,7 @@ func (s *TCPServer) addStream(hello message, sock *socket, conn *tls.Conn, lease
 	}
 	st.accept()
 	if opener != nil {
-		opener <- st
+		opener <- openResult{stream: st}
 	} else {
 		c.offer(st)
 	}
@@ -208,12 +208,17 @@ type serverSession struct {
 	authenticated bool
 	lastNumber    uint64
 	// requested holds the event streams that the client has yet to connect. The goroutine that removes an entry sends
-	// it the stream, or nil.
-	requested map[uint64]chan *tcpStream
+	// it the result.
+	requested map[uint64]chan<- openResult
+}
+
+type openResult struct {
+	stream SendStream
+	err    error
 }
 
 // register numbers a new stream. For an event stream, it returns the channel on which OpenUniStream waits.
-func (c *serverSession) register(st *tcpStream, number uint64) (opener chan *tcpStream, err *RejectError) {
+func (c *serverSession) register(st *tcpStream, number uint64) (opener chan<- openResult, err *RejectError) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if st.kind == msgEventStream {
@@ -251,10 +256,9 @@ func (c *serverSession) OpenStreamSync(context.Context) (Stream, error) {
 	return nil, errors.ErrUnsupported
 }
 
-// OpenUniStream asks the client to connect an event stream. It returns a *StreamLimitError if the client declines or
-// does not connect in time.
+// OpenUniStream asks the client to connect an event stream. It returns a *StreamLimitError if the client declines.
 func (c *serverSession) OpenUniStream() (SendStream, error) {
-	opened := make(chan *tcpStream, 1)
+	opened := make(chan openResult, 1)
 	c.mu.Lock()
 	c.lastNumber++
 	number := c.lastNumber
@@ -262,27 +266,30 @@ func (c *serverSession) OpenUniStream() (SendStream, error) {
 	c.mu.Unlock()
 	ctx, cancel := context.WithTimeout(c.ctx, c.opts.HandshakeTimeout)
 	defer cancel()
-	defer context.AfterFunc(ctx, func() { c.cancelRequest(number) })()
+	defer context.AfterFunc(ctx, func() { c.cancelRequest(number, ErrNotConnected) })()
 	c.send(message{kind: msgOpen, value: number})
-	if st := <-opened; st != nil {
-		return st, nil
-	}
-	return nil, cmp.Or[error](context.Cause(c.ctx), &StreamLimitError{})
+	result := <-opened
+	return result.stream, result.err
 }
 
 // cancelRequest fails the OpenUniStream call that waits for a stream, if there is one.
-func (c *serverSession) cancelRequest(number uint64) {
+func (c *serverSession) cancelRequest(number uint64, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if opener := c.requested[number]; opener != nil {
 		delete(c.requested, number)
-		opener <- nil
+		opener <- openResult{err: cmp.Or(context.Cause(c.ctx), err)}
 	}
 }
 
 func (c *serverSession) handleControl(m message) {
-	if m.kind == msgStop {
-		c.cancelRequest(m.value)
+	switch {
+	case m.kind != msgStop:
+	case m.data != "":
+		c.cancelRequest(m.value, ErrNotConnected)
+		c.stopStream(m.value)
+	default:
+		c.cancelRequest(m.value, &StreamLimitError{})
 		c.stopStream(m.value)
 	}
 }

@@ -187,6 +187,9 @@ func TestUnauthenticatedSocketsLeaveCapacityForSessions(t *testing.T) {
 	openStream(t, client, server)
 	openStream(t, client, server)
 	expectRejected("socket_limit")
+	if _, err := server.OpenUniStream(); !errors.Is(err, ErrNotConnected) {
+		t.Errorf("event stream at the socket limit: %v", err)
+	}
 	far.CancelWrite(0)
 	near.CancelWrite(0)
 	openStream(t, client, server)

@@ -20,8 +20,8 @@ type TCPOptions struct {
 	TLS *tls.Config
 	// IdleTimeout is how long the peer may be silent before the connection closes. The default is 6 s.
 	IdleTimeout time.Duration
-	// KeepAlive is how long the peer may be silent before it is probed. The default and maximum is a third of
-	// IdleTimeout.
+	// KeepAlive is how long the peer may be silent before it is probed. The default is a third of IdleTimeout, and
+	// the maximum is half.
 	KeepAlive time.Duration
 	// HandshakeTimeout limits the setup of each TLS connection. The default is 10 s.
 	HandshakeTimeout time.Duration
@@ -34,7 +34,7 @@ type TCPOptions struct {
 
 func (o TCPOptions) withDefaults() TCPOptions {
 	o.IdleTimeout = cmp.Or(o.IdleTimeout, 6*time.Second)
-	o.KeepAlive = min(cmp.Or(o.KeepAlive, o.IdleTimeout), o.IdleTimeout/3)
+	o.KeepAlive = min(cmp.Or(o.KeepAlive, o.IdleTimeout/3), o.IdleTimeout/2)
 	o.HandshakeTimeout = cmp.Or(o.HandshakeTimeout, 10*time.Second)
 	o.MaxStreams = cmp.Or(o.MaxStreams, 1024)
 	o.TLS = o.TLS.Clone()

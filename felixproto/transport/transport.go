@@ -3,6 +3,7 @@ package transport
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"io"
 	"net"
 	"time"
@@ -29,6 +30,8 @@ type (
 var (
 	// ErrWouldBlock is returned by TryWriteAll if flow control does not allow the write.
 	ErrWouldBlock = quic.ErrWouldBlock
+	// ErrNotConnected is returned by a TCP server's OpenUniStream if the client could not connect the stream in time.
+	ErrNotConnected = errors.New("the client could not connect the event stream")
 	// ErrStreamClosed is the cause of a SendStream's context after Close.
 	ErrStreamClosed = quic.ErrStreamClosed
 )
