@@ -33,3 +33,6 @@ func (c *Client) IdleStreams() (n int) {
 	}
 	return n
 }
+
+// IsUnreachable reports whether a QUIC error allows a fallback.
+var IsUnreachable = isUnreachable

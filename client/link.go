@@ -129,6 +129,9 @@ func (c *Client) raceTransports(ctx context.Context, remotes []*net.UDPAddr, tcp
 
 // isUnreachable reports whether a dial failed without a response from a server.
 func isUnreachable(err error) bool {
+	if failed, ok := errors.AsType[*quic.TransportError](err); ok {
+		return !failed.Remote && failed.ErrorCode == quic.InternalError // a local firewall rejected the packet
+	}
 	if op, ok := errors.AsType[*net.OpError](err); ok {
 		return op.Op != "remote error" // a TLS alert
 	}

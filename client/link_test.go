@@ -101,3 +101,12 @@ func TestAutoTransportUsesQUICWhenTCPIsDisabled(t *testing.T) {
 		t.Errorf("TCP only: %v, want a connection error", err)
 	}
 }
+
+// quic-go reports a failed send as an internal error. The kernel rejects a send to port 0, as a local firewall would.
+func TestAutoTransportFallsBackAfterRejectedSend(t *testing.T) {
+	cfg := newFakeServer(t, "n1").config()
+	cfg.Addrs, cfg.Transport = []string{"127.0.0.1:0"}, client.TransportQUIC
+	if _, err := client.Connect(testContext(t), cfg); !client.IsUnreachable(err) {
+		t.Errorf("no fallback after %v", err)
+	}
+}

@@ -22,7 +22,6 @@ func TestMain(m *testing.M) {
 }
 
 func TestAllOverTCP(t *testing.T) {
-	t.Parallel()
 	testutil.RerunOverTCP(t, "^(Fuzz|Example|TestAutoTransport)")
 }
 

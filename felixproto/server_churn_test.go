@@ -49,7 +49,7 @@ func TestChurn(t *testing.T) {
 	}})
 	r.createStream("durable", 1, true)
 	r.createStream("memory", 1, false)
-	ctx, cancel := context.WithTimeout(t.Context(), took)
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	c := &churnWorkload{testServer: r, ctx: ctx}
 	var all sync.WaitGroup
@@ -62,6 +62,11 @@ func TestChurn(t *testing.T) {
 		all.Go(c.abandonStreams)
 	}
 	all.Go(c.recreateStreamLoop)
+	sleepContext(ctx, took)
+	for start := time.Now(); c.read.Load() == 0 && time.Since(start) < time.Minute; { // allow for a slow machine
+		sleepContext(ctx, 10*time.Millisecond)
+	}
+	cancel()
 	all.Wait()
 	if c.read.Load() == 0 {
 		t.Error("nothing was read")

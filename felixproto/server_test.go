@@ -19,8 +19,7 @@ import (
 )
 
 func TestAllOverTCP(t *testing.T) {
-	t.Parallel()
-	testutil.RerunOverTCP(t, "^TestCloseWhileConnecting$")
+	testutil.RerunOverTCP(t, "^(TestCloseWhileConnecting|TestAcquirePublishBytesTimesOut)$") // they use no TCP streams
 }
 
 func TestALPNNegotiation(t *testing.T) {

@@ -206,7 +206,7 @@ func TestPublisherReportsFullStreamMemory(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	c, err := client.Connect(ctx, client.Config{
-		Addrs: []string{n.Addrs().Native}, Connections: 1,
+		Addrs: []string{n.Addrs().Native}, Connections: 1, Transport: client.TransportQUIC,
 		CAFile: filepath.Join(dir, "dev", "ca.pem"), Token: client.TokenFile(filepath.Join(dir, "dev", "token")),
 	})
 	noError(t, err)

@@ -237,7 +237,7 @@ func (l *memoryLoad) openNativeConnections() {
 	for range 4000 {
 		ctx, cancel := context.WithTimeout(l.t.Context(), 3*time.Second)
 		c, err := client.Connect(ctx, client.Config{
-			Addrs:  []string{l.f.nodes[0].ListenerAddr("native")},
+			Addrs: []string{l.f.nodes[0].ListenerAddr("native")}, Transport: client.TransportQUIC,
 			CAFile: l.f.devFile("ca.pem"), Token: client.TokenFile(l.f.devFile("token")),
 		})
 		cancel()

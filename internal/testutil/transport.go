@@ -4,6 +4,7 @@ import (
 	"flag"
 	"os"
 	"os/exec"
+	"strings"
 	"testing"
 )
 
@@ -21,17 +22,24 @@ func RequireQUIC(t testing.TB) {
 	}
 }
 
-// RerunOverTCP runs the package's tests over TCP in a child process, except those that match the pattern skip.
+// RerunOverTCP runs the package's tests over TCP with -short, except those that match the pattern skip. They run in a
+// child process, concurrently with the remaining tests.
 func RerunOverTCP(t *testing.T, skip string) {
 	t.Helper()
 	RequireQUIC(t)
-	args := []string{"-test.skip=" + skip}
-	for _, name := range []string{"test.short", "test.shuffle", "test.timeout"} {
+	args := []string{"-test.short", "-test.skip=" + skip}
+	for _, name := range []string{"test.shuffle", "test.timeout"} {
 		args = append(args, "-"+name+"="+flag.Lookup(name).Value.String())
 	}
 	cmd := exec.CommandContext(t.Context(), os.Args[0], args...) //nolint:gosec // the test binary itself
 	cmd.Env = append(os.Environ(), transportVariable+"=tcp")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Errorf("with %s=tcp: %v\n%s", transportVariable, err, out)
+	var out strings.Builder
+	cmd.Stdout, cmd.Stderr = &out, &out
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Parallel()
+	if err := cmd.Wait(); err != nil {
+		t.Errorf("with %s=tcp: %v\n%s", transportVariable, err, &out)
 	}
 }

@@ -161,6 +161,10 @@ func (x *dropCheck) publish(ctx, stop context.Context, s *dropCheckStream, only 
 	if err != nil {
 		return err
 	}
+	size := x.c.o.Size
+	if x.c.o.TCP {
+		size *= 6 // kernel buffers hold much more than smallWindow
+	}
 	tick := time.NewTicker(time.Second / dropCheckRate)
 	defer tick.Stop()
 	for request := uint64(1); ; request++ {
@@ -173,7 +177,7 @@ func (x *dropCheck) publish(ctx, stop context.Context, s *dropCheckStream, only 
 			}
 			number = s.sent
 		}
-		p := publishRequest{request: request, stream: s.name, payloads: [][]byte{encodeValue(s.id, number, x.c.o.Size)}}
+		p := publishRequest{request: request, stream: s.name, payloads: [][]byte{encodeValue(s.id, number, size)}}
 		if _, err := out.out.Write(p.appendTo(nil)); err != nil {
 			return err
 		}

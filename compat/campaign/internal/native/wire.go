@@ -441,6 +441,9 @@ func (t endpoint) subscribe(ctx context.Context, o subscribeRequest) (sub *subsc
 		if err != nil {
 			_ = conn.CloseWithError(0, "")
 		}
+		if sub == nil && errors.Is(err, io.EOF) { // a stopping server does this; callers reject EOF on an event stream
+			err = errors.New("the server closed the request stream without a response")
+		}
 	}()
 	s, err := t.open(ctx, conn, o.features)
 	if err != nil {
