@@ -41,6 +41,9 @@ var growthLimits = []growthLimit{
 	{"descriptors", 1, func(s usageSample) float64 { return s.Descriptors }, 1.1, 25},
 }
 
+// malformedSockets is how much the sockets of malformed TCP peers vary between samples.
+const malformedSockets = 100
+
 // thirds returns the samples from the first and last third of the sampled period.
 func thirds(samples []usageSample) (first, last []usageSample) {
 	if len(samples) == 0 {
@@ -72,6 +75,7 @@ func (q growthLimit) median(samples []usageSample) float64 {
 type measurements struct {
 	phases [][]usageSample
 	rate   float64 // expected acknowledgements per second
+	tcp    bool
 }
 
 // problems lists the resources that grew too much within a phase or since the first phase.
@@ -96,6 +100,9 @@ func (r measurements) problems() []string {
 		compare := func(than string, from []usageSample) {
 			for _, q := range growthLimits {
 				was, is := q.median(from), q.median(last)
+				if r.tcp && q.name == "descriptors" {
+					q.slack += malformedSockets
+				}
 				if is > q.factor*was+q.slack {
 					out = append(out,
 						fmt.Sprintf("phase %d: %s %.0f in its last third, %.0f in %s", i+1, q.name, is/q.unit,

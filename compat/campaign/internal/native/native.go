@@ -77,6 +77,7 @@ func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 		o: o, dir: filepath.Join(o.Out, fmt.Sprintf("native-%d", o.Seed)), check: newChecker(),
 		nextDropCheckID: 1 << 20,
 	}
+	c.result.tcp = o.TCP
 	began := time.Now()
 	err := c.open(ctx)
 	if err == nil {
