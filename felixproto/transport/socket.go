@@ -49,7 +49,9 @@ func newSocket(c *net.TCPConn) *socket {
 	s.sys.init(c)
 	// The session detects a dead peer. These probes keep an idle stream in the tables of NATs and load balancers, and
 	// detect its removal. The stream works without them.
-	_ = c.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: 15 * time.Second, Interval: 3 * time.Second, Count: 5})
+	_ = c.SetKeepAliveConfig(net.KeepAliveConfig{
+		Enable: true, Idle: 15 * time.Second, Interval: 3 * time.Second, Count: 5,
+	})
 	return s
 }
 
