@@ -48,8 +48,8 @@ type Config struct {
 	// 512.
 	SubscriptionsPerConnection int
 	// StreamWindowBytes is the flow control window for each subscribed shard. The connection window covers all of
-	// them, so an unread shard never blocks another. Over TCP it is the socket's receive buffer, which the operating
-	// system may limit. Default: 1 MiB.
+	// them, so an unread shard never blocks another. Over TCP it is the socket's receive buffer, which only
+	// Linux applies and net.core.rmem_max limits. Default: 1 MiB.
 	StreamWindowBytes int
 	// MaxFrameBytes is the largest frame accepted from a server. Default and maximum: 16 MiB.
 	MaxFrameBytes int

@@ -41,14 +41,14 @@ func (c *clientSession) connect(ctx context.Context, hello message) (*tcpStream,
 	defer cancel()
 	defer context.AfterFunc(c.ctx, cancel)()
 	dialer := net.Dialer{KeepAlive: -1} // newSocket configures it
+	if hello.kind == msgEventStream && c.opts.ReceiveBufferBytes > 0 {
+		setReceiveBuffer(&dialer, max(c.opts.ReceiveBufferBytes, minReceiveBufferBytes))
+	}
 	nc, err := dialer.DialContext(ctx, "tcp", c.addr)
 	if err != nil {
 		return nil, message{}, err
 	}
 	tcp, _ := nc.(*net.TCPConn)
-	if hello.kind == msgEventStream && c.opts.ReceiveBufferBytes > 0 {
-		_ = tcp.SetReadBuffer(max(c.opts.ReceiveBufferBytes, minReceiveBufferBytes)) // best effort
-	}
 	sock := newSocket(tcp)
 	conn := tls.Client(sock, c.opts.TLS)
 	stop := context.AfterFunc(ctx, sock.reset)
@@ -64,7 +64,7 @@ func (c *clientSession) connect(ctx context.Context, hello message) (*tcpStream,
 	return newStream(&c.session, hello.kind, sock, conn, nil), response, nil
 }
 
-// minReceiveBufferBytes covers the window that TCP has already advertised when the buffer size is set.
+// minReceiveBufferBytes holds the largest TCP segment.
 const minReceiveBufferBytes = 64 << 10
 
 func exchangeHello(conn *tls.Conn, hello message) (message, error) {

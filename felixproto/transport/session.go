@@ -27,8 +27,8 @@ type TCPOptions struct {
 	HandshakeTimeout time.Duration
 	// MaxStreams limits the open streams of each type that the peer initiates. The default is 1,024.
 	MaxStreams int
-	// ReceiveBufferBytes is the kernel buffer size that a client requests for event streams. If it is zero, the kernel
-	// chooses.
+	// ReceiveBufferBytes is the kernel buffer size that a client requests for event streams on Linux. If it is zero, the
+	// kernel chooses.
 	ReceiveBufferBytes int
 }
 

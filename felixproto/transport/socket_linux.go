@@ -92,3 +92,13 @@ func transfer(call, fd uintptr, b []byte, flags uintptr) (int, syscall.Errno) {
 		}
 	}
 }
+
+// setReceiveBuffer makes d set the buffer size before connecting. If it is set later, the kernel advertises a window
+// that does not fit and drops segments, and a reader that has stalled waits seconds for their retransmission.
+func setReceiveBuffer(d *net.Dialer, size int) {
+	d.Control = func(_, _ string, raw syscall.RawConn) error {
+		return raw.Control(func(fd uintptr) { // best effort
+			_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUF, size)
+		})
+	}
+}

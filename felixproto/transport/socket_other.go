@@ -23,3 +23,6 @@ func (s *sysSocket) receive() (*[]byte, error) {
 
 // trySend sends nothing, because package net has no non-blocking write.
 func (s *sysSocket) trySend(b []byte) ([]byte, error) { return b, nil }
+
+// setReceiveBuffer leaves the size to the operating system.
+func setReceiveBuffer(*net.Dialer, int) {}

@@ -421,6 +421,9 @@ func manyStreams(ctx context.Context, t endpoint, _ *rand.Rand) error {
 			return nil // stream limit reached
 		}
 		if _, err := s.Write([]byte("FLX1\x00")); err != nil {
+			if t.tcp {
+				return nil // 200 handshakes can outlast the authentication timeout
+			}
 			return err
 		}
 	}
