@@ -16,6 +16,7 @@ import (
 
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/cdproto/log"
+	"github.com/chromedp/cdproto/network"
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
 
@@ -42,7 +43,11 @@ func startBrowser() (context.Context, func(), error) {
 		chromedp.ExecPath(path), chromedp.StartTimeout(timeout), chromedp.DisableGPU, chromedp.WindowSize(1360, 900),
 		chromedp.IgnoreCertErrors, // the secured cluster has its own CA
 		chromedp.Flag("no-sandbox", os.Geteuid() == 0), chromedp.Flag("no-proxy-server", true),
-		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true))...)
+		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true),
+		// These features start extra processes for every window or navigation.
+		chromedp.Flag("disable-site-isolation-trials", true),
+		chromedp.Flag("disable-features", "Translate,BackForwardCache,RenderDocument,SpareRendererForSitePerProcess,"+
+			"InitialWebUI,PreloadTopChromeWebUI,WebUIOmniboxPopup,WebUIOmniboxAimPopup,WebUIReloadButton"))...)
 	ctx, cancel := chromedp.NewContext(ctx)
 	return ctx, func() { cancel(); stop() }, chromedp.Do(ctx)
 }
@@ -58,22 +63,48 @@ type page struct {
 	problems []string
 }
 
+// idleTabs holds the tabs of finished tests, because opening a tab with its own cookies costs as much as a short test.
+// The tests do not run in parallel.
+var idleTabs []context.Context
+
+func takeTab(t *testing.T) (tab context.Context) {
+	t.Helper()
+	if n := len(idleTabs); n > 0 {
+		tab, idleTabs = idleTabs[n-1], idleTabs[:n-1]
+		return tab
+	}
+	tab, _ = chromedp.NewContext(browser, chromedp.WithNewBrowserContext()) // it closes with the browser
+	check(t, chromedp.Do(tab))
+	return tab
+}
+
 func newPage(t *testing.T, base string) *page {
 	t.Helper()
-	p := &page{T: t, base: base}
-	var cancel func()
-	p.ctx, cancel = chromedp.NewContext(browser, chromedp.WithNewBrowserContext(), chromedp.WithListener(p.observe))
+	tab := takeTab(t)
+	ctx, cancel := context.WithCancel(tab)
+	p := &page{T: t, ctx: ctx, base: base}
 	t.Cleanup(func() {
+		defer cancel()
 		if t.Failed() {
 			p.screenshot("failed-" + strings.ReplaceAll(t.Name(), "/", "-"))
 		}
+		p.clear()
 		for _, problem := range p.takeProblems() {
 			t.Error(problem)
 		}
-		cancel()
+		idleTabs = append(idleTabs, tab)
 	})
-	check(t, chromedp.Do(p.ctx))
+	check(t, chromedp.Listen(ctx, p.observe))
 	return p
+}
+
+// clear removes the tab's page, storage and cookies.
+func (p *page) clear() {
+	p.Helper()
+	p.do(chromedp.Evaluate[chromedp.Void](`if (origin !== "null") localStorage.clear(), sessionStorage.clear()`),
+		chromedp.Navigate("about:blank"))
+	_, err := chromedp.Call(p.ctx, network.ClearBrowserCookies, struct{}{})
+	check(p.T, err)
 }
 
 // observe records script errors and policy violations. Tests provoke HTTP errors on purpose, so it ignores those.

@@ -15,7 +15,8 @@ func TestKeyPageSkipsNoKeyAfterADeletion(t *testing.T) {
 	omitted := p.NextCursor
 	p.apply(&client.CacheEvent{Kind: client.CacheDelete, Key: "k000"})
 	p.apply(&client.CacheEvent{Kind: client.CachePut, Key: "z"})
-	if last := p.Entries[len(p.Entries)-1].Key; len(p.Entries) != keysPerPage-1 || last >= omitted || p.NextCursor != omitted {
+	last := p.Entries[len(p.Entries)-1].Key
+	if len(p.Entries) != keysPerPage-1 || last >= omitted || p.NextCursor != omitted {
 		t.Errorf("got %d keys up to %s, and the cursor %s, want the cursor %s", len(p.Entries), last, p.NextCursor, omitted)
 	}
 }
