@@ -72,10 +72,10 @@ func TestGroupsShowMembersAndLiveLag(t *testing.T) {
 }
 
 func TestOffsetResetIsPreviewedBeforeItApplies(t *testing.T) {
-	shared.run(t, "felixctl stream create invoices --shards 2")
+	shared.run(t, "felixctl stream create receipts --shards 2")
 	producer, group := shared.kafka(t), "audit/"+markup
-	produce(t, producer, "invoices", 2, 100)
-	commit(t, producer, group, "invoices", 40, 60)
+	produce(t, producer, "receipts", 2, 100)
+	commit(t, producer, group, "receipts", 40, 60)
 	p := shared.admin(t)
 	p.open("/groups?search=audit")
 	p.click(group)
@@ -94,13 +94,13 @@ func TestOffsetResetIsPreviewedBeforeItApplies(t *testing.T) {
 		p.expectValue("value", tt.value)
 	}
 	p.screenshot("group-reset")
-	p.seeRow("invoices 0", "40 45 +5")
+	p.seeRow("receipts 0", "40 45 +5")
 
 	p.confirm("Apply", group)
 	p.seeRow("0 unassigned 0 45 100 55")
 	p.seeRow("1 unassigned 0 45 100 55")
 	command := p.command()
-	commit(t, producer, group, "invoices", 0, 0)
+	commit(t, producer, group, "receipts", 0, 0)
 	p.seeRow("0 unassigned 0 0 100 100")
 	shared.run(t, command) // the command that the page showed has the same effect
 	p.seeRow("0 unassigned 0 45 100 55")

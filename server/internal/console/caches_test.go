@@ -74,12 +74,9 @@ func TestCaches(t *testing.T) {
 			want(http.StatusUnprocessableEntity, "already exists")
 	})
 	t.Run("a large value is truncated and can be downloaded", func(t *testing.T) {
-		value := "<script>" + strings.Repeat("x", 500_000)
+		value := "<script>" + strings.Repeat("x", 64<<10) + "the-end"
 		put("large", value)
-		p := b.get("/caches/default/c/entry?key=large").want(http.StatusOK, "Truncated", "too large to edit")
-		if len(p.body) > 100_000 {
-			t.Errorf("the page has %d bytes", len(p.body))
-		}
+		b.get("/caches/default/c/entry?key=large").want(http.StatusOK, "Truncated", "too large to edit").without("the-end")
 		file := b.get("/caches/default/c/download?key=large").want(http.StatusOK)
 		if file.body != value || file.header.Get("Content-Disposition") != "attachment; filename=large" {
 			t.Errorf("got %d bytes with %v", len(file.body), file.header)
