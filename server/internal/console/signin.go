@@ -95,9 +95,10 @@ func (r *request) renderSignIn(err error) {
 }
 
 // localPath returns next if it is a page of the console, and otherwise the overview. It prevents an open redirect.
+// It rejects a fragment, because http.Redirect would resolve the dot segments in it.
 func localPath(next string) string {
 	u, err := url.Parse(next)
-	if err != nil || !strings.HasPrefix(next, Root+"/") || strings.Contains(u.Path, `\`) ||
+	if err != nil || !strings.HasPrefix(next, Root+"/") || strings.Contains(next, "#") || strings.Contains(u.Path, `\`) ||
 		strings.Contains(u.Path, "/../") {
 		return Root + "/"
 	}

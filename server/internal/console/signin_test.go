@@ -33,7 +33,7 @@ func TestSignInReturnsToTheRequestedPage(t *testing.T) {
 	b.post("/signin", "user", "ann", "password", secret, "padding", strings.Repeat("x", 16<<10)).want(http.StatusUnauthorized)
 	for next, want := range map[string]string{
 		"/console/streams?search=x": "/streams?search=x", "//example.com": "/", "https://example.com/console/": "/",
-		`/console/../\example.com`: "/",
+		`/console/../\example.com`: "/", `/console/#/../../\example.com`: "/",
 	} {
 		if got := b.post("/signin", "user", "ann", "password", secret, "next", next).want(http.StatusOK).url; got != want {
 			t.Errorf("next=%s led to %s, want %s", next, got, want)
