@@ -58,6 +58,10 @@ func TestUserHasOnlyItsOwnPermissions(t *testing.T) {
 	b.get("/streams/default/inbox").want(http.StatusOK, "permission").without("inbox-value")
 	b.get("/streams/default/inbox/records/0/0/value").want(http.StatusForbidden)
 	b.listen("/streams/default/inbox/search?q=value").until("permission").without("inbox-value")
+	tail := b.listen("/streams/default/inbox/tail/events")
+	tail.until("Live")
+	publishValues(t, node, "inbox", []byte("inbox-value"))
+	tail.until("[error]").want(http.StatusOK, "permission").without("inbox-value")
 	for _, form := range [][]string{
 		{"/streams", "action", "create", "name", "new"},
 		{"/streams/default/orders/publish", "action", "publish", "value", "x", "protocol", "Kafka"},

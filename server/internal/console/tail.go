@@ -1,6 +1,7 @@
 package console
 
 import (
+	"net/http"
 	"slices"
 	"time"
 
@@ -99,6 +100,9 @@ func (t *tailer) poll() (rows []row, status tailStatus, err error) {
 		}
 	})
 	for _, c := range grown {
+		if statusOf(c.err) == http.StatusForbidden { // a user who may only publish can still describe the shards
+			return nil, status, c.err
+		}
 		if rows = append(rows, c.rows...); c.err != nil { // read the rest after the shard recovers
 			t.ends[c.shard.Shard] = c.position
 		}
