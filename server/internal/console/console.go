@@ -78,6 +78,8 @@ type Console struct {
 	reads     chan struct{}       // semaphore for reading records
 	transfers chan struct{}       // semaphore for downloads and large forms
 	rates     rateTracker
+
+	userStreams, userTransfers userLimiter
 }
 
 // New returns a Console. In development mode it also issues the first sign-in link.

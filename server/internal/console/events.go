@@ -36,11 +36,9 @@ type event struct {
 // events starts an event stream. If the handler then returns an error, the page shows it.
 func (r *request) events() (*eventStream, error) {
 	c := r.console
-	select {
-	case c.streams <- struct{}{}:
-	default:
+	if err := r.acquireEventStream(); err != nil {
 		c.metrics.rejected.WithLabelValues(rejectLimit).Inc()
-		return nil, unavailable("This node is running too many live views. Close one, or use another node.")
+		return nil, err
 	}
 	c.metrics.streams.Inc()
 	ctx, cancel := context.WithCancel(r.ctx)
@@ -102,7 +100,7 @@ func (s *eventStream) close(err error) {
 	if err != nil {
 		_ = s.emit(event{Mode: "error", Error: messageOf(err)}) // the browser may have gone
 	}
-	<-s.request.console.streams
+	s.request.releaseEventStream()
 	s.request.console.metrics.streams.Dec()
 }
 

@@ -69,12 +69,17 @@ func TestEventStreamsAreLimitedAndEndWithTheirConnection(t *testing.T) {
 	node := servertest.Start(t)
 	node.CreateStream("orders", 1)
 	b := signInByLink(t, node)
-	const path, limit = "/streams/default/orders/tail/events", 64
+	const path, perUser = "/streams/default/orders/tail/events", 16
 	var tails []*listener
-	for range limit {
-		tails = append(tails, b.listen(path))
+	for _, name := range []string{"ann", "bob", "cat", "dan"} {
+		secret := createUser(t, node, name, readStreams)
+		first := signIn(t, node, name, secret)
+		for range perUser {
+			tails = append(tails, first.listen(path))
+		}
+		signIn(t, node, name, secret).get(path).want(http.StatusServiceUnavailable, "You are running too many live views")
 	}
-	b.get(path).want(http.StatusServiceUnavailable, "too many live views")
+	b.get(path).want(http.StatusServiceUnavailable, "This node is running too many live views")
 	for _, tail := range tails {
 		tail.close()
 	}

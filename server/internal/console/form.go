@@ -29,7 +29,7 @@ type flash struct{ Message, Secret, Command string }
 // submit handles a form, or returns its command while the user is typing.
 func (r *request) submit() error {
 	if size := r.http.ContentLength; size < 0 || size > smallFormBytes {
-		release, err := acquire(r.ctx, r.console.transfers)
+		release, err := r.acquireTransfer()
 		if err != nil {
 			return err
 		}

@@ -103,7 +103,7 @@ func (r *request) redirect(target string) {
 // download limits the concurrency of a handler that calls attach.
 func download(serve func(*request) error) func(*request) error {
 	return func(r *request) error {
-		release, err := acquire(r.ctx, r.console.transfers)
+		release, err := r.acquireTransfer()
 		if err != nil {
 			return err
 		}
