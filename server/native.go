@@ -7,8 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"net"
 	"net/netip"
 	"os"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
@@ -23,7 +25,10 @@ func (n *Node) bindNative(ctx context.Context) (*felixproto.Listener, error) {
 	}
 	c := &n.config.Native
 	ln, err := felixproto.Listen(ctx, n.config.NativeListen, c.TCP, int(c.UDPReceiveBuffer), int(c.UDPSendBuffer))
-	if err != nil {
+	if op, ok := errors.AsType[*net.OpError](err); ok && strings.HasPrefix(op.Net, "tcp") {
+		return nil, fmt.Errorf("%w. If another service needs this TCP port, set native_tcp to false to use only UDP",
+			listenError("native clients", "native-listen", err))
+	} else if err != nil {
 		return nil, listenError("native clients", "native-listen", err)
 	}
 	n.addrs.Native = ln.Addr().String()

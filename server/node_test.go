@@ -155,6 +155,16 @@ func TestPortInUse(t *testing.T) {
 	}
 }
 
+func TestNativeTCPPortInUse(t *testing.T) {
+	other := startTestNode(t, t.TempDir())
+	l := loadTestConfig(t, t.TempDir())
+	l.Config.NativeListen = other.Addrs().Metrics
+	_, err := openNode(t.Context(), l.Config, nodeOptions{Logger: zap.NewNop()})
+	if err == nil || !strings.Contains(err.Error(), "set native_tcp to false") {
+		t.Errorf("got %v, want an error that names the setting", err)
+	}
+}
+
 func TestCancelledStart(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(errors.New("stopped"))
