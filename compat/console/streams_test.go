@@ -118,12 +118,12 @@ func TestTailOfAFastStreamIsSampledAndCanBePaused(t *testing.T) {
 }
 
 func TestThemeIsRemembered(t *testing.T) {
-	const background = `getComputedStyle(document.body).backgroundColor`
+	const color = `getComputedStyle(document.body).color`
 	p := shared.admin(t)
-	before := p.eval(background)
+	before := p.eval(color)
 	p.click("Switch theme")
 	p.click("Streams")
-	if after := p.eval(background); after == before {
-		t.Errorf("the background is still %s", after)
+	if after := p.eval(color); after == before {
+		t.Errorf("the text colour is still %s", after)
 	}
 }
