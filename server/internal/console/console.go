@@ -79,6 +79,7 @@ type Console struct {
 	transfers chan struct{}       // semaphore for downloads and large forms
 	rates     rateTracker
 
+	largeBatch                 chan struct{} // semaphore for decompressing a large batch
 	userStreams, userTransfers userLimiter
 }
 
@@ -90,7 +91,7 @@ func New(opts Options) (*Console, error) {
 	}
 	c := &Console{opts: opts, url: external, metrics: newMetrics(opts.Registerer)}
 	c.streams, c.reads = make(chan struct{}, maxEventStreams), make(chan struct{}, maxReads)
-	c.transfers = make(chan struct{}, maxTransfers)
+	c.transfers, c.largeBatch = make(chan struct{}, maxTransfers), make(chan struct{}, 1)
 	c.sessions = newSessionStore(c.metrics)
 	c.handler = sync.OnceValue(c.routes)
 	if opts.Developer != nil {

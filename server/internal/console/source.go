@@ -64,7 +64,10 @@ func (r *request) hasTopic(s apitypes.Stream) bool {
 func (r *request) source(s apitypes.Stream) (recordSource, error) {
 	if r.hasTopic(s) {
 		kafka, err := r.kafka()
-		return &kafkaSource{client: kafka, topic: r.topic(s.Namespace, s.Stream), nodeName: r.console.opts.NodeName}, err
+		return &kafkaSource{
+			client: kafka, topic: r.topic(s.Namespace, s.Stream), nodeName: r.console.opts.NodeName,
+			large: r.console.largeBatch,
+		}, err
 	}
 	native, err := r.native()
 	return &nativeSource{client: native, stream: s}, err

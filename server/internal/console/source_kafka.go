@@ -18,6 +18,9 @@ import (
 // maxDecodedBytes limits the size of a decompressed batch, and the total after which a read stops early.
 const maxDecodedBytes = 64 << 20
 
+// smallDecodedBytes is the decompressed size above which a node decodes only one batch at a time.
+const smallDecodedBytes = 2 << 20
+
 // Special timestamps of ListOffsets.
 const (
 	latestOffset   = -1
@@ -35,6 +38,7 @@ type kafkaSource struct {
 	client   *kgo.Client
 	topic    string
 	nodeName func(broker int32) string
+	large    chan struct{} // Console.largeBatch
 
 	// These fields are set by describe.
 	id     kadm.TopicID
@@ -137,13 +141,17 @@ func (k *kafkaSource) read(
 	if err := shardError(fetched.ErrorCode); err != nil {
 		return from, 0, err
 	}
-	next, err = visitBatches(fetched, from, visit)
+	next, err = k.visitBatches(ctx, fetched, from, visit)
 	return next, len(fetched.RecordBatches), err
 }
 
 // visitBatches calls visit for the committed records at or after from, and returns the offset at which to continue.
-func visitBatches(p *kmsg.FetchResponseTopicPartition, from int64, visit func(*record) bool) (next int64, err error) {
+func (k *kafkaSource) visitBatches(
+	ctx context.Context, p *kmsg.FetchResponseTopicPartition, from int64, visit func(*record) bool,
+) (next int64, err error) {
 	next = from
+	decoder := batchDecoder{large: k.large}
+	defer decoder.close()
 	aborted := slices.Clone(p.AbortedTransactions)
 	rec := record{shard: p.Partition}
 	for rest, decoded := p.RecordBatches, 0; decoded < maxDecodedBytes; {
@@ -159,7 +167,7 @@ func visitBatches(p *kmsg.FetchResponseTopicPartition, from int64, visit func(*r
 		if h.IsControl() {
 			aborted = slices.DeleteFunc(aborted, isAborted)
 		} else if !slices.ContainsFunc(aborted, isAborted) {
-			data, err := recordbatch.DecompressRecords(nil, h, batch, maxDecodedBytes)
+			data, err := decoder.decompress(ctx, h, batch)
 			if err != nil {
 				return next, err
 			}
@@ -177,6 +185,31 @@ func visitBatches(p *kmsg.FetchResponseTopicPartition, from int64, visit func(*r
 		rest, next = more, max(next, h.NextOffset())
 	}
 	return next, nil
+}
+
+// batchDecoder decompresses the batches of one read.
+type batchDecoder struct {
+	large   chan struct{} // semaphore for batches above smallDecodedBytes
+	release func()        // set once the decoder holds large
+}
+
+func (d *batchDecoder) decompress(ctx context.Context, h recordbatch.Header, batch []byte) ([]byte, error) {
+	if d.release == nil {
+		data, err := recordbatch.DecompressRecords(nil, h, batch, smallDecodedBytes)
+		if !errors.Is(err, recordbatch.ErrDecodedTooLarge) {
+			return data, err
+		}
+		if d.release, err = acquire(ctx, d.large); err != nil {
+			return nil, err
+		}
+	}
+	return recordbatch.DecompressRecords(nil, h, batch, maxDecodedBytes)
+}
+
+func (d *batchDecoder) close() {
+	if d.release != nil {
+		d.release()
+	}
 }
 
 // maxHeaders is the number of headers per record that the console shows and searches.
