@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -44,9 +45,13 @@ func (c *clientSession) connect(ctx context.Context, hello message) (*tcpStream,
 	if hello.kind == msgEventStream && c.opts.ReceiveBufferBytes > 0 {
 		setReceiveBuffer(&dialer, max(c.opts.ReceiveBufferBytes, minReceiveBufferBytes))
 	}
-	nc, err := dialer.DialContext(ctx, "tcp", c.addr)
+	// Hide the deadline. Package net could report it before ctx ends, and callers would blame the server.
+	dialing, abort := context.WithCancel(context.WithoutCancel(ctx))
+	defer abort()
+	defer context.AfterFunc(ctx, abort)()
+	nc, err := dialer.DialContext(dialing, "tcp", c.addr)
 	if err != nil {
-		return nil, message{}, err
+		return nil, message{}, cmp.Or(context.Cause(ctx), err)
 	}
 	tcp, _ := nc.(*net.TCPConn)
 	sock := newSocket(tcp)
