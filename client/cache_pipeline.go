@@ -113,7 +113,7 @@ func (l *cacheLane) open(ctx context.Context, cn *conn) (*pipeline, error) {
 		return nil, ErrClosed
 	}
 	p.ctx, p.fail = context.WithCancelCause(c.ctx)
-	c.wg.Go(func() { p.writeLoop(&l.calls) })
+	c.wg.Go(func() { p.writeLoop(&cn.cacheCalls) })
 	c.wg.Go(func() {
 		p.fail(p.readLoop())
 		rs.abort()
@@ -180,7 +180,7 @@ func (p *pipeline) enqueue(ctx context.Context, frame []byte, w *responseWaiter)
 	}
 }
 
-// writeLoop combines the requests that are waiting into one write.
+// writeLoop combines the requests that are waiting into one write. calls counts the calls in progress on all lanes.
 func (p *pipeline) writeLoop(calls *atomic.Int32) {
 	var combined []byte
 	for {
@@ -196,8 +196,9 @@ func (p *pipeline) writeLoop(calls *atomic.Int32) {
 			return
 		}
 		frames := call.frame
-		if int(calls.Load()) > len(p.sent) {
-			runtime.Gosched() // other callers are about to send, or have just received a response
+		if calls.Load() > 1 {
+			// The scheduler runs this goroutine directly after the caller that woke it. Let the other callers send first.
+			runtime.Gosched()
 		}
 		if len(frames) < pipelineWriteBytes {
 			frames = append(combined[:0], frames...)
