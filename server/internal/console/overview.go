@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/controller/api/apitypes"
+	"github.com/felixlog/felix/internal/cluster"
 )
 
 const (
@@ -148,6 +149,9 @@ func ownersOf(shards []apitypes.ShardName) string {
 	const maxNames = 3
 	var names []string
 	for _, s := range slices.Backward(shards) { // the internal topics are listed first
+		if s.TenantID == cluster.SystemTenant {
+			s.Stream = "the internal " + s.Stream + " log"
+		}
 		names = append(names, s.Stream)
 	}
 	if names = slices.Compact(names); len(names) > maxNames {

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
 
@@ -223,6 +224,32 @@ func TestSearchReportsWhatItScannedAndContinues(t *testing.T) {
 		if diff := cmp.Diff(slices.Sorted(slices.Values(ids)), slices.Sorted(slices.Values(found))); diff != "" {
 			t.Errorf("from the %s (-want +got):\n%s", start, diff)
 		}
+	}
+}
+
+func TestSearchStopsWhenTheBrowserDisconnects(t *testing.T) {
+	t.Parallel()
+	node := servertest.Start(t)
+	node.CreateStream("orders", 1)
+	producer := newProducer(t, node, kgo.ProducerBatchCompression(kgo.NoCompression()))
+	const records, recordBytes = 100, 50_000
+	for range records {
+		produceRecords(t, producer, &kgo.Record{Value: make([]byte, recordBytes)})
+	}
+	// At this rate, the search would run until its time limit.
+	quota := []kadm.AlterClientQuotaEntry{{
+		Entity: kadm.ClientQuotaEntity{{Type: "user"}},
+		Ops:    []kadm.AlterClientQuotaOp{{Key: "consumer_byte_rate", Value: recordBytes}},
+	}}
+	if altered, err := kadm.NewClient(producer).AlterClientQuotas(t.Context(), quota); err != nil || altered[0].Err != nil {
+		t.Fatalf("set the quota: %v, %v", altered, err)
+	}
+	search := signInByLink(t, node).listen("/streams/default/orders/search?start=oldest&q=absent")
+	search.until("Scanned").without("complete")
+	search.close()
+	testutil.Eventually(t, "the search has ended", func() bool { return metric(t, node, "felix_console_event_streams") == 0 })
+	if read := metric(t, node, "felix_console_read_bytes_total"); read == 0 || read > records*recordBytes/2 {
+		t.Errorf("the search read %v bytes, want a part of the stream", read)
 	}
 }
 

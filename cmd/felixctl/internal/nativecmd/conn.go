@@ -229,7 +229,7 @@ func (n *Conn) connectionError(err *client.ConnectionError) error {
 		reason = "no response" // with QUIC, a closed port shows up as a timeout
 	}
 	hint := cmp.Or(n.app.WrongListenerHint("native", cli.NativePort, "Kafka", cli.KafkaPort),
-		"start a server with `felix serve`, or check --brokers")
+		"start a server with `felix serve`, or check --brokers and --transport")
 	return cli.UnreachableErrorf("cannot reach the native listener at %s (%s): %s", err.Addr, reason, hint)
 }
 
