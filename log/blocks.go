@@ -101,6 +101,13 @@ func (l *Log) readAt(s *segment, b []byte, pos int64) error {
 func (l *Log) readFile(s *segment, f vfs.File, b []byte, pos int64) error {
 	if cache := f.PageCache(); cache != nil {
 		n := cache.ReadCached(b, pos)
+		if len(b) >= largeReadBytes {
+			if n < len(b) {
+				l.shared.diskReads <- struct{}{}
+				defer func() { <-l.shared.diskReads }()
+			}
+			defer l.readAhead(s, cache, pos+int64(len(b)), int64(len(b)))
+		}
 		if n == len(b) {
 			return nil
 		}
@@ -116,6 +123,17 @@ func (l *Log) readFile(s *segment, f vfs.File, b []byte, pos int64) error {
 		return nil
 	}
 	return err
+}
+
+// readAhead prefetches the data after a read of n bytes that ended at end, unless it is already cached. The window is
+// proportional to n, so that a consumer of many partitions does not fill the page cache.
+func (l *Log) readAhead(s *segment, cache vfs.PageCache, end, n int64) {
+	window := min(min(n, maxReadBytes)*readAheadFactor, s.size.Load()-end)
+	if window <= 0 || cache.Contains(end+window-1, 1) {
+		return
+	}
+	s.missedAt.Store(l.shared.cacheTime())
+	cache.ReadAhead(end, window)
 }
 
 // chooseEnd returns the file position at which a read of about want bytes should stop, and sets b.end to match. It

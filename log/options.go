@@ -61,6 +61,7 @@ type Shared struct {
 
 	producerMemory *budget.Budget
 	started        time.Time
+	diskReads      chan struct{} // semaphore of size maxDiskReads
 
 	once    sync.Once
 	initErr error
@@ -98,7 +99,7 @@ func (s *Shared) Init() error {
 		if s.Now == nil {
 			s.Now = time.Now
 		}
-		s.started = s.Now()
+		s.started, s.diskReads = s.Now(), make(chan struct{}, maxDiskReads)
 		if s.MaxProducers <= 0 {
 			s.MaxProducers = DefaultMaxProducers
 		}

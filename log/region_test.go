@@ -6,17 +6,21 @@ import (
 	"math/rand/v2"
 	"os"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 )
 
-// cachingFS simulates a page cache that holds either all of a file or nothing.
+// cachingFS simulates a page cache that can lose all files, or their ends.
 type cachingFS struct {
 	vfs.FS
 	evicted bool
 	socket  []byte // the bytes passed to SendTo
+	// uncachedFrom, if positive, is the position from which files are not cached.
+	uncachedFrom int64
+	readAhead    [2]int64 // the last arguments of ReadAhead
 }
 
 type cachingFile struct {
@@ -33,7 +37,11 @@ func (c *cachingFS) OpenFile(name string, flag int, perm os.FileMode) (vfs.File,
 }
 
 func (f cachingFile) PageCache() vfs.PageCache { return f }
-func (f cachingFile) Contains(_, _ int64) bool { return !f.fs.evicted }
+func (f cachingFile) ReadAhead(off, n int64)   { f.fs.readAhead = [2]int64{off, n} }
+
+func (f cachingFile) Contains(off, n int64) bool {
+	return !f.fs.evicted && (f.fs.uncachedFrom == 0 || off+n <= f.fs.uncachedFrom)
+}
 
 func (f cachingFile) ReadCached(p []byte, off int64) int {
 	if f.fs.evicted {
@@ -252,4 +260,56 @@ func TestUnreleasedRegionsAreLimited(t *testing.T) {
 	f.region(false).Ref.Release()
 	releaseChunks(held)
 	f.region(true).Ref.Release()
+}
+
+func TestLargeReadStartsReadAheadOfUncachedData(t *testing.T) {
+	f := newRegionFixture(t)
+	batch := int64(len(f.m.batches[0].bytes))
+	for _, c := range []struct {
+		batches, uncachedFrom int64
+		want                  [2]int64
+	}{
+		{batches: 3},
+		{batches: 1, uncachedFrom: 100_000},
+		{batches: 3, uncachedFrom: 200_000, want: [2]int64{segmentHeaderBytes + 3*batch, 3 * batch * readAheadFactor}},
+	} {
+		f.fs.uncachedFrom = c.uncachedFrom
+		chunks, _, err := f.log.Read(0, f.m.end, int(c.batches*batch), true, nil)
+		if releaseChunks(chunks); err != nil || f.fs.readAhead != c.want {
+			t.Errorf("%+v: read ahead %v, %v", c, f.fs.readAhead, err)
+		}
+	}
+	f.fs.uncachedFrom = 0
+	f.corrupt()
+	f.wantCorruptionFound() // the read-ahead brought this data from the disk
+}
+
+func TestLargeDiskReadsAreLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newRegionFixture(t)
+		for range maxDiskReads {
+			f.shared.diskReads <- struct{}{}
+		}
+		done := make(chan struct{}, 1)
+		completes := func(evicted bool, maxBytes int) bool {
+			f.fs.evicted = evicted
+			go func() {
+				chunks, _, _ := f.log.Read(0, f.m.end, maxBytes, true, nil)
+				releaseChunks(chunks)
+				done <- struct{}{}
+			}()
+			synctest.Wait()
+			select {
+			case <-done:
+				return true
+			default:
+				return false
+			}
+		}
+		if !completes(false, 500_000) || !completes(true, 1) || completes(true, 500_000) {
+			t.Fatal("only a large read that misses the page cache should wait")
+		}
+		<-f.shared.diskReads
+		<-done
+	})
 }

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The methods in this file never block, so they use raw system calls. Otherwise the Go scheduler would hand off the P
-// during every large copy.
+// The methods that never block use raw system calls. Otherwise the Go scheduler would hand off the P during every large
+// copy.
 
 // maxRawCallBytes limits each raw system call, during which the goroutine cannot be preempted.
 const maxRawCallBytes = 512 << 10
@@ -63,6 +63,9 @@ func (f *osFile) ReadCached(p []byte, off int64) int {
 	}
 	return n
 }
+
+// ReadAhead implements PageCache. It may wait for a slot in the device's queue, so it uses an ordinary system call.
+func (f *osFile) ReadAhead(off, n int64) { _ = unix.Fadvise(int(f.fd.Load()), off, n, unix.FADV_WILLNEED) }
 
 // SendTo implements PageCache.
 func (f *osFile) SendTo(socket int, off int64, n int) (int, error) {
