@@ -84,6 +84,7 @@ var damageMatrix = []damageRow{
 	{"generated CA", "dev/ca.*", always(recovers)},
 	{"generated certificate", "dev/server.*", always(recovers)},
 	{"development tokens", "dev/*token", always(recovers)},
+	{"console sign-in link", "dev/console-link", always(recovers)},
 	{"bootstrap secret", "dev/bootstrap.json", always(recovers)},
 	{"felixctl configuration", "dev/felixctl.toml", always(recovers)},
 }

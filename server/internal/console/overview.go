@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/controller/api/apitypes"
-	"github.com/felixlog/felix/internal/cluster"
 )
 
 const (
@@ -146,10 +145,10 @@ func (o *overview) checkShards(report *apitypes.ReplicationPage) {
 
 // ownersOf names the first few streams and caches that the shards belong to.
 func ownersOf(shards []apitypes.ShardName) string {
-	const maxNames = 3
+	const maxNames, systemTenant = 3, "$system"
 	var names []string
 	for _, s := range slices.Backward(shards) { // the internal topics are listed first
-		if s.TenantID == cluster.SystemTenant {
+		if s.TenantID == systemTenant {
 			s.Stream = "the internal " + s.Stream + " log"
 		}
 		names = append(names, s.Stream)

@@ -162,11 +162,13 @@ func (a *app) resetOffsets(ctx context.Context, group string, f *resetFlags, t k
 	}
 	defer c.Close()
 	r, err := c.PlanReset(ctx, group, sc, t)
+	if r != nil { // the skipped partitions explain why there may be none to reset
+		for _, p := range r.Skipped {
+			a.Warnf("%s partition %d does not exist: skipped", p.Topic, p.Index)
+		}
+	}
 	if err != nil {
 		return err
-	}
-	for _, p := range r.Skipped {
-		a.Warnf("%s partition %d does not exist: skipped", p.Topic, p.Index)
 	}
 	var failed error
 	if f.execute {
