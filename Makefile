@@ -68,8 +68,8 @@ demo-consistency: build ## Apply the same fault to a Leader and a Quorum stream,
 	@internal/tools/demo-consistency.sh $(BIN)
 
 .PHONY: test
-test: ## Run the quick test suite. It needs only Go.
-	CGO_ENABLED=0 $(GO) test $(TESTFLAGS) -short -run '$(RUN)' ./...
+test: ## Run the quick test suite. It needs only Go. test-race also repeats the native tests over TCP.
+	CGO_ENABLED=0 $(GO) test $(TESTFLAGS) -short -run '$(RUN)' -skip TestAllOverTCP ./...
 
 .PHONY: test-race
 test-race: ## Run the full-size tests with the race detector. It needs a C compiler.

@@ -8,6 +8,7 @@ result, or the class and attributes of the exception.
 import asyncio
 import base64
 import json
+import os
 import sys
 import time
 
@@ -258,6 +259,8 @@ def main():
     agent = Agent(AsyncioAPI() if sys.argv[1] == "async" else BlockingAPI())
     for line in sys.stdin:
         print(json.dumps(agent.handle_request(json.loads(line))), flush=True)
+    # Skip the interpreter's shutdown, which aborts if a thread of felix-client is still completing an asyncio future.
+    os._exit(0)
 
 
 main()
