@@ -46,7 +46,7 @@ func (b *bench) transactionRate(ctx context.Context, all clusters, producers int
 		f["txn/s"] = 1000 * f["krec/s"] / float64(spec.TransactionRecords)
 		return f
 	}))
-	c.jvmWarmUp = time.Duration(all.nodes) * time.Minute // the JVMs compile on the same CPUs
+	c.jvmWarmUp = 3 * time.Minute // Kafka still improved by a third after 100 s on one node
 	b.compare(ctx, s, c)
 	s.Compare("felix", "kafka",
 		report.Higher("rate", "txn/s", 2), report.Lower("commit-to-visible p99", "e2e p99 ms", 0.5))

@@ -61,7 +61,10 @@ func runTransact(ctx context.Context, spec *Spec, out io.Writer) (*Result, error
 	for i := range producers {
 		// Kafka rejects a transaction until the previous one is complete. The default backoff of 20 ms would dominate.
 		cl, err := kgo.NewClient(append(opts, kgo.TransactionalID(fmt.Sprint(spec.Topic, "-", i)),
-			kgo.ConcurrentTransactionsBackoff(time.Millisecond))...)
+			kgo.ConcurrentTransactionsBackoff(time.Millisecond),
+			// By default, a retriable Produce error stalls the producer for up to 5 s, until the next metadata refresh.
+			kgo.MetadataMinAge(10*time.Millisecond),
+			kgo.RetryBackoffFn(func(int) time.Duration { return 10 * time.Millisecond }))...)
 		if err != nil {
 			return nil, err
 		}
