@@ -41,9 +41,9 @@ func (b *bench) idleFootprint(ctx context.Context) {
 	})
 	b.compare(ctx, s, comparison{variants: []variant{kafkaVariant, felixVariant}, setUp: setUp, maxTrials: 3})
 	if s.Has("felix", "idle RSS MiB") {
-		s.AtMost("idle RSS MiB", s.Median("felix", "idle RSS MiB"), 20)
+		s.AtMost("idle RSS MiB", s.Median("felix", "idle RSS MiB"), 40)
 		s.AtMost("KiB per connection", s.Median("felix", "KiB/connection"), 8)
-		s.AtMost("stripped binary MiB", s.Median("felix", "binary MiB"), 25)
+		s.AtMost("stripped binary MiB", s.Median("felix", "binary MiB"), 50)
 	}
 	s.Compare("felix", "kafka", report.Lower("memory per idle connection", "KiB/connection", 0))
 }

@@ -18,7 +18,7 @@ var headlines = []headline{
 	{"Produce to 10,000 partitions", "partitions/10000", ""},
 	{"Produce with three replicas", "cluster/throughput", "kafka"},
 	{"Failover after `kill -9`", "cluster/failover/killed-leader", "kafka"},
-	{"Transactions, one and three nodes", "transactions/*/producers-*", "kafka"},
+	{"Transactions", "transactions/*/producers-*", "kafka"},
 	{"Consume with `read_committed`", "transactions/*/read-committed", ""},
 	{"Native fan-out over TCP, in batches", "native-fanout/tcp", "nats-tls"},
 	{"Native latency over TCP", "native-latency/tcp", "nats-tls"},
