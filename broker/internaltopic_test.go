@@ -140,12 +140,14 @@ func TestInternalBatchLargerThanSegment(t *testing.T) {
 	s := internalShard(t, f)
 	large := string(make([]byte, 33<<20))
 	for _, v := range []string{"before", large, "after"} {
-		if _, err := appendInternal(s, internalBatch(t, "k", v)); err != nil {
+		next, err := appendInternal(s, internalBatch(t, "k", v))
+		if err != nil {
 			t.Fatal(err)
 		}
 		s.Commit(true)
-		if b := s.Bounds(); b.HighWatermark != b.End {
-			t.Fatalf("not committed: %+v", b)
+		// Rolling a segment starts a background sync, which can advance the high watermark after Commit has returned.
+		if err := s.block(t.Context(), s.Wait, &Waiter{Until: next}, ErrQuorumTimeout); err != nil {
+			t.Fatalf("not committed: %v, %+v", err, s.Bounds())
 		}
 	}
 	f.open(t, f.fs.CrashImage(rand.New(rand.NewPCG(1, 1))), log.SyncOnCommit)

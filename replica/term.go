@@ -98,7 +98,8 @@ func (t *Term) CheckMajority() error {
 // by a Commit, though one Commit can cover several appends. Sync errors are reported to the waiters.
 //
 // If now is true, Commit runs or joins a sync and waits for it, which saves a lone producer two goroutine handoffs.
-// Otherwise the sync runs in the background.
+// Otherwise the sync runs in the background. In both cases the high watermark may advance only after Commit has
+// returned, so use Await to learn when the records are committed.
 func (t *Term) Commit(now bool) {
 	switch {
 	case !t.r.NeedsSync():
