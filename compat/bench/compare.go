@@ -58,7 +58,7 @@ type comparison struct {
 	// cost names the column that must be stable before the trials begin. If it is empty, there is no warm-up.
 	cost string
 	// family groups scenarios that run the same server code. The default is the benchmark. The first warm-up of Kafka
-	// in each family lasts at least jvmWarmUp, which defaults to a minute.
+	// in each family lasts at least jvmWarmUp, which defaults to two minutes. Later ones last at least 30 s.
 	family    string
 	jvmWarmUp time.Duration
 	// reuseWarmUp skips the warm-up of a server that has had one in this family.
@@ -173,9 +173,9 @@ func (b *bench) warmUp(ctx context.Context, s *report.Scenario, c comparison, on
 	}
 	window, least := b.window/5, time.Duration(0)
 	if one.Kind == server.Kafka {
-		window = b.window / 2 // compilation changes the cost slowly
+		window, least = b.window/2, 30*time.Second // compilation changes the cost slowly
 		if !warmed {
-			least = cmp.Or(c.jvmWarmUp, time.Minute)
+			least = cmp.Or(c.jvmWarmUp, 2*time.Minute)
 		}
 	}
 	w = report.WarmUp{Scenario: s.ID(), Column: c.cost}

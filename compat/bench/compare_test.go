@@ -58,7 +58,7 @@ func TestWarmUpEndsAtSteadyState(t *testing.T) {
 			seconds float64
 			steady  bool
 		}{
-			{first, "kafka", 60, true}, {first, "felix", 8, true}, {first, "relay", 12, false}, {second, "kafka", 20, true},
+			{first, "kafka", 120, true}, {first, "felix", 8, true}, {first, "relay", 12, false}, {second, "kafka", 30, true},
 		} {
 			if w := tt.s.WarmUps[tt.server]; w.Seconds != tt.seconds || w.Steady() != tt.steady {
 				t.Errorf("%s of %s: %+v", tt.s.Name, tt.server, w)
