@@ -13,8 +13,8 @@ import (
 // would never reach the end of a log that ends in one.
 type RecordView struct {
 	*Shard
-	// Regions lets Read return chunks that have a log.Region instead of data.
-	Regions bool
+	// TrustCache and Regions apply to Read; see replica.ReadOptions.
+	TrustCache, Regions bool
 }
 
 // generationRun is the range [from, end) of the consecutive generation-start batches that precede a high watermark.
@@ -95,7 +95,7 @@ func (v RecordView) Available(from ids.Offset, limit int) int {
 
 // Read is like Shard.Read, but skips leading generation-start batches and stops at a later one.
 func (v RecordView) Read(from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk) ([]Chunk, int, error) {
-	return v.read(replica.ReadOptions{Regions: v.Regions}, from, maxBytes, firstWhole, dst)
+	return v.read(replica.ReadOptions{}, from, maxBytes, firstWhole, dst)
 }
 
 func (v RecordView) read(
@@ -105,6 +105,7 @@ func (v RecordView) read(
 		return dst, 0, err
 	}
 	first := len(dst)
+	opts.TrustCache, opts.Regions = v.TrustCache, v.Regions
 	for {
 		all, _, err := v.term.ReadWith(opts, from, maxBytes, firstWhole, dst)
 		kept, n, resume := cutAtGenerationStart(all[first:])

@@ -36,7 +36,7 @@ type StableView struct{ RecordView }
 
 // Read is like RecordView.Read, but stops at the last stable offset.
 func (v StableView) Read(from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk) ([]Chunk, int, error) {
-	return v.read(replica.ReadOptions{Stable: true, Regions: v.Regions}, from, maxBytes, firstWhole, dst)
+	return v.read(replica.ReadOptions{Stable: true}, from, maxBytes, firstWhole, dst)
 }
 
 // Aborted is replica.Term.Aborted.

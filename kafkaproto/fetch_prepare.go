@@ -69,7 +69,7 @@ func (f *fetchOp) openPartition(c *call, p *fetchPart) (err error) {
 		return err
 	}
 	if view, ok := sh.(broker.RecordView); ok {
-		view.Regions = f.sendfile
+		view.TrustCache, view.Regions = true, f.sendfile
 		if sh = view; f.readCommitted {
 			sh, p.stable = broker.StableView{RecordView: view}, true
 		}

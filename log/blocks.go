@@ -103,6 +103,7 @@ func (l *Log) readFile(s *segment, f vfs.File, b []byte, pos int64) error {
 		n := cache.ReadCached(b, pos)
 		if len(b) >= largeReadBytes {
 			if n < len(b) {
+				s.missedAt.Store(l.shared.cacheTime()) // ReadCached may have started the kernel's read-ahead
 				l.shared.diskReads <- struct{}{}
 				defer func() { <-l.shared.diskReads }()
 			}
@@ -113,8 +114,8 @@ func (l *Log) readFile(s *segment, f vfs.File, b []byte, pos int64) error {
 		}
 		b, pos = b[n:], pos+int64(n)
 		l.shared.Metrics.PageCacheMisses.Inc()
-		s.missedAt.Store(l.shared.cacheTime())
 	}
+	s.missedAt.Store(l.shared.cacheTime())
 	n, err := f.ReadAt(b, pos)
 	if isEOF(err) && n < len(b) {
 		return l.corruptionAt(s, pos+int64(n), "unexpected end of file")

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"sync/atomic"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -36,30 +37,36 @@ var errSegmentReplaced = errors.New("segment was replaced")
 // It returns an *errcode.RangeError if from is out of range, a *CorruptionError if the first batch is corrupt, or a
 // StorageFailed error if I/O fails. On error nothing is added.
 func (l *Log) Read(from, limit ids.Offset, maxBytes int, minOneBatch bool, dst []Chunk) ([]Chunk, int, error) {
-	return l.ReadRegions(from, limit, 0, maxBytes, minOneBatch, dst)
+	return l.read(&reader{from: from, limit: limit, maxBytes: maxBytes, minOneBatch: minOneBatch, dst: dst})
 }
 
-// ReadRegions is like Read, but may return batches below regionLimit as Regions instead of copying them. The caller
-// must ensure that the log is never truncated below regionLimit.
+// ReadRegions is like Read, but a large read trusts batches that this process recently wrote or verified and that have
+// stayed in the page cache. It does not check their CRCs, and may return those below regionLimit as Regions instead of
+// copying them. The caller must ensure that the log is never truncated below regionLimit.
 func (l *Log) ReadRegions(
 	from, limit, regionLimit ids.Offset, maxBytes int, minOneBatch bool, dst []Chunk,
 ) ([]Chunk, int, error) {
+	return l.read(&reader{
+		from: from, limit: limit, maxBytes: maxBytes, minOneBatch: minOneBatch, dst: dst,
+		trustCache: true, regionLimit: regionLimit,
+	})
+}
+
+func (l *Log) read(r *reader) ([]Chunk, int, error) {
+	from, dst := r.from, r.dst
 	if err := l.checkRange(from); err != nil {
 		return dst, 0, err
 	}
-	limit = min(limit, ids.Offset(l.end.Load()))
-	if from >= limit {
+	r.limit = min(r.limit, ids.Offset(l.end.Load()))
+	if from >= r.limit {
 		return dst, 0, nil
 	}
-	if out, n, ok := l.shared.Tail.read(l.tail, from, limit, maxBytes, minOneBatch, dst); ok {
+	if out, n, ok := l.shared.Tail.read(l.tail, from, r.limit, r.maxBytes, r.minOneBatch, dst); ok {
 		l.shared.Metrics.TailHits.Inc()
 		return out, n, nil
 	}
 	l.shared.Metrics.TailMisses.Inc()
-	r := reader{
-		l: l, from: from, limit: limit, regionLimit: min(regionLimit, limit), maxBytes: maxBytes,
-		minOneBatch: minOneBatch, dst: dst, first: len(dst),
-	}
+	r.l, r.regionLimit, r.first = l, min(r.regionLimit, r.limit), len(dst)
 	err := r.run()
 	if err == nil {
 		return r.dst, r.total, nil
@@ -91,11 +98,12 @@ func (l *Log) readError(from ids.Offset, err error) error {
 	return errcode.Newf(errcode.StorageFailed, "log %s: read: %w", l.name, err)
 }
 
-// reader holds the state of a Read call that missed the tail cache.
+// reader holds the state of a Read call.
 type reader struct {
 	l           *Log
 	from, limit ids.Offset
 	regionLimit ids.Offset // offsets at and after it are copied
+	trustCache  bool       // see ReadRegions
 	maxBytes    int
 	minOneBatch bool
 	dst         []Chunk
@@ -215,13 +223,16 @@ func (r *reader) collectBatches(w *batchIterator, next *ids.Offset, now uint32) 
 	begin, end := -1, 0
 	from := *next
 	more = true
+	mayTrust, firstTrusted := r.trustCache && len(w.data) >= minRegionBytes, len(w.data)
+	stale := staleTime(w.s.missedAt.Load(), now) // loaded after the read, which may have missed
 	for w.next() {
 		h := &w.h
 		if ids.Offset(h.NextOffset()) <= *next {
 			continue // precedes the requested offset
 		}
-		if err := w.checkCRC(); err != nil {
-			w.err = err
+		if mayTrust && atomic.LoadUint32(&w.entries[w.firstBlock+w.block].verifiedAt) > stale {
+			firstTrusted = min(firstTrusted, w.at)
+		} else if w.err = w.checkCRC(); w.err != nil {
 			break
 		}
 		size := len(w.batch)
@@ -257,7 +268,7 @@ func (r *reader) collectBatches(w *batchIterator, next *ids.Offset, now uint32) 
 	if begin >= 0 {
 		r.dst = append(r.dst, Chunk{Data: w.data[begin:end:end], Ref: w.ref.Retain()})
 		if w.err == nil {
-			w.markVerified(w.pos+int64(begin), w.pos+int64(end), now)
+			w.markVerified(w.pos+int64(begin), w.pos+int64(min(end, firstTrusted)), now)
 		}
 	}
 	return more, nil

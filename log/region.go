@@ -49,6 +49,9 @@ func (r *Region) Len() int { return r.size }
 // cacheTime returns the whole seconds since Init, plus one so that 0 can mean never.
 func (s *Shared) cacheTime() uint32 { return uint32(s.Now().Sub(s.started)/time.Second) + 1 }
 
+// staleTime returns the latest cacheTime at which a verification no longer counts.
+func staleTime(missedAt, now uint32) uint32 { return max(missedAt, now-min(now, verifiedSeconds)) }
+
 // findRegion returns the longest run of recently verified blocks that fits the read, or nil if it is too short. The
 // run starts at from if possible, and otherwise at the next block.
 func (r *reader) findRegion(v *view, s *segment, from ids.Offset, now uint32) *Region {
@@ -72,7 +75,7 @@ func (r *reader) findRegion(v *view, s *segment, from ids.Offset, now uint32) *R
 	maxRel := int64(min(epochEnd, r.regionLimit) - s.base)
 	// The last block is excluded, because no entry marks its end.
 	missedAt := s.missedAt.Load()
-	end, stale := first, max(missedAt, now-min(now, verifiedSeconds))
+	end, stale := first, staleTime(missedAt, now)
 	for end+1 < len(list) && int64(list[end+1].pos) <= maxPos && int64(list[end+1].rel) <= maxRel &&
 		atomic.LoadUint32(&list[end].verifiedAt) > stale {
 		end++

@@ -211,6 +211,28 @@ func TestDataFromDiskIsVerified(t *testing.T) {
 	}
 }
 
+func TestCopyTrustsCacheUntilVerificationExpires(t *testing.T) {
+	f := newRegionFixture(t)
+	f.corrupt()
+	copied := func() int {
+		chunks, n, _ := f.log.ReadRegions(1, f.m.end, 0, 500_000, true, nil)
+		releaseChunks(chunks)
+		return n / len(f.m.batches[1].bytes)
+	}
+	chunks, n, err := f.log.Read(1, f.m.end, 500_000, true, nil)
+	if releaseChunks(chunks); err != nil || n != len(f.m.batches[1].bytes) {
+		t.Errorf("Read returned %d bytes, %v; want only the batch before the corrupt one", n, err)
+	}
+	f.now = f.now.Add((verifiedSeconds - 1) * time.Second)
+	if got := copied(); got != 9 {
+		t.Errorf("a large copy returned %d batches, want 9 without verification", got)
+	}
+	f.now = f.now.Add(time.Second)
+	if got := copied(); got != 1 {
+		t.Errorf("%d batches after the verification expired, want 1", got)
+	}
+}
+
 func TestVerifiedReadEnablesRegions(t *testing.T) {
 	f := newRegionFixture(t)
 	f.env, f.log = f.restart(f.log, true)

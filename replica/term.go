@@ -236,7 +236,9 @@ func (t *Term) Read(from ids.Offset, maxBytes int, firstWhole bool, dst []log.Ch
 type ReadOptions struct {
 	// Stable stops at the last stable offset. The result includes aborted batches; see Term.Aborted.
 	Stable bool
-	// Regions allows chunks that have a log.Region instead of data.
+	// TrustCache skips the CRCs of recently verified data in the page cache; see log.Log.ReadRegions.
+	TrustCache bool
+	// Regions allows chunks that have a log.Region instead of data. It requires TrustCache.
 	Regions bool
 }
 
@@ -253,9 +255,11 @@ func (t *Term) ReadWith(
 	case from < b.Start || from > b.End:
 		err = &errcode.RangeError{Requested: int64(from), Start: int64(b.Start), End: int64(b.End)}
 	case from < limit:
-		if l, ok := t.r.store.(*log.Log); ok && opts.Regions {
+		if l, ok := t.r.store.(*log.Log); ok && opts.TrustCache {
 			regionLimit := limit
-			if t.r.shard.public.replicated.Load() {
+			if !opts.Regions {
+				regionLimit = 0
+			} else if t.r.shard.public.replicated.Load() {
 				regionLimit = l.Commit() // a truncation would change pages that a socket still refers to
 			}
 			dst, n, err = l.ReadRegions(from, limit, regionLimit, maxBytes, firstWhole, dst)

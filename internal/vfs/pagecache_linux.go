@@ -17,8 +17,17 @@ const maxRawCallBytes = 512 << 10
 // PageCache implements File.
 func (f *osFile) PageCache() PageCache { return f }
 
-// Contains implements PageCache with mincore(2). It maps the range but never touches it.
+// Contains implements PageCache. It tries cachestat(2) first, which is cheap, but requires Linux 6.5 and finds no pages
+// on stacked file systems such as overlayfs.
 func (f *osFile) Contains(off, n int64) bool {
+	page := int64(os.Getpagesize())
+	var stat unix.Cachestat_t
+	err := unix.Cachestat(uint(f.fd.Load()), &unix.CachestatRange{Off: uint64(off), Len: uint64(n)}, &stat, 0)
+	return err == nil && int64(stat.Cache) == (off%page+n+page-1)/page || f.isResident(off, n)
+}
+
+// isResident checks the range with mincore(2). It maps the range but never touches it.
+func (f *osFile) isResident(off, n int64) bool {
 	page := int64(os.Getpagesize())
 	var states [1024]byte // one for each page
 	for at, end := off-off%page, off+n; at < end; at += page * int64(len(states)) {
