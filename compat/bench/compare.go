@@ -12,6 +12,7 @@ import (
 
 	"github.com/felixlog/felix/compat/bench/internal/report"
 	"github.com/felixlog/felix/compat/bench/internal/server"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // variant is a server configuration under comparison.
@@ -107,6 +108,7 @@ func (b *bench) compare(ctx context.Context, s *report.Scenario, c comparison) {
 			return err
 		})
 		each(func(one *contender) error { return b.warmUp(ctx, s, c, one) })
+		before, _ := harness.ReadMachineCPU() // an error was reported when the run started
 		for range min(b.trials, cmp.Or(c.maxTrials, b.trials)) {
 			each(func(one *contender) error {
 				syncDisks()
@@ -117,6 +119,10 @@ func (b *bench) compare(ctx context.Context, s *report.Scenario, c comparison) {
 				return err
 			})
 			slices.Reverse(all)
+		}
+		if after, err := harness.ReadMachineCPU(); err == nil && after.Total > before.Total {
+			used := after.Sub(before)
+			s.StealPercent = int(100 * used.Steal / used.Total)
 		}
 		each(func(one *contender) error { return b.profile(ctx, s, one) })
 	})

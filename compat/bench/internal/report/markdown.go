@@ -27,6 +27,9 @@ const (
 	noiseCores = 0.1
 )
 
+// noisyStealPercent is the CPU steal time from which the summary marks a result.
+const noisyStealPercent = 10
+
 // UpdateDocs regenerates the summary, the charts and the full tables in the documentation directory.
 func (r Results) UpdateDocs(docs string) error {
 	images, err := r.writeCharts(docs)
@@ -118,6 +121,9 @@ func (s *Scenario) conditions() string {
 	if r.BusyShare > idleShare || noise > noiseCores {
 		text += fmt.Sprintf(" The machine was %.0f%% busy beforehand, and other processes, including the kernel's "+
 			"write-back, used up to %s cores.", 100*r.BusyShare, number(noise))
+	}
+	if s.StealPercent > 0 {
+		text += fmt.Sprintf(" CPU steal time was %d%% during the trials.", s.StealPercent)
 	}
 	if r.Quick {
 		text += " **This is a smoke test.**"

@@ -90,6 +90,8 @@ type Scenario struct {
 	Checks  []Check              `json:"checks,omitempty"`
 	Notes   []string             `json:"notes,omitempty"`
 	Failed  bool                 `json:"failed,omitempty"`
+	// StealPercent is the share of all CPU time that the hypervisor withheld from the machine during the trials.
+	StealPercent int `json:"steal_percent,omitempty"`
 }
 
 // ID returns the names of the benchmark and the scenario, such as "produce/64KiB".

@@ -48,15 +48,17 @@ func TestDocsShowMissesLossesAndCharts(t *testing.T) {
 	docs := t.TempDir()
 	page := []byte("head\n" + beginMark + "\nstale\n" + endMark + "\ntail\n")
 	write := func(name string) error { return os.WriteFile(filepath.Join(docs, name), page, 0o600) }
+	noisy := sample("batch-1MB", 400, 60)
+	noisy.StealPercent = 12
 	err := errors.Join(os.Mkdir(filepath.Join(docs, "benchmarks"), 0o700), write("benchmarks.md"),
 		write("benchmarks/results.md"),
-		Results{sample("batch-1MB", 400, 60), sample("batch-64KiB", 1500, 40)}.UpdateDocs(docs))
+		Results{noisy, sample("batch-64KiB", 1500, 40)}.UpdateDocs(docs))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for name, wants := range map[string][]string{
 		"benchmarks.md": {
-			"head\n", "\ntail\n", "† | Kafka | throughput **0.80–3.00** (≥ 2), CPU 0.25 (≤ 0.4) | 3 of 4 |",
+			"head\n", "\ntail\n", "† ‡ | Kafka | throughput **0.80–3.00** (≥ 2), CPU 0.25 (≤ 0.4) | 3 of 4 |",
 			"#producebatch-1mb): throughput is 0.80 times that of Kafka.", "(benchmarks/cpu-per-gb.svg)",
 		},
 		"benchmarks/results.md":     {"| felix † | 3 | 400 (390–410) |", "| felix | 3 | 1500 (1490–1510) |"},

@@ -26,7 +26,8 @@ var headlines = []headline{
 	{"Durable publish to delivery", "native-durable/delivery", "jetstream"},
 	{"Cache over TCP", "cache/tcp", "redis-tls*"},
 	{"Memory under a sustained mixed load", "sustained", ""},
-	{"Start-up, empty and after a crash", "startup", "kafka"},
+	{"Start-up with no data", "startup/empty", "kafka"},
+	{"Start-up after a crash", "startup/crash", "kafka"},
 }
 
 // products holds the display names of the peers that are other systems rather than reference points.
@@ -46,8 +47,10 @@ func (r Results) summary(images []string) string {
 			missing = append(missing, h.workload)
 		}
 	}
-	b.WriteString("\n**Bold** ratios miss their target. A range covers several scenarios. † marks a result in which " +
-		"a client used more CPU time than its server, so the client limits throughput.\n")
+	fmt.Fprintf(&b, "\n**Bold** ratios miss their target. A range covers several scenarios.\n"+
+		"† A client used more CPU time than its server, so the client limits throughput.\n"+
+		"‡ The hypervisor withheld at least %d%% of the CPU time (steal time), which distorts latencies most.\n",
+		noisyStealPercent)
 	if len(missing) > 0 {
 		fmt.Fprintf(&b, "\nNot measured yet: %s.\n", strings.Join(missing, "; "))
 	}
@@ -58,7 +61,8 @@ func (r Results) summary(images []string) string {
 // row returns a line of the summary table, or "" if there are no results.
 func (h headline) row(r Results) string {
 	var names, peers []string
-	byName, mark := map[string][]Check{}, ""
+	var clientBound, noisy string
+	byName := map[string][]Check{}
 	met, targets := 0, 0
 	for _, s := range r.matching(h.pattern) {
 		for _, c := range s.Checks {
@@ -73,7 +77,10 @@ func (h headline) row(r Results) string {
 				met++
 			}
 			if s.ClientBound(c.Server) || s.ClientBound(c.Peer) {
-				mark = " †"
+				clientBound = " †"
+			}
+			if s.StealPercent >= noisyStealPercent {
+				noisy = " ‡"
 			}
 		}
 	}
@@ -83,8 +90,8 @@ func (h headline) row(r Results) string {
 	for i, name := range names {
 		names[i] = name + " " + ratios(byName[name])
 	}
-	return fmt.Sprintf("| %s%s | %s | %s | %d of %d |\n", h.workload, mark, strings.Join(slices.Compact(peers), "; "),
-		strings.Join(names, ", "), met, targets)
+	return fmt.Sprintf("| %s | %s | %s | %d of %d |\n", h.workload+clientBound+noisy,
+		strings.Join(slices.Compact(peers), "; "), strings.Join(names, ", "), met, targets)
 }
 
 // includes reports whether the row shows comparisons with peer. By default it shows all but those with other systems
