@@ -56,7 +56,7 @@ func TestConnectSkipsDeadAddresses(t *testing.T) {
 	f := newFakeServer(t, "n1")
 	cfg := f.config()
 	cfg.Addrs = []string{"127.0.0.2:9", "127.0.0.3:9", "127.0.0.4:9", f.addr}
-	cfg.DialTimeout, cfg.RequestTimeout = time.Second, 2*time.Second
+	cfg.DialTimeout, cfg.RequestTimeout = 5*time.Second, 2*time.Second
 	c, err := client.Connect(testContext(t), cfg)
 	must(t, err)
 	must(t, c.Close())

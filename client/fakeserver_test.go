@@ -425,10 +425,13 @@ func (e *fakeEventStream) sendAndClose(m wire.Message) {
 	_ = e.q.Close()
 }
 
-func overloadedResponse(id uint64) wire.Message {
+func overloadedResponse(id uint64) wire.Message { return overloadedResponseAfter(id, time.Millisecond) }
+
+// overloadedResponseAfter returns a rejection that asks the client to wait for retryAfter.
+func overloadedResponseAfter(id uint64, retryAfter time.Duration) wire.Message {
 	return &wire.PublishError{RequestID: id, Failure: wire.Failure{
 		Message: "full", Code: "overloaded", Retry: "retry_after", Reason: "publish_queue_full",
-		RetryAfterMillis: wire.Some[uint64](1),
+		RetryAfterMillis: wire.Some(uint64(retryAfter.Milliseconds())),
 	}}
 }
 

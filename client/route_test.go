@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -48,19 +49,22 @@ func TestRequestRedirects(t *testing.T) {
 		}
 		return ok
 	}
-	c := first.connect(func(cfg *client.Config) { cfg.RequestTimeout = time.Second })
+	c := first.connect()
 	offset, err := c.OffsetForTime(ctx, testStream, 0, time.Now())
 	if err != nil || offset != 42 {
 		t.Errorf("got %d, %v", offset, err)
 	}
 	second.withLock(func() { second.onRequest = redirect("n1", first.addr) })
 	first.withLock(func() { first.onRequest = redirect("n2", second.addr) })
+	short, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
 	var rejection *client.Error
-	if _, err := c.OffsetForTime(ctx, testStream, 0, time.Now()); !errors.As(err, &rejection) ||
+	if _, err := c.OffsetForTime(short, testStream, 0, time.Now()); !errors.As(err, &rejection) ||
 		rejection.Code != client.CodeNotLeader || !strings.Contains(rejection.Message, "is unreachable") {
 		t.Errorf("redirect loop: %v", err)
 	}
 	first.withLock(func() { first.onRequest = redirect("n2", "") })
+	c = first.connect(func(cfg *client.Config) { cfg.RequestTimeout = time.Second })
 	if _, err := c.OffsetForTime(ctx, testStream, 0, time.Now()); !errors.As(err, &rejection) ||
 		rejection.Code != client.CodeNotLeader {
 		t.Errorf("redirect without an address: %v", err)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -33,7 +34,7 @@ func TestProducerResetDoesNotDuplicate(t *testing.T) {
 	ctx := testContext(t)
 	p, err := c.NewPublisher(testStream, client.PublisherOptions{
 		Ack:             client.AckMessage,
-		DeliveryTimeout: 500 * time.Millisecond,
+		DeliveryTimeout: 1500 * time.Millisecond, // both records must reach the server within this time
 	})
 	must(t, err)
 	out := newPublishResults()
@@ -183,6 +184,11 @@ func TestRedirectToHostNameIsIgnored(t *testing.T) {
 
 // The delivery timeout fires while a record waits for an acknowledgement, a retry delay or a reconnect.
 func TestDeliveryTimeoutInterruptsEveryWait(t *testing.T) {
+	// The timeout also covers steps that must succeed, so it cannot be short. The subtests mostly wait, so they all
+	// run at once; t.Parallel would limit them to GOMAXPROCS.
+	const timeout = 1500 * time.Millisecond
+	var subtests sync.WaitGroup
+	defer subtests.Wait()
 	for _, tc := range []struct {
 		name       string
 		publish    func(p *wire.BinaryPublish) publishFault
@@ -198,7 +204,7 @@ func TestDeliveryTimeoutInterruptsEveryWait(t *testing.T) {
 		{"connection", nil, true, false},
 	} {
 		for _, g := range []client.Guarantee{client.Idempotent, client.AtLeastOnce} {
-			t.Run(fmt.Sprintf("%s_%d", tc.name, g), func(t *testing.T) {
+			run := func(t *testing.T) {
 				f := newFakeServer(t, "n1")
 				c := f.connect(func(cfg *client.Config) {
 					if tc.serverDown {
@@ -207,7 +213,7 @@ func TestDeliveryTimeoutInterruptsEveryWait(t *testing.T) {
 				})
 				ctx := testContext(t)
 				p, err := c.NewPublisher(testStream, client.PublisherOptions{
-					Guarantee: g, DeliveryTimeout: 500 * time.Millisecond, AckTimeout: time.Hour,
+					Guarantee: g, DeliveryTimeout: timeout, AckTimeout: time.Hour,
 				})
 				must(t, err)
 				_, err = p.Publish(ctx, client.Record{Value: []byte("0")})
@@ -215,6 +221,7 @@ func TestDeliveryTimeoutInterruptsEveryWait(t *testing.T) {
 				f.withLock(func() { f.onPublish = func(_ int, p *wire.BinaryPublish) publishFault { return tc.publish(p) } })
 				if tc.serverDown {
 					f.disconnect()
+					f.stopTCP()
 					must(t, f.tr.Close())
 					// This record may be sent before the client notices the disconnect.
 					_, err = p.Publish(ctx, client.Record{Value: []byte("1")})
@@ -230,7 +237,8 @@ func TestDeliveryTimeoutInterruptsEveryWait(t *testing.T) {
 					}
 				}
 				must(t, p.Close(ctx))
-			})
+			}
+			subtests.Go(func() { t.Run(fmt.Sprintf("%s_%d", tc.name, g), run) })
 		}
 	}
 }

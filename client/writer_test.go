@@ -299,16 +299,22 @@ func TestAckTimeoutResendsBatch(t *testing.T) {
 // A record that is always rejected times out with the server's error and is safe to retry.
 func TestDeliveryTimeout(t *testing.T) {
 	f := newFakeServer(t, "n1")
+	const timeout = 1500 * time.Millisecond
 	reject := true
-	f.onPublish = func(_ int, p *wire.BinaryPublish) publishFault {
-		if reject {
+	f.onPublish = func(n int, p *wire.BinaryPublish) publishFault {
+		switch {
+		case !reject:
+			return publishFault{}
+		case n == 0:
 			return publishFault{reject: overloadedResponse(p.RequestID)}
 		}
-		return publishFault{}
+		// A retry in flight at the deadline would have an unknown outcome. This delay ends after the first record's
+		// deadline, and well before the second record's.
+		return publishFault{reject: overloadedResponseAfter(p.RequestID, timeout)}
 	}
 	c := f.connect()
 	ctx := testContext(t)
-	p, err := c.NewPublisher(testStream, client.PublisherOptions{DeliveryTimeout: 100 * time.Millisecond})
+	p, err := c.NewPublisher(testStream, client.PublisherOptions{DeliveryTimeout: timeout})
 	must(t, err)
 	_, err = p.Publish(ctx, client.Record{Value: []byte("0")})
 	if !errors.Is(err, client.ErrOverloaded) || errors.Is(err, client.ErrOutcomeUnknown) || !client.Retryable(err) {

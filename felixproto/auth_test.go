@@ -86,7 +86,7 @@ func TestClientCertificates(t *testing.T) {
 }
 
 func TestAuthDeadline(t *testing.T) {
-	short := func(o *Options) { o.AuthTimeout = time.Second }
+	timeout := func(d time.Duration) testOptions { return testOptions{server: func(o *Options) { o.AuthTimeout = d }} }
 	closed := func(t *testing.T, c *testConn) {
 		t.Helper()
 		select {
@@ -101,17 +101,20 @@ func TestAuthDeadline(t *testing.T) {
 		}
 	}
 	t.Run("no stream", func(t *testing.T) {
-		closed(t, newTestServer(t, testOptions{server: short}).connect())
+		t.Parallel()
+		closed(t, newTestServer(t, timeout(time.Second)).connect())
 	})
 	t.Run("streams that never authenticate", func(t *testing.T) {
-		c := newTestServer(t, testOptions{server: short}).connect()
+		t.Parallel()
+		c := newTestServer(t, timeout(4*time.Second)).connect() // over TCP, three handshakes must finish in this time
 		for range 3 {
 			c.openUnauthenticated().write([]byte("FLX1"))
 		}
 		closed(t, c)
 	})
 	t.Run("stalled stream on an authenticated connection", func(t *testing.T) {
-		c := newTestServer(t, testOptions{server: func(o *Options) { o.AuthTimeout = 5 * time.Second }}).connect()
+		t.Parallel()
+		c := newTestServer(t, timeout(5*time.Second)).connect()
 		stalled := c.openUnauthenticated()
 		stalled.write(wire.AppendHeader(nil, wire.Header{Length: 60000}))
 		good := c.open("admin")

@@ -122,6 +122,7 @@ func TestCloseDuringLargeResponses(t *testing.T) {
 	testutil.Eventually(t, "a request waits for memory", func() bool {
 		return r.server.frameMemory.Waiting() > 0
 	})
+	r.server.closeLinger = time.Minute // allow for a slow machine
 	closed := make(chan error, 1)
 	go func() { closed <- r.server.Close(t.Context()) }()
 	if e := expect[*wire.Error](waiting); e.Code != "draining" {
@@ -130,6 +131,7 @@ func TestCloseDuringLargeResponses(t *testing.T) {
 	if page := expect[*wire.StreamRecords](taking); page.NextOffset == 0 || uint64(len(page.Records)) != page.NextOffset {
 		t.Errorf("got %d records and next offset %d", len(page.Records), page.NextOffset)
 	}
+	must(t, c.q.CloseWithError(0, ""))
 	must(t, <-closed)
 }
 

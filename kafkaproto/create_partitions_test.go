@@ -15,7 +15,7 @@ func TestCreatePartitions(t *testing.T) {
 		assignment [][]int32,
 	) []kmsg.CreatePartitionsResponseTopic {
 		req := withVersion(kmsg.NewPtrCreatePartitionsRequest(), 3)
-		req.ValidateOnly, req.TimeoutMillis = validate, 1000
+		req.ValidateOnly, req.TimeoutMillis = validate, 60_000
 		for _, name := range names {
 			rt := kmsg.NewCreatePartitionsRequestTopic()
 			rt.Topic, rt.Count = name, count

@@ -204,6 +204,25 @@ func (h *harness) dial() *client {
 // anonymous members of testTenant.
 func newHarness(t testing.TB, change func(*Options)) *harness {
 	t.Helper()
+	var serving sync.WaitGroup
+	t.Cleanup(serving.Wait)
+	h := newFakePipeHarness(t, change)
+	ln, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	serving.Go(func() {
+		if err := h.srv.Serve(ln); !errors.Is(err, ErrServerClosed) {
+			t.Errorf("serve: %v", err)
+		}
+	})
+	h.addr = ln.Addr().String()
+	return h
+}
+
+// newFakePipeHarness is like newHarness but has no listener, so it can run under synctest. Connect with pipe.
+func newFakePipeHarness(t testing.TB, change func(*Options)) *harness {
+	t.Helper()
 	opts := Options{Pool: buf.NewPool(64 << 20), AutoCreate: true, Registerer: prometheus.NewRegistry()}
 	if change != nil {
 		change(&opts)
@@ -216,21 +235,12 @@ func newHarness(t testing.TB, change func(*Options)) *harness {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ln, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	served := make(chan error, 1)
-	go func() { served <- srv.Serve(ln) }()
-	h := &harness{t: t, backend: node, srv: srv, addr: ln.Addr().String()}
+	h := &harness{t: t, backend: node, srv: srv}
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
 		if err := srv.Close(ctx); err != nil {
 			t.Errorf("close: %v", err)
-		}
-		if err := <-served; !errors.Is(err, ErrServerClosed) {
-			t.Errorf("serve: %v", err)
 		}
 		if used := srv.requestMemory.Used(); used != 0 {
 			t.Errorf("leaked %d bytes of request memory", used)

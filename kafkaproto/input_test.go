@@ -2,6 +2,7 @@ package kafkaproto
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -36,12 +37,15 @@ func TestIdleConnectionIsClosed(t *testing.T) {
 	c.wantClosed()
 }
 
-func TestAuthTimeout(t *testing.T) {
-	h := newHarness(t, func(o *Options) { o.Verifier, o.AuthTimeout = fakeVerifier{}, 50*time.Millisecond })
-	c := h.dial()
+// Fake time keeps the timeout from expiring during the authentication that must succeed.
+func TestAuthTimeout(t *testing.T) { synctest.Test(t, testAuthTimeout) }
+
+func testAuthTimeout(t *testing.T) {
+	h := newFakePipeHarness(t, func(o *Options) { o.Verifier, o.AuthTimeout = fakeVerifier{}, 50*time.Millisecond })
+	c := h.pipe()
 	handshake(c, 1, "PLAIN")
 	c.wantClosed()
-	c = h.dial()
+	c = h.pipe()
 	handshake(c, 1, "PLAIN")
 	authenticate(c, 1, "\x00t1\x00secret")
 	time.Sleep(60 * time.Millisecond)

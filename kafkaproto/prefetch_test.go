@@ -3,6 +3,7 @@ package kafkaproto
 import (
 	"bytes"
 	"testing"
+	"testing/synctest"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -27,11 +28,16 @@ func fetchFrom(c *client, topic string, from ids.Offset) *kmsg.FetchResponseTopi
 	return &c.roundTrip(req).(*kmsg.FetchResponse).Topics[0].Partitions[0]
 }
 
+// Fake time keeps prefetchTTL from expiring between fetches.
 func TestPrefetchServesSequentialFetches(t *testing.T) {
-	h := newHarness(t, nil)
+	synctest.Test(t, testPrefetchServesSequentialFetches)
+}
+
+func testPrefetchServesSequentialFetches(t *testing.T) {
+	h := newFakePipeHarness(t, nil)
 	sh := h.backend.shard(h.backend.addTopic("default", "a", 1), 0)
 	want := appendLargeBatches(t, sh, 8)
-	c := h.dial()
+	c := h.pipe()
 	var got []byte
 	for from := range ids.Offset(8) {
 		got = append(got, fetchFrom(c, "a", from).RecordBatches...)

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -182,9 +183,12 @@ func TestSASLRawTokens(t *testing.T) {
 	c.wantClosed()
 }
 
-func TestSASLSessionLifetime(t *testing.T) {
-	h := newHarness(t, withVerifier(fakeVerifier{lifetime: 300 * time.Millisecond}))
-	c := h.dial()
+// Fake time keeps the session from expiring between requests.
+func TestSASLSessionLifetime(t *testing.T) { synctest.Test(t, testSASLSessionLifetime) }
+
+func testSASLSessionLifetime(t *testing.T) {
+	h := newFakePipeHarness(t, withVerifier(fakeVerifier{lifetime: 300 * time.Millisecond}))
+	c := h.pipe()
 	handshake(c, 1, "PLAIN")
 	resp := authenticate(c, 1, "\x00t1\x00secret")
 	if resp.ErrorCode != 0 || resp.SessionLifetimeMillis <= 0 || resp.SessionLifetimeMillis > 300 {
@@ -201,7 +205,7 @@ func TestSASLSessionLifetime(t *testing.T) {
 	}
 	c.wantClosed()
 
-	c = h.dial()
+	c = h.pipe()
 	handshake(c, 1, "PLAIN")
 	authenticate(c, 1, "\x00t1\x00secret")
 	time.Sleep(310 * time.Millisecond)

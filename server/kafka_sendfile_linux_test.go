@@ -1,6 +1,7 @@
 package server
 
 import (
+	"bufio"
 	"bytes"
 	"net"
 	"os"
@@ -53,24 +54,49 @@ func (c *kafkaConn) wantRecords(req kmsg.Request, want []byte) {
 	}
 }
 
+// peekableConn reads through a buffer.
+type peekableConn struct {
+	net.Conn
+	reader *bufio.Reader
+}
+
+func (c peekableConn) Read(p []byte) (int, error) { return c.reader.Read(p) }
+
+// startSendfile returns a connection on which the response to req is in flight and uses sendfile. It repeats req if
+// necessary, because the node copies records that the kernel has evicted from the page cache.
+func (s *securedNode) startSendfile(req kmsg.Request, stored []byte) *kafkaConn {
+	s.t.Helper()
+	c := s.login("default")
+	s.check(c.Conn.(*net.TCPConn).SetReadBuffer(256 << 10))
+	reader := bufio.NewReaderSize(c.Conn, 1<<20) // exceeds one sendfile call, so the first has been counted
+	c.Conn = peekableConn{c.Conn, reader}
+	testutil.Eventually(s.t, "a response uses sendfile", func() bool {
+		before := s.sendfileBytes()
+		c.send(req)
+		s.check(c.SetReadDeadline(time.Now().Add(testTimeout)))
+		_, err := reader.Peek(reader.Size())
+		s.check(err)
+		if s.sendfileBytes() > before {
+			return true
+		}
+		c.wantRecords(req, stored)
+		return false
+	})
+	return c
+}
+
 func TestFetchUsesSendfile(t *testing.T) {
 	s, stored := startNodeWithBacklog(t)
 	for _, isolation := range []int{0, 1} {
-		c, before := s.login("default"), s.sendfileBytes()
 		req := s.request(kmsg.Fetch, 13, "PartitionMaxBytes", 32<<20, "IsolationLevel", isolation)
-		c.send(req)
-		c.wantRecords(req, stored)
-		testutil.Eventually(t, "sendfile is counted", func() bool { return s.sendfileBytes() > before })
+		s.startSendfile(req, stored).wantRecords(req, stored)
 	}
 }
 
 func TestStalledConsumerDoesNotKeepDeletedSegments(t *testing.T) {
 	s, stored := startNodeWithBacklog(t)
-	c := s.login("default")
-	s.check(c.Conn.(*net.TCPConn).SetReadBuffer(256 << 10))
 	req := s.request(kmsg.Fetch, 13, "PartitionMaxBytes", 32<<20)
-	c.send(req)
-	testutil.Eventually(t, "the response has started", func() bool { return s.sendfileBytes() > 0 })
+	c := s.startSendfile(req, stored)
 	segmentOpen := func() bool {
 		fds, err := filepath.Glob("/proc/self/fd/*")
 		s.check(err)

@@ -76,7 +76,8 @@ func TestRecordsAreBrowsedAndSearched(t *testing.T) {
 	p.screenshot("stream-search")
 }
 
-// produceSteadily writes about 100,000 records per second to a topic, until stop is called.
+// produceSteadily writes about 100,000 records per second to a topic, until stop is called. No record is in
+// flight after stop returns.
 func produceSteadily(t *testing.T, topic string) (stop func()) {
 	producer := shared.kafka(t, kgo.DefaultProduceTopic(topic))
 	ctx, cancel := context.WithCancel(t.Context())
@@ -88,7 +89,13 @@ func produceSteadily(t *testing.T, topic string) (stop func()) {
 			}
 		}
 	})
-	return sync.OnceFunc(func() { cancel(); wg.Wait() })
+	return sync.OnceFunc(func() {
+		cancel()
+		wg.Wait()
+		flushing, done := context.WithTimeout(t.Context(), timeout)
+		defer done()
+		check(t, producer.Flush(flushing))
+	})
 }
 
 func TestTailOfAFastStreamIsSampledAndCanBePaused(t *testing.T) {
@@ -111,6 +118,7 @@ func TestTailOfAFastStreamIsSampledAndCanBePaused(t *testing.T) {
 	p.click("Pause")
 	p.see("Paused.")
 	stop()
+	p.eval(`document.querySelector("#tail-status").replaceChildren() ?? true`) // the old status may also be "Live"
 	p.click("Resume")
 	p.seeIn("#tail-status", "Live")
 	shared.run(t, "felixctl produce sensors last-reading")

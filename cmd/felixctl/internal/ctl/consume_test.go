@@ -54,9 +54,10 @@ func TestConsumeExitWaitsForASlowReader(t *testing.T) {
 	expectRun(t, cli.ExitOK, strings.Repeat(strings.Repeat("x", 900_000)+"\n", 8),
 		[]string{"produce", "big", s.brokersFlag()})
 	g := &blockingWriter{syncBuffer: newSyncBuffer(), release: make(chan struct{})}
-	time.AfterFunc(1500*time.Millisecond, func() { close(g.release) }) // block the output for longer than --timeout
+	// Block the output for longer than --timeout, which must still allow for connecting and for each fetch.
+	time.AfterFunc(3500*time.Millisecond, func() { close(g.release) })
 	errs := newSyncBuffer()
-	args := []string{"consume", "big", "--exit", "--timeout", "1s", "--format", `%o\n`, s.brokersFlag()}
+	args := []string{"consume", "big", "--exit", "--timeout", "3s", "--format", `%o\n`, s.brokersFlag()}
 	status := Main(t.Context(), cli.Process{Args: args, In: strings.NewReader(""), Out: g, Err: errs})
 	if status != cli.ExitOK || !strings.HasSuffix(g.String(), "7\n") {
 		t.Errorf("got status %d and %q: %s", status, g, errs)
