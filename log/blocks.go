@@ -100,10 +100,14 @@ func (l *Log) readAt(s *segment, b []byte, pos int64) error {
 // readFile fills b from f, the open file of s.
 func (l *Log) readFile(s *segment, f vfs.File, b []byte, pos int64) error {
 	if cache := f.PageCache(); cache != nil {
+		// Check first, because ReadCached starts a disk read after a miss and can return the result of a fast one.
+		if !cache.Contains(pos, int64(len(b))) {
+			l.shared.Metrics.PageCacheMisses.Inc()
+			l.distrustCache(s)
+		}
 		n := cache.ReadCached(b, pos)
 		if len(b) >= largeReadBytes {
 			if n < len(b) {
-				s.missedAt.Store(l.shared.cacheTime()) // ReadCached may have started the kernel's read-ahead
 				l.shared.diskReads <- struct{}{}
 				defer func() { <-l.shared.diskReads }()
 			}
@@ -113,9 +117,8 @@ func (l *Log) readFile(s *segment, f vfs.File, b []byte, pos int64) error {
 			return nil
 		}
 		b, pos = b[n:], pos+int64(n)
-		l.shared.Metrics.PageCacheMisses.Inc()
 	}
-	s.missedAt.Store(l.shared.cacheTime())
+	l.distrustCache(s)
 	n, err := f.ReadAt(b, pos)
 	if isEOF(err) && n < len(b) {
 		return l.corruptionAt(s, pos+int64(n), "unexpected end of file")
@@ -133,7 +136,7 @@ func (l *Log) readAhead(s *segment, cache vfs.PageCache, end, n int64) {
 	if window <= 0 || cache.Contains(end+window-1, 1) {
 		return
 	}
-	s.missedAt.Store(l.shared.cacheTime())
+	l.distrustCache(s)
 	cache.ReadAhead(end, window)
 }
 
@@ -166,7 +169,9 @@ func (b *blockRange) chooseEnd(size int64, limit ids.Offset, want int) int64 {
 // isRolled reports whether the segment no longer accepts appends.
 func (s *segment) isRolled() bool { return s.rolled.Load() }
 
+// corruptionAt returns a *CorruptionError for s, and makes later fetches verify s again.
 func (l *Log) corruptionAt(s *segment, pos int64, format string, args ...any) error {
+	l.distrustCache(s)
 	return &CorruptionError{
 		Log: l.name, File: offsetName(l.dir, s.base, segmentSuffix), Position: pos, Reason: fmt.Sprintf(format, args...),
 	}

@@ -194,6 +194,8 @@ func (c *cleaner) scan(s *segment, visit visitor) error {
 	}
 	c.aborted = NewAbortedSet(aborted)
 	seen := newIndex()
+	l.distrustCache(s) // the scan may reload evicted pages
+	defer l.distrustCache(s)
 	return l.withFile(s, func(f vfs.File) error {
 		_, bad, err := scanFile(f, s.size.Load(), &ch, func(pos int64, h *recordbatch.Header, batch []byte) error {
 			if err := c.throttle(len(batch)); err != nil {

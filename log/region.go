@@ -49,6 +49,9 @@ func (r *Region) Len() int { return r.size }
 // cacheTime returns the whole seconds since Init, plus one so that 0 can mean never.
 func (s *Shared) cacheTime() uint32 { return uint32(s.Now().Sub(s.started)/time.Second) + 1 }
 
+// distrustCache makes every block of s need verification again.
+func (l *Log) distrustCache(s *segment) { s.missedAt.Store(l.shared.cacheTime()) }
+
 // staleTime returns the latest cacheTime at which a verification no longer counts.
 func staleTime(missedAt, now uint32) uint32 { return max(missedAt, now-min(now, verifiedSeconds)) }
 
@@ -123,7 +126,7 @@ func (r *Region) isCached() bool {
 		return true
 	}
 	if !r.file.PageCache().Contains(r.blocks.pos, int64(r.size)) {
-		s.missedAt.Store(shared.cacheTime())
+		r.blocks.l.distrustCache(s)
 		return false
 	}
 	if s.missedAt.Load() != r.missedAt {

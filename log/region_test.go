@@ -18,6 +18,8 @@ type cachingFS struct {
 	vfs.FS
 	evicted bool
 	socket  []byte // the bytes passed to SendTo
+	// fastDisk makes ReadCached succeed after an eviction, as if the read-ahead that it starts had already finished.
+	fastDisk bool
 	// uncachedFrom, if positive, is the position from which files are not cached.
 	uncachedFrom int64
 	readAhead    [2]int64 // the last arguments of ReadAhead
@@ -46,7 +48,9 @@ func (f cachingFile) Contains(off, n int64) bool {
 func (f cachingFile) ReadCached(p []byte, off int64) int {
 	if f.fs.evicted {
 		f.fs.evicted = false // the kernel's read-ahead brings back the whole file
-		return 0
+		if !f.fs.fastDisk {
+			return 0
+		}
 	}
 	n, _ := f.ReadAt(p, off)
 	return n
@@ -195,6 +199,16 @@ func TestDataFromDiskIsVerified(t *testing.T) {
 			f.fs.evicted = true
 			mustReadAll(f.t, f.log, 19)
 		},
+		"brought back during a non-blocking read": func(f *regionFixture) {
+			f.fs.evicted, f.fs.fastDisk = true, true
+			mustReadAll(f.t, f.log, 19)
+		},
+		"found corrupt by another reader": func(f *regionFixture) {
+			f.corrupt()
+			if _, _, err := f.log.Read(2, f.m.end, 500_000, true, nil); err == nil {
+				f.t.Fatal("Read returned a corrupt batch")
+			}
+		},
 		"verified long ago":             func(f *regionFixture) { f.now = f.now.Add(verifiedSeconds * time.Second) },
 		"written by an earlier process": func(f *regionFixture) { f.env, f.log = f.restart(f.log, true) },
 	} {
@@ -218,10 +232,6 @@ func TestCopyTrustsCacheUntilVerificationExpires(t *testing.T) {
 		chunks, n, _ := f.log.ReadRegions(1, f.m.end, 0, 500_000, true, nil)
 		releaseChunks(chunks)
 		return n / len(f.m.batches[1].bytes)
-	}
-	chunks, n, err := f.log.Read(1, f.m.end, 500_000, true, nil)
-	if releaseChunks(chunks); err != nil || n != len(f.m.batches[1].bytes) {
-		t.Errorf("Read returned %d bytes, %v; want only the batch before the corrupt one", n, err)
 	}
 	f.now = f.now.Add((verifiedSeconds - 1) * time.Second)
 	if got := copied(); got != 9 {

@@ -124,7 +124,7 @@ type segment struct {
 	maxTimestamp atomic.Int64 // noTimestamp if the segment is empty
 	lastWrite    atomic.Int64 // when a batch without timestamps was last appended; 0 if unknown
 
-	// missedAt is the last cacheTime at which part of the file was missing from the page cache.
+	// missedAt is the last cacheTime at which part of the file was corrupt or may have been read from the disk.
 	missedAt atomic.Uint32
 
 	// idx is nil if the segment is sealed and its index is not cached.

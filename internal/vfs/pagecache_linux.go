@@ -18,7 +18,7 @@ const maxRawCallBytes = 512 << 10
 func (f *osFile) PageCache() PageCache { return f }
 
 // Contains implements PageCache. It tries cachestat(2) first, which is cheap, but requires Linux 6.5 and finds no pages
-// on stacked file systems such as overlayfs.
+// on stacked file systems such as overlayfs. Unlike mincore, it also counts pages that are still being read.
 func (f *osFile) Contains(off, n int64) bool {
 	page := int64(os.Getpagesize())
 	var stat unix.Cachestat_t
