@@ -11,6 +11,7 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log/recordbatch"
 )
 
 // cachingFS simulates a page cache that can lose all files, or their ends.
@@ -207,6 +208,13 @@ func TestDataFromDiskIsVerified(t *testing.T) {
 			f.corrupt()
 			if _, _, err := f.log.Read(2, f.m.end, 500_000, true, nil); err == nil {
 				f.t.Fatal("Read returned a corrupt batch")
+			}
+		},
+		"scanned by compaction": func(f *regionFixture) {
+			c, stop := &cleaner{l: f.log, ctx: f.t.Context(), res: &MaintainResult{}}, errors.New("stop")
+			err := c.scan(f.log.view.Load().segments[0], func(int64, *recordbatch.Header, []byte) error { return stop })
+			if !errors.Is(err, stop) {
+				f.t.Fatal(err)
 			}
 		},
 		"verified long ago":             func(f *regionFixture) { f.now = f.now.Add(verifiedSeconds * time.Second) },
