@@ -152,16 +152,7 @@ func newBrokerHarness(t *testing.T, change func(*Options)) *brokerHarness {
 	var serving sync.WaitGroup
 	t.Cleanup(serving.Wait)
 	h := newPipeHarness(t, broker.PublishQuotas{}, change)
-	ln, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	serving.Go(func() {
-		if err := h.srv.Serve(ln); !errors.Is(err, ErrServerClosed) {
-			t.Errorf("serve: %v", err)
-		}
-	})
-	h.addr = ln.Addr().String()
+	h.listen(&serving)
 	h.client = h.dial()
 	return h
 }
@@ -190,6 +181,21 @@ type harness struct {
 	addr    string
 }
 
+// listen serves on a free port. Wait for serving only after the server has been closed.
+func (h *harness) listen(serving *sync.WaitGroup) {
+	h.t.Helper()
+	ln, err := new(net.ListenConfig).Listen(h.t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	serving.Go(func() {
+		if err := h.srv.Serve(ln); !errors.Is(err, ErrServerClosed) {
+			h.t.Errorf("serve: %v", err)
+		}
+	})
+	h.addr = ln.Addr().String()
+}
+
 func (h *harness) dial() *client {
 	h.t.Helper()
 	nc, err := new(net.Dialer).DialContext(h.t.Context(), "tcp", h.addr)
@@ -207,16 +213,7 @@ func newHarness(t testing.TB, change func(*Options)) *harness {
 	var serving sync.WaitGroup
 	t.Cleanup(serving.Wait)
 	h := newFakePipeHarness(t, change)
-	ln, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	serving.Go(func() {
-		if err := h.srv.Serve(ln); !errors.Is(err, ErrServerClosed) {
-			t.Errorf("serve: %v", err)
-		}
-	})
-	h.addr = ln.Addr().String()
+	h.listen(&serving)
 	return h
 }
 
