@@ -19,9 +19,9 @@ func TestOffsetForLeaderEpoch(t *testing.T) {
 	}); err != nil || res.Err != nil {
 		t.Fatal(err, res.Err)
 	}
-	testutil.Eventually(t, "the new leader epoch", func() bool {
+	testutil.Eventually(t, "the term of the new leader epoch", func() bool {
 		s, err := h.b.Shard(h.findTopic("t"), 0)
-		return err == nil && s.Bounds().Epoch == 1
+		return err == nil && s.Term().FirstEpoch() == 1
 	})
 	h.appendRecords("t", 0, nil, 4, 5)
 	for _, c := range []struct {
