@@ -287,8 +287,8 @@ func (r *Replica) publish() {
 		return
 	}
 	limit := r.readLimit()
-	t.readLimit.Store(int64(limit))
 	t.lastStable.Store(int64(r.lastStable()))
+	t.readLimit.Store(int64(limit))
 	r.waiters.take(limit, nil, &r.shard.ready)
 	for _, l := range r.others {
 		if l.waiters.Len() > 0 {

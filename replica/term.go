@@ -21,8 +21,10 @@ type Term struct {
 	firstEpoch ids.LeaderEpoch
 
 	// Written under shard.mu and read without it.
-	readLimit  atomic.Int64 // first offset that readers may not see; frozen when the term ends
-	lastStable atomic.Int64 // at most readLimit
+	readLimit atomic.Int64 // first offset that readers may not see; frozen when the term ends
+	// lastStable is stored before readLimit and loaded after it, so that it trails readLimit only because of a
+	// transaction. It can be ahead for a moment; use Bounds.
+	lastStable atomic.Int64
 	cause      atomic.Pointer[error]
 
 	// handedOver[n-1] is the offset that had reached Copies(n) when the term ended in a handover.
@@ -216,7 +218,8 @@ type Bounds struct {
 // Bounds returns the shard's offsets without locking. The high watermark is read first, so it may be slightly stale
 // but never exceeds the log end offset.
 func (t *Term) Bounds() Bounds {
-	stable, limit := ids.Offset(t.lastStable.Load()), t.ReadLimit()
+	limit := t.ReadLimit()
+	stable := ids.Offset(t.lastStable.Load())
 	b := t.r.store.Bounds()
 	stable, limit = max(min(stable, limit), b.Start), max(limit, b.Start)
 	return Bounds{Start: b.Start, LastStable: stable, HighWatermark: limit, End: b.End, Epoch: t.r.Epoch()}
@@ -246,12 +249,13 @@ type ReadOptions struct {
 func (t *Term) ReadWith(
 	opts ReadOptions, from ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk,
 ) (_ []log.Chunk, n int, err error) {
-	limit := t.ReadLimit()
+	b := t.Bounds()
+	limit := b.HighWatermark
 	if opts.Stable {
-		limit = ids.Offset(t.lastStable.Load())
+		limit = b.LastStable
 	}
 	first := len(dst)
-	switch b := t.Bounds(); {
+	switch {
 	case from < b.Start || from > b.End:
 		err = &errcode.RangeError{Requested: int64(from), Start: int64(b.Start), End: int64(b.End)}
 	case from < limit:

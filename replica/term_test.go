@@ -2,6 +2,8 @@ package replica
 
 import (
 	"errors"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -99,6 +101,33 @@ func TestHandoverAcknowledgesWritesInFlight(t *testing.T) {
 	s.wantError(*outcome(term.Await, end+1, Committed), term.Ended())
 	var notLeader *errcode.NotLeaderError
 	s.require(errors.As(term.Ended(), &notLeader) && notLeader.Leader == 2, "the term does not name its successor")
+}
+
+// A reader that sees a record below the high watermark must also find it below the last stable offset.
+func TestLastStableEqualsHighWatermarkWithoutTransactions(t *testing.T) {
+	const records = 5000
+	s := newSimulation(t, 1, 1, false)
+	m := s.createTopic(cluster.ConsistencyLeader, 1, true)
+	s.converge()
+	term := m.term(m.leader())
+	var (
+		reader sync.WaitGroup
+		done   atomic.Bool
+	)
+	reader.Go(func() {
+		for !done.Load() {
+			if b := term.Bounds(); b.LastStable != b.HighWatermark {
+				t.Errorf("last stable offset %d, high watermark %d", b.LastStable, b.HighWatermark)
+				return
+			}
+		}
+	})
+	for range records {
+		m.write()
+	}
+	done.Store(true)
+	reader.Wait()
+	s.require(term.ReadLimit() >= records, "the records were not committed")
 }
 
 // interruptedStore calls onRead before each read.
