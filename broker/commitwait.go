@@ -117,6 +117,9 @@ func (c *commitTimeouts) armLocked(d time.Duration) {
 	}
 }
 
+// expireRetryDelay is how soon the timer tries again to cancel a wait that it could not cancel.
+const expireRetryDelay = 10 * time.Millisecond
+
 // expire fails the publishes whose deadline has passed.
 func (c *commitTimeouts) expire() {
 	var expired []*Publication
@@ -136,13 +139,17 @@ func (c *commitTimeouts) expire() {
 		c.mu.Lock()
 		p.commit.expiring = false
 		notified, err := p.commit.notified, p.commit.err
+		if !cancelled && !notified {
+			// Either onCommit is about to run and will remove this deadline, or the wait is not registered yet.
+			c.queue.Set(p, &p.commit.entry, c.now().Add(expireRetryDelay))
+			c.armLocked(expireRetryDelay)
+		}
 		c.mu.Unlock()
 		switch {
 		case cancelled:
 			p.finishCommit(c.err)
 		case notified:
 			p.finishCommit(err)
-		default: // onCommit is about to run and will complete p
 		}
 	}
 }
