@@ -197,7 +197,7 @@ func (st *tcpStream) accept() {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	if _, err := st.tls.Write(message{kind: msgAccept, value: st.number}.encode()); err != nil {
-		st.resetLocked(brokenError(err))
+		st.resetLocked(st.brokenError(err))
 	}
 	st.flushLocked()
 }

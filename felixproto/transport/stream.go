@@ -70,13 +70,16 @@ func (st *tcpStream) Read(p []byte) (n int, err error) {
 		st.endReadLocked(io.EOF)
 		st.maybeFinishLocked()
 	default:
-		st.resetLocked(brokenError(err))
+		st.resetLocked(st.brokenError(err))
 	}
 	return n, st.readErr
 }
 
-// brokenError reports a socket failure as a reset by the peer.
-func brokenError(cause error) error {
+// brokenError reports a socket failure as a reset by the peer, or as the end of the session if it has closed.
+func (st *tcpStream) brokenError(cause error) error {
+	if closed := context.Cause(st.session.ctx); closed != nil {
+		return closed
+	}
 	return fmt.Errorf("%w: %s", &StreamError{Remote: true}, cause.Error())
 }
 
@@ -171,7 +174,7 @@ func (st *tcpStream) sendLocked(p []byte) error {
 		return st.writeErr
 	}
 	if _, err := st.tls.Write(p); err != nil {
-		st.resetLocked(brokenError(err))
+		st.resetLocked(st.brokenError(err))
 	}
 	st.flushLocked()
 	return st.writeErr
@@ -194,7 +197,7 @@ func (st *tcpStream) flushLocked() {
 	}
 	buffers.Put(b)
 	if err != nil {
-		st.failWriteLocked(brokenError(err))
+		st.failWriteLocked(st.brokenError(err))
 	}
 }
 
@@ -207,7 +210,7 @@ func (st *tcpStream) flush(b *[]byte, rest []byte) {
 	st.flushing = false
 	st.writable.Broadcast()
 	if err != nil {
-		st.failWriteLocked(brokenError(err))
+		st.failWriteLocked(st.brokenError(err))
 		return
 	}
 	st.flushLocked()
@@ -220,7 +223,7 @@ func (st *tcpStream) Close() error {
 	if st.writeErr == nil {
 		st.endWriteLocked(ErrStreamClosed)
 		if err := st.tls.CloseWrite(); err != nil {
-			st.resetLocked(brokenError(err))
+			st.resetLocked(st.brokenError(err))
 		}
 		st.flushLocked()
 		st.maybeFinishLocked()

@@ -128,6 +128,18 @@ func TestStalledEventStreamDoesNotBlockAnother(t *testing.T) {
 	s.expectSockets(1)
 }
 
+// The peer may react to a close and reset the streams before this side has ended them.
+func TestResetAfterLocalCloseReportsTheClose(t *testing.T) {
+	client, server := startServer(t).connect()
+	near, far := openStream(t, client, server)
+	st, _ := near.(*tcpStream)
+	st.session.cancel(&CloseError{ErrorCode: 7}) // the first step of CloseWithError
+	far.CancelWrite(0)
+	if _, err := io.ReadAll(near); !errors.As(err, new(*CloseError)) {
+		t.Errorf("got %v, want the close error", err)
+	}
+}
+
 func TestCloseCodeReachesPeerAndEndsStreams(t *testing.T) {
 	s := startServer(t)
 	client, server := s.connect()
