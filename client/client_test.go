@@ -197,13 +197,13 @@ func TestWritersShareDialFailure(t *testing.T) {
 	dead, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	must(t, err)
 	defer func() { _ = dead.Close() }()
-	const shards = 100 // sequential one-second dial timeouts would exceed testTimeout
+	const shards = 100 // sequential dial timeouts would exceed testTimeout
 	f := newFakeServer(t, "n1")
 	f.shards = shards
 	for i := range uint32(shards) {
 		f.owners = append(f.owners, wire.ShardOwner{Shard: i, NodeID: "n2", Addr: dead.LocalAddr().String()})
 	}
-	c := f.connect(func(cfg *client.Config) { cfg.DialTimeout = time.Second })
+	c := f.connect(func(cfg *client.Config) { cfg.DialTimeout = 3 * time.Second })
 	ctx := testContext(t)
 	p, err := c.NewPublisher(testStream, client.PublisherOptions{})
 	must(t, err)

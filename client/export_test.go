@@ -1,6 +1,15 @@
 package client
 
-import "time"
+import (
+	"context"
+	"time"
+)
+
+// Dial opens the first request connection to addr. Without it, a slow handshake makes the client try another server.
+func (c *Client) Dial(ctx context.Context, addr string) error {
+	_, err := c.connection(ctx, slotKey{addr, roleRequests, 0})
+	return err
+}
 
 // SetRouteTTL sets how often the publisher refreshes its route.
 func (p *Publisher) SetRouteTTL(d time.Duration) { p.routeTTL = d }

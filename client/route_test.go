@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -55,18 +56,28 @@ func TestRequestRedirects(t *testing.T) {
 		t.Errorf("got %d, %v", offset, err)
 	}
 	second.withLock(func() { second.onRequest = redirect("n1", first.addr) })
-	first.withLock(func() { first.onRequest = redirect("n2", second.addr) })
-	short, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
+	// lastError makes the first server redirect to addr, and cancels a request after several failed attempts.
+	lastError := func(c *client.Client, addr string) error {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		var requests atomic.Int32
+		first.withLock(func() {
+			first.onRequest = func(st *fakeStream, m wire.Message) bool {
+				if _, ok := m.(*wire.OffsetForTime); ok && requests.Add(1) == 6 {
+					cancel()
+				}
+				return redirect("n2", addr)(st, m)
+			}
+		})
+		_, err := c.OffsetForTime(ctx, testStream, 0, time.Now())
+		return err
+	}
 	var rejection *client.Error
-	if _, err := c.OffsetForTime(short, testStream, 0, time.Now()); !errors.As(err, &rejection) ||
+	if err := lastError(c, second.addr); !errors.As(err, &rejection) ||
 		rejection.Code != client.CodeNotLeader || !strings.Contains(rejection.Message, "is unreachable") {
 		t.Errorf("redirect loop: %v", err)
 	}
-	first.withLock(func() { first.onRequest = redirect("n2", "") })
-	c = first.connect(func(cfg *client.Config) { cfg.RequestTimeout = time.Second })
-	if _, err := c.OffsetForTime(ctx, testStream, 0, time.Now()); !errors.As(err, &rejection) ||
-		rejection.Code != client.CodeNotLeader {
+	if err := lastError(first.connect(), ""); !errors.As(err, &rejection) || rejection.Code != client.CodeNotLeader {
 		t.Errorf("redirect without an address: %v", err)
 	}
 }

@@ -180,11 +180,15 @@ func TestSubscribeAllOrNothing(t *testing.T) {
 
 func TestSubscribeTimeoutWrapsLastError(t *testing.T) {
 	f := newFakeServer(t, "n1")
+	ctx, expire := context.WithCancelCause(testContext(t))
+	defer expire(nil)
 	f.scriptSubscribes(func(st *fakeStream, _ *wire.Subscribe) {
 		st.send(&wire.Error{Failure: wire.Failure{Message: "full", Code: "overloaded", Retry: "retry_after"}})
+	}, func(*fakeStream, *wire.Subscribe) {
+		expire(context.DeadlineExceeded)
+		<-t.Context().Done() // the retry gets no response
 	})
-	c := f.connect(func(cfg *client.Config) { cfg.RequestTimeout = time.Second })
-	_, err := c.Subscribe(testContext(t), testStream, client.SubscribeOptions{Shards: []uint32{0}})
+	_, err := f.connect().Subscribe(ctx, testStream, client.SubscribeOptions{Shards: []uint32{0}})
 	if !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, client.ErrOverloaded) {
 		t.Errorf("got %v", err)
 	}

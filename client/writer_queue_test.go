@@ -98,10 +98,10 @@ func TestMovedWithoutAddress(t *testing.T) {
 				RequestID: p.RequestID, Failure: wire.Failure{Message: "moved", Code: "not_leader", Retry: "redirect"},
 			}}
 		}
-		c := n1.connect(func(cfg *client.Config) { cfg.Addrs = append(cfg.Addrs, n2.addr) })
+		c, ctx := n1.connect(), testContext(t)
+		must(t, c.Dial(ctx, n2.addr))
 		p, err := c.NewPublisher(testStream, client.PublisherOptions{Guarantee: g})
 		must(t, err)
-		ctx := testContext(t)
 		_, err = p.Publish(ctx, client.Record{Value: []byte("a")})
 		must(t, err)
 		owners := []wire.ShardOwner{{Shard: 0, NodeID: "n2", Addr: n2.addr}}
@@ -143,11 +143,11 @@ func closeTwice(t *testing.T, closeFn func() error, release chan struct{}) {
 // An AckNone publisher discovers a leader change by itself, without discarding data sent to the old leader.
 func TestAckNoneFollowsLeaderChange(t *testing.T) {
 	n1, n2 := newFakeServer(t, "n1"), newFakeServer(t, "n2")
-	c := n1.connect(func(cfg *client.Config) { cfg.Addrs = append(cfg.Addrs, n2.addr) })
+	c, ctx := n1.connect(), testContext(t)
+	must(t, c.Dial(ctx, n2.addr))
 	p, err := c.NewPublisher(testStream, client.PublisherOptions{Guarantee: client.AtMostOnce, Ack: client.AckNone})
 	must(t, err)
 	p.SetRouteTTL(time.Millisecond)
-	ctx := testContext(t)
 	_, err = p.Publish(ctx, client.Record{Value: []byte("first")})
 	must(t, err)
 	owners := []wire.ShardOwner{{Shard: 0, NodeID: "n2", Addr: n2.addr}}

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/cluster"
@@ -46,6 +47,8 @@ func TestChurn(t *testing.T) {
 		o.MemoryBudget, o.MaxFrame, o.QueueCapacity, o.EnqueueTimeout = 16<<20, 2<<20, 32, 10*time.Second
 		o.MaxConnectionsPerAddress = -1
 		o.frameStallWindow = 100 * time.Millisecond
+	}, broker: func(o *broker.Options) {
+		o.PublishQueueDepth = 1 << 20 // in-memory publishes are acknowledged once queued, so they can outrun the writer
 	}})
 	r.createStream("durable", 1, true)
 	r.createStream("memory", 1, false)

@@ -16,24 +16,12 @@ func TestReplayJoinsLive(t *testing.T) {
 	r := newTestServer(t, testOptions{server: func(o *Options) { o.QueueCapacity = 4096 }})
 	r.createStream("demo", 1, true)
 	c := r.connect()
-	p := c.open("admin")
-	const before, during = 100, 3000
-	for i := range before {
-		p.publish(uint64(i), "demo", numberedPayload(i))
-	}
-	for range before {
-		p.ack()
-	}
+	const before, during, size = 100, 3000, 10
+	publishRecords(c, "demo", 0, before, size)
 	stop := make(chan struct{})
 	go func() {
 		defer close(stop)
-		q := c.open("admin")
-		for i := before; i < before+during; i++ {
-			q.publish(uint64(i), "demo", numberedPayload(i))
-		}
-		for range during {
-			q.ack()
-		}
+		publishRecords(c, "demo", before, during, size)
 	}()
 	sub, events := c.subscribe("admin", &wire.Subscribe{
 		StreamScope: scope("demo"), Start: wire.Start{Kind: wire.StartOffset, Offset: 40},
@@ -43,7 +31,7 @@ func TestReplayJoinsLive(t *testing.T) {
 	}
 	for want := 40; want < before+during; want++ {
 		ev := events.next()
-		if ev.Offset != uint64(want) || string(ev.Payload) != numberedPayload(want) {
+		if ev.Offset != uint64(want) || string(ev.Payload) != paddedPayload(want, size) {
 			t.Fatalf("event %d %q, want %d", ev.Offset, ev.Payload, want)
 		}
 	}

@@ -276,16 +276,17 @@ func (c *testConn) subscribe(token string, m *wire.Subscribe) (*wire.Subscribed,
 
 func numberedPayload(n int) string { return fmt.Sprintf("record %d", n) }
 
-// publishRecords publishes n records of size bytes, numbered starting at from, and waits for their acks.
+// publishRecords publishes n records of size bytes, numbered starting at from, and waits for their acks. It limits the
+// unread acks, because the server stops reading a stream whose client does not read its responses.
 func publishRecords(c *testConn, stream string, from, n, size int) {
 	c.t.Helper()
 	s := c.open("admin")
-	for i := from; i < from+n; i++ {
-		s.publish(uint64(i), stream, paddedPayload(i, size))
-	}
-	for i := from; i < from+n; i++ {
-		if a := s.ack(); a.Failed || a.RequestID != uint64(i) {
-			c.t.Fatalf("publish %d: %+v", i, a)
+	for sent, acked := from, from; acked < from+n; acked++ {
+		for ; sent < min(from+n, acked+maxUnacked); sent++ {
+			s.publish(uint64(sent), stream, paddedPayload(sent, size))
+		}
+		if a := s.ack(); a.Failed || a.RequestID != uint64(acked) {
+			c.t.Fatalf("publish %d: %+v", acked, a)
 		}
 	}
 }

@@ -169,6 +169,9 @@ func newTestServer(t testing.TB, o testOptions) *testServer {
 		Metadata: r.meta, Self: testBrokerID, Shared: r.shared, Dir: "data/shards",
 		CommitOnSync: o.sync == log.SyncOnCommit, Registerer: r.registry,
 	}
+	if o.pauseSync {
+		bo.AckWait = time.Minute // the test decides when publishes commit
+	}
 	if o.broker != nil {
 		o.broker(&bo)
 	}
@@ -182,7 +185,7 @@ func newTestServer(t testing.TB, o testOptions) *testServer {
 	so := Options{
 		Broker: r.broker, Verifier: r.verifier, Pool: r.shared.Pool, NodeID: "n1", AckOnCommit: true,
 		Registerer:  r.registry,
-		IdleTimeout: time.Minute, // allow for a slow machine
+		IdleTimeout: time.Minute, AckTimeout: bo.AckWait, // allow for a slow machine
 		Caller: func(id *auth.Identity) *broker.Caller {
 			return &broker.Caller{
 				Tenant: id.Tenant, Principal: id.Principal, Permissions: grantAuthorizer{id.Tenant, id.Grants},
