@@ -260,7 +260,6 @@ func (f *fakeServer) handleJSONPublish(st *fakeStream, shard wire.Opt[uint32], p
 	if !f.supportsExplicitShard || !shard.Set {
 		f.t.Errorf("unexpected JSON publish to shard %+v", shard)
 	}
-	f.jsonPublishes++
 	f.mu.Unlock()
 	f.handlePublish(st, p, true)
 }
@@ -272,6 +271,9 @@ func (f *fakeServer) handlePublish(st *fakeStream, p *wire.BinaryPublish, inJSON
 	defer f.mu.Unlock()
 	n := f.publishes
 	f.publishes++
+	if inJSON {
+		f.jsonPublishes++
+	}
 	var v publishFault
 	if f.onPublish != nil {
 		v = f.onPublish(n, p)

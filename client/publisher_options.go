@@ -15,7 +15,8 @@ const (
 	// AtLeastOnce retries without deduplication, so records may be stored twice. To preserve order, it allows only
 	// one batch in flight per shard.
 	AtLeastOnce
-	// AtMostOnce never retries. A record whose acknowledgement is lost fails with ErrOutcomeUnknown.
+	// AtMostOnce never retries. A record whose acknowledgement is lost fails with ErrOutcomeUnknown. The server
+	// may still store such a record, possibly after records that were published later.
 	AtMostOnce
 )
 

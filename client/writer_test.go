@@ -152,6 +152,9 @@ func checkGuarantee(t *testing.T, f *fakeServer, out *publishResults, n int, g c
 		var i int
 		_, err := fmt.Sscan(v, &i)
 		must(t, err)
+		if out.errs[i] != nil {
+			continue // the server may read it from the abandoned stream after records from the next stream
+		}
 		// AtLeastOnce may duplicate a whole batch of two records.
 		if i < last && (g != client.AtLeastOnce || i < last-1) {
 			t.Fatalf("record %d is stored after %d", i, last)
