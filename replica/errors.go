@@ -7,7 +7,7 @@ var (
 	ErrClosed = errcode.New(errcode.NotLeader, "replica: closed")
 	// ErrDeleted is returned to appends and waiters after the stream is deleted.
 	ErrDeleted = errcode.New(errcode.UnknownShard, "replica: stream deleted")
-	// ErrStopped is returned to appends and waiters after a failed sync.
+	// ErrStopped is returned to appends, waiters and readers of unsynced records after a failed sync.
 	ErrStopped = errcode.New(errcode.StorageFailed, "replica: stopped after a failed sync")
 	// ErrNotReady means that this node is the assigned leader, but has not established its term yet.
 	ErrNotReady = errcode.New(errcode.NotReady, "replica: the leader is not ready yet")

@@ -287,6 +287,9 @@ func (r *Replica) publish() {
 		return
 	}
 	limit := r.readLimit()
+	if previous := t.ReadLimit(); limit < previous {
+		t.hiddenEnd.Store(int64(previous))
+	}
 	t.lastStable.Store(int64(r.lastStable()))
 	t.readLimit.Store(int64(limit))
 	r.waiters.take(limit, nil, &r.shard.ready)

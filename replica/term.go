@@ -23,8 +23,9 @@ type Term struct {
 	// Written under shard.mu and read without it.
 	readLimit atomic.Int64 // first offset that readers may not see; frozen when the term ends
 	// lastStable is stored before readLimit and loaded after it, so that it trails readLimit only because of a
-	// transaction. It can be ahead for a moment; use Bounds.
+	// transaction. It may briefly exceed readLimit, so read it through Bounds.
 	lastStable atomic.Int64
+	hiddenEnd  atomic.Int64 // the value of readLimit before a failed sync lowered it, or 0
 	cause      atomic.Pointer[error]
 
 	// handedOver[n-1] is the offset that had reached Copies(n) when the term ended in a handover.
@@ -229,8 +230,9 @@ func (t *Term) Bounds() Bounds {
 // high watermark or maxBytes. If firstWhole is set, the first batch may exceed maxBytes. Read also returns the number
 // of bytes added, which is 0 at or above the high watermark.
 //
-// It returns an *errcode.RangeError if from is outside the log, and may fail with CorruptBatch, StorageFailed or the
-// error from Ended. The caller must release every chunk, even after an error.
+// It returns an *errcode.RangeError if from is outside the log, and ErrStopped if a failed sync has hidden the committed
+// record at from. It may also fail with CorruptBatch, StorageFailed or the error from Ended. The caller must release
+// every chunk, even after an error.
 func (t *Term) Read(from ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk) ([]log.Chunk, int, error) {
 	return t.ReadWith(ReadOptions{}, from, maxBytes, firstWhole, dst)
 }
@@ -270,6 +272,8 @@ func (t *Term) ReadWith(
 		} else {
 			dst, n, err = t.r.store.Read(from, limit, maxBytes, firstWhole, dst)
 		}
+	case from >= b.HighWatermark && from < ids.Offset(t.hiddenEnd.Load()):
+		err = ErrStopped // a caller with older bounds would take an empty result for a gap and skip the records
 	}
 	// Check last: if the term ended during the read, the result may come from another leader's log.
 	if cause := t.Ended(); cause != nil {

@@ -48,6 +48,24 @@ func TestOnlySyncedRecordsCommitInOnCommitMode(t *testing.T) {
 	s.require(term.ReadLimit() == end, "a sync was believed after a failed one")
 }
 
+// An empty result would look like a gap left by compaction, and the reader would skip committed records.
+func TestReadOfRecordsHiddenByAFailedSyncFails(t *testing.T) {
+	s := newSimulation(t, 1, 1, false)
+	m := s.createTopic(cluster.ConsistencyLeader, 1, true)
+	s.converge()
+	term := m.term(m.leader())
+	end := m.write()
+	s.require(term.ReadLimit() == end, "the records were not committed")
+	term.r.OnDurable(0, syscall.EIO)
+	s.require(term.ReadLimit() < end, "unsynced records are still visible")
+	_, _, err := term.Read(end-1, 1<<20, true, nil)
+	s.wantError(err, ErrStopped)
+	_, _, err = term.ReadCommitted(end-1, 1<<20, true, nil)
+	s.wantError(err, ErrStopped)
+	_, _, err = term.Read(end, 1<<20, true, nil)
+	s.wantError(err, nil)
+}
+
 func TestTermEndsWithoutAMajority(t *testing.T) {
 	s, m, term := newScenario(t, cluster.ConsistencyQuorum, true)
 	s.isolate(1, 2, 3, ids.NoBroker)
