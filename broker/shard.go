@@ -125,8 +125,11 @@ type Bounds = replica.Bounds
 func (s *Shard) Term() *replica.Term { return s.term }
 
 // CheckEpoch validates a client's leader epoch (KIP-320). It fails with FencedEpoch if known is older than the
-// current epoch and with UnknownEpoch if it is newer. NoEpoch always passes.
-func (s *Shard) CheckEpoch(known ids.LeaderEpoch) error { return s.replica.CheckEpoch(known) }
+// current epoch and with UnknownEpoch if it is newer. NoEpoch matches any epoch. It also fails if the Shard's term has
+// ended, because the current epoch may belong to a later term whose log is not complete yet.
+func (s *Shard) CheckEpoch(known ids.LeaderEpoch) error {
+	return cmp.Or(s.replica.CheckEpoch(known), s.term.Ended())
+}
 
 // Wait registers w to be notified when the records below w.Until reach w.Level. It returns false, nil if that has
 // already happened. See replica.Term.Await.

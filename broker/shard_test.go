@@ -67,6 +67,7 @@ func TestShardOfAnEndedTermStaysUnusable(t *testing.T) {
 		_, _, errs["read"] = old.Read(0, 1<<20, true, nil)
 		_, _, errs["offset for time"] = old.OffsetForTime(t.Context(), 0)
 		_, errs["delete records"] = old.DeleteRecords(t.Context(), 1)
+		errs["check of the new epoch"] = old.CheckEpoch(2)
 		errs["confirm"] = old.Confirm(t.Context())
 		errs["publish"] = (<-tb.publish(t, old, OnCommit, "c")).Err
 		for op, err := range errs {

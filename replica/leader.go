@@ -32,11 +32,13 @@ func (s *shard) becomeLeader(epoch ids.LeaderEpoch) {
 		l.lag = lagTracker{lagging: l.recorded.lagging || !l.member}
 	}
 	s.setPhase(fencing)
+	s.publishEpoch()
 }
 
 // continueTerm enters a new epoch in which no other node can have led.
 func (s *shard) continueTerm(epoch ids.LeaderEpoch) {
 	s.enterEpoch(epoch, s.self())
+	s.publishEpoch()
 	s.lead.epochStart = s.ends()
 	s.cancelHandover()
 }

@@ -161,7 +161,6 @@ func (s *shard) remove() {
 // enterEpoch discards all state that is valid for only one epoch.
 func (s *shard) enterEpoch(epoch ids.LeaderEpoch, leader ids.BrokerID) {
 	s.epoch, s.leader, s.follow = epoch, leader, followerState{}
-	s.public.epoch.Store(int32(epoch))
 	for _, r := range s.logs {
 		r.conflict = false
 	}
@@ -169,6 +168,10 @@ func (s *shard) enterEpoch(epoch ids.LeaderEpoch, leader ids.BrokerID) {
 		l.session = session{probe: true}
 	}
 }
+
+// publishEpoch exposes the epoch to lock-free readers. If the epoch ends a term, the term must end first, so that no
+// reader pairs the new epoch with the old term.
+func (s *shard) publishEpoch() { s.public.epoch.Store(int32(s.epoch)) }
 
 func (s *shard) setPhase(p phase) {
 	s.phase = p
