@@ -109,10 +109,8 @@ type fetchPart struct {
 	next                 ids.Offset // offset after the last record read; valid if bytes > 0
 }
 
-var fetchPool = sync.Pool{New: func() any { return new(fetchOp) }}
-
 func handleFetch(c *call) {
-	f := fetchPool.Get().(*fetchOp)
+	f := c.srv.fetchOps.Get().(*fetchOp)
 	f.refs.Store(1)
 	f.srv, f.conn, f.slot, f.api, f.version, f.correlationID = c.srv, c.conn, c.slot, c.api, c.version, c.correlationID
 	f.image = c.image()
@@ -409,9 +407,10 @@ func (f *fetchOp) release() {
 	if cap(f.parts) > maxPooledFetchParts || cap(f.chunks) > maxPooledChunks {
 		return
 	}
+	pool := &f.srv.fetchOps
 	f.srv, f.conn, f.slot, f.image, f.session, f.topError = nil, nil, nil, nil, nil, nil
 	f.sessionID, f.claimed, f.parked, f.needsMemory, f.checkPending, f.checkDuration = 0, false, false, false, false, 0
 	f.usedPrefetch, f.throttle, f.quota = false, 0, nil
 	clear(f.offsetsViews[:])
-	fetchPool.Put(f)
+	pool.Put(f)
 }

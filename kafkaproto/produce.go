@@ -91,8 +91,6 @@ type producePart struct {
 	waiter  broker.Waiter // calls onCommit with this partition's index
 }
 
-var producePool = sync.Pool{New: func() any { return new(produceOp) }}
-
 var (
 	errAcks          = errcode.New(errcode.InvalidRequiredAcks, "acks must be -1, 0 or 1")
 	errCommitTimeout = errcode.New(errcode.QuorumTimeout, "written, but not committed in time")
@@ -131,7 +129,7 @@ func (p *produceOp) commit() {
 
 // newProduce returns a produceOp for c with one reference, owned by the caller.
 func newProduce(c *call) *produceOp {
-	p := producePool.Get().(*produceOp)
+	p := c.srv.produceOps.Get().(*produceOp)
 	p.refs.Store(1)
 	p.srv, p.conn, p.slot, p.api, p.version, p.correlationID = c.srv, c.conn, c.slot, c.api, c.version, c.correlationID
 	p.image, p.needsSync, p.needsWait = c.image(), false, false
@@ -326,10 +324,11 @@ func (p *produceOp) release() {
 	}
 	clear(p.topics)
 	p.topics, p.parts, p.names = p.topics[:0], p.parts[:0], p.names[:0]
+	pool := &p.srv.produceOps
 	p.srv, p.conn, p.slot, p.image = nil, nil, nil, nil
 	p.failure, p.throttleTime, p.throttleMs, p.pending, p.claimed = errcode.OK, 0, 0, 0, false
 	p.appended, p.duplicates, p.bytes = 0, 0, 0
-	producePool.Put(p)
+	pool.Put(p)
 }
 
 // maxPooledProduceParts is the largest partition capacity of a produceOp that is returned to the pool.

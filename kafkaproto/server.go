@@ -41,6 +41,9 @@ type Server struct {
 	autoCreates singleflight.Group // deduplicates concurrent auto-creation of a topic
 	wakes       wakeDispatcher
 
+	// These pools are not global, because their objects keep timers, which must not leave a testing/synctest bubble.
+	fetchOps, produceOps sync.Pool
+
 	// ctx is canceled when Close finishes or times out. It unblocks handlers.
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -96,6 +99,8 @@ func newServer(opts Options, n backend) (*Server, error) {
 			Max: opts.MaxConnections, MaxPerIP: opts.MaxConnectionsPerAddress, ExemptLoopback: true,
 		}),
 	}
+	s.fetchOps.New = func() any { return new(fetchOp) }
+	s.produceOps.New = func() any { return new(produceOp) }
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.serving, s.stopServing = context.WithCancel(s.ctx)
 	s.wakes.started = time.Now()
