@@ -272,7 +272,7 @@ func (t *Term) ReadWith(
 		} else {
 			dst, n, err = t.r.store.Read(from, limit, maxBytes, firstWhole, dst)
 		}
-	case from >= b.HighWatermark && from < ids.Offset(t.hiddenEnd.Load()):
+	case from < ids.Offset(t.hiddenEnd.Load()):
 		err = ErrStopped // a caller with older bounds would take an empty result for a gap and skip the records
 	}
 	// Check last: if the term ended during the read, the result may come from another leader's log.
