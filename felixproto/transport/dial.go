@@ -103,6 +103,9 @@ func (c *clientSession) open(ctx context.Context, kind messageType, number uint6
 	if err == nil {
 		c.mu.Lock()
 		added := c.addLocked(st, accepted.value)
+		if added && kind == msgEventStream {
+			c.opening-- // under the same lock, so that the stream never counts twice toward the limit
+		}
 		c.mu.Unlock()
 		if added {
 			return st, nil
@@ -148,10 +151,10 @@ func (c *clientSession) handleControl(m message) {
 
 func (c *clientSession) openEventStream(number uint64) {
 	opened, err := c.open(c.ctx, msgEventStream, number)
-	c.mu.Lock()
-	c.opening--
-	c.mu.Unlock()
 	if err != nil {
+		c.mu.Lock()
+		c.opening--
+		c.mu.Unlock()
 		c.send(message{kind: msgStop, value: number, data: err.Error()})
 		return
 	}
