@@ -107,7 +107,6 @@ func TestResumeAfterRepeatedDisconnects(t *testing.T) {
 		if e := st.acceptSubscribe(m, wire.Some(start), wire.Some(start)); e != nil {
 			e.send(start, 0, numberStrings(int(start), 2)...)
 			e.send(start+2, 0, numberStrings(int(start)+2, 1)...)
-			_ = st.conn.CloseWithError(7, "cut")
 		}
 	})
 	c := f.connect()
@@ -117,14 +116,12 @@ func TestResumeAfterRepeatedDisconnects(t *testing.T) {
 	if testing.Short() {
 		n = 5
 	}
-	events, errs := collect(t, s, n)
-	for i, e := range events {
-		if e.Offset != int64(5+i) || string(e.Value) != fmt.Sprint(5+i) {
-			t.Errorf("event %d: %+v", i, e)
+	for i := range n {
+		events, errs := collect(t, s, 1)
+		if e := events[0]; e.Offset != int64(5+i) || string(e.Value) != fmt.Sprint(5+i) || len(errs) != 0 {
+			t.Errorf("event %d: %+v, errors: %v", i, e, errs)
 		}
-	}
-	if len(errs) != 0 {
-		t.Errorf("errors: %v", errs)
+		f.disconnect()
 	}
 	must(t, s.Close())
 }

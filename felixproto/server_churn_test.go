@@ -186,7 +186,8 @@ func (c *churnWorkload) verifyEvents(conn *testConn, resp *wire.Subscribed, e *e
 			if !notifyLag || int64(lag.ResumeFrom) != next {
 				c.t.Errorf("unexpected lag notice %+v at offset %d", lag, next)
 			}
-			if _, _, err := e.batch(); !errors.Is(err, io.EOF) {
+			// Another reader may have closed the connection.
+			if _, _, err := e.batch(); !errors.Is(err, io.EOF) && !errors.As(err, new(*transport.CloseError)) {
 				c.t.Errorf("read after the lag notice: %v, want EOF", err)
 			}
 			return
