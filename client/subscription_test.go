@@ -178,6 +178,18 @@ func TestSubscribeAllOrNothing(t *testing.T) {
 	}
 }
 
+func TestRequestTimeoutEndsUnansweredSubscribe(t *testing.T) {
+	f := newFakeServer(t, "n1")
+	f.scriptSubscribes(func(*fakeStream, *wire.Subscribe) { <-t.Context().Done() })
+	c := f.connect(func(cfg *client.Config) { cfg.RequestTimeout = 500 * time.Millisecond })
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second) // shorter than the default RequestTimeout
+	defer cancel()
+	_, err := c.Subscribe(ctx, testStream, client.SubscribeOptions{Shards: []uint32{0}})
+	if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
+		t.Errorf("got %v; the caller's context: %v", err, ctx.Err())
+	}
+}
+
 func TestSubscribeTimeoutWrapsLastError(t *testing.T) {
 	f := newFakeServer(t, "n1")
 	ctx, expire := context.WithCancelCause(testContext(t))
