@@ -299,7 +299,11 @@ func (h *harness) newTerm() {
 }
 
 // newReplayShard returns an empty shard that is not attached to a runtime.
-func newReplayShard() *shard { return newShard(&Coordinator{memory: budget.New(1 << 40)}, 0, nil) }
+func newReplayShard() *shard {
+	image := cluster.NewImage(nil)
+	opts := Options{Image: func() *cluster.Image { return image }}
+	return newShard(&Coordinator{memory: budget.New(1 << 40), opts: opts}, 0, nil)
+}
 
 // replay returns the state that l's records yield, before any purging.
 func replay(tb testing.TB, l *projectiontest.Log) (*shard, error) {

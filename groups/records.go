@@ -80,6 +80,14 @@ func appendOffsetKey(dst []byte, k Key, topic ids.TopicID, partition int32) []by
 	return binary.BigEndian.AppendUint32(dst, uint32(partition))
 }
 
+// appendTxnOffsetKey appends the key of an offset that producer has committed in an open transaction.
+func appendTxnOffsetKey(dst []byte, k Key, topic ids.TopicID, partition int32, producer int64) []byte {
+	start := len(dst)
+	dst = appendOffsetKey(dst, k, topic, partition)
+	dst[start+1] = kindTxnOffset
+	return binary.AppendVarint(dst, producer)
+}
+
 // recordKey is a parsed key. groupID aliases the key's bytes.
 type recordKey struct {
 	kind      byte

@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/felixlog/felix/groups/consumer"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica/projection"
 )
@@ -158,10 +159,12 @@ func TestParseKey(t *testing.T) {
 }
 
 func FuzzParseKey(f *testing.F) {
-	f.Add(appendGroupKey(nil, testKey))
-	f.Add(appendOffsetKey(nil, testKey, topicA, 3))
-	f.Add(appendGroupKey(nil, recreatedKey))
-	f.Add(appendOffsetKey(nil, recreatedKey, topicA, 3))
+	for _, k := range []Key{testKey, recreatedKey} {
+		f.Add(appendGroupKey(nil, k))
+		f.Add(appendOffsetKey(nil, k, topicA, 3))
+		f.Add(appendConsumerKey(nil, k, "m1"))
+		f.Add(appendTxnOffsetKey(nil, k, topicA, 3, 24))
+	}
 	f.Add([]byte{1, 2, 0x80})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		k, err := parseKey(b)
@@ -172,14 +175,27 @@ func FuzzParseKey(f *testing.F) {
 		if err != nil {
 			t.Fatalf("parse group of a valid key: %v", err)
 		}
-		again := appendGroupKey(nil, group)
-		if k.kind == kindOffset {
-			again = appendOffsetKey(nil, group, k.topic, k.partition)
+		var encoded []byte
+		switch k.kind {
+		case kindGroup:
+			encoded = appendGroupKey(nil, group)
+		case kindOffset:
+			encoded = appendOffsetKey(nil, group, k.topic, k.partition)
+		case kindConsumer:
+			encoded = appendConsumerKey(nil, group, string(k.member))
+		case kindTxnOffset:
+			encoded = appendTxnOffsetKey(nil, group, k.topic, k.partition, k.producer)
+		default:
+			t.Fatalf("this target cannot encode a key of kind %d", k.kind)
+		}
+		again, err := parseKey(encoded)
+		if err != nil {
+			t.Fatal(err)
 		}
 		// Lengths need not be minimally encoded, so compare the decoded values instead of the bytes.
-		if k2, err := parseKey(again); err != nil || k2.kind != k.kind || k2.topic != k.topic ||
-			k2.partition != k.partition {
-			t.Fatalf("%+v, then %+v, %v", k, k2, err)
+		k.groupID = appendGroupID(nil, group)
+		if diff := cmp.Diff(k, again, cmp.AllowUnexported(recordKey{})); diff != "" {
+			t.Fatal(diff)
 		}
 	})
 }
@@ -225,9 +241,20 @@ func FuzzReplayRecord(f *testing.F) {
 	f.Add(key, value)
 	f.Add(key, []byte(nil))
 	f.Add(appendGroupKey(nil, testKey), appendGroupValue(nil, testGroupRecord()))
+	f.Add(appendOffsetKey(nil, recreatedKey, topicA, 3), value)
+	f.Add(appendTxnOffsetKey(nil, testKey, topicA, 3, 24), appendTxnOffsetValue(nil, new(txnProducer), new(offset)))
+	headerKey, header := appendConsumerKey(nil, testKey, ""), appendConsumerHeader(nil, consumer.Header{Epoch: 2})
+	f.Add(headerKey, header)
+	member := &consumer.Member{
+		Assigned: consumer.Partitions{{Topic: topicA, Partition: 1}},
+		Revoking: consumer.Partitions{{Topic: topicA, Partition: 2}},
+	}
+	member.Classic = &consumer.Classic{Protocols: []Protocol{{Name: "range"}}}
+	f.Add(appendConsumerKey(nil, testKey, "m1"), appendConsumerMember(nil, member))
 	f.Fuzz(func(t *testing.T, k, v []byte) {
 		r := newReplayShard()
 		_ = r.Apply(nil, &projection.Record{Key: key, Value: value})
+		_ = r.Apply(nil, &projection.Record{Key: headerKey, Value: header}) // a member is loaded only with a header
 		_ = r.Apply(nil, &projection.Record{Key: k, Value: v})
 		_ = r.restoreGroups(scriptStart)
 		total, counted := 0, 0

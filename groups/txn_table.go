@@ -116,8 +116,7 @@ func (s *shard) unsetTxnOffsetLocked(k Key, tp TopicPartition, producer int64) {
 
 // putTxnRecordLocked queues the record of a transactional offset, or a tombstone if value is nil.
 func (s *shard) putTxnRecordLocked(k Key, tp TopicPartition, producer int64, value []byte) ids.Offset {
-	s.key = binary.AppendVarint(appendOffsetKey(s.key[:0], k, tp.Topic, tp.Partition), producer)
-	s.key[1] = kindTxnOffset
+	s.key = appendTxnOffsetKey(s.key[:0], k, tp.Topic, tp.Partition, producer)
 	at := s.tx.Put(s.key, value)
 	s.tx.ReloadIfRejected()
 	return at
