@@ -60,9 +60,12 @@ func (s *scanner) scanField(f *field) {
 	case bytesField:
 		s.r.Bytes(s.flexible)
 	case structField:
-		if s.r.Int8() >= 0 {
+		switch marker := s.r.Int8(); {
+		case marker >= 0:
 			s.decoded += elementBytes
 			s.scanStruct(f.elem, true)
+		case marker != -1:
+			s.r.Fail() // Kafka reads this as null, but kmsg would decode a struct that was not scanned
 		}
 	case arrayField, listField:
 		n := s.r.ArrayLen(s.flexible, 1)

@@ -18,7 +18,7 @@ const (
 	bytesField
 	arrayField  // array of structs; each element ends with tags in flexible versions
 	listField   // array of primitives, without tags
-	structField // nullable struct, preceded by a byte that is negative for null
+	structField // nullable struct, preceded by a byte that is -1 for null
 	maxVersion  = math.MaxInt16
 )
 
