@@ -3,8 +3,12 @@ package kafkaproto
 import (
 	"bytes"
 	"encoding/binary"
+	"io"
 	"math/rand/v2"
+	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -80,6 +84,47 @@ func TestStreamedProduceMatchesBuffered(t *testing.T) {
 			}
 		}
 	}
+}
+
+// FuzzStreamedProduce checks that the streaming and the buffered decoder give the same result for any request body.
+func FuzzStreamedProduce(f *testing.F) {
+	const minVersion, versions = 3, 11
+	topicID := newFakeBackend().addTopic("ns", "a", 2).ID
+	for i := range uint8(versions) {
+		partitions := []kmsg.ProduceRequestTopicPartition{
+			{Partition: 0, Records: makeBatch(f, 1, []byte("v"))}, {Partition: 1},
+		}
+		req := kmsg.ProduceRequest{Version: minVersion + int16(i), Acks: -1, Topics: []kmsg.ProduceRequestTopic{
+			{Topic: "ns.a", TopicID: topicID, Partitions: partitions}, {Topic: "ns.unknown", Partitions: partitions},
+		}}
+		f.Add(i, req.AppendTo(nil))
+	}
+	f.Fuzz(func(t *testing.T, i uint8, body []byte) {
+		version := minVersion + int16(i%versions)
+		exchange := func(clientID string) (response []byte, closed bool) {
+			empty := &kmsg.ProduceRequest{Version: version}
+			b := encodeWithClientID(empty, 5, clientID)
+			b = slices.Concat(b[:len(b)-len(empty.AppendTo(nil))], body, make([]byte, minStreamedBytes))
+			binary.BigEndian.PutUint32(b, uint32(len(b)-4))
+			synctest.Test(t, func(t *testing.T) {
+				h := newFakePipeHarness(t, nil)
+				h.backend.addTopic("ns", "a", 2)
+				nc := h.pipe().nc
+				defer nc.Close()
+				_ = nc.SetDeadline(time.Now().Add(time.Minute))
+				_, _ = nc.Write(b) // fails if the server rejects the request before it has read all of it
+				var err error
+				response, err = io.ReadAll(nc)
+				closed = err == nil
+			})
+			return response, closed
+		}
+		got, gotClosed := exchange("c")
+		want, wantClosed := exchange(string(make([]byte, 2*maxStreamedHeaderBytes))) // forces the buffered path
+		if !bytes.Equal(got, want) || gotClosed != wantClosed {
+			t.Errorf("streamed: %q, closed %v; buffered: %q, closed %v", got, gotClosed, want, wantClosed)
+		}
+	})
 }
 
 func TestStreamedProducePreservesResponseOrder(t *testing.T) {
