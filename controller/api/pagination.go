@@ -59,7 +59,7 @@ func encodeCursor(kind string, key []string) string {
 
 func parseCursor(kind, cursor string) ([]string, bool) {
 	text, err := base64.RawURLEncoding.Strict().DecodeString(cursor)
-	if err != nil {
+	if err != nil || strings.ContainsAny(cursor, "\r\n") { // even the strict decoder ignores line breaks
 		return nil, false
 	}
 	parts := strings.Split(string(text), cursorSeparator)

@@ -216,6 +216,7 @@ func FuzzCursor(f *testing.F) {
 	f.Add(encodeCursor("streams", []string{"s"}))
 	f.Add("")
 	f.Add("AAAA")
+	f.Add(encodeCursor("streams", []string{"s"}) + "\n")
 	f.Fuzz(func(t *testing.T, cursor string) {
 		key, ok := parseCursor("streams", cursor)
 		if ok && encodeCursor("streams", key) != cursor {
