@@ -1,6 +1,7 @@
 package recordio
 
 import (
+	"math"
 	"strconv"
 	"strings"
 	"time"
@@ -27,7 +28,7 @@ func ParsePosition(s string, now time.Time) (logpos.Position, error) {
 		return logpos.Position{Kind: logpos.FromTime, Value: ms}, nil
 	}
 	n, err := strconv.ParseInt(s, 10, 64)
-	if err != nil {
+	if err != nil || n == math.MinInt64 { // -n would overflow
 		return logpos.Position{}, cli.UsageErrorf("invalid position %q: use earliest, latest, an offset, -N or @TIME", s)
 	}
 	if n < 0 {

@@ -53,7 +53,7 @@ func FuzzPosition(f *testing.F) {
 	now := time.Date(2026, 3, 4, 12, 0, 0, 0, time.UTC)
 	f.Fuzz(func(t *testing.T, s string) {
 		p, err := ParsePosition(s, now)
-		if err == nil && p.Kind != logpos.FromTime && p.Value < 0 && s != "-9223372036854775808" {
+		if err == nil && p.Kind != logpos.FromTime && p.Value < 0 {
 			t.Errorf("%q gives a negative value: %+v", s, p)
 		}
 	})
