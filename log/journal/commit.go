@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 )
 
@@ -245,7 +246,7 @@ func (j *Journal) stateRecordsLocked() []byte {
 		if sl.SyncFailed {
 			b = appendRecord(b, record{kind: kindSyncFailed, shard: sl.shard})
 		}
-		if sl.Start != 0 {
+		if sl.Start != 0 || sl.StartEpoch != ids.NoEpoch {
 			b = appendRecord(b, record{kind: kindStartEpoch, shard: sl.shard, offset: sl.Start, epoch: sl.StartEpoch})
 		}
 		if sl.PurgedEnd != 0 {

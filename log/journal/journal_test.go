@@ -511,6 +511,15 @@ func FuzzJournalFile(f *testing.F) {
 	}
 	f.Add(good)
 	f.Add(good[:len(good)-3])
+	for _, r := range []record{
+		{kind: kindStartEpoch, shard: shard(1), offset: 5, epoch: 7},
+		{kind: kindStartEpoch, shard: shard(1), epoch: 7},
+		{kind: kindDrop, shard: shard(1)},
+		{kind: kindSyncFailed, shard: shard(1)},
+		{kind: kindUnknownMarks},
+	} {
+		f.Add(appendRecord(bytes.Clone(good), r))
+	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if b = bytes.Clone(b); len(b)%3 != 0 {
 			rechecksum(b) // so that inputs reach the parser
