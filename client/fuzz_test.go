@@ -25,6 +25,11 @@ func FuzzPublishResponses(f *testing.F) {
 		RequestID: 1, Reason: wire.RefusedNotLeader,
 		NodeID: "n", Addr: "127.0.0.1:1",
 	}))
+	f.Add(uint8(0), wire.AppendMessage(
+		wire.AppendMessage(nil, &wire.PublishRefused{
+			RequestID: 1, Reason: wire.RefusedNotLeader, NodeID: "n", Addr: "127.0.0.1:1",
+		}),
+		&wire.PublishRefused{RequestID: 2, Reason: wire.RefusedNotLeader, NodeID: "m", Addr: "127.0.0.1:2"}))
 	f.Add(uint8(1), wire.AppendPublishAck(nil, &wire.PublishAck{RequestID: 1, Offset: wire.Some[uint64](1)},
 		wire.KnownFlags))
 	f.Add(uint8(2), wire.AppendPublishAck(nil, &wire.PublishAck{
@@ -80,6 +85,7 @@ func FuzzPublishResponses(f *testing.F) {
 		}
 		sw.handleStreamLoss(&ConnectionError{Addr: "a", Err: errStreamEnded})
 		sw.shutdown()
+		sw.p.c.wg.Wait()
 		for i, n := range notified {
 			if i != n {
 				t.Fatalf("completion order %v", notified)
@@ -94,10 +100,17 @@ func FuzzPublishResponses(f *testing.F) {
 
 const maxRetryDelay = maxRetryAfterMillis * 1_000_000
 
+// newOfflineClient returns a Client whose context is canceled, so that a redirect cannot start server discovery.
+func newOfflineClient() *Client {
+	c := &Client{cfg: Config{}.withDefaults(), routes: map[Stream]*route{}}
+	c.ctx, c.cancel = context.WithCancelCause(context.Background())
+	c.cancel(ErrClosed)
+	return c
+}
+
 // newTestWriter returns a shardWriter without a connection.
 func newTestWriter(o PublisherOptions) *testWriter {
-	cfg := Config{}.withDefaults()
-	c := &Client{cfg: cfg, routes: map[Stream]*route{}}
+	c := newOfflineClient()
 	o = o.withDefaults()
 	p := &Publisher{
 		c: c, stream: Stream{Name: "s"}, opts: o,
@@ -140,6 +153,7 @@ func FuzzEventStream(f *testing.F) {
 		SubscriptionID: 1, ResumeFrom: wire.Some[uint64](9),
 		Addr: "127.0.0.1:1",
 	}))
+	f.Add(true, batch(0, 0, offsets|wire.FlagPublisher))
 	f.Add(true, wire.AppendMessage(nil, &wire.EventMessage{Payload: []byte("p"), Offset: wire.Some[uint64](0)}))
 	f.Add(true, wire.AppendMessage(nil, &wire.EventBatchMessage{
 		Payloads:   wire.MakePayloads([]byte("p")),
@@ -149,7 +163,7 @@ func FuzzEventStream(f *testing.F) {
 		for _, reuse := range []bool{false, true} {
 			ctx, cancel := context.WithCancel(t.Context())
 			s := &Subscription{
-				c:    &Client{cfg: Config{}.withDefaults(), routes: map[Stream]*route{}},
+				c:    newOfflineClient(),
 				opts: SubscribeOptions{ReuseBuffers: reuse},
 				out:  make(chan *delivery, 1), ctx: ctx,
 			}
