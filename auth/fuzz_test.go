@@ -58,7 +58,9 @@ func FuzzPermission(f *testing.F) {
 		"", ":", "stream.publish:stream:t1/ns/orders", "tenant.manage:tenant:t1", "tenant.manage:cluster:*",
 		"node.manage:node:n1",
 		"cache.read:cache:t1/ns/c/room1/*", "group.consume:group:t1/ns/*/*", "stream.fly:stream:t1/a/b",
-		"ns.manage:namespace:t1/*",
+		"ns.manage:namespace:t1/*", "kafka.read:kafka-topic:t1/a*", "kafka.all:kafka-group:t1/*",
+		"kafka.write:kafka-txn:t1/x",
+		"stream.publish:" + strings.Repeat("\x00", 65), // produces the longest error
 	} {
 		f.Add(seed)
 	}
@@ -96,7 +98,7 @@ func FuzzObject(f *testing.F) {
 	for _, seed := range []string{
 		"", "tenant:t1", "namespace:t1/*", "stream:t1/ns/orders", "stream:t1/*/*", "cache:t1/ns/c/k",
 		"cache:t1/ns/c/k*", "group:t1/ns/s/g", "cluster:*",
-		"node:n1", "stream:t1/*/orders", "tenant:*",
+		"node:n1", "stream:t1/*/orders", "tenant:*", "kafka-topic:t1/a*", "kafka-group:t1/*", "kafka-txn:t1/x",
 	} {
 		f.Add(seed)
 	}

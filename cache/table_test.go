@@ -273,6 +273,7 @@ func TestSnapshotsHaveTheirOwnLimit(t *testing.T) {
 func FuzzDecodeRecord(f *testing.F) {
 	f.Add([]byte(valueSpace+"k"), encodeValue([]byte("v"), 5))
 	f.Add([]byte(counterSpace), []byte{1})
+	f.Add([]byte(counterSpace+"k"), encodeValue(make([]byte, counterBytes), 0))
 	f.Fuzz(func(t *testing.T, key, value []byte) {
 		it, err := decodeRecord(&projection.Record{Key: key, Value: value})
 		if err == nil && value != nil && !bytes.Equal(encodeValue(it.value, it.expires), value) {

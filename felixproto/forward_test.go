@@ -290,10 +290,15 @@ func FuzzDecodeForward(f *testing.F) {
 	seed, err := encodeForward(forwardRequest{Cache: &forwardedCacheCall{}}, []byte("body"))
 	must(f, err)
 	f.Add(seed)
+	response, err := encodeForward(make([]forwardResult, 2), []byte("value"))
+	must(f, err)
+	f.Add(response)
 	f.Fuzz(func(t *testing.T, b []byte) {
-		bodies, err := decodeForward(b, new(forwardRequest))
-		if len(bodies) > maxForwardBodies || err != nil && !errors.Is(err, errMalformedForward) {
-			t.Errorf("%d bodies, %v", len(bodies), err)
+		for _, header := range []any{new(forwardRequest), new([]forwardResult)} {
+			bodies, err := decodeForward(b, header)
+			if len(bodies) > maxForwardBodies || err != nil && !errors.Is(err, errMalformedForward) {
+				t.Errorf("%T: %d bodies, %v", header, len(bodies), err)
+			}
 		}
 	})
 }

@@ -65,6 +65,8 @@ func FuzzIndexFile(f *testing.F) {
 	for _, n := range []int{0, 1, 9} {
 		x, head := sampleIndex(n)
 		f.Add(appendIndexFile(nil, head, x.view()))
+		head.aborted = []AbortedTransaction{{ProducerID: 1, First: 50, Marker: 52, Stable: 53}}
+		f.Add(appendIndexFile(nil, head, x.view()))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		b = bytes.Clone(b)

@@ -50,6 +50,8 @@ func FuzzSnapshot(f *testing.F) {
 		table.append(producerHeader(nativeID, 0, i, 2), 5, 100)
 	}
 	f.Add(table.appendSnapshot(nil, 12))
+	table.byID[1].txnStart, table.byID[1].coordinatorEpoch = 5, 3
+	f.Add(table.appendSnapshot(nil, 12))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if b = bytes.Clone(b); len(b) >= snapshotHeaderBytes { // fix the checksum so that inputs reach the parser
 			binary.BigEndian.PutUint32(b[24:], snapshotCRC(b))

@@ -30,7 +30,11 @@ func seedBatches(f *testing.F) [][]byte {
 	if err != nil {
 		f.Fatal(err)
 	}
-	return append(seeds, empty, horizon, append(bytes.Clone(seeds[0]), seeds[2]...), seeds[4][:50])
+	marker, err := Marker{ProducerID: 1, CoordinatorEpoch: 2, First: 3, Stable: 5}.Build(1 << 40)
+	if err != nil {
+		f.Fatal(err)
+	}
+	return append(seeds, empty, horizon, marker, append(bytes.Clone(seeds[0]), seeds[2]...), seeds[4][:50])
 }
 
 func FuzzParseHeader(f *testing.F) {
