@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/testutil"
@@ -89,13 +90,12 @@ func TestStreamedProduceMatchesBuffered(t *testing.T) {
 // FuzzStreamedProduce checks that the streaming and the buffered decoder give the same result for any request body.
 func FuzzStreamedProduce(f *testing.F) {
 	const minVersion, versions = 3, 11
-	topicID := newFakeBackend().addTopic("ns", "a", 2).ID
 	for i := range uint8(versions) {
 		partitions := []kmsg.ProduceRequestTopicPartition{
 			{Partition: 0, Records: makeBatch(f, 1, []byte("v"))}, {Partition: 1},
 		}
 		req := kmsg.ProduceRequest{Version: minVersion + int16(i), Acks: -1, Topics: []kmsg.ProduceRequestTopic{
-			{Topic: "ns.a", TopicID: topicID, Partitions: partitions}, {Topic: "ns.unknown", Partitions: partitions},
+			{Topic: "a", Partitions: partitions}, {Topic: "unknown", Partitions: partitions},
 		}}
 		f.Add(i, req.AppendTo(nil))
 	}
@@ -107,8 +107,8 @@ func FuzzStreamedProduce(f *testing.F) {
 			b = slices.Concat(b[:len(b)-len(empty.AppendTo(nil))], body, make([]byte, minStreamedBytes))
 			binary.BigEndian.PutUint32(b, uint32(len(b)-4))
 			synctest.Test(t, func(t *testing.T) {
-				h := newFakePipeHarness(t, nil)
-				h.backend.addTopic("ns", "a", 2)
+				h := newPipeHarness(t, broker.PublishQuotas{}, nil)
+				h.createTopics(2, "a")
 				nc := h.pipe().nc
 				defer nc.Close()
 				_ = nc.SetDeadline(time.Now().Add(time.Minute))
