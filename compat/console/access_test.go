@@ -54,7 +54,8 @@ func TestUsersGetPermissionsThroughRoles(t *testing.T) {
 	second := p.secret()
 	p.confirm("Revoke old", "dana")
 	eventually(t, "the session ends", func() bool { return strings.Contains(dana.fetch("/access/me"), "<h1>Sign in") })
-	signIn(t, shared.url(0), "dana", second)
+	// Leave the overview, whose next refresh would redirect to the sign-in page while the tab is being cleared.
+	signIn(t, shared.url(0), "dana", second).open("/access/me")
 	p.confirm("Delete", "dana")
 	p.see("Deleted user dana")
 	p.seeNo("tr", "dana")

@@ -44,6 +44,12 @@ func startBrowser() (context.Context, func(), error) {
 		chromedp.IgnoreCertErrors, // the secured cluster has its own CA
 		chromedp.Flag("no-sandbox", os.Geteuid() == 0), chromedp.Flag("no-proxy-server", true),
 		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true),
+		// Chromium otherwise drops key presses that arrive before a page's first frame.
+		chromedp.Flag("allow-pre-commit-input", true),
+		// A node may choose this port, which Chromium blocks by default.
+		chromedp.Flag("explicitly-allowed-ports", "10080"),
+		// The identity provider's pages import a web font, which must not delay their loading.
+		chromedp.Flag("host-resolver-rules", "MAP fonts.googleapis.com ~NOTFOUND"),
 		// These features start extra processes for every window or navigation.
 		chromedp.Flag("disable-site-isolation-trials", true),
 		chromedp.Flag("disable-features", "Translate,BackForwardCache,RenderDocument,SpareRendererForSitePerProcess,"+
