@@ -29,7 +29,8 @@ func FuzzPublishResponses(f *testing.F) {
 		wire.AppendMessage(nil, &wire.PublishRefused{
 			RequestID: 1, Reason: wire.RefusedNotLeader, NodeID: "n", Addr: "127.0.0.1:1",
 		}),
-		&wire.PublishRefused{RequestID: 2, Reason: wire.RefusedNotLeader, NodeID: "m", Addr: "127.0.0.1:2"}))
+		&wire.PublishRefused{RequestID: 2, Reason: wire.RefusedNotLeader, NodeID: "m", Addr: "127.0.0.1:2"},
+	))
 	f.Add(uint8(1), wire.AppendPublishAck(nil, &wire.PublishAck{RequestID: 1, Offset: wire.Some[uint64](1)},
 		wire.KnownFlags))
 	f.Add(uint8(2), wire.AppendPublishAck(nil, &wire.PublishAck{
