@@ -32,7 +32,7 @@ func (s *shard) queueConsumerChangesLocked(e *groupEntry) {
 	for _, id := range members {
 		var value []byte
 		if m := g.Member(id); m != nil {
-			value = appendConsumerMember(nil, m)
+			value = encodeConsumerMember(m)
 		}
 		s.queueConsumerLocked(e, id, value)
 	}
@@ -100,8 +100,8 @@ func parseConsumerHeader(b []byte) (h consumer.Header, err error) {
 	return h, r.end()
 }
 
-func appendConsumerMember(dst []byte, m *consumer.Member) []byte {
-	dst = append(dst, valueVersion)
+func encodeConsumerMember(m *consumer.Member) []byte {
+	dst := []byte{valueVersion}
 	for _, s := range []string{m.InstanceID, m.RackID, m.ClientID, m.ClientHost, m.Regex, m.Assignor} {
 		dst = appendBytes(dst, s)
 	}

@@ -250,7 +250,7 @@ func FuzzReplayRecord(f *testing.F) {
 		Revoking: consumer.Partitions{{Topic: topicA, Partition: 2}},
 	}
 	member.Classic = &consumer.Classic{Protocols: []Protocol{{Name: "range"}}}
-	f.Add(appendConsumerKey(nil, testKey, "m1"), appendConsumerMember(nil, member))
+	f.Add(appendConsumerKey(nil, testKey, "m1"), encodeConsumerMember(member))
 	f.Fuzz(func(t *testing.T, k, v []byte) {
 		r := newReplayShard()
 		_ = r.Apply(nil, &projection.Record{Key: key, Value: value})
