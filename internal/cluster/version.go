@@ -9,8 +9,9 @@ const (
 	MetadataLegacy MetadataVersion = 0 // in effect only while a log that predates MetadataV1 is replayed
 	MetadataV1     MetadataVersion = 1 // Protocol Buffers; cluster-wide topic defaults
 	MetadataV2     MetadataVersion = 2 // users, identity providers, quotas, listeners, drains and fleet features
+	MetadataV3     MetadataVersion = 3 // dense offsets, and replica repair
 
-	MetadataLatest = MetadataV2
+	MetadataLatest = MetadataV3
 )
 
 // MetadataVersion returns the cluster's finalized metadata version.
