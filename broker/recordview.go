@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 
+	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/replica"
@@ -10,7 +11,7 @@ import (
 
 // RecordView is a Shard without its generation-start batches, for Kafka clients. Reads skip these batches, and the high
 // watermark stays below them until a record follows. Some clients would deliver them to the application, and others
-// would never reach the end of a log that ends in one.
+// would never reach the end of a log that ends in one. Only logs that were written without dense offsets have them.
 type RecordView struct {
 	*Shard
 	// TrustCache and Regions apply to Read; see replica.ReadOptions.
@@ -34,15 +35,14 @@ func (v RecordView) Bounds() Bounds {
 	return b
 }
 
-// SkipDeletedGap returns the log start offset if only generation starts were deleted at and after from. Otherwise it
-// returns from. A consumer that has read all records of an idle shard waits before those batches.
-func (v RecordView) SkipDeletedGap(from ids.Offset) ids.Offset {
-	if v.log != nil {
-		if gap, start := v.log.StartGap(); from >= gap {
-			return max(from, start)
-		}
+// InDeletedGap reports whether from is below the log start offset, but only generation starts were deleted at and after
+// it. A consumer that has read all records of an idle shard waits before those batches.
+func (v RecordView) InDeletedGap(from ids.Offset) bool {
+	if v.log == nil || from >= v.log.Bounds().Start {
+		return false
 	}
-	return from
+	gap, _ := v.log.StartGap()
+	return from >= gap
 }
 
 // recordsEnd returns hw, which is b's high watermark or last stable offset, less the generation-start batches directly
@@ -87,13 +87,17 @@ func (v RecordView) Wait(w *Waiter) (waiting bool, err error) {
 
 // Available is like Shard.Available, but returns 0 if only generation-start batches remain.
 func (v RecordView) Available(from ids.Offset, limit int) int {
+	if v.InDeletedGap(from) {
+		return limit
+	}
 	if from >= v.Bounds().HighWatermark {
 		return 0
 	}
 	return v.Shard.Available(from, limit)
 }
 
-// Read is like Shard.Read, but skips leading generation-start batches and stops at a later one.
+// Read is like Shard.Read, but skips leading generation-start batches and stops at a later one. In a deleted gap it
+// returns an empty batch that ends at the log start offset, because a consumer advances only when it receives a batch.
 func (v RecordView) Read(from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk) ([]Chunk, int, error) {
 	return v.read(replica.ReadOptions{}, from, maxBytes, firstWhole, dst)
 }
@@ -103,6 +107,11 @@ func (v RecordView) read(
 ) ([]Chunk, int, error) {
 	if err := v.term.CheckRead(); err != nil {
 		return dst, 0, err
+	}
+	// Load the start first: retention may delete records after InDeletedGap, and the batch must not cover them.
+	if start := v.Shard.Bounds().Start; from < start && v.InDeletedGap(from) {
+		batch := recordbatch.Empty(int64(from), int32(start-from), int32(ids.NoEpoch))
+		return append(dst, Chunk{Data: batch, Ref: buf.Wrap(batch)}), len(batch), nil
 	}
 	first := len(dst)
 	opts.TrustCache, opts.Regions = v.TrustCache, v.Regions

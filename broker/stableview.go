@@ -46,6 +46,9 @@ func (v StableView) Aborted(from ids.Offset, chunks []Chunk) ([]AbortedTransacti
 
 // Available is like RecordView.Available, but stops at the last stable offset.
 func (v StableView) Available(from ids.Offset, limit int) int {
+	if v.InDeletedGap(from) {
+		return limit
+	}
 	if stable := v.Bounds().LastStable; from < stable {
 		return v.store.Available(from, stable, limit)
 	}

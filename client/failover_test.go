@@ -191,7 +191,7 @@ func TestClientFollowsRollingRestart(t *testing.T) {
 	}
 }
 
-// A new leader's marker is invisible to subscribers, but counts in the offset that a conditional publish expects.
+// A change of leader uses no offset, so a conditional publish at the old end succeeds.
 func TestNewLeaderServesInheritedRecords(t *testing.T) {
 	t.Parallel()
 	l, ctx := newClusterLoad(t), testContext(t)
@@ -206,15 +206,14 @@ func TestNewLeaderServesInheritedRecords(t *testing.T) {
 		t.Errorf("got %q with live offset %d after a publish at %d", got, live, before.Offset)
 	}
 	testutil.EventuallyWithin(t, testTimeout, "a conditional publish has a known outcome", func() bool {
-		_, err = l.c.PublishIf(ctx, l.stream, before.Offset+1, nil, []byte("stale"))
+		_, err = l.c.PublishIf(ctx, l.stream, before.Offset+1, nil, []byte("after"))
 		return !errors.Is(err, client.ErrOutcomeUnknown)
 	})
-	if !errors.As(err, new(*client.OffsetMismatchError)) {
-		t.Errorf("conditional publish at the old end: %v", err)
+	if !errors.As(err, new(*client.OffsetMismatchError)) { // an attempt with an unknown outcome may have succeeded
+		must(t, err)
 	}
-	after, err := p.Publish(ctx, client.Record{Value: []byte("after")})
-	must(t, err)
-	if e, err := sub.Next(ctx); err != nil || e.Offset != after.Offset || e.SkippedBefore == 0 {
-		t.Errorf("got %+v, %v after a publish at %d", e, err, after.Offset)
+	e, err := sub.Next(ctx)
+	if err != nil || string(e.Value) != "after" || e.Offset != before.Offset+1 || e.SkippedBefore != 0 {
+		t.Errorf("got %+v, %v after a publish at %d", e, err, before.Offset)
 	}
 }

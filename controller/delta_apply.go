@@ -21,7 +21,7 @@ func (s *state) applyDelta(version uint64, d *metadatapb.Delta) error {
 	}
 	b := cluster.NewBuilder(base)
 	b.SetMetadataVersion(cluster.MetadataVersion(d.MetadataVersion))
-	b.SetFeatures(cluster.AllFeatures &^ cluster.Features(d.PendingFeatures))
+	b.SetFeatures(cluster.OriginalFeatures&^cluster.Features(d.PendingFeatures) | cluster.Features(d.FinalizedFeatures))
 	b.SetClusterID(d.ClusterId)
 	b.SetNextBroker(ids.BrokerID(d.NextBroker))
 	b.SetNextProducerID(d.NextProducerId)

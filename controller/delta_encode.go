@@ -19,7 +19,8 @@ func newDelta(from, to *cluster.Image) *metadatapb.Delta {
 	put, removed := cluster.DiffResources(from, to)
 	d := &metadatapb.Delta{
 		MetadataVersion:    uint32(to.MetadataVersion()),
-		PendingFeatures:    uint32(cluster.AllFeatures &^ to.Features()),
+		PendingFeatures:    uint32(cluster.OriginalFeatures &^ to.Features()),
+		FinalizedFeatures:  uint32(to.Features() &^ cluster.OriginalFeatures),
 		Full:               full,
 		ClusterId:          to.ClusterID(),
 		NextBroker:         int32(to.NextBroker()),

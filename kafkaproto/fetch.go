@@ -279,7 +279,7 @@ func (f *fetchOp) read() int {
 			continue
 		}
 		p.bounds = p.shard.Bounds()
-		if p.skipDeletedGap(); p.diverges || left <= 0 || p.offset >= p.end(p.bounds) {
+		if p.diverges || left <= 0 || p.offset >= p.end(p.bounds) {
 			continue
 		}
 		var n int

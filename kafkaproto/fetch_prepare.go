@@ -86,22 +86,16 @@ func (f *fetchOp) openPartition(c *call, p *fetchPart) (err error) {
 			return nil
 		}
 	}
-	if p.skipDeletedGap(); p.offset < p.bounds.Start || p.offset > p.bounds.End {
+	if p.offset < p.bounds.Start && !p.inDeletedGap() || p.offset > p.bounds.End {
 		return outOfRange(c, p)
 	}
 	return nil
 }
 
-// skipDeletedGap moves p to the log start offset if it has missed no record below that offset.
-func (p *fetchPart) skipDeletedGap() {
-	if p.offset >= p.bounds.Start {
-		return
-	}
-	if view, ok := p.shard.(interface {
-		SkipDeletedGap(from ids.Offset) ids.Offset
-	}); ok {
-		p.offset = view.SkipDeletedGap(p.offset)
-	}
+// inDeletedGap reports whether p has missed no record below the log start offset.
+func (p *fetchPart) inDeletedGap() bool {
+	view, ok := p.shard.(interface{ InDeletedGap(from ids.Offset) bool })
+	return ok && view.InDeletedGap(p.offset)
 }
 
 // end returns the first offset in b that p may not read.

@@ -8,7 +8,7 @@ type ReserveUse uint8
 
 // Each value includes the previous ones.
 const (
-	// ReserveForControl admits control batches. A new leader serves no reads until its generation start is committed.
+	// ReserveForControl admits control batches: transaction markers and generation starts.
 	ReserveForControl ReserveUse = iota
 	// ReserveForTombstones admits uncompressed batches that only delete keys.
 	ReserveForTombstones

@@ -59,6 +59,8 @@ func (s *shard) nextJob() func(*shard) {
 		return (*shard).deleteFiles
 	case d.files == unloaded && len(s.links) > 0: // other shards are opened on demand
 		return (*shard).loadFiles
+	case s.held && slices.ContainsFunc(s.logs[:], (*Replica).needsMarker):
+		return (*shard).storeMarkers
 	case s.held && slices.ContainsFunc(s.logs[:], func(r *Replica) bool { return r.start < r.wantStart }):
 		return (*shard).advanceStarts
 	default:

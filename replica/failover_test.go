@@ -52,7 +52,9 @@ func (s *simulation) isolateOnly(b ids.BrokerID) {
 
 // This is figure 8 of the Raft paper.
 func TestInheritedRecordsCommitOnlyWithTheGenerationStart(t *testing.T) {
-	s, m := newManualScenario(t)
+	s, m := newModeScenario(t, cluster.OriginalFeatures, false)
+	m.write()
+	s.converge()
 	committed := m.end()
 	s.isolateOnly(1)
 	for range 30 { // more than one window, so that a follower can have these records without the generation start

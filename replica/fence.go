@@ -31,29 +31,48 @@ func (s *shard) fenced() (ok, lossy bool) {
 
 func (s *shard) recovering() bool { return slices.Contains(s.assignment.Recovering(), s.self()) }
 
-// source returns the first log in which a follower is ahead of this node, and the follower that is furthest ahead.
-// It returns a nil link if there is none.
-func (s *shard) source() (furthest *link, kind ids.LogKind) {
+// awaited reports whether a new leader should wait for the follower although its fence is complete. Any replica in the
+// fence may have lost its unsynced records without a sign, so the leader compares all the logs that it can reach.
+func (l *link) awaited() bool {
+	switch s := l.shard; {
+	case l.heard || s.assignment.TermStart == 0: // the first term has no predecessor
+		return false
+	case s.compared:
+		return l.peer.up.Load() && s.lead.fencing < graceTicks
+	default:
+		// This process has just started, and may not be connected to its peers yet.
+		return (l.peer.up.Load() || l.nodeAvailable()) && s.lead.fencing < restartTicks
+	}
+}
+
+// source returns the first log in which a follower outranks this node and has different records, and the follower with
+// the highest rank. It returns a nil link if there is none. That follower's log may be the shorter one.
+func (s *shard) source() (*link, ids.LogKind) {
 	for k, r := range s.logs {
-		best := r.position
+		var furthest *link
+		best := r.rank()
 		for _, l := range s.links {
-			if p := l.logs[k].reported.Position; l.informsFence() && p.after(best) {
+			st := &l.logs[k].reported
+			if p := rank(st.Position, st.Marker); l.informsFence() && p.after(best) {
 				furthest, best = l, p
 			}
 		}
-		if furthest != nil {
+		if furthest != nil && furthest.logs[k].reported.Position != r.position {
 			return furthest, r.kind
 		}
 	}
 	return nil, 0
 }
 
+// informsFence reports whether a new leader considers the follower's log. It gives up on a withdrawn follower whose
+// records conflict with its own committed ones, and that follower then halts.
 func (l *link) informsFence() bool {
-	return l.member && l.heard && l.isCandidate()
+	optional := !l.stale && !slices.ContainsFunc(l.shard.logs[:], func(r *Replica) bool { return r.conflict })
+	return l.member && l.heard && (l.isCandidate() || optional)
 }
 
-// isCandidate reports whether the follower may have committed records that a new leader lacks. A withdrawn follower may
-// only if the leader has lost records. One that is down is ignored, because a Leader shard does not depend on it.
+// isCandidate reports whether the fence depends on the follower. It depends on a withdrawn one only if the leader is
+// known to have lost records. One that is down is ignored, because a Leader shard must work without it.
 func (l *link) isCandidate() bool {
 	s := l.shard
 	if s.quorum || !l.recorded.withdrawn {
@@ -66,7 +85,7 @@ func (l *link) isCandidate() bool {
 // mayCatchUp reports whether the fence is complete and the logs can be changed.
 func (s *shard) mayCatchUp() bool {
 	ok, _ := s.fenced()
-	return ok && s.disk.writable() && s.disk.backoff == 0
+	return ok && s.countFollowers((*link).awaited) == 0 && s.disk.writable() && s.disk.backoff == 0
 }
 
 // wantsFetch reports whether a fencing leader should send a MsgFetch to l.
@@ -83,6 +102,12 @@ func (s *shard) handleFetched(l *link, msg *Message) bool {
 		return false
 	}
 	l.fetching, l.waited = false, 0
+	// A withdrawn follower may extend the leader's log. It may replace records only with committed ones, which prove
+	// that this node has lost its own.
+	if msg.Type == MsgTruncate && !l.isCandidate() && l.logs[kind].reported.Commit <= msg.Keep.End {
+		l.stale = true
+		return false
+	}
 	return s.acceptChange(msg)
 }
 
@@ -100,14 +125,16 @@ func (s *shard) maybeFinishFence() {
 			}
 			if l.heard {
 				l.logs[k].compare(r)
+				l.probe = l.probe || s.lead.markerPending[k] // the probe carries the marker
 			}
 		}
 	}
+	s.compared = true
 	s.phase = establishing // clients see no difference
 }
 
-// startGeneration appends a generation-start batch to each log that has records. It returns false if the leader is not
-// ready for that, or if it fails.
+// startGeneration begins the term with a marker or a generation-start batch in each log that has records. It returns
+// false if the leader is not ready for that, or if it fails.
 func (s *shard) startGeneration() bool {
 	if source, _ := s.source(); source != nil || !s.mayCatchUp() {
 		return false
@@ -117,7 +144,10 @@ func (s *shard) startGeneration() bool {
 		if r.position.End == 0 || r.position.Epoch == s.epoch || s.lead.comparing {
 			continue
 		}
-		if err := r.appendGenerationStart(); err != nil {
+		if s.dense {
+			r.wantMarker = markerAt(r.position, s.epoch)
+			s.lead.marker[r.kind], s.lead.markerPending[r.kind] = s.epoch, true
+		} else if err := r.appendGenerationStart(); err != nil {
 			s.diskFailed("append generation start", err)
 			return false
 		}

@@ -39,6 +39,8 @@ func (s *shard) stepFollower(l *link, msg *Message) (mustAppend bool) {
 	if msg.Type == MsgFetch && s.disk.writable() {
 		s.follow.fetch = &Message{Shard: msg.Shard, Logs: msg.Logs}
 	}
+	s.compared = true
+	s.learnMarkers(msg)
 	mustAppend = s.acceptChange(msg)
 	s.follow.received = msg.Seq
 	if s.disk.write == nil {
@@ -113,6 +115,8 @@ func (s *shard) repairLog() {
 	msg := s.disk.write
 	r := s.logs[msg.Shard.Kind]
 	committed := r.highWatermark
+	// A leader's marker may reveal the feature before the metadata does.
+	dense := s.dense || r.wantMarker.Epoch > 0
 	err := s.changeLog(r, func() error {
 		r.startMu.Lock()
 		defer r.startMu.Unlock()
@@ -120,8 +124,11 @@ func (s *shard) repairLog() {
 			return r.log.Reset(msg.Reset)
 		}
 		r.log.SetCommit(committed)
-		return truncate(r.log, msg.Keep)
+		return truncate(r.log, msg.Keep, dense)
 	})
+	if r.log != nil {
+		r.marker = r.log.Marker()
+	}
 	logger := s.logger().With(zap.Stringer("log", r.id()), zap.Int64("old_end", int64(msg.Expect.End)),
 		zap.Int64("end", int64(r.position.End)), zap.Int64("committed", int64(committed)))
 	switch {

@@ -4,8 +4,12 @@ import "github.com/felixlog/felix/internal/ids"
 
 // leaderState is the state of a shard's leader. It is zero on a follower.
 type leaderState struct {
-	// termStart holds the log end offsets after the generation-start batches. Nothing commits below them.
+	// termStart holds the log end offsets after the markers or generation-start batches. Nothing commits below them.
 	termStart offsets
+	// marker holds the epoch of each log's marker, or 0 if the term began without one.
+	marker [LogsPerShard]ids.LeaderEpoch
+	// markerPending is set for a log until its marker is committed.
+	markerPending [LogsPerShard]bool
 	// epochStart holds the log end offsets when this epoch began. They cover all that earlier epochs acknowledged.
 	epochStart offsets
 	// confirmSeq is the lowest Message.Seq whose acknowledgement satisfies all calls to Term.Confirm.
@@ -17,6 +21,7 @@ type leaderState struct {
 	// leasedReaders is set if the term may have readers that were admitted under the lease.
 	leasedReaders bool
 
+	fencing  ticks // spent waiting for the followers, up to restartTicks
 	busy     ticks // counts down from the last write, if shard.withdrawOnWrite is set
 	isolated ticks // since a Quorum shard lost its majority
 
@@ -85,7 +90,7 @@ func (s *shard) handleState(l *link, msg *Message) {
 // established reports whether the leader has committed everything that it inherited.
 func (s *shard) established() bool {
 	for k, r := range s.logs {
-		if r.highWatermark < s.lead.termStart[k] {
+		if r.highWatermark < s.lead.termStart[k] || s.lead.markerPending[k] {
 			return false
 		}
 	}
@@ -143,6 +148,9 @@ func (s *shard) setIsolated(t ticks) {
 // tickLeader advances the leader's timers. It returns false if it changed nothing and needs no further ticks.
 func (s *shard) tickLeader() (active bool) {
 	before := s.lead
+	if s.phase == fencing && s.disk.files == loaded {
+		s.lead.fencing = min(s.lead.fencing+1, restartTicks)
+	}
 	s.lead.busy.countDown()
 	s.lead.proposal.retry.countDown()
 	s.tickHandover()

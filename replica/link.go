@@ -40,6 +40,7 @@ type session struct {
 
 	probe    bool // a message should be sent even if there are no records
 	fetching bool // a MsgFetch is in flight
+	stale    bool // a withdrawn follower whose further records are not worth fetching; see shard.handleFetched
 	paused   bool // a disk operation failed on either side; send no records until the next retry
 
 	sent, acked int64 // the highest Message.Seq in each direction
@@ -56,8 +57,9 @@ type progress struct {
 	reported LogState
 	// matches is set if the reported log is a prefix of the leader's. Otherwise it must be truncated or reset.
 	matches bool
-	// match is the end of the leader's records that the follower has stored. It never decreases.
-	match ids.Offset
+	// match is the end of the leader's records that the follower has stored. It decreases only if the follower
+	// turns out to have lost records, and owed then keeps its former value.
+	match, owed ids.Offset
 
 	// next is the follower's expected state after the messages in flight. It equals reported if there are none.
 	next          LogState
@@ -94,10 +96,19 @@ func (p *progress) rewind() { p.next, p.inflight, p.inflightBytes = p.reported, 
 
 // compare updates matches and match from the reported state.
 func (p *progress) compare(r *Replica) {
+	// A volume can lose its unsynced writes without a reboot, which the controller cannot detect.
+	if p.reported.End < p.match {
+		p.match, p.owed = 0, max(p.owed, p.match)
+	}
 	keep, known := commonPrefix(r.log, p.reported.Position)
 	if p.matches = known && keep == p.reported.Position; p.matches {
-		p.match = max(p.match, min(p.reported.Stored, p.reported.End))
+		p.match = max(p.match, r.countedEnd(min(p.reported.Stored, p.reported.End), p.reported.Marker))
 	}
+}
+
+// forgetful reports whether the follower lacks records that it has acknowledged in this epoch.
+func (l *link) forgetful() bool {
+	return slices.ContainsFunc(l.logs[:], func(p progress) bool { return p.match < p.owed })
 }
 
 // setLinks makes s.links correspond to brokers, which may contain duplicates and this node.

@@ -130,11 +130,13 @@ func TestFollowerKeepsConflictingCommittedRecordsUnlessRecovering(t *testing.T) 
 	s, m, _ := newScenario(t, cluster.ConsistencyLeader, true)
 	end := m.write()
 	s.converge()
-	s.models = nil // the leader loses its disk, and the controller does not notice
+	s.models = nil // the leader loses its disk, the controller does not notice, and no follower is reachable
+	s.isolateOnly(1)
 	s.node(1).process.kill()
 	s.node(1).disk = vfs.NewMem()
 	s.node(1).start(keepDisk)
-	s.runFor(5 * time.Second)
+	s.runFor(10 * time.Second)
+	s.heal()
 	follower := s.node(2).process.replica(m.id)
 	reason := func() Reason { return m.leader().manager.Status()[0].Followers[0].Reason }
 	s.require(follower.position.End == end && reason() == ReasonDiverged, "the follower did not halt")

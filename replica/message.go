@@ -41,7 +41,9 @@ type Message struct {
 	Seq int64
 
 	Health Health
-	Logs   [LogsPerShard]LogState
+	// Logs describes the sender's logs in a MsgState or MsgFetch. In a leader's other messages it has only the Position
+	// and Marker with which the term began, if the term has markers.
+	Logs [LogsPerShard]LogState
 
 	// Expect makes a change conditional: the receiver ignores the message unless its log is at this position.
 	Expect     Position
@@ -71,6 +73,8 @@ type LogState struct {
 	Commit    ids.Offset // end of the records known to be committed
 	PurgedEnd ids.Offset // see log.Log.PurgedEnd
 	Conflict  bool       // a MsgTruncate was rejected because it would have removed committed records
+
+	Marker ids.LeaderEpoch // of the stored marker if that applies at Position, and otherwise 0
 }
 
 // Health is the condition of a node or replica, from best to worst. The values are part of the peer protocol.

@@ -125,13 +125,13 @@ func (l *link) standing() standing {
 	}
 	st := standing{
 		lagging:    l.lag.lagging || l.recorded.lagging && !l.replicating(),
-		recovering: l.recorded.recovering && (!s.established() || !l.has(s.lead.epochStart)),
+		recovering: l.forgetful() || l.recorded.recovering && (!s.established() || !l.has(s.lead.epochStart)),
 	}
 	if s.level == cluster.ConsistencyLeader {
-		st.withdrawn = !l.member || l.shouldWithdraw() || l.recorded.withdrawn && !l.hasCommitted()
+		st.withdrawn = !l.member || l.forgetful() || l.shouldWithdraw() || l.recorded.withdrawn && !l.hasCommitted()
 	}
 	if s.level == cluster.ConsistencyReported {
-		st.withdrawn = !l.member || l.omitFromReport()
+		st.withdrawn = !l.member || l.forgetful() || l.omitFromReport()
 	}
 	return st
 }

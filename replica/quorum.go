@@ -63,14 +63,14 @@ func (r *Replica) maybeCommit() {
 	if r.stopped {
 		return
 	}
-	mark := s.agreed(r.storedEnd(), r.matchOf)
+	mark := s.agreed(r.countedEnd(r.storedEnd(), markerEpoch(r.marker, r.position)), r.matchOf)
 	if s.reports {
 		mark = min(mark, s.lead.reported[r.kind])
 	}
-	// An inherited record can be overwritten even if a majority has it, until a record of this term follows it there.
-	// See figure 8 of the Raft paper.
+	// An inherited record can be overwritten even if a majority has it, until a marker or record of this term follows
+	// it there. See figure 8 of the Raft paper.
 	if mark >= s.lead.termStart[r.kind] && (!s.reports || s.mayCommitReported()) {
-		r.highWatermark = max(r.highWatermark, mark)
+		r.highWatermark, s.lead.markerPending[r.kind] = max(r.highWatermark, mark), false
 	}
 	if invariant.Check(r.highWatermark <= r.position.End, "high watermark <= log end offset") != nil {
 		r.stop()

@@ -32,12 +32,17 @@ func commonPrefix(src *log.Log, p Position) (keep Position, known bool) {
 }
 
 // truncate performs a MsgTruncate. It returns log.ErrBelowCommit if that would remove committed records.
-func truncate(l *log.Log, keep Position) error {
+func truncate(l *log.Log, keep Position, denseOffsets bool) error {
 	b := l.Bounds()
 	_, end := l.EndOfEpoch(min(keep.Epoch, b.Epoch))
 	end = max(0, min(end, keep.End))
 	if end >= b.End {
 		return log.ErrBelowCommit // the logs differ in records that were already deleted
+	}
+	if denseOffsets && end >= max(b.Start, l.Commit()) { // otherwise TruncateTo rejects the offset
+		if err := keepRank(l, end); err != nil {
+			return err
+		}
 	}
 	err := l.TruncateTo(end)
 	if errors.Is(err, log.ErrCompacted) || errcode.Of(err) == errcode.OffsetOutOfRange {

@@ -37,6 +37,9 @@ type Replica struct {
 	purgeFloor    ids.Offset // never decreases
 	conflict      bool       // see LogState.Conflict; cleared in each epoch
 
+	marker     log.Marker // as stored
+	wantMarker log.Marker // of the latest term that is known to have one
+
 	// syncRecords, if positive, has the effect of commitOnSync while at least this many records are unsynced.
 	syncRecords int64
 	stopped     bool  // a sync has failed
@@ -138,6 +141,7 @@ func (r *Replica) attach(store Store, commitOnSync bool) {
 	r.store, r.commitOnSync = store, commitOnSync
 	if r.log, _ = store.(*log.Log); r.log != nil {
 		r.log.SetPurgeFloor(0)
+		r.marker = r.log.Marker()
 	}
 	r.loadOffsets()
 	r.term.Store(&Term{r: r})
@@ -171,6 +175,7 @@ func (r *Replica) loadOffsets() {
 func (r *Replica) state() LogState {
 	st := LogState{
 		Position: r.position, Start: r.start, Stored: r.storedEnd(), Commit: r.highWatermark, Conflict: r.conflict,
+		Marker: markerEpoch(r.marker, r.position),
 	}
 	if r.log != nil {
 		st.PurgedEnd = r.log.PurgedEnd()

@@ -117,8 +117,8 @@ func TestReportedCommitChecksTheLeaseAgain(t *testing.T) {
 	s.require(*result != nil && !errors.Is(*result, errPending), "the write must fail with an unknown outcome")
 }
 
-func TestGenerationStartIsWrittenOnlyWhenFinalized(t *testing.T) {
-	for features, want := range map[cluster.Features]ids.Offset{0: 0, modeG: 1} {
+func TestFeaturesDetermineWhetherAHandoverUsesAnOffset(t *testing.T) {
+	for features, want := range map[cluster.Features]ids.Offset{0: 0, modeG: 1, cluster.OriginalFeatures: 1, cluster.AllFeatures: 0} {
 		s, m := newModeScenario(t, features, false)
 		m.writeCommitted()
 		end := m.end()

@@ -18,17 +18,39 @@ import (
 var (
 	searchWrites    = flag.Int("search.writes", 1, "number of writes in TestSearchReportedCommits")
 	searchFailovers = flag.Int("search.failovers", 1, "number of failovers in TestSearchReportedCommits")
+	searchElections = flag.Int("search.elections", 3, "number of elections in TestSearchMarkers without -short")
 )
 
 // TestSearchReportedCommits explores, breadth first, every order of writes, replication messages, reports, metadata
 // updates and failovers on a shard with three replicas and no finalized features. It runs the real managers, logs and
-// controller rules. They cannot be copied, so each state is reached by replaying its actions.
+// controller rules.
 //
 // The mutants campaign runs it with a leader that commits before its report is stored, and it then finds a lost record.
 func TestSearchReportedCommits(t *testing.T) {
-	seen, survived := map[string]bool{}, 0
+	survived := 0
+	states := search(func() *searchState { return newSearchState(t) }, func(st *searchState) {
+		if st.failovers > 0 && len(st.acknowledged) > 0 && st.shard(st.partition().Leader).phase == serving {
+			survived++
+		}
+	})
+	t.Logf("%d states; in %d of them a successor serves acknowledged records", states, survived)
+	if survived == 0 {
+		t.Error("the search never completed a failover")
+	}
+}
+
+type searchable interface {
+	actions() []searchAction
+	perform(searchAction)
+	fingerprint() string
+}
+
+// search visits each state that is reachable from the initial one, breadth first, and returns their number. Real
+// replicas cannot be copied, so each state is reached by replaying its actions.
+func search[S searchable](initial func() S, visit func(S)) int {
+	seen := map[string]bool{}
 	for queue := [][]int{nil}; len(queue) > 0; queue = queue[1:] {
-		state := newSearchState(t)
+		state := initial()
 		for _, i := range queue[0] {
 			state.perform(state.actions()[i])
 		}
@@ -37,17 +59,12 @@ func TestSearchReportedCommits(t *testing.T) {
 			continue
 		}
 		seen[key] = true
-		if state.failovers > 0 && len(state.acknowledged) > 0 && state.shard(state.partition().Leader).phase == serving {
-			survived++
-		}
+		visit(state)
 		for i := range state.actions() {
 			queue = append(queue, append(slices.Clone(queue[0]), i))
 		}
 	}
-	t.Logf("%d states; in %d of them a successor serves acknowledged records", len(seen), survived)
-	if survived == 0 {
-		t.Error("the search never completed a failover")
-	}
+	return len(seen)
 }
 
 // searchState is a simulation whose clock has stopped, so that only actions change it.
@@ -56,7 +73,6 @@ type searchState struct {
 	writes, failovers int
 	reports           []cluster.AlterPartitions // in flight to the controller
 	acknowledged      []Position
-	history           []string
 }
 
 type searchAction struct {
@@ -134,18 +150,22 @@ func (st *searchState) expireLeader() {
 		{Broker: n.Broker, Incarnation: n.Incarnation, LiveChanged: n.LiveChanged},
 	}})
 	if st.failovers == 1 && st.leader() == old {
-		st.sim.fail("ReportNamesSomeone: no successor after: %s", strings.Join(st.history, ", "))
+		st.sim.fail("ReportNamesSomeone: the leader has no successor")
 	}
 }
 
 // perform runs an action and checks that the assigned leader, once it has chosen its log, has every acknowledged record.
 func (st *searchState) perform(a searchAction) {
-	st.history = append(st.history, a.name)
+	st.sim.history = append(st.sim.history, a.name)
 	a.run()
 	r := st.leader().replica(st.id)
+	if r.shard.phase == fencing {
+		r.shard.lead.fencing = restartTicks // the clock is stopped, but a leader must be able to give up on a follower
+		st.leader().manager.advanceAll()
+	}
 	for _, at := range st.acknowledged {
 		if r.shard.phase > fencing && (r.position.End < at.End || r.log.EpochAt(at.End-1) != at.Epoch) {
-			st.sim.fail("AckedKept: an acknowledged record was lost after: %s", strings.Join(st.history, ", "))
+			st.sim.fail("AckedKept: an acknowledged record was lost")
 		}
 	}
 }
@@ -171,4 +191,76 @@ func (st *searchState) fingerprint() string {
 		}
 	}
 	return b.String()
+}
+
+// TestSearchMarkers explores every order of elections, writes, round trips and disk jobs on a Quorum shard with dense
+// offsets. Each election may choose any leader and any majority. The checks are those of the simulation.
+func TestSearchMarkers(t *testing.T) {
+	limit, served := *searchElections, 0
+	if testing.Short() {
+		limit = 1
+	}
+	states := search(func() *electionState {
+		return &electionState{elections: newElections(t, false), electionsLeft: limit, writesLeft: *searchWrites}
+	}, func(st *electionState) {
+		if st.electionsLeft == 0 && st.serving() {
+			served++
+		}
+	})
+	t.Logf("%d states; in %d of them the last leader serves", states, served)
+	if served == 0 {
+		t.Error("the search never completed the last election")
+	}
+}
+
+type electionState struct {
+	elections
+	electionsLeft, writesLeft int
+}
+
+func (st *electionState) actions() (all []searchAction) {
+	add := func(possible bool, run func(), name ...any) {
+		if possible {
+			all = append(all, searchAction{fmt.Sprint(name...), run})
+		}
+	}
+	leader := st.on(st.leader().broker).shard
+	add(st.writesLeft > 0 && st.serving(), func() { st.writesLeft--; st.writeOne() }, "write")
+	for _, b := range st.sim.brokers() {
+		sh := st.on(b).shard
+		add(sh.nextJob() != nil, func() { st.work(b) }, "run a job on ", b)
+		add(sh != leader && (leader.link(b).wantsToSend() || sh.link(leader.self()).wantsToSend()),
+			func() { st.exchange(b) }, "exchange messages with ", b)
+		for _, voter := range sh.links {
+			add(st.electionsLeft > 0, func() { st.electionsLeft--; st.elect(b, voter.broker) },
+				"elect ", b, " with ", voter.broker)
+		}
+	}
+	return all
+}
+
+func (st *electionState) perform(a searchAction) {
+	st.sim.history = append(st.sim.history, a.name)
+	a.run()
+	st.check()
+}
+
+// fingerprint identifies the state regardless of which broker has which role.
+func (st *electionState) fingerprint() string {
+	leader := st.on(st.leader().broker).shard
+	parts := []string{fmt.Sprint("-", st.electionsLeft, st.writesLeft, st.end(), st.minRank, leader.phase, leader.lead)}
+	for _, b := range st.sim.brokers() {
+		r := st.on(b)
+		part := fmt.Sprint(r.state(), r.marker, r.wantMarker, r.shard.disk.write != nil)
+		for off := range r.position.End {
+			part += fmt.Sprint(" ", r.log.EpochAt(off))
+		}
+		if l := leader.link(b); l != nil {
+			p := &l.logs[0]
+			part += fmt.Sprint(l.wantsToSend(), r.shard.link(leader.self()).wantsToSend(), l.heard, p.reported, p.next, p.match)
+		}
+		parts = append(parts, part)
+	}
+	slices.Sort(parts)
+	return strings.Join(parts, "\n")
 }

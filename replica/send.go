@@ -170,7 +170,7 @@ func (l *link) nextSeq() int64 {
 }
 
 func (s *shard) message(t MessageType, kind ids.LogKind) Message {
-	return Message{Type: t, Shard: s.id.WithKind(kind), Epoch: s.epoch, Leader: s.leader}
+	return Message{Type: t, Shard: s.id.WithKind(kind), Epoch: s.epoch, Leader: s.leader, Logs: s.termMarkers()}
 }
 
 func (m *Message) payloadBytes() int {

@@ -53,6 +53,10 @@ type shard struct {
 	reports         bool // a Quorum shard under the lease, whose commits wait for a report to the controller
 	readsOnLease    bool // while the lease is held, it confirms reads even if quorum is set
 	withdrawOnWrite bool // a Leader stream, whose commits should not wait for followers
+	dense           bool // new terms begin with markers instead of generation-start batches
+
+	// compared is set once this process has led the shard or heard from its leader; see link.awaited.
+	compared bool
 
 	// epoch is the highest leader epoch seen in the metadata or in a message. It need not be stored, because a
 	// restarted node reads the latest metadata before it receives messages.
@@ -122,6 +126,7 @@ func (s *shard) assign(t *cluster.Topic, p *cluster.Partition) {
 	s.replicated, s.quorum = t.Durable && len(p.Replicas) > 1, t.UsesQuorum(p)
 	s.public.replicated.Store(s.replicated)
 	s.reports = s.replicated && s.level == cluster.ConsistencyReported
+	s.dense = s.hasFeature(cluster.DenseOffsets) && !s.reports
 	s.withdrawOnWrite = s.replicated && !s.needsMajority() && !t.CreatedByKafka
 	self, _ := s.m.image.Load().Node(s.self())
 	s.readsOnLease = self.ReadsOnLease(t)

@@ -18,6 +18,8 @@ import (
 type logModel struct {
 	sim *simulation
 	id  ids.ShardID
+	// dense is set if the log has had dense offsets from the start.
+	dense bool
 
 	written   map[Position]simRecord // uncommitted records, by the position after them
 	committed []simRecord            // by offset: all records that were ever below a high watermark
@@ -25,9 +27,11 @@ type logModel struct {
 	// commitEpoch is the highest epoch in which committed or deleted grew. Leaders of older epochs may be stale.
 	commitEpoch ids.LeaderEpoch
 	deleted     ids.Offset // the highest acknowledged log start offset
-	leaders     map[ids.LeaderEpoch]*simProcess
-	producers   [3]simProducer
-	open        map[int64][]ids.Offset // the committed records of open transactions
+	// minRank is that of the latest committed marker. Every possible election must have a winner of at least this rank.
+	minRank   Position
+	leaders   map[ids.LeaderEpoch]*simProcess
+	producers [3]simProducer
+	open      map[int64][]ids.Offset // the committed records of open transactions
 }
 
 // simRecord is a client's record, or a generation start if key is empty. An empty value is a tombstone.
@@ -50,6 +54,7 @@ type simProducer struct {
 func newLogModel(s *simulation, id ids.ShardID) *logModel {
 	return &logModel{
 		sim: s, id: id, written: map[Position]simRecord{}, latest: map[string]ids.Offset{},
+		minRank: Position{Epoch: ids.NoEpoch}, dense: s.image.Features().Has(cluster.DenseOffsets),
 		leaders: map[ids.LeaderEpoch]*simProcess{}, open: map[int64][]ids.Offset{},
 	}
 }
@@ -230,6 +235,10 @@ func (m *logModel) checkReplica(p *simProcess) {
 	}
 	m.require(cmp.Or(m.leaders[s.epoch], p) == p, p, "OneLeaderPerGeneration: two processes served one epoch")
 	m.leaders[s.epoch] = p
+	if at := (Position{s.lead.marker[m.id.Kind], s.lead.termStart[m.id.Kind]}); at.Epoch > 0 && at.after(m.minRank) {
+		m.minRank = at
+		m.sim.counts["marker committed"]++
+	}
 	if s.epoch >= m.commitEpoch {
 		m.require(r.highWatermark == m.end(), p, "AckedKept: the leader does not serve all committed records")
 		m.require(r.start >= m.deleted, p, "DeletedStaysDeleted: deleted records reappeared")
@@ -242,6 +251,7 @@ func (m *logModel) commit(p *simProcess, epoch ids.LeaderEpoch) {
 	r, ok := m.written[at]
 	delete(m.written, at)
 	m.require(ok || m.end() > 0 && epoch > m.committed[m.end()-1].epoch, p, "LabelTruth: no leader wrote this record")
+	m.require(ok || !m.dense, p, "DenseOffsets: no client wrote this record")
 	if r.producer != nil {
 		m.require(r.sequence == r.producer.committed, p, "NoDuplicate: a sequence number was repeated or skipped")
 		r.producer.committed++
@@ -268,6 +278,9 @@ func (m *logModel) mayServe(p *simProcess) bool {
 func (m *logModel) checkCluster() {
 	t := m.topic()
 	a, lacking := &t.Partitions[0], 0
+	if len(a.Replicas) == 1 {
+		m.minRank.Epoch = ids.NoEpoch // later members copy the only replica, so no competing log remains
+	}
 	for _, n := range m.sim.nodes {
 		p := n.process
 		r := p.replica(m.id)
@@ -277,13 +290,13 @@ func (m *logModel) checkCluster() {
 		if !p.dead && r.shard.phase >= serving && m.sim.now < p.leaseEnd {
 			m.require(m.mayServe(p), p, "OneServer: a replaced leader still has its lease")
 		}
-		if r.shard.disk.files == unloaded || m.agrees(r, m.end()) {
+		if r.shard.disk.files == unloaded || n.unnoticedLoss || m.agrees(r, m.end()) && !m.minRank.after(r.rank()) {
 			continue
 		}
 		if st := standingOf(a, n.broker); slices.Contains(a.Replicas, n.broker) && !st.recovering {
 			lacking++
 			m.require(t.UsesQuorum(a) || st.withdrawn, p, "ReportTruth: a promotable replica lacks committed records")
-			m.require(!t.UsesQuorum(a) || lacking <= len(a.Replicas)/2, p, "AckedOnMajority: a majority lacks a record")
+			m.require(!t.UsesQuorum(a) || lacking <= len(a.Replicas)/2, p, "AckedOnMajority: a majority lacks a record or marker")
 		}
 	}
 }

@@ -24,6 +24,8 @@ type simNode struct {
 	directory   int // changes when the disk is wiped
 	disk        *vfs.Mem
 	process     *simProcess // the latest, which may be dead
+	// unnoticedLoss exempts the node from the checks of the metadata, which does not know that it has lost records.
+	unnoticedLoss bool
 }
 
 // simProcess is one run of a node. It plays the part of the broker and implements Storage.
@@ -69,7 +71,7 @@ func (n *simNode) registration(fate diskFate) cluster.RegisterNode {
 	}
 	return cluster.RegisterNode{
 		ID: n.name, PeerAddr: string(n.name), Directory: strconv.Itoa(directory), PreviousIncarnation: n.incarnation,
-		Rebooted: fate == loseUnsynced, MaxMetadataVersion: cluster.MetadataLatest,
+		Rebooted: fate == loseUnsynced && !n.sim.commitOnSync, MaxMetadataVersion: cluster.MetadataLatest,
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -30,6 +31,7 @@ type simulation struct {
 	serial  int
 	steps   int
 	counts  map[string]int
+	history []string // the actions of a search
 
 	commitOnSync bool
 	nodes        []*simNode
@@ -69,7 +71,7 @@ func TestSimReplication(t *testing.T) {
 	for _, name := range []string{
 		"acknowledged", "duplicate", "confirmed", "deleted", "compacted away", "term", "handover", "fetch",
 		"truncation", "reset", "retransmission", "set change", "level change", "amnesia", "lease expired",
-		"reported", "finalized", "aborted and hidden",
+		"reported", "finalized", "aborted and hidden", "marker committed", "remount",
 	} {
 		if total[name] == 0 && steps >= 16*stepsPerRound {
 			t.Errorf("the simulation never reached %q", name)
@@ -88,7 +90,7 @@ func runSimulation(t testing.TB, seed uint64, steps int) *simulation {
 	nodes := 3 + 2*int(seed%2)
 	s := newSimulation(t, seed, nodes, seed%4 >= 2)
 	if seed%3 == 0 {
-		s.startWithFeatures(pick(s, []cluster.Features{0, 0, modeG}))
+		s.startWithFeatures(pick(s, []cluster.Features{0, 0, modeG, cluster.OriginalFeatures}))
 	}
 	if s.chance(50) {
 		s.createCache(nodes)
@@ -108,6 +110,7 @@ func runSimulation(t testing.TB, seed uint64, steps int) *simulation {
 		}
 		s.heal()
 		s.converge()
+		s.remountVolume()
 	}
 	for _, n := range s.nodes {
 		n.process.countStats()
@@ -123,6 +126,7 @@ func newSimulation(t testing.TB, seed uint64, nodes int, commitOnSync bool) *sim
 		network: simNetwork{cut: map[route]bool{}, arrival: map[route]time.Duration{}},
 	}
 	s.must(s.execute(cluster.Bootstrap{ClusterID: "sim", Tenant: "t", Namespace: "n"}).Err)
+	s.startWithFeatures(cluster.AllFeatures)
 	s.electController()
 	s.repeat(2*fleet.TickInterval, math.MaxInt, s.stepMonitor)
 	for i := range nodes {
@@ -344,6 +348,9 @@ func (s *simulation) fail(format string, args ...any) {
 					sh.epoch, sh.phase, sh.health(), sh.ticking.queued, r.state())
 			}
 		}
+	}
+	if len(s.history) > 0 {
+		s.t.Logf("after: %s", strings.Join(s.history, ", "))
 	}
 	s.t.Fatalf("step %d at %v: %s", s.steps, s.now, fmt.Sprintf(format, args...))
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/ids"
@@ -116,6 +117,22 @@ func TestConsumerContinuesAfterRetentionDeletesAGenerationStart(t *testing.T) {
 		}))
 		return term.Bounds().Start == 2
 	})
+	for level := range int8(2) {
+		req := kmsg.NewPtrFetchRequest()
+		req.IsolationLevel, req.MinBytes, req.MaxWaitMillis = level, 1, 30_000
+		part := kmsg.NewFetchRequestTopicPartition()
+		part.FetchOffset, part.PartitionMaxBytes = 1, 1<<20
+		req.Topics = []kmsg.FetchRequestTopic{{
+			Topic: "jobs", TopicID: n.broker.Image().Topic("default", "default", "jobs").ID,
+			Partitions: []kmsg.FetchRequestTopicPartition{part},
+		}}
+		resp, err := req.RequestWith(ctx, n.client.SeedBrokers()[0])
+		noError(t, err)
+		h, err := recordbatch.ParseHeader(resp.Topics[0].Partitions[0].RecordBatches)
+		if err != nil || h.RecordCount != 0 || h.NextOffset() != 2 {
+			t.Fatalf("got %+v, %v; want an empty batch that moves the consumer to the end", h, err)
+		}
+	}
 	noError(t, n.client.ProduceSync(ctx, &kgo.Record{Topic: "jobs", Value: []byte("second")}).FirstErr())
 	n.consumeJobs(ctx, t, 1)("second")
 }

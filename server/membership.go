@@ -69,6 +69,9 @@ func (n *Node) recordIncarnation(incarnation uint64) {
 	if m.ClusterID == "" {
 		return
 	}
+	// A killed predecessor that did not sync its records may have left some in the page cache.
+	inheritsUnsynced := !n.clean && !m.Synced && m.BootID != "" && m.BootID == datadir.BootID()
+	m.Synced = n.config.Storage.SyncMode == "on_commit" && !inheritsUnsynced
 	m.Incarnation, m.BootID, m.Origin = incarnation, datadir.BootID(), datadir.Origin(n.config.DataDir)
 	if err := n.saveMembership(m); err != nil {
 		n.logger.Warn("the next start will verify all replicas", zap.Error(err))
@@ -84,7 +87,8 @@ func (n *Node) describeMembership(r *cluster.RegisterNode) {
 	r.PeerAddr, r.Directory, r.PreviousIncarnation = n.peers.Addr(), m.DirectoryID, m.Incarnation
 	r.Process = mathrand.Uint64() | 1
 	copied := m.Origin != "" && m.Origin != datadir.Origin(n.config.DataDir)
-	r.Rebooted = !n.clean && (m.BootID == "" || m.BootID != datadir.BootID() || copied)
+	rebooted := m.BootID == "" || m.BootID != datadir.BootID()
+	r.Rebooted = !n.clean && (rebooted && !m.Synced || copied)
 }
 
 // openPeers starts the peer listener, unless the node is standalone.

@@ -178,11 +178,17 @@ func TestRegistrationReportsOnlyUncleanReboots(t *testing.T) {
 		t.Fatalf("got %+v, %v", stored, err)
 	}
 	for _, tc := range []struct {
-		boot        string
-		clean, want bool
-	}{{stored.BootID, false, datadir.BootID() == ""}, {"earlier", true, false}, {"earlier", false, true}, {"", false, true}} {
+		boot                string
+		clean, synced, want bool
+	}{
+		{boot: stored.BootID, want: datadir.BootID() == ""},
+		{boot: "earlier", clean: true},
+		{boot: "earlier", synced: true},
+		{boot: "earlier", want: true},
+		{want: true},
+	} {
 		next := Node{config: n.config, peers: n.peers, membership: stored, clean: tc.clean}
-		next.membership.BootID = tc.boot
+		next.membership.BootID, next.membership.Synced = tc.boot, tc.synced
 		var got cluster.RegisterNode
 		next.describeMembership(&got)
 		if got.Rebooted != tc.want || got.PreviousIncarnation != 1 || got.Directory == "" {

@@ -53,7 +53,7 @@ func getFeatures(c *call) (response, error) {
 		supported--
 	}
 	return ok(apitypes.Features{
-		Supported:    featureNames(cluster.AllFeatures, supported),
+		Supported:    featureNames(cluster.FeaturesOf(supported), supported),
 		Enabled:      featureNames(c.image.Features(), c.image.MetadataVersion()),
 		ServingNodes: servingNodes(c.image),
 	}), nil
@@ -71,7 +71,8 @@ func finalizeCommand(m *cluster.Image, name string) (_ cluster.Command, lacking 
 		return nil, nil, newError(http.StatusNotFound, codeUnknownFeature, "unknown feature %s: use one of %s",
 			truncate(name), strings.Join(featureNames(cluster.AllFeatures, cluster.MetadataLatest), ", "))
 	}
-	return cluster.FinalizeFeature{Feature: feature}, []string{}, nil
+	cmd := cluster.FinalizeFeature{Feature: feature}
+	return cmd, nodesLacking(m, cmd.RequiredVersion()), nil
 }
 
 // finalizeFeature finalizes a fleet feature or a metadata version. A dry run is rejected for the same reasons.

@@ -25,7 +25,7 @@ func (c *call) nodeOf(n cluster.Node) apitypes.PlacedNode {
 			},
 			Status: apitypes.NodeStatus{
 				Lifecycle: n.Lifecycle(), Incarnation: n.Incarnation,
-				Features: featureNames(cluster.AllFeatures, n.MaxMetadataVersion),
+				Features: featureNames(cluster.FeaturesOf(n.MaxMetadataVersion), n.MaxMetadataVersion),
 			},
 		},
 		Placement: apitypes.Placement{Eligible: n.Eligible(), Routable: n.Live, Reasons: []string{}},

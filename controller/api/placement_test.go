@@ -54,7 +54,7 @@ func TestPlacementReportsDownNode(t *testing.T) {
 	}
 	checkJSON(t, r.expect(200, "GET", "/v1/regions", operator, ""), `{"items":["local"]}`)
 	checkJSON(t, r.expect(200, "GET", "/v1/fleet/features", operator, ""),
-		`{"supported":["fenced_caches","generation_start","lease_free_reads","majority_ack","metadata_v2","metadata_v3"],
+		`{"supported":["dense_offsets","fenced_caches","generation_start","lease_free_reads","majority_ack","metadata_v2","metadata_v3"],
 		"enabled":["generation_start","metadata_v2","metadata_v3"],"serving_nodes":2}`)
 }
 

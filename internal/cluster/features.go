@@ -16,11 +16,14 @@ const (
 	MajorityAck                          // streams commit without a report or the lease
 	LeaseFreeReads                       // reads continue without the lease
 	FencedCaches                         // caches commit without a report or the lease
+	DenseOffsets                         // a new leader stores a marker, which uses no offset, instead of the batch
 
-	AllFeatures = GenerationStart | MajorityAck | LeaseFreeReads | FencedCaches
+	// OriginalFeatures are finalized unless the metadata says otherwise. All later ones are off until it lists them.
+	OriginalFeatures = GenerationStart | MajorityAck | LeaseFreeReads | FencedCaches
+	AllFeatures      = OriginalFeatures | DenseOffsets
 )
 
-var featureNames = []string{"generation_start", "majority_ack", "lease_free_reads", "fenced_caches"}
+var featureNames = []string{"generation_start", "majority_ack", "lease_free_reads", "fenced_caches", "dense_offsets"}
 
 // ParseFeature returns the feature with the given name.
 func ParseFeature(name string) (Features, error) {
@@ -51,6 +54,8 @@ func (f Features) Has(other Features) bool { return f&other == other }
 // MissingPrerequisites returns the features that members of f depend on and that f lacks.
 func (f Features) MissingPrerequisites() Features {
 	switch {
+	case f.Has(DenseOffsets): // shards that report their commits cannot use markers
+		return (GenerationStart | MajorityAck | FencedCaches) &^ f
 	case f&(LeaseFreeReads|FencedCaches) != 0:
 		return (GenerationStart | MajorityAck) &^ f
 	case f.Has(MajorityAck):
@@ -70,15 +75,28 @@ func (t *Topic) StoresCache() bool {
 }
 
 // Features returns the finalized features.
-func (m *Image) Features() Features { return AllFeatures &^ m.pendingFeatures }
+func (m *Image) Features() Features { return OriginalFeatures ^ m.toggledFeatures }
 
 // SetFeatures sets the finalized features.
-func (b *Builder) SetFeatures(f Features) { b.m.pendingFeatures = AllFeatures &^ f }
+func (b *Builder) SetFeatures(f Features) { b.m.toggledFeatures = OriginalFeatures ^ f }
 
-// FinalizeFeature adds a feature whose prerequisites are finalized. All nodes at MetadataV2 support all features.
+// FinalizeFeature adds a feature whose prerequisites are finalized.
 type FinalizeFeature struct{ Feature Features }
 
 func (FinalizeFeature) command() {}
 
-// RequiredVersion implements Versioned.
-func (FinalizeFeature) RequiredVersion() MetadataVersion { return MetadataV2 }
+// RequiredVersion implements Versioned. The version ensures that every node supports the feature.
+func (c FinalizeFeature) RequiredVersion() MetadataVersion {
+	if FeaturesOf(MetadataV2).Has(c.Feature) {
+		return MetadataV2
+	}
+	return MetadataV3
+}
+
+// FeaturesOf returns the features that a node supports if it supports metadata version v.
+func FeaturesOf(v MetadataVersion) Features {
+	if v < MetadataV3 {
+		return OriginalFeatures
+	}
+	return AllFeatures
+}

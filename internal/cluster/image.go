@@ -46,7 +46,7 @@ type Image struct {
 	lastTenantDeletion uint64
 
 	metadataVersion MetadataVersion
-	pendingFeatures Features // not finalized yet
+	toggledFeatures Features // the finalized features XOR OriginalFeatures
 
 	nodeDefaults  *TopicConfig      // node-local; not replicated
 	topicDefaults map[string]string // cluster-wide, by broker config name

@@ -255,6 +255,9 @@ func (j *Journal) stateRecordsLocked() []byte {
 		if sl.Commit != 0 {
 			b = appendRecord(b, record{kind: kindCommit, shard: sl.shard, offset: sl.Commit})
 		}
+		if sl.Marker != (Marker{}) {
+			b = appendRecord(b, record{kind: kindMarker, shard: sl.shard, marker: sl.Marker})
+		}
 	}
 	return b
 }

@@ -5,7 +5,8 @@
 //   - the durable mark: how far the log is known to be synced, like Kafka's recovery point;
 //   - the log start offset, and the leader epoch of the record before it;
 //   - the commit offset, below which the log must not be truncated;
-//   - the purged end: the offset after the last tombstone that compaction removed.
+//   - the purged end: the offset after the last tombstone that compaction removed;
+//   - the marker with which a leader began its term.
 //
 // # Invariants
 //

@@ -14,6 +14,13 @@ type Mark struct {
 	Headers uint32
 }
 
+// Marker states that a log that ends at End, with a record of LastEpoch, is a prefix of the log of Epoch's leader and
+// has all that this leader inherited. See docs/design/replication.md.
+type Marker struct {
+	Epoch, LastEpoch ids.LeaderEpoch
+	End              ids.Offset
+}
+
 // Entry is the metadata that the journal stores for one shard.
 type Entry struct {
 	// Mark is the offset after the last record known to be synced.
@@ -36,6 +43,8 @@ type Entry struct {
 	Commit ids.Offset
 	// PurgedEnd is the offset after the last tombstone that compaction may have removed.
 	PurgedEnd ids.Offset
+	// Marker is the last marker that was set, or zero.
+	Marker Marker
 	// Dropped is true if the log was discarded, so any remaining files must be deleted. A new mark clears it.
 	Dropped bool
 }
@@ -109,6 +118,8 @@ func (s *state) apply(r record) {
 	case kindPurged:
 		sl := s.shard(r.shard)
 		sl.PurgedEnd = max(sl.PurgedEnd, r.offset)
+	case kindMarker:
+		s.shard(r.shard).Marker = r.marker
 	case kindPromise:
 	case kindDrop:
 		sl, e := s.shard(r.shard), emptyEntry(true)

@@ -266,6 +266,11 @@ func (j *Journal) SetPurgedEnd(shard ids.ShardID, off ids.Offset) error {
 	return j.commit(true, false, record{kind: kindPurged, shard: shard, offset: off})
 }
 
+// SetMarker replaces Entry.Marker. The change survives a process crash, and is durable if sync is true.
+func (j *Journal) SetMarker(shard ids.ShardID, m Marker, sync bool) error {
+	return j.commit(sync, false, record{kind: kindMarker, shard: shard, marker: m})
+}
+
 // Drop durably clears a log's entry and sets Entry.Dropped. The log must not be updating the
 // entry concurrently.
 func (j *Journal) Drop(shard ids.ShardID) error {

@@ -515,6 +515,7 @@ func FuzzJournalFile(f *testing.F) {
 		{kind: kindStartEpoch, shard: shard(1), offset: 5, epoch: 7},
 		{kind: kindStartEpoch, shard: shard(1), epoch: 7},
 		{kind: kindDrop, shard: shard(1)},
+		{kind: kindMarker, shard: shard(1), marker: Marker{Epoch: 3, LastEpoch: 1, End: 5}},
 		{kind: kindSyncFailed, shard: shard(1)},
 		{kind: kindUnknownMarks},
 	} {

@@ -35,6 +35,7 @@ const (
 	kindStartEpoch   kind = 11 // like kindStart, with Entry.StartEpoch
 	kindPurged       kind = 12
 	kindDrop         kind = 13 // see Entry.Dropped
+	kindMarker       kind = 14 // see Entry.Marker
 )
 
 // record is a decoded journal record. Its kind determines which fields are used.
@@ -42,6 +43,7 @@ type record struct {
 	kind   kind
 	shard  ids.ShardID
 	mark   Mark
+	marker Marker
 	offset ids.Offset
 	epoch  ids.LeaderEpoch
 	synced int64 // length of the file known to be synced when the record was written
@@ -71,6 +73,11 @@ func appendRecord(dst []byte, r record) []byte {
 		dst = appendShard(dst, r.shard)
 		dst = binary.BigEndian.AppendUint64(dst, uint64(r.offset))
 		dst = binary.BigEndian.AppendUint32(dst, uint32(r.epoch))
+	case kindMarker:
+		dst = appendShard(dst, r.shard)
+		dst = binary.BigEndian.AppendUint64(dst, uint64(r.marker.End))
+		dst = binary.BigEndian.AppendUint32(dst, uint32(r.marker.LastEpoch))
+		dst = binary.BigEndian.AppendUint32(dst, uint32(r.marker.Epoch))
 	case kindStart, kindCommit, kindPurged:
 		dst = appendShard(dst, r.shard)
 		dst = binary.BigEndian.AppendUint64(dst, uint64(r.offset))
@@ -124,7 +131,7 @@ func parseRecord(b []byte) (r record, n int, err error) {
 var payloadBytes = map[kind]int{
 	kindMark: 48, kindStart: 28, kindCommit: 28, kindPromise: 25, kindForget: 16,
 	kindClean: 0, kindOpened: 0, kindSynced: 0, kindUnknownMarks: 0, kindSyncFailed: 20,
-	kindStartEpoch: 32, kindPurged: 28, kindDrop: 20,
+	kindStartEpoch: 32, kindPurged: 28, kindDrop: 20, kindMarker: 36,
 }
 
 func (r *record) parsePayload(p []byte) error {
@@ -155,6 +162,12 @@ func (r *record) parsePayload(p []byte) error {
 	case kindStartEpoch:
 		r.offset = ids.Offset(binary.BigEndian.Uint64(p[20:]))
 		r.epoch = ids.LeaderEpoch(binary.BigEndian.Uint32(p[28:]))
+	case kindMarker:
+		r.marker = Marker{
+			End:       ids.Offset(binary.BigEndian.Uint64(p[20:])),
+			LastEpoch: ids.LeaderEpoch(binary.BigEndian.Uint32(p[28:])),
+			Epoch:     ids.LeaderEpoch(binary.BigEndian.Uint32(p[32:])),
+		}
 	case kindStart, kindCommit, kindPurged:
 		r.offset = ids.Offset(binary.BigEndian.Uint64(p[20:]))
 	case kindForget, kindClean, kindOpened, kindSynced, kindUnknownMarks, kindSyncFailed, kindDrop, kindPromise:

@@ -29,6 +29,7 @@ func sampleRecords() []record {
 		{kind: kindStartEpoch, shard: s, offset: 9, epoch: 7},
 		{kind: kindPurged, shard: s, offset: 8},
 		{kind: kindDrop, shard: s},
+		{kind: kindMarker, shard: s, marker: Marker{Epoch: 9, LastEpoch: -1, End: 1 << 40}},
 		{kind: kindClean},
 		{kind: kindOpened},
 		{kind: kindSynced, synced: 4711},

@@ -69,6 +69,7 @@ func (f *fields) bindMessage(m *replica.Message) {
 		bind(f, first+4, &l.Commit)
 		bind(f, first+5, &l.PurgedEnd)
 		f.bindBool(first+6, &l.Conflict)
+		bind(f, first+9, &l.Marker)
 	}
 }
 

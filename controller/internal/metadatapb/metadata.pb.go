@@ -40,7 +40,8 @@ type Delta struct {
 	MoveBytesPerSecond int64             `protobuf:"varint,81,opt,name=move_bytes_per_second,json=moveBytesPerSecond" json:"move_bytes_per_second,omitempty"`
 	CopiesPaused       bool              `protobuf:"varint,82,opt,name=copies_paused,json=copiesPaused" json:"copies_paused,omitempty"`
 	TopicDefaults      map[string]string `protobuf:"bytes,9,rep,name=topic_defaults,json=topicDefaults" json:"topic_defaults,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	PendingFeatures    uint32            `protobuf:"varint,105,opt,name=pending_features,json=pendingFeatures" json:"pending_features,omitempty"` // the bits of the cluster.Features that are not finalized
+	PendingFeatures    uint32            `protobuf:"varint,105,opt,name=pending_features,json=pendingFeatures" json:"pending_features,omitempty"`       // the bits of cluster.OriginalFeatures that are not finalized
+	FinalizedFeatures  uint32            `protobuf:"varint,120,opt,name=finalized_features,json=finalizedFeatures" json:"finalized_features,omitempty"` // the other bits of cluster.Features that are finalized
 	// The results of the entry's commands that may be retried. They are not part of the image.
 	Receipts   []*Receipt   `protobuf:"bytes,40,rep,name=receipts" json:"receipts,omitempty"`
 	Nodes      []*Node      `protobuf:"bytes,10,rep,name=nodes" json:"nodes,omitempty"`
@@ -191,6 +192,13 @@ func (x *Delta) GetTopicDefaults() map[string]string {
 func (x *Delta) GetPendingFeatures() uint32 {
 	if x != nil {
 		return x.PendingFeatures
+	}
+	return 0
+}
+
+func (x *Delta) GetFinalizedFeatures() uint32 {
+	if x != nil {
+		return x.FinalizedFeatures
 	}
 	return 0
 }
@@ -2123,7 +2131,7 @@ var File_controller_internal_metadatapb_metadata_proto protoreflect.FileDescript
 
 const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\n" +
-	"-controller/internal/metadatapb/metadata.proto\x12\x0efelix.metadata\"\xba\x10\n" +
+	"-controller/internal/metadatapb/metadata.proto\x12\x0efelix.metadata\"\xe9\x10\n" +
 	"\x05Delta\x12)\n" +
 	"\x10metadata_version\x18\x01 \x01(\rR\x0fmetadataVersion\x12#\n" +
 	"\rimage_version\x18\x02 \x01(\x04R\fimageVersion\x12\x12\n" +
@@ -2139,7 +2147,8 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x15move_bytes_per_second\x18Q \x01(\x03R\x12moveBytesPerSecond\x12#\n" +
 	"\rcopies_paused\x18R \x01(\bR\fcopiesPaused\x12O\n" +
 	"\x0etopic_defaults\x18\t \x03(\v2(.felix.metadata.Delta.TopicDefaultsEntryR\rtopicDefaults\x12)\n" +
-	"\x10pending_features\x18i \x01(\rR\x0fpendingFeatures\x123\n" +
+	"\x10pending_features\x18i \x01(\rR\x0fpendingFeatures\x12-\n" +
+	"\x12finalized_features\x18x \x01(\rR\x11finalizedFeatures\x123\n" +
 	"\breceipts\x18( \x03(\v2\x17.felix.metadata.ReceiptR\breceipts\x12*\n" +
 	"\x05nodes\x18\n" +
 	" \x03(\v2\x14.felix.metadata.NodeR\x05nodes\x120\n" +

@@ -150,7 +150,7 @@ func leadershipSettings() []setting {
 		{
 			Key: "cluster_initial_features", Env: "FELIX_CLUSTER_INITIAL_FEATURES", Kind: "list", Default: "all",
 			Doc: "The fleet features that a new cluster starts with: `all`, `none`, or some of `generation_start`, " +
-				"`majority_ack`, `lease_free_reads` and `fenced_caches`. In an existing cluster, use " +
+				"`majority_ack`, `lease_free_reads`, `fenced_caches` and `dense_offsets`. In an existing cluster, use " +
 				"`felixctl features finalize`.",
 			bind: func(c *Config) binding { return bindInitialFeatures(&c.Cluster.PendingFeatures) },
 		},

@@ -15,6 +15,8 @@ type Membership struct {
 	Incarnation uint64 `json:"incarnation,omitempty"`
 	// BootID identifies the boot of the machine whose page cache may hold unsynced records.
 	BootID string `json:"boot_id,omitempty"`
+	// Synced is set if the node syncs every record before it acknowledges it, so that a reboot loses none.
+	Synced bool `json:"synced,omitempty"`
 	// Origin reveals a copy that was taken while the node was running. See the function Origin.
 	Origin string `json:"origin,omitempty"`
 }

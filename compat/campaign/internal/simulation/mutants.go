@@ -20,6 +20,67 @@ var mutants = []mutant{
 		test: "InheritedRecordsCommitOnlyWithTheGenerationStart",
 	},
 	{
+		name: "marker: a follower counts without it", file: "replica/link.go",
+		correct: "p.reported.Marker))", faulty: "r.shard.epoch))",
+	},
+	{
+		name: "marker: the leader counts without it", file: "replica/quorum.go",
+		correct: "markerEpoch(r.marker, r.position)", faulty: "s.epoch",
+		test: "SearchMarkers",
+	},
+	{
+		name: "marker: a leader without uncommitted records does not wait for it", file: "replica/leader.go",
+		correct: " || s.lead.markerPending[k]", faulty: "",
+		test: "SearchMarkers",
+	},
+	{
+		name: "marker: applies to a prefix", file: "replica/marker.go",
+		correct: "if markerPosition(m) != p {", faulty: "if p.End > m.End {",
+	},
+	{
+		name: "marker: still applies after records of an older epoch", file: "replica/marker.go",
+		correct: "if markerPosition(m) != p {", faulty: "if p.End < m.End {",
+		test: "SearchMarkers",
+	},
+	{
+		name: "marker: elections ignore it", file: "replica/fence.go",
+		correct: "rank(st.Position, st.Marker)", faulty: "st.Position",
+		test: "SearchMarkers",
+	},
+	{
+		name: "marker: a new leader keeps a longer log of lower rank", file: "replica/fence.go",
+		correct: "reported.Position != r.position", faulty: "reported.Position.after(r.position)",
+		test: "SearchMarkers",
+	},
+	{
+		name: "marker: a truncation lowers the rank", file: "replica/reconcile.go",
+		correct: "if denseOffsets && ", faulty: "if false && ",
+		test: "SearchMarkers",
+	},
+	{
+		name: "marker: is forgotten in a restart", file: "replica/replica.go",
+		correct: "r.marker = r.log.Marker()", faulty: "",
+	},
+	{
+		name: "marker: is not synced", file: "log/marker.go",
+		correct: "SetMarker(l.shard, m, sync)", faulty: "SetMarker(l.shard, m, false)",
+		test: "MarkersSurviveAPowerFailure",
+	},
+	{
+		name: "marker: is synced before the records", file: "log/marker.go",
+		correct: "if sync {", faulty: "if false {",
+		test: "MarkersSurviveAPowerFailure",
+	},
+	{
+		name: "restart: the leader does not wait for reachable replicas", file: "replica/fence.go",
+		correct: " && s.countFollowers((*link).awaited) == 0", faulty: "",
+	},
+	{
+		name: "restart: a follower's lost records still count", file: "replica/link.go",
+		correct: "if p.reported.End < p.match {", faulty: "if false {",
+		test: "FollowerThatLostAcknowledgedRecords",
+	},
+	{
 		name: "commit counts learners", file: "replica/quorum.go",
 		correct: "if l.member && ok(l) {", faulty: "if ok(l) {",
 	},

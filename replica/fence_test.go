@@ -1,0 +1,122 @@
+package replica
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// rollBack restarts a node with an older state of its disk. The controller sees an ordinary restart.
+func (s *simulation) rollBack(n *simNode, restore func()) {
+	n.process.kill()
+	n.unnoticedLoss = true
+	restore()
+	n.start(keepDisk)
+}
+
+// remountVolume makes one node of a healthy cluster lose its unsynced writes without a reboot.
+func (s *simulation) remountVolume() {
+	for _, m := range s.models {
+		for range s.rnd.IntN(4) {
+			m.write()
+		}
+	}
+	s.runFor(2 * TickInterval) // a Leader stream acknowledges records before its followers have them
+	for _, m := range s.models {
+		if len(m.partition().Replicas) == 1 {
+			return
+		}
+	}
+	n := pick(s, s.nodes)
+	s.rollBack(n, func() { n.disk = n.disk.CrashImage(s.rnd) })
+	s.counts["remount"]++
+	s.converge()
+	n.unnoticedLoss = false
+}
+
+func TestRestartedLeaderRecoversLostRecordsFromItsFollowers(t *testing.T) {
+	for _, level := range []cluster.Consistency{cluster.ConsistencyLeader, cluster.ConsistencyQuorum} {
+		for _, laterEpoch := range []bool{false, true} {
+			t.Run(fmt.Sprint(level, "/later epoch=", laterEpoch), func(t *testing.T) {
+				s, m, _ := newScenario(t, level, false)
+				m.writeCommitted()
+				n := s.node(1)
+				old := n.disk.ProcessKillImage()
+				if laterEpoch {
+					m.reassign(2, 1, 3)
+					s.converge()
+					m.reassign(1, 2, 3)
+					s.converge()
+				}
+				m.writeCommitted()
+				s.runFor(3 * TickInterval) // the followers of a Leader stream are still withdrawn
+				s.rollBack(n, func() { n.disk = old })
+				m.writeCommitted()
+				s.converge()
+			})
+		}
+	}
+}
+
+func TestRestartedLeaderReplacesItsUncommittedTailWithCommittedRecords(t *testing.T) {
+	s, m, _ := newScenario(t, cluster.ConsistencyLeader, false)
+	m.writeCommitted()
+	s.converge()
+	s.isolate(1, 2, 3, ids.NoBroker)
+	m.write()
+	n := s.node(1)
+	old := n.disk.ProcessKillImage()
+	s.runFor(10 * time.Second)
+	m.writeCommitted()
+	s.heal()
+	s.converge()
+	m.writeCommitted()
+	s.runFor(3 * TickInterval)
+	s.rollBack(n, func() { n.disk = old })
+	m.writeCommitted()
+	s.converge()
+}
+
+func TestElectionHearsAllReachableReplicas(t *testing.T) {
+	s, m := newManualScenario(t)
+	n := s.node(1)
+	old := n.disk.ProcessKillImage()
+	s.isolateOnly(2)
+	m.writeCommitted() // on brokers 1 and 3
+	s.node(3).process.pausedUntil = s.now + 500*time.Millisecond
+	s.rollBack(n, func() { n.disk = old })
+	clear(s.network.cut)
+	m.failOver(2)
+	m.writeCommitted()
+	s.converge()
+}
+
+func TestFollowerThatLostAcknowledgedRecordsIsRecovering(t *testing.T) {
+	for _, level := range []cluster.Consistency{cluster.ConsistencyLeader, cluster.ConsistencyQuorum} {
+		s, m, _ := newScenario(t, level, true)
+		n := s.node(2)
+		old := n.disk.ProcessKillImage()
+		for range 50 {
+			m.write()
+		}
+		s.converge()
+		s.rollBack(n, func() { n.disk = old })
+		s.runUntil("a report", time.Second, func() bool { return slices.Contains(m.partition().Recovering(), 2) })
+		n.unnoticedLoss = false
+		s.converge()
+	}
+}
+
+func TestMajorityServesAfterARebootIfCommitsAreSynced(t *testing.T) {
+	e := newElections(t, true)
+	s := e.sim
+	s.monitorPaused = false
+	s.node(3).process.kill()
+	s.node(1).process.kill()
+	s.node(1).start(loseUnsynced)
+	e.writeCommitted()
+}
