@@ -12,6 +12,7 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/server/servertest"
 )
 
 // publishJobs publishes n records of the given size, with distinct keys.
@@ -193,8 +194,10 @@ func TestRecreatedStreamHasNoQueueState(t *testing.T) {
 	}
 }
 
-func TestQueueSkipsLeaderChangeMarker(t *testing.T) {
-	l, ctx := newClusterLoad(t), testContext(t)
+func TestQueueSkipsGenerationStart(t *testing.T) {
+	l := newClusterLoad(t, servertest.WithSetting("cluster_initial_features",
+		"generation_start,majority_ack,lease_free_reads,fenced_caches"))
+	ctx := testContext(t)
 	publishJobs(t, l.c, l.stream, 1, 1)
 	l.leader().Stop()
 	publishJobs(t, l.c, l.stream, 1, 1)
