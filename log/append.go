@@ -69,6 +69,8 @@ type AppendInput struct {
 	Verification Verification
 	// End, if not nil, appends a transaction marker instead of Batch. Only Epoch is used with it.
 	End *EndTransaction
+
+	inherited bool // see Transfer.Inherited
 }
 
 // AppendResult holds the offsets assigned to an appended batch.
@@ -133,7 +135,7 @@ func (l *Log) Append(in AppendInput) (AppendResult, error) {
 	if in.Conditional && in.Expected != end {
 		return AppendResult{}, &errcode.OffsetMismatchError{Tail: int64(end)}
 	}
-	if r := l.shared.Reserve; r.Full() && (!l.cfg.ReserveUse.admits(&in) || r.AdmitBackground() != nil) {
+	if l.shared.Reserve.Full() && !l.mayUseReserveLocked(&in) {
 		l.shared.Metrics.Full.Inc()
 		return AppendResult{}, errDiskFull
 	}

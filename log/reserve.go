@@ -16,6 +16,14 @@ const (
 	ReserveForAll
 )
 
+// mayUseReserveLocked reports whether a batch may be written although the disk is full.
+func (l *Log) mayUseReserveLocked(in *AppendInput) bool {
+	if in.inherited {
+		return l.shared.Reserve.AdmitElection() == nil
+	}
+	return l.cfg.ReserveUse.admits(in) && l.shared.Reserve.AdmitBackground() == nil
+}
+
 // admits reports whether a batch may use the disk reserve.
 func (u ReserveUse) admits(in *AppendInput) bool {
 	switch h := &in.Header; {

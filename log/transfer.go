@@ -61,6 +61,9 @@ type Transfer struct {
 	Start, PurgedEnd ids.Offset
 	// CompactedEnd is the end of the leader's compacted segments. There is no gap after it.
 	CompactedEnd ids.Offset
+	// Inherited is set by the receiver if a new leader cannot serve until these records are stored. They may then use the
+	// disk reserve.
+	Inherited bool
 }
 
 // Release releases the chunks.
@@ -145,13 +148,13 @@ func (l *Log) AppendTransfer(t *Transfer) error {
 		if ids.Offset(h.BaseOffset) < t.From {
 			return nil // the rest of this empty batch becomes a gap
 		}
-		if err := l.fillGap(ids.Offset(h.BaseOffset)); err != nil {
+		if err := l.fillGap(ids.Offset(h.BaseOffset), t.Inherited); err != nil {
 			return err
 		}
-		return l.appendReplicated(h, batch)
+		return l.appendReplicated(h, batch, t.Inherited)
 	})
 	if err == nil {
-		err = l.fillGap(t.End)
+		err = l.fillGap(t.End, t.Inherited)
 	}
 	if err != nil {
 		return err
@@ -194,12 +197,12 @@ func (l *Log) checkTransfer(t *Transfer) error {
 }
 
 // fillGap appends empty batches until the log ends at end.
-func (l *Log) fillGap(end ids.Offset) error {
+func (l *Log) fillGap(end ids.Offset, inherited bool) error {
 	for b := l.Bounds(); b.End < end; b = l.Bounds() {
 		batch := recordbatch.Empty(int64(b.End), int32(min(end-b.End, math.MaxInt32)), int32(max(b.Epoch, 0)))
 		h, err := recordbatch.ParseHeader(batch)
 		if err == nil {
-			err = l.appendReplicated(h, batch)
+			err = l.appendReplicated(h, batch, inherited)
 		}
 		if err != nil {
 			return err
@@ -208,7 +211,9 @@ func (l *Log) fillGap(end ids.Offset) error {
 	return nil
 }
 
-func (l *Log) appendReplicated(h recordbatch.Header, batch []byte) error {
-	_, err := l.Append(AppendInput{Batch: batch, Header: h, Epoch: ids.LeaderEpoch(h.LeaderEpoch), Origin: OriginReplica})
+func (l *Log) appendReplicated(h recordbatch.Header, batch []byte, inherited bool) error {
+	_, err := l.Append(AppendInput{
+		Batch: batch, Header: h, Epoch: ids.LeaderEpoch(h.LeaderEpoch), Origin: OriginReplica, inherited: inherited,
+	})
 	return err
 }

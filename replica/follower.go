@@ -92,6 +92,10 @@ func (s *shard) acceptChange(msg *Message) bool {
 func (s *shard) appendTransfer(msg *Message) {
 	r, t := s.logs[msg.Shard.Kind], msg.Transfer
 	t.Start = 0 // advancing the start offset requires a sync, which is left to a job
+	// Disks fill up at slightly different times, which leaves an uncommitted tail on some replicas. A new leader serves no
+	// reads until a majority has it. A replica that lacks much more than that tail must not spend its reserve.
+	beforeTerm := s.phase == fencing || t.End <= r.wantMarker.End
+	t.Inherited = beforeTerm && t.End >= msg.Commit
 	err := s.changeLog(r, func() error {
 		if err := r.log.AppendTransfer(&t); err != nil {
 			return err

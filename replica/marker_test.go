@@ -8,7 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/diskreserve"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 )
@@ -186,4 +189,35 @@ func TestLeaderChangesWhileNoRecordCanBeWritten(t *testing.T) {
 	}
 	m.failOver(2)
 	s.runUntil("a term", time.Second, func() bool { return m.term(m.leader()) != nil })
+}
+
+func TestUncommittedTailDoesNotStopANewLeaderOnFullDisks(t *testing.T) {
+	for _, leader := range []ids.BrokerID{2, 3} {
+		s, m := newManualScenario(t)
+		fill := func(b ids.BrokerID) {
+			p := s.node(b).process
+			reserve, err := diskreserve.Open(diskreserve.Options{
+				FS: p.fs, Dir: "reserve", Logger: zap.NewNop(),
+				// Only the part of the reserve that a start releases is free.
+				Space: func() (vfs.Space, error) { return vfs.Space{TotalBytes: 256, FreeBytes: 8, FreeInodes: 8}, nil },
+			})
+			s.must(err)
+			p.shared.Reserve = reserve
+			p.manager.SetHealth(DiskFailing)
+		}
+		m.failOver(2)
+		m.writeCommitted()
+		s.runFor(time.Second)
+		fill(1)
+		fill(3)
+		end := m.write()
+		fill(2)
+		s.runFor(time.Second)
+		s.require(m.end() < end, "an ordinary record used the reserve")
+
+		change := m.proposal(leader)
+		change.Changes[0].NewTerm = true
+		s.must(s.execute(change).Items[0].Err)
+		s.runUntil("a commit", 5*time.Second, func() bool { return m.end() == end && m.term(m.leader()) != nil })
+	}
 }

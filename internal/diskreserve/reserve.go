@@ -29,6 +29,8 @@ const (
 	startupUnits = 8
 	// metadataUnits is the free space that background writes must leave for metadata and deletions.
 	metadataUnits = 12
+	// electionUnits is the free space that the records of an election must leave. It is less than Open releases.
+	electionUnits = 2
 	// The volume is full below fullUnits of free space, and stays full until resumeUnits are free beyond the reserve.
 	fullUnits   = 1
 	resumeUnits = 3
@@ -50,7 +52,7 @@ type Options struct {
 }
 
 // Reserve sets disk space aside in preallocated ballast files, and deletes them when the volume fills up so that
-// metadata can still be written. It is safe for concurrent use. Full, AdmitBackground and Release may be called on a
+// metadata can still be written. It is safe for concurrent use. Full, Release and the Admit methods may be called on a
 // nil Reserve, which is never full.
 type Reserve struct {
 	opts      Options
@@ -81,6 +83,14 @@ func (r *Reserve) Full() bool { return r != nil && r.full.Load() }
 // AdmitBackground returns ErrFull if offset commits, compaction and index writes have used their part of the reserve.
 func (r *Reserve) AdmitBackground() error {
 	if r.Full() && r.freeUnits() < metadataUnits {
+		return ErrFull
+	}
+	return nil
+}
+
+// AdmitElection returns ErrFull if there is no space even for the records that a new leader needs in order to serve.
+func (r *Reserve) AdmitElection() error {
+	if r.Full() && r.freeUnits() < electionUnits {
 		return ErrFull
 	}
 	return nil
