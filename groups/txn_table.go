@@ -119,6 +119,7 @@ func (s *shard) putTxnRecordLocked(k Key, tp TopicPartition, producer int64, val
 	s.key = appendTxnOffsetKey(s.key[:0], k, tp.Topic, tp.Partition, producer)
 	at := s.tx.Put(s.key, value)
 	s.tx.ReloadIfRejected()
+	s.tx.MarkTransactionState()
 	return at
 }
 

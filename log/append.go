@@ -214,6 +214,9 @@ func (l *Log) recordAppendLocked(in *AppendInput, pos int64, next ids.Offset, ep
 	l.following = in.Origin == OriginReplica
 	// Publish the end offset last, so that a reader that sees it also sees the batch.
 	l.end.Store(int64(next))
+	if l.shared.SyncTransactions && h.AffectsTransaction() {
+		l.syncEnd.Store(int64(next))
+	}
 	l.appended = true
 	l.unsyncedAppends++
 	l.unsyncedBytes += int64(len(in.Batch))

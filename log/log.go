@@ -41,6 +41,8 @@ type Bounds struct {
 	End ids.Offset
 	// DurableEnd is one past the last record known to be synced.
 	DurableEnd ids.Offset
+	// SyncEnd is the end of the last batch that counts as stored only once it is synced; see Shared.SyncTransactions.
+	SyncEnd ids.Offset
 	// Epoch is the leader epoch of the last batch, even if that batch was deleted, or -1 if there is none.
 	Epoch ids.LeaderEpoch
 	// NeverWritten is true if no record was ever appended.
@@ -77,6 +79,7 @@ type Log struct {
 	start       atomic.Int64
 	end         atomic.Int64
 	durable     atomic.Int64
+	syncEnd     atomic.Int64
 	truncateSeq atomic.Uint32 // sequence lock; odd while a truncation is changing files
 	floor       atomic.Int64  // the last stable offset
 	unstable    atomic.Bool   // a transaction is open, or its marker is uncommitted
@@ -160,6 +163,7 @@ func (l *Log) Bounds() Bounds {
 	b := Bounds{
 		Start:      ids.Offset(l.start.Load()),
 		DurableEnd: ids.Offset(l.durable.Load()),
+		SyncEnd:    ids.Offset(l.syncEnd.Load()),
 		End:        ids.Offset(l.end.Load()),
 		Epoch:      v.epochs.latest(),
 	}

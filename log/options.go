@@ -49,6 +49,9 @@ type Shared struct {
 	ProducerExpiry time.Duration
 	// VerifyAllOnOpen reads every sealed segment at Open (FELIX_DURABLE_VERIFY_ALL_ON_OPEN).
 	VerifyAllOnOpen bool
+	// SyncTransactions makes batches that affect a Kafka transaction count as stored only once they are synced, in any
+	// sync mode. The log reports them in Bounds.SyncEnd, and the caller requests the sync.
+	SyncTransactions bool
 	// AfterCleanShutdown means that the journal is up to date, so Open can detect missing leading segments.
 	AfterCleanShutdown bool
 	// MaxDecodedBytes limits the decompressed size of a batch. Default 16 MiB.

@@ -48,6 +48,7 @@ type recoveredState struct {
 	producers        *producerTable
 	start            ids.Offset
 	end              ids.Offset
+	transactionsEnd  ids.Offset // end of the last scanned batch that affects a transaction
 	actions          []repairAction
 	seals            []pendingSeal
 	rebuilt          []*segment // sealed segments whose index files must be rewritten

@@ -158,6 +158,9 @@ func (r *recovery) recoverSegment(i int) (done bool, err error) {
 	}
 	s := segmentFromFile(f)
 	bad, err := r.scan(f, s, func(pos int64, h *recordbatch.Header, batch []byte) error {
+		if h.AffectsTransaction() {
+			r.transactionsEnd = ids.Offset(h.NextOffset())
+		}
 		r.recoveredState.producers.countGenerationStarts(h)
 		if h.HasProducer() {
 			r.recoveredState.producers.apply(h, batch, r.now)

@@ -92,7 +92,10 @@ func (l *Log) applyRecovery(r *recoveredState, sync func() error) error {
 	if dirty {
 		l.markDirtyLocked()
 	}
-	syncNow := dirty && (l.shared.Syncer.mode == SyncOnCommit || l.cfg.SyncOnOpen)
+	// The replica reports all recovered records as stored, including those of a transaction whose sync was pending.
+	l.syncEnd.Store(0)
+	transactionUnsynced := l.shared.SyncTransactions && r.transactionsEnd > durable
+	syncNow := dirty && (l.shared.Syncer.mode == SyncOnCommit || l.cfg.SyncOnOpen || transactionUnsynced)
 	l.mu.Unlock()
 	l.writeRebuiltIndexes(r)
 	if rewrite {

@@ -40,6 +40,9 @@ type Replica struct {
 	marker     log.Marker // as stored
 	wantMarker log.Marker // of the latest term that is known to have one
 
+	// While durableEnd is below syncEnd, the records from syncFrom on count as stored only once they are synced. See
+	// log.Bounds.SyncEnd.
+	syncFrom, syncEnd ids.Offset
 	// syncRecords, if positive, has the effect of commitOnSync while at least this many records are unsynced.
 	syncRecords int64
 	stopped     bool  // a sync has failed
@@ -164,6 +167,7 @@ func (r *Replica) stop() {
 // loadOffsets reads the offsets from the store, after it was opened or changed without the lock.
 func (r *Replica) loadOffsets() {
 	b := r.store.Bounds()
+	r.syncFrom, r.syncEnd = min(r.storedEnd(), b.End), b.SyncEnd
 	r.position, r.start, r.durableEnd = Position{b.Epoch, b.End}, b.Start, max(b.DurableEnd, b.Start)
 	r.wantStart = min(r.wantStart, b.End)
 	r.highWatermark = max(min(r.highWatermark, b.End), b.Start)
@@ -188,6 +192,7 @@ func (r *Replica) append(in log.AppendInput) (log.AppendResult, error) {
 	in.Epoch = r.shard.epoch
 	res, err := r.store.Append(in)
 	if err == nil && !res.Duplicate {
+		r.syncFrom, r.syncEnd = r.storedEnd(), r.store.Bounds().SyncEnd
 		r.position = Position{in.Epoch, res.Next}
 	}
 	return res, err
@@ -195,7 +200,8 @@ func (r *Replica) append(in log.AppendInput) (log.AppendResult, error) {
 
 // awaitsSync reports whether the latest records must be synced before they count as stored.
 func (r *Replica) awaitsSync() bool {
-	return r.commitOnSync || r.syncRecords > 0 && int64(r.position.End-r.durableEnd) >= r.syncRecords
+	tooManyUnsynced := r.syncRecords > 0 && int64(r.position.End-r.durableEnd) >= r.syncRecords
+	return r.commitOnSync || r.durableEnd < r.syncEnd || tooManyUnsynced
 }
 
 // storedEnd returns the end of the records that count as stored on this replica.
@@ -203,6 +209,9 @@ func (r *Replica) storedEnd() ids.Offset {
 	switch {
 	case r.commitOnSync || r.stopped:
 		return r.durableEnd
+	case r.durableEnd < r.syncEnd:
+		// This applies below the high watermark too, because a new replica may replace one that has synced them.
+		return max(r.durableEnd, r.syncFrom)
 	case r.awaitsSync():
 		return max(r.durableEnd, r.highWatermark) // records that committed without a sync stay committed
 	default:

@@ -103,6 +103,7 @@ func (n *simNode) start(fate diskFate) {
 	p.shared = &log.Shared{
 		FS: p.fs, Pool: pool, Journal: j, Syncer: log.NewSyncer(mode, time.Hour, 1), Now: s.clock,
 		Metrics: simMetrics, Tail: log.NewTailCache(nil, 4000, pool, simMetrics), ProducerBatches: 5,
+		SyncTransactions: true,
 	}
 	p.manager = NewManager(ManagerOptions{
 		Self: n.broker, Storage: p, LeaseDuration: simTiming.Lease(), MaxLag: 2 * time.Second, TransferBytes: 300,

@@ -97,6 +97,7 @@ func (n *Node) newLogResources(now func() time.Time) *log.Shared {
 		FS: vfs.OS{}, Pool: n.pool, Journal: n.journal, Reserve: n.reserve, Logger: n.rootLogger, Now: now,
 		VerifyAllOnOpen: s.VerifyAllOnOpen, AfterCleanShutdown: n.recovered,
 		MaxDecodedBytes:          int(n.config.MaxBatchDecodedBytes),
+		SyncTransactions:         mode == log.SyncPeriodic && s.SyncTransactions,
 		MaxProducers:             s.ProducersPerShard,
 		ProducerExpiry:           s.ProducerExpiry,
 		CompactionBytesPerSecond: s.CompactionBytesPerSec,

@@ -29,8 +29,8 @@ func (m fixedMetadata) Propose(context.Context, cluster.Command) (cluster.Result
 
 var crashTopicID = ids.TopicID{1}
 
-// startCoordinator starts a broker on disk and a group coordinator on top of it.
-func startCoordinator(t *testing.T, disk *vfs.Mem) *groups.Coordinator {
+// startGroups starts a broker on disk and a group coordinator on top of it.
+func startGroups(t *testing.T, disk *vfs.Mem, mode log.SyncMode) (*broker.Broker, *groups.Coordinator) {
 	t.Helper()
 	const self = 1
 	b := cluster.NewBuilder(cluster.NewImage(nil))
@@ -38,6 +38,7 @@ func startCoordinator(t *testing.T, disk *vfs.Mem) *groups.Coordinator {
 	n := cluster.GroupsTopic()
 	for _, topic := range []*cluster.Topic{
 		{ID: n.ID, Tenant: n.Tenant, Namespace: n.Namespace, Name: n.Name, Internal: true, Overrides: n.Overrides},
+		{ID: cluster.TransactionsTopicID, Tenant: n.Tenant, Namespace: n.Namespace, Name: "txn", Internal: true},
 		{ID: crashTopicID, Tenant: "t", Namespace: "default", Name: "a"},
 	} {
 		topic.Durable, topic.Consistency = true, cluster.ConsistencyLeader
@@ -59,11 +60,13 @@ func startCoordinator(t *testing.T, disk *vfs.Mem) *groups.Coordinator {
 	if err != nil {
 		t.Fatal(err)
 	}
-	syncer := log.NewSyncer(log.SyncOnCommit, time.Millisecond, 2)
+	syncer := log.NewSyncer(mode, time.Hour, 2)
 	syncer.Start()
 	node, err := broker.New(broker.Options{
-		Metadata: fixedMetadata{img}, Self: self, Dir: "data/shards", CommitOnSync: true,
-		Shared: &log.Shared{FS: disk, Journal: j, Syncer: syncer, Pool: buf.NewPool(1 << 20), Now: time.Now},
+		Metadata: fixedMetadata{img}, Self: self, Dir: "data/shards", CommitOnSync: mode == log.SyncOnCommit,
+		Shared: &log.Shared{
+			FS: disk, Journal: j, Syncer: syncer, Pool: buf.NewPool(1 << 20), Now: time.Now, SyncTransactions: true,
+		},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -90,7 +93,7 @@ func startCoordinator(t *testing.T, disk *vfs.Mem) *groups.Coordinator {
 	testutil.Eventually(t, "groups are loaded", func() bool {
 		return c.List("t", 0, func(groups.Listing) bool { return true }) == nil
 	})
-	return c
+	return node, c
 }
 
 func awaitCallback[T any](t *testing.T, call func(done func(T))) T {
@@ -112,7 +115,7 @@ func TestGroupStateSurvivesPowerLoss(t *testing.T) {
 	for seed := range uint64(5) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			disk := vfs.NewMem()
-			c := startCoordinator(t, disk)
+			_, c := startGroups(t, disk, log.SyncOnCommit)
 			k := groups.Key{Tenant: "t", Group: "g"}
 			joined := awaitCallback(t, func(done func(*groups.JoinResult)) {
 				c.Join(&groups.JoinRequest{
@@ -143,7 +146,7 @@ func TestGroupStateSurvivesPowerLoss(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			c = startCoordinator(t, disk.CrashImage(rand.New(rand.NewPCG(seed, 1))))
+			_, c = startGroups(t, disk.CrashImage(rand.New(rand.NewPCG(seed, 1))), log.SyncOnCommit)
 			if o, ok, err := c.Offset(k, crashTopicID, 2); err != nil || !ok || o.Offset != 19 {
 				t.Errorf("offset %+v, %v, %v, want 19", o, ok, err)
 			}

@@ -80,6 +80,10 @@ func (s *shard) put(tx *projection.Tx, k Key, t Transaction) {
 	t.UpdatedAt = tx.Now().UnixMilli()
 	e, offset := s.set(k, t), tx.Put(encodeKey(k), encodeValue(&t))
 	tx.ReloadIfRejected()
+	// If a Complete record is lost, the markers are only written again. The next transaction's record syncs it.
+	if t.State != CompleteCommit && t.State != CompleteAbort {
+		tx.MarkTransactionState()
+	}
 	if t.State.preparing() {
 		s.undecided[offset] = e
 	}

@@ -29,6 +29,8 @@ type BuilderOptions struct {
 	Producer *Producer
 	// Transactional marks the batch as part of a transaction.
 	Transactional bool
+	// TransactionState marks a coordinator's batch on which the outcome of a transaction depends.
+	TransactionState bool
 	// Control marks a control batch.
 	Control bool
 	// LogAppendTime gives every record AppendTime as its timestamp.
@@ -69,6 +71,9 @@ func (b *Builder) Reset(dst []byte, o BuilderOptions) {
 	}
 	if o.Transactional {
 		b.header.Attributes |= attributeTransactional
+	}
+	if o.TransactionState {
+		b.header.Attributes |= attributeTransactionState
 	}
 	if o.Control {
 		b.header.Attributes |= attributeControl

@@ -29,25 +29,26 @@ const (
 	minRecordSize = 7
 )
 
-// Bits of Header.Attributes. Bits 7 to 15 are unused and ignored.
+// Bits of Header.Attributes. Kafka uses bits 0 to 6, and ignores the others.
 const (
-	codecMask               int16 = 0x07
-	attributeLogAppendTime  int16 = 0x08
-	attributeTransactional  int16 = 0x10
-	attributeControl        int16 = 0x20
-	attributeDeleteHorizon  int16 = 0x40
-	offsetOfLength                = 8
-	offsetOfLeaderEpoch           = 12
-	offsetOfMagic                 = 16
-	offsetOfCRC                   = 17
-	offsetOfAttributes            = 21
-	offsetOfLastOffsetDelta       = 23
-	offsetOfBaseTimestamp         = 27
-	offsetOfMaxTimestamp          = 35
-	offsetOfProducerID            = 43
-	offsetOfProducerEpoch         = 51
-	offsetOfBaseSequence          = 53
-	offsetOfRecordCount           = 57
+	codecMask                 int16 = 0x07
+	attributeLogAppendTime    int16 = 0x08
+	attributeTransactional    int16 = 0x10
+	attributeControl          int16 = 0x20
+	attributeDeleteHorizon    int16 = 0x40
+	attributeTransactionState int16 = 0x4000
+	offsetOfLength                  = 8
+	offsetOfLeaderEpoch             = 12
+	offsetOfMagic                   = 16
+	offsetOfCRC                     = 17
+	offsetOfAttributes              = 21
+	offsetOfLastOffsetDelta         = 23
+	offsetOfBaseTimestamp           = 27
+	offsetOfMaxTimestamp            = 35
+	offsetOfProducerID              = 43
+	offsetOfProducerEpoch           = 51
+	offsetOfBaseSequence            = 53
+	offsetOfRecordCount             = 57
 )
 
 // Header is a decoded batch header, with its fields in wire order.
@@ -151,6 +152,11 @@ func (h *Header) LogAppendTime() bool { return h.Attributes&attributeLogAppendTi
 
 // IsTransactional reports whether the batch is part of a transaction.
 func (h *Header) IsTransactional() bool { return h.Attributes&attributeTransactional != 0 }
+
+// AffectsTransaction reports whether the batch is transactional, or was built with BuilderOptions.TransactionState.
+func (h *Header) AffectsTransaction() bool {
+	return h.Attributes&(attributeTransactional|attributeTransactionState) != 0
+}
 
 // IsControl reports whether this is a control batch.
 func (h *Header) IsControl() bool { return h.Attributes&attributeControl != 0 }

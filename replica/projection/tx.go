@@ -47,6 +47,7 @@ type batch struct {
 	hooks            []func(*Tx, error)
 	replies          []func(error)
 	reloadIfRejected bool
+	transactionState bool
 }
 
 func (b *batch) isBarrier() bool { return len(b.records) == 0 }
@@ -177,6 +178,10 @@ func (tx *Tx) OnResult(hook func(tx *Tx, err error)) {
 // ReloadIfRejected discards the machine if the log rejects the latest Put. Use it after changing the machine ahead of
 // the log in a way that cannot be undone.
 func (tx *Tx) ReloadIfRejected() { tx.barrier().reloadIfRejected = true }
+
+// MarkTransactionState declares that the outcome of a Kafka transaction depends on the latest Put. Replicas then sync
+// it like the transaction's records; see log.Shared.SyncTransactions.
+func (tx *Tx) MarkTransactionState() { tx.barrier().transactionState = true }
 
 // Defer calls f as soon as the lock is released, without waiting for a commit. f must not block.
 func (tx *Tx) Defer(f func()) { tx.calls = append(tx.calls, call{deferred: f}) }

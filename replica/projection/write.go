@@ -109,7 +109,7 @@ func (r *Runtime[M]) sendLocked(s *session[M]) {
 	}
 	r.appending.Add(1)
 	r.unlock(s)
-	err := s.append(b.records)
+	err := s.append(b.records, b.transactionState)
 	r.appending.Done()
 	r.mu.Lock()
 	if err == nil || s != r.session {
@@ -135,9 +135,9 @@ func (r *Runtime[M]) sendLocked(s *session[M]) {
 }
 
 // append encodes and appends records, on condition that they get the offsets that Put returned.
-func (s *session[M]) append(records []Record) error {
+func (s *session[M]) append(records []Record, transactionState bool) error {
 	var builder recordbatch.Builder
-	builder.Reset(s.encoded[:0], recordbatch.BuilderOptions{})
+	builder.Reset(s.encoded[:0], recordbatch.BuilderOptions{TransactionState: transactionState})
 	for i := range records {
 		builder.Append(records[i].Timestamp, records[i].Key, records[i].Value)
 	}

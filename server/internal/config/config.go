@@ -92,6 +92,7 @@ type TLSConfig struct {
 // StorageConfig configures the logs. Topic configs override the fields that have a Kafka equivalent.
 type StorageConfig struct {
 	SyncMode                  string // none, periodic, on_commit
+	SyncTransactions          bool
 	SyncInterval              time.Duration
 	SegmentBytes              int64
 	RetentionBytes            int64         // -1 unlimited

@@ -22,6 +22,12 @@ func storageSettings() []setting {
 			},
 		},
 		{
+			Key: "storage.fsync_transactions", Env: "FELIX_DURABLE_FSYNC_TRANSACTIONS", Kind: "bool", Default: "true",
+			Doc: "In `periodic` mode, sync each step of a Kafka transaction before acknowledging it. If this is false " +
+				"on any node, transactions are faster, but a power failure can leave a recent one in part.",
+			bind: func(c *Config) binding { return bindBool(&c.Storage.SyncTransactions) },
+		},
+		{
 			Key: "storage.segment_bytes", Env: "FELIX_DURABLE_SEGMENT_BYTES", Kind: "bytes", Default: "256MiB",
 			Doc:  "Size at which a log rolls to a new segment. The topic config `segment.bytes` overrides it.",
 			bind: func(c *Config) binding { return bindBytes(&c.Storage.SegmentBytes, mib, math.MaxInt32) },

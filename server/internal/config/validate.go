@@ -214,8 +214,10 @@ func (l *Loaded) warnings() []string {
 	if c.APIListen != "" && c.TLS.APICertFile == "" && !l.Config.Development {
 		warn("api_tls_cert is not set: the API at %s uses plain HTTP, so tokens are sent in clear text", c.APIListen)
 	}
-	if l.isExplicit("storage.fsync_interval_ms") && c.Storage.SyncMode != "periodic" {
-		warn("storage.fsync_interval_ms has no effect: storage.fsync_mode is %s", c.Storage.SyncMode)
+	for _, key := range []string{"storage.fsync_interval_ms", "storage.fsync_transactions"} {
+		if l.isExplicit(key) && c.Storage.SyncMode != "periodic" {
+			warn("%s has no effect: storage.fsync_mode is %s", key, c.Storage.SyncMode)
+		}
 	}
 	out = append(out, c.Kafka.namedListenerWarnings()...)
 	out = append(out, c.API.warnings()...)

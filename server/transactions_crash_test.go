@@ -1,0 +1,112 @@
+package server_test
+
+import (
+	"context"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/groups"
+	"github.com/felixlog/felix/groups/txn"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+// crashNode is a broker with both coordinators on a simulated disk. Its periodic sync never runs.
+type crashNode struct {
+	t      *testing.T
+	broker *broker.Broker
+	groups *groups.Coordinator
+	txns   *txn.Service
+}
+
+func startCrashNode(t *testing.T, disk *vfs.Mem) *crashNode {
+	n := &crashNode{t: t}
+	n.broker, n.groups = startGroups(t, disk, log.SyncPeriodic)
+	n.txns = txn.NewService(txn.ServiceOptions{
+		Options: txn.Options{Term: n.broker.Term, NewProducerID: func(context.Context) (int64, error) { return 7, nil }},
+		Self:    n.broker.Self(), Image: n.broker.Image, Records: n.broker, Offsets: n.groups,
+	})
+	t.Cleanup(func() { n.txns.Close(context.Background()) })
+	n.txns.Load()
+	synctest.Wait()
+	return n
+}
+
+func (n *crashNode) check(_ any, err error) {
+	n.t.Helper()
+	if err != nil {
+		n.t.Fatal(err)
+	}
+}
+
+func (n *crashNode) shard(id ids.ShardID) *broker.Shard {
+	s, err := n.broker.AwaitShard(n.t.Context(), id, time.Time{})
+	n.check(nil, err)
+	return s
+}
+
+// produce writes the producer's first batch to a partition and waits for its acknowledgement.
+func (n *crashNode) produce(id ids.ShardID, p txn.Producer) {
+	b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{
+		Producer: &recordbatch.Producer{ID: p.ID, Epoch: p.Epoch}, Transactional: true,
+	})
+	b.Append(time.Now().UnixMilli(), nil, []byte(strings.Repeat("v", 5000)))
+	records, err := b.Build()
+	n.check(nil, err)
+	v, _ := n.shard(id).BeginVerification(p.ID, p.Epoch)
+	n.check(n.shard(id).Append(broker.AppendInput{Records: records, Verification: v}))
+	synctest.Wait()
+}
+
+// The producer outlives the failure, so it would commit the rest of a transaction that has lost a part.
+func TestTransactionSurvivesPowerFailureAfterEachStep(t *testing.T) {
+	id, group := txn.Key{Tenant: "t", ID: "pay"}, groups.Key{Tenant: "t", Group: "g"}
+	partitions := []ids.ShardID{{Topic: crashTopicID}, {Topic: crashTopicID, Partition: 1}}
+	var offsets []ids.ShardID
+	for i := range int32(cluster.GroupsPartitions) {
+		offsets = append(offsets, ids.ShardID{Topic: cluster.GroupsTopicID, Partition: i})
+	}
+	p := txn.Producer{ID: 7}
+	steps := []func(context.Context, *crashNode){
+		func(ctx context.Context, n *crashNode) { n.check(n.txns.Init(ctx, id, txn.NoProducer, 60_000)) },
+		func(ctx context.Context, n *crashNode) { n.check(nil, n.txns.Add(ctx, id, p, partitions)) },
+		func(_ context.Context, n *crashNode) { n.produce(partitions[0], p) },
+		func(_ context.Context, n *crashNode) { n.produce(partitions[1], p) },
+		func(ctx context.Context, n *crashNode) { n.check(nil, n.txns.Add(ctx, id, p, offsets)) },
+		func(_ context.Context, n *crashNode) {
+			n.check(n.groups.CommitInTransaction(&groups.TxnCommitRequest{
+				CommitRequest: groups.CommitRequest{
+					Key: group, Generation: -1, Offsets: []groups.OffsetCommit{{Topic: crashTopicID, Offset: 5}},
+				},
+				ProducerID: p.ID, Verify: func() (int32, error) { return 0, nil },
+			}))
+		},
+		func(ctx context.Context, n *crashNode) { n.check(n.txns.End(ctx, id, p, true, false)) },
+		func(context.Context, *crashNode) {}, // the markers
+	}
+	for seed := range uint64(4) {
+		synctest.Test(t, func(t *testing.T) {
+			disk, rnd := vfs.NewMem(), rand.New(rand.NewPCG(seed, 0))
+			for _, step := range steps {
+				step(t.Context(), startCrashNode(t, disk))
+				disk = disk.CrashImage(rnd)
+			}
+			n := startCrashNode(t, disk)
+			for _, id := range partitions {
+				if b := n.shard(id).Bounds(); b.End < 2 || b.LastStable != b.End {
+					t.Errorf("seed %d: partition %d has %+v, want a record and a marker", seed, id.Partition, b)
+				}
+			}
+			if o, _, err := n.groups.Offset(group, crashTopicID, 0); err != nil || o.Offset != 5 {
+				t.Errorf("seed %d: got offset %+v, %v", seed, o, err)
+			}
+		})
+	}
+}
