@@ -3,6 +3,7 @@ package replica
 import (
 	"cmp"
 	"context"
+	"math/rand/v2"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -29,6 +30,13 @@ func (t *Term) Barrier(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// ID returns a random number, not 0, that identifies the term. Unlike a leader epoch, it does not repeat after a node
+// is rolled back.
+func (t *Term) ID() uint64 {
+	t.id.CompareAndSwap(0, rand.Uint64()|1)
+	return t.id.Load()
 }
 
 // ReadLog passes a durable shard's log to read, which must not modify it. AdvanceStart waits meanwhile. committed returns

@@ -19,6 +19,7 @@ import (
 type Term struct {
 	r          *Replica
 	firstEpoch ids.LeaderEpoch
+	id         atomic.Uint64 // 0 until ID is called
 
 	// Written under shard.mu and read without it.
 	readLimit atomic.Int64 // first offset that readers may not see; frozen when the term ends

@@ -149,7 +149,7 @@ func (s *backupSource) readLocal(ctx context.Context, id ids.ShardID, from ids.O
 	}
 	defer s.reads.Release(1)
 	err = term.ReadLog(func(l *log.Log, committed func() ids.Offset) (err error) {
-		sealed, err = archive.Export(l, committed, from, backupChunkBytes)
+		sealed, err = archive.Export(l, term.ID(), committed, from, backupChunkBytes)
 		return err
 	})
 	return sealed, err

@@ -96,7 +96,8 @@ func (c *creation) loadPrevious(ctx context.Context, id, clusterID string) error
 	}
 	stored, err := c.Store.List(ctx, dataDir)
 	for _, l := range m.Logs {
-		if !slices.ContainsFunc(l.Chunks, func(k Chunk) bool { return !inventory(stored).has(k.Object) }) {
+		damaged := slices.ContainsFunc(l.Chunks, func(k Chunk) bool { return !inventory(stored).has(k.Object) })
+		if !damaged && l.Tail != (Tail{}) { // without a tail, the copy cannot be compared with the log
 			c.previous[l.ID] = l
 		}
 	}
@@ -198,6 +199,7 @@ func (c *creation) extend(ctx context.Context, l *Log, target ids.Offset) error 
 		case !l.canContinue(&r), r.End <= l.End && l.End < target:
 			return errOutdated
 		case r.End <= l.End:
+			l.Tail = r.Tail // it may have a new term
 			return nil
 		}
 		o, err := c.put(ctx, batches)
@@ -207,7 +209,7 @@ func (c *creation) extend(ctx context.Context, l *Log, target ids.Offset) error 
 		if len(l.Chunks) == 0 || r.PurgedEnd < l.PurgedEnd {
 			l.PurgedEnd = r.PurgedEnd
 		}
-		l.Chunks, l.End, l.Epoch = append(l.Chunks, Chunk{o, r.End}), r.End, r.Epoch
+		l.Chunks, l.End, l.Epoch, l.Tail = append(l.Chunks, Chunk{o, r.End}), r.End, r.Epoch, r.Tail
 		target = max(target, r.SupersededBelow)
 	}
 	return nil
@@ -215,7 +217,7 @@ func (c *creation) extend(ctx context.Context, l *Log, target ids.Offset) error 
 
 // canContinue reports whether r, which was read at the end of l, can be appended to it.
 func (l *Log) canContinue(r *Range) bool {
-	diverged := r.PreviousEpoch != l.Epoch
+	diverged := r.PreviousEpoch != l.Epoch || !r.PreviousTail.matches(l.Tail)
 	missedTombstones := r.PurgedEnd > max(l.End, l.PurgedEnd)
 	return !r.OutOfRange && (len(l.Chunks) == 0 || !diverged && !missedTombstones)
 }

@@ -47,7 +47,8 @@ func (f *fixture) Read(_ context.Context, id backup.LogID, from ids.Offset) ([]b
 	if f.end++; from == ids.NoOffset {
 		return backup.Seal(backup.Head{Committed: f.end, Bytes: 1 << 20})
 	}
-	return backup.Seal(backup.Range{End: f.end}, fmt.Append(nil, from, f.end))
+	tail := backup.Tail{Term: 1}
+	return backup.Seal(backup.Range{End: f.end, PreviousTail: tail, Tail: tail}, fmt.Append(nil, from, f.end))
 }
 
 // expect checks that err contains want, or that it is nil if want is empty.

@@ -100,10 +100,25 @@ type Log struct {
 	Producers Object          `json:"producers,omitzero"` // the producer state at Base, unless Base is 0
 	End       ids.Offset      `json:"end"`
 	Epoch     ids.LeaderEpoch `json:"epoch"` // of the last record
+	Tail      Tail            `json:"tail,omitzero"`
 	// PurgedEnd is the lowest purged end at which a chunk was read. No chunk holds a value that a tombstone below it
 	// has deleted.
 	PurgedEnd ids.Offset `json:"purged_end"`
 	Chunks    []Chunk    `json:"chunks"`
+}
+
+// Tail identifies the history of a log up to an offset. The offset and its leader epoch do not, because a node that
+// was rolled back repeats both. Releases before metadata version 3 leave it zero.
+type Tail struct {
+	Term uint64 `json:"term,string"` // random ID of the leader's term
+	// Checksum covers the last batches before the offset. It is empty if the last one was deleted.
+	Checksum string `json:"checksum"`
+}
+
+// matches reports whether two tails at the same offset certainly have the same history. A log is never truncated during
+// a term, so only a new term needs the checksum, which compaction and retention can change.
+func (t Tail) matches(o Tail) bool {
+	return t.Term == o.Term || t.Checksum != "" && t.Checksum == o.Checksum
 }
 
 // Origin is the beginning of a log.

@@ -42,7 +42,10 @@ type Range struct {
 	// PreviousEpoch is the leader epoch of the record before the range, or ids.NoEpoch if that record was deleted.
 	PreviousEpoch ids.LeaderEpoch `json:"previous_epoch"`
 	Epoch         ids.LeaderEpoch `json:"epoch"`
-	PurgedEnd     ids.Offset      `json:"purged_end"`
+	// PreviousTail and Tail identify the records before the range and before End.
+	PreviousTail Tail       `json:"previous_tail"`
+	Tail         Tail       `json:"tail"`
+	PurgedEnd    ids.Offset `json:"purged_end"`
 	// SupersededBelow is set if compaction has removed records from the range. Their replacements are below it.
 	SupersededBelow ids.Offset `json:"superseded_below,omitempty"`
 }

@@ -1,6 +1,9 @@
 package archive
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
+
 	"github.com/felixlog/felix/internal/backup"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -8,9 +11,17 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
+// A tail's checksum covers several batches, because two histories can end with the same one if a producer repeats a
+// record with its timestamp. The limits keep it cheap.
+const (
+	maxTailBatches = 16
+	maxTailBytes   = 64 << 10
+)
+
 // Export implements backup.Source.Read for one log. It reads about maxBytes. committed returns the current high
-// watermark. The call must not overlap log.Log.AdvanceStart, and should be retried after an error.
-func Export(l *log.Log, committed func() ids.Offset, from ids.Offset, maxBytes int) ([]byte, error) {
+// watermark, and term is replica.Term.ID. The call must not overlap log.Log.AdvanceStart, and should be retried after
+// an error.
+func Export(l *log.Log, term uint64, committed func() ids.Offset, from ids.Offset, maxBytes int) ([]byte, error) {
 	if from == ids.NoOffset {
 		return exportHead(l, committed)
 	}
@@ -26,7 +37,7 @@ func Export(l *log.Log, committed func() ids.Offset, from ids.Offset, maxBytes i
 	case err != nil:
 		return nil, err
 	case t.PurgedEnd != purgedEnd: // the batches may predate the purge
-		return Export(l, committed, from, maxBytes)
+		return Export(l, term, committed, from, maxBytes)
 	}
 	// Compaction does not preserve the beginning of epoch 0, so an unknown epoch counts as 0.
 	r := backup.Range{
@@ -34,6 +45,12 @@ func Export(l *log.Log, committed func() ids.Offset, from ids.Offset, maxBytes i
 	}
 	if from <= l.Bounds().Start {
 		r.PreviousEpoch = ids.NoEpoch
+	}
+	if r.PreviousTail, err = readTail(l, term, from); err != nil {
+		return nil, err
+	}
+	if r.Tail, err = readTail(l, term, t.End); err != nil {
+		return nil, err
 	}
 	var batches [][]byte
 	removed := t.End - from
@@ -48,6 +65,32 @@ func Export(l *log.Log, committed func() ids.Offset, from ids.Offset, maxBytes i
 		r.SupersededBelow = committed() // only committed records supersede others
 	}
 	return backup.Seal(r, batches...)
+}
+
+// readTail hashes the headers of the batches before end, newest first. Each has the offsets, epoch and CRC of its batch.
+// It stops at a gap, because replicas store gaps differently and a gap proves nothing.
+func readTail(l *log.Log, term uint64, end ids.Offset) (backup.Tail, error) {
+	tail, hash := backup.Tail{Term: term}, sha256.New()
+	for n, bytes := 0, 0; n < maxTailBatches && bytes < maxTailBytes && end > 0; n++ {
+		chunks, size, err := l.Read(end-1, end, 1, true, nil)
+		if err != nil && errcode.Of(err) != errcode.OffsetOutOfRange {
+			return tail, err
+		}
+		var h recordbatch.Header
+		for _, c := range chunks { // at most one
+			h, err = recordbatch.ParseHeader(c.Data)
+			c.Ref.Release()
+			if err != nil {
+				return tail, err
+			}
+		}
+		if h.RecordCount == 0 || ids.Offset(h.NextOffset()) != end {
+			break
+		}
+		hash.Write(recordbatch.AppendHeader(nil, h))
+		tail.Checksum, end, bytes = hex.EncodeToString(hash.Sum(nil)), ids.Offset(h.BaseOffset), bytes+size
+	}
+	return tail, nil
 }
 
 func exportHead(l *log.Log, committed func() ids.Offset) (_ []byte, err error) {

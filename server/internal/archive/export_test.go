@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -70,6 +71,7 @@ type simulation struct {
 	log     *log.Log
 	syncer  *log.Syncer
 	epoch   ids.LeaderEpoch
+	term    uint64
 	history []write // by offset
 	bursts  int     // how many more times the log changes during the current backup
 }
@@ -126,6 +128,7 @@ func (s *simulation) append(batches int) {
 func (s *simulation) churn() {
 	for range 1 + s.rand.IntN(3) {
 		s.now, s.epoch = s.now.Add(time.Second), s.epoch+ids.LeaderEpoch(s.rand.IntN(8)/7)
+		s.term += s.rand.Uint64N(8) / 7
 		s.append(1 + s.rand.IntN(8))
 		s.log.SetFloor(s.committed())
 		must(s.t, s.log.Sync())
@@ -147,7 +150,7 @@ func (s *simulation) Read(_ context.Context, _ backup.LogID, from ids.Offset) ([
 		s.bursts--
 		s.churn()
 	}
-	return Export(s.log, s.committed, from, 200)
+	return Export(s.log, s.term, s.committed, from, 200)
 }
 
 func latestValues(writes []write) map[string]string {
@@ -198,7 +201,7 @@ func (s *simulation) backUpAndRestore(repo *backup.Repository) *log.Log {
 }
 
 func newSimulation(t *testing.T, seed uint64) (*simulation, *backup.Repository) {
-	s := &simulation{t: t, rand: rand.New(rand.NewPCG(seed, 0)), now: time.Unix(1e9, 0)}
+	s := &simulation{t: t, rand: rand.New(rand.NewPCG(seed, 0)), now: time.Unix(1e9, 0), term: 1}
 	s.log, s.syncer = s.openLog()
 	s.append(10)
 	return s, &backup.Repository{Store: new(memoryStore)}
@@ -217,15 +220,61 @@ func TestSimBackupDuringCompaction(t *testing.T) {
 	}
 }
 
-func TestBackupStartsOverAfterCommittedRecordsWereLost(t *testing.T) {
-	for _, rewritten := range []int{2, 5, 8} { // the log ends before, at and after the previous backup
-		s, repo := newSimulation(t, 1)
-		s.backUpAndRestore(repo)
-		s.syncer.RunQueued()
-		must(t, s.log.TruncateTo(10))
-		s.history, s.epoch = s.history[:10], 1
-		s.append(rewritten)
-		s.backUpAndRestore(repo)
+// rollBack replaces the history after its first five batches. The leader epoch stays the same.
+func (s *simulation) rollBack(batches int) {
+	s.syncer.RunQueued()
+	must(s.t, s.log.TruncateTo(5*recordsPerBatch))
+	s.history, s.term = s.history[:5*recordsPerBatch], s.term+1
+	s.append(batches)
+}
+
+func TestBackupStartsOverAfterHistoryWasRewritten(t *testing.T) {
+	for name, rewrite := range map[string]func(*simulation){
+		"shorter":      func(s *simulation) { s.rollBack(2) },
+		"equally long": func(s *simulation) { s.rollBack(5) },
+		"longer":       func(s *simulation) { s.rollBack(8) },
+		"new epoch":    func(s *simulation) { s.epoch++; s.rollBack(8) },
+		"compacted": func(s *simulation) {
+			s.rollBack(100)
+			s.log.SetFloor(s.committed())
+			must(t, s.log.Sync())
+			s.syncer.RunQueued()
+			_, err := s.log.Maintain(t.Context())
+			must(t, err)
+		},
+		"same last batch": func(s *simulation) {
+			chunks, _, err := s.log.Read(s.committed()-1, s.committed(), 1, true, nil)
+			must(t, err)
+			defer chunks[0].Ref.Release()
+			batch, writes := slices.Clone(chunks[0].Data), slices.Clone(s.history[s.committed()-recordsPerBatch:s.committed()])
+			s.rollBack(3)
+			h, err := recordbatch.ParseHeader(batch)
+			must(t, err)
+			_, err = s.log.Append(log.AppendInput{Batch: batch, Header: h})
+			must(t, err)
+			s.history = append(s.history, writes...)
+			s.append(2)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, repo := newSimulation(t, 1)
+			s.backUpAndRestore(repo)
+			rewrite(s)
+			s.backUpAndRestore(repo)
+		})
+	}
+}
+
+func TestBackupStaysIncrementalInANewTerm(t *testing.T) {
+	s, repo := newSimulation(t, 1)
+	first, err := repo.Create(t.Context(), s, s.now, false)
+	must(t, err)
+	s.term, s.epoch = s.term+1, s.epoch+1
+	s.append(3)
+	second, err := repo.Create(t.Context(), s, s.now.Add(time.Second), false)
+	must(t, err)
+	if first.Logs[0].Chunks[0] != second.Logs[0].Chunks[0] {
+		t.Error("the log was copied again")
 	}
 }
 
