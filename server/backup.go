@@ -30,8 +30,9 @@ type backupSource struct {
 
 // backupRequest is a read that one node forwards to another.
 type backupRequest struct {
-	Log  backup.LogID
-	From ids.Offset
+	Log         backup.LogID
+	From, Limit ids.Offset
+	Step        cutStep `json:",omitempty"` // replaces the read
 }
 
 // serveBackups lets the API and other nodes read this node's logs.
@@ -46,7 +47,7 @@ func (n *Node) serveBackups() {
 			if err := json.Unmarshal(body, &req); err != nil {
 				return nil, err
 			}
-			return n.backups.readLocal(ctx, req.Log.ShardID, req.From)
+			return n.backups.serve(ctx, req)
 		}))
 }
 
@@ -61,6 +62,10 @@ func (s *backupSource) Metadata(ctx context.Context) ([]byte, error) {
 		return nil, err
 	}
 	img := n.controller.Image()
+	return backup.Seal(backupCatalog(img), controller.EncodeSnapshot(img))
+}
+
+func backupCatalog(img *cluster.Image) backup.Catalog {
 	catalog := backup.Catalog{ClusterID: img.ClusterID()}
 	for _, t := range img.SortedTopics() {
 		for i := range t.Partitions {
@@ -76,33 +81,43 @@ func (s *backupSource) Metadata(ctx context.Context) ([]byte, error) {
 			}
 		}
 	}
-	return backup.Seal(catalog, controller.EncodeSnapshot(img))
+	return catalog
 }
 
 // Read implements backup.Source.
-func (s *backupSource) Read(ctx context.Context, id backup.LogID, from ids.Offset) ([]byte, error) {
-	c := s.node.controller
+func (s *backupSource) Read(ctx context.Context, id backup.LogID, from, limit ids.Offset) ([]byte, error) {
+	switch b, deleted, err := s.forward(ctx, backupRequest{Log: id, From: from, Limit: limit}); {
+	case !deleted:
+		return b, err
+	case from == ids.NoOffset:
+		return backup.Seal(backup.Head{Deleted: true})
+	default:
+		return backup.Seal(backup.Range{OutOfRange: true})
+	}
+}
+
+// forward serves req on the leader of its log, unless the topic has been deleted.
+func (s *backupSource) forward(ctx context.Context, req backupRequest) (_ []byte, deleted bool, _ error) {
+	c, id := s.node.controller, req.Log
 	t := c.Image().TopicByID(id.Topic)
 	if t == nil || int(id.Partition) >= len(t.Partitions) {
 		if err := c.Sync(ctx); err != nil {
-			return nil, err
+			return nil, false, err
 		}
 		t = c.Image().TopicByID(id.Topic)
 	}
 	switch {
-	case t == nil && from == ids.NoOffset:
-		return backup.Seal(backup.Head{Deleted: true})
 	case t == nil:
-		return backup.Seal(backup.Range{OutOfRange: true})
+		return nil, true, nil
 	case int(id.Partition) >= len(t.Partitions):
-		return nil, errcode.Newf(errcode.InvalidRequest, "log %s does not exist", id)
+		return nil, false, errcode.Newf(errcode.InvalidRequest, "log %s does not exist", id)
 	}
-	b, err := s.readFrom(ctx, t.Partitions[id.Partition].Leader, backupRequest{id, from})
+	b, err := s.readFrom(ctx, t.Partitions[id.Partition].Leader, req)
 	if err != nil && errcode.Of(err) != errcode.InvalidRequest {
-		return nil, errcode.Newf(errcode.LeadershipLost, "cannot read shard %d of %s/%s from its leader: %s",
+		return nil, false, errcode.Newf(errcode.LeadershipLost, "cannot read shard %d of %s/%s from its leader: %s",
 			id.Partition, t.Tenant, t.FullName(), errcode.ClientMessage(err))
 	}
-	return b, err
+	return b, false, err
 }
 
 func (s *backupSource) readFrom(ctx context.Context, broker ids.BrokerID, req backupRequest) ([]byte, error) {
@@ -110,7 +125,7 @@ func (s *backupSource) readFrom(ctx context.Context, broker ids.BrokerID, req ba
 	leader, known := img.Node(broker)
 	switch {
 	case string(leader.ID) == n.config.NodeID && n.broker != nil:
-		return s.readLocal(ctx, req.Log.ShardID, req.From)
+		return s.serve(ctx, req)
 	case !known || n.peers == nil:
 		return nil, errcode.Newf(errcode.LeadershipLost, "the shard has no leader")
 	case img.MetadataVersion() < cluster.MetadataV2:
@@ -123,9 +138,24 @@ func (s *backupSource) readFrom(ctx context.Context, broker ids.BrokerID, req ba
 	return n.peers.Call(ctx, leader.ID, leader.PeerAddr, backupService, body)
 }
 
-// readLocal reads a log that this node leads.
-func (s *backupSource) readLocal(ctx context.Context, id ids.ShardID, from ids.Offset) (sealed []byte, _ error) {
-	b := s.node.broker
+// awaitMarkers waits for the markers of the decided transactions, if id is a coordinator's log.
+func (s *backupSource) awaitMarkers(ctx context.Context, id ids.ShardID) error {
+	if id.Topic != cluster.TransactionsTopicID {
+		return nil
+	}
+	return s.node.txns.AwaitMarkers(ctx, id.Partition)
+}
+
+// serve handles a request for a log that this node leads.
+func (s *backupSource) serve(ctx context.Context, req backupRequest) (sealed []byte, _ error) {
+	b, id, from := s.node.broker, req.Log.ShardID, req.From
+	if req.Step != "" {
+		offset, err := s.runCutStep(ctx, id, req.Step)
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(offset)
+	}
 	term, err := b.Term(id.WithKind(ids.RecordLog))
 	if err != nil {
 		return nil, err
@@ -136,10 +166,7 @@ func (s *backupSource) readLocal(ctx context.Context, id ids.ShardID, from ids.O
 		return sealed, cmp.Or(err, term.Barrier(ctx))
 	}
 	if term, err = b.Term(id); err == nil && from == ids.NoOffset {
-		err = term.Barrier(ctx)
-	}
-	if err == nil && from == ids.NoOffset && id.Topic == cluster.TransactionsTopicID {
-		err = s.node.txns.AwaitMarkers(ctx, id.Partition)
+		err = cmp.Or(term.Barrier(ctx), s.awaitMarkers(ctx, id))
 	}
 	if err != nil {
 		return nil, err
@@ -149,7 +176,7 @@ func (s *backupSource) readLocal(ctx context.Context, id ids.ShardID, from ids.O
 	}
 	defer s.reads.Release(1)
 	err = term.ReadLog(func(l *log.Log, committed func() ids.Offset) (err error) {
-		sealed, err = archive.Export(l, term.ID(), committed, from, backupChunkBytes)
+		sealed, err = archive.Export(l, term.ID(), committed, from, req.Limit, backupChunkBytes)
 		return err
 	})
 	return sealed, err

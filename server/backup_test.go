@@ -7,14 +7,18 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/backup"
 	"github.com/felixlog/felix/internal/backup/objectstore"
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/server"
 	"github.com/felixlog/felix/server/servertest"
@@ -26,14 +30,23 @@ type backupFixture struct {
 	node     *servertest.Server
 	location string
 	chunk    string // path of an object that holds records
+
+	beforeRead func(backup.LogID)
 }
 
 func (f *backupFixture) Metadata(context.Context) ([]byte, error) {
 	return f.node.CallAPI(http.MethodGet, "/v1/backup/metadata", nil), nil
 }
 
-func (f *backupFixture) Read(_ context.Context, id backup.LogID, from ids.Offset) ([]byte, error) {
-	return f.node.CallAPI(http.MethodGet, fmt.Sprintf("/v1/backup/logs/%s?from=%d", id, from), nil), nil
+func (f *backupFixture) Read(_ context.Context, id backup.LogID, from, limit ids.Offset) ([]byte, error) {
+	if f.beforeRead != nil {
+		f.beforeRead(id)
+	}
+	return f.node.CallAPI(http.MethodGet, fmt.Sprintf("/v1/backup/logs/%s?from=%d&limit=%d", id, from, limit), nil), nil
+}
+
+func (f *backupFixture) Cut(context.Context) ([]byte, error) {
+	return f.node.CallAPI(http.MethodGet, "/v1/backup/cut", nil), nil
 }
 
 func (f *backupFixture) must(err error) {
@@ -107,36 +120,106 @@ func TestRestoreRejectsBadInputAndCanBeRepeated(t *testing.T) {
 	}
 }
 
-// The restored coordinator must know the open transaction, so that the next producer aborts it.
-func TestRestoreKeepsTransactions(t *testing.T) {
+// transact begins a transaction that writes value to both partitions of orders and commits offset for a group.
+func (f *backupFixture) transact(c *kgo.Client, value string, offset int64) {
+	ctx := f.t.Context()
+	f.must(c.BeginTransaction())
+	r := &kgo.Record{Topic: "orders", Value: []byte(value)}
+	f.must(c.ProduceSync(ctx, r, &kgo.Record{Topic: "orders", Partition: 1, Value: r.Value}).FirstErr())
+	_, err := (&kmsg.AddOffsetsToTxnRequest{
+		TransactionalID: "pay", ProducerID: r.ProducerID, ProducerEpoch: r.ProducerEpoch, Group: "g",
+	}).RequestWith(ctx, c)
+	f.must(err)
+	res, err := (&kmsg.TxnOffsetCommitRequest{
+		TransactionalID: "pay", ProducerID: r.ProducerID, ProducerEpoch: r.ProducerEpoch, Group: "g", Generation: -1,
+		Topics: []kmsg.TxnOffsetCommitRequestTopic{
+			{Topic: "orders", Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: offset}}},
+		},
+	}).RequestWith(ctx, c)
+	f.must(err)
+	f.must(kerr.ErrorForCode(res.Topics[0].Partitions[0].ErrorCode))
+}
+
+func (f *backupFixture) kafkaClient(options ...kgo.Opt) *kgo.Client {
+	c, err := kgo.NewClient(append(options,
+		kgo.SeedBrokers(f.node.Addrs().Kafka), kgo.RecordPartitioner(kgo.ManualPartitioner()))...)
+	f.must(err)
+	f.t.Cleanup(c.Close)
+	return c
+}
+
+// A transaction commits before each read of the topic, and the next one is left open.
+func TestRestoreHasOnlyWholeTransactions(t *testing.T) {
 	f, dir := &backupFixture{t: t, node: servertest.Start(t), location: t.TempDir()}, filepath.Join(t.TempDir(), "data")
-	f.node.CreateStream("orders", 1)
+	f.node.CreateStream("orders", 2)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	begin := func(value string) (*kgo.Client, int64) {
-		c, err := kgo.NewClient(kgo.SeedBrokers(f.node.Addrs().Kafka), kgo.TransactionalID("pay"),
-			kgo.ConsumeTopics("orders"), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
-		f.must(err)
-		t.Cleanup(c.Close)
-		f.must(c.BeginTransaction())
-		r := &kgo.Record{Topic: "orders", Value: []byte(value)}
-		f.must(c.ProduceSync(ctx, r).FirstErr())
-		return c, r.ProducerID
+	producer := f.kafkaClient(kgo.TransactionalID("pay"), kgo.TransactionTimeout(10*time.Minute))
+	var mu sync.Mutex
+	var count int64
+	f.transact(producer, "x", 1)
+	f.beforeRead = func(id backup.LogID) {
+		if id.Kind == ids.RecordLog && !cluster.IsCoordinatorTopic(id.Topic) {
+			mu.Lock()
+			defer mu.Unlock()
+			f.must(producer.EndTransaction(ctx, kgo.TryCommit))
+			count++
+			f.transact(producer, "x", count+1)
+		}
 	}
-	c, before := begin("a")
-	f.must(c.EndTransaction(ctx, kgo.TryCommit))
-	begin("b")
 	f.backUp()
-	f.restore(dir, 0, "Restored 2 logs")
+	f.restore(dir, 0, "Restored")
+	id, epoch, err := producer.ProducerID(ctx)
+	f.must(err)
 
+	// The open transaction must not delay later records until its timeout.
 	f.node = servertest.Start(t, servertest.WithDataDir(dir))
-	c, after := begin("c")
-	f.must(c.EndTransaction(ctx, kgo.TryCommit))
-	var got []byte
-	for len(got) < 2 && ctx.Err() == nil {
-		c.PollFetches(ctx).EachRecord(func(r *kgo.Record) { got = append(got, r.Value...) })
+	c := f.kafkaClient(kgo.ConsumeTopics("orders"), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	f.must(c.ProduceSync(ctx, &kgo.Record{Topic: "orders"}, &kgo.Record{Topic: "orders", Partition: 1}).FirstErr())
+	var restored [2]int64
+	for ended := 0; ended < len(restored); f.must(ctx.Err()) {
+		c.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
+			if restored[r.Partition] += int64(len(r.Value)); r.Value == nil {
+				ended++
+			}
+		})
 	}
-	if string(got) != "ac" || after != before {
-		t.Errorf("read %q from producers %d and %d, want ac from one producer", got, before, after)
+	offsets, err := (&kmsg.OffsetFetchRequest{Group: "g"}).RequestWith(ctx, c)
+	f.must(err)
+	if len(offsets.Topics) == 0 {
+		t.Fatalf("restored %v records and no offset", restored)
+	}
+	if offset := offsets.Topics[0].Partitions[0].Offset; offset < 4 || restored != [2]int64{offset, offset} {
+		t.Errorf("restored %v records and the offset %d", restored, offset)
+	}
+
+	for e := range epoch + 1 {
+		res, err := (&kmsg.AddOffsetsToTxnRequest{
+			TransactionalID: "pay", ProducerID: id, ProducerEpoch: e, Group: "g",
+		}).RequestWith(ctx, c)
+		if f.must(err); res.ErrorCode != kerr.ProducerFenced.Code {
+			t.Errorf("the old producer got error %d in epoch %d", res.ErrorCode, e)
+		}
+	}
+	producer = f.kafkaClient(kgo.TransactionalID("pay"))
+	f.transact(producer, "y", 0)
+	f.must(producer.EndTransaction(ctx, kgo.TryCommit))
+}
+
+func TestIncrementalBackupAfterRollback(t *testing.T) {
+	f, snapshot, dir := newBackupFixture(t), t.TempDir(), filepath.Join(t.TempDir(), "data")
+	f.node.Stop()
+	f.must(os.CopyFS(snapshot, os.DirFS(f.node.DataDir())))
+	f.node.Restart()
+	f.must(f.cache(f.node).Put(t.Context(), "key", []byte("undone"), 0))
+	f.backUp()
+	f.node.Stop()
+	f.node = servertest.Start(t, servertest.WithDataDir(snapshot))
+	f.must(f.cache(f.node).Put(t.Context(), "key", []byte("new"), 0))
+	f.backUp()
+	f.restore(dir, 0, "Restored")
+	value, err := f.cache(servertest.Start(t, servertest.WithDataDir(dir))).Get(t.Context(), "key")
+	if err != nil || string(value) != "new" {
+		t.Errorf("got %q, %v after the restore", value, err)
 	}
 }

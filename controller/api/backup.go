@@ -25,8 +25,14 @@ func backupRoutes() []route {
 			summary: "Read committed records for a backup", handle: getBackupLog,
 			query: []parameter{
 				{name: "from", description: "First offset. The default, -1, describes the log.", schema: object{"type": "integer"}},
+				{name: "limit", description: "End offset. The default, 0, is no limit.", schema: object{"type": "integer"}},
 			},
 			responses: responses, extraErrors: []int{http.StatusServiceUnavailable},
+		},
+		{
+			method: http.MethodGet, path: "/v1/backup/cut", auth: authAnyTenant, perm: perm,
+			summary: "Read end offsets at which all transactions are whole, for a backup", handle: getBackupCut,
+			responses: responses, extraErrors: []int{http.StatusBadRequest, http.StatusServiceUnavailable},
 		},
 	}
 }
@@ -65,7 +71,18 @@ func getBackupLog(c *call) (response, error) {
 	if err != nil || ids.Offset(from) < ids.NoOffset {
 		return response{}, badRequest("from must be an offset or -1")
 	}
-	return backupResponse(c.server.opts.Backup.Read(c.ctx, id, ids.Offset(from)))
+	limit, err := strconv.ParseInt(cmp.Or(c.request.URL.Query().Get("limit"), "0"), 10, 64)
+	if err != nil || limit < 0 {
+		return response{}, badRequest("limit must be an offset")
+	}
+	return backupResponse(c.server.opts.Backup.Read(c.ctx, id, ids.Offset(from), ids.Offset(limit)))
+}
+
+func getBackupCut(c *call) (response, error) {
+	if err := c.authorizeBackup(); err != nil {
+		return response{}, err
+	}
+	return backupResponse(c.server.opts.Backup.Cut(c.ctx))
 }
 
 // backupResponse reports all failures to read as retriable, because another replica may take over.

@@ -71,6 +71,8 @@ func New(opts Options) *Coordinator {
 					entries: map[Key]*entry{}, undecided: map[ids.Offset]*entry{},
 				}
 				s.ctx, s.cancel = context.WithCancel(context.Background())
+				s.pause, s.resume = context.WithCancel(s.ctx)
+				s.resume()
 				return s
 			},
 			Memory: opts.Memory, Logger: c.logger.With(zap.Int("shard", p)), Now: opts.Now,
@@ -203,7 +205,7 @@ func (c *Coordinator) AwaitMarkers(ctx context.Context, partition int32) error {
 	return nil
 }
 
-// do runs a transition, and repeats it after allocating a producer ID or waiting for markers.
+// do runs a transition, and repeats it after allocating a producer ID or waiting for markers or a pause.
 func (c *Coordinator) do(ctx context.Context, k Key, step func(t *Transaction, newID int64) error) (Transaction, error) {
 	for newID, waited := int64(-1), false; ; {
 		t, completed, err := c.attempt(k, func(t *Transaction) error { return step(t, newID) })
@@ -234,7 +236,7 @@ func (c *Coordinator) attempt(k Key, step func(*Transaction) error) (t Transacti
 	failure := c.shards[ShardOf(k)].Do(func(s *shard, tx *projection.Tx) error {
 		switch t, err = s.update(tx, k, step); {
 		case errors.Is(err, ErrConcurrent):
-			completed = s.entries[k].completed
+			completed = cmp.Or[<-chan struct{}](s.entries[k].completed, s.pause.Done())
 			close(committed)
 		case errors.Is(err, errNeedsID):
 			close(committed)

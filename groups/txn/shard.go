@@ -31,6 +31,12 @@ type shard struct {
 	entries   map[Key]*entry
 	deadlines deadline.Queue[entry]
 	undecided map[ids.Offset]*entry // by the offset of a Prepare record that is not committed yet
+
+	// Requests cannot end a transaction until pause is done; see Coordinator.Pause.
+	pause  context.Context //nolint:containedctx // a timer that can be cancelled and that ends with ctx
+	resume context.CancelFunc
+	// commitsEnd is after the last PrepareCommit record. It increases with each one, even from one term to the next.
+	commitsEnd ids.Offset
 }
 
 type entry struct {
@@ -87,6 +93,9 @@ func (s *shard) put(tx *projection.Tx, k Key, t Transaction) {
 	if t.State.preparing() {
 		s.undecided[offset] = e
 	}
+	if t.State == PrepareCommit {
+		s.commitsEnd = offset + 1
+	}
 }
 
 // update applies a transition to a copy of k's state, and stores the copy if it has changed.
@@ -99,6 +108,8 @@ func (s *shard) update(tx *projection.Tx, k Key, transition func(*Transaction) e
 	err := transition(&t)
 	switch growth := memoryBytes(k, &t) - oldBytes; {
 	case t.Status == old.Status && len(t.Partitions) == len(old.Partitions):
+	case t.State.preparing() && s.pause.Err() == nil:
+		return old, ErrConcurrent
 	case tx.CheckCapacity() != nil:
 		return old, ErrNotAvailable
 	case !s.c.admit(tx, k, growth, oldBytes == 0):
@@ -155,6 +166,7 @@ func (s *shard) Apply(tx *projection.Tx, r *projection.Record) error {
 
 // Start implements projection.Machine. It completes the transactions that an earlier coordinator decided.
 func (s *shard) Start(tx *projection.Tx) error {
+	s.commitsEnd = tx.Applied()
 	for _, e := range s.entries {
 		if e.State.preparing() {
 			s.startMarkers(e, tx.Applied())

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -13,6 +14,8 @@ import (
 const (
 	// maxAttempts limits how often the copy of one log starts over.
 	maxAttempts = 10
+	// maxCuts is higher, because one log can spoil a cut for all, and the next one has few records to copy.
+	maxCuts = 30
 	// A copy keeps records that the cluster later compacts. It is replaced once it is this many times the log's size.
 	maxGrowth = 3
 	// discardTimeout limits the cleanup after a failure or an interrupt.
@@ -104,31 +107,26 @@ func (c *creation) loadPrevious(ctx context.Context, id, clusterID string) error
 	return err
 }
 
-// copyCluster copies the state logs, the records, the transaction logs and then the metadata. Each refers only to
-// offsets and epochs that are copied later, so no reference is ahead of its target.
+// copyCluster copies the state logs, the records and then the metadata. Each refers only to offsets and epochs that
+// are copied later, so no reference is ahead of its target.
 func (c *creation) copyCluster(ctx context.Context, first Catalog) (*Manifest, error) {
-	for _, id := range first.Transactions { // an acknowledged commit must be visible in the other logs
-		if _, err := c.read(ctx, id, ids.NoOffset, new(Head)); err != nil {
-			return nil, fmt.Errorf("wait for transaction markers: %w", err)
-		}
-	}
 	copies := map[LogID]*Log{}
-	if err := c.copyLogs(ctx, first.State, "group, queue and cache logs", copies); err != nil {
+	if err := c.copyLogs(ctx, first.State, "group, queue and cache logs", copies, Cut{}); err != nil {
 		return nil, err
 	}
 	second, _, err := c.metadata(ctx) // groups may have committed offsets for new topics
 	if err != nil {
 		return nil, err
 	}
-	if err := c.copyLogs(ctx, second.Records, "shards", copies); err != nil {
+	if err := c.copyLogs(ctx, slices.Concat(second.Records, second.Transactions), "shards", copies, Cut{}); err != nil {
 		return nil, err
 	}
-	if len(second.Transactions) > 0 {
-		if err := c.copyLogs(ctx, second.Transactions, "transaction logs", copies); err != nil {
-			return nil, err
+	last, snapshot, err := c.metadata(ctx)
+	if err == nil && len(last.Transactions) > 0 { // otherwise there has never been a transaction
+		if err = c.copyToCut(ctx, copies); err == nil {
+			last, snapshot, err = c.metadata(ctx)
 		}
 	}
-	last, snapshot, err := c.metadata(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -147,13 +145,46 @@ func (c *creation) copyCluster(ctx context.Context, first Catalog) (*Manifest, e
 	return m, err
 }
 
-// copyLogs adds a copy of each log to copies, or nil if its topic has been deleted.
-func (c *creation) copyLogs(ctx context.Context, list []LogID, unit string, copies map[LogID]*Log) error {
+// copyToCut extends the copies so that they end exactly at a cut. A copy must pass the cut if compaction or retention
+// has removed records before it, so the cut is taken last, and taken again in that case.
+func (c *creation) copyToCut(ctx context.Context, copies map[LogID]*Log) error {
+	for range maxCuts {
+		var cut Cut
+		b, err := c.source.Cut(ctx)
+		if err == nil {
+			_, err = unseal(b, &cut)
+		}
+		if err != nil {
+			return fmt.Errorf("find offsets at which transactions are whole: %w", err)
+		}
+		atCut := func(id LogID) bool {
+			if l, listed := copies[id]; listed {
+				return l == nil || l.End == cut.Ends[id]
+			}
+			return cut.Ends[id] == 0
+		}
+		list := slices.DeleteFunc(slices.Collect(maps.Keys(cut.Ends)), atCut)
+		if err := c.copyLogs(ctx, list, "logs with new records", copies, cut); err != nil {
+			return err
+		}
+		if len(slices.DeleteFunc(list, atCut)) == 0 {
+			return nil
+		}
+	}
+	return errOutdated
+}
+
+// copyLogs adds or extends a copy of each log in copies. The copy is nil if its topic has been deleted.
+func (c *creation) copyLogs(ctx context.Context, list []LogID, unit string, copies map[LogID]*Log, cut Cut) error {
 	logs := make([]*Log, len(list))
 	err := c.Each(ctx, len(list), unit, func(ctx context.Context, i int) (err error) {
-		logs[i], err = c.copyLog(ctx, list[i], c.previous[list[i]])
+		id, previous := list[i], c.previous[list[i]]
+		if l := copies[id]; l != nil {
+			previous = *l
+		}
+		logs[i], err = c.copyLog(ctx, id, previous, cut)
 		for attempt := 1; attempt < maxAttempts && errors.Is(err, errOutdated); attempt++ {
-			logs[i], err = c.copyLog(ctx, list[i], Log{})
+			logs[i], err = c.copyLog(ctx, id, Log{}, cut)
 		}
 		if err != nil {
 			return fmt.Errorf("copy log %s: %w", list[i], err)
@@ -166,15 +197,17 @@ func (c *creation) copyLogs(ctx context.Context, list []LogID, unit string, copi
 	return err
 }
 
-// copyLog brings the copy l, which may be empty, up to date. It returns errOutdated if it must start over.
-func (c *creation) copyLog(ctx context.Context, id LogID, l Log) (*Log, error) {
+// copyLog brings the copy l, which may be empty, up to the cut if possible, and otherwise up to date. It returns
+// errOutdated if it must start over.
+func (c *creation) copyLog(ctx context.Context, id LogID, l Log, cut Cut) (*Log, error) {
 	var head Head
-	producers, err := c.read(ctx, id, ids.NoOffset, &head)
+	producers, err := c.read(ctx, id, ids.NoOffset, 0, &head)
 	if err != nil || head.Deleted {
 		return nil, err
 	}
 	l.Chunks = slices.DeleteFunc(slices.Clone(l.Chunks), func(k Chunk) bool { return k.End <= head.Start })
-	if len(l.Chunks) == 0 || head.Base < l.Base || l.End > head.Committed || l.Bytes() > maxGrowth*head.Bytes {
+	oversized := cut.Ends == nil && l.Bytes() > maxGrowth*head.Bytes // a new copy of compacted records would pass the cut
+	if len(l.Chunks) == 0 || head.Base < l.Base || l.End > head.Committed || oversized {
 		l = Log{ID: id, End: head.Base, Epoch: head.BaseEpoch}
 	}
 	if l.Origin = head.Origin; l.Base > 0 {
@@ -182,17 +215,21 @@ func (c *creation) copyLog(ctx context.Context, id LogID, l Log) (*Log, error) {
 			return nil, err
 		}
 	}
-	if head.Base == head.Committed {
+	target := head.Committed
+	if end, ok := cut.Ends[id]; ok && end >= max(l.Start, l.End) {
+		target = min(target, end)
+	}
+	if head.Base == target {
 		return &l, nil
 	}
-	return &l, c.extend(ctx, &l, head.Committed)
+	return &l, c.extend(ctx, &l, target)
 }
 
 // extend appends chunks to l until it ends at or after target. It reads at least once, to compare l with the log.
 func (c *creation) extend(ctx context.Context, l *Log, target ids.Offset) error {
 	for more := true; more; more = l.End < target {
 		var r Range
-		batches, err := c.read(ctx, l.ID, l.End, &r)
+		batches, err := c.read(ctx, l.ID, l.End, target, &r)
 		switch {
 		case err != nil:
 			return err
@@ -222,8 +259,8 @@ func (l *Log) canContinue(r *Range) bool {
 	return !r.OutOfRange && (len(l.Chunks) == 0 || !diverged && !missedTombstones)
 }
 
-func (c *creation) read(ctx context.Context, id LogID, from ids.Offset, header any) ([]byte, error) {
-	b, err := c.source.Read(ctx, id, from)
+func (c *creation) read(ctx context.Context, id LogID, from, limit ids.Offset, header any) ([]byte, error) {
+	b, err := c.source.Read(ctx, id, from, limit)
 	if err != nil {
 		return nil, err
 	}

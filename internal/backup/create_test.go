@@ -2,6 +2,7 @@ package backup_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"strings"
@@ -39,7 +40,7 @@ func (f *fixture) Metadata(context.Context) ([]byte, error) {
 	return backup.Seal(backup.Catalog{ClusterID: f.cluster, State: []backup.LogID{queue}, Records: []backup.LogID{records}})
 }
 
-func (f *fixture) Read(_ context.Context, id backup.LogID, from ids.Offset) ([]byte, error) {
+func (f *fixture) Read(_ context.Context, id backup.LogID, from, _ ids.Offset) ([]byte, error) {
 	if run := f.midway; id == records && run != nil {
 		f.midway = nil
 		run()
@@ -50,6 +51,8 @@ func (f *fixture) Read(_ context.Context, id backup.LogID, from ids.Offset) ([]b
 	tail := backup.Tail{Term: 1}
 	return backup.Seal(backup.Range{End: f.end, PreviousTail: tail, Tail: tail}, fmt.Append(nil, from, f.end))
 }
+
+func (f *fixture) Cut(context.Context) ([]byte, error) { return nil, errors.ErrUnsupported }
 
 // expect checks that err contains want, or that it is nil if want is empty.
 func (f *fixture) expect(err error, want string) {

@@ -10,8 +10,11 @@ import (
 type Source interface {
 	// Metadata returns a Catalog, with a metadata snapshot as the payload. It includes all acknowledged changes.
 	Metadata(ctx context.Context) ([]byte, error)
-	// Read returns a Range with the committed batches that start at from. If from is ids.NoOffset, it returns a Head.
-	Read(ctx context.Context, id LogID, from ids.Offset) ([]byte, error)
+	// Read returns a Range with the committed batches that start at from. If limit is positive, it stops there. If from
+	// is ids.NoOffset, it returns a Head.
+	Read(ctx context.Context, id LogID, from, limit ids.Offset) ([]byte, error)
+	// Cut returns a Cut that includes all acknowledged writes. It briefly delays the end of transactions.
+	Cut(ctx context.Context) ([]byte, error)
 }
 
 // Catalog lists the durable logs of a cluster.
@@ -20,8 +23,14 @@ type Catalog struct {
 	// State lists the logs that may refer to offsets in other logs: consumer groups, queues and caches.
 	State   []LogID `json:"state"`
 	Records []LogID `json:"records"`
-	// Transactions lists the coordinators' logs. Reading the Head of one waits for its decided transactions' markers.
+	// Transactions lists the coordinators' logs.
 	Transactions []LogID `json:"transactions,omitempty"`
+}
+
+// Cut holds an end offset for each log that can take part in a transaction. Below these offsets, every transaction has
+// either committed in all of its logs or in none, and no consumer group is ahead of its records.
+type Cut struct {
+	Ends map[LogID]ids.Offset `json:"ends"`
 }
 
 // Head describes a log once all records that were acknowledged before the request are committed. Its payload is the

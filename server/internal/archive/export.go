@@ -21,15 +21,20 @@ const (
 // Export implements backup.Source.Read for one log. It reads about maxBytes. committed returns the current high
 // watermark, and term is replica.Term.ID. The call must not overlap log.Log.AdvanceStart, and should be retried after
 // an error.
-func Export(l *log.Log, term uint64, committed func() ids.Offset, from ids.Offset, maxBytes int) ([]byte, error) {
+func Export(
+	l *log.Log, term uint64, committed func() ids.Offset, from, limit ids.Offset, maxBytes int,
+) ([]byte, error) {
 	if from == ids.NoOffset {
 		return exportHead(l, committed)
 	}
-	purgedEnd, limit := l.PurgedEnd(), committed()
-	if from > limit {
+	purgedEnd, end := l.PurgedEnd(), committed()
+	if limit > 0 {
+		end = min(end, limit)
+	}
+	if from > end {
 		return backup.Seal(backup.Range{OutOfRange: true})
 	}
-	t, err := l.ReadTransferBelow(from, limit, maxBytes)
+	t, err := l.ReadTransferBelow(from, end, maxBytes)
 	defer t.Release()
 	switch {
 	case errcode.Of(err) == errcode.OffsetOutOfRange:
@@ -37,7 +42,7 @@ func Export(l *log.Log, term uint64, committed func() ids.Offset, from ids.Offse
 	case err != nil:
 		return nil, err
 	case t.PurgedEnd != purgedEnd: // the batches may predate the purge
-		return Export(l, term, committed, from, maxBytes)
+		return Export(l, term, committed, from, limit, maxBytes)
 	}
 	// Compaction does not preserve the beginning of epoch 0, so an unknown epoch counts as 0.
 	r := backup.Range{
@@ -67,8 +72,8 @@ func Export(l *log.Log, term uint64, committed func() ids.Offset, from ids.Offse
 	return backup.Seal(r, batches...)
 }
 
-// readTail hashes the headers of the batches before end, newest first. Each has the offsets, epoch and CRC of its batch.
-// It stops at a gap, because replicas store gaps differently and a gap proves nothing.
+// readTail hashes the headers of the batches before end, newest first. Each has the offsets, epoch and CRC of its
+// batch. It stops at a gap, because replicas store gaps differently and a gap proves nothing.
 func readTail(l *log.Log, term uint64, end ids.Offset) (backup.Tail, error) {
 	tail, hash := backup.Tail{Term: term}, sha256.New()
 	for n, bytes := 0, 0; n < maxTailBatches && bytes < maxTailBytes && end > 0; n++ {

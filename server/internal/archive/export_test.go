@@ -72,8 +72,9 @@ type simulation struct {
 	syncer  *log.Syncer
 	epoch   ids.LeaderEpoch
 	term    uint64
-	history []write // by offset
-	bursts  int     // how many more times the log changes during the current backup
+	cut     ids.Offset // the latest
+	history []write    // by offset
+	bursts  int        // how many more times the log changes during the current backup
 }
 
 const recordsPerBatch = 2
@@ -142,15 +143,23 @@ func (s *simulation) churn() {
 }
 
 func (s *simulation) Metadata(context.Context) ([]byte, error) {
-	return backup.Seal(backup.Catalog{Records: []backup.LogID{testLog}})
+	return backup.Seal(backup.Catalog{Transactions: []backup.LogID{testLog}})
 }
 
-func (s *simulation) Read(_ context.Context, _ backup.LogID, from ids.Offset) ([]byte, error) {
+func (s *simulation) Read(_ context.Context, _ backup.LogID, from, limit ids.Offset) ([]byte, error) {
 	if s.bursts > 0 && s.rand.IntN(4) == 0 {
 		s.bursts--
 		s.churn()
 	}
-	return Export(s.log, s.term, s.committed, from, 200)
+	return Export(s.log, s.term, s.committed, from, limit, 200)
+}
+
+func (s *simulation) Cut(context.Context) ([]byte, error) {
+	if s.bursts > 0 {
+		s.append(2)
+	}
+	s.cut = s.committed()
+	return backup.Seal(backup.Cut{Ends: map[backup.LogID]ids.Offset{testLog: s.cut}})
 }
 
 func latestValues(writes []write) map[string]string {
@@ -173,8 +182,8 @@ func (s *simulation) backUpAndRestore(repo *backup.Repository) *log.Log {
 	restored, _ := s.openLog()
 	must(t, Import(t.Context(), repo, &m.Logs[0], restored))
 	b := restored.Bounds()
-	if b.End < acknowledged || b.End > s.committed() || b.Start > s.log.Bounds().Start {
-		t.Fatalf("restored %+v; the high watermark moved from %d to %d", b, acknowledged, s.committed())
+	if b.End < acknowledged || b.End != s.cut || b.Start > s.log.Bounds().Start {
+		t.Fatalf("restored %+v; the high watermark was %d at the start and %d at the cut", b, acknowledged, s.cut)
 	}
 	var writes []write
 	for next := b.Start; next < b.End; {

@@ -220,7 +220,11 @@ func (r *Restore) writeLogs(ctx context.Context, img *cluster.Image, logs []back
 		if err != nil {
 			return err
 		}
-		return errors.Join(archive.Import(ctx, r.Repository, &logs[i], l), l.Close(true))
+		err = archive.Import(ctx, r.Repository, &logs[i], l)
+		if err == nil && id.Topic == cluster.TransactionsTopicID {
+			err = fenceProducers(l)
+		}
+		return errors.Join(err, l.Close(true))
 	})
 	syncer.Close()
 	if err == nil {

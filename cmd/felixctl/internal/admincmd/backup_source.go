@@ -32,8 +32,17 @@ func (s *backupSource) Metadata(ctx context.Context) ([]byte, error) {
 }
 
 // Read implements backup.Source.
-func (s *backupSource) Read(ctx context.Context, id backup.LogID, from ids.Offset) ([]byte, error) {
-	return s.get(ctx, fmt.Sprintf("/v1/backup/logs/%s?from=%d", id, from))
+func (s *backupSource) Read(ctx context.Context, id backup.LogID, from, limit ids.Offset) ([]byte, error) {
+	return s.get(ctx, fmt.Sprintf("/v1/backup/logs/%s?from=%d&limit=%d", id, from, limit))
+}
+
+// Cut implements backup.Source.
+func (s *backupSource) Cut(ctx context.Context) ([]byte, error) {
+	b, err := s.get(ctx, "/v1/backup/cut")
+	if e, ok := errors.AsType[*cli.APIError](err); ok && e.Status == http.StatusNotFound {
+		err = errors.New("the node runs an earlier release: upgrade the cluster, or use the felixctl of that release")
+	}
+	return b, err
 }
 
 func (s *backupSource) get(ctx context.Context, path string) ([]byte, error) {
