@@ -93,7 +93,9 @@ func (l *Log) applyRecovery(r *recoveredState, sync func() error) error {
 		l.markDirtyLocked()
 	}
 	// The replica reports all recovered records as stored, including those of a transaction whose sync was pending.
-	l.syncEnd.Store(0)
+	if l.shared.SyncTransactions {
+		l.syncEnd.Store(int64(r.transactionsEnd))
+	}
 	transactionUnsynced := l.shared.SyncTransactions && r.transactionsEnd > durable
 	syncNow := dirty && (l.shared.Syncer.mode == SyncOnCommit || l.cfg.SyncOnOpen || transactionUnsynced)
 	l.mu.Unlock()

@@ -79,7 +79,8 @@ func (s *shard) storeMarkers() {
 			continue
 		}
 		// A marker must be as durable as the records that it commits.
-		m, sync := r.wantMarker, r.commitOnSync || r.syncRecords > 0
+		commitsTransaction := r.syncEnd > r.highWatermark
+		m, sync := r.wantMarker, r.commitOnSync || r.syncRecords > 0 || commitsTransaction
 		if err := s.unlocked(func() error { return r.log.SetMarker(m, sync) }); err != nil {
 			s.diskFailed("store marker", err)
 			return

@@ -14,6 +14,8 @@ import (
 	"github.com/felixlog/felix/internal/diskreserve"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log/journal"
+	"github.com/felixlog/felix/log/recordbatch"
 )
 
 // elections drives a Quorum shard with three replicas by hand, while the clock stands still. All start with one
@@ -219,5 +221,19 @@ func TestUncommittedTailDoesNotStopANewLeaderOnFullDisks(t *testing.T) {
 		change.Changes[0].NewTerm = true
 		s.must(s.execute(change).Items[0].Err)
 		s.runUntil("a commit", 5*time.Second, func() bool { return m.end() == end && m.term(m.leader()) != nil })
+	}
+}
+
+func TestMarkerThatCommitsATransactionIsSynced(t *testing.T) {
+	e := newElections(t, false)
+	s, p := e.sim, e.leader()
+	_, err := e.append(p, e.term(p), []simRecord{{key: "k", transaction: 100}}, &recordbatch.Producer{ID: 100})
+	s.must(err)
+	e.elect(1, 2)
+	e.work(1)
+	for range 10 {
+		view, err := journal.Load(p.disk.CrashImage(s.rnd), "data/journal")
+		s.must(err)
+		s.require(view.Get(e.id).Marker.End == 2, "a power failure would lose the marker")
 	}
 }

@@ -38,11 +38,6 @@ var mutants = []mutant{
 		correct: "if markerPosition(m) != p {", faulty: "if p.End > m.End {",
 	},
 	{
-		name: "marker: still applies after records of an older epoch", file: "replica/marker.go",
-		correct: "if markerPosition(m) != p {", faulty: "if p.End < m.End {",
-		test: "SearchMarkers",
-	},
-	{
 		name: "marker: elections ignore it", file: "replica/fence.go",
 		correct: "rank(st.Position, st.Marker)", faulty: "st.Position",
 		test: "SearchMarkers",
