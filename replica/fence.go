@@ -120,12 +120,13 @@ func (s *shard) maybeFinishFence() {
 	for k, r := range s.logs {
 		r.wantStart = max(r.wantStart, r.start)
 		for _, l := range s.links {
-			if l.informsFence() {
-				r.wantStart = max(r.wantStart, min(l.logs[k].reported.Start, r.position.End))
-			}
 			if l.heard {
 				l.logs[k].compare(r)
 				l.probe = l.probe || s.lead.markerPending[k] // the probe carries the marker
+			}
+			// A withdrawn follower may have halted with another history, whose start offset means nothing in this log.
+			if l.informsFence() && (l.isCandidate() || l.logs[k].matches) {
+				r.wantStart = max(r.wantStart, min(l.logs[k].reported.Start, r.position.End))
 			}
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
 )
 
 // rollBack restarts a node with an older state of its disk. The controller sees an ordinary restart.
@@ -119,4 +120,43 @@ func TestMajorityServesAfterARebootIfCommitsAreSynced(t *testing.T) {
 	s.node(1).process.kill()
 	s.node(1).start(loseUnsynced)
 	e.writeCommitted()
+}
+
+func TestLeaderIgnoresTheStartOffsetOfADivergedFollower(t *testing.T) {
+	s, m, term := newScenario(t, cluster.ConsistencyLeader, true)
+	m.writeCommitted()
+	s.must(term.AdvanceStart(m.end()))
+	m.writeCommitted()
+	s.converge()
+	s.models = nil // the leader loses its disk unnoticed, and starts another history
+	s.isolateOnly(1)
+	n := s.node(1)
+	s.rollBack(n, func() { n.disk = vfs.NewMem() })
+	s.runFor(10 * time.Second)
+	s.must(n.process.Open(m.id))
+	m.write()
+	s.heal()
+
+	n.process.kill()
+	n.start(keepDisk)
+	s.runFor(10 * time.Second)
+	s.require(m.term(m.leader()).Bounds().Start == 0, "the leader deleted acknowledged records")
+}
+
+func TestRestartedLeaderWaitsForItsSourceToReconnect(t *testing.T) {
+	s, m, _ := newScenario(t, cluster.ConsistencyLeader, false)
+	m.writeCommitted()
+	n := s.node(1)
+	old := n.disk.ProcessKillImage()
+	m.writeCommitted()
+	s.runFor(3 * TickInterval) // the followers are still withdrawn
+	s.node(3).process.kill()
+	s.rollBack(n, func() { n.disk = old })
+	sh := n.process.replica(m.id).shard
+	s.runUntil("a fetch", 10*time.Second, func() bool { return sh.link(2).fetching })
+	sh.lead.fencing = restartTicks // there is much to fetch
+	n.process.manager.SetPeer(2, true)
+	s.require(sh.phase == fencing, "the leader gave up records that it knows to lack")
+	s.heal()
+	s.converge()
 }

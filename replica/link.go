@@ -142,6 +142,12 @@ func (s *shard) link(b ids.BrokerID) *link {
 
 // reconnect assumes that all messages in flight were lost.
 func (l *link) reconnect() {
+	// A fetch can outlast the wait for the followers. Wait again, because this one has records that the leader lacks.
+	if s := l.shard; s.phase == fencing {
+		if source, _ := s.source(); source == l {
+			s.lead.fencing = 0
+		}
+	}
 	l.report = l.broker == l.shard.leader
 	l.probe, l.heard, l.fetching = true, false, false
 	for k := range l.logs {
