@@ -1,6 +1,10 @@
 package replica
 
-import "github.com/felixlog/felix/internal/ids"
+import (
+	"slices"
+
+	"github.com/felixlog/felix/internal/ids"
+)
 
 // leaderState is the state of a shard's leader. It is zero on a follower.
 type leaderState struct {
@@ -42,7 +46,13 @@ func (s *shard) becomeLeader(epoch ids.LeaderEpoch) {
 
 // continueTerm enters a new epoch in which no other node can have led.
 func (s *shard) continueTerm(epoch ids.LeaderEpoch) {
+	forgetful := slices.DeleteFunc(slices.Clone(s.links), func(l *link) bool { return !l.forgetful() })
 	s.enterEpoch(epoch, s.self())
+	for _, l := range forgetful { // the metadata may not record their loss yet
+		for k, end := range s.ends() {
+			l.logs[k].owed = end
+		}
+	}
 	s.publishEpoch()
 	s.lead.epochStart = s.ends()
 	s.cancelHandover()

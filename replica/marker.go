@@ -8,7 +8,8 @@ import (
 // A new leader may commit the records that it inherited only together with an entry of its own epoch. With dense
 // offsets that entry is a marker, which acts as a record of length zero. docs/design/replication.md has the argument.
 //
-// A marker names the position at which it applies, so it is never erased: at any other position it has no effect.
+// A marker names the position at which it applies, and has no effect at any other. A change of the log
+// therefore need not erase it.
 
 // markerEpoch returns the epoch of m if m applies to a log at position p, and otherwise 0. No marker has epoch 0,
 // because the first leader inherits nothing.
