@@ -98,13 +98,13 @@ func noErrorsOf(n int) []error {
 }
 
 // Commit handles an OffsetCommit request. It must come from a member of the current generation or, if the group is
-// empty, from a standalone consumer (no member ID, generation -1). When done reports success, the offsets are
+// empty, from a standalone consumer (generation -1, any member ID). When done reports success, the offsets are
 // readable and as durable as the sync mode guarantees.
 //
 // done receives either a request-level error or one result per offset, which is nil or ErrOffsetMetadataTooLarge. The
 // request-level errors are ErrUnknownMember, ErrIllegalGeneration, ErrFencedInstance, ErrRebalanceInProgress,
-// ErrInvalidGroupID, ErrTooManyGroups, ErrOffsetMemoryFull and ErrTooLarge. After ErrNotAvailable, the offsets may or
-// may not have been committed.
+// ErrGroupNotFound, ErrInvalidGroupID, ErrTooManyGroups, ErrOffsetMemoryFull and ErrTooLarge. After ErrNotAvailable,
+// the offsets may or may not have been committed.
 func (c *Coordinator) Commit(r *CommitRequest, done func(err error, itemErrs []error)) {
 	if err := c.do(r.Key, func(s *shard) error { return s.commitLocked(r, done) }); err != nil {
 		c.metrics.commitDone(err)
@@ -159,13 +159,14 @@ func (s *shard) checkOffsets(offsets []OffsetCommit) []error {
 // groupForCommitLocked returns r's group and checks that the commit is allowed. It creates the group for a standalone
 // consumer.
 func (s *shard) groupForCommitLocked(r *CommitRequest) (*groupEntry, error) {
-	if r.Generation >= 0 || r.MemberID != "" {
-		e := s.findLocked(r.Key)
-		if e == nil {
+	if r.Generation >= 0 && s.findLocked(r.Key) == nil {
+		if r.ClassicOnly {
 			return nil, ErrIllegalGeneration
 		}
-		return e, e.checkCommit(s.tx.Now(), r)
+		return nil, ErrGroupNotFound
 	}
+	// Only the generation identifies a standalone consumer. With the consumer protocol, librdkafka sends a member ID
+	// even if it has never joined.
 	e, err := s.getOrCreateLocked(r.Key)
 	if err != nil {
 		return nil, err

@@ -38,9 +38,9 @@ func TestInvalidCommitIsRejected(t *testing.T) {
 		{"outside_of_an_active_group", testKey, "", -1, ErrUnknownMember},
 		{"unknown_member", testKey, "x", member.Generation, ErrUnknownMember},
 		{"wrong_generation", testKey, member.MemberID, member.Generation + 1, ErrIllegalGeneration},
-		{"unknown_group_with_a_generation", Key{Tenant: "t", Group: "none"}, "x", 1, ErrIllegalGeneration},
+		{"unknown_group_with_a_generation", Key{Tenant: "t", Group: "none"}, "x", 1, ErrGroupNotFound},
 		{"member", testKey, member.MemberID, member.Generation, nil},
-		{"second_group", Key{Tenant: "t", Group: "second"}, "", -1, nil},
+		{"new_group_with_a_member_id", Key{Tenant: "t", Group: "second"}, "x", -1, nil},
 		{"too_many_groups", Key{Tenant: "t", Group: "third"}, "", -1, ErrTooManyGroups},
 	}
 	for _, tt := range tests {

@@ -91,8 +91,13 @@ func (s *shard) checkTxnCommitLocked(r *TxnCommitRequest, markers uint64) error 
 	if err := s.tx.CheckCapacity(); err != nil {
 		return clientError(err)
 	}
-	if r.Generation >= 0 || r.MemberID != "" {
-		_, err := s.groupForCommitLocked(&r.CommitRequest)
+	switch e := s.findLocked(r.Key); {
+	case e == nil && r.Generation >= 0:
+		return ErrIllegalGeneration
+	case e == nil && s.c.groups.Load() >= int64(s.c.opts.MaxGroups):
+		return ErrTooManyGroups
+	case e != nil && (r.Generation >= 0 || r.MemberID != ""):
+		err := e.checkCommit(s.tx.Now(), &r.CommitRequest)
 		if errcode.Of(err) == errcode.StaleMemberEpoch { // producers do not know this code
 			return ErrIllegalGeneration
 		}
@@ -100,9 +105,6 @@ func (s *shard) checkTxnCommitLocked(r *TxnCommitRequest, markers uint64) error 
 			return nil
 		}
 		return err
-	}
-	if s.findLocked(r.Key) == nil && s.c.groups.Load() >= int64(s.c.opts.MaxGroups) {
-		return ErrTooManyGroups
 	}
 	return nil
 }

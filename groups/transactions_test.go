@@ -68,3 +68,18 @@ func TestTransactionDoesNotUndoALaterOffset(t *testing.T) {
 	wantErr(t, h.commitMarker(7, 1, 2), nil)
 	h.wantOffset(4, true)
 }
+
+func TestTransactionalCommitToANewGroup(t *testing.T) {
+	h := newHarness(t)
+	r := &TxnCommitRequest{
+		CommitRequest: CommitRequest{Key: testKey, MemberID: "x", Generation: 3, Offsets: []OffsetCommit{{Topic: topicA}}},
+		ProducerID:    7, Verify: func() (int32, error) { return 1, nil },
+	}
+	_, err := h.c.CommitInTransaction(r)
+	wantErr(t, err, ErrIllegalGeneration)
+	r.Generation = -1
+	_, err = h.c.CommitInTransaction(r)
+	wantErr(t, err, nil)
+	wantErr(t, h.commitMarker(7, 1, 1), nil)
+	h.wantOffset(0, true)
+}

@@ -90,8 +90,13 @@ var _ = register(
 	},
 	Case{
 		ID:   "offset-commit.generation",
-		What: "OffsetCommit with generation 3 and a member id into a group that never existed",
-		Want: "ILLEGAL_GENERATION (22)",
+		What: "OffsetCommit with generation 3 and a member id into a group that never existed: v8; v9",
+		Want: "ILLEGAL_GENERATION (22); GROUP_ID_NOT_FOUND (69)",
+	},
+	Case{
+		ID:   "offset-commit.assigned",
+		What: "OffsetCommit v9 with generation -1 and a member id into a group that never existed",
+		Want: "0; fetched 10",
 	},
 	Case{
 		ID:   "offset-commit.member",
@@ -452,7 +457,13 @@ func TestOffsetCommitByNonMember(t *testing.T) {
 	fresh := newGroup(t)
 	req = commitRequest(8, newGroup(t), topic, map[int32]int64{0: 10})
 	req.MemberID, req.Generation = "nobody", 3
-	expect(t, "offset-commit.generation", codeName(c.commit(req)[0]))
+	code = c.commit(req)[0]
+	req.Version = 9
+	expect(t, "offset-commit.generation", codeName(code)+"; "+codeName(c.commit(req)[0]))
+	req.Generation = -1
+	code = c.commit(req)[0]
+	expect(t, "offset-commit.assigned",
+		fmt.Sprintf("%s; fetched %d", codeName(code), c.mustFetchOffset(req.Group, topic, 0)))
 	code = outside(fresh, 1)
 	d := c.describeGroup(fresh)
 	expect(t, "offset-commit.new", fmt.Sprintf("%s; %s %q", codeName(code), d.State, d.ProtocolType))
