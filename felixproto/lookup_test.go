@@ -60,7 +60,7 @@ func TestRequestsFailAfterTenantIsDeleted(t *testing.T) {
 				&wire.StreamRead{StreamScope: scope, RequestID: 3}, &wire.StreamShards{StreamScope: scope, RequestID: 3},
 				&wire.ShardOwners{Kind: wire.KindStream, TenantID: "t1", Namespace: "default", Name: "s", RequestID: 3},
 				&wire.ProducerInit{StreamScope: scope, RequestID: 3}, &wire.Subscribe{StreamScope: scope},
-				&wire.Topology{},
+				&wire.Topology{}, &wire.ProducerInit{RequestID: 3},
 				&wire.OffsetForTime{StreamScope: scope, RequestID: 3},
 				&wire.CacheShards{
 					CacheScope: wire.CacheScope{TenantID: "t1", Namespace: "default", Cache: "c"}, RequestID: 3,

@@ -379,12 +379,18 @@ func (st *stream) handleConditionalPublish(m *wire.PublishIf) error {
 
 // handleProducerInit allocates an idempotent producer ID.
 func (st *stream) handleProducerInit(ctx context.Context, m *wire.ProducerInit) (wire.Message, error) {
-	if err := st.checkSameTenant([]byte(m.TenantID)); err != nil {
+	if err := st.checkTenantExists(st.c.s.opts.Broker.Image()); err != nil {
 		return nil, err
 	}
-	if _, err := st.authorizeAndLookup(st.c.s.opts.Broker.Image(), broker.StreamPublish, m.Namespace,
-		m.Stream); err != nil {
-		return nil, err
+	// An ID grants nothing, because every publish is authorized. Naming a stream only reports a denial earlier.
+	if m.Stream != "" {
+		if err := st.checkSameTenant([]byte(m.TenantID)); err != nil {
+			return nil, err
+		}
+		if _, err := st.authorizeAndLookup(st.c.s.opts.Broker.Image(), broker.StreamPublish, m.Namespace,
+			m.Stream); err != nil {
+			return nil, err
+		}
 	}
 	id, err := st.c.s.opts.Broker.AllocateNativeProducer(ctx, st.sess.caller)
 	if err != nil {

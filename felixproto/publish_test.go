@@ -52,7 +52,7 @@ func TestIdempotentProducer(t *testing.T) {
 	r.createStream("demo", 1, true)
 	c := r.connect()
 	s := c.open("admin")
-	s.send(&wire.ProducerInit{StreamScope: scope("demo"), RequestID: 1})
+	s.send(&wire.ProducerInit{RequestID: 1}) // upstream clients name no stream
 	id := expect[*wire.ProducerInitOK](s).ProducerID
 	send := func(request, sequence uint64, payload string) {
 		s.publishAs(&wire.BinaryPublish{

@@ -257,7 +257,7 @@ func (s *SubscriptionView) codeFields(c *coder) {
 	s.codeScope(c)
 	num(c, "shard", &s.Shard)
 	num(c, "subscriber_id", &s.SubscriberID)
-	num(c, "subscription_id", &s.SubscriptionID)
+	numOrZero(c, "subscription_id", &s.SubscriptionID)
 	numOpt(c, "connection", &s.Connection)
 	c.strOmitZero("peer", &s.Peer)
 	c.strOmitZero("principal", &s.Principal)

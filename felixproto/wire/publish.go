@@ -135,6 +135,8 @@ func (m *PublishIf) codeFields(c *coder) {
 
 // ProducerInit is a request for an idempotent producer ID. The response is ProducerInitOK.
 type ProducerInit struct {
+	// StreamScope is optional, and upstream clients omit it. If it names a stream, the caller must be allowed to
+	// publish there. Older servers require it.
 	StreamScope
 	RequestID uint64
 }
@@ -142,7 +144,9 @@ type ProducerInit struct {
 func (*ProducerInit) wireType() string { return "producer_init" }
 
 func (m *ProducerInit) codeFields(c *coder) {
-	m.codeScope(c)
+	c.strOmitZero("tenant_id", &m.TenantID)
+	c.strOmitZero("namespace", &m.Namespace)
+	c.strOmitZero("stream", &m.Stream)
 	num(c, "request_id", &m.RequestID)
 }
 
