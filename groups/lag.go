@@ -2,7 +2,12 @@ package groups
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"fmt"
 	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -96,10 +101,25 @@ func (m *collector) collectLag(ch chan<- prometheus.Metric, all []*groupEntry) {
 		left -= len(lags)
 		for _, l := range lags {
 			ch <- prometheus.MustNewConstMetric(m.lag, prometheus.GaugeValue, float64(l.records), e.key.Tenant,
-				e.key.Group, l.topic.Namespace, l.topic.Name)
+				groupLabel(e.key.Group), l.topic.Namespace, l.topic.Name)
 		}
 	}
 	ch <- prometheus.MustNewConstMetric(m.hidden, prometheus.GaugeValue, float64(hidden))
+}
+
+// maxGroupLabelBytes limits how much of a group ID appears in a label. An ID can have 32,767 bytes.
+const maxGroupLabelBytes = 255
+
+// groupLabel returns a group ID as a label value. A scrape fails if a value is not UTF-8 or two series have the same
+// labels, so an unusual ID becomes a Go string literal, and so does any ID that could be mistaken for one.
+func groupLabel(id string) string {
+	switch {
+	case len(id) > maxGroupLabelBytes:
+		return fmt.Sprintf("%q...%x", id[:maxGroupLabelBytes], sha256.Sum256([]byte(id)))
+	case !utf8.ValidString(id) || strings.HasPrefix(id, `"`):
+		return strconv.Quote(id)
+	}
+	return id
 }
 
 // topicLag is a group's consumer lag on one topic.

@@ -187,3 +187,16 @@ func TestScrapeDuringCommitsAndDeletes(t *testing.T) {
 	close(stop)
 	<-done
 }
+
+func TestEveryGroupIDHasItsOwnValidLabel(t *testing.T) {
+	h, reg := lagHarness(t, map[string]int64{"a/0": 10})
+	long := strings.Repeat("é", 8000)
+	groups := []string{"\xff", "\xfe", "\ufffd", `\xff`, `"\xff"`, long + "1", long + "2"}
+	for _, id := range groups {
+		h.mustCommitOffsets(Key{Tenant: "t", Group: id}, map[TopicPartition]int64{{topicA, 0}: 4})
+	}
+	got := series(t, reg, lagMetric)
+	if len(got) != len(groups) || got[`"\xff" default a t`] != 6 || len(fmt.Sprint(got)) > 2000 {
+		t.Errorf("got %v, want %d short series", got, len(groups))
+	}
+}

@@ -56,6 +56,7 @@ func newAdminServer(reg *prometheus.Registry, m *metrics, logger *zap.Logger, pr
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(reg, promhttp.HandlerOpts{
 		Registry: reg, MaxRequestsInFlight: adminConcurrentScrapes, ErrorLog: scrapeLog{logger},
+		ErrorHandling: promhttp.ContinueOnError, // one invalid series must not hide the others
 	}))
 	mux.HandleFunc("GET /live", func(w http.ResponseWriter, _ *http.Request) { writeText(w, http.StatusOK, "live") })
 	mux.HandleFunc("GET /ready", func(w http.ResponseWriter, _ *http.Request) {
