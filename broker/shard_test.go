@@ -2,6 +2,9 @@ package broker
 
 import (
 	"errors"
+	"fmt"
+	"strconv"
+	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -9,6 +12,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/replica"
 )
 
 func TestDeleteRecords(t *testing.T) {
@@ -73,6 +77,58 @@ func TestShardOfAnEndedTermStaysUnusable(t *testing.T) {
 		for op, err := range errs {
 			if errcode.Of(err) != errcode.NotLeader {
 				t.Errorf("%s: got %v, want NotLeader", op, err)
+			}
+		}
+	})
+}
+
+// writeHistory returns a shard with the given steps applied. A number starts that leader epoch, "deleteN" deletes the
+// records below N, and anything else is a record.
+func (tb *testBroker) writeHistory(t *testing.T, name, steps string) *replica.Term {
+	t.Helper()
+	topic := tb.meta.addStream(t, "t", name, true, 1, func(topic *cluster.Topic) { copy(topic.ID[:], name) })
+	for step := range strings.FieldsSeq(steps) {
+		text, deletes := strings.CutPrefix(step, "delete")
+		switch n, err := strconv.Atoi(text); {
+		case err != nil:
+			tb.mustPublish(t, tb.shard(t, topic, 0), step)
+		case deletes:
+			if _, err := tb.shard(t, topic, 0).DeleteRecords(t.Context(), ids.Offset(n)); err != nil {
+				t.Fatal(err)
+			}
+		default:
+			tb.setLeader(t, topic, self, ids.LeaderEpoch(n))
+			synctest.Wait()
+			topic = tb.meta.Image().TopicByID(topic.ID)
+		}
+	}
+	return tb.shard(t, topic, 0).Term()
+}
+
+func TestHistoryTokenFindsWhereLogsDiverge(t *testing.T) {
+	const many = "a 1 b 2 c 3 d 4 e 5 f 6 g 7 h 8 i 9 j"
+	runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
+		for i, tt := range []struct {
+			name, before, after string
+			want                ids.Offset
+		}{
+			{"the log has grown", "a 1 b", "a 1 b c 2 d", 3},
+			{"the tail was lost", "a b c d", "a b", 2},
+			{"the tail was replaced", "a b c d", "a b 1 c d e", 2},
+			{"an epoch was repeated", "a 1 b c", "a 1 x c d", 1},
+			{"several epochs were repeated", "a 1 b 2 c 3 d", "a 1 x 2 y 3 z", 1},
+			{"an epoch was skipped", "a 1 b 2 c", "a 1 b x 1000 y", 2},
+			{"nothing is shared", "a b", "x b", 0},
+			{"the token is longer than its limit", many, many + " 10 k", 10},
+			{"all marks were lost", many, "a 1 x y z", 0},
+			{"retention removed the marked record", "a 1 b c d", "a 1 b c d delete3", 4},
+			{"the new leader has deleted less", "a 1 b c delete2", "a 1 b c", 3},
+			{"an emptied log is intact", "a b delete2", "a b 1 c", 2},
+			{"an emptied log was rolled back", "a b delete2", "a 1 x y", 0},
+		} {
+			token := tb.writeHistory(t, fmt.Sprint("before", i), tt.before).History().Token
+			if got, err := tb.writeHistory(t, fmt.Sprint("after", i), tt.after).SharedEnd(token); got != tt.want || err != nil {
+				t.Errorf("%s: got offset %d, %v; want %d", tt.name, got, err, tt.want)
 			}
 		}
 	})

@@ -31,8 +31,8 @@ const (
 	CacheDelete CacheEventKind = "delete"
 	// CacheReady is delivered once, when the watch covers all shards and has delivered any current values.
 	CacheReady CacheEventKind = "ready"
-	// CacheReset means that the watch could not resume where it was interrupted. Discard the keys received from
-	// Shard; its current values follow.
+	// CacheReset means that the watch could not resume where it was interrupted, because changes were compacted
+	// or the server has lost some. Discard the keys received from Shard; its current values follow.
 	CacheReset CacheEventKind = "reset"
 )
 
@@ -94,7 +94,7 @@ func (c *Cache) watchRequests(ctx context.Context, key string, opts WatchOptions
 	if err != nil {
 		return nil, err
 	}
-	m := wire.CacheWatch{CacheScope: c.scope, Retained: opts.Current}
+	m := wire.CacheWatch{CacheScope: c.scope, Retained: opts.Current, History: wire.Some("")}
 	if !opts.Prefix {
 		m.Key, m.Shard = wire.Some(key), wire.Some(wire.ShardOf([]byte(key), uint32(shards), wire.MappingModulo))
 		return []wire.CacheWatch{m}, nil
@@ -162,6 +162,11 @@ func (w *shardWatch) follow(ctx context.Context) error {
 	}
 	if q == nil {
 		cn.cancelAwait(id, streams)
+		if cursor, ok := errors.AsType[*CursorError](err); ok && cursor.Reason == string(wire.CursorDiverged) {
+			// Lost changes cannot be undone one by one, so start again from the current values.
+			w.request.FromOffset, w.request.Retained = wire.Opt[uint64]{}, true
+			return nil
+		}
 		return err
 	}
 	defer q.CancelRead(noError)
@@ -173,7 +178,7 @@ func (w *shardWatch) follow(ctx context.Context) error {
 	if w.started && w.request.Retained {
 		w.emit(ctx, CacheEvent{Kind: CacheReset})
 	}
-	w.started = true
+	w.started, w.request.History.Value = true, started.History
 	return w.receive(ctx, &requestStream{cn: cn, in: bufio.NewReader(q)}, started)
 }
 
@@ -187,7 +192,7 @@ func (w *shardWatch) receive(ctx context.Context, in *requestStream, started *wi
 				w.emit(ctx, CacheEvent{Kind: CacheReady})
 			}
 		}
-		m, err := in.readMessage(ctx)
+		m, err := w.readMessage(ctx, in)
 		if _, failed := m.(*wire.Error); failed {
 			return responseError(m)
 		}
@@ -210,6 +215,18 @@ func (w *shardWatch) receive(ctx context.Context, in *requestStream, started *wi
 		if !w.request.Retained {
 			w.request.FromOffset = wire.Some(change.Offset + 1)
 		}
+	}
+}
+
+// readMessage returns the next message that is not a history token.
+func (w *shardWatch) readMessage(ctx context.Context, in *requestStream) (wire.Message, error) {
+	for {
+		m, err := in.readMessage(ctx)
+		history, ok := m.(*wire.History)
+		if !ok {
+			return m, err
+		}
+		w.request.History.Value = history.Token
 	}
 }
 

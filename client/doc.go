@@ -37,8 +37,9 @@
 // [Guarantee].
 //
 // A subscription to a durable stream resumes automatically after a lost connection, a server restart or a leader
-// change, without gaps or duplicates. If it cannot, it returns an error such as [CursorError] or [ErrReplaced]. An
-// ephemeral stream has no offsets, so its subscription reports a [GapError] and continues with new records.
+// change, without gaps or duplicates. If it cannot, it returns an error such as [CursorError] or [ErrReplaced]. If
+// the server has lost records, it reports a [TruncatedError] and continues where the histories diverge. An ephemeral
+// stream has no offsets, so its subscription reports a [GapError] and continues with new records.
 //
 // Blocking calls take a context, and every enqueued record completes within PublisherOptions.DeliveryTimeout. The
 // client detects a dead server within Config.IdleTimeout and reconnects with exponential backoff. In a cluster,

@@ -177,6 +177,23 @@ func (e *LaggedError) Error() string {
 	return fmt.Sprintf("felix: shard %d: the subscription fell behind, and resumes from offset %d", e.Shard, e.ResumeFrom)
 }
 
+// TruncatedError reports that the server has lost records that preceded the subscription's position, for example in
+// a power failure or a restore from backup. Their offsets may hold other records now. The next call resumes from
+// ResumeFrom, so undo the effects of earlier events at or above that offset.
+type TruncatedError struct {
+	Shard uint32
+	// Position is the offset that the subscription was about to read.
+	Position int64
+	// ResumeFrom is where the old and the new records diverge, or an earlier offset if the server cannot tell.
+	ResumeFrom int64
+}
+
+// Error implements the error interface.
+func (e *TruncatedError) Error() string {
+	return fmt.Sprintf("felix: shard %d: the log was truncated: offsets %d to %d were lost; resuming from offset %[2]d",
+		e.Shard, e.ResumeFrom, e.Position-1)
+}
+
 // GapError reports that a subscription to an ephemeral stream was interrupted by Err and may have missed events. The
 // next call continues with new events.
 type GapError struct {

@@ -35,6 +35,11 @@ type shardReader struct {
 	leaderHint     string // leader address from a shard_moved message
 	buf            []byte // read buffer; holds the last frame
 
+	history   string          // token that identifies the records before next; empty if the server sent none
+	truncated *TruncatedError // not reported to the subscriber yet
+
+	deliveredHistory atomic.Pointer[string] // token that identifies the records before delivered
+
 	delivered  atomic.Int64 // offset after the last event returned to the subscriber
 	subscribed atomic.Pointer[subscribeResult]
 	free       chan *delivery // for reuse
@@ -43,7 +48,16 @@ type shardReader struct {
 func newShardReader(s *Subscription, shard uint32) *shardReader {
 	r := &shardReader{s: s, shard: shard, next: NoOffset, free: make(chan *delivery, 2)}
 	r.delivered.Store(NoOffset)
+	r.setHistory(s.opts.Histories[shard])
 	return r
+}
+
+// setHistory replaces the history token. While a truncation is unreported, the subscriber's position still belongs
+// to the old one.
+func (r *shardReader) setHistory(token string) {
+	if r.history = token; r.truncated == nil {
+		r.deliveredHistory.Store(&token)
+	}
 }
 
 // recycle returns a consumed delivery to the reader. It runs on the subscriber's goroutine.
@@ -104,7 +118,7 @@ func (r *shardReader) run(opened chan<- error) {
 		}
 		src, err = r.subscribe(ctx)
 	}
-	if ctx.Err() == nil {
+	if ctx.Err() == nil && r.reportTruncation() {
 		r.deliver(&delivery{r: r, err: err, final: true})
 	}
 }
@@ -131,6 +145,16 @@ func (r *shardReader) handleStreamEnd(err error) error {
 	return err
 }
 
+// reportTruncation delivers a pending TruncatedError. It returns false if the subscription is closed.
+func (r *shardReader) reportTruncation() bool {
+	if r.truncated != nil && !r.deliver(&delivery{r: r, err: r.truncated}) {
+		return false
+	}
+	r.truncated = nil
+	r.setHistory(r.history)
+	return true
+}
+
 // reportGap delivers a GapError for an interrupted ephemeral stream.
 func (r *shardReader) reportGap(err error) error {
 	if !r.deliver(&delivery{r: r, err: &GapError{Shard: r.shard, Err: err}}) {
@@ -145,6 +169,7 @@ const eventStreamTimeout = 5 * time.Second
 
 var (
 	errShardMoved    = errors.New("the shard has moved")
+	errRewound       = errors.New("the position was moved to where the histories diverge")
 	errNoEventStream = errors.New("event stream did not arrive")
 )
 
@@ -186,6 +211,9 @@ func (r *shardReader) trySubscribe(ctx context.Context) (*eventStream, error) {
 			return src, nil
 		}
 		cn.subscriptions.Add(-1)
+		if errors.Is(err, errRewound) {
+			continue
+		}
 		var redirect *notLeaderError
 		if !errors.As(err, &redirect) {
 			return nil, err
@@ -225,6 +253,7 @@ func (r *shardReader) subscribeRequest(id uint64) *wire.Subscribe {
 			m.Start.Kind = wire.StartLatest
 		}
 	}
+	m.History = wire.Some(r.history)
 	if r.s.opts.QueueCapacity > 0 {
 		m.QueueCapacity = wire.Some(uint32(r.s.opts.QueueCapacity))
 	}
@@ -258,7 +287,7 @@ func (r *shardReader) subscribeOn(ctx context.Context, cn *conn) (src *eventStre
 	ok, accept := resp.(*wire.Subscribed)
 	switch {
 	case !accept:
-		return nil, r.subscribeError(resp)
+		return nil, r.handleRejection(request, resp)
 	case ok.SubscriptionID != id:
 		return nil, ErrProtocol
 	case r.isReplaced(ok.StreamID):
@@ -288,13 +317,24 @@ func (r *shardReader) subscribeOn(ctx context.Context, cn *conn) (src *eventStre
 	}, nil
 }
 
-// subscribeError converts a rejected subscribe to an error. An out-of-range offset in a recreated stream becomes
-// ErrReplaced.
-func (r *shardReader) subscribeError(resp wire.Message) error {
-	if m, ok := resp.(*wire.SubscribeCursorError); ok && r.isReplaced(m.StreamID) {
+// handleRejection converts a rejected subscribe to an error. An invalid offset in a recreated stream becomes
+// ErrReplaced. If the histories have diverged, it rewinds the reader and returns errRewound.
+func (r *shardReader) handleRejection(request *wire.Subscribe, resp wire.Message) error {
+	m, ok := resp.(*wire.SubscribeCursorError)
+	switch {
+	case ok && r.isReplaced(m.StreamID):
 		return ErrReplaced
+	case !ok || m.Reason != wire.CursorDiverged:
+		return withShard(responseError(resp), r.shard)
+	case m.Available >= request.Start.Offset:
+		return ErrProtocol
 	}
-	return withShard(responseError(resp), r.shard)
+	if r.truncated == nil {
+		r.truncated = &TruncatedError{Shard: r.shard, Position: int64(request.Start.Offset)}
+		r.delivered.CompareAndSwap(NoOffset, r.truncated.Position) // the first subscribe, with a saved position
+	}
+	r.next, r.truncated.ResumeFrom = int64(m.Available), int64(m.Available)
+	return errRewound
 }
 
 // isReplaced reports whether the stream ID differs from the one in the first subscribe response. Offsets alone cannot
@@ -317,6 +357,7 @@ func (r *shardReader) handleSubscribed(ok *wire.Subscribed) {
 			a.start = first.start
 		}
 	}
+	r.setHistory(ok.History)
 	r.justSubscribed = true
 	r.subscribed.Store(a)
 }
@@ -329,6 +370,9 @@ func (src *eventStream) close() {
 
 // read delivers events until the stream ends. It always returns a non-nil error.
 func (r *shardReader) read(ctx context.Context, src *eventStream) error {
+	if !r.reportTruncation() {
+		return ErrClosed
+	}
 	for {
 		err := r.readFrame(src.in)
 		switch {
@@ -366,13 +410,16 @@ func (r *shardReader) readFrame(in io.Reader) error {
 	return r.handleEvents(h.Flags, payload)
 }
 
-// handleMessage handles a JSON frame. It returns nil for events, and an error for messages that end the stream.
+// handleMessage handles a JSON frame. It returns an error for messages that end the stream.
 func (r *shardReader) handleMessage(payload []byte) error {
 	m, err := wire.ParseReply(payload)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrProtocol, err)
 	}
 	switch m := m.(type) {
+	case *wire.History:
+		r.setHistory(m.Token)
+		return nil
 	case *wire.SubscriptionLagged:
 		if r.next == NoOffset {
 			r.next = clampInt64(m.ResumeFrom)

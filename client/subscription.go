@@ -40,6 +40,9 @@ type SubscribeOptions struct {
 	Start Start
 	// Offsets maps shards to the first offset to deliver, as returned by Subscription.Positions.
 	Offsets map[uint32]int64
+	// Histories identifies the records before Offsets, as returned by Subscription.Histories. If the server has lost
+	// any of them since, the subscription begins with a TruncatedError. Without it, Offsets is trusted.
+	Histories map[uint32]string
 	// Shards lists the shards to read. Default: all.
 	Shards []uint32
 	// QueueCapacity is how many published batches the server queues for each shard, 1 to 4,096. Default: the server's, 512.
@@ -229,8 +232,8 @@ func (s *Subscription) abort() {
 
 // Next returns the next event. Events of one shard are in order; different shards are interleaved.
 //
-// After a *LaggedError, a *GapError or a context error, the caller may continue. All other errors are terminal and
-// are returned by every later call:
+// After a *LaggedError, a *GapError, a *TruncatedError or a context error, the caller may continue. All other errors
+// are terminal and are returned by every later call:
 //   - io.EOF if the server gracefully ended the subscription on every shard
 //   - *CursorError if retention deleted the next event
 //   - ErrNotFound or ErrReplaced if the stream was deleted
@@ -281,6 +284,9 @@ func (s *Subscription) receive(ctx context.Context) error {
 			s.current, s.pos = d, 0
 			return nil
 		case !d.final:
+			if truncated, ok := errors.AsType[*TruncatedError](d.err); ok {
+				d.r.delivered.Store(truncated.ResumeFrom)
+			}
 			return d.err
 		case errors.Is(d.err, io.EOF):
 			if s.ended++; s.ended < len(s.readers) {
@@ -296,8 +302,8 @@ func (s *Subscription) receive(ctx context.Context) error {
 	return s.err
 }
 
-// Events iterates over the results of Next. It continues after a LaggedError or GapError, and stops after a terminal
-// error or when ctx is done. io.EOF ends the iteration without being yielded.
+// Events iterates over the results of Next. It continues after a LaggedError, GapError or TruncatedError, and stops
+// after a terminal error or when ctx is done. io.EOF ends the iteration without being yielded.
 func (s *Subscription) Events(ctx context.Context) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		for {
@@ -325,6 +331,18 @@ func (s *Subscription) Positions() map[uint32]int64 {
 	for _, r := range s.readers {
 		if next := r.delivered.Load(); next != NoOffset {
 			out[r.shard] = next
+		}
+	}
+	return out
+}
+
+// Histories returns an opaque token for each shard, for use as SubscribeOptions.Histories. Save it together with
+// Positions, and do not read events between the two calls. It is empty for an ephemeral stream or an older server.
+func (s *Subscription) Histories() map[uint32]string {
+	out := make(map[uint32]string, len(s.readers))
+	for _, r := range s.readers {
+		if token := r.deliveredHistory.Load(); token != nil && *token != "" {
+			out[r.shard] = *token
 		}
 	}
 	return out

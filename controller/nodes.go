@@ -61,8 +61,10 @@ func applyRegisterNode(b *cluster.Builder, c cluster.RegisterNode) cluster.Resul
 	b.PutNode(n)
 	e := newPartitionEditor(b)
 	e.editAll(func(t *cluster.Topic, p *cluster.Partition) {
-		// After a clean shutdown, a standalone node continues its terms.
-		if p.HasCopy(n.Broker) && (!c.Clean || c.PeerAddr != "" || len(p.Replicas) > 1 || loss != lostNothing) {
+		// Even after a clean shutdown, the directory may be an older copy. Its new records must not extend an epoch
+		// that clients know with other records. Legacy entries replay with their original rule.
+		legacyClean := m.MetadataVersion() == cluster.MetadataLegacy && c.Clean && loss == lostNothing
+		if p.HasCopy(n.Broker) && !legacyClean {
 			e.restartReplica(t, p, old, loss)
 		}
 		e.replaceDownLeader(t, p)

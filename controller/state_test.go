@@ -62,12 +62,12 @@ func TestRegisterNode(t *testing.T) {
 	if res.Node.Broker != 2 || res.Node.Incarnation != 2 || res.Node.KafkaHost != "h2" {
 		t.Errorf("registered again: %+v", res.Node)
 	}
-	if got := epochs(); !cmp.Equal(got, []ids.LeaderEpoch{0, 0, 0}) {
-		t.Errorf("clean restart changed the epochs to %v", got)
+	if got := epochs(); !cmp.Equal(got, []ids.LeaderEpoch{0, 1, 1}) {
+		t.Errorf("after a clean stop the epochs are %v, want 0 1 1", got)
 	}
 	s.applyNext(cluster.RegisterNode{ID: "b", KafkaHost: "h2", KafkaPort: 9})
-	if got := epochs(); !cmp.Equal(got, []ids.LeaderEpoch{0, 1, 1}) {
-		t.Errorf("after an unclean stop the epochs are %v, want 0 1 1", got)
+	if got := epochs(); !cmp.Equal(got, []ids.LeaderEpoch{0, 2, 2}) {
+		t.Errorf("after an unclean stop the epochs are %v, want 0 2 2", got)
 	}
 	if res := s.applyNext(cluster.RegisterNode{ID: "c"}); res.Node.Broker != 3 {
 		t.Errorf("third node has broker ID %d, want 3", res.Node.Broker)

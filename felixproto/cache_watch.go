@@ -8,6 +8,7 @@ import (
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/cache"
+	"github.com/felixlog/felix/felixproto/internal/delivery"
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/budget"
@@ -21,7 +22,7 @@ const watchMemoryBytes = 12 << 10
 
 // handleCacheWatch opens an event stream and starts a goroutine that delivers the watch's events.
 func (st *stream) handleCacheWatch(ctx context.Context, m *wire.CacheWatch) error {
-	w, err := st.openWatch(ctx, m)
+	w, shard, err := st.openWatch(ctx, m)
 	if err != nil {
 		return err
 	}
@@ -46,6 +47,10 @@ func (st *stream) handleCacheWatch(ctx context.Context, m *wire.CacheWatch) erro
 	if m.Retained {
 		resp.RetainedCount = wire.Some(uint64(w.SnapshotCount))
 	}
+	var history *delivery.HistoryFeed
+	if m.History.Set {
+		history, resp.History = delivery.NewHistoryFeed(shard)
+	}
 	st.reply(resp)
 	notifyMoved := st.features.Has(wire.FeatureShardMoved)
 	unguard := st.guardAccess(func(g *auth.Grants) bool { return mayWatch(g, m) },
@@ -53,7 +58,7 @@ func (st *stream) handleCacheWatch(ctx context.Context, m *wire.CacheWatch) erro
 	if !c.s.tasks.start(func() {
 		defer release()
 		defer unguard()
-		c.deliverWatch(tenant, id, w, out, notifyMoved)
+		c.deliverWatch(tenant, id, w, history, out, notifyMoved)
 	}) {
 		unguard()
 		release()
@@ -71,48 +76,53 @@ func mayWatch(g *auth.Grants, m *wire.CacheWatch) bool {
 }
 
 // openWatch authorizes and starts a watch.
-func (st *stream) openWatch(ctx context.Context, m *wire.CacheWatch) (*cache.Watch, error) {
+func (st *stream) openWatch(ctx context.Context, m *wire.CacheWatch) (*cache.Watch, *broker.Shard, error) {
 	r := cache.WatchRequest{Key: m.Key.Or(m.Prefix.Value), Prefix: m.Prefix.Set, From: ids.NoOffset, Retained: m.Retained}
 	if m.FromOffset.Set {
 		r.From = clampOffset(m.FromOffset.Value)
 	}
 	if !mayWatch(st.sess.identity.Grants, m) {
-		return nil, st.deny(auth.CacheRead.String(), cacheObject(m.CacheScope))
+		return nil, nil, st.deny(auth.CacheRead.String(), cacheObject(m.CacheScope))
 	}
 	topic, err := st.cacheTopic(ctx, m.CacheScope)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	shard := int32(m.Shard.Value)
 	switch {
 	case !r.Prefix:
 		shard = broker.Route(topic, []byte(r.Key), true)
 	case !m.Shard.Set && len(topic.Partitions) > 1:
-		return nil, invalidRequest("the cache has several shards, so a prefix watch must name one")
+		return nil, nil, invalidRequest("the cache has several shards, so a prefix watch must name one")
 	case int64(m.Shard.Value) >= int64(len(topic.Partitions)):
-		return nil, invalidRequest("the cache has no such shard")
+		return nil, nil, invalidRequest("the cache has no such shard")
 	}
 	led, err := st.leaderShard(topic, shard)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
+	}
+	if err := checkHistory(led, m.History.Value, m.FromOffset.Value); err != nil {
+		return nil, nil, st.confirmCursorError(led, err)
 	}
 	table, err := st.c.s.caches.Table(m.TenantID, topic.Shard(shard), topic.Durable)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	w, err := table.Watch(ctx, r)
 	if outside, ok := errors.AsType[*errcode.RangeError](err); ok && outside.Requested > outside.End {
 		err = &cursorError{reason: wire.CursorInFuture, requested: m.FromOffset.Value, available: ids.Offset(outside.End)}
 	}
-	return w, st.confirmCursorError(led, err)
+	return w, led, st.confirmCursorError(led, err)
 }
 
 // deliverWatch writes events to out until the watch or the stream ends. A failure resets the stream, so that the
 // client cannot mistake it for a complete history.
-func (c *conn) deliverWatch(tenant string, id uint64, w *cache.Watch, out transport.SendStream, notifyMoved bool) {
+func (c *conn) deliverWatch(
+	tenant string, id uint64, w *cache.Watch, history *delivery.HistoryFeed, out transport.SendStream, notifyMoved bool,
+) {
 	var err error
 	for err == nil {
-		err = c.deliverWatchPage(tenant, w, out)
+		err = c.deliverWatchPage(tenant, w, history, out)
 	}
 	next, resumable := w.Position()
 	if lagged, ok := errors.AsType[*cache.LaggedError](err); ok {
@@ -122,20 +132,26 @@ func (c *conn) deliverWatch(tenant string, id uint64, w *cache.Watch, out transp
 		_, err = out.Write(wire.AppendMessage(nil, &wire.Error{Failure: c.s.failureOf(errNoCache)}))
 	} else if moved := c.s.shardMoved(w.Shard(), w.Ended()); moved != nil && resumable && notifyMoved {
 		moved.SubscriptionID, moved.ResumeFrom = id, wire.Some(uint64(next))
-		_, err = out.Write(wire.AppendMessage(nil, moved))
+		if err = history.Update(out.Write); err == nil { // next may follow changes to other keys in a newer epoch
+			_, err = out.Write(wire.AppendMessage(nil, moved))
+		}
 	}
 	if err != nil || out.Close() != nil {
 		out.CancelWrite(streamNoError)
 	}
 }
 
-func (c *conn) deliverWatchPage(tenant string, w *cache.Watch, out transport.SendStream) error {
+func (c *conn) deliverWatchPage(
+	tenant string, w *cache.Watch, history *delivery.HistoryFeed, out transport.SendStream,
+) error {
 	size, err := w.Wait(out.Context())
 	if err != nil {
 		return err
 	}
 	if frame := w.ReadEncoded(smallResponseBytes); frame != nil {
-		_, err = out.Write(frame)
+		if err = history.Update(out.Write); err == nil {
+			_, err = out.Write(frame)
+		}
 		return err
 	}
 	memory := &budget.Reservation{Tenant: tenant, Conn: c.id, OnStall: func() { out.CancelWrite(streamNoError) }}
@@ -155,6 +171,9 @@ func (c *conn) deliverWatchPage(tenant string, w *cache.Watch, out transport.Sen
 		return err
 	}
 	memory.Transferring.Store(true)
+	if err := history.Update(out.Write); err != nil {
+		return err
+	}
 	c.s.frameMemory.Resize(memory, int64(len(frames)))
 	for chunk := range slices.Chunk(frames, c.s.opts.WriteBytes) {
 		if _, err := out.Write(chunk); err != nil {

@@ -38,6 +38,19 @@ func validateOffset(requested uint64, b broker.Bounds) (ids.Offset, error) {
 	return from, nil
 }
 
+// checkHistory returns a cursorError if the shard no longer has the records below from that token identifies. An
+// empty token passes.
+func checkHistory(shard *broker.Shard, token string, from uint64) error {
+	if token == "" {
+		return nil
+	}
+	shared, err := shard.Term().SharedEnd(token)
+	if err == nil && shared < clampOffset(from) {
+		return &cursorError{reason: wire.CursorDiverged, requested: from, available: shared}
+	}
+	return err
+}
+
 // toCursorError converts an error for a read below the log start offset to a cursorError. It returns other errors
 // unchanged.
 func toCursorError(err error, requested uint64) error {

@@ -135,10 +135,10 @@ func (s *Server) shardMoved(id ids.ShardID, cause error) *wire.ShardMoved {
 	}
 }
 
-// confirmCursorError returns err, unless it reports an offset in the future and this node cannot confirm that it still
-// leads the shard. Clients treat that error as final, but a deposed leader merely lacks the newest records.
+// confirmCursorError returns err, unless it reports a future or diverged offset and this node cannot confirm that it
+// still leads the shard. Clients treat that as a loss, but a deposed leader merely lacks the newest records.
 func (st *stream) confirmCursorError(shard *broker.Shard, err error) error {
-	if e, ok := errors.AsType[*cursorError](err); ok && e.reason == wire.CursorInFuture && st.c.s.clustered() {
+	if e, ok := errors.AsType[*cursorError](err); ok && e.reason != wire.CursorTooOld && st.c.s.clustered() {
 		if deposed := shard.Confirm(st.c.q.Context()); deposed != nil {
 			return deposed
 		}

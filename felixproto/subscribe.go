@@ -1,6 +1,7 @@
 package felixproto
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -33,6 +34,10 @@ func (st *stream) handleSubscribe(m *wire.Subscribe) error {
 	}
 	bounds := shard.Bounds()
 	start, err := startOffset(m, bounds)
+	if m.Start.Kind == wire.StartOffset {
+		// A divergence also explains an offset in the future, so it takes precedence.
+		err = cmp.Or(checkHistory(shard, m.History.Value, m.Start.Offset), err)
+	}
 	if err != nil {
 		var outside *cursorError
 		if errors.As(err, &outside) {
@@ -52,7 +57,11 @@ func (st *stream) handleSubscribe(m *wire.Subscribe) error {
 		return err
 	}
 	sub := &subscription{owner: usage, subscriberID: st.c.s.subscriptionIDs.Add(1), startTime: st.c.s.opts.Now()}
-	sub.Subscription = st.c.s.delivery.NewSubscription(out, start, st.deliveryParams(sub, m, id, topic, shard))
+	params, resp := st.deliveryParams(sub, m, id, topic, shard), &wire.Subscribed{SubscriptionID: id}
+	if m.History.Set {
+		params.History, resp.History = delivery.NewHistoryFeed(shard)
+	}
+	sub.Subscription = st.c.s.delivery.NewSubscription(out, start, params)
 	sub.unguard = st.guardAccess(
 		func(g *auth.Grants) bool {
 			return g.Allowed(auth.StreamSubscribe, topic.Tenant, topic.Namespace, topic.Name)
@@ -67,7 +76,7 @@ func (st *stream) handleSubscribe(m *wire.Subscribe) error {
 	}
 	st.c.s.metrics.subscriptions.Inc()
 	sub.TryJoin() // join before responding, so that the hub delivers everything published after the response
-	resp := &wire.Subscribed{SubscriptionID: id, StreamID: topic.ID.String()}
+	resp.StreamID = topic.ID.String()
 	if sub.Flags.Has(wire.FlagOffsets) {
 		live := max(start, st.c.s.liveOffset(shard, bounds))
 		resp.StartOffset, resp.LiveOffset = wire.Some(uint64(start)), wire.Some(uint64(live))

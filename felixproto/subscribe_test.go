@@ -190,3 +190,20 @@ func TestSubscriberIsNotifiedOfStreamDeletion(t *testing.T) {
 		}
 	}
 }
+
+func TestHistoryTokenPrecedesTheRecordsThatItCovers(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
+	c := r.connect()
+	first, events := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo"), History: wire.Some("")})
+	plain, plainEvents := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo")})
+	publishRecords(c, "demo", 0, 2, 20)
+	_, m, err := events.batch()
+	if h, ok := m.(*wire.History); !ok || first.History == "" || h.Token == first.History || plain.History != "" {
+		t.Fatalf("got %+v, %v after the tokens %q and %q; want a new token", m, err, first.History, plain.History)
+	}
+	for range 2 { // neither gets another token in this epoch
+		events.next()
+		plainEvents.next()
+	}
+}

@@ -29,6 +29,8 @@ type Term struct {
 	hiddenEnd  atomic.Int64 // the value of readLimit before a failed sync lowered it, or 0
 	cause      atomic.Pointer[error]
 
+	history atomic.Pointer[History] // the last result of History
+
 	// handedOver[n-1] is the offset that had reached Copies(n) when the term ended in a handover.
 	handedOver []ids.Offset
 }

@@ -35,7 +35,7 @@ func (n *Node) startCatalog(ctx context.Context) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	w := &catalogWriter{Controller: n.controller, node: n, cancel: cancel}
 	n.catalog = w
-	if !n.clean && !n.journal.Fresh() {
+	if !n.journal.Fresh() {
 		w.save() // record the new leader epochs before they are used
 	}
 	w.wg.Go(func() { w.run(ctx) })

@@ -20,8 +20,6 @@ import (
 	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
-	"github.com/felixlog/felix/log/journal"
 )
 
 // The fixture's topics each hold the records "0" to "11", one per batch.
@@ -154,11 +152,8 @@ func newDamageFixture(t *testing.T) *damageFixture {
 	n.stop(t)
 	f.backup = copyDir(t, f.dir)
 
-	// Make the stop look like a crash, so that the remaining records have a higher leader epoch than the backup.
-	j, err := journal.Open(vfs.OS{}, filepath.Join(f.dir, "journal"), journal.Options{})
-	noError(t, err)
-	j.ConsumeCleanShutdown()
-	noError(t, j.Close())
+	// Restart once more, so that the remaining records have a higher leader epoch than the backup starts with.
+	startFixtureNode(t, f.dir).stop(t)
 
 	n = startFixtureNode(t, f.dir)
 	_, err = n.kadm.AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Name: "retention.ms", Value: new("-1")}}, rolledTopic)

@@ -196,7 +196,7 @@ func (n *Node) closeData(ctx context.Context) error {
 }
 
 // abortStartup closes everything that a failed startup opened. If it had not opened the logs, the next startup may be
-// treated as unclean, which is safe and only costs new leader epochs.
+// treated as unclean, which is safe.
 func (n *Node) abortStartup(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), minCloseTime)
 	defer cancel()

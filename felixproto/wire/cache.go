@@ -170,6 +170,8 @@ type CacheWatch struct {
 	Retained bool
 	// SubscriptionID is assigned by the server if unset.
 	SubscriptionID Opt[uint64]
+	// History is as in Subscribe, for FromOffset.
+	History Opt[string]
 }
 
 func (*CacheWatch) wireType() string { return "cache_watch" }
@@ -184,6 +186,7 @@ func (m *CacheWatch) codeFields(c *coder) {
 	c.booleanOmitZero("retained", &m.Retained)
 	c.require(!m.Retained || !m.FromOffset.Set, "retained", FaultExclusive)
 	numOpt(c, "subscription_id", &m.SubscriptionID)
+	c.strOpt("history", &m.History)
 }
 
 // CacheWatchStarted is the success response to CacheWatch.
@@ -195,6 +198,8 @@ type CacheWatchStarted struct {
 	Resnapshot bool
 	// RetainedCount is the number of current values that will be sent. It is set only if they were requested.
 	RetainedCount Opt[uint64]
+	// History is as in Subscribed.
+	History string
 }
 
 func (*CacheWatchStarted) wireType() string { return "cache_watch_started" }
@@ -204,6 +209,7 @@ func (m *CacheWatchStarted) codeFields(c *coder) {
 	num(c, "resume_offset", &m.ResumeOffset)
 	c.booleanOrZero("resnapshot", &m.Resnapshot)
 	numOpt(c, "retained_count", &m.RetainedCount)
+	c.strOmitZero("history", &m.History)
 }
 
 // CacheEvent reports one change on a watch's event stream.

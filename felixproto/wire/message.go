@@ -241,6 +241,8 @@ func newEventReply(wireType []byte) Message {
 		return new(EventBatchMessage)
 	case "shard_moved":
 		return new(ShardMoved)
+	case "history":
+		return new(History)
 	case "stream_deleted":
 		return new(StreamDeleted)
 	case "subscription_lagged":

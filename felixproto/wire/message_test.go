@@ -629,7 +629,7 @@ var replyTypes = []string{
 	"group_records",
 	"group_extended", "group_dead_letter_list", "group_position", "group_info", "group_deleted", "event_stream_hello",
 	"event",
-	"stream_deleted",
+	"stream_deleted", "history",
 	"event_batch", "shard_moved", "subscription_lagged", "cache_ok", "cache_value", "cache_condition_result",
 	"cache_watch_started",
 	"cache_event", "cache_watch_lagged", "counter_value",

@@ -61,6 +61,8 @@ type Subscribe struct {
 	Shard uint32
 	// QueueCapacity is the number of batches that the server should buffer. It requires FeatureSubscribeQueue.
 	QueueCapacity Opt[uint32]
+	// History, if set, requests history tokens. Unless it is empty, it is the token that Start.Offset belongs to.
+	History Opt[string]
 }
 
 func (*Subscribe) wireType() string { return "subscribe" }
@@ -70,6 +72,7 @@ func (m *Subscribe) codeFields(c *coder) {
 	numOpt(c, "subscription_id", &m.SubscriptionID)
 	c.start("start", &m.Start, false)
 	numOmitZero(c, "shard", &m.Shard)
+	c.strOpt("history", &m.History)
 	numOpt(c, "queue_capacity", &m.QueueCapacity)
 }
 
@@ -86,6 +89,8 @@ type Subscribed struct {
 	// StreamID distinguishes streams that were created under the same name. It is an extension that upstream servers
 	// omit and the upstream client ignores.
 	StreamID string
+	// History is the first history token, if the request asked for tokens and the stream is durable.
+	History string
 }
 
 func (*Subscribed) wireType() string { return "subscribed" }
@@ -96,7 +101,19 @@ func (m *Subscribed) codeFields(c *coder) {
 	numOpt(c, "live_offset", &m.LiveOffset)
 	numOpt(c, "queue_capacity", &m.QueueCapacity)
 	c.strOmitZero("stream_id", &m.StreamID)
+	c.strOmitZero("history", &m.History)
 }
+
+// History replaces the history token of a subscription or watch. A token identifies the records that the client has
+// read, so that the server can detect on resumption that they were lost. This is an extension, sent on the event
+// stream of clients that requested tokens.
+type History struct {
+	Token string
+}
+
+func (*History) wireType() string { return "history" }
+
+func (m *History) codeFields(c *coder) { c.str("history", &m.Token) }
 
 // CursorReason is the reason that a requested offset is out of range.
 type CursorReason string
@@ -105,13 +122,14 @@ type CursorReason string
 const (
 	CursorTooOld   CursorReason = "too_old"   // below the log start offset
 	CursorInFuture CursorReason = "in_future" // above the high watermark
+	CursorDiverged CursorReason = "diverged"  // records below the offset differ from those of the request's history
 )
 
 // SubscribeCursorError is the response to a request for an offset that is out of range.
 type SubscribeCursorError struct {
 	Reason    CursorReason
 	Requested uint64
-	// Available is the nearest valid offset: the log start offset or the high watermark.
+	// Available is the nearest valid offset: the log start offset, the high watermark or the point of divergence.
 	Available uint64
 	// StreamID is as in Subscribed. It is set only in response to Subscribe.
 	StreamID string
@@ -120,7 +138,7 @@ type SubscribeCursorError struct {
 func (*SubscribeCursorError) wireType() string { return "subscribe_cursor_error" }
 
 func (m *SubscribeCursorError) codeFields(c *coder) {
-	enum(c, "reason", &m.Reason, CursorTooOld, CursorInFuture)
+	enum(c, "reason", &m.Reason, CursorTooOld, CursorInFuture, CursorDiverged)
 	num(c, "requested", &m.Requested)
 	num(c, "available", &m.Available)
 	c.strOmitZero("stream_id", &m.StreamID)

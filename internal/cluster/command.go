@@ -41,8 +41,8 @@ type Bootstrap struct {
 }
 
 // RegisterNode marks a node as live. A new node gets the next broker ID. A known node keeps its broker ID, and its
-// incarnation is incremented. Clean reports that the node's last shutdown synced all acknowledged data; otherwise
-// every shard that it leads gets a new leader epoch.
+// incarnation is incremented. Every shard that it leads gets a new leader epoch, so only one process writes each
+// epoch. Clean reports that the node's last shutdown synced all acknowledged data.
 type RegisterNode struct {
 	ID        ids.NodeID
 	KafkaHost string

@@ -85,11 +85,14 @@ func (r *replayer) trySendPage() error {
 	}
 	if r.partial != nil {
 		needed = r.partial.reservedBytes
+	} else if err := s.History.Update(s.w.writeChunks); err != nil { // now, when no revocation can interrupt the write
+		return err
 	}
 	if err := s.m.replayMemory.Acquire(s.w.out.Context(), &s.w.reservation, int64(max(needed, PageBytes))); err != nil {
 		return errors.Join(ErrClosed, err)
 	}
 	defer r.releaseMemory()
+	next, prevEnd := r.encoder.next, r.encoder.prevEnd
 	frames, err := r.readPage()
 	defer releaseFrames(frames)
 	switch start, tooOld := logStartOf(err); {
@@ -103,6 +106,9 @@ func (r *replayer) trySendPage() error {
 		return errRecordsRemoved
 	case r.partial != nil:
 		return r.write(frames, r.partial.sentBytes)
+	case s.History.stale(): // the page may have records of an even newer epoch, so read it again after the next token
+		r.encoder.next, r.encoder.prevEnd = next, prevEnd
+		return nil
 	case r.encoder.stopOffset == 0 && r.beforeWrite != nil && !r.beforeWrite(frames, r.encoder.next):
 		return nil
 	case len(frames) == 0 && r.encoder.neededBytes == 0:

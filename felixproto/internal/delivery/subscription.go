@@ -49,6 +49,8 @@ type Params struct {
 	NotifyLag bool       // end with subscription_lagged instead of dropping silently; durable streams only
 	Capacity  int        // maximum number of record batches in the queue
 	OnClose   func()     // called once, when the subscription closes
+	// History is nil unless the client requested history tokens. It is owned like Subscription.w.
+	History *HistoryFeed
 	// Deleted reports whether the stream was deleted. It is nil if the client does not support stream_deleted.
 	Deleted func() bool
 	// Moved returns the leader hint if the shard's leadership has changed, and otherwise nil. Moved itself is nil if the
@@ -148,7 +150,7 @@ func (s *Subscription) offer(f *frame, inBurst bool) bool {
 	case s.state == CatchingUp:
 		s.backlog.end = f.end()
 		s.backlog.records += count
-	case !s.running && from == f.base && s.w.tryWriteDirect(f, inBurst):
+	case !s.running && from == f.base && !s.History.stale() && s.w.tryWriteDirect(f, inBurst):
 		s.m.metrics.enqueued.Add(float64(count))
 	case s.queue.tryPush(f, s.Capacity, s.m.opts.QueueBytes):
 		s.m.metrics.enqueued.Add(float64(count))
@@ -228,7 +230,9 @@ func (s *Subscription) drain() (err error) {
 		s.mu.Unlock()
 		switch {
 		case len(frames) > 0:
-			_, err = s.w.writeFrames(frames, s.replayEnd, 0)
+			if err = s.History.Update(s.w.writeChunks); err == nil {
+				_, err = s.w.writeFrames(frames, s.replayEnd, 0)
+			}
 			releaseFrames(frames)
 		case state == Lagged:
 			return s.finish(&wire.SubscriptionLagged{SubscriptionID: s.ID, ResumeFrom: uint64(backlogStart)})

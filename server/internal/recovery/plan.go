@@ -207,7 +207,7 @@ func (p *Plan) Apply() error {
 }
 
 func (p *Plan) repairLogs(j *journal.Journal) error {
-	// Make the next start unclean. It then raises the leader epochs, which lets consumers detect lost records.
+	// Make the next start unclean, because the repair may lose records.
 	j.ConsumeCleanShutdown()
 	if old := p.state.journal; j.Fresh() && old != nil {
 		for i := range p.report.Shards {

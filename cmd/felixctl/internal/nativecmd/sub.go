@@ -274,9 +274,14 @@ func (r *subscriber) follow(ctx context.Context, plan subPlan, shards []uint32) 
 	for {
 		events, err := s.NextBatch(ctx)
 		var gap *client.GapError
+		var truncated *client.TruncatedError
 		switch {
 		case errors.As(err, &gap):
 			r.app.Warnf("shard %d: records of this in-memory stream may have been missed while disconnected", gap.Shard)
+			continue
+		case errors.As(err, &truncated):
+			r.app.Warnf("shard %d: the log was truncated and offsets %d to %d were lost; continuing from offset %[2]d",
+				truncated.Shard, truncated.ResumeFrom, truncated.Position-1)
 			continue
 		case errors.Is(err, io.EOF):
 			return r.out.Flush()
