@@ -174,7 +174,7 @@ func TestRemovedKeysDoNotReturnFromAReplicaThatMissedACompaction(t *testing.T) {
 		if got := s.awaitCall(1, cache.Request{Op: cache.CounterGet}).Counter; got != adds {
 			t.Errorf("the sum is %d, want %d", got, adds)
 		}
-		if got := s.watch(1, ids.NoOffset, true)(time.Second); len(got) != 1 || uint64(got[0].Offset) != kept.Version {
+		if got := s.watch(1, ids.NoOffset, true)(time.Second); len(got) != 1 || got[0].Version != kept.Version {
 			t.Errorf("got %+v, want only version %d", got, kept.Version)
 		}
 	})
@@ -182,11 +182,13 @@ func TestRemovedKeysDoNotReturnFromAReplicaThatMissedACompaction(t *testing.T) {
 
 func TestCacheWritesNoExpiryWithoutALease(t *testing.T) {
 	runCache(t, cluster.ConsistencyLeader, func(t *testing.T, s *projectionSim) {
-		put := s.awaitCall(1, cache.Request{Op: cache.Put, TTL: time.Second})
+		s.awaitCall(1, cache.Request{Op: cache.Put, TTL: time.Second})
+		l := s.nodes[1].b.registry.get(s.cacheID).log
+		before := l.Bounds().End
 		s.nodes[1].leaseAge.Store(int64(testLease))
 		time.Sleep(5 * time.Second)
-		if end := s.nodes[1].b.registry.get(s.cacheID).log.Bounds().End; uint64(end) != put.Version+1 {
-			t.Errorf("the log ends at %d after a put at %d", end, put.Version)
+		if end := l.Bounds().End; end != before {
+			t.Errorf("the log ends at %d, want %d", end, before)
 		}
 	})
 }

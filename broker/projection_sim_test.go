@@ -150,7 +150,7 @@ func (s *projectionSim) startProcess(id ids.BrokerID) {
 		testBroker: s.nodes[id].testBroker,
 		caches: cache.NewStore(cache.StoreOptions{
 			Term: b.Term, DiskFull: b.DiskFull, Memory: budget.New(1 << 28), MaxValueBytes: 100,
-			Logger: zap.NewNop(), Now: now,
+			Logger: zap.NewNop(), Now: now, UniqueVersions: func() bool { return true },
 		}),
 		queues: queue.New(queue.Options{
 			Visibility: 300 * time.Millisecond, MaxAttempts: simMaxAttempts, Now: now,

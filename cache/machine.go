@@ -2,9 +2,11 @@ package cache
 
 import (
 	"math/rand/v2"
+	"sort"
 	"time"
 
 	"github.com/felixlog/felix/internal/deadline"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
 )
@@ -16,27 +18,42 @@ const (
 
 // machine is the state of one cache shard during one term. It implements projection.Machine.
 type machine struct {
-	table       *Table
-	term        *replica.Term
-	versionBase uint64 // an entry's version is versionBase plus its offset
-	items       *index
-	expiries    deadline.Queue[item]
-	nextPass    time.Time // earliest time of the next expiry pass
+	table    *Table
+	term     *replica.Term
+	bases    []versionBase // ascending; the last one applies to new records
+	items    *index
+	expiries deadline.Queue[item]
+	nextPass time.Time // earliest time of the next expiry pass
 
 	// Open watches by key, including the key space. Prefix watches are under the empty key.
 	watches   map[string]map[*Watch]struct{}
 	encodings *encodings // nil without watches
 }
 
+// versionBase is the number that the records from an offset onward add to their offsets to get their versions. It
+// changes only between terms, so keeping it outside the items saves memory.
+type versionBase struct {
+	from ids.Offset
+	base uint64
+}
+
 func (t *Table) newMachine(term *replica.Term) *machine {
 	m := &machine{
 		table: t, term: term, watches: map[string]map[*Watch]struct{}{},
-		items: newIndex(),
+		items: newIndex(), bases: []versionBase{{}},
 	}
 	if !t.durable {
-		m.versionBase = uint64(t.store.opts.Now().UnixMicro()) // the offsets restart at zero
+		m.bases[0].base = uint64(t.store.opts.Now().UnixMicro()) // the offsets restart at zero
 	}
 	return m
+}
+
+func (m *machine) lastBase() uint64 { return m.bases[len(m.bases)-1].base }
+
+// version returns the version of the put at offset.
+func (m *machine) version(offset ids.Offset) uint64 {
+	i := sort.Search(len(m.bases), func(i int) bool { return m.bases[i].from > offset })
+	return m.bases[i-1].base + uint64(offset)
 }
 
 // Apply implements projection.Machine.
@@ -46,6 +63,9 @@ func (m *machine) Apply(_ *projection.Tx, r *projection.Record) error {
 		return err
 	}
 	t, size := m.table, int64(len(rec.value))
+	if rec.value != nil && rec.base != m.lastBase() {
+		m.bases = append(m.bases, versionBase{rec.offset, rec.base})
+	}
 	// Counters always stay in memory.
 	inline := !t.durable || size <= counterBytes || size <= maxInlineBytes && size <= t.values.Available()
 	added, removed := m.items.apply(rec, inline)
@@ -104,8 +124,18 @@ func (m *machine) evict(n int64) {
 	}
 }
 
-// Start implements projection.Machine.
-func (*machine) Start(*projection.Tx) error { return nil }
+// Start chooses the version base of the term's records. See docs/design/histories.md.
+func (m *machine) Start(tx *projection.Tx) error {
+	s := m.table.store
+	// A base in the log proves that all nodes support bases, even if this node's metadata is behind.
+	enabled := m.lastBase() != 0 || s.opts.UniqueVersions != nil && s.opts.UniqueVersions()
+	if m.table.durable && enabled {
+		// The epoch keeps versions increasing. The random ID tells them from those of a lost history that had the
+		// same epoch and offsets.
+		m.bases = append(m.bases, versionBase{tx.Next(), uint64(m.term.FirstEpoch())<<32 | uint64(s.runID)})
+	}
+	return nil
+}
 
 // Deadline implements projection.Machine.
 func (m *machine) Deadline() time.Time {

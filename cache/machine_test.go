@@ -55,3 +55,26 @@ func TestInMemoryExpiryWritesNothing(t *testing.T) {
 		}
 	})
 }
+
+func TestVersionsSurviveTheStartOfUniqueVersions(t *testing.T) {
+	l := projectiontest.NewLog()
+	old := newTable(t, l, true, 1<<20).run(Request{Op: Put, Key: "old"})
+	l.Lead()
+	c := newTable(t, l, true, 1<<20)
+	c.store.opts.UniqueVersions = func() bool { return true }
+	first := c.run(Request{Op: Put, Key: "first"})
+	l.Lead()
+	c = newTable(t, l, true, 1<<20) // its metadata is behind
+	second := c.run(Request{Op: Put, Key: "second"})
+	if old.Version != 0 || first.Version <= 1 || second.Version <= first.Version {
+		t.Fatalf("got the versions %d, %d, %d; want an offset and then increasing ones", old.Version, first.Version, second.Version)
+	}
+	for key, put := range map[string]Result{"old": old, "first": first, "second": second} {
+		if got := c.run(Request{Key: key}); got.Version != put.Version {
+			t.Errorf("%s has version %d, want %d", key, got.Version, put.Version)
+		}
+	}
+	if !c.run(Request{Op: DeleteIfVersion, Key: "second", Version: 2}).Applied {
+		t.Error("the offset of a put was not accepted as its version")
+	}
+}

@@ -17,7 +17,10 @@ const (
 )
 
 const (
-	expiryBytes  = 8
+	expiryBytes = 8
+	baseBytes   = 8
+	// hasBase is the bit of the expiry time that indicates a version base after it.
+	hasBase      = 1 << 63
 	counterBytes = 8
 	// pageBytes is the target size of a batch and of a watch's reads. Loading one value reads its whole batch.
 	pageBytes = 32 << 10
@@ -25,8 +28,13 @@ const (
 
 var errMalformedRecord = errors.New("cache: unknown or malformed record")
 
-func encodeValue(value []byte, expires int64) []byte {
-	return append(binary.BigEndian.AppendUint64(make([]byte, 0, expiryBytes+len(value)), uint64(expires)), value...)
+func encodeValue(value []byte, expires int64, base uint64) []byte {
+	b := make([]byte, 0, expiryBytes+baseBytes+len(value))
+	if base == 0 {
+		return append(binary.BigEndian.AppendUint64(b, uint64(expires)), value...)
+	}
+	b = binary.BigEndian.AppendUint64(b, uint64(expires)|hasBase)
+	return append(binary.BigEndian.AppendUint64(b, base), value...)
 }
 
 // record is a decoded record. Its key and value alias the encoding.
@@ -34,20 +42,30 @@ type record struct {
 	key     []byte // including the key space
 	value   []byte // nil for a tombstone
 	offset  ids.Offset
-	expires int64 // Unix ms, or 0 for never
+	expires int64  // Unix ms, or 0 for never
+	base    uint64 // the version is base plus offset
 }
 
 func decodeRecord(r *projection.Record) (record, error) {
 	rec := record{key: r.Key, offset: r.Offset}
+	head := expiryBytes
+	if len(r.Value) >= expiryBytes && binary.BigEndian.Uint64(r.Value)&hasBase != 0 {
+		head += baseBytes
+	}
 	switch space := string(r.Key[:min(1, len(r.Key))]); {
 	case space == valueSpace && r.Value == nil:
 		return rec, nil
-	case space == valueSpace && len(r.Value) >= expiryBytes:
-	case space == counterSpace && len(r.Value) == expiryBytes+counterBytes:
+	case space == valueSpace && len(r.Value) >= head:
+	case space == counterSpace && len(r.Value) == head+counterBytes:
 	default:
 		return rec, errMalformedRecord
 	}
-	rec.expires, rec.value = int64(binary.BigEndian.Uint64(r.Value)), r.Value[expiryBytes:]
+	rec.expires, rec.value = int64(binary.BigEndian.Uint64(r.Value)&^hasBase), r.Value[head:]
+	if head > expiryBytes {
+		if rec.base = binary.BigEndian.Uint64(r.Value[expiryBytes:]); rec.base == 0 {
+			return rec, errMalformedRecord
+		}
+	}
 	return rec, nil
 }
 

@@ -2,6 +2,7 @@ package cache
 
 import (
 	"context"
+	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -23,13 +24,16 @@ type Quotas interface {
 	CheckCache(ids.TopicID) error
 }
 
-// StoreOptions configures a Store. Only Quotas, CommitTimeout and Registerer are optional.
+// StoreOptions configures a Store. Only Quotas, UniqueVersions, CommitTimeout and Registerer are optional.
 type StoreOptions struct {
 	// Term returns this node's leadership of a shard.
 	Term func(ids.ShardID) (*replica.Term, error)
 	// DiskFull reports whether writes to durable caches, other than deletes, must be rejected.
 	DiskFull func() bool
 	Quotas   Quotas
+	// UniqueVersions reports whether every node can read records that have a version base. Until then, a version is a
+	// plain offset, which a log that loses records reuses.
+	UniqueVersions func() bool
 	// Memory may be shared with other users. Indexes take up to 50 % of it (40 % for one tenant), in-memory caches
 	// 20 %, the values of durable caches 10 %, the snapshots of starting watches 10 %, and encoded events 5 %.
 	Memory        *budget.Budget
@@ -45,6 +49,7 @@ type StoreOptions struct {
 type Store struct {
 	opts                     StoreOptions
 	metrics                  metrics
+	runID                    uint32 // random, from 1 to 2^31; distinguishes this process from others that lead in the same epoch
 	index, values, ephemeral *budget.Budget
 	snapshots, encodings     *budget.Budget
 	scanSlots                chan struct{} // semaphore for reads of a whole log
@@ -68,7 +73,7 @@ func NewStore(opts StoreOptions) *Store {
 	}
 	tenth := opts.Memory.Limit() / 10
 	return &Store{
-		opts: opts, tables: map[ids.ShardID]*Table{}, scanSlots: make(chan struct{}, 4),
+		opts: opts, runID: 1 + rand.Uint32N(1<<31), tables: map[ids.ShardID]*Table{}, scanSlots: make(chan struct{}, 4),
 		index: opts.Memory.Child(5 * tenth), values: opts.Memory.Child(tenth), ephemeral: opts.Memory.Child(2 * tenth),
 		snapshots: opts.Memory.Child(tenth), encodings: opts.Memory.Child(tenth / 2), tenants: map[string]*budget.Budget{},
 		metrics: metrics{

@@ -274,7 +274,7 @@ func (m *machine) execute(
 		it = nil
 	}
 	if it != nil {
-		res.Exists, res.Version = true, m.versionBase+uint64(it.offset)
+		res.Exists, res.Version = true, m.version(it.offset)
 		if r.Op == CounterGet || r.Op == CounterAdd {
 			res.Counter = int64(binary.BigEndian.Uint64(it.value()))
 		}
@@ -287,12 +287,15 @@ func (m *machine) execute(
 			}
 		}
 	}
-	return m.write(tx, r, key, res)
+	// Upstream clients get only the offset from a watch event, and may use it as the version.
+	matches := it != nil && (r.Version == res.Version || m.table.durable && r.Version == uint64(it.offset))
+	return m.write(tx, r, key, res, matches)
 }
 
-// write queues the record for r if its condition holds. before describes the key's current entry.
-func (m *machine) write(tx *projection.Tx, r *Request, key []byte, before Result) (Result, error) {
-	switch matches := before.Exists && before.Version == r.Version; {
+// write queues the record for r if its condition holds. before describes the key's current entry, and matches reports
+// whether r.Version refers to it.
+func (m *machine) write(tx *projection.Tx, r *Request, key []byte, before Result, matches bool) (Result, error) {
+	switch {
 	case r.Op == PutIfAbsent && !before.Exists, r.Op == PutIfVersion && matches:
 		return m.put(tx, key, r.Value, r.TTL)
 	case r.Op == Delete && before.Exists, r.Op == DeleteIfVersion && matches:
@@ -323,6 +326,6 @@ func (m *machine) put(tx *projection.Tx, key, value []byte, ttl time.Duration) (
 	case t.durable && size > t.index.Available() && !t.index.Admit(size-m.items.find(key).indexBytes()):
 		return Result{}, errNoMemory
 	}
-	offset := tx.Put(key, encodeValue(value, expires))
-	return Result{Applied: true, Exists: true, Version: m.versionBase + uint64(offset)}, nil
+	offset := tx.Put(key, encodeValue(value, expires, m.lastBase()))
+	return Result{Applied: true, Exists: true, Version: m.version(offset)}, nil
 }

@@ -25,7 +25,8 @@ type Event struct {
 	Key     string
 	Value   []byte // nil for a delete
 	Offset  ids.Offset
-	Expires int64 // Unix ms, or 0 for never
+	Version uint64 // 0 for a delete
+	Expires int64  // Unix ms, or 0 for never
 }
 
 // LaggedError ends a watch whose next record was removed by compaction.
@@ -219,7 +220,11 @@ func (w *Watch) Wait(ctx context.Context) (int64, error) {
 func (w *Watch) Read(yield func(Event)) error {
 	emit := func(it record) {
 		if w.matches(it.key) {
-			yield(Event{Key: string(it.key[len(valueSpace):]), Value: it.value, Offset: it.offset, Expires: it.expires})
+			e := Event{Key: string(it.key[len(valueSpace):]), Value: it.value, Offset: it.offset, Expires: it.expires}
+			if it.value != nil {
+				e.Version = it.base + uint64(it.offset)
+			}
+			yield(e)
 		}
 	}
 	if len(w.snapshot) > 0 {

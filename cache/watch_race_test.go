@@ -36,7 +36,7 @@ func TestRetainedWatchesThatRaceWithWritersConverge(t *testing.T) {
 			}
 			for i := range keys {
 				e, res := latest[strconv.Itoa(i)], c.run(Request{Op: Get, Key: strconv.Itoa(i)})
-				if res.Exists != (e.Value != nil) || res.Exists && res.Version != uint64(e.Offset) {
+				if res.Exists != (e.Value != nil) || res.Exists && res.Version != e.Version {
 					t.Errorf("key %d is %+v, but its last event is %+v", i, res, e)
 				}
 			}

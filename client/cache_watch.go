@@ -2,6 +2,7 @@ package client
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -42,7 +43,8 @@ type CacheEvent struct {
 	Shard   uint32
 	Key     string
 	Value   []byte
-	Offset  int64     // position in the shard; for a put, also the key's version
+	Offset  int64     // position in the shard
+	Version int64     // for a put, the version to pass to PutIf or DeleteIf
 	Expires time.Time // zero if the value never expires
 }
 
@@ -205,8 +207,9 @@ func (w *shardWatch) receive(ctx context.Context, in *requestStream, started *wi
 			return err // nil if the watch lagged or the shard moved
 		}
 		e := CacheEvent{Kind: CachePut, Key: change.Key, Value: change.Value, Offset: clampInt64(change.Offset)}
+		e.Version = clampInt64(cmp.Or(change.Version, change.Offset))
 		if change.Value == nil {
-			e.Kind = CacheDelete
+			e.Kind, e.Version = CacheDelete, NoVersion
 		}
 		if change.ExpiresAtMillis != 0 {
 			e.Expires = time.UnixMilli(clampInt64(change.ExpiresAtMillis))

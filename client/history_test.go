@@ -133,3 +133,29 @@ func TestWatchResetsAfterARollback(t *testing.T) {
 	})
 	expect("reset ", "put kept", "put new", "put newer")
 }
+
+func TestVersionOfALostPutMatchesNoOtherPut(t *testing.T) {
+	s, ctx := startServer(t), testContext(t)
+	s.createCache("c")
+	s.Stop()
+	rollBack := s.snapshot()
+	put := func() (*client.Cache, int64) {
+		s.Restart()
+		c := s.connect().Cache("c")
+		_, version, err := c.PutIf(ctx, "lock", nil, 0, client.NoVersion)
+		must(t, err)
+		return c, version
+	}
+	_, lost := put()
+	rollBack()
+	c, current := put()
+	if applied, _, err := c.PutIf(ctx, "lock", nil, 0, lost); applied || err != nil {
+		t.Errorf("PutIf with the lost version %d: applied %t, %v", lost, applied, err)
+	}
+	for e, err := range c.Watch(ctx, "lock", client.WatchOptions{Current: true}) {
+		if err != nil || e.Version != current {
+			t.Errorf("got %+v, %v; want version %d", e, err, current)
+		}
+		break
+	}
+}

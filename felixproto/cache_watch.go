@@ -186,6 +186,6 @@ func (c *conn) deliverWatchPage(
 
 func encodeCacheEvent(e cache.Event) []byte {
 	return wire.AppendMessage(nil, &wire.CacheEvent{
-		Key: e.Key, Value: e.Value, Offset: uint64(e.Offset), ExpiresAtMillis: uint64(e.Expires),
+		Key: e.Key, Value: e.Value, Offset: uint64(e.Offset), ExpiresAtMillis: uint64(e.Expires), Version: e.Version,
 	})
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/felixlog/felix/felixproto/internal/delivery"
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/stall"
@@ -99,8 +100,9 @@ func New(opts Options) (*Server, error) {
 		}),
 		caches: cache.NewStore(cache.StoreOptions{
 			Term: opts.Broker.Term, DiskFull: opts.Broker.DiskFull, Memory: projections, MaxValueBytes: opts.MaxRecord,
-			Quotas:        opts.Broker.Accounts(),
-			CommitTimeout: opts.AckTimeout, Logger: opts.Logger.Named("cache"), Registerer: opts.Registerer, Now: opts.Now,
+			Quotas:         opts.Broker.Accounts(),
+			UniqueVersions: func() bool { return opts.Broker.Image().MetadataVersion() >= cluster.MetadataV3 },
+			CommitTimeout:  opts.AckTimeout, Logger: opts.Logger.Named("cache"), Registerer: opts.Registerer, Now: opts.Now,
 		}),
 		connMemory:   opts.Memory.Share(budget.NativeConnections),
 		windowMemory: opts.Memory.ShareOr(budget.ReceiveWindows, share),

@@ -220,6 +220,8 @@ type CacheEvent struct {
 	Offset uint64
 	// ExpiresAtMillis is the expiry time in Unix milliseconds, or 0 if the value never expires.
 	ExpiresAtMillis uint64
+	// Version is the version of a put. It is an extension; if it is 0, the version is Offset.
+	Version uint64
 }
 
 func (*CacheEvent) wireType() string { return "cache_event" }
@@ -229,6 +231,7 @@ func (m *CacheEvent) codeFields(c *coder) {
 	c.bytesOpt("value", &m.Value)
 	num(c, "offset", &m.Offset)
 	numOmitZero(c, "expires_at_millis", &m.ExpiresAtMillis)
+	numOmitZero(c, "version", &m.Version)
 }
 
 // CacheWatchLagged is the final message of a watch whose queue overflowed.

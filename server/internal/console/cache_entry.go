@@ -60,7 +60,7 @@ func loadEntry(r *request) (_ any, err error) {
 func currentEntry(ctx context.Context, c *client.Cache, key string, durable bool) (e client.CacheEvent, err error) {
 	if !durable {
 		e.Key = key
-		e.Value, e.Offset, err = c.GetVersioned(ctx, key)
+		e.Value, e.Version, err = c.GetVersioned(ctx, key)
 		return e, err
 	}
 	for e, err := range c.Watch(ctx, key, client.WatchOptions{Current: true}) {

@@ -33,7 +33,7 @@ type cacheEntry struct {
 }
 
 func newCacheEntry(e *client.CacheEvent, limit int) cacheEntry {
-	return cacheEntry{e.Key, e.Shard, e.Offset, e.Expires, newPayload(e.Value, "", limit)}
+	return cacheEntry{e.Key, e.Shard, e.Version, e.Expires, newPayload(e.Value, "", limit)}
 }
 
 // TTL returns the time until the entry expires, rounded up to seconds, or 0 if it never does.

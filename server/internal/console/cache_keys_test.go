@@ -24,7 +24,7 @@ func TestKeyPageSkipsNoKeyAfterADeletion(t *testing.T) {
 func TestChangeBufferKeepsTheNewestChanges(t *testing.T) {
 	var b changeBuffer
 	for i := range int64(1000) {
-		b.add(&client.CacheEvent{Kind: client.CachePut, Offset: i}, "")
+		b.add(&client.CacheEvent{Kind: client.CachePut, Version: i}, "")
 	}
 	changes, status := b.take()
 	if len(changes) != watchRows || changes[0].Version != 999 || status != (watchStatus{Seen: 1000, Omitted: 1000 - watchRows}) {

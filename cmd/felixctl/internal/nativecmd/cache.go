@@ -217,7 +217,7 @@ func (a *app) cacheWatchCommand() *cobra.Command {
 func (a *app) formatCacheEvent(e *client.CacheEvent) []byte {
 	switch {
 	case a.WantsJSON():
-		out := newCacheJSON(e.Key, e.Value, e.Offset)
+		out := newCacheJSON(e.Key, e.Value, e.Version)
 		out.Event, out.Shard, out.Expires = e.Kind, &e.Shard, e.Expires
 		line, _ := cli.EncodeJSON(out, "", "") // these types always encode
 		return line
