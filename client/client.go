@@ -72,6 +72,7 @@ type Client struct {
 
 	firstNode    string                    // guarded by mu: the first node ID that a response named
 	cacheRoutes  map[wire.CacheScope]route // guarded by mu: at most maxRoutes entries
+	tails        map[streamShard]tail      // guarded by mu: at most maxRoutes entries
 	routeFetches map[Stream]*routeFetch    // guarded by mu
 }
 

@@ -11,6 +11,9 @@ import (
 // PublishIf appends values as one batch if the shard's next offset equals expected. Among concurrent writers that
 // expect the same offset, exactly one succeeds. key may be nil. The server responds after the write.
 //
+// If expected directly follows this client's latest PublishIf, Commit or State.AsOf on the shard, the write also fails
+// if the server has lost earlier records since then, even if other records have brought it back to the same offset.
+//
 // PublishIf never retries a request that may have been applied. After ErrOutcomeUnknown, read the expected offset to
 // learn the result.
 //
@@ -46,18 +49,60 @@ func (c *Client) publishIf(ctx context.Context, s Stream, explicitShard *uint32,
 	m := &wire.PublishIf{
 		StreamScope: c.scope(s), Payloads: wire.MakePayloads(values...), Key: key, ExpectedOffset: uint64(expected),
 		RequestID: c.requestID(),
-		Shard:     optionalShard(explicitShard),
+		Shard:     optionalShard(explicitShard), History: c.historyAt(s, shard, &expected),
 	}
 	a, err := expect[*wire.PublishOK](c.request(ctx, s, shard, false, m))
 	if err != nil {
+		c.forgetTail(s, shard, err)
 		return Ack{}, err
 	}
+	c.setTail(s, shard, tail{expected + int64(len(values)), a.History})
 	return Ack{Shard: shard, Offset: optionalOffset(a.Offset)}, nil
+}
+
+type streamShard struct {
+	stream Stream
+	shard  uint32
+}
+
+// tail is the offset that the client last saw as a shard's next one, with the history token for the records below it.
+type tail struct {
+	next    int64
+	history string
+}
+
+func (c *Client) setTail(s Stream, shard uint32, t tail) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	key := streamShard{s, shard}
+	if _, known := c.tails[key]; !known && (c.tails == nil || len(c.tails) >= maxRoutes) {
+		c.tails = map[streamShard]tail{}
+	}
+	c.tails[key] = t
+}
+
+// forgetTail discards a shard's tail if err is an offset mismatch. The caller then reads the shard again, and may
+// rightly arrive at the same offset.
+func (c *Client) forgetTail(s Stream, shard uint32, err error) {
+	if _, mismatch := errors.AsType[*OffsetMismatchError](err); mismatch {
+		c.setTail(s, shard, tail{})
+	}
+}
+
+// historyAt returns the history field of a write. It is empty unless the client knows where expected came from.
+func (c *Client) historyAt(s Stream, shard uint32, expected *int64) wire.Opt[string] {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if t := c.tails[streamShard{s, shard}]; expected != nil && t.next == *expected {
+		return wire.Some(t.history)
+	}
+	return wire.Some("")
 }
 
 // fitsMessage reports whether a JSON request with the given key and bodyBytes of other content fits in a frame.
 func (c *Client) fitsMessage(s Stream, key []byte, bodyBytes int) bool {
-	return len(key) <= maxNameBytes && bodyBytes <= c.maxJSONBodyBytes(s, key)
+	const historyBytes = 300 // the longest token, with its field name
+	return len(key) <= maxNameBytes && bodyBytes+historyBytes <= c.maxJSONBodyBytes(s, key)
 }
 
 // shardFor returns *explicitShard if it is set, and otherwise the shard that key hashes to.
@@ -134,7 +179,7 @@ func (c *Client) Commit(ctx context.Context, s Stream, commit Commit) (Ack, erro
 	}
 	m := &wire.Commit{
 		StreamScope: c.scope(s), EntityKey: key, Event: commit.Event, RequestID: c.requestID(),
-		Shard: optionalShard(commit.Shard),
+		Shard: optionalShard(commit.Shard), History: c.historyAt(s, shard, commit.Expected),
 	}
 	for _, ch := range commit.Changes {
 		op := wire.ChangePut
@@ -148,8 +193,10 @@ func (c *Client) Commit(ctx context.Context, s Stream, commit Commit) (Ack, erro
 	}
 	a, err := expect[*wire.CommitOK](c.request(ctx, s, shard, false, m))
 	if err != nil {
+		c.forgetTail(s, shard, err)
 		return Ack{}, err
 	}
+	c.setTail(s, shard, tail{clampInt64(a.Offset + 1), a.History})
 	return Ack{Shard: shard, Offset: clampInt64(a.Offset)}, nil
 }
 
@@ -188,11 +235,14 @@ func (c *Client) state(ctx context.Context, s Stream, explicitShard *uint32, ent
 	}
 	m := &wire.StateGet{
 		StreamScope: c.scope(s), EntityKey: entityKey, Key: key, RequestID: c.requestID(),
-		Shard: optionalShard(explicitShard),
+		Shard: optionalShard(explicitShard), History: wire.Some(""),
 	}
 	a, err := expect[*wire.StateValue](c.request(ctx, s, shard, true, m))
 	if err != nil {
 		return State{}, err
+	}
+	if a.AsOf.Set {
+		c.setTail(s, shard, tail{clampInt64(a.AsOf.Value + 1), a.History})
 	}
 	return State{Value: a.Value, Version: optionalOffset(a.Version), AsOf: optionalOffset(a.AsOf)}, nil
 }

@@ -159,3 +159,39 @@ func TestVersionOfALostPutMatchesNoOtherPut(t *testing.T) {
 		break
 	}
 }
+
+func TestConditionalWriteFailsIfItsPredecessorWasReplaced(t *testing.T) {
+	s, ctx := startServer(t), testContext(t)
+	stream := s.createStream("s", 1, true)
+	s.Stop()
+	rollBack := s.snapshot()
+	s.Restart()
+	publisher, committer, reader := s.connect(), s.connect(), s.connect()
+	_, err := publisher.PublishIf(ctx, stream, 0, nil, []byte("lost"))
+	must(t, err)
+	commitEvents(t, committer, stream, "lost")
+	_, err = reader.State(ctx, stream, nil, "k")
+	must(t, err)
+	write := func(c *client.Client) error {
+		_, err := c.Bounds(ctx, stream, 0) // reconnect, because conditional writes are not retried
+		must(t, err)
+		_, err = c.Commit(ctx, stream, client.Commit{Expected: new(int64(2))})
+		return err
+	}
+
+	rollBack()
+	s.Restart()
+	other := s.connect()
+	commitEvents(t, other, stream, "new")
+	_, err = publisher.Bounds(ctx, stream, 0)
+	must(t, err)
+	_, err = publisher.PublishIf(ctx, stream, 1, nil, []byte("stale"))
+	errs := []error{err}
+	commitEvents(t, other, stream, "new")
+	for i, err := range append(errs, write(committer), write(reader)) {
+		if _, ok := errors.AsType[*client.OffsetMismatchError](err); !ok {
+			t.Errorf("write %d: got %v, want an offset mismatch", i, err)
+		}
+	}
+	must(t, write(committer)) // the loss is reported once
+}

@@ -103,9 +103,9 @@ func (st *stream) ackMessage(p *pendingPublish, res broker.PublishResult) wire.M
 		return st.publishErrorResponse(p, res.Err)
 	}
 	if p.format == ackCommit {
-		return &wire.CommitOK{RequestID: p.id, Offset: uint64(res.Offset)}
+		return &wire.CommitOK{RequestID: p.id, Offset: uint64(res.Offset), History: p.history}
 	}
-	ok := &wire.PublishOK{RequestID: p.id}
+	ok := &wire.PublishOK{RequestID: p.id, History: p.history}
 	if res.Offset != ids.NoOffset && st.flags.Has(wire.FlagAckOffset) {
 		ok.Offset = wire.Some(uint64(res.Offset))
 	}

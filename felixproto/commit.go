@@ -18,6 +18,7 @@ func (st *stream) handleCommit(m *wire.Commit) error {
 		id: m.RequestID, format: ackCommit, tenant: []byte(m.TenantID), namespace: []byte(m.Namespace),
 		stream: []byte(m.Stream),
 		key:    m.EntityKey, shard: m.Shard, payloads: wire.MakePayloads(m.Event), expected: ids.NoOffset,
+		history: m.History,
 	}
 	if r.key == nil {
 		r.key = []byte{}
@@ -71,6 +72,9 @@ func (st *stream) handleStateGet(ctx context.Context, m *wire.StateGet) (*wire.S
 	value := &wire.StateValue{RequestID: m.RequestID, Value: state.Value}
 	if state.Version != ids.NoOffset {
 		value.Version = wire.Some(uint64(state.Version))
+	}
+	if m.History.Set {
+		value.History = shard.Term().History().Token
 	}
 	if state.AsOf != ids.NoOffset {
 		value.AsOf = wire.Some(uint64(state.AsOf))

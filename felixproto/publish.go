@@ -26,6 +26,7 @@ type publishRequest struct {
 	idempotent                bool
 	producer, sequence        uint64
 	expected                  ids.Offset               // offset required by a conditional publish, or NoOffset
+	history                   wire.Opt[string]         // token that expected belongs to; if set, the ack has a token
 	header                    recordbatch.RecordHeader // a commit's state changes; Key is nil otherwise
 }
 
@@ -44,12 +45,14 @@ const (
 // pendingPublish tracks a publish from admission until its ack is sent. Values are pooled.
 type pendingPublish struct {
 	broker.Publication
-	st         *stream
-	usage      *principalUsage
-	id         uint64
-	format     ackFormat
-	bytes      int
-	admittedAt time.Time
+	st           *stream
+	usage        *principalUsage
+	id           uint64
+	format       ackFormat
+	bytes        int
+	admittedAt   time.Time
+	needsHistory bool   // the ack must wait for history
+	history      string // token for the ack
 
 	// These fields are used only in a cluster.
 	lane        *lane
@@ -76,6 +79,9 @@ func newPendingPublish() *pendingPublish {
 func (st *stream) publish(r *publishRequest) error {
 	topic, partition, err := st.publishTarget(r)
 	if err != nil {
+		return st.rejectPublish(r, err)
+	}
+	if err := st.checkExpectedHistory(r, topic, partition); err != nil {
 		return st.rejectPublish(r, err)
 	}
 	shard, err := st.c.s.opts.Broker.Shard(topic, partition)
@@ -107,7 +113,7 @@ func (st *stream) publish(r *publishRequest) error {
 	p.Wait = mode == broker.FireAndForget && st.c.s.opts.IngressWait
 	p.Records, p.Bytes = r.payloads.Count(), r.payloads.Bytes()+r.payloads.Count()*len(r.key)+len(r.header.Value)
 	p.Arrived = startTime
-	p.Expected = r.expected
+	p.Expected, p.needsHistory = r.expected, r.history.Set
 	p.Producer, p.Sequence = r.producer, r.sequence
 	if p.Batch, err = st.buildBatch(r); err != nil {
 		st.cancelPublish(p)
@@ -138,6 +144,23 @@ func (st *stream) publishTarget(r *publishRequest) (*cluster.Topic, int32, error
 	}
 	partition, err := choosePartition(topic, r.shard, r.key)
 	return topic, partition, err
+}
+
+// checkExpectedHistory rejects a conditional write if records below its expected offset have been replaced. The log
+// may have grown back to the same offset, so the condition alone could hold.
+func (st *stream) checkExpectedHistory(r *publishRequest, topic *cluster.Topic, partition int32) error {
+	if r.history.Value == "" || r.expected == ids.NoOffset {
+		return nil
+	}
+	shard, err := st.leaderShard(topic, partition)
+	if err != nil {
+		return err
+	}
+	err = st.confirmCursorError(shard, checkHistory(shard, r.history.Value, uint64(r.expected)))
+	if _, diverged := errors.AsType[*cursorError](err); diverged {
+		return &errcode.OffsetMismatchError{Tail: int64(shard.Bounds().End)}
+	}
+	return err
 }
 
 func maxPayloadSize(p wire.Payloads) int {
@@ -288,6 +311,13 @@ func (p *pendingPublish) complete(_ *broker.Publication, res broker.PublishResul
 // acknowledge sends or queues the ack without blocking.
 func (p *pendingPublish) acknowledge(res broker.PublishResult) {
 	st := p.st
+	// Building a token may read the log. Such acks are never ordered, so another goroutine can send them.
+	if p.needsHistory && res.Err == nil && st.c.s.tasks.start(func() {
+		p.needsHistory, p.history = false, p.Shard.Term().History().Token
+		p.acknowledge(res)
+	}) {
+		return
+	}
 	st.c.releasePublishBytes(p.usage, p.bytes)
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -372,7 +402,7 @@ func (st *stream) handleConditionalPublish(m *wire.PublishIf) error {
 	r := publishRequest{
 		id: m.RequestID, format: ackConditional, tenant: []byte(m.TenantID), namespace: []byte(m.Namespace),
 		stream: []byte(m.Stream), key: m.Key,
-		shard: m.Shard, payloads: m.Payloads, expected: clampOffset(m.ExpectedOffset),
+		shard: m.Shard, payloads: m.Payloads, expected: clampOffset(m.ExpectedOffset), history: m.History,
 	}
 	return st.publish(&r)
 }

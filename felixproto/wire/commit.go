@@ -28,6 +28,8 @@ type Commit struct {
 	RequestID uint64
 	// ExpectedOffset, if set, must equal the shard's next offset. It requires FeaturePublishConditional.
 	ExpectedOffset Opt[uint64]
+	// History is as in Subscribe, for ExpectedOffset. If it is set, the response has a token.
+	History Opt[string]
 	// Shard overrides routing by EntityKey. It requires FeatureExplicitShard. Entity state is stored per shard.
 	Shard Opt[uint32]
 }
@@ -47,6 +49,7 @@ func (m *Commit) codeFields(c *coder) {
 	})
 	num(c, "request_id", &m.RequestID)
 	numOpt(c, "expected_offset", &m.ExpectedOffset)
+	c.strOpt("history", &m.History)
 	shardOpt(c, &m.Shard)
 }
 
@@ -54,6 +57,8 @@ func (m *Commit) codeFields(c *coder) {
 type CommitOK struct {
 	RequestID uint64
 	Offset    uint64
+	// History is a token that covers the commit, if the request asked for one.
+	History string
 }
 
 func (*CommitOK) wireType() string { return "commit_ok" }
@@ -61,6 +66,7 @@ func (*CommitOK) wireType() string { return "commit_ok" }
 func (m *CommitOK) codeFields(c *coder) {
 	num(c, "request_id", &m.RequestID)
 	num(c, "offset", &m.Offset)
+	c.strOmitZero("history", &m.History)
 }
 
 // StateGet is a request to read one key of an entity's state. The response is StateValue, NotLeader or Error.
@@ -69,6 +75,8 @@ type StateGet struct {
 	EntityKey []byte
 	Key       string
 	RequestID uint64
+	// History, if set, requests a history token. Its value is ignored.
+	History Opt[string]
 	// Shard overrides routing by EntityKey. It requires FeatureExplicitShard.
 	Shard Opt[uint32]
 }
@@ -79,6 +87,7 @@ func (m *StateGet) codeFields(c *coder) {
 	m.codeScope(c)
 	c.bytes("entity_key", &m.EntityKey)
 	c.str("key", &m.Key)
+	c.strOpt("history", &m.History)
 	num(c, "request_id", &m.RequestID)
 	shardOpt(c, &m.Shard)
 }
@@ -91,6 +100,8 @@ type StateValue struct {
 	Version   Opt[uint64]
 	AsOf      Opt[uint64]
 	RequestID uint64
+	// History is a token that covers AsOf, if the request asked for one.
+	History string
 }
 
 func (*StateValue) wireType() string { return "state_value" }
@@ -99,5 +110,6 @@ func (m *StateValue) codeFields(c *coder) {
 	c.bytesNullable("value", &m.Value)
 	numOpt(c, "version", &m.Version)
 	numOpt(c, "as_of", &m.AsOf)
+	c.strOmitZero("history", &m.History)
 	num(c, "request_id", &m.RequestID)
 }

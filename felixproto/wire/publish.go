@@ -118,6 +118,8 @@ type PublishIf struct {
 	Key            []byte
 	ExpectedOffset uint64
 	RequestID      uint64
+	// History is as in Subscribe, for ExpectedOffset. If it is set, the response has a token.
+	History Opt[string]
 	// Shard overrides routing by key. It requires FeatureExplicitShard.
 	Shard Opt[uint32]
 }
@@ -129,6 +131,7 @@ func (m *PublishIf) codeFields(c *coder) {
 	c.payloads(&m.Payloads)
 	c.bytesOpt("key", &m.Key)
 	num(c, "expected_offset", &m.ExpectedOffset)
+	c.strOpt("history", &m.History)
 	num(c, "request_id", &m.RequestID)
 	shardOpt(c, &m.Shard)
 }
@@ -168,6 +171,8 @@ type PublishOK struct {
 	RequestID uint64
 	// Offset is the offset of the first record. It requires FlagAckOffset.
 	Offset Opt[uint64]
+	// History is a token that covers the records, if a PublishIf asked for one.
+	History string
 }
 
 func (*PublishOK) wireType() string { return "publish_ok" }
@@ -175,6 +180,7 @@ func (*PublishOK) wireType() string { return "publish_ok" }
 func (m *PublishOK) codeFields(c *coder) {
 	num(c, "request_id", &m.RequestID)
 	numOpt(c, "offset", &m.Offset)
+	c.strOmitZero("history", &m.History)
 }
 
 // PublishError is the JSON response to a failed publish.
