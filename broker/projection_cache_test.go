@@ -14,6 +14,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/replica"
 )
 
 // runCache runs a test on a replicated cache that broker 1 leads. The empty key has the value "old".
@@ -176,6 +177,36 @@ func TestRemovedKeysDoNotReturnFromAReplicaThatMissedACompaction(t *testing.T) {
 		}
 		if got := s.watch(1, ids.NoOffset, true)(time.Second); len(got) != 1 || got[0].Version != kept.Version {
 			t.Errorf("got %+v, want only version %d", got, kept.Version)
+		}
+	})
+}
+
+func TestHistoryTokensSurviveFailoverAndCompaction(t *testing.T) {
+	runCache(t, cluster.ConsistencyQuorum, func(t *testing.T, s *projectionSim) {
+		term := func(b ids.BrokerID) *replica.Term {
+			term, err := s.nodes[b].b.Term(s.cacheID)
+			s.must(err)
+			return term
+		}
+		ends := map[string]ids.Offset{}
+		write := func(b ids.BrokerID) {
+			s.awaitCall(b, cache.Request{Op: cache.Put})
+			ends[term(b).History().Token] = term(b).ReadLimit()
+		}
+		write(1)
+		leader := s.failOver()
+		for range 8 {
+			time.Sleep(time.Second)
+			write(leader)
+			s.nodes[leader].b.MaintainOnce(t.Context())
+		}
+		if got := s.watch(leader, 0, false)(time.Second); len(got) != 1 {
+			t.Fatalf("the history was not compacted: %+v", got)
+		}
+		for token, end := range ends {
+			if got, err := term(leader).SharedEnd(token); got < end || err != nil {
+				t.Errorf("a token taken at offset %d diverges at %d, %v", end, got, err)
+			}
 		}
 	})
 }
