@@ -127,7 +127,8 @@ func TestHistoryTokenFindsWhereLogsDiverge(t *testing.T) {
 			{"an emptied log was rolled back", "a b delete2", "a 1 x y", 0},
 		} {
 			token := tb.writeHistory(t, fmt.Sprint("before", i), tt.before).History().Token
-			if got, err := tb.writeHistory(t, fmt.Sprint("after", i), tt.after).SharedEnd(token); got != tt.want || err != nil {
+			got, err := tb.writeHistory(t, fmt.Sprint("after", i), tt.after).SharedEnd(token)
+			if got != tt.want || err != nil {
 				t.Errorf("%s: got offset %d, %v; want %d", tt.name, got, err, tt.want)
 			}
 		}

@@ -67,7 +67,7 @@ func TestVersionsSurviveTheStartOfUniqueVersions(t *testing.T) {
 	c = newTable(t, l, true, 1<<20) // its metadata is behind
 	second := c.run(Request{Op: Put, Key: "second"})
 	if old.Version != 0 || first.Version <= 1 || second.Version <= first.Version {
-		t.Fatalf("got the versions %d, %d, %d; want an offset and then increasing ones", old.Version, first.Version, second.Version)
+		t.Fatalf("got versions %d, %d, %d; want 0 and increasing ones", old.Version, first.Version, second.Version)
 	}
 	for key, put := range map[string]Result{"old": old, "first": first, "second": second} {
 		if got := c.run(Request{Key: key}); got.Version != put.Version {

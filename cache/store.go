@@ -49,7 +49,7 @@ type StoreOptions struct {
 type Store struct {
 	opts                     StoreOptions
 	metrics                  metrics
-	runID                    uint32 // random, from 1 to 2^31; distinguishes this process from others that lead in the same epoch
+	runID                    uint32 // random, from 1 to 2^31; part of the version base
 	index, values, ephemeral *budget.Budget
 	snapshots, encodings     *budget.Budget
 	scanSlots                chan struct{} // semaphore for reads of a whole log

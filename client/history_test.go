@@ -60,7 +60,8 @@ func wantValues(t *testing.T, sub *client.Subscription, want ...string) {
 func wantTruncation(t *testing.T, sub *client.Subscription, want client.TruncatedError) {
 	t.Helper()
 	e, err := sub.Next(testContext(t))
-	if got, ok := errors.AsType[*client.TruncatedError](err); !ok || *got != want || sub.Positions()[0] != want.ResumeFrom {
+	got, ok := errors.AsType[*client.TruncatedError](err)
+	if !ok || *got != want || sub.Positions()[0] != want.ResumeFrom {
 		t.Fatalf("got %+v, %v at %v; want %v", e, err, sub.Positions(), &want)
 	}
 }

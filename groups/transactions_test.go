@@ -72,8 +72,10 @@ func TestTransactionDoesNotUndoALaterOffset(t *testing.T) {
 func TestTransactionalCommitToANewGroup(t *testing.T) {
 	h := newHarness(t)
 	r := &TxnCommitRequest{
-		CommitRequest: CommitRequest{Key: testKey, MemberID: "x", Generation: 3, Offsets: []OffsetCommit{{Topic: topicA}}},
-		ProducerID:    7, Verify: func() (int32, error) { return 1, nil },
+		CommitRequest: CommitRequest{
+			Key: testKey, MemberID: "x", Generation: 3, Offsets: []OffsetCommit{{Topic: topicA}},
+		},
+		ProducerID: 7, Verify: func() (int32, error) { return 1, nil },
 	}
 	_, err := h.c.CommitInTransaction(r)
 	wantErr(t, err, ErrIllegalGeneration)
