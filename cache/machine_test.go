@@ -59,10 +59,12 @@ func TestInMemoryExpiryWritesNothing(t *testing.T) {
 func TestVersionsSurviveTheStartOfUniqueVersions(t *testing.T) {
 	l := projectiontest.NewLog()
 	old := newTable(t, l, true, 1<<20).run(Request{Op: Put, Key: "old"})
+	l.Resign()
 	l.Lead()
 	c := newTable(t, l, true, 1<<20)
 	c.store.opts.UniqueVersions = func() bool { return true }
 	first := c.run(Request{Op: Put, Key: "first"})
+	l.Resign()
 	l.Lead()
 	c = newTable(t, l, true, 1<<20) // its metadata is behind
 	second := c.run(Request{Op: Put, Key: "second"})
