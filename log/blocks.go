@@ -174,6 +174,7 @@ func (l *Log) corruptionAt(s *segment, pos int64, format string, args ...any) er
 	l.distrustCache(s)
 	return &CorruptionError{
 		Log: l.name, File: offsetName(l.dir, s.base, segmentSuffix), Position: pos, Reason: fmt.Sprintf(format, args...),
+		segment: s, repairable: l.replicated != nil && l.replicated() && !s.lost.Load(),
 	}
 }
 

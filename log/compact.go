@@ -92,17 +92,22 @@ func (c *cleaner) cleanable(v *view) []*segment {
 		}
 		out = append(out, s)
 	}
-	c.dirtyStart = ids.Offset(c.l.start.Load())
-	for _, s := range out {
+	c.dirtyStart = dirtyStart(out, ids.Offset(c.l.start.Load()))
+	return out
+}
+
+// dirtyStart returns the first offset at or after start that has not been compacted.
+func dirtyStart(segments []*segment, start ids.Offset) ids.Offset {
+	for _, s := range segments {
 		if !s.compacted {
 			break
 		}
-		c.dirtyStart = max(c.dirtyStart, s.cleanEnd)
+		start = max(start, s.cleanEnd)
 		if s.cleanEnd < s.endOffset() {
 			break
 		}
 	}
-	return out
+	return start
 }
 
 // isSealed reports whether s is fully synced and its index file has been written.

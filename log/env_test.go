@@ -134,6 +134,7 @@ type batchSpec struct {
 	producer  *recordbatch.Producer
 	codec     recordbatch.Codec
 	epoch     ids.LeaderEpoch
+	tombstone bool
 }
 
 func (s batchSpec) build(t testing.TB) ([]byte, recordbatch.Header) {
@@ -150,6 +151,9 @@ func (s batchSpec) build(t testing.TB) ([]byte, recordbatch.Header) {
 		v := []byte(s.value)
 		if s.value == "" {
 			v = bytes.Repeat([]byte{byte('a' + i%26)}, max(8, s.size))
+		}
+		if s.tombstone {
+			v = nil
 		}
 		b.Append(s.timestamp+int64(i), key, v)
 	}

@@ -42,6 +42,10 @@ type CorruptionError struct {
 	File     string
 	Position int64 // byte position in File
 	Reason   string
+
+	segment    *segment // nil unless the log is open
+	repairable bool     // another replica may have the records
+	followsGap bool     // offsets are missing before File, which may be intact
 }
 
 // Error implements error.
@@ -52,8 +56,13 @@ func (e *CorruptionError) Error() string {
 // FilePath implements errcode.FileError.
 func (e *CorruptionError) FilePath() string { return e.File }
 
-// Kind implements errcode.Kinder.
-func (e *CorruptionError) Kind() errcode.Kind { return errcode.CorruptBatch }
+// Kind implements errcode.Kinder. Clients retry while a repair is possible, because CorruptBatch stops a consumer.
+func (e *CorruptionError) Kind() errcode.Kind {
+	if e.repairable {
+		return errcode.StorageFailed
+	}
+	return errcode.CorruptBatch
+}
 
 // isEOF reports whether err is io.EOF or io.ErrUnexpectedEOF.
 func isEOF(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) }

@@ -56,6 +56,18 @@ func (c *indexCache) track(s *segment) {
 
 // indexOf returns the index of a segment, loading or rebuilding it if it is not in memory.
 func (l *Log) indexOf(s *segment) (*index, error) {
+	x, err := l.loadIndex(s)
+	if !errors.Is(err, errIndex) && !errors.Is(err, fs.ErrNotExist) && !isEOF(err) {
+		return x, err
+	}
+	if x, err = l.rebuildIndex(s); err == nil {
+		l.shared.indexes.add(s, x)
+	}
+	return x, err
+}
+
+// loadIndex is like indexOf, but fails if the index file is unusable.
+func (l *Log) loadIndex(s *segment) (*index, error) {
 	if x := s.idx.Load(); x != nil {
 		return x, nil
 	}
@@ -64,12 +76,7 @@ func (l *Log) indexOf(s *segment) (*index, error) {
 		err = errIndex
 	}
 	if err != nil {
-		if !errors.Is(err, errIndex) && !errors.Is(err, fs.ErrNotExist) && !isEOF(err) {
-			return nil, err
-		}
-		if x, err = l.rebuildIndex(s); err != nil {
-			return nil, err
-		}
+		return nil, err
 	}
 	l.shared.indexes.add(s, x)
 	return x, nil
@@ -97,6 +104,9 @@ func (l *Log) rebuildIndex(s *segment) (*index, error) {
 		fresh.addBatch(pos, h, batch, interval)
 		return nil
 	})
+	if isEOF(err) {
+		return nil, l.corruptionAt(s, good, "unexpected end of file")
+	}
 	if err != nil {
 		return nil, err
 	}

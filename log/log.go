@@ -72,6 +72,7 @@ type Log struct {
 	name         string
 	onDurable    func(ids.Offset, error)
 	onCorruption func()
+	replicated   func() bool
 	tail         *tailLog
 
 	// Written under mu and read without it.
@@ -86,6 +87,8 @@ type Log struct {
 	commit      atomic.Int64
 	purgeFloor  atomic.Int64
 	failedEnd   atomic.Pointer[int64] // end at the last failed append; see WritesFailing
+	damageSeen  atomic.Bool           // a segment was marked as damaged at some time
+	headMissing atomic.Bool           // see checkStart
 
 	mu              sync.Mutex // guards the fields below
 	cfg             Config
@@ -128,7 +131,7 @@ func Open(opts Options) (*Log, error) {
 	s := opts.Shared
 	l := &Log{
 		shared: s, dir: opts.Dir, shard: opts.Shard, name: opts.Name, onDurable: opts.OnDurable,
-		cfg: opts.Config.withDefaults(), tail: &tailLog{}, onCorruption: opts.OnCorruption,
+		cfg: opts.Config.withDefaults(), tail: &tailLog{}, onCorruption: opts.OnCorruption, replicated: opts.Replicated,
 	}
 	l.view.Store(&view{})
 	l.purgeFloor.Store(int64(NoPurgeFloor))

@@ -31,20 +31,11 @@ func (l *Log) checkStart(found ids.Offset) {
 	switch {
 	case found <= e.Start:
 	case l.shared.AfterCleanShutdown && e.MarkKnown:
-		l.reportCorruption(&CorruptionError{Log: l.name, File: l.dir, Reason: missingHeadReason(e.Start, found)})
+		l.headMissing.Store(true)
+		l.noteDamage(&CorruptionError{Log: l.name, File: l.dir, Reason: missingHeadReason(e.Start, found)})
 	default:
 		if err := l.shared.Journal.SetStart(l.shard, found); err != nil {
 			l.logger().Warn("failed to record the log start offset", zap.Error(err))
 		}
-	}
-}
-
-// reportCorruption counts and logs damage in an open log, and notifies its owner.
-func (l *Log) reportCorruption(d *CorruptionError) {
-	l.shared.Metrics.DamageFound.Inc()
-	l.logger().Error("found corrupt data in segment",
-		zap.String("file", d.File), zap.Int64("position", d.Position), zap.String("reason", d.Reason))
-	if l.onCorruption != nil {
-		l.onCorruption()
 	}
 }

@@ -142,6 +142,10 @@ type Options struct {
 	// OnDurable, if set, is called when the synced offset advances or a sync fails. It runs on the syncing goroutine
 	// without Log.mu held, and never before the first Append.
 	OnDurable func(end ids.Offset, err error)
-	// OnCorruption, if set, is called when a log that can be opened turns out to have corrupt or missing records.
+	// OnCorruption, if set, is called when a log that can be opened turns out to have corrupt or missing records. It
+	// must not block.
 	OnCorruption func()
+	// Replicated, if set, reports whether the log has other replicas, from which damage can be repaired. It must not
+	// block.
+	Replicated func() bool
 }

@@ -89,8 +89,11 @@ func (l *Log) readError(from ids.Offset, err error) error {
 		return rerr // retention removed the offset during the read
 	}
 	if d := (*CorruptionError)(nil); errors.As(err, &d) {
-		l.reportCorruption(d)
+		l.noteDamage(d)
 		return err
+	}
+	if v := l.view.Load(); len(v.segments) > 0 && !errors.Is(err, errSegmentReplaced) && !l.isStopped() {
+		l.noteUnreadable(v.segments[v.find(from)], err)
 	}
 	if k := errcode.Of(err); k != errcode.Internal {
 		return err

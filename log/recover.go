@@ -130,6 +130,14 @@ func (r *recovery) corruptionAt(file string, pos int64, format string, args ...a
 	return &CorruptionError{Log: r.name, File: file, Position: pos, Reason: fmt.Sprintf(format, args...)}
 }
 
+// gapBefore returns the error for a segment that does not start where the previous one ends.
+func (r *recovery) gapBefore(f *segmentFile) error {
+	return &CorruptionError{
+		Log: r.name, File: r.path(f.base, segmentSuffix), Position: 12, followsGap: true,
+		Reason: fmt.Sprintf("segment starts at offset %d, but the previous segment ends at %d", f.base, r.order.next),
+	}
+}
+
 // mayBeDurable reports whether the record at off must be treated as synced: it is below the durable mark, or the mark
 // is unknown.
 func (r *recovery) mayBeDurable(off ids.Offset) bool { return !r.entry.MarkKnown || off < r.entry.Mark }
@@ -167,6 +175,8 @@ func (r *recovery) listFiles() error {
 			r.snapshots = append(r.snapshots, off)
 		} else if _, ok := parseOffsetName(e.Name, cleanedSuffix); ok {
 			r.remove(r.dir+"/"+e.Name, "left over from a compaction", 0)
+		} else if _, ok := parseOffsetName(e.Name, repairSuffix); ok {
+			r.remove(r.dir+"/"+e.Name, "left over from a repair", 0)
 		}
 	}
 	for _, base := range indexes {

@@ -23,8 +23,7 @@ func (r *recovery) loadSealed(i int) error {
 		return r.corruptionAt(name, 0, "%v", f.headerErr)
 	}
 	if f.base != r.order.next {
-		return r.corruptionAt(name, 12, "segment starts at offset %d, but the previous segment ends at %d",
-			f.base, r.order.next)
+		return r.gapBefore(f)
 	}
 	s := segmentFromFile(f)
 	head, err := r.usableIndex(f, r.files[i+1].base)
@@ -153,8 +152,7 @@ func (r *recovery) recoverSegment(i int) (done bool, err error) {
 			r.removeSegmentsFrom(i, "follows a gap in the unsynced records")
 			return true, nil
 		}
-		return false, r.corruptionAt(name, 12, "segment starts at offset %d, but the previous segment ends at %d",
-			f.base, r.order.next)
+		return false, r.gapBefore(f)
 	}
 	s := segmentFromFile(f)
 	bad, err := r.scan(f, s, func(pos int64, h *recordbatch.Header, batch []byte) error {

@@ -68,6 +68,7 @@ func (l *Log) applyRecovery(r *recoveredState, sync func() error) error {
 		for _, s := range r.segments {
 			if s.base == old.base {
 				s.synced, s.unsyncedTruncate = min(s.synced, old.synced), old.unsyncedTruncate
+				s.damaged.Store(old.damaged.Load())
 			}
 		}
 	}

@@ -43,6 +43,7 @@ func (l *Log) Maintain(ctx context.Context) (MaintainResult, error) {
 	}
 	if cfg.Compact {
 		if err := l.compact(ctx, &cfg, now, &res); err != nil {
+			l.noteDamage(err)
 			return res, err
 		}
 	}
@@ -276,7 +277,7 @@ func (l *Log) deleteObsoleteSegments() error {
 		}
 		base := l.obsolete[0]
 		l.mu.Unlock()
-		for _, suffix := range []string{indexSuffix, segmentSuffix} {
+		for _, suffix := range []string{repairSuffix, indexSuffix, segmentSuffix} {
 			if err := l.remove(offsetName(l.dir, base, suffix)); err != nil {
 				return err
 			}

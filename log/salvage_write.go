@@ -44,13 +44,8 @@ func (s *Salvage) Apply(j *journal.Journal, preserve func(file string) error) er
 			return err
 		}
 	}
-	if e := j.Get(shard); e.MarkKnown {
-		// The mark's offset is still right, but its file position and checksum are not.
-		err := j.RewindMark(shard, journal.Mark{End: e.Mark, Segment: e.MarkSegment})
-		if err == nil && e.SyncFailed {
-			err = j.RecordSyncFailure(shard)
-		}
-		if err != nil {
+	if j.Get(shard).MarkKnown {
+		if err := forgetMarkPosition(j, shard); err != nil {
 			return err
 		}
 	}

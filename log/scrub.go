@@ -4,7 +4,9 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"os"
+	"slices"
 	"syscall"
 
 	"github.com/felixlog/felix/internal/ids"
@@ -177,4 +179,115 @@ func batchAt(file vfs.File, pos, limit int64) (h recordbatch.Header, ok bool, er
 		return h, false, err
 	}
 	return h, recordbatch.CheckCRC(b) == nil, nil
+}
+
+// Scrub verifies the log's synced records, segment headers and index files as they are on the disk. It bypasses the
+// page cache. It rebuilds a damaged index, and reports a damaged segment in the same way as a read does. It calls
+// pace with the size of each read beforehand, and stops if that returns an error. No lock is held meanwhile.
+func (l *Log) Scrub(pace func(bytes int) error) error {
+	for after, end := ids.NoOffset, l.Bounds().End; ; {
+		v := l.view.Load()
+		i := slices.IndexFunc(v.segments, func(s *segment) bool { return s.base > after })
+		if i < 0 || v.segments[i].base >= end || l.isStopped() {
+			return nil
+		}
+		s := v.segments[i]
+		after = s.base
+		if s.damaged.Load() {
+			continue
+		}
+		err := l.scrubSegment(s, pace)
+		if !errors.As(err, new(*CorruptionError)) && !isMediaError(err) && !errors.Is(err, os.ErrNotExist) {
+			if err != nil {
+				return err
+			}
+			continue
+		}
+		// Compaction, retention and truncation change the files before they replace the segment in the view.
+		l.preemptCompaction()
+		if !l.isStopped() && slices.Contains(l.view.Load().segments, s) {
+			l.noteUnreadable(s, err)
+		}
+		l.maintenanceMu.Unlock()
+	}
+}
+
+// scrubSegment returns the first problem in s.
+func (l *Log) scrubSegment(s *segment, pace func(bytes int) error) error {
+	l.mu.Lock()
+	size, end, sealed, epochs := min(s.synced, s.size.Load()), s.endOffset(), s.sealed, l.view.Load().epochs
+	l.mu.Unlock()
+	if size <= segmentHeaderBytes {
+		return nil
+	}
+	uncached, err := vfs.OpenUncached(l.shared.FS, offsetName(l.dir, s.base, segmentSuffix))
+	if err != nil {
+		return err
+	}
+	defer uncached.Close()
+	file := pacedFile{uncached, pace}
+	var header [segmentHeaderBytes]byte
+	if _, err := file.ReadAt(header[:], 0); err != nil && !isEOF(err) {
+		return err
+	}
+	if _, identity, err := parseSegmentHeader(header[:]); err != nil || identity != s.identity {
+		return l.corruptionAt(s, 0, "%v", errSegmentHeader)
+	}
+	c, prefixCRC := orderChecker{next: s.base, epoch: ids.NoEpoch, allowGaps: s.compacted}, uint32(0)
+	good, bad, err := scanFile(file, size, &c, func(pos int64, h *recordbatch.Header, batch []byte) error {
+		if e := epochs.at(ids.Offset(h.BaseOffset)); e != ids.NoEpoch && e != ids.LeaderEpoch(h.LeaderEpoch) {
+			return l.corruptionAt(s, pos, "%v", errEpochMismatch)
+		}
+		prefixCRC = crc32.Update(prefixCRC, castagnoli, batch[:batchPrefixBytes])
+		return nil
+	})
+	switch {
+	case isEOF(err):
+		return l.corruptionAt(s, good, "unexpected end of file")
+	case bad != nil:
+		return l.corruptionAt(s, bad.suspect, "%v", bad.reason)
+	case err != nil || !sealed:
+		return err
+	}
+	head, _, err := readIndexFile(l.shared.FS, offsetName(l.dir, s.base, indexSuffix))
+	if vfs.IsExhausted(err) {
+		return err
+	}
+	if err != nil || head.identity != s.identity || head.fileBytes != size || head.end != end {
+		return l.rewriteIndex(s)
+	}
+	if head.prefixCRC != prefixCRC {
+		return l.corruptionAt(s, segmentHeaderBytes, "%v", errPrefixCRC)
+	}
+	return nil
+}
+
+// rewriteIndex replaces the index file of a sealed segment.
+func (l *Log) rewriteIndex(s *segment) error {
+	l.preemptCompaction()
+	defer l.maintenanceMu.Unlock()
+	v := l.view.Load()
+	if l.isStopped() || !slices.Contains(v.segments, s) {
+		return nil
+	}
+	if s.idx.Load() == nil {
+		_, err := l.indexOf(s)
+		return err
+	}
+	l.shared.Metrics.IndexRebuilt.Inc()
+	return l.writeIndex(s, v.epochs)
+}
+
+// pacedFile calls pace before each read.
+type pacedFile struct {
+	vfs.File
+	pace func(bytes int) error
+}
+
+// ReadAt implements vfs.File.
+func (f pacedFile) ReadAt(p []byte, off int64) (int, error) {
+	if err := f.pace(len(p)); err != nil {
+		return 0, err
+	}
+	return f.File.ReadAt(p, off)
 }

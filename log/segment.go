@@ -20,6 +20,7 @@ const (
 	indexSuffix     = ".index"
 	producersSuffix = ".producers"
 	cleanedSuffix   = ".cleaned"
+	repairSuffix    = ".repair"
 	nameDigits      = 20
 
 	segmentMagic   = "FELIXSEG"
@@ -135,6 +136,9 @@ type segment struct {
 	rolled atomic.Bool
 	// hasAborted is set if the index lists aborted transactions.
 	hasAborted atomic.Bool
+	// damaged is set once corruption is found in the file, and lost once no replica could supply the records.
+	damaged, lost atomic.Bool
+	repair        *SegmentRepair // in progress; belongs to the caller of NextRepair
 
 	sealed         bool  // its index file is written
 	firstTimestamp int64 // max timestamp of the first batch, or noTimestamp

@@ -64,6 +64,8 @@ type Transfer struct {
 	// Inherited is set by the receiver if a new leader cannot serve until these records are stored. They may then use the
 	// disk reserve.
 	Inherited bool
+	// CleanEnd is an offset below which no record supersedes one that the log still has. Only IntactReader sets it.
+	CleanEnd ids.Offset
 }
 
 // Release releases the chunks.
@@ -92,10 +94,9 @@ func (l *Log) ReadTransferBelow(from, limit ids.Offset, maxBytes int) (Transfer,
 	// Load the compaction state after the read, so that it accounts for every gap in the result.
 	t := Transfer{From: from, End: b.End, Chunks: chunks, Start: b.Start, PurgedEnd: l.PurgedEnd()}
 	for _, s := range l.view.Load().segments {
-		if !s.compacted {
-			break
+		if s.compacted { // not only the leading ones, because a repair can put an uncompacted segment among them
+			t.CompactedEnd = s.endOffset()
 		}
-		t.CompactedEnd = s.endOffset()
 	}
 	t.CompactedEnd = max(t.CompactedEnd, ids.Offset(l.start.Load())) // retention may have deleted those segments
 	first := b.Start

@@ -2,6 +2,8 @@ package vfs
 
 import "golang.org/x/sys/unix"
 
+const openDirect = 0
+
 // fsync uses F_FULLFSYNC, because a plain fsync on macOS leaves the data in the drive's cache.
 func fsync(fd int) error {
 	_, err := unix.FcntlInt(uintptr(fd), unix.F_FULLFSYNC, 0)

@@ -2,6 +2,8 @@ package vfs
 
 import "golang.org/x/sys/unix"
 
+const openDirect = unix.O_DIRECT
+
 func fsync(fd int) error     { return unix.Fsync(fd) }
 func fdatasync(fd int) error { return unix.Fdatasync(fd) }
 

@@ -2,6 +2,8 @@ package vfs
 
 import "errors"
 
+const openDirect = 0
+
 // OS is not an FS on Windows, where only felixctl runs.
 type OS struct{}
 
