@@ -61,9 +61,10 @@ type Broker struct {
 	manager   *replica.Manager
 	transport *transport.Transport // nil on a standalone node
 	health    nodeHealth
+	scrub     scrubState
 	summary   atomic.Pointer[ReplicationSummary]
 
-	jobsPending, proposalsPending, removalsPending trigger
+	jobsPending, proposalsPending, removalsPending, damagePending trigger
 
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
@@ -105,6 +106,7 @@ func New(opts Options) (*Broker, error) {
 		clientQuotas: quota.NewClients(opts.Now, m.clientsThrottled),
 
 		removalsPending: make(trigger, 1),
+		damagePending:   make(trigger, 1),
 		cancel:          func() {},
 	}
 	b.accounts = quota.NewAccounts(quota.Options{
@@ -115,6 +117,7 @@ func New(opts Options) (*Broker, error) {
 	b.initReplication()
 	b.registerReplicationMetrics(opts.Registerer)
 	b.registerFaultMetrics(opts.Registerer)
+	b.registerScrubMetrics(opts.Registerer)
 	return b, nil
 }
 
@@ -148,6 +151,9 @@ func (b *Broker) Start(ctx context.Context) error {
 	}
 	b.openMissing()
 	b.reportFaults()
+	if b.opts.ScrubBytesPerSecond > 0 {
+		b.wg.Go(func() { b.runScrub(loops) })
+	}
 	return nil
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/felixlog/felix/log"
 )
 
-// Fault is a storage problem of one shard that needs an operator, unless other replicas can rebuild it.
+// Fault is a storage problem of one shard that needs an operator, unless other replicas can repair it.
 // Transient errors, such as a full disk, are not faults.
 type Fault uint8
 
@@ -120,6 +120,9 @@ func (b *Broker) Faults() []ShardFault {
 	maps.Copy(faults, b.faults.shards)
 	b.faults.mu.RUnlock()
 	for _, s := range b.registry.all() {
+		if s.log != nil && s.log.Damaged() {
+			faults[s.id] = max(faults[s.id], FaultDamaged)
+		}
 		if s.log != nil && s.log.WritesFailing() {
 			faults[s.id] = max(faults[s.id], FaultReadOnly)
 		}

@@ -317,7 +317,7 @@ func (tb *testBroker) counter(t testing.TB, name string, labels ...string) float
 		}
 		for _, m := range f.GetMetric() {
 			if hasLabelValues(m, labels) {
-				return m.GetCounter().GetValue()
+				return m.GetCounter().GetValue() + m.GetGauge().GetValue()
 			}
 		}
 	}

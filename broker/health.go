@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/replica"
 )
 
@@ -92,12 +93,16 @@ func (b *Broker) AwaitResponsive(ctx context.Context) {
 	}
 }
 
-// reportFaults asks the manager to rebuild the faulty replicas. It discards one only after the controller has confirmed
-// that other replicas have its records.
+// reportFaults asks the manager to repair the damaged replicas, and to rebuild those that have other faults. It
+// discards one only after the controller has confirmed that other replicas have its records.
 func (b *Broker) reportFaults() {
 	for _, f := range b.Faults() {
 		err := b.openFailures.get(f.Shard, time.Time{})
-		if !errors.Is(err, errMetadataOutdated) && !errors.Is(err, os.ErrPermission) { // these leave the log intact
+		switch {
+		case errors.Is(err, errMetadataOutdated) || errors.Is(err, os.ErrPermission): // these leave the log intact
+		case f.Fault == FaultDamaged || errors.As(err, new(*log.CorruptionError)):
+			b.manager.RepairDamage(f.Shard)
+		case f.Fault != FaultOffline || err != nil: // otherwise the log has opened in the meantime
 			b.manager.ReportDamage(f.Shard)
 		}
 	}

@@ -95,7 +95,8 @@ func (s *localShard) openLog() (*log.Log, error) {
 	}
 	l, err := log.Open(log.Options{
 		Shared: b.opts.Shared, Dir: b.shardDir(id), Shard: id, Name: s.label(), Config: s.logConfig(),
-		OnDurable: s.onDurable, OnCorruption: func() { b.faults.raise(id, FaultDamaged) },
+		OnDurable: s.onDurable, OnCorruption: b.damagePending.fire,
+		Replicated: func() bool { return len(s.assignment().Replicas) > 1 },
 	})
 	if err == nil {
 		err = checkLogEpoch(l, s.assignment().Epoch)
@@ -109,6 +110,7 @@ func (s *localShard) openLog() (*log.Log, error) {
 			b.logger.Error("failed to open shard", zap.String("stream", s.streamName()), zap.Int32("shard", id.Partition),
 				zap.Duration("retry_after", openRetryDelay(err)), zap.Error(err))
 		}
+		b.damagePending.fire()
 		return nil, openErr
 	}
 	if b.openFailures.remove(id) {

@@ -55,6 +55,15 @@ func (f *openFailureCache) add(id ids.ShardID, err error, now time.Time) (first 
 	return !known
 }
 
+// expire allows the next attempt to open the shard at once.
+func (f *openFailureCache) expire(id ids.ShardID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if was, ok := f.shards[id]; ok {
+		f.shards[id] = openFailure{err: was.err, retryAt: time.Unix(0, 0)}
+	}
+}
+
 // remove clears the shard's failure and reports whether there was one.
 func (f *openFailureCache) remove(id ids.ShardID) bool {
 	f.mu.Lock()

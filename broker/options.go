@@ -40,6 +40,8 @@ type Options struct {
 	MaxDecompressions int
 	// MaintenanceInterval is the time between retention and compaction passes. Default 1 minute.
 	MaintenanceInterval time.Duration
+	// ScrubBytesPerSecond limits the background verification of the logs. Zero disables it.
+	ScrubBytesPerSecond int64
 	// OpenWorkers is the number of shards opened concurrently at startup. Default 2.
 	OpenWorkers int
 	// AutoCreateNamespaces lets any caller that may create a topic also create its namespace, as in single-node mode.

@@ -86,6 +86,7 @@ func (b *Broker) startReplication(ctx context.Context) {
 		b.wg.Go(func() { every(ctx, replica.TickInterval, b.tick) })
 		b.wg.Go(func() { every(ctx, diskCheckInterval, b.checkDisk) })
 		b.wg.Go(func() { every(ctx, repairInterval, b.reportFaults) })
+		b.wg.Go(func() { b.damagePending.serve(ctx, func() bool { b.reportFaults(); return false }) })
 		b.wg.Go(func() { every(ctx, summaryInterval, b.summarize) })
 	}
 }

@@ -121,6 +121,7 @@ func (b *Broker) registerReplicationMetrics(reg prometheus.Registerer) {
 	counter("truncations", "Times that a log was truncated to match its leader's.",
 		func() int64 { return stats().Truncations })
 	counter("resets", "Times that a log was emptied to be copied again.", func() int64 { return stats().Resets })
+	counter("repairs", "Damaged segments that were repaired from other replicas.", func() int64 { return stats().Repairs })
 	counter("conflicts", "Truncations rejected because they would have removed committed records.",
 		func() int64 { return stats().Conflicts })
 	counter("retransmissions", "Times that messages to a follower were sent again.",

@@ -7,6 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log"
 )
 
 // storage adapts a Broker to replica.Storage without adding methods to the public type.
@@ -29,6 +30,22 @@ func (b *Broker) HasLog(id ids.ShardID) bool { return (*storage)(b).Exists(id) }
 func (st *storage) Open(id ids.ShardID) error {
 	_, err := (*Broker)(st).localShard(id)
 	return err
+}
+
+// Reopen opens a log that has been repaired.
+func (st *storage) Reopen(id ids.ShardID) error {
+	st.openFailures.expire(id)
+	return st.Open(id)
+}
+
+// LogOptions describes a log, which need not be open.
+func (st *storage) LogOptions(id ids.ShardID) log.Options {
+	b := (*Broker)(st)
+	opts := log.Options{Shared: b.opts.Shared, Dir: b.shardDir(id), Shard: id, Name: id.String()}
+	if t := b.Image().TopicByID(id.Topic); t != nil {
+		opts.Config = LogConfig(t, id.Kind)
+	}
+	return opts
 }
 
 // Drop deletes this node's copy of a log.
@@ -76,7 +93,7 @@ func (b *Broker) dropIfUnassigned(id ids.ShardID) {
 			return nil
 		}
 		b.logger.Info("removing a replica that has moved to another node", zap.Stringer("shard", id))
-		return b.drop(id)
+		return errors.Join(log.RemoveSetAside((*storage)(b).LogOptions(id)), b.drop(id))
 	})
 	if err != nil {
 		b.logger.Error("failed to remove a replica", zap.Stringer("shard", id), zap.Error(err))

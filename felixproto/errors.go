@@ -104,6 +104,9 @@ func (s *Server) kindFailure(err error) wire.Failure {
 		err = asUnavailable(err) // there is no successor to redirect to yet
 	}
 	row := errcode.Of(err).Felix()
+	if awaitsRepair(err) {
+		row = errcode.NotReady.Felix() // clients wait for an unavailable shard, but give up after a storage error
+	}
 	f := wire.Failure{
 		Message: s.clientMessage(err), Code: wire.Code(row.Code).String(), Retry: wire.Retry(row.Retry).String(),
 		Reason: row.Reason,
@@ -123,9 +126,15 @@ func (s *Server) clientMessage(err error) string {
 	return errcode.ClientMessage(err)
 }
 
+// awaitsRepair reports whether err is about damaged records that other replicas may still supply.
+func awaitsRepair(err error) bool {
+	var damage interface{ Repairable() bool }
+	return errors.As(err, &damage) && damage.Repairable()
+}
+
 // markReadRetryable marks internal and storage errors as safe to retry, because a failed read has no side effects.
 func markReadRetryable(err error) error {
-	if isRequestError(err) {
+	if isRequestError(err) || awaitsRepair(err) {
 		return err
 	}
 	kind := errcode.Of(err)

@@ -1,8 +1,10 @@
 package felixproto
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"strings"
 	"syscall"
 	"testing"
@@ -10,8 +12,11 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/journal"
 )
 
 func TestStorageErrorPathGoesToLogAndNotToClient(t *testing.T) {
@@ -32,5 +37,31 @@ func TestStorageErrorPathGoesToLogAndNotToClient(t *testing.T) {
 		if logs.Len() != 1 || !strings.Contains(fmt.Sprint(logs.All()[0].ContextMap()), path) {
 			t.Errorf("log has %v, want the path", logs.All())
 		}
+	}
+}
+
+func TestDamageThatAwaitsRepairMakesTheShardUnavailable(t *testing.T) {
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	disk := vfs.NewMem()
+	j, err := journal.Open(disk, "journal", journal.Options{})
+	must(err)
+	l, err := log.Open(log.Options{
+		Shared: &log.Shared{FS: disk, Pool: buf.NewPool(0), Journal: j, Syncer: log.NewSyncer(log.SyncNone, 0, 1)},
+		Dir:    "shards/t/0", Replicated: func() bool { return true },
+	})
+	must(err)
+	defer l.Close(false)
+	must(l.AppendTransfer(&log.Transfer{End: 1, CompactedEnd: 1}))
+	f, err := disk.OpenFile("shards/t/0/00000000000000000000.log", os.O_RDWR|os.O_TRUNC, 0)
+	must(errors.Join(err, f.Close()))
+	_, _, err = l.Read(0, 1, 1, true, nil)
+	s := &Server{peerLog: zap.NewNop()}
+	if got := s.failureOf(markReadRetryable(err)); got.Code != "shard_unavailable" {
+		t.Errorf("got %+v for %v", got, err)
 	}
 }

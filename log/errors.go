@@ -44,8 +44,8 @@ type CorruptionError struct {
 	Reason   string
 
 	segment    *segment // nil unless the log is open
-	repairable bool     // another replica may have the records
-	followsGap bool     // offsets are missing before File, which may be intact
+	repairable bool
+	followsGap bool // offsets are missing before File, which may be intact
 }
 
 // Error implements error.
@@ -55,6 +55,9 @@ func (e *CorruptionError) Error() string {
 
 // FilePath implements errcode.FileError.
 func (e *CorruptionError) FilePath() string { return e.File }
+
+// Repairable reports whether another replica may still supply the damaged records.
+func (e *CorruptionError) Repairable() bool { return e.repairable }
 
 // Kind implements errcode.Kinder. Clients retry while a repair is possible, because CorruptBatch stops a consumer.
 func (e *CorruptionError) Kind() errcode.Kind {

@@ -6,6 +6,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log"
 )
 
 // fileState tracks whether a shard's Replicas reflect its files.
@@ -25,8 +26,9 @@ type diskState struct {
 	// backoff counts down from the last failure. It delays retries and makes the replica report DiskFailing.
 	backoff ticks
 
-	damaged     bool  // a log is corrupt
+	damaged     bool  // a log cannot be repaired in place, so the replica must be rebuilt
 	reportRetry ticks // counts down from the last report of the damage
+	setAside    bool  // the files from before the rebuild still exist; see log.SetAside
 }
 
 func (d *diskState) writable() bool     { return d.files == loaded && d.write == nil }
@@ -53,6 +55,10 @@ func (s *shard) nextJob() func(*shard) {
 	switch d := &s.disk; {
 	case d.write != nil && d.write.Type != MsgAppend:
 		return (*shard).repairLog
+	case s.wantsToAnswerRepair():
+		return (*shard).answerRepairs
+	case s.wantsToRepair():
+		return (*shard).repairSegments
 	case d.backoff > 0:
 		return nil
 	case d.files == dropping && d.write == nil:
@@ -63,6 +69,8 @@ func (s *shard) nextJob() func(*shard) {
 		return (*shard).storeMarkers
 	case s.held && slices.ContainsFunc(s.logs[:], func(r *Replica) bool { return r.start < r.wantStart }):
 		return (*shard).advanceStarts
+	case d.setAside && !s.recovering():
+		return (*shard).removeSetAside
 	default:
 		return nil
 	}
@@ -88,7 +96,9 @@ func (s *shard) eachLogID(f func(ids.ShardID) error) error {
 }
 
 func (s *shard) loadFiles() {
+	setAside := false
 	err := s.eachLogID(func(id ids.ShardID) error {
+		setAside = setAside || log.HasSetAside(s.m.opts.Storage.LogOptions(id))
 		if !s.m.opts.Storage.Exists(id) {
 			return nil
 		}
@@ -99,7 +109,7 @@ func (s *shard) loadFiles() {
 	case err != nil:
 		s.disk.backoff = backoffTicks // Storage logs the error
 	default:
-		s.disk.files = loaded
+		s.disk.files, s.disk.setAside = loaded, setAside
 	}
 }
 
@@ -116,11 +126,32 @@ func (s *shard) dropLogs() {
 }
 
 func (s *shard) deleteFiles() {
-	if err := s.eachLogID(s.m.opts.Storage.Drop); err != nil {
+	// The leader may have damage that it has not noticed yet, so a member's files may hold the only good copy of a record.
+	storage, prepare := s.m.opts.Storage, log.RemoveSetAside
+	if s.disk.damaged && slices.Contains(s.assignment.Replicas, s.self()) {
+		prepare = log.SetAside
+	}
+	err := s.eachLogID(func(id ids.ShardID) error {
+		if err := prepare(storage.LogOptions(id)); err != nil {
+			return err
+		}
+		return storage.Drop(id)
+	})
+	if err != nil {
 		s.diskFailed("drop", err)
 		return
 	}
 	s.disk = diskState{files: unloaded}
+}
+
+// removeSetAside runs once the rebuilt replica has received and verified a copy of every record.
+func (s *shard) removeSetAside() {
+	err := s.eachLogID(func(id ids.ShardID) error { return log.RemoveSetAside(s.m.opts.Storage.LogOptions(id)) })
+	if err != nil {
+		s.diskFailed("remove discarded files", err)
+		return
+	}
+	s.disk.setAside = false
 }
 
 func (s *shard) advanceStarts() {
@@ -172,16 +203,16 @@ func (s *shard) health() Health {
 	return h
 }
 
-// ReportDamage records that a log is corrupt. If the shard is replicated, Proposals reports it as lost. A follower
+// ReportDamage records that a log is unusable. If the shard is replicated, Proposals reports it as lost. A follower
 // acknowledges nothing from then on, so the records that Discard removes were never counted in the new epoch.
-func (m *Manager) ReportDamage(id ids.ShardID) {
-	m.update(id, func(s *shard) {
-		s.disk.damaged = true
-		s.reportState()
-		if s.held && !slices.Contains(s.assignment.Replicas, s.self()) {
-			s.discard() // a learner needs no permission
-		}
-	})
+func (m *Manager) ReportDamage(id ids.ShardID) { m.update(id, (*shard).reportDamage) }
+
+func (s *shard) reportDamage() {
+	s.disk.damaged = true
+	s.reportState()
+	if s.held && !slices.Contains(s.assignment.Replicas, s.self()) {
+		s.discard() // a learner needs no permission
+	}
 }
 
 func (s *shard) wantsToReportDamage() bool {

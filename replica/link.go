@@ -22,6 +22,7 @@ type link struct {
 	// pinned is set while an unresolved proposal may make the follower promotable.
 	pinned bool
 	lag    lagTracker
+	repair repairExchange
 	session
 }
 

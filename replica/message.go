@@ -13,8 +13,8 @@ const LogsPerShard = int(ids.QueueLog) + 1
 // MessageType determines which fields of a Message are set. The values are part of the peer protocol.
 type MessageType uint8
 
-// The last three types change the receiver's log. A leader sends them to its followers, and a follower sends one in
-// response to each MsgFetch.
+// MsgAppend, MsgTruncate and MsgReset change the receiver's log. A leader sends them to its followers, and a
+// follower sends one in response to each MsgFetch.
 const (
 	// MsgProbe asks for a MsgState. It serves as the fence, the leadership confirmation and the loss detector.
 	MsgProbe MessageType = iota + 1
@@ -28,6 +28,11 @@ const (
 	MsgTruncate
 	// MsgReset carries Expect and Reset.
 	MsgReset
+	// MsgRepairRequest asks any other replica for its intact batches at Transfer.From. Like its response, it does not
+	// depend on the leader epoch.
+	MsgRepairRequest
+	// MsgRepairResponse carries Transfer, Commit, Health and Logs. The transfer is empty if the sender has no such batch.
+	MsgRepairResponse
 )
 
 // Message is the unit of the replication protocol. Messages may be lost, duplicated and reordered.

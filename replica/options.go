@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log"
 )
 
 // TickInterval is how often Manager.Tick must be called.
@@ -57,6 +58,10 @@ type Storage interface {
 	// Drop closes the log, if it is open, and deletes it, so that the next Open yields an empty log. Its Replica is
 	// already closed and must be forgotten. A failure is retried.
 	Drop(id ids.ShardID) error
+	// LogOptions locates the log's files and gives its configuration.
+	LogOptions(id ids.ShardID) log.Options
+	// Reopen is like Open, but disregards earlier failures, because the log has been repaired.
+	Reopen(id ids.ShardID) error
 }
 
 // ManagerOptions configures a Manager. All functions are optional.

@@ -48,6 +48,8 @@ type Replica struct {
 	stopped     bool  // a sync has failed
 	closeErr    error // ErrClosed or ErrDeleted; nil while open
 
+	repair *repairState // nil unless the log is damaged
+
 	waiters waitList      // at level Committed
 	others  []*waitList   // one for each other level that has been waited for
 	changed chan struct{} // created on demand by Changed

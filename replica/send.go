@@ -53,6 +53,8 @@ func (l *link) wantsToSend() bool {
 	switch s := l.shard; {
 	case l.removed || !l.peer.up.Load():
 		return false
+	case len(l.repair.outbox) > 0:
+		return true
 	case s.phase == following:
 		return l.report && s.mayReport()
 	case s.phase == fencing:
@@ -83,6 +85,9 @@ func (l *link) pull(dst []Message) []Message {
 	s := l.shard
 	switch {
 	case !l.wantsToSend():
+		return dst
+	case len(l.repair.outbox) > 0:
+		dst, l.repair.outbox = append(dst, l.repair.outbox...), nil
 		return dst
 	case s.phase == following:
 		return l.pullResponses(dst)

@@ -226,6 +226,10 @@ func (s *shard) step(from ids.BrokerID, msg *Message) bool {
 	if l == nil {
 		return false // one of the two nodes has stale metadata, and the leader will retry
 	}
+	if msg.Type == MsgRepairRequest || msg.Type == MsgRepairResponse {
+		l.receiveRepair(msg)
+		return false
+	}
 	if msg.Epoch > s.epoch && msg.Leader != s.self() { // only the metadata makes this node the leader
 		s.becomeFollower(msg.Epoch, msg.Leader)
 	}
@@ -246,7 +250,8 @@ func (s *shard) step(from ids.BrokerID, msg *Message) bool {
 
 // tick advances the shard's timers and reports whether any is still running.
 func (s *shard) tick() (active bool) {
-	active = s.tickDisk()
+	active = s.tickRepairs()
+	active = s.tickDisk() || active
 	return s.phase != following && s.tickLeader() || active
 }
 
@@ -284,7 +289,7 @@ func (s *shard) advance() {
 
 // schedule queues the shard for the next tick and for any work that it has.
 func (s *shard) schedule() {
-	if s.phase != following && len(s.links) > 0 || s.disk.timerRunning() {
+	if s.phase != following && len(s.links) > 0 || s.disk.timerRunning() || s.repairing() {
 		s.m.ticking.push(s, &s.ticking)
 	}
 	for _, l := range s.links {

@@ -92,10 +92,13 @@ func (s *simulation) injectFault() {
 		s.shutDown(p)
 	case fault < 74:
 		s.fillDisk(p)
-	case fault < 78:
+	case fault < 76:
 		s.after(0, p, func() { p.manager.ReportDamage(m.id) })
+	case fault < 79:
+		m.flipBits()
 	case fault < 81:
 		s.electController()
+	case s.damaged: // see flipBits
 	case fault < 92:
 		brokers := s.brokers()
 		s.rnd.Shuffle(len(brokers), func(i, j int) { brokers[i], brokers[j] = brokers[j], brokers[i] })
@@ -131,7 +134,7 @@ func (s *simulation) crash(p *simProcess) {
 		}
 		fate := pick(s, []diskFate{keepDisk, loseUnsynced, loseUnsynced, wipeDisk})
 		harmless := fate == loseUnsynced && s.commitOnSync
-		if !harmless && !s.tolerates(p.registration(fate), p.broker) {
+		if s.damaged || !harmless && !s.tolerates(p.registration(fate), p.broker) {
 			fate = keepDisk
 		}
 		p.start(fate)

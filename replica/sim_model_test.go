@@ -326,12 +326,12 @@ func (m *logModel) checkRecords(p *simProcess) {
 	}
 }
 
-// read returns the client records in l, or nil if a disk fault has stopped it.
+// read returns the client records in l, or nil if it is damaged or a disk fault has stopped it.
 func (m *logModel) read(l *log.Log, from ids.Offset) map[ids.Offset]simRecord {
 	records := map[ids.Offset]simRecord{}
 	for from < l.Bounds().End {
 		t, err := l.ReadTransfer(from, 1<<20)
-		if err != nil && errors.Is(l.Sync(), log.ErrFailed) {
+		if err != nil && (l.Damaged() || errors.Is(l.Sync(), log.ErrFailed)) {
 			return nil
 		}
 		m.sim.must(err)

@@ -130,7 +130,7 @@ func (p *simProcess) countStats() {
 	st := p.manager.Stats()
 	for name, n := range map[string]int64{
 		"term": st.Terms, "handover": st.Handovers, "fetch": st.Fetches, "truncation": st.Truncations,
-		"reset": st.Resets, "conflict": st.Conflicts, "retransmission": st.Retransmissions,
+		"reset": st.Resets, "conflict": st.Conflicts, "retransmission": st.Retransmissions, "repair": st.Repairs,
 	} {
 		p.sim.counts[name] += int(n)
 	}
@@ -318,22 +318,33 @@ func (p *simProcess) Exists(id ids.ShardID) bool {
 	return err == nil
 }
 
-// Open gives record logs a size limit, and compacts queue logs.
+// LogOptions gives record logs a size limit, and compacts queue logs.
+func (p *simProcess) LogOptions(id ids.ShardID) log.Options {
+	return log.Options{
+		Shared: p.shared, Dir: simDir(id), Shard: id, Replicated: func() bool { return true },
+		Config: log.Config{
+			SegmentBytes: 1000, IndexIntervalBytes: 300, RetentionBytes: 3000, RetentionAge: -1,
+			Delete: id.Kind == ids.RecordLog, Compact: id.Kind == ids.QueueLog, DeleteRetention: time.Second,
+		},
+	}
+}
+
+func (p *simProcess) Reopen(id ids.ShardID) error { return p.Open(id) }
+
 func (p *simProcess) Open(id ids.ShardID) error {
 	if p.logs[id] != nil {
 		return nil
 	}
 	var r *Replica
-	l, err := log.Open(log.Options{
-		Shared: p.shared, Dir: simDir(id), Shard: id,
-		OnDurable: func(end ids.Offset, err error) { r.OnDurable(end, err) },
-		Config: log.Config{
-			SegmentBytes: 1000, IndexIntervalBytes: 300, RetentionBytes: 3000, RetentionAge: -1,
-			Delete: id.Kind == ids.RecordLog, Compact: id.Kind == ids.QueueLog, DeleteRetention: time.Second,
-		},
-	})
+	opts := p.LogOptions(id)
+	opts.OnDurable = func(end ids.Offset, err error) { r.OnDurable(end, err) }
+	opts.OnCorruption = func() { p.foundDamage(id) }
+	l, err := log.Open(opts)
 	if err != nil {
-		p.sim.require(!errors.As(err, new(*log.CorruptionError)), err.Error())
+		if errors.As(err, new(*log.CorruptionError)) {
+			p.sim.trace("%v", err)
+			p.foundDamage(id)
+		}
 		return err
 	}
 	if r, err = p.manager.Attach(id, l, p.sim.commitOnSync); err != nil {

@@ -34,6 +34,7 @@ type simulation struct {
 	history []string // the actions of a search
 
 	commitOnSync bool
+	damaged      bool // a flipped bit may still await its repair
 	nodes        []*simNode
 	models       []*logModel
 	network      simNetwork
@@ -71,7 +72,7 @@ func TestSimReplication(t *testing.T) {
 	for _, name := range []string{
 		"acknowledged", "duplicate", "confirmed", "deleted", "compacted away", "term", "handover", "fetch",
 		"truncation", "reset", "retransmission", "set change", "level change", "amnesia", "lease expired",
-		"reported", "finalized", "aborted and hidden", "marker committed", "remount",
+		"reported", "finalized", "aborted and hidden", "marker committed", "remount", "bit flip", "repair",
 	} {
 		if total[name] == 0 && steps >= 16*stepsPerRound {
 			t.Errorf("the simulation never reached %q", name)
@@ -102,6 +103,7 @@ func runSimulation(t testing.TB, seed uint64, steps int) *simulation {
 		end := s.steps + stepsPerRound
 		s.repeat(40*time.Millisecond, end, s.clientRequest)
 		s.repeat(pick(s, []time.Duration{500 * time.Millisecond, time.Second, 3 * time.Second}), end, s.injectFault)
+		pick(s, s.models).flipBits()        // more likely to find all replicas healthy than injectFault
 		for range s.steps / stepsPerRound { // the first round keeps the initial features
 			s.after(s.upTo(40*time.Second), nil, s.finalizeNextFeature)
 		}
@@ -251,7 +253,7 @@ func (s *simulation) runUntil(goal string, limit time.Duration, done func() bool
 // converge requires that the cluster becomes healthy and silent, and that all replicas have the right records.
 func (s *simulation) converge() {
 	s.runUntil("a healthy, idle cluster", 2*time.Minute, func() bool {
-		return s.now-s.network.lastSend > 5*time.Second &&
+		return !s.damaged && s.now-s.network.lastSend > 5*time.Second &&
 			!slices.ContainsFunc(s.nodes, func(n *simNode) bool { return n.process.manager.ticking.len() > 0 }) &&
 			!slices.ContainsFunc(s.models, func(m *logModel) bool { return !m.converged() })
 	})

@@ -48,6 +48,7 @@ type Stats struct {
 	Fetches                        int64 // requests by new leaders for records that they lacked
 	Truncations, Resets, Conflicts int64 // of this node's logs
 	Retransmissions                int64
+	Repairs                        int64 // damaged segments that were replaced
 }
 
 // Stats returns the event counters.

@@ -63,6 +63,7 @@ func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
 		CommitOnSync:             n.config.Storage.SyncMode == "on_commit",
 		MaxDecodedBytes:          int(n.config.MaxBatchDecodedBytes),
 		MaintenanceInterval:      n.config.Storage.RetentionInterval,
+		ScrubBytesPerSecond:      n.config.Storage.ScrubBytesPerSec,
 		OpenWorkers:              n.config.Storage.OpenParallel,
 		AutoCreateNamespaces:     true,
 		DefaultPartitions:        int32(n.config.Kafka.DefaultPartitions),

@@ -85,7 +85,7 @@ Exit status:
 	dryRun := flags.Bool("dry-run", false, "print the plan and change nothing")
 	flags.StringVar(&repair.Tenant, "tenant", "recovered", "tenant for topics whose metadata is lost")
 	flags.BoolVar(&repair.LastCopy, "last-copy", false,
-		"also salvage replicated shards; use only if no other node has an intact copy")
+		"also salvage replicated shards; use only if the node has logged that no replica has a usable copy")
 	names := flags.StringToString("name", nil, "`TOPIC-ID=NAME` for a topic whose metadata is lost; repeatable")
 	flags.StringVar((*string)(&repair.NodeID), "node-id", "node-1", "the node's ID, if no file records it")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {

@@ -368,7 +368,7 @@ func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOpti
 	if faults := n.broker.Faults(); len(faults) > 0 {
 		remedy := "fix any I/O errors above, or stop the node and run felix log repair"
 		if n.config.Cluster.Enabled() {
-			remedy = "replicated shards are copied from other nodes; check the rest with felixctl cluster status"
+			remedy = "replicated shards are repaired from other nodes; check the rest with felixctl cluster status"
 		}
 		n.logger.Error("some shards are offline or damaged: "+remedy, zap.Int("shards", len(faults)))
 	}

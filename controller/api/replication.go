@@ -186,7 +186,7 @@ func remedyFor(r *apitypes.Replication, replicas int) string {
 	case r.Offline != "":
 		return remedies[cluster.OfflineReason(r.Offline)]
 	case len(r.Halted) > 0:
-		return "check the log and the disk of the halted node"
+		return "check the log and the disk of the halted node; do not delete its files, which may be the only good copy"
 	case len(r.Unavailable) > len(r.Restoring):
 		return "restart the unavailable node, or add a node and run felixctl node rm"
 	case replicas+len(r.Restoring) < r.Desired:

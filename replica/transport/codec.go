@@ -60,6 +60,7 @@ func (f *fields) bindMessage(m *replica.Message) {
 	bind(f, 20, &m.Keep.End)
 	bind(f, 21, &m.Reset.Base)
 	bind(f, 22, &m.Reset.Epoch)
+	bind(f, 27, &m.Transfer.CleanEnd)
 	for i := range m.Logs {
 		l, first := &m.Logs[i], firstLogField+i*fieldsPerLog
 		bind(f, first, &l.Epoch)
@@ -126,14 +127,14 @@ func parseHeader(b []byte, m *replica.Message, maxPayloadBytes int) (int, error)
 		b = b[size:]
 	}
 	f.bindMessage(m)
-	if m.Type != replica.MsgAppend && m.Type != replica.MsgReset {
+	if m.Type != replica.MsgAppend && m.Type != replica.MsgReset && m.Type != replica.MsgRepairResponse {
 		maxPayloadBytes = 0
 	}
 	payload := f.values[payloadField]
 	switch {
 	case f.invalid != 0:
 		return 0, fmt.Errorf("%w: field %d is out of range", peer.ErrMalformed, f.invalid)
-	case m.Type < replica.MsgProbe || m.Type > replica.MsgReset || m.Health > replica.Unavailable:
+	case m.Type < replica.MsgProbe || m.Type > replica.MsgRepairResponse || m.Health > replica.Unavailable:
 		return 0, fmt.Errorf("%w: message type %d with health %d", peer.ErrMalformed, m.Type, m.Health)
 	case m.Shard.Topic.IsZero() || m.Shard.Partition < 0 || !m.Shard.Kind.Valid():
 		return 0, fmt.Errorf("%w: invalid shard id", peer.ErrMalformed)

@@ -10,6 +10,7 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/replica"
@@ -69,9 +70,14 @@ func (l *Log) Assign(p cluster.Partition) {
 // noFiles is the replica.Storage of a node without logs on disk.
 type noFiles struct{}
 
-func (noFiles) Exists(ids.ShardID) bool { return false }
-func (noFiles) Open(ids.ShardID) error  { return errors.ErrUnsupported }
-func (noFiles) Drop(ids.ShardID) error  { return nil }
+func (noFiles) Exists(ids.ShardID) bool  { return false }
+func (noFiles) Open(ids.ShardID) error   { return errors.ErrUnsupported }
+func (noFiles) Drop(ids.ShardID) error   { return nil }
+func (noFiles) Reopen(ids.ShardID) error { return errors.ErrUnsupported }
+
+func (noFiles) LogOptions(ids.ShardID) log.Options {
+	return log.Options{Shared: &log.Shared{FS: vfs.NewMem()}}
+}
 
 // Term returns the current term. Use it for projection.Options.Term.
 func (l *Log) Term() (*replica.Term, error) {

@@ -102,6 +102,7 @@ type StorageConfig struct {
 	Preallocate               bool
 	VerifyAllOnOpen           bool
 	CompactionBytesPerSec     int64 // 0 unlimited
+	ScrubBytesPerSec          int64 // 0 disabled
 	ProducersPerShard         int
 	ProducerExpiry            time.Duration
 	HotTailBytes              int64

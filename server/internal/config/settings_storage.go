@@ -74,6 +74,11 @@ func storageSettings() []setting {
 			bind:    func(c *Config) binding { return bindBytes(&c.Storage.CompactionBytesPerSec, 0, maxBytes) },
 		},
 		{
+			Key: "storage.scrub_bytes_per_sec", Env: "FELIX_STORAGE_SCRUB_BYTES_PER_SEC", Kind: "bytes", Default: "8MiB",
+			Doc:  "Read rate of the background scrub, which verifies the checksums of all replicas. 0 disables it.",
+			bind: func(c *Config) binding { return bindBytes(&c.Storage.ScrubBytesPerSec, 0, maxBytes) },
+		},
+		{
 			Key: "storage.producers_per_shard", Env: "FELIX_PRODUCERS_PER_SHARD", Kind: "n", Default: "100000",
 			Doc: "Maximum number of idempotent producers tracked per partition. At the limit, the least recently " +
 				"active one is evicted.",

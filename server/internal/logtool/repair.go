@@ -18,9 +18,9 @@ import (
 // ErrNotConfirmed means that a repair is needed but was not applied.
 var ErrNotConfirmed = errors.New("nothing was changed; answer yes or pass --yes to apply the repair")
 
-// ErrReplicated means that damaged logs remain, which only the running node can rebuild.
-var ErrReplicated = errors.New("replicated shards are not repaired offline: start the node with verify_all_on_open, " +
-	"and it copies them from the other replicas; if none is intact, use --last-copy")
+// ErrReplicated means that damaged logs remain, which only the running node can repair.
+var ErrReplicated = errors.New("replicated shards are not repaired offline: start the node, and it repairs " +
+	"them from the other replicas; use --last-copy only if it then logs that no replica has a usable copy")
 
 // Repair describes one run of "felix log repair".
 type Repair struct {

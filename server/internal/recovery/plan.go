@@ -125,6 +125,10 @@ func (p *Plan) planLog(r *log.ShardReport, used *usage) error {
 	if len(lost) > 0 && r.Shard.Kind == ids.QueueLog {
 		text += ". These held queue state: a queue group may repeat or skip jobs until you rewind it with felixctl queue seek"
 	}
+	if len(lost) > 0 && s.isReplicated(r.Shard) {
+		text += ".\n  Another replica may still have these records. Unless this node has logged that none does, answer no " +
+			"and start it"
+	}
 	p.step("Repair %s, keeping every intact batch. Its next offset is %d.\n  Lost: %s.", s.Name(r.Shard), salvage.End, text)
 	return nil
 }

@@ -275,7 +275,7 @@ func (a *app) printUnhealthy(examples []apitypes.Replication, total int) error {
 func (a *app) printFaults(faults []apitypes.ShardFault) error {
 	rows := make([][]string, len(faults))
 	for i, f := range faults {
-		remedy := "fix any I/O error in the log, or stop the node and run felix log repair"
+		remedy := "fix any I/O error in the log; if no other replica can repair it, stop the node and run felix log repair"
 		if f.Fault == "read_only" {
 			remedy = "check the disk and restart the node"
 		}

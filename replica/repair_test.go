@@ -1,0 +1,173 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/journal"
+)
+
+// newRepairScenario returns a log of several segments that three replicas have synced.
+func newRepairScenario(t *testing.T) (*simulation, *logModel) {
+	s := newSimulation(t, 1, 3, true)
+	m := s.createTopic(cluster.ConsistencyQuorum, 3, true)
+	s.converge()
+	for range 18 {
+		m.write()
+	}
+	s.converge()
+	for _, n := range s.nodes {
+		s.must(n.process.shared.Journal.WriteMarks())
+	}
+	return s, m
+}
+
+// damage flips a bit in the i-th batch of broker b. A negative i counts from the end.
+func (m *logModel) damage(b ids.BrokerID, i int) storedBatch {
+	p := m.sim.node(b).process
+	batches := p.storedBatches(m.id)
+	x := batches[(i+len(batches))%len(batches)]
+	p.flip(x.file, x.pos+x.size-1, 1)
+	return x
+}
+
+func (s *simulation) restart(b ids.BrokerID, fate diskFate) {
+	s.node(b).process.kill()
+	s.node(b).start(fate)
+}
+
+// wantHealed requires that the cluster converges, and that it repaired its replicas without rebuilding one.
+func (s *simulation) wantHealed() {
+	s.scrubUntilClean()
+	s.converge()
+	s.require(s.counts["discard"] == 0, "a replica was rebuilt")
+}
+
+func TestDamageOnEveryReplicaIsRepairedWithoutAFailover(t *testing.T) {
+	for _, first := range []int{1, -3} { // a sealed and the active segment
+		s, m := newRepairScenario(t)
+		term := m.term(m.leader())
+		for i, b := range s.brokers() {
+			m.damage(b, first+i)
+		}
+		s.scrub()
+		m.writeCommitted()
+		s.wantHealed()
+		s.wantError(term.Ended(), nil)
+	}
+}
+
+func TestReplicasThatCannotOpenRepairEachOther(t *testing.T) {
+	s, m := newRepairScenario(t)
+	for i, b := range s.brokers() {
+		m.damage(b, i-3)
+		s.restart(b, keepDisk)
+	}
+	s.wantHealed()
+	m.writeCommitted()
+}
+
+func TestDamagedLeaderFillsAWipedFollower(t *testing.T) {
+	s, m := newRepairScenario(t)
+	m.damage(1, 2)
+	s.restart(1, keepDisk)
+	s.restart(2, wipeDisk)
+	s.runUntil("the copy", time.Minute, m.converged)
+	s.wantHealed()
+}
+
+func TestRepairWaitsForTheOnlyGoodCopy(t *testing.T) {
+	s, m := newRepairScenario(t)
+	x := m.damage(1, 2)
+	m.damage(2, 2)
+	s.isolateOnly(3)
+	s.scrub()
+	s.runFor(20 * time.Second)
+	_, _, err := s.node(2).process.logs[m.id].Read(x.base, x.next, 1, true, nil)
+	s.require(errcode.Of(err) == errcode.StorageFailed, fmt.Sprint("the error is not retriable: ", err))
+	clear(s.network.cut)
+	s.wantHealed()
+}
+
+// salvage runs the offline repair on broker b.
+func (m *logModel) salvage(b ids.BrokerID) {
+	s, n := m.sim, m.sim.node(b)
+	n.process.kill()
+	report, err := log.Inspect(n.disk, "data", log.InspectOptions{VerifyAll: true}, nil)
+	s.must(err)
+	plan, err := log.PlanSalvage(n.disk, &report.Shards[0], m.partition().Epoch)
+	s.must(err)
+	j, err := journal.Open(n.disk, "data/journal", journal.Options{})
+	s.must(err)
+	s.must(errors.Join(plan.Apply(j, func(string) error { return nil }), j.Close()))
+	n.start(keepDisk)
+}
+
+func TestLossOfAllCopiesIsReportedAndCostsOnlyThoseRecords(t *testing.T) {
+	s, m := newRepairScenario(t)
+	var lost storedBatch
+	for _, b := range s.brokers() {
+		lost = m.damage(b, 2)
+	}
+	m.damage(2, 4)
+	s.scrub()
+	s.runFor(10 * time.Second)
+	m.writeCommitted()
+	_, _, err := s.node(2).process.logs[m.id].Read(lost.base, lost.next, 1, true, nil)
+	s.require(errcode.Of(err) == errcode.CorruptBatch, fmt.Sprint("the loss is not reported: ", err))
+
+	m.salvage(3)
+	s.scrubUntilClean()
+	s.runUntil("the repairs", time.Minute, func() bool { return !s.damaged && m.converged() })
+	s.require(s.counts["discard"] == 0, "a replica was rebuilt")
+	for _, n := range s.nodes {
+		got := len(m.read(n.process.logs[m.id], 0))
+		s.require(got == int(m.end()-(lost.next-lost.base)), fmt.Sprint("wrong number of records: ", got))
+	}
+}
+
+func TestRebuiltReplicaKeepsTheOnlyGoodCopy(t *testing.T) {
+	s, m := newRepairScenario(t)
+	m.damage(1, 2) // unnoticed so far
+	m.damage(3, 2)
+	p := s.node(2).process
+	p.manager.ReportDamage(m.id)
+	s.runUntil("the discard", 10*time.Second, func() bool { return log.HasSetAside(p.LogOptions(m.id)) })
+	s.scrubUntilClean()
+	s.converge()
+	s.require(!log.HasSetAside(p.LogOptions(m.id)), "the old files were not removed")
+}
+
+func TestLeaderGivesWayIfAnUnreplicatedRecordIsDamaged(t *testing.T) {
+	s, m := newRepairScenario(t)
+	s.monitorPaused = true
+	s.isolateOnly(1)
+	for range 50 { // more than the tail cache holds
+		m.write()
+	}
+	s.must(m.leader().logs[m.id].Sync())
+	m.damage(1, -50)
+	clear(s.network.cut)
+	s.monitorPaused = false
+	s.scrubUntilClean()
+	s.converge()
+	m.writeCommitted()
+}
+
+func TestDamagedReplicaIsRebuiltUntilAllNodesCanRepair(t *testing.T) {
+	s, m := newRepairScenario(t)
+	b := cluster.NewBuilder(s.image)
+	b.SetMetadataVersion(cluster.MetadataV2)
+	s.image = b.Build(s.image.Version() + 1)
+	s.runFor(time.Second)
+	m.damage(2, 2)
+	s.scrubUntilClean()
+	s.converge()
+	s.require(s.counts["discard"] > 0 && s.node(2).process.manager.Stats().Repairs == 0, "the new messages were used")
+}
