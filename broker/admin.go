@@ -10,7 +10,7 @@ import (
 )
 
 // DefaultReplicationFactor is used when a topic is created with replication factor -1.
-func (b *Broker) DefaultReplicationFactor() int16 { return max(b.opts.DefaultReplicationFactor, 1) }
+func (b *Broker) DefaultReplicationFactor() int16 { return int16(b.opts.DefaultReplicationFactor()) }
 
 // NewTopic describes a topic to create.
 type NewTopic struct {

@@ -49,8 +49,8 @@ type Options struct {
 	AutoCreateNamespaces bool
 	// DefaultPartitions is used when a topic is created with -1 partitions. Default 1.
 	DefaultPartitions int32
-	// DefaultReplicationFactor applies to topics that are created without one. The default is 1.
-	DefaultReplicationFactor int16
+	// DefaultReplicationFactor returns the factor of topics that are created without one. Nil means 1.
+	DefaultReplicationFactor func() int
 	// Quotas limits each tenant's publish rate on this node.
 	Quotas PublishQuotas
 
@@ -112,6 +112,9 @@ func (o Options) withDefaults() Options {
 	o.CommitConcurrency = cmp.Or(o.CommitConcurrency, 1024)
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
+	}
+	if o.DefaultReplicationFactor == nil {
+		o.DefaultReplicationFactor = func() int { return 1 }
 	}
 	if o.Now == nil {
 		o.Now = time.Now

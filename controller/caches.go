@@ -46,10 +46,10 @@ func (s *state) rollbackOnError(b *cluster.Builder, items []cluster.ItemResult) 
 
 // createCache creates one cache. Like the control API, it checks values, then existence, then state.
 func createCache(b *cluster.Builder, n *cluster.NewCache) cluster.ItemResult {
-	if err := checkNewCache(n); err != nil {
+	m := b.Current()
+	if err := cmp.Or(checkInMemory(m, !n.Ephemeral, n.ReplicationFactor, n.Consistency), checkNewCache(n)); err != nil {
 		return cluster.ItemResult{Err: err}
 	}
-	m := b.Current()
 	if m.Namespace(n.Tenant, n.Namespace) == nil {
 		return cluster.ItemResult{
 			Err: errcode.Newf(errcode.ResourceNotFound, "namespace %s does not exist", n.Namespace),
@@ -137,7 +137,7 @@ func updateCache(b *cluster.Builder, c cluster.UpdateCache) cluster.ItemResult {
 	if c.Consistency > cluster.ConsistencyQuorum {
 		return cluster.ItemResult{Err: errcode.New(errcode.Internal, "invalid consistency level")}
 	}
-	err = cmp.Or(checkCacheDisplayName(next.DisplayName),
+	err = cmp.Or(checkCacheDisplayName(next.DisplayName), checkInMemory(b.Current(), !next.Ephemeral, 1, c.Consistency),
 		checkFactorChange(b.Current(), !next.Ephemeral, int(existing.ReplicationFactor), int(next.ReplicationFactor)))
 	if err == nil && cacheTopic(b.Current(), existing) != nil {
 		err = updateStream(b, &cluster.UpdateStream{

@@ -27,10 +27,10 @@ var errNotAttempted = errcode.New(errcode.OperationNotAttempted,
 
 // createStream creates one stream. Like the control API, it checks values, then existence, then state.
 func (s *state) createStream(b *cluster.Builder, n *cluster.NewStream) cluster.ItemResult {
-	if err := checkNewStream(n); err != nil {
+	m := b.Current()
+	if err := cmp.Or(checkNewStream(n), checkInMemory(m, n.Durable, n.ReplicationFactor, n.Consistency)); err != nil {
 		return cluster.ItemResult{Err: err}
 	}
-	m := b.Current()
 	if m.Namespace(n.Tenant, n.Namespace) == nil {
 		return cluster.ItemResult{
 			Err: errcode.Newf(errcode.ResourceNotFound, "namespace %s does not exist", n.Namespace),
@@ -73,7 +73,7 @@ func (s *state) placeStream(m *cluster.Image, n *cluster.NewStream) ([]cluster.P
 	}
 	brokers, factor := candidates(m, n.ID, nil), int(n.ReplicationFactor)
 	if !n.Durable && factor <= len(brokers) {
-		factor = 1 // an in-memory stream is not replicated
+		factor = 1 // only in a legacy entry; see checkInMemory
 	}
 	return s.place(m, brokers, int(n.Shards), factor)
 }
@@ -111,6 +111,16 @@ func checkNewStream(n *cluster.NewStream) error {
 	return checkRetention(n.Retention)
 }
 
+// checkInMemory rejects the guarantees that an in-memory stream or cache cannot give, because it has one copy.
+func checkInMemory(m *cluster.Image, durable bool, factor int16, level cluster.Consistency) error {
+	replicated := factor > 1 || level == cluster.ConsistencyQuorum
+	if durable || !replicated || m.MetadataVersion() == cluster.MetadataLegacy {
+		return nil
+	}
+	return errcode.New(errcode.InvalidRequest, "in-memory streams and caches are not replicated: "+
+		"create it with durable set to true, or use one replica and Leader consistency")
+}
+
 func checkRetention(r cluster.Retention) error {
 	if r.Ms < 0 || r.Bytes < 0 {
 		return errcode.Newf(errcode.InvalidRequest, "retention limits must be positive")
@@ -139,6 +149,9 @@ func updateStream(b *cluster.Builder, c *cluster.UpdateStream) cluster.ItemResul
 	}
 	if c.Consistency > cluster.ConsistencyQuorum || c.Delivery != nil && *c.Delivery > cluster.AtMostOnce {
 		return cluster.ItemResult{Err: errcode.Newf(errcode.Internal, "invalid consistency or delivery")}
+	}
+	if err := checkInMemory(b.Current(), t.Durable, 1, c.Consistency); err != nil {
+		return cluster.ItemResult{Err: err}
 	}
 	next := *t
 	next.Overrides = maps.Clone(t.Overrides)

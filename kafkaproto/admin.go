@@ -16,6 +16,7 @@ type adminBackend interface {
 	LogDir() string
 	DiskSpace() (total, usable int64)
 	DefaultPartitions() int32
+	DefaultReplicationFactor() int16
 	CreateTopics(ctx context.Context, caller *Caller, topics []broker.NewTopic, validateOnly bool) []broker.TopicResult
 	DeleteTopics(ctx context.Context, caller *Caller, topics []broker.TopicName) []broker.TopicResult
 	CreatePartitions(ctx context.Context, caller *Caller, topics []broker.NewPartitions,

@@ -69,6 +69,7 @@ func (c *call) brokerConfigValues(image *cluster.Image) map[string]string {
 		"broker.id":                 self,
 		"node.id":                   self,
 		"num.partitions":            strconv.Itoa(int(c.admin().DefaultPartitions())),
+		"default.replication.factor": strconv.Itoa(int(c.admin().DefaultReplicationFactor())),
 		"connections.max.idle.ms":   strconv.FormatInt(o.IdleTimeout.Milliseconds(), 10),
 		"fetch.max.bytes":           strconv.Itoa(o.FetchMaxBytes),
 		"log.dirs":                  c.admin().LogDir(),

@@ -72,7 +72,7 @@ func (n *Node) serveAPI(l apiListeners, now func() time.Time) error {
 	}
 	server, err := api.New(api.Options{
 		Controller: n.controller, Verifier: n.verifiers.api, TLS: conf, Region: c.Region,
-		DefaultReplicationFactor: n.config.Cluster.DefaultReplicationFactor,
+		DefaultReplicationFactor: n.defaultReplicationFactor,
 		MaxConnections:           n.descriptors.httpConnections,
 		Ready:                    func(context.Context) error { return n.controller.Ready() },
 		Backup:                   n.backups,

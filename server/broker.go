@@ -67,7 +67,7 @@ func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
 		OpenWorkers:              n.config.Storage.OpenParallel,
 		AutoCreateNamespaces:     true,
 		DefaultPartitions:        int32(n.config.Kafka.DefaultPartitions),
-		DefaultReplicationFactor: int16(n.config.Cluster.DefaultReplicationFactor),
+		DefaultReplicationFactor: n.defaultReplicationFactor,
 		Quotas:                   n.config.Quotas,
 		PublishQueueDepth:        n.config.Native.QueueDepth,
 		PublishWorkers:           n.config.Native.Workers,

@@ -146,6 +146,10 @@ func (n *Node) resignController(ctx context.Context) {
 	}
 }
 
+func (n *Node) defaultReplicationFactor() int {
+	return n.config.Cluster.ReplicationFactor(n.controller.Image())
+}
+
 // topicDefaults returns Kafka's default topic config with the node's storage settings applied.
 func topicDefaults(settings *config.Config) *cluster.TopicConfig {
 	s := &settings.Storage

@@ -50,7 +50,6 @@ func (n *Node) addClusterOptions(opts *kafkaproto.Options) {
 	}
 	opts.SyncMetadata, opts.Quorum = n.controller.Sync, n.describeQuorum
 	opts.BrokerConfigs = map[string]string{
-		"default.replication.factor": strconv.Itoa(c.DefaultReplicationFactor),
 		"process.roles":              strings.Join(n.config.Roles, ","),
 		"replica.lag.time.max.ms":    strconv.FormatInt(c.ReplicaLagTime.Milliseconds(), 10),
 	}

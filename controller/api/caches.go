@@ -10,9 +10,13 @@ import (
 
 // cacheOf returns the API representation of c.
 func cacheOf(c *cluster.Cache) apitypes.Cache {
+	level := c.Consistency
+	if c.Ephemeral { // earlier releases stored Quorum, which had no effect
+		level = cluster.ConsistencyLeader
+	}
 	return apitypes.Cache{
 		TenantID: c.Tenant, Namespace: c.Namespace, Cache: c.Name, DisplayName: c.DisplayName, Shards: int(c.Shards),
-		ReplicationFactor: int(c.ReplicationFactor), Consistency: consistencyName(c.Consistency), Durable: !c.Ephemeral,
+		ReplicationFactor: int(c.ReplicationFactor), Consistency: consistencyName(level), Durable: !c.Ephemeral,
 	}
 }
 
@@ -104,7 +108,7 @@ func (c *call) newCache(req *apitypes.CacheRequest) (cluster.NewCache, error) {
 		cluster.ValidateName("cache", n.Name),
 		checkRange("shards", req.Shards, cluster.MaxStreamShards),
 		checkRange("replication_factor", req.ReplicationFactor, cluster.MaxStreamReplicas),
-		parseEnum(&n.Consistency, req.Consistency, parseConsistency),
+		parseEnum(&n.Consistency, req.Consistency, initialConsistency(n.ReplicationFactor)),
 		checkDisplayName(req.DisplayName),
 	)
 	return n, err

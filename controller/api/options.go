@@ -57,8 +57,8 @@ type Options struct {
 	TLS *tls.Config
 	// Region is the region of all nodes in the cluster. The default is "local".
 	Region string
-	// DefaultReplicationFactor applies to durable streams and caches that are created without one. The default is 1.
-	DefaultReplicationFactor int
+	// DefaultReplicationFactor returns the factor of durable streams and caches that name none. Nil means 1.
+	DefaultReplicationFactor func() int
 	// Ready returns an error if this node cannot serve requests. If Ready is nil, the node is always ready.
 	Ready func(ctx context.Context) error
 	// Reports asks every node about its health. It is optional.
@@ -134,6 +134,9 @@ func (o Options) withDefaults() Options {
 	o.RefreshTokenTTL = cmp.Or(o.RefreshTokenTTL, 30*24*time.Hour)
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
+	}
+	if o.DefaultReplicationFactor == nil {
+		o.DefaultReplicationFactor = func() int { return 1 }
 	}
 	if o.Now == nil {
 		o.Now = time.Now

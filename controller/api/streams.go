@@ -19,6 +19,9 @@ func streamOf(t *cluster.Topic) apitypes.Stream {
 		Consistency: consistencyName(t.Consistency),
 		Delivery:    t.Delivery.String(), Durable: t.Durable, Region: t.Region,
 	}
+	if !t.Durable { // earlier releases stored other values, which had no effect
+		b.ReplicationFactor, b.Consistency = 1, consistencyLeader
+	}
 	if t.Routing != cluster.RoutingModulo {
 		b.Routing = t.Routing.String()
 	}
@@ -140,7 +143,7 @@ func createStream(c *call) (response, error) {
 // replicationFactor returns the requested replication factor or the default. In-memory data is not replicated.
 func (c *call) replicationFactor(requested *int64, durable bool) int16 {
 	if requested == nil && durable {
-		return int16(max(c.server.opts.DefaultReplicationFactor, 1))
+		return int16(c.server.opts.DefaultReplicationFactor())
 	}
 	return int16(valueOr(requested, 1))
 }
@@ -160,7 +163,7 @@ func (c *call) newStream(req *apitypes.StreamRequest) (cluster.NewStream, error)
 		cluster.ValidateStreamName(n.Namespace, n.Name),
 		checkRange("shards", req.Shards, cluster.MaxStreamShards),
 		checkRange("replication_factor", req.ReplicationFactor, cluster.MaxStreamReplicas),
-		parseEnum(&n.Consistency, req.Consistency, parseConsistency),
+		parseEnum(&n.Consistency, req.Consistency, initialConsistency(n.ReplicationFactor)),
 		parseEnum(&n.Kind, req.Kind, cluster.ParseStreamKind),
 		parseEnum(&n.Delivery, req.Delivery, cluster.ParseDelivery),
 		parseEnum(&n.Routing, req.Routing, cluster.ParseRouting),
@@ -168,6 +171,16 @@ func (c *call) newStream(req *apitypes.StreamRequest) (cluster.NewStream, error)
 		c.checkRegion(req.Region),
 	)
 	return n, err
+}
+
+// initialConsistency returns the parser for the level in a create request with the given number of replicas.
+func initialConsistency(replicas int16) func(string) (cluster.Consistency, error) {
+	return func(s string) (cluster.Consistency, error) {
+		if s == apitypes.ConsistencyAuto {
+			return cluster.ConsistencyDefault.Resolve(int(replicas)), nil
+		}
+		return parseConsistency(s)
+	}
 }
 
 func parseConsistency(s string) (cluster.Consistency, error) {

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"fmt"
 	"net/http"
 	"testing"
 
@@ -115,7 +116,7 @@ func TestCreateStreamValidation(t *testing.T) {
 	if r.c.Image().TopicCount() != 0 {
 		t.Error("a rejected request created a resource")
 	}
-	if res := r.expect(http.StatusConflict, http.MethodPost, nsPath+"/streams", admin, `{"stream":"s","replication_factor":2}`); res.code() != codeUnplaceable {
+	if res := r.expect(http.StatusConflict, http.MethodPost, nsPath+"/streams", admin, `{"stream":"s","durable":true,"replication_factor":2}`); res.code() != codeUnplaceable {
 		t.Errorf("two replicas on one node: %s", res)
 	}
 	if res := r.expect(http.StatusConflict, http.MethodPost, nsPath+"/streams", admin, `{"stream":"s","region":"mars"}`); res.code() != codeRegionNotAllowed {
@@ -125,4 +126,46 @@ func TestCreateStreamValidation(t *testing.T) {
 		admin, `{"stream":"s","shards":1024,"replication_factor":1,"region":"local"}`)
 	r.expect(http.StatusCreated, http.MethodPost, nsPath+"/streams", admin,
 		`{"stream":"nulls","shards":null,"replication_factor":null,"region":null,"retention":null,"kind":null,"delivery":null,"consistency":null,"routing":null,"durable":null}`)
+}
+
+func newThreeBrokerFixture(t *testing.T) *fixture {
+	r := newFixture(t, func(o *Options) { o.DefaultReplicationFactor = func() int { return 3 } })
+	for _, id := range []ids.NodeID{"node-2", "node-3"} {
+		r.propose(cluster.RegisterNode{ID: id, KafkaHost: "127.0.0.1", KafkaPort: 9092, NativeAddr: "127.0.0.1:5000"})
+	}
+	return r
+}
+
+func TestAutoConsistencyFollowsTheReplicas(t *testing.T) {
+	r := newThreeBrokerFixture(t)
+	for _, kind := range []string{"stream", "cache"} {
+		for i, tc := range []struct{ fields, want string }{
+			{`"durable":true`, "Leader"},
+			{`"durable":true,"consistency":"Auto"`, "Quorum"},
+			{`"durable":true,"consistency":"Auto","replication_factor":2`, "Leader"},
+			{`"durable":false,"consistency":"Auto"`, "Leader"},
+		} {
+			body := fmt.Sprintf(`{%q:"n%d",%s}`, kind, i, tc.fields)
+			res := r.expect(http.StatusCreated, http.MethodPost, nsPath+"/"+kind+"s", r.adminToken(acme), body)
+			if res.body["consistency"] != tc.want {
+				t.Errorf("%s: got %s, want %s", body, res, tc.want)
+			}
+		}
+	}
+}
+
+func TestInMemoryDataCannotBeReplicated(t *testing.T) {
+	r := newThreeBrokerFixture(t)
+	admin := r.adminToken(acme)
+	for _, kind := range []string{"stream", "cache"} {
+		path, inMemory := nsPath+"/"+kind+"s", `{"`+kind+`":"m","durable":false`
+		changes := []string{`"consistency":"Quorum"`, `"replication_factor":3`}
+		for _, field := range changes {
+			r.expect(http.StatusBadRequest, http.MethodPost, path, admin, inMemory+","+field+"}")
+		}
+		r.expect(http.StatusCreated, http.MethodPost, path, admin, inMemory+"}")
+		for _, field := range changes {
+			r.expect(http.StatusBadRequest, http.MethodPatch, path+"/m", admin, "{"+field+"}")
+		}
+	}
 }

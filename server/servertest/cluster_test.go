@@ -28,7 +28,7 @@ func TestCredentialsAndMetadataSurviveCrashAndWipe(t *testing.T) {
 	}
 	for _, s := range c.Nodes {
 		got := s.CallAPI(http.MethodGet, "/v1/tenants/default/namespaces/default/streams/orders", nil)
-		if !strings.Contains(string(got), `"replication_factor":3`) {
+		if !strings.Contains(string(got), `"replication_factor":3`) || !strings.Contains(string(got), `"Quorum"`) {
 			t.Errorf("%s: got %s, want three replicas", s.ID(), got)
 		}
 	}

@@ -133,10 +133,11 @@ func (s *Server) ClientConfig() client.Config {
 }
 
 // CreateStream creates a durable stream in the default namespace. Kafka clients see it as a topic of the same name.
+// With three replicas, it has Quorum consistency.
 func (s *Server) CreateStream(name string, shards int) client.Stream {
 	s.t.Helper()
 	s.CallAPI(http.MethodPost, "/v1/tenants/default/namespaces/default/streams",
-		map[string]any{"stream": name, "shards": shards, "durable": true})
+		map[string]any{"stream": name, "shards": shards, "durable": true, "consistency": "Auto"})
 	return client.Stream{Name: name}
 }
 

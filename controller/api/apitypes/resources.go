@@ -22,14 +22,17 @@ type Retention struct {
 	MaxSizeBytes  *int64 `json:"max_size_bytes,omitempty" jsonschema:"minimum=1" jsonschema_description:"Maximum size of each shard. Defaults to the broker's limit."`
 }
 
+// ConsistencyAuto, in a create request, selects Quorum with three or more replicas, and otherwise Leader.
+const ConsistencyAuto = "Auto"
+
 // StreamRequest is a request to create a stream.
 type StreamRequest struct {
 	Stream            string     `json:"stream" jsonschema_description:"Characters from A-Z a-z 0-9 . _ -, at most 249 including the namespace. Must not be '.' or '..'."`
 	Kind              *string    `json:"kind,omitempty" jsonschema:"enum=Stream,enum=Queue" jsonschema_description:"Informational. Defaults to Stream."`
 	Shards            *int64     `json:"shards,omitempty" jsonschema:"minimum=1,maximum=1024" jsonschema_description:"Immutable. Defaults to 1."`
-	ReplicationFactor *int64     `json:"replication_factor,omitempty" jsonschema:"minimum=1,maximum=7" jsonschema_description:"Includes the leader. Defaults to default_replication_factor if durable, and otherwise to 1."`
+	ReplicationFactor *int64     `json:"replication_factor,omitempty" jsonschema:"minimum=1,maximum=7" jsonschema_description:"Includes the leader. Defaults to default_replication_factor if durable, and must otherwise be 1."`
 	Retention         *Retention `json:"retention,omitempty"`
-	Consistency       *string    `json:"consistency,omitempty" jsonschema:"enum=Leader,enum=Quorum" jsonschema_description:"Defaults to Leader."`
+	Consistency       *string    `json:"consistency,omitempty" jsonschema:"enum=Leader,enum=Quorum,enum=Auto" jsonschema_description:"Defaults to Leader. Auto selects Quorum with three or more replicas, and otherwise Leader. Quorum requires durable."`
 	Delivery          *string    `json:"delivery,omitempty" jsonschema:"enum=AtLeastOnce,enum=AtMostOnce" jsonschema_description:"Informational. Defaults to AtLeastOnce."`
 	Durable           bool       `json:"durable,omitempty" jsonschema_description:"Stores records on disk instead of only in memory. Immutable. Defaults to false."`
 	Region            *string    `json:"region,omitempty" jsonschema:"minLength=1" jsonschema_description:"Restricts replicas to this region. Immutable. Defaults to any region."`
@@ -63,8 +66,8 @@ type CacheRequest struct {
 	Cache             string  `json:"cache" jsonschema_description:"1 to 128 characters from A-Z a-z 0-9 . _ -, starting with a letter or digit."`
 	DisplayName       string  `json:"display_name,omitempty" jsonschema:"maxLength=256"`
 	Shards            *int64  `json:"shards,omitempty" jsonschema:"minimum=1,maximum=1024" jsonschema_description:"Immutable. Defaults to 1."`
-	ReplicationFactor *int64  `json:"replication_factor,omitempty" jsonschema:"minimum=1,maximum=7" jsonschema_description:"Includes the leader. Defaults to default_replication_factor if durable, and otherwise to 1."`
-	Consistency       *string `json:"consistency,omitempty" jsonschema:"enum=Leader,enum=Quorum" jsonschema_description:"Defaults to Leader."`
+	ReplicationFactor *int64  `json:"replication_factor,omitempty" jsonschema:"minimum=1,maximum=7" jsonschema_description:"Includes the leader. Defaults to default_replication_factor if durable, and must otherwise be 1."`
+	Consistency       *string `json:"consistency,omitempty" jsonschema:"enum=Leader,enum=Quorum,enum=Auto" jsonschema_description:"Defaults to Leader. Auto selects Quorum with three or more replicas, and otherwise Leader. Quorum requires durable."`
 	Durable           *bool   `json:"durable,omitempty" jsonschema_description:"False keeps the cache in memory only. Immutable. Defaults to true."`
 }
 

@@ -24,7 +24,7 @@ const developmentDirKey = "development_dir"
 type ClusterConfig struct {
 	Controllers              []Controller // empty on a standalone node
 	Zone                     string
-	DefaultReplicationFactor int
+	DefaultReplicationFactor int // 0 is automatic; see ReplicationFactor
 
 	Listen, Advertise         string
 	CertFile, KeyFile, CAFile string
@@ -47,6 +47,28 @@ type ClusterConfig struct {
 
 // Enabled reports whether the node is a member of a cluster, rather than standalone.
 func (c *ClusterConfig) Enabled() bool { return len(c.Controllers) > 0 }
+
+// ReplicationFactor returns the default replication factor. Unless it is configured, it is 3 if the cluster is meant to
+// have three brokers, and otherwise 1. Brokers that are down count, so that an outage cannot lower it.
+func (c *ClusterConfig) ReplicationFactor(m *cluster.Image) int {
+	brokers, registeredControllers := 0, 0
+	for _, n := range m.Nodes() {
+		if !n.Removed {
+			brokers++
+		}
+		if c.controllerAddr(string(n.ID)) != "" {
+			registeredControllers++
+		}
+	}
+	// If one controller is also a broker, expect the same of those that have not started yet.
+	if registeredControllers > 0 {
+		brokers += len(c.Controllers) - registeredControllers
+	}
+	if brokers >= 3 {
+		return cmp.Or(c.DefaultReplicationFactor, 3)
+	}
+	return cmp.Or(c.DefaultReplicationFactor, 1)
+}
 
 // HasRole reports whether the node has role.
 func (c *Config) HasRole(role string) bool { return slices.Contains(c.Roles, role) }
@@ -113,11 +135,6 @@ func (l *Loaded) deriveClusterDefaults() {
 		c.Advertise = cmp.Or(c.Advertise, c.controllerAddr(l.Config.NodeID), c.Listen)
 		c.Listen = cmp.Or(c.Listen, c.Advertise)
 	}
-	replicas := 1
-	if len(c.Controllers) >= 3 {
-		replicas = 3
-	}
-	c.DefaultReplicationFactor = cmp.Or(c.DefaultReplicationFactor, replicas)
 	c.RegrantMargin = cmp.Or(c.RegrantMargin, c.minRegrantMargin())
 	if l.Origins["node_heartbeat_interval_ms"] == "default" {
 		c.HeartbeatInterval = min(c.HeartbeatInterval, (c.ExpiryTimeout / 3).Truncate(time.Millisecond))

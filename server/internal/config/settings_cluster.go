@@ -27,7 +27,8 @@ func membershipSettings() []setting {
 		{
 			Key: "default_replication_factor", Env: "FELIX_DEFAULT_REPLICATION_FACTOR", Kind: "n", Default: "0",
 			Doc: "Replication factor of topics, durable streams and durable caches that are created without one. " +
-				"0 means 3 if `controllers` lists at least three nodes, and otherwise 1.",
+				"0 means 3 if the cluster has at least three brokers, and otherwise 1. Brokers that are down count. If " +
+				"the controllers are also brokers, so do those that have not started yet.",
 			bind: func(c *Config) binding {
 				return bindInt(&c.Cluster.DefaultReplicationFactor, 0, cluster.MaxStreamReplicas)
 			},

@@ -77,7 +77,7 @@ func createCache(r *request) (outcome, error) {
 	}
 	in := apitypes.CacheRequest{
 		Cache: r.value("name"), Shards: &shards, Durable: new(r.value("memory") == ""),
-		Consistency: new(cmp.Or(r.value("consistency"), "Leader")),
+		Consistency: new(cmp.Or(r.value("consistency"), apitypes.ConsistencyAuto)),
 	}
 	if r.value("replication") != "" {
 		in.ReplicationFactor = &factor

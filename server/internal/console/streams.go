@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"net/url"
@@ -133,7 +134,8 @@ func createStream(r *request) (outcome, error) {
 	name := r.value("name")
 	err = r.rest(http.MethodPost, r.namespacePath("streams"), apitypes.StreamRequest{
 		Stream: name, Shards: &shards, Durable: r.value("ephemeral") == "",
-		ReplicationFactor: settings.ReplicationFactor, Consistency: settings.Consistency, Retention: settings.Retention,
+		ReplicationFactor: settings.ReplicationFactor, Retention: settings.Retention,
+		Consistency: cmp.Or(settings.Consistency, new(apitypes.ConsistencyAuto)),
 	}, nil)
 	return outcome{message: "Created the stream " + name + ".", next: link("streams", r.namespace(), name)}, err
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"net/http"
 	"strconv"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -82,14 +81,12 @@ func (a *app) cacheCreateCommand() *cobra.Command {
 	fl.IntVar(&in.Shards, "shards", 1, "number of shards; cannot be changed later")
 	fl.IntVar(&in.ReplicationFactor, "replication", 0,
 		"number of replicas, chosen by the server if unset")
-	fl.StringVar(&consistency, "consistency", "leader",
-		"acknowledgement `level` for writes: "+strings.Join(consistencies.flagValues(), " or "))
 	fl.BoolVar(&in.Durable, "durable", true, "store the cache on disk; false keeps it in memory, with eviction")
 	fl.StringVar(&in.DisplayName, "display-name", "", "human-readable name")
-	consistencies.registerCompletion(create, "consistency")
+	registerInitialLevel(create, &consistency)
 	create.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		var err error
-		if in.Consistency, err = consistencies.parse("consistency", consistency); err != nil {
+		if in.Consistency, err = initialLevels.parse("consistency", consistency); err != nil {
 			return err
 		}
 		in.Cache = args[0]
@@ -104,7 +101,7 @@ func (a *app) cacheCreateCommand() *cobra.Command {
 		if fl.Changed("replication") {
 			req.ReplicationFactor = new(int64(in.ReplicationFactor))
 		}
-		status, err := c.DoWithStatus(ctx, http.MethodPost, cachesPath(c), req, &result.Cache)
+		status, err := a.postResource(ctx, c, cachesPath(c), &req, req.Consistency, &result.Cache)
 		if err != nil {
 			return cli.WithOp("create cache "+args[0], explainCacheConflict(ctx, c, err, in))
 		}
@@ -113,7 +110,6 @@ func (a *app) cacheCreateCommand() *cobra.Command {
 		if status == http.StatusOK {
 			result.Result, text = "unchanged", "cache %s already exists with the same settings (%s)"
 		}
-		a.warnOfDefaultConsistency(create, in.Cache, result.ReplicationFactor)
 		return a.PrintDone(result, text, in.Cache, cli.CountNoun(result.Shards, "shard"))
 	})
 	return create
@@ -140,6 +136,7 @@ func explainCacheConflict(ctx context.Context, c *cli.ControlClient, err error, 
 		}
 	}
 	requested.ReplicationFactor = cmp.Or(requested.ReplicationFactor, existing.ReplicationFactor)
+	requested.Consistency = resolveLevel(requested.Consistency, requested.ReplicationFactor)
 	return withDifferences(err, diffFields(fields(existing), fields(requested)))
 }
 
@@ -153,9 +150,7 @@ func (a *app) cacheSetCommand() *cobra.Command {
 		Example:           "  felixctl cache set sessions --display-name 'Shop sessions'",
 	}
 	set.Flags().StringVar(&display, "display-name", "", "human-readable name")
-	set.Flags().StringVar(&consistency, "consistency", "",
-		"acknowledgement `level` for writes: "+strings.Join(consistencies.flagValues(), " or "))
-	consistencies.registerCompletion(set, "consistency")
+	registerLevel(set, &consistency)
 	factor.register(set)
 	set.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		patch := apitypes.CachePatch{ReplicationFactor: factor.requested(set)}

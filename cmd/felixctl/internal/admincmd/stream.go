@@ -22,6 +22,7 @@ const routingModulo = "modulo"
 var (
 	kinds         = enum{"Stream", "Queue"}
 	consistencies = enum{"Leader", "Quorum"}
+	initialLevels = enum{apitypes.ConsistencyAuto, "Leader", "Quorum"}
 	deliveries    = enum{"AtLeastOnce", "AtMostOnce"}
 	routings      = enum{routingModulo, "jump_hash"}
 )
@@ -129,18 +130,27 @@ type streamFlags struct {
 	region, routing               string
 }
 
-// registerMutable registers the flags for the settings that can change after a stream is created, with the given
-// defaults.
-func (f *streamFlags) registerMutable(cmd *cobra.Command, consistency, delivery string) {
+// registerInitialLevel registers the --consistency flag of a create command.
+func registerInitialLevel(create *cobra.Command, level *string) {
+	create.Flags().StringVar(level, "consistency", "auto",
+		"acknowledgement `level` for writes: leader, quorum, or auto for quorum with three or more replicas")
+	initialLevels.registerCompletion(create, "consistency")
+}
+
+// registerLevel registers the --consistency flag of a set command.
+func registerLevel(set *cobra.Command, level *string) {
+	set.Flags().StringVar(level, "consistency", "", "acknowledgement `level` for writes: leader or quorum")
+	consistencies.registerCompletion(set, "consistency")
+}
+
+// registerMutable registers the flags that "stream create" and "stream set" share, with the given default.
+func (f *streamFlags) registerMutable(cmd *cobra.Command, delivery string) {
 	fl := cmd.Flags()
-	fl.StringVar(&f.consistency, "consistency", consistency,
-		"acknowledgement `level` for writes: "+strings.Join(consistencies.flagValues(), " or "))
 	fl.StringVar(&f.delivery, "delivery", delivery, "delivery mode, informational only: at-least-once or at-most-once")
 	fl.StringVar(&f.retentionSecs, "retention-secs", "",
 		"maximum record age in `seconds`, or with a unit (12h, 7d, 2w); \"default\" uses the broker's limit")
 	fl.StringVar(&f.retentionBytes, "retention-bytes", "",
 		"maximum shard size in `bytes`, or with a unit (500MB, 1GiB); \"default\" uses the broker's limit")
-	consistencies.registerCompletion(cmd, "consistency")
 	deliveries.registerCompletion(cmd, "delivery")
 }
 
@@ -171,7 +181,8 @@ consistency, delivery and the number of replicas can be changed later, with feli
 	fl.StringVar(&f.region, "region", "", "place replicas only in this region; defaults to any region")
 	fl.StringVar(&f.routing, "routing", "",
 		"how keys map to shards: modulo or jump-hash; chosen by the server if unset")
-	f.registerMutable(create, "leader", "at-least-once")
+	f.registerMutable(create, "at-least-once")
+	registerInitialLevel(create, &f.consistency)
 	kinds.registerCompletion(create, "kind")
 	routings.registerCompletion(create, "routing")
 	create.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
@@ -187,7 +198,7 @@ consistency, delivery and the number of replicas can be changed later, with feli
 		if fl.Changed("replication") {
 			req.ReplicationFactor = new(int64(in.ReplicationFactor))
 		}
-		status, err := c.DoWithStatus(ctx, http.MethodPost, cli.StreamsPath(c), req, &result.Stream)
+		status, err := a.postResource(ctx, c, cli.StreamsPath(c), &req, req.Consistency, &result.Stream)
 		if err != nil {
 			return cli.WithOp("create stream "+args[0], explainStreamConflict(ctx, c, err, in))
 		}
@@ -199,18 +210,34 @@ consistency, delivery and the number of replicas can be changed later, with feli
 		if hint := cli.DottedNameHint(a.Namespace, in.Stream); hint != "" && result.Durable {
 			a.Warnf("this stream is not visible to Kafka clients because its name contains a dot: %s", hint)
 		}
-		a.warnOfDefaultConsistency(create, in.Stream, result.ReplicationFactor)
 		return a.PrintDone(result, text, in.Stream, cli.CountNoun(result.Shards, "shard"))
 	})
 	return create
 }
 
-// warnOfDefaultConsistency warns if a create command gave a replicated stream or cache the default level. Users expect
-// three replicas to tolerate the loss of a node, which that level does not guarantee.
-func (a *app) warnOfDefaultConsistency(create *cobra.Command, name string, replicas int) {
-	if replicas >= 3 && !create.Flags().Changed("consistency") {
-		a.Warnf("with the default leader consistency, a shard can stay offline until its failed leader returns; "+
-			"for automatic failover, run felixctl %s set %s --consistency quorum", create.Parent().Name(), name)
+// postResource creates a stream or cache. level points to the consistency in req. A node of an earlier release rejects
+// ConsistencyAuto, so the request is then repeated with that release's default.
+func (a *app) postResource(
+	ctx context.Context, c *cli.ControlClient, path string, req any, level *string, result any,
+) (status int, err error) {
+	status, err = c.DoWithStatus(ctx, http.MethodPost, path, req, result)
+	if e, ok := errors.AsType[*cli.APIError](err); !ok || !strings.HasPrefix(e.Message, `unknown consistency "Auto"`) {
+		return status, err
+	}
+	a.Warnf("the server predates --consistency auto, so the level is leader; for automatic failover, set it to quorum")
+	*level = "Leader"
+	return c.DoWithStatus(ctx, http.MethodPost, path, req, result)
+}
+
+// resolveLevel returns the consistency level that a create request results in.
+func resolveLevel(level string, replicas int) string {
+	switch {
+	case level != apitypes.ConsistencyAuto:
+		return level
+	case replicas >= 3:
+		return "Quorum"
+	default:
+		return "Leader"
 	}
 }
 
@@ -228,6 +255,7 @@ func explainStreamConflict(ctx context.Context, c *cli.ControlClient, err error,
 	requested.TenantID, requested.Namespace, requested.Routing = existing.TenantID, existing.Namespace,
 		cmp.Or(requested.Routing, existing.Routing)
 	requested.ReplicationFactor = cmp.Or(requested.ReplicationFactor, existing.ReplicationFactor)
+	requested.Consistency = resolveLevel(requested.Consistency, requested.ReplicationFactor)
 	return withDifferences(err, diffFields(comparableFields(existing), comparableFields(requested)))
 }
 
@@ -259,7 +287,7 @@ func (f *streamFlags) newStream(name string) (s apitypes.Stream, err error) {
 	if s.Kind, err = kinds.parse("kind", f.kind); err != nil {
 		return s, err
 	}
-	if s.Consistency, err = consistencies.parse("consistency", f.consistency); err != nil {
+	if s.Consistency, err = initialLevels.parse("consistency", f.consistency); err != nil {
 		return s, err
 	}
 	if s.Delivery, err = deliveries.parse("delivery", f.delivery); err != nil {

@@ -53,7 +53,8 @@ func (a *app) streamSetCommand() *cobra.Command {
 		Example: "  felixctl stream set orders --retention-secs 86400 --consistency quorum\n" +
 			"  felixctl stream set orders --retention-bytes default",
 	}
-	f.registerMutable(set, "", "")
+	f.registerMutable(set, "")
+	registerLevel(set, &f.consistency)
 	factor.register(set)
 	set.RunE = func(cmd *cobra.Command, args []string) error {
 		changed := cmd.Flags().Changed
