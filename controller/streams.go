@@ -162,8 +162,8 @@ func updateStream(b *cluster.Builder, c *cluster.UpdateStream) cluster.ItemResul
 		if err := checkRetention(*c.Retention); err != nil {
 			return cluster.ItemResult{Err: err}
 		}
-		c.Retention.Apply(next.Overrides)
 	}
+	c.ApplyRetention(next.Overrides)
 	if c.Consistency != cluster.ConsistencyDefault {
 		cluster.SetConsistency(next.Overrides, c.Consistency)
 	}

@@ -65,16 +65,16 @@ func (c *call) brokerConfigValues(image *cluster.Image) map[string]string {
 	o := &c.srv.opts
 	self := strconv.Itoa(int(c.admin().Self()))
 	values := map[string]string{
-		"auto.create.topics.enable": strconv.FormatBool(o.AutoCreate),
-		"broker.id":                 self,
-		"node.id":                   self,
-		"num.partitions":            strconv.Itoa(int(c.admin().DefaultPartitions())),
+		"auto.create.topics.enable":  strconv.FormatBool(o.AutoCreate),
+		"broker.id":                  self,
+		"node.id":                    self,
+		"num.partitions":             strconv.Itoa(int(c.admin().DefaultPartitions())),
 		"default.replication.factor": strconv.Itoa(int(c.admin().DefaultReplicationFactor())),
-		"connections.max.idle.ms":   strconv.FormatInt(o.IdleTimeout.Milliseconds(), 10),
-		"fetch.max.bytes":           strconv.Itoa(o.FetchMaxBytes),
-		"log.dirs":                  c.admin().LogDir(),
-		"max.connections":           strconv.Itoa(o.MaxConnections),
-		"max.connections.per.ip":    strconv.Itoa(o.MaxConnectionsPerAddress),
+		"connections.max.idle.ms":    strconv.FormatInt(o.IdleTimeout.Milliseconds(), 10),
+		"fetch.max.bytes":            strconv.Itoa(o.FetchMaxBytes),
+		"log.dirs":                   c.admin().LogDir(),
+		"max.connections":            strconv.Itoa(o.MaxConnections),
+		"max.connections.per.ip":     strconv.Itoa(o.MaxConnectionsPerAddress),
 		"max.incremental.fetch.session.cache.slots": strconv.Itoa(o.MaxFetchSessions),
 		"socket.request.max.bytes":                  strconv.Itoa(o.MaxRequestBytes),
 	}

@@ -1,9 +1,11 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -147,7 +149,29 @@ func (n *Node) resignController(ctx context.Context) {
 }
 
 func (n *Node) defaultReplicationFactor() int {
-	return n.config.Cluster.ReplicationFactor(n.controller.Image())
+	return defaultReplicas(&n.config.Cluster, n.controller.Image())
+}
+
+// defaultReplicas returns the default replication factor. Unless it is configured, it is 3 if the cluster is meant to
+// have three brokers, and otherwise 1. Brokers that are down count, so that an outage cannot lower it.
+func defaultReplicas(c *config.ClusterConfig, m *cluster.Image) int {
+	brokers, registeredControllers := 0, 0
+	for _, n := range m.Nodes() {
+		if !n.Removed {
+			brokers++
+		}
+		if slices.ContainsFunc(c.Controllers, func(c config.Controller) bool { return c.ID == string(n.ID) }) {
+			registeredControllers++
+		}
+	}
+	// If one controller is also a broker, expect the same of those that have not started yet.
+	if registeredControllers > 0 {
+		brokers += len(c.Controllers) - registeredControllers
+	}
+	if brokers >= 3 {
+		return cmp.Or(c.DefaultReplicationFactor, 3)
+	}
+	return cmp.Or(c.DefaultReplicationFactor, 1)
 }
 
 // topicDefaults returns Kafka's default topic config with the node's storage settings applied.

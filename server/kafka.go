@@ -50,8 +50,8 @@ func (n *Node) addClusterOptions(opts *kafkaproto.Options) {
 	}
 	opts.SyncMetadata, opts.Quorum = n.controller.Sync, n.describeQuorum
 	opts.BrokerConfigs = map[string]string{
-		"process.roles":              strings.Join(n.config.Roles, ","),
-		"replica.lag.time.max.ms":    strconv.FormatInt(c.ReplicaLagTime.Milliseconds(), 10),
+		"process.roles":           strings.Join(n.config.Roles, ","),
+		"replica.lag.time.max.ms": strconv.FormatInt(c.ReplicaLagTime.Milliseconds(), 10),
 	}
 }
 

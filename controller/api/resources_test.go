@@ -181,7 +181,7 @@ func TestRepeatedCreate(t *testing.T) {
 		t.Errorf("first create: %s; second create: %s", first, again)
 	}
 	for _, fields := range []string{
-		`"shards":4`, `"shards":3,"durable":true`, `"shards":3,"consistency":"Quorum"`,
+		`"shards":4`, `"shards":3,"durable":true`, `"shards":3,"delivery":"AtMostOnce"`,
 		`"shards":3,"retention":{"max_size_bytes":1}`, `"shards":3,"routing":"jump_hash"`,
 	} {
 		if res := r.expect(http.StatusConflict, http.MethodPost, nsPath+"/streams", admin, `{"stream":"s",`+fields+`}`); res.code() != codeExists {

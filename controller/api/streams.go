@@ -19,7 +19,9 @@ func streamOf(t *cluster.Topic) apitypes.Stream {
 		Consistency: consistencyName(t.Consistency),
 		Delivery:    t.Delivery.String(), Durable: t.Durable, Region: t.Region,
 	}
-	if !t.Durable { // earlier releases stored other values, which had no effect
+	if t.Durable {
+		b.EffectiveRetention = effectiveRetention(t.Config)
+	} else { // earlier releases stored other values, which had no effect
 		b.ReplicationFactor, b.Consistency = 1, consistencyLeader
 	}
 	if t.Routing != cluster.RoutingModulo {
@@ -33,14 +35,26 @@ func streamOf(t *cluster.Topic) apitypes.Stream {
 func retentionOf(r cluster.Retention) apitypes.Retention {
 	var b apitypes.Retention
 	if r.Ms > 0 {
-		seconds := (r.Ms-1)/1000 + 1
-		b.MaxAgeSeconds = &seconds
+		b.MaxAgeSeconds = new(ceilSeconds(r.Ms))
 	}
 	if r.Bytes > 0 {
 		b.MaxSizeBytes = &r.Bytes
 	}
 	return b
 }
+
+func effectiveRetention(c *cluster.TopicConfig) *apitypes.EffectiveRetention {
+	r := &apitypes.EffectiveRetention{MaxAgeSeconds: apitypes.Unlimited, MaxSizeBytes: apitypes.Unlimited}
+	if c.CleanupDelete && c.RetentionMs >= 0 {
+		r.MaxAgeSeconds = ceilSeconds(c.RetentionMs)
+	}
+	if c.CleanupDelete && c.RetentionBytes >= 0 {
+		r.MaxSizeBytes = c.RetentionBytes
+	}
+	return r
+}
+
+func ceilSeconds(ms int64) int64 { return ms/1000 + min(ms%1000, 1) }
 
 // API names of the consistency levels. Topic configs spell them differently.
 const (
@@ -206,6 +220,21 @@ func parseRetention(dst *cluster.Retention, r *apitypes.Retention) error {
 	)
 }
 
+// parseRetentionPatch validates p and stores the limits that it names in cmd.
+func parseRetentionPatch(cmd *cluster.UpdateStream, p *apitypes.RetentionPatch) error {
+	if p == nil {
+		return nil
+	}
+	var r cluster.Retention
+	if p.MaxAgeSeconds.Present {
+		cmd.RetentionMs = &r.Ms
+	}
+	if p.MaxSizeBytes.Present {
+		cmd.RetentionBytes = &r.Bytes
+	}
+	return parseRetention(&r, &apitypes.Retention{MaxAgeSeconds: p.MaxAgeSeconds.Value, MaxSizeBytes: p.MaxSizeBytes.Value})
+}
+
 // checkRegion validates a stream's optional region. All nodes are in one region, so no other region is allowed.
 func (c *call) checkRegion(region *string) error {
 	switch {
@@ -237,9 +266,6 @@ func patchStream(c *call) (response, error) {
 	cmd := cluster.UpdateStream{
 		Stream: ref, Durable: req.Durable, ReplicationFactor: int16(valueOr(req.ReplicationFactor, 0)),
 	}
-	if req.Retention != nil {
-		cmd.Retention = new(cluster.Retention)
-	}
 	if req.Delivery != nil {
 		cmd.Delivery = new(cluster.Delivery)
 	}
@@ -251,7 +277,7 @@ func patchStream(c *call) (response, error) {
 		immutable("region", req.Region),
 		immutable("routing", req.Routing),
 		parseEnum(&cmd.Consistency, req.Consistency, parseConsistency),
-		parseRetention(cmd.Retention, req.Retention),
+		parseRetentionPatch(&cmd, req.Retention),
 		parseEnum(cmd.Delivery, req.Delivery, cluster.ParseDelivery),
 	)
 	if err != nil {

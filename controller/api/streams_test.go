@@ -17,6 +17,7 @@ func TestStreamLifecycle(t *testing.T) {
 		"tenant_id":"acme","namespace":"ns","stream":"s","kind":"Stream","shards":1,"replication_factor":1,"retention":{},
 		"consistency":"Leader","delivery":"AtLeastOnce","durable":false}`)
 	full := `{"tenant_id":"acme","namespace":"ns","stream":"full","kind":"Queue","shards":4,"replication_factor":1,
+		"effective_retention":{"max_age_seconds":60,"max_size_bytes":1048576},
 		"retention":{"max_age_seconds":60,"max_size_bytes":1048576},"consistency":"Quorum","delivery":"AtMostOnce","durable":true,"region":"local","routing":"jump_hash"}`
 	checkJSON(t, r.expect(http.StatusCreated, http.MethodPost, nsPath+"/streams", admin, full), full)
 	checkJSON(t, r.expect(http.StatusOK, http.MethodGet, nsPath+"/streams/full", admin, ""), full)
@@ -33,6 +34,7 @@ func TestStreamLifecycle(t *testing.T) {
 		code       string
 	}{
 		{"nothing", `{}`, 200, ""},
+		{"no_limit", `{"retention":{}}`, 200, ""},
 		{"unknown_field", `{"colour":1}`, 200, ""},
 		{"same_durable", `{"durable":true}`, 200, ""},
 		{"durable", `{"durable":false}`, 409, "durability_fixed"},
@@ -52,8 +54,9 @@ func TestStreamLifecycle(t *testing.T) {
 	changed := r.expect(http.StatusOK, http.MethodPatch, path, admin,
 		`{"retention":{"max_age_seconds":5},"consistency":"Leader","delivery":"AtLeastOnce"}`)
 	checkJSON(t, changed, `{"tenant_id":"acme","namespace":"ns","stream":"full","kind":"Queue","shards":4,"replication_factor":1,
-		"retention":{"max_age_seconds":5},"consistency":"Leader","delivery":"AtLeastOnce","durable":true,"region":"local","routing":"jump_hash"}`)
-	r.expect(http.StatusOK, http.MethodPatch, path, admin, `{"retention":{}}`)
+		"effective_retention":{"max_age_seconds":5,"max_size_bytes":1048576},
+		"retention":{"max_age_seconds":5,"max_size_bytes":1048576},"consistency":"Leader","delivery":"AtLeastOnce","durable":true,"region":"local","routing":"jump_hash"}`)
+	r.expect(http.StatusOK, http.MethodPatch, path, admin, `{"retention":{"max_age_seconds":null,"max_size_bytes":null}}`)
 	if got := r.c.Image().Topic(acme, "ns", "full").Retention(); got != (cluster.Retention{}) {
 		t.Errorf("retention %+v after it was reset", got)
 	}
@@ -81,6 +84,7 @@ func TestKafkaTopicsAreStreams(t *testing.T) {
 	}}})
 	r.propose(cluster.CreateTopics{Topics: []cluster.NewTopic{cluster.GroupsTopic()}})
 	want := `{"tenant_id":"acme","namespace":"ns","stream":"k","kind":"Stream","shards":2,"replication_factor":1,"retention":{"max_age_seconds":2},
+		"effective_retention":{"max_age_seconds":-1,"max_size_bytes":-1},
 		"consistency":"Leader","delivery":"AtLeastOnce","durable":true}`
 	checkJSON(t, r.expect(http.StatusOK, http.MethodGet, nsPath+"/streams/k", r.adminToken(acme), ""), want)
 	if got := r.c.Image().Topic(acme, "ns", "k").Overrides["cleanup.policy"]; got != "compact" {
@@ -94,6 +98,23 @@ func TestKafkaTopicsAreStreams(t *testing.T) {
 		"").body["items"].([]any)
 	if len(items) != 2 {
 		t.Errorf("listed %d shards, want 2 (internal topics must be hidden)", len(items))
+	}
+}
+
+func TestUpdateKeepsTheLimitThatItDoesNotName(t *testing.T) {
+	r := newFixture(t)
+	for i, ms := range []string{"-1", "0", "1500"} {
+		name := fmt.Sprint("k", i)
+		r.propose(cluster.CreateTopics{Topics: []cluster.NewTopic{{
+			ID: ids.NewTopicID(), Tenant: acme, Namespace: "ns", Name: name, Partitions: 1, ReplicationFactor: 1,
+			Durable: true, CreatedByKafka: true, Overrides: map[string]string{"retention.ms": ms},
+		}}})
+		for _, body := range []string{`{"retention":{"max_size_bytes":5}}`, `{"retention":{"max_size_bytes":null}}`} {
+			r.expect(http.StatusOK, http.MethodPatch, nsPath+"/streams/"+name, r.adminToken(acme), body)
+			if got := r.c.Image().Topic(acme, "ns", name).Overrides["retention.ms"]; got != ms {
+				t.Errorf("%s changed retention.ms from %s to %q", body, ms, got)
+			}
+		}
 	}
 }
 

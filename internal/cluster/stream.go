@@ -163,12 +163,27 @@ type CreateStreams struct {
 // ConflictError, because offsets into an in-memory stream would not be valid in a disk log.
 type UpdateStream struct {
 	Stream      TopicRef
-	Retention   *Retention // replaces both limits
+	Retention   *Retention // replaces both limits; only earlier releases set it
 	Consistency Consistency
 	Delivery    *Delivery
 	Durable     *bool
 
 	ReplicationFactor int16 // 0 leaves it unchanged; it cannot be lowered
+
+	RetentionMs, RetentionBytes *int64 // 0 restores the default
+}
+
+// ApplyRetention writes the limits that c names to overrides.
+func (c *UpdateStream) ApplyRetention(overrides map[string]string) {
+	if c.Retention != nil {
+		c.Retention.Apply(overrides)
+	}
+	if c.RetentionMs != nil {
+		setIntOverride(overrides, configRetentionMs, *c.RetentionMs)
+	}
+	if c.RetentionBytes != nil {
+		setIntOverride(overrides, configRetentionBytes, *c.RetentionBytes)
+	}
 }
 
 // DeleteNamespace deletes a namespace and its streams and caches.

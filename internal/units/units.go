@@ -52,6 +52,19 @@ func ParseLimit(s string, units []Unit) (*int64, error) {
 	return nil, fmt.Errorf(`expected "default" or a positive integer with an optional unit (%s)`, strings.Join(parts, ", "))
 }
 
+// DescribeLimit formats the limit that is in effect, which is negative if there is none. configured is nil if the limit
+// is a default.
+func DescribeLimit(configured *int64, effective int64, format func(int64) string) string {
+	switch {
+	case effective < 0:
+		return "unlimited"
+	case configured == nil && effective > 0:
+		return format(effective) + " (default)"
+	default:
+		return format(effective)
+	}
+}
+
 // FormatLimit is the inverse of ParseLimit. It uses the largest unit that divides the limit.
 func FormatLimit(limit *int64, units []Unit) string {
 	if limit == nil {

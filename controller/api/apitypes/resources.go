@@ -1,5 +1,7 @@
 package apitypes
 
+import "encoding/json"
+
 // Stream describes a stream.
 type Stream struct {
 	TenantID          string    `json:"tenant_id"`
@@ -14,7 +16,45 @@ type Stream struct {
 	Durable           bool      `json:"durable"`
 	Region            string    `json:"region,omitempty"`
 	Routing           string    `json:"routing,omitempty" jsonschema:"enum=modulo,enum=jump_hash" jsonschema_description:"Omitted for modulo."`
+
+	EffectiveRetention *EffectiveRetention `json:"effective_retention,omitempty" jsonschema_description:"The limits in effect, including defaults and topic configs. Omitted for an in-memory stream."`
 }
+
+// Unlimited is the value of an EffectiveRetention limit that deletes nothing.
+const Unlimited = -1
+
+// EffectiveRetention holds the limits that apply to a stream.
+type EffectiveRetention struct {
+	MaxAgeSeconds int64 `json:"max_age_seconds" jsonschema_description:"-1 means unlimited."`
+	MaxSizeBytes  int64 `json:"max_size_bytes" jsonschema_description:"For each shard. -1 means unlimited."`
+}
+
+// RetentionPatch changes the retention limits that it names.
+type RetentionPatch struct {
+	MaxAgeSeconds LimitPatch `json:"max_age_seconds,omitzero" jsonschema_description:"Positive. Null restores the default."`
+	MaxSizeBytes  LimitPatch `json:"max_size_bytes,omitzero" jsonschema_description:"Positive. Null restores the default."`
+}
+
+// LimitPatch distinguishes an absent limit, which is left unchanged, from null.
+type LimitPatch struct {
+	Present bool
+	Value   *int64 // nil restores the default
+}
+
+// IsZero reports whether the limit is absent.
+func (p LimitPatch) IsZero() bool { return !p.Present }
+
+// MarshalJSON implements json.Marshaler.
+func (p LimitPatch) MarshalJSON() ([]byte, error) { return json.Marshal(p.Value) }
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (p *LimitPatch) UnmarshalJSON(b []byte) error {
+	p.Present = true
+	return json.Unmarshal(b, &p.Value)
+}
+
+// JSONSchemaAlias makes the OpenAPI document describe the limit as an integer.
+func (LimitPatch) JSONSchemaAlias() any { return int64(0) }
 
 // Retention holds a stream's retention limits. A nil limit means the broker's default.
 type Retention struct {
@@ -43,10 +83,10 @@ type StreamRequest struct {
 type StreamPatch struct {
 	ReplicationFactor *int64 `json:"replication_factor,omitempty" jsonschema:"minimum=1,maximum=7" jsonschema_description:"Can only be raised. The new replicas are copied in the background."`
 
-	Retention   *Retention `json:"retention,omitempty" jsonschema_description:"Replaces both retention limits."`
-	Consistency *string    `json:"consistency,omitempty" jsonschema:"enum=Leader,enum=Quorum"`
-	Delivery    *string    `json:"delivery,omitempty" jsonschema:"enum=AtLeastOnce,enum=AtMostOnce"`
-	Durable     *bool      `json:"durable,omitempty" jsonschema_description:"If present, must equal the current value."`
+	Retention   *RetentionPatch `json:"retention,omitempty" jsonschema_description:"An absent limit is left unchanged."`
+	Consistency *string         `json:"consistency,omitempty" jsonschema:"enum=Leader,enum=Quorum"`
+	Delivery    *string         `json:"delivery,omitempty" jsonschema:"enum=AtLeastOnce,enum=AtMostOnce"`
+	Durable     *bool           `json:"durable,omitempty" jsonschema_description:"If present, must equal the current value."`
 }
 
 // Cache describes a cache.

@@ -24,7 +24,7 @@ const developmentDirKey = "development_dir"
 type ClusterConfig struct {
 	Controllers              []Controller // empty on a standalone node
 	Zone                     string
-	DefaultReplicationFactor int // 0 is automatic; see ReplicationFactor
+	DefaultReplicationFactor int // 0 is automatic
 
 	Listen, Advertise         string
 	CertFile, KeyFile, CAFile string
@@ -47,28 +47,6 @@ type ClusterConfig struct {
 
 // Enabled reports whether the node is a member of a cluster, rather than standalone.
 func (c *ClusterConfig) Enabled() bool { return len(c.Controllers) > 0 }
-
-// ReplicationFactor returns the default replication factor. Unless it is configured, it is 3 if the cluster is meant to
-// have three brokers, and otherwise 1. Brokers that are down count, so that an outage cannot lower it.
-func (c *ClusterConfig) ReplicationFactor(m *cluster.Image) int {
-	brokers, registeredControllers := 0, 0
-	for _, n := range m.Nodes() {
-		if !n.Removed {
-			brokers++
-		}
-		if c.controllerAddr(string(n.ID)) != "" {
-			registeredControllers++
-		}
-	}
-	// If one controller is also a broker, expect the same of those that have not started yet.
-	if registeredControllers > 0 {
-		brokers += len(c.Controllers) - registeredControllers
-	}
-	if brokers >= 3 {
-		return cmp.Or(c.DefaultReplicationFactor, 3)
-	}
-	return cmp.Or(c.DefaultReplicationFactor, 1)
-}
 
 // HasRole reports whether the node has role.
 func (c *Config) HasRole(role string) bool { return slices.Contains(c.Roles, role) }

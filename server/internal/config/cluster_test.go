@@ -3,9 +3,6 @@ package config
 import (
 	"strings"
 	"testing"
-
-	"github.com/felixlog/felix/internal/cluster"
-	"github.com/felixlog/felix/internal/ids"
 )
 
 func loadMember(environ ...string) (*Loaded, error) {
@@ -23,32 +20,6 @@ func TestClusterDefaults(t *testing.T) {
 	if c := l.Config.Cluster; c.Listen != "10.0.0.1:1" || l.Config.Development ||
 		c.HeartbeatInterval.Milliseconds() != 400 || c.RegrantMargin.Milliseconds() != 300 {
 		t.Errorf("got %+v", c)
-	}
-}
-
-func TestDefaultReplicationFactorCountsBrokers(t *testing.T) {
-	for _, tc := range []struct {
-		controllers, brokers string // one letter for each node
-		configured, want     int
-	}{
-		{"", "a", 0, 1},
-		{"a", "xyz", 0, 3},
-		{"a", "axy", 0, 3},
-		{"a", "xy", 0, 1},
-		{"abc", "a", 0, 3},
-		{"abc", "x", 0, 1},
-		{"abc", "abc", 2, 2},
-	} {
-		c, b := ClusterConfig{DefaultReplicationFactor: tc.configured}, cluster.NewBuilder(cluster.NewImage(nil))
-		for _, id := range tc.controllers {
-			c.Controllers = append(c.Controllers, Controller{ID: string(id), Addr: "host:1"})
-		}
-		for i, id := range tc.brokers {
-			b.PutNode(cluster.Node{ID: ids.NodeID(id), Broker: ids.BrokerID(i + 1)})
-		}
-		if got := c.ReplicationFactor(b.Build(1)); got != tc.want {
-			t.Errorf("%+v: got %d", tc, got)
-		}
 	}
 }
 

@@ -23,6 +23,8 @@ type streamPage struct {
 	Topic                 string // empty if Kafka clients cannot use the stream
 	MayPublish, MayManage bool
 	TailCommand           string
+
+	EffectiveAge, EffectiveSize string
 }
 
 func streamName(r *request) string { return r.path("stream") }
@@ -40,6 +42,7 @@ func (r *request) loadStream(tab string) (*streamPage, error) {
 	if r.hasTopic(p.Stream) {
 		p.Topic = r.topic(namespace, name)
 	}
+	p.EffectiveAge, p.EffectiveSize = effectiveLimits(p.Stream)
 	p.TailCommand = readCommand(r, p).String()
 	return p, nil
 }
@@ -169,8 +172,10 @@ func configureStream(r *request) (outcome, error) {
 		if changed(r, field, "default") == "" {
 			return false
 		}
-		changes = append(changes,
-			label+" from "+cmp.Or(r.value("old_"+field), "default")+" to "+cmp.Or(r.value(field), "default"))
+		if old := r.value("old_" + field); old != "" {
+			label += " from " + old
+		}
+		changes = append(changes, label+" to "+cmp.Or(r.value(field), "default"))
 		return true
 	}
 	if !isChanged("replicas", "the replicas") {
@@ -179,7 +184,9 @@ func configureStream(r *request) (outcome, error) {
 	if !isChanged("consistency", "the consistency") {
 		patch.Consistency = nil
 	}
-	if age, size := isChanged("max_age", "the maximum age"), isChanged("max_size", "the maximum size"); !age && !size {
+	patch.Retention.MaxAgeSeconds.Present = isChanged("max_age", "the maximum age")
+	patch.Retention.MaxSizeBytes.Present = isChanged("max_size", "the maximum size")
+	if !patch.Retention.MaxAgeSeconds.Present && !patch.Retention.MaxSizeBytes.Present {
 		patch.Retention = nil
 	}
 	if len(changes) == 0 {

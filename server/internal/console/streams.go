@@ -7,7 +7,6 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
@@ -70,7 +69,7 @@ func listStreams(r *request) (any, error) {
 	list.MayCreate = r.hasAny(auth.StreamManage)
 	counts := r.countRecords(page.Items)
 	for _, s := range page.Items {
-		list.Streams = append(list.Streams, streamRow{s, formatRetention(s.Retention), counts(s)})
+		list.Streams = append(list.Streams, streamRow{s, formatRetention(s), counts(s)})
 	}
 	return list, nil
 }
@@ -103,15 +102,26 @@ func (r *request) countRecords(streams []apitypes.Stream) func(apitypes.Stream) 
 	}
 }
 
-func formatRetention(r apitypes.Retention) string {
-	var limits []string
-	if r.MaxAgeSeconds != nil {
-		limits = append(limits, formatDuration(time.Duration(*r.MaxAgeSeconds)*time.Second))
+// effectiveLimits describes the age and size limits that apply to s. They are empty for an in-memory stream.
+func effectiveLimits(s apitypes.Stream) (age, size string) {
+	e := s.EffectiveRetention
+	if e == nil {
+		return "", ""
 	}
-	if r.MaxSizeBytes != nil {
-		limits = append(limits, formatBytes(*r.MaxSizeBytes)+" per shard")
+	formatSeconds := func(n int64) string { return units.FormatLimit(&n, units.Seconds) }
+	return units.DescribeLimit(s.Retention.MaxAgeSeconds, e.MaxAgeSeconds, formatSeconds),
+		units.DescribeLimit(s.Retention.MaxSizeBytes, e.MaxSizeBytes, formatBytes)
+}
+
+func formatRetention(s apitypes.Stream) string {
+	switch age, size := effectiveLimits(s); {
+	case size == "" || s.EffectiveRetention.MaxSizeBytes == apitypes.Unlimited:
+		return age
+	case s.EffectiveRetention.MaxAgeSeconds == apitypes.Unlimited:
+		return size + " per shard"
+	default:
+		return age + " or " + size + " per shard"
 	}
-	return strings.Join(limits, " or ")
 }
 
 func createStreamCommand(r *request) command {
@@ -134,7 +144,10 @@ func createStream(r *request) (outcome, error) {
 	name := r.value("name")
 	err = r.rest(http.MethodPost, r.namespacePath("streams"), apitypes.StreamRequest{
 		Stream: name, Shards: &shards, Durable: r.value("ephemeral") == "",
-		ReplicationFactor: settings.ReplicationFactor, Retention: settings.Retention,
+		ReplicationFactor: settings.ReplicationFactor,
+		Retention: &apitypes.Retention{
+			MaxAgeSeconds: settings.Retention.MaxAgeSeconds.Value, MaxSizeBytes: settings.Retention.MaxSizeBytes.Value,
+		},
 		Consistency: cmp.Or(settings.Consistency, new(apitypes.ConsistencyAuto)),
 	}, nil)
 	return outcome{message: "Created the stream " + name + ".", next: link("streams", r.namespace(), name)}, err
@@ -142,11 +155,11 @@ func createStream(r *request) (outcome, error) {
 
 // parseStreamSettings parses the fields that can also be changed later.
 func parseStreamSettings(r *request) (p apitypes.StreamPatch, err error) {
-	p.Retention = new(apitypes.Retention)
-	if p.Retention.MaxAgeSeconds, err = units.ParseLimit(r.value("max_age"), units.Seconds); err != nil {
+	p.Retention = new(apitypes.RetentionPatch)
+	if p.Retention.MaxAgeSeconds.Value, err = units.ParseLimit(r.value("max_age"), units.Seconds); err != nil {
 		return p, invalid("Invalid maximum age: %s", err)
 	}
-	if p.Retention.MaxSizeBytes, err = units.ParseLimit(r.value("max_size"), units.Bytes); err != nil {
+	if p.Retention.MaxSizeBytes.Value, err = units.ParseLimit(r.value("max_size"), units.Bytes); err != nil {
 		return p, invalid("Invalid maximum size: %s", err)
 	}
 	if consistency := r.value("consistency"); consistency != "" {

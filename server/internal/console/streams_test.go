@@ -34,7 +34,10 @@ func TestStreamIsCreatedConfiguredAndDeleted(t *testing.T) {
 		want(http.StatusOK, "shard 2 at offset", "<dt>trace</dt><dd>t1</dd>",
 			`felixctl produce shop.orders 'it'\''s' --partition 2 --header trace=t1 --key k1`)
 	b.post(path+"/settings", "action", "configure", "old_max_age", "36h", "max_age", "36h", "max_size", "1GiB").
-		want(http.StatusOK, "maximum size from default to 1GiB", `name="max_age" value="36h"`, `name="max_size" value="1GiB"`)
+		want(http.StatusOK, "maximum size to 1GiB", `name="max_age" value="36h"`, `name="max_size" value="1GiB"`)
+	// This form was loaded before the size limit was set, and must not undo it.
+	b.post(path+"/settings", "action", "configure", "old_max_age", "36h", "max_age", "").
+		want(http.StatusOK, `placeholder="1w (default)"`, `name="max_size" value="1GiB"`)
 	b.post(path+"/settings", "action", "delete", "confirm", "order").want(http.StatusUnprocessableEntity, "Type orders to confirm")
 	b.post(path+"/settings", "action", "delete", "confirm", "orders", "show_command", "1").want(http.StatusOK, "stream rm orders --yes")
 	b.post(path+"/settings", "action", "delete", "confirm", "orders").want(http.StatusOK, "Deleted the stream", "No streams yet")

@@ -51,7 +51,7 @@ func (a *app) streamListCommand() *cobra.Command {
 			return printList(a, header, cli.ListItems[apitypes.Stream](ctx, c, cli.StreamsPath(c), nil),
 				func(s *apitypes.Stream) []string {
 					s.Routing = cmp.Or(s.Routing, routingModulo)
-					age, size := formatRetention(s.Retention)
+					age, size := formatRetention(s)
 					return []string{
 						s.Stream, strconv.Itoa(s.Shards), strconv.Itoa(s.ReplicationFactor), cli.YesNo(s.Durable),
 						kebabCase(s.Consistency), age, size,
@@ -61,16 +61,14 @@ func (a *app) streamListCommand() *cobra.Command {
 	}
 }
 
-// formatRetention formats the age and size limits for display. An unset limit is shown as "default".
-func formatRetention(r apitypes.Retention) (age, size string) {
-	age, size = "default", "default"
-	if r.MaxAgeSeconds != nil {
-		age = formatSeconds(*r.MaxAgeSeconds)
+// formatRetention formats the effective age and size limits for display.
+func formatRetention(s *apitypes.Stream) (age, size string) {
+	e := s.EffectiveRetention
+	if e == nil { // the stream is in memory, or the server is of an earlier release
+		return "-", "-"
 	}
-	if r.MaxSizeBytes != nil {
-		size = cli.FormatBytes(*r.MaxSizeBytes)
-	}
-	return age, size
+	return units.DescribeLimit(s.Retention.MaxAgeSeconds, e.MaxAgeSeconds, formatSeconds),
+		units.DescribeLimit(s.Retention.MaxSizeBytes, e.MaxSizeBytes, cli.FormatBytes)
 }
 
 // formatSeconds formats a number of seconds as a duration such as "1d12h".
@@ -92,7 +90,7 @@ func formatSeconds(seconds int64) string {
 }
 
 func streamFields(s apitypes.Stream) [][]string {
-	age, size := formatRetention(s.Retention)
+	age, size := formatRetention(&s)
 	rows := [][]string{
 		{"stream", s.Stream},
 		{"namespace", s.Namespace},
@@ -262,6 +260,7 @@ func explainStreamConflict(ctx context.Context, c *cli.ControlClient, err error,
 // comparableFields returns a stream's settings for diffFields. Unlike streamFields, it always includes the region and
 // does not round the retention limits.
 func comparableFields(s apitypes.Stream) [][]string {
+	s.EffectiveRetention = nil // a request has none
 	base := s
 	base.Region, base.Retention = "", apitypes.Retention{}
 	return append(append(streamFields(base), []string{"region", cli.OrDash(s.Region)}), mutableFields(s)[:2]...)

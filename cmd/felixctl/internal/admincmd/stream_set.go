@@ -2,6 +2,7 @@ package admincmd
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"strconv"
 
@@ -70,8 +71,7 @@ func (a *app) streamSetCommand() *cobra.Command {
 	return set
 }
 
-// setStream patches a stream and prints the changes. The API replaces both retention limits together, so an unchanged
-// limit is resent with its current value.
+// setStream patches a stream and prints the changes.
 func (a *app) setStream(
 	ctx context.Context, c *cli.ControlClient, cmd *cobra.Command, f *streamFlags, factor factorFlags, name string,
 ) error {
@@ -101,15 +101,15 @@ func (a *app) setStream(
 	if err != nil {
 		return err
 	}
-	if changed("retention-secs") || changed("retention-bytes") {
-		r := before.Retention
-		if changed("retention-secs") {
-			r.MaxAgeSeconds = seconds
+	if setAge, setSize := changed("retention-secs"), changed("retention-bytes"); setAge || setSize {
+		if setAge != setSize && before.Durable && before.EffectiveRetention == nil {
+			return errors.New("this server would also reset the other retention limit: " +
+				"upgrade it, or use felixctl topic config --set")
 		}
-		if changed("retention-bytes") {
-			r.MaxSizeBytes = bytes
+		patch.Retention = &apitypes.RetentionPatch{
+			MaxAgeSeconds: apitypes.LimitPatch{Present: setAge, Value: seconds},
+			MaxSizeBytes:  apitypes.LimitPatch{Present: setSize, Value: bytes},
 		}
-		patch.Retention = &r
 	}
 	after := apitypes.Stream{}
 	if err := c.Do(ctx, http.MethodPatch, c.NamespacePath("streams", name), patch, &after); err != nil {
@@ -124,15 +124,22 @@ func (a *app) setStream(
 
 // mutableFields returns the settings that "stream set" can change, as name-value pairs with the API's field names.
 func mutableFields(s apitypes.Stream) [][]string {
-	number := func(n *int64) string {
-		if n == nil {
+	var effective apitypes.EffectiveRetention
+	if s.EffectiveRetention != nil {
+		effective = *s.EffectiveRetention
+	}
+	number := func(configured *int64, effective int64) string {
+		switch {
+		case configured != nil:
+			return strconv.FormatInt(*configured, 10)
+		case s.EffectiveRetention == nil:
 			return "default"
 		}
-		return strconv.FormatInt(*n, 10)
+		return units.DescribeLimit(nil, effective, func(n int64) string { return strconv.FormatInt(n, 10) })
 	}
 	return [][]string{
-		{"retention.max_age_seconds", number(s.Retention.MaxAgeSeconds)},
-		{"retention.max_size_bytes", number(s.Retention.MaxSizeBytes)},
+		{"retention.max_age_seconds", number(s.Retention.MaxAgeSeconds, effective.MaxAgeSeconds)},
+		{"retention.max_size_bytes", number(s.Retention.MaxSizeBytes, effective.MaxSizeBytes)},
 		{"consistency", s.Consistency},
 		{"delivery", s.Delivery},
 		{"replication_factor", strconv.Itoa(s.ReplicationFactor)},

@@ -59,12 +59,12 @@ func TestStreamLifecycle(t *testing.T) {
 				c,
 			}))
 	if len(changes) != 2 ||
-		changes[0] != (admincmd.FieldChange{Field: "retention.max_size_bytes", Before: "default", After: "5000"}) ||
+		changes[0] != (admincmd.FieldChange{Field: "retention.max_size_bytes", Before: "unlimited", After: "5000"}) ||
 		changes[1] != (admincmd.FieldChange{Field: "delivery", Before: "AtLeastOnce", After: "AtMostOnce"}) {
 		t.Errorf("got %+v", changes)
 	}
 	expectRun(t, cli.ExitOK, "", []string{"stream", "set", "orders", "--retention-secs", "default", c},
-		"retention.max_age_seconds  90000   default")
+		"retention.max_age_seconds  90000   604800 (default)")
 	if r := decode[admincmd.StreamInfo](t, expectRun(t, cli.ExitOK, "", []string{"stream", "info", "orders", "--json", c})).Retention; r.MaxAgeSeconds != nil || r.MaxSizeBytes == nil {
 		t.Errorf("changing one retention limit affected the other: %+v", r)
 	}
