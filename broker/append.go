@@ -119,7 +119,7 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 		return AppendResult{}, err
 	}
 	cfg := s.Topic().Config
-	now := s.b.opts.Now().UnixMilli()
+	now := s.b.opts.ClusterNow().UnixMilli()
 	batch, err := recordbatch.SplitProduce(in.Records)
 	if err != nil {
 		return AppendResult{}, err

@@ -149,6 +149,12 @@ func (c *testCluster) start(b ids.BrokerID) {
 		o.Cluster = &ClusterOptions{
 			Peers: peers, Lease: n, LeaseDuration: testLease, DiskStalled: watchdog.Stalled, OnHung: func(bool) {},
 			OnSuspects: func(s []ids.BrokerID) { n.suspects.Store(&s) },
+			ConfirmCleanup: func(context.Context, time.Time) error {
+				if !n.Valid() {
+					return controller.ErrNotController
+				}
+				return nil
+			},
 		}
 		if c.configureBroker != nil {
 			c.configureBroker(o)

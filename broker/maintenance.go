@@ -6,6 +6,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/replica"
 )
 
 // MaintainOnce runs retention, time-based segment rolling and compaction on the open shards. A failure is logged and
@@ -23,6 +24,7 @@ func (b *Broker) enforceRetention(ctx context.Context) {
 			b.removeFiles(id)
 		}
 	}
+	b.issueCleanups(ctx)
 	for _, s := range b.registry.all() {
 		if s.ring != nil {
 			s.ring.ExpireProducers()
@@ -30,6 +32,32 @@ func (b *Broker) enforceRetention(ctx context.Context) {
 		if s.log != nil && ctx.Err() == nil {
 			_, err := s.log.EnforceRetention(ctx)
 			b.reportMaintenance(ctx, s, err)
+		}
+	}
+}
+
+// issueCleanups decides what retention and compaction may remove from the logs that this node leads.
+func (b *Broker) issueCleanups(ctx context.Context) {
+	plans, now := map[*localShard]replica.Cleanup{}, b.opts.ClusterNow()
+	for _, s := range b.registry.all() {
+		if plan, ok := s.replica.PlanCleanup(s.logConfig(), now); ok {
+			plans[s] = plan
+		}
+	}
+	if c := b.opts.Cluster; c != nil && len(plans) > 0 {
+		// Without this, a partitioned node could act as a deposed leader, or on a limit that has since been raised.
+		if err := c.ConfirmCleanup(ctx, now); err != nil {
+			if ctx.Err() == nil {
+				b.metrics.maintenanceFailures.Inc()
+				b.logger.Warn("retention and compaction are suspended", zap.Error(err))
+			}
+			return
+		}
+	}
+	b.applyImage()
+	for s, plan := range plans {
+		if t := b.applied.Load().TopicByID(s.id.Topic); t != nil && ctx.Err() == nil {
+			b.reportMaintenance(ctx, s, plan.Issue(LogConfig(t, s.id.Kind)))
 		}
 	}
 }

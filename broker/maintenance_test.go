@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 )
@@ -55,5 +56,32 @@ func TestOpenAndRemovalResumeAfterDescriptorsReturn(t *testing.T) {
 		if left, err := disk.ReadDir("data/shards"); err != nil || len(left) > 0 {
 			t.Errorf("files of the deleted topic: %v, %v", left, err)
 		}
+	})
+}
+
+func TestOnlyAConfirmedLeaderDeletes(t *testing.T) {
+	expiring := func(t *cluster.Topic) {
+		quorumStream(t)
+		t.Overrides = map[string]string{"retention.ms": "1000"}
+	}
+	runCluster(t, log.SyncNone, expiring, func(t *testing.T, c *testCluster) {
+		wantDeleted := func(want bool) {
+			t.Helper()
+			for range 2 {
+				time.Sleep(2 * time.Second)
+				for _, n := range c.nodes {
+					n.b.MaintainOnce(t.Context())
+				}
+			}
+			for b, n := range c.nodes {
+				if got := n.b.registry.get(c.id).log.Bounds(); (got.Start == got.End) != want {
+					t.Errorf("broker %d has offsets %d to %d", b, got.Start, got.End)
+				}
+			}
+		}
+		c.nodes[1].leaseAge.Store(int64(testLease)) // cut off from the controllers
+		wantDeleted(false)
+		c.nodes[1].leaseAge.Store(0)
+		wantDeleted(true)
 	})
 }

@@ -95,6 +95,8 @@ type Options struct {
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer // nil disables metrics
 	Now        func() time.Time      // defaults to time.Now
+	// ClusterNow is the clock for record timestamps and retention. Default Now.
+	ClusterNow func() time.Time
 }
 
 func (o Options) withDefaults() Options {
@@ -118,6 +120,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.Now == nil {
 		o.Now = time.Now
+	}
+	if o.ClusterNow == nil {
+		o.ClusterNow = o.Now
 	}
 	return o
 }

@@ -27,6 +27,9 @@ type ClusterOptions struct {
 	Peers         *peer.Transport
 	Lease         Lease
 	LeaseDuration time.Duration
+	// ConfirmCleanup returns nil once Metadata.Image has every change that was acknowledged before the call, provided
+	// that the cluster's time has reached now.
+	ConfirmCleanup func(ctx context.Context, now time.Time) error
 	// OnSuspects receives the unreachable brokers whenever they change. It must not block.
 	OnSuspects                 func([]ids.BrokerID)
 	PingInterval, SuspectAfter time.Duration

@@ -226,6 +226,9 @@ func decodeNode(n *metadatapb.Node) cluster.Node {
 		Expiry: time.Duration(n.ExpiryNanos), LeaseReads: n.LeaseReads,
 		Unreachable: n.Unreachable, Stopping: n.Stopping, Removed: n.Removed, LiveChanged: n.LiveChanged,
 		Draining: n.Draining, SendRate: n.SendRate, ReceiveRate: n.ReceiveRate,
+		Settings: cluster.NodeSettings{
+			RetentionMs: n.RetentionMs, RetentionBytes: n.RetentionBytes, OffsetRetentionMs: n.OffsetRetentionMs,
+		},
 	}
 }
 

@@ -100,6 +100,8 @@ func encodeNode(n cluster.Node) *metadatapb.Node {
 		ExpiryNanos: int64(n.Expiry), LeaseReads: n.LeaseReads, KafkaListeners: string(n.KafkaListeners),
 		Unreachable: n.Unreachable, Stopping: n.Stopping, Removed: n.Removed, LiveChanged: n.LiveChanged,
 		Draining: n.Draining, SendRate: n.SendRate, ReceiveRate: n.ReceiveRate,
+		RetentionMs: n.Settings.RetentionMs, RetentionBytes: n.Settings.RetentionBytes,
+		OffsetRetentionMs: n.Settings.OffsetRetentionMs,
 	}
 }
 

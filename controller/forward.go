@@ -108,6 +108,8 @@ func maySend(m *cluster.Image, from ids.NodeID, cmd cluster.Command) bool {
 		return maySend(m, from, c.Command)
 	case cluster.RegisterNode:
 		return c.ID == from
+	case cluster.SetNodeSettings:
+		return c.ID == from
 	case cluster.StopNode:
 		return known && c.Broker == sender.Broker
 	case cluster.AlterPartitions:

@@ -39,6 +39,7 @@ func applyRegisterNode(b *cluster.Builder, c cluster.RegisterNode) cluster.Resul
 		KafkaListeners: c.KafkaListeners,
 	}
 	n.Draining, n.SendRate, n.ReceiveRate = old.Draining, old.SendRate, old.ReceiveRate
+	n.Settings = old.Settings
 	loss := lossSince(old, c)
 	switch {
 	case c.ID == "" || len(c.ID) > cluster.MaxNameLength:
@@ -158,6 +159,16 @@ func reportLostReplicas(b *cluster.Builder, c cluster.ReportLostReplicas) []clus
 	}
 	e.flush()
 	return items
+}
+
+func setNodeSettings(b *cluster.Builder, c cluster.SetNodeSettings) error {
+	n, ok := b.Current().NodeByID(c.ID)
+	if !ok {
+		return errcode.Newf(errcode.ResourceNotFound, "node %.64q does not exist", c.ID)
+	}
+	n.Settings = c.Settings
+	b.PutNode(n)
+	return nil
 }
 
 func stopNode(b *cluster.Builder, c cluster.StopNode) error {

@@ -105,3 +105,44 @@ func TestDirectoryThatMissedTheShutdownIsOutdated(t *testing.T) {
 		f.expect("leader 1 of [1 2 3], " + want)
 	}
 }
+
+func TestRetentionDefaultIsTheHighestOfAllBrokers(t *testing.T) {
+	own := cluster.DefaultTopicConfig()
+	own.RetentionMs = 1 // this node's setting is wrong
+	s := newState(cluster.NewImage(own))
+	s.applyNext(cluster.Bootstrap{ClusterID: "c", Tenant: "t", Namespace: "n"})
+	s.applyNext(cluster.FinalizeMetadataVersion{Version: cluster.MetadataV3})
+	register := func(id ids.NodeID) cluster.Command { return cluster.RegisterNode{ID: id, KafkaHost: "h"} }
+	set := func(id ids.NodeID, ms int64) cluster.Command {
+		return cluster.SetNodeSettings{ID: id, Settings: cluster.NodeSettings{RetentionMs: ms, RetentionBytes: -1}}
+	}
+	s.applyNext(register("a"))
+	s.applyNext(register("b"))
+	s.applyNext(cluster.CreateTopics{Topics: []cluster.NewTopic{{
+		ID: ids.TopicID{1}, Tenant: "t", Namespace: "n", Name: "s", Partitions: 1, ReplicationFactor: 1, Durable: true,
+	}}})
+	for _, step := range []struct {
+		cmd  cluster.Command
+		want int64
+	}{
+		{set("a", 5000), 5000},
+		{set("b", 1), 5000},
+		{register("a"), 5000},
+		{set("b", -1), -1},
+		{set("b", 2000), 5000},
+		{set("a", 2000), 2000},
+	} {
+		if err := s.applyNext(step.cmd).Err; err != nil {
+			t.Fatal(err)
+		}
+		restored, err := DecodeSnapshot(EncodeSnapshot(s.image), own)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range []*cluster.Image{s.image, restored} {
+			if got := m.TopicByID(ids.TopicID{1}).Config.RetentionMs; got != step.want {
+				t.Errorf("after %+v: retention.ms is %d, want %d", step.cmd, got, step.want)
+			}
+		}
+	}
+}

@@ -157,6 +157,8 @@ func executeFleet(b *cluster.Builder, position uint64, cmd cluster.Command) (res
 	switch c := cmd.(type) {
 	case cluster.RegisterNode:
 		res = applyRegisterNode(b, c)
+	case cluster.SetNodeSettings:
+		res.Err = setNodeSettings(b, c)
 	case cluster.StopNode:
 		res.Err = stopNode(b, c)
 	case cluster.RemoveNode:

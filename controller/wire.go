@@ -66,6 +66,7 @@ var forwardable = []cluster.Command{
 	cluster.RevokePrincipal{},
 	cluster.SetClientQuotas{},
 	cluster.SetGroupConfig{},
+	cluster.SetNodeSettings{},
 	cluster.SetQuota{},
 	cluster.SetTopicConfigs{},
 	cluster.SetTopicDefaults{},

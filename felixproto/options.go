@@ -109,6 +109,8 @@ type Options struct {
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer
 	Now        func() time.Time
+	// ClusterNow is the clock by which cache entries expire. Default Now.
+	ClusterNow func() time.Time
 
 	// frameStallWindow is how long a large frame may stall while others wait for its memory. Tests shorten it.
 	frameStallWindow time.Duration
@@ -153,6 +155,9 @@ func (o Options) withDefaults() Options {
 	o.Logger = cmp.Or(o.Logger, zap.NewNop())
 	if o.Now == nil {
 		o.Now = time.Now
+	}
+	if o.ClusterNow == nil {
+		o.ClusterNow = o.Now
 	}
 	return o
 }

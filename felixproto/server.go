@@ -103,7 +103,7 @@ func New(opts Options) (*Server, error) {
 			Quotas:         opts.Broker.Accounts(),
 			UniqueVersions: func() bool { return opts.Broker.Image().MetadataVersion() >= cluster.MetadataV3 },
 			CommitTimeout:  opts.AckTimeout, Logger: opts.Logger.Named("cache"),
-			Registerer: opts.Registerer, Now: opts.Now,
+			Registerer: opts.Registerer, Now: opts.ClusterNow,
 		}),
 		connMemory:   opts.Memory.Share(budget.NativeConnections),
 		windowMemory: opts.Memory.ShareOr(budget.ReceiveWindows, share),

@@ -93,7 +93,9 @@ func (s *shard) expiredOffsetsLocked(e *groupEntry, now time.Time) []offsetKey {
 		return nil
 	}
 	var expired []offsetKey
-	ms, retention := now.UnixMilli(), s.c.opts.OffsetRetention.Milliseconds()
+	// Neither a wrong clock nor a wrong setting on this node may delete offsets early.
+	ms := min(now.UnixMilli(), s.c.opts.ClusterNow().UnixMilli())
+	retention := max(s.c.opts.OffsetRetention.Milliseconds(), s.c.opts.Image().Settings().OffsetRetentionMs)
 	for at, o := range e.offsets {
 		until := o.expiresAt()
 		if until < 0 {

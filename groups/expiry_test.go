@@ -199,6 +199,22 @@ func TestLoadRemovesOffsetsOfDeletedTopic(t *testing.T) {
 	}
 }
 
+func TestFastClockExpiresNoOffsets(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		clusterTime, key := time.Now(), Key{Tenant: "t", Group: "g"}
+		h := newHarness(t, func(o *Options) {
+			o.OffsetRetention, o.ClusterNow = time.Minute, func() time.Time { return clusterTime }
+		})
+		h.mustCommit(key, 1)
+		time.Sleep(2 * time.Minute)
+		h.c.ExpireOnce()
+		synctest.Wait()
+		if got := h.offsetOf(key, 0); got != 1 {
+			t.Errorf("the committed offset is %d", got)
+		}
+	})
+}
+
 func TestOffsetsExpireAfterRetention(t *testing.T) {
 	const week = 7 * 24 * time.Hour
 	simple, live, empty, short := Key{Tenant: "t", Group: "simple"}, Key{Tenant: "t", Group: "live"},

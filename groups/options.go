@@ -50,6 +50,8 @@ type Options struct {
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer // nil disables metrics
 	Now        func() time.Time      // defaults to time.Now
+	// ClusterNow is a second clock that must also have passed an offset's expiry. Default Now.
+	ClusterNow func() time.Time
 }
 
 func (o Options) withDefaults() Options {
@@ -70,6 +72,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.Now == nil {
 		o.Now = time.Now
+	}
+	if o.ClusterNow == nil {
+		o.ClusterNow = o.Now
 	}
 	return o
 }

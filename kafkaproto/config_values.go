@@ -43,7 +43,7 @@ func topicConfigSynonyms(d *cluster.ConfigDef, t *cluster.Topic, image *cluster.
 			add(s.Name, v, kmsg.ConfigSourceDynamicDefaultBrokerConfig)
 		}
 	}
-	if v := d.Value(image.NodeDefaults()); v != d.Default {
+	if v := d.Value(image.StaticDefaults()); v != d.Default {
 		add(d.Synonyms[0].Name, v, kmsg.ConfigSourceStaticBrokerConfig)
 	}
 	last := d.Synonyms[len(d.Synonyms)-1]

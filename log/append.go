@@ -317,10 +317,9 @@ func (l *Log) rollLocked() error {
 	old.rolled.Store(true)
 	l.shared.Metrics.SegmentsRolled.Inc()
 	l.seals = append(l.seals, pendingSeal{
-		segment:   old,
-		end:       end,
-		snapshot:  l.producers.appendSnapshot(nil, end),
-		endsInGap: l.producers.generationStarts > 0,
+		segment:  old,
+		end:      end,
+		snapshot: l.producers.appendSnapshot(nil, end),
 	})
 	l.addUnsyncedSegmentLocked(old)
 	l.RequestSync()

@@ -35,6 +35,7 @@ type cleaner struct {
 	ctx        context.Context //nolint:containedctx // scoped to one call of compact
 	cfg        *Config
 	now        int64
+	permit     Permit
 	res        *MaintainResult
 	keys       *offsetMap
 	dirtyStart ids.Offset    // first offset that has not been compacted
@@ -63,6 +64,7 @@ func (l *Log) compact(ctx context.Context, cfg *Config, now int64, res *Maintain
 // run compacts as much of the dirty range as fits in an offset map of maxKeys keys. The next pass continues from
 // there.
 func (c *cleaner) run(maxKeys int) error {
+	c.permit = c.l.Permit()
 	segments := c.cleanable(c.l.view.Load())
 	if !c.needsCompaction(segments) {
 		return nil
@@ -80,14 +82,13 @@ func (c *cleaner) run(maxKeys int) error {
 	return err
 }
 
-// cleanable returns the longest prefix of v's segments that are sealed, below the last stable offset and older than
-// MinCompactionLag. It also derives c.dirtyStart from the segment headers, so no checkpoint file is needed.
+// cleanable returns the longest prefix of v's segments that are sealed, below the last stable offset and within the
+// permit. It also derives c.dirtyStart from the segment headers, so no checkpoint file is needed.
 func (c *cleaner) cleanable(v *view) []*segment {
-	floor := ids.Offset(c.l.floor.Load())
+	floor := min(c.l.LastStable(), c.permit.CompactEnd)
 	var out []*segment
 	for _, s := range v.segments[:max(0, len(v.segments)-1)] {
-		young := c.cfg.MinCompactionLag > 0 && c.l.newestTime(s, c.now) > c.now-c.cfg.MinCompactionLag.Milliseconds()
-		if s.endOffset() > floor || young || !c.l.isSealed(s) {
+		if s.endOffset() > floor || !c.l.isSealed(s) {
 			break
 		}
 		out = append(out, s)
@@ -466,9 +467,15 @@ func (c *cleaner) shouldRetain(r *recordbatch.Record, hasHorizon bool, horizon i
 	if r.Key == nil || c.keys.newest(r.Key) > off {
 		return false
 	}
-	if r.Value != nil || !hasHorizon || c.now < horizon || off >= c.purgeFloor {
+	if r.Value != nil || !hasHorizon || !c.mayPurge(off, horizon) {
 		return true
 	}
 	c.purgedEnd = max(c.purgedEnd, off+1)
 	return false
+}
+
+// mayPurge reports whether the tombstone or marker at off, which expires at the time horizon, may be dropped.
+func (c *cleaner) mayPurge(off ids.Offset, horizon int64) bool {
+	permitted := horizon <= c.permit.PurgeTime || off < c.permit.PurgeEnd
+	return permitted && horizon <= c.now && off < c.purgeFloor
 }

@@ -544,6 +544,7 @@ func TestCompactInMultiplePasses(t *testing.T) {
 		for pass := 0; ; pass++ {
 			var res MaintainResult
 			cfg := e.config
+			l.Grant(l.PlanCleanup(cfg, e.now.UnixMilli()))
 			c := &cleaner{l: l, ctx: t.Context(), cfg: &cfg, now: e.now.UnixMilli(), res: &res}
 			if err := c.run(maxKeys); err != nil {
 				t.Fatal(err)

@@ -25,7 +25,7 @@ func (c *cleaner) markerAction(h *recordbatch.Header, batch []byte) (setHorizon,
 		return false, false
 	}
 	horizon, has := h.DeleteHorizon()
-	return !has, has && c.now >= horizon && ids.Offset(h.BaseOffset) < c.purgeFloor && !c.l.fencesProducer(h)
+	return !has, has && c.mayPurge(ids.Offset(h.BaseOffset), horizon) && !c.l.fencesProducer(h)
 }
 
 // appendControlBatch appends batch to dst, unless it is an expired marker.

@@ -28,6 +28,7 @@
 //   - Every batch read from a file has its header, checksum, offset order and leader epoch verified. Only a
 //     Region skips this, for batches that this process recently wrote or verified and that are still in memory.
 //   - Retention and compaction never modify the active segment or a segment that extends past the floor.
+//   - Maintenance removes only the records that the log's Permit covers.
 //
 // # Concurrency
 //

@@ -90,6 +90,9 @@ type Log struct {
 	damageSeen  atomic.Bool           // a segment was marked as damaged at some time
 	headMissing atomic.Bool           // see checkStart
 
+	permit          atomic.Pointer[Permit]
+	permitsRequired atomic.Bool
+
 	mu              sync.Mutex // guards the fields below
 	cfg             Config
 	producers       *producerTable
@@ -134,6 +137,7 @@ func Open(opts Options) (*Log, error) {
 		cfg: opts.Config.withDefaults(), tail: &tailLog{}, onCorruption: opts.OnCorruption, replicated: opts.Replicated,
 	}
 	l.view.Store(&view{})
+	l.permit.Store(&Permit{})
 	l.purgeFloor.Store(int64(NoPurgeFloor))
 	if err := l.finishDrop(); err != nil {
 		return nil, errcode.Newf(errcode.StorageFailed, "log %s: %w", l.name, err)
@@ -150,7 +154,7 @@ func Open(opts Options) (*Log, error) {
 		l.shutdown()
 		return nil, errcode.Newf(errcode.StorageFailed, "log %s: %w", l.name, err)
 	}
-	l.checkStart(r.start)
+	l.checkStart(r.start, opts.Replicated != nil && opts.Replicated())
 	return l, nil
 }
 

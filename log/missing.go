@@ -23,17 +23,21 @@ func missingHeadReason(recorded, found ids.Offset) string {
 	return fmt.Sprintf("the segments for offsets %d to %d are missing", recorded, found-1)
 }
 
-// checkStart handles a first segment that begins after the log start offset in the journal. Retention deletes
-// segments before the journal is synced, so this is normal after a crash. After a clean shutdown it means that files
-// were lost. The remaining records are served in both cases.
-func (l *Log) checkStart(found ids.Offset) {
+// checkStart handles a first segment that begins after the log start offset in the journal. On a full disk, and
+// in earlier releases, retention deletes segments before the journal is synced, so this can be normal after a crash.
+// After a clean shutdown it means that files were lost. The remaining records are served in both cases.
+func (l *Log) checkStart(found ids.Offset, replicated bool) {
 	e := l.shared.Journal.Get(l.shard)
 	switch {
 	case found <= e.Start:
 	case l.shared.AfterCleanShutdown && e.MarkKnown:
 		l.headMissing.Store(true)
 		l.noteDamage(&CorruptionError{Log: l.name, File: l.dir, Reason: missingHeadReason(e.Start, found)})
+	case replicated && e.MarkKnown:
+		// Recording the offset would make it count as a leader's decision, and the other replicas would adopt it.
+		l.logger().Warn("the log starts after its recorded start offset", zap.String("reason", missingHeadReason(e.Start, found)))
 	default:
+		l.Grant(Permit{Start: found})
 		if err := l.shared.Journal.SetStart(l.shard, found); err != nil {
 			l.logger().Warn("failed to record the log start offset", zap.Error(err))
 		}

@@ -40,6 +40,8 @@ type Shared struct {
 	Logger *zap.Logger
 	// Now is the wall clock. Default time.Now.
 	Now func() time.Time
+	// ClusterNow is the clock by which segments, tombstones and producers age. Default Now.
+	ClusterNow func() time.Time
 
 	// MaxProducers limits the idempotent producers tracked per shard (default 100,000). ProducerBatches is the number
 	// of recent batches tracked per producer (default 64).
@@ -125,7 +127,12 @@ func (s *Shared) Init() error {
 	return s.initErr
 }
 
-func (s *Shared) nowMs() int64 { return s.Now().UnixMilli() }
+func (s *Shared) nowMs() int64 {
+	if s.ClusterNow != nil {
+		return s.ClusterNow().UnixMilli()
+	}
+	return s.Now().UnixMilli()
+}
 
 // Options configures a Log.
 type Options struct {

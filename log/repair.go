@@ -44,6 +44,7 @@ func (l *Log) applyRecovery(r *recoveredState, sync func() error) error {
 		l.shared.Metrics.ProducersRebuilt.Inc()
 	}
 	l.start.Store(int64(r.start))
+	l.Grant(Permit{Start: min(entry.Start, r.start)})
 	l.end.Store(int64(r.end))
 	l.floor.Store(min(max(l.floor.Load(), int64(r.start)), int64(r.end)))
 	l.commit.Store(min(max(l.commit.Load(), int64(entry.Commit)), int64(r.end)))

@@ -73,6 +73,7 @@ func (l *Log) Reset(st StartState) error {
 		l.mu.Lock()
 		l.obsolete = nil
 		l.commit.Store(0)
+		l.permit.Store(&Permit{})
 		l.mu.Unlock()
 		l.shared.Tail.drop(l.tail, -1)
 		if err := l.removeAllFiles(); err != nil {

@@ -26,8 +26,8 @@ type MaintainResult struct {
 }
 
 // Maintain performs periodic housekeeping. It seals rolled segments, expires idle producers, rolls an old active
-// segment, applies retention and compacts. Calls are serialized, and Append and Read may run concurrently. If ctx is
-// canceled, Maintain stops early without an error.
+// segment, applies retention and compacts, all within the log's Permit. Calls are serialized, and Append and Read may
+// run concurrently. If ctx is canceled, Maintain stops early without an error.
 func (l *Log) Maintain(ctx context.Context) (MaintainResult, error) {
 	l.maintenanceMu.Lock()
 	defer l.maintenanceMu.Unlock()
@@ -77,6 +77,9 @@ func (l *Log) currentConfig() Config {
 // rollAndExpire seals and rolls segments, expires producers and applies retention. Sealing and rolling need disk space,
 // so their failure does not prevent retention. The caller must hold maintenanceMu.
 func (l *Log) rollAndExpire(ctx context.Context, cfg *Config, now int64, res *MaintainResult) error {
+	if !l.permitsRequired.Load() {
+		l.Grant(l.PlanCleanup(*cfg, now))
+	}
 	sealErr := l.sealSynced()
 	l.mu.Lock()
 	if err := l.checkWritableLocked(); err != nil || l.active == nil {
@@ -88,14 +91,14 @@ func (l *Log) rollAndExpire(ctx context.Context, cfg *Config, now int64, res *Ma
 	rolled, rollErr := l.rollAgedLocked(cfg, now)
 	l.mu.Unlock()
 	res.Rolled = rolled && rollErr == nil
-	return cmp.Or(l.applyRetention(ctx, cfg, now, res), sealErr, rollErr)
+	return cmp.Or(l.applyRetention(ctx, res), sealErr, rollErr)
 }
 
 // fullDiskSegmentAge limits the age of a compacted log's active segment while the disk is full. The segment cannot fill
 // up then, and its tombstones free no space until it is rolled.
 const fullDiskSegmentAge = 10 * time.Second
 
-// rollAgedLocked rolls the active segment if it is too old or all its records are past retention.
+// rollAgedLocked rolls the active segment if it is too old or all its records may be deleted.
 func (l *Log) rollAgedLocked(cfg *Config, now int64) (bool, error) {
 	s := l.active
 	if s.size.Load() == segmentHeaderBytes {
@@ -109,9 +112,7 @@ func (l *Log) rollAgedLocked(cfg *Config, now int64) (bool, error) {
 		age = min(age, fullDiskSegmentAge)
 	}
 	aged := now-s.created >= age.Milliseconds() && l.shared.Reserve.AdmitBackground() == nil
-	// On a full disk, also reclaim an active segment whose records were all deleted by AdvanceStart.
-	deleted := l.shared.Reserve.Full() && s.endOffset() <= ids.Offset(l.start.Load())
-	if !aged && !deleted && !(s.endOffset() <= ids.Offset(l.floor.Load()) && l.expired(s, cfg, now)) {
+	if !aged && !l.mayDelete(s) {
 		return false, nil
 	}
 	return true, l.rollLocked()
@@ -142,7 +143,7 @@ func (l *Log) newestTime(s *segment, now int64) int64 {
 
 // applyRetention deletes the oldest inactive segments, one at a time, while mayDelete allows it. Each segment is
 // removed from the view before its file is deleted, so readers get an out-of-range error instead of a missing file.
-func (l *Log) applyRetention(ctx context.Context, cfg *Config, now int64, res *MaintainResult) error {
+func (l *Log) applyRetention(ctx context.Context, res *MaintainResult) error {
 	var forced, sealed *segment
 	for ctx.Err() == nil {
 		v := l.view.Load()
@@ -150,7 +151,7 @@ func (l *Log) applyRetention(ctx context.Context, cfg *Config, now int64, res *M
 			return nil
 		}
 		s := v.segments[0]
-		if !l.mayDelete(v, cfg, now) {
+		if !l.mayDelete(s) {
 			return nil
 		}
 		l.mu.Lock()
@@ -174,8 +175,8 @@ func (l *Log) applyRetention(ctx context.Context, cfg *Config, now int64, res *M
 			}
 			continue
 		}
-		if !s.sealed && sealed != s && len(l.seals) > 0 && l.seals[0].endsInGap {
-			// StartGap needs the snapshot that follows s. Retention continues without it if the disk is full.
+		if !s.sealed && sealed != s {
+			// The snapshot after s preserves its producers and the StartGap. Retention continues without it on a full disk.
 			l.mu.Unlock()
 			sealed, _ = s, l.sealSynced()
 			continue
@@ -218,26 +219,9 @@ func (l *Log) persistStart(start ids.Offset, epoch, oldEpoch ids.LeaderEpoch) {
 	l.shared.Syncer.scheduleMarkWrite()
 }
 
-// mayDelete reports whether retention may delete the oldest segment. It must be below the high watermark, and either
-// below the log start offset, expired or in excess of RetentionBytes.
-func (l *Log) mayDelete(v *view, cfg *Config, now int64) bool {
-	s := v.segments[0]
-	end := s.endOffset()
-	switch {
-	case end > ids.Offset(l.floor.Load()):
-		return false
-	case end <= ids.Offset(l.start.Load()):
-		return true
-	case l.expired(s, cfg, now):
-		return true
-	case !cfg.Delete || cfg.RetentionBytes < 0:
-		return false
-	}
-	total := int64(0)
-	for _, s := range v.segments {
-		total += s.size.Load()
-	}
-	return total-s.size.Load() >= cfg.RetentionBytes
+// mayDelete reports whether s is below both the last stable offset and the permitted log start offset.
+func (l *Log) mayDelete(s *segment) bool {
+	return s.endOffset() <= min(l.LastStable(), l.Permit().Start)
 }
 
 // cancelPendingWorkLocked removes s from the lists of segments waiting to be synced and sealed.

@@ -16,10 +16,9 @@ const keptSnapshots = 2
 // pendingSeal is a rolled segment whose index and producer snapshot have not been written yet. Until they are, the
 // index stays in memory and recovery must scan the segment.
 type pendingSeal struct {
-	segment   *segment
-	end       ids.Offset
-	snapshot  []byte // encoded producer state as of end, captured during the roll
-	endsInGap bool   // the last batch is a generation start
+	segment  *segment
+	end      ids.Offset
+	snapshot []byte // encoded producer state as of end, captured during the roll
 }
 
 // sealPending writes the index and producer snapshot of each rolled segment that is fully synced. After an error such

@@ -23,12 +23,14 @@ func (l *Log) AdvanceStart(to ids.Offset) error {
 		l.mu.Lock()
 		lingering := len(l.obsolete) > 0
 		l.mu.Unlock()
-		if !lingering {
-			return nil
+		// Recovery would expose the files that retention has not deleted yet, and would regard missing ones as lost.
+		if lingering || to > l.shared.Journal.Get(l.shard).Start {
+			if err := l.shared.Journal.SetStart(l.shard, to); err != nil {
+				return err
+			}
 		}
-		// Retention advanced the start offset but has not deleted the files. Persist the offset so that recovery does
-		// not expose them again.
-		return l.shared.Journal.SetStart(l.shard, ids.Offset(start))
+		l.Grant(Permit{Start: to})
+		return nil
 	}
 	// Sync first, so that a crash cannot leave the start offset beyond the end of the log.
 	if l.durable.Load() < int64(to) {
@@ -42,6 +44,7 @@ func (l *Log) AdvanceStart(to ids.Offset) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.raiseStartLocked(to, l.view.Load().segments)
+	l.Grant(Permit{Start: to})
 	return nil
 }
 

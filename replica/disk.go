@@ -55,6 +55,8 @@ func (s *shard) nextJob() func(*shard) {
 	switch d := &s.disk; {
 	case d.write != nil && d.write.Type != MsgAppend:
 		return (*shard).repairLog
+	case s.held && d.files != dropping && slices.ContainsFunc(s.logs[:], (*Replica).startDue):
+		return (*shard).advanceStarts
 	case s.wantsToAnswerRepair():
 		return (*shard).answerRepairs
 	case s.wantsToRepair():
@@ -67,8 +69,6 @@ func (s *shard) nextJob() func(*shard) {
 		return (*shard).loadFiles
 	case s.held && slices.ContainsFunc(s.logs[:], (*Replica).needsMarker):
 		return (*shard).storeMarkers
-	case s.held && slices.ContainsFunc(s.logs[:], func(r *Replica) bool { return r.start < r.wantStart }):
-		return (*shard).advanceStarts
 	case d.setAside && !s.recovering():
 		return (*shard).removeSetAside
 	default:
@@ -156,20 +156,12 @@ func (s *shard) removeSetAside() {
 
 func (s *shard) advanceStarts() {
 	for _, r := range s.logs {
-		to := r.wantStart
-		if to <= r.start {
+		if !r.startDue() {
 			continue
 		}
-		err := s.unlocked(func() error {
-			r.startMu.Lock()
-			defer r.startMu.Unlock()
-			return r.store.AdvanceStart(to)
-		})
-		if err != nil {
+		if err := r.advanceStart(); err != nil {
 			s.diskFailed("advance start offset", err)
-			return
 		}
-		r.start, r.highWatermark = max(r.start, to), max(r.highWatermark, to)
 	}
 }
 

@@ -125,6 +125,7 @@ func TestMajorityServesAfterARebootIfCommitsAreSynced(t *testing.T) {
 func TestLeaderIgnoresTheStartOffsetOfADivergedFollower(t *testing.T) {
 	s, m, term := newScenario(t, cluster.ConsistencyLeader, true)
 	m.writeCommitted()
+	m.deletable = m.end()
 	s.must(term.AdvanceStart(m.end()))
 	m.writeCommitted()
 	s.converge()

@@ -97,17 +97,16 @@ func (s *shard) appendTransfer(msg *Message) {
 	beforeTerm := s.phase == fencing || t.End <= r.wantMarker.End
 	t.Inherited = beforeTerm && t.End >= msg.Commit
 	err := s.changeLog(r, func() error {
-		if err := r.log.AppendTransfer(&t); err != nil {
-			return err
-		}
+		err := r.log.AppendTransfer(&t)
 		r.log.SetCommit(msg.Commit)
-		return nil
+		return err
 	})
 	if err != nil {
 		s.diskFailed("append", err)
-	} else {
-		r.wantStart = max(r.wantStart, min(msg.Transfer.Start, t.End))
-		r.raisePurgeFloor(min(msg.PurgeFloor, r.highWatermark))
+	}
+	// Even after a failure, the log is a prefix of the sender's. A full disk needs the cleanup most.
+	if r.log != nil {
+		r.adoptCleanup(msg)
 	}
 	if r.storedEnd() < r.position.End {
 		r.log.RequestSync()

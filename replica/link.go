@@ -67,8 +67,9 @@ type progress struct {
 	inflight      []inflight
 	inflightBytes int
 
-	update     bool       // a MsgAppend should be sent even if there are no records
-	purgeFloor ids.Offset // as last sent
+	update     bool             // a MsgAppend should be sent even if there are no records
+	purgeFloor ids.Offset       // as last sent
+	compaction CompactionLimits // as last sent
 }
 
 // inflight is an unacknowledged change to a follower's log.
@@ -153,6 +154,7 @@ func (l *link) reconnect() {
 	l.probe, l.heard, l.fetching = true, false, false
 	for k := range l.logs {
 		l.logs[k].rewind()
+		l.logs[k].purgeFloor, l.logs[k].compaction = 0, CompactionLimits{} // a restarted follower has forgotten them
 	}
 }
 
@@ -197,7 +199,7 @@ func (l *link) tick() (active bool) {
 		for k, r := range s.logs {
 			p := &l.logs[k]
 			stale := p.reported.Commit < r.highWatermark || p.reported.Start < r.wantStart ||
-				p.purgeFloor < r.purgeFloor
+				p.purgeFloor < r.purgeFloor || p.compaction != r.compactionLimits()
 			p.update = p.update || stale && len(p.inflight) == 0
 			active = active || stale || p.match < r.position.End
 		}

@@ -22,7 +22,7 @@ const (
 	MsgState
 	// MsgFetch asks a follower for the records that a new leader lacks. Logs describes the leader's logs.
 	MsgFetch
-	// MsgAppend carries Expect, Transfer, Commit and PurgeFloor. The transfer may be empty.
+	// MsgAppend carries Expect, Transfer, Commit, PurgeFloor and Compaction. The transfer may be empty.
 	MsgAppend
 	// MsgTruncate carries Expect and Keep.
 	MsgTruncate
@@ -57,6 +57,7 @@ type Message struct {
 	PurgeFloor ids.Offset // see log.Log.SetPurgeFloor
 	Keep       Position   // records with a later epoch, or at and after this end, are removed
 	Reset      log.StartState
+	Compaction CompactionLimits
 }
 
 // Position is the end of a log. Each leader epoch has one writer, so logs at the same position have the same history.

@@ -30,8 +30,9 @@ type Replica struct {
 
 	// The remaining fields are guarded by shard.mu.
 	position      Position
-	start         ids.Offset // log start offset; does not follow retention immediately
+	start         ids.Offset // log start offset, as far as a leader has issued it and this replica has stored it
 	wantStart     ids.Offset // start offset that all replicas should adopt
+	triedStart    ids.Offset // wantStart at the last attempt to store it
 	durableEnd    ids.Offset // end of the synced records
 	highWatermark ids.Offset // end of the records known to be committed
 	purgeFloor    ids.Offset // never decreases
@@ -146,6 +147,7 @@ func (r *Replica) attach(store Store, commitOnSync bool) {
 	r.store, r.commitOnSync = store, commitOnSync
 	if r.log, _ = store.(*log.Log); r.log != nil {
 		r.log.SetPurgeFloor(0)
+		r.log.RequirePermits()
 		r.marker = r.log.Marker()
 	}
 	r.loadOffsets()
@@ -175,6 +177,7 @@ func (r *Replica) loadOffsets() {
 	r.highWatermark = max(min(r.highWatermark, b.End), b.Start)
 	if r.log != nil {
 		r.highWatermark = max(r.highWatermark, r.log.Commit())
+		r.start = min(r.start, r.log.Permit().Start) // other replicas must not adopt the loss of old segments
 	}
 }
 

@@ -141,6 +141,7 @@ func (l *link) pullChange(r *Replica, dst []Message) []Message {
 		l.chargeCopy(sent.bytes)
 		p.next.Position = Position{max(p.next.Epoch, r.log.EpochAt(t.End-1)), t.End}
 		p.next.PurgedEnd, p.purgeFloor = max(p.next.PurgedEnd, t.PurgedEnd), msg.PurgeFloor
+		p.compaction = msg.Compaction
 	}
 	p.inflight, p.inflightBytes = append(p.inflight, sent), p.inflightBytes+sent.bytes
 	return append(dst, msg)
@@ -150,8 +151,9 @@ func (l *link) pullChange(r *Replica, dst []Message) []Message {
 func (l *link) readChange(r *Replica, dst LogState) (_ Message, ok bool) {
 	s, src := l.shard, r.log
 	msg := s.message(MsgAppend, r.kind)
-	msg.Commit, msg.PurgeFloor = r.highWatermark, r.purgeFloor
+	msg.Commit, msg.PurgeFloor, msg.Compaction = r.highWatermark, r.purgeFloor, r.compactionLimits()
 	err := s.unlocked(func() error { return r.nextChange(src, &dst, &msg) })
+	msg.Transfer.Start = max(r.start, r.wantStart) // the log's own start offset may be the result of a loss
 	switch {
 	case s.epoch != msg.Epoch: // another leader may have changed the log during the read
 		msg.Transfer.Release()

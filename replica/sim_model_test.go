@@ -27,6 +27,7 @@ type logModel struct {
 	// commitEpoch is the highest epoch in which committed or deleted grew. Leaders of older epochs may be stale.
 	commitEpoch ids.LeaderEpoch
 	deleted     ids.Offset // the highest acknowledged log start offset
+	deletable   ids.Offset // the highest log start offset that a client or a confirmed leader has asked for
 	// minRank is that of the latest committed marker. Every possible election must have a winner of at least this rank.
 	minRank   Position
 	leaders   map[ids.LeaderEpoch]*simProcess
@@ -206,6 +207,7 @@ func (m *logModel) confirm(p *simProcess, t *Term) {
 
 func (m *logModel) deleteRecords(p *simProcess, t *Term) {
 	to := max(0, t.ReadLimit()-ids.Offset(pick(m.sim, []int{0, 1, 20, 200, 200})))
+	m.deletable = max(m.deletable, to)
 	if t.AdvanceStart(to) == nil {
 		m.await(p, t.Await, &Waiter{Until: to, Level: Deleted}, func() {
 			m.sim.trace("%v deleted up to %d", m, to)
@@ -229,6 +231,7 @@ func (m *logModel) checkReplica(p *simProcess) {
 	m.require(m.agrees(r, r.highWatermark), p, "AckedAtOffset: two replicas committed different records")
 	if r.log != nil {
 		m.require(r.log.Bounds().Start <= r.highWatermark, p, "RetentionFloor: uncommitted records were deleted")
+		m.checkStart(p, r)
 	}
 	if s.phase < serving {
 		return

@@ -39,6 +39,7 @@ type simProcess struct {
 	dead        bool
 	pausedUntil time.Duration
 	clockRate   float64 // real time per unit of local time
+	wallOffset  time.Duration
 	leaseEnd    time.Duration
 	ticks       int
 	peers       map[ids.BrokerID]*simPeer
@@ -101,7 +102,7 @@ func (n *simNode) start(fate diskFate) {
 		mode = log.SyncOnCommit
 	}
 	p.shared = &log.Shared{
-		FS: p.fs, Pool: pool, Journal: j, Syncer: log.NewSyncer(mode, time.Hour, 1), Now: s.clock,
+		FS: p.fs, Pool: pool, Journal: j, Syncer: log.NewSyncer(mode, time.Hour, 1), Now: p.wallClock,
 		Metrics: simMetrics, Tail: log.NewTailCache(nil, 4000, pool, simMetrics), ProducerBatches: 5,
 		SyncTransactions: true,
 	}
@@ -296,6 +297,7 @@ func (p *simProcess) maintain(m *logModel) {
 	case p.sim.chance(50):
 		_ = errors.Join(l.Sync(), p.shared.Journal.WriteMarks()) // the disk may be full
 	default:
+		p.startCleanup(m)
 		_, _ = l.Maintain(context.Background())
 		if !p.dead && p.sim.chance(20) {
 			m.checkRecords(p)
@@ -318,14 +320,10 @@ func (p *simProcess) Exists(id ids.ShardID) bool {
 	return err == nil
 }
 
-// LogOptions gives record logs a size limit, and compacts queue logs.
 func (p *simProcess) LogOptions(id ids.ShardID) log.Options {
 	return log.Options{
 		Shared: p.shared, Dir: simDir(id), Shard: id, Replicated: func() bool { return true },
-		Config: log.Config{
-			SegmentBytes: 1000, IndexIntervalBytes: 300, RetentionBytes: 3000, RetentionAge: -1,
-			Delete: id.Kind == ids.RecordLog, Compact: id.Kind == ids.QueueLog, DeleteRetention: time.Second,
-		},
+		Config: p.localConfig(id),
 	}
 }
 

@@ -73,6 +73,7 @@ func TestSimReplication(t *testing.T) {
 		"acknowledged", "duplicate", "confirmed", "deleted", "compacted away", "term", "handover", "fetch",
 		"truncation", "reset", "retransmission", "set change", "level change", "amnesia", "lease expired",
 		"reported", "finalized", "aborted and hidden", "marker committed", "remount", "bit flip", "repair",
+		"retention",
 	} {
 		if total[name] == 0 && steps >= 16*stepsPerRound {
 			t.Errorf("the simulation never reached %q", name)
@@ -103,6 +104,7 @@ func runSimulation(t testing.TB, seed uint64, steps int) *simulation {
 		end := s.steps + stepsPerRound
 		s.repeat(40*time.Millisecond, end, s.clientRequest)
 		s.repeat(pick(s, []time.Duration{500 * time.Millisecond, time.Second, 3 * time.Second}), end, s.injectFault)
+		s.repeat(4*time.Second, end, s.disturbCleanup)
 		pick(s, s.models).flipBits()        // more likely to find all replicas healthy than injectFault
 		for range s.steps / stepsPerRound { // the first round keeps the initial features
 			s.after(s.upTo(40*time.Second), nil, s.finalizeNextFeature)

@@ -78,7 +78,7 @@ func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
 		AckWait:                  n.config.Native.AckWait,
 		QuorumTimeout:            n.config.QuorumTimeout,
 		CommitConcurrency:        n.config.Native.CommitConcurrency,
-		Logger:                   n.rootLogger, Registerer: n.registry, Now: now,
+		Logger:                   n.rootLogger, Registerer: n.registry, Now: now, ClusterNow: n.clock.Now,
 	})
 	if err != nil {
 		return fmt.Errorf("create broker: %w", err)
@@ -96,6 +96,7 @@ func (n *Node) newLogResources(now func() time.Time) *log.Shared {
 	tail := log.NewTailCache(n.memory.Share(budget.TailCache), cmp.Or(s.HotTailBytes, -1), n.pool, metrics)
 	return &log.Shared{
 		FS: vfs.OS{}, Pool: n.pool, Journal: n.journal, Reserve: n.reserve, Logger: n.rootLogger, Now: now,
+		ClusterNow:      n.clock.Now,
 		VerifyAllOnOpen: s.VerifyAllOnOpen, AfterCleanShutdown: n.recovered,
 		MaxDecodedBytes:          int(n.config.MaxBatchDecodedBytes),
 		SyncTransactions:         mode == log.SyncPeriodic && s.SyncTransactions,

@@ -73,7 +73,7 @@ func (n *Node) openGroups(ctx context.Context, now func() time.Time) error {
 		OffsetRetention: g.OffsetsRetention, OffsetMetadataMax: g.OffsetMetadataMax,
 		CommitTimeout: g.OffsetsCommitTimeout, ExpiryInterval: g.OffsetsRetentionCheck,
 		MaxLagSeries: cmp.Or(g.MaxLagSeries, -1),
-		Logger:       n.rootLogger, Registerer: n.registry, Now: now,
+		Logger:       n.rootLogger, Registerer: n.registry, Now: now, ClusterNow: n.clock.Now,
 	})
 	if err != nil {
 		return fmt.Errorf("create group coordinator: %w", err)

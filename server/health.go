@@ -17,7 +17,7 @@ func (n *Node) countFaults() int {
 func (n *Node) replicationProblem() string {
 	switch {
 	case n.agent == nil:
-		return ""
+		return n.disagreement()
 	case n.broker.DiskStalled():
 		return "disk is not responding"
 	case !n.agent.Valid():
@@ -25,7 +25,7 @@ func (n *Node) replicationProblem() string {
 	case n.broker.Replication().Halted > 0:
 		return "a follower has diverged and is halted; see felixctl cluster status"
 	default:
-		return ""
+		return n.disagreement()
 	}
 }
 

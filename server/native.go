@@ -82,7 +82,7 @@ func (n *Node) serveNative(
 		WriteBytes: int(c.WriteBytes), EventsPerFrame: c.EventsPerFrame, BytesPerFrame: int(c.BytesPerFrame),
 		MaxDecodedBytes: int(n.config.MaxBatchDecodedBytes), RecordsPerRead: c.RecordsPerRead,
 		MaxIdentitySubscriptions: c.SubscriptionsPerIdentity, MaxConnSubscriptions: c.SubscriptionsPerConn,
-		Audit: n.audit, Logger: n.rootLogger, Registerer: n.registry, Now: now,
+		Audit: n.audit, Logger: n.rootLogger, Registerer: n.registry, Now: now, ClusterNow: n.clock.Now,
 	})
 	if err != nil {
 		return fmt.Errorf("create native listener: %w", err)

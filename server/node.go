@@ -60,6 +60,7 @@ type Node struct {
 	backups    *backupSource
 	catalog    *catalogWriter
 	fleet      fleetState
+	clock      clusterClock
 	agent      *fleet.Agent // nil on a standalone node and without the broker role
 	shared     *log.Shared
 	pool       *buf.Pool
@@ -126,7 +127,7 @@ func openNode(ctx context.Context, c config.Config, opts nodeOptions) (*Node, er
 		config: c, logger: opts.Logger.Named("node"), rootLogger: opts.Logger, registry: newRegistry(),
 		failed: make(chan error, 4),
 	}
-	n.metrics = newMetrics(n.registry)
+	n.metrics, n.clock.wall = newMetrics(n.registry), opts.Now
 	n.initMemory()
 	if err := n.open(ctx, opts); err != nil {
 		return nil, errors.Join(err, n.abortStartup(ctx))
@@ -305,6 +306,9 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions, native *felixprot
 	if err := n.openPeers(ctx, opts.Now); err != nil {
 		return err
 	}
+	if n.peers != nil {
+		n.fleet.stops = append(n.fleet.stops, n.peers.Handle(clockService, n.serveClock))
+	}
 	if err := n.openJournal(); err != nil {
 		return err
 	}
@@ -317,6 +321,9 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions, native *felixprot
 	self, err := n.register(ctx)
 	if err != nil {
 		return err
+	}
+	if err := n.startAgreement(ctx); err != nil {
+		return fmt.Errorf("store the node's settings: %w", err)
 	}
 	if !n.config.Development {
 		if err := n.devKeyring().Revoke(ctx, devmode.Files{Dir: n.config.DevDir()}); err != nil {

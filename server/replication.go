@@ -25,6 +25,7 @@ func (n *Node) setUpReplication() *broker.ClusterOptions {
 		MoveBytesPerSecond: int64(c.MoveBytesPerSecond),
 		MaxBatchBytes:      int(max(n.config.Kafka.MaxRequestBytes, n.config.MaxBatchDecodedBytes)),
 		DiskStalled:        watchdog.Stalled, OnHung: n.suspendClients,
+		ConfirmCleanup: n.confirmCleanup,
 	}
 	if c.SuspectAfter == 0 { // leaders must still notice dead followers
 		opts.OnSuspects, opts.SuspectAfter = func([]ids.BrokerID) {}, c.ExpiryTimeout

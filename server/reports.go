@@ -31,6 +31,7 @@ func (n *Node) ownReport() api.NodeReport {
 	r := api.NodeReport{
 		Node: ids.NodeID(n.config.NodeID), Responding: true, Version: Version,
 		Controller: n.config.HasRole(config.RoleController), ControllerLeader: leadership.Local,
+		Disagreement: n.disagreement(),
 	}
 	if n.broker == nil {
 		return r

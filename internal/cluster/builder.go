@@ -56,6 +56,7 @@ func (b *Builder) SetNextProducerID(id int64) { b.m.nextProducerID = id }
 
 // PutNode adds a node or replaces the node with the same broker ID.
 func (b *Builder) PutNode(n Node) {
+	before := b.m.Settings()
 	nodes := slices.Clone(b.m.nodes)
 	i, ok := slices.BinarySearchFunc(nodes, n.Broker,
 		func(n Node, id ids.BrokerID) int { return cmp.Compare(n.Broker, id) })
@@ -65,6 +66,9 @@ func (b *Builder) PutNode(n Node) {
 		nodes = slices.Insert(nodes, i, n)
 	}
 	b.m.nodes = nodes
+	if b.m.Settings() != before {
+		_ = b.resolveDefaults(b.m.topicDefaults) // these defaults and all overrides have been parsed before
+	}
 }
 
 // DeleteNodes removes all nodes. The caller must reassign every partition.

@@ -50,7 +50,7 @@ type Image struct {
 
 	nodeDefaults  *TopicConfig      // node-local; not replicated
 	topicDefaults map[string]string // cluster-wide, by broker config name
-	defaults      *TopicConfig      // topicDefaults applied to nodeDefaults
+	defaults      *TopicConfig      // topicDefaults applied to StaticDefaults
 }
 
 // FirstBroker is the broker ID of the first node to register.
@@ -71,7 +71,7 @@ func (m *Image) Version() uint64 { return m.version }
 // ClusterID returns the cluster ID, or "" before bootstrap.
 func (m *Image) ClusterID() string { return m.clusterID }
 
-// Defaults returns the config of a topic without overrides: TopicDefaults applied to NodeDefaults.
+// Defaults returns the config of a topic without overrides: TopicDefaults applied to StaticDefaults.
 func (m *Image) Defaults() *TopicConfig { return m.defaults }
 
 // Controller returns the broker to which clients should send admin requests: the live broker with the lowest ID, or

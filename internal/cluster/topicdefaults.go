@@ -139,11 +139,16 @@ func (b *Builder) SetTopicDefaults(defaults map[string]string) error {
 	if maps.Equal(defaults, b.m.topicDefaults) {
 		return nil
 	}
+	return b.resolveDefaults(defaults)
+}
+
+// resolveDefaults applies defaults to StaticDefaults, and the result to every topic.
+func (b *Builder) resolveDefaults(defaults map[string]string) error {
 	overrides, err := defaultsAsOverrides(defaults)
 	if err != nil {
 		return err
 	}
-	config, err := ParseTopicConfig(overrides, b.m.nodeDefaults)
+	config, err := ParseTopicConfig(overrides, b.m.StaticDefaults())
 	if err != nil {
 		return err
 	}

@@ -41,6 +41,8 @@ type Node struct {
 	Process    uint64        // see RegisterNode
 
 	MaxMetadataVersion MetadataVersion // the newest version that the node supports
+
+	Settings NodeSettings // outlasts a restart; see SetNodeSettings
 }
 
 // Tenant is an isolated set of namespaces, access rules and signing keys.

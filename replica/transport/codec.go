@@ -60,6 +60,8 @@ func (f *fields) bindMessage(m *replica.Message) {
 	bind(f, 20, &m.Keep.End)
 	bind(f, 21, &m.Reset.Base)
 	bind(f, 22, &m.Reset.Epoch)
+	bind(f, 23, &m.Compaction.End)
+	bind(f, 24, &m.Compaction.PurgeEnd)
 	bind(f, 27, &m.Transfer.CleanEnd)
 	for i := range m.Logs {
 		l, first := &m.Logs[i], firstLogField+i*fieldsPerLog

@@ -409,8 +409,12 @@ type Node struct {
 	Process            uint64                 `protobuf:"varint,16,opt,name=process" json:"process,omitempty"`
 	ExpiryNanos        int64                  `protobuf:"varint,17,opt,name=expiry_nanos,json=expiryNanos" json:"expiry_nanos,omitempty"`
 	LeaseReads         bool                   `protobuf:"varint,18,opt,name=lease_reads,json=leaseReads" json:"lease_reads,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// The node's cluster.NodeSettings, or all 0. They require metadata version 3.
+	RetentionMs       int64 `protobuf:"zigzag64,30,opt,name=retention_ms,json=retentionMs" json:"retention_ms,omitempty"`
+	RetentionBytes    int64 `protobuf:"zigzag64,31,opt,name=retention_bytes,json=retentionBytes" json:"retention_bytes,omitempty"`
+	OffsetRetentionMs int64 `protobuf:"varint,32,opt,name=offset_retention_ms,json=offsetRetentionMs" json:"offset_retention_ms,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Node) Reset() {
@@ -595,6 +599,27 @@ func (x *Node) GetLeaseReads() bool {
 		return x.LeaseReads
 	}
 	return false
+}
+
+func (x *Node) GetRetentionMs() int64 {
+	if x != nil {
+		return x.RetentionMs
+	}
+	return 0
+}
+
+func (x *Node) GetRetentionBytes() int64 {
+	if x != nil {
+		return x.RetentionBytes
+	}
+	return 0
+}
+
+func (x *Node) GetOffsetRetentionMs() int64 {
+	if x != nil {
+		return x.OffsetRetentionMs
+	}
+	return 0
 }
 
 type Tenant struct {
@@ -2180,7 +2205,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x15removed_group_configs\x18\x83\x01 \x03(\v2\x1b.felix.metadata.GroupConfigR\x13removedGroupConfigs\x1a@\n" +
 	"\x12TopicDefaultsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa2\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9e\x06\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06broker\x18\x02 \x01(\x05R\x06broker\x12\x1d\n" +
@@ -2208,7 +2233,10 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\aprocess\x18\x10 \x01(\x04R\aprocess\x12!\n" +
 	"\fexpiry_nanos\x18\x11 \x01(\x03R\vexpiryNanos\x12\x1f\n" +
 	"\vlease_reads\x18\x12 \x01(\bR\n" +
-	"leaseReads\"\xba\x02\n" +
+	"leaseReads\x12!\n" +
+	"\fretention_ms\x18\x1e \x01(\x12R\vretentionMs\x12'\n" +
+	"\x0fretention_bytes\x18\x1f \x01(\x12R\x0eretentionBytes\x12.\n" +
+	"\x13offset_retention_ms\x18  \x01(\x03R\x11offsetRetentionMs\"\xba\x02\n" +
 	"\x06Tenant\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12!\n" +
 	"\fdisplay_name\x18\x02 \x01(\tR\vdisplayName\x12 \n" +

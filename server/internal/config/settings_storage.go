@@ -35,13 +35,14 @@ func storageSettings() []setting {
 		{
 			Key: "storage.retention_bytes", Env: "FELIX_DURABLE_RETENTION_BYTES", Kind: "bytes", Default: "-1",
 			Doc: "Bytes retained per partition, or -1 for unlimited. This limit never deletes the active segment. " +
-				"The topic config `retention.bytes` overrides it.",
+				"The topic config `retention.bytes` overrides it. If brokers differ, the highest value applies.",
 			bind: func(c *Config) binding { return bindBytes(&c.Storage.RetentionBytes, -1, maxBytes) },
 		},
 		{
 			Key: "storage.retention_seconds", Env: "FELIX_DURABLE_RETENTION_SECONDS", Kind: "s", Default: "604800",
 			Doc: "Age, by record timestamp, at which a segment is deleted, or -1 for never. An expired active " +
-				"segment is rolled and deleted too. The topic config `retention.ms` overrides it.",
+				"segment is rolled and deleted too. The topic config `retention.ms` overrides it. If brokers " +
+				"differ, the highest value applies.",
 			bind: func(c *Config) binding { return bindDuration(&c.Storage.Retention, time.Second, -time.Second, century) },
 		},
 		{

@@ -1,0 +1,22 @@
+package server
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+func TestNodeWithOtherSettingsIsReported(t *testing.T) {
+	b := cluster.NewBuilder(cluster.NewImage(nil))
+	for i, ms := range []int64{1000, 5000, 5000} {
+		b.PutNode(cluster.Node{
+			ID: ids.NodeID(rune('a' + i)), Broker: ids.BrokerID(i + 1), Settings: cluster.NodeSettings{RetentionMs: ms},
+		})
+	}
+	m := b.Build(1)
+	if a, b := settingsProblem(m, "a"), settingsProblem(m, "b"); !strings.Contains(a, "retention_seconds") || b != "" {
+		t.Errorf("got %q and %q", a, b)
+	}
+}
