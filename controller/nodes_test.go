@@ -5,6 +5,7 @@ import (
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 func TestRegistrationDetectsLostRecords(t *testing.T) {
