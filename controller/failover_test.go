@@ -154,7 +154,7 @@ func TestLeaderShardWaitsForPromotableFollower(t *testing.T) {
 func TestEphemeralShardIsPlacedAfresh(t *testing.T) {
 	f := newTestFleet(t, 2, "")
 	ref := cluster.TopicRef{ID: topicID(1), Tenant: "default", Namespace: "default", Name: "s"}
-	f.run(errcode.OK, cluster.CreateStreams{Streams: []cluster.NewStream{{TopicRef: ref, Shards: 1, ReplicationFactor: 2}}})
+	f.run(errcode.OK, cluster.CreateStreams{Streams: []cluster.NewStream{{TopicRef: ref, Shards: 1, ReplicationFactor: 1}}})
 	f.expect("leader 1 of [1], epoch 0 since 0")
 	f.update(nil, 1)
 	f.expect("leader 2 of [2], epoch 1 since 1")

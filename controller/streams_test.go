@@ -70,7 +70,7 @@ func TestCreateStreamValidation(t *testing.T) {
 			errcode.InvalidReplicationFactor,
 		},
 		{
-			"too_few_brokers", newTestStream(2, "s", func(n *cluster.NewStream) { n.ReplicationFactor = 3 }),
+			"too_few_brokers", newTestStream(2, "s", func(n *cluster.NewStream) { n.Durable, n.ReplicationFactor = true, 3 }),
 			errcode.InvalidReplicationFactor,
 		},
 		{
@@ -175,7 +175,6 @@ func TestCreateStreams(t *testing.T) {
 		"kind":        {with(func(n *cluster.NewStream) { n.Kind = cluster.KindStream }), false},
 		"shards":      {with(func(n *cluster.NewStream) { n.Shards = 4 }), false},
 		"factor":      {with(func(n *cluster.NewStream) { n.ReplicationFactor = 1 }), false},
-		"durable":     {with(func(n *cluster.NewStream) { n.Durable = false }), false},
 		"consistency": {with(func(n *cluster.NewStream) { n.Consistency = cluster.ConsistencyDefault }), false},
 		"delivery":    {with(func(n *cluster.NewStream) { n.Delivery = cluster.AtLeastOnce }), false},
 		"age":         {with(func(n *cluster.NewStream) { n.Retention.Ms = 5001 }), false},
@@ -212,7 +211,9 @@ func TestStreamDefaultsToLeaderConsistency(t *testing.T) {
 	s := newTestState(t)
 	s.applyNext(cluster.RegisterNode{ID: "c", KafkaHost: "h", KafkaPort: 3})
 	s.applyNext(cluster.CreateStreams{
-		Streams: []cluster.NewStream{newTestStream(1, "s", func(n *cluster.NewStream) { n.ReplicationFactor = 3 })},
+		Streams: []cluster.NewStream{newTestStream(1, "s", func(n *cluster.NewStream) {
+			n.Durable, n.ReplicationFactor = true, 3
+		})},
 	})
 	if got := s.image.TopicByID(topicID(1)).Consistency; got != cluster.ConsistencyLeader {
 		t.Errorf("consistency %v, want leader", got)

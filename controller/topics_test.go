@@ -399,8 +399,8 @@ func TestConsistencyChangesOnlyOnRequest(t *testing.T) {
 	}
 	retention := cluster.ConfigChange{Name: "retention.ms", Value: "1000"}
 	s.applyNext(cluster.CreateStreams{Streams: []cluster.NewStream{
-		newTestStream(1, "quorum", func(n *cluster.NewStream) { n.Consistency = quorum }),
-		newTestStream(2, "leader", func(n *cluster.NewStream) { n.ReplicationFactor = 3 }),
+		newTestStream(1, "quorum", func(n *cluster.NewStream) { n.Durable, n.Consistency = true, quorum }),
+		newTestStream(2, "leader", func(n *cluster.NewStream) { n.Durable, n.ReplicationFactor = true, 3 }),
 	}})
 	alter(1, true, retention, quorum)
 	alter(1, true, cluster.ConfigChange{Name: "felix.consistency", Value: "leader"}, leader)

@@ -37,7 +37,8 @@ func TestCompactionStopsAtThePermit(t *testing.T) {
 		{Permit{}, 1}, // the tombstone has expired only by this node's clock
 		{Permit{PurgeEnd: 2}, 0},
 	} {
-		if _, err := l.Append(keyedBatch(t, recordbatch.BuilderOptions{}, 100, fmt.Sprint(i), "v", fmt.Sprint(i), "")); err != nil {
+		key := fmt.Sprint(i)
+		if _, err := l.Append(keyedBatch(t, recordbatch.BuilderOptions{}, 100, key, "v", key, "")); err != nil {
 			t.Fatal(err)
 		}
 		rollAndSeal(t, l)

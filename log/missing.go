@@ -35,7 +35,8 @@ func (l *Log) checkStart(found ids.Offset, replicated bool) {
 		l.noteDamage(&CorruptionError{Log: l.name, File: l.dir, Reason: missingHeadReason(e.Start, found)})
 	case replicated && e.MarkKnown:
 		// Recording the offset would make it count as a leader's decision, and the other replicas would adopt it.
-		l.logger().Warn("the log starts after its recorded start offset", zap.String("reason", missingHeadReason(e.Start, found)))
+		l.logger().Warn("the log starts after its recorded start offset",
+			zap.String("reason", missingHeadReason(e.Start, found)))
 	default:
 		l.Grant(Permit{Start: found})
 		if err := l.shared.Journal.SetStart(l.shard, found); err != nil {

@@ -176,7 +176,7 @@ func (l *Log) applyRetention(ctx context.Context, res *MaintainResult) error {
 			continue
 		}
 		if !s.sealed && sealed != s {
-			// The snapshot after s preserves its producers and the StartGap. Retention continues without it on a full disk.
+			// The snapshot after s preserves its producers and the StartGap. A full disk must do without it.
 			l.mu.Unlock()
 			sealed, _ = s, l.sealSynced()
 			continue

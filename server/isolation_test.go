@@ -110,8 +110,7 @@ func TestConsumerContinuesAfterRetentionDeletesAGenerationStart(t *testing.T) {
 	appendInternal(t, term, recordbatch.GenerationStart)
 	testutil.Eventually(t, "retention empties the log", func() bool {
 		noError(t, term.ReadLog(func(l *log.Log, _ func() ids.Offset) error {
-			l.SetConfig(log.Config{Delete: true, RetentionAge: time.Millisecond, RetentionBytes: -1})
-			defer l.SetConfig(log.Config{})
+			l.Grant(log.Permit{Start: 2})
 			_, err := l.Maintain(ctx)
 			return err
 		}))

@@ -232,7 +232,8 @@ func parseRetentionPatch(cmd *cluster.UpdateStream, p *apitypes.RetentionPatch) 
 	if p.MaxSizeBytes.Present {
 		cmd.RetentionBytes = &r.Bytes
 	}
-	return parseRetention(&r, &apitypes.Retention{MaxAgeSeconds: p.MaxAgeSeconds.Value, MaxSizeBytes: p.MaxSizeBytes.Value})
+	limits := apitypes.Retention{MaxAgeSeconds: p.MaxAgeSeconds.Value, MaxSizeBytes: p.MaxSizeBytes.Value}
+	return parseRetention(&r, &limits)
 }
 
 // checkRegion validates a stream's optional region. All nodes are in one region, so no other region is allowed.

@@ -39,7 +39,7 @@ func TestStreamLifecycle(t *testing.T) {
 		": retention.max_age_seconds is 90000 (requested 90001)\n")
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "positions", "--durable=false", c}, "created")
 
-	expectRun(t, cli.ExitOK, "", []string{"stream", "ls", c}, "orders     3", "1d1h", "positions  1", "no", "default")
+	expectRun(t, cli.ExitOK, "", []string{"stream", "ls", c}, "orders     3", "1d1h", "positions  1", "no", "unlimited")
 	list := decode[[]apitypes.Stream](t, expectRun(t, cli.ExitOK, "", []string{"stream", "ls", "-o", "json", c}))
 	if len(list) != 2 || list[0].Stream != "orders" || list[1].Durable {
 		t.Errorf("got %+v", list)
@@ -152,7 +152,7 @@ func TestAdminUsageErrors(t *testing.T) {
 			[]string{"stream", "create"},
 			"NAME is missing: felixctl stream create NAME (see felixctl stream create --help)",
 		},
-		"bad_consistency": {[]string{"stream", "create", "x", "--consistency", "all"}, "one of leader, quorum"},
+		"bad_consistency": {[]string{"stream", "create", "x", "--consistency", "all"}, "one of auto, leader, quorum"},
 		"bad_delivery": {
 			[]string{"stream", "create", "x", "--delivery", "twice"}, "one of at-least-once, at-most-once",
 		},

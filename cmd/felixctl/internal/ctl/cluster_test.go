@@ -139,7 +139,7 @@ func TestOperateCluster(t *testing.T) {
 	await("cache watch kv d --current --count 1", "value-d")
 	await("counter get kv n", "0")
 	await("cluster status", "offline           0", "node-3: unavailable", "restart the unavailable node", "orders")
-	await("stream create degraded --replication 3", "stream set degraded --consistency quorum")
+	await("stream create degraded -o json", `"Quorum"`)
 	nodes[1].Kill()
 	await("cluster status", "not ready", "OFFLINE (no majority)")
 }
