@@ -37,6 +37,7 @@ func fill(v reflect.Value, next *int64) {
 func fullMessage() (m replica.Message) {
 	fill(reflect.ValueOf(&m).Elem(), new(int64))
 	m.Type, m.Health, m.Shard.Kind, m.Leader = replica.MsgAppend, replica.Unavailable, ids.QueueLog, ids.NoBroker
+	m.Transfer.Inherited = false // set by the receiver
 	return m
 }
 
