@@ -29,6 +29,15 @@ type churnWorkload struct {
 	*testServer
 	ctx  context.Context //nolint:containedctx // scoped to one test
 	read atomic.Int64    // number of events verified
+
+	mu     sync.Mutex
+	random *rand.Rand
+}
+
+func (c *churnWorkload) intN(n int) int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.random.IntN(n)
 }
 
 // TestChurn checks that misbehaving clients cause no gaps, duplicates or missing acks for other clients, and leak no
@@ -54,7 +63,7 @@ func TestChurn(t *testing.T) {
 	r.createStream("memory", 1, false)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	c := &churnWorkload{testServer: r, ctx: ctx}
+	c := &churnWorkload{testServer: r, ctx: ctx, random: rand.New(rand.NewPCG(testutil.SimSeeds(t, 1, 1)[0], 0))}
 	var all sync.WaitGroup
 	for i := range 3 {
 		all.Go(func() { c.publish("durable", i) })
@@ -108,7 +117,7 @@ func (c *churnWorkload) publish(stream string, publisher int) {
 	for n := 0; c.ctx.Err() == nil; n += pipelineDepth {
 		for i := range pipelineDepth {
 			s.publish(uint64(n+i), stream, paddedPayload(0, 0)+fmt.Sprintf(" %d %d ", publisher,
-				n+i)+strings.Repeat("x", rand.IntN(1+rand.IntN(largest))))
+				n+i)+strings.Repeat("x", c.intN(1+c.intN(largest))))
 		}
 		for i := range pipelineDepth {
 			a := s.ack()
@@ -135,7 +144,7 @@ func (c *churnWorkload) subscribeLoop(stream string, notifyLag bool) {
 			subs    sync.WaitGroup
 			readers []func()
 		)
-		for range 1 + rand.IntN(4) {
+		for range 1 + c.intN(4) {
 			resp, e := c.subscribe(conn, stream, notifyLag)
 			readers = append(readers, func() { c.verifyEvents(conn, resp, e, notifyLag) })
 		}
@@ -154,7 +163,7 @@ func (c *churnWorkload) subscribe(conn *testConn, stream string, notifyLag bool)
 	}
 	s := conn.openAs("t1", "admin", defaultFlags, features)
 	m := &wire.Subscribe{StreamScope: scope(stream)}
-	if rand.IntN(2) == 0 {
+	if c.intN(2) == 0 {
 		m.Start.Kind = wire.StartEarliest
 	}
 	s.send(m)
@@ -171,7 +180,7 @@ func (c *churnWorkload) verifyEvents(conn *testConn, resp *wire.Subscribed, e *e
 		next = int64(resp.StartOffset.Value)
 	}
 	seen := map[string]int{}
-	for range rand.IntN(300) {
+	for range c.intN(300) {
 		if c.ctx.Err() != nil {
 			break
 		}
@@ -209,11 +218,11 @@ func (c *churnWorkload) verifyEvents(conn *testConn, resp *wire.Subscribed, e *e
 			seen[publisher[1]] = n
 			c.read.Add(1)
 		}
-		if rand.IntN(100) == 0 {
-			sleepContext(c.ctx, time.Duration(rand.IntN(400))*time.Millisecond)
+		if c.intN(100) == 0 {
+			sleepContext(c.ctx, time.Duration(c.intN(400))*time.Millisecond)
 		}
 	}
-	switch rand.IntN(3) {
+	switch c.intN(3) {
 	case 0:
 		e.q.CancelRead(0)
 	case 1:
@@ -238,11 +247,11 @@ func (c *churnWorkload) abandonStreams() {
 		for range 20 {
 			s := conn.open("admin")
 			at := scope("durable")
-			switch rand.IntN(6) {
+			switch c.intN(6) {
 			case 0: // an incomplete large frame
 				_ = s.q.SetWriteDeadline(time.Now().Add(20 * time.Millisecond))
 				_, _ = s.q.Write(wire.AppendHeader(nil, wire.Header{Flags: wire.FlagPublishBatch, Length: 2 << 20}))
-				_, _ = s.q.Write(make([]byte, rand.IntN(1<<20)))
+				_, _ = s.q.Write(make([]byte, c.intN(1<<20)))
 			case 1:
 				s.send(&wire.StreamRead{StreamScope: at, RequestID: 1})
 			case 2:
@@ -254,7 +263,7 @@ func (c *churnWorkload) abandonStreams() {
 					s.publish(uint64(i), "other", "x")
 				}
 			}
-			switch rand.IntN(4) {
+			switch c.intN(4) {
 			case 0:
 				s.q.CancelRead(0)
 			case 1:
@@ -263,7 +272,7 @@ func (c *churnWorkload) abandonStreams() {
 				_ = s.q.Close()
 			}
 		}
-		sleepContext(c.ctx, time.Duration(rand.IntN(100))*time.Millisecond)
+		sleepContext(c.ctx, time.Duration(c.intN(100))*time.Millisecond)
 		_ = conn.q.CloseWithError(0, "")
 	}
 }
@@ -277,7 +286,7 @@ func (c *churnWorkload) recreateStreamLoop() {
 	}
 	defer func() { _ = conn.q.CloseWithError(0, "") }()
 	for c.ctx.Err() == nil {
-		topic := c.createStream("other", 1, rand.IntN(2) == 0, func(*cluster.Topic) {})
+		topic := c.createStream("other", 1, c.intN(2) == 0, func(*cluster.Topic) {})
 		_, e := conn.subscribe("admin", &wire.Subscribe{StreamScope: scope("other")})
 		s := conn.open("admin")
 		for i := range 20 {

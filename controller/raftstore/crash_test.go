@@ -17,6 +17,7 @@ import (
 
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // childDirEnv is the environment variable that makes the test binary run a store in the given directory until it is
@@ -192,12 +193,8 @@ func killChild(cmd *exec.Cmd, done chan struct{}) {
 
 // This test kills a child process at random times, including during startup.
 func TestAcknowledgedCommandsSurviveKill(t *testing.T) {
-	rng := rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 0))
-	runs := 3
-	if testing.Short() {
-		runs = 1
-	}
-	for range runs {
+	for _, seed := range testutil.SimSeeds(t, 3, 1) {
+		rng := rand.New(rand.NewPCG(seed, 0))
 		dir := filepath.Join(t.TempDir(), "raft")
 		a := newAckLog()
 		for round := range 8 {
@@ -216,7 +213,7 @@ func TestAcknowledgedCommandsSurviveKill(t *testing.T) {
 // This test suspends a child process at random times and checks that a copy of its directory has every acknowledged
 // command.
 func TestRecoveryFromCrashImages(t *testing.T) {
-	rng := rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 0))
+	rng := rand.New(rand.NewPCG(testutil.SimSeeds(t, 1, 1)[0], 0))
 	dir := filepath.Join(t.TempDir(), "raft")
 	a := newAckLog()
 	cmd, done := startChild(t, dir, a)
