@@ -1,7 +1,8 @@
 # Run `make help` to list the targets.
 #
-# `make run`, `make test` and `make lint` need only Go 1.26. `make compat`, `make bench` and `make campaign` also need
-# Java 17, Maven, Python 3, Node, PostgreSQL, Chromium and a C compiler; compat/install.sh installs them.
+# `make run`, `make test` and `make lint` need only Go 1.26. `make compat`, `make bench`, `make campaign` and
+# `make verify` also need Java 17, Maven, Python 3, Node, PostgreSQL, Chromium and a C compiler; compat/install.sh
+# installs them.
 
 SHELL       := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
@@ -10,12 +11,19 @@ SHELL       := /bin/bash
 GO          ?= go
 # Use the same flags for builds, tests and lint, so that they share compiled packages.
 export GOFLAGS += -trimpath
+export CGO_ENABLED := 0
 BIN         := bin
 VERSION     ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 PKG         := github.com/felixlog/felix
 LDFLAGS     := -s -w -X $(PKG)/server.Version=$(VERSION) -X $(PKG)/cmd/felixctl/internal/cli.Version=$(VERSION)
 
-TESTFLAGS   ?= -shuffle=on -tags invariants -timeout 20m
+# The seed of the test order, or "on" for a random order.
+SHUFFLE     ?= 1
+# `make lint` runs vet.
+TESTFLAGS   ?= -shuffle=$(SHUFFLE) -tags invariants -vet=off -timeout 20m
+QUICK        = -short -skip TestAllOverTCP
+# The race detector would otherwise wait for a second at the end of each package.
+RACETEST     = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GO) test $(TESTFLAGS) -race
 RUN         ?= .
 
 FUZZTIME    ?= 10s
@@ -44,12 +52,12 @@ help: ## List the targets.
 build: ## Build bin/felix and bin/felixctl: static and stripped.
 	@mkdir -p $(BIN)
 	@echo 'building felix and felixctl: the first build takes about a minute' >&2
-	CGO_ENABLED=0 $(GO) build -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/felix ./cmd/felixctl
+	$(GO) build -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/felix ./cmd/felixctl
 
 .PHONY: release
 release: build ## Build bin/felix with profile-guided optimisation.
 	@echo 'building felix with profile-guided optimisation: the first build takes a few minutes' >&2
-	CGO_ENABLED=0 $(GO) build -pgo=cmd/felix/felix.pgo -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/felix
+	$(GO) build -pgo=cmd/felix/felix.pgo -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/felix
 
 .PHONY: dist
 dist: ## Write release archives to dist/, in minutes per platform: make dist PLATFORMS='linux/amd64 darwin/arm64'.
@@ -68,24 +76,61 @@ demo-consistency: build ## Apply the same fault to a Leader and a Quorum stream,
 	@internal/tools/demo-consistency.sh $(BIN)
 
 .PHONY: test
-test: ## Run the quick test suite. It needs only Go. test-race also repeats the native tests over TCP.
-	CGO_ENABLED=0 $(GO) test $(TESTFLAGS) -short -run '$(RUN)' -skip TestAllOverTCP ./...
+test: ## Run the quick test suite and the fuzz corpora, with fixed seeds. It needs only Go.
+	$(GO) test $(TESTFLAGS) $(QUICK) -run '$(RUN)' ./...
 
 .PHONY: test-race
-test-race: ## Run the full-size tests with the race detector. It needs a C compiler.
-	$(GO) test $(TESTFLAGS) -race -run '$(RUN)' ./...
+test-race: ## Run the quick test suite with the race detector. It needs a C compiler.
+	$(RACETEST) $(QUICK) -run '$(RUN)' ./...
+
+# Every client library produces, consumes, joins a group, runs transactions and survives a failover.
+CLIENT_TESTS = CodecMatrix|IdempotentProducer|GroupOfMixedClients|Transactions|Failover|Cluster(Routing|Failover)|ClientFollows.*
+
+.PHONY: test-clients
+test-clients: build ## Run the main tests of real Kafka and native clients against three nodes.
+	compat/install.sh clients
+	PEER=felix PEER_NODES=3 $(GO) -C compat test -vet=off -count=1 -p 1 -run '^Test($(CLIENT_TESTS))$$' \
+	  ./clients ./raw ./native
 
 .PHONY: test-alloc
 test-alloc: ## Run the allocation tests without the race detector or invariant checks.
-	CGO_ENABLED=0 $(GO) test -run Alloc $$(git grep -l '^func Test.*Alloc' -- '*_test.go' ':!compat' | xargs dirname | sort -u | sed 's,^,./,')
+	$(GO) test -run Alloc $$(git grep -l '^func Test.*Alloc' -- '*_test.go' ':!compat' | xargs dirname | sort -u | sed 's,^,./,')
 
 .PHONY: test-harness
-test-harness: build ## Test the compat harness, client agents, campaigns and benchmark tools. It needs a C compiler.
+test-harness: build ## Test the compat harness, client agents, campaigns and benchmark tools.
 	$(GO) -C compat test ./harness/... ./campaign/...
 	for m in $(filter-out compat,$(COMPATGO)); do $(GO) -C $$m test ./...; done
 
 .PHONY: check
 check: lint test ## Lint, then test.
+
+VERIFY = test-alloc test-harness verify-race verify-seeds verify-fuzz compat verify-campaigns
+
+.PHONY: verify
+verify: ## Run the slow and the randomised checks that CI leaves out. It needs root.
+	@failed=; for target in $(VERIFY); do $(MAKE) $$target || failed+=" $$target"; done; \
+	  [ -z "$$failed" ] || { echo "verify: failed:$$failed"; exit 1; }
+
+.PHONY: verify-race
+verify-race: SHUFFLE = on
+verify-race: ## Run the full-size tests in random order with the race detector, and the native tests over TCP too.
+	$(RACETEST) -run '$(RUN)' ./...
+
+# Expanded once for each use. make prints the command, and with it the seed.
+RANDOM_SEED = $(shell date +%s)
+
+.PHONY: verify-seeds
+verify-seeds: ## Run the quick test suite in random order with new seeds.
+	FELIX_SIM_SEED=$(RANDOM_SEED) FELIX_SIM_SEEDS=4 $(MAKE) test SHUFFLE=on
+
+.PHONY: verify-fuzz
+verify-fuzz: ## Run every fuzz target for two seconds.
+	$(MAKE) fuzz FUZZTIME=2s
+
+.PHONY: verify-campaigns
+verify-campaigns: ## Run short kill and cluster campaigns with new seeds. It needs root.
+	$(MAKE) campaign KIND=kill N=10 SEED=$(RANDOM_SEED) ARGS=-ledger=
+	$(MAKE) campaign KIND=cluster N=24 SEED=$(RANDOM_SEED) ARGS=-ledger=
 
 .PHONY: lint
 lint: ## Check formatting, go.mod, generated files, vet and the linters; nothing is rewritten.
@@ -100,13 +145,13 @@ lint: ## Check formatting, go.mod, generated files, vet and the linters; nothing
 	@echo 'lint: generated files'
 	@before=$$(git diff | git hash-object --stdin); $(MAKE) -s generate; after=$$(git diff | git hash-object --stdin); \
 	  [ "$$before" = "$$after" ] || { echo 'make generate changes files: commit the result'; git diff --stat; exit 1; }
-	@echo 'lint: vet'
-	@$(GO) vet ./... && $(GO) vet -tags invariants ./...
-	@echo 'lint: golangci-lint'
+	@echo 'lint: vet, for the files that the invariants tag hides from golangci-lint'
+	@$(GO) vet ./internal/buf ./internal/invariant
+	@echo 'lint: golangci-lint, including vet'
 	@$(call tool,golangci-lint) run ./...
-	@for m in $(COMPATGO); do (cd $$m && $(GO) vet ./... && $(call tool,golangci-lint) run -c $(CURDIR)/.golangci.yml ./...); done
+	@for m in $(COMPATGO); do (cd $$m && $(call tool,golangci-lint) run -c $(CURDIR)/.golangci.yml ./...); done
 	@echo 'lint: imports and package rules'
-	@$(GO) test -count=1 ./internal/archtest
+	@$(GO) test -vet=off -count=1 ./internal/archtest
 
 .PHONY: fmt
 fmt: ## Format all Go files.

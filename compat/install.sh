@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Installs the clients and the Apache Kafka 4.3.1 jars that the compatibility tests need.
+# "install.sh clients" installs only the client libraries, and "install.sh flink" also installs Flink.
 # Steps that are up to date are skipped. Downloads go to compat/.cache and built programs to compat/bin.
 set -euo pipefail
 cd "$(dirname "$0")"
@@ -15,7 +16,6 @@ apt() {
 
 # --- raw: kcat, Apache Kafka (broker, tools, Streams, Connect) ---
 apt kcat kcat
-apt iproute2 ip
 apt default-jre-headless java
 apt maven mvn
 jars=.cache/kafka-4.3.1/lib
@@ -74,11 +74,18 @@ build_go kafkago
 install_venv .cache/venv clients/python/requirements.txt
 install_venv .cache/native native/python/requirements.txt # the upstream client of the native protocol
 install_node clients/node
-install_node native/oidc # the identity provider for felixctl login and the console
 build_java bin/java clients/java
+[ "${1:-}" != clients ] || exit 0
+
+# --- native: the identity provider for felixctl login and the console ---
+install_node native/oidc
 
 # --- streams: the Kafka Streams word count application ---
 build_java bin/streams streams/java
+
+# --- campaigns: network namespaces and partitions ---
+apt iproute2 ip
+apt nftables nft
 
 # --- console: the browser ---
 apt chromium chromium
