@@ -3,6 +3,8 @@
 // The test takes the application through a clean restart, a kill with loss of local state, and a server kill. `make
 // campaign KIND=streams` injects the same faults at random. PEER selects the server (see package harness).
 //
+// On three nodes, a windowed variant and a plain Java consumer run across rolling restarts and retention.
+//
 // With exactly_once_v2, and for the equivalent Flink job in flink/, a read_committed consumer must see each word's
 // count rise by exactly one per occurrence, whatever is killed. Only `make campaign KIND=flink` runs Flink.
 //

@@ -57,7 +57,7 @@ func NewJob(ctx context.Context, addr, id string, partitions int32, mode Mode) (
 		next: map[int32]int64{}, mode: mode,
 	}
 	keep := map[string]*string{"retention.ms": kadm.StringPtr("-1"), "retention.bytes": kadm.StringPtr("-1")}
-	res, err := j.adm.CreateTopics(ctx, partitions, 1, keep, j.inputTopic(), j.outputTopic())
+	res, err := j.adm.CreateTopics(ctx, partitions, -1, keep, j.inputTopic(), j.outputTopic())
 	if err == nil {
 		err = res.Error()
 	}

@@ -17,9 +17,13 @@ import org.apache.kafka.streams.Topology;
 import org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler.StreamThreadExceptionResponse;
 import org.apache.kafka.streams.kstream.Consumed;
 import org.apache.kafka.streams.kstream.Grouped;
+import org.apache.kafka.streams.kstream.KGroupedStream;
+import org.apache.kafka.streams.kstream.KStream;
 import org.apache.kafka.streams.kstream.Materialized;
 import org.apache.kafka.streams.kstream.Produced;
+import org.apache.kafka.streams.kstream.TimeWindows;
 import org.apache.kafka.streams.state.KeyValueStore;
+import org.apache.kafka.streams.state.WindowStore;
 
 /**
  * Counts the words in an input topic and writes each updated count to an output topic, as an 8-byte long keyed by word.
@@ -27,7 +31,8 @@ import org.apache.kafka.streams.state.KeyValueStore;
  * topic APPLICATION-counts-changelog.
  *
  * <p>The arguments are the bootstrap address, the input topic, the output topic, and any number of name=value Kafka
- * Streams settings. Settings prefixed with "changelog." configure the changelog topic instead.
+ * Streams settings. Settings prefixed with "changelog." configure the changelog topic instead. With "window.days", the
+ * words are counted in tumbling windows of that size.
  *
  * <p>SIGTERM closes the application. The exit code is 0 after a clean close, 1 if closing timed out, and 2 if a stream
  * thread failed.
@@ -60,7 +65,8 @@ public final class WordCount {
                 config.put(pair[0], pair[1]);
             }
         }
-        KafkaStreams streams = new KafkaStreams(topology(args[1], args[2], changelog), config);
+        String windowDays = (String) config.remove("window.days");
+        KafkaStreams streams = new KafkaStreams(topology(args[1], args[2], changelog, windowDays), config);
         AtomicBoolean failed = new AtomicBoolean();
         streams.setUncaughtExceptionHandler(e -> {
             e.printStackTrace();
@@ -81,14 +87,22 @@ public final class WordCount {
         streams.start();
     }
 
-    private static Topology topology(String lines, String counts, Map<String, String> changelog) {
+    private static Topology topology(String lines, String counts, Map<String, String> changelog, String windowDays) {
         StreamsBuilder builder = new StreamsBuilder();
-        builder.stream(lines, Consumed.with(Serdes.ByteArray(), Serdes.String()))
+        KGroupedStream<String, String> words = builder.stream(lines, Consumed.with(Serdes.ByteArray(), Serdes.String()))
                 .flatMapValues(line -> Arrays.asList(line.split(" ")))
-                .groupBy((key, word) -> word, Grouped.with("words", Serdes.String(), Serdes.String()))
-                .count(Materialized.<String, Long, KeyValueStore<Bytes, byte[]>>as("counts").withLoggingEnabled(changelog))
-                .toStream()
-                .to(counts, Produced.with(Serdes.String(), Serdes.Long()));
+                .groupBy((key, word) -> word, Grouped.with("words", Serdes.String(), Serdes.String()));
+        KStream<String, Long> updates;
+        if (windowDays == null) {
+            updates = words
+                    .count(Materialized.<String, Long, KeyValueStore<Bytes, byte[]>>as("counts").withLoggingEnabled(changelog))
+                    .toStream();
+        } else {
+            updates = words.windowedBy(TimeWindows.ofSizeWithNoGrace(Duration.ofDays(Long.parseLong(windowDays))))
+                    .count(Materialized.<String, Long, WindowStore<Bytes, byte[]>>as("counts").withLoggingEnabled(changelog))
+                    .toStream((window, count) -> window.key());
+        }
+        updates.to(counts, Produced.with(Serdes.String(), Serdes.Long()));
         return builder.build();
     }
 }
