@@ -130,7 +130,7 @@ verify-fuzz: ## Run every fuzz target for two seconds.
 .PHONY: verify-campaigns
 verify-campaigns: ## Run short kill and cluster campaigns with new seeds. It needs root.
 	$(MAKE) campaign KIND=kill N=10 SEED=$(RANDOM_SEED) ARGS=-ledger=
-	$(MAKE) campaign KIND=cluster N=24 SEED=$(RANDOM_SEED) ARGS=-ledger=
+	$(MAKE) campaign KIND=cluster N=26 SEED=$(RANDOM_SEED) ARGS=-ledger=
 
 .PHONY: lint
 lint: ## Check formatting, go.mod, generated files, vet and the linters; nothing is rewritten.

@@ -83,9 +83,10 @@ install_node native/oidc
 # --- streams: the Kafka Streams word count application ---
 build_java bin/streams streams/java
 
-# --- campaigns: network namespaces and partitions ---
+# --- campaigns: network namespaces, partitions and volumes ---
 apt iproute2 ip
 apt nftables nft
+apt e2fsprogs mkfs.ext4
 
 # --- console: the browser ---
 apt chromium chromium

@@ -59,7 +59,8 @@ func main() {
 	flag.IntVar(&o.SteadyRate, "steady-rate", 500, "hostile: records per second of the healthy producer")
 	flag.Float64Var(&o.TrafficRate, "traffic-rate", 2, "hostile: actions per second per background connection")
 	flag.StringVar(&o.Only, "only", "",
-		"hostile: send only this kind of frame; streams, connect, cluster, moves, mutants: filter faults by substring")
+		"hostile: send only this kind of frame; streams, connect, moves, mutants: filter faults by substring; "+
+			"cluster: by any of these comma-separated substrings")
 	flag.BoolVar(&o.TCP, "tcp", false, "native, client: connect over TCP instead of QUIC")
 	flag.IntVar(&o.Nodes, "nodes", 3, "cluster: number of nodes, 3 or 5")
 	flag.StringVar(&o.Workloads, "workloads", "", "cluster: run only the workloads that match this regular expression")

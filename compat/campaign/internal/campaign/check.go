@@ -26,9 +26,11 @@ type sequenceState struct {
 // The log may also hold unacknowledged records. Checker does no I/O and is safe for concurrent use.
 type Checker struct {
 	Violations
-	// Replicated permits two effects of a leader change. Some offsets have no record, and the new leader may acknowledge
-	// a batch while the producer still awaits the old leader's response to an earlier one.
+	// Replicated permits a new leader to acknowledge a batch while the producer still awaits the old leader's response
+	// to an earlier one.
 	Replicated bool
+	// Gaps permits offsets without a record, which a leader change causes unless dense_offsets is finalized.
+	Gaps bool
 
 	mu         sync.Mutex
 	sequences  map[sequenceKey]*sequenceState
@@ -100,7 +102,7 @@ func (c *Checker) Record(partition int32, offset int64, value []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.records++
-	if want := c.checkpoint[partition]; offset < want || offset > want && !c.Replicated {
+	if want := c.checkpoint[partition]; offset < want || offset > want && !c.Gaps {
 		c.Failf("partition %d: offset %d follows %d", partition, offset, want-1)
 	}
 	c.checkpoint[partition] = offset + 1

@@ -90,7 +90,7 @@ func TestCheckCompleteDetectsMissingRecords(t *testing.T) {
 func TestEarlyAcknowledgementIsStillComparedWithTheLog(t *testing.T) {
 	for storedAt, violations := range map[int64]int{1: 0, 2: 1} {
 		c := NewChecker()
-		c.Replicated = true
+		c.Replicated, c.Gaps = true, true
 		c.Ack("p", agent.Ack{Sequence: 1, Offset: 1})
 		c.Record(0, 0, agent.LoadValue("p", 0, 0, 40))
 		c.Record(0, storedAt, agent.LoadValue("p", 0, 1, 40))

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -13,19 +14,23 @@ import (
 )
 
 const (
-	cacheName = "cache"
 	// Clients write to a window of activeKeys keys, which advances every writesPerKey writes. Short histories keep the
 	// linearizability check fast.
 	activeKeys   = 3
 	writesPerKey = 30
+	maxTTL       = time.Second
 	// fillersPerSegment values of fillerBytes fill a segment of the cache's log.
 	fillerBytes       = 48 << 10
 	fillersPerSegment = 180
+	fillerPrefix      = "filler-" // of their keys
 )
 
 // cacheWorkload runs a writer and a reader for each node on a Quorum cache. Old keys are read at random and at the
 // end, which detects a deleted or expired key that returns. Large filler values cause regular compactions.
 type cacheWorkload struct {
+	name     string
+	defaults bool // felixctl creates the cache without flags, and it gets no filler values
+
 	*cacheChecker
 	counters
 	loops
@@ -39,11 +44,18 @@ type cacheWorkload struct {
 func (w *cacheWorkload) start(ctx context.Context, d *deployment) error {
 	w.d, w.cacheChecker, w.started = d, newCacheChecker(), time.Now()
 	logf("times in cache histories count from now")
-	if err := d.create(ctx, "cache", cacheName, 2, 3, "Quorum"); err != nil {
+	var err error
+	clients := d.clients
+	if w.defaults {
+		err, clients = d.felixctl(ctx, "cache create %s", w.name), clients[:1]
+	} else {
+		err = d.create(ctx, "cache", w.name, 2, 3, "Quorum")
+	}
+	if err != nil {
 		return err
 	}
-	for i, c := range d.clients {
-		cache := c.Cache(cacheName)
+	for i, c := range clients {
+		cache := c.Cache(w.name)
 		// Separate readers keep querying a deposed leader while the writers are blocked on it.
 		for j, step := range []func(context.Context, *client.Cache, *rand.Rand) bool{w.write, w.read} {
 			name, random := fmt.Sprint([]string{"writer ", "reader "}[j], i), rand.New(rand.NewPCG(d.o.Seed, uint64(2*i+j)))
@@ -55,9 +67,12 @@ func (w *cacheWorkload) start(ctx context.Context, d *deployment) error {
 			})
 		}
 	}
+	if w.defaults {
+		return nil
+	}
 	filler, filled := make([]byte, fillerBytes), 0
 	w.repeat(ctx, 200*time.Millisecond, func(ctx context.Context) {
-		for d.clients[0].Cache(cacheName).Put(ctx, fmt.Sprint("filler-", filled/fillersPerSegment), filler, 0) == nil {
+		for d.clients[0].Cache(w.name).Put(ctx, fmt.Sprint(fillerPrefix, filled/fillersPerSegment), filler, 0) == nil {
 			// The first segment is filled without pauses, so that a short run compacts too.
 			if filled++; filled >= fillersPerSegment {
 				return
@@ -85,7 +100,7 @@ func (w *cacheWorkload) write(ctx context.Context, cache *client.Cache, random *
 	if o.kind == opDelete || o.kind == opDeleteIf {
 		o.value = 0
 	} else if o.kind != opAdd && random.IntN(3) == 0 {
-		o.ttl = time.Duration(50+random.IntN(1000)) * time.Millisecond
+		o.ttl = maxTTL - time.Duration(random.IntN(950))*time.Millisecond
 	}
 	var version int64
 	if o.kind == opPutIf || o.kind == opDeleteIf {
@@ -110,6 +125,9 @@ func (w *cacheWorkload) call(ctx context.Context, cache *client.Cache, n int64, 
 	complete := w.begin(key, *o)
 	err := o.execute(ctx, cache, key, version)
 	o.end = time.Since(w.started)
+	// A fast clock may also have expired the key in the background, shortly before the call.
+	since := w.started.Add(o.start - maxTTL)
+	o.clockWrong = slices.ContainsFunc(w.d.all, func(n *node) bool { return n.clock.wrongSince(since) })
 	switch {
 	case err == nil || errors.Is(err, client.ErrCacheMiss):
 		w.succeeded.Add(1)
@@ -153,9 +171,12 @@ func (o *cacheOp) execute(ctx context.Context, cache *client.Cache, key string, 
 }
 
 func (w *cacheWorkload) finish(ctx context.Context) (string, error) {
-	err := await(ctx, "a compaction", func(context.Context) error { return w.d.replicas.findCompacted() })
+	var err error
+	if !w.defaults {
+		err = await(ctx, "a compaction", func(context.Context) error { return w.d.replicas.findCompacted() })
+	}
 	w.stop()
-	cache := w.d.clients[0].Cache(cacheName)
+	cache := w.d.clients[0].Cache(w.name)
 	for key := int64(0); key < w.keyCount() && err == nil; key++ {
 		err = await(ctx, "the final reads", func(ctx context.Context) error {
 			return errors.Join(w.call(ctx, cache, key, &cacheOp{kind: opGet}, new(int64)),

@@ -20,6 +20,7 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/compat/campaign/internal/campaign"
+	"github.com/felixlog/felix/compat/harness/netns"
 )
 
 const (
@@ -48,6 +49,8 @@ type deployment struct {
 	replicas replicaChecker
 	// idleLeaderStreams pauses writes to Leader streams, whose followers then become promotable.
 	idleLeaderStreams atomic.Bool
+	offsetGaps        bool // the cluster starts without dense_offsets
+	retention         retentionPolicy
 }
 
 // open starts the nodes and connects the clients. The caller must call close, even after an error.
@@ -92,6 +95,7 @@ func (d *deployment) createNodes(ctx context.Context) (err error) {
 	if out, err := certs.CombinedOutput(); err != nil {
 		return fmt.Errorf("felix certs: %w: %s", err, out)
 	}
+	err = netns.Run("mount --make-rshared /") // see node.start
 	for _, n := range d.all {
 		err = errors.Join(err, n.create())
 	}
@@ -134,10 +138,11 @@ func (d *deployment) startStopped() (err error) {
 // close kills the nodes and releases their volumes.
 func (d *deployment) close() (err error) {
 	for _, n := range d.all {
+		err = errors.Join(err, n.volume.endStall())
 		if n.process != nil {
 			err = errors.Join(err, n.process.Kill())
 		}
-		err = errors.Join(err, syscall.Unmount(n.volume(), syscall.MNT_DETACH))
+		err = errors.Join(err, syscall.Unmount(n.volume.mountPoint, syscall.MNT_DETACH))
 	}
 	return err
 }
@@ -190,6 +195,7 @@ func (d *deployment) felixctl(ctx context.Context, format string, args ...any) e
 func (d *deployment) felixctlOn(ctx context.Context, n *node, line string) (string, error) {
 	out, err := exec.CommandContext(ctx, campaign.FelixBinary()+"ctl", append(strings.Fields(line),
 		"--controlplane-url", "http://"+n.ip+apiPort, "--controlplane-token-file", d.credential("api-token"),
+		"--brokers", n.ip+kafkaPort, // for the topic commands
 	)...).CombinedOutput()
 	if err != nil {
 		err = fmt.Errorf("%w: %s", err, out)
@@ -197,15 +203,20 @@ func (d *deployment) felixctlOn(ctx context.Context, n *node, line string) (stri
 	return string(out), err
 }
 
-// probe writes to every partition of probeTopic without using the unavailable nodes.
-func (d *deployment) probe(ctx context.Context, unavailable []*node) error {
-	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+// avoid keeps a client from connecting to the unavailable nodes.
+func avoid(unavailable []*node) kgo.Opt {
+	return kgo.Dialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if slices.ContainsFunc(unavailable, func(n *node) bool { return addr == n.ip+kafkaPort }) {
 			return nil, &net.OpError{Op: "dial", Net: network, Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
 		}
 		return new(net.Dialer).DialContext(ctx, network, addr)
-	}
-	cl, err := d.dialKafka(kgo.Dialer(dial), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DisableIdempotentWrite())
+	})
+}
+
+// probe writes to every partition of probeTopic without using the unavailable nodes. A record exceeds one packet.
+func (d *deployment) probe(ctx context.Context, unavailable []*node) error {
+	cl, err := d.dialKafka(avoid(unavailable), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.DisableIdempotentWrite(), kgo.ProducerBatchCompression(kgo.NoCompression()))
 	if err != nil {
 		return err
 	}
@@ -213,7 +224,7 @@ func (d *deployment) probe(ctx context.Context, unavailable []*node) error {
 	return await(ctx, "writes during the fault", func(ctx context.Context) error {
 		records := make([]*kgo.Record, len(d.nodes))
 		for p := range records {
-			records[p] = &kgo.Record{Topic: probeTopic, Partition: int32(p), Value: []byte("probe")}
+			records[p] = &kgo.Record{Topic: probeTopic, Partition: int32(p), Value: make([]byte, 2000)}
 		}
 		return cl.ProduceSync(ctx, records...).FirstErr()
 	})

@@ -1,6 +1,7 @@
-// Package cluster injects faults into a cluster of real servers under load. It requires root, iproute2 and nftables.
+// Package cluster injects faults into a cluster of real servers under load. It requires root, iproute2, nftables and
+// loop devices.
 //
-// Each node has its own network namespace and a tmpfs volume. The campaign itself runs in private network and mount
+// Each node has its own network namespace and ext4 volume. The campaign itself runs in private network and mount
 // namespaces, so concurrent runs cannot conflict, and the kernel removes the links and mounts however a run ends.
 //
 // A round injects a fault, requires Quorum shards to accept writes while a majority is unaffected, and removes the

@@ -1,21 +1,23 @@
 package cluster
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"path/filepath"
-	"slices"
 	"syscall"
+	"time"
+
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // scope is the part of the cluster that a fault takes out of service.
 type scope int
 
 const (
-	oneNode scope = iota // the victim's shards must fail over
-	oneLink              // the victim may keep its shards
+	oneNode  scope = iota // the victim's shards must fail over
+	degraded              // the victim may keep its shards
 	allNodes
 )
 
@@ -23,18 +25,28 @@ const (
 type fault struct {
 	name  string
 	scope scope
+	// fsyncModes, if set, lists the only modes in which the cluster must survive the fault.
+	fsyncModes []string
+	// slow limits the fault to once per run, unless no other is selected.
+	slow bool
 	// inject starts the fault. The function that it returns, if any, ends it. Stopped nodes are always restarted.
 	inject func(t target) (heal func() error, err error)
 	// damage, if set, destroys data after inject has stopped the victim.
 	damage func(t target) error
+	// These optional steps run before inject, between inject and the end of the fault, and after the recovery.
+	before, during, after func(ctx context.Context, t target) error
 }
 
 // target is the subject of one fault.
 type target struct {
+	d      *deployment
 	victim *node
 	others []*node // in random order
 	random *rand.Rand
 }
+
+// clockPrefix marks the faults that need a server from buildWithAdjustableClock.
+const clockPrefix = "clock-"
 
 var faults = []fault{
 	{name: "kill", inject: kill},
@@ -43,13 +55,33 @@ var faults = []fault{
 	{name: "partition-peers", inject: cutPeers},
 	{name: "partition-inbound", inject: func(t target) (func() error, error) { return t.partition(t.others, nil) }},
 	{name: "partition-outbound", inject: func(t target) (func() error, error) { return t.partition(nil, t.others) }},
-	{name: "partition-link", scope: oneLink, inject: cutLink},
+	{name: "partition-link", scope: degraded, inject: cutLink},
 	{name: "partition-full", inject: disconnect},
 	{name: "full-disk", inject: fillDisk},
 	{name: "wipe", inject: kill, damage: func(t target) error { return os.RemoveAll(t.victim.dataDir()) }},
 	// After a crash, damage to unsynced data would be indistinguishable from a torn write.
 	{name: "corrupt", inject: terminate, damage: corruptSegment},
 	{name: "kill-all", scope: allNodes, inject: killAll},
+	{name: "settings-differ", scope: degraded, inject: misconfigure, during: runMisconfigured},
+	{name: "settings-change", inject: cutPeers, during: suspendRetention, after: resumeRetention},
+	{name: clockPrefix + "forward", scope: degraded, inject: stepClock(1)},
+	{name: clockPrefix + "back", scope: degraded, inject: stepClock(-1)},
+	{name: "remount", inject: kill, damage: remount},
+	{name: "remount-reboot", inject: kill, damage: withReboot(remount)},
+	{name: "rollback", before: takeSnapshot, inject: kill, damage: rollBack},
+	{name: "rollback-reboot", before: takeSnapshot, inject: kill, damage: withReboot(rollBack)},
+	{name: "reboot-with-one-down", fsyncModes: []string{"on_commit"}, inject: kill, during: powerCycleSecond},
+	{
+		name: "bit-flips", scope: degraded,
+		before: awaitConvergence, inject: flipBits, during: restartAndVerify, after: awaitConvergence,
+	},
+	{
+		name: "scrub", scope: allNodes, fsyncModes: []string{"periodic", "on_commit"}, slow: true, // it skips unsynced data
+		before: awaitConvergence, inject: flipLastingBits, after: awaitScrub,
+	},
+	{name: "large-packets", scope: degraded, inject: dropLargePackets},
+	{name: "stalled-disk", inject: stallDisk(time.Hour)},
+	{name: "slow-disk", scope: degraded, inject: stallDisk(475 * time.Millisecond)},
 }
 
 func kill(t target) (func() error, error) { return nil, t.victim.kill() }
@@ -84,13 +116,16 @@ func (t target) partition(from, to []*node) (heal func() error, err error) {
 	for _, n := range to {
 		err = errors.Join(err, n.dropFrom(t.victim.ip))
 	}
-	return func() error {
-		err := t.victim.acceptAll()
-		for _, n := range to {
-			err = errors.Join(err, n.acceptAll())
-		}
-		return err
-	}, err
+	return t.reconnect, err
+}
+
+// reconnect ends all network faults.
+func (t target) reconnect() error {
+	err := t.victim.acceptAll()
+	for _, n := range t.others {
+		err = errors.Join(err, n.acceptAll())
+	}
+	return err
 }
 
 func cutPeers(t target) (func() error, error) { return t.partition(t.others, t.others) }
@@ -106,45 +141,85 @@ func disconnect(t target) (func() error, error) {
 	return heal, errors.Join(err, t.victim.dropFrom(clientIP))
 }
 
-// fillDisk shrinks the victim's volume, which is faster than filling it, and then uses up the remaining space.
-func fillDisk(t target) (func() error, error) {
-	const slackBytes = 16 << 20
-	n := t.victim
-	var fs syscall.Statfs_t
-	if err := syscall.Statfs(n.volume(), &fs); err != nil {
-		return nil, err
+func fillDisk(t target) (func() error, error) { return t.victim.volume.fill() }
+
+// dropLargePackets drops the large packets that the victim sends to its peers, or those that it receives from them.
+func dropLargePackets(t target) (heal func() error, err error) {
+	outbound := t.random.IntN(2) == 0
+	logf("  outbound: %t", outbound)
+	for _, n := range t.others {
+		if outbound {
+			err = errors.Join(err, n.dropLargeFrom(t.victim.ip))
+		} else {
+			err = errors.Join(err, t.victim.dropLargeFrom(n.ip))
+		}
 	}
-	if err := n.mount(syscall.MS_REMOUNT, int64(fs.Blocks-fs.Bfree)*fs.Bsize+slackBytes); err != nil {
-		return nil, err
-	}
-	f, err := os.Create(filepath.Join(n.volume(), "filler"))
-	for chunk := make([]byte, 1<<20); err == nil; {
-		_, err = f.Write(chunk)
-	}
-	if !errors.Is(err, syscall.ENOSPC) {
-		return nil, errors.Join(err, f.Close())
-	}
-	return func() error { return errors.Join(os.Remove(f.Name()), n.mount(syscall.MS_REMOUNT, volumeBytes)) }, f.Close()
+	return t.reconnect, err
 }
 
-// corruptSegment inverts a random byte in the batches of a random segment.
-func corruptSegment(t target) error {
-	paths, err := filepath.Glob(filepath.Join(t.victim.dataDir(), "shards", "*", "*", "*.log"))
-	paths = slices.DeleteFunc(paths, func(path string) bool {
-		info, err := os.Stat(path)
-		return err != nil || info.Size() <= segmentHeaderBytes
-	})
-	if len(paths) == 0 {
-		return errors.Join(err, fmt.Errorf("%s has no records to corrupt", t.victim.name))
+func stallDisk(period time.Duration) func(target) (func() error, error) {
+	return func(t target) (func() error, error) { return t.victim.volume.stall(period) }
+}
+
+// misconfigure restarts the victim with defaults that would delete almost every record.
+func misconfigure(t target) (func() error, error) {
+	t.victim.nextEnv = []string{
+		"FELIX_DURABLE_RETENTION_SECONDS=1", "FELIX_DURABLE_RETENTION_BYTES=1", "FELIX_DURABLE_SEGMENT_BYTES=1048576",
 	}
-	path := paths[t.random.IntN(len(paths))]
-	b, err := os.ReadFile(path)
-	if err != nil {
+	return t.victim.terminate, errors.Join(t.victim.terminate(), t.victim.start())
+}
+
+// runMisconfigured lets the victim apply its settings as a follower and, in some rounds, after it has become a leader.
+func runMisconfigured(ctx context.Context, t target) error {
+	if err := t.d.awaitReady(ctx, t.victim); err != nil {
 		return err
 	}
-	position := segmentHeaderBytes + t.random.IntN(len(b)-segmentHeaderBytes)
-	logf("  inverting byte %d of %d in %s", position, len(b), path)
-	b[position] ^= 0xff
-	t.victim.verifyOnStart = true // otherwise the damage stays unnoticed until a client reads it
-	return os.WriteFile(path, b, 0o600)
+	return harness.Sleep(ctx, time.Duration(1500+t.random.IntN(4000))*time.Millisecond)
+}
+
+// suspendRetention makes retention unlimited while the isolated victim still has the short one.
+func suspendRetention(ctx context.Context, t target) error {
+	// The victim may delete by the old setting until its lease has expired.
+	err := errors.Join(harness.Sleep(ctx, nodeExpiry),
+		t.d.alterTopics(ctx, []*node{t.victim}, map[string]string{"retention.ms": "-1"}, t.d.retention.topics...))
+	t.d.retention.setSuspendedAt(time.Now())
+	// One more segment expires by the old setting, and the victim checks retention once.
+	return errors.Join(err, harness.Sleep(ctx, deletionDelay+2*time.Second))
+}
+
+func resumeRetention(ctx context.Context, t target) error {
+	t.d.retention.setSuspendedAt(time.Time{})
+	configs := map[string]string{"retention.ms": fmt.Sprint(shortRetention.Milliseconds())}
+	return t.d.alterTopics(ctx, nil, configs, t.d.retention.topics...)
+}
+
+// stepClock moves the victim's wall clock, and later steps it back.
+func stepClock(sign int) func(target) (func() error, error) {
+	return func(t target) (func() error, error) {
+		step := time.Duration(sign*(int(maxClockStep.Seconds())-t.random.IntN(40))) * time.Second
+		logf("  by %v", step)
+		return func() error { return t.victim.clock.set(0) }, t.victim.clock.set(step)
+	}
+}
+
+// takeSnapshot copies the victim's volume, and gives all clients time to write records that the copy lacks.
+func takeSnapshot(ctx context.Context, t target) error {
+	return errors.Join(t.victim.volume.takeSnapshot(), harness.Sleep(ctx, time.Second/2))
+}
+
+func remount(t target) error  { return t.victim.volume.remount() }
+func rollBack(t target) error { return t.victim.volume.rollBack() }
+
+func withReboot(damage func(target) error) func(target) error {
+	return func(t target) error { return errors.Join(damage(t), t.victim.reboot()) }
+}
+
+// powerCycleSecond cuts the power of a second node while the victim is down.
+func powerCycleSecond(ctx context.Context, t target) error {
+	n := t.others[0]
+	logf("  cutting the power of %s", n.name)
+	if err := errors.Join(n.kill(), n.volume.remount(), n.reboot(), n.start()); err != nil {
+		return err
+	}
+	return t.d.awaitReady(ctx, n)
 }

@@ -86,6 +86,16 @@ func (d *deployment) checkHealthy(ctx context.Context) error {
 	return d.checkVoters(ctx)
 }
 
+func (d *deployment) awaitReady(ctx context.Context, n *node) error {
+	return await(ctx, n.name+" to be ready", func(ctx context.Context) error {
+		if err := n.process.CheckAlive(); err != nil {
+			return permanentError{err}
+		}
+		_, err := d.get(ctx, n.ip+metricsPort, "/ready")
+		return err
+	})
+}
+
 // checkVoters returns an error unless every controller votes in the metadata log. A wiped one must first copy the log.
 func (d *deployment) checkVoters(ctx context.Context) error {
 	body, err := d.get(ctx, d.nodes[0].ip+apiPort, "/v1/controllers")
@@ -104,6 +114,16 @@ func (d *deployment) checkVoters(ctx context.Context) error {
 func (d *deployment) checkRedundant(ctx context.Context, observer, victim *node) error {
 	return d.checkShards(ctx, observer, func(s apitypes.Replication) bool {
 		return s.Leader == victim.name && len(s.Withdrawn)+len(s.Recovering) > 0
+	})
+}
+
+// checkOnline returns an error if observer reports an offline shard that the given number of faulty nodes cannot
+// explain.
+func (d *deployment) checkOnline(ctx context.Context, observer *node, faulty int) error {
+	return d.checkShards(ctx, observer, func(s apitypes.Replication) bool {
+		majorityUp := 2*faulty < s.Desired
+		hasSuccessor := len(s.Withdrawn)+faulty < s.Desired
+		return s.Offline != "" && majorityUp && hasSuccessor
 	})
 }
 
@@ -128,10 +148,11 @@ func (d *deployment) saveEvidence(ctx context.Context) (err error) {
 	}
 	for _, n := range d.nodes {
 		if n.process != nil {
-			_ = errors.Join(n.signal(syscall.SIGQUIT), n.signal(syscall.SIGCONT)) // fails if it has crashed
-			_ = n.process.WaitReady(ctx, func() bool { return false })            // returns when it exits
+			// The signals fail if the server has crashed.
+			_ = errors.Join(n.signal(syscall.SIGQUIT), n.signal(syscall.SIGCONT), n.volume.endStall())
+			_ = n.process.WaitReady(ctx, func() bool { return false }) // returns when it exits
 		}
-		err = errors.Join(err, os.CopyFS(n.path(".saved"), os.DirFS(n.volume())))
+		err = errors.Join(err, os.CopyFS(n.path(".saved"), os.DirFS(n.dataDir())))
 	}
 	logf("the logs and data directories are in %s", d.dir)
 	return err

@@ -205,7 +205,7 @@ func (r *moveScenario) disrupt(ctx context.Context, random *rand.Rand, f moveFau
 	others := slices.DeleteFunc(slices.Clone(r.nodes), func(n *node) bool { return n == victim })
 	// Freeze the other nodes, because setting up a partition takes longer than the rest of the move.
 	frozen := signalAll(others, syscall.SIGSTOP)
-	heal, err := f.inject(target{victim, others, random})
+	heal, err := f.inject(target{r.deployment, victim, others, random})
 	logf("  %s %s while %s", f.name, victim.name, reached)
 	duration := time.Duration(random.Int64N(int64(nodeExpiry / 2)))
 	if random.IntN(3) == 0 {

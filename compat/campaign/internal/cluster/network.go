@@ -28,5 +28,10 @@ func (h host) dropFrom(ips ...string) error {
 	return netns.Run(h.enter() + "nft add rule ip faults in ip saddr { " + strings.Join(ips, ",") + " } drop")
 }
 
-// acceptAll undoes dropFrom.
+// dropLargeFrom discards the packets from ip that a link with a slightly smaller MTU would not carry.
+func (h host) dropLargeFrom(ip string) error {
+	return netns.Run(h.enter() + "nft add rule ip faults in ip saddr " + ip + " meta length > 1400 drop")
+}
+
+// acceptAll undoes dropFrom and dropLargeFrom.
 func (h host) acceptAll() error { return netns.Run(h.enter() + "nft flush chain ip faults in") }

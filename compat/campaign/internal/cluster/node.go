@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -11,7 +12,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/felixlog/felix/compat/campaign/internal/campaign"
 	"github.com/felixlog/felix/compat/harness"
 )
 
@@ -22,8 +22,7 @@ const (
 	apiPort     = ":8443"
 	metricsPort = ":8080"
 
-	volumeBytes = 2 << 30
-	nodeExpiry  = 2 * time.Second
+	nodeExpiry = 2 * time.Second
 )
 
 // node is a server on its own host. Its methods must not be called concurrently.
@@ -33,20 +32,22 @@ type node struct {
 	binary         string // used by the next start
 	controllerOnly bool
 	process        *harness.Process // nil while the node is stopped
-	verifyOnStart  bool             // the next start verifies all segments
+	nextEnv        []string         // settings for the next start only
+	volume         volume
+	clock          wallClock
 }
 
 func (n *node) path(suffix string) string { return filepath.Join(n.dir, n.name+suffix) }
-func (n *node) volume() string            { return n.path("") }
-func (n *node) dataDir() string           { return filepath.Join(n.volume(), "data") }
+func (n *node) dataDir() string           { return filepath.Join(n.path(""), "data") }
 
-// upgraded reports whether the node uses the binary under test.
-func (n *node) upgraded() bool { return n.binary == campaign.FelixBinary() }
-
-// create sets up the node's host and volume.
+// create sets up the node's host, volume and clock.
 func (n *node) create() error {
-	return errors.Join(n.host.create(), os.Mkdir(n.volume(), 0o700), n.mount(0, volumeBytes))
+	n.volume.mountPoint, n.clock.path = n.path(""), n.path(".clock")
+	return errors.Join(n.host.create(), n.volume.create(), n.clock.set(0), n.reboot())
 }
+
+// reboot gives the next start a new boot ID.
+func (n *node) reboot() error { return os.WriteFile(n.path(".boot"), []byte(rand.Text()+"\n"), 0o600) }
 
 // configure writes the node's configuration file. A sole controller runs standalone.
 func (n *node) configure(controllers []*node, fsyncMode string) error {
@@ -64,9 +65,7 @@ func (n *node) configure(controllers []*node, fsyncMode string) error {
 		}
 		certs := filepath.Join(n.dir, "certs", n.name)
 		settings["controllers"], settings["peer_bind"] = entries, n.ip+peerPort
-		if n.upgraded() {
-			settings["shard_rebalance_after_ms"] = nodeExpiry.Milliseconds()
-		}
+		settings["shard_rebalance_after_ms"] = nodeExpiry.Milliseconds()
 		settings["peer_tls"] = map[string]any{
 			"cert": certs + "/peer.pem", "key": certs + "/peer.key", "ca": certs + "/peer-ca.pem",
 		}
@@ -80,19 +79,18 @@ func (n *node) configure(controllers []*node, fsyncMode string) error {
 	return errors.Join(err, os.WriteFile(n.path(".yaml"), config, 0o600))
 }
 
-// mount creates the volume, or resizes it if flags has MS_REMOUNT.
-func (n *node) mount(flags uintptr, bytes int64) error {
-	return syscall.Mount("tmpfs", n.volume(), "tmpfs", flags, fmt.Sprint("size=", bytes))
-}
-
 // start launches the server and does not wait for it to become ready.
 func (n *node) start() (err error) {
+	// The boot ID is replaced in a mount namespace of the node's own. That namespace follows the campaign's, or it would
+	// keep the other nodes' volumes mounted.
+	const script = `mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@"`
 	n.process, err = harness.Command{
-		Argv:    append(strings.Fields(n.enter()), n.binary, "serve", "--config", n.path(".yaml")),
-		Env:     []string{"FELIX_ALLOW_INSECURE=true", fmt.Sprint("FELIX_DURABLE_VERIFY_ALL_ON_OPEN=", n.verifyOnStart)},
+		Argv: append(strings.Fields(n.enter()+"unshare --mount --propagation slave sh -c"), script, n.path(".boot"),
+			n.binary, "serve", "--config", n.path(".yaml")),
+		Env:     append([]string{"FELIX_ALLOW_INSECURE=true", clockFileEnv + "=" + n.clock.path}, n.nextEnv...),
 		LogPath: n.path(".log"), NewSession: true,
 	}.Start()
-	n.verifyOnStart = false
+	n.nextEnv = nil
 	return err
 }
 

@@ -12,8 +12,8 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// previousCommit is the last commit whose latest metadata version is 1.
-const previousCommit = "27c5b64"
+// previousCommit is the last commit whose latest metadata version is 2.
+const previousCommit = "c0167e0"
 
 // previousBinary returns the server that an upgrade starts from. Unless o names one, it builds previousCommit once and
 // keeps the binary in o.Out.

@@ -18,6 +18,7 @@ import (
 // Positions in a segment file; see log/FORMAT.md.
 const (
 	segmentCompactedFlag = 11
+	segmentBase          = 12
 	segmentCompactedEnd  = 28
 	segmentHeaderBytes   = 48
 )
@@ -36,7 +37,8 @@ type storedLog struct {
 	dir          string
 	batches      [][]byte
 	records      []storedRecord // set by decode, as is latest
-	end          int64
+	start, end   int64
+	expiring     bool                    // retention may have removed the records below start
 	compactedEnd int64                   // compaction may have removed records below this offset
 	latest       map[string]storedRecord // by key
 }
@@ -56,6 +58,10 @@ func (l *storedLog) readSegment(path string) error {
 	b, err := os.ReadFile(path)
 	if err != nil || len(b) < segmentHeaderBytes {
 		return err
+	}
+	if len(l.batches) == 0 {
+		l.start = int64(binary.BigEndian.Uint64(b[segmentBase:]))
+		l.end = max(l.end, l.start)
 	}
 	if b[segmentCompactedFlag]&1 != 0 {
 		l.compactedEnd = int64(binary.BigEndian.Uint64(b[segmentCompactedEnd:]))
@@ -137,7 +143,8 @@ func (l *storedLog) contains(other *storedLog) error {
 		latest, hasKey := l.latest[r.key]
 		obsolete := latest.offset > r.offset || !hasKey && other.latest[r.key].tombstone ||
 			r.control && r.offset < l.compactedEnd
-		if r.offset < l.end && !obsolete {
+		expired := l.expiring && r.offset < l.start
+		if r.offset < l.end && !obsolete && !expired {
 			return fmt.Errorf("%s lacks %#v of %s", l.dir, r, other.dir)
 		}
 	}
@@ -151,6 +158,8 @@ type replicaChecker struct {
 	copies map[string][]string
 	// factors, if set, lists the valid numbers of copies. Logs may then move, and a copy that is left behind is an error.
 	factors []int
+	// expiring lists the IDs of the topics in which retention deletes records.
+	expiring []string
 }
 
 func (c *replicaChecker) discover() {
@@ -197,6 +206,7 @@ func (c *replicaChecker) compareCopies(dirs []string, goal *int64) error {
 		if err != nil {
 			return err
 		}
+		l.expiring = slices.Contains(c.expiring, filepath.Base(filepath.Dir(dir)))
 		logs, longest = append(logs, l), max(longest, l.end)
 	}
 	switch {
@@ -220,11 +230,15 @@ func (c *replicaChecker) compareCopies(dirs []string, goal *int64) error {
 	return nil
 }
 
-// findCompacted returns an error unless some log has been compacted.
+func (l *storedLog) hasFiller() bool {
+	return slices.ContainsFunc(l.batches, func(b []byte) bool { return bytes.Contains(b, []byte(fillerPrefix)) })
+}
+
+// findCompacted returns an error unless a log of the cache workload has been compacted.
 func (c *replicaChecker) findCompacted() error {
 	c.discover()
 	for _, dirs := range c.copies {
-		if l, err := readLog(dirs[0]); err == nil && l.compactedEnd > 0 {
+		if l, err := readLog(dirs[0]); err == nil && l.compactedEnd > 0 && l.hasFiller() {
 			return nil
 		}
 	}

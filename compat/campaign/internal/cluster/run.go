@@ -52,9 +52,27 @@ func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 	r := &faultScenario{
 		runner: newRunner(o, layout{hosts: o.Nodes, initial: o.Nodes, controllers: o.Nodes}), byName: map[string]int{},
 	}
-	r.faults = slices.DeleteFunc(slices.Clone(faults), func(f fault) bool { return !strings.Contains(f.name, o.Only) })
+	// Only the source can be built with an adjustable clock.
+	prebuilt := os.Getenv("FELIX_BIN") != ""
+	stepsClock := func(f fault) bool { return strings.HasPrefix(f.name, clockPrefix) }
+	for _, f := range faults {
+		selects := func(part string) bool { return strings.Contains(f.name, part) }
+		switch {
+		case !slices.ContainsFunc(strings.Split(o.Only, ","), selects):
+		case f.fsyncModes != nil && !slices.Contains(f.fsyncModes, o.FsyncMode()):
+		case prebuilt && stepsClock(f):
+		default:
+			r.faults = append(r.faults, f)
+		}
+	}
 	if len(r.faults) == 0 || o.Nodes != 3 && o.Nodes != 5 {
-		return campaign.Result{}, errors.New("-only must match a fault, and -nodes must be 3 or 5")
+		return campaign.Result{}, errors.New("-only must match a fault that can run, and -nodes must be 3 or 5")
+	}
+	if slices.ContainsFunc(r.faults, stepsClock) {
+		var err error
+		if r.binary, err = buildWithAdjustableClock(ctx, o.Out); err != nil {
+			return campaign.Result{}, err
+		}
 	}
 	return r.execute(ctx, r, newWorkloads(o.Nodes))
 }
@@ -124,12 +142,15 @@ func (r *faultScenario) play(ctx context.Context) error {
 func (r *faultScenario) draw(random *rand.Rand) []fault {
 	if len(r.deck) == 0 {
 		r.deck = shuffled(random, r.faults)
+		if quick := slices.DeleteFunc(slices.Clone(r.faults), func(f fault) bool { return f.slow }); len(quick) > 0 {
+			r.faults = quick
+		}
 	}
 	first := r.deck[0]
 	r.deck = r.deck[1:]
-	if len(r.nodes) == 5 && first.scope == oneNode && random.IntN(2) == 0 {
+	if len(r.nodes) == 5 && first.scope == oneNode && first.during == nil && random.IntN(2) == 0 {
 		for _, second := range shuffled(random, r.faults) {
-			if second.scope == oneNode && second.damage == nil {
+			if second.scope == oneNode && second.damage == nil && second.during == nil {
 				return []fault{first, second}
 			}
 		}
@@ -147,7 +168,20 @@ func shuffled[T any](random *rand.Rand, s []T) []T {
 func (r *faultScenario) round(ctx context.Context, random *rand.Rand) error {
 	drawn, nodes := r.draw(random), shuffled(random, r.nodes)
 	// A brief fault ends while the failover may still be in progress. The others outlast the lease.
-	brief := random.IntN(4) == 0 || drawn[0].scope == allNodes
+	first := drawn[0]
+	brief := random.IntN(4) == 0
+	switch {
+	case first.scope == allNodes:
+		brief = true
+	case first.during != nil:
+		brief = false
+	case first.damage != nil:
+		// A node that returns before the failover may still be the leader, without its records.
+		brief = random.IntN(2) == 0
+	}
+	targetOf := func(i int) target {
+		return target{r.deployment, nodes[i], slices.Concat(nodes[:i], nodes[i+1:]), random}
+	}
 	duration := time.Duration(random.Int64N(int64(nodeExpiry / 2)))
 	if !brief {
 		duration += nodeExpiry
@@ -155,7 +189,7 @@ func (r *faultScenario) round(ctx context.Context, random *rand.Rand) error {
 	var heals []func() error
 	var unavailable []*node
 	for i, f := range drawn {
-		heal, err := r.inject(ctx, f, target{nodes[i], slices.Concat(nodes[:i], nodes[i+1:]), random})
+		heal, err := r.inject(ctx, f, targetOf(i))
 		if err != nil {
 			return fmt.Errorf("%s: %w", f.name, err)
 		}
@@ -167,14 +201,26 @@ func (r *faultScenario) round(ctx context.Context, random *rand.Rand) error {
 		}
 	}
 	injected := time.Now()
+	if first.during != nil {
+		if err := first.during(ctx, targetOf(0)); err != nil {
+			return fmt.Errorf("%s: %w", first.name, err)
+		}
+	}
 	if !brief {
+		probed := time.Now()
 		if err := r.probe(ctx, unavailable); err != nil {
 			return errors.Join(r.checkAlive(), err)
 		}
-		r.failovers = append(r.failovers, time.Since(injected))
-		logf("  writable after %d ms", time.Since(injected).Milliseconds())
+		r.failovers = append(r.failovers, time.Since(probed))
+		logf("  writable after %d ms", time.Since(probed).Milliseconds())
 	}
 	err := harness.Sleep(ctx, duration-time.Since(injected))
+	if !brief {
+		online := func(ctx context.Context) error { return r.checkOnline(ctx, nodes[len(nodes)-1], len(drawn)) }
+		if err := await(ctx, "shards to be online during the fault", online); err != nil {
+			return errors.Join(r.checkAlive(), err)
+		}
+	}
 	for _, heal := range heals {
 		err = errors.Join(err, heal())
 	}
@@ -187,12 +233,20 @@ func (r *faultScenario) round(ctx context.Context, random *rand.Rand) error {
 	}
 	r.recoveries = append(r.recoveries, time.Since(healed))
 	logf("  recovered %d ms after the fault ended", time.Since(healed).Milliseconds())
+	if first.after != nil {
+		return first.after(ctx, targetOf(0))
+	}
 	return nil
 }
 
 // inject starts a fault. It never destroys a shard's only complete copy, which Leader consistency does not survive.
 func (r *faultScenario) inject(ctx context.Context, f fault, t target) (heal func() error, err error) {
 	redundant := func(ctx context.Context) error { return r.checkRedundant(ctx, t.others[0], t.victim) }
+	if f.before != nil {
+		if err := f.before(ctx, t); err != nil {
+			return nil, err
+		}
+	}
 	if f.damage != nil {
 		r.idleLeaderStreams.Store(true)
 		defer r.idleLeaderStreams.Store(false)

@@ -7,6 +7,8 @@ import (
 	"maps"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/compat/campaign/internal/campaign"
 	"github.com/felixlog/felix/compat/clients/agent"
@@ -34,21 +36,27 @@ type streamWorkload struct {
 	replicas    int
 	consistency string      // if empty, the stream is created as a Kafka topic
 	agents      []openAgent // Kafka producers
+	// defaults, if set, is "stream" or "topic". That felixctl command creates the stream without flags.
+	defaults string
 
 	d                *deployment
 	checker          *streamChecker
 	reads            counters
 	producers        *campaign.Producers
 	publisher        *client.Publisher
-	published        [streamShards]int64
+	published        []int64 // by shard
 	writers, readers loops
 }
 
 func (w *streamWorkload) start(ctx context.Context, d *deployment) (err error) {
 	w.d, w.checker = d, newStreamChecker(kafkaReader, nativeReader, finalReader)
-	if w.consistency == "" {
+	w.checker.Gaps, w.published = d.offsetGaps, make([]int64, streamShards)
+	switch {
+	case w.defaults != "":
+		err, w.published = d.felixctl(ctx, "%s create %s", w.defaults, w.name), w.published[:1]
+	case w.consistency == "":
 		err = d.createTopic(ctx, w.name, streamShards, w.replicas)
-	} else {
+	default:
 		err = d.create(ctx, "stream", w.name, streamShards, w.replicas, w.consistency)
 	}
 	if err != nil {
@@ -67,8 +75,26 @@ func (w *streamWorkload) start(ctx context.Context, d *deployment) (err error) {
 		return err
 	}
 	w.writers.repeat(ctx, time.Second*streamShards/recordRate, func(context.Context) { w.publish(ctx) })
-	return errors.Join(w.reader().readKafka(ctx, kafkaReader), w.reader().readNative(ctx),
+	return errors.Join(w.reader().readKafka(ctx, kafkaReader), w.reader().readNative(ctx), w.watchStart(ctx),
 		w.producers.AwaitProgress(ctx, make([]int64, len(w.agents)), recoveryTimeout))
+}
+
+// watchStart reports deleted records at once. The final reader would miss them too, but only after all faults.
+func (w *streamWorkload) watchStart(ctx context.Context) error {
+	cl, err := w.d.dialKafka()
+	if err != nil {
+		return err
+	}
+	context.AfterFunc(ctx, cl.Close)
+	w.readers.repeat(ctx, time.Second, func(ctx context.Context) {
+		starts, _ := kadm.NewClient(cl).ListStartOffsets(ctx, w.name) // fails during most faults
+		starts.Each(func(start kadm.ListedOffset) {
+			if start.Err == nil && start.Offset > 0 {
+				w.checker.Failf("shard %d: the records below offset %d were deleted", start.Partition, start.Offset)
+			}
+		})
+	})
+	return nil
 }
 
 // publish sends one record to each shard.
@@ -76,7 +102,7 @@ func (w *streamWorkload) publish(ctx context.Context) {
 	if w.consistency == "Leader" && w.d.idleLeaderStreams.Load() {
 		return
 	}
-	for shard := range int32(streamShards) {
+	for shard := range int32(len(w.published)) {
 		sequence := w.published[shard]
 		w.published[shard]++
 		done := func(ack client.Ack, err error) {
@@ -118,7 +144,7 @@ func (w *streamWorkload) finish(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	sent[nativeProducer] = w.published[:]
+	sent[nativeProducer] = w.published
 	err = await(ctx, "the readers", func(context.Context) error { return w.checker.caughtUp(sent) })
 	for producer, counts := range sent {
 		w.checker.CheckComplete(producer, counts)

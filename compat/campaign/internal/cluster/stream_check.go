@@ -53,7 +53,9 @@ func (c *streamChecker) caughtUp(sent map[string][]int64) error {
 	for shard := range streamShards {
 		var total int64
 		for _, counts := range sent {
-			total += counts[shard]
+			if shard < len(counts) {
+				total += counts[shard]
+			}
 		}
 		for reader, read := range c.read {
 			if int64(read[shard]) < total {

@@ -7,12 +7,15 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+
 	"github.com/felixlog/felix/compat/campaign/internal/campaign"
 	"github.com/felixlog/felix/controller/api/apitypes"
 )
 
 const (
-	finalizeCommand = "features finalize metadata_v2 --yes"
+	finalizeCommand      = "features finalize metadata_v3 --yes"
+	finalizeDenseCommand = "features finalize dense_offsets --yes"
 	// maxElections limits the restarts that are used to elect a controller leader of a given release.
 	maxElections = 10
 )
@@ -33,11 +36,8 @@ func RunUpgrade(ctx context.Context, o campaign.Options) (campaign.Result, error
 	}
 	r := &upgradeScenario{runner: newRunner(o, layout{hosts: 4, initial: 3, controllers: 3})}
 	r.previous, r.current, r.binary = previous, campaign.FelixBinary(), previous
-	r.replicas.factors = []int{1, 3}
-	workloads := newMoveWorkloads()
-	delete(workloads, "transfer") // the previous release has neither transactions nor KIP-848
-	delete(workloads, "owners")
-	return r.execute(ctx, r, workloads)
+	r.replicas.factors, r.offsetGaps = []int{1, 3}, true
+	return r.execute(ctx, r, newMoveWorkloads())
 }
 
 func (r *upgradeScenario) play(ctx context.Context) error {
@@ -52,7 +52,8 @@ func (r *upgradeScenario) play(ctx context.Context) error {
 		{"old controller-only node", r.addOldController},
 		{"finalized", func(ctx context.Context) error { return r.felixctl(ctx, finalizeCommand) }},
 		{"old binary rejected", r.rejectDowngrade},
-		{"user, quota and shard move", r.useNewFeatures},
+		{"dense offsets", r.finalizeDenseOffsets},
+		{"shard move", r.moveOldShard},
 	} {
 		err := stage.run(ctx)
 		if err == nil {
@@ -85,13 +86,10 @@ func (r *upgradeScenario) restart(ctx context.Context, n *node, binary string) e
 	if err := n.start(); err != nil {
 		return err
 	}
+	if err := r.awaitReady(ctx, n); err != nil {
+		return err
+	}
 	err := await(ctx, "a healthy status", func(ctx context.Context) error {
-		if err := n.process.CheckAlive(); err != nil {
-			return permanentError{err}
-		}
-		if _, err := r.get(ctx, n.ip+metricsPort, "/ready"); err != nil {
-			return err
-		}
 		out, err := r.felixctlOn(ctx, n, "cluster status")
 		if err == nil && !strings.Contains(strings.Join(strings.Fields(out), " "), "cluster healthy") {
 			return errors.New(out)
@@ -129,7 +127,7 @@ func (r *upgradeScenario) mixReleases(ctx context.Context, leaderBinary string) 
 	}
 	return errors.Join(r.createTopic(ctx, fmt.Sprint("topic-", r.restarts), 1, 3),
 		r.expectRejection(ctx, upgraded, finalizeCommand, old[0].name),
-		r.expectRejection(ctx, upgraded, "user create early", "finalize metadata_v2"))
+		r.expectRejection(ctx, upgraded, finalizeDenseCommand, "dense_offsets"))
 }
 
 // elect restarts the controller leader until one that runs binary is elected.
@@ -213,19 +211,54 @@ func (r *upgradeScenario) rejectDowngrade(ctx context.Context) error {
 		}
 		return nil
 	})
-	if tail := n.process.LogTail(); err != nil || !strings.Contains(tail, "metadata version 2") {
+	if tail := n.process.LogTail(); err != nil || !strings.Contains(tail, "metadata version 3") {
 		return errors.Join(err, fmt.Errorf("want an exit because of the metadata version, got: %s", tail))
 	}
 	n.process = nil
 	return r.restart(ctx, n, r.current)
 }
 
-// useNewFeatures creates a user and a quota, and moves a shard that the previous release created.
-func (r *upgradeScenario) useNewFeatures(ctx context.Context) error {
-	err := errors.Join(r.felixctl(ctx, "user create app --grant stream.publish:quorum"),
-		r.felixctl(ctx, "quota set --storage-bytes 100GiB"))
-	if err != nil || r.workloads[unreplicated] == nil {
+// finalizeDenseOffsets requires that leader changes no longer use offsets of a topic that the previous release wrote.
+func (r *upgradeScenario) finalizeDenseOffsets(ctx context.Context) error {
+	if err := errors.Join(r.felixctl(ctx, finalizeDenseCommand), r.probe(ctx, nil)); err != nil {
 		return err
+	}
+	before, err := r.sumProbeOffsets(ctx)
+	if err != nil {
+		return err
+	}
+	for _, n := range r.nodes {
+		if err := errors.Join(n.kill(), r.restart(ctx, n, r.current)); err != nil {
+			return err
+		}
+	}
+	after, err := r.sumProbeOffsets(ctx)
+	if err == nil && after != before {
+		err = fmt.Errorf("the end offsets of an idle topic changed by %d", after-before)
+	}
+	return err
+}
+
+// sumProbeOffsets returns the sum of the end offsets of probeTopic.
+func (r *upgradeScenario) sumProbeOffsets(ctx context.Context) (sum int64, err error) {
+	cl, err := r.dialKafka()
+	if err != nil {
+		return 0, err
+	}
+	defer cl.Close()
+	var ends kadm.ListedOffsets
+	err = await(ctx, "the end offsets", func(ctx context.Context) (err error) {
+		ends, err = kadm.NewClient(cl).ListEndOffsets(ctx, probeTopic)
+		return errors.Join(err, ends.Error())
+	})
+	ends.Each(func(end kadm.ListedOffset) { sum += end.Offset })
+	return sum, err
+}
+
+// moveOldShard moves a shard that the previous release created.
+func (r *upgradeScenario) moveOldShard(ctx context.Context) error {
+	if r.workloads[unreplicated] == nil {
+		return nil
 	}
 	for _, n := range r.nodes[:2] { // the shard may already be on one of them
 		if err := await(ctx, "a move", func(ctx context.Context) error { return r.moveTo(ctx, n) }); err != nil {

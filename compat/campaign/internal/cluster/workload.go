@@ -33,10 +33,19 @@ func newWorkloads(nodes int) map[string]workload {
 		"leader":   &streamWorkload{name: "leader", replicas: 3, consistency: "Leader"},
 		"rf2":      &streamWorkload{name: "rf2", replicas: 2, agents: []openAgent{driver.Franz}},
 		"offsets":  &offsetWorkload{},
-		"cache":    &cacheWorkload{},
+		"cache":    &cacheWorkload{name: "cache"},
 		"queue":    &queueWorkload{},
 		"transfer": &transferWorkload{},
 		"owners":   &ownerWorkload{},
+
+		"retention-quorum":  newCleanupWorkload("retention-quorum", "Quorum", false),
+		"retention-leader":  newCleanupWorkload("retention-leader", "Leader", false),
+		"compaction-quorum": newCleanupWorkload("compaction-quorum", "Quorum", true),
+		"compaction-leader": newCleanupWorkload("compaction-leader", "Leader", true),
+
+		"default-stream": &streamWorkload{name: "default-stream", defaults: "stream"},
+		"default-topic":  &streamWorkload{name: "default-topic", defaults: "topic"},
+		"default-cache":  &cacheWorkload{name: "default-cache", defaults: true},
 	}
 }
 
@@ -47,7 +56,7 @@ func newMoveWorkloads() map[string]workload {
 		"leader":     &streamWorkload{name: "leader", replicas: 3, consistency: "Leader"},
 		unreplicated: &streamWorkload{name: unreplicated, replicas: 1, consistency: "Leader"},
 		"offsets":    &offsetWorkload{},
-		"cache":      &cacheWorkload{},
+		"cache":      &cacheWorkload{name: "cache"},
 		"watch":      &watchWorkload{},
 		"queue":      &queueWorkload{},
 		"transfer":   &transferWorkload{},
@@ -130,7 +139,9 @@ func await(ctx context.Context, goal string, try func(context.Context) error) er
 	}
 }
 
+const timeFormat = "15:04:05.000"
+
 // logf prints a line with a timestamp, for comparison with the server logs.
 func logf(format string, args ...any) {
-	fmt.Println(time.Now().UTC().Format("15:04:05.000"), fmt.Sprintf(format, args...))
+	fmt.Println(time.Now().UTC().Format(timeFormat), fmt.Sprintf(format, args...))
 }
