@@ -192,6 +192,11 @@ func (s *Server) untrack(ln net.Listener) {
 func (s *Server) admit(nc net.Conn, l *Listener) {
 	if reason := s.startConn(newConn(s, l, nc, connlimit.IP(nc.RemoteAddr()))); reason != rejectNone {
 		s.metrics.countRejection(reason)
+		// Reset the connection. franz-go takes an orderly close before the first response for a TLS mismatch, and fails
+		// its records instead of retrying them at the next leader.
+		if tcp, ok := nc.(*net.TCPConn); ok && reason == rejectClosing {
+			_ = tcp.SetLinger(0)
+		}
 		_ = nc.Close()
 	}
 }

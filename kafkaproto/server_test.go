@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -189,7 +190,14 @@ func TestSuspendedServerDisconnectsClients(t *testing.T) {
 	c.roundTrip(kmsg.NewPtrMetadataRequest())
 	h.srv.SetSuspended(true)
 	c.wantClosed()
-	h.dial().wantClosed()
+	nc, err := new(net.Dialer).DialContext(t.Context(), "tcp", h.addr)
+	if err == nil { // the reset may arrive before the dial returns
+		defer nc.Close()
+		_, err = nc.Read(make([]byte, 1))
+	}
+	if !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("a new connection got %v, want a reset, after which clients retry", err)
+	}
 	h.srv.SetSuspended(false)
 	h.dial().roundTrip(kmsg.NewPtrMetadataRequest())
 }
