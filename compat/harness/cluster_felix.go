@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"sync"
 )
 
 // clusterReadyFile is the ready file of `felix cluster`.
@@ -18,8 +19,13 @@ type clusterReadyFile struct {
 	}
 }
 
+// starting keeps parallel tests from choosing the same free port before either has bound it.
+var starting sync.Mutex
+
 // startFelix runs `felix cluster`. A node that is restarted later runs as `felix serve`, a child of this process.
 func (c *Cluster) startFelix(ctx context.Context) (err error) {
+	starting.Lock()
+	defer starting.Unlock()
 	bin := c.o.FelixBinary
 	if bin == "" {
 		if bin, err = FelixBinary(); err != nil {
