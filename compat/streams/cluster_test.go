@@ -141,7 +141,8 @@ func TestJavaConsumerReadsConsecutiveOffsetsToTheEnd(t *testing.T) {
 		for p := range int32(clusterPartitions) {
 			next := int64(from * perBatch)
 			res, err := java.Call(c.context(), agent.Request{
-				Op: agent.OpConsume, Bootstrap: c.cluster.Bootstrap(), Topic: c.job.inputTopic(), Assign: []int32{p}, From: next,
+				Op: agent.OpConsume, Bootstrap: c.cluster.Bootstrap(), Topic: c.job.inputTopic(),
+				Assign: []int32{p}, From: next,
 			})
 			c.must(err)
 			for _, r := range res.Records {

@@ -42,7 +42,7 @@ func corruptSegment(t target) error {
 
 func awaitConvergence(ctx context.Context, t target) error { return t.d.replicas.awaitConvergence(ctx) }
 
-// awaitScrub waits for the repair of damage that only the scrub can find. It pauses for a minute or more between passes.
+// awaitScrub waits for the repair of damage that only the scrub can find. Its passes are a minute or more apart.
 func awaitScrub(ctx context.Context, t target) (err error) {
 	for range 5 * time.Minute / recoveryTimeout {
 		if err = awaitConvergence(ctx, t); err == nil {

@@ -76,7 +76,8 @@ var faults = []fault{
 		before: awaitConvergence, inject: flipBits, during: restartAndVerify, after: awaitConvergence,
 	},
 	{
-		name: "scrub", scope: allNodes, fsyncModes: []string{"periodic", "on_commit"}, slow: true, // it skips unsynced data
+		// The scrub skips unsynced data.
+		name: "scrub", scope: allNodes, fsyncModes: []string{"periodic", "on_commit"}, slow: true,
 		before: awaitConvergence, inject: flipLastingBits, after: awaitScrub,
 	},
 	{name: "large-packets", scope: degraded, inject: dropLargePackets},
