@@ -65,6 +65,20 @@ func TestRestartedMemberOpensOnlyWhenCurrent(t *testing.T) {
 }
 
 // n2 is the only remaining holder of a write. If n1 voted for n3, the write would be lost.
+func TestMemberRejoinsOnAnAddressThatTheOthersDoNotList(t *testing.T) {
+	withGroup(t, func(_ *testing.T, g *group) {
+		g.kill("n3")
+		g.propose("n1", increment)
+		g.launch("n3", func(o *peer.Options) { o.Advertise = "elsewhere:5001" })
+		g.start("n3")
+		g.converged(1)
+		g.kill("n1") // the majority now needs n3
+		g.propose("n2", increment)
+		g.start("n1")
+		g.converged(2)
+	})
+}
+
 func TestWipedMemberDoesNotVote(t *testing.T) {
 	for name, interrupted := range map[string]bool{"empty": false, "restarted while catching up": true} {
 		t.Run(name, func(t *testing.T) {

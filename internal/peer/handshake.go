@@ -26,6 +26,7 @@ type hello struct {
 	Cluster  string     `json:"cluster,omitempty"`
 	Node     ids.NodeID `json:"node"`
 	Service  string     `json:"service,omitempty"` // set by the dialer
+	Addr     string     `json:"addr,omitempty"`    // the dialer's advertised address
 	// The listener sets these fields to reject the connection. Reason is a key of reasons.
 	Reason string `json:"reason,omitempty"`
 	Error  string `json:"error,omitempty"`
@@ -162,7 +163,7 @@ func (t *Transport) clientHandshake(ctx context.Context, c *Conn, node ids.NodeI
 		return err
 	}
 	local := t.hello()
-	local.Service = service
+	local.Service, local.Addr = service, t.Addr()
 	if err := writeHello(c, local); err != nil {
 		return err
 	}
@@ -205,5 +206,6 @@ func (t *Transport) serverHandshake(ctx context.Context, c *Conn) (serve func(*C
 		_ = writeHello(c, hello{Protocol: protocol, Node: local.Node, Reason: reasonOf(err), Error: err.Error()})
 		return nil, err
 	}
+	t.addresses.learn(c.remote.Node, c.remote.Addr)
 	return serve, writeHello(c, local)
 }

@@ -70,6 +70,8 @@ type Transport struct {
 	logger  *zap.Logger
 	metrics *metrics
 
+	addresses addressBook
+
 	ctx    context.Context // canceled by Close, under mu
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
@@ -154,11 +156,14 @@ func (t *Transport) Close() error {
 }
 
 // Dial connects to a service of node at addr. If node is empty, any node of the cluster is accepted. ctx applies only
-// until the connection is established.
+// until the connection is established. If the node has connected to this one from another address, attempts alternate
+// between the two until one succeeds.
 func (t *Transport) Dial(ctx context.Context, node ids.NodeID, addr, service string) (*Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, t.opts.HandshakeTimeout)
 	defer cancel()
 	defer context.AfterFunc(t.ctx, cancel)()
+	given := addr
+	addr = t.addresses.resolve(node, given)
 	raw, err := t.opts.DialContext(ctx, addr)
 	if err == nil {
 		c := &Conn{Conn: raw, raw: raw, transport: t}
@@ -166,6 +171,7 @@ func (t *Transport) Dial(ctx context.Context, node ids.NodeID, addr, service str
 			return c, nil
 		}
 	}
+	t.addresses.failed(node, given, addr)
 	t.metrics.dialFailures.WithLabelValues(reasonOf(err)).Inc()
 	if IsMisconfigured(err) {
 		t.logger.Warn("cannot connect to a peer", zap.String("node", string(node)), zap.String("address", addr),

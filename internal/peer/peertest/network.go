@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -49,6 +50,36 @@ func (n *Network) Start(node ids.NodeID, options ...func(*peer.Options)) *peer.T
 	defer n.mu.Unlock()
 	n.listeners[opts.Advertise] = ln
 	return t
+}
+
+// DropLargeWrites returns an option for Start. While enabled is true, a write that exceeds one packet is lost with all
+// later ones on the same connection, as on a path with a wrong MTU. It affects the connections that the node dials.
+func DropLargeWrites(enabled *atomic.Bool) func(*peer.Options) {
+	return func(o *peer.Options) {
+		dial := o.DialContext
+		o.DialContext = func(ctx context.Context, to string) (net.Conn, error) {
+			c, err := dial(ctx, to)
+			if err != nil {
+				return nil, err
+			}
+			return &narrowConn{Conn: c, enabled: enabled}, nil
+		}
+	}
+}
+
+type narrowConn struct {
+	net.Conn
+	enabled *atomic.Bool
+	stuck   atomic.Bool
+}
+
+func (c *narrowConn) Write(b []byte) (int, error) {
+	const packetBytes = 1400
+	if c.stuck.Load() || c.enabled.Load() && len(b) > packetBytes {
+		c.stuck.Store(true)
+		return len(b), nil
+	}
+	return c.Conn.Write(b)
 }
 
 // Isolate breaks the connections of node, and makes new ones fail until Heal is called.
