@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"errors"
 	"io/fs"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -13,6 +15,7 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/peer/peertest"
 )
 
 func TestEveryNodeProposesWithoutWaitingForATimer(t *testing.T) {
@@ -144,6 +147,22 @@ func TestLeaderWithFaultyDiskIsReplaced(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestLeaderWhoseLargeMessagesAreLostIsReplaced(t *testing.T) {
+	withSeeds(t, func(t *testing.T, g *group) {
+		var narrow atomic.Bool
+		g.launch("n1", peertest.DropLargeWrites(&narrow))
+		g.start("n1", "n2", "n3")
+		narrow.Store(true)
+		cmd := cluster.RegisterNode{ID: "n2", MaxMetadataVersion: cluster.MetadataLatest}
+		cmd.Rack = strings.Repeat("x", 2000)
+		start := time.Now()
+		g.propose("n2", cmd)
+		if l, _ := g.nodes["n2"].Leadership(); l.Leader == "n1" {
+			t.Errorf("n1 still leads after %v", time.Since(start))
+		}
+	})
 }
 
 func TestNodeSpeaksOnlyForItself(t *testing.T) {

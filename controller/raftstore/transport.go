@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -19,6 +20,7 @@ const retryPause = 50 * time.Millisecond
 var (
 	errVoteWithheld = errors.New("raftstore: this member does not vote until it has caught up")
 	errOtherLineage = errors.New("raftstore: the group has been recovered without one of the two members")
+	errEntriesLost  = errors.New("raftstore: entries do not reach this member: check the network and its MTU")
 )
 
 // transport wraps raft's transport to enforce the rules that the library lacks: a member that lost its state does not
@@ -27,6 +29,25 @@ type transport struct {
 	network
 	s     *Store
 	inbox chan raft.RPC
+	// blocked maps a member's ID to the time at which entries for it were last lost in transit.
+	blocked sync.Map
+}
+
+const (
+	// lostAfter is how long a request must have been in flight for its failure to mean that the network lost it.
+	lostAfter = 3 * time.Second
+	// blockedFor is how long a member then receives no heartbeats and election requests, unless entries reach it.
+	blockedFor = rpcTimeout
+)
+
+// checkPath returns an error if entries do not reach a member. A path that drops only large packets still passes
+// heartbeats, with which a leader that cannot commit would stay in office.
+func (t *transport) checkPath(id raft.ServerID) error {
+	v, _ := t.blocked.Load(id)
+	if since, ok := v.(time.Time); ok && time.Since(since) < blockedFor {
+		return errEntriesLost
+	}
+	return nil
 }
 
 // Consumer returns the channel from which raft receives RPCs.
@@ -134,8 +155,8 @@ func (t *transport) target(id raft.ServerID, addr raft.ServerAddress) raft.Serve
 
 // campaign sends an election request. A pooled connection may have broken since the last election, and waiting for
 // the next one would delay the failover, so it tries each connection.
-func (t *transport) campaign(send func() error) (err error) {
-	if err := t.s.mayLead(); err != nil {
+func (t *transport) campaign(id raft.ServerID, send func() error) (err error) {
+	if err := cmp.Or(t.s.mayLead(), t.checkPath(id)); err != nil {
 		return err
 	}
 	for range pooledConns + 1 {
@@ -150,13 +171,13 @@ func (t *transport) campaign(send func() error) (err error) {
 func (t *transport) RequestPreVote(
 	id raft.ServerID, addr raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
 ) error {
-	return t.campaign(func() error { return t.network.RequestPreVote(id, t.target(id, addr), req, resp) })
+	return t.campaign(id, func() error { return t.network.RequestPreVote(id, t.target(id, addr), req, resp) })
 }
 
 func (t *transport) RequestVote(
 	id raft.ServerID, addr raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
 ) error {
-	return t.campaign(func() error { return t.network.RequestVote(id, t.target(id, addr), req, resp) })
+	return t.campaign(id, func() error { return t.network.RequestVote(id, t.target(id, addr), req, resp) })
 }
 
 func (t *transport) TimeoutNow(
@@ -184,10 +205,19 @@ func (t *transport) AppendEntries(
 ) error {
 	<-t.s.started
 	target := t.target(id, addr)
+	isHeartbeat := req.PrevLogEntry == 0 && len(req.Entries) == 0
 	for {
-		err := t.s.maySend()
+		err, start := t.s.maySend(), time.Now()
+		if err == nil && isHeartbeat {
+			err = t.checkPath(id)
+		}
 		if err == nil {
 			err = t.network.AppendEntries(id, target, req, resp)
+		}
+		if !isHeartbeat && err == nil {
+			t.blocked.Delete(id)
+		} else if len(req.Entries) > 0 && time.Since(start) > lostAfter && t.s.leads(req.Term) {
+			t.blocked.Store(id, time.Now())
 		}
 		if n := len(req.Entries); err == nil && resp.Success && n > 0 && req.Entries[n-1].Index > req.LeaderCommitIndex {
 			last := req.Entries[n-1]
@@ -196,7 +226,6 @@ func (t *transport) AppendEntries(
 			notice.LeaderCommitIndex = last.Index
 			t.s.wg.Go(func() { t.notifyCommit(id, target, &notice) })
 		}
-		isHeartbeat := req.PrevLogEntry == 0 && len(req.Entries) == 0
 		if err == nil || isHeartbeat || !pause(t.s.lifetime, retryPause) {
 			return err
 		}
