@@ -131,6 +131,7 @@ func TestLeaderIgnoresTheStartOffsetOfADivergedFollower(t *testing.T) {
 	s.converge()
 	s.models = nil // the leader loses its disk unnoticed, and starts another history
 	s.isolateOnly(1)
+	s.monitorPaused = true // a leader that is marked as unreachable would give way
 	n := s.node(1)
 	s.rollBack(n, func() { n.disk = vfs.NewMem() })
 	s.runFor(10 * time.Second)

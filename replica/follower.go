@@ -58,7 +58,7 @@ func (s *shard) stateMessage() Message {
 	if s.disk.files != loaded {
 		msg.Health = Unavailable
 	}
-	msg.Logs = s.logStates()
+	msg.Logs, msg.NoFailback = s.logStates(), s.m.failback.active.Load()
 	return msg
 }
 

@@ -11,6 +11,7 @@ import (
 type handoverState struct {
 	successor *link // nil if no handover is in progress
 	elapsed   ticks
+	forced    bool  // the leader is cut off, so it does not wait for the successor
 	cooldown  ticks // counts down from a failed attempt, so that the shard serves in between
 }
 
@@ -30,16 +31,31 @@ func (m *Manager) PendingHandovers() (n int) {
 // advanceHandover starts, completes or cancels a handover.
 func (s *shard) advanceHandover() {
 	h := &s.lead.handover
-	if h.successor != nil && !h.successor.mayLead() {
+	cutOff := s.cutOff()
+	if h.successor != nil && (h.forced != cutOff || !h.forced && !h.successor.mayLead()) {
 		s.cancelHandover()
 	}
 	if h.successor == nil && h.cooldown == 0 {
-		if h.successor = s.chooseSuccessor(); h.successor != nil && s.phase == serving {
+		if cutOff {
+			s.giveWay()
+		} else {
+			h.successor = s.chooseSuccessor()
+		}
+		if h.successor != nil && s.phase == serving {
 			s.setPhase(draining)
 		}
 	}
-	if s.phase == draining && s.drained() {
+	if s.phase == draining && (h.forced || s.drained()) {
 		s.resign()
+	}
+}
+
+// giveWay starts the handover of a leader that is cut off, if it has a successor.
+func (s *shard) giveWay() {
+	if l := s.bestFollower(s.assignment.Replicas, (*link).mayTakeOver); l != nil {
+		s.lead.handover = handoverState{successor: l, forced: true}
+		s.logger().Warn("records do not reach the followers; giving up leadership. Check this node's network and MTU")
+		s.m.DelayFailback()
 	}
 }
 
@@ -47,8 +63,8 @@ func (s *shard) advanceHandover() {
 func (s *shard) chooseSuccessor() *link {
 	p := &s.assignment
 	switch {
-	case s.health() != Healthy:
-		return s.bestFollower(p.Replicas)
+	case s.health() != Healthy && !s.movingOffFullDisks():
+		return s.bestFollower(p.Replicas, (*link).mayLead)
 	case s.phase != serving || !s.m.leased.Load(): // without a lease, the controller is probably unreachable
 		return nil
 	case s.handoverDeferred():
@@ -60,7 +76,7 @@ func (s *shard) chooseSuccessor() *link {
 		return s.moveSuccessor()
 	}
 	l := s.link(p.Replicas[0])
-	if l == nil || l.lag.steady < steadyTicks || l.lag.behind > 0 || !l.mayLead() ||
+	if l == nil || l.lag.steady < steadyTicks || l.lag.behind > 0 || !l.mayLead() || l.noFailback ||
 		s.m.image.Load().PlacementPaused() && !p.Pinned() {
 		return nil
 	}
@@ -76,7 +92,24 @@ func (s *shard) moveSuccessor() *link {
 	case !l.lag.lagging && l.health == Healthy && l.nodeAvailable():
 		return nil
 	}
-	return s.bestFollower(s.assignment.Target())
+	return s.bestFollower(s.assignment.Target(), (*link).mayLead)
+}
+
+// movingOffFullDisks reports whether the replica set is changing while too few of its disks accept writes for a commit.
+// A successor could then not start its term, and so could not continue the move that frees the space. This leader
+// therefore takes all steps itself.
+func (s *shard) movingOffFullDisks() bool {
+	if len(s.assignment.Target()) == 0 || !s.needsMajority() || !s.established() || s.health() != DiskFailing {
+		return false
+	}
+	full := 1 + s.countFollowers(func(l *link) bool { return l.heard && l.health == DiskFailing })
+	return len(s.assignment.Replicas)-full < s.majority() && full > 1
+}
+
+// leavesInHandover reports whether the proposal of the successor should also remove this node from the replica set.
+func (s *shard) leavesInHandover() bool {
+	return s.movingOffFullDisks() && !s.hasLearner() && !slices.Contains(s.assignment.Target(), s.self()) &&
+		len(s.assignment.Replicas) > 3 && s.setHasCommitted() // a pair would start with all replicas recovering
 }
 
 // DeferHandover postpones planned handovers until a matching call to AllowHandover. It protects a write that is
@@ -96,10 +129,10 @@ func (s *shard) handoverDeferred() bool {
 	return true
 }
 
-// bestFollower returns the first of the least lagging candidates that may lead, or nil.
-func (s *shard) bestFollower(candidates []ids.BrokerID) (best *link) {
+// bestFollower returns the first of the least lagging candidates that are eligible, or nil.
+func (s *shard) bestFollower(candidates []ids.BrokerID, eligible func(*link) bool) (best *link) {
 	for _, b := range candidates {
-		if l := s.link(b); l != nil && l.mayLead() && (best == nil || l.lag.behind < best.lag.behind) {
+		if l := s.link(b); l != nil && eligible(l) && (best == nil || l.lag.behind < best.lag.behind) {
 			best = l
 		}
 	}

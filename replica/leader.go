@@ -31,6 +31,7 @@ type leaderState struct {
 
 	proposal proposalState
 	handover handoverState
+	move     stallTimer
 }
 
 // becomeLeader starts to take over the shard.
@@ -81,6 +82,7 @@ func (s *shard) handleState(l *link, msg *Message) {
 		l.waited = 0
 	}
 	l.acked, l.health, l.heard = msg.Seq, msg.Health, msg.Health < Unavailable
+	l.noFailback = msg.NoFailback
 	if !l.heard {
 		return
 	}
@@ -164,6 +166,7 @@ func (s *shard) tickLeader() (active bool) {
 	s.lead.busy.countDown()
 	s.lead.proposal.retry.countDown()
 	s.tickHandover()
+	active = s.tickStalls()
 	if s.needsMajority() && s.phase >= serving && !s.hasMajority() {
 		s.setIsolated(s.lead.isolated + 1)
 	} else {

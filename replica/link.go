@@ -51,6 +51,9 @@ type session struct {
 	heard  bool
 	health Health
 	logs   [LogsPerShard]progress
+
+	noFailback bool       // from the latest MsgState
+	delivery   stallTimer // see tickDelivery
 }
 
 // progress is a leader's view of one log of a follower.
@@ -172,13 +175,16 @@ func (l *link) replicating() bool {
 type offsets [LogsPerShard]ids.Offset
 
 // has reports whether the follower is replicating and has stored the records below ends.
-func (l *link) has(ends offsets) bool {
+func (l *link) has(ends offsets) bool { return l.stored(ends) && l.replicating() }
+
+// stored is like has, but is also true for a follower that cannot store further records.
+func (l *link) stored(ends offsets) bool {
 	for k, end := range ends {
-		if l.logs[k].match < end {
+		if l.logs[k].match < end || !l.logs[k].matches {
 			return false
 		}
 	}
-	return l.replicating()
+	return l.heard
 }
 
 // mayReset reports whether the follower's committed records may be discarded if they conflict with the leader's. That

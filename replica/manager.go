@@ -22,6 +22,7 @@ type Manager struct {
 
 	copies      copyBucket
 	copiedBytes atomic.Int64
+	failback    failbackBackoff
 
 	// An idle shard is in no queue.
 	ticking, proposing, working queue[shard]
@@ -144,6 +145,7 @@ func (m *Manager) SetHealth(h Health) {
 // Tick advances time by TickInterval and checks the lease. Calls must not overlap.
 func (m *Manager) Tick() {
 	m.refillCopyBuckets()
+	m.tickFailback()
 	valid := m.leaseValid()
 	// Even a lapse between two ticks ends the terms, because the rejected callers are waiting for the next one.
 	if m.lapsed.Swap(false) && m.leased.Swap(false) {

@@ -130,7 +130,8 @@ func TestFollowerKeepsConflictingCommittedRecordsUnlessRecovering(t *testing.T) 
 	s, m, _ := newScenario(t, cluster.ConsistencyLeader, true)
 	end := m.write()
 	s.converge()
-	s.models = nil // the leader loses its disk, the controller does not notice, and no follower is reachable
+	s.models = nil         // the leader loses its disk, the controller does not notice, and no follower is reachable
+	s.monitorPaused = true // a leader that is marked as unreachable would give way
 	s.isolateOnly(1)
 	s.node(1).process.kill()
 	s.node(1).disk = vfs.NewMem()

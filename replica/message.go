@@ -49,6 +49,8 @@ type Message struct {
 	// Logs describes the sender's logs in a MsgState or MsgFetch. In a leader's other messages it has only the Position
 	// and Marker with which the term began, if the term has markers.
 	Logs [LogsPerShard]LogState
+	// NoFailback asks the leader not to hand over merely because the sender is the preferred leader.
+	NoFailback bool
 
 	// Expect makes a change conditional: the receiver ignores the message unless its log is at this position.
 	Expect     Position

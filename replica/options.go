@@ -26,6 +26,10 @@ const (
 	handoverTicks ticks = 30 // for a whole handover
 	restartTicks  ticks = 50 // that a restarted leader waits for optional followers; others wait for graceTicks
 	steadyTicks   ticks = 30 // that a follower must be in sync before it receives the leadership without need
+
+	stallTicks      ticks = 50  // without a delivery before a leader gives way
+	fetchStallTicks ticks = 20  // without a delivery before a new leader ignores a follower that it does not need
+	moveStallTicks  ticks = 100 // without progress before a move is reported as stalled
 )
 
 const (
@@ -35,6 +39,8 @@ const (
 
 	maxPullMessages = 256
 	maxProposals    = 4096
+	// packetProposals is a number of proposals that fits into one network packet.
+	packetProposals = 12
 )
 
 // countDown decrements a running timer and reports whether it has just expired.

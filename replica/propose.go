@@ -19,7 +19,11 @@ type proposalState struct {
 // Proposals returns the items for an AlterPartitions and a ReportLostReplicas command. Call it until both are empty.
 // The Manager learns the outcome of changes from the image and retries by itself.
 func (m *Manager) Proposals() (changes []cluster.PartitionChange, lost []ids.ShardID) {
-	for len(changes)+len(lost) < maxProposals {
+	limit := maxProposals
+	if !m.anyPeerUp() {
+		limit = packetProposals // the cause may be that this node's large packets are lost
+	}
+	for len(changes)+len(lost) < limit {
 		s := m.proposing.pop()
 		if s == nil {
 			break
@@ -73,6 +77,9 @@ func (s *shard) propose() cluster.PartitionChange {
 		s.proposeRelocation(&c)
 	} else if l := s.readySuccessor(); l != nil {
 		c.Leader, c.NewTerm, s.lead.proposal.handover = l.broker, true, true
+		if s.leavesInHandover() {
+			c.Replicas = cluster.Subtract(c.Replicas, []ids.BrokerID{s.self()})
+		}
 	} else if s.wantsNewLevel() {
 		c.AdoptConsistency = true
 	} else if next := s.nextReplicas(); next != nil {
@@ -160,17 +167,21 @@ func (s *shard) wantsNewLevel() bool {
 	return s.assignment.Former() != cluster.ConsistencyDefault && s.mayReconfigure()
 }
 
-// mayReconfigure reports whether the current replica set, by itself, protects everything that earlier epochs committed.
+func (s *shard) mayReconfigure() bool { return s.phase == serving && s.setHasCommitted() }
+
+// setHasCommitted reports whether the current replica set, by itself, protects all committed records.
 // The majorities of two sets are certain to overlap only if they differ by one member, so this must hold before each
-// change. See section 4.1 of Ongaro's dissertation.
-func (s *shard) mayReconfigure() bool {
+// change. See section 4.1 of Ongaro's dissertation. The leader must be established.
+func (s *shard) setHasCommitted() bool {
 	for _, r := range s.logs {
 		if r.reached(Deleted) < r.wantStart {
 			return false
 		}
 	}
-	current := s.countFollowers(func(l *link) bool { return l.has(s.lead.epochStart) })
-	return s.phase == serving && (!s.needsMajority() || 1+current >= s.majority())
+	// The high watermark of an established leader covers all earlier commits. A follower with a full disk counts too.
+	// It may never store the uncommitted records, and the move may be what frees its space.
+	current := s.countFollowers(func(l *link) bool { return l.stored(s.highWatermarks()) })
+	return !s.needsMajority() || 1+current >= s.majority()
 }
 
 // nextReplicas returns the next replica set toward the target, or nil if no step is possible now. It adds all
@@ -191,7 +202,9 @@ func (s *shard) nextReplicas() []ids.BrokerID {
 	}
 	for _, l := range s.links {
 		remaining := 1 + s.countFollowers(func(o *link) bool { return o != l && inSync(o) })
-		if !slices.Contains(p.Target(), l.broker) && remaining > (len(p.Replicas)-1)/2 {
+		// A follower that cannot write adds nothing to the working replicas, so its removal need not wait for them.
+		expendable := remaining > (len(p.Replicas)-1)/2 || l.heard && l.health == DiskFailing
+		if !slices.Contains(p.Target(), l.broker) && expendable {
 			return slices.DeleteFunc(slices.Clone(p.Replicas), func(b ids.BrokerID) bool { return b == l.broker })
 		}
 	}

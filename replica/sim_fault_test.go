@@ -18,6 +18,8 @@ type route struct{ from, to ids.BrokerID }
 
 type simNetwork struct {
 	cut map[route]bool
+	// narrow holds the routes that drop messages with records. Pings and other messages pass.
+	narrow map[route]bool
 	// unreliability is the percentage of messages that are lost, duplicated and delayed. At 0, routes are FIFO.
 	unreliability int
 	arrival       map[route]time.Duration // of the last message
@@ -65,6 +67,13 @@ func (s *simulation) isolate(b ids.BrokerID, from ...ids.BrokerID) {
 	}
 }
 
+// dropRecordsFrom makes the network lose b's large messages.
+func (s *simulation) dropRecordsFrom(b ids.BrokerID) {
+	for _, other := range s.brokers() {
+		s.network.narrow[route{b, other}] = true
+	}
+}
+
 // injectFault starts a random fault or administrative change. Half of them hit a leader.
 func (s *simulation) injectFault() {
 	m, p := pick(s, s.models), pick(s, s.nodes).process
@@ -84,6 +93,9 @@ func (s *simulation) injectFault() {
 		}
 	case fault < 31:
 		p.pausedUntil = s.now + s.upTo(5*time.Second)
+	case fault < 35:
+		s.dropRecordsFrom(p.broker)
+		s.after(s.upTo(15*time.Second), nil, func() { clear(s.network.narrow) })
 	case fault < 53:
 		s.partition(p.broker)
 	case fault < 63:
@@ -201,6 +213,7 @@ func (s *simulation) fillDisk(p *simProcess) {
 func (s *simulation) heal() {
 	s.trace("heal")
 	clear(s.network.cut)
+	clear(s.network.narrow)
 	s.network.unreliability = 0
 	for _, n := range s.nodes {
 		n.disk.SetHook(nil)
@@ -214,5 +227,7 @@ func (s *simulation) heal() {
 		if n.process.dead {
 			n.start(keepDisk)
 		}
+		failback := &n.process.manager.failback
+		failback.remaining = min(failback.remaining, minFailbackTicks) // it could take many minutes
 	}
 }

@@ -263,6 +263,9 @@ func (p *simProcess) send(to ids.BrokerID) (more bool) {
 		msg.Transfer.Release()
 		msg.Transfer.Chunks = []log.Chunk{{Data: data}}
 		s.network.lastSend = s.now
+		if len(data) > 0 && s.network.narrow[route{p.broker, to}] {
+			continue
+		}
 		s.transmit(p, receiver, func() { receiver.receive(p.broker, &msg) })
 	}
 	queues := p.manager.peer(to)

@@ -32,6 +32,7 @@ type Status struct {
 	Reason             Reason
 	HighWatermark, End ids.Offset
 	Followers          []FollowerStatus
+	MoveStalled        bool // a change of the replica set has made no progress for ten seconds
 }
 
 // FollowerStatus is a leader's view of a follower.
@@ -70,11 +71,25 @@ func (m *Manager) Status() (all []Status) {
 	return all
 }
 
+// LacksMajority reports whether this node leads a shard that does not serve because too few replicas respond. It is
+// false during the first second of a fence, when the responses may still be in flight.
+func (m *Manager) LacksMajority(id ids.ShardID) bool {
+	s := m.shard(id)
+	if s == nil {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	settled := s.phase > fencing || s.lead.fencing >= graceTicks
+	return settled && s.reason() == ReasonNoQuorum
+}
+
 func (s *shard) status() Status {
 	records := s.logs[ids.RecordLog]
 	st := Status{
 		Shard: s.id, Epoch: s.epoch, Reason: s.reason(),
 		HighWatermark: records.highWatermark, End: records.position.End,
+		MoveStalled: s.lead.move.elapsed >= moveStallTicks,
 	}
 	for _, l := range s.links {
 		f := FollowerStatus{Broker: l.broker, Learner: !l.member, Reason: l.reason()}

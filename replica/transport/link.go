@@ -41,7 +41,8 @@ type link struct {
 	stateMu              sync.Mutex
 	connected, suspected bool
 
-	lostAt atomic.Pointer[time.Time] // when contact was lost; nil if the peer is up or has never been
+	lostAt  atomic.Pointer[time.Time] // when contact was lost; nil if the peer is up or has never been
+	refused atomic.Bool               // the latest attempt to connect found no process at the peer's address
 }
 
 func (t *Transport) startLink(ctx context.Context, n cluster.Node) *link {
@@ -72,6 +73,7 @@ func (l *link) redial(service string, use func(*peer.Conn)) {
 	for delay := minRedialDelay; ; delay = min(2*delay, maxRedialDelay) {
 		start := time.Now()
 		c, err := l.t.opts.Peers.Dial(l.ctx, l.node.ID, l.node.PeerAddr, service)
+		l.refused.Store(errors.Is(err, syscall.ECONNREFUSED))
 		switch {
 		case err == nil:
 			use(c)
@@ -118,6 +120,21 @@ func (t *Transport) LostWithin(broker ids.BrokerID, d time.Duration) bool {
 	}
 	at := l.lostAt.Load()
 	return at != nil && time.Since(*at) < d
+}
+
+// Refused reports whether a broker's host has rejected the latest connection, as it does after a crash.
+func (t *Transport) Refused(broker ids.BrokerID) bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	l := t.links[broker]
+	return l != nil && l.refused.Load()
+}
+
+// Suspects returns the brokers that do not respond to pings.
+func (t *Transport) Suspects() []ids.BrokerID {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.detector.suspects()
 }
 
 // setSuspected is called only by Transport.Run, which can therefore read l.suspected without the lock.

@@ -17,6 +17,7 @@ import (
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/peer/peertest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/replica"
@@ -41,11 +42,13 @@ func (e *endpoint) Receive(_ ids.BrokerID, m *replica.Message, _ *replica.Comple
 	e.received.Add(int64(payloadBytes(m)))
 }
 
-func startEndpoint(t *testing.T, network *peertest.Network, self cluster.Node) *endpoint {
+func startEndpoint(
+	t *testing.T, network *peertest.Network, self cluster.Node, options ...func(*peer.Options),
+) *endpoint {
 	t.Helper()
 	e, memory := &endpoint{}, budget.New(1<<20)
 	tr := New(Options{
-		Self: self, Peers: network.Start(self.ID), Manager: e, Hung: e.hung.Load,
+		Self: self, Peers: network.Start(self.ID, options...), Manager: e, Hung: e.hung.Load,
 		OnSuspects: func(s []ids.BrokerID) { e.suspicious.Store(len(s) > 0) },
 		Pool:       buf.NewPool(0), Memory: memory, Metrics: NewMetrics(nil), Logger: zap.NewNop(),
 	})
@@ -80,6 +83,25 @@ func TestUnresponsivePeerIsDownUntilItRecovers(t *testing.T) {
 		expect(false)
 		network.Heal("b")
 		expect(true)
+	})
+}
+
+func TestPeerIsSuspectedIfLargePacketsAreLost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := peertest.NewNetwork(t)
+		var narrow atomic.Bool
+		a := startEndpoint(t, network, testNodes[0], peertest.DropLargeWrites(&narrow))
+		startEndpoint(t, network, testNodes[1])
+		time.Sleep(time.Second)
+		narrow.Store(true)
+		if time.Sleep(2 * time.Second); !a.suspicious.Load() {
+			t.Error("small pings hide the fault")
+		}
+		network.Isolate("a")
+		network.Heal("a")
+		if time.Sleep(500 * time.Millisecond); !a.suspicious.Load() {
+			t.Error("a new connection hides the fault")
+		}
 	})
 }
 

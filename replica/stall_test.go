@@ -1,0 +1,97 @@
+package replica
+
+import (
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
+)
+
+func TestLeaderWhoseRecordsAreDroppedGivesWayAndBacksOff(t *testing.T) {
+	s, m, _ := newScenario(t, cluster.ConsistencyQuorum, true)
+	m.writeCommitted()
+	s.dropRecordsFrom(1)
+	failures := 0
+	for end := s.now + 5*time.Minute; s.now < end; s.runFor(time.Second) {
+		if m.leader().broker != 1 {
+			continue
+		}
+		failures++
+		if m.term(m.leader()) != nil {
+			m.write() // the successor must not wait for these records
+		}
+		s.runUntil("a successor", 10*time.Second, func() bool {
+			return m.leader().broker != 1 && m.term(m.leader()) != nil
+		})
+		m.writeCommitted()
+	}
+	s.require(failures <= 4, "the leadership keeps returning to the faulty node")
+	s.heal()
+	s.converge()
+}
+
+func TestLeaderStaysIfItsRecordsReachOneFollower(t *testing.T) {
+	s, m, term := newScenario(t, cluster.ConsistencyQuorum, true)
+	s.network.narrow[route{1, 2}] = true
+	m.writeCommitted()
+	s.runFor(20 * time.Second)
+	s.require(term.Ended() == nil, "the leader gave way")
+}
+
+func TestLeasedLeaderThatOnlyTheControllerReachesGivesWay(t *testing.T) {
+	s, m, _ := newScenario(t, cluster.ConsistencyLeader, true)
+	m.writeCommitted()
+	s.isolate(1, 2, 3)
+	m.write()
+	s.runUntil("a successor", 5*time.Second, func() bool { return m.leader().broker != 1 })
+	m.writeCommitted()
+	s.heal()
+	s.converge()
+}
+
+func TestMoveIsReportedWhileItIsStalled(t *testing.T) {
+	s := newSimulation(t, 1, 4, false)
+	m := s.createTopic(cluster.ConsistencyQuorum, 3, true)
+	m.writeCommitted()
+	stalled := func() bool { return m.leader().manager.Status()[0].MoveStalled }
+	s.isolate(1, 4)
+	m.reassign(1, 2, 4)
+	s.runFor(5 * time.Second)
+	s.require(!stalled(), "the move was reported too early")
+	s.runUntil("the report", 10*time.Second, stalled)
+	s.heal()
+	s.converge()
+	s.require(!stalled(), "the finished move is still reported")
+}
+
+func TestReplicaMovesOffFullDisks(t *testing.T) {
+	for _, level := range []cluster.Consistency{cluster.ConsistencyQuorum, cluster.ConsistencyLeader} {
+		for _, target := range [][]ids.BrokerID{{1, 2, 4}, {4, 2, 3}, {2, 3, 4}, {4, 1, 2}} {
+			s := newSimulation(t, 1, 4, false)
+			m := s.createTopic(level, 3, true)
+			m.writeCommitted()
+			s.converge()
+			for _, b := range []ids.BrokerID{3, 2, 1} {
+				if b == 1 {
+					m.write() // the followers can never store these records
+				}
+				p := s.node(b).process
+				p.fs.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpWrite }, Err: syscall.ENOSPC})
+				p.manager.SetHealth(DiskFailing)
+				s.runFor(100 * time.Millisecond)
+			}
+			s.runFor(3 * time.Second)
+			m.reassign(target...)
+			s.runUntil("the move", 20*time.Second, func() bool { return slices.Equal(m.partition().Replicas, target) })
+			for _, n := range s.nodes {
+				n.process.fs.Clear()
+				n.process.manager.SetHealth(Healthy)
+			}
+			s.converge()
+		}
+	}
+}
