@@ -16,6 +16,9 @@ var (
 	ErrMoving = errcode.New(errcode.Moving, "broker: the shard's leadership is changing; nothing was written")
 	// ErrLeaseExpired is returned for a request that could not be held until this node renewed its lease.
 	ErrLeaseExpired = errcode.New(errcode.LeaseExpired, "broker: the leader's lease has expired; nothing was written")
+	// ErrNoMajority is returned for a request that could not be held until a majority of the replicas responded.
+	ErrNoMajority = errcode.New(errcode.NoMajority,
+		"broker: the leader cannot reach a majority of the replicas; nothing was written. See felixctl cluster status")
 	// ErrClosed is returned once the broker has started closing.
 	ErrClosed = errcode.New(errcode.NotLeader, "broker: closing")
 	// ErrDraining is returned for a publish that was not written because the broker is closing.

@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"errors"
+	"math/bits"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -13,9 +14,12 @@ import (
 )
 
 const (
-	diskCheckInterval = 500 * time.Millisecond
+	diskCheckInterval = 250 * time.Millisecond
 	// stallChecks is the number of checks that one disk operation must outlast for the disk to count as stalled.
-	stallChecks = 10
+	stallChecks = 20
+	// A disk is slow once half of the last slowChecks checks have found an operation that outlasted the previous check,
+	// and until fewer than a quarter have.
+	slowChecks = 40
 	// repairInterval is how often faulty replicas are reported. It also paces rebuilds on a disk that keeps failing.
 	repairInterval = 2 * time.Second
 )
@@ -29,7 +33,10 @@ type nodeHealth struct {
 	hung           atomic.Bool
 	proposalFailed atomic.Bool // the latest proposal of the current stall did not complete
 
+	slow atomic.Bool // see slowChecks
+
 	stalledChecks int          // owned by checkDisk
+	history       uint64       // owned by checkDisk; one bit for each of the last checks
 	blockedChecks atomic.Int32 // checks since the manager last completed a tick
 
 	mu        sync.Mutex // held while calling Manager.SetHealth
@@ -65,6 +72,7 @@ func (b *Broker) checkDisk() {
 		h.stalledChecks = 0
 		h.proposalFailed.Store(false)
 	}
+	b.checkDiskSpeed(h.stalledChecks > 0)
 	stalled := h.stalledChecks >= stallChecks
 	blocked := h.blockedChecks.Add(1) > stallChecks/2 || h.proposalFailed.Load()
 	if hung := stalled && blocked; h.hung.Swap(hung) != hung {
@@ -73,10 +81,30 @@ func (b *Broker) checkDisk() {
 	switch was := h.stalled.Swap(stalled); {
 	case stalled && !was:
 		b.logger.Error("disk is not responding; giving up leadership")
+		b.manager.DelayFailback()
 	case was && !stalled:
 		b.logger.Info("disk is responding again")
 	}
 }
+
+// checkDiskSpeed detects a disk that is blocked most of the time, even if each operation returns before it counts as
+// stalled. The node keeps its leaderships, because heavy load has the same effect on all nodes.
+func (b *Broker) checkDiskSpeed(blocked bool) {
+	h := &b.health
+	if h.history = h.history << 1 & (1<<slowChecks - 1); blocked {
+		h.history |= 1
+	}
+	switch n := bits.OnesCount64(h.history); {
+	case n >= slowChecks/2 && !h.slow.Swap(true):
+		b.logger.Warn("disk is slow; check it, or move the node's shards away with felixctl node drain")
+	case n < slowChecks/4 && h.slow.Swap(false):
+		b.logger.Info("disk is no longer slow")
+	}
+}
+
+// DiskSlow reports whether writes or syncs were blocked for much of the last ten seconds. Only cluster nodes
+// check this.
+func (b *Broker) DiskSlow() bool { return b.health.slow.Load() }
 
 // DiskStalled reports whether a write or sync has been running for several seconds. Only cluster nodes check this.
 func (b *Broker) DiskStalled() bool { return b.health.stalled.Load() }

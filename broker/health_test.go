@@ -18,6 +18,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/replica"
 )
 
 // corrupt overwrites the last byte of a broker's segment.
@@ -182,10 +183,48 @@ func TestLeaderWithStalledSyncResignsAndRecovers(t *testing.T) {
 	})
 }
 
+func TestDiskThatIsMostlyFrozenIsSlow(t *testing.T) {
+	for period, want := range map[int]bool{1: false, 8: true} { // in checks; the disk responds once in each period
+		b, checks := &Broker{logger: zap.NewNop()}, 0
+		b.opts.Cluster = &ClusterOptions{DiskStalled: func() bool { return checks%period != 0 }}
+		for ; checks < slowChecks; checks++ {
+			b.checkDisk()
+		}
+		if b.DiskSlow() != want || b.DiskStalled() {
+			t.Errorf("period %d: slow = %t, stalled = %t", period, b.DiskSlow(), b.DiskStalled())
+		}
+	}
+}
+
+func TestFailbackToAStallingDiskBacksOff(t *testing.T) {
+	runCluster(t, log.SyncNone, quorumStream, func(t *testing.T, c *testCluster) {
+		var waits []time.Duration
+		for range 2 {
+			n, s := c.leader()
+			stall, resume := context.WithCancel(t.Context())
+			n.mem.SetHook(func(op vfs.Op) {
+				if isSync(op) && strings.Contains(op.Path, "shards") {
+					<-stall.Done()
+				}
+			})
+			n.publish(t, s, OnCommit, "uncertain")
+			s.log.RequestSync()
+			c.awaitResignation()
+			resume()
+			start := time.Now()
+			c.await("the failback", func() bool { return c.partition().Leader == 1 })
+			waits = append(waits, time.Since(start))
+		}
+		if waits[1] < 2*waits[0] {
+			t.Errorf("the leadership returned after %v", waits)
+		}
+	})
+}
+
 func TestBlockedManagerStopsLeaseRenewal(t *testing.T) {
 	stalled := true
 	var hung atomic.Bool
-	b := &Broker{logger: zap.NewNop()}
+	b := &Broker{logger: zap.NewNop(), manager: replica.NewManager(replica.ManagerOptions{})}
 	b.opts.Cluster = &ClusterOptions{DiskStalled: func() bool { return stalled }, OnHung: hung.Store}
 	synctest.Test(t, func(t *testing.T) {
 		for range stallChecks {

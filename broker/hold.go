@@ -29,8 +29,8 @@ func (b *Broker) HoldTime() time.Duration { return b.opts.HoldTime }
 // AwaitShard is like Shard, but uses the latest metadata and waits while this node is taking over or handing over the
 // shard. It returns an *errcode.NotLeaderError once the metadata names another leader.
 //
-// It returns ErrMoving or ErrLeaseExpired when Options.HoldTime has passed since the request arrived, or if
-// Options.MaxHeld requests are waiting. A zero arrival time means now. Concurrent calls return in any order.
+// It returns ErrMoving, ErrNoMajority or ErrLeaseExpired when Options.HoldTime has passed since the request arrived, or
+// if Options.MaxHeld requests are waiting. A zero arrival time means now. Concurrent calls return in any order.
 func (b *Broker) AwaitShard(ctx context.Context, id ids.ShardID, arrived time.Time) (*Shard, error) {
 	s, err := b.latestShard(id)
 	if !errors.Is(err, ErrNotReady) {
@@ -72,6 +72,9 @@ func (b *Broker) rejectHeld(id ids.ShardID) error {
 		return ErrLeaseExpired
 	}
 	b.metrics.holdsRejected.Inc()
+	if b.manager.LacksMajority(id) {
+		return ErrNoMajority
+	}
 	return ErrMoving
 }
 
@@ -113,4 +116,45 @@ func (b *Broker) AwaitFailover(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// Isolated reports whether this node may have missed a failover, because it has lost its lease or contact with half
+// of the available brokers. It cannot know whether the others are still running.
+func (b *Broker) Isolated() bool {
+	if b.transport == nil {
+		return false
+	}
+	// If the metadata shows this node as unreachable, it has received the failover that goes with that.
+	self, _ := b.Image().Node(b.opts.Self)
+	return !b.opts.Cluster.Lease.Valid() || self.Available() && b.inMinority()
+}
+
+// Stranded reports whether this node has lost both its lease and that contact, so that clients are better served by any
+// other broker. It is false if the others are known to have crashed.
+func (b *Broker) Stranded() bool {
+	if b.transport == nil || b.opts.Cluster.Lease.Valid() || !b.inMinority() {
+		return false
+	}
+	silent := func(peer ids.BrokerID) bool { return !b.transport.Refused(peer) }
+	return slices.ContainsFunc(b.transport.Suspects(), silent)
+}
+
+func (b *Broker) inMinority() bool {
+	suspects, available, lost := b.transport.Suspects(), 0, 0
+	for _, n := range b.Image().Nodes() {
+		if n.Available() {
+			available++
+			if slices.Contains(suspects, n.Broker) {
+				lost++
+			}
+		}
+	}
+	return lost > 0 && 2*lost >= available
+}
+
+// IsDown reports whether another broker is known not to be running, so that no client should be sent to it. One that
+// is merely unreachable may still serve clients under its lease.
+func (b *Broker) IsDown(other ids.BrokerID) bool {
+	n, known := b.Image().Node(other)
+	return known && (!n.Live || n.Unreachable && b.transport != nil && b.transport.Refused(other))
 }

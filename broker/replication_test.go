@@ -59,6 +59,22 @@ func TestAwaitFailoverWaitsOnlyShortlyAfterALeaderIsLost(t *testing.T) {
 	})
 }
 
+func TestLeaderWithoutPeersReportsTheCause(t *testing.T) {
+	runCluster(t, log.SyncNone, quorumStream, func(t *testing.T, c *testCluster) {
+		n, s := c.leader()
+		if time.Sleep(time.Second); n.b.Isolated() {
+			t.Error("a healthy node is isolated")
+		}
+		c.network.Isolate(nodeID(1))
+		time.Sleep(2 * testLease)
+		if _, err := n.b.AwaitShard(t.Context(), s.id, time.Time{}); !errors.Is(err, ErrNoMajority) || !n.b.Isolated() {
+			t.Errorf("got %v, isolated = %t", err, n.b.Isolated())
+		}
+		c.network.Heal(nodeID(1))
+		c.converge()
+	})
+}
+
 func TestHandOverFailsNoWrite(t *testing.T) {
 	runClusters(t, func(t *testing.T, c *testCluster) {
 		remaining := make(chan int)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
+	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica"
@@ -21,8 +22,9 @@ type ReplicaStatus struct {
 	End, HighWatermark ids.Offset
 	SizeBytes          int64
 	// Reason explains why a leader is not serving or a follower is not replicating. It is empty for a healthy replica.
-	Reason    string
-	Followers []FollowerStatus // only on the leader
+	Reason      string
+	Followers   []FollowerStatus // only on the leader
+	MoveStalled bool             // only on the leader: a change of the replica set makes no progress
 }
 
 // FollowerStatus is a leader's view of a follower or learner.
@@ -38,7 +40,7 @@ func (b *Broker) Replicas() []ReplicaStatus {
 	for _, led := range b.manager.Status() {
 		r := ReplicaStatus{
 			Shard: led.Shard, Epoch: led.Epoch, Leader: true, Serving: led.Reason == "", Reason: string(led.Reason),
-			End: led.End, HighWatermark: led.HighWatermark,
+			End: led.End, HighWatermark: led.HighWatermark, MoveStalled: led.MoveStalled,
 		}
 		for _, f := range led.Followers {
 			r.Followers = append(r.Followers, FollowerStatus{Broker: f.Broker, Lag: f.Lag, Reason: string(f.Reason)})
@@ -62,10 +64,11 @@ func (b *Broker) Replicas() []ReplicaStatus {
 
 // ReplicationSummary aggregates the status of the shards that this node leads.
 type ReplicationSummary struct {
-	NotServing int64 // shards that are fencing, are being handed over, or lack a majority or the lease
-	Halted     int64 // followers whose committed records differ from the leader's
-	Rebuilding int64 // followers that have lost records and are copying them
-	MaxLag     int64 // records that the slowest follower lacks
+	NotServing   int64 // shards that are fencing, are being handed over, or lack a majority or the lease
+	Halted       int64 // followers whose committed records differ from the leader's
+	Rebuilding   int64 // followers that have lost records and are copying them
+	StalledMoves int64 // changes of a replica set that make no progress
+	MaxLag       int64 // records that the slowest follower lacks
 }
 
 // summaryInterval is long because each summary visits every shard.
@@ -81,6 +84,9 @@ func (b *Broker) summarize() {
 		if led.Reason != "" {
 			sum.NotServing++
 		}
+		if led.MoveStalled {
+			sum.StalledMoves++
+		}
 		for _, f := range led.Followers {
 			sum.MaxLag = max(sum.MaxLag, f.Lag)
 			if f.Reason == replica.ReasonDiverged {
@@ -91,7 +97,9 @@ func (b *Broker) summarize() {
 			}
 		}
 	}
-	b.summary.Store(&sum)
+	if previous := b.summary.Swap(&sum); sum.StalledMoves > 0 && previous.StalledMoves == 0 {
+		b.logger.Warn("shard moves are stalled; see felixctl placement moves", zap.Int64("moves", sum.StalledMoves))
+	}
 }
 
 func (b *Broker) registerReplicationMetrics(reg prometheus.Registerer) {
@@ -112,6 +120,10 @@ func (b *Broker) registerReplicationMetrics(reg prometheus.Registerer) {
 		func() int64 { return b.Replication().Rebuilding })
 	gauge("shards_not_serving", "Shards that this node leads but cannot serve.",
 		func() int64 { return b.Replication().NotServing })
+	gauge("stalled_moves", "Moves of the shards that this node leads that have made no progress for ten seconds.",
+		func() int64 { return b.Replication().StalledMoves })
+	gauge("failback_delay_seconds", "Time until leadership may return to this node after a stalled disk or network.",
+		func() int64 { return int64(b.manager.FailbackDelay().Seconds()) })
 	counter("terms", "Terms of replicated shards that this node started.", func() int64 { return stats().Terms })
 	counter("handovers", "Leaderships that this node handed over.", func() int64 { return stats().Handovers })
 	counter("copied_bytes", "Bytes that this node sent to the new replicas of moving shards.",

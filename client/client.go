@@ -333,6 +333,7 @@ func (c *Client) discover(ctx context.Context) error {
 		}
 		c.maybeFailOver(err)
 	}
+	c.leaveIsolated(ctx)
 	if errors.Is(err, ErrUnsupported) {
 		return nil
 	}
@@ -387,6 +388,7 @@ func (cn *conn) topology(ctx context.Context) ([]Server, error) {
 	if err != nil {
 		return nil, err
 	}
+	cn.isolated.Store(view.Isolated)
 	out := make([]Server, len(view.Brokers))
 	for i, b := range view.Brokers {
 		out[i] = Server{NodeID: b.NodeID, Addr: b.Addr}

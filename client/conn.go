@@ -41,6 +41,7 @@ type conn struct {
 	subscriptions atomic.Int32 // event streams that are open or being opened
 	silent        atomic.Bool  // no packet has arrived for silenceTimeout
 	draining      atomic.Bool  // the server has reported that it is shutting down
+	isolated      atomic.Bool  // the server has reported that it has lost contact with its cluster
 
 	lanes      [cacheLanes]cacheLane
 	cacheCalls atomic.Int32                  // in progress

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -15,16 +16,21 @@ const (
 	redialTimeout = 50 * time.Millisecond
 	// silenceCheckInterval is how often a connection to a cluster is checked for received packets.
 	silenceCheckInterval = silenceTimeout / 4
-	// discoveryInterval is how often the client refreshes its list of a cluster's servers.
-	discoveryInterval = 30 * time.Second
+	// discoveryInterval is how often the client asks the servers that it uses for the cluster's topology.
+	discoveryInterval = 2 * time.Second
+	// isolatedInterval replaces discoveryInterval while a server is isolated, but has not been replaced yet.
+	isolatedInterval = 500 * time.Millisecond
+	// rejectedInterval replaces discoveryInterval after a rejection, such as that of an expired token.
+	rejectedInterval = 30 * time.Second
 
 	// probeInterval is how often an idle connection is probed, so that a restart of its server is noticed.
 	probeInterval = time.Second
 )
 
 var (
-	errServerAvoided = errors.New("server is silent or shutting down")
-	errServerLost    = errors.New("server is silent, and the cluster reports it as unavailable")
+	errServerAvoided  = errors.New("server is silent or shutting down")
+	errServerLost     = errors.New("server is silent, and the cluster reports it as unavailable")
+	errServerIsolated = errors.New("server has lost contact with its cluster")
 )
 
 // noteServer records a server that a response has named. The second distinct node enables the failover logic.
@@ -39,12 +45,61 @@ func (c *Client) noteServer(node, addr string) {
 		c.firstNode = node
 	}
 	if node != c.firstNode && !c.closed && !c.clustered.Swap(true) {
-		c.wg.Go(func() {
-			for sleep(c.ctx, discoveryInterval) == nil {
-				_, _ = c.topology(c.ctx) // after a failure, the known servers remain in use
-			}
-		})
+		c.wg.Go(c.watchCluster)
 	}
+}
+
+// watchCluster discovers new servers and leaves isolated ones until the client is closed. An isolated server is not
+// silent, and it keeps naming itself as a leader, so only asking it reveals the problem.
+func (c *Client) watchCluster() {
+	for wait := discoveryInterval; sleep(c.ctx, wait) == nil; {
+		wait = discoveryInterval
+		for _, cn := range c.newestConnections() {
+			if cn.silent.Load() || cn.draining.Load() {
+				continue
+			}
+			ctx, cancel := context.WithTimeout(c.ctx, 2*silenceTimeout)
+			if _, err := cn.topology(ctx); errors.As(err, new(*Error)) && !isFailover(err) {
+				wait = rejectedInterval
+			}
+			cancel()
+		}
+		if c.leaveIsolated(c.ctx) {
+			wait = isolatedInterval
+		}
+	}
+}
+
+func (c *Client) newestConnections() []*conn {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Collect(maps.Values(c.newest))
+}
+
+// leaveIsolated disconnects from the isolated servers that another server reports as unavailable, and reports whether
+// others remain. Those stay in use, because the rest of the cluster may be down.
+func (c *Client) leaveIsolated(ctx context.Context) (remaining bool) {
+	for _, cn := range c.newestConnections() {
+		if !cn.isolated.Load() {
+			continue
+		}
+		if !cn.isReportedDown(ctx) { // this also makes the other server the preferred one
+			remaining = true
+			continue
+		}
+		c.notifyConnection(cn.addr, errServerIsolated)
+		c.mu.Lock()
+		clear(c.routes)
+		clear(c.cacheRoutes)
+		slots := slices.Collect(maps.Values(c.slots))
+		c.mu.Unlock()
+		for _, s := range slots {
+			if open := s.cn.Load(); open != nil && open.addr == cn.addr {
+				_ = open.q.CloseWithError(noError, errServerIsolated.Error())
+			}
+		}
+	}
+	return remaining
 }
 
 // chooseSeed dials the configured addresses in staggered order, as in Happy Eyeballs (RFC 8305), and prefers the first
@@ -174,7 +229,13 @@ func (cn *conn) isReportedDown(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, 2*silenceTimeout)
 	defer cancel()
 	remote := cn.q.RemoteAddr().String()
-	other, err := cn.c.connectExcept(ctx, roleRequests, 0, cn.addr, remote)
+	except := []string{cn.addr, remote}
+	for _, other := range cn.c.newestConnections() {
+		if other.isolated.Load() {
+			except = append(except, other.addr)
+		}
+	}
+	other, err := cn.c.connectExcept(ctx, roleRequests, 0, except...)
 	if err != nil {
 		return false
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
@@ -179,6 +180,39 @@ func TestClientFollowsFailoverWhenSeedDies(t *testing.T) {
 	l.start()
 	l.seed.Kill()
 	l.awaitProgress()
+}
+
+func TestClientLeavesAnIsolatedServer(t *testing.T) {
+	t.Parallel()
+	for name, atConnect := range map[string]bool{"before connecting": true, "during a publish": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			a, b := newFakeServer(t, "a"), newFakeServer(t, "b")
+			brokers := []wire.Broker{{NodeID: "a", Addr: a.addr}, {NodeID: "b", Addr: b.addr}}
+			var isolated atomic.Bool
+			isolated.Store(atConnect)
+			a.onPublish = func(int, *wire.BinaryPublish) publishFault {
+				isolated.Store(true)
+				return publishFault{noAck: true}
+			}
+			for i, f := range []*fakeServer{a, b} {
+				f.owners = []wire.ShardOwner{{NodeID: f.node, Addr: f.addr}}
+				f.onRequest = func(st *fakeStream, m wire.Message) bool {
+					_, ok := m.(*wire.Topology)
+					if ok {
+						st.send(&wire.TopologyView{Brokers: brokers[i:], Isolated: f == a && isolated.Load()})
+					}
+					return ok
+				}
+			}
+			p, err := a.connect().NewPublisher(client.Stream{Name: "s"}, client.PublisherOptions{})
+			must(t, err)
+			_, err = p.Publish(testContext(t), client.Record{Value: []byte("v")})
+			if must(t, err); len(b.stored()) != 1 || atConnect && len(a.stored()) > 0 {
+				t.Errorf("the isolated server has %v, and the other has %v", a.stored(), b.stored())
+			}
+		})
+	}
 }
 
 func TestClientFollowsRollingRestart(t *testing.T) {

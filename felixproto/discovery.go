@@ -14,7 +14,7 @@ func (st *stream) handleTopology() (wire.Message, error) {
 	if err := st.checkTenantExists(st.c.s.opts.Broker.Image()); err != nil {
 		return nil, err
 	}
-	view := &wire.TopologyView{}
+	view := &wire.TopologyView{Isolated: st.c.s.opts.Broker.Isolated()}
 	for _, node := range st.c.s.opts.Broker.Image().Nodes() {
 		available := node.Available()
 		if node.Broker == st.c.s.opts.Broker.Self() {

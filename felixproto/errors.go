@@ -8,6 +8,7 @@ import (
 
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // ErrServerClosed is returned by Serve after Close.
@@ -102,6 +103,8 @@ func (s *Server) failureOf(err error) wire.Failure {
 func (s *Server) kindFailure(err error) wire.Failure {
 	if e, ok := s.otherLeader(err); e != nil && !ok {
 		err = asUnavailable(err) // there is no successor to redirect to yet
+	} else if ok && s.opts.Broker.IsDown(ids.BrokerID(e.Leader)) {
+		err = errLeaderUnreachable
 	}
 	row := errcode.Of(err).Felix()
 	if awaitsRepair(err) {

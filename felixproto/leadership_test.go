@@ -88,6 +88,20 @@ func TestPublishIsRejectedUnwrittenBeyondTheHoldLimits(t *testing.T) {
 	}
 }
 
+func TestClientIsNotRedirectedToANodeThatIsDown(t *testing.T) {
+	r := newClusterMember(t, func(*broker.Options) {})
+	topic := r.createStream("demo", 1, true)
+	r.assign(topic, soleReplica(2, 1))
+	for _, live := range []bool{true, false} {
+		r.meta.change(func(b *cluster.Builder) { b.PutNode(cluster.Node{ID: "n2", Broker: 2, Live: live}) })
+		_, err := r.broker.Shard(r.meta.Image().TopicByID(topic.ID), 0)
+		_, redirect := r.server.redirectOf(err)
+		if f := r.server.failureOf(err); redirect != live || !live && f.Reason != wire.ReasonOwnerUnavailable {
+			t.Errorf("live = %t: got redirect = %t and %+v", live, redirect, f)
+		}
+	}
+}
+
 type lapsedLease struct{}
 
 func (lapsedLease) Valid() bool              { return false }

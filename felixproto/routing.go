@@ -83,10 +83,10 @@ func (s *Server) otherLeader(err error) (*errcode.NotLeaderError, bool) {
 		e.Leader != int32(s.opts.Broker.Self())
 }
 
-// redirectOf is like otherLeader, but describes the leader for a client.
+// redirectOf is like otherLeader, but describes the leader for a client. It returns false if that leader is down.
 func (s *Server) redirectOf(err error) (wire.Owner, bool) {
 	e, ok := s.otherLeader(err)
-	if !ok {
+	if !ok || s.opts.Broker.IsDown(ids.BrokerID(e.Leader)) {
 		return wire.Owner{}, false
 	}
 	owner := s.owner(e.Leader)

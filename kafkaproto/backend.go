@@ -52,6 +52,8 @@ type backend interface {
 	AwaitShard(ctx context.Context, id ids.ShardID, arrived time.Time) (shard, error)
 	// AwaitFailover waits briefly while a failed leader is being replaced.
 	AwaitFailover(ctx context.Context)
+	// Stranded reports whether this node is cut off from its cluster. See broker.Broker.Stranded.
+	Stranded() bool
 	// Offline reports whether this node's replica of a shard is too damaged to open.
 	Offline(id ids.ShardID) bool
 	// ObservePublishLatency records the latency of an acknowledged Produce request.

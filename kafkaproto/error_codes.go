@@ -71,7 +71,8 @@ func fetchCode(k errcode.Kind, version int16) int16 {
 	case errcode.FetchSessionIDNotFound, errcode.InvalidFetchSessionEpoch, errcode.FetchSessionTopicIDError,
 		errcode.UnsupportedVersion:
 		return k.Kafka() // top level only
-	case errcode.NoLeader, errcode.NotController, errcode.NotReady, errcode.Moving, errcode.LeaseExpired:
+	case errcode.NoLeader, errcode.NotController, errcode.NotReady, errcode.Moving, errcode.LeaseExpired,
+		errcode.NoMajority:
 		return errcode.NotLeader.Kafka()
 	case errcode.InvalidTopic:
 		return errcode.UnknownShard.Kafka()
@@ -111,7 +112,7 @@ func metadataCode(k errcode.Kind, version int16) int16 {
 func groupCode(k errcode.Kind, key, version int16) int16 {
 	switch k {
 	case errcode.NotLeader, errcode.LeadershipLost, errcode.Draining, errcode.StorageFailed, errcode.FencedEpoch,
-		errcode.NotReady, errcode.Moving, errcode.LeaseExpired:
+		errcode.NotReady, errcode.Moving, errcode.LeaseExpired, errcode.NoMajority:
 		return errcode.NotCoordinator.Kafka()
 	case errcode.NoLeader, errcode.QuorumTimeout, errcode.NotEnoughReplicas, errcode.NotEnoughReplicasAfterAppend, errcode.Overloaded:
 		return errcode.CoordinatorNotAvailable.Kafka()

@@ -23,6 +23,8 @@ const testTenant = "t1"
 
 // fakeBackend is an in-memory backend. It acts as broker 1 of a two-broker cluster.
 type fakeBackend struct {
+	stranded atomic.Bool
+
 	mu         sync.Mutex
 	image      *cluster.Image
 	shards     map[ids.ShardID]*fakeShard
@@ -112,6 +114,8 @@ func (n *fakeBackend) LeadershipChanged() <-chan struct{} {
 }
 
 func (n *fakeBackend) AwaitFailover(context.Context) {}
+
+func (n *fakeBackend) Stranded() bool { return n.stranded.Load() }
 
 // update publishes a new image.
 func (n *fakeBackend) update(change func(*cluster.Builder)) {
@@ -236,6 +240,8 @@ func (s *fakeShard) CheckEpoch(known ids.LeaderEpoch) error {
 		return errcode.New(errcode.UnknownEpoch, "unknown")
 	}
 }
+
+func (s *fakeShard) EpochAt(ids.Offset) ids.LeaderEpoch { return 0 }
 
 func (s *fakeShard) Confirmed() bool { return false }
 

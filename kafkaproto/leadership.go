@@ -110,7 +110,8 @@ func (c *call) awaitShard(id ids.ShardID, cause error) (shard, error) {
 	defer c.beginWait()()
 	sh, err := c.srv.backend.AwaitShard(c.srv.serving, id, c.waitStart)
 	switch {
-	case errcode.Of(err) == errcode.Moving, errcode.Of(err) == errcode.LeaseExpired:
+	case errcode.Of(err) == errcode.Moving, errcode.Of(err) == errcode.LeaseExpired,
+		errcode.Of(err) == errcode.NoMajority:
 		c.conn.holdAfter = time.Now().Add(waitBackoff)
 	case err != nil && c.srv.serving.Err() != nil:
 		err = cause

@@ -134,6 +134,17 @@ func TestDeposedLeaderReportsNoOffsets(t *testing.T) {
 	})
 }
 
+func TestEarliestOffsetNeedsNoMajority(t *testing.T) {
+	runAsClusterNode(t, upToDate, func(t *testing.T, n *fakeBackend, c *client) {
+		sh := n.shard(n.addTopic("default", "a", 1), 0)
+		sh.set(func() { sh.confirmErr = broker.ErrNoLeader })
+		resp := c.roundTrip(&kmsg.ListOffsetsRequest{Version: 1, Topics: []kmsg.ListOffsetsRequestTopic{{
+			Topic: "a", Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: tsEarliest}},
+		}}}).(*kmsg.ListOffsetsResponse)
+		wantCode(t, "ListOffsets", resp.Topics[0].Partitions[0].ErrorCode, errcode.OK)
+	})
+}
+
 func TestWaitingFetchIsEmptyUntilTheSuccessorIsKnown(t *testing.T) {
 	runAsClusterNode(t, upToDate, func(t *testing.T, n *fakeBackend, c *client) {
 		sh := n.shard(n.addTopic("default", "a", 1), 0)

@@ -86,7 +86,10 @@ func handleListOffsets(c *call) {
 				}
 			}
 			out.Partitions = append(out.Partitions, c.listOffsetResult(p.Partition, found, err))
-			if err == nil && !s.Confirmed() {
+			// An outdated log start offset is harmless, because retention can advance it at any time. Consumers can
+			// therefore start to read the committed records of a shard that has lost its majority.
+			earliest := p.Timestamp == tsEarliest || p.Timestamp == tsEarliestLocal
+			if err == nil && !earliest && !s.Confirmed() {
 				unconfirmed = append(unconfirmed, unconfirmedOffset{shard: s, result: &out.Partitions[j]})
 			}
 		}

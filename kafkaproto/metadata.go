@@ -1,6 +1,8 @@
 package kafkaproto
 
 import (
+	"errors"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
@@ -28,7 +30,15 @@ import (
 // Differences from Kafka: an auto-created topic appears in the same response, whereas KRaft first returns
 // UNKNOWN_TOPIC_OR_PARTITION. In-memory streams and streams whose namespace contains a dot are hidden.
 
+var errStranded = errors.New("this node is cut off from its cluster")
+
 func handleMetadata(c *call) {
+	if c.srv.backend.Stranded() {
+		// Any response would name outdated leaders, and clients keep asking a broker that responds.
+		c.conn.close(errStranded)
+		c.skipResponse()
+		return
+	}
 	c.srv.backend.AwaitFailover(c.srv.serving)
 	req := c.req.(*kmsg.MetadataRequest)
 	resp := c.emptyResponse().(*kmsg.MetadataResponse)

@@ -39,6 +39,14 @@ func TestMetadataReflectsNodeHealth(t *testing.T) {
 	}
 }
 
+func TestStrandedNodeSendsClientsToOtherBrokers(t *testing.T) {
+	runAsClusterNode(t, upToDate, func(t *testing.T, n *fakeBackend, c *client) {
+		n.stranded.Store(true)
+		c.send(newMetadataRequest(9, "a"))
+		c.wantClosed()
+	})
+}
+
 func TestReassignmentInProgressIsListed(t *testing.T) {
 	runAsClusterNode(t, upToDate, func(t *testing.T, n *fakeBackend, c *client) {
 		moving := ledBy(1, 3)

@@ -136,6 +136,7 @@ const (
 	ReasonNotAssigned       = "not_assigned"        // the shard has no leader
 	ReasonOwnerUnavailable  = "owner_unavailable"   // the leader is not responding
 	ReasonNotReady          = "not_ready"           // the leader is still opening the shard
+	ReasonNoMajority        = "no_majority"         // the leader cannot reach a majority of the replicas
 	ReasonStale             = "stale"               // the request named an older generation
 	ReasonFenced            = "fenced"              // a newer generation has taken over
 	ReasonMoving            = "moving"              // the shard is moving; includes a retry delay

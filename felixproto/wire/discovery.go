@@ -10,6 +10,9 @@ func (*Topology) codeFields(*coder) {}
 // TopologyView is the response to Topology. It lists the brokers that advertise a client address.
 type TopologyView struct {
 	Brokers []Broker
+	// Isolated means that the server has lost contact with its cluster, so its view may be outdated. It is an
+	// extension, and is written only if it is true.
+	Isolated bool
 }
 
 // Broker is a server's node ID and client address.
@@ -26,6 +29,7 @@ func (m *TopologyView) codeFields(c *coder) {
 		c.str("node_id", &b.NodeID)
 		c.str("addr", &b.Addr)
 	})
+	c.booleanOmitZero("isolated", &m.Isolated)
 }
 
 // StreamShards is a request for a stream's shard count. The response is StreamShardsView.

@@ -44,6 +44,7 @@ var felixTable = [kindCount]Felix{
 	NotReady:                     {felixShardUnavailable, retryNow, "not_ready"},
 	Moving:                       {felixShardUnavailable, retryNow, "moving"},
 	LeaseExpired:                 {felixShardUnavailable, retryNow, "fenced"},
+	NoMajority:                   {felixShardUnavailable, retryNow, "no_majority"},
 	NoLeader:                     {felixShardUnavailable, retryNow, "owner_unavailable"},
 	NotLeader:                    {felixNotLeader, retryRedirect, ""},
 	LeadershipLost:               {felixLeadershipLost, retryOutcomeUnknown, ""},

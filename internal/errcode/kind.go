@@ -108,6 +108,7 @@ const (
 	NotReady       // the leader is taking over or handing over the shard, or has no lease
 	Moving         // a request waited too long for a leadership change
 	LeaseExpired   // a request waited too long for the leader to renew its lease
+	NoMajority     // a request waited too long for a majority of the replicas
 	FencedMemberEpoch
 	UnreleasedInstanceID
 	UnsupportedAssignor
@@ -231,6 +232,7 @@ var table = [kindCount]Info{
 	NotReady:                     {"not_ready", 6, true},
 	Moving:                       {"moving", 6, true},
 	LeaseExpired:                 {"lease_expired", 6, true},
+	NoMajority:                   {"no_majority", 6, true},
 }
 
 // Info returns the description of k, or that of Internal if k is out of range.
