@@ -148,19 +148,29 @@ func updateFleet(b *cluster.Builder, c cluster.UpdateFleet, position uint64) {
 	}
 }
 
+// Stranded reports whether AbandonShard accepts partition p of t, because its live replicas cannot serve it.
+func Stranded(m *cluster.Image, t *cluster.Topic, p *cluster.Partition) bool {
+	return m.Offline(t, p) != cluster.Online && newPartitionEditor(cluster.NewBuilder(m)).stranded(t, p)
+}
+
+func (e *partitionEditor) stranded(t *cluster.Topic, p *cluster.Partition) bool {
+	if t.UsesQuorum(p) {
+		return !p.CanFence(e.live)
+	}
+	survivors := filter(p.Replicas, e.live)
+	if t.ConsistencyOf(p) == cluster.ConsistencyReported && len(survivors) <= len(p.Replicas)/2 {
+		return true
+	}
+	return !e.live(p.Leader) && !e.promote(t, new(*p), survivors)
+}
+
 func abandonShard(b *cluster.Builder, c cluster.AbandonShard) error {
 	e := newPartitionEditor(b)
 	defer e.flush()
 	return e.edit(c.Topic, c.Partition, func(t *cluster.Topic, p *cluster.Partition) error {
 		survivors := filter(p.Replicas, e.live)
-		stranded := !e.live(p.Leader) && !e.promote(t, new(*p), survivors)
-		if t.UsesQuorum(p) {
-			stranded = !p.CanFence(e.live)
-		} else if t.ConsistencyOf(p) == cluster.ConsistencyReported {
-			stranded = stranded || len(survivors) <= len(p.Replicas)/2
-		}
 		switch {
-		case !stranded:
+		case !e.stranded(t, p):
 			return cluster.Conflictf(cluster.ConflictNotStranded,
 				"the shard has a live leader, or a replica that can take over without losing records")
 		case len(survivors) > 0:

@@ -13,17 +13,32 @@ func (n *Node) countFaults() int {
 	return len(n.broker.Faults())
 }
 
+// diskProblem describes a broker's stalled or slow disk and the remedy, or returns "".
+func (n *Node) diskProblem() string {
+	const remedy = "; check it, or move the node's shards away with felixctl node drain"
+	switch {
+	case n.broker.DiskStalled():
+		return "disk is not responding" + remedy
+	case n.broker.DiskSlow():
+		return "disk is slow" + remedy
+	default:
+		return ""
+	}
+}
+
 // replicationProblem describes what keeps this broker from serving or replicating, or returns "".
 func (n *Node) replicationProblem() string {
 	switch {
 	case n.agent == nil:
 		return n.disagreement()
-	case n.broker.DiskStalled():
-		return "disk is not responding"
+	case n.diskProblem() != "":
+		return n.diskProblem()
 	case !n.agent.Valid():
 		return "no lease; check the connection to the controllers"
 	case n.broker.Replication().Halted > 0:
 		return "a follower has diverged and is halted; see felixctl cluster status"
+	case n.broker.Replication().StalledMoves > 0:
+		return "a shard move is stalled; see felixctl placement moves"
 	default:
 		return n.disagreement()
 	}

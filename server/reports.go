@@ -37,6 +37,9 @@ func (n *Node) ownReport() api.NodeReport {
 		return r
 	}
 	r.HeartbeatAge = n.fleet.options.Metrics.HeartbeatAge()
+	if problem := n.diskProblem(); problem != "" {
+		r.Problems = append(r.Problems, problem)
+	}
 	self, _ := n.controller.Image().NodeByID(r.Node)
 	for _, f := range n.broker.Faults() {
 		r.Faults = append(r.Faults, api.ReplicaReport{Shard: f.Shard, Broker: self.Broker, Problem: f.Fault.String()})
@@ -44,6 +47,9 @@ func (n *Node) ownReport() api.NodeReport {
 	for _, s := range n.broker.Replicas() {
 		if s.Reason != "" {
 			r.Replicas = append(r.Replicas, api.ReplicaReport{Shard: s.Shard, Broker: self.Broker, Problem: s.Reason})
+		}
+		if s.MoveStalled {
+			r.StalledMoves = append(r.StalledMoves, s.Shard)
 		}
 		for _, f := range s.Followers {
 			if f.Lag > 0 || f.Reason != "" {

@@ -195,6 +195,7 @@ var endpoints = map[string]endpoint{
 	},
 	"POST /v1/placement/rebalance":  {body: `{}`, perm: permNodeManage, ok: 200},
 	"POST /v1/placement/throttle":   {body: `{}`, perm: permNodeManage, ok: 200},
+	"GET /v1/placement/abandon":     {perm: permNodeView, ok: 200},
 	"GET /v1/placement/plan":        {perm: permNodeView, ok: 200},
 	"GET /v1/placement/replication": {perm: permNodeView, ok: 200},
 	"POST /v1/placement/pause":      {perm: permNodeManage, ok: 200},

@@ -82,9 +82,14 @@ func (h *healthView) moveOf(s shard) apitypes.Move {
 	var lag int64
 	for _, b := range learners(p) {
 		report := h.progress[replicaID{s.id(), b}]
-		if lag += report.Lag; h.halted(s, b) || h.unavailable(b) {
+		if lag += report.Lag; h.halted(s, b) || h.unavailable(b) || report.Problem == "unreachable" {
 			out.Problem = nodeName(m, b) + ": " + cmp.Or(report.Problem, "unreachable")
 		}
+	}
+	if h.stalled[s.id()] {
+		out.Problem = cmp.Or(out.Problem, "no progress")
+		out.Remedy = "check the disks of " + out.Leader + " and " + out.Destination + " and the network between them, " +
+			"or run felixctl placement cancel"
 	}
 	if !h.unavailable(p.Leader) {
 		out.LagRecords = &lag

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/controller/placement"
 	"github.com/felixlog/felix/internal/cluster"
@@ -98,6 +99,33 @@ func abandonShard(c *call) (response, error) {
 	m := c.server.opts.Controller.Image()
 	s.topic = cmp.Or(m.TopicByID(s.topic.ID), s.topic)
 	return ok(assignmentOf(m, s)), nil
+}
+
+func previewAbandon(c *call) (response, error) {
+	if err := c.authorizeCluster(auth.NodeView); err != nil {
+		return response{}, err
+	}
+	p, from, err := c.shardsPage("abandon")
+	if err != nil {
+		return response{}, err
+	}
+	m := c.image
+	from = filter(from, func(s shard) bool { return controller.Stranded(m, s.topic, s.partition()) })
+	return ok(paginate(p, from, shard.key, func(s shard) any {
+		p := s.partition()
+		out := apitypes.Abandonment{
+			ShardName: s.name(), Offline: string(m.Offline(s.topic, p)), Kept: []string{}, Lost: []string{},
+		}
+		for _, b := range p.Replicas {
+			n, _ := m.Node(b)
+			if replaced := p.Leader == ids.NoBroker && slices.Contains(p.Recovering(), b); n.Live && !replaced {
+				out.Kept = append(out.Kept, string(n.ID))
+			} else {
+				out.Lost = append(out.Lost, string(n.ID))
+			}
+		}
+		return out
+	})), nil
 }
 
 func pausePlacement(c *call) (response, error)  { return c.setPaused(true) }

@@ -22,6 +22,8 @@ type NodeReport struct {
 	HeartbeatAge     time.Duration   // 0 if the node has sent none
 	Faults           []ReplicaReport // storage faults
 	Replicas         []ReplicaReport // the node's own replicas, and their followers, that lag or have a problem
+	Problems         []string        // of the node as a whole, each with its remedy
+	StalledMoves     []ids.ShardID   // shards that the node leads
 }
 
 // ReplicaReport describes one broker's replica of a shard.
@@ -52,9 +54,9 @@ var remedies = map[cluster.OfflineReason]string{
 type healthView struct {
 	image    *cluster.Image // with the nodes that did not respond marked as unreachable
 	reports  []NodeReport
-	silent   []ids.BrokerID
 	problems map[replicaID]string        // according to the replica itself
 	progress map[replicaID]ReplicaReport // according to its leader
+	stalled  map[ids.ShardID]bool        // moves without progress
 }
 
 type replicaID struct {
@@ -64,11 +66,15 @@ type replicaID struct {
 
 func newHealthView(m *cluster.Image, reports []NodeReport) *healthView {
 	h := &healthView{reports: reports, problems: map[replicaID]string{}, progress: map[replicaID]ReplicaReport{}}
+	h.stalled = map[ids.ShardID]bool{}
 	b := cluster.NewBuilder(m)
 	for _, report := range reports {
+		for _, id := range report.StalledMoves {
+			h.stalled[id] = true
+		}
 		n, isBroker := m.NodeByID(report.Node)
 		if isBroker && !report.Responding {
-			n.Unreachable, n.Stopping, h.silent = true, false, append(h.silent, n.Broker)
+			n.Unreachable, n.Stopping = true, false
 			b.PutNode(n)
 		}
 		for _, r := range report.Replicas {
@@ -116,7 +122,13 @@ func getReplication(c *call) (response, error) {
 
 func (h *healthView) unavailable(b ids.BrokerID) bool {
 	n, _ := h.image.Node(b)
-	return !n.Live || slices.Contains(h.silent, b)
+	return !n.Live || h.cutOff(b)
+}
+
+// cutOff reports whether other nodes cannot reach b although it still holds its lease.
+func (h *healthView) cutOff(b ids.BrokerID) bool {
+	n, _ := h.image.Node(b)
+	return n.Live && n.Unreachable && !n.Stopping
 }
 
 // halted reports whether follower b cannot replicate s although it is reachable.
@@ -177,6 +189,9 @@ func (h *healthView) replicationOf(s shard) apitypes.Replication {
 		}
 	}
 	out.Remedy = remedyFor(&out, len(p.Replicas))
+	if out.Offline == "" && slices.ContainsFunc(p.Replicas, h.cutOff) {
+		out.Remedy = "check that the unavailable node is running, and check its network and MTU"
+	}
 	return out
 }
 
@@ -204,7 +219,7 @@ func (h *healthView) nodes() (out []apitypes.NodeHealth) {
 	for _, r := range h.reports {
 		row := apitypes.NodeHealth{
 			NodeID: string(r.Node), Roles: []string{}, Responding: r.Responding, ControllerLeader: r.ControllerLeader,
-			Version: r.Version, Disagreement: r.Disagreement,
+			Version: r.Version, Disagreement: r.Disagreement, Problems: r.Problems,
 		}
 		if r.HeartbeatAge > 0 {
 			row.HeartbeatAgeMillis = new(r.HeartbeatAge.Milliseconds())

@@ -33,6 +33,46 @@ func TestReplicationUsesNodeReports(t *testing.T) {
 	}
 }
 
+func TestStalledMoveAndSlowDiskAreReportedWithARemedy(t *testing.T) {
+	id := ids.ShardID{Topic: ids.TopicID{3}}
+	r := newFixtureWithDownNode(t, func(o *Options) {
+		o.Reports = func(context.Context) []NodeReport {
+			return []NodeReport{{
+				Node: "node-1", Responding: true, Problems: []string{"disk is slow"}, StalledMoves: []ids.ShardID{id},
+				Replicas: []ReplicaReport{{Shard: id, Broker: 3, Problem: "unreachable"}},
+			}}
+		}
+	})
+	r.propose(cluster.RegisterNode{ID: "node-2"})
+	r.propose(cluster.RegisterNode{ID: "node-3"})
+	r.propose(cluster.ReassignPartitions{Changes: []cluster.Reassignment{
+		{Topic: id.Topic, Replicas: []ids.BrokerID{3}},
+	}})
+	move := r.expect(200, "GET", "/v1/shard-moves", r.operatorToken(), "").body["items"].([]any)[0].(map[string]any)
+	if move["problem"] != "node-3: unreachable" || move["remedy"] == nil {
+		t.Errorf("got %v", move)
+	}
+	nodes := r.expect(200, "GET", "/v1/placement/replication", r.operatorToken(), "").body["nodes"].([]any)
+	if got := fmt.Sprint(nodes[0].(map[string]any)["problems"]); got != "[disk is slow]" {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestAbandonPreviewListsOnlyStrandedShards(t *testing.T) {
+	r := newFixtureWithDownNode(t)
+	preview := func() []any {
+		return r.expect(200, "GET", "/v1/placement/abandon", r.operatorToken(), "").body["items"].([]any)
+	}
+	items := preview()
+	if first := items[0].(map[string]any); fmt.Sprint(first["stream"], first["kept"], first["lost"]) != "s1[] [node-2]" {
+		t.Errorf("got %v", items)
+	}
+	r.expect(200, "POST", "/v1/placement/abandon/acme/ns/s1/0", r.operatorToken(), "")
+	if rest := preview(); len(rest) != len(items)-1 {
+		t.Errorf("got %v after abandoning one of %v", rest, items)
+	}
+}
+
 func TestRaisedFactorAndRemovedNodeAppearInPlan(t *testing.T) {
 	r := newFixtureWithDownNode(t)
 	admin, operator := r.adminToken(acme), r.operatorToken()

@@ -422,6 +422,13 @@ func newAPIRoutes() []route {
 			responses: map[int]any{http.StatusOK: apitypes.Paused{}},
 		},
 		{
+			method: http.MethodGet, path: "/v1/placement/abandon",
+			auth: authAnyTenant, perm: "node.view on cluster:*",
+			summary: "List the shards that can be abandoned, and what each would lose", handle: previewAbandon,
+			query:     paging,
+			responses: map[int]any{http.StatusOK: apitypes.Page[apitypes.Abandonment]{}},
+		},
+		{
 			method: http.MethodPost, path: "/v1/placement/abandon/{owner}/{namespace}/{stream}/{shard}",
 			auth: authAnyTenant, perm: "node.manage on cluster:*",
 			summary: "Bring an offline shard back, losing the records of its unavailable replicas", handle: abandonShard,

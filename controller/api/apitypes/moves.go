@@ -33,6 +33,7 @@ type Move struct {
 	Generation  int64    `json:"generation"`
 	LagRecords  *int64   `json:"lag_records,omitempty" jsonschema_description:"Offsets left to copy. Omitted if the leader did not respond."`
 	Problem     string   `json:"problem,omitempty" jsonschema_description:"Why the move cannot progress."`
+	Remedy      string   `json:"remedy,omitempty" jsonschema_description:"Advice for an operator. Present only if the move has made no progress for ten seconds."`
 }
 
 // Moves lists the shard moves in progress.

@@ -35,6 +35,14 @@ type PlanEntry struct {
 	Reason string `json:"reason"`
 }
 
+// Abandonment describes what abandoning an offline shard would lose.
+type Abandonment struct {
+	ShardName
+	Offline string   `json:"offline" jsonschema_description:"Why the shard cannot be served."`
+	Kept    []string `json:"kept" jsonschema_description:"The live replicas, with which the shard continues. If there are none, it starts empty."`
+	Lost    []string `json:"lost" jsonschema_description:"The replicas that are down or whose directory was replaced. Records that only they have are lost."`
+}
+
 // Replication describes the health of a shard's replicas.
 type Replication struct {
 	ShardName

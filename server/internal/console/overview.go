@@ -98,6 +98,9 @@ func (o *overview) Level() string {
 
 func (o *overview) checkNodes(activity map[string]Activity, now time.Time) {
 	for _, n := range o.Nodes {
+		for _, problem := range n.Problems {
+			o.add(levelWarn, "Node "+n.NodeID+" has a problem.", sentence(problem))
+		}
 		if n.Responding {
 			o.Responding++
 		} else {
@@ -175,7 +178,8 @@ func (o *overview) checkMoves(r *request) {
 	}
 	if i := slices.IndexFunc(moves.Items, func(m apitypes.Move) bool { return m.Problem != "" }); i >= 0 {
 		m := moves.Items[i]
-		o.add(levelWarn, fmt.Sprintf("The move of shard %d of %s is not progressing.", m.Shard, m.Stream), sentence(m.Problem))
+		o.add(levelWarn, fmt.Sprintf("The move of shard %d of %s is not progressing.", m.Shard, m.Stream),
+			strings.TrimSpace(sentence(m.Problem)+" "+sentence(m.Remedy)))
 	}
 	if moves.Paused {
 		o.add(levelInfo, "Automatic placement is paused.", "Resume it with felixctl placement resume.")

@@ -38,6 +38,8 @@ type ClusterStatus struct {
 	} `json:"shards"`
 	Moves  int  `json:"moves"`
 	Paused bool `json:"placement_paused"`
+	// Problems describes the nodes' own problems and a few stalled moves, each with its remedy.
+	Problems []string `json:"problems,omitempty"`
 }
 
 // NodeRow describes one node in ClusterStatus.
@@ -112,8 +114,14 @@ func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus
 		return nil, cli.WithOp("moves", err)
 	}
 	s.Moves, s.Paused = len(moves.Items), moves.Paused
+	for _, m := range moves.Items {
+		if m.Remedy != "" && len(s.Problems) < maxStatusExamples {
+			s.Problems = append(s.Problems, fmt.Sprintf("the move of shard %d of %s/%s/%s is stalled (%s); %s",
+				m.Shard, m.TenantID, m.Namespace, m.Stream, m.Problem, m.Remedy))
+		}
+	}
 	sh := &s.Shards
-	s.Healthy = s.ControlPlane == "ready" && len(s.Nodes.Down) == 0 && len(s.disagreements()) == 0 &&
+	s.Healthy = s.ControlPlane == "ready" && len(s.Nodes.Down)+len(s.Problems)+len(s.disagreements()) == 0 &&
 		sh.Leaderless+sh.UnderReplicated+sh.Unplaceable+sh.Faulty == 0
 	return s, nil
 }
@@ -166,6 +174,9 @@ func (s *ClusterStatus) addNodes(nodes []apitypes.NodeHealth, states map[string]
 			s.Nodes.Live--
 		}
 		s.Nodes.Items = append(s.Nodes.Items, NodeRow{n, state})
+		for _, problem := range n.Problems {
+			s.Problems = append(s.Problems, n.NodeID+": "+problem)
+		}
 	}
 }
 
@@ -213,7 +224,7 @@ func (a *app) printStatus(s *ClusterStatus) error {
 	if s.Paused {
 		moves += " (placement is paused)"
 	}
-	err := a.PrintFields([][]string{
+	fields := [][]string{
 		{"cluster", state},
 		{"control plane", s.ControlPlane},
 		{"nodes", nodes},
@@ -223,7 +234,11 @@ func (a *app) printStatus(s *ClusterStatus) error {
 		{"unplaceable", strconv.Itoa(s.Shards.Unplaceable)},
 		{"storage faults", strconv.Itoa(s.Shards.Faulty)},
 		{"moves", moves},
-	})
+	}
+	for _, problem := range s.Problems {
+		fields = append(fields, []string{"problem", problem})
+	}
+	err := a.PrintFields(fields)
 	if err == nil && len(s.Nodes.Items) > 0 {
 		err = a.printNodes(s.Nodes.Items)
 	}

@@ -2,6 +2,8 @@ package admincmd
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"net/http"
 	"strconv"
 	"strings"
@@ -69,29 +71,89 @@ func (a *app) followReplication(
 }
 
 func (a *app) placementAbandonCommand() *cobra.Command {
-	var cache bool
+	var cache, all, dryRun bool
 	abandon := &cobra.Command{
-		Use: "abandon TENANT NAMESPACE NAME SHARD", Short: "Bring an offline shard back by giving up lost records",
+		Use:   "abandon {TENANT NAMESPACE NAME SHARD | --all}",
+		Short: "Bring offline shards back by giving up lost records",
 		Long: `Bring an offline shard back with its live replicas, or with an empty log if it has none. Acknowledged records
-that exist only on the other replicas are lost permanently. The command always requires --yes.`,
-		Args: cli.ExactArgs(4), Example: "  felixctl placement abandon default default orders 3 --yes",
+that exist only on the other replicas are lost permanently. The command changes nothing without --yes.
+
+--all selects every shard that cannot return without this command, including those that store consumer groups and
+transactions. It first lists them with the replicas that each would keep and lose.`,
+		Example: "  felixctl placement abandon default default orders 3 --yes\n" +
+			"  felixctl placement abandon --all --dry-run",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if all {
+				return cli.NoArgs(cmd, args)
+			}
+			return cli.ExactArgs(4)(cmd, args)
+		},
 	}
 	abandon.Flags().BoolVar(&cache, "cache", false, "NAME is a cache")
+	abandon.Flags().BoolVar(&all, "all", false, "abandon all offline shards of all tenants")
+	abandon.Flags().BoolVar(&dryRun, "dry-run", false, "with --all, only list what would be lost")
 	abandon.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
-		if yes, _ := abandon.Flags().GetBool("yes"); !yes {
+		yes, _ := abandon.Flags().GetBool("yes")
+		switch {
+		case all && cache, dryRun && !all:
+			return cli.UsageErrorf("--dry-run requires --all, and --cache excludes it")
+		case all:
+			return a.abandonAll(ctx, c, yes, dryRun)
+		case !yes:
 			return cli.UsageErrorf("abandoning a shard loses records: confirm with --yes")
 		}
-		path := cli.JoinPath(append([]string{"v1", "placement", "abandon"}, args...)...)
-		if cache {
-			path += "?kind=cache"
-		}
-		var s apitypes.Assignment
-		if err := c.Do(ctx, http.MethodPost, path, nil, &s); err != nil {
+		s, err := abandonShard(ctx, c, cache, args...)
+		if err != nil {
 			return cli.WithOp("abandon shard", err)
 		}
 		return a.PrintDone(s, "node %s now leads shard %d of %s", s.Leader, s.Shard, s.Stream)
 	})
 	return abandon
+}
+
+// abandonShard abandons the shard with the given tenant, namespace, name and index.
+func abandonShard(ctx context.Context, c *cli.ControlClient, cache bool, shard ...string) (apitypes.Assignment, error) {
+	path := cli.JoinPath(append([]string{"v1", "placement", "abandon"}, shard...)...)
+	if cache {
+		path += "?kind=cache"
+	}
+	var s apitypes.Assignment
+	err := c.Do(ctx, http.MethodPost, path, nil, &s)
+	return s, err
+}
+
+// abandonAll prints the shards that can be abandoned, and then abandons exactly those.
+func (a *app) abandonAll(ctx context.Context, c *cli.ControlClient, yes, dryRun bool) error {
+	shards, rows := []apitypes.Abandonment{}, [][]string{}
+	for s, err := range cli.ListItems[apitypes.Abandonment](ctx, c, cli.JoinPath("v1", "placement", "abandon"), nil) {
+		if err != nil {
+			return cli.WithOp("list offline shards", err)
+		}
+		loses := "all records"
+		if len(s.Kept) > 0 {
+			loses = "records that are only on " + cli.JoinCommas(s.Lost)
+		}
+		shards = append(shards, s)
+		rows = append(rows, shardCells(s.ShardName, cli.OrDash(cli.JoinCommas(s.Kept)), loses))
+	}
+	if err := a.PrintResult(shards, shardHeader("KEEPS", "LOSES"), rows); err != nil || dryRun || len(shards) == 0 {
+		return err
+	}
+	if !yes {
+		return cli.UsageErrorf("abandoning these shards loses records: confirm with --yes")
+	}
+	abandoned := 0
+	for _, s := range shards {
+		_, err := abandonShard(ctx, c, s.Kind == "cache", s.TenantID, s.Namespace, s.Stream, strconv.Itoa(s.Shard))
+		if e, ok := errors.AsType[*cli.APIError](err); ok && e.Code == "not_stranded" {
+			continue // a replica has returned in the meantime
+		} else if err != nil {
+			return cli.WithOp(fmt.Sprintf("abandon shard %d of %s", s.Shard, s.Stream), err)
+		}
+		abandoned++
+	}
+	a.Infof("abandoned %s", cli.CountNoun(abandoned, "shard"))
+	return nil
 }
 
 func replicationHeader() []string { return shardHeader("LEADER", "COPIES", "LAG", "PROBLEM") }

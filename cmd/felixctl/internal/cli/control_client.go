@@ -19,6 +19,7 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
@@ -42,6 +43,7 @@ type ControlClient struct {
 	Tenant string
 
 	fallbacks      []string // base URLs to try next if base cannot be reached
+	probed         bool     // preferReady has run
 	bootstrapToken string   // if set, sent instead of the bearer token
 }
 
@@ -174,9 +176,29 @@ func (c *ControlClient) sendWithToken(ctx context.Context, method, path string, 
 			return 0, err
 		}
 	}
+	if !c.probed && len(c.fallbacks) > 0 {
+		c.probed = true
+		c.preferReady(ctx)
+	}
 	ctx, cancel := context.WithTimeout(ctx, c.App.Timeout)
 	defer cancel()
 	return c.send(ctx, method, path, in, out)
+}
+
+// preferReady moves the first URL whose node is ready to the front. A node that is cut off from the controllers still
+// accepts connections, but has outdated metadata and cannot change it. If no node is ready, the order stays.
+func (c *ControlClient) preferReady(ctx context.Context) {
+	urls := append([]string{c.base}, c.fallbacks...)
+	for i, base := range urls {
+		probe := ControlClient{App: c.App, base: base, http: c.http}
+		ctx, cancel := context.WithTimeout(ctx, min(time.Second, c.App.AttemptTimeout(len(urls))))
+		_, err := probe.send(ctx, http.MethodGet, "/v1/system/ready", nil, nil)
+		cancel()
+		if err == nil {
+			c.base, c.fallbacks = base, slices.Delete(urls, i, i+1)
+			return
+		}
+	}
 }
 
 // send makes a request to the first URL that accepts a connection.

@@ -163,3 +163,26 @@ func TestRemoveNodeAndAbandonShard(t *testing.T) {
 	run(cli.ExitOK, "node rm a --yes", accepting, "deleted")
 	run(cli.ExitOK, "placement abandon t n orders 3 --yes", accepting, "node b now leads shard 3 of orders")
 }
+
+func TestAbandonAllPreviewsBeforeItChangesAnything(t *testing.T) {
+	posts := make(chan string, 10)
+	api := fakeAPI(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost {
+			posts <- r.URL.Path + " " + r.URL.RawQuery
+		}
+		_, _ = io.WriteString(w, `{"items":[
+			{"tenant_id":"$system","namespace":"$system","stream":"groups","shard":1,"kept":["a"],"lost":["b"]},
+			{"tenant_id":"t","namespace":"n","stream":"c","kind":"cache","lost":["b"]}]}`)
+	})
+	command := append([]string{"placement", "abandon", "--all"}, api...)
+	expectRun(t, cli.ExitOK, "", append(command, "--dry-run", "--yes"), "records that are only on b")
+	expectRun(t, cli.ExitUsage, "", command, "--yes")
+	if len(posts) > 0 {
+		t.Fatalf("a preview sent %s", <-posts)
+	}
+	expectRun(t, cli.ExitOK, "", append(command, "--yes"), "all records")
+	want := "/v1/placement/abandon/$system/$system/groups/1 /v1/placement/abandon/t/n/c/0 kind=cache"
+	if got := <-posts + <-posts; got != want {
+		t.Errorf("got %s", got)
+	}
+}

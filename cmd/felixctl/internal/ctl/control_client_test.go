@@ -213,3 +213,17 @@ func TestControlClientSkipsUnreachableURLs(t *testing.T) {
 		t.Errorf("got %q, %v", got, err)
 	}
 }
+
+func TestControlClientSkipsANodeThatIsNotReady(t *testing.T) {
+	var urls []string
+	for _, status := range []int{http.StatusServiceUnavailable, http.StatusOK} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.WriteHeader(status)
+			_, _ = io.WriteString(w, `{"paused":true}`)
+		}))
+		t.Cleanup(server.Close)
+		urls = append(urls, server.URL)
+	}
+	args := append([]string{"placement", "pause"}, fakeAPI(t, http.NotFound)...)
+	expectRun(t, cli.ExitOK, "", append(args, "--controlplane-url="+strings.Join(urls, ",")), "paused")
+}
