@@ -31,7 +31,9 @@ func (n *Node) ownReport() api.NodeReport {
 	r := api.NodeReport{
 		Node: ids.NodeID(n.config.NodeID), Responding: true, Version: Version,
 		Controller: n.config.HasRole(config.RoleController), ControllerLeader: leadership.Local,
-		Disagreement: n.disagreement(),
+	}
+	if problem := n.disagreement(); problem != "" {
+		r.Problems = append(r.Problems, problem)
 	}
 	if n.broker == nil {
 		return r

@@ -18,7 +18,6 @@ type NodeReport struct {
 	Controller       bool
 	ControllerLeader bool
 	Version          string
-	Disagreement     string          // how its clock or settings differ from the cluster's, with a remedy
 	HeartbeatAge     time.Duration   // 0 if the node has sent none
 	Faults           []ReplicaReport // storage faults
 	Replicas         []ReplicaReport // the node's own replicas, and their followers, that lag or have a problem
@@ -219,7 +218,7 @@ func (h *healthView) nodes() (out []apitypes.NodeHealth) {
 	for _, r := range h.reports {
 		row := apitypes.NodeHealth{
 			NodeID: string(r.Node), Roles: []string{}, Responding: r.Responding, ControllerLeader: r.ControllerLeader,
-			Version: r.Version, Disagreement: r.Disagreement, Problems: r.Problems,
+			Version: r.Version, Problems: r.Problems,
 		}
 		if r.HeartbeatAge > 0 {
 			row.HeartbeatAgeMillis = new(r.HeartbeatAge.Milliseconds())

@@ -73,7 +73,6 @@ type NodeHealth struct {
 
 	Version            string `json:"version,omitempty" jsonschema_description:"The node's release. Omitted if it did not respond."`
 	HeartbeatAgeMillis *int64 `json:"heartbeat_age_ms,omitempty" jsonschema_description:"Time since the broker sent its last accepted heartbeat. Omitted if it did not respond or is standalone."`
-	Disagreement       string `json:"disagreement,omitempty" jsonschema_description:"How the node's clock or retention settings differ from the cluster's, with a remedy."`
 
 	Problems []string `json:"problems,omitempty" jsonschema_description:"Problems of the node as a whole, each with its remedy."`
 }

@@ -106,9 +106,6 @@ func (o *overview) checkNodes(activity map[string]Activity, now time.Time) {
 		} else {
 			o.add(levelWarn, n.NodeID+" is not responding.", "Check its process, its log and the network.")
 		}
-		if n.Disagreement != "" {
-			o.add(levelWarn, n.NodeID+" disagrees with the cluster:", n.Disagreement+".")
-		}
 		if slices.Contains(n.Roles, "broker") {
 			o.Brokers, o.Shards = append(o.Brokers, n), o.Shards+n.Leaders
 		}

@@ -121,19 +121,9 @@ func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus
 		}
 	}
 	sh := &s.Shards
-	s.Healthy = s.ControlPlane == "ready" && len(s.Nodes.Down)+len(s.Problems)+len(s.disagreements()) == 0 &&
+	s.Healthy = s.ControlPlane == "ready" && len(s.Nodes.Down)+len(s.Problems) == 0 &&
 		sh.Leaderless+sh.UnderReplicated+sh.Unplaceable+sh.Faulty == 0
 	return s, nil
-}
-
-// disagreements returns a row for each node whose clock or settings differ from the cluster's.
-func (s *ClusterStatus) disagreements() (rows [][]string) {
-	for _, n := range s.Nodes.Items {
-		if n.Disagreement != "" {
-			rows = append(rows, []string{n.NodeID, n.Disagreement})
-		}
-	}
-	return rows
 }
 
 func (s *ClusterStatus) addUnhealthy(row apitypes.Replication) {
@@ -241,9 +231,6 @@ func (a *app) printStatus(s *ClusterStatus) error {
 	err := a.PrintFields(fields)
 	if err == nil && len(s.Nodes.Items) > 0 {
 		err = a.printNodes(s.Nodes.Items)
-	}
-	if rows := s.disagreements(); err == nil && len(rows) > 0 {
-		err = a.printSection([]string{"NODE", "DISAGREEMENT"}, rows)
 	}
 	if err == nil && len(s.Shards.Faults) > 0 {
 		err = a.printFaults(s.Shards.Faults)
