@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -125,9 +124,6 @@ func (w *cacheWorkload) call(ctx context.Context, cache *client.Cache, n int64, 
 	complete := w.begin(key, *o)
 	err := o.execute(ctx, cache, key, version)
 	o.end = time.Since(w.started)
-	// A fast clock may also have expired the key in the background, shortly before the call.
-	since := w.started.Add(o.start - maxTTL)
-	o.clockWrong = slices.ContainsFunc(w.d.all, func(n *node) bool { return n.clock.wrongSince(since) })
 	switch {
 	case err == nil || errors.Is(err, client.ErrCacheMiss):
 		w.succeeded.Add(1)

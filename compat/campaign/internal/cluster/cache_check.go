@@ -43,7 +43,6 @@ type cacheOp struct {
 	start, end time.Duration // since the workload started
 	result     int64         // the value read or deleted, or the sum
 	applied    bool          // whether the condition held
-	clockWrong bool          // the clock of a node was wrong, so the leader may have misjudged a TTL
 }
 
 func (o cacheOp) String() string {
@@ -65,9 +64,6 @@ func (s keyState) apply(o cacheOp) (keyState, bool) {
 	written := keyState{value: o.value}
 	if o.ttl > 0 {
 		written.mayExpire, written.mustExpire = o.start+o.ttl-expirySlack, o.end+o.ttl+expirySlack
-		if o.clockWrong || o.end == never { // without a response, clockWrong is unknown
-			written.mayExpire, written.mustExpire = o.start, written.mustExpire+maxClockStep
-		}
 	}
 	switch o.kind {
 	case opPut:
@@ -96,10 +92,10 @@ var keyModel = porcupine.NondeterministicModel{
 				next = append(next, after)
 			}
 		}
-		if s.mustExpire == 0 || o.start <= s.mustExpire || o.clockWrong {
+		if s.mustExpire == 0 || o.start <= s.mustExpire {
 			try(s)
 		}
-		if s.mustExpire != 0 && (o.end >= s.mayExpire || o.clockWrong) {
+		if s.mustExpire != 0 && o.end >= s.mayExpire {
 			try(keyState{})
 		}
 		return next

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -25,8 +24,6 @@ type cleanupWorkload struct {
 	d                *deployment
 	admin            *kadm.Client
 	writers, readers loops
-	leaders          kadm.PartitionDetails // as of leadersAt
-	leadersAt        time.Time
 }
 
 func newCleanupWorkload(name, consistency string, compacted bool) *cleanupWorkload {
@@ -118,38 +115,9 @@ func (w *cleanupWorkload) scan(ctx context.Context) error {
 			}
 		}
 	}
-	if err := w.excuseFastClocks(ctx, cl); err != nil {
-		return err
-	}
 	for shard, records := range read {
 		w.checker.verify(int32(shard), records, w.d.retention.horizon())
 	}
-	return nil
-}
-
-// excuseFastClocks allows the deletion of all records so far in the shards that a node with a fast clock may have led
-// since the last call. A follower's clock excuses nothing.
-func (w *cleanupWorkload) excuseFastClocks(ctx context.Context, cl *kgo.Client) error {
-	now := time.Now()
-	m, err := kadm.NewClient(cl).Metadata(ctx, w.name)
-	if err := errors.Join(err, m.Topics.Error()); err != nil {
-		return err
-	}
-	leaders := m.Topics[w.name].Partitions
-	for _, n := range w.d.all {
-		if !n.clock.fastSince(w.leadersAt.Add(-deletionDelay)) || w.leaders == nil {
-			continue
-		}
-		for shard, p := range leaders {
-			leads := slices.ContainsFunc(m.Brokers, func(b kadm.BrokerDetail) bool {
-				return b.NodeID == p.Leader && b.Host == n.ip
-			})
-			if leads || p.LeaderEpoch != w.leaders[shard].LeaderEpoch {
-				w.checker.excuse(shard, time.Now())
-			}
-		}
-	}
-	w.leaders, w.leadersAt = leaders, now
 	return nil
 }
 

@@ -25,10 +25,9 @@ type cleanupChecker struct {
 
 	mu     sync.Mutex
 	shards [streamShards]struct {
-		timestamps    []time.Time // by sequence
-		acked         int64
-		excusedBefore time.Time
-		missing       int // in the last scan
+		timestamps []time.Time // by sequence
+		acked      int64
+		missing    int // in the last scan
 	}
 }
 
@@ -60,13 +59,6 @@ func (c *cleanupChecker) lastAcked() map[int32]int64 {
 	return last
 }
 
-// excuse allows retention to delete the records of a shard that are older than t.
-func (c *cleanupChecker) excuse(shard int32, t time.Time) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.shards[shard].excusedBefore = t
-}
-
 // verify checks a scan from the start of a shard. Records from before horizon may have expired.
 func (c *cleanupChecker) verify(shard int32, records []scannedRecord, horizon time.Time) {
 	c.mu.Lock()
@@ -77,7 +69,7 @@ func (c *cleanupChecker) verify(shard int32, records []scannedRecord, horizon ti
 		if c.compacted {
 			return cleanupKey(sequence) == cleanupKey(sequence+cleanupKeys) && sequence+cleanupKeys < sent
 		}
-		return s.timestamps[sequence].Before(horizon) || s.timestamps[sequence].Before(s.excusedBefore)
+		return s.timestamps[sequence].Before(horizon)
 	}
 	s.missing = 0
 	var next int64

@@ -8,14 +8,13 @@ import (
 func TestCleanupCheckerAllowsOnlyDeletionsByThePolicy(t *testing.T) {
 	const sent, horizon = 2 * cleanupKeys, 5 // record n has the timestamp n
 	for name, tt := range map[string]struct {
-		compacted       bool
-		from, to        int64 // these sequences are missing
-		excused, offset int64 // offset is added to the offsets after them
-		want            string
+		compacted bool
+		from, to  int64 // these sequences are missing
+		offset    int64 // offset is added to the offsets after them
+		want      string
 	}{
 		"expired":           {to: horizon},
 		"not yet expired":   {to: horizon + 1, want: "sequence 5 from"},
-		"fast leader clock": {to: 9, excused: 9},
 		"offset gap":        {from: 7, to: 7, offset: 1, want: "sequence 7 is at offset 8"},
 		"replaced":          {compacted: true, from: 1, to: cleanupKeys},
 		"unique key":        {compacted: true, to: 1, want: "sequence 0 from"},
@@ -32,7 +31,6 @@ func TestCleanupCheckerAllowsOnlyDeletionsByThePolicy(t *testing.T) {
 					scan = append(scan, scannedRecord{n + tt.offset, n})
 				}
 			}
-			c.excuse(0, time.Unix(tt.excused, 0))
 			c.verify(0, scan, time.Unix(horizon, 0))
 			expect(t, c.Failures(), tt.want)
 		})

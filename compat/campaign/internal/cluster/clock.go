@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"sync"
 	"time"
 
 	"github.com/felixlog/felix/compat/harness"
@@ -84,45 +83,17 @@ func buildWithAdjustableClock(ctx context.Context, dir string) (path string, err
 // maxClockStep is more than shortRetention, and less than the clock skew that tokens tolerate.
 const maxClockStep = 55 * time.Second
 
-// wallClock is the clock of a server from buildWithAdjustableClock. It is safe for concurrent use.
+// wallClock is the clock of a server from buildWithAdjustableClock.
 type wallClock struct {
 	path string
-
-	mu     sync.Mutex
-	offset time.Duration
-	// The last times at which a fast or a slow clock was set right.
-	fastUntil, slowUntil time.Time
 }
 
 // set gives the clock an error in whole seconds. It takes effect at once, also in a running server.
 func (c *wallClock) set(offset time.Duration) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
 	// The server has mapped the file, so it must not be truncated.
 	f, err := os.OpenFile(c.path, os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}
-	err = errors.Join(binary.Write(f, binary.NativeEndian, int64(offset/time.Second)), f.Close())
-	if c.offset > 0 {
-		c.fastUntil = time.Now()
-	} else if c.offset < 0 {
-		c.slowUntil = time.Now()
-	}
-	c.offset = offset
-	return err
-}
-
-// fastSince reports whether the clock has been ahead at any time since t.
-func (c *wallClock) fastSince(t time.Time) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.offset > 0 || c.fastUntil.After(t)
-}
-
-// wrongSince reports whether the clock has had an error at any time since t.
-func (c *wallClock) wrongSince(t time.Time) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.offset != 0 || c.fastUntil.After(t) || c.slowUntil.After(t)
+	return errors.Join(binary.Write(f, binary.NativeEndian, int64(offset/time.Second)), f.Close())
 }
