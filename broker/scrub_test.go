@@ -2,6 +2,7 @@ package broker
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/felixlog/felix/internal/cluster"
@@ -15,6 +16,7 @@ func runRepairCluster(t *testing.T, test func(*testing.T, *testCluster)) {
 	t.Helper()
 	runCluster(t, log.SyncOnCommit, quorumStream, func(t *testing.T, c *testCluster) {
 		c.update(func(b *cluster.Builder) { b.SetMetadataVersion(cluster.MetadataV3) })
+		synctest.Wait() // until the brokers have applied the version
 		test(t, c)
 		for b := range c.nodes {
 			if c.rebuilds(b) > 0 {
