@@ -9,7 +9,7 @@ const (
 	MetadataLegacy MetadataVersion = 0 // in effect only while a log that predates MetadataV1 is replayed
 	MetadataV1     MetadataVersion = 1 // Protocol Buffers; cluster-wide topic defaults
 	MetadataV2     MetadataVersion = 2 // users, identity providers, quotas, listeners, drains and fleet features
-	MetadataV3     MetadataVersion = 3 // dense offsets, and replica repair
+	MetadataV3     MetadataVersion = 3 // the dense_offsets feature, replica repair, node settings, cache version bases
 
 	MetadataLatest = MetadataV3
 )
