@@ -35,6 +35,7 @@ var errStranded = errors.New("this node is cut off from its cluster")
 func handleMetadata(c *call) {
 	if c.srv.backend.Stranded() {
 		// Any response would name outdated leaders, and clients keep asking a broker that responds.
+		reset(c.conn.nc)
 		c.conn.close(errStranded)
 		c.skipResponse()
 		return

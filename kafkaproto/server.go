@@ -2,6 +2,7 @@ package kafkaproto
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -192,12 +193,24 @@ func (s *Server) untrack(ln net.Listener) {
 func (s *Server) admit(nc net.Conn, l *Listener) {
 	if reason := s.startConn(newConn(s, l, nc, connlimit.IP(nc.RemoteAddr()))); reason != rejectNone {
 		s.metrics.countRejection(reason)
-		// Reset the connection. franz-go takes an orderly close before the first response for a TLS mismatch, and fails
-		// its records instead of retrying them at the next leader.
-		if tcp, ok := nc.(*net.TCPConn); ok && reason == rejectClosing {
-			_ = tcp.SetLinger(0)
+		if reason == rejectClosing {
+			reset(nc)
 		}
 		_ = nc.Close()
+	}
+}
+
+// reset aborts a connection whose client should try another broker. franz-go takes an orderly close before the first
+// response for a TLS or SASL mismatch, and fails its records instead of retrying them.
+func reset(nc net.Conn) {
+	if tc, ok := nc.(*tls.Conn); ok {
+		nc = tc.NetConn()
+	}
+	if t, ok := nc.(*tlsTransport); ok {
+		nc = t.Conn
+	}
+	if tcp, ok := nc.(*net.TCPConn); ok {
+		_ = errors.Join(tcp.SetLinger(0), tcp.Close())
 	}
 }
 
@@ -285,6 +298,6 @@ func (s *Server) SetSuspended(suspended bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range s.conns.All() {
-		s.wg.Go(func() { c.close(ErrServerClosed) }) // abandoning a request can wait for a shard's lock
+		s.wg.Go(func() { reset(c.nc); c.close(ErrServerClosed) }) // abandoning a request can wait for a shard's lock
 	}
 }

@@ -189,7 +189,9 @@ func TestSuspendedServerDisconnectsClients(t *testing.T) {
 	c := h.dial()
 	c.roundTrip(kmsg.NewPtrMetadataRequest())
 	h.srv.SetSuspended(true)
-	c.wantClosed()
+	if _, err := c.nc.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("an open connection got %v, want a reset, after which clients retry", err)
+	}
 	nc, err := new(net.Dialer).DialContext(t.Context(), "tcp", h.addr)
 	if err == nil { // the reset may arrive before the dial returns
 		defer nc.Close()
