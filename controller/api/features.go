@@ -110,6 +110,10 @@ func (c *call) finalize(cmd cluster.Command, dryRun bool) error {
 			return err
 		}
 	}
+	if f, ok := cmd.(cluster.FinalizeFeature); ok && f.RequiredVersion() > c.image.MetadataVersion() {
+		return cluster.Conflictf("missing_prerequisite", "%v depends on other features: finalize %s first",
+			f.Feature, metadataFeature(f.RequiredVersion()))
+	}
 	_, err := c.applyOrPreview(cmd, dryRun)
 	return err
 }

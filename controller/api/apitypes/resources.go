@@ -62,7 +62,7 @@ type Retention struct {
 	MaxSizeBytes  *int64 `json:"max_size_bytes,omitempty" jsonschema:"minimum=1" jsonschema_description:"Maximum size of each shard. Defaults to the broker's limit."`
 }
 
-// ConsistencyAuto, in a create request, selects Quorum with three or more replicas, and otherwise Leader.
+// ConsistencyAuto selects Quorum with three or more replicas, and otherwise Leader. It is valid only for creation.
 const ConsistencyAuto = "Auto"
 
 // StreamRequest is a request to create a stream.

@@ -290,7 +290,8 @@ func (a *app) printUnhealthy(examples []apitypes.Replication, total int) error {
 func (a *app) printFaults(faults []apitypes.ShardFault) error {
 	rows := make([][]string, len(faults))
 	for i, f := range faults {
-		remedy := "fix any I/O error in the log; if no other replica can repair it, stop the node and run felix log repair"
+		remedy := "fix any I/O error in the node's log; if no other replica can repair the shard, stop the node and run " +
+			"felix log repair, with --last-copy if the shard is replicated"
 		if f.Fault == "read_only" {
 			remedy = "check the disk and restart the node"
 		}
