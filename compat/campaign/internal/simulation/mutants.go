@@ -320,7 +320,7 @@ var mutants = []mutant{
 	},
 	{
 		name: "handover drops writes in flight", file: "replica/handover.go",
-		correct: " && s.drained()", faulty: "",
+		correct: "s.drained()) {", faulty: "true) {",
 		test: "HandoverAcknowledgesWritesInFlight",
 	},
 	{
