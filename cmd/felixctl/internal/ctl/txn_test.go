@@ -47,3 +47,29 @@ func TestAbortingATransactionUnblocksConsumers(t *testing.T) {
 	}
 	expectRun(t, cli.ExitNotFound, "", []string{"txn", "abort", "other", "--yes", flag})
 }
+
+func TestSubFromLastCountsRecordsAndNotOffsets(t *testing.T) {
+	s := newServer(t)
+	expectRun(t, cli.ExitOK, "", []string{"topic", "create", "payments", s.brokersFlag()})
+	cl := newKafkaClient(t, s.Addrs().Kafka, kgo.TransactionalID("pay"), kgo.DefaultProduceTopic("payments"))
+	defer cl.Close()
+	for _, value := range []string{"a", "b", "c", "d"} { // a marker follows each
+		err := errors.Join(cl.BeginTransaction(), cl.ProduceSync(t.Context(), kgo.StringRecord(value)).FirstErr(),
+			cl.EndTransaction(t.Context(), kgo.TryCommit))
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	sub := func(from, stop string) string {
+		return expectRun(t, cli.ExitOK, "", []string{"sub", "payments", "--from", from, stop, s.configFlag()}).out
+	}
+	testutil.Eventually(t, "the last commit", func() bool { return sub("earliest", "--exit") == "a\nb\nc\nd\n" })
+	for from, want := range map[string]string{"-1": "d\n", "-3": "b\nc\nd\n", "-5": "a\nb\nc\nd\n"} {
+		if got := sub(from, "--exit"); got != want {
+			t.Errorf("--from %s: got %q, want %q", from, got, want)
+		}
+	}
+	if got := sub("-2", "--count=1"); got != "c\n" {
+		t.Errorf("a subscription from -2 began with %q", got)
+	}
+}

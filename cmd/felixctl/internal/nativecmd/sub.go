@@ -260,7 +260,9 @@ func (r *subscriber) follow(ctx context.Context, plan subPlan, shards []uint32) 
 			if err != nil {
 				return err
 			}
-			o.Offsets[shard] = max(b.Start, b.End-plan.from.Value)
+			if o.Offsets[shard], err = r.startOfLast(ctx, shard, b, plan.from.Value); err != nil {
+				return err
+			}
 		}
 	}
 	s, err := r.Subscribe(ctx, r.stream, o)
@@ -317,6 +319,29 @@ func (r *subscriber) bounds(ctx context.Context, shard uint32) (client.Bounds, e
 	return b, r.WrapError(ctx, "get offsets of "+r.stream.String(), err)
 }
 
+// startOfLast returns the offset at which a shard's last n records begin. It has to count them, because transaction
+// markers, compaction and leader changes without dense offsets leave offsets that hold no record.
+func (r *subscriber) startOfLast(ctx context.Context, shard uint32, b client.Bounds, n int64) (int64, error) {
+	for to, width := b.End, n; n > 0; width *= 2 {
+		if to-b.Start <= n {
+			return b.Start, nil
+		}
+		from := max(b.Start, to-width)
+		var offsets []int64
+		for rec, err := range r.Records(ctx, r.stream, shard, client.ReadOptions{From: from, To: to}) {
+			if err != nil {
+				return 0, r.WrapError(ctx, "read "+r.stream.String(), err)
+			}
+			offsets = append(offsets, rec.Offset)
+		}
+		if surplus := int64(len(offsets)) - n; surplus >= 0 {
+			return offsets[surplus], nil
+		}
+		to, n = from, n-int64(len(offsets))
+	}
+	return b.End, nil
+}
+
 // readAll prints the planned range of each shard in turn. It never waits for new records.
 func (r *subscriber) readAll(ctx context.Context, plan subPlan, shards []uint32) error {
 	for _, shard := range shards {
@@ -365,7 +390,7 @@ func (r *subscriber) offsetRange(ctx context.Context, plan subPlan, shard uint32
 		case logpos.FromOffset:
 			return p.Value, nil // checked against the end offset below
 		case logpos.FromLast:
-			return max(b.Start, b.End-p.Value), nil
+			return r.startOfLast(ctx, shard, b, p.Value)
 		case logpos.FromTime:
 			offset, err := r.OffsetForTime(ctx, r.stream, shard, time.UnixMilli(p.Value))
 			if err != nil {
