@@ -3,6 +3,7 @@ package log
 import (
 	"errors"
 	"io/fs"
+	"math"
 	"path"
 	"slices"
 
@@ -72,6 +73,14 @@ func HasSetAside(opts Options) bool {
 
 // RemoveSetAside deletes the result of SetAside, if it exists.
 func RemoveSetAside(opts Options) error { return opts.Shared.FS.RemoveAll(opts.Dir + discardedSuffix) }
+
+// VanishedEnd returns the offset up to which a log without segment files had been synced, or 0 if it never existed.
+// ok is false if the log may have segments, or if the journal does not know the offset.
+func VanishedEnd(opts Options) (end ids.Offset, ok bool) {
+	last, err := segmentAt(opts.Shared.FS, opts.Dir, math.MaxInt64)
+	e := opts.Shared.Journal.Get(opts.Shard)
+	return e.Mark, e.MarkKnown && last == ids.NoOffset && (err == nil || errors.Is(err, fs.ErrNotExist))
+}
 
 // detached returns a Log without segments, through which the files of a log that is not open can be accessed.
 func detached(opts Options) *Log {

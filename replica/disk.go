@@ -29,6 +29,9 @@ type diskState struct {
 	damaged     bool  // a log cannot be repaired in place, so the replica must be rebuilt
 	reportRetry ticks // counts down from the last report of the damage
 	setAside    bool  // the files from before the rebuild still exist; see log.SetAside
+	// lostEnds holds the synced ends of the logs that have no segments. It is nil unless a damaged replica has found
+	// that each of its logs is either open or without segments.
+	lostEnds *offsets
 }
 
 func (d *diskState) writable() bool     { return d.files == loaded && d.write == nil }

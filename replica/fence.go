@@ -26,7 +26,30 @@ func (s *shard) fenced() (ok, lossy bool) {
 	if intact >= need {
 		return true, false
 	}
-	return s.countFollowers(func(l *link) bool { return l.isCandidate() && !l.heard }) == 0, true
+	return s.countFollowers(func(l *link) bool { return l.isCandidate() && !l.heard && !l.superseded() }) == 0, true
+}
+
+// superseded reports whether the follower awaits a rebuild and can add nothing to the logs in the fence. Waiting for it
+// would be a deadlock: the controller permits its rebuild only after another replica has recovered, which needs a term.
+func (l *link) superseded() bool {
+	if l.lost == nil {
+		return false
+	}
+	s := l.shard
+	for k, r := range s.logs {
+		lost := &l.lost[k]
+		covers := func(st LogState) bool {
+			if lost.Epoch == ids.NoEpoch { // the files are missing, but an operator may still be able to put them back
+				return st.End >= lost.End
+			}
+			return !rank(lost.Position, lost.Marker).after(rank(st.Position, st.Marker))
+		}
+		elsewhere := func(o *link) bool { return o.informsFence() && covers(o.logs[k].reported) }
+		if (s.disk.damaged || !covers(r.state())) && s.countFollowers(elsewhere) == 0 {
+			return false
+		}
+	}
+	return true
 }
 
 func (s *shard) recovering() bool { return slices.Contains(s.assignment.Recovering(), s.self()) }

@@ -59,6 +59,14 @@ func (s *shard) stateMessage() Message {
 		msg.Health = Unavailable
 	}
 	msg.Logs, msg.NoFailback = s.logStates(), s.m.failback.active.Load()
+	if ends := s.disk.lostEnds; ends != nil && s.disk.damaged && s.disk.files != dropping {
+		msg.Health = Lost
+		for k, r := range s.logs {
+			if r.log == nil {
+				msg.Logs[k] = LogState{Position: Position{ids.NoEpoch, ends[k]}}
+			}
+		}
+	}
 	return msg
 }
 

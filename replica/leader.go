@@ -83,6 +83,9 @@ func (s *shard) handleState(l *link, msg *Message) {
 	}
 	l.acked, l.health, l.heard = msg.Seq, msg.Health, msg.Health < Unavailable
 	l.noFailback = msg.NoFailback
+	if l.lost = nil; l.health == Lost {
+		l.lost = new(msg.Logs)
+	}
 	if !l.heard {
 		return
 	}

@@ -51,6 +51,7 @@ type session struct {
 	heard  bool
 	health Health
 	logs   [LogsPerShard]progress
+	lost   *[LogsPerShard]LogState // from the latest MsgState, if its health was Lost
 
 	noFailback bool       // from the latest MsgState
 	delivery   stallTimer // see tickDelivery

@@ -94,4 +94,5 @@ const (
 	Draining           // shutting down, but still replicating
 	DiskFailing        // the disk is full, hung or failed
 	Unavailable        // a log is damaged or not open yet, so its state is unknown
+	Lost               // awaits a rebuild; Logs is an upper bound of the records that it still has
 )

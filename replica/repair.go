@@ -312,6 +312,7 @@ func (r *Replica) failRepair(err error) {
 	case rebuild:
 		st.warn(s.logger().Warn, "cannot repair a damaged log in place; asking to rebuild the replica", fields)
 		st.gaveUp = true
+		s.measureLoss()
 		s.reportDamage()
 	case exhausted && !st.round.silent:
 		st.warn(s.logger().Error, "no replica has a usable copy of damaged records; to accept their loss, "+
@@ -324,6 +325,22 @@ func (r *Replica) failRepair(err error) {
 	if resumes := stuck && st.wasOpen; work != nil && !resumes {
 		st.wait += ticks(work.Size() >> 22)
 		_ = s.unlocked(func() error { work.Abort(); return nil })
+	}
+}
+
+// measureLoss sets disk.lostEnds. It releases the lock meanwhile.
+func (s *shard) measureLoss() {
+	ends, known := new(offsets), true
+	for k, r := range s.logs {
+		if known && r.log == nil {
+			_ = s.unlocked(func() error {
+				ends[k], known = log.VanishedEnd(s.m.opts.Storage.LogOptions(r.id()))
+				return nil
+			})
+		}
+	}
+	if s.disk.lostEnds = nil; known {
+		s.disk.lostEnds = ends
 	}
 }
 

@@ -171,3 +171,48 @@ func TestDamagedReplicaIsRebuiltUntilAllNodesCanRepair(t *testing.T) {
 	s.converge()
 	s.require(s.counts["discard"] > 0 && s.node(2).process.manager.Stats().Repairs == 0, "the new messages were used")
 }
+
+// loseLog restarts broker b without the files of the log. Its journal remains.
+func (m *logModel) loseLog(b ids.BrokerID) {
+	n := m.sim.node(b)
+	m.sim.damaged = true
+	n.process.kill()
+	m.sim.must(errors.Join(n.disk.RemoveAll(simDir(m.id)), n.disk.MkdirAll(simDir(m.id), 0o700)))
+	n.start(keepDisk)
+}
+
+func TestOneIntactReplicaRestoresTwoLostLogs(t *testing.T) {
+	for intact := range ids.BrokerID(3) {
+		for _, wiped := range []bool{false, true} {
+			s, m := newRepairScenario(t)
+			models := s.models
+			s.models = nil // they require a majority of the copies
+			s.restart(intact+1, keepDisk)
+			m.loseLog((intact+1)%3 + 1)
+			if b := (intact+2)%3 + 1; wiped {
+				s.restart(b, wipeDisk)
+			} else {
+				m.loseLog(b)
+			}
+			s.runUntil("the copies", time.Minute, m.converged)
+			s.models = models
+			m.writeCommitted()
+		}
+	}
+}
+
+func TestLaggingReplicaDoesNotReplaceTwoLostLogs(t *testing.T) {
+	s, m := newRepairScenario(t)
+	s.isolateOnly(3)
+	m.writeCommitted()
+	for _, b := range []ids.BrokerID{1, 2} {
+		s.must(s.node(b).process.logs[m.id].Sync())
+		s.must(s.node(b).process.shared.Journal.WriteMarks())
+	}
+	s.models = nil
+	m.loseLog(1)
+	m.loseLog(2)
+	clear(s.network.cut)
+	s.runFor(time.Minute)
+	s.require(s.node(3).process.replica(m.id).shard.phase <= fencing, "a leader started without a committed record")
+}

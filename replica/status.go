@@ -122,7 +122,7 @@ func (l *link) reason() Reason {
 	switch {
 	case !l.peer.up.Load():
 		return ReasonUnreachable
-	case l.health == Unavailable:
+	case l.health >= Unavailable:
 		return ReasonUnavailable
 	case l.health == DiskFailing:
 		return ReasonDiskFailing

@@ -137,7 +137,7 @@ func parseHeader(b []byte, m *replica.Message, maxPayloadBytes int) (int, error)
 	switch {
 	case f.invalid != 0:
 		return 0, fmt.Errorf("%w: field %d is out of range", peer.ErrMalformed, f.invalid)
-	case m.Type < replica.MsgProbe || m.Type > replica.MsgRepairResponse || m.Health > replica.Unavailable:
+	case m.Type < replica.MsgProbe || m.Type > replica.MsgRepairResponse || m.Health > replica.Lost:
 		return 0, fmt.Errorf("%w: message type %d with health %d", peer.ErrMalformed, m.Type, m.Health)
 	case m.Shard.Topic.IsZero() || m.Shard.Partition < 0 || !m.Shard.Kind.Valid():
 		return 0, fmt.Errorf("%w: invalid shard id", peer.ErrMalformed)
