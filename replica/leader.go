@@ -98,6 +98,9 @@ func (s *shard) handleState(l *link, msg *Message) {
 		if s.phase > fencing {
 			p.compare(r)
 			l.paused = l.paused || l.health == DiskFailing && (lost || !p.matches)
+			if p.matches && r.lacksHeadOf(&p.reported) {
+				s.reportLostHead()
+			}
 		}
 	}
 }

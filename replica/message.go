@@ -83,6 +83,8 @@ type LogState struct {
 	Conflict  bool       // a MsgTruncate was rejected because it would have removed committed records
 
 	Marker ids.LeaderEpoch // of the stored marker if that applies at Position, and otherwise 0
+	// LostHead is the first offset on disk if older segments are missing that no leader has deleted, or else 0.
+	LostHead ids.Offset
 }
 
 // Health is the condition of a node or replica, from best to worst. The values are part of the peer protocol.

@@ -344,6 +344,38 @@ func (s *shard) measureLoss() {
 	}
 }
 
+// lacksHeadOf reports whether a replica in state st has records that this one has lost with its oldest segments. Only
+// that proves a loss: after a crash on a full disk, segments that retention has deleted look the same.
+func (r *Replica) lacksHeadOf(st *LogState) bool {
+	return st.Epoch != ids.NoEpoch && st.End >= r.lostHead &&
+		max(r.start, r.wantStart, st.Start, st.LostHead) < r.lostHead
+}
+
+// mustWithholdHead reports whether resetting dst could turn the loss of this leader's oldest segments into a deletion.
+// dst would record the start offset, and a later leader would apply it to the replica that still has the records.
+func (r *Replica) mustWithholdHead(dst *link) bool {
+	mayHaveHead := func(l *link) bool {
+		if l.lost != nil {
+			return r.lacksHeadOf(&l.lost[r.kind])
+		}
+		return l != dst && (!l.heard || r.lacksHeadOf(&l.logs[r.kind].reported))
+	}
+	s := r.shard
+	return s.phase != following && r.lostHead > max(r.start, r.wantStart) && s.countFollowers(mayHaveHead) > 0
+}
+
+// reportLostHead makes a leader hand over and be rebuilt.
+func (s *shard) reportLostHead() {
+	if s.disk.damaged {
+		return
+	}
+	s.logger().Warn("the oldest segments are missing, but another replica has them; asking to rebuild the replica")
+	if s.m.image.Load().MetadataVersion() >= cluster.MetadataV3 {
+		s.disk.lostEnds = new(offsets) // a leader's files are loaded, so a log that is not open is empty
+	}
+	s.reportDamage()
+}
+
 // warn logs a message unless it repeats the previous one.
 func (st *repairState) warn(write func(string, ...zap.Field), text string, fields []zap.Field) {
 	if text != st.warning {

@@ -216,3 +216,20 @@ func TestLaggingReplicaDoesNotReplaceTwoLostLogs(t *testing.T) {
 	s.runFor(time.Minute)
 	s.require(s.node(3).process.replica(m.id).shard.phase <= fencing, "a leader started without a committed record")
 }
+
+func TestLossOfTheLeadersOldestSegmentDoesNotSpread(t *testing.T) {
+	s, m := newRepairScenario(t)
+	models, n := s.models, s.node(1)
+	s.models, s.damaged = nil, true // the models require a majority of the copies
+	oldest := n.process.storedBatches(m.id)[0].file
+	n.process.kill()
+	s.must(n.disk.Remove(oldest))
+	n.start(keepDisk)
+	s.restart(3, wipeDisk)
+	s.runFor(time.Minute)
+	for _, n := range s.nodes {
+		s.require(n.process.logs[m.id].Bounds().Start == 0, "a replica lacks the oldest records")
+	}
+	s.models = models
+	m.writeCommitted()
+}

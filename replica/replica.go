@@ -33,6 +33,7 @@ type Replica struct {
 	start         ids.Offset // log start offset, as far as a leader has issued it and this replica has stored it
 	wantStart     ids.Offset // start offset that all replicas should adopt
 	triedStart    ids.Offset // wantStart at the last attempt to store it
+	lostHead      ids.Offset // see LogState.LostHead
 	durableEnd    ids.Offset // end of the synced records
 	highWatermark ids.Offset // end of the records known to be committed
 	purgeFloor    ids.Offset // never decreases
@@ -179,12 +180,15 @@ func (r *Replica) loadOffsets() {
 		r.highWatermark = max(r.highWatermark, r.log.Commit())
 		r.start = min(r.start, r.log.Permit().Start) // other replicas must not adopt the loss of old segments
 	}
+	if r.lostHead = 0; r.start < b.Start {
+		r.lostHead = b.Start
+	}
 }
 
 func (r *Replica) state() LogState {
 	st := LogState{
 		Position: r.position, Start: r.start, Stored: r.storedEnd(), Commit: r.highWatermark, Conflict: r.conflict,
-		Marker: markerEpoch(r.marker, r.position),
+		Marker: markerEpoch(r.marker, r.position), LostHead: r.lostHead,
 	}
 	if r.log != nil {
 		st.PurgedEnd = r.log.PurgedEnd()

@@ -158,6 +158,10 @@ func (l *link) readChange(r *Replica, dst LogState) (_ Message, ok bool) {
 	case s.epoch != msg.Epoch: // another leader may have changed the log during the read
 		msg.Transfer.Release()
 		return Message{}, false
+	case err == nil && msg.Type == MsgReset && r.mustWithholdHead(l):
+		l.paused = true
+		s.m.ticking.push(s, &s.ticking)
+		return Message{}, false
 	case err != nil:
 		l.paused = true
 		s.m.ticking.push(s, &s.ticking)

@@ -74,6 +74,7 @@ func (f *fields) bindMessage(m *replica.Message) {
 		bind(f, first+5, &l.PurgedEnd)
 		f.bindBool(first+6, &l.Conflict)
 		bind(f, first+9, &l.Marker)
+		bind(f, first+10, &l.LostHead)
 	}
 }
 
