@@ -39,7 +39,7 @@ var mutants = []mutant{
 	},
 	{
 		name: "marker: elections ignore it", file: "replica/fence.go",
-		correct: "rank(st.Position, st.Marker)", faulty: "st.Position",
+		correct: "p := rank(st.Position, st.Marker)", faulty: "p := st.Position",
 		test: "SearchMarkers",
 	},
 	{
