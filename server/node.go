@@ -355,7 +355,7 @@ func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOpti
 			return err
 		}
 	}
-	n.openTransactions(ctx, opts.Now)
+	n.openTransactions(ctx)
 	if len(n.kafkaListeners) > 0 {
 		if err := n.serveKafka(opts.Now); err != nil {
 			return err

@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"sync"
-	"time"
 
 	"github.com/felixlog/felix/groups/txn"
 	"github.com/felixlog/felix/internal/budget"
@@ -14,12 +13,14 @@ const transactionsService = "transactions"
 
 // openTransactions starts the transaction service. A broker without a Kafka listener needs it too, because it can become
 // the leader of a partition with an open transaction.
-func (n *Node) openTransactions(ctx context.Context, now func() time.Time) {
+func (n *Node) openTransactions(ctx context.Context) {
 	opts := txn.ServiceOptions{
 		Options: txn.Options{
 			Term: n.broker.Term, NewProducerID: n.broker.AllocateProducerID,
 			MaxTimeout: n.config.Groups.TransactionMaxTimeout, IDExpiry: n.config.Groups.TransactionalIDExpiry,
-			Memory: n.memory.Share(budget.CommittedOffsets), Logger: n.rootLogger, Registerer: n.registry, Now: now,
+			Memory: n.memory.Share(budget.CommittedOffsets), Logger: n.rootLogger, Registerer: n.registry,
+			// Timeouts are stored as wall-clock times, so a step of this node's clock would delay or hasten them.
+			Now: n.clock.Now,
 		},
 		Self: n.broker.Self(), Image: n.controller.Image, Sync: n.controller.Sync,
 		EnsureTopic: n.ensureTransactionsTopic, Records: n.broker,

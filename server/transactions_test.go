@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
@@ -100,5 +101,20 @@ func TestOrphanedTransactionsAreAborted(t *testing.T) {
 	})
 	if got := c.want(fetch, 0).(*kmsg.OffsetFetchResponse).Topics[0].Partitions[0].Offset; got != -1 {
 		t.Errorf("the orphan committed offset %d", got)
+	}
+}
+
+func TestTransactionTimeoutsFollowTheClustersTime(t *testing.T) {
+	ctx, n, _ := startJobs(t)
+	agreed := time.Now().Add(time.Hour) // this node's clock has stepped back
+	n.clock.anchor.Store(&clockReading{agreed, time.Now()})
+	producer, err := kgo.NewClient(kgo.SeedBrokers(n.Addrs().Kafka), kgo.TransactionalID("pay-1"))
+	noError(t, err)
+	defer producer.Close()
+	noError(t, producer.BeginTransaction(), producer.ProduceSync(ctx, &kgo.Record{Topic: "jobs"}).FirstErr())
+	described, err := n.kadm.DescribeTransactions(ctx, "pay-1")
+	noError(t, err)
+	if started := described["pay-1"].StartTimestamp; started < agreed.UnixMilli() {
+		t.Errorf("the transaction started at %v, before the cluster's time %v", time.UnixMilli(started), agreed)
 	}
 }
