@@ -104,7 +104,7 @@ test-harness: build ## Test the compat harness, client agents, campaigns and ben
 .PHONY: check
 check: lint test ## Lint, then test.
 
-VERIFY = test-alloc test-harness verify-race verify-seeds verify-fuzz compat verify-campaigns
+VERIFY = lint-compat test-alloc test-harness verify-race verify-seeds verify-fuzz compat verify-campaigns
 
 .PHONY: verify
 verify: ## Run the slow and the randomised checks that CI leaves out. It needs root.
@@ -149,9 +149,12 @@ lint: ## Check formatting, go.mod, generated files, vet and the linters; nothing
 	@$(GO) vet ./internal/buf ./internal/invariant
 	@echo 'lint: golangci-lint, including vet'
 	@$(call tool,golangci-lint) run ./...
-	@for m in $(COMPATGO); do (cd $$m && $(call tool,golangci-lint) run -c $(CURDIR)/.golangci.yml ./...); done
 	@echo 'lint: imports and package rules'
 	@$(GO) test -vet=off -count=1 ./internal/archtest
+
+.PHONY: lint-compat
+lint-compat: ## Run the linters on the test harness, campaigns and benchmarks.
+	@for m in $(COMPATGO); do (cd $$m && $(call tool,golangci-lint) run -c $(CURDIR)/.golangci.yml ./...); done
 
 .PHONY: fmt
 fmt: ## Format all Go files.
@@ -159,6 +162,8 @@ fmt: ## Format all Go files.
 	@$(call tool,gci) write -s standard -s default -s 'prefix($(PKG))' --custom-order $(GOFILES)
 
 .PHONY: generate
+# Most generators are tests. With these flags they share compiled packages with `make test`.
+generate: GOFLAGS += -tags=invariants -vet=off
 generate: ## Rewrite the generated parts of docs/ and code.
 	@$(GO) generate ./...
 	@for m in $(COMPAT); do $(GO) -C $$m generate ./...; done
