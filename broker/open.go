@@ -123,6 +123,9 @@ func (s *localShard) openLog() (*log.Log, error) {
 
 func (s *localShard) onDurable(end ids.Offset, err error) {
 	s.attaching.Wait() // the manager can append before Attach has returned
+	if s.replica == nil {
+		return // the log is being closed again
+	}
 	if err != nil && !errors.Is(err, log.ErrClosed) {
 		s.b.faults.raise(s.id, FaultReadOnly)
 	}

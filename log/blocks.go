@@ -222,6 +222,10 @@ func (w *batchIterator) next() bool {
 		}
 	}
 	if err != nil {
+		if w.s.compacted {
+			// Gaps are legal here, so an earlier batch of the block may have a corrupt base offset that seemed valid.
+			pos = w.pos + int64(w.blockStart)
+		}
 		w.fail(pos, err)
 		return false
 	}
@@ -240,6 +244,18 @@ func (w *batchIterator) checkCRC() error {
 		return w.l.corruptionAt(w.s, w.pos+int64(w.at), "%v", err)
 	}
 	return nil
+}
+
+// checkSkipped verifies a batch that seems to end at or before from, if a gap follows it. In a compacted segment, a corrupt
+// last offset would otherwise pass for compaction.
+func (w *batchIterator) checkSkipped(from ids.Offset) error {
+	if !w.s.compacted {
+		return nil
+	}
+	if h, err := recordbatch.ParseHeader(w.data[w.nextAt:]); err == nil && ids.Offset(h.BaseOffset) <= from {
+		return nil
+	}
+	return w.checkCRC()
 }
 
 // finishBlock advances to the end of the current block to verify its prefix checksum.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -668,6 +669,43 @@ func TestCompactLeavesCorruptSegmentUnchanged(t *testing.T) {
 	for _, f := range entries {
 		if strings.HasSuffix(f.Name, cleanedSuffix) {
 			t.Errorf("%s is left", f.Name)
+		}
+	}
+}
+
+func TestCorruptHeaderInACompactedSegmentNeverMovesOrHidesRecords(t *testing.T) {
+	disk := vfs.NewMem()
+	e := newEnv(t, disk, withConfig(enableCompaction), withConfig(func(c *Config) { c.IndexIntervalBytes = 4096 }))
+	l := e.open()
+	for _, keys := range []string{"abc", "xyz", "def", "ghi", "xyz"} {
+		in := keyedBatch(t, recordbatch.BuilderOptions{}, 1000, keys[:1], "v", keys[1:2], "v", keys[2:], "v")
+		if _, err := l.Append(in); err != nil {
+			t.Fatal(err)
+		}
+	}
+	rollAndSeal(t, l)
+	e.syncAndMaintain(l)
+	want, name := mustReadRecords(t, l, 0), segmentFiles(t, disk)[0]
+	intact := readFile(t, disk, name)
+	for bit := segmentHeaderBytes * 8; bit < len(intact)*8; bit++ {
+		bad := slices.Clone(intact)
+		bad[bit/8] ^= 1 << (bit % 8)
+		overwriteFile(t, disk, name, bad)
+		for _, from := range []int64{0, 8} {
+			chunks, _, err := l.Read(ids.Offset(from), 15, 1<<20, true, nil)
+			if err != nil {
+				continue
+			}
+			first := slices.IndexFunc(want, func(r testRecord) bool { return r.Offset >= from/3*3 })
+			rest := want[first:]
+			_ = (&Transfer{Chunks: chunks}).EachBatch(func(h recordbatch.Header, _ []byte) error {
+				if len(rest) == 0 || h.BaseOffset != rest[0].Offset {
+					t.Fatalf("bit %d: a read from %d returned a batch at %d", bit, from, h.BaseOffset)
+				}
+				rest = rest[h.RecordCount:]
+				return nil
+			})
+			releaseChunks(chunks)
 		}
 	}
 }

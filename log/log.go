@@ -110,7 +110,7 @@ type Log struct {
 	unsyncedBytes   int64
 	closed          bool
 	failed          error // wraps ErrFailed and the cause
-	appended        bool  // OnDurable may be called
+	appended        bool  // since Open
 
 	sync     syncState
 	startGap atomic.Pointer[startGap]
@@ -133,7 +133,7 @@ func Open(opts Options) (*Log, error) {
 	}
 	s := opts.Shared
 	l := &Log{
-		shared: s, dir: opts.Dir, shard: opts.Shard, name: opts.Name, onDurable: opts.OnDurable,
+		shared: s, dir: opts.Dir, shard: opts.Shard, name: opts.Name,
 		cfg: opts.Config.withDefaults(), tail: &tailLog{}, onCorruption: opts.OnCorruption, replicated: opts.Replicated,
 	}
 	l.view.Store(&view{})
@@ -155,6 +155,9 @@ func Open(opts Options) (*Log, error) {
 		return nil, errcode.Newf(errcode.StorageFailed, "log %s: %w", l.name, err)
 	}
 	l.checkStart(r.start, opts.Replicated != nil && opts.Replicated())
+	l.mu.Lock()
+	l.onDurable = opts.OnDurable // only now, because the error of Open reports the earlier failures
+	l.mu.Unlock()
 	return l, nil
 }
 

@@ -146,8 +146,8 @@ type Options struct {
 	Name string
 	// Config is the initial topic configuration.
 	Config Config
-	// OnDurable, if set, is called when the synced offset advances or a sync fails. It runs on the syncing goroutine
-	// without Log.mu held, and never before the first Append.
+	// OnDurable, if set, is called when the synced offset advances after an Append, or when the log fails. It runs
+	// on the syncing goroutine without Log.mu held, and never within Open.
 	OnDurable func(end ids.Offset, err error)
 	// OnCorruption, if set, is called when a log that can be opened turns out to have corrupt or missing records. It
 	// must not block.

@@ -231,6 +231,9 @@ func (r *reader) collectBatches(w *batchIterator, next *ids.Offset, now uint32) 
 	for w.next() {
 		h := &w.h
 		if ids.Offset(h.NextOffset()) <= *next {
+			if w.err = w.checkSkipped(*next); w.err != nil {
+				break
+			}
 			continue // precedes the requested offset
 		}
 		if mayTrust && atomic.LoadUint32(&w.entries[w.firstBlock+w.block].verifiedAt) > stale {

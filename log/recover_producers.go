@@ -14,19 +14,16 @@ func (r *recovery) loadProducers() error {
 	at := r.order.next
 	from := r.files[0].base // a snapshot at this offset covers segments deleted by retention
 	for i := len(r.snapshots) - 1; i >= 0; i-- {
-		if off := r.snapshots[i]; off > at || off < from {
+		off := r.snapshots[i]
+		if off > at || off < from {
 			continue
 		}
-		b, err := readFileLimited(r.fs, r.path(r.snapshots[i], producersSuffix), maxSnapshotBytes)
-		if vfs.IsExhausted(err) {
-			return err // the snapshot may be the only record of some producers
-		}
+		loaded, err := r.loadSnapshot(off)
 		if err != nil {
-			continue
+			return err
 		}
-		t := newProducerTable(r.recoveryInput.producers, r.batches)
-		if off, err := t.loadSnapshot(b); err == nil && off == r.snapshots[i] {
-			r.recoveredState.producers, from = t, off
+		if loaded {
+			from = off
 			break
 		}
 	}
@@ -43,6 +40,20 @@ func (r *recovery) loadProducers() error {
 		}
 	}
 	return nil
+}
+
+// loadSnapshot replaces the producer state with the snapshot at off, unless that is missing or damaged.
+func (r *recovery) loadSnapshot(off ids.Offset) (loaded bool, err error) {
+	b, err := readFileLimited(r.fs, r.path(off, producersSuffix), maxSnapshotBytes)
+	if vfs.IsExhausted(err) {
+		return false, err // the snapshot may be the only record of some producers
+	}
+	t := newProducerTable(r.recoveryInput.producers, r.batches)
+	if stored, err := t.loadSnapshot(b); err == nil && stored == off {
+		r.recoveredState.producers = t
+		return true, nil
+	}
+	return false, nil
 }
 
 // replayProducers applies a sealed segment's batches at or after from to the producer state. It is needed only if a

@@ -200,7 +200,10 @@ func (r *recovery) reseal(f *segmentFile, s *segment) error {
 	case err == nil && head.prefixCRC == x.prefixCRC:
 		s.sealed = true
 		s.idx.Store(nil)
-		return nil
+		// The stored durable mark may be older than all snapshots. The scan then knows nothing of the producers whose
+		// batches retention has deleted.
+		_, err = r.loadSnapshot(s.endOffset())
+		return err
 	case err == nil && r.mayBeDurable(s.endOffset()-1):
 		return r.corruptionAt(r.path(f.base, segmentSuffix), r.firstMismatchedBlock(f, x), "%v", errPrefixCRC)
 	}

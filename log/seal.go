@@ -139,7 +139,7 @@ func (l *Log) fail(err error) {
 	l.mu.Lock()
 	first := l.failed == nil
 	err = l.failLocked(err)
-	report := first && l.onDurable != nil && l.appended
+	report := first && l.onDurable != nil
 	durable := ids.Offset(l.durable.Load())
 	l.mu.Unlock()
 	if first {
@@ -159,20 +159,23 @@ func (l *Log) recordSyncFailure() {
 	}
 }
 
-// dropSnapshots deletes all producer snapshots except the latest keptSnapshots, and any beyond offset newest. It
-// also keeps a snapshot at the base of the first segment, which cannot be rebuilt and may be needed after a truncation.
+// dropSnapshots deletes all producer snapshots except the latest keptSnapshots, and any beyond offset newest. The state
+// of producers whose batches are deleted cannot be rebuilt. For a truncation, it therefore also keeps the snapshots
+// that follow the last one within the committed records, and one at the base of the first segment.
 func (l *Log) dropSnapshots(newest ids.Offset) error {
 	entries, err := l.shared.FS.ReadDir(l.dir)
 	if err != nil {
 		return err
 	}
-	kept := 0
+	kept, commit := 0, l.Commit()
+	survivesTruncation := commit == 0 // only replicated logs have a commit offset
 	for i := len(entries) - 1; i >= 0; i-- {
 		off, ok := parseOffsetName(entries[i].Name, producersSuffix)
 		if !ok || off == l.view.Load().segments[0].base {
 			continue
 		}
-		if kept++; kept <= keptSnapshots && off <= newest {
+		if kept++; off <= newest && (kept <= keptSnapshots || !survivesTruncation) {
+			survivesTruncation = survivesTruncation || off <= commit
 			continue
 		}
 		if err := l.shared.FS.Remove(l.dir + "/" + entries[i].Name); err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -106,5 +107,49 @@ func TestLatestTwoProducerSnapshotsAreKept(t *testing.T) {
 	}
 	if want := fmt.Sprint([]string{"00000000000000000005.producers", "00000000000000000006.producers"}); fmt.Sprint(kept) != want {
 		t.Errorf("kept %v", kept)
+	}
+}
+
+func TestProducerOfDeletedBatchesIsRemembered(t *testing.T) {
+	for name, disturb := range map[string]func(e *env, l *Log, old journal.Mark) *Log{
+		"stale durable mark": func(e *env, l *Log, old journal.Mark) *Log {
+			if err := l.shared.Journal.RewindMark(l.shard, old); err != nil {
+				t.Fatal(err)
+			}
+			_, l = e.restart(l, false)
+			return l
+		},
+		"truncation": func(_ *env, l *Log, old journal.Mark) *Log {
+			if err := l.TruncateTo(old.End); err != nil {
+				t.Fatal(err)
+			}
+			return l
+		},
+	} {
+		e := newEnv(t, vfs.NewMem())
+		l := e.open()
+		retried := batchSpec{producer: &recordbatch.Producer{ID: 1}}
+		mustAppend(t, l, retried)
+		for range keptSnapshots + 2 {
+			rollAndSeal(t, l)
+			mustAppend(t, l, batchSpec{})
+		}
+		if err := l.AdvanceStart(1); err != nil {
+			t.Fatal(err)
+		}
+		e.syncAndMaintain(l)
+		rollAndSeal(t, l)
+		end := l.Bounds().End
+		if name == "truncation" {
+			l.SetCommit(end)
+		}
+		for range keptSnapshots + 1 {
+			mustAppend(t, l, batchSpec{})
+			rollAndSeal(t, l)
+		}
+		l = disturb(e, l, journal.Mark{End: end, Segment: end, Bytes: segmentHeaderBytes})
+		if !mustAppend(t, l, retried).Duplicate {
+			t.Errorf("%s: a retry was stored again", name)
+		}
 	}
 }

@@ -279,7 +279,7 @@ func (l *Log) finishSync(job *syncJob, failed bool, err error) error {
 		l.markDirtyLocked()
 		l.shared.Syncer.retryLater(l)
 	}
-	report := l.onDurable != nil && l.appended && (moved || failed)
+	report := l.onDurable != nil && (failed || moved && l.appended)
 	unpin := l.pinned
 	if l.dirty && !failed {
 		unpin = nil

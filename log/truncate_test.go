@@ -4,6 +4,7 @@ import (
 	"errors"
 	"runtime"
 	"sync"
+	"syscall"
 	"testing"
 	"testing/synctest"
 
@@ -168,4 +169,20 @@ func TestTruncateWaitsForARunningSync(t *testing.T) {
 			t.Errorf("end %d during the sync and %d after it, want 2 and 1: %v", during, l.Bounds().End, err)
 		}
 	})
+}
+
+func TestFailedTruncationIsReportedBeforeTheFirstAppend(t *testing.T) {
+	disk := vfs.NewFault(vfs.NewMem())
+	e := newEnv(t, disk)
+	l := e.open()
+	appendMany(t, l, 4)
+	if err := l.Close(true); err != nil {
+		t.Fatal(err)
+	}
+	l, e.durable = e.open(), nil
+	disk.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpTruncate }, Nth: 1, Err: syscall.EIO})
+	err := l.TruncateTo(l.Bounds().End - 1)
+	if !errors.Is(err, ErrFailed) || len(e.durable) != 1 || !errors.Is(e.durable[0].err, ErrFailed) {
+		t.Errorf("TruncateTo returned %v and reported %v", err, e.durable)
+	}
 }
