@@ -66,12 +66,14 @@ func TestLostSegmentsDoNotSpread(t *testing.T) {
 		}
 	}
 	m.deletable = Never // the test checks the other replicas itself
+	s.isolateOnly(3)    // or the leader would have the follower rebuilt
 	for range 2 {
 		n.process.kill()
 		n.start(keepDisk)
 		s.runFor(5 * time.Second)
 	}
 	s.require(n.process.logs[m.id].Bounds().Start > 0, "no segment was lost")
+	clear(s.network.cut)
 	m.failOver(3)
 	m.writeCommitted()
 	m.failOver(2)

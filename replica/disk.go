@@ -6,6 +6,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 )
 
@@ -173,6 +174,9 @@ func (s *shard) diskFailed(op string, err error) {
 		s.logger().Warn("disk operation failed; will retry", zap.String("operation", op), zap.Error(err))
 	}
 	s.disk.backoff = backoffTicks
+	if s.phase == fencing && vfs.IsDiskFull(err) {
+		s.lead.outOfSpace = true
+	}
 }
 
 func (s *shard) tickDisk() (active bool) {

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"errors"
 	"syscall"
 	"testing"
 	"time"
@@ -79,6 +80,61 @@ func TestCommitNeedsOneFollowerThatCanWrite(t *testing.T) {
 	s.node(2).process.fs.Clear()
 	s.runFor(5 * time.Second)
 	s.wantError(*result, nil)
+}
+
+// exhaustDisks fills the brokers' disks, including the reserve.
+func (s *simulation) exhaustDisks(brokers ...ids.BrokerID) {
+	for _, b := range brokers {
+		p := s.node(b).process
+		p.fs.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpWrite }, Err: syscall.ENOSPC})
+		p.manager.SetHealth(DiskFailing)
+	}
+}
+
+func (s *simulation) freeDisks() {
+	for _, n := range s.nodes {
+		n.process.fs.Clear()
+		n.process.manager.SetHealth(Healthy)
+	}
+}
+
+func TestCommittedRecordsAreServedIfNoReplicaCanStoreTheUncommittedTail(t *testing.T) {
+	for _, leader := range []ids.BrokerID{1, 2} {
+		for _, fate := range []diskFate{keepDisk, loseUnsynced} {
+			s, m := newManualScenario(t)
+			committed := m.end()
+			s.exhaustDisks(2, 3)
+			end := m.write()
+			s.exhaustDisks(1)
+			s.runFor(time.Second)
+			for _, n := range s.nodes {
+				s.must(errors.Join(n.process.logs[m.id].Sync(), n.process.shared.Journal.WriteMarks()))
+				n.process.kill()
+			}
+			for _, n := range s.nodes {
+				n.start(fate)
+			}
+			s.exhaustDisks(1, 2, 3)
+			change := m.proposal(leader)
+			change.Changes[0].NewTerm, change.Changes[0].Recovering = true, m.partition().Recovering()
+			s.must(s.execute(change).Items[0].Err)
+			s.runUntil("a term", 10*time.Second, func() bool { return m.term(m.leader()) != nil })
+			s.require(m.term(m.leader()).ReadLimit() == committed, "the term has the wrong high watermark")
+
+			s.freeDisks()
+			s.runUntil("the commit of the tail", 5*time.Second, func() bool { return m.end() == end })
+		}
+	}
+}
+
+func TestLeaderOnFullDisksDoesNotServeIfItMayHideACommit(t *testing.T) {
+	s, m := newManualScenario(t)
+	s.exhaustDisks(3)
+	m.writeCommitted()
+	s.node(1).process.kill() // before broker 2 learns of the commit
+	m.failOver(2)
+	s.runFor(5 * time.Second)
+	s.require(m.term(m.leader()) == nil, "a term started below a committed offset")
 }
 
 func TestCommittedRecordsSurviveAPowerLossOnAllNodes(t *testing.T) {

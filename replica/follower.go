@@ -41,6 +41,11 @@ func (s *shard) stepFollower(l *link, msg *Message) (mustAppend bool) {
 	}
 	s.compared = true
 	s.learnMarkers(msg)
+	for k, r := range s.logs {
+		if msg.Type == MsgProbe && r.lostHead > 0 && msg.Logs[k].LostHead == r.lostHead {
+			s.reportLostHead()
+		}
+	}
 	mustAppend = s.acceptChange(msg)
 	s.follow.received = msg.Seq
 	if s.disk.write == nil {

@@ -143,7 +143,25 @@ func (l *link) mayLead() bool {
 	// Lag is measured only after the fence, which a leader with a failing disk may never finish.
 	stuck := l.shard.phase == fencing && l.shard.health() >= DiskFailing
 	current := !l.lag.lagging || stuck && l.informsFence()
-	return l.member && l.heard && l.health == Healthy && current && !l.recorded.recovering && l.nodeAvailable()
+	fit := l.health == Healthy && current && !l.recorded.recovering
+	return l.member && l.heard && l.nodeAvailable() && (fit || l.hasWhatLeaderCannotStore())
+}
+
+// hasWhatLeaderCannotStore reports whether the follower is a better leader although its disk is full too, because it
+// needs no space in order to serve reads.
+func (l *link) hasWhatLeaderCannotStore() bool {
+	switch s := l.shard; {
+	case !s.quorum || !s.lead.outOfSpace || l.health != DiskFailing:
+		return false
+	case s.disk.files != loaded: // a log cannot be opened until it is repaired
+		return true
+	case s.phase == fencing:
+		// Each log may have another source, and the two would pass the leadership back and forth.
+		source, kind := s.source()
+		return source == l && kind == ids.RecordLog
+	default:
+		return s.repairing() && l.stored(s.ends())
+	}
 }
 
 func (l *link) nodeAvailable() bool {

@@ -24,6 +24,8 @@ type leaderState struct {
 	comparing bool
 	// leasedReaders is set if the term may have readers that were admitted under the lease.
 	leasedReaders bool
+	// outOfSpace is set if a full disk has kept this leader from storing records that it needs in order to serve reads.
+	outOfSpace bool
 
 	fencing  ticks // spent waiting for the followers, up to restartTicks
 	busy     ticks // counts down from the last write, if shard.withdrawOnWrite is set
@@ -138,7 +140,7 @@ func (s *shard) advanceTerm() {
 
 // mayServe reports whether a term can start.
 func (s *shard) mayServe() bool {
-	if !s.established() || s.lead.handover.successor != nil {
+	if s.lead.handover.successor != nil || !s.established() && !s.blockedByFullDisks() {
 		return false
 	}
 	for _, r := range s.logs {
@@ -151,6 +153,35 @@ func (s *shard) mayServe() bool {
 	}
 	// Unless a fence protects the shard, the leader must be certain that it has no successor.
 	return s.quorum || s.m.leased.Load() && !s.lead.proposal.handover
+}
+
+// blockedByFullDisks reports whether too few followers can store the records that this leader has inherited, while the
+// high watermark already covers every earlier commit. The term can then start, so that consumers are served. The
+// inherited records stay above the high watermark, like any others that await a majority.
+func (s *shard) blockedByFullDisks() bool {
+	full := s.countFollowers(func(l *link) bool { return l.paused && l.health == DiskFailing })
+	if !s.quorum || s.lead.comparing || len(s.assignment.Replicas)-full >= s.majority() {
+		return false
+	}
+	_, lossy := s.fenced()
+	for k, r := range s.logs {
+		// A record was committed only if a majority had it. A silent follower may have any record, and a recovering one
+		// may have had it. If most replicas are recovering, their logs are the only evidence that is left.
+		mayHaveHad := func(l *link) ids.Offset {
+			if !l.heard || l.recorded.recovering && !lossy {
+				return Never
+			}
+			return l.logs[k].reported.End
+		}
+		if s.reachedBy(s.majority(), r.position.End, mayHaveHad) > r.highWatermark {
+			return false
+		}
+		// After a restart, the last stable offset is only a lower limit until the whole log is committed.
+		if r.highWatermark < r.position.End && r.lastStable() < r.highWatermark {
+			return false
+		}
+	}
+	return true
 }
 
 // hasMajority reports whether a majority of the replica set follows this leader.

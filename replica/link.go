@@ -208,6 +208,7 @@ func (l *link) tick() (active bool) {
 			stale := p.reported.Commit < r.highWatermark || p.reported.Start < r.wantStart ||
 				p.purgeFloor < r.purgeFloor || p.compaction != r.compactionLimits()
 			p.update = p.update || stale && len(p.inflight) == 0
+			l.probe = l.probe || l == r.followerWithLostHead()
 			active = active || stale || p.match < r.position.End
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"syscall"
 	"testing"
 	"time"
 
@@ -185,10 +184,7 @@ func TestMarkersSurviveAPowerFailureIfCommitsAreSynced(t *testing.T) {
 
 func TestLeaderChangesWhileNoRecordCanBeWritten(t *testing.T) {
 	s, m := newManualScenario(t)
-	for _, n := range s.nodes {
-		n.process.fs.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpWrite }, Err: syscall.ENOSPC})
-		n.process.manager.SetHealth(DiskFailing)
-	}
+	s.exhaustDisks(1, 2, 3)
 	m.failOver(2)
 	s.runUntil("a term", time.Second, func() bool { return m.term(m.leader()) != nil })
 }

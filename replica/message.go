@@ -47,7 +47,8 @@ type Message struct {
 
 	Health Health
 	// Logs describes the sender's logs in a MsgState or MsgFetch. In a leader's other messages it has only the Position
-	// and Marker with which the term began, if the term has markers.
+	// and Marker with which the term began, if the term has markers. A MsgProbe repeats the follower's LostHead if the
+	// leader has the missing records.
 	Logs [LogsPerShard]LogState
 	// NoFailback asks the leader not to hand over merely because the sender is the preferred leader.
 	NoFailback bool

@@ -167,7 +167,9 @@ func (s *shard) wantsNewLevel() bool {
 	return s.assignment.Former() != cluster.ConsistencyDefault && s.mayReconfigure()
 }
 
-func (s *shard) mayReconfigure() bool { return s.phase == serving && s.setHasCommitted() }
+func (s *shard) mayReconfigure() bool {
+	return s.phase == serving && s.established() && s.setHasCommitted()
+}
 
 // setHasCommitted reports whether the current replica set, by itself, protects all committed records.
 // The majorities of two sets are certain to overlap only if they differ by one member, so this must hold before each

@@ -8,6 +8,7 @@ import (
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 )
 
@@ -300,6 +301,10 @@ func (r *Replica) failRepair(err error) {
 		st.failures++
 		st.wait = min(1<<min(st.failures-1, 8), backoffTicks)
 	}
+	if vfs.IsDiskFull(err) {
+		// The pause limits the rate of handovers if the successor is damaged too.
+		st.wait, s.lead.outOfSpace = stallTicks, s.phase != following
+	}
 	fields := []zap.Field{zap.Stringer("log", r.id()), zap.Error(err)}
 	if work != nil {
 		st.last = work.Base()
@@ -318,6 +323,8 @@ func (r *Replica) failRepair(err error) {
 		st.warn(s.logger().Error, "no replica has a usable copy of damaged records; to accept their loss, "+
 			"stop this node and run felix log repair --last-copy", fields)
 		work.SetLost()
+	case vfs.IsDiskFull(err):
+		st.warn(s.logger().Warn, "cannot repair a damaged log yet; free disk space for one segment", fields)
 	case exhausted || !counts:
 		st.warn(s.logger().Warn, "cannot repair a damaged log yet; make sure that all its replicas are running", fields)
 	}
@@ -364,14 +371,29 @@ func (r *Replica) mustWithholdHead(dst *link) bool {
 	return s.phase != following && r.lostHead > max(r.start, r.wantStart) && s.countFollowers(mayHaveHead) > 0
 }
 
-// reportLostHead makes a leader hand over and be rebuilt.
+// followerWithLostHead returns a follower that has lost old segments which this leader has, or nil. A follower counts
+// for nothing while it is rebuilt, so several take turns, and none is chosen unless all are replicating.
+func (r *Replica) followerWithLostHead() *link {
+	s := r.shard
+	i := slices.IndexFunc(s.links, func(l *link) bool {
+		st := &l.logs[r.kind].reported
+		return st.LostHead > max(st.Start, r.start, r.wantStart, r.lostHead) && l.replicating()
+	})
+	unwell := func(l *link) bool { return !l.replicating() || l.recorded.recovering }
+	if i < 0 || !s.established() || s.countFollowers(unwell) > 0 {
+		return nil
+	}
+	return s.links[i]
+}
+
+// reportLostHead asks for a rebuild. A leader hands over first.
 func (s *shard) reportLostHead() {
 	if s.disk.damaged {
 		return
 	}
 	s.logger().Warn("the oldest segments are missing, but another replica has them; asking to rebuild the replica")
 	if s.m.image.Load().MetadataVersion() >= cluster.MetadataV3 {
-		s.disk.lostEnds = new(offsets) // a leader's files are loaded, so a log that is not open is empty
+		s.disk.lostEnds = new(offsets) // the files are loaded, so a log that is not open is empty
 	}
 	s.reportDamage()
 }

@@ -3,6 +3,7 @@ package replica
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -215,6 +216,49 @@ func TestLaggingReplicaDoesNotReplaceTwoLostLogs(t *testing.T) {
 	clear(s.network.cut)
 	s.runFor(time.Minute)
 	s.require(s.node(3).process.replica(m.id).shard.phase <= fencing, "a leader started without a committed record")
+}
+
+func TestFollowersThatLostTheirOldestSegmentAreRebuiltInTurn(t *testing.T) {
+	s, m := newRepairScenario(t)
+	models, term := s.models, m.term(m.leader())
+	s.models, s.damaged = nil, true // the models require a majority of the copies
+	for _, n := range s.nodes[1:] {
+		oldest := n.process.storedBatches(m.id)[0].file
+		n.process.kill()
+		s.must(n.disk.Remove(oldest))
+		n.start(keepDisk)
+	}
+	s.runUntil("the copies", time.Minute, func() bool {
+		s.require(len(m.partition().Recovering()) < 2, "both followers are rebuilt at once")
+		return m.converged() && !slices.ContainsFunc(s.nodes, func(n *simNode) bool {
+			return n.process.logs[m.id].Bounds().Start > 0
+		})
+	})
+	s.wantError(term.Ended(), nil)
+	s.models = models
+	m.writeCommitted()
+}
+
+func TestDamagedLeaderGivesWayIfAllDisksAreFull(t *testing.T) {
+	for _, opens := range []bool{true, false} {
+		s, m := newRepairScenario(t)
+		s.monitorPaused = true
+		s.exhaustDisks(2, 3)
+		s.runFor(time.Second)
+		if opens {
+			m.damage(1, 2)
+		} else {
+			m.damage(1, -3)
+			s.restart(1, keepDisk)
+		}
+		s.exhaustDisks(1)
+		s.scrub()
+		s.runUntil("another leader", 5*time.Second, func() bool {
+			return m.partition().Leader != 1 && m.term(m.leader()) != nil
+		})
+		s.freeDisks()
+		s.wantHealed()
+	}
 }
 
 func TestLossOfTheLeadersOldestSegmentDoesNotSpread(t *testing.T) {

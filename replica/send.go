@@ -106,6 +106,11 @@ func (l *link) pull(dst []Message) []Message {
 	if s.phase != following && l.wantsProbe() {
 		msg := s.message(MsgProbe, ids.RecordLog)
 		msg.Seq = l.nextSeq()
+		for k, r := range s.logs {
+			if l == r.followerWithLostHead() {
+				msg.Logs[k].LostHead = l.logs[k].reported.LostHead
+			}
+		}
 		dst = append(dst, msg)
 	}
 	return dst

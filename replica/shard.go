@@ -104,7 +104,11 @@ func (s *shard) leaseOnly() bool {
 }
 
 func (s *shard) logger() *zap.Logger {
-	return s.m.opts.Logger.With(zap.Stringer("shard", s.id), zap.Int32("epoch", int32(s.epoch)))
+	stream := zap.Skip()
+	if t := s.m.image.Load().TopicByID(s.id.Topic); t != nil {
+		stream = zap.String("stream", t.Tenant+"/"+t.FullName())
+	}
+	return s.m.opts.Logger.With(stream, zap.Stringer("shard", s.id), zap.Int32("epoch", int32(s.epoch)))
 }
 
 // holds reports whether broker b keeps a copy of partition p. Ephemeral shards are not replicated.

@@ -81,10 +81,14 @@ func (m *logModel) flipBits() {
 		start, end = max(start, l.Bounds().Start), min(end, l.Bounds().End, p.replica(m.id).highWatermark)
 	}
 	var hit []storedBatch
+	var margin ids.Offset
+	if m.id.Kind == ids.QueueLog && len(a.Replicas) == 2 {
+		margin = 30 // in a compacted segment, a corrupt header costs its whole index block
+	}
 	for _, b := range a.Replicas {
 		p := s.node(b).process
 		batches := slices.DeleteFunc(p.storedBatches(m.id), func(x storedBatch) bool {
-			overlaps := func(y storedBatch) bool { return x.base < y.next && y.base < x.next }
+			overlaps := func(y storedBatch) bool { return x.base < y.next+margin && y.base < x.next+margin }
 			return x.base < start || x.next > end || slices.ContainsFunc(hit, overlaps)
 		})
 		if len(batches) == 0 || s.chance(20) {
@@ -109,6 +113,9 @@ func (s *simulation) scrub() bool {
 			p := n.process
 			if l := p.logs[m.id]; p.dead {
 				clean = false
+			} else if l != nil && errors.As(l.Sync(), new(*log.CorruptionError)) {
+				clean = false // a truncation has found damage, which stops the log
+				s.after(0, p, func() { p.manager.ReportDamage(m.id) })
 			} else if l != nil {
 				clean = l.Scrub(func(int) error { return nil }) == nil && !l.Damaged() && clean
 				if l.Damaged() {

@@ -104,7 +104,7 @@ func (s *simulation) injectFault() {
 		s.shutDown(p)
 	case fault < 74:
 		s.fillDisk(p)
-	case fault < 76:
+	case fault < 76 && !s.damaged: // see flipBits
 		s.after(0, p, func() { p.manager.ReportDamage(m.id) })
 	case fault < 79:
 		m.flipBits()
@@ -158,6 +158,9 @@ func (s *simulation) tolerates(cmd cluster.Command, b ids.BrokerID) bool {
 	img, _ := controller.Execute(s.image, cmd)
 	return !slices.ContainsFunc(img.SortedTopics(), func(t *cluster.Topic) bool {
 		p := &t.Partitions[0]
+		if lost, ok := cmd.(cluster.ReportLostReplicas); ok && lost.Shards[0].Topic != t.ID {
+			return false
+		}
 		if t.UsesQuorum(p) {
 			return len(p.Recovering()) > max(1, (len(p.Replicas)-1)/2)
 		}

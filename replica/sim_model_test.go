@@ -238,7 +238,8 @@ func (m *logModel) checkReplica(p *simProcess) {
 	}
 	m.require(cmp.Or(m.leaders[s.epoch], p) == p, p, "OneLeaderPerGeneration: two processes served one epoch")
 	m.leaders[s.epoch] = p
-	if at := (Position{s.lead.marker[m.id.Kind], s.lead.termStart[m.id.Kind]}); at.Epoch > 0 && at.after(m.minRank) {
+	at := Position{s.lead.marker[m.id.Kind], s.lead.termStart[m.id.Kind]}
+	if at.Epoch > 0 && !s.lead.markerPending[m.id.Kind] && at.after(m.minRank) { // it stays pending on full disks
 		m.minRank = at
 		m.sim.counts["marker committed"]++
 	}

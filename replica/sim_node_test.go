@@ -106,6 +106,7 @@ func (n *simNode) start(fate diskFate) {
 		Metrics: simMetrics, Tail: log.NewTailCache(nil, 4000, pool, simMetrics), ProducerBatches: 5,
 		SyncTransactions: true,
 	}
+	s.must(p.shared.Init())
 	p.manager = NewManager(ManagerOptions{
 		Self: n.broker, Storage: p, LeaseDuration: simTiming.Lease(), MaxLag: 2 * time.Second, TransferBytes: 300,
 		LeaseValid:   func() bool { return s.now < p.leaseEnd },

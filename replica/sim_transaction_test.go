@@ -47,6 +47,7 @@ func (m *logModel) commitTransactional(r simRecord) {
 
 // readCommitted checks the last stable offset, and reads the committed transactions from a random offset.
 func (m *logModel) readCommitted(p *simProcess, t *Term) {
+	m.checkReplica(p) // the history may not have caught up with p
 	b, oldest := t.Bounds(), m.end()
 	for _, offsets := range m.open {
 		oldest = min(oldest, offsets[0])

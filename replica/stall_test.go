@@ -2,13 +2,11 @@ package replica
 
 import (
 	"slices"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
 )
 
 func TestLeaderWhoseRecordsAreDroppedGivesWayAndBacksOff(t *testing.T) {
@@ -79,18 +77,13 @@ func TestReplicaMovesOffFullDisks(t *testing.T) {
 				if b == 1 {
 					m.write() // the followers can never store these records
 				}
-				p := s.node(b).process
-				p.fs.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpWrite }, Err: syscall.ENOSPC})
-				p.manager.SetHealth(DiskFailing)
+				s.exhaustDisks(b)
 				s.runFor(100 * time.Millisecond)
 			}
 			s.runFor(3 * time.Second)
 			m.reassign(target...)
 			s.runUntil("the move", 20*time.Second, func() bool { return slices.Equal(m.partition().Replicas, target) })
-			for _, n := range s.nodes {
-				n.process.fs.Clear()
-				n.process.manager.SetHealth(Healthy)
-			}
+			s.freeDisks()
 			s.converge()
 		}
 	}
