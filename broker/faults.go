@@ -55,12 +55,10 @@ func (t *faultTable) raise(id ids.ShardID, f Fault) {
 
 var errMetadataOutdated = errors.New("the metadata is older than the log")
 
-// checkLogEpoch checks that l has no records from a leader epoch above epoch, which comes from the metadata. If it
-// has, checkLogEpoch closes l and returns errMetadataOutdated.
+// checkLogEpoch returns errMetadataOutdated if l has records from a leader epoch above that of the metadata.
 func checkLogEpoch(l *log.Log, epoch ids.LeaderEpoch) error {
 	if found := l.Bounds().Epoch; found > epoch {
-		return errors.Join(fmt.Errorf("%w: leader epoch %d, but the log has %d", errMetadataOutdated, epoch, found),
-			l.Close(false))
+		return fmt.Errorf("%w: leader epoch %d, but the log has %d", errMetadataOutdated, epoch, found)
 	}
 	return nil
 }

@@ -70,10 +70,15 @@ func (b *Broker) open(id ids.ShardID) (*localShard, error) {
 // attach opens the shard's store and passes it to the manager.
 func (s *localShard) attach(t *cluster.Topic) (err error) {
 	s.attaching.Add(1)
-	defer s.attaching.Done()
+	defer func() {
+		s.attaching.Done() // first, because Close waits for a sync that may be waiting in onDurable
+		if err != nil && s.log != nil {
+			err = errors.Join(err, s.log.Close(false))
+		}
+	}()
 	var store replica.Store
 	if t.Durable {
-		if s.log, err = s.openLog(); err != nil {
+		if err := s.openLog(); err != nil {
 			return err
 		}
 		s.store, store = s.log, s.log
@@ -82,24 +87,27 @@ func (s *localShard) attach(t *cluster.Topic) (err error) {
 		s.store, store = s.ring, s.ring
 	}
 	if s.replica, err = s.b.manager.Attach(s.id, store, t.Durable && s.b.opts.CommitOnSync); err != nil {
-		return errors.Join(ErrNotReady, store.Close(false)) // the replica is being removed
+		if s.ring != nil {
+			_ = s.ring.Close(false) // it cannot fail
+		}
+		return ErrNotReady // the replica is being removed
 	}
 	return nil
 }
 
-// openLog opens the shard's log and records the outcome.
-func (s *localShard) openLog() (*log.Log, error) {
+// openLog sets s.log and records the outcome. After an error, the caller must close s.log if it is set.
+func (s *localShard) openLog() (err error) {
 	b, id := s.b, s.id
 	if err := b.openFailures.get(id, b.opts.Now()); err != nil {
-		return nil, err
+		return err
 	}
-	l, err := log.Open(log.Options{
+	s.log, err = log.Open(log.Options{
 		Shared: b.opts.Shared, Dir: b.shardDir(id), Shard: id, Name: s.label(), Config: s.logConfig(),
 		OnDurable: s.onDurable, OnCorruption: b.damagePending.fire,
 		Replicated: func() bool { return len(s.assignment().Replicas) > 1 },
 	})
 	if err == nil {
-		err = checkLogEpoch(l, s.assignment().Epoch)
+		err = checkLogEpoch(s.log, s.assignment().Epoch)
 	}
 	b.faults.observeOpen(id, err)
 	if err != nil {
@@ -111,14 +119,14 @@ func (s *localShard) openLog() (*log.Log, error) {
 				zap.Duration("retry_after", openRetryDelay(err)), zap.Error(err))
 		}
 		b.damagePending.fire()
-		return nil, openErr
+		return openErr
 	}
 	if b.openFailures.remove(id) {
 		b.metrics.shardsFailed.Dec()
 		b.logger.Info("shard opened after failures", zap.String("stream", s.streamName()),
 			zap.Int32("shard", id.Partition))
 	}
-	return l, nil
+	return nil
 }
 
 func (s *localShard) onDurable(end ids.Offset, err error) {

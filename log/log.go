@@ -156,8 +156,14 @@ func Open(opts Options) (*Log, error) {
 	}
 	l.checkStart(r.start, opts.Replicated != nil && opts.Replicated())
 	l.mu.Lock()
-	l.onDurable = opts.OnDurable // only now, because the error of Open reports the earlier failures
+	if err = l.failed; err == nil {
+		l.onDurable = opts.OnDurable // only now, because the error of Open reports the earlier failures
+	}
 	l.mu.Unlock()
+	if err != nil { // recovery may have started a background sync
+		l.shutdown()
+		return nil, err
+	}
 	return l, nil
 }
 

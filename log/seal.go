@@ -168,7 +168,8 @@ func (l *Log) dropSnapshots(newest ids.Offset) error {
 		return err
 	}
 	kept, commit := 0, l.Commit()
-	survivesTruncation := commit == 0 // only replicated logs have a commit offset
+	survivesTruncation := commit == 0    // only replicated logs have a commit offset
+	commit = max(commit, l.LastStable()) // it stops advancing if the log is no longer replicated
 	for i := len(entries) - 1; i >= 0; i-- {
 		off, ok := parseOffsetName(entries[i].Name, producersSuffix)
 		if !ok || off == l.view.Load().segments[0].base {

@@ -93,6 +93,8 @@ func TestLatestTwoProducerSnapshotsAreKept(t *testing.T) {
 	l := newEnv(t, disk).open()
 	for i := range 6 {
 		mustAppend(t, l, batchSpec{producer: &recordbatch.Producer{ID: 1, BaseSequence: int32(i)}})
+		l.SetCommit(1) // as in a log that was replicated once
+		l.SetFloor(l.Bounds().End)
 		rollAndSeal(t, l)
 	}
 	var kept []string

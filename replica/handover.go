@@ -62,8 +62,12 @@ func (s *shard) giveWay() {
 // chooseSuccessor returns the follower that should take over, or nil.
 func (s *shard) chooseSuccessor() *link {
 	p := &s.assignment
-	switch {
-	case s.health() != Healthy && !s.movingOffFullDisks():
+	switch unfit := s.health() != Healthy && !s.movingOffFullDisks(); {
+	case unfit && s.lead.outOfSpace:
+		// The successor may be damaged too. In turn, the leadership reaches a replica that is not.
+		next := slices.Index(p.Replicas, s.self()) + 1
+		return s.bestFollower(slices.Concat(p.Replicas[next:], p.Replicas[:next]), (*link).mayLead)
+	case unfit:
 		return s.bestFollower(p.Replicas, (*link).mayLead)
 	case s.phase != serving || !s.m.leased.Load(): // without a lease, the controller is probably unreachable
 		return nil

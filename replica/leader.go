@@ -164,16 +164,18 @@ func (s *shard) blockedByFullDisks() bool {
 		return false
 	}
 	_, lossy := s.fenced()
+	// After a change of the replica set, a committed record may be on only half of the members.
+	copies := (len(s.assignment.Replicas) + 1) / 2
 	for k, r := range s.logs {
-		// A record was committed only if a majority had it. A silent follower may have any record, and a recovering one
-		// may have had it. If most replicas are recovering, their logs are the only evidence that is left.
+		// A silent follower may have any record, and a recovering one may have had it. If this node and most others are
+		// recovering, their logs are the only evidence that is left.
 		mayHaveHad := func(l *link) ids.Offset {
-			if !l.heard || l.recorded.recovering && !lossy {
+			if !l.heard || l.recorded.recovering && (!lossy || !s.recovering()) {
 				return Never
 			}
 			return l.logs[k].reported.End
 		}
-		if s.reachedBy(s.majority(), r.position.End, mayHaveHad) > r.highWatermark {
+		if s.reachedBy(copies, r.position.End, mayHaveHad) > r.highWatermark {
 			return false
 		}
 		// After a restart, the last stable offset is only a lower limit until the whole log is committed.

@@ -247,14 +247,15 @@ func TestDamagedLeaderGivesWayIfAllDisksAreFull(t *testing.T) {
 		s.runFor(time.Second)
 		if opens {
 			m.damage(1, 2)
+			m.damage(2, 3)
 		} else {
 			m.damage(1, -3)
 			s.restart(1, keepDisk)
 		}
 		s.exhaustDisks(1)
 		s.scrub()
-		s.runUntil("another leader", 5*time.Second, func() bool {
-			return m.partition().Leader != 1 && m.term(m.leader()) != nil
+		s.runUntil("an intact leader", 20*time.Second, func() bool {
+			return m.term(m.leader()) != nil && !m.leader().logs[m.id].Damaged()
 		})
 		s.freeDisks()
 		s.wantHealed()
