@@ -151,6 +151,20 @@ func TestNewLeaderTruncatesToAShorterLogOfHigherRank(t *testing.T) {
 	e.sim.require(e.on(1).position.End == 1, "the leader kept a record from before the marker")
 }
 
+func TestPrefixOfTheLeadersLogDoesNotOutrankALongerOne(t *testing.T) {
+	e := newElections(t, false)
+	e.writeOne()
+	e.replicate(2) // commits the record without broker 3
+	e.elect(1, 2)
+	for _, msg := range e.leader().manager.Pull(3, nil) { // a probe, which carries the marker
+		e.sim.node(3).process.receive(1, &msg)
+	}
+	e.work(3)
+	e.sim.require(e.on(3).wantMarker.End == 2 && e.on(3).position.End == 1, "broker 3 is not behind the marker")
+	e.elect(3, 2)
+	e.sim.require(e.on(3).position.End == 2, "the leader lacks a committed record")
+}
+
 func TestLeaderWithOnlyCommittedRecordsWaitsForItsMarker(t *testing.T) {
 	e := newElections(t, false)
 	e.elect(2, 3)

@@ -36,6 +36,7 @@ var mutants = []mutant{
 	{
 		name: "marker: applies to a prefix", file: "replica/marker.go",
 		correct: "if markerPosition(m) != p {", faulty: "if p.End > m.End {",
+		test: "PrefixOfTheLeadersLog",
 	},
 	{
 		name: "marker: elections ignore it", file: "replica/fence.go",
