@@ -229,6 +229,7 @@ func TestLeaseReadsNeedNoMajority(t *testing.T) {
 func TestOutdatedLeaderFetchesFromWithdrawnFollowers(t *testing.T) {
 	leaderStream := func(t *cluster.Topic) { t.Consistency = cluster.ConsistencyLeader }
 	runCluster(t, log.SyncNone, leaderStream, func(t *testing.T, c *testCluster) {
+		time.Sleep(time.Minute) // until a write withdraws the followers again
 		for range 5 {
 			c.write()
 			time.Sleep(100 * time.Millisecond)

@@ -215,8 +215,8 @@ func (s *shard) reportDamage() {
 }
 
 func (s *shard) wantsToReportDamage() bool {
-	return s.disk.damaged && s.held && s.replicated && s.disk.files != dropping && s.disk.reportRetry == 0 &&
-		(s.phase == following || s.quorum) // a leader with a lease hands over first
+	return s.disk.damaged && s.held && s.rule.replicated() && s.disk.files != dropping && s.disk.reportRetry == 0 &&
+		(s.phase == following || s.rule == commitMajority) // a leader with a lease hands over first
 }
 
 // Discard drops a damaged replica. Call it after its ReportLostReplicas item succeeded and that image was applied.

@@ -16,7 +16,7 @@ import (
 // leader can do is to wait for all candidates, and lossy is true.
 func (s *shard) fenced() (ok, lossy bool) {
 	need := 1
-	if s.quorum {
+	if s.rule == commitMajority {
 		need = s.majority()
 	}
 	intact := s.countFollowers(func(l *link) bool { return l.isCandidate() && l.heard && !l.recorded.recovering })
@@ -98,7 +98,7 @@ func (l *link) informsFence() bool {
 // known to have lost records. One that is down is ignored, because a Leader shard must work without it.
 func (l *link) isCandidate() bool {
 	s := l.shard
-	if s.quorum || !l.recorded.withdrawn {
+	if s.rule == commitMajority || !l.recorded.withdrawn {
 		return true
 	}
 	node, _ := s.m.image.Load().Node(l.broker)
@@ -136,7 +136,7 @@ func (s *shard) handleFetched(l *link, msg *Message) bool {
 
 // maybeFinishFence starts to replicate once no fenced follower is ahead of this node.
 func (s *shard) maybeFinishFence() {
-	if s.disk.write != nil || s.replicated && !s.startGeneration() {
+	if s.disk.write != nil || s.rule.replicated() && !s.startGeneration() {
 		return
 	}
 	s.lead.epochStart = s.ends()

@@ -23,7 +23,6 @@ func (s *shard) becomeFollower(epoch ids.LeaderEpoch, leader ids.BrokerID) {
 	s.enterEpoch(epoch, leader)
 	s.lead = leaderState{}
 	s.setPhase(following)
-	s.publishEpoch()
 	s.reportState() // the leader's probe is dropped if it arrives before the metadata
 }
 

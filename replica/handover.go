@@ -103,7 +103,7 @@ func (s *shard) moveSuccessor() *link {
 // A successor could then not start its term, and so could not continue the move that frees the space. This leader
 // therefore takes all steps itself.
 func (s *shard) movingOffFullDisks() bool {
-	if len(s.assignment.Target()) == 0 || !s.needsMajority() || !s.established() || s.health() != DiskFailing {
+	if len(s.assignment.Target()) == 0 || !s.rule.needsMajority() || !s.established() || s.health() != DiskFailing {
 		return false
 	}
 	full := 1 + s.countFollowers(func(l *link) bool { return l.heard && l.health == DiskFailing })
@@ -155,7 +155,7 @@ func (l *link) mayLead() bool {
 // needs no space in order to serve reads.
 func (l *link) hasWhatLeaderCannotStore() bool {
 	switch s := l.shard; {
-	case !s.quorum || !s.lead.outOfSpace || l.health != DiskFailing:
+	case s.rule != commitMajority || !s.lead.outOfSpace || l.health != DiskFailing:
 		return false
 	case s.disk.files != loaded: // a log cannot be opened until it is repaired
 		return true

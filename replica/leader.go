@@ -28,12 +28,12 @@ type leaderState struct {
 	outOfSpace bool
 
 	fencing  ticks // spent waiting for the followers, up to restartTicks
-	busy     ticks // counts down from the last write, if shard.withdrawOnWrite is set
 	isolated ticks // since a Quorum shard lost its majority
 
-	proposal proposalState
-	handover handoverState
-	move     stallTimer
+	withdrawal withdrawal
+	proposal   proposalState
+	handover   handoverState
+	move       stallTimer
 }
 
 // becomeLeader starts to take over the shard.
@@ -44,7 +44,6 @@ func (s *shard) becomeLeader(epoch ids.LeaderEpoch) {
 		l.lag = lagTracker{lagging: l.recorded.lagging || !l.member}
 	}
 	s.setPhase(fencing)
-	s.publishEpoch()
 }
 
 // continueTerm enters a new epoch in which no other node can have led.
@@ -56,7 +55,6 @@ func (s *shard) continueTerm(epoch ids.LeaderEpoch) {
 			l.logs[k].owed = end
 		}
 	}
-	s.publishEpoch()
 	s.lead.epochStart = s.ends()
 	s.cancelHandover()
 }
@@ -123,7 +121,7 @@ func (s *shard) advanceTerm() {
 		s.lead.comparing = s.countFollowers(func(l *link) bool { return l.required() && !l.replicating() }) > 0
 	}
 	leased := s.m.leased.Load()
-	isolated := s.needsMajority() && s.lead.isolated > toTicks(s.m.opts.LeaseDuration)
+	isolated := s.rule.needsMajority() && s.lead.isolated > toTicks(s.m.opts.LeaseDuration)
 	// If only the readers need the lease, a term for the writers starts at once.
 	if s.phase >= serving && (isolated || !leased && (s.leaseOnly() || s.lead.leasedReaders)) {
 		s.setPhase(establishing)
@@ -131,11 +129,11 @@ func (s *shard) advanceTerm() {
 	if s.phase == establishing && s.mayServe() {
 		s.setIsolated(0)
 		s.setPhase(serving)
-		if s.replicated {
+		if s.rule.replicated() {
 			s.m.count(&s.m.stats.Terms)
 		}
 	}
-	s.lead.leasedReaders = leased && s.public.readsNeedLease.Load()
+	s.lead.leasedReaders = leased && s.readsNeedLease
 }
 
 // mayServe reports whether a term can start.
@@ -148,11 +146,12 @@ func (s *shard) mayServe() bool {
 			return false // deleted records must not reappear
 		}
 	}
-	if s.needsMajority() && !s.hasMajority() {
+	if s.rule.needsMajority() && !s.hasMajority() {
 		return false
 	}
 	// Unless a fence protects the shard, the leader must be certain that it has no successor.
-	return s.quorum || s.m.leased.Load() && !s.lead.proposal.handover
+	noSuccessor := s.m.leased.Load() && !s.lead.proposal.handover
+	return noSuccessor || !s.rule.needsLease()
 }
 
 // blockedByFullDisks reports whether too few followers can store the records that this leader has inherited, while the
@@ -160,7 +159,7 @@ func (s *shard) mayServe() bool {
 // inherited records stay above the high watermark, like any others that await a majority.
 func (s *shard) blockedByFullDisks() bool {
 	full := s.countFollowers(func(l *link) bool { return l.paused && l.health == DiskFailing })
-	if !s.quorum || s.lead.comparing || len(s.assignment.Replicas)-full >= s.majority() {
+	if s.rule != commitMajority || s.lead.comparing || len(s.assignment.Replicas)-full >= s.majority() {
 		return false
 	}
 	_, lossy := s.fenced()
@@ -192,9 +191,13 @@ func (s *shard) hasMajority() bool {
 }
 
 func (s *shard) setIsolated(t ticks) {
-	s.lead.isolated = t
-	s.public.isolated.Store(t >= graceTicks)
+	was := s.isolated()
+	if s.lead.isolated = t; s.isolated() != was {
+		s.publishRoles()
+	}
 }
+
+func (s *shard) isolated() bool { return s.lead.isolated >= graceTicks }
 
 // tickLeader advances the leader's timers. It returns false if it changed nothing and needs no further ticks.
 func (s *shard) tickLeader() (active bool) {
@@ -202,11 +205,10 @@ func (s *shard) tickLeader() (active bool) {
 	if s.phase == fencing && s.disk.files == loaded {
 		s.lead.fencing = min(s.lead.fencing+1, restartTicks)
 	}
-	s.lead.busy.countDown()
 	s.lead.proposal.retry.countDown()
 	s.tickHandover()
 	active = s.tickStalls()
-	if s.needsMajority() && s.phase >= serving && !s.hasMajority() {
+	if s.rule.needsMajority() && s.phase >= serving && !s.hasMajority() {
 		s.setIsolated(s.lead.isolated + 1)
 	} else {
 		s.setIsolated(0)
@@ -215,6 +217,7 @@ func (s *shard) tickLeader() (active bool) {
 		active = l.tick() || active
 		active = s.phase > fencing && l.tickLag() || active
 	}
+	s.tickWithdrawal()
 	for _, r := range s.logs {
 		if s.phase > fencing && r.log != nil {
 			r.log.SetCommit(r.highWatermark)

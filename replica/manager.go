@@ -16,6 +16,7 @@ type Manager struct {
 	opts ManagerOptions
 
 	image  atomic.Pointer[cluster.Image] // the applied image
+	now    atomic.Int64                  // the number of ticks so far
 	health atomic.Uint32
 	leased atomic.Bool // the lease was valid at the last tick
 	lapsed atomic.Bool // a check has found the lease expired since the last tick
@@ -144,6 +145,7 @@ func (m *Manager) SetHealth(h Health) {
 
 // Tick advances time by TickInterval and checks the lease. Calls must not overlap.
 func (m *Manager) Tick() {
+	m.now.Add(1)
 	m.refillCopyBuckets()
 	m.tickFailback()
 	valid := m.leaseValid()

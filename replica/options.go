@@ -27,6 +27,8 @@ const (
 	restartTicks  ticks = 50 // that a restarted leader waits for optional followers; others wait for graceTicks
 	steadyTicks   ticks = 30 // that a follower must be in sync before it receives the leadership without need
 
+	withdrawalPeriodTicks ticks = 600 // between two withdrawals of healthy followers
+
 	stallTicks      ticks = 50  // without a delivery before a leader gives way
 	fetchStallTicks ticks = 20  // without a delivery before a new leader ignores a follower that it does not need
 	moveStallTicks  ticks = 100 // without progress before a move is reported as stalled

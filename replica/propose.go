@@ -96,7 +96,7 @@ func (s *shard) propose() cluster.PartitionChange {
 		}
 		st.addTo(&c, b)
 	}
-	if s.reports && s.phase > fencing && !s.lead.proposal.pending {
+	if s.rule == commitReported && s.phase > fencing && !s.lead.proposal.pending {
 		s.lead.proposal.reported = s.majorityEnds()
 	}
 	s.lead.proposal.pending, s.lead.proposal.retry = true, backoffTicks
@@ -146,7 +146,7 @@ func (l *link) standing() standing {
 // shouldWithdraw reports whether commits on a Leader shard should stop waiting for the follower.
 func (l *link) shouldWithdraw() bool {
 	lead := &l.shard.lead
-	return l != lead.handover.successor && (l.lag.lagging || lead.busy > 0)
+	return l != lead.handover.successor && (l.lag.lagging || lead.withdrawal.remaining > 0)
 }
 
 // hasCommitted reports whether the follower has all committed records and deletions.
@@ -183,7 +183,7 @@ func (s *shard) setHasCommitted() bool {
 	// The high watermark of an established leader covers all earlier commits. A follower with a full disk counts too.
 	// It may never store the uncommitted records, and the move may be what frees its space.
 	current := s.countFollowers(func(l *link) bool { return l.stored(s.highWatermarks()) })
-	return !s.needsMajority() || 1+current >= s.majority()
+	return !s.rule.needsMajority() || 1+current >= s.majority()
 }
 
 // nextReplicas returns the next replica set toward the target, or nil if no step is possible now. It adds all

@@ -35,10 +35,10 @@ func (s *shard) reachedBy(n int, own ids.Offset, value func(*link) ids.Offset) (
 // majority. On a Leader shard, it is the value reached by every follower that the controller might promote. A shard
 // that reports requires both.
 func (s *shard) agreed(own ids.Offset, value func(*link) ids.Offset) ids.Offset {
-	if s.needsMajority() {
+	if s.rule.needsMajority() {
 		own = s.reachedBy(s.majority(), own, value)
 	}
-	if s.quorum {
+	if s.rule == commitMajority {
 		return own
 	}
 	for _, l := range s.links {
@@ -49,10 +49,21 @@ func (s *shard) agreed(own ids.Offset, value func(*link) ids.Offset) ids.Offset 
 	return own
 }
 
-// required reports whether commits on a Leader shard wait for the follower. They also wait for one that is about to
-// be reinstated, which could otherwise never reach the high watermark of a busy shard.
+// required reports whether a commit waits for the follower, under any rule but commitMajority.
 func (l *link) required() bool {
-	return l.member && (!l.recorded.withdrawn || l.pinned || !l.shard.reports && !l.shouldWithdraw() && l.replicating())
+	switch {
+	case !l.member:
+		return false
+	case !l.recorded.withdrawn:
+		return true // the controller may promote it, so it must have every committed record
+	case l.pinned:
+		return true // a proposal that reinstates it may take effect at any moment
+	case l.shard.rule == commitReported:
+		return false // the next report reinstates it, if it has the records in that report
+	default:
+		// It is about to be reinstated. That requires the high watermark, which it could never reach on a busy shard.
+		return !l.shouldWithdraw() && l.replicating()
+	}
 }
 
 func (r *Replica) matchOf(l *link) ids.Offset { return l.logs[r.kind].match }
@@ -64,12 +75,12 @@ func (r *Replica) maybeCommit() {
 		return
 	}
 	mark := s.agreed(r.countedEnd(r.storedEnd(), markerEpoch(r.marker, r.position)), r.matchOf)
-	if s.reports {
+	if s.rule == commitReported {
 		mark = min(mark, s.lead.reported[r.kind])
 	}
 	// An inherited record can be overwritten even if a majority has it, until a marker or record of this term follows
 	// it there. See figure 8 of the Raft paper.
-	if mark >= s.lead.termStart[r.kind] && (!s.reports || s.mayCommitReported()) {
+	if mark >= s.lead.termStart[r.kind] && (s.rule != commitReported || s.mayCommitReported()) {
 		r.highWatermark, s.lead.markerPending[r.kind] = max(r.highWatermark, mark), false
 	}
 	if invariant.Check(r.highWatermark <= r.position.End, "high watermark <= log end offset") != nil {

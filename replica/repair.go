@@ -60,7 +60,7 @@ type repairExchange struct {
 func (m *Manager) RepairDamage(id ids.ShardID) {
 	m.update(id, func(s *shard) {
 		supported := m.image.Load().MetadataVersion() >= cluster.MetadataV3
-		if r := s.logs[id.Kind]; !supported || !s.replicated || !slices.Contains(s.assignment.Replicas, s.self()) {
+		if r := s.logs[id.Kind]; !supported || !s.rule.replicated() || !slices.Contains(s.assignment.Replicas, s.self()) {
 			s.reportDamage()
 		} else if r.repair == nil && s.disk.files != dropping {
 			r.repair = &repairState{last: ids.NoOffset, repaired: ids.NoOffset, gaveUp: s.disk.damaged}

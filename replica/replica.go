@@ -24,9 +24,8 @@ type Replica struct {
 	startMu sync.Mutex
 
 	// Written under shard.mu and read without it.
-	term       atomic.Pointer[Term]  // the latest term, which may have ended
-	notServing atomic.Pointer[error] // nil while the term accepts appends
-	needsSync  atomic.Bool
+	term      atomic.Pointer[Term] // the latest term, which may have ended
+	needsSync atomic.Bool
 
 	// The remaining fields are guarded by shard.mu.
 	position      Position
@@ -63,13 +62,15 @@ func (r *Replica) Term() *Term { return r.term.Load() }
 // Serving returns the current term, or ErrNotReady, ErrLeaseExpired, ErrHandover, ErrClosed, ErrDeleted or an
 // *errcode.NotLeaderError. During a handover, Term may still serve reads. Serving does not lock.
 func (r *Replica) Serving() (*Term, error) {
-	if err := r.notServing.Load(); err != nil {
-		return nil, *err
+	t := r.Term()
+	role := t.role()
+	if role.notServing != nil {
+		return nil, role.notServing
 	}
-	if err := r.shard.checkLease(r.shard.leaseOnly()); err != nil {
+	if err := r.shard.checkLease(role.leaseOnly()); err != nil {
 		return nil, err
 	}
-	return r.Term(), nil
+	return t, nil
 }
 
 // Changed returns a channel that is closed when the result of Serving next changes. Call it before Serving.
@@ -111,7 +112,7 @@ func (r *Replica) OnDurable(end ids.Offset, err error) {
 }
 
 // Epoch returns the highest leader epoch that the replica has accepted.
-func (r *Replica) Epoch() ids.LeaderEpoch { return ids.LeaderEpoch(r.shard.public.epoch.Load()) }
+func (r *Replica) Epoch() ids.LeaderEpoch { return r.Term().role().epoch }
 
 // CheckEpoch validates a client's leader epoch against the current one (KIP-320). NoEpoch skips the check.
 func (r *Replica) CheckEpoch(known ids.LeaderEpoch) error {
@@ -152,8 +153,9 @@ func (r *Replica) attach(store Store, commitOnSync bool) {
 		r.marker = r.log.Marker()
 	}
 	r.loadOffsets()
-	r.term.Store(&Term{r: r})
-	r.endTerm(r.shard.notLeader())
+	t := &Term{r: r}
+	t.setRole(r.shard.notLeader(), ErrNotReady)
+	r.term.Store(t)
 }
 
 func (r *Replica) close(reason error) {
@@ -249,32 +251,24 @@ func (r *Replica) updateTerm() {
 	if r.store == nil {
 		return
 	}
-	err := cmp.Or(r.closeErr, s.servingError())
-	if err != nil {
-		r.notServing.Store(&err)
-	}
-	if r.closeErr != nil || s.phase < serving {
-		r.endTerm(cmp.Or(r.closeErr, s.notLeader()))
-	} else if r.Term().Ended() != nil {
-		t := &Term{r: r, firstEpoch: s.epoch}
-		t.readLimit.Store(int64(r.readLimit()))
-		t.lastStable.Store(int64(r.lastStable()))
+	switch t := r.Term(); {
+	case r.closeErr != nil || s.phase < serving:
+		cause := cmp.Or(r.closeErr, s.notLeader())
+		t.setRole(cmp.Or(t.Ended(), cause), cmp.Or(r.closeErr, s.servingError())) // an ended term keeps its cause
+		r.failWaiters(cause)
+	case t.Ended() != nil:
+		t = &Term{r: r, firstEpoch: s.epoch}
+		t.view.store(view{readLimit: r.readLimit(), lastStable: r.lastStable()})
+		t.setRole(nil, s.servingError())
 		r.term.Store(t)
-	}
-	if err == nil {
-		r.notServing.Store(nil)
+	default:
+		t.setRole(nil, s.servingError())
 	}
 	if r.changed != nil {
 		close(r.changed)
 		r.changed = nil
 	}
 	s.changed[r.kind] = true
-}
-
-// endTerm ends the current term and fails its waiters. A term that has already ended keeps its cause.
-func (r *Replica) endTerm(cause error) {
-	r.Term().cause.CompareAndSwap(nil, &cause)
-	r.failWaiters(cause)
 }
 
 func (r *Replica) failWaiters(err error) {
@@ -306,15 +300,16 @@ func (r *Replica) publish() {
 	}
 	r.store.SetFloor(r.highWatermark)
 	t := r.Term()
-	if t.Ended() != nil {
+	v := t.view.load()
+	if v.ended != nil {
 		return
 	}
 	limit := r.readLimit()
-	if previous := t.ReadLimit(); limit < previous {
-		t.hiddenEnd.Store(int64(previous))
+	if limit < v.readLimit {
+		v.hiddenEnd = v.readLimit
 	}
-	t.lastStable.Store(int64(r.lastStable()))
-	t.readLimit.Store(int64(limit))
+	v.readLimit, v.lastStable = limit, r.lastStable()
+	t.view.store(v)
 	r.waiters.take(limit, nil, &r.shard.ready)
 	for _, l := range r.others {
 		if l.waiters.Len() > 0 {

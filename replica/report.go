@@ -16,7 +16,7 @@ func (s *shard) majorityEnds() (ends offsets) {
 
 // wantsToReport reports whether a majority has records that no stored report covers.
 func (s *shard) wantsToReport() bool {
-	if !s.reports || s.phase <= fencing {
+	if s.rule != commitReported || s.phase <= fencing {
 		return false
 	}
 	for k, end := range s.majorityEnds() {

@@ -30,30 +30,19 @@ type shard struct {
 	m  *Manager
 	id ids.ShardID
 
-	// public is written under mu and read without it.
-	public struct {
-		epoch, inSync atomic.Int32
-		isolated      atomic.Bool
-		replicated    atomic.Bool
-		// These are set if the operation fails without the lease.
-		writesNeedLease, readsNeedLease atomic.Bool
-	}
-
 	deferrals atomic.Int32 // see Term.DeferHandover
 
 	mu sync.Mutex
 
 	// From the latest metadata.
-	assignment      cluster.Partition
-	level           cluster.Consistency
-	held            bool // this node is a replica or a learner
-	inMemory        bool // the shard is ephemeral
-	replicated      bool // the replica set has other members
-	quorum          bool // majorities protect the shard; otherwise the lease does
-	reports         bool // a Quorum shard under the lease, whose commits wait for a report to the controller
-	readsOnLease    bool // while the lease is held, it confirms reads even if quorum is set
-	withdrawOnWrite bool // a Leader stream, whose commits should not wait for followers
-	dense           bool // new terms begin with markers instead of generation-start batches
+	assignment     cluster.Partition
+	level          cluster.Consistency
+	rule           commitRule
+	held           bool // this node is a replica or a learner
+	inMemory       bool // the shard is ephemeral
+	readsNeedLease bool // reads fail without the lease
+	readsOnLease   bool // while the lease is held, it confirms reads even if they do not need it
+	dense          bool // new terms begin with markers instead of generation-start batches
 
 	// compared is set once this process has led the shard or heard from its leader; see link.awaited.
 	compared bool
@@ -94,14 +83,8 @@ func (s *shard) self() ids.BrokerID { return s.m.opts.Self }
 
 func (s *shard) hasFeature(f cluster.Features) bool { return s.m.image.Load().Features().Has(f) }
 
-// needsMajority reports whether the shard is replicated and has Quorum consistency, in any mode.
-func (s *shard) needsMajority() bool { return s.quorum || s.reports }
-
-// leaseOnly reports whether nothing works without the lease, which then also confirms reads. It does not require the
-// lock.
-func (s *shard) leaseOnly() bool {
-	return s.public.writesNeedLease.Load() && s.public.readsNeedLease.Load()
-}
+// leaseOnly is like role.leaseOnly.
+func (s *shard) leaseOnly() bool { return s.rule.needsLease() && s.readsNeedLease }
 
 func (s *shard) logger() *zap.Logger {
 	stream := zap.Skip()
@@ -127,16 +110,11 @@ func (s *shard) assign(t *cluster.Topic, p *cluster.Partition) {
 	wasHeld := s.held
 	s.inMemory = !t.Durable
 	s.assignment, s.level, s.held = *p, t.ConsistencyOf(p), holds(t, p, s.self())
-	s.replicated, s.quorum = t.Durable && len(p.Replicas) > 1, t.UsesQuorum(p)
-	s.public.replicated.Store(s.replicated)
-	s.reports = s.replicated && s.level == cluster.ConsistencyReported
-	s.dense = s.hasFeature(cluster.DenseOffsets) && !s.reports
-	s.withdrawOnWrite = s.replicated && !s.needsMajority() && !t.CreatedByKafka
+	s.rule = commitRuleOf(t, p)
+	s.dense = s.hasFeature(cluster.DenseOffsets) && s.rule != commitReported
 	self, _ := s.m.image.Load().Node(s.self())
 	s.readsOnLease = self.ReadsOnLease(t)
-	s.public.writesNeedLease.Store(!s.quorum)
-	s.public.readsNeedLease.Store(!s.needsMajority() || !s.hasFeature(cluster.LeaseFreeReads))
-	s.public.inSync.Store(int32(max(1, len(p.InSync()))))
+	s.readsNeedLease = !s.rule.needsMajority() || !s.hasFeature(cluster.LeaseFreeReads)
 
 	var peers []ids.BrokerID
 	if s.held && t.Durable {
@@ -152,6 +130,7 @@ func (s *shard) assign(t *cluster.Topic, p *cluster.Partition) {
 	default:
 		s.becomeLeader(p.Epoch)
 	}
+	s.publishRoles() // only now, so that a term that the assignment ends never shows the new epoch
 	if wasHeld && !s.held {
 		s.dropLogs()
 	}
@@ -178,10 +157,6 @@ func (s *shard) enterEpoch(epoch ids.LeaderEpoch, leader ids.BrokerID) {
 	}
 }
 
-// publishEpoch exposes the epoch to lock-free readers. If the epoch ends a term, the term must end first, so that no
-// reader pairs the new epoch with the old term.
-func (s *shard) publishEpoch() { s.public.epoch.Store(int32(s.epoch)) }
-
 func (s *shard) setPhase(p phase) {
 	s.phase = p
 	for _, r := range s.logs {
@@ -198,7 +173,7 @@ func (s *shard) servingError() error {
 		return s.notLeader()
 	case s.lead.handover.successor != nil:
 		return ErrHandover
-	case !s.quorum && !s.m.leased.Load():
+	case s.rule.needsLease() && !s.m.leased.Load():
 		return ErrLeaseExpired
 	default:
 		return ErrNotReady
@@ -283,7 +258,7 @@ func (s *shard) advance() {
 	if s.phase == following {
 		return
 	}
-	if s.replicated {
+	if s.rule.replicated() {
 		s.advanceHandover()
 	} else if s.inMemory {
 		s.advanceRelocation()

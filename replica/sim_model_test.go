@@ -185,7 +185,7 @@ func (m *logModel) produce(p *simProcess, t *Term) {
 	m.sim.countIf(res.Duplicate, "duplicate")
 	m.await(p, t.Await, &Waiter{Until: res.Next}, func() {
 		m.sim.counts["acknowledged"]++
-		m.sim.countIf(t.r.shard.reports, "reported")
+		m.sim.countIf(t.r.shard.rule == commitReported, "reported")
 		m.require(res.Next <= m.end(), p, "AckedKept: an uncommitted record was acknowledged")
 		for i, r := range batch {
 			got := m.committed[int(res.Base)+i]
@@ -275,7 +275,7 @@ func (m *logModel) agrees(r *Replica, end ids.Offset) bool {
 
 // mayServe reports whether a quorum protects the shard, or the controller still names p as its leader.
 func (m *logModel) mayServe(p *simProcess) bool {
-	return m.partition().Leader == p.broker || p.replica(m.id).shard.quorum || m.topic().UsesQuorum(m.partition())
+	return m.partition().Leader == p.broker || p.replica(m.id).shard.rule == commitMajority || m.topic().UsesQuorum(m.partition())
 }
 
 // checkCluster checks that no failover could lose a committed record, and that no replaced leader uses its lease.

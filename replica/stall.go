@@ -105,7 +105,7 @@ func (s *shard) tickMove() (changed bool) {
 
 // cutOff reports whether this leader cannot get records to its followers, and the fault is probably its own.
 func (s *shard) cutOff() bool {
-	if !s.needsMajority() {
+	if !s.rule.needsMajority() {
 		// The leader could withdraw its followers and commit alone, but no later record would have a second copy. It
 		// is to blame if most brokers have reported it as unreachable.
 		if s.countFollowers(func(l *link) bool { return l.peer.up.Load() }) > 0 {

@@ -103,15 +103,15 @@ func (s *shard) status() Status {
 
 func (s *shard) reason() Reason {
 	switch {
-	case s.phase == serving && !s.public.isolated.Load():
+	case s.phase == serving && !s.isolated():
 		return ""
 	case s.lead.handover.successor != nil || s.lead.proposal.handover:
 		return ReasonHandover
-	case !s.quorum && !s.m.leased.Load():
+	case s.rule.needsLease() && !s.m.leased.Load():
 		return ReasonLeaseExpired
 	case s.disk.files != loaded:
 		return ReasonOpening
-	case s.needsMajority() && !s.hasMajority():
+	case s.rule.needsMajority() && !s.hasMajority():
 		return ReasonNoQuorum
 	default:
 		return ReasonFencing

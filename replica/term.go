@@ -21,14 +21,7 @@ type Term struct {
 	firstEpoch ids.LeaderEpoch
 	id         atomic.Uint64 // 0 until ID is called
 
-	// Written under shard.mu and read without it.
-	readLimit atomic.Int64 // first offset that readers may not see; frozen when the term ends
-	// lastStable is stored before readLimit and loaded after it, so that it trails readLimit only because of a
-	// transaction. It may briefly exceed readLimit, so read it through Bounds.
-	lastStable atomic.Int64
-	hiddenEnd  atomic.Int64 // the value of readLimit before a failed sync lowered it, or 0
-	cause      atomic.Pointer[error]
-
+	view    sharedView
 	history atomic.Pointer[History] // the last result of History
 
 	// handedOver[n-1] is the offset that had reached Copies(n) when the term ended in a handover.
@@ -37,12 +30,7 @@ type Term struct {
 
 // Ended returns nil while the term lasts. Afterwards it returns ErrClosed, ErrDeleted, or an *errcode.NotLeaderError
 // that names any successor. To be notified of the end, Await the offset Never.
-func (t *Term) Ended() error {
-	if cause := t.cause.Load(); cause != nil {
-		return *cause
-	}
-	return nil
-}
+func (t *Term) Ended() error { return t.role().ended }
 
 // FirstEpoch returns the leader epoch in which the term began. Every later leader has a higher one.
 func (t *Term) FirstEpoch() ids.LeaderEpoch { return t.firstEpoch }
@@ -60,8 +48,8 @@ func (t *Term) Append(in log.AppendInput) (log.AppendResult, error) {
 		return log.AppendResult{}, err
 	}
 	res, err := t.r.append(in)
-	if err == nil && s.withdrawOnWrite {
-		s.lead.busy = idleTicks
+	if err == nil && s.rule == commitAfterWithdrawal {
+		s.lead.withdrawal.onWrite(s.m.now.Load())
 	}
 	return res, err
 }
@@ -77,25 +65,22 @@ func (t *Term) checkAppend() error {
 	case t.r.kind == ids.QueueLog && t.CheckRead() != nil: // queue consumers are readers of the stream
 		return ErrLeaseExpired
 	default:
-		return s.checkLease(s.public.writesNeedLease.Load())
+		return s.checkLease(s.rule.needsLease())
 	}
 }
 
 // CheckRead returns ErrLeaseExpired if the shard's readers require the lease and it has expired. Readers that passed the
 // check need not repeat it, because the expiry ends the term. It does not lock.
-func (t *Term) CheckRead() error {
-	s := t.r.shard
-	return s.checkLease(s.public.readsNeedLease.Load())
-}
+func (t *Term) CheckRead() error { return t.r.shard.checkLease(t.role().readsNeedLease) }
 
 // InSync returns the number of in-sync replicas, including the leader, without locking.
-func (t *Term) InSync() int { return int(t.r.shard.public.inSync.Load()) }
+func (t *Term) InSync() int { return t.role().inSync }
 
 // CheckMajority returns ErrNoMajority if a Quorum shard has been without a majority for a second. Call it before an
 // append that is acknowledged at level Local. It does not lock.
 func (t *Term) CheckMajority() error {
-	if t.r.shard.public.isolated.Load() {
-		return cmp.Or[error](t.Ended(), ErrNoMajority)
+	if role := t.role(); role.isolated {
+		return cmp.Or[error](role.ended, ErrNoMajority)
 	}
 	return nil
 }
@@ -166,8 +151,12 @@ func (t *Term) Confirm(w *Waiter) (waiting bool, err error) {
 
 // Confirmed reports, without locking, whether Confirm would succeed immediately.
 func (t *Term) Confirmed() bool {
-	s := t.r.shard
-	return s.m.leaseValid() && s.leaseOnly() && t.Ended() == nil
+	// The lease comes first. A lease that was renewed after the term had ended would prove nothing about the term.
+	if !t.r.shard.m.leaseValid() {
+		return false
+	}
+	role := t.role()
+	return role.leaseOnly() && role.ended == nil
 }
 
 // CancelWait unregisters w. It returns false if Notify has been or will be called, in which case w must not be reused
@@ -208,7 +197,7 @@ func (t *Term) AdvanceStart(to ids.Offset) error {
 
 // ReadLimit returns the first offset that readers may not see. It is the high watermark, capped at the end of the
 // synced records if a sync has failed. It stops advancing when the term ends.
-func (t *Term) ReadLimit() ids.Offset { return ids.Offset(t.readLimit.Load()) }
+func (t *Term) ReadLimit() ids.Offset { return t.view.load().readLimit }
 
 // Bounds is a snapshot of a shard's offsets: Start <= LastStable <= HighWatermark <= End.
 type Bounds struct {
@@ -221,12 +210,14 @@ type Bounds struct {
 
 // Bounds returns the shard's offsets without locking. The high watermark is read first, so it may be slightly stale
 // but never exceeds the log end offset.
-func (t *Term) Bounds() Bounds {
-	limit := t.ReadLimit()
-	stable := ids.Offset(t.lastStable.Load())
+func (t *Term) Bounds() Bounds { return t.bounds(t.view.load()) }
+
+func (t *Term) bounds(v view) Bounds {
 	b := t.r.store.Bounds()
-	stable, limit = max(min(stable, limit), b.Start), max(limit, b.Start)
-	return Bounds{Start: b.Start, LastStable: stable, HighWatermark: limit, End: b.End, Epoch: t.r.Epoch()}
+	return Bounds{
+		Start: b.Start, LastStable: max(v.lastStable, b.Start), HighWatermark: max(v.readLimit, b.Start), End: b.End,
+		Epoch: v.epoch,
+	}
 }
 
 // Read appends whole batches to dst, starting with the batch that contains or follows offset from and stopping at the
@@ -254,7 +245,8 @@ type ReadOptions struct {
 func (t *Term) ReadWith(
 	opts ReadOptions, from ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk,
 ) (_ []log.Chunk, n int, err error) {
-	b := t.Bounds()
+	v := t.view.load()
+	b := t.bounds(v)
 	limit := b.HighWatermark
 	if opts.Stable {
 		limit = b.LastStable
@@ -268,14 +260,14 @@ func (t *Term) ReadWith(
 			regionLimit := limit
 			if !opts.Regions {
 				regionLimit = 0
-			} else if t.r.shard.public.replicated.Load() {
+			} else if v.rule.replicated() {
 				regionLimit = l.Commit() // a truncation would change pages that a socket still refers to
 			}
 			dst, n, err = l.ReadRegions(from, limit, regionLimit, maxBytes, firstWhole, dst)
 		} else {
 			dst, n, err = t.r.store.Read(from, limit, maxBytes, firstWhole, dst)
 		}
-	case from < ids.Offset(t.hiddenEnd.Load()):
+	case from < v.hiddenEnd:
 		err = ErrStopped // a caller with older bounds would take an empty result for a gap and skip the records
 	}
 	// Check last: if the term ended during the read, the result may come from another leader's log.

@@ -86,7 +86,7 @@ var mutants = []mutant{
 	},
 	{
 		name: "commit ignores a pending reinstatement", file: "replica/quorum.go",
-		correct: "|| l.pinned ", faulty: "",
+		correct: "case l.pinned:", faulty: "case false:",
 	},
 	{
 		name: "follower is reinstated without the committed records", file: "replica/propose.go",
@@ -213,7 +213,7 @@ var mutants = []mutant{
 	},
 	{
 		name: "lease is not checked at the append", file: "replica/term.go",
-		correct: "s.checkLease(s.public.writesNeedLease.Load())", faulty: "nil",
+		correct: "s.checkLease(s.rule.needsLease())", faulty: "nil",
 		test: "WriteAdmittedBeforeALongPause",
 	},
 	{

@@ -1,0 +1,76 @@
+package replica
+
+import "github.com/felixlog/felix/internal/cluster"
+
+// commitRule determines which replicas must store a record before it commits, and what keeps a replaced leader from
+// committing. See docs/design/replication.md and docs/design/quorum-modes.md.
+type commitRule uint8
+
+const (
+	// commitAlone applies to a shard with one replica. The lease stops a replaced leader.
+	commitAlone commitRule = iota
+	// commitPromotable applies to a Leader shard that was created through Kafka. A commit waits for every follower that
+	// the controller may promote, like acks=all for the ISR. The lease stops a replaced leader.
+	commitPromotable
+	// commitAfterWithdrawal applies to other Leader shards. It is commitPromotable, except that the leader withdraws
+	// its followers so as not to wait for them; see withdrawal.
+	commitAfterWithdrawal
+	// commitReported applies to a Quorum shard under the lease. A commit waits for a majority, and for the controller to
+	// store which followers belong to it.
+	commitReported
+	// commitMajority applies to other Quorum shards. A commit waits for a majority, as in Raft. It needs no lease,
+	// because the successor's fence takes that majority away from a replaced leader.
+	commitMajority
+)
+
+func commitRuleOf(t *cluster.Topic, p *cluster.Partition) commitRule {
+	switch {
+	case !t.Durable || len(p.Replicas) < 2:
+		return commitAlone
+	case t.UsesQuorum(p):
+		return commitMajority
+	case t.ConsistencyOf(p) == cluster.ConsistencyReported:
+		return commitReported
+	case t.CreatedByKafka:
+		return commitPromotable
+	default:
+		return commitAfterWithdrawal
+	}
+}
+
+func (c commitRule) replicated() bool    { return c != commitAlone }
+func (c commitRule) needsMajority() bool { return c == commitMajority || c == commitReported }
+func (c commitRule) needsLease() bool    { return c != commitMajority }
+
+// withdrawal decides when the leader of a commitAfterWithdrawal shard commits without its followers.
+//
+// Withdrawing and reinstating them costs two metadata changes, which an occasional write should not cause each time.
+// A write therefore starts a withdrawal only once in withdrawalPeriodTicks. Other writes wait for the followers, unless
+// one of them is slow.
+type withdrawal struct {
+	remaining ticks // counts down from the last write; the followers are reinstated at 0
+	notBefore int64 // the Manager's tick from which a write may start a withdrawal
+}
+
+func (w *withdrawal) onWrite(now int64) {
+	if w.remaining > 0 || now >= w.notBefore {
+		w.extend(now)
+	}
+}
+
+func (w *withdrawal) extend(now int64) {
+	if w.remaining == 0 {
+		w.notBefore = now + int64(withdrawalPeriodTicks)
+	}
+	w.remaining = idleTicks
+}
+
+// tickWithdrawal ends a withdrawal on an idle shard, or starts one if a commit has waited for a follower for a tick.
+func (s *shard) tickWithdrawal() {
+	s.lead.withdrawal.remaining.countDown()
+	slow := func(l *link) bool { return l.required() && l.lag.behind > 0 }
+	if s.rule == commitAfterWithdrawal && s.phase == serving && s.highWatermarks() != s.ends() &&
+		s.countFollowers(slow) > 0 {
+		s.lead.withdrawal.extend(s.m.now.Load())
+	}
+}
