@@ -5,6 +5,7 @@ import (
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/list"
 )
 
 // link is a shard's relationship with one other replica or learner. Most of it is used only by a leader.
@@ -12,6 +13,7 @@ type link struct {
 	shard   *shard
 	broker  ids.BrokerID
 	peer    *peer
+	inPeer  list.Node[link] // guarded by peer.mu
 	sending queueEntry[link]
 	removed bool // no longer in shard.links
 
@@ -120,13 +122,16 @@ func (l *link) forgetful() bool {
 // setLinks makes s.links correspond to brokers, which may contain duplicates and this node.
 func (s *shard) setLinks(brokers []ids.BrokerID) {
 	s.links = slices.DeleteFunc(s.links, func(l *link) bool {
-		l.removed = !slices.Contains(brokers, l.broker)
+		if l.removed = !slices.Contains(brokers, l.broker); l.removed {
+			l.peer.remove(l)
+		}
 		return l.removed
 	})
 	for _, b := range brokers {
 		if b != s.self() && s.link(b) == nil {
 			// The initial goal is empty, so reaching it must not count as being in sync.
 			l := &link{shard: s, broker: b, peer: s.m.peer(b), lag: lagTracker{lagging: true, behind: graceTicks}}
+			l.peer.add(l)
 			l.reconnect()
 			s.links = append(s.links, l)
 		}

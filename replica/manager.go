@@ -9,6 +9,7 @@ import (
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/list"
 )
 
 // Manager holds all replicas of a node, including unreplicated and ephemeral ones. It is safe for concurrent use.
@@ -40,6 +41,21 @@ type peer struct {
 	copies copyBucket
 	// Followers that are catching up have their own queue, so that they cannot starve those that commits wait for.
 	live, catchUp queue[link]
+
+	mu    sync.Mutex
+	links list.List[link] // of all shards that have a replica on the peer
+}
+
+func (p *peer) add(l *link) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.links.PushBack(l, &l.inPeer)
+}
+
+func (p *peer) remove(l *link) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.links.Remove(&l.inPeer)
 }
 
 // NewManager returns a Manager without shards. All peers are initially down.
@@ -128,12 +144,16 @@ func (m *Manager) Attach(id ids.ShardID, store Store, commitOnSync bool) (*Repli
 // SetPeer records that a peer is reachable or not. Call it with true after every reconnect. Calls for one peer must
 // not overlap.
 func (m *Manager) SetPeer(peer ids.BrokerID, up bool) {
-	m.peer(peer).up.Store(up)
-	m.updateAll(func(s *shard) {
-		if l := s.link(peer); l != nil {
-			l.reconnect()
-		}
-	})
+	p := m.peer(peer)
+	p.up.Store(up) // first, so that a link that is added after the copy below sees it
+	p.mu.Lock()
+	links := slices.Collect(p.links.All())
+	p.mu.Unlock()
+	for _, l := range links {
+		l.shard.mu.Lock()
+		l.reconnect()
+		l.shard.unlock()
+	}
 }
 
 // SetHealth sets the node's health. Unless it is Healthy, the node hands over its shards.
@@ -231,10 +251,15 @@ func (m *Manager) updateAll(change func(*shard)) {
 func (m *Manager) advanceAll() { m.updateAll(func(*shard) {}) }
 
 func (m *Manager) peer(b ids.BrokerID) *peer {
+	m.mu.RLock()
+	p := m.peers[b]
+	m.mu.RUnlock()
+	if p != nil {
+		return p
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	p := m.peers[b]
-	if p == nil {
+	if p = m.peers[b]; p == nil {
 		p = new(peer)
 		if m.opts.WakeSender != nil {
 			p.live.wake = func() { m.opts.WakeSender(b) }
