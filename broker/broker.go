@@ -20,6 +20,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/ring"
 	"github.com/felixlog/felix/replica"
+	"github.com/felixlog/felix/replica/projection"
 	"github.com/felixlog/felix/replica/transport"
 )
 
@@ -59,6 +60,7 @@ type Broker struct {
 	removeMu sync.Mutex                    // held while deleted topics are removed
 
 	manager   *replica.Manager
+	host      *projection.Host
 	transport *transport.Transport // nil on a standalone node
 	health    nodeHealth
 	scrub     scrubState
@@ -114,6 +116,9 @@ func New(opts Options) (*Broker, error) {
 	})
 	b.applied.Store(opts.Metadata.Image())
 	b.summary.Store(&ReplicationSummary{})
+	b.host = projection.NewHost(projection.HostOptions{
+		Self: opts.Self, Term: b.Term, Topic: func(id ids.TopicID) *cluster.Topic { return b.Image().TopicByID(id) },
+	})
 	b.initReplication()
 	b.registerReplicationMetrics(opts.Registerer)
 	b.registerFaultMetrics(opts.Registerer)
@@ -126,6 +131,9 @@ func (b *Broker) Self() ids.BrokerID { return b.opts.Self }
 
 // Image returns this node's latest snapshot of the cluster metadata.
 func (b *Broker) Image() *cluster.Image { return b.opts.Metadata.Image() }
+
+// Projections returns the host for services that keep state on this node's shards. Register them before Start.
+func (b *Broker) Projections() *projection.Host { return b.host }
 
 // ObservePublishLatency records the time from a publish's arrival to its acknowledgement in
 // felix_storage_append_duration_seconds.
@@ -140,6 +148,7 @@ func (b *Broker) ObservePublishLatency(took time.Duration) {
 func (b *Broker) Start(ctx context.Context) error {
 	loops, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	b.cancel = cancel
+	b.host.Start()
 	b.wg.Go(func() { b.watchMetadata(loops) })
 	b.wg.Go(func() { b.removalsPending.serve(loops, b.removeDeleted) })
 	b.startReplication(loops)
@@ -157,10 +166,11 @@ func (b *Broker) Start(ctx context.Context) error {
 	return nil
 }
 
-// Close stops the background goroutines, drains the publish queue and closes every log cleanly, so the next start
-// needs no recovery. Pending waiters are notified with an error. If ctx ends first, Close skips the remaining syncs and
-// returns an error.
+// Close stops the projections and the background goroutines, drains the publish queue and closes every log cleanly, so
+// the next start needs no recovery. Pending waiters are notified with an error. If ctx ends first, Close skips the
+// remaining syncs and returns an error.
 func (b *Broker) Close(ctx context.Context) error {
+	b.host.Close(ctx) // first, because its pending writes need replication
 	b.closeOnce.Do(func() { close(b.closing) })
 	b.cancel()
 	b.wg.Wait()
@@ -230,8 +240,8 @@ func (b *Broker) shard(t *cluster.Topic, id ids.ShardID) (*Shard, error) {
 	return s.serving()
 }
 
-// Term returns this node's leadership of a shard, opening the shard if necessary. Its errors are those of Shard. Use
-// it for projection.Options.Term. It must not be called from Waiter.Notify.
+// Term returns this node's leadership of a shard, opening the shard if necessary. Its errors are those of Shard. It
+// must not be called from Waiter.Notify.
 func (b *Broker) Term(id ids.ShardID) (*replica.Term, error) {
 	t := b.Image().TopicByID(id.Topic)
 	if t == nil {

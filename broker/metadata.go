@@ -81,6 +81,7 @@ func (b *Broker) applyImage() {
 	b.warnInapplicableDefaults(previous.Defaults(), img.Defaults())
 	b.accounts.Refresh()
 	b.applied.Store(img)
+	b.host.MetadataChanged()
 	b.leadership.broadcast()
 }
 
@@ -97,6 +98,9 @@ func (b *Broker) removeDeleted() bool {
 	b.applyMu.Unlock()
 	for _, t := range topics {
 		b.deleteTopic(t)
+	}
+	if len(topics) > 0 {
+		b.host.DropDeleted(context.Background())
 	}
 	return len(topics) > 0
 }

@@ -64,6 +64,7 @@ func (b *Broker) open(id ids.ShardID) (*localShard, error) {
 	}
 	b.metrics.shardsOpen.Inc()
 	b.registry.add(s, len(t.Partitions))
+	b.host.TermChanged(id) // the manager does not report a term that starts when the log is attached
 	return s, nil
 }
 

@@ -34,8 +34,8 @@ func runCache(t *testing.T, level cluster.Consistency, test func(*testing.T, *pr
 	})
 }
 
-func (s *projectionSim) table(b ids.BrokerID) *cache.Table {
-	table, err := s.hosts[b].process.Load().caches.Table("t", s.cacheID, true)
+func (s *projectionSim) table(b ids.BrokerID) cache.Table {
+	table, err := s.hosts[b].process.Load().caches.Table(s.cacheID, true)
 	s.must(err)
 	return table
 }
@@ -262,6 +262,40 @@ func TestCachePutIsInvisibleAfterAFailedSync(t *testing.T) {
 		}
 		if got, err := s.table(1).Do(t.Context(), cache.Request{}); errcode.Of(err) != errcode.StorageFailed {
 			t.Errorf("got %+v, %v; want StorageFailed", got, err)
+		}
+	})
+}
+
+func TestInMemoryShardsKeepTheirDataThroughALeaseExpiry(t *testing.T) {
+	runCache(t, cluster.ConsistencyLeader, func(t *testing.T, s *projectionSim) {
+		n, ctx := s.nodes[1], t.Context()
+		stream := s.addStream(t, "t", "events", false, 1)
+		id := s.addStream(t, "t", "memory", false, 1, func(t *cluster.Topic) { t.Internal = true }).Shard(0)
+		table, err := s.hosts[1].process.Load().caches.Table(id, false)
+		s.must(err)
+		first, err := table.Do(ctx, cache.Request{Op: cache.Put, Key: "first"})
+		s.must(err)
+		for range n.b.opts.RingBatches + 1024 { // removes the first put from the ring
+			_, err = table.Do(ctx, cache.Request{Op: cache.Put})
+			s.must(err)
+		}
+		before := n.shard(t, stream, 0)
+		n.mustPublish(t, before, "event")
+
+		n.leaseAge.Store(int64(testLease))
+		s.await("the end of the term", func() bool { return before.Term().Ended() != nil })
+		if _, err := table.Do(ctx, cache.Request{Key: "first"}); !Holdable(err) {
+			t.Errorf("a read without the lease returned %v", err)
+		}
+		n.leaseAge.Store(0)
+		time.Sleep(time.Second)
+
+		got, err := table.Do(ctx, cache.Request{Key: "first"})
+		if err != nil || !got.Exists || got.Version != first.Version {
+			t.Errorf("got %+v, %v, want version %d", got, err, first.Version)
+		}
+		if b := n.shard(t, stream, 0).Bounds(); b.Start != 0 || b.HighWatermark != 1 {
+			t.Errorf("the ephemeral stream has the bounds %+v, want its one record", b)
 		}
 	})
 }

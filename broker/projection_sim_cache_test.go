@@ -82,7 +82,7 @@ type cacheHistory struct {
 
 // call executes and records a request, and reports whether it succeeded.
 func (h *cacheHistory) call(p *simProcess, key int, r cache.Request) bool {
-	table, err := p.caches.Table("t", h.sim.cacheID, true)
+	table, err := p.caches.Table(h.sim.cacheID, true)
 	if err != nil {
 		return false
 	}
@@ -127,7 +127,7 @@ func (h *cacheHistory) finish() {
 		s.onLeader("a read", func(p *simProcess) bool { return h.call(p, key, cache.Request{Op: cache.Get}) })
 	}
 	s.onLeader("a watch", func(p *simProcess) bool {
-		table, err := p.caches.Table("t", s.cacheID, true)
+		table, err := p.caches.Table(s.cacheID, true)
 		s.must(err)
 		w, err := table.Watch(s.t.Context(), cache.WatchRequest{Prefix: true})
 		if err != nil {
@@ -158,7 +158,7 @@ func TestExpiredKeyDoesNotReturnUnderASlowerClock(t *testing.T) {
 		defer s.close()
 		exists := func(r cache.Request) (found bool) {
 			s.onLeader("a response", func(p *simProcess) bool {
-				table, err := p.caches.Table("t", s.cacheID, true)
+				table, err := p.caches.Table(s.cacheID, true)
 				s.must(err)
 				res, err := table.Do(t.Context(), r)
 				found = res.Exists

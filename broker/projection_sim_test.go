@@ -149,28 +149,24 @@ func (s *projectionSim) startProcess(id ids.BrokerID) {
 	h.process.Store(&simProcess{
 		testBroker: s.nodes[id].testBroker,
 		caches: cache.NewStore(cache.StoreOptions{
-			Term: b.Term, DiskFull: b.DiskFull, Memory: budget.New(1 << 28), MaxValueBytes: 100,
+			Host: b.Projections(), Tenant: func(ids.TopicID) string { return "t" },
+			DiskFull: b.DiskFull, Memory: budget.New(1 << 28), MaxValueBytes: 100,
 			Logger: zap.NewNop(), Now: now, UniqueVersions: func() bool { return true },
 		}),
 		queues: queue.New(queue.Options{
 			Visibility: 300 * time.Millisecond, MaxAttempts: simMaxAttempts, Now: now,
-			Open: func(id ids.ShardID) (queue.Logs, error) {
-				state, err := b.Term(id.WithKind(ids.QueueLog))
-				if err != nil {
-					return queue.Logs{}, err
-				}
-				shard, err := b.Shard(b.Image().TopicByID(id.Topic), 0)
-				return queue.Logs{Stream: shard, State: state}, err
-			},
+			Host:   b.Projections(),
+			Stream: func(t *cluster.Topic, partition int32) (queue.Stream, error) { return b.Shard(t, partition) },
 		}),
 	})
 }
 
 func (s *projectionSim) stopProcess(b ids.BrokerID) {
 	if p := s.hosts[b].process.Swap(nil); p != nil {
+		crashed, cancel := context.WithCancel(s.t.Context())
+		cancel()
+		p.b.Projections().Close(crashed) // without waiting for pending writes
 		s.nodes[b].stop()
-		p.caches.Close(s.t.Context())
-		p.queues.Close(s.t.Context())
 	}
 }
 

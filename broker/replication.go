@@ -57,7 +57,10 @@ func (b *Broker) initReplication() {
 	opts := replica.ManagerOptions{
 		Self: b.opts.Self, Storage: (*storage)(b), Logger: b.opts.Logger,
 		WakeProposer: b.proposalsPending.fire, WakeWorker: b.jobsPending.fire,
-		OnChange: func(ids.ShardID) { b.leadership.broadcast() },
+		OnChange: func(id ids.ShardID) {
+			b.host.TermChanged(id)
+			b.leadership.broadcast()
+		},
 	}
 	metrics, img := transport.NewMetrics(b.opts.Registerer), b.applied.Load()
 	if c := b.opts.Cluster; c == nil {

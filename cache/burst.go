@@ -21,7 +21,7 @@ type Call struct {
 //
 // It skips a call that has to wait for the shard to load, read the log or return more than MaxBytes, along with later
 // calls for the same key. A skipped call is not Done, and the caller passes it to Do.
-func (t *Table) StartBurst(calls []*Call, pending *sync.WaitGroup) {
+func (t Table) StartBurst(calls []*Call, pending *sync.WaitGroup) {
 	// An error means that the shard is not loaded, which skips all calls.
 	_ = t.runtime.Do(func(m *machine, tx *projection.Tx) error {
 		var skipped []string

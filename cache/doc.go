@@ -6,7 +6,7 @@
 //
 // States implements entity state. A commit is a stream record that carries an event and changes to the state of the
 // entity that its key identifies. A view is the result of applying a shard's commits in order. It uses the same
-// index as a Table, but follows a log that producers write, so it does not use the projection runtime.
+// index as a Table, but follows a log that producers write, so it is a projection.View and has no runtime.
 //
 // # Invariants
 //
@@ -18,5 +18,6 @@
 //
 // # Lock order
 //
-// A table's runtime lock, then Watch.mu or encodings.mu. view.mu, then States.mu. No lock is held during a log read.
+// A table's runtime lock, then Watch.mu, encodings.mu or Store.mu. view.mu, then States.mu. No lock is held during a
+// log read.
 package cache

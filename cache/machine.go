@@ -3,8 +3,11 @@ package cache
 import (
 	"math/rand/v2"
 	"sort"
+	"sync/atomic"
 	"time"
 
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/deadline"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica"
@@ -16,14 +19,20 @@ const (
 	maxExpiriesPerPass = 1024
 )
 
-// machine is the state of one cache shard during one term. It implements projection.Machine.
+// machine is the state of one cache shard. It implements projection.Machine and projection.Resumable. An in-memory
+// shard depends on the latter, because its ring buffer holds only the latest writes.
 type machine struct {
-	table    *Table
+	table    Table
 	term     *replica.Term
 	bases    []versionBase // ascending; the last one applies to new records
 	items    *index
 	expiries deadline.Queue[item]
 	nextPass time.Time // earliest time of the next expiry pass
+
+	tenant        string
+	index, values *budget.Budget
+	sizeBytes     int64         // of the keys and values
+	largestValue  *atomic.Int64 // among all records applied so far
 
 	// Open watches by key, including the key space. Prefix watches are under the empty key.
 	watches   map[string]map[*Watch]struct{}
@@ -37,15 +46,28 @@ type versionBase struct {
 	base uint64
 }
 
-func (t *Table) newMachine(term *replica.Term) *machine {
+func (s *Store) newMachine(r *projection.Runtime[*machine], t *cluster.Topic, term *replica.Term) (*machine, error) {
 	m := &machine{
-		table: t, term: term, watches: map[string]map[*Watch]struct{}{},
-		items: newIndex(), bases: []versionBase{{}},
+		table: Table{store: s, runtime: r, durable: t.Durable}, term: term, watches: map[string]map[*Watch]struct{}{},
+		items: newIndex(), bases: []versionBase{{}}, largestValue: new(atomic.Int64),
 	}
-	if !t.durable {
-		m.bases[0].base = uint64(t.store.opts.Now().UnixMicro()) // the offsets restart at zero
+	if t.Durable {
+		m.tenant = s.opts.Tenant(t.ID)
+		m.index, m.values = s.acquireIndex(m.tenant), s.values
+	} else {
+		m.index = s.ephemeral.Child(budget.Unlimited)
+		m.values = m.index
+		m.bases[0].base = uint64(s.opts.Now().UnixMicro()) // the offsets restart at zero
 	}
-	return m
+	return m, nil
+}
+
+// charge accounts for adding (sign 1) or removing (sign -1) an item.
+func (m *machine) charge(it *item, sign int64) {
+	m.index.Charge(sign * it.indexBytes())
+	m.values.Charge(sign * int64(len(it.value())))
+	m.sizeBytes += sign * int64(it.keySize+it.size)
+	m.table.store.metrics.keys.Add(float64(sign))
 }
 
 func (m *machine) lastBase() uint64 { return m.bases[len(m.bases)-1].base }
@@ -62,16 +84,16 @@ func (m *machine) Apply(_ *projection.Tx, r *projection.Record) error {
 	if err != nil {
 		return err
 	}
-	t, size := m.table, int64(len(rec.value))
+	size := int64(len(rec.value))
 	if rec.value != nil && rec.base != m.lastBase() {
 		m.bases = append(m.bases, versionBase{rec.offset, rec.base})
 	}
 	// Counters always stay in memory.
-	inline := !t.durable || size <= counterBytes || size <= maxInlineBytes && size <= t.values.Available()
+	inline := !m.table.durable || size <= counterBytes || size <= maxInlineBytes && size <= m.values.Available()
 	added, removed := m.items.apply(rec, inline)
 	m.account(added, removed)
-	if size > t.largestValue.Load() {
-		t.largestValue.Store(size)
+	if size > m.largestValue.Load() {
+		m.largestValue.Store(size)
 	}
 	for _, key := range [...][]byte{rec.key, nil} {
 		for w := range m.watches[string(key)] {
@@ -86,12 +108,12 @@ func (m *machine) Apply(_ *projection.Tx, r *projection.Record) error {
 // account updates the expiry queue and the budgets after a change to the index. Either item may be nil.
 func (m *machine) account(added, removed *item) {
 	if removed != nil {
-		if m.table.charge(removed, -1); removed.expiry != nil {
+		if m.charge(removed, -1); removed.expiry != nil {
 			m.expiries.Remove(&removed.expiry.timer)
 		}
 	}
 	if added != nil {
-		if m.table.charge(added, 1); added.expiry != nil {
+		if m.charge(added, 1); added.expiry != nil {
 			m.expiries.Set(added, &added.expiry.timer, time.UnixMilli(added.expiry.at))
 		}
 	}
@@ -99,7 +121,7 @@ func (m *machine) account(added, removed *item) {
 
 // checkQuota returns an error if storing value would grow a cache that has reached its quota.
 func (m *machine) checkQuota(key, value []byte) error {
-	quotas, id := m.table.store.opts.Quotas, m.table.id.Topic
+	quotas, id := m.table.store.opts.Quotas, m.table.runtime.ID().Topic
 	if quotas == nil || !quotas.CacheFull(id) {
 		return nil
 	}
@@ -169,16 +191,29 @@ func (m *machine) Tick(tx *projection.Tx) {
 	}
 }
 
-// Stop implements projection.Machine.
-func (m *machine) Stop(tx *projection.Tx, cause error) {
-	m.items.Scan(func(it *item) bool {
-		m.table.charge(it, -1)
-		return true
-	})
+// Suspend implements projection.Resumable. It ends the watches, which read through the term.
+func (m *machine) Suspend(tx *projection.Tx, cause error) {
 	m.encodings.close()
 	for _, set := range m.watches {
 		for w := range set {
 			w.fail(cause, tx.Applied())
 		}
 	}
+	m.encodings = nil
+	clear(m.watches)
+}
+
+// Resume implements projection.Resumable.
+func (m *machine) Resume(term *replica.Term) { m.term = term }
+
+// Stop implements projection.Machine.
+func (m *machine) Stop(tx *projection.Tx, cause error) {
+	m.items.Scan(func(it *item) bool {
+		m.charge(it, -1)
+		return true
+	})
+	if m.table.durable {
+		m.table.store.releaseIndex(m.tenant)
+	}
+	m.Suspend(tx, cause)
 }

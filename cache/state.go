@@ -12,6 +12,7 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/replica/projection"
 )
 
 // Shard is the log from which a view is built. Implementations must be comparable.
@@ -33,6 +34,8 @@ type State struct {
 
 // Options configures States.
 type Options struct {
+	// Host holds the views. It is required.
+	Host *projection.Host
 	// Memory is the parent of the cache's memory budget. It may be nil.
 	Memory *budget.Budget
 	// MaxBytes limits the total size of all views. The default is 256 MiB.
@@ -47,6 +50,7 @@ type Options struct {
 // is never queried costs nothing. It is safe for concurrent use.
 type States struct {
 	opts    Options
+	views   *projection.Views[*view]
 	memory  *budget.Budget // charged for all views
 	closing chan struct{}  // closed by Close
 	scans   chan struct{}  // semaphore for lookups that read a whole log
@@ -54,13 +58,13 @@ type States struct {
 
 	mu       sync.Mutex // guards the fields below
 	closed   bool
-	views    map[ids.ShardID]*view
 	tenants  map[string]*budget.Budget // children of memory, for tenants with a non-empty view
 	lruClock uint64                    // incremented on every lookup
 }
 
 // view is the materialized state of all entities in one shard.
 type view struct {
+	states *States
 	tenant string
 
 	mu      sync.Mutex // guards the fields below
@@ -70,7 +74,7 @@ type view struct {
 	asOf    ids.Offset // offset of the last commit applied, or NoOffset
 	keys    *index
 	refresh *refresh // the refresh in progress, or nil
-	removed bool     // Retain has removed the view
+	removed bool     // the host has released the view
 
 	tooLarge   Shard     // the shard instance whose state exceeded the budget, or nil
 	tooLargeAt time.Time // when tooLarge was set
@@ -104,7 +108,8 @@ func NewStates(opts Options) *States {
 	opts.MaxDecodedBytes = cmp.Or(opts.MaxDecodedBytes, 16<<20)
 	return &States{
 		opts: opts, memory: opts.Memory.Child(opts.MaxBytes), closing: make(chan struct{}),
-		scans: make(chan struct{}, 2), views: map[ids.ShardID]*view{}, tenants: map[string]*budget.Budget{},
+		scans: make(chan struct{}, 2), views: projection.RegisterViews[*view](opts.Host),
+		tenants: map[string]*budget.Budget{},
 	}
 }
 
@@ -117,13 +122,11 @@ func (s *States) Close() {
 	}
 	s.mu.Unlock()
 	s.wg.Wait()
-	s.Retain(func(ids.ShardID) bool { return false })
+	s.views.Close()
 }
 
 // errTooLarge is returned when a shard's state exceeds the total or per-tenant memory limit.
 var errTooLarge = errcode.New(errcode.Overloaded, "cache: the shard's state exceeds the memory limit")
-
-var errClosed = errcode.New(errcode.NotLeader, "cache: closed")
 
 // Get returns the value of an entity's key. The result reflects every commit below the high watermark at the time of
 // the call. The view's memory is charged to tenant.
@@ -194,7 +197,10 @@ func (s *States) search(ctx context.Context, shard Shard, k stateKey, from, end 
 func (s *States) lookUp(ctx context.Context, tenant string, id ids.ShardID, shard Shard, k stateKey) (State, error) {
 	start, end := shard.Committed()
 	for {
-		v := s.getOrCreateView(tenant, id)
+		v, err := s.getOrCreateView(tenant, id)
+		if err != nil {
+			return State{}, err
+		}
 		v.mu.Lock()
 		if v.shard == shard && v.start >= start && v.next >= end && !v.removed {
 			out := State{Version: ids.NoOffset, AsOf: v.asOf}
@@ -213,7 +219,7 @@ func (s *States) lookUp(ctx context.Context, tenant string, id ids.ShardID, shar
 			f = &refresh{done: make(chan struct{})}
 			if !s.startTask(func() { s.runRefresh(v, f, shard) }) {
 				v.mu.Unlock()
-				return State{}, errClosed
+				return State{}, projection.ErrClosed
 			}
 			v.refresh = f
 		}
@@ -244,36 +250,26 @@ func (s *States) startTask(f func()) bool {
 	return true
 }
 
-func (s *States) getOrCreateView(tenant string, id ids.ShardID) *view {
+func (s *States) getOrCreateView(tenant string, id ids.ShardID) (*view, error) {
+	v, err := s.views.Get(id, func() *view {
+		return &view{states: s, tenant: tenant, asOf: ids.NoOffset, keys: newIndex()}
+	})
+	if err != nil {
+		return nil, err
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	v := s.views[id]
-	if v == nil {
-		v = &view{tenant: tenant, asOf: ids.NoOffset, keys: newIndex()}
-		s.views[id] = v
-	}
 	s.lruClock++
 	v.lastUsed = s.lruClock
-	return v
+	return v, nil
 }
 
-// Retain removes the view of every shard for which keep returns false.
-func (s *States) Retain(keep func(ids.ShardID) bool) {
-	s.mu.Lock()
-	var gone []*view
-	for id, v := range s.views {
-		if !keep(id) {
-			gone = append(gone, v)
-			delete(s.views, id)
-		}
-	}
-	s.mu.Unlock()
-	for _, v := range gone {
-		v.mu.Lock()
-		v.removed = true // stops a running refresh
-		s.resetLocked(v)
-		v.mu.Unlock()
-	}
+// Release implements projection.View.
+func (v *view) Release() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.removed = true // stops a running refresh
+	v.states.resetLocked(v)
 }
 
 // UsedBytes returns the total memory used by all views.
@@ -353,7 +349,7 @@ func (s *States) pickVictim(tenant string, tried map[*view]bool) (w *view, fits 
 // evictionCandidates iterates over the non-empty views that are not in tried. The caller holds s.mu.
 func (s *States) evictionCandidates(tried map[*view]bool) iter.Seq[*view] {
 	return func(yield func(*view) bool) {
-		for _, u := range s.views {
+		for _, u := range s.views.All() {
 			if u.bytes > 0 && !tried[u] && !yield(u) {
 				return
 			}

@@ -7,6 +7,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/replica/projection"
 )
 
 // runRefresh updates v and publishes the result to f's waiters. On an error it resets the view.
@@ -40,7 +41,7 @@ func (s *States) catchUp(v *view, f *refresh, shard Shard) error {
 	for next < end && !stop {
 		select {
 		case <-s.closing:
-			return errClosed
+			return projection.ErrClosed
 		default:
 		}
 		from := next

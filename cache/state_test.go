@@ -12,6 +12,8 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/replica/projection"
+	"github.com/felixlog/felix/replica/projection/projectiontest"
 )
 
 // memoryShard is an in-memory Shard.
@@ -62,6 +64,7 @@ func (m *memoryShard) append(t *testing.T, key string, headers ...recordbatch.Re
 
 func newStates(t *testing.T, o Options) *States {
 	t.Helper()
+	o.Host = projectiontest.NewHost(1, true, nil)
 	s := NewStates(o)
 	t.Cleanup(s.Close)
 	return s
@@ -109,7 +112,7 @@ func TestGetReflectsCommits(t *testing.T) {
 	}
 }
 
-func TestMemoryLimitAndRetain(t *testing.T) {
+func TestMemoryLimitAndEndOfTerm(t *testing.T) {
 	s, m := newStates(t, Options{MaxBytes: 4000}), &memoryShard{}
 	m.commit(t, "e", Change{Key: "k", Value: make([]byte, 2000)})
 	if v := get(t, s, m, "e", "k"); len(v.Value) != 2000 {
@@ -123,14 +126,16 @@ func TestMemoryLimitAndRetain(t *testing.T) {
 	if v := get(t, s, small, "e", "k"); string(v.Value) != "v" {
 		t.Errorf("another shard: %+v", v)
 	}
-	s.Retain(func(ids.ShardID) bool { return true })
-	if s.UsedBytes() == 0 || len(s.views) != 1 {
-		t.Errorf("after retaining all views: %d bytes in %d views", s.UsedBytes(), len(s.views))
+	s.opts.Host.TermChanged(ids.ShardID{Topic: ids.TopicID{1}})
+	if s.UsedBytes() == 0 || len(s.views.All()) != 1 {
+		t.Errorf("after another shard's term: %d bytes in %d views", s.UsedBytes(), len(s.views.All()))
 	}
-	s.Retain(func(ids.ShardID) bool { return false })
-	if s.UsedBytes() != 0 || len(s.views) != 0 || len(s.tenants) != 0 {
-		t.Errorf("after removing all views: %d bytes in %d views", s.UsedBytes(), len(s.views))
-	}
+	s.opts.Host.TermChanged(ids.ShardID{})
+	testutil.Eventually(t, "the view is released", func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return s.UsedBytes() == 0 && len(s.views.All()) == 0 && len(s.tenants) == 0
+	})
 }
 
 func TestStateReadError(t *testing.T) {
@@ -233,7 +238,7 @@ func TestCancellationDoesNotAffectOtherCallers(t *testing.T) {
 		}
 		second <- v
 	}()
-	v := s.getOrCreateView("t1", ids.ShardID{})
+	v := s.views.All()[0]
 	testutil.Eventually(t, "both callers are waiting", func() bool {
 		v.mu.Lock()
 		defer v.mu.Unlock()
@@ -252,7 +257,7 @@ func TestCancellationDoesNotAffectOtherCallers(t *testing.T) {
 }
 
 func TestCloseStopsRefresh(t *testing.T) {
-	s := NewStates(Options{})
+	s := newStates(t, Options{})
 	m := &blockingShard{reading: make(chan struct{}), resume: make(chan struct{})}
 	m.commit(t, "e", Change{Key: "k", Value: []byte("1")})
 	m.commit(t, "e", Change{Key: "k", Value: []byte("2")})
@@ -270,10 +275,10 @@ func TestCloseStopsRefresh(t *testing.T) {
 	<-s.closing
 	m.resume <- struct{}{}
 	<-closed
-	if err := <-got; !errors.Is(err, errClosed) {
+	if err := <-got; !errors.Is(err, projection.ErrClosed) {
 		t.Errorf("got %v", err)
 	}
-	if _, err := s.Get(t.Context(), "t1", ids.ShardID{}, m, []byte("e"), "k"); !errors.Is(err, errClosed) {
+	if _, err := s.Get(t.Context(), "t1", ids.ShardID{}, m, []byte("e"), "k"); !errors.Is(err, projection.ErrClosed) {
 		t.Errorf("Get after Close: %v", err)
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
 )
 
@@ -26,8 +26,9 @@ type Quotas interface {
 
 // StoreOptions configures a Store. Only Quotas, UniqueVersions, CommitTimeout and Registerer are optional.
 type StoreOptions struct {
-	// Term returns this node's leadership of a shard.
-	Term func(ids.ShardID) (*replica.Term, error)
+	Host *projection.Host // runs the shards
+	// Tenant returns the tenant of the cache that a topic stores.
+	Tenant func(ids.TopicID) string
 	// DiskFull reports whether writes to durable caches, other than deletes, must be rejected.
 	DiskFull func() bool
 	Quotas   Quotas
@@ -54,10 +55,16 @@ type Store struct {
 	snapshots, encodings     *budget.Budget
 	scanSlots                chan struct{} // semaphore for reads of a whole log
 
-	mu      sync.RWMutex
-	tables  map[ids.ShardID]*Table
-	tenants map[string]*budget.Budget // children of index, for tenants with a table
-	closed  bool
+	shards *projection.Shards[*machine]
+
+	mu      sync.Mutex
+	tenants map[string]*tenantIndex // for tenants with a machine
+}
+
+// tenantIndex is a tenant's part of Store.index.
+type tenantIndex struct {
+	*budget.Budget
+	machines int
 }
 
 type metrics struct {
@@ -65,17 +72,17 @@ type metrics struct {
 	keys, watches                                                            prometheus.Gauge
 }
 
-// NewStore returns an empty Store.
+// NewStore returns an empty Store that is registered with StoreOptions.Host.
 func NewStore(opts StoreOptions) *Store {
 	f := promauto.With(opts.Registerer)
 	counter := func(name, help string) prometheus.Counter {
 		return f.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
 	}
 	tenth := opts.Memory.Limit() / 10
-	return &Store{
-		opts: opts, runID: 1 + rand.Uint32N(1<<31), tables: map[ids.ShardID]*Table{}, scanSlots: make(chan struct{}, 4),
+	s := &Store{
+		opts: opts, runID: 1 + rand.Uint32N(1<<31), scanSlots: make(chan struct{}, 4),
 		index: opts.Memory.Child(5 * tenth), values: opts.Memory.Child(tenth), ephemeral: opts.Memory.Child(2 * tenth),
-		snapshots: opts.Memory.Child(tenth), encodings: opts.Memory.Child(tenth / 2), tenants: map[string]*budget.Budget{},
+		snapshots: opts.Memory.Child(tenth), encodings: opts.Memory.Child(tenth / 2), tenants: map[string]*tenantIndex{},
 		metrics: metrics{
 			hits:        counter("felix_cache_hits_total", "Cache and counter reads that found their key."),
 			misses:      counter("felix_cache_misses_total", "Cache and counter reads that did not find their key."),
@@ -90,39 +97,47 @@ func NewStore(opts StoreOptions) *Store {
 			watches: f.NewGauge(prometheus.GaugeOpts{Name: "felix_cache_watches", Help: "Open cache watches."}),
 		},
 	}
+	s.shards = projection.Register(opts.Host, projection.Options[*machine]{
+		Selects: func(t *cluster.Topic, kind ids.LogKind) bool { return t.StoresCache() && kind == ids.RecordLog },
+		Model:   projection.ApplyAfterCommit, New: s.newMachine,
+		LoadTimeout: loadTimeout, CommitTimeout: opts.CommitTimeout, BatchBytes: pageBytes, Memory: opts.Memory,
+		LoadSlots: s.scanSlots, Logger: opts.Logger, Now: opts.Now,
+	})
+	return s
 }
 
-// Table returns the table of a tenant's cache shard, which is loaded by its first request.
-func (s *Store) Table(tenant string, id ids.ShardID, durable bool) (*Table, error) {
-	s.mu.RLock()
-	t := s.tables[id]
-	s.mu.RUnlock()
-	if t != nil {
-		return t, nil
-	}
+// Table returns a handle to a cache shard. The shard's log is created by its first request.
+func (s *Store) Table(id ids.ShardID, durable bool) (Table, error) {
+	runtime, err := s.shards.Runtime(id)
+	return Table{store: s, runtime: runtime, durable: durable}, err
+}
+
+// SizeBytes returns the size of a shard's keys and values, or 0 if it is not loaded.
+func (s *Store) SizeBytes(id ids.ShardID) (size int64) {
+	_ = s.shards.Do(id, func(m *machine, _ *projection.Tx) error {
+		size = m.sizeBytes
+		return nil
+	})
+	return size
+}
+
+// acquireIndex returns the budget for a tenant's keys. The caller must call releaseIndex.
+func (s *Store) acquireIndex(tenant string) *budget.Budget {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed {
-		return nil, errClosed
-	}
-	if t = s.tables[id]; t != nil {
-		return t, nil
-	}
 	if s.tenants[tenant] == nil {
-		s.tenants[tenant] = s.index.Child(s.index.Limit() / 5 * 4)
+		s.tenants[tenant] = &tenantIndex{Budget: s.index.Child(s.index.Limit() / 5 * 4)}
 	}
-	t = &Table{store: s, id: id, tenant: tenant, durable: durable, index: s.tenants[tenant], values: s.values}
-	if !durable {
-		t.index = s.ephemeral.Child(budget.Unlimited)
-		t.values = t.index
+	s.tenants[tenant].machines++
+	return s.tenants[tenant].Budget
+}
+
+func (s *Store) releaseIndex(tenant string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.tenants[tenant].machines--; s.tenants[tenant].machines == 0 {
+		delete(s.tenants, tenant)
 	}
-	t.runtime = projection.New(projection.Options[*machine]{
-		Term: func() (*replica.Term, error) { return s.opts.Term(id) }, New: t.newMachine,
-		CommitTimeout: s.opts.CommitTimeout, BatchBytes: pageBytes, Memory: s.opts.Memory, LoadSlots: s.scanSlots,
-		Logger: s.opts.Logger.With(zap.Stringer("cache_id", id.Topic), zap.Int32("shard", id.Partition)), Now: s.opts.Now,
-	})
-	s.tables[id] = t
-	return t, nil
 }
 
 // admitSnapshot charges n bytes unless snapshots have already used up their own limit. It ignores the parent budget,
@@ -138,18 +153,16 @@ func (s *Store) admitSnapshot(n int64) bool {
 // reclaim evicts from the largest in-memory shards until all of them fit in their budget.
 func (s *Store) reclaim() {
 	for s.ephemeral.Used() > s.ephemeral.Limit() {
-		var largest *Table
-		s.mu.RLock()
-		for _, t := range s.tables {
-			if !t.durable && (largest == nil || t.index.Used() > largest.index.Used()) {
-				largest = t
+		var largest *machine
+		_ = s.shards.Each(func(m *machine, _ *projection.Tx) {
+			if !m.table.durable && (largest == nil || m.index.Used() > largest.index.Used()) {
+				largest = m
 			}
-		}
-		s.mu.RUnlock()
+		})
 		if largest == nil || largest.index.Used() == 0 {
 			return
 		}
-		err := largest.runtime.Do(func(m *machine, _ *projection.Tx) error {
+		err := largest.table.runtime.Do(func(m *machine, _ *projection.Tx) error {
 			m.evict(1 + s.ephemeral.Limit()/256) // enough that few writes have to search the tables
 			return nil
 		})
@@ -159,30 +172,5 @@ func (s *Store) reclaim() {
 	}
 }
 
-// Retain closes the table of every shard for which keep returns false.
-func (s *Store) Retain(ctx context.Context, keep func(ids.ShardID) bool) {
-	var removed []*Table
-	s.mu.Lock()
-	tenants := map[string]*budget.Budget{}
-	for id, t := range s.tables {
-		if keep(id) {
-			tenants[t.tenant] = s.tenants[t.tenant]
-		} else {
-			removed = append(removed, t)
-			delete(s.tables, id)
-		}
-	}
-	s.tenants = tenants
-	s.mu.Unlock()
-	for _, t := range removed {
-		t.runtime.Close(ctx)
-	}
-}
-
-// Close closes all tables and ends their watches. It waits for pending writes until ctx is done.
-func (s *Store) Close(ctx context.Context) {
-	s.mu.Lock()
-	s.closed = true
-	s.mu.Unlock()
-	s.Retain(ctx, func(ids.ShardID) bool { return false })
-}
+// Close closes all shards and ends their watches. It waits for pending writes until ctx is done.
+func (s *Store) Close(ctx context.Context) { s.shards.Close(ctx) }

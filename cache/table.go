@@ -6,12 +6,9 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"sync/atomic"
 	"time"
 
-	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
-	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
 )
@@ -79,35 +76,16 @@ type Result struct {
 	NeedBytes int
 }
 
-// Table serves one shard of a cache. It is safe for concurrent use.
+// Table is a handle to one shard of a cache. It is safe for concurrent use.
 type Table struct {
-	store         *Store
-	id            ids.ShardID
-	tenant        string
-	runtime       *projection.Runtime[*machine]
-	durable       bool
-	index, values *budget.Budget
-	largestValue  atomic.Int64 // among all records applied so far
-	sizeBytes     atomic.Int64
+	store   *Store
+	runtime *projection.Runtime[*machine]
+	durable bool
 }
-
-// Load starts loading the shard in the background, unless it is already loaded.
-func (t *Table) Load() { t.runtime.Load() }
-
-// charge accounts for adding (sign 1) or removing (sign -1) an item.
-func (t *Table) charge(it *item, sign int64) {
-	t.index.Charge(sign * it.indexBytes())
-	t.values.Charge(sign * int64(len(it.value())))
-	t.sizeBytes.Add(sign * int64(it.keySize+it.size))
-	t.store.metrics.keys.Add(float64(sign))
-}
-
-// SizeBytes returns the size of the keys and values that have been loaded or written.
-func (t *Table) SizeBytes() int64 { return t.sizeBytes.Load() }
 
 // Do executes r and waits until its result is committed and this node's leadership is confirmed. After an
 // Unacknowledged, LeadershipLost or StorageFailed error, a write may still have been applied.
-func (t *Table) Do(ctx context.Context, r Request) (Result, error) {
+func (t Table) Do(ctx context.Context, r Request) (Result, error) {
 	res, err := t.do(ctx, &r)
 	if t.count(r.Op, res, err); err != nil {
 		return Result{}, err
@@ -119,7 +97,7 @@ func (t *Table) Do(ctx context.Context, r Request) (Result, error) {
 }
 
 // count records the outcome of a request in the metrics.
-func (t *Table) count(op Op, res Result, err error) {
+func (t Table) count(op Op, res Result, err error) {
 	switch m := &t.store.metrics; {
 	case err != nil:
 		m.failures.Inc()
@@ -133,7 +111,7 @@ func (t *Table) count(op Op, res Result, err error) {
 	}
 }
 
-func (t *Table) do(ctx context.Context, r *Request) (res Result, err error) {
+func (t Table) do(ctx context.Context, r *Request) (res Result, err error) {
 	key, err := t.validate(r)
 	if err != nil {
 		return res, err
@@ -162,7 +140,7 @@ func (t *Table) do(ctx context.Context, r *Request) (res Result, err error) {
 }
 
 // validate checks r and returns its record key.
-func (t *Table) validate(r *Request) ([]byte, error) {
+func (t Table) validate(r *Request) ([]byte, error) {
 	limit := t.store.opts.MaxValueBytes
 	if !t.durable {
 		limit = min(limit, int(t.store.ephemeral.Limit()/2))
@@ -182,24 +160,15 @@ func (t *Table) validate(r *Request) ([]byte, error) {
 
 // transact runs f once, loading the shard if necessary, and waits until everything that f saw is committed.
 // appliedOnly promises that f neither writes nor reads pending records.
-func (t *Table) transact(ctx context.Context, appliedOnly bool, f func(*machine, *projection.Tx) error) error {
-	done, started := make(chan error, 1), false
-	request := func(m *machine, tx *projection.Tx) error {
-		started = true
+func (t Table) transact(ctx context.Context, appliedOnly bool, f func(*machine, *projection.Tx) error) error {
+	done := make(chan error, 1)
+	err := t.runtime.LoadAndDo(ctx, func(m *machine, tx *projection.Tx) error {
 		if err := f(m, tx); err != nil {
 			return err
 		}
 		replyWhenCommitted(tx, appliedOnly, func(err error) { done <- err })
 		return nil
-	}
-	err := t.runtime.Do(request)
-	if !started {
-		ctx, cancel := context.WithTimeout(ctx, loadTimeout)
-		defer cancel()
-		if err = t.runtime.Wait(ctx); err == nil {
-			err = t.runtime.Do(request)
-		}
-	}
+	})
 	if err != nil {
 		return err
 	}
@@ -323,7 +292,7 @@ func (m *machine) put(tx *projection.Tx, key, value []byte, ttl time.Duration) (
 		return Result{}, err
 	case t.durable && t.store.opts.DiskFull():
 		return Result{}, errDiskFull
-	case t.durable && size > t.index.Available() && !t.index.Admit(size-m.items.find(key).indexBytes()):
+	case t.durable && size > m.index.Available() && !m.index.Admit(size-m.items.find(key).indexBytes()):
 		return Result{}, errNoMemory
 	}
 	offset := tx.Put(key, encodeValue(value, expires, m.lastBase()))

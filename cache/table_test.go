@@ -24,7 +24,7 @@ import (
 )
 
 type testTable struct {
-	*Table
+	Table
 	t *testing.T
 }
 
@@ -32,7 +32,8 @@ func newTable(t *testing.T, l *projectiontest.Log, durable bool, limit int64) te
 	t.Helper()
 	memory := budget.New(limit)
 	s := NewStore(StoreOptions{
-		Term: func(ids.ShardID) (*replica.Term, error) { return l.Term() }, DiskFull: func() bool { return false },
+		Host:   projectiontest.NewHost(1, durable, func(ids.ShardID) (*replica.Term, error) { return l.Term() }),
+		Tenant: func(ids.TopicID) string { return "t1" }, DiskFull: func() bool { return false },
 		Memory: memory, MaxValueBytes: 1 << 16, Logger: zap.NewNop(), Now: time.Now,
 	})
 	t.Cleanup(func() {
@@ -40,7 +41,7 @@ func newTable(t *testing.T, l *projectiontest.Log, durable bool, limit int64) te
 			t.Errorf("%d bytes are charged after Close", memory.Used())
 		}
 	})
-	table, err := s.Table("t1", ids.ShardID{}, durable)
+	table, err := s.Table(ids.ShardID{}, durable)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -242,13 +243,8 @@ func TestTenantCannotFillIndex(t *testing.T) {
 	for i := 0; err == nil; i++ {
 		_, err = c.Do(t.Context(), Request{Op: Put, Key: strconv.Itoa(i)})
 	}
-	c.store.Retain(t.Context(), func(ids.ShardID) bool { return true })
-	for i, tenant := range []string{"t1", "t2"} {
-		other, err := c.store.Table(tenant, ids.ShardID{Partition: int32(i + 1)}, true)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got := other.index.Admit(itemOverhead); got != (tenant == "t2") {
+	for _, tenant := range []string{"t1", "t2"} {
+		if got := c.store.acquireIndex(tenant).Admit(itemOverhead); got != (tenant == "t2") {
 			t.Errorf("room for a key of %s = %v", tenant, got)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -44,7 +45,7 @@ type Watch struct {
 	Resnapshot    bool       // the requested history was compacted, so the watch starts with the current values
 	SnapshotCount int        // number of current values with which the watch starts
 
-	table    *Table
+	table    Table
 	term     *replica.Term
 	key      string // including the key space
 	prefix   bool
@@ -52,7 +53,8 @@ type Watch struct {
 	charged  int64        // memory of snapshot
 	wake     chan struct{}
 
-	encodings *encodings
+	encodings    *encodings
+	largestValue *atomic.Int64 // of the machine
 
 	mu        sync.Mutex // guards the fields below
 	next, end ids.Offset // unread range
@@ -60,7 +62,7 @@ type Watch struct {
 }
 
 // Watch starts a watch, which the caller must close. It returns an *errcode.RangeError if r.From is in the future.
-func (t *Table) Watch(ctx context.Context, r WatchRequest) (*Watch, error) {
+func (t Table) Watch(ctx context.Context, r WatchRequest) (*Watch, error) {
 	switch {
 	case !t.durable:
 		return nil, errNotDurable
@@ -112,7 +114,7 @@ func (m *machine) addWatch(tx *projection.Tx, w *Watch, r WatchRequest) error {
 	if m.encodings == nil {
 		m.encodings = newEncodings(m.table.store.encodings)
 	}
-	w.encodings = m.encodings
+	w.encodings, w.largestValue = m.encodings, m.largestValue
 	if m.watches[w.bucket()] == nil {
 		m.watches[w.bucket()] = map[*Watch]struct{}{}
 	}
@@ -139,7 +141,7 @@ func (w *Watch) isCompacted(ctx context.Context, from ids.Offset) (bool, error) 
 }
 
 // Shard returns the shard that w follows.
-func (w *Watch) Shard() ids.ShardID { return w.table.id }
+func (w *Watch) Shard() ids.ShardID { return w.table.runtime.ID() }
 
 // Ended returns the error that ended the leadership term of w, or nil.
 func (w *Watch) Ended() error { return w.term.Ended() }
@@ -205,7 +207,7 @@ func (w *Watch) unread() (next, end ids.Offset, err error) {
 func (w *Watch) Wait(ctx context.Context) (int64, error) {
 	for ctx.Err() == nil {
 		if next, end, err := w.unread(); err != nil || next < end || len(w.snapshot) > 0 {
-			return pageBytes + w.table.largestValue.Load(), err
+			return pageBytes + w.largestValue.Load(), err
 		}
 		select {
 		case <-w.wake:
@@ -275,7 +277,7 @@ func (w *Watch) releaseSnapshot() {
 func (w *Watch) Close() {
 	w.releaseSnapshot()
 	w.table.store.metrics.watches.Dec()
-	// Do fails only if the machine is gone, along with its watches.
+	// Do fails only if the term has ended, which removes all watches.
 	_ = w.table.runtime.Do(func(m *machine, _ *projection.Tx) error {
 		if delete(m.watches[w.bucket()], w); len(m.watches[w.bucket()]) == 0 {
 			delete(m.watches, w.bucket())

@@ -131,7 +131,7 @@ func (st *stream) prepareCacheCall(ctx context.Context, c *cacheCall) error {
 
 // runCacheCall executes an authorized call on this node.
 func (s *Server) runCacheCall(ctx context.Context, c *cacheCall) (cache.Result, error) {
-	table, err := s.caches.Table(c.scope.TenantID, c.shard, c.durable)
+	table, err := s.caches.Table(c.shard, c.durable)
 	if err != nil {
 		return cache.Result{}, err
 	}

@@ -94,7 +94,7 @@ func (s *Server) runLocalCacheCalls(calls []*cacheCall) {
 		if _, err := s.opts.Broker.Term(c.shard); err != nil {
 			continue
 		}
-		if table, err := s.caches.Table(c.scope.TenantID, c.shard, c.durable); err == nil {
+		if table, err := s.caches.Table(c.shard, c.durable); err == nil {
 			table.StartBurst(bursts[c.shard], &pending)
 		}
 	}

@@ -104,7 +104,7 @@ func (st *stream) openWatch(ctx context.Context, m *wire.CacheWatch) (*cache.Wat
 	if err := checkHistory(led, m.History.Value, m.FromOffset.Value); err != nil {
 		return nil, nil, st.confirmCursorError(led, err)
 	}
-	table, err := st.c.s.caches.Table(m.TenantID, topic.Shard(shard), topic.Durable)
+	table, err := st.c.s.caches.Table(topic.Shard(shard), topic.Durable)
 	if err != nil {
 		return nil, nil, err
 	}

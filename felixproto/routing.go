@@ -49,12 +49,6 @@ func (st *stream) leaderShard(topic *cluster.Topic, partition int32) (*broker.Sh
 	return st.c.s.opts.Broker.AwaitShard(st.c.q.Context(), topic.Shard(partition), time.Time{})
 }
 
-// leads reports whether the metadata names this node as the leader of a shard.
-func (s *Server) leads(id ids.ShardID) bool {
-	topic := s.opts.Broker.Image().TopicByID(id.Topic)
-	return topic != nil && topic.Partitions[id.Partition].Leader == s.opts.Broker.Self()
-}
-
 // isNextLeader reports whether p's leadership is due to be handed over to this node.
 func (s *Server) isNextLeader(p *cluster.Partition) bool {
 	self, planned := s.opts.Broker.Self(), p.Target()
@@ -144,22 +138,4 @@ func (st *stream) confirmCursorError(shard *broker.Shard, err error) error {
 		}
 	}
 	return err
-}
-
-// loadLedCaches starts loading the open cache shards that this node leads, so that their keys expire and the first
-// request after a failover does not wait.
-func (s *Server) loadLedCaches() {
-	b := s.opts.Broker
-	image := b.Image()
-	for c := range image.Caches() {
-		topic := image.TopicByID(c.ID)
-		for p := int32(0); topic != nil && topic.Durable && p < c.Shards; p++ {
-			if shard := b.ShardIfOpen(topic, p); shard == nil || topic.Partitions[p].Leader != b.Self() {
-				continue
-			}
-			if table, err := s.caches.Table(c.Tenant, topic.Shard(p), true); err == nil {
-				table.Load()
-			}
-		}
-	}
 }

@@ -96,10 +96,13 @@ func New(opts Options) (*Server, error) {
 		})),
 		connLimiter: connlimit.New(connlimit.Options{Max: opts.MaxConnections, MaxPerIP: opts.MaxConnectionsPerAddress}),
 		states: cache.NewStates(cache.Options{
+			Host:   opts.Broker.Projections(),
 			Memory: projections, MaxBytes: projections.Limit() / 2, MaxDecodedBytes: opts.MaxDecodedBytes,
 		}),
 		caches: cache.NewStore(cache.StoreOptions{
-			Term: opts.Broker.Term, DiskFull: opts.Broker.DiskFull, Memory: projections, MaxValueBytes: opts.MaxRecord,
+			Host:     opts.Broker.Projections(),
+			Tenant:   func(id ids.TopicID) string { return opts.Broker.Image().CacheTenant(id) },
+			DiskFull: opts.Broker.DiskFull, Memory: projections, MaxValueBytes: opts.MaxRecord,
 			Quotas:         opts.Broker.Accounts(),
 			UniqueVersions: func() bool { return opts.Broker.Image().MetadataVersion() >= cluster.MetadataV3 },
 			CommitTimeout:  opts.AckTimeout, Logger: opts.Logger.Named("cache"),
@@ -190,35 +193,24 @@ func (s *Server) connList() []*conn {
 	return slices.Collect(maps.Keys(s.conns))
 }
 
-// sweepInterval is how often the server checks for overdue acks, revocations and deleted streams.
+// sweepInterval is how often the server checks for overdue acks and revocations.
 const sweepInterval = time.Second
 
-// sweep periodically resets streams with an overdue ack, which would block all later ordered acks. It also discards
-// the cached state of deleted topics, and loads caches after a leadership change.
+// sweep periodically resets streams with an overdue ack, which would block all later ordered acks.
 func (s *Server) sweep() {
 	t := time.NewTicker(sweepInterval)
 	defer t.Stop()
 	var accessVersion uint64
-	for changed := s.opts.Broker.LeadershipChanged(); ; {
+	for {
 		select {
 		case <-s.stopSweeps:
 			return
-		case <-changed:
-			changed = nil // handled by the next tick
 		case <-t.C:
 			accessVersion = s.checkGuards(accessVersion)
-			if changed == nil && s.clustered() {
-				changed = s.opts.Broker.LeadershipChanged()
-				s.loadLedCaches()
-			}
 			now := s.opts.Now()
 			for _, c := range s.connList() {
 				c.abortOverdueStreams(now)
 			}
-			s.caches.Retain(context.Background(), func(id ids.ShardID) bool {
-				return s.opts.Broker.Image().TopicByID(id.Topic) != nil // an older image could miss a new cache
-			})
-			s.states.Retain(s.leads)
 		}
 	}
 }

@@ -16,7 +16,6 @@ import (
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
@@ -35,7 +34,7 @@ type Coordinator struct {
 	limits  limits
 	logger  *zap.Logger
 	metrics *metrics
-	shards  [cluster.GroupsPartitions]*projection.Runtime[*shard]
+	shards  *projection.Shards[*shard]
 
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // for expireLoop
@@ -49,7 +48,7 @@ type Coordinator struct {
 	closed    chan struct{} // closed when Close finishes
 }
 
-// New returns a Coordinator. It does no I/O and starts no goroutines.
+// New returns a Coordinator that is registered with Options.Host. It does no I/O and starts no goroutines.
 func New(opts Options) (*Coordinator, error) {
 	opts = opts.withDefaults()
 	if err := opts.validate(); err != nil {
@@ -60,35 +59,27 @@ func New(opts Options) (*Coordinator, error) {
 		memory: opts.Memory.Child(int64(opts.MaxTotalMemberBytes)),
 		cancel: func() {}, closed: make(chan struct{}),
 	}
-	loadSlots := make(chan struct{}, runtime.GOMAXPROCS(0))
-	for p := range int32(len(c.shards)) {
-		c.shards[p] = projection.New(projection.Options[*shard]{
-			Term: func() (*replica.Term, error) {
-				return opts.Term(ids.ShardID{Topic: cluster.GroupsTopicID, Partition: p})
-			},
-			New:            func(term *replica.Term) *shard { return newShard(c, p, term) },
-			OnLoad:         func(took time.Duration, err error) { c.metrics.loadDone(took, err) },
-			OnWriteFailure: func() { c.metrics.writeFailures.Inc() },
+	c.shards = projection.Register(opts.Host, projection.Options[*shard]{
+		Topic: cluster.GroupsTopicID, Model: projection.ApplyAfterCommit,
+		New: func(r *projection.Runtime[*shard], _ *cluster.Topic, term *replica.Term) (*shard, error) {
+			return newShard(c, r.ID().Partition, term), nil
+		},
+		OnLoad:         func(took time.Duration, err error) { c.metrics.loadDone(took, err) },
+		OnWriteFailure: func() { c.metrics.writeFailures.Inc() },
 
-			CommitTimeout: opts.CommitTimeout, LoadSlots: loadSlots,
-			Memory: opts.OffsetMemory, MaxPendingBytes: opts.maxPendingBytes(),
-			Logger: c.logger.With(zap.Int32("shard", p)), Now: opts.Now,
-		})
-	}
+		CommitTimeout: opts.CommitTimeout, LoadSlots: make(chan struct{}, runtime.GOMAXPROCS(0)),
+		Memory: opts.OffsetMemory, MaxPendingBytes: opts.maxPendingBytes(), Logger: c.logger, Now: opts.Now,
+	})
 	c.metrics = newMetrics(opts.Registerer, c)
 	return c, nil
 }
 
-// Start begins loading the shards that this node leads and starts periodic offset expiry, both in the background.
-// Cancelling ctx has no effect; call Close to stop.
+// Start starts periodic offset expiry in the background. Cancelling ctx has no effect; call Close to stop.
 func (c *Coordinator) Start(ctx context.Context) error {
 	ctx, c.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	c.applyMu.Lock()
 	defer c.applyMu.Unlock()
 	c.applied = c.opts.Image()
-	for _, s := range c.shards {
-		s.Load()
-	}
 	c.wg.Go(func() { c.expireLoop(ctx) })
 	return nil
 }
@@ -97,12 +88,8 @@ func (c *Coordinator) Start(ctx context.Context) error {
 // until ctx is done. The underlying shards must stay open until it returns. Later calls wait for the first.
 func (c *Coordinator) Close(ctx context.Context) error {
 	c.closeOnce.Do(func() {
-		for _, s := range c.shards {
-			s.Drain(func(s *shard, tx *projection.Tx) { s.Stop(tx, ErrNotCoordinator) })
-		}
-		for _, s := range c.shards {
-			s.Close(ctx)
-		}
+		c.shards.Drain(func(s *shard, tx *projection.Tx) { s.Stop(tx, ErrNotCoordinator) })
+		c.shards.Close(ctx)
 		c.cancel()
 		c.wg.Wait()
 		close(c.closed)
@@ -111,22 +98,13 @@ func (c *Coordinator) Close(ctx context.Context) error {
 	return nil
 }
 
-// Apply must be called when the metadata changes or a term begins. It loads the shards that this node now leads, and
-// purges the offsets of deleted topics and the groups of deleted tenants. Purging consults Options.Image, which may be
-// newer than img, and ignores an image older than the last one applied.
+// Apply must be called when the metadata changes. It purges the offsets of deleted topics and the groups of deleted
+// tenants. Purging consults Options.Image, which may be newer than img, and ignores an image older than the last one
+// applied.
 func (c *Coordinator) Apply(img *cluster.Image) {
 	c.applyMu.Lock()
 	defer c.applyMu.Unlock()
-	if c.applied == nil {
-		return
-	}
-	for p := range int32(len(c.shards)) {
-		// Loading a shard that another node leads would briefly make this node look like its coordinator.
-		if c.visit(p, func(*shard) {}) != nil && !errors.Is(clientError(c.checkTerm(p)), ErrNotCoordinator) {
-			c.shards[p].Load()
-		}
-	}
-	if img == c.applied || img.Version() < c.applied.Version() {
+	if c.applied == nil || img == c.applied || img.Version() < c.applied.Version() {
 		return
 	}
 	before := c.applied
@@ -181,7 +159,8 @@ func (c *Coordinator) do(k Key, request func(*shard) error) (err error) {
 
 // visit runs f under the lock of shard p, or returns the reason the shard is not loaded.
 func (c *Coordinator) visit(p int32, f func(*shard)) error {
-	return clientError(c.shards[p].Do(func(s *shard, _ *projection.Tx) error {
+	id := ids.ShardID{Topic: cluster.GroupsTopicID, Partition: p}
+	return clientError(c.shards.Do(id, func(s *shard, _ *projection.Tx) error {
 		f(s)
 		return nil
 	}))
@@ -190,26 +169,7 @@ func (c *Coordinator) visit(p int32, f func(*shard)) error {
 // eachShard runs f under the lock of each loaded shard. It reports whether it skipped a shard that is loading or
 // about to load.
 func (c *Coordinator) eachShard(f func(*shard)) (loading bool) {
-	for p := range int32(len(c.shards)) {
-		err := c.visit(p, f)
-		loading = loading || errors.Is(err, ErrLoading) || errors.Is(err, ErrNotCoordinator) && c.takingOver(p)
-	}
-	return loading
-}
-
-// checkTerm returns nil if this node has a term of shard p.
-func (c *Coordinator) checkTerm(p int32) error {
-	term, err := c.opts.Term(ids.ShardID{Topic: cluster.GroupsTopicID, Partition: p})
-	if err != nil {
-		return err
-	}
-	return term.Ended()
-}
-
-// takingOver reports whether this node is the leader of an unloaded shard, or is about to be.
-func (c *Coordinator) takingOver(p int32) bool {
-	err := c.checkTerm(p)
-	return err == nil || errcode.Of(err) == errcode.NotReady
+	return errors.Is(c.shards.Each(func(s *shard, _ *projection.Tx) { f(s) }), projection.ErrLoading)
 }
 
 // newMemberID returns a unique member ID: the instance ID or client ID, for readability, followed by a random UUID.

@@ -141,7 +141,7 @@ func TestShardLoadsWhenItsTermBegins(t *testing.T) {
 			h.mu.Lock()
 			h.openErr = err
 			h.mu.Unlock()
-			h.c.Apply(h.currentImage())
+			h.opts.Host.TermChanged(ids.ShardID{Topic: cluster.GroupsTopicID, Partition: shardOf(testKey)})
 			synctest.Wait()
 		}
 		h.log(testKey).Resign()

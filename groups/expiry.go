@@ -31,7 +31,7 @@ func (c *Coordinator) expireLoop(ctx context.Context) {
 // members or offsets.
 func (c *Coordinator) ExpireOnce() {
 	const chunkSize = 256 // groups checked before releasing the lock, so that requests can proceed
-	for p := range int32(len(c.shards)) {
+	for p := range int32(cluster.GroupsPartitions) {
 		var all []*groupEntry
 		// A shard that is not loaded is skipped until the next pass.
 		_ = c.visit(p, func(s *shard) {

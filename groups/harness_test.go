@@ -31,8 +31,8 @@ type harness struct {
 
 	mu      sync.Mutex
 	img     *cluster.Image
-	openErr error                         // returned by Options.Term
-	loads   [cluster.GroupsPartitions]int // calls to Options.Term
+	openErr error                         // returned by term
+	loads   [cluster.GroupsPartitions]int // calls to term
 }
 
 var (
@@ -49,24 +49,22 @@ func newHarness(t testing.TB, change ...func(*Options)) *harness {
 		h.shards[i] = projectiontest.NewLog()
 	}
 	h.img = h.buildImage(1, topicA, topicB)
-	h.opts = Options{
-		Term: func(id ids.ShardID) (*replica.Term, error) {
-			h.mu.Lock()
-			defer h.mu.Unlock()
-			if h.openErr != nil {
-				return nil, h.openErr
-			}
-			h.loads[id.Partition]++
-			return h.shards[id.Partition].Term()
-		},
-		Image:                 h.currentImage,
-		InitialRebalanceDelay: -1,
-	}
+	h.opts = Options{Image: h.currentImage, InitialRebalanceDelay: -1}
 	for _, f := range change {
 		f(&h.opts)
 	}
 	h.start()
 	return h
+}
+
+func (h *harness) term(id ids.ShardID) (*replica.Term, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.openErr != nil {
+		return nil, h.openErr
+	}
+	h.loads[id.Partition]++
+	return h.shards[id.Partition].Term()
 }
 
 func (h *harness) currentImage() *cluster.Image {
@@ -129,11 +127,13 @@ func (h *harness) setImage(img *cluster.Image) {
 	h.mu.Lock()
 	h.img = img
 	h.mu.Unlock()
+	h.opts.Host.MetadataChanged()
 	h.c.Apply(img)
 }
 
 func (h *harness) start() {
 	h.t.Helper()
+	h.opts.Host = projectiontest.NewHost(len(h.shards), true, h.term)
 	c, err := New(h.opts)
 	if err != nil {
 		h.t.Fatal(err)
@@ -143,6 +143,7 @@ func (h *harness) start() {
 		h.t.Fatal(err)
 	}
 	h.t.Cleanup(func() { _ = c.Close(context.Background()) })
+	h.opts.Host.Start()
 	h.waitLoaded()
 }
 

@@ -11,13 +11,12 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/replica"
+	"github.com/felixlog/felix/replica/projection"
 )
 
 // Options configures a Coordinator. Zero numeric fields take their defaults.
 type Options struct {
-	// Term returns this node's leadership of a shard of the groups topic. See projection.Options.Term.
-	Term func(ids.ShardID) (*replica.Term, error)
+	Host *projection.Host // runs the shards of the groups topic
 	// Image returns this node's latest metadata. It never returns nil.
 	Image func() *cluster.Image
 	// HighWatermarks returns the known high watermarks of the cluster's shards. It is called at most once per scrape,
@@ -81,8 +80,8 @@ func (o Options) withDefaults() Options {
 
 func (o Options) validate() error {
 	switch {
-	case o.Term == nil:
-		return errors.New("groups: Options.Term is required")
+	case o.Host == nil:
+		return errors.New("groups: Options.Host is required")
 	case o.Image == nil:
 		return errors.New("groups: Options.Image is required")
 	case o.MinSessionTimeout < 0 || o.MaxSessionTimeout < o.MinSessionTimeout:

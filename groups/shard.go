@@ -5,7 +5,6 @@ import (
 
 	"github.com/felixlog/felix/groups/consumer"
 	"github.com/felixlog/felix/internal/deadline"
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
@@ -209,18 +208,6 @@ func (s *shard) Stop(tx *projection.Tx, cause error) {
 }
 
 // clientError maps an error from the projection runtime to the coordinator error that the client receives.
-func clientError(err error) error {
-	switch errcode.Of(err) {
-	case errcode.OK:
-		return nil
-	case errcode.RecordListTooLarge, errcode.BatchTooLarge:
-		return ErrTooLarge
-	case errcode.NotLeader, errcode.NoLeader, errcode.LeadershipLost, errcode.UnknownShard, errcode.NotCoordinator,
-		errcode.NotReady: // not ErrLoading, which would keep the members of an isolated leader from looking for another
-		return ErrNotCoordinator
-	case errcode.CoordinatorLoading:
-		return ErrLoading
-	default:
-		return ErrNotAvailable
-	}
-}
+var clientError = projection.CoordinatorErrors{
+	NotCoordinator: ErrNotCoordinator, Loading: ErrLoading, NotAvailable: ErrNotAvailable, TooLarge: ErrTooLarge,
+}.Map

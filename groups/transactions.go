@@ -145,7 +145,7 @@ func (c *Coordinator) ConfirmStable(k Key) (unstable []TopicPartition, _ error) 
 func (c *Coordinator) WriteMarker(
 	_ context.Context, id ids.ShardID, epoch ids.LeaderEpoch, m replica.EndTransaction,
 ) (wait func() error, err error) {
-	if id.Partition < 0 || int(id.Partition) >= len(c.shards) {
+	if id.Partition < 0 || id.Partition >= cluster.GroupsPartitions {
 		return nil, ErrNotCoordinator
 	}
 	result := make(chan error, 1)

@@ -39,16 +39,16 @@ func newCoordinatorHarness(t *testing.T, logs *groupLogs, tenant string) (*harne
 	}
 	metadata := newFakeBackend() // the coordinator is created before the server, so it gets its own copy
 	prepare(metadata)
-	c, err := groups.New(groups.Options{
-		Term:  func(id ids.ShardID) (*replica.Term, error) { return logs[id.Partition].Term() },
-		Image: metadata.Image, InitialRebalanceDelay: -1,
-	})
+	host := projectiontest.NewHost(len(logs), true,
+		func(id ids.ShardID) (*replica.Term, error) { return logs[id.Partition].Term() })
+	c, err := groups.New(groups.Options{Host: host, Image: metadata.Image, InitialRebalanceDelay: -1})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := c.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+	host.Start()
 	t.Cleanup(func() { closeCoordinator(t, c) })
 	h := newHarness(t, func(o *Options) { o.Groups, o.Anonymous = c, &Caller{Tenant: tenant} })
 	prepare(h.backend)

@@ -199,7 +199,6 @@ func (n *Node) watchMetadata(ctx context.Context) {
 			if n.groups != nil {
 				n.groups.Apply(img)
 			}
-			n.txns.Load()
 			if n.kafka != nil {
 				n.kafka.Apply(img)
 			}

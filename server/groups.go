@@ -60,11 +60,11 @@ func (n *Node) awaitFoundingBrokers(ctx context.Context) int {
 	}
 }
 
-// openGroups starts the group coordinator, which loads its shards in the background.
+// openGroups starts the group coordinator. Its shards load once the broker has started.
 func (n *Node) openGroups(ctx context.Context, now func() time.Time) error {
 	g := &n.config.Groups
 	c, err := groups.New(groups.Options{
-		Term: n.broker.Term, Image: n.broker.Image, HighWatermarks: n.highWatermarks,
+		Host: n.broker.Projections(), Image: n.broker.Image, HighWatermarks: n.highWatermarks,
 		Memory: n.memory.Share(budget.GroupMembers), OffsetMemory: n.memory.Share(budget.CommittedOffsets),
 		DefaultNamespace:  n.config.Kafka.DefaultNamespace,
 		MinSessionTimeout: g.MinSessionTimeout, MaxSessionTimeout: g.MaxSessionTimeout,

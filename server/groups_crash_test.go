@@ -71,17 +71,17 @@ func startGroups(t *testing.T, disk *vfs.Mem, mode log.SyncMode) (*broker.Broker
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := node.Start(t.Context()); err != nil {
-		t.Fatal(err)
-	}
 	c, err := groups.New(groups.Options{
 		Image: func() *cluster.Image { return img }, InitialRebalanceDelay: -1,
-		Term: node.Term,
+		Host: node.Projections(),
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := c.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if err := node.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {

@@ -68,6 +68,25 @@ func TestQueueOfKafkaRecords(t *testing.T) {
 	})
 }
 
+func TestQueueLagIsReportedAfterARestartWithoutWorkers(t *testing.T) {
+	dir, ctx := t.TempDir(), t.Context()
+	n := startFixtureNode(t, dir)
+	records := []*kgo.Record{{Topic: "plain"}}
+	for range 100 {
+		records = append(records, &kgo.Record{Topic: "jobs"})
+	}
+	noError(t, n.client.ProduceSync(ctx, records...).FirstErr())
+	_, err := n.connectQueue(t, "default", client.TokenFile(n.path("dev/token")), "g").Poll(ctx, 0, client.PollOptions{})
+	noError(t, err)
+	n.stop(t)
+
+	n = startFixtureNode(t, dir)
+	testutil.Eventually(t, "the lag is 100", func() bool { return n.gauge("felix_group_lag") == 100 })
+	if n.broker.HasLog(n.broker.Image().Topic("default", "default", "plain").Shard(0).WithKind(ids.QueueLog)) {
+		t.Error("a stream without queue groups has a state log")
+	}
+}
+
 func TestQueueStateLogIsCompacted(t *testing.T) {
 	n, ctx := startFixtureNode(t, t.TempDir()), t.Context()
 	records := make([]*kgo.Record, 1000)

@@ -159,9 +159,6 @@ var (
 // closeData closes the logs, the controller and the journal, in that order. It writes the clean-shutdown marker only
 // if there was no error.
 func (n *Node) closeData(ctx context.Context) error {
-	if n.queues != nil {
-		n.queues.Close(ctx)
-	}
 	if n.stopDiskWatch != nil {
 		n.stopDiskWatch()
 	}

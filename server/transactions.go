@@ -16,7 +16,7 @@ const transactionsService = "transactions"
 func (n *Node) openTransactions(ctx context.Context) {
 	opts := txn.ServiceOptions{
 		Options: txn.Options{
-			Term: n.broker.Term, NewProducerID: n.broker.AllocateProducerID,
+			Host: n.broker.Projections(), NewProducerID: n.broker.AllocateProducerID,
 			MaxTimeout: n.config.Groups.TransactionMaxTimeout, IDExpiry: n.config.Groups.TransactionalIDExpiry,
 			Memory: n.memory.Share(budget.CommittedOffsets), Logger: n.rootLogger, Registerer: n.registry,
 			// Timeouts are stored as wall-clock times, so a step of this node's clock would delay or hasten them.

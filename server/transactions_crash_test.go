@@ -30,11 +30,13 @@ func startCrashNode(t *testing.T, disk *vfs.Mem) *crashNode {
 	n := &crashNode{t: t}
 	n.broker, n.groups = startGroups(t, disk, log.SyncPeriodic)
 	n.txns = txn.NewService(txn.ServiceOptions{
-		Options: txn.Options{Term: n.broker.Term, NewProducerID: func(context.Context) (int64, error) { return 7, nil }},
-		Self:    n.broker.Self(), Image: n.broker.Image, Records: n.broker, Offsets: n.groups,
+		Options: txn.Options{
+			Host: n.broker.Projections(), NewProducerID: func(context.Context) (int64, error) { return 7, nil },
+		},
+		Self: n.broker.Self(), Image: n.broker.Image, Records: n.broker, Offsets: n.groups,
 	})
 	t.Cleanup(func() { n.txns.Close(context.Background()) })
-	n.txns.Load()
+	n.broker.Projections().MetadataChanged()
 	synctest.Wait()
 	return n
 }

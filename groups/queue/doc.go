@@ -14,5 +14,4 @@
 // # Locking
 //
 // A poll acquires its group's read slot before the runtime's lock, and reads the stream with only the slot held.
-// Service.mu is never held while calling a runtime.
 package queue

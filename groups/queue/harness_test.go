@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/replica"
@@ -52,10 +53,10 @@ func run(t *testing.T, opts Options, records int, test func(context.Context, *ha
 		test(t.Context(), h)
 		projectiontest.CheckReplay(t, h.state, h.snapshot(h.Queue), func(l *projectiontest.Log) string {
 			q := h.open(l)
-			defer q.s.Close(t.Context())
+			defer q.s.opts.Host.Close(t.Context())
 			return h.snapshot(q)
 		})
-		h.s.Close(t.Context())
+		h.s.opts.Host.Close(t.Context())
 		h.equal(h.s.opts.Memory.Used(), "0")
 	})
 }
@@ -63,10 +64,8 @@ func run(t *testing.T, opts Options, records int, test func(context.Context, *ha
 func (h *harness) open(state *projectiontest.Log) Queue {
 	opts := h.opts
 	h.opts.Registerer = nil // metrics can be registered only once
-	opts.Open = func(ids.ShardID) (Logs, error) {
-		term, err := state.Term()
-		return Logs{Stream: h, State: term}, err
-	}
+	opts.Host = projectiontest.NewHost(1, true, func(ids.ShardID) (*replica.Term, error) { return state.Term() })
+	opts.Stream = func(*cluster.Topic, int32) (Stream, error) { return h, nil }
 	q, err := New(opts).Queue(ids.ShardID{}, "g")
 	h.ok(err)
 	return q
@@ -98,7 +97,7 @@ func (h *harness) snapshot(q Queue) string {
 }
 
 func (h *harness) restart() {
-	h.s.Close(h.t.Context())
+	h.s.opts.Host.Close(h.t.Context())
 	h.Queue = h.open(h.state)
 }
 

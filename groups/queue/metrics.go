@@ -41,13 +41,10 @@ func newMetrics(s *Service) *metrics {
 
 // sum adds up value over the groups of the loaded shards.
 func (s *Service) sum(value func(*group) int64) (total int64) {
-	for _, rt := range s.runtimes() {
-		_ = rt.Do(func(m *machine, _ *projection.Tx) error { // fails only if the shard is not loaded
-			for _, g := range m.groups {
-				total += value(g)
-			}
-			return nil
-		})
-	}
+	_ = s.shards.Each(func(m *machine, _ *projection.Tx) { // a gauge cannot report that it is incomplete
+		for _, g := range m.groups {
+			total += value(g)
+		}
+	})
 	return total
 }

@@ -26,7 +26,6 @@ func (g *group) put(t recordType, offset ids.Offset, value []byte) {
 	m := g.m
 	m.key = append(binary.BigEndian.AppendUint64(append(m.key[:0], byte(t)), uint64(offset)), g.name...)
 	m.tx.Put(m.key, value)
-	m.tx.ReloadIfRejected()
 }
 
 func (g *group) putCursor(next ids.Offset) {

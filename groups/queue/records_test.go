@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/replica/projection"
+	"github.com/felixlog/felix/replica/projection/projectiontest"
 )
 
 func FuzzApply(f *testing.F) {
@@ -11,7 +12,7 @@ func FuzzApply(f *testing.F) {
 		f.Add([]byte{byte(t), 0, 0, 0, 0, 0, 0, 0, 0, 'g'}, make([]byte, size))
 	}
 	f.Fuzz(func(t *testing.T, key, value []byte) {
-		m := &machine{s: New(Options{}), groups: map[string]*group{}}
+		m := &machine{s: New(Options{Host: projectiontest.NewHost(1, true, nil)}), groups: map[string]*group{}}
 		if m.Apply(nil, &projection.Record{Key: key, Value: value}) == nil {
 			if kind := recordType(key[0]); kind < cursorRecord || kind > deadLetterRecord {
 				t.Errorf("accepted unknown type %d", kind)

@@ -3,17 +3,13 @@ package queue
 import (
 	"cmp"
 	"context"
-	"errors"
-	"maps"
-	"slices"
-	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
@@ -35,16 +31,11 @@ type Stream interface {
 	EndOfEpoch(ids.LeaderEpoch) (ids.LeaderEpoch, ids.Offset)
 }
 
-// Logs holds the two logs of a shard that has queue groups.
-type Logs struct {
-	Stream Stream
-	State  *replica.Term // of the state log
-}
-
-// Options configures a Service. Open is required.
+// Options configures a Service. Host and Stream are required.
 type Options struct {
-	// Open returns the logs of a durable shard that this node leads.
-	Open func(ids.ShardID) (Logs, error)
+	Host *projection.Host // runs the state logs
+	// Stream returns a shard that this node leads, and opens it if necessary.
+	Stream func(t *cluster.Topic, partition int32) (Stream, error)
 
 	Visibility    time.Duration // default duration of a claim; default 30 s
 	MaxVisibility time.Duration // limit for claims and delays, at least Visibility; default 12 h
@@ -58,20 +49,15 @@ type Options struct {
 	Now        func() time.Time
 }
 
-type runtime = projection.Runtime[*machine]
-
-// Service serves the queue groups of this node's shards. It loads a shard's state on first use.
+// Service serves the queue groups of this node's shards. A shard's state log is created by its first request. The
+// service stops with its host.
 type Service struct {
-	opts      Options
-	metrics   *metrics
-	loadSlots chan struct{}
-
-	mu     sync.Mutex
-	shards map[ids.ShardID]*runtime
-	closed bool
+	opts    Options
+	metrics *metrics
+	shards  *projection.Shards[*machine]
 }
 
-// New returns a Service. It does no I/O and starts no goroutines.
+// New returns a Service that is registered with Options.Host. It does no I/O and starts no goroutines.
 func New(opts Options) *Service {
 	opts.Visibility = cmp.Or(opts.Visibility, 30*time.Second)
 	opts.MaxVisibility = max(cmp.Or(opts.MaxVisibility, 12*time.Hour), opts.Visibility)
@@ -80,31 +66,34 @@ func New(opts Options) *Service {
 	opts.MaxInFlight = cmp.Or(opts.MaxInFlight, 10_000)
 	opts.Memory = cmp.Or(opts.Memory, budget.New(budget.Unlimited))
 	opts.Logger = cmp.Or(opts.Logger, zap.NewNop()).Named("queue")
-	s := &Service{opts: opts, shards: map[ids.ShardID]*runtime{}, loadSlots: make(chan struct{}, maxConcurrentLoads)}
+	s := &Service{opts: opts}
+	s.shards = projection.Register(opts.Host, projection.Options[*machine]{
+		Selects: func(_ *cluster.Topic, kind ids.LogKind) bool { return kind == ids.QueueLog },
+		Model:   projection.RunAhead, New: s.newMachine,
+		OnWriteFailure: func() { s.metrics.failures.Inc() },
+		OnLoad: func(_ time.Duration, err error) {
+			if err != nil {
+				s.metrics.failures.Inc()
+			}
+		},
+		Memory: opts.Memory, LoadSlots: make(chan struct{}, maxConcurrentLoads), Logger: opts.Logger, Now: opts.Now,
+	})
 	s.metrics = newMetrics(s)
 	return s
 }
 
-// Close rejects further requests, and waits for pending writes until ctx is done.
-func (s *Service) Close(ctx context.Context) {
-	s.mu.Lock()
-	s.closed = true
-	s.mu.Unlock()
-	for _, rt := range s.runtimes() {
-		rt.Close(ctx)
+func (s *Service) newMachine(r *projection.Runtime[*machine], t *cluster.Topic, _ *replica.Term) (*machine, error) {
+	stream, err := s.opts.Stream(t, r.ID().Partition)
+	if err != nil {
+		return nil, err
 	}
-}
-
-func (s *Service) runtimes() []*runtime {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.Collect(maps.Values(s.shards))
+	return &machine{s: s, stream: stream, groups: map[string]*group{}}, nil
 }
 
 // Queue is a handle to one group on one shard. Its methods return after their changes are committed.
 type Queue struct {
 	s    *Service
-	rt   *runtime
+	rt   *projection.Runtime[*machine]
 	name string
 }
 
@@ -117,58 +106,19 @@ func (s *Service) Queue(shard ids.ShardID, group string) (Queue, error) {
 }
 
 func (s *Service) newHandle(shard ids.ShardID, group string) (Queue, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.closed {
-		return Queue{}, projection.ErrClosed
-	}
-	if s.shards[shard] == nil {
-		s.shards[shard] = s.newRuntime(shard)
-	}
-	return Queue{s: s, rt: s.shards[shard], name: group}, nil
-}
-
-// newRuntime returns the projection that maintains a shard's queue groups in its state log.
-func (s *Service) newRuntime(shard ids.ShardID) *runtime {
-	var logs Logs // passed from Term to New; loads do not overlap
-	return projection.New(projection.Options[*machine]{
-		Term: func() (_ *replica.Term, err error) {
-			if logs, err = s.opts.Open(shard); errcode.Of(err) == errcode.UnknownShard {
-				s.mu.Lock()
-				defer s.mu.Unlock()
-				delete(s.shards, shard) // the stream was deleted
-			}
-			return logs.State, err
-		},
-		New:    func(*replica.Term) *machine { return &machine{s: s, stream: logs.Stream, groups: map[string]*group{}} },
-		Memory: s.opts.Memory, LoadSlots: s.loadSlots, OnWriteFailure: s.metrics.failures.Inc,
-		OnLoad: func(_ time.Duration, err error) {
-			if err != nil {
-				s.metrics.failures.Inc()
-			}
-		},
-		Logger: s.opts.Logger.With(zap.Stringer("shard", shard)), Now: s.opts.Now,
-	})
+	rt, err := s.shards.Runtime(shard.WithKind(ids.QueueLog))
+	return Queue{s: s, rt: rt, name: group}, err
 }
 
 // do runs request under the runtime's lock, loading the state if necessary. It does not wait for a commit.
 func (q Queue) do(ctx context.Context, request func(*machine) error) error {
-	loaded := false
-	run := func(m *machine, tx *projection.Tx) error {
-		loaded = true
+	return q.rt.LoadAndDo(ctx, func(m *machine, tx *projection.Tx) error {
 		if err := tx.CheckCapacity(); err != nil {
 			return err
 		}
 		m.Tick(tx) // the timer may be late
 		return request(m)
-	}
-	if err := q.rt.Do(run); loaded || errors.Is(err, projection.ErrClosed) {
-		return err
-	}
-	if err := q.rt.Wait(ctx); err != nil {
-		return err
-	}
-	return q.rt.Do(run)
+	})
 }
 
 // commit is like do, but also waits until all state that request saw or wrote is committed, even if it failed.

@@ -84,7 +84,7 @@ func (s *simulation) crash(ctx context.Context, keepUncommitted bool) {
 	}))
 	s.state.Resign()
 	s.requests.Wait()
-	s.s.Close(ctx)
+	s.s.opts.Host.Close(ctx)
 	if keepUncommitted {
 		s.state.Lead()
 	} else {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica/projection"
 )
@@ -30,11 +31,11 @@ func (c *Coordinator) Resume(partition int32) (ids.Offset, error) {
 
 // changePause returns shard.commitsEnd once the leadership is confirmed, because a successor would not be paused.
 func (c *Coordinator) changePause(partition int32, change func(*shard)) (commitsEnd ids.Offset, _ error) {
-	if partition < 0 || int(partition) >= len(c.shards) {
+	if partition < 0 || partition >= cluster.TransactionsPartitions {
 		return 0, errBadMessage
 	}
 	confirmed := make(chan error, 1)
-	err := c.shards[partition].Do(func(s *shard, tx *projection.Tx) error {
+	err := c.shards.Do(shardID(partition), func(s *shard, tx *projection.Tx) error {
 		change(s)
 		commitsEnd = s.commitsEnd
 		tx.Reply(func(err error) { confirmed <- err })

@@ -13,7 +13,6 @@ import (
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
@@ -23,10 +22,9 @@ import (
 // Waiting saves the client a backoff after every transaction.
 const completionWait = time.Second
 
-// Options configures a Coordinator. The three functions are required.
+// Options configures a Coordinator. Host and the two functions are required.
 type Options struct {
-	// Term returns this node's leadership of a shard of the transactions topic. See projection.Options.Term.
-	Term func(ids.ShardID) (*replica.Term, error)
+	Host *projection.Host // runs the shards of the transactions topic
 	// NewProducerID allocates an ID that has never been used. It may block.
 	NewProducerID func(context.Context) (int64, error)
 	// WriteMarkers makes one attempt to commit a marker in each partition, on any node. It returns the partitions that
@@ -48,13 +46,13 @@ type Coordinator struct {
 	opts    Options
 	logger  *zap.Logger
 	metrics *metrics
-	shards  [cluster.TransactionsPartitions]*projection.Runtime[*shard]
+	shards  *projection.Shards[*shard]
 	wg      sync.WaitGroup // for the goroutines that write markers
 
 	memoryWarning rate.Sometimes
 }
 
-// New returns a Coordinator. It does no I/O and starts no goroutines.
+// New returns a Coordinator that is registered with Options.Host. It does no I/O and starts no goroutines.
 func New(opts Options) *Coordinator {
 	opts.MaxTimeout, opts.IDExpiry = cmp.Or(opts.MaxTimeout, 15*time.Minute), cmp.Or(opts.IDExpiry, 7*24*time.Hour)
 	if opts.Now == nil {
@@ -62,46 +60,22 @@ func New(opts Options) *Coordinator {
 	}
 	c := &Coordinator{opts: opts, logger: cmp.Or(opts.Logger, zap.NewNop()).Named("transactions")}
 	c.memoryWarning.Interval = time.Minute
-	for p := range c.shards {
-		c.shards[p] = projection.New(projection.Options[*shard]{
-			Term: func() (*replica.Term, error) { return c.term(p) },
-			New: func(term *replica.Term) *shard {
-				s := &shard{
-					c: c, runtime: c.shards[p], epoch: int32(term.FirstEpoch()),
-					entries: map[Key]*entry{}, undecided: map[ids.Offset]*entry{},
-				}
-				s.ctx, s.cancel = context.WithCancel(context.Background())
-				s.pause, s.resume = context.WithCancel(s.ctx)
-				s.resume()
-				return s
-			},
-			Memory: opts.Memory, Logger: c.logger.With(zap.Int("shard", p)), Now: opts.Now,
-		})
-	}
+	c.shards = projection.Register(opts.Host, projection.Options[*shard]{
+		Topic: cluster.TransactionsTopicID, Model: projection.RunAhead, New: c.newShard,
+		Memory: opts.Memory, Logger: c.logger, Now: opts.Now,
+	})
 	c.metrics = newMetrics(opts.Registerer, c)
 	return c
 }
 
-func (c *Coordinator) term(p int) (*replica.Term, error) {
-	return c.opts.Term(ids.ShardID{Topic: cluster.TransactionsTopicID, Partition: int32(p)})
-}
-
-// Load starts loading the shards that this node leads. Call it at startup, when the metadata changes and when a term
-// begins.
-func (c *Coordinator) Load() {
-	for p, s := range c.shards {
-		if _, err := c.term(p); !errors.Is(clientError(err), ErrNotCoordinator) {
-			s.Load()
-		}
-	}
+func shardID(partition int32) ids.ShardID {
+	return ids.ShardID{Topic: cluster.TransactionsTopicID, Partition: partition}
 }
 
 // Close rejects new requests and waits for pending writes until ctx is done. The next coordinator writes any missing
 // markers.
 func (c *Coordinator) Close(ctx context.Context) {
-	for _, s := range c.shards {
-		s.Close(ctx)
-	}
+	c.shards.Close(ctx)
 	c.wg.Wait()
 }
 
@@ -158,30 +132,19 @@ func (c *Coordinator) Describe(ctx context.Context, k Key) (Transaction, error) 
 
 // Each calls visit, under a lock, for each transactional ID on this node. The state may not be committed yet. If it
 // skips a shard that this node leads, it returns ErrLoading or ErrNotAvailable.
-func (c *Coordinator) Each(visit func(Key, *Transaction)) (err error) {
-	for p, runtime := range c.shards {
-		skipped := runtime.Do(func(s *shard, _ *projection.Tx) error {
-			for k, e := range s.entries {
-				visit(k, &e.Transaction)
-			}
-			return nil
-		})
-		switch _, cause := c.term(p); {
-		case skipped == nil:
-		case cause == nil, errcode.Of(cause) == errcode.NotReady:
-			err = ErrLoading
-		case !errors.Is(clientError(cause), ErrNotCoordinator):
-			err = ErrNotAvailable
+func (c *Coordinator) Each(visit func(Key, *Transaction)) error {
+	return clientError(c.shards.Each(func(s *shard, _ *projection.Tx) {
+		for k, e := range s.entries {
+			visit(k, &e.Transaction)
 		}
-	}
-	return err
+	}))
 }
 
 // AwaitMarkers waits until the transactions that a shard has already decided are complete.
 func (c *Coordinator) AwaitMarkers(ctx context.Context, partition int32) error {
 	var pending []<-chan struct{}
 	var stopped func() error
-	if err := c.shards[partition].Do(func(s *shard, _ *projection.Tx) error {
+	if err := c.shards.Do(shardID(partition), func(s *shard, _ *projection.Tx) error {
 		stopped = s.ctx.Err
 		for _, e := range s.entries {
 			if e.completed != nil {
@@ -233,7 +196,7 @@ func (c *Coordinator) do(ctx context.Context, k Key, step func(t *Transaction, n
 // attempt runs a transition once. Unless it must be repeated, attempt waits until its result is committed.
 func (c *Coordinator) attempt(k Key, step func(*Transaction) error) (t Transaction, completed <-chan struct{}, err error) {
 	committed := make(chan error, 1)
-	failure := c.shards[ShardOf(k)].Do(func(s *shard, tx *projection.Tx) error {
+	failure := c.shards.Do(shardID(ShardOf(k)), func(s *shard, tx *projection.Tx) error {
 		switch t, err = s.update(tx, k, step); {
 		case errors.Is(err, ErrConcurrent):
 			completed = cmp.Or[<-chan struct{}](s.entries[k].completed, s.pause.Done())
@@ -252,15 +215,6 @@ func (c *Coordinator) attempt(k Key, step func(*Transaction) error) (t Transacti
 }
 
 // clientError maps an error of the projection runtime to a coordinator error.
-func clientError(err error) error {
-	switch errcode.Of(err) {
-	case errcode.OK:
-		return nil
-	case errcode.NotLeader, errcode.NoLeader, errcode.LeadershipLost, errcode.UnknownShard, errcode.NotReady:
-		return ErrNotCoordinator
-	case errcode.CoordinatorLoading:
-		return ErrLoading
-	default:
-		return ErrNotAvailable
-	}
-}
+var clientError = projection.CoordinatorErrors{
+	NotCoordinator: ErrNotCoordinator, Loading: ErrLoading, NotAvailable: ErrNotAvailable, TooLarge: ErrNotAvailable,
+}.Map

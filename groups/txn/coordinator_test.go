@@ -15,9 +15,11 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica"
+	"github.com/felixlog/felix/replica/projection"
 	"github.com/felixlog/felix/replica/projection/projectiontest"
 )
 
@@ -40,17 +42,21 @@ type fixture struct {
 	unreachable atomic.Bool
 }
 
+func newHost(term func(ids.ShardID) (*replica.Term, error)) *projection.Host {
+	return projectiontest.NewHost(cluster.TransactionsPartitions, true, term)
+}
+
 func run(t *testing.T, test func(context.Context, *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fixture{t: t, log: projectiontest.NewLog(), markers: make(chan replica.EndTransaction, 10)}
 		var lastID atomic.Int64
 		f.Coordinator = New(Options{
-			Term: func(id ids.ShardID) (*replica.Term, error) {
+			Host: newHost(func(id ids.ShardID) (*replica.Term, error) {
 				if id.Partition != ShardOf(key) {
 					return nil, replica.ErrClosed
 				}
 				return f.log.Term()
-			},
+			}),
 			NewProducerID: func(context.Context) (int64, error) { return lastID.Add(1), nil },
 			WriteMarkers: func(_ context.Context, m replica.EndTransaction, to []ids.ShardID) ([]ids.ShardID, error) {
 				if f.unreachable.Load() {
@@ -62,6 +68,7 @@ func run(t *testing.T, test func(context.Context, *fixture)) {
 			Memory: budget.New(16 << 10),
 		})
 		defer f.Close(t.Context())
+		f.opts.Host.Start()
 		f.failOver()
 		f.producer = f.must(f.Init(t.Context(), key, NoProducer, timeoutMs))
 		test(t.Context(), f)
@@ -72,7 +79,7 @@ func (f *fixture) failOver() {
 	f.log.Resign()
 	synctest.Wait()
 	f.log.Lead()
-	f.Load()
+	f.opts.Host.MetadataChanged()
 	synctest.Wait()
 }
 
@@ -222,7 +229,7 @@ func TestListingFailsWhileAShardIsOffline(t *testing.T) {
 		errcode.New(errcode.StorageFailed, "damaged"): ErrNotAvailable,
 		errcode.New(errcode.NoLeader, "elsewhere"):    nil,
 	} {
-		c := New(Options{Term: func(ids.ShardID) (*replica.Term, error) { return nil, cause }})
+		c := New(Options{Host: newHost(func(ids.ShardID) (*replica.Term, error) { return nil, cause })})
 		if err := c.Each(func(Key, *Transaction) {}); !errors.Is(err, want) {
 			t.Errorf("%v: got %v, want %v", cause, err, want)
 		}
@@ -237,7 +244,7 @@ func TestIdleIDsFitTheirMemoryEstimate(t *testing.T) {
 		return int64(stats.HeapAlloc)
 	}
 	const count = 100_000
-	s, before := &shard{c: New(Options{}), entries: map[Key]*entry{}}, heapBytes()
+	s, before := &shard{c: New(Options{Host: newHost(nil)}), entries: map[Key]*entry{}}, heapBytes()
 	for i := range count {
 		s.set(Key{Tenant: "t", ID: fmt.Sprintf("%036d", i)}, Transaction{})
 	}

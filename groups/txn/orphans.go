@@ -148,7 +148,7 @@ func (s *Service) askCoordinators(ctx context.Context, open []replica.OpenTransa
 
 // resolve returns one shard's verdicts once its state is committed and its leadership is confirmed.
 func (c *Coordinator) resolve(req *resolveRequest) ([]verdict, error) {
-	if req.Shard < 0 || int(req.Shard) >= len(c.shards) {
+	if req.Shard < 0 || req.Shard >= cluster.TransactionsPartitions {
 		return nil, errBadMessage
 	}
 	byProducer := map[int64][]int{}
@@ -156,7 +156,7 @@ func (c *Coordinator) resolve(req *resolveRequest) ([]verdict, error) {
 		byProducer[o.ProducerID] = append(byProducer[o.ProducerID], i)
 	}
 	verdicts, confirmed := make([]verdict, len(req.Open)), make(chan error, 1)
-	err := c.shards[req.Shard].Do(func(s *shard, tx *projection.Tx) error {
+	err := c.shards.Do(shardID(req.Shard), func(s *shard, tx *projection.Tx) error {
 		for _, e := range s.entries {
 			writer := e.Marker.ID // Producer may already have a new ID
 			if e.State == Ongoing {

@@ -11,6 +11,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica"
+	"github.com/felixlog/felix/replica/projection"
 )
 
 // callTimeout limits a request to another node or to the controller.
@@ -174,9 +175,9 @@ func (c *Coordinator) enlist(ctx context.Context, e *Enlistment) (out Enlisted, 
 	if err != nil {
 		return out, err
 	}
-	term, err := c.term(int(ShardOf(e.Key)))
-	if err == nil {
-		out.CoordinatorEpoch = int32(term.FirstEpoch())
-	}
+	err = c.shards.Do(shardID(ShardOf(e.Key)), func(s *shard, _ *projection.Tx) error {
+		out.CoordinatorEpoch = s.epoch
+		return nil
+	})
 	return out, err
 }

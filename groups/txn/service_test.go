@@ -64,9 +64,10 @@ func runService(t *testing.T, test func(context.Context, *serviceFixture, *fixtu
 			s.logs[i] = projectiontest.NewLog()
 		}
 		var lastID atomic.Int64
+		host := newHost(func(id ids.ShardID) (*replica.Term, error) { return s.logs[id.Partition].Term() })
 		s.Service = NewService(ServiceOptions{
 			Options: Options{
-				Term:          func(id ids.ShardID) (*replica.Term, error) { return s.logs[id.Partition].Term() },
+				Host:          host,
 				NewProducerID: func(context.Context) (int64, error) { return lastID.Add(1), nil },
 				Registerer:    s.registry,
 			},
@@ -75,7 +76,7 @@ func runService(t *testing.T, test func(context.Context, *serviceFixture, *fixtu
 			Call: func(ctx context.Context, _ cluster.Node, b []byte) ([]byte, error) { return s.Handle(ctx, "", b) },
 		})
 		defer s.Close(ctx)
-		s.Load()
+		host.Start()
 		synctest.Wait()
 		f := &s.fixture
 		f.t, f.markers = t, make(chan replica.EndTransaction, 10)

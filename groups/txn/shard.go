@@ -7,6 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/deadline"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica"
@@ -37,6 +38,16 @@ type shard struct {
 	resume context.CancelFunc
 	// commitsEnd is after the last PrepareCommit record. It increases with each one, even from one term to the next.
 	commitsEnd ids.Offset
+}
+
+func (c *Coordinator) newShard(r *projection.Runtime[*shard], _ *cluster.Topic, term *replica.Term) (*shard, error) {
+	s := &shard{
+		c: c, runtime: r, epoch: int32(term.FirstEpoch()), entries: map[Key]*entry{}, undecided: map[ids.Offset]*entry{},
+	}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.pause, s.resume = context.WithCancel(s.ctx)
+	s.resume()
+	return s, nil
 }
 
 type entry struct {
@@ -85,7 +96,6 @@ func (s *shard) remove(e *entry) {
 func (s *shard) put(tx *projection.Tx, k Key, t Transaction) {
 	t.UpdatedAt = tx.Now().UnixMilli()
 	e, offset := s.set(k, t), tx.Put(encodeKey(k), encodeValue(&t))
-	tx.ReloadIfRejected()
 	// If a Complete record is lost, the markers are only written again. The next transaction's record syncs it.
 	if t.State != CompleteCommit && t.State != CompleteAbort {
 		tx.MarkTransactionState()
@@ -189,7 +199,6 @@ func (s *shard) Tick(tx *projection.Tx) {
 		} else {
 			s.remove(e)
 			tx.Put(encodeKey(e.key), nil)
-			tx.ReloadIfRejected()
 		}
 		tx.Split()
 	}

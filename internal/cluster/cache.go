@@ -79,6 +79,16 @@ func (m *Image) CachesIn(s Scope) iter.Seq[*Cache] {
 	}
 }
 
+// CacheTenant returns the tenant of the cache with the given ID, or "" if there is none. It scans all caches.
+func (m *Image) CacheTenant(id ids.TopicID) string {
+	for c := range m.Caches() {
+		if c.ID == id {
+			return c.Tenant
+		}
+	}
+	return ""
+}
+
 // CacheCount returns the number of caches in the cluster.
 func (m *Image) CacheCount() int { return m.caches.len() }
 

@@ -3,10 +3,12 @@ package projection
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/replica"
@@ -20,27 +22,38 @@ const (
 	maxLoadBackoff = 30 * time.Second
 )
 
-// Load starts loading in the background if the runtime is unloaded. Call it whenever this node may have become the
-// leader. The runtime detects the end of a term by itself.
-func (r *Runtime[M]) Load() {
+// termChanged implements hosted. A loaded machine needs no action, because it waits for the end of its term.
+func (r *Runtime[M]) termChanged(led bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.loadAgain = true
-	if r.state == stateUnloaded {
-		r.startLoadLocked()
+	// An attempt to load would briefly make a follower look like the leader. It is needed only to find out that a
+	// suspended machine is obsolete.
+	if led || r.state != stateUnloaded || r.suspended != nil {
+		r.requestLoadLocked()
 	}
 }
 
-// Wait calls Load and waits for the load to finish. It returns nil if a machine is loaded, and otherwise the error
-// that Do would return, which is ErrLoading if ctx ended first.
-func (r *Runtime[M]) Wait(ctx context.Context) error {
-	r.Load()
+// awaitLoad requests a load and waits for it. It returns nil if a machine is loaded, and otherwise the error of Do.
+func (r *Runtime[M]) awaitLoad(ctx context.Context) error {
+	if r.opts.LoadTimeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, r.opts.LoadTimeout)
+		defer cancel()
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.requestLoadLocked()
 	for r.state == stateLoading && ctx.Err() == nil {
 		r.awaitChangeLocked(ctx)
 	}
 	return r.err
+}
+
+func (r *Runtime[M]) requestLoadLocked() {
+	r.loadAgain = true
+	if r.state == stateUnloaded {
+		r.startLoadLocked()
+	}
 }
 
 func (r *Runtime[M]) startLoadLocked() {
@@ -53,19 +66,14 @@ func (r *Runtime[M]) startLoadLocked() {
 func (r *Runtime[M]) load() {
 	r.appending.Wait()
 	start := r.opts.Now()
-	var s *session[M]
-	term, err := r.opts.Term()
-	if err == nil {
-		s = r.newSession(term)
-		err = r.replay(s)
-	}
+	s, err := r.build()
 	r.mu.Lock()
 	if r.state == stateClosed {
 		err = ErrClosed
 	}
 	if err == nil {
 		// No append is in progress, so this does not wait for I/O.
-		_, err = term.Await(&s.ended)
+		_, err = s.term.Await(&s.ended)
 	}
 	if err == nil {
 		err = s.machine.Start(&s.Tx)
@@ -82,8 +90,84 @@ func (r *Runtime[M]) load() {
 	r.flushAndUnlock(s)
 }
 
-func (r *Runtime[M]) newSession(term *replica.Term) *session[M] {
-	s := &session[M]{machine: r.opts.New(term), Tx: Tx{
+// build returns a session whose machine reflects the whole log. After an error, the caller must stop any session.
+func (r *Runtime[M]) build() (*session[M], error) {
+	term, err := r.host.Term(r.id)
+	// Read the metadata after the term, so that it is at least as new as the assignment that started the term.
+	t := r.host.Topic(r.id.Topic)
+	if t == nil {
+		err = errUnknownTopic
+	}
+	if err != nil {
+		if errcode.Of(err) != errcode.NotReady { // otherwise this node is still the assigned leader
+			r.discardSuspended(err)
+		}
+		return nil, err
+	}
+	// A term can start before the records that it inherited are committed, for example on full disks. They will commit
+	// before any new record, so the machine must include them.
+	end := term.Bounds().End
+	if err := awaitCommit(r.ctx, term, end); err != nil {
+		return nil, err
+	}
+	if s, err := r.resume(term, t.Partitions[r.id.Partition].TermStart, end); s != nil {
+		return s, err
+	}
+	r.discardSuspended(ErrNotLoaded)
+	m, err := r.opts.New(r, t, term)
+	if err != nil {
+		return nil, err
+	}
+	s := r.newSession(m, term, end)
+	return s, r.replay(s)
+}
+
+// resume moves the suspended machine into term, whose log is committed up to end. It returns nil if there is no such
+// machine or it may not match the log. This node has been the assigned leader since the epoch ledSince.
+func (r *Runtime[M]) resume(term *replica.Term, ledSince ids.LeaderEpoch, end ids.Offset) (*session[M], error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	old := r.suspended
+	switch {
+	case old == nil:
+		return nil, nil
+	case ledSince > old.term.FirstEpoch():
+		// Another leader may have replaced records or, if the shard is in memory, acknowledged writes that this node
+		// never sees. The offsets would reveal neither.
+		return nil, nil
+	case end != old.applied+ids.Offset(len(old.inFlight)):
+		return nil, nil // the log has records that the runtime did not write
+	}
+	s := r.newSession(old.machine, term, end)
+	r.suspended = nil
+	if m, ok := any(s.machine).(Resumable); ok {
+		m.Resume(term)
+	}
+	// The records come from memory, because eviction or compaction may have removed them from the log.
+	for i := range old.inFlight {
+		if err := s.machine.Apply(nil, &old.inFlight[i]); err != nil {
+			return s, fmt.Errorf("apply record at offset %d: %w", old.inFlight[i].Offset, err)
+		}
+	}
+	s.replayed = true
+	return s, nil
+}
+
+// discardSuspended stops the suspended machine, if there is one.
+func (r *Runtime[M]) discardSuspended(cause error) {
+	r.mu.Lock()
+	s := r.suspended
+	if s != nil {
+		r.suspended = nil
+		s.machine.Stop(&s.Tx, cause)
+	}
+	r.unlock(s)
+}
+
+// newSession returns a session whose first record will have the offset end.
+func (r *Runtime[M]) newSession(m M, term *replica.Term, end ids.Offset) *session[M] {
+	s := &session[M]{machine: m, Tx: Tx{
+		applied: end, next: end,
 		term: term, clock: r.opts.Now, timeout: r.opts.CommitTimeout, batchBytes: r.opts.BatchBytes,
 		memory: r.opts.Memory.Child(r.opts.MaxPendingBytes),
 	}}
@@ -107,13 +191,8 @@ func (r *Runtime[M]) newSession(term *replica.Term) *session[M] {
 	return s
 }
 
-// replay waits until the whole log is committed, and applies it to s's machine.
+// replay applies the log to s's machine.
 func (r *Runtime[M]) replay(s *session[M]) error {
-	s.next = s.term.Bounds().End
-	s.applied = s.next
-	if err := awaitCommit(r.ctx, s.term, s.next); err != nil {
-		return err
-	}
 	if slots := r.opts.LoadSlots; slots != nil {
 		select {
 		case slots <- struct{}{}:
@@ -122,7 +201,9 @@ func (r *Runtime[M]) replay(s *session[M]) error {
 			return ErrClosed
 		}
 	}
-	return Replay(r.ctx, s.term, s.machine)
+	err := Replay(r.ctx, s.term, s.machine)
+	s.replayed = err == nil
+	return err
 }
 
 func awaitCommit(ctx context.Context, term *replica.Term, end ids.Offset) error {
@@ -168,14 +249,14 @@ func Replay(ctx context.Context, term *replica.Term, m Machine) error {
 // loadFailedLocked discards s, which may be nil, and decides when to load again.
 func (r *Runtime[M]) loadFailedLocked(s *session[M], err error) {
 	if s != nil {
-		s.stop(err)
+		r.stopLocked(s, err)
 	}
 	switch {
 	case r.state == stateClosed:
 	case !isNotLeader(err):
 		r.failures++
-		r.opts.Logger.Error("failed to load state from the log", zap.Duration("retry_after", r.backOffLocked()),
-			zap.Error(err))
+		r.opts.Logger.Error("failed to load state from the log", zap.Stringer("shard", r.id),
+			zap.Duration("retry_after", r.backOffLocked()), zap.Error(err))
 	case r.loadAgain:
 		r.startLoadLocked()
 	default:
@@ -198,14 +279,14 @@ func (r *Runtime[M]) unloadLocked(s *session[M], cause error) {
 		r.opts.OnWriteFailure()
 	}
 	r.session = nil
-	s.stop(cause)
+	r.stopLocked(s, cause)
 	switch {
 	case r.state == stateClosed:
-		r.setStateLocked(stateClosed, ErrClosed) // wakes Close
+		r.setStateLocked(stateClosed, ErrClosed) // wakes close
 	case isNotLeader(cause):
 		r.startLoadLocked() // a new term may already have begun
 	default:
-		r.opts.Logger.Warn("failed to write state to the log; reloading", zap.Error(cause))
+		r.opts.Logger.Warn("failed to write state to the log; reloading", zap.Stringer("shard", r.id), zap.Error(cause))
 		if r.failures++; r.failures > 1 {
 			r.backOffLocked()
 		} else {
@@ -214,8 +295,12 @@ func (r *Runtime[M]) unloadLocked(s *session[M], cause error) {
 	}
 }
 
-// stop fails the pending requests and stops the machine.
-func (s *session[M]) stop(cause error) {
+// stopLocked fails s's pending requests, and suspends or stops its machine.
+func (r *Runtime[M]) stopLocked(s *session[M], cause error) {
+	m, resumable := any(s.machine).(Resumable)
+	// A machine that runs ahead may reflect requests that fail below without having been written.
+	suspend := resumable && r.opts.Model == ApplyAfterCommit && s.replayed && isNotLeader(cause) &&
+		r.state != stateClosed && !slices.ContainsFunc(s.batches, func(b *batch) bool { return b.reloadIfRejected })
 	if !isNotLeader(cause) && !isRejection(cause) {
 		cause = ErrUnavailable // the details may include file paths
 	}
@@ -223,13 +308,19 @@ func (s *session[M]) stop(cause error) {
 		s.memory.Release(int64(b.bytes))
 		b.hooks = nil
 		if i < s.sent && !b.isBarrier() {
+			s.inFlight = append(s.inFlight, b.records...)
 			s.complete(b, unknownOutcome(cause))
 		} else {
 			s.complete(b, cause)
 		}
 	}
 	s.batches, s.sent, s.overlay = nil, 0, nil
-	s.machine.Stop(&s.Tx, cause)
+	if suspend {
+		m.Suspend(&s.Tx, cause)
+		r.suspended = s
+	} else {
+		s.machine.Stop(&s.Tx, cause)
+	}
 	s.Defer(func() {
 		s.term.CancelWait(&s.ended)
 		s.term.CancelWait(&s.head)

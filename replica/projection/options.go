@@ -7,6 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica"
 )
@@ -37,14 +38,43 @@ type Machine interface {
 	Stop(tx *Tx, cause error)
 }
 
-// Options configures a Runtime. Term and New are required.
-type Options[M Machine] struct {
-	// Term returns this node's leadership of the log. After a NotLeader, NoLeader or UnknownShard error the runtime
-	// stays unloaded until the next Load. Other errors are retried with backoff.
-	Term func() (*replica.Term, error)
-	// New returns an empty machine. The machine may keep term to read committed records, outside the runtime's lock.
-	New func(term *replica.Term) M
+// Resumable is implemented by an ApplyAfterCommit machine that can outlive its term. The runtime keeps it while this
+// node remains the assigned leader, as it does during a lease expiry, and uses it again if no other node can have led.
+type Resumable interface {
+	// Suspend is called in place of Stop when the term ends. It fails parked requests, under the same rules as Stop.
+	// The next call is Resume or Stop.
+	Suspend(tx *Tx, cause error)
+	// Resume provides the new term. Apply then receives the records that were in flight, as in a replay, and Start
+	// follows.
+	Resume(term *replica.Term)
+}
 
+// Model says when a machine's state changes, and therefore how it recovers from a rejected append.
+type Model uint8
+
+const (
+	// ApplyAfterCommit machines change their stored state only in Apply. Requests see uncommitted writes through
+	// Tx.Pending. A rejected append leaves the machine valid.
+	ApplyAfterCommit Model = iota
+	// RunAhead machines change their state in the request that writes the record, so Apply does so only during the
+	// replay. A rejected append discards the machine, and a new one is loaded.
+	RunAhead
+)
+
+// Options describes a service for Register. New is required, and so is either Topic or Selects.
+type Options[M Machine] struct {
+	// Topic is an internal topic whose shards are all loaded by their leaders, which creates their logs.
+	Topic ids.TopicID
+	// Selects reports whether the service stores state in t's logs of the given kind. The host loads only the logs that
+	// exist; Runtime.LoadAndDo creates the others. Selects is called at every change of leadership and must be cheap.
+	Selects func(t *cluster.Topic, kind ids.LogKind) bool
+	Model   Model
+	// New returns an empty machine for r's log, which belongs to t. It is called without locks and may block. The
+	// machine may keep term to read committed records, outside the runtime's lock. Errors are handled like those of
+	// HostOptions.Term.
+	New func(r *Runtime[M], t *cluster.Topic, term *replica.Term) (M, error)
+
+	LoadTimeout     time.Duration  // how long Runtime.LoadAndDo waits for a load; default no limit
 	CommitTimeout   time.Duration  // how long a reply may wait; default 5 s
 	BatchBytes      int            // size at which a batch accepts no further requests; default 1 MiB
 	MaxPendingBytes int64          // uncommitted bytes at which Tx.CheckCapacity fails; default 64 MiB

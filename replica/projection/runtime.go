@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica"
 )
 
@@ -16,7 +17,7 @@ const minTimerDelay = time.Millisecond
 type state uint8
 
 const (
-	stateUnloaded state = iota // waiting for Load
+	stateUnloaded state = iota // waiting for a term
 	stateLoading               // replaying the log
 	stateReady                 // serving requests
 	stateFailed                // waiting until retryAt to load again
@@ -25,8 +26,10 @@ const (
 
 // Runtime drives the machine for one log across leadership changes. It is safe for concurrent use.
 type Runtime[M Machine] struct {
-	opts      Options[M]
-	ctx       context.Context // cancelled by Drain
+	host      *HostOptions
+	opts      *Options[M]
+	id        ids.ShardID
+	ctx       context.Context // cancelled by drain
 	cancel    context.CancelFunc
 	wg        sync.WaitGroup // loads, timer callbacks and write loops; incremented under mu
 	appending sync.WaitGroup // the append in progress, which the next load must see
@@ -35,8 +38,9 @@ type Runtime[M Machine] struct {
 	state     state
 	err       error         // returned to requests; nil in stateReady
 	session   *session[M]   // nil unless a machine is loaded
+	suspended *session[M]   // holds a Resumable machine between terms, or nil
 	changed   chan struct{} // closed and replaced by setStateLocked
-	loadAgain bool          // Load was called during the current load
+	loadAgain bool          // the term may have changed during the current load
 	failures  int           // since the last successful write
 	retryAt   time.Time
 	timer     *time.Timer // nil until first used
@@ -51,6 +55,10 @@ type session[M Machine] struct {
 	// resigned is set when the leadership ends while batches are in flight. They may be committed, so the session waits
 	// for their results before it is unloaded.
 	resigned error
+	// replayed is set once the machine reflects the log up to Tx.applied.
+	replayed bool
+	// inFlight holds the records that were appended but not applied when the machine was suspended.
+	inFlight []Record
 
 	writing   bool           // the write loop is running
 	head      replica.Waiter // for batches[0]
@@ -59,12 +67,14 @@ type session[M Machine] struct {
 	encoded   []byte // owned by the write loop
 }
 
-// New returns an unloaded Runtime. It does no I/O and starts no goroutines.
-func New[M Machine](opts Options[M]) *Runtime[M] {
-	r := &Runtime[M]{opts: opts.withDefaults(), err: ErrNotLoaded, changed: make(chan struct{})}
+func newRuntime[M Machine](host *HostOptions, opts *Options[M], id ids.ShardID) *Runtime[M] {
+	r := &Runtime[M]{host: host, opts: opts, id: id, err: ErrNotLoaded, changed: make(chan struct{})}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	return r
 }
+
+// ID returns the ID of the runtime's log.
+func (r *Runtime[M]) ID() ids.ShardID { return r.id }
 
 // Do runs request under the runtime's lock and returns its error. It then writes any queued records, on the calling
 // goroutine if no write is in progress, but does not wait for their commit.
@@ -72,6 +82,23 @@ func New[M Machine](opts Options[M]) *Runtime[M] {
 // If no machine is loaded, Do does not run request. It returns ErrNotLoaded, ErrLoading, ErrUnavailable, ErrClosed, or
 // the error that explains why this node is not the leader.
 func (r *Runtime[M]) Do(request func(m M, tx *Tx) error) error {
+	_, err := r.try(request)
+	return err
+}
+
+// LoadAndDo is like Do, but first loads a machine if there is none, which creates the log if necessary. It returns
+// ErrLoading if ctx or Options.LoadTimeout ends first.
+func (r *Runtime[M]) LoadAndDo(ctx context.Context, request func(m M, tx *Tx) error) error {
+	if ran, err := r.try(request); ran {
+		return err
+	}
+	if err := r.awaitLoad(ctx); err != nil {
+		return err
+	}
+	return r.Do(request)
+}
+
+func (r *Runtime[M]) try(request func(m M, tx *Tx) error) (ran bool, _ error) {
 	r.mu.Lock()
 	s, err := r.session, r.err
 	if err == nil {
@@ -79,16 +106,16 @@ func (r *Runtime[M]) Do(request func(m M, tx *Tx) error) error {
 	}
 	if err != nil {
 		r.mu.Unlock()
-		return err
+		return false, err
 	}
 	err = request(s.machine, &s.Tx)
 	r.flushAndUnlock(s)
-	return err
+	return true, err
 }
 
-// Drain rejects further requests and stops calling Tick, while pending writes continue. If a machine is loaded and
+// drain rejects further requests and stops calling Tick, while pending writes continue. If a machine is loaded and
 // last is not nil, last runs as the final request.
-func (r *Runtime[M]) Drain(last func(m M, tx *Tx)) {
+func (r *Runtime[M]) drain(last func(m M, tx *Tx)) {
 	r.mu.Lock()
 	s := r.session
 	if r.state == stateReady && last != nil {
@@ -99,12 +126,12 @@ func (r *Runtime[M]) Drain(last func(m M, tx *Tx)) {
 	r.flushAndUnlock(s)
 }
 
-// Close drains the runtime, waits for pending writes until ctx is done or they time out, stops the machine and waits
+// close drains the runtime, waits for pending writes until ctx is done or they time out, stops the machine and waits
 // for the runtime's goroutines. It must not be called from a reply or deferred function.
-func (r *Runtime[M]) Close(ctx context.Context) {
+func (r *Runtime[M]) close(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, r.opts.CommitTimeout)
 	defer cancel()
-	r.Drain(nil)
+	r.drain(nil)
 	r.mu.Lock()
 	for r.session != nil && ctx.Err() == nil {
 		r.awaitChangeLocked(ctx)
@@ -115,6 +142,7 @@ func (r *Runtime[M]) Close(ctx context.Context) {
 	}
 	r.flushAndUnlock(s)
 	r.wg.Wait()
+	r.discardSuspended(ErrClosed)
 }
 
 // setStateLocked sets the state and the error that requests get in it, and wakes the callers of awaitChangeLocked.

@@ -66,25 +66,37 @@ var errDiskFull = errcode.New(errcode.Overloaded, "test: disk full")
 
 type fixture struct {
 	*projection.Runtime[*counters]
-	t   *testing.T
-	log *projectiontest.Log
+	t    *testing.T
+	log  *projectiontest.Log
+	host *projection.Host
 }
 
 // open returns a runtime with a counters machine loaded from l. It is closed when the test ends.
 func open(t *testing.T, l *projectiontest.Log) *fixture {
 	t.Helper()
 	memory := budget.New(1 << 30)
-	f := &fixture{t: t, log: l, Runtime: projection.New(projection.Options[*counters]{
-		Term: l.Term, Memory: memory, MaxPendingBytes: 64 << 10, BatchBytes: 8 << 10,
-		New: func(*replica.Term) *counters { return &counters{values: map[string]int{}} },
-	})}
+	f := &fixture{t: t, log: l}
+	f.host = projectiontest.NewHost(1, true, func(ids.ShardID) (*replica.Term, error) { return l.Term() })
+	var err error
+	f.Runtime, err = projection.Register(f.host, projection.Options[*counters]{
+		Memory: memory, MaxPendingBytes: 64 << 10, BatchBytes: 8 << 10,
+		New: func(*projection.Runtime[*counters], *cluster.Topic, *replica.Term) (*counters, error) {
+			return &counters{values: map[string]int{}}, nil
+		},
+	}).Runtime(ids.ShardID{})
+	f.wantErr(err, nil)
 	t.Cleanup(func() {
-		if f.Close(t.Context()); memory.Used() != 0 {
+		if f.host.Close(t.Context()); memory.Used() != 0 {
 			t.Errorf("%d bytes are still charged after Close", memory.Used())
 		}
 	})
-	f.wantErr(f.Wait(t.Context()), nil)
+	f.load()
 	return f
+}
+
+func (f *fixture) load() {
+	f.t.Helper()
+	f.wantErr(f.LoadAndDo(f.t.Context(), func(*counters, *projection.Tx) error { return nil }), nil)
 }
 
 // run runs test in a synctest bubble, with a runtime on an empty log.
@@ -214,11 +226,11 @@ func TestEndOfTermDistinguishesWrittenFromUnwritten(t *testing.T) {
 		synctest.Wait()
 		f.want(errcode.NotLeader, f.read())
 		f.log.Lead()
-		f.Load()
+		f.host.TermChanged(f.ID())
 		synctest.Wait()
 		f.wantErr(<-f.read(), projection.ErrLoading) // the log has uncommitted records
 		f.log.Resume()
-		f.wantErr(f.Wait(t.Context()), nil)
+		f.load()
 		f.wantValue(len(written))
 	})
 }
@@ -293,7 +305,7 @@ func TestCloseFinishesPendingWrites(t *testing.T) {
 	run(t, func(_ *testing.T, f *fixture) {
 		f.log.Pause()
 		replies := f.add(10)
-		go f.Close(context.Background())
+		go f.host.Close(context.Background())
 		f.wantPending(replies...)
 		f.wantErr(<-f.read(), projection.ErrClosed)
 		f.log.Resume()
@@ -334,7 +346,7 @@ func TestRandomFaults(t *testing.T) {
 					func() { f.submit(func(m *counters, tx *projection.Tx) { m.increment(tx, "b") }) },
 					func() { f.submit(func(_ *counters, tx *projection.Tx) { tx.Put([]byte("b"), nil) }) },
 					func() { f.log.FailAppends(errDiskFull); f.log.Commit(); add(); f.log.FailAppends(nil) },
-					func() { f.log.Resign(); f.log.Lead(); f.Load() },
+					func() { f.log.Resign(); f.log.Lead(); f.host.TermChanged(f.ID()) },
 				}
 				for range 300 {
 					steps[rng.IntN(len(steps))]()

@@ -175,8 +175,8 @@ func (tx *Tx) OnResult(hook func(tx *Tx, err error)) {
 	b.hooks = append(b.hooks, hook)
 }
 
-// ReloadIfRejected discards the machine if the log rejects the latest Put. Use it after changing the machine ahead of
-// the log in a way that cannot be undone.
+// ReloadIfRejected applies the RunAhead model to the latest Put. An ApplyAfterCommit machine calls it after a change
+// that runs ahead of the log and cannot be undone.
 func (tx *Tx) ReloadIfRejected() { tx.barrier().reloadIfRejected = true }
 
 // MarkTransactionState declares that the outcome of a Kafka transaction depends on the latest Put. Replicas then sync

@@ -118,7 +118,9 @@ func (r *Runtime[M]) sendLocked(s *session[M]) {
 	r.opts.OnWriteFailure()
 	s.sent--
 	dropped := slices.Clone(s.batches[s.sent:])
-	if !isRejection(err) || slices.ContainsFunc(dropped, func(b *batch) bool { return b.reloadIfRejected }) {
+	ranAhead := r.opts.Model == RunAhead ||
+		slices.ContainsFunc(dropped, func(b *batch) bool { return b.reloadIfRejected })
+	if !isRejection(err) || ranAhead {
 		if isNotLeader(err) {
 			s.resigned = err
 		} else {

@@ -79,7 +79,7 @@ func (noFiles) LogOptions(ids.ShardID) log.Options {
 	return log.Options{Shared: &log.Shared{FS: vfs.NewMem()}}
 }
 
-// Term returns the current term. Use it for projection.Options.Term.
+// Term returns the current term. Use it for NewHost.
 func (l *Log) Term() (*replica.Term, error) {
 	t := l.Replica.Term()
 	return t, t.Ended()
