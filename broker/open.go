@@ -207,6 +207,8 @@ func (b *Broker) openExisting(ctx context.Context) error {
 				// A failure is logged by open and returned to the shard's clients. It must not fail startup.
 				if _, err := b.localShard(shard); err != nil {
 					b.dropIfUnassigned(shard)
+				} else {
+					b.host.TermChanged(shard) // a client may have opened the log before the host was started
 				}
 				return nil
 			})

@@ -154,7 +154,7 @@ func (s *Store) admitSnapshot(n int64) bool {
 func (s *Store) reclaim() {
 	for s.ephemeral.Used() > s.ephemeral.Limit() {
 		var largest *machine
-		_ = s.shards.Each(func(m *machine, _ *projection.Tx) {
+		s.shards.EachLoaded(func(m *machine, _ *projection.Tx) {
 			if !m.table.durable && (largest == nil || m.index.Used() > largest.index.Used()) {
 				largest = m
 			}

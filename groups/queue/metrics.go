@@ -41,7 +41,7 @@ func newMetrics(s *Service) *metrics {
 
 // sum adds up value over the groups of the loaded shards.
 func (s *Service) sum(value func(*group) int64) (total int64) {
-	_ = s.shards.Each(func(m *machine, _ *projection.Tx) { // a gauge cannot report that it is incomplete
+	s.shards.EachLoaded(func(m *machine, _ *projection.Tx) { // a gauge cannot report that it is incomplete
 		for _, g := range m.groups {
 			total += value(g)
 		}

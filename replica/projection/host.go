@@ -48,7 +48,7 @@ type entry struct {
 
 // hosted is a runtime or a view. Its methods are called without Host.mu.
 type hosted interface {
-	// termChanged must not block. led reports whether the metadata names this node as the leader.
+	// termChanged must do no I/O. led reports whether the metadata names this node as the leader.
 	termChanged(led bool)
 	close(context.Context)
 }
@@ -75,7 +75,8 @@ func (h *Host) eagerServices() []*service {
 }
 
 // TermChanged reports that a log has been opened, or that a term of an open log has started or ended. If this node
-// leads the log and a service stores state in it, loading starts in the background. TermChanged does not block.
+// leads the log and a service stores state in it, loading starts in the background. TermChanged waits only for a
+// request that is running on that log.
 func (h *Host) TermChanged(id ids.ShardID) {
 	t := h.opts.Topic(id.Topic)
 	led := t != nil && int(id.Partition) < len(t.Partitions) && t.Partitions[id.Partition].Leader == h.opts.Self
@@ -94,7 +95,7 @@ func (h *Host) TermChanged(id ids.ShardID) {
 }
 
 // MetadataChanged reports that the broker has applied new metadata. It loads the shards of each Options.Topic that this
-// node leads, because a log that does not exist yet causes no TermChanged. It does not block.
+// node leads, because a log that does not exist yet causes no TermChanged.
 func (h *Host) MetadataChanged() {
 	for _, s := range h.eagerServices() {
 		for _, id := range s.topicShards() {

@@ -65,6 +65,17 @@ func (s *Shards[M]) Each(visit func(m M, tx *Tx)) (incomplete error) {
 	return incomplete
 }
 
+// EachLoaded is like Each, but ignores the logs that are not loaded, and so never opens one.
+func (s *Shards[M]) EachLoaded(visit func(m M, tx *Tx)) {
+	for _, state := range s.service.states() {
+		r, _ := state.(*Runtime[M])
+		_ = r.Do(func(m M, tx *Tx) error {
+			visit(m, tx)
+			return nil
+		})
+	}
+}
+
 // checkUnloaded returns the error for a listing that skips r, or nil if another node is responsible for its log.
 func (r *Runtime[M]) checkUnloaded() error {
 	switch _, err := r.host.Term(r.id); {
