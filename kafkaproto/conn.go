@@ -56,6 +56,7 @@ type conn struct {
 	// Owned by the reader.
 	lastAllowed   lastAllowed
 	authenticated bool // also true if the listener allows anonymous access
+	used          bool // a request other than ApiVersions has arrived
 	sasl          *saslState
 	in            input
 	readDeadline  time.Time // zero if none is set
@@ -238,6 +239,9 @@ func (c *conn) finishReading(err error) {
 			c.progress.Wait()
 		}
 		c.mu.Unlock()
+		if c.srv.closing.Load() && !c.used {
+			reset(c.nc) // the client's first request may be in flight, and it has no response to lose
+		}
 		c.linger()
 	}
 	c.close(err)

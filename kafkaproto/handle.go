@@ -79,7 +79,7 @@ func (c *conn) run(a *api, h wire.RequestHeader, body []byte, frame *buf.Ref) {
 		c.close(errProtocol)
 		return
 	}
-	k.slot = c.newSlot()
+	k.slot, c.used = c.newSlot(), c.used || a.key != keyAPIVersions
 	switch {
 	case !c.authenticated && !a.preAuth:
 		k.replyIllegalState()

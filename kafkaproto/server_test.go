@@ -3,6 +3,7 @@ package kafkaproto
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"net/netip"
 	"sync"
@@ -181,6 +182,22 @@ func TestPerIPConnectionLimit(t *testing.T) {
 	connect("192.0.2.1")
 	if n := open(); n != 3 {
 		t.Errorf("%d connections are open after reconnecting, want 3", n)
+	}
+}
+
+func TestCloseResetsAConnectionBeforeItsFirstRequest(t *testing.T) {
+	h := newHarness(t, nil)
+	unused, used := h.dial(), h.dial()
+	unused.roundTrip(kmsg.NewPtrApiVersionsRequest())
+	used.roundTrip(kmsg.NewPtrMetadataRequest())
+	if err := h.srv.Close(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := unused.nc.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("an unused connection got %v, want a reset, after which clients retry", err)
+	}
+	if _, err := used.nc.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
+		t.Errorf("a used connection got %v, want an orderly close", err)
 	}
 }
 
