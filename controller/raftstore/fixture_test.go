@@ -73,13 +73,6 @@ func withGroup(t *testing.T, f func(*testing.T, *group)) {
 	t.Helper()
 	withSeeds(t, func(t *testing.T, g *group) {
 		g.start("n1", "n2", "n3")
-		// A member does not vote for one that it knows as a learner. If the leader died before the last promotion had
-		// reached all members, the other two could not elect a successor.
-		for _, n := range g.nodes {
-			for n.store.raft.LastIndex() < g.nodes["n1"].store.raft.LastIndex() {
-				time.Sleep(time.Millisecond) // fake time
-			}
-		}
 		f(t, g)
 	})
 }

@@ -64,7 +64,37 @@ func TestRestartedMemberOpensOnlyWhenCurrent(t *testing.T) {
 	})
 }
 
-// n2 is the only remaining holder of a write. If n1 voted for n3, the write would be lost.
+func TestElectionWhenOnlyTheNewVoterKnowsOfItsPromotion(t *testing.T) {
+	withSeeds(t, func(t *testing.T, g *group) {
+		g.start("n1", "n2", "n3")
+		leader := g.nodes["n1"].store.raft
+		g.check(leader.DemoteVoter("n3", 0, 0).Error())
+		g.propose("n1", increment)
+		g.converged(1)
+		g.network.Isolate("n2")
+		g.check(leader.AddVoter("n3", voter("n3").Address, 0, 0).Error())
+		g.kill("n1")
+		g.network.Heal("n2")
+		g.propose("n2", increment)
+		g.converged(2)
+	})
+}
+
+func TestRemovedMemberCannotDisturbTheGroup(t *testing.T) {
+	withGroup(t, func(t *testing.T, g *group) {
+		g.converged(0)
+		g.network.Isolate("n3")
+		leader := g.nodes["n1"].store.raft
+		g.check(leader.RemoveServer("n3", 0, 0).Error())
+		term := leader.CurrentTerm()
+		g.network.Heal("n3")
+		time.Sleep(10 * electionTimeout) // fake time, in which n3 campaigns
+		if got := leader.CurrentTerm(); got != term {
+			t.Errorf("the term rose from %d to %d", term, got)
+		}
+	})
+}
+
 func TestMemberRejoinsOnAnAddressThatTheOthersDoNotList(t *testing.T) {
 	withGroup(t, func(_ *testing.T, g *group) {
 		g.kill("n3")
@@ -79,6 +109,7 @@ func TestMemberRejoinsOnAnAddressThatTheOthersDoNotList(t *testing.T) {
 	})
 }
 
+// n2 is the only remaining holder of a write. If n1 voted for n3, the write would be lost.
 func TestWipedMemberDoesNotVote(t *testing.T) {
 	for name, interrupted := range map[string]bool{"empty": false, "restarted while catching up": true} {
 		t.Run(name, func(t *testing.T) {

@@ -86,6 +86,12 @@ func (t *transport) serve(rpc raft.RPC, handle func(raft.RPC)) {
 		rpc.Respond(nil, err)
 		return
 	}
+	switch r := rpc.Command.(type) {
+	case *raft.RequestPreVoteRequest:
+		t.skipMembershipCheck(&r.RPCHeader)
+	case *raft.RequestVoteRequest:
+		t.skipMembershipCheck(&r.RPCHeader)
+	}
 	responses := make(chan raft.RPCResponse, 1)
 	handle(raft.RPC{Command: rpc.Command, Reader: rpc.Reader, RespChan: responses})
 	select {
@@ -119,6 +125,18 @@ func (t *transport) admit(request any) (err error) {
 		return errOtherLineage
 	}
 	return cmp.Or(err, t.s.fatalError())
+}
+
+// skipMembershipCheck makes raft consider a candidate that this member does not know as a voter, as section 4.1 of
+// Ongaro's thesis requires. The candidate may be the only survivor that has the entry which promotes it. It then votes
+// for no other member, because their logs are shorter.
+//
+// Raft uses the ID in an election request only for that check, and records its vote by address. A removed member still
+// cannot win a pre-vote, because a majority has the entry that removes it.
+func (t *transport) skipMembershipCheck(candidate *raft.RPCHeader) {
+	if voters := t.s.voters(); len(voters) > 0 {
+		candidate.ID = []byte(voters[0].ID)
+	}
 }
 
 // maySend returns an error if this member must be silent. A silent leader is soon replaced.
