@@ -149,7 +149,7 @@ func Open(opts Options) (*Log, error) {
 		}
 		return nil, errcode.Newf(errcode.StorageFailed, "log %s: %w", l.name, err)
 	}
-	if err := l.applyRecovery(r, l.Sync); err != nil {
+	if err := l.applyRecovery(r, l.forceSync); err != nil {
 		l.recordSyncFailure() // the error may have come from a sync
 		l.shutdown()
 		return nil, errcode.Newf(errcode.StorageFailed, "log %s: %w", l.name, err)

@@ -11,6 +11,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log/recordbatch"
 )
 
 func TestAdvanceStart(t *testing.T) {
@@ -184,5 +185,26 @@ func TestFailedTruncationIsReportedBeforeTheFirstAppend(t *testing.T) {
 	err := l.TruncateTo(l.Bounds().End - 1)
 	if !errors.Is(err, ErrFailed) || len(e.durable) != 1 || !errors.Is(e.durable[0].err, ErrFailed) {
 		t.Errorf("TruncateTo returned %v and reported %v", err, e.durable)
+	}
+}
+
+func TestCorruptEpochIsDetectedAfterATruncationAndACrash(t *testing.T) {
+	e := newEnv(t, vfs.NewMem(), withMode(SyncOnCommit))
+	l := e.open()
+	batches := appendMany(t, l, 3)
+	last, _ := recordbatch.ParseHeader(batches[2])
+	if err := errors.Join(l.Sync(), l.TruncateTo(ids.Offset(last.BaseOffset))); err != nil {
+		t.Fatal(err)
+	}
+	// The journal has only the rewound mark, which lacks a checksum.
+	e = newEnv(t, e.fs.(*vfs.Mem).ProcessKillImage(), withMode(SyncOnCommit))
+	e.open()
+	if err := e.journal.WriteMarks(); err != nil {
+		t.Fatal(err)
+	}
+	p := newTestReplica(t, e.fs.(*vfs.Mem))
+	p.flip(segmentFiles(t, p.fs)[0], segmentHeaderBytes+len(batches[0])+14)
+	if _, err := p.tryOpen(); !errors.As(err, new(*CorruptionError)) {
+		t.Errorf("got %v, want a CorruptionError", err)
 	}
 }
