@@ -66,6 +66,7 @@ type transactionTable struct {
 type endedTransaction struct {
 	marker       ids.Offset
 	stableBefore ids.Offset // the last stable offset while the marker is uncommitted
+	restored     bool       // stands for all markers in a snapshot, so stableBefore is unknown
 }
 
 func (p *producer) inTransaction() bool { return p != nil && p.txnStart != ids.NoOffset }
@@ -182,7 +183,7 @@ func (t *producerTable) restoreTransactions(end ids.Offset) {
 		}
 		if p.coordinatorEpoch >= 0 && t.ended == nil {
 			// The offsets of the markers are unknown, so nothing is stable until all of them are committed.
-			t.ended = []endedTransaction{{marker: end - 1}}
+			t.ended = []endedTransaction{{marker: end - 1, restored: true}}
 		}
 	}
 	slices.SortFunc(t.open, func(a, b *producer) int { return cmp.Compare(a.txnStart, b.txnStart) })
@@ -203,6 +204,14 @@ func (l *Log) SetFloor(highWatermark ids.Offset) {
 // LastStable returns the last stable offset as of the latest SetFloor. All transactions that start below it have a
 // committed marker. It may be below the log start offset.
 func (l *Log) LastStable() ids.Offset { return ids.Offset(l.floor.Load()) }
+
+// LastStableIsExact returns false if LastStable is only a lower limit. That is so after the log was opened or truncated,
+// until the floor reaches the producer snapshot that it was loaded from.
+func (l *Log) LastStableIsExact() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.producers.ended) == 0 || !l.producers.ended[0].restored
+}
 
 // OpenTransactions returns the producers that have an open transaction, oldest first.
 func (l *Log) OpenTransactions() (open []ProducerState) {

@@ -9,6 +9,7 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log/recordbatch"
 )
 
 // newKeyScenario returns a compacted log with one key that all replicas have synced, and a function that deletes the
@@ -135,6 +136,37 @@ func TestLeaderOnFullDisksDoesNotServeIfItMayHideACommit(t *testing.T) {
 	m.failOver(2)
 	s.runFor(5 * time.Second)
 	s.require(m.term(m.leader()) == nil, "a term started below a committed offset")
+	s.require(m.leader().replica(m.id).shard.reason() == ReasonDiskFailing, "the status does not name the cause")
+	s.freeDisks()
+	m.writeCommitted()
+}
+
+func TestCommittedRecordsAreServedIfOneFollowerIsFullAndTheOtherIsDown(t *testing.T) {
+	s, m := newManualScenario(t)
+	s.exhaustDisks(3)
+	m.writeCommitted()
+	s.runFor(time.Second) // broker 2 learns of the commit
+	s.node(1).process.kill()
+	m.failOver(2)
+	s.runUntil("a term", 5*time.Second, func() bool { return m.term(m.leader()) != nil })
+}
+
+func TestOpenTransactionDoesNotStopANewLeaderOnFullDisks(t *testing.T) {
+	s, m := newManualScenario(t)
+	start, by := m.end(), &recordbatch.Producer{ID: 100}
+	_, err := m.append(m.leader(), m.term(m.leader()), []simRecord{{key: "k", transaction: by.ID}}, by)
+	s.must(err)
+	s.converge()
+	s.exhaustDisks(2, 3)
+	m.write()
+	s.exhaustDisks(1)
+	s.runFor(time.Second)
+	change := m.proposal(1)
+	change.Changes[0].NewTerm = true
+	s.must(s.execute(change).Items[0].Err)
+	m.leader().applyImage(s.image)
+	s.runUntil("a term", 5*time.Second, func() bool { return m.term(m.leader()) != nil })
+	s.require(m.term(m.leader()).Bounds().LastStable == start, "the term has the wrong last stable offset")
 }
 
 func TestCommittedRecordsSurviveAPowerLossOnAllNodes(t *testing.T) {

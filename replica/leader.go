@@ -158,8 +158,7 @@ func (s *shard) mayServe() bool {
 // high watermark already covers every earlier commit. The term can then start, so that consumers are served. The
 // inherited records stay above the high watermark, like any others that await a majority.
 func (s *shard) blockedByFullDisks() bool {
-	full := s.countFollowers(func(l *link) bool { return l.paused && l.health == DiskFailing })
-	if s.rule != commitMajority || s.lead.comparing || len(s.assignment.Replicas)-full >= s.majority() {
+	if s.rule != commitMajority || s.lead.comparing || !s.lacksSpace() {
 		return false
 	}
 	_, lossy := s.fenced()
@@ -177,12 +176,18 @@ func (s *shard) blockedByFullDisks() bool {
 		if s.reachedBy(copies, r.position.End, mayHaveHad) > r.highWatermark {
 			return false
 		}
-		// After a restart, the last stable offset is only a lower limit until the whole log is committed.
-		if r.highWatermark < r.position.End && r.lastStable() < r.highWatermark {
+		// Readers of committed transactions would take a last stable offset that is too low for the end of the log.
+		if r.log != nil && !r.log.LastStableIsExact() {
 			return false
 		}
 	}
 	return true
+}
+
+// lacksSpace reports whether full disks leave too few responding replicas to store a record on a majority.
+func (s *shard) lacksSpace() bool {
+	writable := func(l *link) bool { return l.heard && (!l.paused || l.health != DiskFailing) }
+	return s.hasMajority() && 1+s.countFollowers(writable) < s.majority()
 }
 
 // hasMajority reports whether a majority of the replica set follows this leader.

@@ -5,7 +5,7 @@ import "github.com/felixlog/felix/internal/ids"
 // Reason explains why a shard does not serve or a follower is not in sync. It is empty if nothing is wrong.
 type Reason string
 
-// Reasons for a shard.
+// Reasons for a shard. It has ReasonDiskFailing if too few of its replicas can store records.
 const (
 	ReasonOpening      Reason = "opening"
 	ReasonFencing      Reason = "fencing"
@@ -113,6 +113,8 @@ func (s *shard) reason() Reason {
 		return ReasonOpening
 	case s.rule.needsMajority() && !s.hasMajority():
 		return ReasonNoQuorum
+	case s.rule.needsMajority() && s.lacksSpace():
+		return ReasonDiskFailing
 	default:
 		return ReasonFencing
 	}
