@@ -133,9 +133,6 @@ func (s *localShard) applyTopic(t *cluster.Topic) {
 		s.log.SetConfig(s.logConfig())
 		s.replica.SetSyncRecords(t.Config.SyncRecords())
 	}
-	if s.ring != nil && s.assignment().Leader != s.b.opts.Self {
-		s.ring.Reset() // the new leader starts an unrelated sequence of records
-	}
 }
 
 // deleteTopic closes a deleted topic's shards and removes their files.

@@ -146,6 +146,9 @@ func (s *shard) deleteFiles() {
 		return
 	}
 	s.disk = diskState{files: unloaded}
+	for k := range s.changed {
+		s.changed[k] = s.phase != following // the shard has returned, and its requests are waiting to open the logs
+	}
 }
 
 // removeSetAside runs once the rebuilt replica has received and verified a copy of every record.

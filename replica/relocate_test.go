@@ -6,7 +6,56 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log"
 )
+
+func TestInMemoryShardStartsEmptyWhenItReturns(t *testing.T) {
+	for _, skipsImage := range []bool{false, true} {
+		image, id := newSimulation(t, 1, 2, false).image, ids.ShardID{Topic: ids.TopicID{1}}
+		storage, changes := &dropCounter{}, 0
+		m := NewManager(ManagerOptions{Self: 1, Storage: storage, OnChange: func(ids.ShardID) { changes++ }})
+		image, _ = controller.Execute(image, cluster.CreateTopics{Topics: []cluster.NewTopic{
+			{ID: id.Topic, Tenant: "t", Namespace: "n", Name: "s", Assignment: [][]ids.BrokerID{{1}}},
+		}})
+		m.ApplyImage(image)
+		for _, leader := range []ids.BrokerID{2, 1} {
+			topic, b := *image.TopicByID(id.Topic), cluster.NewBuilder(image)
+			epoch := topic.Partitions[0].Epoch + 1
+			topic.Partitions = []cluster.Partition{
+				{Leader: leader, Epoch: epoch, TermStart: epoch, Version: uint32(epoch), Replicas: []ids.BrokerID{leader}},
+			}
+			if err := b.PutTopic(&topic); err != nil {
+				t.Fatal(err)
+			}
+			if image = b.Build(image.Version() + 1); leader == 1 || !skipsImage {
+				m.ApplyImage(image)
+			}
+		}
+		changes = 0
+		if m.RunJob(); storage.drops == 0 {
+			t.Errorf("skipsImage %t: the records of the earlier term were kept", skipsImage)
+		}
+		if changes == 0 {
+			t.Errorf("skipsImage %t: waiting requests were not notified that the log can be opened", skipsImage)
+		}
+	}
+}
+
+// dropCounter is the Storage of a node that has only in-memory shards.
+type dropCounter struct {
+	Storage
+	drops int
+}
+
+func (*dropCounter) LogOptions(ids.ShardID) log.Options {
+	return log.Options{Shared: &log.Shared{FS: vfs.NewMem()}}
+}
+
+func (d *dropCounter) Drop(ids.ShardID) error {
+	d.drops++
+	return nil
+}
 
 func TestInMemoryShardStopsServingBeforeItMoves(t *testing.T) {
 	for _, cancelled := range []bool{false, true} {

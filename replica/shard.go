@@ -108,6 +108,8 @@ func (s *shard) assign(t *cluster.Topic, p *cluster.Partition) {
 		s.resolveProposals()
 	}
 	wasHeld := s.held
+	// Another node may have led in metadata that this one has skipped. In memory, its records replace the earlier ones.
+	superseded := !t.Durable && p.TermStart > s.epoch
 	s.inMemory = !t.Durable
 	s.assignment, s.level, s.held = *p, t.ConsistencyOf(p), holds(t, p, s.self())
 	s.rule = commitRuleOf(t, p)
@@ -131,7 +133,7 @@ func (s *shard) assign(t *cluster.Topic, p *cluster.Partition) {
 		s.becomeLeader(p.Epoch)
 	}
 	s.publishRoles() // only now, so that a term that the assignment ends never shows the new epoch
-	if wasHeld && !s.held {
+	if wasHeld && (!s.held || superseded) {
 		s.dropLogs()
 	}
 }

@@ -349,14 +349,12 @@ func (r *Ring) AdvanceStart(to ids.Offset) error {
 	return nil
 }
 
-// Reset discards all batches and producer state after a leadership change. The end offset is unchanged.
-func (r *Ring) Reset() {
+// Close discards all data and rejects further appends. Its argument is ignored.
+func (r *Ring) Close(bool) error {
+	r.opts.Evictor.remove(r)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.resetLocked()
-}
-
-func (r *Ring) resetLocked() {
+	r.closed = true
 	for r.count > 0 {
 		r.evictOldestLocked()
 	}
@@ -364,15 +362,6 @@ func (r *Ring) resetLocked() {
 		r.producers.SetMemory(nil)
 	}
 	r.start, r.entries, r.head, r.producers = r.end, nil, 0, nil
-}
-
-// Close discards all data and rejects further appends. Its argument is ignored.
-func (r *Ring) Close(bool) error {
-	r.opts.Evictor.remove(r)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.closed = true
-	r.resetLocked()
 	return nil
 }
 

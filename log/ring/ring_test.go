@@ -253,18 +253,8 @@ func TestResetAndExpiryClearProducerState(t *testing.T) {
 		var s *errcode.SequenceError
 		return errors.As(err, &s) && s.Reason == errcode.SequenceUnknownProducer
 	}
-	r.Reset()
-	if b := r.Bounds(); b.Start != 10 || b.End != 10 {
-		t.Errorf("after a reset %+v", b)
-	}
-	if _, err := send(5); !unknown(err) {
-		t.Errorf("after a reset: %v", err)
-	}
-	if _, err := send(0); err != nil {
-		t.Error(err)
-	}
 	now = now.Add(2 * time.Hour)
-	if _, err := send(1); !unknown(err) {
+	if _, err := send(5); !unknown(err) {
 		t.Errorf("after its expiry: %v", err)
 	}
 	if err := r.Delete(); err != nil {
