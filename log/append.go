@@ -334,6 +334,7 @@ func (l *Log) writeLocked(b []byte, pos int64) error {
 		return l.writeFailedLocked("open segment", err)
 	}
 	defer l.shared.Files.release(&s.h)
+	l.noteOwnWrite(s)
 	l.preallocateLocked(f, pos+int64(len(b)))
 	for at := 0; at < len(b); at += writeChunk {
 		chunk := b[at:min(at+writeChunk, len(b))]

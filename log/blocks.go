@@ -106,6 +106,9 @@ func (l *Log) readFile(s *segment, f vfs.File, b []byte, pos int64) error {
 			l.distrustCache(s)
 		}
 		n := cache.ReadCached(b, pos)
+		if len(b) >= minRegionBytes { // smaller reads are always verified
+			l.noticeForeignWrite(s, cache)
+		}
 		if len(b) >= largeReadBytes {
 			if n < len(b) {
 				l.shared.diskReads <- struct{}{}

@@ -16,6 +16,8 @@ const (
 	// verifiedSeconds is how long a cached block may be sent without verifying it again. It limits the exposure to
 	// changes that the log cannot observe, such as another process reading evicted pages back from a faulty disk.
 	verifiedSeconds = 300
+	// ownWriteTime is how long a write is expected to take at most. A slower one only causes a needless verification.
+	ownWriteTime = 250 * time.Millisecond
 	// recheckInterval is how long a Region relies on one check that its pages are cached.
 	recheckInterval = 10 * time.Millisecond
 	// regionFileShare is the divisor of the open file limit that gives the maximum number of unreleased Regions.
@@ -51,6 +53,20 @@ func (s *Shared) cacheTime() uint32 { return uint32(s.Now().Sub(s.started)/time.
 
 // distrustCache makes every block of s need verification again.
 func (l *Log) distrustCache(s *segment) { s.missedAt.Store(l.shared.cacheTime()) }
+
+// noteOwnWrite announces a change of the file of s, so that noticeForeignWrite ignores it.
+func (l *Log) noteOwnWrite(s *segment) {
+	s.modifiedAt.Store(l.shared.Now().Add(ownWriteTime).UnixMilli())
+}
+
+// noticeForeignWrite distrusts s if another process has written to its file since the log last did. Such a write changes
+// the cached pages without a cache miss.
+func (l *Log) noticeForeignWrite(s *segment, cache vfs.PageCache) {
+	if at := cache.ModTime().UnixMilli(); at > s.modifiedAt.Load() {
+		l.distrustCache(s) // first, so that no concurrent read passes both checks
+		s.modifiedAt.Store(at)
+	}
+}
 
 // staleTime returns the latest cacheTime at which a verification no longer counts.
 func staleTime(missedAt, now uint32) uint32 { return max(missedAt, now-min(now, verifiedSeconds)) }
@@ -129,6 +145,7 @@ func (r *Region) isCached() bool {
 		r.blocks.l.distrustCache(s)
 		return false
 	}
+	r.blocks.l.noticeForeignWrite(s, r.file.PageCache())
 	if s.missedAt.Load() != r.missedAt {
 		return false
 	}

@@ -24,6 +24,7 @@ type cachingFS struct {
 	// uncachedFrom, if positive, is the position from which files are not cached.
 	uncachedFrom int64
 	readAhead    [2]int64 // the last arguments of ReadAhead
+	modTime      time.Time
 }
 
 type cachingFile struct {
@@ -40,6 +41,7 @@ func (c *cachingFS) OpenFile(name string, flag int, perm os.FileMode) (vfs.File,
 }
 
 func (f cachingFile) PageCache() vfs.PageCache { return f }
+func (f cachingFile) ModTime() time.Time       { return f.fs.modTime }
 func (f cachingFile) ReadAhead(off, n int64)   { f.fs.readAhead = [2]int64{off, n} }
 
 func (f cachingFile) Contains(off, n int64) bool {
@@ -87,6 +89,7 @@ func newRegionFixture(t *testing.T) *regionFixture {
 }
 
 func (f *regionFixture) append(s batchSpec) {
+	f.fs.modTime = f.now
 	if err := f.m.append(f.log, s.input(f.t)); err != nil {
 		f.t.Fatal(err)
 	}
@@ -216,6 +219,10 @@ func TestDataFromDiskIsVerified(t *testing.T) {
 			if !errors.Is(err, stop) {
 				f.t.Fatal(err)
 			}
+		},
+		"modified by another process": func(f *regionFixture) {
+			f.now = f.now.Add(time.Second)
+			f.fs.modTime = f.now
 		},
 		"verified long ago":             func(f *regionFixture) { f.now = f.now.Add(verifiedSeconds * time.Second) },
 		"written by an earlier process": func(f *regionFixture) { f.env, f.log = f.restart(f.log, true) },

@@ -58,6 +58,7 @@ func (l *Log) applyRecovery(r *recoveredState, sync func() error) error {
 	}
 	l.durable.Store(int64(durable))
 	for _, s := range r.segments {
+		l.noteOwnWrite(s) // no block is verified yet, so earlier modifications do not matter
 		switch {
 		case s.sealed || entry.MarkKnown && s.base < entry.MarkSegment:
 			s.synced = s.size.Load()

@@ -92,6 +92,7 @@ func (l *Log) seal(p *pendingSeal, epochs epochTable) error {
 	}
 	if size := p.segment.size.Load(); p.segment.preallocated > size {
 		// Release preallocated space. A failure only wastes space until retention deletes the segment.
+		l.noteOwnWrite(p.segment)
 		_ = l.withFile(p.segment, func(f vfs.File) error { return f.Truncate(size) })
 	}
 	if err := l.syncDir(); err != nil {

@@ -127,6 +127,8 @@ type segment struct {
 
 	// missedAt is the last cacheTime at which part of the file was corrupt or may have been read from the disk.
 	missedAt atomic.Uint32
+	// modifiedAt is the latest modification of the file that the log has made or noticed, in Unix milliseconds.
+	modifiedAt atomic.Int64
 
 	// idx is nil if the segment is sealed and its index is not cached.
 	idx atomic.Pointer[index]

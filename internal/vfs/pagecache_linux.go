@@ -3,6 +3,7 @@ package vfs
 import (
 	"io"
 	"os"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -24,6 +25,15 @@ func (f *osFile) Contains(off, n int64) bool {
 	var stat unix.Cachestat_t
 	err := unix.Cachestat(uint(f.fd.Load()), &unix.CachestatRange{Off: uint64(off), Len: uint64(n)}, &stat, 0)
 	return err == nil && int64(stat.Cache) == (off%page+n+page-1)/page || f.isResident(off, n)
+}
+
+// ModTime implements PageCache.
+func (f *osFile) ModTime() time.Time {
+	var st unix.Stat_t
+	if unix.Fstat(int(f.fd.Load()), &st) != nil {
+		return time.Time{}
+	}
+	return time.Unix(st.Mtim.Unix())
 }
 
 // isResident checks the range with mincore(2). It maps the range but never touches it.

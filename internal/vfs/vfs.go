@@ -3,6 +3,7 @@ package vfs
 import (
 	"io"
 	"os"
+	"time"
 )
 
 // FS is a file system with slash-separated paths. It is safe for concurrent use. Creations, removals and renames are
@@ -56,6 +57,8 @@ type File interface {
 type PageCache interface {
 	// Contains reports whether all of [off, off+n) is in memory.
 	Contains(off, n int64) bool
+	// ModTime returns the time of the file's last modification by any process, or the zero time if it is unknown.
+	ModTime() time.Time
 	// ReadCached copies the leading cached bytes of [off, off+len(p)) to p and returns their number.
 	ReadCached(p []byte, off int64) int
 	// ReadAhead starts reading [off, off+n) into the page cache. It is only a hint.
