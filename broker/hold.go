@@ -118,6 +118,11 @@ func (b *Broker) AwaitFailover(ctx context.Context) {
 	}
 }
 
+// SeenWithin reports whether this node is the given broker, has contact with it, or lost it less than d ago.
+func (b *Broker) SeenWithin(other ids.BrokerID, d time.Duration) bool {
+	return other == b.opts.Self || b.transport != nil && b.transport.SeenWithin(other, d)
+}
+
 // Isolated reports whether this node may have missed a failover, because it has lost its lease or contact with half
 // of the available brokers. It cannot know whether the others are still running.
 func (b *Broker) Isolated() bool {

@@ -1,6 +1,8 @@
 package kafkaproto
 
 import (
+	"strings"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/internal/cluster"
@@ -19,12 +21,14 @@ import (
 
 func handleAPIVersions(c *call) {
 	resp := c.emptyResponse().(*kmsg.ApiVersionsResponse)
-	if req := c.req.(*kmsg.ApiVersionsRequest); c.version >= 3 &&
-		(!validSoftwareName(req.ClientSoftwareName) || !validSoftwareName(req.ClientSoftwareVersion)) {
+	req := c.req.(*kmsg.ApiVersionsRequest)
+	name := req.ClientSoftwareName
+	if c.version >= 3 && (!validSoftwareName(name) || !validSoftwareName(req.ClientSoftwareVersion)) {
 		resp.ErrorCode = c.kindCode(errcode.InvalidRequest)
 		c.reply(resp)
 		return
 	}
+	c.conn.librdkafka.Store(strings.Contains(name, "rdkafka") || strings.HasPrefix(name, "confluent-kafka"))
 	c.addFeatures(resp)
 	resp.ApiKeys = make([]kmsg.ApiVersionsResponseApiKey, 0, len(c.srv.apis.sorted))
 	for _, a := range c.srv.apis.sorted {

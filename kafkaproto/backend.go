@@ -52,6 +52,8 @@ type backend interface {
 	AwaitShard(ctx context.Context, id ids.ShardID, arrived time.Time) (shard, error)
 	// AwaitFailover waits briefly while a failed leader is being replaced.
 	AwaitFailover(ctx context.Context)
+	// SeenWithin reports whether this node is the given broker, has contact with it, or lost it less than d ago.
+	SeenWithin(other ids.BrokerID, d time.Duration) bool
 	// Stranded reports whether this node is cut off from its cluster. See broker.Broker.Stranded.
 	Stranded() bool
 	// Offline reports whether this node's replica of a shard is too damaged to open.

@@ -23,7 +23,8 @@ const testTenant = "t1"
 
 // fakeBackend is an in-memory backend. It acts as broker 1 of a two-broker cluster.
 type fakeBackend struct {
-	stranded atomic.Bool
+	stranded     atomic.Bool
+	peersLostFor atomic.Int64 // a time.Duration
 
 	mu         sync.Mutex
 	image      *cluster.Image
@@ -114,6 +115,10 @@ func (n *fakeBackend) LeadershipChanged() <-chan struct{} {
 }
 
 func (n *fakeBackend) AwaitFailover(context.Context) {}
+
+func (n *fakeBackend) SeenWithin(_ ids.BrokerID, d time.Duration) bool {
+	return time.Duration(n.peersLostFor.Load()) < d
+}
 
 func (n *fakeBackend) Stranded() bool { return n.stranded.Load() }
 

@@ -2,6 +2,7 @@ package kafkaproto
 
 import (
 	"errors"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -78,7 +79,7 @@ func (m *metadataBuilder) addClusterInfo() {
 	m.resp.Brokers = make([]kmsg.MetadataResponseBroker, 0, len(nodes))
 	for i := range nodes {
 		n := &nodes[i]
-		if !advertised(m.image, n) && n.Broker != controller {
+		if !advertised(m.image, n) && n.Broker != controller && !m.listsFailed(n) {
 			continue
 		}
 		b := kmsg.NewMetadataResponseBroker()
@@ -88,6 +89,18 @@ func (m *metadataBuilder) addClusterInfo() {
 	id := m.image.ClusterID()
 	m.resp.ClusterID = &id
 	m.resp.ControllerID = int32(controller)
+}
+
+// failedBrokerTime is about as long as Kafka lists a crashed broker, whose session expires after nine seconds.
+const failedBrokerTime = 10 * time.Second
+
+// listsFailed reports whether the response should still list n, which has just failed or stopped.
+//
+// Since version 2.10, librdkafka discards a broker that a response omits, but keeps it in its cache of coordinators.
+// rd_kafka_send_offsets_to_transaction then waits forever (librdkafka issue 5511). While the broker is listed, the client
+// looks for a new coordinator. Other clients fail over faster without it.
+func (m *metadataBuilder) listsFailed(n *cluster.Node) bool {
+	return m.c.conn.librdkafka.Load() && n.KafkaHost != "" && m.c.srv.backend.SeenWithin(n.Broker, failedBrokerTime)
 }
 
 // addAllTopics adds every topic that the caller may describe.

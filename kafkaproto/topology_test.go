@@ -3,6 +3,7 @@ package kafkaproto
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -34,6 +35,23 @@ func TestMetadataReflectsNodeHealth(t *testing.T) {
 			got := fmt.Sprint(len(m.Brokers), m.ControllerID, p.ErrorCode, p.Leader, p.ISR, p.OfflineReplicas)
 			if got != tc.want {
 				t.Errorf("%s: got %s, want %s", tc.name, got, tc.want)
+			}
+		})
+	}
+}
+
+func TestFailedBrokerIsBrieflyListedForLibrdkafka(t *testing.T) {
+	for _, tc := range []struct {
+		software string
+		lostFor  time.Duration
+		brokers  int
+	}{{"librdkafka", 0, 3}, {"confluent-kafka-python", 0, 3}, {"librdkafka", failedBrokerTime, 2}, {"kgo", 0, 2}} {
+		runAsClusterNode(t, upToDate, func(t *testing.T, n *fakeBackend, c *client) {
+			n.update(func(b *cluster.Builder) { b.PutNode(cluster.Node{KafkaHost: "h"}) })
+			n.peersLostFor.Store(int64(tc.lostFor))
+			c.roundTrip(&kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: tc.software, ClientSoftwareVersion: "1"})
+			if m := c.roundTrip(newMetadataRequest(9)).(*kmsg.MetadataResponse); len(m.Brokers) != tc.brokers {
+				t.Errorf("%+v: got %d brokers", tc, len(m.Brokers))
 			}
 		})
 	}

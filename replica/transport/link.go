@@ -122,6 +122,18 @@ func (t *Transport) LostWithin(broker ids.BrokerID, d time.Duration) bool {
 	return at != nil && time.Since(*at) < d
 }
 
+// SeenWithin reports whether this node has contact with a broker, or lost it less than d ago.
+func (t *Transport) SeenWithin(broker ids.BrokerID, d time.Duration) bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	l := t.links[broker]
+	if l == nil {
+		return false
+	}
+	at := l.lostAt.Load()
+	return at == nil || time.Since(*at) < d
+}
+
 // Refused reports whether a broker's host has rejected the latest connection, as it does after a crash.
 func (t *Transport) Refused(broker ids.BrokerID) bool {
 	t.mu.RLock()
