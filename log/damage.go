@@ -13,8 +13,12 @@ import (
 	"github.com/felixlog/felix/internal/vfs"
 )
 
-// discardedSuffix is appended to the name of a log directory by SetAside.
-const discardedSuffix = ".discarded"
+const (
+	// discardedSuffix is appended to the name of a log directory by SetAside.
+	discardedSuffix = ".discarded"
+	// purgedSuffix marks an empty file in such a directory, whose name is the log's purged end.
+	purgedSuffix = ".purged"
+)
 
 // Damaged reports whether the log is known to have corrupt or missing records. It does no I/O and does not lock.
 func (l *Log) Damaged() bool {
@@ -57,6 +61,9 @@ func SetAside(opts Options) error {
 	}
 	err := opts.Shared.FS.Rename(opts.Dir, opts.Dir+discardedSuffix)
 	if err == nil {
+		// The drop erases the journal entry. Without this file, a reader only has to be more cautious.
+		name := offsetName(opts.Dir+discardedSuffix, opts.Shared.Journal.Get(opts.Shard).PurgedEnd, purgedSuffix)
+		_, _ = writeFile(opts.Shared.FS, name, nil, false)
 		return opts.Shared.FS.SyncDir(path.Dir(opts.Dir))
 	}
 	if errors.Is(err, fs.ErrNotExist) {
@@ -77,7 +84,7 @@ func RemoveSetAside(opts Options) error { return opts.Shared.FS.RemoveAll(opts.D
 // VanishedEnd returns the offset up to which a log without segment files had been synced, or 0 if it never existed.
 // ok is false if the log may have segments, or if the journal does not know the offset.
 func VanishedEnd(opts Options) (end ids.Offset, ok bool) {
-	last, err := segmentAt(opts.Shared.FS, opts.Dir, math.MaxInt64)
+	last, err := lastNamedOffset(opts.Shared.FS, opts.Dir, segmentSuffix, math.MaxInt64)
 	e := opts.Shared.Journal.Get(opts.Shard)
 	return e.Mark, e.MarkKnown && last == ids.NoOffset && (err == nil || errors.Is(err, fs.ErrNotExist))
 }
@@ -89,12 +96,12 @@ func detached(opts Options) *Log {
 	return l
 }
 
-// segmentAt returns the base offset of the last segment file that starts at or below off, or NoOffset.
-func segmentAt(fsys vfs.FS, dir string, off ids.Offset) (ids.Offset, error) {
+// lastNamedOffset returns the highest offset, up to off, in the name of a file with the given suffix, or NoOffset.
+func lastNamedOffset(fsys vfs.FS, dir, suffix string, off ids.Offset) (ids.Offset, error) {
 	entries, err := fsys.ReadDir(dir)
 	found := ids.NoOffset
 	for _, e := range entries {
-		if base, ok := parseOffsetName(e.Name, segmentSuffix); ok && base <= off {
+		if base, ok := parseOffsetName(e.Name, suffix); ok && base <= off {
 			found = base
 		}
 	}

@@ -2,8 +2,10 @@ package log
 
 import (
 	"errors"
+	"hash/crc32"
 	"math"
 	"os"
+	"slices"
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
@@ -22,8 +24,9 @@ type IntactReader struct {
 	pos      int64
 }
 
-// Read returns about maxBytes of verified batches, from the one that contains from up to the next damage or the end
-// of its segment. The result has End == From if the records at from are damaged or absent, and need not be released.
+// Read returns about maxBytes of batches, from the one that contains from up to the next damage or the end of its
+// segment. All are verified, except for a first one that starts below from. The result has End == From if the records
+// at from are damaged or absent, and need not be released.
 // l is the open log, or nil. Read also searches the result of SetAside. It fails only for lack of resources.
 func (r *IntactReader) Read(opts Options, l *Log, from ids.Offset, maxBytes int) (t Transfer, err error) {
 	if l != nil {
@@ -38,7 +41,11 @@ func (r *IntactReader) Read(opts Options, l *Log, from ids.Offset, maxBytes int)
 	if t.End == from && !vfs.IsExhausted(err) {
 		opts.Dir += discardedSuffix
 		t, err = r.readDirectory(opts, from, maxBytes)
-		t.PurgedEnd = t.CompactedEnd // its journal entry is gone, so assume the worst
+		t.PurgedEnd, _ = lastNamedOffset(opts.Shared.FS, opts.Dir, purgedSuffix, math.MaxInt64)
+		t.CleanEnd = max(0, t.PurgedEnd)
+		if t.PurgedEnd == ids.NoOffset {
+			t.PurgedEnd = t.CompactedEnd // SetAside could not record it, so assume the worst
+		}
 	}
 	if vfs.IsExhausted(err) {
 		return Transfer{}, err
@@ -49,7 +56,7 @@ func (r *IntactReader) Read(opts Options, l *Log, from ids.Offset, maxBytes int)
 // readDirectory reads from a log that is not open.
 func (r *IntactReader) readDirectory(opts Options, from ids.Offset, maxBytes int) (Transfer, error) {
 	l, none := detached(opts), Transfer{From: from, End: from}
-	base, err := segmentAt(l.shared.FS, l.dir, from)
+	base, err := lastNamedOffset(l.shared.FS, l.dir, segmentSuffix, from)
 	if err != nil || base == ids.NoOffset {
 		return none, err
 	}
@@ -99,7 +106,9 @@ func (r *IntactReader) read(l *Log, from ids.Offset, maxBytes int, open bool) (t
 		if open {
 			l.noteUnreadable(s, err)
 		}
-		// In a compacted segment, only the checksum of a whole block shows that a base offset is right.
+		if err != nil && s.compacted {
+			err = l.readDamagedBlock(s, &t)
+		}
 		if err == nil || s.compacted {
 			return t, err
 		}
@@ -129,6 +138,81 @@ func (l *Log) readIndexed(s *segment, t *Transfer, maxBytes int) error {
 		t.End = ids.Offset(h.NextOffset())
 		return nil
 	})
+}
+
+// readDamagedBlock fills t from one index block of a compacted segment, up to the first corrupt batch at or after t.From.
+// Gaps are legal there, so no batch is usable unless the block's checksum confirms the base offsets.
+//
+// The end of a corrupt batch is unknown. If one starts below t.From and may reach past it, it is part of the result.
+func (l *Log) readDamagedBlock(s *segment, t *Transfer) error {
+	b, err := l.readBlocks(s, t.From, t.From+1, 1)
+	if err != nil || b.empty() {
+		return err
+	}
+	data, checksum := slices.Clone(b.data), b.lastBlockCRC
+	b.ref.Release()
+	if b.firstBlock+1 < len(b.entries) {
+		checksum = b.entries[b.firstBlock+1].prevBlockCRC
+	}
+	if !correctPrefixes(data, checksum) {
+		return errPrefixCRC
+	}
+	var kept []byte
+	block, end := Transfer{Chunks: []Chunk{{Data: data}}}, b.end
+	_ = block.EachBatch(func(h recordbatch.Header, batch []byte) error { // correctPrefixes has parsed the batches
+		base, intact := ids.Offset(h.BaseOffset), recordbatch.CheckCRC(batch) == nil
+		if base <= t.From {
+			kept = nil // the earlier batches end at or below base
+		}
+		switch {
+		case !intact && base >= t.From:
+			end = base
+			return errStopVisit
+		case !intact || ids.Offset(h.NextOffset()) > t.From:
+			kept = append(kept, batch...)
+		}
+		return nil
+	})
+	t.Chunks, t.End, t.CompactedEnd = []Chunk{{Data: kept}}, max(t.From, end), s.endOffset()
+	return nil
+}
+
+// maxCorrectedBatches limits the search of correctPrefixes, whose cost is quadratic. A block of the default size has
+// fewer than 70 batches.
+const maxCorrectedBatches = 256
+
+// correctPrefixes reports whether the batch prefixes of an index block have the given checksum, or have it after one
+// bit is flipped back. In the latter case it corrects the block.
+func correctPrefixes(block []byte, checksum uint32) bool {
+	matches := func(crc uint32, rest []byte, limit int) bool {
+		for ; len(rest) > 0 && limit > 0; limit-- {
+			_, batch, tail, err := recordbatch.Next(rest)
+			if err != nil {
+				return false
+			}
+			crc, rest = crc32.Update(crc, castagnoli, batch[:batchPrefixBytes]), tail
+		}
+		return len(rest) == 0 && crc == checksum
+	}
+	if matches(0, block, math.MaxInt) {
+		return true
+	}
+	crc := uint32(0)
+	for limit := maxCorrectedBatches; limit > 0 && len(block) >= batchPrefixBytes; limit-- {
+		for bit := range 8 * batchPrefixBytes {
+			block[bit/8] ^= 1 << (bit % 8)
+			if matches(crc, block, limit) {
+				return true
+			}
+			block[bit/8] ^= 1 << (bit % 8)
+		}
+		_, batch, rest, err := recordbatch.Next(block)
+		if err != nil {
+			return false
+		}
+		crc, block = crc32.Update(crc, castagnoli, batch[:batchPrefixBytes]), rest
+	}
+	return false
 }
 
 // scan fills t from a segment without gaps. Unlike an ordinary read, it needs no index and skips earlier damage.

@@ -281,7 +281,11 @@ func (r *SegmentRepair) copy(t *Transfer, count int, acceptEmpty bool) (lossy bo
 		otherEpoch := base < r.end && recorded != ids.NoEpoch && recorded != epoch
 		wrongEpoch := epoch < r.epoch || otherEpoch
 		contiguous := base <= max(gapEnd, r.next) && next > max(base, r.next)
-		if count == 0 || !contiguous || wrongEpoch || recordbatch.CheckCRC(batch) != nil {
+		intact := recordbatch.CheckCRC(batch) == nil
+		if !intact && base < r.next {
+			return nil // no batch with records spans r.next on any replica, so this one is not needed
+		}
+		if count == 0 || !contiguous || wrongEpoch || !intact {
 			return errStopVisit
 		}
 		count--

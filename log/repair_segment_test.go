@@ -145,6 +145,52 @@ func TestReplicasWithDifferentDamageRepairEachOther(t *testing.T) {
 	}
 }
 
+func TestReplicasWithDamageInOneCompactedBlockRepairEachOther(t *testing.T) {
+	source := &testReplica{env: newEnv(t, vfs.NewMem(), withConfig(func(c *Config) {
+		c.SegmentBytes, c.IndexIntervalBytes, c.Compact = 1000, 4096, true
+	}))}
+	l := source.open()
+	for _, key := range "axxxbxxxcxxxxxxx" { // compaction leaves gaps between a, b and c
+		mustAppend(t, l, batchSpec{key: string(key)})
+	}
+	l.SetFloor(l.Bounds().End)
+	if err := l.Sync(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := l.Maintain(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	want := mustReadAll(t, l, 0)
+	source.env, _ = source.restart(l, true)
+	file, size := segmentFiles(t, source.fs)[0], len(want[0])
+	fields := []int{7, 11, 15, 16, 20, 26, size - 1} // base offset, length, epoch, magic, CRC, last offset, records
+	for _, first := range fields {
+		for _, second := range fields {
+			t.Run(fmt.Sprint(first, second), func(t *testing.T) {
+				a, b := newTestReplica(t, source.fs.(*vfs.Mem)), newTestReplica(t, source.fs.(*vfs.Mem))
+				a.flip(file, segmentHeaderBytes+size+first)
+				b.flip(file, segmentHeaderBytes+second)
+				a.wantRepaired(want, b)
+				b.wantRepaired(want, a)
+			})
+		}
+	}
+}
+
+func TestSetAsideCopyRepairsALessCompactedReplica(t *testing.T) {
+	plain, _ := multiSegmentLog(t, false)
+	compacted, _ := multiSegmentLog(t, true)
+	p, peer := newTestReplica(t, plain), newTestReplica(t, compacted)
+	if err := errors.Join(SetAside(peer.options()), peer.journal.Drop(testShard)); err != nil {
+		t.Fatal(err)
+	}
+	p.l = p.open()
+	p.flip(segmentFiles(t, p.fs)[0], segmentHeaderBytes+30)
+	if err := p.repairFrom(peer); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestTruncatedAndMissingSegmentsAreRepaired(t *testing.T) {
 	for _, compact := range []bool{false, true} {
 		disk, want := multiSegmentLog(t, compact)

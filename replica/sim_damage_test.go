@@ -81,14 +81,10 @@ func (m *logModel) flipBits() {
 		start, end = max(start, l.Bounds().Start), min(end, l.Bounds().End, p.replica(m.id).highWatermark)
 	}
 	var hit []storedBatch
-	var margin ids.Offset
-	if m.id.Kind == ids.QueueLog && len(a.Replicas) == 2 {
-		margin = 30 // in a compacted segment, a corrupt header costs its whole index block
-	}
 	for _, b := range a.Replicas {
 		p := s.node(b).process
 		batches := slices.DeleteFunc(p.storedBatches(m.id), func(x storedBatch) bool {
-			overlaps := func(y storedBatch) bool { return x.base < y.next+margin && y.base < x.next+margin }
+			overlaps := func(y storedBatch) bool { return x.base < y.next && y.base < x.next }
 			return x.base < start || x.next > end || slices.ContainsFunc(hit, overlaps)
 		})
 		if len(batches) == 0 || s.chance(20) {

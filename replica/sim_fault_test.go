@@ -104,7 +104,7 @@ func (s *simulation) injectFault() {
 		s.shutDown(p)
 	case fault < 74:
 		s.fillDisk(p)
-	case fault < 76 && !s.damaged: // see flipBits
+	case fault < 76:
 		s.after(0, p, func() { p.manager.ReportDamage(m.id) })
 	case fault < 79:
 		m.flipBits()

@@ -206,6 +206,7 @@ func (m *logModel) confirm(p *simProcess, t *Term) {
 }
 
 func (m *logModel) deleteRecords(p *simProcess, t *Term) {
+	m.checkReplica(p) // the history needs the epochs of the records that are about to be deleted
 	to := max(0, t.ReadLimit()-ids.Offset(pick(m.sim, []int{0, 1, 20, 200, 200})))
 	m.deletable = max(m.deletable, to)
 	if t.AdvanceStart(to) == nil {
