@@ -106,7 +106,9 @@ func (s *shard) movingOffFullDisks() bool {
 	if len(s.assignment.Target()) == 0 || !s.rule.needsMajority() || !s.established() || s.health() != DiskFailing {
 		return false
 	}
-	full := 1 + s.countFollowers(func(l *link) bool { return l.heard && l.health == DiskFailing })
+	// Each step starts an epoch, in which the new member may respond before the full ones do.
+	mayBeFull := func(l *link) bool { return l.health == DiskFailing || !l.heard && l.peer.up.Load() }
+	full := 1 + s.countFollowers(mayBeFull)
 	return len(s.assignment.Replicas)-full < s.majority() && full > 1
 }
 

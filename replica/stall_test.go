@@ -66,6 +66,26 @@ func TestMoveIsReportedWhileItIsStalled(t *testing.T) {
 	s.require(!stalled(), "the finished move is still reported")
 }
 
+func TestFullLeaderKeepsAMovingShardUntilAllMembersHaveResponded(t *testing.T) {
+	s := newSimulation(t, 1, 6, false)
+	m := s.createTopic(cluster.ConsistencyQuorum, 3, true)
+	m.writeCommitted()
+	s.converge()
+	s.exhaustDisks(2, 3)
+	m.write()
+	s.runFor(100 * time.Millisecond)
+	s.exhaustDisks(1)
+	s.runFor(3 * time.Second)
+	target := []ids.BrokerID{4, 5, 6}
+	m.reassign(target...)
+	s.runUntil("the first step", 5*time.Second, func() bool { return len(m.partition().Replicas) > 3 })
+	for _, b := range []ids.BrokerID{2, 3} {
+		s.node(b).process.pausedUntil = s.now + 500*time.Millisecond
+	}
+	s.runUntil("the move", 20*time.Second, func() bool { return slices.Equal(m.partition().Replicas, target) })
+	m.writeCommitted()
+}
+
 func TestReplicaMovesOffFullDisks(t *testing.T) {
 	for _, level := range []cluster.Consistency{cluster.ConsistencyQuorum, cluster.ConsistencyLeader} {
 		for _, target := range [][]ids.BrokerID{{1, 2, 4}, {4, 2, 3}, {2, 3, 4}, {4, 1, 2}} {

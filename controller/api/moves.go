@@ -88,8 +88,7 @@ func (h *healthView) moveOf(s shard) apitypes.Move {
 	}
 	if h.stalled[s.id()] {
 		out.Problem = cmp.Or(out.Problem, "no progress")
-		out.Remedy = "check the disks of " + out.Leader + " and " + out.Destination + " and the network between them, " +
-			"or run felixctl placement cancel"
+		out.Remedy = "check the disks of its replicas and the network between them, or run felixctl placement cancel"
 	}
 	if !h.unavailable(p.Leader) {
 		out.LagRecords = &lag

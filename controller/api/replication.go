@@ -200,6 +200,9 @@ func remedyFor(r *apitypes.Replication, replicas int) string {
 		return ""
 	case r.Offline != "":
 		return remedies[cluster.OfflineReason(r.Offline)]
+	case slices.ContainsFunc(r.Details, func(d apitypes.ReplicaDetail) bool { return d.Problem == "disk_failing" }):
+		return "the disk of the halted node is full or failing: free space outside its data directory, " +
+			"or add a node and run felixctl node drain for the halted one"
 	case len(r.Halted) > 0:
 		return "check the log and the disk of the halted node; do not delete its files, which may be the only good copy"
 	case len(r.Unavailable) > len(r.Restoring):
