@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io/fs"
 	"math"
+	"os"
 	"path"
 	"slices"
 
@@ -11,6 +12,7 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log/recordbatch"
 )
 
 const (
@@ -81,12 +83,42 @@ func HasSetAside(opts Options) bool {
 // RemoveSetAside deletes the result of SetAside, if it exists.
 func RemoveSetAside(opts Options) error { return opts.Shared.FS.RemoveAll(opts.Dir + discardedSuffix) }
 
-// VanishedEnd returns the offset up to which a log without segment files had been synced, or 0 if it never existed.
-// ok is false if the log may have segments, or if the journal does not know the offset.
-func VanishedEnd(opts Options) (end ids.Offset, ok bool) {
-	last, err := lastNamedOffset(opts.Shared.FS, opts.Dir, segmentSuffix, math.MaxInt64)
-	e := opts.Shared.Journal.Get(opts.Shard)
-	return e.Mark, e.MarkKnown && last == ids.NoOffset && (err == nil || errors.Is(err, fs.ErrNotExist))
+// Extent returns how far a log that cannot be opened went, judging by its last batches and the durable mark. epoch is
+// that of the last record, or NoEpoch if no records are left. ok is false if the extent is unknown.
+func Extent(opts Options) (end ids.Offset, epoch ids.LeaderEpoch, ok bool) {
+	fsys, e := opts.Shared.FS, opts.Shared.Journal.Get(opts.Shard)
+	end = e.Mark
+	for upTo := ids.Offset(math.MaxInt64); e.MarkKnown; {
+		base, err := lastNamedOffset(fsys, opts.Dir, segmentSuffix, upTo)
+		if base == ids.NoOffset {
+			return end, ids.NoEpoch, err == nil || errors.Is(err, fs.ErrNotExist)
+		}
+		order := orderChecker{next: base, epoch: ids.NoEpoch, allowGaps: true}
+		bad, err := scanSegment(fsys, offsetName(opts.Dir, base, segmentSuffix), &order)
+		empty := bad == nil && order.epoch == ids.NoEpoch
+		if err != nil || !empty && order.next < e.Mark {
+			break // the last synced batch, and with it the last epoch, is damaged or missing
+		}
+		if end = max(end, order.next); order.epoch != ids.NoEpoch {
+			return end, order.epoch, true
+		}
+		upTo = base - 1
+	}
+	return 0, ids.NoEpoch, false
+}
+
+// scanSegment advances order past the valid batches of a segment file, and returns the first invalid one.
+func scanSegment(fsys vfs.FS, name string, order *orderChecker) (bad *badBatch, err error) {
+	f, err := fsys.OpenFile(name, os.O_RDONLY, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	size, err := f.Size()
+	if err == nil {
+		_, bad, err = scanFile(f, size, order, func(int64, *recordbatch.Header, []byte) error { return nil })
+	}
+	return bad, err
 }
 
 // detached returns a Log without segments, through which the files of a log that is not open can be accessed.

@@ -30,9 +30,8 @@ type diskState struct {
 	damaged     bool  // a log cannot be repaired in place, so the replica must be rebuilt
 	reportRetry ticks // counts down from the last report of the damage
 	setAside    bool  // the files from before the rebuild still exist; see log.SetAside
-	// lostEnds holds the synced ends of the logs that have no segments. It is nil unless a damaged replica has found
-	// that each of its logs is either open or without segments.
-	lostEnds *offsets
+	// unopened describes how far the logs went that a damaged replica cannot open. It is nil if that is unknown.
+	unopened *[LogsPerShard]LogState
 }
 
 func (d *diskState) writable() bool     { return d.files == loaded && d.write == nil }

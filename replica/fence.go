@@ -42,7 +42,7 @@ func (l *link) superseded() bool {
 			if lost.Epoch == ids.NoEpoch { // the files are missing, but an operator may still be able to put them back
 				return st.End >= lost.End
 			}
-			return !rank(lost.Position, lost.Marker).after(rank(st.Position, st.Marker))
+			return lost.Position == st.Position || !rank(lost.Position, lost.Marker).after(rank(st.Position, st.Marker))
 		}
 		elsewhere := func(o *link) bool { return o.informsFence() && covers(o.logs[k].reported) }
 		if (s.disk.damaged || !covers(r.state())) && s.countFollowers(elsewhere) == 0 {

@@ -7,6 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 )
@@ -63,11 +64,12 @@ func (s *shard) stateMessage() Message {
 		msg.Health = Unavailable
 	}
 	msg.Logs, msg.NoFailback = s.logStates(), s.m.failback.active.Load()
-	if ends := s.disk.lostEnds; ends != nil && s.disk.damaged && s.disk.files != dropping {
+	extentKnown := s.disk.files == loaded || s.disk.files == unloaded && s.disk.unopened != nil
+	if s.disk.damaged && extentKnown && s.m.image.Load().MetadataVersion() >= cluster.MetadataV3 {
 		msg.Health = Lost
 		for k, r := range s.logs {
-			if r.log == nil {
-				msg.Logs[k] = LogState{Position: Position{ids.NoEpoch, ends[k]}}
+			if r.log == nil && s.disk.files == unloaded {
+				msg.Logs[k] = s.disk.unopened[k]
 			}
 		}
 	}

@@ -17,8 +17,13 @@ import (
 // roles meanwhile. Package log decides which batches are safe to use. This file decides where to get them, and when to
 // give up. See docs/design/self-healing.md.
 
-// responseTicks is how long a repair waits for one replica.
-const responseTicks ticks = 20
+const (
+	// responseTicks is how long a repair waits for one replica.
+	responseTicks ticks = 20
+	// mismatchAttempts is how often copied batches may be rejected before the records count as lost. That takes about
+	// five minutes.
+	mismatchAttempts = 300
+)
 
 // repairState is the progress of a log's repair. An attempt works on one segment. Within it, a round asks one source
 // after another for the next offset, and a new round starts whenever one of them supplies it.
@@ -313,13 +318,17 @@ func (r *Replica) failRepair(err error) {
 	exhausted := counts && st.failures >= 2*len(s.links)
 	// A rebuild would also copy a loss that a replica has accepted, while a silent one may still have the records.
 	rebuild := errors.Is(err, log.ErrNotRepairable) || exhausted && st.rebuildable && !st.round.lossy
+	// After a mismatch, another replica does have the records. It can replace the log once it has repaired its own.
+	mayResolve := errors.Is(err, log.ErrMismatch) && st.failures < mismatchAttempts
 	switch {
 	case rebuild:
 		st.warn(s.logger().Warn, "cannot repair a damaged log in place; asking to rebuild the replica", fields)
+		if !st.gaveUp || s.disk.unopened == nil {
+			s.measureLoss()
+		}
 		st.gaveUp = true
-		s.measureLoss()
 		s.reportDamage()
-	case exhausted && !st.round.silent:
+	case exhausted && !st.round.silent && !mayResolve:
 		st.warn(s.logger().Error, "no replica has a usable copy of damaged records; to accept their loss, "+
 			"stop this node and run felix log repair --last-copy", fields)
 		work.SetLost()
@@ -335,19 +344,21 @@ func (r *Replica) failRepair(err error) {
 	}
 }
 
-// measureLoss sets disk.lostEnds. It releases the lock meanwhile.
+// measureLoss sets disk.unopened. It releases the lock meanwhile.
 func (s *shard) measureLoss() {
-	ends, known := new(offsets), true
+	states, known := new([LogsPerShard]LogState), true
 	for k, r := range s.logs {
-		if known && r.log == nil {
+		if st := &states[k]; known && r.log == nil {
 			_ = s.unlocked(func() error {
-				ends[k], known = log.VanishedEnd(s.m.opts.Storage.LogOptions(r.id()))
+				opts := s.m.opts.Storage.LogOptions(r.id())
+				st.End, st.Epoch, known = log.Extent(opts)
+				st.Marker = markerEpoch(opts.Shared.Journal.Get(r.id()).Marker, st.Position)
 				return nil
 			})
 		}
 	}
-	if s.disk.lostEnds = nil; known {
-		s.disk.lostEnds = ends
+	if s.disk.unopened = nil; known {
+		s.disk.unopened = states
 	}
 }
 
@@ -392,9 +403,6 @@ func (s *shard) reportLostHead() {
 		return
 	}
 	s.logger().Warn("the oldest segments are missing, but another replica has them; asking to rebuild the replica")
-	if s.m.image.Load().MetadataVersion() >= cluster.MetadataV3 {
-		s.disk.lostEnds = new(offsets) // the files are loaded, so a log that is not open is empty
-	}
 	s.reportDamage()
 }
 

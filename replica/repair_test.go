@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -199,6 +200,34 @@ func TestOneIntactReplicaRestoresTwoLostLogs(t *testing.T) {
 			s.models = models
 			m.writeCommitted()
 		}
+	}
+}
+
+func TestOneIntactReplicaRestoresAnUnusableAndAWipedOne(t *testing.T) {
+	for name, makeUnusable := range map[string]func(*logModel){
+		"open": func(m *logModel) { m.sim.node(1).process.manager.ReportDamage(m.id) },
+		"not repairable": func(m *logModel) {
+			// Without the index, recovery accepts a corrupt last epoch and rejects the next segment instead.
+			p := m.sim.node(1).process
+			p.kill()
+			batches := p.storedBatches(m.id)
+			last := batches[slices.IndexFunc(batches, func(b storedBatch) bool { return b.file != batches[0].file })-1]
+			p.flip(last.file, last.pos+15, 4)
+			m.sim.must(p.disk.Remove(strings.TrimSuffix(last.file, ".log") + ".index"))
+			p.start(keepDisk)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, m := newRepairScenario(t)
+			models := s.models
+			s.models = nil // they require a majority of the copies
+			s.restart(2, wipeDisk)
+			makeUnusable(m)
+			s.restart(3, keepDisk)
+			s.runUntil("the copies", time.Minute, m.converged)
+			s.models = models
+			m.writeCommitted()
+		})
 	}
 }
 
