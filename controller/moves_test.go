@@ -16,7 +16,8 @@ var testLimits = cluster.MoveLimits{Cluster: 8, PerNode: 5}
 
 // plan returns the command that starts the next automatic moves.
 func (f testFleet) plan(lost ...ids.BrokerID) cluster.MoveShards {
-	return cluster.MoveShards{Moves: placement.New(f.image, lost).Admit(f.image, testLimits), Limits: testLimits}
+	plan := placement.New(f.image, placement.Conditions{Lost: lost})
+	return cluster.MoveShards{Moves: plan.Admit(f.image, testLimits), Limits: testLimits}
 }
 
 func (f testFleet) reassign(want errcode.Kind, replicas ...ids.BrokerID) {
@@ -108,7 +109,7 @@ func (f testFleet) expectBalanced(zoned bool) {
 func TestMovesSpareExplicitAssignmentsAndObeyAPause(t *testing.T) {
 	f := newTestFleet(t, 2, "", brokerSet{1}, brokerSet{1})
 	f.run(errcode.OK, cluster.StartRebalance{})
-	if !placement.New(f.image, nil).Balanced {
+	if !placement.New(f.image, placement.Conditions{}).Balanced {
 		t.Error("a pinned shard would move")
 	}
 	f.run(errcode.OK, cluster.StartRebalance{Unpin: true})

@@ -39,7 +39,7 @@ func (n *Node) startFleet(ctx context.Context) {
 	n.fleet.mover = fleet.NewMover(n.fleet.options,
 		fleet.MovePolicy{Limits: c.MoveLimits, RestoreAfter: c.RestoreAfter, RebalanceAfter: c.RebalanceAfter})
 	if c.Enabled() {
-		n.runFleetTask(ctx, func(ctx context.Context) { n.fleet.mover.Run(ctx, n.controller) })
+		n.runFleetTask(ctx, func(ctx context.Context) { n.fleet.mover.Run(ctx, n.controller, n.fullDisks) })
 		n.runFleetTask(ctx, func(ctx context.Context) { fleet.Serve(ctx, n.fleet.options) })
 	}
 }

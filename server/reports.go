@@ -39,6 +39,7 @@ func (n *Node) ownReport() api.NodeReport {
 		return r
 	}
 	r.HeartbeatAge = n.fleet.options.Metrics.HeartbeatAge()
+	r.DiskFull = n.reserve.Full()
 	if problem := n.diskProblem(); problem != "" {
 		r.Problems = append(r.Problems, problem)
 	}
@@ -61,6 +62,16 @@ func (n *Node) ownReport() api.NodeReport {
 		}
 	}
 	return r
+}
+
+// fullDisks returns the brokers that report a full disk.
+func (n *Node) fullDisks(ctx context.Context) (full []ids.BrokerID) {
+	for _, r := range n.collectReports(ctx) {
+		if node, ok := n.controller.Image().NodeByID(r.Node); ok && r.DiskFull {
+			full = append(full, node.Broker)
+		}
+	}
+	return full
 }
 
 // collectReports asks all brokers and configured controllers about their health. It does not need a controller majority.

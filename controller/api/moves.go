@@ -35,7 +35,9 @@ func (c *call) applyOrPreview(cmd cluster.Command, dryRun bool) (*cluster.Image,
 	return m, err
 }
 
-func (c *call) plan(m *cluster.Image) *placement.Plan { return placement.New(m, c.server.opts.Lost()) }
+func (c *call) plan(m *cluster.Image) *placement.Plan {
+	return placement.New(m, placement.Conditions{Lost: c.server.opts.Lost()})
+}
 
 func listMoves(c *call) (response, error) {
 	if err := c.authorizeCluster(auth.NodeView); err != nil {

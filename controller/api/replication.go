@@ -18,6 +18,7 @@ type NodeReport struct {
 	Controller       bool
 	ControllerLeader bool
 	Version          string
+	DiskFull         bool
 	HeartbeatAge     time.Duration   // 0 if the node has sent none
 	Faults           []ReplicaReport // storage faults
 	Replicas         []ReplicaReport // the node's own replicas, and their followers, that lag or have a problem
@@ -202,7 +203,7 @@ func remedyFor(r *apitypes.Replication, replicas int) string {
 		return remedies[cluster.OfflineReason(r.Offline)]
 	case slices.ContainsFunc(r.Details, func(d apitypes.ReplicaDetail) bool { return d.Problem == "disk_failing" }):
 		return "the disk of the halted node is full or failing: free space outside its data directory, " +
-			"or add a node and run felixctl node drain for the halted one"
+			"add a node, or run felixctl node drain"
 	case len(r.Halted) > 0:
 		return "check the log and the disk of the halted node; do not delete its files, which may be the only good copy"
 	case len(r.Unavailable) > len(r.Restoring):

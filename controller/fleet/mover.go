@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync/atomic"
@@ -20,6 +21,10 @@ const (
 	maxPlanInterval = time.Second
 	// planRestFactor extends the interval by a multiple of the planning time, to limit the CPU use in a large cluster.
 	planRestFactor = 4
+	// diskCheckInterval separates two requests for the full disks during a rebalance.
+	diskCheckInterval = 2 * time.Second
+	// fullDiskGrace is the time that the ordinary moves of a rebalance get to free a full disk.
+	fullDiskGrace = 10 * time.Second
 )
 
 // MovePolicy holds the settings for automatic moves. A duration of 0 means never.
@@ -46,6 +51,10 @@ type Mover struct {
 	nodesChanged time.Time
 	downSince    map[outage]time.Time
 	idleVersion  uint64 // an image version that needs no command
+
+	fullSince    map[ids.BrokerID]time.Time
+	filled       []ids.BrokerID // see placement.Conditions
+	disksChecked time.Time
 }
 
 // outage identifies one period in which a broker is down.
@@ -64,13 +73,15 @@ func NewMover(opts Options, policy MovePolicy) *Mover {
 // Lost returns the brokers that have been down for MovePolicy.RestoreAfter. It is safe for concurrent use.
 func (m *Mover) Lost() []ids.BrokerID { return *m.lost.Load() }
 
-// Run plans and starts moves until ctx is done.
-func (m *Mover) Run(ctx context.Context, group Membership) {
+// Run plans and starts moves until ctx is done. It calls fullDisks only during a rebalance.
+func (m *Mover) Run(ctx context.Context, group Membership, fullDisks func(context.Context) []ids.BrokerID) {
 	for ctx.Err() == nil {
 		changed := m.opts.Controller.Changed()
 		image, start, rest := m.opts.Controller.Image(), time.Now(), minPlanInterval
 		m.observe(start, image)
 		if l, _ := m.opts.Controller.Leadership(); l.Local {
+			m.checkDisks(start, image, func() []ids.BrokerID { return fullDisks(ctx) })
+			start = time.Now()
 			cmd := m.next(start, image)
 			rest += planRestFactor * time.Since(start)
 			m.commit(ctx, l.Term, cmd)
@@ -118,6 +129,21 @@ func (m *Mover) observe(now time.Time, image *cluster.Image) {
 	}
 }
 
+// checkDisks updates m.fullSince and m.filled.
+func (m *Mover) checkDisks(now time.Time, image *cluster.Image, fullDisks func() []ids.BrokerID) {
+	switch {
+	case image.MoveControl().Rebalance != cluster.RebalanceRunning:
+		m.fullSince, m.filled, m.disksChecked = nil, nil, time.Time{}
+	case now.Sub(m.disksChecked) >= diskCheckInterval:
+		full, since := fullDisks(), map[ids.BrokerID]time.Time{}
+		for _, b := range full {
+			since[b] = cmp.Or(m.fullSince[b], now)
+		}
+		m.fullSince, m.disksChecked, m.idleVersion = since, now, 0
+		m.filled = append(m.filled, cluster.Subtract(full, m.filled)...)
+	}
+}
+
 func due(elapsed, delay time.Duration) bool { return delay > 0 && elapsed >= delay }
 
 // next returns the command that the controller leader should commit, or nil.
@@ -128,13 +154,19 @@ func (m *Mover) next(now time.Time, image *cluster.Image) cluster.Command {
 	if image.Version() == m.idleVersion {
 		return nil
 	}
-	plan := placement.New(image, m.Lost())
+	c := placement.Conditions{Lost: m.Lost(), Filled: m.filled}
+	for b, since := range m.fullSince {
+		if m.disksChecked.Sub(since) >= fullDiskGrace {
+			c.Full = append(c.Full, b)
+		}
+	}
+	plan := placement.New(image, c)
 	moves := plan.Admit(image, m.policy.Limits)
 	m.opts.Metrics.moves.setBacklog(len(plan.Moves)-len(moves), len(plan.Unplaceable))
 	switch {
 	case len(moves) > 0:
 		return cluster.MoveShards{Moves: moves, Limits: m.policy.Limits}
-	case plan.Balanced:
+	case plan.Balanced && len(c.Full) == len(m.fullSince):
 		return cluster.FinishRebalance{Nodes: image.Nodes()}
 	}
 	m.idleVersion = image.Version()

@@ -11,6 +11,47 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
+func TestRebalanceMovesReplicasOffFullDisksAndNeverBack(t *testing.T) {
+	s := &script{image: cluster.NewImage(nil)}
+	s.commit(cluster.FinalizeMetadataVersion{Version: cluster.MetadataLatest})
+	s.commit(cluster.Bootstrap{ClusterID: "c", Tenant: "t", Namespace: "n"})
+	for _, id := range []ids.NodeID{"a", "b"} {
+		s.commit(cluster.RegisterNode{ID: id, PeerAddr: string(id), MaxMetadataVersion: cluster.MetadataLatest})
+	}
+	topic := ids.TopicID{1}
+	s.commit(cluster.CreateTopics{Topics: []cluster.NewTopic{
+		{ID: topic, Tenant: "t", Namespace: "n", Name: "s", Durable: true, Partitions: 1, ReplicationFactor: 1},
+	}})
+	s.commit(cluster.StartRebalance{})
+	m := NewMover(Options{Metrics: NewMetrics(prometheus.NewRegistry(), func() *cluster.Image { return s.image })}, MovePolicy{})
+	holder := func() ids.BrokerID { return s.image.TopicByID(topic).Partitions[0].Replicas[0] }
+	next := func() cluster.Command {
+		s.clock = s.clock.Add(time.Minute)
+		m.checkDisks(s.clock, s.image, func() []ids.BrokerID { return []ids.BrokerID{holder()} }) // the shard fills any disk
+		return m.next(s.clock, s.image)
+	}
+	from := holder()
+	if cmd := next(); cmd != nil {
+		t.Fatalf("got %+v before the grace period has passed", cmd)
+	}
+	cmd, _ := next().(cluster.MoveShards)
+	if len(cmd.Moves) != 1 {
+		t.Fatalf("got %+v, want one move", cmd)
+	}
+	s.commit(cmd)
+	to := cmd.Moves[0].To[0]
+	for _, replicas := range [][]ids.BrokerID{{from, to}, {to}} {
+		p := &s.image.TopicByID(topic).Partitions[0]
+		s.commit(cluster.AlterPartitions{Broker: p.Leader, Changes: []cluster.PartitionChange{
+			{Topic: topic, Version: p.Version, Replicas: replicas, Leader: to, NewTerm: p.Leader != to},
+		}})
+	}
+	next()
+	if got := next(); holder() != to || fmt.Sprintf("%T", got) != "cluster.FinishRebalance" {
+		t.Errorf("broker %d has the shard, and the next command is %+v", holder(), got)
+	}
+}
+
 func TestMoverWaitsBeforeItRebalancesOrRestores(t *testing.T) {
 	s := &script{image: cluster.NewImage(nil)}
 	join := func(id ids.NodeID) {

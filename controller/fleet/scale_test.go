@@ -35,7 +35,7 @@ func BenchmarkFailover(b *testing.B) {
 			b.ReportMetric(float64(mem.Sys>>20), "peak-MiB") // of the process, so it includes the earlier sizes
 			mustPropose(b, c, cluster.DrainNode{ID: "n9", Draining: true})
 			before = cpuTime(b)
-			placement.New(c.Image(), nil)
+			placement.New(c.Image(), placement.Conditions{})
 			b.ReportMetric((cpuTime(b)-before).Seconds()*1000, "drain-plan-cpu-ms")
 		})
 	}

@@ -20,6 +20,8 @@ func (g gain) exceeds(o gain) bool { return slices.Compare(g[:], o[:]) > 0 }
 
 // balance spreads the replicas and, once they have stopped moving, the preferred leaders.
 func (pl *planner) balance() {
+	// Equal numbers of replicas are not enough if one large shard, or another program, fills the disks.
+	pl.pass(cluster.MoveBalance, pl.blockedByFullDisks, pl.replaceFull)
 	for _, improve := range []func([]ids.BrokerID, gain) []ids.BrokerID{pl.moveReplica, pl.moveLeader} {
 		for _, threshold := range thresholds {
 			pl.pass(cluster.MoveBalance, pl.movable, func(s shard) []ids.BrokerID { return improve(s.Replicas, threshold) })
@@ -34,6 +36,39 @@ func (pl *planner) balance() {
 // movable excludes in-memory shards, because a move discards their contents.
 func (pl *planner) movable(s shard) bool {
 	return s.topic.Durable && !s.Moving() && !s.Pinned() && !pl.anyOf(s.Replicas, (*broker).leaving)
+}
+
+// blockedByFullDisks reports whether a shard that a rebalance may move lacks a majority with space. That includes a shard
+// whose balancing move is in flight, because the move may need such a majority.
+func (pl *planner) blockedByFullDisks(s shard) bool {
+	mayMove := s.topic.Durable && !s.Pinned() && (!s.Moving() || s.MoveReason() == cluster.MoveBalance)
+	return mayMove && pl.lacksSpace(s.Planned())
+}
+
+func (pl *planner) lacksSpace(set []ids.BrokerID) bool {
+	full := 0
+	for _, b := range set {
+		if pl.brokers[b].full {
+			full++
+		}
+	}
+	return 2*full >= len(set)
+}
+
+// replaceFull replaces full members until a majority has space. It changes nothing if there are too few brokers.
+func (pl *planner) replaceFull(s shard) []ids.BrokerID {
+	set := slices.Clone(s.Planned())
+	for at := 0; pl.lacksSpace(set); at++ {
+		if !pl.brokers[set[at]].full {
+			continue
+		}
+		to := pl.destination(set, at)
+		if to == nil {
+			return s.Planned()
+		}
+		set[at] = to.Broker
+	}
+	return set
 }
 
 // moveReplica returns set with the one replacement that gains the most, if that exceeds the threshold.

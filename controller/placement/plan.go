@@ -21,6 +21,7 @@ type Plan struct {
 type broker struct {
 	cluster.Node
 	lost         bool
+	full, filled bool         // see Conditions
 	topic, total cluster.Load // of the current topic and of all topics
 }
 
@@ -37,8 +38,19 @@ type planner struct {
 	destinations []*broker      // the brokers that can receive its replicas
 }
 
-// New plans the moves for m. The replicas of removed brokers, and of those in lost that are down, are replaced.
-func New(m *cluster.Image, lost []ids.BrokerID) *Plan {
+// Conditions describes the brokers beyond what the metadata records.
+type Conditions struct {
+	// Lost lists the brokers whose replicas are replaced if they are down, like those of removed brokers.
+	Lost []ids.BrokerID
+	// Full lists the brokers whose disks stay full although a rebalance is running.
+	Full []ids.BrokerID
+	// Filled lists the brokers that have been full at any time during that rebalance, and so includes Full. They receive
+	// no replicas, which keeps a large shard from moving back and forth.
+	Filled []ids.BrokerID
+}
+
+// New plans the moves for m.
+func New(m *cluster.Image, c Conditions) *Plan {
 	pl := &planner{
 		image: m, brokers: make([]broker, m.NextBroker()),
 		targets: map[*cluster.Partition][]ids.BrokerID{},
@@ -46,7 +58,8 @@ func New(m *cluster.Image, lost []ids.BrokerID) *Plan {
 	stable := true // a broker that may return soon would make a rebalance move shards twice
 	for _, n := range m.Nodes() {
 		b := &pl.brokers[n.Broker]
-		b.Node, b.lost = n, n.Removed || !n.Live && slices.Contains(lost, n.Broker)
+		b.Node, b.lost = n, n.Removed || !n.Live && slices.Contains(c.Lost, n.Broker)
+		b.full, b.filled = slices.Contains(c.Full, n.Broker), slices.Contains(c.Filled, n.Broker)
 		stable = stable && (n.Available() || b.leaving())
 	}
 	pl.countTotals()
@@ -126,7 +139,7 @@ func (pl *planner) selectTopic(t *cluster.Topic) {
 	pl.topic, pl.destinations = t, pl.destinations[:0]
 	for i := range pl.brokers {
 		b := &pl.brokers[i]
-		if b.topic = (cluster.Load{}); b.Eligible() && pl.image.CanHost(b.Node, t.ID) {
+		if b.topic = (cluster.Load{}); b.Eligible() && !b.filled && pl.image.CanHost(b.Node, t.ID) {
 			pl.destinations = append(pl.destinations, b)
 		}
 	}
@@ -143,13 +156,15 @@ func (pl *planner) anyOf(set []ids.BrokerID, is func(*broker) bool) bool {
 	return slices.ContainsFunc(set, func(b ids.BrokerID) bool { return is(&pl.brokers[b]) })
 }
 
-// obsolete reports whether a move's destination is down or draining, or the move replaces a broker that has returned.
+// obsolete reports whether a move's destination is down, draining or full, or the move replaces a broker that has
+// returned.
 func (pl *planner) obsolete(s shard) bool {
 	if !s.Moving() {
 		return false
 	}
 	failed := func(b *broker) bool { // an operator's move waits for a destination that was shut down cleanly
-		return b.leaving() || !b.Live && (!b.Stopping || s.MoveReason() != cluster.MoveOperator)
+		outOfSpace := b.full && s.MoveReason() == cluster.MoveBalance
+		return b.leaving() || outOfSpace || !b.Live && (!b.Stopping || s.MoveReason() != cluster.MoveOperator)
 	}
 	if pl.anyOf(cluster.Subtract(s.Target(), rollback(s)), failed) {
 		return true
