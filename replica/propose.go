@@ -190,6 +190,9 @@ func (s *shard) setHasCommitted() bool {
 // new members before it removes any. The leader does not remove itself, but hands over.
 func (s *shard) nextReplicas() []ids.BrokerID {
 	p := &s.assignment
+	if len(p.Target()) > 0 && s.cannotEstablish() {
+		return s.nextReplicasWithoutCommit()
+	}
 	if len(p.Target()) == 0 || !s.mayReconfigure() {
 		return nil
 	}
@@ -208,6 +211,37 @@ func (s *shard) nextReplicas() []ids.BrokerID {
 		expendable := remaining > (len(p.Replicas)-1)/2 || l.heard && l.health == DiskFailing
 		if !slices.Contains(p.Target(), l.broker) && expendable {
 			return slices.DeleteFunc(slices.Clone(p.Replicas), func(b ids.BrokerID) bool { return b == l.broker })
+		}
+	}
+	return nil
+}
+
+// cannotEstablish reports whether full disks keep a new leader from committing the records that it has inherited.
+func (s *shard) cannotEstablish() bool {
+	return s.rule == commitMajority && s.phase > fencing && !s.lead.comparing && !s.established() && s.lacksSpace()
+}
+
+// nextReplicasWithoutCommit is nextReplicas for a leader that can establish its term only with other replicas.
+//
+// This leader does not know which inherited records are committed. But its fence is complete, so a replica that has all
+// of them and the term's marker protects every earlier commit. Each majority must keep including a replica that does.
+func (s *shard) nextReplicasWithoutCommit() []ids.BrokerID {
+	p := &s.assignment
+	complete := func(l *link) bool { return l.stored(s.lead.termStart) && l.hasDeletions() }
+	for _, l := range s.links {
+		// A majority of the larger set includes either the new member or a majority of the current set.
+		if !l.member && complete(l) {
+			return append(slices.Clone(p.Replicas), l.broker)
+		}
+	}
+	// Until it has stored its marker, this node may rank below the replica whose records it has copied.
+	if s.hasLearner() || slices.ContainsFunc(s.logs[:], (*Replica).needsMarker) {
+		return nil
+	}
+	for _, l := range s.links {
+		remaining := 1 + s.countFollowers(func(o *link) bool { return o != l && complete(o) })
+		if !slices.Contains(p.Target(), l.broker) && 2*remaining >= len(p.Replicas)-1 {
+			return cluster.Subtract(p.Replicas, []ids.BrokerID{l.broker})
 		}
 	}
 	return nil

@@ -86,6 +86,26 @@ func TestFullLeaderKeepsAMovingShardUntilAllMembersHaveResponded(t *testing.T) {
 	m.writeCommitted()
 }
 
+func TestNewLeaderMovesOffFullDisksThatCannotStoreItsInheritedRecords(t *testing.T) {
+	for _, target := range [][]ids.BrokerID{{4, 5, 6}, {4, 5, 3}} {
+		s := newSimulation(t, 1, 6, false)
+		m := s.createTopic(cluster.ConsistencyQuorum, 3, true)
+		m.writeCommitted()
+		s.converge()
+		s.exhaustDisks(2, 3)
+		end := m.write()
+		s.exhaustDisks(1)
+		s.runFor(time.Second)
+		change := m.proposal(1)
+		change.Changes[0].NewTerm = true
+		s.must(s.execute(change).Items[0].Err)
+		s.runFor(3 * time.Second)
+		m.reassign(target...)
+		s.runUntil("the move", 20*time.Second, func() bool { return slices.Equal(m.partition().Replicas, target) })
+		s.runUntil("the commit of the tail", 5*time.Second, func() bool { return m.end() == end })
+	}
+}
+
 func TestReplicaMovesOffFullDisks(t *testing.T) {
 	for _, level := range []cluster.Consistency{cluster.ConsistencyQuorum, cluster.ConsistencyLeader} {
 		for _, target := range [][]ids.BrokerID{{1, 2, 4}, {4, 2, 3}, {2, 3, 4}, {4, 1, 2}} {
