@@ -3,7 +3,6 @@ package log
 import (
 	"errors"
 	"io/fs"
-	"math"
 	"os"
 	"path"
 	"slices"
@@ -83,42 +82,48 @@ func HasSetAside(opts Options) bool {
 // RemoveSetAside deletes the result of SetAside, if it exists.
 func RemoveSetAside(opts Options) error { return opts.Shared.FS.RemoveAll(opts.Dir + discardedSuffix) }
 
-// Extent returns how far a log that cannot be opened went, judging by its last batches and the durable mark. epoch is
-// that of the last record, or NoEpoch if no records are left. ok is false if the extent is unknown.
-func Extent(opts Options) (end ids.Offset, epoch ids.LeaderEpoch, ok bool) {
-	fsys, e := opts.Shared.FS, opts.Shared.Journal.Get(opts.Shard)
-	end = e.Mark
-	for upTo := ids.Offset(math.MaxInt64); e.MarkKnown; {
-		base, err := lastNamedOffset(fsys, opts.Dir, segmentSuffix, upTo)
-		if base == ids.NoOffset {
-			return end, ids.NoEpoch, err == nil || errors.Is(err, fs.ErrNotExist)
-		}
-		order := orderChecker{next: base, epoch: ids.NoEpoch, allowGaps: true}
-		bad, err := scanSegment(fsys, offsetName(opts.Dir, base, segmentSuffix), &order)
-		empty := bad == nil && order.epoch == ids.NoEpoch
-		if err != nil || !empty && order.next < e.Mark {
-			break // the last synced batch, and with it the last epoch, is damaged or missing
-		}
-		if end = max(end, order.next); order.epoch != ids.NoEpoch {
-			return end, order.epoch, true
-		}
-		upTo = base - 1
-	}
-	return 0, ids.NoEpoch, false
+// Extent describes how far a log that cannot be opened goes.
+type Extent struct {
+	// End and Epoch are those of the last valid batch, or 0 and NoEpoch if none is left.
+	End   ids.Offset
+	Epoch ids.LeaderEpoch
+	// Synced is the durable mark. It is above End if the last records are damaged or missing.
+	Synced ids.Offset
 }
 
-// scanSegment advances order past the valid batches of a segment file, and returns the first invalid one.
-func scanSegment(fsys vfs.FS, name string, order *orderChecker) (bad *badBatch, err error) {
-	f, err := fsys.OpenFile(name, os.O_RDONLY, 0)
+// ReadExtent scans the last segment that has a valid batch. ok is false if the extent is unknown.
+func ReadExtent(opts Options) (x Extent, ok bool) {
+	r := newRecovery(detached(opts).recoveryInput())
+	err := r.listFiles()
+	x.Epoch, x.Synced = ids.NoEpoch, r.entry.Mark
+	for i := len(r.files) - 1; err == nil && i >= 0 && x.Epoch == ids.NoEpoch; i-- {
+		err = r.scanPastDamage(&r.files[i], func(_ int64, h *recordbatch.Header, _ []byte) error {
+			x.End, x.Epoch = ids.Offset(h.NextOffset()), ids.LeaderEpoch(h.LeaderEpoch)
+			return nil
+		})
+	}
+	return x, err == nil && r.entry.MarkKnown
+}
+
+// scanPastDamage visits all valid batches of a segment.
+func (r *recovery) scanPastDamage(f *segmentFile, visit visitor) error {
+	file, err := r.fs.OpenFile(r.path(f.base, segmentSuffix), os.O_RDONLY, 0)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	defer f.Close()
-	size, err := f.Size()
-	if err == nil {
-		_, bad, err = scanFile(f, size, order, func(int64, *recordbatch.Header, []byte) error { return nil })
+	defer file.Close()
+	order := orderChecker{next: f.base, epoch: ids.NoEpoch, allowGaps: f.header.compacted}
+	for pos := int64(segmentHeaderBytes); err == nil && pos < f.size; {
+		var bad *badBatch
+		if pos, bad, err = scanFrom(file, pos, f.size, &order, visit); bad == nil {
+			break
+		}
+		if errors.Is(bad.reason, errOffsetGap) {
+			bad.reason = nil // skip the batch, because its base offset is corrupt
+		}
+		pos, err = findNextBatch(file, f.size, bad, &order, ids.NoOffset)
 	}
-	return bad, err
+	return err
 }
 
 // detached returns a Log without segments, through which the files of a log that is not open can be accessed.

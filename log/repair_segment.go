@@ -279,7 +279,9 @@ func (r *SegmentRepair) copy(t *Transfer, count int, acceptEmpty bool) (lossy bo
 		base, next, epoch := ids.Offset(h.BaseOffset), ids.Offset(h.NextOffset()), ids.LeaderEpoch(h.LeaderEpoch)
 		recorded := r.epochs.at(max(base, r.next))
 		otherEpoch := base < r.end && recorded != ids.NoEpoch && recorded != epoch
-		wrongEpoch := epoch < r.epoch || otherEpoch
+		// The history omits deleted batches. One whose epoch is too high would make recovery reject the next segment.
+		tooHigh := recorded == ids.NoEpoch && len(r.epochs) > 0 && epoch > r.epochs[0].epoch
+		wrongEpoch := epoch < r.epoch || otherEpoch || tooHigh
 		contiguous := base <= max(gapEnd, r.next) && next > max(base, r.next)
 		intact := recordbatch.CheckCRC(batch) == nil
 		if !intact && base < r.next {
@@ -415,9 +417,22 @@ func (r *SegmentRepair) installOpen() error {
 	if l.isStopped() || !slices.Contains(l.view.Load().segments, r.old) {
 		return errSegmentReplaced
 	}
+	if err := r.storeMark(); err != nil {
+		return err
+	}
 	held, _ := c.acquireFiles(group) // the file may be missing, and a reader that opens the new one verifies it
 	defer c.releaseFiles(held)
 	return c.replaceSegments(group, &r.w)
+}
+
+// storeMark makes the durable mark of an open log survive a crash. An older mark may point into the segment, and recovery
+// would take a replacement with other batches for corruption.
+func (r *SegmentRepair) storeMark() error {
+	r.l.beginSync() // a sync would advance the mark meanwhile
+	defer r.l.endSync()
+	j := r.l.shared.Journal
+	e := j.Get(r.l.shard)
+	return j.RewindMark(r.l.shard, journal.Mark{End: e.Mark, Segment: e.MarkSegment, Bytes: e.MarkBytes, Headers: e.MarkHeaders})
 }
 
 // installClosed replaces the segment's file. The next Open checks the result.

@@ -226,6 +226,39 @@ func TestTruncatedAndMissingSegmentsAreRepaired(t *testing.T) {
 	}
 }
 
+func TestRepairDropsADeletedBatchWithACorruptEpoch(t *testing.T) {
+	disk, want := multiSegmentLog(t, false)
+	p := newTestReplica(t, disk)
+	p.l = p.open()
+	start := p.l.view.Load().segments[1].base
+	p.flip(segmentFiles(t, p.fs)[0], segmentHeaderBytes+12)
+	if err := errors.Join(p.l.Scrub(noPace), p.l.AdvanceStart(start)); err != nil {
+		t.Fatal(err)
+	}
+	if err := p.repairFrom(); err != nil {
+		t.Fatal(err)
+	}
+	_, l := p.restart(p.l, true, withShared(func(s *Shared) { s.VerifyAllOnOpen = true }))
+	got := mustReadAll(t, l, start)
+	wantBatches(t, got, want[len(want)-len(got):])
+}
+
+func TestRepairedSegmentSurvivesACrashBeforeTheMarkIsWritten(t *testing.T) {
+	p := &testReplica{env: newEnv(t, vfs.NewMem())}
+	p.l = p.open()
+	want := appendMany(t, p.l, 3)
+	second, _ := recordbatch.ParseHeader(want[1])
+	if err := errors.Join(p.l.Sync(), p.l.AdvanceStart(ids.Offset(second.BaseOffset)), p.journal.WriteMarks()); err != nil {
+		t.Fatal(err)
+	}
+	p.flip(segmentFiles(t, p.fs)[0], segmentHeaderBytes+30) // the repair replaces this deleted batch with an empty one
+	if err := p.repairFrom(); err != nil {
+		t.Fatal(err)
+	}
+	l := newEnv(t, p.fs.(*vfs.Mem).ProcessKillImage()).open()
+	wantBatches(t, mustReadAll(t, l, l.Bounds().Start), want[1:])
+}
+
 func TestRepairRejectsAnotherHistory(t *testing.T) {
 	write := func(epoch ids.LeaderEpoch, value string) *testReplica {
 		p := &testReplica{env: newEnv(t, vfs.NewMem())}

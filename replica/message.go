@@ -97,5 +97,7 @@ const (
 	Draining           // shutting down, but still replicating
 	DiskFailing        // the disk is full, hung or failed
 	Unavailable        // a log is damaged or not open yet, so its state is unknown
-	Lost               // awaits a rebuild; Logs is an upper bound of the records that it still has
+	// Lost means that the replica awaits a rebuild. Logs has the position of its last valid batch, and in Commit the end
+	// of any later records that may have been committed.
+	Lost
 )

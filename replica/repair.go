@@ -259,12 +259,15 @@ func (r *Replica) beginRepair() error {
 // useResponse completes the turn of another replica, which has responded or timed out.
 func (r *Replica) useResponse() error {
 	s, st := r.shard, r.repair
-	msg := st.response
+	msg, fromLeader := st.response, st.asked.broker == s.leader
 	st.asked, st.response = nil, nil
 	if msg == nil {
 		st.round.silent = true
 		st.endTurn(false)
 		return nil
+	}
+	if start := msg.Logs[r.kind].Start; fromLeader && !st.wasOpen && start > st.from && r.isObsolete(start) {
+		return r.dropObsolete()
 	}
 	// A rebuild helps if an undamaged replica has passed the offset, or if nothing depends on the record there.
 	helps := msg.Health == Healthy && (msg.Logs[r.kind].End > st.from || !st.work.Committed())
@@ -344,22 +347,55 @@ func (r *Replica) failRepair(err error) {
 	}
 }
 
+// readExtent describes a log that cannot be opened, in the terms of Health Lost. It releases the lock meanwhile.
+func (r *Replica) readExtent() (st LogState, known bool) {
+	_ = r.shard.unlocked(func() error {
+		opts := r.shard.m.opts.Storage.LogOptions(r.id())
+		var x log.Extent
+		x, known = log.ReadExtent(opts)
+		st.Position, st.Commit = Position{x.Epoch, x.End}, x.Synced
+		st.Marker = markerEpoch(opts.Shared.Journal.Get(r.id()).Marker, st.Position)
+		if x.End >= x.Synced {
+			st.Commit = 0 // nothing is missing after the last valid batch, so its rank tells all
+		}
+		return nil
+	})
+	return st, known
+}
+
 // measureLoss sets disk.unopened. It releases the lock meanwhile.
 func (s *shard) measureLoss() {
 	states, known := new([LogsPerShard]LogState), true
 	for k, r := range s.logs {
-		if st := &states[k]; known && r.log == nil {
-			_ = s.unlocked(func() error {
-				opts := s.m.opts.Storage.LogOptions(r.id())
-				st.End, st.Epoch, known = log.Extent(opts)
-				st.Marker = markerEpoch(opts.Shared.Journal.Get(r.id()).Marker, st.Position)
-				return nil
-			})
+		if known && r.log == nil {
+			states[k], known = r.readExtent()
 		}
 	}
 	if s.disk.unopened = nil; known {
 		s.disk.unopened = states
 	}
+}
+
+// isObsolete reports whether a log that cannot be opened ends below start, the leader's log start offset. It releases
+// the lock meanwhile.
+//
+// Later records were then committed without this replica, so no commit depends on it. It can start over like any
+// follower that far behind. A rebuild would make it recovering, and so cost the shard its vote.
+func (r *Replica) isObsolete(start ids.Offset) bool {
+	st, known := r.readExtent()
+	return known && r.log == nil && max(st.End, st.Commit) < start
+}
+
+// dropObsolete deletes the log. The next attempt finds no damage and opens an empty one.
+func (r *Replica) dropObsolete() error {
+	s, st := r.shard, r.repair
+	work := st.work
+	st.work = nil
+	s.logger().Info("dropping a damaged log whose records the leader has deleted", zap.Stringer("log", r.id()))
+	return s.unlocked(func() error {
+		work.Abort()
+		return s.m.opts.Storage.Drop(r.id())
+	})
 }
 
 // lacksHeadOf reports whether a replica in state st has records that this one has lost with its oldest segments. Only

@@ -205,7 +205,24 @@ func TestOneIntactReplicaRestoresTwoLostLogs(t *testing.T) {
 
 func TestOneIntactReplicaRestoresAnUnusableAndAWipedOne(t *testing.T) {
 	for name, makeUnusable := range map[string]func(*logModel){
-		"open": func(m *logModel) { m.sim.node(1).process.manager.ReportDamage(m.id) },
+		"open":                           func(m *logModel) { m.sim.node(1).process.manager.ReportDamage(m.id) },
+		"damaged below the start offset": func(m *logModel) { m.damageAndOutdate(1) },
+		"two segments missing": func(m *logModel) {
+			for range 30 {
+				m.write()
+			}
+			m.sim.runFor(time.Second)
+			m.checkReplica(m.leader())
+			p := m.sim.node(1).process
+			m.sim.must(p.shared.Journal.WriteMarks())
+			p.kill()
+			var files []string
+			for _, b := range p.storedBatches(m.id) {
+				files = append(files, b.file)
+			}
+			files, m.sim.damaged = slices.Compact(files), true
+			m.sim.must(errors.Join(p.disk.Remove(files[len(files)-1]), p.disk.Remove(files[len(files)-2])))
+		},
 		"not repairable": func(m *logModel) {
 			// Without the index, recovery accepts a corrupt last epoch and rejects the next segment instead.
 			p := m.sim.node(1).process
@@ -214,20 +231,52 @@ func TestOneIntactReplicaRestoresAnUnusableAndAWipedOne(t *testing.T) {
 			last := batches[slices.IndexFunc(batches, func(b storedBatch) bool { return b.file != batches[0].file })-1]
 			p.flip(last.file, last.pos+15, 4)
 			m.sim.must(p.disk.Remove(strings.TrimSuffix(last.file, ".log") + ".index"))
-			p.start(keepDisk)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, m := newRepairScenario(t)
 			models := s.models
 			s.models = nil // they require a majority of the copies
-			s.restart(2, wipeDisk)
 			makeUnusable(m)
+			s.restart(2, wipeDisk)
 			s.restart(3, keepDisk)
+			if s.node(1).process.dead {
+				s.node(1).start(keepDisk)
+			}
 			s.runUntil("the copies", time.Minute, m.converged)
 			s.models = models
 			m.writeCommitted()
 		})
+	}
+}
+
+func TestDamagedReplicaWhoseRecordsWereDeletedCompletesAMajority(t *testing.T) {
+	s, m := newRepairScenario(t)
+	m.damageAndOutdate(1)
+	s.node(2).process.kill()
+	s.node(1).start(keepDisk)
+	s.runFor(5 * time.Second)
+	m.writeCommitted()
+}
+
+// damageAndOutdate damages b's last batch and stops b. The other replicas then delete more than b has.
+func (m *logModel) damageAndOutdate(b ids.BrokerID) {
+	s := m.sim
+	m.damage(b, -1)
+	s.node(b).process.kill()
+	s.runUntil("a term", 10*time.Second, func() bool { return m.partition().Leader != b && m.term(m.leader()) != nil })
+	for range 30 {
+		m.deletable = m.write()
+	}
+	s.runFor(time.Second)
+	m.checkReplica(m.leader())
+	s.must(m.term(m.leader()).AdvanceStart(m.deletable))
+	s.runFor(time.Second)
+	for _, n := range s.nodes {
+		if n.broker != b {
+			_, err := n.process.logs[m.id].Maintain(s.t.Context())
+			s.must(err)
+		}
 	}
 }
 

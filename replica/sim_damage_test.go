@@ -107,7 +107,8 @@ func (s *simulation) scrub() bool {
 	for _, n := range s.nodes {
 		for _, m := range s.models {
 			p := n.process
-			if l := p.logs[m.id]; p.dead {
+			starting := p.replica(m.id) == nil && m.partition().HasCopy(n.broker)
+			if l := p.logs[m.id]; p.dead || starting {
 				clean = false
 			} else if l != nil && errors.As(l.Sync(), new(*log.CorruptionError)) {
 				clean = false // a truncation has found damage, which stops the log
