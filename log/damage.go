@@ -115,7 +115,7 @@ func (r *recovery) scanPastDamage(f *segmentFile, visit visitor) error {
 	order := orderChecker{next: f.base, epoch: ids.NoEpoch, allowGaps: f.header.compacted}
 	for pos := int64(segmentHeaderBytes); err == nil && pos < f.size; {
 		var bad *badBatch
-		if pos, bad, err = scanFrom(file, pos, f.size, &order, visit); bad == nil {
+		if _, bad, err = scanFrom(file, pos, f.size, &order, visit); bad == nil {
 			break
 		}
 		if errors.Is(bad.reason, errOffsetGap) {

@@ -251,6 +251,7 @@ func TestRepairedSegmentSurvivesACrashBeforeTheMarkIsWritten(t *testing.T) {
 	if err := errors.Join(p.l.Sync(), p.l.AdvanceStart(ids.Offset(second.BaseOffset)), p.journal.WriteMarks()); err != nil {
 		t.Fatal(err)
 	}
+	want = append(want, appendMany(t, p.l, 1)...)
 	p.flip(segmentFiles(t, p.fs)[0], segmentHeaderBytes+30) // the repair replaces this deleted batch with an empty one
 	if err := p.repairFrom(); err != nil {
 		t.Fatal(err)

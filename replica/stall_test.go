@@ -87,7 +87,7 @@ func TestFullLeaderKeepsAMovingShardUntilAllMembersHaveResponded(t *testing.T) {
 }
 
 func TestNewLeaderMovesOffFullDisksThatCannotStoreItsInheritedRecords(t *testing.T) {
-	for _, target := range [][]ids.BrokerID{{4, 5, 6}, {4, 5, 3}} {
+	for _, target := range [][]ids.BrokerID{{4, 5, 6}, {4, 5, 3}, {4, 2, 3}} {
 		s := newSimulation(t, 1, 6, false)
 		m := s.createTopic(cluster.ConsistencyQuorum, 3, true)
 		m.writeCommitted()
@@ -101,6 +101,11 @@ func TestNewLeaderMovesOffFullDisksThatCannotStoreItsInheritedRecords(t *testing
 		s.must(s.execute(change).Items[0].Err)
 		s.runFor(3 * time.Second)
 		m.reassign(target...)
+		if !slices.Contains(target, 5) {
+			s.runFor(20 * time.Second)
+			s.require(len(m.partition().Replicas) == 4, "a majority of the new set may lack a committed record")
+			s.freeDisks()
+		}
 		s.runUntil("the move", 20*time.Second, func() bool { return slices.Equal(m.partition().Replicas, target) })
 		s.runUntil("the commit of the tail", 5*time.Second, func() bool { return m.end() == end })
 	}

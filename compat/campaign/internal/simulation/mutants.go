@@ -190,6 +190,11 @@ var mutants = []mutant{
 		correct: " || !s.mayReconfigure() {", faulty: " {",
 	},
 	{
+		name: "leader without a commit removes a member that it depends on", file: "replica/propose.go",
+		correct: " && 2*remaining >= len(p.Replicas)-1 {", faulty: " && remaining > 0 {",
+		test: "NewLeaderMovesOffFullDisks",
+	},
+	{
 		name: "assignment changes are unconditional", file: "controller/partitions.go",
 		correct: "case p.Version != c.Version:", faulty: "case false:",
 		test: "LateProposalDoesNotReinstateAFollower",
