@@ -2,6 +2,7 @@ package clients
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -61,6 +62,29 @@ func TestFailover(t *testing.T) {
 		call(t, c, req)
 	})
 	forAllClientsAtOnce(t, "failover", func(t *testing.T, c *driver.Client) { wantValues(t, c, idle, want) })
+}
+
+// Against Apache Kafka, the outcome depends on a race in librdkafka (its issue 5511).
+func TestLibrdkafkaCommitsOffsetsInTransactionsAfterItsCoordinatorFails(t *testing.T) {
+	if suite.server.Kind() != harness.Felix {
+		t.Skip("the client can hang with Apache Kafka")
+	}
+	victim, c := useNewCluster(t).Nodes[2], client(t, "confluent-kafka")
+	topic, group := newTopic(t, 3, nil), groupCoordinatedBy(t, victim, c)
+	done := make(chan error, 1)
+	go func() {
+		_, err := tryCall(t, c, agent.Request{Op: agent.OpTransact, Topic: topic, Group: &agent.Group{ID: group}, Repeat: 100})
+		done <- err
+	}()
+	testutil.EventuallyWithin(t, time.Minute, "the first commit", func() bool {
+		return committedOffsets(t, group, topic, 1)[0] > 0
+	})
+	if len(done) > 0 {
+		t.Fatal("the client has finished before the failure:", <-done)
+	}
+	if err := errors.Join(victim.Kill(), <-done); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // useNewCluster directs the clients to a new three-node cluster until the test ends.

@@ -72,6 +72,7 @@ type Request struct {
 	Config     map[string]string `json:"config,omitempty"`
 	Load       *Load             `json:"load,omitempty"`
 	Group      *Group            `json:"group,omitempty"`
+	Repeat     int               `json:"repeat,omitempty"`     // further rounds of OpTransact; confluent-kafka only
 	TimeoutMS  int64             `json:"timeout_ms,omitempty"` // for the whole operation; 0 means 60 s
 }
 

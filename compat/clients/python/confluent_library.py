@@ -86,7 +86,8 @@ class Library:
         consumer.close()
         producer = ck.Producer(config(req, transactional_id=topic))
         producer.init_transactions(wait)
-        for i, end in enumerate((producer.commit_transaction, producer.abort_transaction, producer.commit_transaction)):
+        steps = list(enumerate((producer.commit_transaction, producer.abort_transaction, producer.commit_transaction)))
+        for i, end in steps * (1 + req.get("repeat", 0)):
             producer.begin_transaction()
             for partition in (0, 1):
                 producer.produce(topic, value=b"x", partition=partition)
