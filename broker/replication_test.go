@@ -59,6 +59,21 @@ func TestAwaitFailoverWaitsOnlyShortlyAfterALeaderIsLost(t *testing.T) {
 	})
 }
 
+func TestBrokerThatWasNeverReachedIsNotSeen(t *testing.T) {
+	runCluster(t, log.SyncNone, quorumStream, func(t *testing.T, c *testCluster) {
+		time.Sleep(time.Second) // fake time
+		c.nodes[1].stop()
+		c.nodes[2].stop()
+		c.start(2)
+		time.Sleep(time.Second)
+		if c.nodes[2].b.SeenWithin(1, time.Minute) || !c.nodes[3].b.SeenWithin(1, time.Minute) {
+			t.Error("only broker 3 has seen broker 1")
+		}
+		c.start(1)
+		c.converge()
+	})
+}
+
 func TestLeaderWithoutPeersReportsTheCause(t *testing.T) {
 	runCluster(t, log.SyncNone, quorumStream, func(t *testing.T, c *testCluster) {
 		n, s := c.leader()

@@ -121,6 +121,14 @@ func TestMovesSpareExplicitAssignmentsAndObeyAPause(t *testing.T) {
 	f.run(errcode.PolicyViolation, planned)
 }
 
+func TestBrokerThatWasFullStillReceivesDrainedReplicas(t *testing.T) {
+	f := newTestFleet(t, 2, "", brokerSet{1})
+	f.run(errcode.OK, cluster.DrainNode{ID: "n1", Draining: true})
+	if plan := placement.New(f.image, placement.Conditions{Filled: brokerSet{2}}); len(plan.Moves) != 1 {
+		t.Errorf("got %+v, want one move", plan)
+	}
+}
+
 func TestMovesReplaceALostBroker(t *testing.T) {
 	const unchanged = "leader 1 of [1 2 3], epoch 0 since 0"
 	f := newTestFleet(t, 5, "", brokerSet{1, 2, 3})

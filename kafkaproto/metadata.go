@@ -97,8 +97,8 @@ const failedBrokerTime = 10 * time.Second
 // listsFailed reports whether the response should still list n, which has just failed or stopped.
 //
 // Since version 2.10, librdkafka discards a broker that a response omits, but keeps it in its cache of coordinators.
-// rd_kafka_send_offsets_to_transaction then waits forever (librdkafka issue 5511). While the broker is listed, the client
-// looks for a new coordinator. Other clients fail over faster without it.
+// rd_kafka_send_offsets_to_transaction then waits forever (librdkafka issue 5511). While the broker is listed, the
+// client looks for a new coordinator. Other clients fail over faster without it.
 func (m *metadataBuilder) listsFailed(n *cluster.Node) bool {
 	return m.c.conn.librdkafka.Load() && n.KafkaHost != "" && m.c.srv.backend.SeenWithin(n.Broker, failedBrokerTime)
 }

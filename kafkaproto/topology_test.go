@@ -49,7 +49,8 @@ func TestFailedBrokerIsBrieflyListedForLibrdkafka(t *testing.T) {
 		runAsClusterNode(t, upToDate, func(t *testing.T, n *fakeBackend, c *client) {
 			n.update(func(b *cluster.Builder) { b.PutNode(cluster.Node{KafkaHost: "h"}) })
 			n.peersLostFor.Store(int64(tc.lostFor))
-			c.roundTrip(&kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: tc.software, ClientSoftwareVersion: "1"})
+			hello := kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: tc.software, ClientSoftwareVersion: "1"}
+			c.roundTrip(&hello)
 			if m := c.roundTrip(newMetadataRequest(9)).(*kmsg.MetadataResponse); len(m.Brokers) != tc.brokers {
 				t.Errorf("%+v: got %d brokers", tc, len(m.Brokers))
 			}

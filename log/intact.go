@@ -140,7 +140,7 @@ func (l *Log) readIndexed(s *segment, t *Transfer, maxBytes int) error {
 	})
 }
 
-// readDamagedBlock fills t from one index block of a compacted segment, up to the first corrupt batch at or after t.From.
+// readDamagedBlock fills t from one index block of a compacted segment, up to the first corrupt batch from t.From on.
 // Gaps are legal there, so no batch is usable unless the block's checksum confirms the base offsets.
 //
 // The end of a corrupt batch is unknown. If one starts below t.From and may reach past it, it is part of the result.

@@ -59,8 +59,8 @@ func (l *Log) noteOwnWrite(s *segment) {
 	s.modifiedAt.Store(l.shared.Now().Add(ownWriteTime).UnixMilli())
 }
 
-// noticeForeignWrite distrusts s if another process has written to its file since the log last did. Such a write changes
-// the cached pages without a cache miss.
+// noticeForeignWrite distrusts s if another process has written to its file since the log last did. Such a write
+// changes the cached pages without a cache miss.
 func (l *Log) noticeForeignWrite(s *segment, cache vfs.PageCache) {
 	if at := cache.ModTime().UnixMilli(); at > s.modifiedAt.Load() {
 		l.distrustCache(s) // first, so that no concurrent read passes both checks

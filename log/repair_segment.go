@@ -425,14 +425,17 @@ func (r *SegmentRepair) installOpen() error {
 	return c.replaceSegments(group, &r.w)
 }
 
-// storeMark makes the durable mark of an open log survive a crash. An older mark may point into the segment, and recovery
-// would take a replacement with other batches for corruption.
+// storeMark makes the durable mark of an open log survive a crash. An older mark may point into the segment, and
+// recovery would take a replacement with other batches for corruption.
 func (r *SegmentRepair) storeMark() error {
 	r.l.beginSync() // a sync would advance the mark meanwhile
 	defer r.l.endSync()
-	j := r.l.shared.Journal
-	e := j.Get(r.l.shard)
-	return j.RewindMark(r.l.shard, journal.Mark{End: e.Mark, Segment: e.MarkSegment, Bytes: e.MarkBytes, Headers: e.MarkHeaders})
+	if r.l.isStopped() {
+		return errSegmentReplaced // storing the mark would erase the record of a failed sync
+	}
+	e := r.l.shared.Journal.Get(r.l.shard)
+	mark := journal.Mark{End: e.Mark, Segment: e.MarkSegment, Bytes: e.MarkBytes, Headers: e.MarkHeaders}
+	return r.l.shared.Journal.RewindMark(r.l.shard, mark)
 }
 
 // installClosed replaces the segment's file. The next Open checks the result.

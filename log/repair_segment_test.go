@@ -248,7 +248,8 @@ func TestRepairedSegmentSurvivesACrashBeforeTheMarkIsWritten(t *testing.T) {
 	p.l = p.open()
 	want := appendMany(t, p.l, 3)
 	second, _ := recordbatch.ParseHeader(want[1])
-	if err := errors.Join(p.l.Sync(), p.l.AdvanceStart(ids.Offset(second.BaseOffset)), p.journal.WriteMarks()); err != nil {
+	start := ids.Offset(second.BaseOffset)
+	if err := errors.Join(p.l.Sync(), p.l.AdvanceStart(start), p.journal.WriteMarks()); err != nil {
 		t.Fatal(err)
 	}
 	want = append(want, appendMany(t, p.l, 1)...)

@@ -205,8 +205,8 @@ func (l *Log) SetFloor(highWatermark ids.Offset) {
 // committed marker. It may be below the log start offset.
 func (l *Log) LastStable() ids.Offset { return ids.Offset(l.floor.Load()) }
 
-// LastStableIsExact returns false if LastStable is only a lower limit. That is so after the log was opened or truncated,
-// until the floor reaches the producer snapshot that it was loaded from.
+// LastStableIsExact returns false if LastStable is only a lower limit. That is so after the log was opened or
+// truncated, until the floor reaches the producer snapshot that it was loaded from.
 func (l *Log) LastStableIsExact() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

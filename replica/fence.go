@@ -39,9 +39,9 @@ func (l *link) superseded() bool {
 	for k, r := range s.logs {
 		lost := &l.lost[k]
 		covers := func(st LogState) bool {
-			outranked := lost.Position != st.Position && rank(lost.Position, lost.Marker).after(rank(st.Position, st.Marker))
+			outranked := rank(lost.Position, lost.Marker).after(rank(st.Position, st.Marker))
 			// Records that are missing count too, because an operator may still be able to put their files back.
-			return !outranked && st.End >= lost.Commit
+			return (lost.Position == st.Position || !outranked) && st.End >= lost.Commit
 		}
 		elsewhere := func(o *link) bool { return o.informsFence() && covers(o.logs[k].reported) }
 		if (s.disk.damaged || !covers(r.state())) && s.countFollowers(elsewhere) == 0 {

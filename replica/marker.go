@@ -47,6 +47,10 @@ func (r *Replica) countedEnd(stored ids.Offset, marker ids.LeaderEpoch) ids.Offs
 	return stored
 }
 
+func (r *Replica) ownCountedEnd() ids.Offset {
+	return r.countedEnd(r.storedEnd(), markerEpoch(r.marker, r.position))
+}
+
 // termMarkers describes the markers of the current term, for Message.Logs.
 func (s *shard) termMarkers() (states [LogsPerShard]LogState) {
 	for k, r := range s.logs {

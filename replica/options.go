@@ -96,7 +96,8 @@ type ManagerOptions struct {
 	WakeWorker   func()
 
 	// OnChange is called without locks when the result of Replica.Serving has changed for an attached log, or when a
-	// leader's dropped log can be attached again. Any method of the Manager except Attach may call it, so it must not block.
+	// leader's dropped log can be attached again. Any method of the Manager except Attach may call it, so it must
+	// not block.
 	OnChange func(id ids.ShardID)
 }
 

@@ -224,18 +224,22 @@ func (s *shard) cannotEstablish() bool {
 // nextReplicasWithoutCommit is nextReplicas for a leader that can establish its term only with other replicas.
 //
 // This leader does not know which inherited records are committed. But its fence is complete, so a replica that has all
-// of them and the term's marker protects every earlier commit. Each majority must keep including a replica that does.
+// of them, the term's marker and this term's commits protects every commit. Each majority must keep such a replica.
 func (s *shard) nextReplicasWithoutCommit() []ids.BrokerID {
-	p := &s.assignment
-	complete := func(l *link) bool { return l.stored(s.lead.termStart) && l.hasDeletions() }
+	p, ends, ownComplete := &s.assignment, s.lead.termStart, true
+	for k, r := range s.logs {
+		ends[k] = max(ends[k], r.highWatermark) // one log can commit while the other is stuck
+		// Until it has stored them and its marker, this node may rank below the replica whose records it has copied.
+		ownComplete = ownComplete && r.ownCountedEnd() >= ends[k] && r.start >= r.wantStart
+	}
+	complete := func(l *link) bool { return l.stored(ends) && l.hasDeletions() }
 	for _, l := range s.links {
 		// A majority of the larger set includes either the new member or a majority of the current set.
 		if !l.member && complete(l) {
 			return append(slices.Clone(p.Replicas), l.broker)
 		}
 	}
-	// Until it has stored its marker, this node may rank below the replica whose records it has copied.
-	if s.hasLearner() || slices.ContainsFunc(s.logs[:], (*Replica).needsMarker) {
+	if s.hasLearner() || !ownComplete {
 		return nil
 	}
 	for _, l := range s.links {

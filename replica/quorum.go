@@ -74,7 +74,7 @@ func (r *Replica) maybeCommit() {
 	if r.stopped {
 		return
 	}
-	mark := s.agreed(r.countedEnd(r.storedEnd(), markerEpoch(r.marker, r.position)), r.matchOf)
+	mark := s.agreed(r.ownCountedEnd(), r.matchOf)
 	if s.rule == commitReported {
 		mark = min(mark, s.lead.reported[r.kind])
 	}

@@ -22,9 +22,9 @@ func TestInMemoryShardStartsEmptyWhenItReturns(t *testing.T) {
 		for _, leader := range []ids.BrokerID{2, 1} {
 			topic, b := *image.TopicByID(id.Topic), cluster.NewBuilder(image)
 			epoch := topic.Partitions[0].Epoch + 1
-			topic.Partitions = []cluster.Partition{
-				{Leader: leader, Epoch: epoch, TermStart: epoch, Version: uint32(epoch), Replicas: []ids.BrokerID{leader}},
-			}
+			topic.Partitions = []cluster.Partition{{
+				Leader: leader, Epoch: epoch, TermStart: epoch, Version: uint32(epoch), Replicas: []ids.BrokerID{leader},
+			}}
 			if err := b.PutTopic(&topic); err != nil {
 				t.Fatal(err)
 			}

@@ -2,11 +2,14 @@ package replica
 
 import (
 	"slices"
+	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
 )
 
 func TestLeaderWhoseRecordsAreDroppedGivesWayAndBacksOff(t *testing.T) {
@@ -109,6 +112,31 @@ func TestNewLeaderMovesOffFullDisksThatCannotStoreItsInheritedRecords(t *testing
 		s.runUntil("the move", 20*time.Second, func() bool { return slices.Equal(m.partition().Replicas, target) })
 		s.runUntil("the commit of the tail", 5*time.Second, func() bool { return m.end() == end })
 	}
+}
+
+func TestMoveOffFullDisksKeepsWhatTheQueueLogHasCommitted(t *testing.T) {
+	s := newSimulation(t, 1, 4, false)
+	m := s.createTopic(cluster.ConsistencyQuorum, 3, true)
+	queue := s.models[ids.QueueLog]
+	m.writeCommitted()
+	s.converge()
+	exhaust := func(b ids.BrokerID, kind ids.LogKind) {
+		s.node(b).process.fs.Add(vfs.Rule{Err: syscall.ENOSPC, Match: func(op vfs.Op) bool {
+			return op.Kind == vfs.OpWrite && strings.HasPrefix(op.Path, simDir(m.id.WithKind(kind))+"/")
+		}})
+	}
+	exhaust(2, ids.RecordLog)
+	exhaust(4, ids.QueueLog)
+	s.exhaustDisks(3)
+	m.write()
+	change := m.proposal(1)
+	change.Changes[0].NewTerm = true
+	s.must(s.execute(change).Items[0].Err)
+	s.runFor(3 * time.Second)
+	queue.writeCommitted() // on brokers 1 and 2
+	m.reassign(1, 3, 4)
+	s.runFor(10 * time.Second)
+	s.require(slices.Contains(m.partition().Replicas, 2), "only the leader has a committed record")
 }
 
 func TestReplicaMovesOffFullDisks(t *testing.T) {

@@ -64,7 +64,7 @@ func TestFailover(t *testing.T) {
 	forAllClientsAtOnce(t, "failover", func(t *testing.T, c *driver.Client) { wantValues(t, c, idle, want) })
 }
 
-// Against Apache Kafka, the outcome depends on a race in librdkafka (its issue 5511).
+// Felix works around librdkafka issue 5511, which Apache Kafka does not.
 func TestLibrdkafkaCommitsOffsetsInTransactionsAfterItsCoordinatorFails(t *testing.T) {
 	if suite.server.Kind() != harness.Felix {
 		t.Skip("the client can hang with Apache Kafka")
@@ -72,8 +72,9 @@ func TestLibrdkafkaCommitsOffsetsInTransactionsAfterItsCoordinatorFails(t *testi
 	victim, c := useNewCluster(t).Nodes[2], client(t, "confluent-kafka")
 	topic, group := newTopic(t, 3, nil), groupCoordinatedBy(t, victim, c)
 	done := make(chan error, 1)
+	req := agent.Request{Op: agent.OpTransact, Topic: topic, Group: &agent.Group{ID: group}, Repeat: 100}
 	go func() {
-		_, err := tryCall(t, c, agent.Request{Op: agent.OpTransact, Topic: topic, Group: &agent.Group{ID: group}, Repeat: 100})
+		_, err := tryCall(t, c, req)
 		done <- err
 	}()
 	testutil.EventuallyWithin(t, time.Minute, "the first commit", func() bool {

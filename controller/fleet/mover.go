@@ -80,8 +80,8 @@ func (m *Mover) Run(ctx context.Context, group Membership, fullDisks func(contex
 		image, start, rest := m.opts.Controller.Image(), time.Now(), minPlanInterval
 		m.observe(start, image)
 		if l, _ := m.opts.Controller.Leadership(); l.Local {
-			m.checkDisks(start, image, func() []ids.BrokerID { return fullDisks(ctx) })
-			start = time.Now()
+			m.checkDisks(time.Now, image, func() []ids.BrokerID { return fullDisks(ctx) })
+			image, start = m.opts.Controller.Image(), time.Now() // the check may have waited for a broker
 			cmd := m.next(start, image)
 			rest += planRestFactor * time.Since(start)
 			m.commit(ctx, l.Term, cmd)
@@ -130,16 +130,17 @@ func (m *Mover) observe(now time.Time, image *cluster.Image) {
 }
 
 // checkDisks updates m.fullSince and m.filled.
-func (m *Mover) checkDisks(now time.Time, image *cluster.Image, fullDisks func() []ids.BrokerID) {
+func (m *Mover) checkDisks(now func() time.Time, image *cluster.Image, fullDisks func() []ids.BrokerID) {
 	switch {
 	case image.MoveControl().Rebalance != cluster.RebalanceRunning:
 		m.fullSince, m.filled, m.disksChecked = nil, nil, time.Time{}
-	case now.Sub(m.disksChecked) >= diskCheckInterval:
+	case now().Sub(m.disksChecked) >= diskCheckInterval:
 		full, since := fullDisks(), map[ids.BrokerID]time.Time{}
+		m.disksChecked = now()
 		for _, b := range full {
-			since[b] = cmp.Or(m.fullSince[b], now)
+			since[b] = cmp.Or(m.fullSince[b], m.disksChecked)
 		}
-		m.fullSince, m.disksChecked, m.idleVersion = since, now, 0
+		m.fullSince, m.idleVersion = since, 0
 		m.filled = append(m.filled, cluster.Subtract(full, m.filled)...)
 	}
 }
@@ -166,7 +167,7 @@ func (m *Mover) next(now time.Time, image *cluster.Image) cluster.Command {
 	switch {
 	case len(moves) > 0:
 		return cluster.MoveShards{Moves: moves, Limits: m.policy.Limits}
-	case plan.Balanced && len(c.Full) == len(m.fullSince):
+	case plan.Balanced && !m.disksChecked.IsZero() && len(c.Full) == len(m.fullSince):
 		return cluster.FinishRebalance{Nodes: image.Nodes()}
 	}
 	m.idleVersion = image.Version()

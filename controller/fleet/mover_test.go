@@ -23,11 +23,13 @@ func TestRebalanceMovesReplicasOffFullDisksAndNeverBack(t *testing.T) {
 		{ID: topic, Tenant: "t", Namespace: "n", Name: "s", Durable: true, Partitions: 1, ReplicationFactor: 1},
 	}})
 	s.commit(cluster.StartRebalance{})
-	m := NewMover(Options{Metrics: NewMetrics(prometheus.NewRegistry(), func() *cluster.Image { return s.image })}, MovePolicy{})
+	metrics := NewMetrics(prometheus.NewRegistry(), func() *cluster.Image { return s.image })
+	m := NewMover(Options{Metrics: metrics}, MovePolicy{})
 	holder := func() ids.BrokerID { return s.image.TopicByID(topic).Partitions[0].Replicas[0] }
 	next := func() cluster.Command {
 		s.clock = s.clock.Add(time.Minute)
-		m.checkDisks(s.clock, s.image, func() []ids.BrokerID { return []ids.BrokerID{holder()} }) // the shard fills any disk
+		fillsAnyDisk := func() []ids.BrokerID { return []ids.BrokerID{holder()} }
+		m.checkDisks(func() time.Time { return s.clock }, s.image, fillsAnyDisk)
 		return m.next(s.clock, s.image)
 	}
 	from := holder()
@@ -71,6 +73,7 @@ func TestMoverWaitsBeforeItRebalancesOrRestores(t *testing.T) {
 		m.observe(s.clock, s.image)
 		s.clock = s.clock.Add(d)
 		m.observe(s.clock, s.image)
+		m.checkDisks(func() time.Time { return s.clock }, s.image, func() []ids.BrokerID { return nil })
 		if got := m.next(s.clock, s.image); fmt.Sprintf("%T", got) != fmt.Sprintf("%T", want) {
 			t.Fatalf("got %T, want %T", got, want)
 		} else if got != nil {

@@ -20,6 +20,7 @@ func (g gain) exceeds(o gain) bool { return slices.Compare(g[:], o[:]) > 0 }
 
 // balance spreads the replicas and, once they have stopped moving, the preferred leaders.
 func (pl *planner) balance() {
+	pl.balancing = true
 	// Equal numbers of replicas are not enough if one large shard, or another program, fills the disks.
 	pl.pass(cluster.MoveBalance, pl.blockedByFullDisks, pl.replaceFull)
 	for _, improve := range []func([]ids.BrokerID, gain) []ids.BrokerID{pl.moveReplica, pl.moveLeader} {
@@ -38,8 +39,8 @@ func (pl *planner) movable(s shard) bool {
 	return s.topic.Durable && !s.Moving() && !s.Pinned() && !pl.anyOf(s.Replicas, (*broker).leaving)
 }
 
-// blockedByFullDisks reports whether a shard that a rebalance may move lacks a majority with space. That includes a shard
-// whose balancing move is in flight, because the move may need such a majority.
+// blockedByFullDisks reports whether a shard that a rebalance may move lacks a majority with space. That includes a
+// shard whose balancing move is in flight, because the move may need such a majority.
 func (pl *planner) blockedByFullDisks(s shard) bool {
 	mayMove := s.topic.Durable && !s.Pinned() && (!s.Moving() || s.MoveReason() == cluster.MoveBalance)
 	return mayMove && pl.lacksSpace(s.Planned())

@@ -29,10 +29,11 @@ func (b *broker) leaving() bool { return b.lost || b.Draining }
 
 type planner struct {
 	Plan
-	image    *cluster.Image
-	brokers  []broker // indexed by broker ID
-	targets  map[*cluster.Partition][]ids.BrokerID
-	inFlight int
+	image     *cluster.Image
+	brokers   []broker // indexed by broker ID
+	targets   map[*cluster.Partition][]ids.BrokerID
+	inFlight  int
+	balancing bool // the passes for more urgent reasons are over
 
 	topic        *cluster.Topic // the current topic
 	destinations []*broker      // the brokers that can receive its replicas
@@ -44,8 +45,8 @@ type Conditions struct {
 	Lost []ids.BrokerID
 	// Full lists the brokers whose disks stay full although a rebalance is running.
 	Full []ids.BrokerID
-	// Filled lists the brokers that have been full at any time during that rebalance, and so includes Full. They receive
-	// no replicas, which keeps a large shard from moving back and forth.
+	// Filled lists the brokers that have been full at any time during that rebalance, and so includes Full. It gives
+	// them no replicas, which keeps a large shard from moving back and forth.
 	Filled []ids.BrokerID
 }
 
@@ -139,7 +140,7 @@ func (pl *planner) selectTopic(t *cluster.Topic) {
 	pl.topic, pl.destinations = t, pl.destinations[:0]
 	for i := range pl.brokers {
 		b := &pl.brokers[i]
-		if b.topic = (cluster.Load{}); b.Eligible() && !b.filled && pl.image.CanHost(b.Node, t.ID) {
+		if b.topic = (cluster.Load{}); b.Eligible() && pl.image.CanHost(b.Node, t.ID) {
 			pl.destinations = append(pl.destinations, b)
 		}
 	}
@@ -241,7 +242,7 @@ func Prefer(set []ids.BrokerID, b ids.BrokerID) []ids.BrokerID {
 func (pl *planner) destination(set []ids.BrokerID, at int) (best *broker) {
 	fewest := 0
 	for _, b := range pl.destinations {
-		if slices.Contains(set, b.Broker) {
+		if slices.Contains(set, b.Broker) || b.filled && pl.balancing {
 			continue
 		}
 		n := pl.sharingZone(set, at, b)

@@ -42,6 +42,7 @@ type link struct {
 	connected, suspected bool
 
 	lostAt  atomic.Pointer[time.Time] // when contact was lost; nil if the peer is up or has never been
+	wasUp   atomic.Bool               // contact has been made at least once
 	refused atomic.Bool               // the latest attempt to connect found no process at the peer's address
 }
 
@@ -104,6 +105,7 @@ func (l *link) setConnected(connected bool) {
 func (l *link) setUpLocked(up bool) {
 	if up {
 		l.lostAt.Store(nil)
+		l.wasUp.Store(true)
 	} else {
 		l.lostAt.CompareAndSwap(nil, new(time.Now()))
 	}
@@ -131,7 +133,7 @@ func (t *Transport) SeenWithin(broker ids.BrokerID, d time.Duration) bool {
 		return false
 	}
 	at := l.lostAt.Load()
-	return at == nil || time.Since(*at) < d
+	return l.wasUp.Load() && (at == nil || time.Since(*at) < d)
 }
 
 // Refused reports whether a broker's host has rejected the latest connection, as it does after a crash.
