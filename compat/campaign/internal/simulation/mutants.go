@@ -24,8 +24,8 @@ var mutants = []mutant{
 		correct: "p.reported.Marker))", faulty: "r.shard.epoch))",
 	},
 	{
-		name: "marker: the leader counts without it", file: "replica/quorum.go",
-		correct: "markerEpoch(r.marker, r.position)", faulty: "s.epoch",
+		name: "marker: the leader counts without it", file: "replica/marker.go",
+		correct: "r.storedEnd(), markerEpoch(r.marker, r.position)", faulty: "r.storedEnd(), r.shard.epoch",
 		test: "SearchMarkers",
 	},
 	{
