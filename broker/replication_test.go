@@ -85,8 +85,14 @@ func TestLeaderWithoutPeersReportsTheCause(t *testing.T) {
 		if _, err := n.b.AwaitShard(t.Context(), s.id, time.Time{}); !errors.Is(err, ErrNoMajority) || !n.b.Isolated() {
 			t.Errorf("got %v, isolated = %t", err, n.b.Isolated())
 		}
+		if time.Sleep(2 * summaryInterval); n.b.Replication().Stuck == 0 {
+			t.Error("the summary omits the shard")
+		}
 		c.network.Heal(nodeID(1))
 		c.converge()
+		if time.Sleep(summaryInterval); n.b.Replication().Stuck != 0 {
+			t.Error("the summary still has the shard")
+		}
 	})
 }
 

@@ -65,10 +65,13 @@ func (b *Broker) Replicas() []ReplicaStatus {
 // ReplicationSummary aggregates the status of the shards that this node leads.
 type ReplicationSummary struct {
 	NotServing   int64 // shards that are fencing, are being handed over, or lack a majority or the lease
+	Stuck        int64 // shards that were not serving in the previous summary either, and are not being handed over
 	Halted       int64 // followers whose committed records differ from the leader's
 	Rebuilding   int64 // followers that have lost records and are copying them
 	StalledMoves int64 // changes of a replica set that make no progress
 	MaxLag       int64 // records that the slowest follower lacks
+
+	waiting map[ids.ShardID]bool // the candidates for Stuck
 }
 
 // summaryInterval is long because each summary visits every shard.
@@ -79,8 +82,14 @@ func (b *Broker) Replication() ReplicationSummary { return *b.summary.Load() }
 
 // summarize updates the result of Replication.
 func (b *Broker) summarize() {
-	var sum ReplicationSummary
+	sum, previous := ReplicationSummary{waiting: map[ids.ShardID]bool{}}, b.summary.Load()
 	for _, led := range b.manager.Status() {
+		if led.Reason != "" && led.Reason != replica.ReasonHandover {
+			sum.waiting[led.Shard] = true
+			if previous.waiting[led.Shard] {
+				sum.Stuck++
+			}
+		}
 		if led.Reason != "" {
 			sum.NotServing++
 		}
@@ -97,7 +106,8 @@ func (b *Broker) summarize() {
 			}
 		}
 	}
-	if previous := b.summary.Swap(&sum); sum.StalledMoves > 0 && previous.StalledMoves == 0 {
+	b.summary.Store(&sum)
+	if sum.StalledMoves > 0 && previous.StalledMoves == 0 {
 		b.logger.Warn("shard moves are stalled; see felixctl placement moves", zap.Int64("moves", sum.StalledMoves))
 	}
 }

@@ -129,6 +129,20 @@ func TestBrokerThatWasFullStillReceivesDrainedReplicas(t *testing.T) {
 	}
 }
 
+func TestDrainChoosesAnotherDestinationIfTheFirstFillsUp(t *testing.T) {
+	f := newTestFleet(t, 3, "", brokerSet{1})
+	f.run(errcode.OK, cluster.DrainNode{ID: "n1", Draining: true})
+	first := f.plan()
+	f.run(errcode.OK, first)
+	full := first.Moves[0].To
+	rollback := placement.New(f.image, placement.Conditions{Full: full, Filled: full}).Moves
+	f.run(errcode.OK, cluster.MoveShards{Moves: rollback})
+	next := placement.New(f.image, placement.Conditions{Filled: full}).Moves
+	if len(rollback) != 1 || len(next) != 1 || slices.Equal(next[0].To, full) {
+		t.Errorf("after the move to %v, got %+v and then %+v", full, rollback, next)
+	}
+}
+
 func TestMovesReplaceALostBroker(t *testing.T) {
 	const unchanged = "leader 1 of [1 2 3], epoch 0 since 0"
 	f := newTestFleet(t, 5, "", brokerSet{1, 2, 3})

@@ -13,12 +13,14 @@ func (n *Node) countFaults() int {
 	return len(n.broker.Faults())
 }
 
-// diskProblem describes a broker's stalled or slow disk and the remedy, or returns "".
+// diskProblem describes a broker's stalled, full or slow disk and the remedy, or returns "".
 func (n *Node) diskProblem() string {
 	const remedy = "; check it, or move the node's shards away with felixctl node drain"
 	switch {
 	case n.broker.DiskStalled():
 		return "disk is not responding" + remedy
+	case n.reserve.Full():
+		return "disk is full; enlarge it, delete a topic, lower a retention limit, or add two nodes"
 	case n.broker.DiskSlow():
 		return "disk is slow" + remedy
 	default:
@@ -35,6 +37,8 @@ func (n *Node) replicationProblem() string {
 		return n.diskProblem()
 	case !n.agent.Valid():
 		return "no lease; check the connection to the controllers"
+	case n.broker.Replication().Stuck > 0:
+		return "a shard that this node leads is offline; see felixctl cluster status"
 	case n.broker.Replication().Halted > 0:
 		return "a follower has diverged and is halted; see felixctl cluster status"
 	case n.broker.Replication().StalledMoves > 0:

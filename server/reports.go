@@ -66,8 +66,14 @@ func (n *Node) ownReport() api.NodeReport {
 
 // fullDisks returns the brokers that report a full disk.
 func (n *Node) fullDisks(ctx context.Context) (full []ids.BrokerID) {
-	for _, r := range n.collectReports(ctx) {
-		if node, ok := n.controller.Image().NodeByID(r.Node); ok && r.DiskFull {
+	image, addrs := n.controller.Image(), map[ids.NodeID]string{}
+	for _, node := range image.Nodes() {
+		if node.Available() { // waiting for another one would delay the moves that replace it
+			addrs[node.ID] = node.PeerAddr
+		}
+	}
+	for _, r := range n.askForReports(ctx, addrs, nil) {
+		if node, _ := image.NodeByID(r.Node); r.DiskFull {
 			full = append(full, node.Broker)
 		}
 	}
@@ -86,6 +92,14 @@ func (n *Node) collectReports(ctx context.Context) []api.NodeReport {
 			delete(addrs, node.ID)
 		}
 	}
+	return n.askForReports(ctx, addrs, controllers)
+}
+
+// askForReports returns one report for each node in addrs, ordered by ID.
+func (n *Node) askForReports(
+	ctx context.Context, addrs map[ids.NodeID]string, controllers map[ids.NodeID]bool,
+) []api.NodeReport {
+	self := ids.NodeID(n.config.NodeID)
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	reports := make([]api.NodeReport, len(addrs))

@@ -202,8 +202,7 @@ func remedyFor(r *apitypes.Replication, replicas int) string {
 	case r.Offline != "":
 		return remedies[cluster.OfflineReason(r.Offline)]
 	case slices.ContainsFunc(r.Details, func(d apitypes.ReplicaDetail) bool { return d.Problem == "disk_failing" }):
-		return "the disk of the halted node is full or failing: free space outside its data directory, " +
-			"add a node, or run felixctl node drain"
+		return "the disk of the halted node is full or failing: see that node's problem and log; do not delete its files"
 	case len(r.Halted) > 0:
 		return "check the log and the disk of the halted node; do not delete its files, which may be the only good copy"
 	case len(r.Unavailable) > len(r.Restoring):

@@ -21,7 +21,7 @@ const (
 	maxPlanInterval = time.Second
 	// planRestFactor extends the interval by a multiple of the planning time, to limit the CPU use in a large cluster.
 	planRestFactor = 4
-	// diskCheckInterval separates two requests for the full disks during a rebalance.
+	// diskCheckInterval separates two requests for the full disks.
 	diskCheckInterval = 2 * time.Second
 	// fullDiskGrace is the time that the ordinary moves of a rebalance get to free a full disk.
 	fullDiskGrace = 10 * time.Second
@@ -52,6 +52,7 @@ type Mover struct {
 	downSince    map[outage]time.Time
 	idleVersion  uint64 // an image version that needs no command
 
+	moving       bool // the latest plan had moves, or found some in flight
 	fullSince    map[ids.BrokerID]time.Time
 	filled       []ids.BrokerID // see placement.Conditions
 	disksChecked time.Time
@@ -73,7 +74,7 @@ func NewMover(opts Options, policy MovePolicy) *Mover {
 // Lost returns the brokers that have been down for MovePolicy.RestoreAfter. It is safe for concurrent use.
 func (m *Mover) Lost() []ids.BrokerID { return *m.lost.Load() }
 
-// Run plans and starts moves until ctx is done. It calls fullDisks only during a rebalance.
+// Run plans and starts moves until ctx is done. It calls fullDisks only during a rebalance and other moves.
 func (m *Mover) Run(ctx context.Context, group Membership, fullDisks func(context.Context) []ids.BrokerID) {
 	for ctx.Err() == nil {
 		changed := m.opts.Controller.Changed()
@@ -132,7 +133,7 @@ func (m *Mover) observe(now time.Time, image *cluster.Image) {
 // checkDisks updates m.fullSince and m.filled.
 func (m *Mover) checkDisks(now func() time.Time, image *cluster.Image, fullDisks func() []ids.BrokerID) {
 	switch {
-	case image.MoveControl().Rebalance != cluster.RebalanceRunning:
+	case !m.moving && image.MoveControl().Rebalance != cluster.RebalanceRunning:
 		m.fullSince, m.filled, m.disksChecked = nil, nil, time.Time{}
 	case now().Sub(m.disksChecked) >= diskCheckInterval:
 		full, since := fullDisks(), map[ids.BrokerID]time.Time{}
@@ -162,6 +163,7 @@ func (m *Mover) next(now time.Time, image *cluster.Image) cluster.Command {
 		}
 	}
 	plan := placement.New(image, c)
+	m.moving = len(plan.Moves)+plan.InFlight > 0
 	moves := plan.Admit(image, m.policy.Limits)
 	m.opts.Metrics.moves.setBacklog(len(plan.Moves)-len(moves), len(plan.Unplaceable))
 	switch {

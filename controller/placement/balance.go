@@ -27,7 +27,7 @@ func (pl *planner) balance() {
 		for _, threshold := range thresholds {
 			pl.pass(cluster.MoveBalance, pl.movable, func(s shard) []ids.BrokerID { return improve(s.Replicas, threshold) })
 		}
-		if len(pl.Moves)+pl.inFlight > 0 {
+		if len(pl.Moves)+pl.InFlight > 0 {
 			return
 		}
 	}

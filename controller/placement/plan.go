@@ -15,6 +15,8 @@ type Plan struct {
 	Unplaceable []ids.ShardID
 	// Balanced reports that the running rebalance has nothing left to do.
 	Balanced bool
+	// InFlight counts the moves of online shards that have started.
+	InFlight int
 }
 
 // broker is a node and its load after all moves in flight and all moves planned so far. Leaders are preferred leaders.
@@ -32,7 +34,6 @@ type planner struct {
 	image     *cluster.Image
 	brokers   []broker // indexed by broker ID
 	targets   map[*cluster.Partition][]ids.BrokerID
-	inFlight  int
 	balancing bool // the passes for more urgent reasons are over
 
 	topic        *cluster.Topic // the current topic
@@ -43,10 +44,10 @@ type planner struct {
 type Conditions struct {
 	// Lost lists the brokers whose replicas are replaced if they are down, like those of removed brokers.
 	Lost []ids.BrokerID
-	// Full lists the brokers whose disks stay full although a rebalance is running.
+	// Full lists the brokers whose disks stay full although shards are moving.
 	Full []ids.BrokerID
-	// Filled lists the brokers that have been full at any time during that rebalance, and so includes Full. It gives
-	// them no replicas, which keeps a large shard from moving back and forth.
+	// Filled lists the brokers that have been full since the moves began, and so includes Full. A rebalance gives them
+	// no replicas, and other moves do so only as a last resort. That keeps a large shard from moving back and forth.
 	Filled []ids.BrokerID
 }
 
@@ -126,7 +127,7 @@ func (pl *planner) countTotals() {
 			p := &t.Partitions[i]
 			pl.count(p.Planned(), totalLoad, 1)
 			if p.Moving() && pl.image.Offline(t, p) == cluster.Online {
-				pl.inFlight++
+				pl.InFlight++
 			}
 		}
 	}
@@ -164,7 +165,7 @@ func (pl *planner) obsolete(s shard) bool {
 		return false
 	}
 	failed := func(b *broker) bool { // an operator's move waits for a destination that was shut down cleanly
-		outOfSpace := b.full && s.MoveReason() == cluster.MoveBalance
+		outOfSpace := b.full && (s.MoveReason() == cluster.MoveBalance || s.MoveReason().Automatic() && pl.hasSpare(s))
 		return b.leaving() || outOfSpace || !b.Live && (!b.Stopping || s.MoveReason() != cluster.MoveOperator)
 	}
 	if pl.anyOf(cluster.Subtract(s.Target(), rollback(s)), failed) {
@@ -174,6 +175,13 @@ func (pl *planner) obsolete(s shard) bool {
 	recorded := len(s.Transient.Origin) > 0 // otherwise the reason is unknown
 	return recorded && s.MoveReason() == cluster.MoveRestore && len(s.Replicas) == len(s.Target()) &&
 		!pl.anyOf(replaced, func(b *broker) bool { return !b.Eligible() })
+}
+
+// hasSpare reports whether a broker with space could receive a replica of s.
+func (pl *planner) hasSpare(s shard) bool {
+	return slices.ContainsFunc(pl.brokers, func(b broker) bool {
+		return b.Eligible() && !b.filled && !s.HasCopy(b.Broker) && pl.image.CanHost(b.Node, s.topic.ID)
+	})
 }
 
 // rollback returns the original replica set or, if one of its members has already left, the current one.
@@ -238,7 +246,8 @@ func Prefer(set []ids.BrokerID, b ids.BrokerID) []ids.BrokerID {
 	return slices.Concat(first, cluster.Subtract(set, first))
 }
 
-// destination returns the best broker for position at of set, or nil. Zones take precedence over load.
+// destination returns the best broker for position at of set, or nil. Disk space takes precedence over zones,
+// and zones over load.
 func (pl *planner) destination(set []ids.BrokerID, at int) (best *broker) {
 	fewest := 0
 	for _, b := range pl.destinations {
@@ -246,6 +255,9 @@ func (pl *planner) destination(set []ids.BrokerID, at int) (best *broker) {
 			continue
 		}
 		n := pl.sharingZone(set, at, b)
+		if b.filled {
+			n += len(set) // worse than sharing a zone with all other members
+		}
 		if best == nil || cmp.Or(n-fewest, b.topic.Replicas-best.topic.Replicas, b.total.Replicas-best.total.Replicas) < 0 {
 			best, fewest = b, n
 		}

@@ -121,6 +121,10 @@ func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus
 		}
 	}
 	sh := &s.Shards
+	if s.ControlPlane != "ready" {
+		s.Problems = append(s.Problems, "the metadata cannot change; restart the missing controllers first, "+
+			"or see felix log recover-quorum if most of them are lost for good")
+	}
 	s.Healthy = s.ControlPlane == "ready" && len(s.Nodes.Down)+len(s.Problems) == 0 &&
 		sh.Leaderless+sh.UnderReplicated+sh.Unplaceable+sh.Faulty == 0
 	return s, nil

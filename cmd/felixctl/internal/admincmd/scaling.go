@@ -132,6 +132,13 @@ func (a *app) rebalance(ctx context.Context, c *cli.ControlClient, flags *moveFl
 	if err := a.followAllMoves(ctx, c); err != nil {
 		return err
 	}
+	var rest apitypes.Forecast
+	err := c.Do(ctx, http.MethodPost, cli.JoinPath("v1", "placement", "rebalance"),
+		apitypes.RebalanceRequest{DryRun: true}, &rest)
+	if err == nil && rest.Total > 0 {
+		return a.PrintDone(f, "the rebalance has ended, but spared nodes that were short of disk space; "+
+			"run felixctl placement rebalance once they have enough")
+	}
 	return a.PrintDone(f, "the cluster is balanced; the last leaderships change within a few seconds")
 }
 

@@ -109,7 +109,8 @@ func (w *producer) stallError(ctx context.Context, pending int) error {
 			return kafkaadmin.Wrap(fmt.Sprintf("%s: partition %d", rest, key.Index), err, "")
 		}
 	}
-	return fmt.Errorf("%s, although the server at %s is responding: try a longer --timeout", rest, w.app.Brokers)
+	return fmt.Errorf("%s, although the server at %s is responding: "+
+		"check felixctl cluster status for a full disk, or try a longer --timeout", rest, w.app.Brokers)
 }
 
 // send produces one input record asynchronously, --count times. Canceling readCtx stops new sends, and canceling
