@@ -226,6 +226,16 @@ func (r *SegmentRepair) SetLost() {
 	}
 }
 
+// SetDeleted tells the repair of a log that is not open that the leader has deleted the records below start, so that
+// they are not needed. It applies only to records that are known to be committed, and only if their epochs are known.
+func (r *SegmentRepair) SetDeleted(start ids.Offset) error {
+	start = min(start, r.end, r.commit)
+	if r.old != nil || r.epochs == nil || start <= r.Next() {
+		return nil
+	}
+	return r.l.shared.Journal.SetStartWithEpoch(r.l.shard, start, r.epochs.at(start-1))
+}
+
 // CopyLocal copies the next batches from this replica, if they are intact, and reports whether it found any.
 func (r *SegmentRepair) CopyLocal() (bool, error) {
 	var open *Log

@@ -266,16 +266,24 @@ func (r *Replica) useResponse() error {
 		st.endTurn(false)
 		return nil
 	}
-	if start := msg.Logs[r.kind].Start; fromLeader && !st.wasOpen && start > st.from && r.isObsolete(start) {
+	// A log that is not open misses the leader's start offset, and would wait for records that no replica keeps.
+	start := msg.Logs[r.kind].Start
+	deleted := fromLeader && !st.wasOpen && start > st.from
+	if deleted && r.isObsolete(start) {
 		return r.dropObsolete()
 	}
 	// A rebuild helps if an undamaged replica has passed the offset, or if nothing depends on the record there.
-	helps := msg.Health == Healthy && (msg.Logs[r.kind].End > st.from || !st.work.Committed())
+	replaceable := msg.Health == Healthy && (msg.Logs[r.kind].End > st.from || !st.work.Committed())
+	helps := replaceable || deleted
 	st.rebuildable, st.round.answered = helps || st.rebuildable && st.round.answered, true
 	var added, lossy bool
 	acceptLoss := st.round.turn > len(s.links)
 	err := s.unlocked(func() (err error) {
 		added, lossy, err = st.work.Add(&msg.Transfer, msg.Commit, acceptLoss)
+		if deleted && !added && err == nil {
+			err = st.work.SetDeleted(start)
+			added = st.work.Next() > st.from
+		}
 		return err
 	})
 	st.round.lossy = st.round.lossy || lossy

@@ -3,6 +3,7 @@ package replica
 import (
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -253,6 +254,26 @@ func TestOneIntactReplicaRestoresAnUnusableAndAWipedOne(t *testing.T) {
 func TestDamagedReplicaWhoseRecordsWereDeletedCompletesAMajority(t *testing.T) {
 	s, m := newRepairScenario(t)
 	m.damageAndOutdate(1)
+	s.node(2).process.kill()
+	s.node(1).start(keepDisk)
+	s.runFor(5 * time.Second)
+	m.writeCommitted()
+}
+
+func TestReplicaThatMissedADeletionNeedsNoCopyOfTheDeletedRecords(t *testing.T) {
+	s, m := newRepairScenario(t)
+	p := s.node(1).process
+	lost := m.damage(1, 1)
+	p.kill()
+	f, err := p.disk.OpenFile(lost.file, os.O_RDWR, 0)
+	s.must(err)
+	s.must(errors.Join(f.Truncate(lost.pos), f.Close())) // so that the log cannot be opened
+	s.runUntil("a term", 10*time.Second, func() bool { return m.partition().Leader != 1 && m.term(m.leader()) != nil })
+	m.deletable = m.end() - 1
+	s.must(m.term(m.leader()).AdvanceStart(m.deletable))
+	s.runFor(time.Second)
+	_, err = s.node(3).process.logs[m.id].Maintain(t.Context())
+	s.must(err)
 	s.node(2).process.kill()
 	s.node(1).start(keepDisk)
 	s.runFor(5 * time.Second)
