@@ -143,6 +143,15 @@ func TestDrainChoosesAnotherDestinationIfTheFirstFillsUp(t *testing.T) {
 	}
 }
 
+func TestDrainPrefersABrokerThatWasFullToOneThatIs(t *testing.T) {
+	f := newTestFleet(t, 3, "", brokerSet{1})
+	f.run(errcode.OK, cluster.DrainNode{ID: "n1", Draining: true})
+	moves := placement.New(f.image, placement.Conditions{Full: brokerSet{2}, Filled: brokerSet{2, 3}}).Moves
+	if len(moves) != 1 || moves[0].To[0] != 3 {
+		t.Errorf("got %+v, want a move to broker 3", moves)
+	}
+}
+
 func TestMovesReplaceALostBroker(t *testing.T) {
 	const unchanged = "leader 1 of [1 2 3], epoch 0 since 0"
 	f := newTestFleet(t, 5, "", brokerSet{1, 2, 3})

@@ -207,6 +207,12 @@ func (r *recovery) reseal(f *segmentFile, s *segment) error {
 	case err == nil && r.mayBeDurable(s.endOffset()-1):
 		return r.corruptionAt(r.path(f.base, segmentSuffix), r.firstMismatchedBlock(f, x), "%v", errPrefixCRC)
 	}
+	// A repair replaces deleted batches with empty ones, so the scan may have missed the marker of a transaction.
+	if f.base < r.entry.Start {
+		if _, err := r.loadSnapshot(s.endOffset()); err != nil {
+			return err
+		}
+	}
 	r.seals = append(r.seals, pendingSeal{
 		segment: s, end: s.endOffset(), snapshot: r.recoveredState.producers.appendSnapshot(nil, s.endOffset()),
 	})

@@ -261,6 +261,33 @@ func TestRepairedSegmentSurvivesACrashBeforeTheMarkIsWritten(t *testing.T) {
 	wantBatches(t, mustReadAll(t, l, l.Bounds().Start), want[1:])
 }
 
+func TestRepairWithoutADeletedMarkerDoesNotReopenItsTransaction(t *testing.T) {
+	p := &testReplica{env: newEnv(t, vfs.NewMem())}
+	l := p.open()
+	beginTransaction(t, l, 1, "k", "v")
+	endTransaction(t, l, 1, true)
+	rollAndSeal(t, l)
+	mustAppend(t, l, batchSpec{})
+	l.SetCommit(l.Bounds().End)
+	if err := errors.Join(l.Close(true), p.journal.WriteMarks()); err != nil {
+		t.Fatal(err)
+	}
+	file := segmentFiles(t, p.fs)[0]
+	data := readFile(t, p.fs, file)
+	overwriteFile(t, p.fs, file, data[:len(data)-1])
+	r, err := NextRepair(p.options(), nil, ids.NoOffset)
+	if err == nil {
+		err = errors.Join(r.SetDeleted(2), r.Finish())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.shared.VerifyAllOnOpen = true
+	if open := p.open().OpenTransactions(); len(open) > 0 {
+		t.Errorf("got the open transactions %+v", open)
+	}
+}
+
 func TestRepairRejectsAnotherHistory(t *testing.T) {
 	write := func(epoch ids.LeaderEpoch, value string) *testReplica {
 		p := &testReplica{env: newEnv(t, vfs.NewMem())}

@@ -255,8 +255,10 @@ func (pl *planner) destination(set []ids.BrokerID, at int) (best *broker) {
 			continue
 		}
 		n := pl.sharingZone(set, at, b)
-		if b.filled {
-			n += len(set) // worse than sharing a zone with all other members
+		for _, shortOfSpace := range []bool{b.filled, b.full} {
+			if shortOfSpace {
+				n += len(set) + 1 // worse than sharing a zone with every member
+			}
 		}
 		if best == nil || cmp.Or(n-fewest, b.topic.Replicas-best.topic.Replicas, b.total.Replicas-best.total.Replicas) < 0 {
 			best, fewest = b, n
