@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"testing"
 	"time"
@@ -262,7 +263,7 @@ func TestRepairedSegmentSurvivesACrashBeforeTheMarkIsWritten(t *testing.T) {
 }
 
 func TestRepairWithoutADeletedMarkerDoesNotReopenItsTransaction(t *testing.T) {
-	p := &testReplica{env: newEnv(t, vfs.NewMem())}
+	p := &testReplica{env: newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.SegmentAge = math.MaxInt64 }))}
 	l := p.open()
 	beginTransaction(t, l, 1, "k", "v")
 	endTransaction(t, l, 1, true)
