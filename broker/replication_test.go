@@ -65,7 +65,7 @@ func TestBrokerThatWasNeverReachedIsNotSeen(t *testing.T) {
 		c.nodes[1].stop()
 		c.nodes[2].stop()
 		c.start(2)
-		time.Sleep(time.Second)
+		time.Sleep(time.Second) // fake time, in which broker 2 fails to connect
 		if c.nodes[2].b.SeenWithin(1, time.Minute) || !c.nodes[3].b.SeenWithin(1, time.Minute) {
 			t.Error("only broker 3 has seen broker 1")
 		}

@@ -98,7 +98,7 @@ const failedBrokerTime = 10 * time.Second
 //
 // Since version 2.10, librdkafka discards a broker that a response omits, but keeps it in its cache of coordinators.
 // rd_kafka_send_offsets_to_transaction then waits forever (librdkafka issue 5511). While the broker is listed, the
-// client looks for a new coordinator. Other clients fail over faster without it.
+// client looks for a new coordinator. Other clients would only waste attempts on it.
 func (m *metadataBuilder) listsFailed(n *cluster.Node) bool {
 	return m.c.conn.librdkafka.Load() && n.KafkaHost != "" && m.c.srv.backend.SeenWithin(n.Broker, failedBrokerTime)
 }

@@ -244,6 +244,7 @@ func (s *shard) nextReplicasWithoutCommit() []ids.BrokerID {
 	}
 	for _, l := range s.links {
 		remaining := 1 + s.countFollowers(func(o *link) bool { return o != l && complete(o) })
+		// If half of the smaller set is complete, the others cannot form a majority.
 		if !slices.Contains(p.Target(), l.broker) && 2*remaining >= len(p.Replicas)-1 {
 			return cluster.Subtract(p.Replicas, []ids.BrokerID{l.broker})
 		}

@@ -364,7 +364,7 @@ func (r *Replica) readExtent() (st LogState, known bool) {
 		st.Position, st.Commit = Position{x.Epoch, x.End}, x.Synced
 		st.Marker = markerEpoch(opts.Shared.Journal.Get(r.id()).Marker, st.Position)
 		if x.End >= x.Synced {
-			st.Commit = 0 // nothing is missing after the last valid batch, so its rank tells all
+			st.Commit = 0 // no records are missing after the last valid batch, so comparing ranks is enough
 		}
 		return nil
 	})

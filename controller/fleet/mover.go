@@ -170,6 +170,7 @@ func (m *Mover) next(now time.Time, image *cluster.Image) cluster.Command {
 	case len(moves) > 0:
 		return cluster.MoveShards{Moves: moves, Limits: m.policy.Limits}
 	case plan.Balanced && !m.disksChecked.IsZero() && len(c.Full) == len(m.fullSince):
+		// Only now does the plan account for every full disk: they were checked, and none is in its grace period.
 		return cluster.FinishRebalance{Nodes: image.Nodes()}
 	}
 	m.idleVersion = image.Version()
