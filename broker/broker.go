@@ -35,10 +35,9 @@ type Broker struct {
 
 	leaderTimeouts, quorumTimeouts commitTimeouts // by stream consistency level
 
-	scheduler   *admission.Scheduler
-	produceJobs sync.Pool // of *produceJob
-	rings       *budget.Budget
-	ringEvictor ring.Evictor
+	scheduler               *admission.Scheduler
+	produceJobs             sync.Pool // of *produceJob
+	streamRings, cacheRings *ringPool
 
 	clientQuotas *quota.Clients
 
@@ -82,10 +81,11 @@ func New(opts Options) (*Broker, error) {
 		return nil, err
 	}
 	closing, m := make(chan struct{}), newMetrics(opts.Registerer)
+	rings := opts.Memory.ShareOr(budget.EphemeralStreams, cmp.Or(opts.RingBudget, ring.DefaultBudget))
 	b := &Broker{
 		scheduler: admission.New(admission.Options{
 			Workers: opts.PublishWorkers, TenantDepth: opts.PublishQueueDepth, TenantBytes: opts.TenantPublishBytes,
-			Memory:         opts.Memory.Share(budget.PublishQueue).Child(opts.PublishBytes),
+			Memory:         opts.Memory.ShareOr(budget.PublishQueue, opts.PublishBytes),
 			MaxUncommitted: opts.CommitConcurrency,
 			BlockTimeout:   opts.PublishQueueWait, Now: opts.Now,
 		}),
@@ -94,7 +94,9 @@ func New(opts Options) (*Broker, error) {
 		leaderTimeouts: commitTimeouts{
 			timeout: max(opts.AckWait, opts.QuorumTimeout+500*time.Millisecond), err: ErrUnacknowledged, now: opts.Now,
 		},
-		rings: opts.Memory.ShareOr(budget.EphemeralStreams, cmp.Or(opts.RingBudget, ring.DefaultBudget)),
+		// An in-memory cache keeps its entries elsewhere, so its rings must not compete with them for idle memory.
+		cacheRings:  newRingPool(rings.Child(rings.Guarantee() / 2)),
+		streamRings: newRingPool(rings.Child(budget.Unlimited)),
 
 		opts:       opts,
 		decompress: newDecompressLimiter(opts.MaxDecompressions, closing, m),

@@ -84,7 +84,7 @@ func (s *localShard) attach(t *cluster.Topic) (err error) {
 		}
 		s.store, store = s.log, s.log
 	} else {
-		s.ring = s.b.newRing()
+		s.ring = s.b.newRing(t)
 		s.store, store = s.ring, s.ring
 	}
 	if s.replica, err = s.b.manager.Attach(s.id, store, t.Durable && s.b.opts.CommitOnSync); err != nil {
@@ -141,13 +141,29 @@ func (s *localShard) onDurable(end ids.Offset, err error) {
 	s.replica.OnDurable(end, err)
 }
 
-// newRing returns the in-memory store of an ephemeral shard.
-func (b *Broker) newRing() *ring.Ring {
+// ringPool is the memory of a set of rings that evict each other's batches.
+type ringPool struct {
+	memory  *budget.Budget
+	evictor ring.Evictor
+}
+
+func newRingPool(memory *budget.Budget) *ringPool {
+	p := &ringPool{memory: memory}
+	memory.OnPressure(func() { p.evictor.Reclaim(memory) })
+	return p
+}
+
+// newRing returns the in-memory store for a shard of the ephemeral topic t.
+func (b *Broker) newRing(t *cluster.Topic) *ring.Ring {
+	pool := b.streamRings
+	if t.StoresCache() {
+		pool = b.cacheRings
+	}
 	return ring.New(ring.Options{
-		Batches: b.opts.RingBatches, Bytes: b.opts.RingBytes, Budget: b.rings, Pool: b.opts.Shared.Pool, Now: b.opts.Now,
+		Batches: b.opts.RingBatches, Bytes: b.opts.RingBytes, Pool: b.opts.Shared.Pool, Now: b.opts.Now,
 		Producers: b.opts.Shared.MaxProducers, ProducerBatches: b.opts.Shared.ProducerBatches,
 		ProducerExpiry: b.opts.Shared.ProducerExpiry, ProducerMemory: b.opts.Memory.Share(budget.Producers),
-		Evictor: &b.ringEvictor,
+		Budget: pool.memory, Evictor: &pool.evictor,
 	})
 }
 

@@ -61,8 +61,8 @@ type Options struct {
 	// is PublishWorkers times PublishQueueDepth. Default 4 (FELIX_BROKER_PUB_WORKERS_PER_CONN, which is per process
 	// despite its name).
 	PublishWorkers int
-	// PublishBytes is the total of queued bytes up to which tenants can borrow. Default 64 MiB
-	// (FELIX_BROKER_PUBLISH_INFLIGHT_BYTES). TenantPublishBytes is guaranteed to each tenant. Default 16 MiB.
+	// PublishBytes is the total of queued bytes up to which tenants can borrow if Memory is nil. Default
+	// 64 MiB. TenantPublishBytes is guaranteed to each tenant. Default 16 MiB.
 	PublishBytes       int64
 	TenantPublishBytes int64
 	// PublishQueueWait is how long an OnCommit publish or Kafka batch waits when the queue is full. Default 2 s

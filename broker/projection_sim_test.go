@@ -150,7 +150,7 @@ func (s *projectionSim) startProcess(id ids.BrokerID) {
 		testBroker: s.nodes[id].testBroker,
 		caches: cache.NewStore(cache.StoreOptions{
 			Host: b.Projections(), Tenant: func(ids.TopicID) string { return "t" },
-			DiskFull: b.DiskFull, Memory: budget.New(1 << 28), MaxValueBytes: 100,
+			DiskFull: b.DiskFull, MaxValueBytes: 100, Memory: budget.New(1 << 28), EvictableMemory: budget.New(1 << 28),
 			Logger: zap.NewNop(), Now: now, UniqueVersions: func() bool { return true },
 		}),
 		queues: queue.New(queue.Options{

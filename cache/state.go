@@ -36,11 +36,10 @@ type State struct {
 type Options struct {
 	// Host holds the views. It is required.
 	Host *projection.Host
-	// Memory is the parent of the cache's memory budget. It may be nil.
+	// Memory limits the total size of all views. The default is 256 MiB.
 	Memory *budget.Budget
-	// MaxBytes limits the total size of all views. The default is 256 MiB.
-	MaxBytes int64
-	// TenantBytes limits the total size of one tenant's views. The default is half of MaxBytes.
+	// TenantBytes limits the total size of one tenant's views, so that a view that is too large does not evict all
+	// others before it fails. The default is half of the current limit of Memory.
 	TenantBytes int64
 	// MaxDecodedBytes limits the size of a decompressed batch. The default is 16 MiB.
 	MaxDecodedBytes int
@@ -103,14 +102,14 @@ const tooLargeBackoff = 10 * time.Second
 
 // NewStates returns an empty set of views.
 func NewStates(opts Options) *States {
-	opts.MaxBytes = cmp.Or(opts.MaxBytes, 256<<20)
-	opts.TenantBytes = cmp.Or(opts.TenantBytes, opts.MaxBytes/2)
 	opts.MaxDecodedBytes = cmp.Or(opts.MaxDecodedBytes, 16<<20)
-	return &States{
-		opts: opts, memory: opts.Memory.Child(opts.MaxBytes), closing: make(chan struct{}),
+	s := &States{
+		opts: opts, memory: cmp.Or(opts.Memory, budget.New(256<<20)), closing: make(chan struct{}),
 		scans: make(chan struct{}, 2), views: projection.RegisterViews[*view](opts.Host),
 		tenants: map[string]*budget.Budget{},
 	}
+	s.memory.OnPressure(func() { s.evictLocked(new(view)) }) // an empty view fits once all others do
+	return s
 }
 
 // Close stops all refreshes, waits for them and releases the views. Later calls to Get fail.
@@ -288,13 +287,19 @@ func (s *States) chargeLocked(v *view, n int64) (fits bool) {
 	v.bytes += n
 	tenant := s.tenants[v.tenant]
 	if tenant == nil {
-		tenant = s.memory.Child(s.opts.TenantBytes)
+		tenant = s.memory.Child(budget.Unlimited)
 		s.tenants[v.tenant] = tenant
 	}
 	if tenant.Charge(n); tenant.Used() == 0 {
 		delete(s.tenants, v.tenant)
 	}
-	return n <= 0 || tenant.Available() >= 0
+	return n <= 0 || s.memory.Available() >= 0 && !s.overLimitLocked(v.tenant)
+}
+
+// overLimitLocked reports whether a tenant's views exceed Options.TenantBytes. The caller holds s.mu.
+func (s *States) overLimitLocked(tenant string) bool {
+	b := s.tenants[tenant]
+	return b != nil && b.Used() > cmp.Or(s.opts.TenantBytes, s.memory.Limit()/2)
 }
 
 // evictLocked resets other idle views until v fits, and reports whether it does. Because the caller holds v.mu, it
@@ -324,7 +329,7 @@ func (s *States) pickVictim(tenant string, tried map[*view]bool) (w *view, fits 
 	defer s.mu.Unlock()
 	from := tenant
 	switch {
-	case s.tenants[tenant].Used() > s.opts.TenantBytes:
+	case s.overLimitLocked(tenant):
 	case s.memory.Available() < 0:
 		evictable := map[string]int64{}
 		for u := range s.evictionCandidates(tried) {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -113,7 +114,7 @@ func TestGetReflectsCommits(t *testing.T) {
 }
 
 func TestMemoryLimitAndEndOfTerm(t *testing.T) {
-	s, m := newStates(t, Options{MaxBytes: 4000}), &memoryShard{}
+	s, m := newStates(t, Options{Memory: budget.New(4000)}), &memoryShard{}
 	m.commit(t, "e", Change{Key: "k", Value: make([]byte, 2000)})
 	if v := get(t, s, m, "e", "k"); len(v.Value) != 2000 {
 		t.Fatalf("got %d bytes, want 2000", len(v.Value))
@@ -153,7 +154,7 @@ func TestStateReadError(t *testing.T) {
 
 // A tenant over its limit evicts its own least recently used view. Otherwise the largest tenant's is evicted.
 func TestEvictionOrder(t *testing.T) {
-	s := newStates(t, Options{MaxBytes: 4000})
+	s := newStates(t, Options{Memory: budget.New(4000)})
 	for i, c := range []struct {
 		tenant string
 		size   int
@@ -176,10 +177,24 @@ func TestEvictionOrder(t *testing.T) {
 		if got := strings.Join(slices.Sorted(maps.Keys(s.tenants)), ""); got != c.held {
 			t.Errorf("after shard %d of tenant %s: tenants with views are %s, want %s", i, c.tenant, got, c.held)
 		}
-		if s.UsedBytes() > s.opts.MaxBytes {
+		if s.UsedBytes() > s.memory.Limit() {
 			t.Errorf("after shard %d: %d bytes", i, s.UsedBytes())
 		}
 	}
+}
+
+func TestIdleViewIsEvictedWhenOtherComponentsNeedMemory(t *testing.T) {
+	node := budget.NewNode(100_000)
+	go node.Reclaim(t.Context())
+	s, m := newStates(t, Options{Memory: node.Share(budget.EntityState)}), &memoryShard{}
+	for i := range 10 {
+		m.commit(t, "e", Change{Key: strconv.Itoa(i), Value: make([]byte, 3000)})
+	}
+	if get(t, s, m, "e", "0"); s.UsedBytes() < 30_000 {
+		t.Fatalf("the view has %d bytes on an idle node, want all values", s.UsedBytes())
+	}
+	node.Share(budget.Producers).Charge(60_000)
+	testutil.Eventually(t, "the view is evicted", func() bool { return s.UsedBytes() == 0 })
 }
 
 // countedShard counts how often it is read.
@@ -194,7 +209,7 @@ func (m *countedShard) Batches(from ids.Offset, yield func([]byte) error) error 
 }
 
 func TestErrTooLargeIsCached(t *testing.T) {
-	s, m := newStates(t, Options{MaxBytes: 1000}), &countedShard{}
+	s, m := newStates(t, Options{Memory: budget.New(1000)}), &countedShard{}
 	m.commit(t, "e", Change{Key: "k", Value: make([]byte, 900)})
 	for range 3 {
 		if _, err := s.lookUp(t.Context(), "a", ids.ShardID{}, m, stateKey{"e", "k"}); !errors.Is(err, errTooLarge) {
@@ -286,7 +301,7 @@ func TestCloseStopsRefresh(t *testing.T) {
 func TestStateLargerThanMemoryIsReadable(t *testing.T) {
 	for name, limit := range map[string]int64{"index fits": 64 << 10, "nothing fits": 2} {
 		t.Run(name, func(t *testing.T) {
-			s, m := newStates(t, Options{MaxBytes: limit}), &memoryShard{}
+			s, m := newStates(t, Options{Memory: budget.New(limit)}), &memoryShard{}
 			value := strings.Repeat("v", 20_000)
 			for i := range 50 {
 				m.commit(t, "e", Change{Key: strconv.Itoa(i), Value: []byte(value)})

@@ -35,9 +35,12 @@ type StoreOptions struct {
 	// UniqueVersions reports whether every node can read records that have a version base. Until then, a version is a
 	// plain offset, which a log that loses records reuses.
 	UniqueVersions func() bool
-	// Memory may be shared with other users. Indexes take up to 50 % of it (40 % for one tenant), in-memory caches
-	// 20 %, the values of durable caches 10 %, the snapshots of starting watches 10 %, and encoded events 5 %.
-	Memory        *budget.Budget
+	// Memory is charged for durable caches, watches and pending writes. One tenant's indexes can use four fifths of
+	// what is free in it, and values a quarter.
+	Memory *budget.Budget
+	// EvictableMemory is charged for the entries of in-memory caches.
+	EvictableMemory *budget.Budget
+
 	MaxValueBytes int
 	CommitTimeout time.Duration
 
@@ -48,12 +51,12 @@ type StoreOptions struct {
 
 // Store holds the cache shards that this node leads. It is safe for concurrent use.
 type Store struct {
-	opts                     StoreOptions
-	metrics                  metrics
-	runID                    uint32 // random, from 1 to 2^31; part of the version base
-	index, values, ephemeral *budget.Budget
-	snapshots, encodings     *budget.Budget
-	scanSlots                chan struct{} // semaphore for reads of a whole log
+	opts                 StoreOptions
+	metrics              metrics
+	runID                uint32 // random, from 1 to 2^31; part of the version base
+	values, ephemeral    *budget.Budget
+	snapshots, encodings *budget.Budget
+	scanSlots            chan struct{} // semaphore for reads of a whole log
 
 	shards *projection.Shards[*machine]
 
@@ -61,7 +64,7 @@ type Store struct {
 	tenants map[string]*tenantIndex // for tenants with a machine
 }
 
-// tenantIndex is a tenant's part of Store.index.
+// tenantIndex is a tenant's part of StoreOptions.Memory.
 type tenantIndex struct {
 	*budget.Budget
 	machines int
@@ -78,10 +81,10 @@ func NewStore(opts StoreOptions) *Store {
 	counter := func(name, help string) prometheus.Counter {
 		return f.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
 	}
-	tenth := opts.Memory.Limit() / 10
+	tenth := opts.Memory.Guarantee() / 10
 	s := &Store{
 		opts: opts, runID: 1 + rand.Uint32N(1<<31), scanSlots: make(chan struct{}, 4),
-		index: opts.Memory.Child(5 * tenth), values: opts.Memory.Child(tenth), ephemeral: opts.Memory.Child(2 * tenth),
+		values: opts.Memory.Fraction(25), ephemeral: opts.EvictableMemory,
 		snapshots: opts.Memory.Child(tenth), encodings: opts.Memory.Child(tenth / 2), tenants: map[string]*tenantIndex{},
 		metrics: metrics{
 			hits:        counter("felix_cache_hits_total", "Cache and counter reads that found their key."),
@@ -103,6 +106,7 @@ func NewStore(opts StoreOptions) *Store {
 		LoadTimeout: loadTimeout, CommitTimeout: opts.CommitTimeout, BatchBytes: pageBytes, Memory: opts.Memory,
 		LoadSlots: s.scanSlots, Logger: opts.Logger, Now: opts.Now,
 	})
+	s.ephemeral.OnPressure(s.reclaim)
 	return s
 }
 
@@ -126,7 +130,7 @@ func (s *Store) acquireIndex(tenant string) *budget.Budget {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.tenants[tenant] == nil {
-		s.tenants[tenant] = &tenantIndex{Budget: s.index.Child(s.index.Limit() / 5 * 4)}
+		s.tenants[tenant] = &tenantIndex{Budget: s.opts.Memory.Fraction(80)}
 	}
 	s.tenants[tenant].machines++
 	return s.tenants[tenant].Budget
@@ -150,9 +154,12 @@ func (s *Store) admitSnapshot(n int64) bool {
 	return true
 }
 
+// maxEvictionBytes limits how much one eviction frees, because it blocks the shard.
+const maxEvictionBytes = 256 << 10
+
 // reclaim evicts from the largest in-memory shards until all of them fit in their budget.
 func (s *Store) reclaim() {
-	for s.ephemeral.Used() > s.ephemeral.Limit() {
+	for s.ephemeral.Available() < 0 {
 		var largest *machine
 		s.shards.EachLoaded(func(m *machine, _ *projection.Tx) {
 			if !m.table.durable && (largest == nil || m.index.Used() > largest.index.Used()) {
@@ -163,11 +170,11 @@ func (s *Store) reclaim() {
 			return
 		}
 		err := largest.table.runtime.Do(func(m *machine, _ *projection.Tx) error {
-			m.evict(1 + s.ephemeral.Limit()/256) // enough that few writes have to search the tables
+			m.evict(min(1+s.ephemeral.Limit()/256, maxEvictionBytes)) // so that few writes have to search the tables
 			return nil
 		})
 		if err != nil {
-			return // the shard is being reloaded; the next write tries again
+			return // the shard has just been unloaded; the next write or round of eviction tries again
 		}
 	}
 }

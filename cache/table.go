@@ -90,7 +90,7 @@ func (t Table) Do(ctx context.Context, r Request) (Result, error) {
 	if t.count(r.Op, res, err); err != nil {
 		return Result{}, err
 	}
-	if res.Applied {
+	if res.Applied && !t.durable {
 		t.store.reclaim()
 	}
 	return res, nil

@@ -34,7 +34,8 @@ func newTable(t *testing.T, l *projectiontest.Log, durable bool, limit int64) te
 	s := NewStore(StoreOptions{
 		Host:   projectiontest.NewHost(1, durable, func(ids.ShardID) (*replica.Term, error) { return l.Term() }),
 		Tenant: func(ids.TopicID) string { return "t1" }, DiskFull: func() bool { return false },
-		Memory: memory, MaxValueBytes: 1 << 16, Logger: zap.NewNop(), Now: time.Now,
+		Memory: memory, EvictableMemory: memory.Child(limit / 5),
+		MaxValueBytes: 1 << 16, Logger: zap.NewNop(), Now: time.Now,
 	})
 	t.Cleanup(func() {
 		if s.Close(context.Background()); memory.Used() != 0 {
@@ -220,14 +221,14 @@ func TestMemoryPressure(t *testing.T) {
 				found++
 			}
 		}
-		if used := c.store.opts.Memory.Used(); used > limit/2 || found == 0 || (found == keys) != durable {
+		if used := c.store.opts.Memory.Used(); used > limit*2/3 || found == 0 || (found == keys) != durable {
 			t.Errorf("durable=%v: found %d of %d keys, using %d bytes", durable, found, keys, used)
 		}
 	}
 }
 
 func TestFullIndexRejectsOnlyNewKeys(t *testing.T) {
-	c := newTable(t, projectiontest.NewLog(), true, 4*itemOverhead) // one key
+	c := newTable(t, projectiontest.NewLog(), true, 2*itemOverhead) // one key
 	c.run(Request{Op: Put, Key: "a"})
 	if _, err := c.Do(t.Context(), Request{Op: Put, Key: "b"}); !errors.Is(err, errNoMemory) {
 		t.Errorf("got %v, want %v", err, errNoMemory)
@@ -254,10 +255,10 @@ func TestSnapshotsHaveTheirOwnLimit(t *testing.T) {
 	const limit = 1000
 	c := newTable(t, projectiontest.NewLog(), true, limit)
 	c.run(Request{Op: Put})
-	c.store.index.Charge(limit) // as after a restart with a smaller budget
+	c.store.opts.Memory.Charge(limit) // as after a restart with a smaller budget
 	r := WatchRequest{Prefix: true, From: ids.NoOffset, Retained: true}
 	c.watch(r)
-	c.store.index.Release(limit)
+	c.store.opts.Memory.Release(limit)
 	for c.store.snapshots.Used() < limit/10 {
 		c.watch(r)
 	}

@@ -378,7 +378,7 @@ func (c *conn) acquirePublishBytes(u *principalUsage, n int, timeout time.Durati
 
 func (c *conn) exceedsPublishLimitLocked(u *principalUsage, n int) bool {
 	return u.publishBytes > 0 && u.publishBytes+n > c.s.opts.ConnBytes ||
-		c.publishBytes > 0 && c.publishBytes+n > c.s.opts.ConnTotalBytes
+		c.publishBytes > 0 && c.publishBytes+n > connBytesFactor*c.s.opts.ConnBytes
 }
 
 // releasePublishBytes undoes acquirePublishBytes and wakes waiting publishers.

@@ -184,7 +184,7 @@ func (s *Server) quicConfig() *quic.Config {
 		InitialStreamReceiveWindow:     uint64(o.StreamWindow),
 		MaxStreamReceiveWindow:         uint64(o.MaxStreamWindow),
 		InitialConnectionReceiveWindow: uint64(o.ConnectionWindow),
-		MaxConnectionReceiveWindow:     uint64(o.MaxConnWindow),
+		MaxConnectionReceiveWindow:     maxWindowBytes,
 		AllowConnectionWindowIncrease:  s.allowWindowIncrease,
 		MaxIncomingStreams:             int64(o.MaxStreams),
 		MaxIncomingUniStreams:          int64(o.MaxStreams),

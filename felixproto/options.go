@@ -77,11 +77,10 @@ type Options struct {
 	StreamWindow     int // initial receive window of a stream; default 256 KiB
 	ConnectionWindow int // initial receive window of a connection; default 1 MiB
 	MaxStreamWindow  int // default 16 MiB
-	MaxConnWindow    int // default 16 MiB
 	// Memory is the node's memory budget. It may be nil.
 	Memory *budget.Node
-	// MemoryBudget applies if Memory is nil. Receive windows, large frames, subscriber queues and replay each get a
-	// quarter, and entity state gets the same total again. The default is 256 MiB.
+	// MemoryBudget applies if Memory is nil. Durable caches get all of it, entity state half, and each other component
+	// a quarter. The default is 256 MiB.
 	MemoryBudget int64
 
 	// PublishWindow is the maximum number of unacknowledged publishes on a stream that negotiated pipelining (ordered
@@ -90,7 +89,6 @@ type Options struct {
 	AckOnCommit              bool          // acknowledge durable publishes when written instead of when queued
 	IngressWait              bool          // fire-and-forget publishes wait for capacity instead of being dropped
 	ConnBytes                int           // in-flight publish bytes per identity and connection; default 16 MiB
-	ConnTotalBytes           int           // in-flight publish bytes per connection; default 4 × ConnBytes
 	AckTimeout               time.Duration // maximum wait for a publish to commit; default 5.5 s
 	EnqueueTimeout           time.Duration // maximum wait for publish capacity; default 2 s
 	QueueCapacity            int           // batches queued per subscription; default 512
@@ -116,8 +114,14 @@ type Options struct {
 	frameStallWindow time.Duration
 }
 
-// maxReadBytes limits the payload of a stream_read response. The first record may exceed it.
-const maxReadBytes = 4 << 20
+const (
+	// maxReadBytes limits the payload of a stream_read response. The first record may exceed it.
+	maxReadBytes = 4 << 20
+	// maxWindowBytes is the size to which a connection's receive window grows if the memory budget allows.
+	maxWindowBytes = 16 << 20
+	// connBytesFactor times Options.ConnBytes limits the in-flight publish bytes of all identities on a connection.
+	connBytesFactor = 4
+)
 
 func (o Options) withDefaults() Options {
 	o.MaxConnections = cmp.Or(o.MaxConnections, 8192)
@@ -129,11 +133,9 @@ func (o Options) withDefaults() Options {
 	o.MaxStreams = cmp.Or(o.MaxStreams, 1024)
 	o.StreamWindow = cmp.Or(o.StreamWindow, 256<<10)
 	o.ConnectionWindow = cmp.Or(o.ConnectionWindow, 1<<20)
-	o.MaxStreamWindow = cmp.Or(o.MaxStreamWindow, 16<<20)
-	o.MaxConnWindow = cmp.Or(o.MaxConnWindow, 16<<20)
+	o.MaxStreamWindow = cmp.Or(o.MaxStreamWindow, maxWindowBytes)
 	o.PublishWindow = cmp.Or(o.PublishWindow, 256)
 	o.ConnBytes = cmp.Or(o.ConnBytes, 16<<20)
-	o.ConnTotalBytes = cmp.Or(o.ConnTotalBytes, 4*o.ConnBytes)
 	o.QueueCapacity = cmp.Or(o.QueueCapacity, 512)
 	o.MaxQueueCapacity = cmp.Or(o.MaxQueueCapacity, 4096)
 	o.QueueBytes = cmp.Or(o.QueueBytes, 128<<20)
@@ -169,9 +171,6 @@ func (o *Options) validate() error {
 	case o.BytesPerFrame > o.MaxFrame:
 		return fmt.Errorf("felixproto: event frame size %d exceeds the maximum frame size %d", o.BytesPerFrame,
 			o.MaxFrame)
-	case o.ConnTotalBytes < o.ConnBytes:
-		return fmt.Errorf("felixproto: publish byte limit per connection (%d) is below the limit per identity (%d)",
-			o.ConnTotalBytes, o.ConnBytes)
 	case o.MaxConnSubscriptions < o.MaxIdentitySubscriptions:
 		return fmt.Errorf("felixproto: subscription limit per connection (%d) is below the limit per identity (%d)",
 			o.MaxConnSubscriptions, o.MaxIdentitySubscriptions)

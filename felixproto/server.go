@@ -87,8 +87,6 @@ func New(opts Options) (*Server, error) {
 	}
 	logger := opts.Logger.Named("felixproto")
 	share := opts.MemoryBudget / 4
-	frames := opts.Memory.ShareOr(budget.NativeFrames, share)
-	projections := opts.Memory.ShareOr(budget.Projections, opts.MemoryBudget)
 	s := &Server{
 		opts: opts, logger: logger,
 		peerLog: logger.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
@@ -97,21 +95,23 @@ func New(opts Options) (*Server, error) {
 		connLimiter: connlimit.New(connlimit.Options{Max: opts.MaxConnections, MaxPerIP: opts.MaxConnectionsPerAddress}),
 		states: cache.NewStates(cache.Options{
 			Host:   opts.Broker.Projections(),
-			Memory: projections, MaxBytes: projections.Limit() / 2, MaxDecodedBytes: opts.MaxDecodedBytes,
+			Memory: opts.Memory.ShareOr(budget.EntityState, 2*share), MaxDecodedBytes: opts.MaxDecodedBytes,
 		}),
 		caches: cache.NewStore(cache.StoreOptions{
 			Host:     opts.Broker.Projections(),
 			Tenant:   func(id ids.TopicID) string { return opts.Broker.Image().CacheTenant(id) },
-			DiskFull: opts.Broker.DiskFull, Memory: projections, MaxValueBytes: opts.MaxRecord,
-			Quotas:         opts.Broker.Accounts(),
-			UniqueVersions: func() bool { return opts.Broker.Image().MetadataVersion() >= cluster.MetadataV3 },
-			CommitTimeout:  opts.AckTimeout, Logger: opts.Logger.Named("cache"),
+			DiskFull: opts.Broker.DiskFull, MaxValueBytes: opts.MaxRecord,
+			Memory:          opts.Memory.ShareOr(budget.DurableCaches, opts.MemoryBudget),
+			EvictableMemory: opts.Memory.ShareOr(budget.MemoryCaches, share),
+			Quotas:          opts.Broker.Accounts(),
+			UniqueVersions:  func() bool { return opts.Broker.Image().MetadataVersion() >= cluster.MetadataV3 },
+			CommitTimeout:   opts.AckTimeout, Logger: opts.Logger.Named("cache"),
 			Registerer: opts.Registerer, Now: opts.ClusterNow,
 		}),
 		connMemory:   opts.Memory.Share(budget.NativeConnections),
 		windowMemory: opts.Memory.ShareOr(budget.ReceiveWindows, share),
-		frameMemory: budget.NewPool(frames, budget.PoolOptions{
-			TenantBytes: frames.Limit() / 4 * 3, ConnBytes: frames.Limit() / 2,
+		frameMemory: budget.NewPool(opts.Memory.ShareOr(budget.NativeFrames, share), budget.PoolOptions{
+			TenantPercent: 75, ConnPercent: 50,
 			Stall: stall.Policy{Window: opts.frameStallWindow, MinBytes: 64 << 10},
 		}),
 		listeners:   map[*quic.Listener]struct{}{},

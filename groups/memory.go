@@ -32,7 +32,7 @@ func (o *Options) maxPendingBytes() int64 {
 	if o.OffsetMemory == nil {
 		return limit
 	}
-	return min(o.OffsetMemory.Limit()/4, limit)
+	return min(o.OffsetMemory.Guarantee()/4, limit)
 }
 
 // chargeOffsetsLocked changes e's charge to Options.OffsetMemory by n bytes. It never fails, so that acknowledged

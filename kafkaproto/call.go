@@ -101,14 +101,14 @@ func (c *call) emptyResponse() kmsg.Response {
 // reply sends resp, which must have the request's version. The handler must not use c afterwards.
 //
 // A response's size is known only after it is built, so it may overdraw the response budget. Once unread responses
-// hold twice that budget, a large response closes its connection instead, and the client retries.
+// exceed its limit by its guarantee, a large response closes its connection instead, and the client retries.
 func (c *call) reply(resp kmsg.Response) {
 	c.auditResponse(resp)
 	r := newResponse()
 	r.begin(c.correlationID, c.api, c.version)
 	r.head = resp.AppendTo(r.head)
 	memory, size := c.srv.responseMemory, int64(len(r.head))
-	if size > maxPooledResponseBytes && memory.Used() > 2*memory.Limit() && !memory.Admit(size) {
+	if size > maxPooledResponseBytes && memory.Available() < -memory.Guarantee() && !memory.Admit(size) {
 		c.conn.close(errResponseMemoryFull)
 		c.skipResponse()
 		return

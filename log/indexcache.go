@@ -41,10 +41,17 @@ func (c *indexCache) track(s *segment) {
 		return
 	}
 	c.mu.Lock()
-	defer c.mu.Unlock()
 	c.order.push(s)
 	c.used += x.memory()
 	c.memory.Charge(x.memory())
+	c.mu.Unlock()
+	c.reclaim()
+}
+
+// reclaim evicts indexes until the cache is within its limits. It keeps the newest one.
+func (c *indexCache) reclaim() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for (c.used > maxIndexMemory || c.memory != nil && c.memory.Available() < 0) && c.order.len() > 1 {
 		old := c.order.pop()
 		if x := old.idx.Swap(nil); x != nil {

@@ -118,6 +118,7 @@ func (s *Shared) Init() error {
 			s.MaxDecodedBytes = defaultMaxDecodedBytes
 		}
 		s.producerMemory, s.indexes.memory = s.Memory.Share(budget.Producers), s.Memory.Share(budget.SegmentIndexes)
+		s.indexes.memory.OnPressure(s.indexes.reclaim)
 		if s.MaxCompactionKeys <= 0 || s.MaxCompactionKeys > maxCompactionKeys {
 			s.MaxCompactionKeys = maxCompactionKeys
 		}

@@ -22,6 +22,8 @@ const (
 	maxStaleOrderEntries = 1024
 	// tailEntryOverhead is the approximate memory used per cached batch in addition to its data.
 	tailEntryOverhead = 96
+	// tailEvictionBytes is how far the cache shrinks in one step after its limit has fallen.
+	tailEvictionBytes = 1 << 20
 )
 
 // TailCache caches the most recently appended batches of all logs on a node, so that caught-up readers do no file
@@ -59,7 +61,9 @@ func NewTailCache(memory *budget.Budget, maxBytes int64, pool *buf.Pool, metrics
 	if metrics == nil {
 		metrics = NewMetrics(nil)
 	}
-	return &TailCache{budget: memory.Child(cmp.Or(maxBytes, DefaultTailBytes)), pool: pool, metrics: metrics}
+	c := &TailCache{budget: memory.Child(cmp.Or(maxBytes, DefaultTailBytes)), pool: pool, metrics: metrics}
+	c.budget.OnPressure(c.reclaim)
+	return c
 }
 
 // insert caches a newly appended batch and evicts old ones as needed. It retains owner, or copies the data if owner
@@ -69,8 +73,6 @@ func (c *TailCache) insert(t *tailLog, base, next ids.Offset, pos int64, data []
 		c.drop(t, -1) // cached offsets must be contiguous
 		return
 	}
-	var freed [8]*buf.Ref
-	n := 0
 	c.mu.Lock()
 	if t.closed {
 		c.mu.Unlock()
@@ -97,7 +99,22 @@ func (c *TailCache) insert(t *tailLog, base, next ids.Offset, pos int64, data []
 	c.order.push(t)
 	c.live++
 	c.budget.Charge(e.charge)
-	for c.budget.Available() < 0 && c.order.len() > 0 {
+	c.evictAndUnlock(e.charge + tailEvictionBytes)
+}
+
+// reclaim evicts until the cache fits in its budget. It unlocks between steps, so that appends do not wait for long.
+func (c *TailCache) reclaim() {
+	for c.budget.Available() < 0 && c.budget.Used() > 0 {
+		c.mu.Lock()
+		c.evictAndUnlock(tailEvictionBytes)
+	}
+}
+
+// evictAndUnlock evicts the oldest batches until the cache fits in its budget or it has freed maxBytes.
+func (c *TailCache) evictAndUnlock(maxBytes int64) {
+	var freed [8]*buf.Ref
+	n := 0
+	for excess := min(-c.budget.Available(), maxBytes); excess > 0 && c.order.len() > 0; {
 		victim := c.order.pop()
 		if victim.entries.len() == 0 {
 			continue
@@ -105,6 +122,7 @@ func (c *TailCache) insert(t *tailLog, base, next ids.Offset, pos int64, data []
 		old := victim.entries.pop()
 		c.live--
 		c.budget.Release(old.charge)
+		excess -= old.charge
 		if n == len(freed) {
 			old.ref.Release() // rare, and acquires only a leaf lock
 			continue

@@ -10,6 +10,7 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -189,6 +190,22 @@ func TestTailCacheEvictsToFitParentBudget(t *testing.T) {
 	if used := parent.Used(); used == 0 || used > parent.Limit() || used != c.Bytes() {
 		t.Errorf("parent is charged %d of %d bytes; the cache holds %d", used, parent.Limit(), c.Bytes())
 	}
+}
+
+func TestIdleTailCacheShrinksWhenOtherComponentsNeedMemory(t *testing.T) {
+	const total = 16 << 20
+	node := budget.NewNode(total)
+	go node.Reclaim(t.Context())
+	c := NewTailCache(node.Share(budget.TailCache), total, buf.NewPool(1<<20), nil)
+	var log tailLog
+	for i := range ids.Offset(total / 8000) {
+		c.insert(&log, i, i+1, 0, make([]byte, 8000), nil)
+	}
+	if c.Bytes() < total/2 {
+		t.Fatalf("the cache holds %d bytes on an idle node", c.Bytes())
+	}
+	node.Share(budget.Producers).Charge(total / 2)
+	testutil.Eventually(t, "the cache shrinks", func() bool { return c.Bytes() < total/4 })
 }
 
 func TestCompactionInvalidatesTailCache(t *testing.T) {

@@ -1,8 +1,9 @@
 package server
 
 import (
+	"context"
+
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
@@ -17,26 +18,46 @@ const (
 	budgetBytesPerDecompression = 32 << 20
 )
 
-// initMemory creates the node's memory budget and buffer pool and registers their metrics.
-func (n *Node) initMemory() {
+// initMemory creates the node's memory budget and buffer pool, registers their metrics and starts reclaiming memory.
+func (n *Node) initMemory(ctx context.Context) {
 	n.memory = budget.NewNode(n.config.MemoryBudgetBytes)
-	n.pool = buf.NewPool(min(n.memory.Share(budget.IdleBuffers).Limit(), maxIdleBufferBytes))
-	f := promauto.With(n.registry)
-	for c := range budget.NumComponents {
-		share, labels := n.memory.Share(c), prometheus.Labels{"component": c.String()}
-		used := share.Used
-		if c == budget.IdleBuffers {
-			used = n.pool.IdleBytes
-		}
-		f.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "felix_memory_used_bytes", Help: "Memory charged to a component.", ConstLabels: labels,
-		}, func() float64 { return float64(used()) })
-		f.NewGauge(prometheus.GaugeOpts{
-			Name: "felix_memory_limit_bytes", Help: "A component's share of the memory budget.", ConstLabels: labels,
-		}).Set(float64(share.Limit()))
-		f.NewCounterFunc(prometheus.CounterOpts{
-			Name: "felix_memory_denied_total", ConstLabels: labels,
-			Help: "Times that a component could not grow because its share was full. Excludes waits and evictions.",
-		}, func() float64 { return float64(share.Denied()) })
+	n.pool = buf.NewPool(min(n.memory.IdleBufferBytes(), maxIdleBufferBytes))
+	n.registry.MustRegister(memoryCollector{n.memory, n.pool})
+	ctx, n.stopReclaim = context.WithCancel(context.WithoutCancel(ctx))
+	n.wg.Go(func() { n.memory.Reclaim(ctx) })
+}
+
+var (
+	memoryLabels = []string{"share", "component"}
+	memoryUsed   = prometheus.NewDesc("felix_memory_used_bytes", "Memory charged to a component.", memoryLabels, nil)
+	memoryLimit  = prometheus.NewDesc("felix_memory_limit_bytes",
+		"Memory that a component can use at present. It falls as other components use more.", memoryLabels, nil)
+	memoryDenied = prometheus.NewDesc("felix_memory_denied_total",
+		"Times that a component could not grow because it was at its limit. Excludes waits and evictions.",
+		memoryLabels, nil)
+)
+
+// memoryCollector exports the memory of each component.
+type memoryCollector struct {
+	memory *budget.Node
+	pool   *buf.Pool
+}
+
+func (m memoryCollector) Describe(ch chan<- *prometheus.Desc) {
+	ch <- memoryUsed
+	ch <- memoryLimit
+	ch <- memoryDenied
+}
+
+func (m memoryCollector) Collect(ch chan<- prometheus.Metric) {
+	export := func(used, limit, denied int64, labels ...string) {
+		ch <- prometheus.MustNewConstMetric(memoryUsed, prometheus.GaugeValue, float64(used), labels...)
+		ch <- prometheus.MustNewConstMetric(memoryLimit, prometheus.GaugeValue, float64(limit), labels...)
+		ch <- prometheus.MustNewConstMetric(memoryDenied, prometheus.CounterValue, float64(denied), labels...)
 	}
+	for c := range budget.NumComponents {
+		b := m.memory.Share(c)
+		export(b.Used(), b.Limit(), b.Denied(), c.ShareName(), c.String())
+	}
+	export(m.pool.IdleBytes(), min(m.memory.IdleBufferBytes(), maxIdleBufferBytes), 0, "none", "idle_buffers")
 }

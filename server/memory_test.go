@@ -18,11 +18,13 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// Each of these amounts exceeds its share of a 16 MiB budget.
+// Each of these amounts exceeds its limit on a full node with a 16 MiB budget.
 const (
 	excessPartitions = 900
 	excessProducers  = 1000
@@ -60,6 +62,7 @@ func newOverBudgetNode(t *testing.T) *overBudgetNode {
 	noError(t, n.commitWide(t, "large", excessOffsets))
 	n.stop(t)
 	n.start(t, "16MiB")
+	n.memory.Share(budget.DurableCaches).Charge(16 << 20) // leaves nothing to borrow
 	return n
 }
 
@@ -157,8 +160,9 @@ func (n *overBudgetNode) testProduce(t *testing.T) {
 func (n *overBudgetNode) testRollAndCompaction(t *testing.T) {
 	for _, c := range []budget.Component{budget.TailCache, budget.SegmentIndexes} {
 		share := n.memory.Share(c)
-		share.Charge(share.Limit())
-		t.Cleanup(func() { share.Release(share.Limit()) })
+		limit := share.Limit()
+		share.Charge(limit)
+		t.Cleanup(func() { share.Release(limit) })
 	}
 	for i, key := range []string{"a", "b", "a", "c"} {
 		// The timestamps are more than segment.ms apart, so every record starts a segment.
@@ -199,29 +203,62 @@ func (n *overBudgetNode) testMetadata(t *testing.T) {
 	}
 }
 
+// connectToFixture connects to a development node whose data is in dir.
+func connectToFixture(t *testing.T, n *fixtureNode, dir string) *client.Client {
+	t.Helper()
+	c, err := client.Connect(t.Context(), client.Config{
+		Addrs: []string{n.Addrs().Native}, Connections: 1, Transport: client.TransportQUIC,
+		CAFile: filepath.Join(dir, "dev", "ca.pem"), Token: client.TokenFile(filepath.Join(dir, "dev", "token")),
+	})
+	noError(t, err)
+	t.Cleanup(func() { _ = c.Close() })
+	return c
+}
+
+func TestEvictableMemoryFillsIdleNodeAndYieldsToOtherLoad(t *testing.T) {
+	const total, valueBytes, shards = 16 << 20, 60_000, 4
+	dir, ctx := t.TempDir(), t.Context()
+	n := startFixtureNode(t, dir, fmt.Sprint("FELIX_MEMORY_BUDGET_BYTES=", total))
+	_, err := n.propose(ctx, cluster.CreateResources{
+		Caches: []cluster.NewCache{{
+			TopicRef: cluster.TopicRef{ID: ids.TopicID{7}, Tenant: "default", Namespace: "default", Name: "c"},
+			Shards:   shards, ReplicationFactor: 1, Ephemeral: true,
+		}},
+	})
+	noError(t, err)
+	c, value := connectToFixture(t, n, dir), make([]byte, valueBytes)
+	for i := range total / valueBytes {
+		noError(t, c.Cache("c").Put(ctx, fmt.Sprint(i), value, 0))
+	}
+	caches, rings := n.memory.Share(budget.MemoryCaches), n.memory.Share(budget.EphemeralStreams)
+	if used := caches.Used(); used < total/2 || used+rings.Used() > total*4/5 {
+		t.Errorf("the cache holds %d bytes of a budget of %d", used, total)
+	}
+
+	n.memory.Share(budget.CommittedOffsets).Charge(total)
+	testutil.Eventually(t, "idle caches and rings shrink to their guarantee", func() bool {
+		return caches.Used()+rings.Used() <= total/10
+	})
+}
+
 func TestPublisherReportsFullStreamMemory(t *testing.T) {
 	dir := t.TempDir()
 	n := startFixtureNode(t, dir)
 	n.write(t, activeTopic, 0, 1)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	c, err := client.Connect(ctx, client.Config{
-		Addrs: []string{n.Addrs().Native}, Connections: 1, Transport: client.TransportQUIC,
-		CAFile: filepath.Join(dir, "dev", "ca.pem"), Token: client.TokenFile(filepath.Join(dir, "dev", "token")),
-	})
-	noError(t, err)
-	defer func() { _ = c.Close() }()
-	p, err := c.NewPublisher(client.Stream{Name: activeTopic}, client.PublisherOptions{})
+	p, err := connectToFixture(t, n, dir).NewPublisher(client.Stream{Name: activeTopic}, client.PublisherOptions{})
 	noError(t, err)
 
 	share := n.memory.Share(budget.NativeConnections)
-	share.Charge(share.Limit())
+	limit := share.Limit()
+	share.Charge(limit)
 	_, err = p.PublishBatchTo(ctx, 0, nil, []byte("rejected"))
 	wantErrorIs(t, err, client.ErrLimitExceeded)
 	if !strings.Contains(err.Error(), "memory_budget_bytes") || errors.Is(err, client.ErrDeliveryTimeout) {
 		t.Errorf("got %v, want an immediate error that names the setting", err)
 	}
-	share.Release(share.Limit())
+	share.Release(limit)
 	_, err = p.PublishBatchTo(ctx, 0, nil, []byte("1"))
 	noError(t, err)
 	n.write(t, activeTopic, 2, 3)

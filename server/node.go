@@ -86,6 +86,7 @@ type Node struct {
 	descriptors   descriptorLimits
 	reserve       *diskreserve.Reserve
 	stopDiskWatch func() // nil until watchDiskSpace is called
+	stopReclaim   func() // stops evicting borrowed memory
 
 	clean          bool               // the previous shutdown was clean
 	recovered      bool               // no log awaits crash recovery, so a shutdown may be recorded as clean
@@ -128,7 +129,7 @@ func openNode(ctx context.Context, c config.Config, opts nodeOptions) (*Node, er
 		failed: make(chan error, 4),
 	}
 	n.metrics, n.clock.wall = newMetrics(n.registry), opts.Now
-	n.initMemory()
+	n.initMemory(ctx)
 	if err := n.open(ctx, opts); err != nil {
 		return nil, errors.Join(err, n.abortStartup(ctx))
 	}

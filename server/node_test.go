@@ -89,6 +89,7 @@ func consume(t *testing.T, addr, topic string, n int, opts ...kgo.Opt) []string 
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	c := newKafkaClient(t, addr, append(opts, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}))...)
+	defer c.Close() // callers poll, and a full node accepts few connections
 	var got []string
 	for len(got) < n {
 		fetches := c.PollFetches(ctx)

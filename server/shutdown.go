@@ -239,6 +239,7 @@ func (n *Node) finishClose() error {
 	if n.lock != nil {
 		err = errors.Join(err, n.lock.Release())
 	}
+	n.stopReclaim()
 	n.wg.Wait()
 	return err
 }

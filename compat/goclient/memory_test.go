@@ -126,8 +126,10 @@ func (l *memoryLoad) flood(connections, n int, req kmsg.Request, hold time.Durat
 	}
 }
 
-// combine fills several kinds of long-lived state, and then runs several request loads at once.
+// combine lets a cache borrow the idle node, fills several kinds of long-lived state, and then runs several request
+// loads at once.
 func (l *memoryLoad) combine() {
+	l.putKeys(l.createCache(4, false), 300, 8, 530_000)
 	l.commitOffsets()
 	l.joinGroups()
 	l.openFetchSessions()
@@ -373,7 +375,7 @@ func (l *memoryLoad) putInMemoryValues() { l.putKeys(l.createCache(512, false), 
 // stallWatches opens many watches, stops reading them, and puts large values.
 func (l *memoryLoad) stallWatches() {
 	c := l.createCache(1, true)
-	for range 15 { // just below what the budget admits
+	for range 15 {
 		watcher := newNativeClient(l.t, l.f).c.Cache("c")
 		for range 20 {
 			next, stop := iter.Pull2(watcher.Watch(l.t.Context(), "", client.WatchOptions{Prefix: true}))

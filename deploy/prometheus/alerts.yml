@@ -58,7 +58,7 @@ groups:
         expr: increase(felix_memory_denied_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "A component of {{ $labels.instance }} has used its share of memory_budget_bytes."
+          summary: "A component of {{ $labels.instance }} has reached its limit within memory_budget_bytes."
       - alert: FelixCertificateExpiring
         expr: (felix_tls_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
         labels: {severity: warning}

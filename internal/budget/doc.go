@@ -1,9 +1,14 @@
 // Package budget limits the memory that clients can make a node use.
 //
-// A [Node] gives each component a [Budget]. A component may divide it into children, whose charges also count against
-// their ancestors. A Budget never blocks. A [Pool] adds waiting to a budget, with per-tenant and per-connection
-// shares and revocation of memory held by stalled clients.
+// A [Node] divides its memory into a few shares, each with a guaranteed minimum, and gives each component a [Budget]
+// within one of them. A component may divide its budget into children, whose charges also count against their
+// ancestors. A Budget never blocks. A [Pool] adds waiting to a budget, with per-tenant and per-connection limits and
+// revocation of memory held by stalled clients.
 //
-// The package only counts bytes; it does not allocate them. Budget is lock-free. Pool has one lock, which it holds
-// while it calls a reservation's OnStall function. See docs/design/flow-control.md.
+// Memory that cannot be evicted borrows only what is guaranteed to no share. Evictable memory borrows whatever is
+// unused, and is evicted when another component needs it. Admission therefore ignores evictable memory and never waits
+// for an eviction.
+//
+// The package only counts bytes; it does not allocate them. Budget is lock-free and has no node-wide counter. Pool has
+// one lock, which it holds while it calls a reservation's OnStall function. See docs/design/flow-control.md.
 package budget

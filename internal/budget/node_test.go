@@ -1,28 +1,107 @@
 package budget
 
-import "testing"
+import (
+	"math/rand/v2"
+	"testing"
+	"testing/synctest"
+	"time"
+)
 
-func TestSharesAddUpToNodeBudget(t *testing.T) {
-	n, sum := NewNode(1e9), int64(0)
+// testTotal is large enough that no component's minLimit exceeds its reservation.
+const (
+	testTotal   = 100 << 30
+	testPercent = testTotal / 100
+)
+
+func TestComponentsBorrowOnIdleNode(t *testing.T) {
+	want := [numShares]int64{connections: 16, requests: 16, responses: 16, state: 24, metadata: 10, evictable: 60}
 	for c := range NumComponents {
-		if c.String() == "" || n.Share(c).Limit() == 0 {
-			t.Errorf("component %d has no name or share", c)
+		if got := fill(NewNode(testTotal).Share(c)) / testPercent; c.String() == "" || got < want[components[c].share] {
+			t.Errorf("component %d (%v) can use %d %% of an idle node", c, c, got)
 		}
-		sum += n.Share(c).Limit()
-	}
-	if sum != 1e9 {
-		t.Errorf("shares add up to %d, want 1e9", sum)
 	}
 }
 
-func TestOverdrawnShareDoesNotStarveOthers(t *testing.T) {
-	n := NewNode(1000)
-	full, other := n.Share(CommittedOffsets), n.Share(KafkaRequests)
-	full.Charge(2000)
-	if full.Admit(1) || !full.Admit(0) || full.Denied() != 1 {
-		t.Error("a full share must deny and count growth, and only growth")
+func TestMetadataLimitIgnoresLoad(t *testing.T) {
+	n := NewNode(testTotal)
+	idle := n.Share(Metadata).Limit()
+	n.Share(Producers).Charge(testTotal)
+	if busy := n.Share(Metadata).Limit(); idle != sharePercent*testPercent || busy != idle {
+		t.Errorf("the limit is %d on an idle node and %d on a full one", idle, busy)
 	}
-	if !other.TryAcquire(other.Limit()) {
-		t.Error("another share lost capacity")
+}
+
+func TestOverdrawnComponentDoesNotStarveOthers(t *testing.T) {
+	for full := range NumComponents {
+		n := NewNode(testTotal)
+		b := n.Share(full)
+		if b.Charge(2 * testTotal); b.Admit(1) || !b.Admit(0) || b.Denied() != 1 {
+			t.Errorf("%v must deny and count growth, and only growth", full)
+		}
+		for c := range NumComponents {
+			if c != full && !n.Share(c).TryAcquire(reservedPercent*testPercent) {
+				t.Errorf("%v took the reservation of %v", full, c)
+			}
+		}
+	}
+}
+
+func TestEvictableMemoryDoesNotLimitAdmission(t *testing.T) {
+	n := NewNode(testTotal)
+	idle := n.Share(KafkaRequests).Available()
+	fill(n.Share(MemoryCaches))
+	if got := n.Share(KafkaRequests).Available(); got != idle {
+		t.Errorf("%d bytes are available beside a full cache, want %d", got, idle)
+	}
+	if got := n.Share(EphemeralStreams).Available(); got < 10*testPercent {
+		t.Errorf("another evictable component can claim only %d bytes", got)
+	}
+}
+
+func TestTotalAndGuaranteesHoldUnderAnyLoad(t *testing.T) {
+	for seed := range uint64(20) {
+		synctest.Test(t, func(t *testing.T) {
+			n, rng := NewNode(testTotal), rand.New(rand.NewPCG(seed, 0))
+			for c := MemoryCaches; c < NumComponents; c++ {
+				b := n.Share(c)
+				b.OnPressure(func() { b.Release(max(-b.Available(), 0)) })
+			}
+			go n.Reclaim(t.Context())
+			for range 300 {
+				if b := n.Share(Component(rng.IntN(int(NumComponents)))); rng.IntN(8) == 0 {
+					b.Release(b.Used())
+				} else {
+					fill(b)
+				}
+				time.Sleep(2 * reclaimInterval)
+				synctest.Wait()
+				used := n.IdleBufferBytes()
+				for c := range NumComponents {
+					used += n.Share(c).Used()
+				}
+				if used > testTotal {
+					t.Fatalf("seed %d: %d of %d bytes are used", seed, used, testTotal)
+				}
+				for s := range numShares {
+					got := n.shares[s].Limit() + n.members[s]*reservedPercent*testPercent
+					if got < sharePercent*testPercent {
+						t.Fatalf("seed %d: share %s can use only %d bytes", seed, shares[s].name, got)
+					}
+				}
+			}
+		})
+	}
+}
+
+func TestChargingDoesNotAllocate(t *testing.T) {
+	n := NewNode(testTotal)
+	fill(n.Share(MemoryCaches))
+	b := n.Share(KafkaResponses).Fraction(50)
+	if allocs := testing.AllocsPerRun(10, func() {
+		if b.TryAcquire(5 * testPercent) {
+			b.Release(5 * testPercent)
+		}
+	}); allocs != 0 || b.Denied() != 0 {
+		t.Errorf("%v allocations, %d denials", allocs, b.Denied())
 	}
 }

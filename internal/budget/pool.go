@@ -12,8 +12,9 @@ import (
 
 // PoolOptions configures a Pool.
 type PoolOptions struct {
-	// TenantBytes and ConnBytes limit the bytes reserved by one tenant and by one connection. Zero means no limit.
-	TenantBytes, ConnBytes int64
+	// TenantPercent and ConnPercent limit the reservations of one tenant and of one connection to a percentage of the
+	// budget's current limit. Zero means no limit.
+	TenantPercent, ConnPercent int64
 	// Stall decides when a reservation's client has stalled. It is applied only while another reservation is waiting.
 	Stall stall.Policy
 }
@@ -161,12 +162,12 @@ func (p *Pool) fitsSharesLocked(r *Reservation, n int64) bool {
 }
 
 func (p *Pool) fitsTenantLocked(r *Reservation, n int64) bool {
-	return p.opts.TenantBytes == 0 || p.byTenant[r.Tenant]+n <= p.opts.TenantBytes ||
+	return p.opts.TenantPercent == 0 || p.byTenant[r.Tenant]+n <= p.budget.Limit()*p.opts.TenantPercent/100 ||
 		p.isOldestLocked(r, func(h *Reservation) bool { return h.Tenant == r.Tenant })
 }
 
 func (p *Pool) fitsConnLocked(r *Reservation, n int64) bool {
-	return p.opts.ConnBytes == 0 || p.byConn[r.Conn]+n <= p.opts.ConnBytes ||
+	return p.opts.ConnPercent == 0 || p.byConn[r.Conn]+n <= p.budget.Limit()*p.opts.ConnPercent/100 ||
 		p.isOldestLocked(r, func(h *Reservation) bool { return h.Conn == r.Conn })
 }
 
@@ -240,7 +241,7 @@ func (p *Pool) checkStalls() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.checkPending = false
-	p.grantLocked() // another component may have released memory to an ancestor budget
+	p.grantLocked() // another component may have released memory
 	now := time.Now()
 	for r := range p.holders.All() {
 		if p.waiters.Len() == 0 || r.waiterNode.Linked() || !r.Transferring.Load() {

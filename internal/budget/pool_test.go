@@ -16,7 +16,7 @@ import (
 
 func newTestPool() *Pool {
 	policy := stall.Policy{Window: time.Second, MinBytes: 10}
-	return NewPool(New(100), PoolOptions{TenantBytes: 50, ConnBytes: 25, Stall: policy})
+	return NewPool(New(100), PoolOptions{TenantPercent: 50, ConnPercent: 25, Stall: policy})
 }
 
 // startAcquire calls Acquire on a new goroutine and waits until it returns or blocks. The channel receives its result.

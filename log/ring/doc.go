@@ -9,7 +9,7 @@
 //   - Traffic on other shards evicts only from a ring that holds more than an equal share of the budget.
 //   - A chunk returned by Read stays valid until it is released, even if the batch is evicted.
 //
-// All rings of a node share a memory budget. An [Evictor] keeps their total within the budget plus one batch.
+// Rings share a memory budget. An [Evictor] keeps their total within the budget plus one batch.
 //
 // The lock order is Evictor.mu, then Ring.mu.
 package ring

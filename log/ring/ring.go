@@ -117,7 +117,7 @@ func New(opts Options) *Ring {
 // It returns log.ErrFencedEpoch, an *errcode.SequenceError, an *errcode.OffsetMismatchError or ErrClosed. On error
 // nothing is appended.
 func (r *Ring) Append(in log.AppendInput) (log.AppendResult, error) {
-	defer r.opts.Evictor.reclaim(r) // runs after r.mu is unlocked
+	defer r.opts.Evictor.reclaim(r.opts.Budget, r) // runs after r.mu is unlocked
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {

@@ -7,6 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -72,7 +73,7 @@ func (m *Manager) getOrCreateHub(s *Subscription) *hub {
 		return h
 	}
 	if m.tenantMemory[s.Topic.Tenant] == nil {
-		m.tenantMemory[s.Topic.Tenant] = m.opts.QueueMemory.Child(m.opts.QueueMemory.Limit())
+		m.tenantMemory[s.Topic.Tenant] = m.opts.QueueMemory.Child(budget.Unlimited)
 	}
 	h := &hub{m: m, shard: s.Shard, id: s.ShardID, topic: s.Topic, next: s.Shard.Bounds().HighWatermark}
 	h.encoder = m.newEncoder(h.id, h.next)

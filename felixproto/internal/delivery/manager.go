@@ -69,12 +69,11 @@ type Manager struct {
 
 // NewManager returns a manager with no subscriptions.
 func NewManager(opts Options) *Manager {
-	limit := opts.ReplayMemory.Limit()
 	return &Manager{
 		opts:    opts,
 		metrics: newMetrics(&opts),
 		replayMemory: budget.NewPool(opts.ReplayMemory, budget.PoolOptions{
-			TenantBytes: limit / 2, ConnBytes: limit / 4, Stall: replayStall,
+			TenantPercent: 50, ConnPercent: 25, Stall: replayStall,
 		}),
 		decompressSlots: make(chan struct{}, runtime.GOMAXPROCS(0)),
 		hubs:            map[Shard]*hub{},

@@ -42,7 +42,7 @@ func autoMemoryBudget(cgroup, machine memlimit.Provider) uint64 {
 }
 
 // fitMemoryBudget caps the default kafka.max_request_bytes at an eighth of the memory budget. It also warns if the
-// tail cache or the publish queue is configured to be larger than its share of the budget.
+// tail cache is configured to be larger than even an idle node allows.
 func (l *Loaded) fitMemoryBudget() {
 	c := &l.Config
 	if l.Origins["kafka.max_request_bytes"] == "default" {
@@ -51,14 +51,10 @@ func (l *Loaded) fitMemoryBudget() {
 	if l.Origins["storage.hot_tail_bytes"] == "default" && c.Cluster.Enabled() {
 		c.Storage.HotTailBytes *= 2 // the cache also holds the batches that have not been sent to followers yet
 	}
-	check := func(key string, value int64, component budget.Component) {
-		share := component.Of(c.MemoryBudgetBytes)
-		if value > share && l.Origins[key] != "default" {
-			l.Warnings = append(l.Warnings, fmt.Sprintf(
-				"%s is lowered to %d, its share of the memory budget: raise memory_budget_bytes", key, share,
-			))
-		}
+	limit := budget.NewNode(c.MemoryBudgetBytes).Share(budget.TailCache).Limit()
+	if c.Storage.HotTailBytes > limit && l.Origins["storage.hot_tail_bytes"] != "default" {
+		l.Warnings = append(l.Warnings, fmt.Sprintf(
+			"storage.hot_tail_bytes is lowered to at most %d by the memory budget: raise memory_budget_bytes", limit,
+		))
 	}
-	check("storage.hot_tail_bytes", c.Storage.HotTailBytes, budget.TailCache)
-	check("pub_inflight_bytes", c.Native.InflightBytes, budget.PublishQueue)
 }

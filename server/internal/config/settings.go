@@ -106,7 +106,7 @@ func processSettings() []setting {
 		},
 		{
 			Key: "memory_budget_bytes", Env: "FELIX_MEMORY_BUDGET_BYTES", Kind: "bytes", Default: "auto",
-			Doc: "Memory for all the state that clients can grow, divided into a fixed share per component. The " +
+			Doc: "Memory for all the state that clients can grow, shared by all components. The " +
 				"process can use up to twice as much. `auto` is half of the cgroup memory limit or a quarter of the " +
 				"machine's memory, whichever is less.",
 			bind: bindMemoryBudget,

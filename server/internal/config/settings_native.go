@@ -18,17 +18,15 @@ type NativeConfig struct {
 	MaxFrame                        int64
 	IdleTimeout, KeepAlive          time.Duration
 	UDPSendBuffer, UDPReceiveBuffer int64
-	StreamWindow, ConnWindow        int64
 	TCP                             bool
 	MTUDiscovery                    bool
 
-	AckOnCommit, IngressWait                  bool
-	QueueDepth, Workers                       int
-	CommitConcurrency                         int
-	QueueWait, AckWait                        time.Duration
-	InflightBytes                             int64
-	ConnInflightBytes, ConnTotalInflightBytes int64
-	Window                                    int // 0 disables ordered acknowledgements
+	AckOnCommit, IngressWait bool
+	QueueDepth, Workers      int
+	CommitConcurrency        int
+	QueueWait, AckWait       time.Duration
+	ConnInflightBytes        int64
+	Window                   int // 0 disables ordered acknowledgements
 
 	SubQueueCapacity, SubQueueMaxCapacity          int
 	SubQueueBytes                                  int64
@@ -120,17 +118,6 @@ func nativeConnectionSettings() []setting {
 			Doc:  "Requested receive buffer size of the native listener's UDP socket. The operating system may grant less.",
 			bind: func(c *Config) binding { return bindBytes(&c.Native.UDPReceiveBuffer, 64*kib, gib) },
 		},
-		{
-			Key: "pub_conn_recv_window", Env: "FELIX_BROKER_PUB_CONN_RECV_WINDOW", Kind: "bytes", Default: "16MiB",
-			Doc: "Maximum QUIC flow control window of a native connection. The window starts at 1 MiB and grows " +
-				"only after authentication, within the memory budget.",
-			bind: func(c *Config) binding { return bindBytes(&c.Native.ConnWindow, 1*mib, gib) },
-		},
-		{
-			Key: "pub_stream_recv_window", Env: "FELIX_BROKER_PUB_STREAM_RECV_WINDOW", Kind: "bytes", Default: "16MiB",
-			Doc:  "Maximum flow control window of one QUIC stream on a native connection. The window starts at 256 KiB.",
-			bind: func(c *Config) binding { return bindBytes(&c.Native.StreamWindow, 256*kib, gib) },
-		},
 	}
 }
 
@@ -182,22 +169,11 @@ func publishSettings() []setting {
 			},
 		},
 		{
-			Key: "pub_inflight_bytes", Env: "FELIX_BROKER_PUBLISH_INFLIGHT_BYTES", Kind: "bytes", Default: "64MiB",
-			Doc: "Maximum bytes of native publishes queued or being written in the whole process, up to its share " +
-				"of `memory_budget_bytes`.",
-			bind: func(c *Config) binding { return bindBytes(&c.Native.InflightBytes, 1*mib, maxBytes) },
-		},
-		{
 			Key: "pub_conn_inflight_bytes", Env: "FELIX_BROKER_PUBLISH_CONN_INFLIGHT_BYTES", Kind: "bytes",
 			Default: "16MiB",
-			Doc:     "Maximum bytes of native publishes in flight for one authenticated identity on one connection.",
-			bind:    func(c *Config) binding { return bindBytes(&c.Native.ConnInflightBytes, 64*kib, maxBytes) },
-		},
-		{
-			Key: "pub_conn_total_inflight_bytes", Env: "FELIX_BROKER_PUBLISH_CONN_TOTAL_INFLIGHT_BYTES", Kind: "bytes",
-			Default: "64MiB",
-			Doc:     "Maximum bytes of native publishes in flight on one connection, across all its identities.",
-			bind:    func(c *Config) binding { return bindBytes(&c.Native.ConnTotalInflightBytes, 64*kib, maxBytes) },
+			Doc: "Maximum bytes of native publishes in flight for one authenticated identity on one connection. " +
+				"All identities on the connection together may have four times as much.",
+			bind: func(c *Config) binding { return bindBytes(&c.Native.ConnInflightBytes, 64*kib, maxBytes) },
 		},
 		{
 			Key: "publish_window", Env: "FELIX_BROKER_PUBLISH_WINDOW", Kind: "n", Default: "256",
@@ -283,11 +259,6 @@ func (n *NativeConfig) validate() error {
 	}
 	return errors.Join(block,
 		checkAtMost("event_batch_max_bytes", n.BytesPerFrame, "max_frame_bytes", n.MaxFrame),
-		checkAtMost("pub_conn_inflight_bytes", n.ConnInflightBytes, "pub_inflight_bytes", n.InflightBytes),
-		checkAtMost("pub_conn_inflight_bytes", n.ConnInflightBytes, "pub_conn_total_inflight_bytes",
-			n.ConnTotalInflightBytes),
-		checkAtMost("pub_conn_total_inflight_bytes", n.ConnTotalInflightBytes, "pub_inflight_bytes", n.InflightBytes),
 		checkAtMost("max_subscriptions_per_conn", int64(n.SubscriptionsPerIdentity), "max_subscriptions_per_conn_total",
-			int64(n.SubscriptionsPerConn)),
-		checkAtMost("pub_stream_recv_window", n.StreamWindow, "pub_conn_recv_window", n.ConnWindow))
+			int64(n.SubscriptionsPerConn)))
 }

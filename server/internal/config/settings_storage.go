@@ -94,8 +94,8 @@ func storageSettings() []setting {
 		},
 		{
 			Key: "storage.hot_tail_bytes", Env: "FELIX_HOT_TAIL_BYTES", Kind: "bytes", Default: "16MiB",
-			Doc: "Size of the in-memory cache of recently written batches, shared by all logs, up to its share " +
-				"of `memory_budget_bytes`. The default is doubled in a cluster. 0 disables it.",
+			Doc: "Size of the in-memory cache of recently written batches, shared by all logs. It shrinks when " +
+				"other components need the memory. The default is doubled in a cluster. 0 disables it.",
 			bind: func(c *Config) binding { return bindBytes(&c.Storage.HotTailBytes, 0, 64*gib) },
 		},
 		{
