@@ -86,6 +86,8 @@ type Controller struct {
 	mu         sync.Mutex
 	handlers   map[string]Handler // guarded by mu
 	committing bool               // guarded by mu; the commit goroutine is running
+	syncing    bool               // guarded by mu; runSyncRounds is running
+	nextSync   *syncRound         // guarded by mu; nil unless a caller waits for a round that has not started
 	changed    chan struct{}      // guarded by mu; closed and replaced when image changes
 }
 

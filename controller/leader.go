@@ -207,35 +207,3 @@ func (c *Controller) dispatch(ctx context.Context, from ids.NodeID, method strin
 	}
 	return h(ctx, from, req)
 }
-
-// Sync is a read barrier. It returns once Image includes every change that was acknowledged, on any node, before the
-// call.
-func (c *Controller) Sync(ctx context.Context) error {
-	if c.peers == nil {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
-	defer cancel()
-	version, err := call[uint64](ctx, c, methodSync, none{})
-	if err != nil {
-		return err
-	}
-	return c.WaitVersion(ctx, version)
-}
-
-// WaitVersion waits until the version of Image is at least version.
-func (c *Controller) WaitVersion(ctx context.Context, version uint64) error {
-	for {
-		changed := c.Changed()
-		if c.Image().Version() >= version {
-			return nil
-		}
-		select {
-		case <-changed:
-		case <-c.lifetime.Done():
-			return ErrClosed
-		case <-ctx.Done():
-			return errcode.Newf(errcode.QuorumTimeout, "wait for metadata version %d: %w", version, context.Cause(ctx))
-		}
-	}
-}

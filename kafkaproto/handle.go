@@ -89,7 +89,7 @@ func (c *conn) run(a *api, h wire.RequestHeader, body []byte, frame *buf.Ref) {
 		k.skipResponse()
 		c.close(errTenantDeleted)
 	default:
-		if a.readsLatestMetadata() {
+		if k.readsLatestMetadata() {
 			k.syncMetadata()
 		}
 		if c.refreshIdentity() {

@@ -44,11 +44,14 @@ func (c *call) syncMetadata() bool {
 	return true
 }
 
-// readsLatestMetadata reports whether a must see the changes that any node completed before the request arrived. The
+// readsLatestMetadata reports whether c must see the changes that any node completed before the request arrived. The
 // other APIs contact the controller only after a lookup has failed.
-func (a *api) readsLatestMetadata() bool {
-	switch kmsg.Key(a.key) {
-	case kmsg.Metadata, kmsg.FindCoordinator, kmsg.DescribeCluster, kmsg.DescribeTopicPartitions, kmsg.DescribeConfigs,
+func (c *call) readsLatestMetadata() bool {
+	switch kmsg.Key(c.api.key) {
+	case kmsg.Metadata:
+		// Every client refreshes its topics after a failure, which must not load the controllers.
+		return c.srv.opts.SyncMetadata != nil && !c.requestsOnlyKnownTopics()
+	case kmsg.FindCoordinator, kmsg.DescribeCluster, kmsg.DescribeTopicPartitions, kmsg.DescribeConfigs,
 		kmsg.ListConfigResources, kmsg.DescribeClientQuotas, kmsg.DescribeLogDirs, kmsg.DescribeQuorum,
 		kmsg.DeleteTopics, kmsg.DeleteRecords, kmsg.ElectLeaders, kmsg.AlterPartitionAssignments,
 		kmsg.ListPartitionReassignments, kmsg.DescribeACLs, kmsg.CreateACLs, kmsg.DeleteACLs,

@@ -90,11 +90,34 @@ func TestMetadataIsServedWithoutAController(t *testing.T) {
 	runAsClusterNode(t, down, func(t *testing.T, n *fakeBackend, c *client) {
 		n.addTopic("default", "a", 1)
 		for range 3 {
-			resp := c.roundTrip(newMetadataRequest(9, "a")).(*kmsg.MetadataResponse)
+			resp := c.roundTrip(newMetadataRequest(9, "a", "unknown")).(*kmsg.MetadataResponse)
 			wantCode(t, "Metadata", resp.Topics[0].ErrorCode, errcode.OK)
 		}
 		if syncs.Load() != 1 {
 			t.Errorf("waited for the controller %d times, want once", syncs.Load())
+		}
+	})
+}
+
+func TestMetadataOfKnownTopicsDoesNotContactTheController(t *testing.T) {
+	var syncs atomic.Int32
+	count := func(*fakeBackend) error { syncs.Add(1); return nil }
+	runAsClusterNode(t, count, func(t *testing.T, n *fakeBackend, c *client) {
+		byID := []kmsg.MetadataRequestTopic{{TopicID: n.addTopic("default", "a", 1).ID}}
+		for name, tc := range map[string]struct {
+			req  *kmsg.MetadataRequest
+			want int32
+		}{
+			"by name":    {newMetadataRequest(9, "a"), 0},
+			"by ID":      {&kmsg.MetadataRequest{Version: 12, Topics: byID}, 0},
+			"no topics":  {&kmsg.MetadataRequest{Version: 1, Topics: []kmsg.MetadataRequestTopic{}}, 0},
+			"all topics": {&kmsg.MetadataRequest{Version: 1}, 1},
+			"unknown":    {newMetadataRequest(9, "a", "b"), 1},
+		} {
+			c.roundTrip(tc.req)
+			if got := syncs.Swap(0); got != tc.want {
+				t.Errorf("%s: waited for the controller %d times, want %d", name, got, tc.want)
+			}
 		}
 	})
 }

@@ -45,7 +45,7 @@ func handleMetadata(c *call) {
 	req := c.req.(*kmsg.MetadataRequest)
 	resp := c.emptyResponse().(*kmsg.MetadataResponse)
 	m := metadataBuilder{c: c, resp: resp, operations: req.IncludeTopicAuthorizedOperations}
-	if req.Topics == nil || c.version == 0 && len(req.Topics) == 0 {
+	if requestsAllTopics(req) {
 		m.image = c.image()
 		m.addAllTopics()
 	} else {
@@ -61,6 +61,32 @@ func handleMetadata(c *call) {
 		resp.AuthorizedOperations = clusterOperations(c.caller())
 	}
 	c.reply(resp)
+}
+
+func requestsAllTopics(req *kmsg.MetadataRequest) bool {
+	return req.Topics == nil || req.Version == 0 && len(req.Topics) == 0
+}
+
+// requestsOnlyKnownTopics reports whether this node's image has every topic of a Metadata request, and lets the caller
+// describe it. An outdated leader in the response is harmless, because that broker redirects the client.
+func (c *call) requestsOnlyKnownTopics() bool {
+	req := c.req.(*kmsg.MetadataRequest)
+	if requestsAllTopics(req) || req.IncludeTopicAuthorizedOperations || req.IncludeClusterAuthorizedOperations {
+		return false
+	}
+	image, caller := c.image(), c.caller()
+	for _, requested := range req.Topics {
+		var t *cluster.Topic
+		if requested.Topic == nil {
+			t = c.srv.topicByID(image, caller.Tenant, requested.TopicID)
+		} else if namespace, stream, err := c.srv.names.split(*requested.Topic); err == nil {
+			t = c.srv.topicByName(image, caller.Tenant, namespace, stream)
+		}
+		if t == nil || !mayDescribe(caller, t.Namespace, t.Name) {
+			return false
+		}
+	}
+	return true
 }
 
 // metadataBuilder builds a Metadata response from one metadata image.
