@@ -204,15 +204,15 @@ func FuzzEntry(f *testing.F) {
 		f.Add(b[:len(b)-4])
 	}
 	for _, cmd := range sampleCommands() {
-		if p, err := encodeProposal(cmd); err == nil {
-			f.Add(marshalProto(p))
+		if p, err := newForwardedProposal(request{}, cmd); err == nil {
+			f.Add(proposalCodec.Encode(p))
 		}
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
-		if p := new(metadatapb.Proposal); unmarshalProto(body, p) == nil {
-			_, _ = decodeProposal(p)
-			_, _ = decodeResult(p.Fields, empty)
+		if p, err := proposalCodec.Decode(body); err == nil {
+			p.command()
 		}
+		_, _ = decodeResult(body, empty)
 		s := newState(empty)
 		if s.applyEntry(1, appendChecksum(bytes.Clone(body))) != nil {
 			return

@@ -19,6 +19,7 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/internal/rpc"
 )
 
 // OpenStore opens a Store that applies commands to m. If the store is new, it atomically writes first as its initial
@@ -33,6 +34,8 @@ type Options struct {
 	Node ids.NodeID
 	// Peers connects to the other nodes. It is nil on a standalone node. Open sets its cluster ID.
 	Peers *peer.Transport
+	// RPC is the node's endpoint on Peers. It may be nil if Peers is.
+	RPC *rpc.Endpoint
 	// Seeds lists the controllers to contact if Store is nil.
 	Seeds []Member
 	// ClusterID, if not empty, is the cluster that the node's data belongs to. Open rejects any other.
@@ -57,6 +60,9 @@ func (o Options) withDefaults() Options {
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
 	}
+	if o.Peers == nil && o.RPC == nil {
+		o.RPC = rpc.NewEndpoint(o.Node, nil)
+	}
 	return o
 }
 
@@ -69,6 +75,7 @@ type Controller struct {
 	group    Group
 	node     ids.NodeID
 	peers    *peer.Transport // nil on a standalone node
+	rpc      *rpc.Endpoint
 	receipts *receiptTable
 	memory   *budget.Budget
 	defaults *cluster.TopicConfig
@@ -76,7 +83,7 @@ type Controller struct {
 	state *state // owned by the store's apply goroutine
 	image atomic.Pointer[cluster.Image]
 
-	stopServing func() // nil unless this node serves other nodes
+	stops []func() // each stops a handler
 
 	queue    chan *proposal
 	lifetime context.Context    // canceled by Close
@@ -84,11 +91,10 @@ type Controller struct {
 	wg       sync.WaitGroup
 
 	mu         sync.Mutex
-	handlers   map[string]Handler // guarded by mu
-	committing bool               // guarded by mu; the commit goroutine is running
-	syncing    bool               // guarded by mu; runSyncRounds is running
-	nextSync   *syncRound         // guarded by mu; nil unless a caller waits for a round that has not started
-	changed    chan struct{}      // guarded by mu; closed and replaced when image changes
+	committing bool          // guarded by mu; the commit goroutine is running
+	syncing    bool          // guarded by mu; runSyncRounds is running
+	nextSync   *syncRound    // guarded by mu; nil unless a caller waits for a round that has not started
+	changed    chan struct{} // guarded by mu; closed and replaced when image changes
 }
 
 // Open opens the store and returns once the image includes every acknowledged command. A new store is bootstrapped
@@ -96,8 +102,8 @@ type Controller struct {
 // controllers is running. The caller must call Close.
 func Open(ctx context.Context, opts Options) (*Controller, error) {
 	opts = opts.withDefaults()
-	if opts.Store == nil && (opts.Peers == nil || len(opts.Seeds) == 0) {
-		return nil, errors.New("controller: Store, or Peers and Seeds, are required")
+	if opts.RPC == nil || opts.Store == nil && (opts.Peers == nil || len(opts.Seeds) == 0) {
+		return nil, errors.New("controller: Store, or Peers and Seeds, are required, and Peers requires RPC")
 	}
 	if opts.Defaults == nil {
 		opts.Defaults = cluster.DefaultTopicConfig()
@@ -116,7 +122,9 @@ func Open(ctx context.Context, opts Options) (*Controller, error) {
 		c.group = g
 	}
 	c.lifetime, c.cancel = context.WithCancel(context.WithoutCancel(ctx))
-	c.registerHandlers()
+	if opts.Store != nil {
+		c.serve()
+	}
 	if c.peers != nil {
 		if err := c.connect(ctx, opts.ClusterID); err != nil {
 			return nil, errors.Join(err, c.Close())
@@ -137,7 +145,6 @@ func (c *Controller) connect(ctx context.Context, clusterID string) error {
 		c.wg.Go(f.findLeader)
 		c.wg.Go(f.follow)
 	} else {
-		c.stopServing = c.peers.Handle(peerService, c.servePeer)
 		c.wg.Go(c.compareHashes)
 	}
 	for {
@@ -174,7 +181,7 @@ func newController(opts Options) *Controller {
 		group:    soloGroup{opts.Node},
 		node:     opts.Node,
 		peers:    opts.Peers,
-		handlers: map[string]Handler{},
+		rpc:      opts.RPC,
 		receipts: &receiptTable{memory: opts.Memory, byID: map[string]*receipt{}},
 	}
 	c.state.receipts = c.receipts
@@ -227,8 +234,8 @@ func (c *Controller) Close() error {
 	c.mu.Lock()
 	c.cancel()
 	c.mu.Unlock()
-	if c.stopServing != nil {
-		c.stopServing()
+	for _, stop := range c.stops {
+		stop()
 	}
 	c.wg.Wait()
 	return err

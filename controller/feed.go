@@ -12,6 +12,7 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/internal/rpc"
 )
 
 const (
@@ -47,8 +48,8 @@ func newFeed(c *Controller, seeds []Member) *feed {
 func (f *feed) follow() {
 	for ctx := f.c.lifetime; ctx.Err() == nil; {
 		var resp feedResponse
-		err := f.c.withLeader(ctx, func(ctx context.Context, l Leadership) (err error) {
-			resp, err = f.fetch(ctx, l)
+		err := f.c.CallLeader(ctx, func(ctx context.Context, leader rpc.Target) (err error) {
+			resp, err = f.fetch(ctx, leader)
 			return err
 		})
 		if err != nil {
@@ -66,15 +67,11 @@ func (f *feed) follow() {
 }
 
 // fetch returns the next delta as a single chunk.
-func (f *feed) fetch(ctx context.Context, l Leadership) (feedResponse, error) {
+func (f *feed) fetch(ctx context.Context, leader rpc.Target) (feedResponse, error) {
 	req := feedRequest{Version: f.c.Image().Version()}
 	var delta []byte
 	for len(delta) <= maxSnapshotBytes {
-		var resp feedResponse
-		body, err := f.c.callPeer(ctx, l, methodFeed, marshalJSON(req))
-		if err == nil {
-			err = unmarshalJSON(body, &resp)
-		}
+		resp, err := feedMethod.Call(ctx, f.c.rpc, leader, req)
 		if err != nil {
 			return resp, err
 		}
@@ -114,7 +111,7 @@ func (f *feed) findLeader() {
 func (f *feed) probe(m Member) {
 	ctx, cancel := context.WithTimeout(f.c.lifetime, probeTimeout)
 	defer cancel()
-	body, err := f.c.callPeer(ctx, Leadership{Leader: m.ID, Addr: m.Addr}, methodLeader, marshalJSON(none{}))
+	l, err := leaderMethod.Call(ctx, f.c.rpc, rpc.Target{ID: m.ID, Addr: m.Addr}, rpc.Empty{})
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	delete(f.probing, m.ID)
@@ -122,9 +119,7 @@ func (f *feed) probe(m Member) {
 	if errors.Is(err, peer.ErrWrongCluster) {
 		f.rejected[m.ID] = err
 	}
-	var l Leadership
-	if current, _ := f.leader.Get(); err == nil && unmarshalJSON(body, &l) == nil && l.Leader != "" &&
-		l.Term >= current.Term {
+	if current, _ := f.leader.Get(); err == nil && l.Leader != "" && l.Term >= current.Term {
 		if l.Local {
 			l.Local, l.Addr = false, m.Addr
 		}

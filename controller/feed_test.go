@@ -8,6 +8,7 @@ import (
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/peer/peertest"
+	"github.com/felixlog/felix/internal/rpc"
 )
 
 func TestFeedSendsLargeImageInChunks(t *testing.T) {
@@ -20,6 +21,7 @@ func TestFeedSendsLargeImageInChunks(t *testing.T) {
 			{Node: "a", Store: Draft(want)}, {Node: "b", Seeds: []Member{{ID: "a", Addr: peertest.Addr("a")}}},
 		} {
 			opts.Peers = network.Start(opts.Node)
+			opts.RPC = rpc.NewEndpoint(opts.Node, opts.Peers)
 			c, err := Open(t.Context(), opts)
 			if err != nil {
 				t.Fatal(err)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/felixlog/felix/controller/internal/metadatapb"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -62,42 +61,34 @@ func (c *Controller) proposeTo(
 	if l.Local {
 		return c.proposeLocally(ctx, &proposal{cmd: cmd, request: req, term: l.Term})
 	}
-	p, err := encodeProposal(cmd)
+	p, err := newForwardedProposal(req, cmd)
 	if err != nil {
 		return cluster.Result{}, err
 	}
-	p.RequestId, p.Since = req.id, req.since
 	c.metrics.forwarded.Inc()
-	body, err := c.callPeer(ctx, l, methodPropose, marshalProto(p))
+	res, err := proposeMethod.Call(ctx, c.rpc, c.target(l), p)
 	if err != nil {
-		return cluster.Result{}, err
+		return cluster.Result{}, leaderError(err)
 	}
-	res, err := decodeResult(body, c.Image())
-	if err != nil {
+	if err := resolveConfigs(res, c.Image()); err != nil {
 		return res, fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
 	}
 	return res, nil
 }
 
-func (c *Controller) serveProposal(ctx context.Context, from ids.NodeID, body []byte) ([]byte, error) {
-	var p metadatapb.Proposal
-	if err := unmarshalProto(body, &p); err != nil {
-		return nil, err
-	}
-	if p.RequestId == "" || len(p.RequestId) > maxRequestIDLength {
-		return nil, errcode.Newf(errcode.InvalidRequest, "the proposal has an invalid request ID")
-	}
-	cmd, err := decodeProposal(&p)
-	switch {
-	case err != nil:
-		return nil, err
+func (c *Controller) serveProposal(ctx context.Context, from ids.NodeID, p *forwardedProposal) (cluster.Result, error) {
+	var err error
+	switch cmd := p.command(); {
+	case cmd == nil || p.RequestID == "" || len(p.RequestID) > maxRequestIDLength:
+		err = errcode.New(errcode.InvalidRequest, "the proposal lacks a command or a valid request ID")
 	case validateOnly(cmd):
-		return nil, errcode.Newf(errcode.InvalidRequest, "a dry run cannot be forwarded")
+		err = errcode.New(errcode.InvalidRequest, "a dry run cannot be forwarded")
 	case !maySend(c.Image(), from, cmd):
-		return nil, errcode.Newf(errcode.PolicyViolation, "node %s may send %s only for itself", from, p.Command)
+		err = errcode.Newf(errcode.PolicyViolation, "node %s may send %T only for itself", from, cmd)
+	default:
+		return c.proposeLocally(ctx, &proposal{cmd: cmd, request: request{p.RequestID, p.Since}})
 	}
-	res, err := c.proposeLocally(ctx, &proposal{cmd: cmd, request: request{p.RequestId, p.Since}})
-	return encodeResult(res), err
+	return cluster.Result{}, err
 }
 
 // maySend reports whether a node may forward cmd. A command that speaks for a node must come from that node.

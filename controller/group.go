@@ -2,12 +2,13 @@ package controller
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/internal/rpc"
 )
 
 // Member is a node that stores the metadata log.
@@ -103,7 +104,7 @@ func (c *Controller) Resign(ctx context.Context) error { return c.group.Resign(c
 func (c *Controller) Members(ctx context.Context) []Member {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	if list, err := call[[]Member](ctx, c, methodMembers, none{}); err == nil {
+	if list, err := callLeader(ctx, c, membersMethod, rpc.Empty{}); err == nil {
 		return list
 	}
 	return c.group.Members()
@@ -111,28 +112,30 @@ func (c *Controller) Members(ctx context.Context) []Member {
 
 // RemoveMember removes a member, which must have been stopped, from the group.
 func (c *Controller) RemoveMember(ctx context.Context, id ids.NodeID) error {
-	_, err := call[none](ctx, c, methodRemove, id)
+	_, err := callLeader(ctx, c, removeMethod, id)
 	return err
 }
 
-// Responders returns the other members that respond to an empty request for a peer service within a second.
-func Responders(ctx context.Context, peers *peer.Transport, service string, members []Member) (list []ids.NodeID) {
+// OtherMembers returns one target for each of members except self.
+func OtherMembers(self ids.NodeID, members []Member) (targets []rpc.Target) {
+	for _, m := range members {
+		if m.ID != self && !slices.ContainsFunc(targets, func(t rpc.Target) bool { return t.ID == m.ID }) {
+			targets = append(targets, rpc.Target{ID: m.ID, Addr: m.Addr})
+		}
+	}
+	return targets
+}
+
+// Responders returns the other members that respond to m within a second.
+func Responders[Resp any](
+	ctx context.Context, e *rpc.Endpoint, m *rpc.Method[rpc.Empty, Resp], members []Member,
+) (list []ids.NodeID) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	var wg sync.WaitGroup
-	var mu sync.Mutex
-	for _, m := range members {
-		if m.ID == peers.Node() {
-			continue
+	for r := range m.Broadcast(ctx, e, OtherMembers(e.Self().ID, members), rpc.Empty{}) {
+		if r.Err == nil {
+			list = append(list, r.From.ID)
 		}
-		wg.Go(func() {
-			if _, err := peers.Call(ctx, m.ID, m.Addr, service, nil); err == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				list = append(list, m.ID)
-			}
-		})
 	}
-	wg.Wait()
 	return list
 }

@@ -43,7 +43,7 @@ func (c *Controller) compareHashes() {
 
 // compareHash compares m with the leader's image. It reports false if the leader could not supply that version.
 func (c *Controller) compareHash(ctx context.Context, m *cluster.Image) bool {
-	want, err := call[[]byte](ctx, c, methodHash, m.Version())
+	want, err := callLeader(ctx, c, hashMethod, m.Version())
 	if err != nil || len(want) == 0 {
 		return false
 	}

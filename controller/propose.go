@@ -219,7 +219,8 @@ func (c *Controller) execute(scratch *state, batch []*proposal) (executed []*pro
 			p.result = c.applyWithinBudget(scratch, position, p.cmd)
 			executed = append(executed, p)
 			if p.request.id != "" {
-				receipts = append(receipts, &metadatapb.Receipt{RequestId: p.request.id, Result: encodeResult(p.result)})
+				result := resultCodec.Encode(p.result)
+				receipts = append(receipts, &metadatapb.Receipt{RequestId: p.request.id, Result: result})
 			}
 		}
 	}

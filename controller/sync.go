@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/rpc"
 )
 
 // syncRound is one request for the leader's version, which all concurrent callers of Sync share.
@@ -64,7 +65,7 @@ func (c *Controller) runSyncRounds() {
 		if round == nil {
 			return
 		}
-		round.version, round.err = call[uint64](c.lifetime, c, methodSync, none{})
+		round.version, round.err = callLeader(c.lifetime, c, syncMethod, rpc.Empty{})
 		close(round.done)
 	}
 }

@@ -8,17 +8,19 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer/peertest"
+	"github.com/felixlog/felix/internal/rpc"
 )
 
 func TestConcurrentSyncsShareARoundThatStartsAfterThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, err := Open(t.Context(), Options{Node: "a", Store: Draft(nil), Peers: peertest.NewNetwork(t).Start("a")})
+		peers := peertest.NewNetwork(t).Start("a")
+		c, err := Open(t.Context(), Options{Node: "a", Store: Draft(nil), Peers: peers, RPC: rpc.NewEndpoint("a", peers)})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer func() { _ = c.Close() }()
 		respond := make(chan struct{})
-		handle(c, methodSync, func(ctx context.Context, _ ids.NodeID, _ none) (uint64, error) {
+		syncMethod.Handle(c.rpc, func(ctx context.Context, _ ids.NodeID, _ rpc.Empty) (uint64, error) {
 			select {
 			case <-respond:
 			case <-ctx.Done():

@@ -10,9 +10,10 @@ import (
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/rpc"
 )
 
-// versionTimeout limits the wait for one controller to report its metadata version.
+// versionTimeout limits the wait for the controllers to report their metadata version.
 const versionTimeout = 3 * time.Second
 
 // requiredVersion returns the metadata version that must be finalized before cmd is accepted.
@@ -56,23 +57,16 @@ func finalizeMetadataVersion(b *cluster.Builder, v cluster.MetadataVersion) clus
 // CheckMembers returns an error unless every controller is running and supports metadata version v. Call it before
 // finalizing v. The state machine checks only brokers, because other nodes do not register.
 func (c *Controller) CheckMembers(ctx context.Context, v cluster.MetadataVersion) error {
-	members, err := call[[]Member](ctx, c, methodMembers, none{})
-	for _, m := range members {
-		if c.peers != nil && m.ID != c.node && !c.memberSupports(ctx, m, v) {
+	members, err := callLeader(ctx, c, membersMethod, rpc.Empty{})
+	ctx, cancel := context.WithTimeout(ctx, versionTimeout)
+	defer cancel()
+	for r := range versionMethod.Broadcast(ctx, c.rpc, OtherMembers(c.node, members), rpc.Empty{}) {
+		if r.Err != nil || r.Value < v {
 			return cluster.Conflictf("feature_unsupported",
-				"controller %s is down or does not support metadata version %d: upgrade, start or remove it", m.ID, v)
+				"controller %s is down or does not support metadata version %d: upgrade, start or remove it", r.From.ID, v)
 		}
 	}
 	return err
-}
-
-// memberSupports reports whether m confirms that it supports v. Releases before MetadataV2 reject the request.
-func (c *Controller) memberSupports(ctx context.Context, m Member, v cluster.MetadataVersion) bool {
-	ctx, cancel := context.WithTimeout(ctx, versionTimeout)
-	defer cancel()
-	var supported cluster.MetadataVersion
-	body, err := c.callPeer(ctx, Leadership{Leader: m.ID, Addr: m.Addr}, methodVersion, marshalJSON(none{}))
-	return err == nil && unmarshalJSON(body, &supported) == nil && supported >= v
 }
 
 // migrate raises a cluster at the legacy metadata version to MetadataV1, and otherwise does nothing. A legacy cluster

@@ -9,17 +9,20 @@ import (
 	"github.com/felixlog/felix/controller/internal/metadatapb"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/rpc"
 )
 
-// populate allocates every pointer, slice and map in v. Unless zero is set, it gives scalars values that plain JSON
-// would lose.
+// populate allocates every pointer, slice and map in v. Unless zero is set, it gives scalars extreme values.
 func populate(v reflect.Value, zero bool) {
 	switch kind := v.Kind(); {
 	case v.Type() == reflect.TypeFor[error]():
 		v.Set(reflect.ValueOf(cluster.Conflictf(cluster.ConflictExists, "\xff")))
 	case kind == reflect.Struct:
 		for i := range v.NumField() {
-			populate(v.Field(i), zero)
+			if v.Type().Field(i).Tag.Get("rpc") != "-" {
+				populate(v.Field(i), zero)
+			}
 		}
 	case kind == reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
@@ -33,7 +36,7 @@ func populate(v reflect.Value, zero bool) {
 		v.Set(reflect.ValueOf(map[string]string{"\xfe": "\xff"}))
 	case zero:
 	case kind == reflect.String:
-		v.SetString(`"é`)
+		v.SetString("\xff")
 	case v.CanInt():
 		v.SetInt(math.MaxInt64)
 	case v.CanUint():
@@ -45,31 +48,43 @@ func populate(v reflect.Value, zero bool) {
 	}
 }
 
+var proposalCodec = rpc.NewCodec[*forwardedProposal]("Proposal")
+
 func TestCommandsRoundTrip(t *testing.T) {
 	for _, zero := range []bool{false, true} {
-		for _, cmd := range forwardable {
-			v := reflect.New(reflect.TypeOf(cmd)).Elem()
+		for i := range reflect.TypeFor[forwardable]().NumField() {
+			v := reflect.New(reflect.TypeFor[forwardable]().Field(i).Type.Elem()).Elem()
 			populate(v, zero)
 			want := cluster.Guarded{Tenant: "t", Incarnation: 3, Command: v.Interface().(cluster.Command)}
-			p, err := encodeProposal(want)
+			p, err := newForwardedProposal(request{}, want)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got, err := decodeProposal(p); err != nil || !reflect.DeepEqual(got, want) {
-				t.Errorf("%T: got %+v, %v; want %+v", cmd, got, err, want)
+			if got, err := proposalCodec.Decode(proposalCodec.Encode(p)); err != nil || !reflect.DeepEqual(got.command(), want) {
+				t.Errorf("%v: got %+v, %v; want %+v", v.Type(), got, err, want)
 			}
 		}
-		var want, got cluster.Result
+		var want cluster.Result
 		populate(reflect.ValueOf(&want).Elem(), zero)
-		if err := unmarshalJSON(marshalJSON(want), &got); err != nil || !reflect.DeepEqual(got, want) {
+		if got, err := resultCodec.Decode(resultCodec.Encode(want)); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("result: got %+v, %v; want %+v", got, err, want)
 		}
 	}
 }
 
+func TestEmptyReassignmentIsNotForwardedAsACancellation(t *testing.T) {
+	want := cluster.ReassignPartitions{Changes: []cluster.Reassignment{{Replicas: []ids.BrokerID{}}, {}}}
+	p, _ := newForwardedProposal(request{}, want)
+	if got, err := proposalCodec.Decode(proposalCodec.Encode(p)); err != nil || !reflect.DeepEqual(got.command(), want) {
+		t.Errorf("got %+v, %v", got, err)
+	}
+}
+
 func TestErrorsKeepTheirKindAndIdentity(t *testing.T) {
-	for _, want := range append([]error{errNoLeader, errMemoryFull, errors.New("plain")}, sentinels...) {
-		res, err := decodeResult(encodeResult(cluster.Result{Err: want}), nil)
+	sentinels := []error{ErrUnknownOutcome, ErrNotController, ErrDiskFull, ErrStopped, errNotAttempted}
+	lookalike := errcode.Newf(errcode.InvalidRequest, "%s", ErrNotController.Error())
+	for _, want := range append([]error{lookalike, errNoLeader, errMemoryFull, errors.New("plain")}, sentinels...) {
+		res, err := decodeResult(resultCodec.Encode(cluster.Result{Err: want}), nil)
 		if err != nil || res.Err.Error() != want.Error() || errcode.Of(res.Err) != errcode.Of(want) {
 			t.Fatalf("%v became %v, %v", want, res.Err, err)
 		}
@@ -83,17 +98,23 @@ func TestErrorsKeepTheirKindAndIdentity(t *testing.T) {
 
 func TestUnknownCommandsAndFieldsAreRejected(t *testing.T) {
 	c := openController(t)
-	encode := func(command, fields string) []byte {
-		return marshalProto(&metadatapb.Proposal{RequestId: "r", Command: command, Fields: []byte(fields)})
+	if _, err := newForwardedProposal(request{}, cluster.UpdateFleet{}); errcode.Of(err) != errcode.InvalidRequest {
+		t.Errorf("a command of the leader: %v", err)
 	}
+	pause := proposalCodec.Encode(&forwardedProposal{
+		RequestID: "r", Command: forwardable{PausePlacement: &cluster.PausePlacement{Paused: true}},
+	})
 	before := c.Image()
-	for _, body := range [][]byte{
-		encode("UpdateFleet", "{}"), encode("PausePlacement", `{"Until":1}`), encode("PausePlacement", "{"),
-		append(encode("PausePlacement", "{}"), 15<<3, 1),
-		{0xff},
-		nil,
+	for _, body := range []string{
+		"\x0a\x01r\x1a\x03\xfa\x07\x00",     // command 127
+		"\x0a\x01r\x1a\x04\x12\x02\x78\x01", // field 15 of command 2
+		string(pause) + "\x78\x01", "\x0a\x01r", "\xff", "",
 	} {
-		if _, err := c.serveProposal(t.Context(), "n", body); errcode.Of(err) != errcode.InvalidRequest || c.Image() != before {
+		p, err := proposalCodec.Decode([]byte(body))
+		if err == nil {
+			_, err = c.serveProposal(t.Context(), "n", p)
+		}
+		if errcode.Of(err) != errcode.InvalidRequest || c.Image() != before {
 			t.Errorf("%q: %v", body, err)
 		}
 	}

@@ -9,14 +9,11 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/internal/rpc"
 )
 
-const (
-	forwardService = "forward"
-	// deposedGrace is the least time that a leader has to respond after it has been replaced.
-	deposedGrace = 500 * time.Millisecond
-)
+// deposedGrace is the least time that a leader has to respond after it has been replaced.
+const deposedGrace = 500 * time.Millisecond
 
 var (
 	errLeaderUnreachable = errcode.New(errcode.NoLeader, "the shard's leader is unreachable")
@@ -28,44 +25,36 @@ var (
 )
 
 // forward makes one attempt to execute req on the leader of shard id with the client's credential. It returns one
-// result for each body, and the response's body if it has one.
+// result for each batch, or for the cache call.
 func (st *stream) forward(
-	ctx context.Context, id ids.ShardID, to *errcode.NotLeaderError, req *forwardRequest, bodies ...[]byte,
-) (results []forwardResult, value []byte, err error) {
+	ctx context.Context, id ids.ShardID, to *errcode.NotLeaderError, req *forwardRequest,
+) ([]forwardResult, error) {
 	req.Topic, req.Partition, req.Epoch = id.Topic, id.Partition, ids.LeaderEpoch(to.Epoch)
 	req.Tenant, req.Token = st.sess.original.Tenant, st.sess.original.Token
-	b, err := encodeForward(req, bodies...)
-	if err == nil {
-		b, err = st.c.s.callLeader(ctx, id, ids.BrokerID(to.Leader), b)
-	}
-	outcome := "responded"
+	results, err := st.c.s.callLeader(ctx, id, ids.BrokerID(to.Leader), req)
+	outcome, count := "responded", max(len(req.Batches), 1)
 	switch {
-	case errors.Is(err, peer.ErrNotSent):
+	case errors.Is(err, rpc.ErrNotSent):
 		outcome, err = "not_sent", errLeaderUnreachable
-	case errors.Is(err, peer.ErrNoResponse):
+	case errors.Is(err, rpc.ErrNoResponse):
 		outcome, err = "unknown", errForwardUnknown
 	case errcode.Of(err) == errcode.AuthenticationFailed:
 		err = errTokenRejected
 	}
-	st.c.s.metrics.forwards.WithLabelValues(outcome).Add(float64(len(bodies)))
-	if err != nil {
-		return nil, nil, err
+	st.c.s.metrics.forwards.WithLabelValues(outcome).Add(float64(count))
+	if err == nil && len(results) != count {
+		return nil, errForwardUnknown
 	}
-	values, err := decodeForward(b, &results)
-	if err != nil || len(results) != len(bodies) {
-		return nil, nil, errForwardUnknown
-	}
-	if len(values) > 0 {
-		value = values[0]
-	}
-	return results, value, nil
+	return results, err
 }
 
 // callLeader sends a request to leader. It stops waiting soon after the leader is replaced, because it may be paused.
-func (s *Server) callLeader(ctx context.Context, id ids.ShardID, leader ids.BrokerID, request []byte) ([]byte, error) {
+func (s *Server) callLeader(
+	ctx context.Context, id ids.ShardID, leader ids.BrokerID, req *forwardRequest,
+) ([]forwardResult, error) {
 	node, ok := s.opts.Broker.Image().Node(leader)
 	if !ok || node.Unreachable && !node.Stopping {
-		return nil, peer.ErrNotSent
+		return nil, rpc.ErrNotSent
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.forwardTimeout())
 	defer cancel()
@@ -80,7 +69,7 @@ func (s *Server) callLeader(ctx context.Context, id ids.ShardID, leader ids.Brok
 			}
 		}
 	}).Stop()
-	return s.opts.Peers.Call(ctx, node.ID, node.PeerAddr, forwardService, request)
+	return forwardMethod.Call(ctx, s.opts.Peers, rpc.Target{ID: node.ID, Addr: node.PeerAddr}, req)
 }
 
 // forwardTimeout is how long the leader may take to hold and commit a forwarded request.
@@ -119,15 +108,16 @@ func isUnconfirmed(err error) bool {
 func (st *stream) forwardCacheCall(ctx context.Context, c *cacheCall, to *errcode.NotLeaderError) (cache.Result, error) {
 	st.c.s.forwardMemory.Charge(int64(len(c.Value)))
 	defer st.c.s.forwardMemory.Release(int64(len(c.Value)))
-	results, value, err := st.forward(ctx, c.shard, to, &forwardRequest{Cache: &forwardedCacheCall{
+	results, err := st.forward(ctx, c.shard, to, &forwardRequest{Cache: &forwardedCacheCall{
 		Namespace: c.scope.Namespace, Name: c.scope.Cache,
-		Op: c.Op, Key: c.Key, TTL: c.TTL, Version: c.Version, Delta: c.Delta, MaxBytes: c.MaxBytes,
-	}}, c.Value)
+		Op: c.Op, Key: c.Key, Value: c.Value, TTL: c.TTL, Version: c.Version, Delta: c.Delta, MaxBytes: c.MaxBytes,
+	}})
 	if err != nil {
 		return cache.Result{}, err
 	}
 	r := results[0]
 	return cache.Result{
-		Applied: r.Applied, Exists: r.Exists, Version: r.Version, Counter: r.Counter, NeedBytes: r.NeedBytes, Value: value,
+		Applied: r.Applied, Exists: r.Exists, Version: r.Version, Counter: r.Counter, NeedBytes: r.NeedBytes,
+		Value: r.Value,
 	}, nil
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -41,19 +40,21 @@ func (s *Server) drainForwards(ctx context.Context) {
 
 // handleForward executes a request that another node has forwarded, and never forwards it again. The client's token
 // authorizes the request. The identity of the forwarding node grants nothing.
-func (s *Server) handleForward(ctx context.Context, _ ids.NodeID, request []byte) ([]byte, error) {
+func (s *Server) handleForward(ctx context.Context, _ ids.NodeID, req *forwardRequest) ([]forwardResult, error) {
 	s.forwards.used.Store(true)
 	if !s.forwards.slots.TryAcquire(1) {
 		return nil, errForwardsDrained
 	}
 	defer s.forwards.slots.Release(1)
-	s.forwardMemory.Charge(int64(len(request))) // the transport limits the bytes in flight
-	defer s.forwardMemory.Release(int64(len(request)))
-	var req forwardRequest
-	bodies, err := decodeForward(request, &req)
-	if err != nil {
-		return nil, err
+	var size int64
+	for _, batch := range req.Batches {
+		size += int64(len(batch))
 	}
+	if req.Cache != nil {
+		size += int64(len(req.Cache.Key) + len(req.Cache.Value))
+	}
+	s.forwardMemory.Charge(size) // the transport limits the bytes in flight
+	defer s.forwardMemory.Release(size)
 	topic := s.opts.Broker.Image().TopicByID(req.Topic)
 	if topic == nil || req.Partition < 0 || int(req.Partition) >= len(topic.Partitions) {
 		return nil, errStaleRoute
@@ -68,18 +69,19 @@ func (s *Server) handleForward(ctx context.Context, _ ids.NodeID, request []byte
 	switch {
 	case err != nil:
 		return nil, err
-	case req.Cache != nil && len(bodies) == 1:
-		return s.handleForwardedCacheCall(ctx, id, topic, &req, bodies[0])
-	case req.Cache == nil && len(bodies) == len(req.PayloadBytes):
-		return s.handleForwardedPublishes(ctx, s.opts.Caller(id), topic, &req, bodies)
+	case req.Cache != nil && len(req.Batches) == 0:
+		return s.handleForwardedCacheCall(ctx, id, topic, req)
+	case req.Cache == nil && len(req.Batches) == len(req.PayloadBytes) && len(req.Batches) <= maxForwardBodies:
+		return s.handleForwardedPublishes(ctx, s.opts.Caller(id), topic, req)
 	}
 	return nil, errMalformedForward
 }
 
 // handleForwardedPublishes submits batches in order and waits for all of their results.
 func (s *Server) handleForwardedPublishes(
-	ctx context.Context, caller *broker.Caller, topic *cluster.Topic, req *forwardRequest, batches [][]byte,
-) ([]byte, error) {
+	ctx context.Context, caller *broker.Caller, topic *cluster.Topic, req *forwardRequest,
+) ([]forwardResult, error) {
+	batches := req.Batches
 	if topic.Internal || topic.Tenant != caller.Tenant ||
 		!caller.Allowed(broker.StreamPublish, topic.Namespace, topic.Name) {
 		return nil, errForbidden
@@ -93,9 +95,7 @@ func (s *Server) handleForwardedPublishes(
 		p := &broker.Publication{
 			Caller: caller, Shard: shard, Bytes: req.PayloadBytes[i], Mode: broker.OnCommit, Expected: ids.NoOffset,
 			Done: func(_ *broker.Publication, res broker.PublishResult) {
-				if results[i].Offset = res.Offset; res.Err != nil {
-					results[i].Err = peer.EncodeError(res.Err)
-				}
+				results[i].Offset, results[i].Err = res.Offset, res.Err
 				done <- struct{}{}
 			},
 		}
@@ -115,16 +115,16 @@ func (s *Server) handleForwardedPublishes(
 			return nil, broker.ErrUnacknowledged
 		}
 	}
-	return encodeForward(results)
+	return results, nil
 }
 
 func (s *Server) handleForwardedCacheCall(
-	ctx context.Context, id *auth.Identity, topic *cluster.Topic, req *forwardRequest, value []byte,
-) ([]byte, error) {
+	ctx context.Context, id *auth.Identity, topic *cluster.Topic, req *forwardRequest,
+) ([]forwardResult, error) {
 	f := req.Cache
 	c := &cacheCall{
 		Call: cache.Call{Request: cache.Request{
-			Op: f.Op, Key: f.Key, Value: value, TTL: f.TTL, Version: f.Version, Delta: f.Delta, MaxBytes: f.MaxBytes,
+			Op: f.Op, Key: f.Key, Value: f.Value, TTL: f.TTL, Version: f.Version, Delta: f.Delta, MaxBytes: f.MaxBytes,
 		}},
 		scope: wire.CacheScope{TenantID: id.Tenant, Namespace: f.Namespace, Cache: f.Name},
 	}
@@ -144,11 +144,8 @@ func (s *Server) handleForwardedCacheCall(
 	if err != nil {
 		return nil, err
 	}
-	results := []forwardResult{{
+	return []forwardResult{{
 		Applied: r.Applied, Exists: r.Exists, Version: r.Version, Counter: r.Counter, NeedBytes: r.NeedBytes,
-	}}
-	if r.Value == nil {
-		return encodeForward(results)
-	}
-	return encodeForward(results, r.Value)
+		Value: r.Value,
+	}}, nil
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/peer/peertest"
+	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
@@ -35,7 +35,9 @@ func newTestPair(t *testing.T, hold time.Duration) *testPair {
 	start := func(node ids.NodeID, self ids.BrokerID) *testServer {
 		r := newTestServer(t, testOptions{
 			broker: func(o *broker.Options) { o.Self, o.HoldTime, o.MaxHeld = self, hold, 100 },
-			server: func(o *Options) { o.NodeID, o.Peers, o.AckTimeout = string(node), network.Start(node), time.Minute },
+			server: func(o *Options) {
+				o.NodeID, o.Peers, o.AckTimeout = string(node), rpc.NewEndpoint(node, network.Start(node)), time.Minute
+			},
 		})
 		r.meta.change(func(b *cluster.Builder) {
 			b.PutNode(cluster.Node{ID: "n1", Broker: 1, Live: true, PeerAddr: peertest.Addr("n1")})
@@ -125,17 +127,18 @@ func TestLeaderValidatesForwardedRequests(t *testing.T) {
 	} {
 		req := forwardRequest{Topic: demoID, Epoch: 1, Tenant: "t1", Token: "admin", PayloadBytes: []int{1}}
 		tc.change(&req)
-		b, err := encodeForward(req, []byte("x"))
-		must(t, err)
-		if _, err := p.owner.server.handleForward(t.Context(), "n1", b); errcode.Of(err) != tc.want {
+		if req.Cache == nil {
+			req.Batches = [][]byte{[]byte("x")}
+		}
+		if _, err := p.owner.server.handleForward(t.Context(), "n1", &req); errcode.Of(err) != tc.want {
 			t.Errorf("%s: got %v, want %v", name, err, tc.want)
 		}
 	}
 }
 
 // replaceOwner makes the entry node forward to h.
-func (p *testPair) replaceOwner(h peer.Handler) {
-	p.network.Start("n3").Handle(forwardService, h)
+func (p *testPair) replaceOwner(h rpc.Handler[*forwardRequest, []forwardResult]) {
+	forwardMethod.Handle(rpc.NewEndpoint("n3", p.network.Start("n3")), h)
 	p.entry.meta.change(func(b *cluster.Builder) {
 		b.PutNode(cluster.Node{ID: "n3", Broker: 3, Live: true, PeerAddr: peertest.Addr("n3")})
 	})
@@ -145,7 +148,7 @@ func (p *testPair) replaceOwner(h peer.Handler) {
 func TestForwardedWriteIsNotRepeatedAfterLostResponse(t *testing.T) {
 	p := newTestPair(t, time.Minute)
 	var calls atomic.Int32
-	p.replaceOwner(func(ctx context.Context, _ ids.NodeID, _ []byte) ([]byte, error) {
+	p.replaceOwner(func(ctx context.Context, _ ids.NodeID, _ *forwardRequest) ([]forwardResult, error) {
 		calls.Add(1)
 		<-ctx.Done()
 		return nil, ctx.Err()
@@ -178,7 +181,7 @@ func TestShutdownCompletesForwardedWrites(t *testing.T) {
 	closed := make(chan error, 1)
 	go func() { closed <- p.owner.server.Close(t.Context()) }()
 	testutil.Eventually(t, "further requests are rejected", func() bool {
-		_, err := p.owner.server.handleForward(t.Context(), "n1", nil)
+		_, err := p.owner.server.handleForward(t.Context(), "n1", &forwardRequest{})
 		return errors.Is(err, errForwardsDrained)
 	})
 	p.owner.assign(&topic, cluster.Partition{Leader: 2, Epoch: 3, TermStart: 1, Replicas: []ids.BrokerID{2}})
@@ -194,7 +197,7 @@ func TestSuccessorDoesNotRedirectToThePreviousLeader(t *testing.T) {
 	r.Store(newTestServer(t, testOptions{
 		broker: func(o *broker.Options) { o.HoldTime, o.MaxHeld = time.Minute, 1 },
 		server: func(o *Options) {
-			o.Peers = peertest.NewNetwork(t).Start("n1")
+			o.Peers = rpc.NewEndpoint("n1", nil)
 			o.SyncMetadata = func(context.Context) error {
 				r.Load().setLeader(testBrokerID, 2)
 				return nil
@@ -210,7 +213,9 @@ func TestSuccessorDoesNotRedirectToThePreviousLeader(t *testing.T) {
 
 func TestTokenRejectedByLeaderIsForbidden(t *testing.T) {
 	p := newTestPair(t, time.Minute)
-	p.replaceOwner(func(context.Context, ids.NodeID, []byte) ([]byte, error) { return nil, errNoCertificate })
+	p.replaceOwner(func(context.Context, ids.NodeID, *forwardRequest) ([]forwardResult, error) {
+		return nil, errNoCertificate
+	})
 	s := p.entry.connect().open("admin")
 	s.publish(1, "demo", "v")
 	if a := s.ack(); a.Code != wire.CodeForbidden || a.Reason != wire.ReasonTokenRejected {
@@ -284,21 +289,4 @@ func TestFailedCommitIsNotARedirect(t *testing.T) {
 			t.Errorf("format %d: got %s", format, code)
 		}
 	}
-}
-
-func FuzzDecodeForward(f *testing.F) {
-	seed, err := encodeForward(forwardRequest{Cache: &forwardedCacheCall{}}, []byte("body"))
-	must(f, err)
-	f.Add(seed)
-	response, err := encodeForward(make([]forwardResult, 2), []byte("value"))
-	must(f, err)
-	f.Add(response)
-	f.Fuzz(func(t *testing.T, b []byte) {
-		for _, header := range []any{new(forwardRequest), new([]forwardResult)} {
-			bodies, err := decodeForward(b, header)
-			if len(bodies) > maxForwardBodies || err != nil && !errors.Is(err, errMalformedForward) {
-				t.Errorf("%T: %d bodies, %v", header, len(bodies), err)
-			}
-		}
-	})
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -163,19 +162,19 @@ func (p *pendingPublish) forwardable() bool {
 
 // forward sends group to the leader in one request and waits for the results.
 func (l *lane) forward(to *errcode.NotLeaderError, group []*pendingPublish) {
-	req, batches := &forwardRequest{PayloadBytes: make([]int, len(group))}, make([][]byte, len(group))
+	req := &forwardRequest{Batches: make([][]byte, len(group)), PayloadBytes: make([]int, len(group))}
 	for i, p := range group {
-		req.PayloadBytes[i], batches[i] = p.Bytes, p.Batch.Bytes()
-		recordbatch.UpdateCRC(batches[i])
+		req.PayloadBytes[i], req.Batches[i] = p.Bytes, p.Batch.Bytes()
+		recordbatch.UpdateCRC(req.Batches[i])
 	}
-	results, _, err := l.st.forward(context.Background(), l.id, to, req, batches...)
+	results, err := l.st.forward(context.Background(), l.id, to, req)
 	owner, _ := l.st.c.s.redirectOf(to)
 	for i, p := range group {
 		res := broker.PublishResult{Offset: ids.NoOffset, Err: err}
 		switch {
 		case err != nil:
 		case results[i].Err != nil:
-			res.Err = peer.DecodeError(results[i].Err)
+			res.Err = results[i].Err
 		default:
 			res.Offset, p.owner = results[i].Offset, wire.Some(owner)
 		}

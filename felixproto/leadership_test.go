@@ -10,6 +10,7 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer/peertest"
+	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
@@ -17,7 +18,7 @@ import (
 func newClusterMember(t *testing.T, configure func(*broker.Options)) *testServer {
 	t.Helper()
 	return newTestServer(t, testOptions{
-		broker: configure, server: func(o *Options) { o.Peers, o.AckTimeout = peertest.NewNetwork(t).Start("n1"), time.Minute },
+		broker: configure, server: func(o *Options) { o.Peers, o.AckTimeout = rpc.NewEndpoint("n1", nil), time.Minute },
 	})
 }
 

@@ -18,7 +18,7 @@ import (
 	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/internal/rpc"
 )
 
 // Verifier authenticates tokens. It is implemented by *access.Verifier.
@@ -54,7 +54,7 @@ type Options struct {
 	ResetKey [32]byte
 
 	// Peers carries forwarded requests. It is nil on a standalone node.
-	Peers *peer.Transport
+	Peers *rpc.Endpoint
 	// SyncMetadata, if set, waits until this node has applied all completed metadata changes.
 	SyncMetadata func(context.Context) error
 

@@ -148,7 +148,7 @@ func (s *Server) addListener(l *quic.Listener) bool {
 		s.sweeping = true
 		s.tasks.start(s.sweep)
 		if s.clustered() {
-			s.stopForwards = s.opts.Peers.Handle(forwardService, s.handleForward)
+			s.stopForwards = forwardMethod.Handle(s.opts.Peers, s.handleForward)
 		}
 	}
 	return true

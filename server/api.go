@@ -13,6 +13,7 @@ import (
 	"github.com/felixlog/felix/auth/idp"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/api"
+	"github.com/felixlog/felix/server/internal/archive"
 	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/devmode"
@@ -75,12 +76,14 @@ func (n *Node) serveAPI(l apiListeners, now func() time.Time) error {
 		DefaultReplicationFactor: n.defaultReplicationFactor,
 		MaxConnections:           n.descriptors.httpConnections,
 		Ready:                    func(context.Context) error { return n.controller.Ready() },
-		Backup:                   n.backups,
-		Reports:                  n.collectReports,
-		Usage:                    n.tenantUsage,
-		MoveLimits:               n.config.Cluster.MoveLimits, Lost: n.fleet.mover.Lost,
+		Backup: &archive.Source{
+			Controller: n.controller, RPC: n.rpc, HasSigningKeys: n.config.HasRole(config.RoleController),
+		},
+		Reports:    n.collectReports,
+		Usage:      n.brokers().TenantUsage,
+		MoveLimits: n.config.Cluster.MoveLimits, Lost: n.fleet.mover.Lost,
 
-		Queues: queueLister{n}, Console: web,
+		Queues: n.queueLister(), Console: web,
 		ReadyTimeout: c.ReadyTimeout, ReadyCache: c.ReadyCache,
 		Access: n.access, Audit: n.audit,
 		Providers: idp.Options{

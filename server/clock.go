@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -10,12 +9,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/felixlog/felix/controller/fleet"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/rpc"
 )
 
 const (
-	clockService = "clock"
 	// clockTolerance is how far the wall clock may differ from the cluster's time before it is ignored and reported.
 	clockTolerance = 5 * time.Second
 	// clockTimeout limits a round of comparisons, and with it the error of each.
@@ -82,10 +82,6 @@ func (c *clusterClock) problem() string {
 		offset.Round(time.Second))
 }
 
-func (n *Node) serveClock(context.Context, ids.NodeID, []byte) ([]byte, error) {
-	return binary.BigEndian.AppendUint64(nil, uint64(n.clock.wall().UnixMilli())), nil
-}
-
 // clockWitnesses returns the addresses of the other nodes that should be running.
 func (n *Node) clockWitnesses(m *cluster.Image) map[ids.NodeID]string {
 	addrs := map[ids.NodeID]string{}
@@ -106,35 +102,28 @@ func (n *Node) clockWitnesses(m *cluster.Image) map[ids.NodeID]string {
 func (n *Node) compareClocks(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, clockTimeout)
 	defer cancel()
-	m := n.controller.Image()
-	addrs := n.clockWitnesses(m)
-	witnesses := slices.Sorted(maps.Keys(addrs))[:min(len(addrs), maxClockWitnesses)]
-	results := make(chan *clockReading, len(witnesses))
-	for _, id := range witnesses {
-		n.wg.Go(func() { results <- n.readClock(ctx, id, addrs[id]) })
+	addrs := n.clockWitnesses(n.controller.Image())
+	var witnesses []rpc.Target
+	for _, id := range slices.Sorted(maps.Keys(addrs))[:min(len(addrs), maxClockWitnesses)] {
+		witnesses = append(witnesses, rpc.Target{ID: id, Addr: addrs[id]})
 	}
 	var readings []clockReading
-	for pending, agreeing := len(witnesses), 1; pending > 0 && 2*agreeing <= 1+len(witnesses); pending-- {
-		if r := <-results; r != nil {
-			readings = append(readings, *r)
-			if n.clock.wall().Sub(r.now()).Abs() <= clockTolerance {
-				agreeing++
-			}
+	sent, agreeing := time.Now(), 1
+	for wall := range fleet.ReadWallClocks(ctx, n.rpc, witnesses) {
+		if time.Since(sent) > clockTimeout {
+			break // this process was paused during the call, so the reading is outdated
+		}
+		r := clockReading{wall, sent}
+		readings = append(readings, r)
+		if n.clock.wall().Sub(r.now()).Abs() <= clockTolerance {
+			agreeing++
+		}
+		if 2*agreeing > 1+len(witnesses) {
+			break
 		}
 	}
-	// An isolated node keeps the previous result. Nodes of earlier releases never respond.
-	if len(readings) > 0 || len(witnesses) == 0 || m.MetadataVersion() < cluster.MetadataV3 {
+	// An isolated node keeps the previous result.
+	if len(readings) > 0 || len(witnesses) == 0 {
 		n.clock.update(readings)
 	}
-}
-
-// readClock returns the wall clock of another node, or nil.
-func (n *Node) readClock(ctx context.Context, id ids.NodeID, addr string) *clockReading {
-	sent := time.Now()
-	body, err := n.peers.Call(ctx, id, addr, clockService, nil)
-	// The reading is outdated if this process was paused during the call.
-	if err != nil || len(body) != 8 || time.Since(sent) > clockTimeout {
-		return nil
-	}
-	return &clockReading{time.UnixMilli(int64(binary.BigEndian.Uint64(body))), sent}
 }

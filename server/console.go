@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"net/http"
 	"os"
@@ -55,24 +54,8 @@ func (n *Node) consoleDeveloper() *console.Developer {
 	}
 }
 
-// ownActivity returns this node's encoded console.Activity.
-func (n *Node) ownActivity() ([]byte, error) {
-	families, err := n.registry.Gather()
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(console.NewActivity(families))
-}
-
 func (n *Node) collectActivity(ctx context.Context) map[string]console.Activity {
-	all := map[string]console.Activity{}
-	for node, body := range n.callBrokers(ctx, activityService, n.ownActivity) {
-		var a console.Activity
-		if json.Unmarshal(body, &a) == nil {
-			all[string(node)] = a
-		}
-	}
-	return all
+	return console.CollectActivity(ctx, n.rpc, n.brokers().Targets())
 }
 
 // closeConsole ends the console's sessions. Their event streams would otherwise keep the API from draining.

@@ -12,7 +12,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/cluster"
@@ -22,12 +21,8 @@ import (
 	"github.com/felixlog/felix/server/internal/console"
 )
 
-// Peer services for the consoles of other nodes.
-const (
-	consoleKafkaService = "console-kafka"
-	certificateService  = "certificate"
-	activityService     = "activity"
-)
+// consoleKafkaService carries the Kafka connections of the consoles on other nodes.
+const consoleKafkaService = "console-kafka"
 
 // serveConsolePeers accepts the connections of this node's console and of those on other nodes.
 //
@@ -44,42 +39,6 @@ func (n *Node) serveConsolePeers() {
 			n.wg.Go(func() { _ = n.kafka.ServeListener(tunnels, security) }) // ends with the peer listener
 		}
 	}
-	n.handleForConsoles(certificateService, n.nativeCertificate)
-	n.handleForConsoles(activityService, n.ownActivity)
-}
-
-func (n *Node) handleForConsoles(service string, respond func() ([]byte, error)) {
-	if n.peers != nil {
-		n.fleet.stops = append(n.fleet.stops,
-			n.peers.Handle(service, func(context.Context, ids.NodeID, []byte) ([]byte, error) { return respond() }))
-	}
-}
-
-// callBrokers returns the responses of a service on the live brokers. own provides this node's response.
-func (n *Node) callBrokers(ctx context.Context, service string, own func() ([]byte, error)) map[ids.NodeID][]byte {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	responses := map[ids.NodeID][]byte{}
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	for _, node := range n.controller.Image().Nodes() {
-		call := own
-		if string(node.ID) != n.config.NodeID {
-			if !node.Live || n.peers == nil {
-				continue
-			}
-			call = func() ([]byte, error) { return n.peers.Call(ctx, node.ID, node.PeerAddr, service, nil) }
-		}
-		wg.Go(func() {
-			if body, err := call(); err == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				responses[node.ID] = body
-			}
-		})
-	}
-	wg.Wait()
-	return responses
 }
 
 func (n *Node) hasKafkaBroker() bool {
@@ -136,7 +95,7 @@ func (n *Node) nativeClientConfig(ctx context.Context) (client.Config, error) {
 		conf.Addrs = []string{config.Dialable(n.addrs.Native)}
 	}
 	var leaves []*x509.Certificate
-	certificates := n.callBrokers(ctx, certificateService, n.nativeCertificate)
+	certificates := console.CollectCertificates(ctx, n.rpc, n.brokers().Targets())
 	for _, id := range slices.Sorted(maps.Keys(certificates)) {
 		leaf, err := x509.ParseCertificate(certificates[id])
 		if err != nil {
@@ -144,7 +103,7 @@ func (n *Node) nativeClientConfig(ctx context.Context) (client.Config, error) {
 		}
 		leaves = append(leaves, leaf)
 		conf.RootCAs.AddCert(leaf)
-		if node, _ := n.controller.Image().NodeByID(id); node.NativeAddr != "" {
+		if node, _ := n.controller.Image().NodeByID(ids.NodeID(id)); node.NativeAddr != "" {
 			conf.Addrs = append(conf.Addrs, node.NativeAddr)
 		}
 	}

@@ -120,11 +120,11 @@ func (n *Node) openController(ctx context.Context) error {
 	default:
 		store = raftstore.Opener(raftstore.Options{
 			Dir: n.path("raft"), Node: node, Peers: n.peers, Seeds: seeds, ClusterID: n.membership.ClusterID,
-			Reserve: n.reserve, Logger: n.rootLogger, Registerer: n.registry,
+			RPC: n.rpc, Reserve: n.reserve, Logger: n.rootLogger, Registerer: n.registry,
 		})
 	}
 	c, err := controller.Open(ctx, controller.Options{
-		Store: store, Node: node, Peers: n.peers, Seeds: seeds, ClusterID: n.membership.ClusterID,
+		Store: store, Node: node, Peers: n.peers, RPC: n.rpc, Seeds: seeds, ClusterID: n.membership.ClusterID,
 		// A new cluster starts with the anonymous tenant.
 		Tenant: n.config.Kafka.AnonymousTenant, Namespace: n.config.Kafka.DefaultNamespace,
 		Memory:   n.memory.Share(budget.Metadata),

@@ -32,9 +32,9 @@ func (n *Node) runFleetTask(ctx context.Context, task func(context.Context)) {
 func (n *Node) startFleet(ctx context.Context) {
 	c := &n.config.Cluster
 	n.fleet.options = fleet.Options{
-		Controller: n.controller,
-		Timing:     fleet.Timing{Heartbeat: c.HeartbeatInterval, Expiry: c.ExpiryTimeout, Margin: c.RegrantMargin},
-		Metrics:    fleet.NewMetrics(n.registry, n.controller.Image), Logger: n.rootLogger.Named("fleet"),
+		Controller: n.controller, RPC: n.rpc,
+		Timing:  fleet.Timing{Heartbeat: c.HeartbeatInterval, Expiry: c.ExpiryTimeout, Margin: c.RegrantMargin},
+		Metrics: fleet.NewMetrics(n.registry, n.controller.Image), Logger: n.rootLogger.Named("fleet"),
 	}
 	n.fleet.mover = fleet.NewMover(n.fleet.options,
 		fleet.MovePolicy{Limits: c.MoveLimits, RestoreAfter: c.RestoreAfter, RebalanceAfter: c.RebalanceAfter})

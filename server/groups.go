@@ -64,7 +64,7 @@ func (n *Node) awaitFoundingBrokers(ctx context.Context) int {
 func (n *Node) openGroups(ctx context.Context, now func() time.Time) error {
 	g := &n.config.Groups
 	c, err := groups.New(groups.Options{
-		Host: n.broker.Projections(), Image: n.broker.Image, HighWatermarks: n.highWatermarks,
+		Host: n.broker.Projections(), Image: n.broker.Image, HighWatermarks: n.brokers().HighWatermarks,
 		Memory: n.memory.Share(budget.GroupMembers), OffsetMemory: n.memory.Share(budget.CommittedOffsets),
 		DefaultNamespace:  n.config.Kafka.DefaultNamespace,
 		MinSessionTimeout: g.MinSessionTimeout, MaxSessionTimeout: g.MaxSessionTimeout,
@@ -82,9 +82,6 @@ func (n *Node) openGroups(ctx context.Context, now func() time.Time) error {
 		return fmt.Errorf("start group coordinator: %w", err)
 	}
 	n.groups = c
-	if n.peers != nil {
-		n.serveWatermarks()
-	}
 	return nil
 }
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/datadir"
@@ -218,10 +219,22 @@ func TestBrokerCertificateCannotReachTheMetadataLog(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	controller, broker := startMember(t, all[0]).peers, startMember(t, s).peers
-	for _, service := range []string{"raft", "raft-join"} {
-		if _, err := broker.Dial(t.Context(), controller.Node(), controller.Addr(), service); !errors.Is(err, peer.ErrCertificate) {
-			t.Errorf("%s: got %v, want a rejected certificate", service, err)
-		}
+	controller, broker := startMember(t, all[0]).peers, startMember(t, s)
+	_, err = broker.peers.Dial(t.Context(), controller.Node(), controller.Addr(), "raft")
+	if !errors.Is(err, peer.ErrCertificate) {
+		t.Errorf("raft: got %v, want a rejected certificate", err)
+	}
+	type joinRequest struct {
+		Addr     string
+		CaughtUp bool
+	}
+	type joinResponse struct {
+		ClusterID       string
+		Term, LastIndex uint64
+	}
+	join := rpc.NewMethod[joinRequest, joinResponse]("Raft.Join", rpc.Bulk, rpc.AnyNode)
+	_, err = join.Call(t.Context(), broker.rpc, rpc.Target{ID: controller.Node(), Addr: controller.Addr()}, joinRequest{})
+	if !errors.Is(err, peer.ErrCertificate) {
+		t.Errorf("join: got %v, want a rejected certificate", err)
 	}
 }

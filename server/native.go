@@ -16,6 +16,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/felixproto"
+	"github.com/felixlog/felix/internal/rpc"
 )
 
 // bindNative binds the native listener's sockets. It returns nil if the listener is disabled.
@@ -61,8 +62,12 @@ func (n *Node) serveNative(
 		return fmt.Errorf("QUIC stateless reset key: %w", err)
 	}
 	n.queues = n.newQueueService(now)
+	var peers *rpc.Endpoint
+	if n.peers != nil {
+		peers = n.rpc
+	}
 	server, err := felixproto.New(felixproto.Options{
-		Peers: n.peers, SyncMetadata: n.controller.Sync,
+		Peers: peers, SyncMetadata: n.controller.Sync,
 		Memory:   n.memory,
 		ResetKey: resetKey,
 		Broker:   n.broker, Verifier: verifier, Caller: callerOf, Pool: n.pool, TLS: conf,

@@ -33,9 +33,11 @@ import (
 	"github.com/felixlog/felix/internal/diskreserve"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
+	"github.com/felixlog/felix/server/internal/archive"
 	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/console"
@@ -55,9 +57,9 @@ type Node struct {
 
 	lock       *datadir.Lock
 	peers      *peer.Transport // nil on a standalone node
+	rpc        *rpc.Endpoint
 	journal    *journal.Journal
 	controller *controller.Controller
-	backups    *backupSource
 	catalog    *catalogWriter
 	fleet      fleetState
 	clock      clusterClock
@@ -73,7 +75,7 @@ type Node struct {
 	api        *api.Server         // nil if the API and bootstrap listeners are disabled
 	console    *console.Console    // nil if it or the API listener is disabled
 	txns       *txn.Service        // nil without the broker role
-	stopTxns   func()              // stops the orphan check and the peer service
+	stopTxns   func()              // stops the orphan check
 	verifiers  verifiers
 	access     *access.Authority
 	audit      *audit.Log
@@ -173,10 +175,7 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) error {
 		native.Close()
 		return errors.Join(err, n.unbindKafka(), apis.close())
 	}
-	n.serveReports()
-	n.serveUsage(ctx)
-	n.serveQueueListings()
-	n.serveBackups()
+	n.serveCalls(ctx)
 	n.serveConsolePeers()
 	if fresh && n.peers == nil { // a member has claimed the directory in recordCluster
 		err := datadir.Claim(n.config.DataDir, n.config.NodeID, n.config.Kafka.DefaultNamespace, n.membership)
@@ -208,6 +207,22 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) error {
 		zap.String("data_dir", n.config.DataDir), zap.String("start", n.startKind(fresh)))
 	return nil
 }
+
+// serveCalls lets the components respond to the API and the console of every node, including this one.
+func (n *Node) serveCalls(ctx context.Context) {
+	n.fleet.stops = append(n.fleet.stops, api.ServeReport(n.rpc, n.ownReport), n.brokers().ServeUsage(n.measureUsage))
+	if n.broker == nil {
+		return
+	}
+	n.runFleetTask(ctx, func(ctx context.Context) { n.brokers().TrackUsage(ctx, n.broker) })
+	n.fleet.stops = append(n.fleet.stops, n.brokers().ServeWatermarks(n.broker), archive.Serve(n.rpc, n.broker, n.txns),
+		console.ServeBroker(n.rpc, n.registry, n.nativeCertificate))
+	if n.queues != nil {
+		n.fleet.stops = append(n.fleet.stops, n.queueLister().Serve(n.queues, n.broker))
+	}
+}
+
+func (n *Node) brokers() broker.Cluster { return broker.Cluster{RPC: n.rpc, Image: n.controller.Image} }
 
 // openDataDir locks and checks the data directory. fresh reports that it has no owner yet.
 func (n *Node) openDataDir(now time.Time) (fresh bool, err error) {
@@ -307,9 +322,8 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions, native *felixprot
 	if err := n.openPeers(ctx, opts.Now); err != nil {
 		return err
 	}
-	if n.peers != nil {
-		n.fleet.stops = append(n.fleet.stops, n.peers.Handle(clockService, n.serveClock))
-	}
+	n.rpc = rpc.NewEndpoint(ids.NodeID(n.config.NodeID), n.peers)
+	n.fleet.stops = append(n.fleet.stops, fleet.ServeWallClock(n.rpc, n.clock.wall))
 	if err := n.openJournal(); err != nil {
 		return err
 	}

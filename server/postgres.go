@@ -35,12 +35,12 @@ func (n *Node) postgresOpener(seeds []controller.Member) controller.OpenStore {
 		if hasRaft, err := hasEntries(n.path("raft")); err != nil || hasRaft && n.membership.ClusterID == "" {
 			return nil, cmp.Or(err, recovery.ErrStandalone)
 		}
-		if others := raftstore.Running(ctx, n.peers, seeds); len(others) > 0 {
+		if others := raftstore.Running(ctx, n.rpc, seeds); len(others) > 0 {
 			return nil, fmt.Errorf("controllers %v use Raft, but this node has a Postgres URL: "+
 				"all controllers must use the same store (see docs/guides/postgres.md)", others)
 		}
 		return pgstore.Opener(pgstore.Options{
-			Database: db, Node: ids.NodeID(n.config.NodeID), Peers: n.peers, Seeds: seeds,
+			Database: db, Node: ids.NodeID(n.config.NodeID), Peers: n.peers, RPC: n.rpc, Seeds: seeds,
 			ClusterID: n.membership.ClusterID, Seen: seen, LeaderTimeout: n.config.Postgres.LeaderTimeout,
 			Logger: n.rootLogger, Registerer: n.registry,
 		})(ctx, m, first)

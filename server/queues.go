@@ -1,11 +1,16 @@
 package server
 
 import (
+	"context"
+	"maps"
+	"slices"
 	"time"
 
+	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 func (n *Node) newQueueService(now func() time.Time) *queue.Service {
@@ -17,4 +22,24 @@ func (n *Node) newQueueService(now func() time.Time) *queue.Service {
 		MaxAttempts: c.MaxAttempts, MaxInFlight: c.MaxInFlight,
 		Memory: n.memory.Share(budget.Queues), Logger: n.rootLogger, Registerer: n.registry, Now: now,
 	})
+}
+
+// queueLister implements api.Queues.
+type queueLister struct{ queue.Lister }
+
+func (n *Node) queueLister() queueLister {
+	return queueLister{queue.Lister{RPC: n.rpc, Image: n.controller.Image}}
+}
+
+// Groups implements api.Queues.
+func (l queueLister) Groups(ctx context.Context, shard ids.ShardID) (list []apitypes.QueueGroup, _ error) {
+	groups, err := l.Lister.Groups(ctx, shard)
+	for _, name := range slices.Sorted(maps.Keys(groups)) {
+		g := groups[name]
+		list = append(list, apitypes.QueueGroup{
+			Shard: int(shard.Partition), Group: name, Position: int64(g.Position), End: int64(g.HighWatermark),
+			InFlight: g.InFlight, ToRetry: g.Ready, DeadLetters: g.DeadLetters,
+		})
+	}
+	return list, err
 }

@@ -2,29 +2,13 @@ package server
 
 import (
 	"context"
-	"encoding/json"
-	"maps"
-	"slices"
-	"sync"
-	"time"
 
 	"github.com/felixlog/felix/controller/api"
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/server/internal/config"
 )
-
-const (
-	reportService = "report"
-	reportTimeout = 2 * time.Second
-)
-
-// serveReports lets other nodes ask about this node's health.
-func (n *Node) serveReports() {
-	if n.peers != nil {
-		n.fleet.stops = append(n.fleet.stops, n.peers.Handle(reportService,
-			func(context.Context, ids.NodeID, []byte) ([]byte, error) { return json.Marshal(n.ownReport()) }))
-	}
-}
 
 func (n *Node) ownReport() api.NodeReport {
 	leadership, _ := n.controller.Leadership()
@@ -66,13 +50,14 @@ func (n *Node) ownReport() api.NodeReport {
 
 // fullDisks returns the brokers that report a full disk.
 func (n *Node) fullDisks(ctx context.Context) (full []ids.BrokerID) {
-	image, addrs := n.controller.Image(), map[ids.NodeID]string{}
+	image := n.controller.Image()
+	var nodes []rpc.Target
 	for _, node := range image.Nodes() {
 		if node.Available() { // waiting for another one would delay the moves that replace it
-			addrs[node.ID] = node.PeerAddr
+			nodes = append(nodes, rpc.Target{ID: node.ID, Addr: node.PeerAddr})
 		}
 	}
-	for _, r := range n.askForReports(ctx, addrs, nil) {
+	for _, r := range api.CollectReports(ctx, n.rpc, nodes) {
 		if node, _ := image.NodeByID(r.Node); r.DiskFull {
 			full = append(full, node.Broker)
 		}
@@ -92,32 +77,25 @@ func (n *Node) collectReports(ctx context.Context) []api.NodeReport {
 			delete(addrs, node.ID)
 		}
 	}
-	return n.askForReports(ctx, addrs, controllers)
-}
-
-// askForReports returns one report for each node in addrs, ordered by ID.
-func (n *Node) askForReports(
-	ctx context.Context, addrs map[ids.NodeID]string, controllers map[ids.NodeID]bool,
-) []api.NodeReport {
-	self := ids.NodeID(n.config.NodeID)
-	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
-	defer cancel()
-	reports := make([]api.NodeReport, len(addrs))
-	var wg sync.WaitGroup
-	for i, id := range slices.Sorted(maps.Keys(addrs)) {
-		reports[i] = api.NodeReport{Node: id, Controller: controllers[id]}
-		if id == self {
-			reports[i] = n.ownReport()
-		} else if n.peers != nil {
-			wg.Go(func() {
-				var r api.NodeReport
-				body, err := n.peers.Call(ctx, id, addrs[id], reportService, nil)
-				if err == nil && json.Unmarshal(body, &r) == nil && r.Node == id {
-					reports[i] = r
-				}
-			})
+	var nodes []rpc.Target
+	for id, addr := range addrs {
+		nodes = append(nodes, rpc.Target{ID: id, Addr: addr})
+	}
+	reports := api.CollectReports(ctx, n.rpc, nodes)
+	for i, r := range reports {
+		if !r.Responding {
+			reports[i].Controller = controllers[r.Node]
 		}
 	}
-	wg.Wait()
 	return reports
+}
+
+// measureUsage adds this node's quota usage to report.
+func (n *Node) measureUsage(report cluster.UsageReport) {
+	if n.broker != nil {
+		n.broker.MeasureUsage(report)
+	}
+	if n.native != nil {
+		n.native.MeasureUsage(report)
+	}
 }

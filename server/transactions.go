@@ -9,8 +9,6 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 )
 
-const transactionsService = "transactions"
-
 // openTransactions starts the transaction service. A broker without a Kafka listener needs it too, because it can become
 // the leader of a partition with an open transaction.
 func (n *Node) openTransactions(ctx context.Context) {
@@ -23,28 +21,17 @@ func (n *Node) openTransactions(ctx context.Context) {
 			Now: n.clock.Now,
 		},
 		Self: n.broker.Self(), Image: n.controller.Image, Sync: n.controller.Sync,
-		EnsureTopic: n.ensureTransactionsTopic, Records: n.broker,
-		Call: func(ctx context.Context, to cluster.Node, request []byte) ([]byte, error) {
-			if n.peers == nil {
-				return nil, txn.ErrNotAvailable
-			}
-			return n.peers.Call(ctx, to.ID, to.PeerAddr, transactionsService, request)
-		},
+		EnsureTopic: n.ensureTransactionsTopic, Records: n.broker, RPC: n.rpc,
 	}
 	if n.groups != nil {
 		opts.Offsets = n.groups
 	}
 	n.txns = txn.NewService(opts)
-	stopServing := func() {}
-	if n.peers != nil {
-		stopServing = n.peers.Handle(transactionsService, n.txns.Handle)
-	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var running sync.WaitGroup
 	running.Go(func() { n.txns.Run(ctx) })
 	n.stopTxns = func() {
 		cancel()
-		stopServing()
 		running.Wait()
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/felixlog/felix/groups/txn"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -34,6 +35,7 @@ func startCrashNode(t *testing.T, disk *vfs.Mem) *crashNode {
 			Host: n.broker.Projections(), NewProducerID: func(context.Context) (int64, error) { return 7, nil },
 		},
 		Self: n.broker.Self(), Image: n.broker.Image, Records: n.broker, Offsets: n.groups,
+		RPC: rpc.NewEndpoint("node", nil),
 	})
 	t.Cleanup(func() { n.txns.Close(context.Background()) })
 	n.broker.Projections().MetadataChanged()

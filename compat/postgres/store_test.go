@@ -19,6 +19,7 @@ import (
 	"github.com/felixlog/felix/controller/storetest"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
@@ -74,7 +75,7 @@ func (f *fixture) options(node ids.NodeID) pgstore.Options {
 	f.Cleanup(func() { _ = peers.Close() })
 	return pgstore.Options{
 		Database: pgstore.Database{URL: f.url, Timeout: time.Minute}, Node: node, Peers: peers,
-		LeaderTimeout: time.Hour, SnapshotEntries: snapshotEntries,
+		RPC: rpc.NewEndpoint(node, peers), LeaderTimeout: time.Hour, SnapshotEntries: snapshotEntries,
 	}
 }
 

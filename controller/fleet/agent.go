@@ -8,12 +8,11 @@ import (
 	"time"
 
 	"go.uber.org/zap"
-	"google.golang.org/protobuf/proto"
 
-	"github.com/felixlog/felix/controller/internal/metadatapb"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/rpc"
 )
 
 // Agent sends a broker's heartbeats and holds its lease. It is safe for concurrent use.
@@ -24,7 +23,7 @@ type Agent struct {
 	wake chan struct{}
 
 	mu          sync.Mutex
-	suspects    []int32 // sorted; replaced, never modified
+	suspects    []ids.BrokerID // sorted; replaced, never modified
 	surrendered bool
 }
 
@@ -37,11 +36,7 @@ func NewAgent(self cluster.Node, opts Options) *Agent {
 
 // SetSuspects replaces the list of brokers that this one cannot reach. A change is reported at once. It does not block.
 func (a *Agent) SetSuspects(brokers []ids.BrokerID) {
-	suspects := make([]int32, len(brokers))
-	for i, b := range brokers {
-		suspects[i] = int32(b)
-	}
-	slices.Sort(suspects)
+	suspects := slices.Sorted(slices.Values(brokers))
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !slices.Equal(a.suspects, suspects) {
@@ -61,7 +56,7 @@ func (a *Agent) Run(ctx context.Context, appliedVersion func() uint64) error {
 			return err
 		}
 		a.mu.Lock()
-		msg := &metadatapb.Heartbeat{Incarnation: a.self.Incarnation, Suspects: a.suspects}
+		msg := Heartbeat{Incarnation: a.self.Incarnation, Suspects: a.suspects}
 		a.mu.Unlock()
 		msg.ImageVersion = appliedVersion()
 		next := time.Now().Add(a.opts.Timing.NextHeartbeat(len(msg.Suspects) > 0 || !n.Available()))
@@ -104,15 +99,15 @@ func (a *Agent) wait(ctx context.Context, due <-chan time.Time, leaderChanged <-
 }
 
 // heartbeat sends msg and renews the lease if the controller accepts it.
-func (a *Agent) heartbeat(ctx context.Context, msg *metadatapb.Heartbeat) error {
-	req, err := proto.Marshal(msg)
-	if err != nil {
-		return err
-	}
+func (a *Agent) heartbeat(ctx context.Context, msg Heartbeat) error {
 	g := &grant{sent: currentInstant(), length: a.opts.Timing.Lease()}
 	ctx, cancel := context.WithTimeout(ctx, g.length/4)
 	defer cancel()
-	if _, err := a.opts.Controller.CallLeader(ctx, methodHeartbeat, req); err != nil {
+	err := a.opts.Controller.CallLeader(ctx, func(ctx context.Context, leader rpc.Target) error {
+		_, err := heartbeatMethod.Call(ctx, a.opts.RPC, leader, msg)
+		return err
+	})
+	if err != nil {
 		kind := "unavailable"
 		if k := errcode.Of(err); k == errcode.FencedEpoch || k == errcode.NotReady {
 			kind = "rejected"

@@ -14,6 +14,7 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/rpc"
 )
 
 // faultyController is a standalone controller whose leadership can be disturbed.
@@ -43,7 +44,8 @@ func (v agentView) Leadership() (controller.Leadership, <-chan struct{}) {
 
 // startAgent returns an agent that has just acquired its lease, and a channel for the result of Run.
 func startAgent(t *testing.T) (*Agent, *faultyController, <-chan error) {
-	inner, err := controller.Open(t.Context(), controller.Options{Node: "a", Store: controller.Draft(nil)})
+	endpoint := rpc.NewEndpoint("a", nil)
+	inner, err := controller.Open(t.Context(), controller.Options{Node: "a", RPC: endpoint, Store: controller.Draft(nil)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +55,7 @@ func startAgent(t *testing.T) (*Agent, *faultyController, <-chan error) {
 		t.Fatal(err)
 	}
 	c := &faultyController{Controller: inner, election: make(chan struct{})}
-	opts := Options{c, testTiming, NewMetrics(prometheus.NewRegistry(), c.Image), zap.NewNop()}
+	opts := Options{c, endpoint, testTiming, NewMetrics(prometheus.NewRegistry(), c.Image), zap.NewNop()}
 	go Serve(t.Context(), opts)
 	synctest.Wait()
 	opts.Controller = agentView{c}

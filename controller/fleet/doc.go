@@ -10,5 +10,3 @@
 // Monitor and Timing have no clock or goroutine, so simulations can drive them. No lock is held during a call to
 // another node.
 package fleet
-
-//go:generate go run -C ../../internal/tools/protogen . controller/internal/metadatapb/fleet.proto

@@ -13,7 +13,7 @@ import (
 
 // Heartbeat asks for the renewal of a broker's lease.
 type Heartbeat struct {
-	Node         ids.NodeID
+	Node         ids.NodeID `rpc:"-"` // the authenticated caller
 	Incarnation  uint64
 	ImageVersion uint64         // the metadata version that the broker's shards have applied
 	Suspects     []ids.BrokerID // the brokers that it cannot reach

@@ -6,16 +6,15 @@ import (
 	"time"
 
 	"go.uber.org/zap"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/felixlog/felix/controller"
-	"github.com/felixlog/felix/controller/internal/metadatapb"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/rpc"
 )
 
-const methodHeartbeat = "heartbeat"
+var heartbeatMethod = rpc.NewMethod[Heartbeat, rpc.Empty]("Fleet.Heartbeat", rpc.Liveness, rpc.AnyNode)
 
 // Controller is the part of *controller.Controller that this package uses.
 type Controller interface {
@@ -25,13 +24,13 @@ type Controller interface {
 	VerifyLeader(ctx context.Context, term uint64) error
 	Propose(ctx context.Context, cmd cluster.Command) (cluster.Result, error)
 	ProposeAsLeader(ctx context.Context, term uint64, cmd cluster.Command) (cluster.Result, error)
-	Handle(method string, h controller.Handler)
-	CallLeader(ctx context.Context, method string, req []byte) ([]byte, error)
+	CallLeader(ctx context.Context, call func(context.Context, rpc.Target) error) error
 }
 
 // Options configures Serve and NewAgent. All fields are required.
 type Options struct {
 	Controller Controller
+	RPC        *rpc.Endpoint
 	Timing     Timing
 	Metrics    *Metrics
 	Logger     *zap.Logger
@@ -50,7 +49,7 @@ type service struct {
 // Serve responds to heartbeats and commits failovers whenever this node is the controller leader, until ctx is done.
 func Serve(ctx context.Context, opts Options) {
 	s := &service{Options: opts, wake: make(chan struct{}, 1)}
-	s.Controller.Handle(methodHeartbeat, s.serveHeartbeat)
+	defer heartbeatMethod.Handle(s.RPC, s.serveHeartbeat)()
 	for ctx.Err() == nil {
 		l, changed := s.Controller.Leadership()
 		var tick <-chan time.Time
@@ -114,15 +113,11 @@ func (s *service) report(before, after *cluster.Image) {
 	}
 }
 
-func (s *service) serveHeartbeat(ctx context.Context, from ids.NodeID, req []byte) ([]byte, error) {
-	var msg metadatapb.Heartbeat
-	if proto.Unmarshal(req, &msg) != nil || len(msg.Suspects) > len(s.Controller.Image().Nodes()) {
-		return nil, errcode.New(errcode.InvalidRequest, "malformed heartbeat")
+func (s *service) serveHeartbeat(ctx context.Context, from ids.NodeID, h Heartbeat) (rpc.Empty, error) {
+	if len(h.Suspects) > len(s.Controller.Image().Nodes()) {
+		return rpc.Empty{}, errcode.New(errcode.InvalidRequest, "malformed heartbeat")
 	}
-	h := Heartbeat{Node: from, Incarnation: msg.Incarnation, ImageVersion: msg.ImageVersion}
-	for _, b := range msg.Suspects {
-		h.Suspects = append(h.Suspects, ids.BrokerID(b))
-	}
+	h.Node = from
 	err := error(controller.ErrNotController)
 	l, _ := s.Controller.Leadership()
 	if l.Local {
@@ -130,10 +125,10 @@ func (s *service) serveHeartbeat(ctx context.Context, from ids.NodeID, req []byt
 		signal(s.wake)
 	}
 	if err != nil {
-		return nil, err
+		return rpc.Empty{}, err
 	}
 	// Any successor is elected after this check, so it starts to wait after the heartbeat was sent.
-	return nil, s.Controller.VerifyLeader(ctx, l.Term)
+	return rpc.Empty{}, s.Controller.VerifyLeader(ctx, l.Term)
 }
 
 func signal(c chan struct{}) {

@@ -9,14 +9,16 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/rpc"
 )
 
 const (
-	pingService  = "postgres-ping"
 	pingInterval = 500 * time.Millisecond
 	// isolatedAfter is the number of consecutive failed rounds of pings after which an instance may not lead.
 	isolatedAfter = 2
 )
+
+var pingMethod = rpc.NewMethod[rpc.Empty, rpc.Empty]("Postgres.Ping", rpc.Liveness, rpc.ControllersOnly)
 
 // Members implements controller.Group. An instance is a member from its first start until it is removed.
 func (s *Store) Members() (list []controller.Member) {
@@ -30,7 +32,7 @@ func (s *Store) Members() (list []controller.Member) {
 func (s *Store) RemoveMember(ctx context.Context, id ids.NodeID) error {
 	found := slices.DeleteFunc(s.Members(), func(m controller.Member) bool { return m.ID != id })
 	switch {
-	case id == s.opts.Node || len(controller.Responders(ctx, s.opts.Peers, pingService, found)) > 0:
+	case id == s.opts.Node || len(controller.Responders(ctx, s.opts.RPC, pingMethod, found)) > 0:
 		return cluster.Conflictf(cluster.ConflictNodeLive,
 			"controller %s is running: stop it, or restart it without the controller role", id)
 	case len(found) == 0:
@@ -50,7 +52,7 @@ func (s *Store) RemoveMember(ctx context.Context, id ids.NodeID) error {
 func (s *Store) watchPeers(ctx context.Context) {
 	for failures := 0; pause(ctx, pingInterval); {
 		others := s.head.Load().running(s.opts.Node)
-		reached := len(controller.Responders(ctx, s.opts.Peers, pingService, others))
+		reached := len(controller.Responders(ctx, s.opts.RPC, pingMethod, others))
 		if failures++; 2*(reached+1) >= len(others)+1 {
 			failures = 0
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/internal/rpc"
 )
 
 // Options configures a Store.
@@ -23,6 +24,8 @@ type Options struct {
 	Node ids.NodeID
 	// Peers connects to the other instances.
 	Peers *peer.Transport
+	// RPC is the node's endpoint on Peers.
+	RPC *rpc.Endpoint
 	// Seeds lists other controllers. If one of them is running, this instance does not create a cluster.
 	Seeds []controller.Member
 	// ClusterID is the cluster that the node's data belongs to, if any. Such a node never creates a cluster.
@@ -85,7 +88,9 @@ func Open(ctx context.Context, opts Options, m controller.Machine, initial NewCl
 			return nil, fmt.Errorf("%w: %w", err, context.Cause(ctx))
 		}
 	}
-	stop := opts.Peers.Handle(pingService, func(context.Context, ids.NodeID, []byte) ([]byte, error) { return nil, nil })
+	stop := pingMethod.Handle(opts.RPC, func(context.Context, ids.NodeID, rpc.Empty) (rpc.Empty, error) {
+		return rpc.Empty{}, nil
+	})
 	s.wg.Go(func() { s.run(lifetime) })
 	s.wg.Go(func() { s.listen(lifetime) })
 	s.wg.Go(func() {
@@ -109,7 +114,7 @@ func isPermanent(err error) bool {
 // join creates the cluster if necessary, and polls for the first time.
 func (s *Store) join(ctx context.Context, initial NewCluster) error {
 	id := s.opts.ClusterID
-	exists := id != "" || len(controller.Responders(ctx, s.opts.Peers, pingService, s.opts.Seeds)) > 0
+	exists := id != "" || len(controller.Responders(ctx, s.opts.RPC, pingMethod, s.opts.Seeds)) > 0
 	err := s.opts.exclusively(ctx, func(ctx context.Context, tx pgx.Tx, h *head) error {
 		if err := s.warnIfNotDurable(ctx, tx); err != nil {
 			return err

@@ -18,6 +18,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/peer/peertest"
+	"github.com/felixlog/felix/internal/rpc"
 )
 
 // group runs controllers on an in-memory network. All durations are in synctest's virtual time.
@@ -85,12 +86,13 @@ func (g *group) launch(id ids.NodeID, options ...func(*peer.Options)) *node {
 	n := &node{id: id, cancel: cancel, opened: make(chan struct{}), metrics: prometheus.NewRegistry()}
 	n.peers = g.network.Start(id, append(options, g.freezable)...)
 	opts := controller.Options{
+		RPC:  rpc.NewEndpoint(n.peers.Node(), n.peers),
 		Node: n.peers.Node(), Peers: n.peers, Seeds: g.seeds, ClusterID: n.peers.ClusterID(), Registerer: n.metrics,
 	}
 	if id != brokerOnly {
 		opts.Store = func(ctx context.Context, m controller.Machine, first [][]byte) (_ controller.Store, err error) {
 			n.store, err = Open(ctx, Options{
-				Dir: g.path(id), Node: opts.Node, Peers: n.peers, Seeds: opts.Seeds, ClusterID: opts.ClusterID,
+				Dir: g.path(id), Node: opts.Node, Peers: n.peers, RPC: opts.RPC, Seeds: opts.Seeds, ClusterID: opts.ClusterID,
 			}, m, first)
 			return n.store, err
 		}

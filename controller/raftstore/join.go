@@ -13,6 +13,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/internal/rpc"
 )
 
 const (
@@ -92,10 +93,13 @@ func (s *Store) founder() ids.NodeID {
 // join sends a join request to the leader, which it finds by asking members.
 func (s *Store) join(ctx context.Context, members []controller.Member, caughtUp bool) (resp joinResponse, err error) {
 	leader, err := s.findLeader(ctx, members)
-	if err == nil {
-		err = s.call(ctx, leader, joinService, joinRequest{Addr: string(s.self.Address), CaughtUp: caughtUp}, &resp)
+	if err != nil {
+		return resp, err
 	}
-	return resp, err
+	ctx, cancel := context.WithTimeout(ctx, 2*statusTimeout) // the handler may make a status request itself
+	defer cancel()
+	to := rpc.Target{ID: leader.ID, Addr: leader.Addr, Remote: true} // this node may be a duplicate of the leader
+	return joinMethod.Call(ctx, s.opts.RPC, to, joinRequest{Addr: string(s.self.Address), CaughtUp: caughtUp})
 }
 
 // findLeader returns the first leader that one of members names.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/go-json-experiment/json"
 	"github.com/hashicorp/raft"
 	"go.uber.org/zap"
 
@@ -12,12 +11,12 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/rpc"
 )
 
-const (
-	joinService = "raft-join"
-	maxMembers  = 9
-)
+const maxMembers = 9
+
+var joinMethod = rpc.NewMethod[joinRequest, joinResponse]("Raft.Join", rpc.Control, rpc.ControllersOnly)
 
 // joinRequest asks the leader to make the sender a learner, unless it is a member already.
 type joinRequest struct {
@@ -92,27 +91,23 @@ func (s *Store) reconfigure(ctx context.Context, change string, id raft.ServerID
 	return nil
 }
 
-func (s *Store) serveJoin(ctx context.Context, from ids.NodeID, b []byte) ([]byte, error) {
-	var req joinRequest
-	if err := unmarshal(b, &req); err != nil {
-		return nil, err
-	}
+func (s *Store) serveJoin(ctx context.Context, from ids.NodeID, req joinRequest) (joinResponse, error) {
 	// A sender that lost its state reports no term, so it cannot confirm a leader that it had helped to depose.
 	l, _ := s.Leadership()
 	if err := s.VerifyLeader(ctx, l.Term); err != nil {
-		return nil, err
+		return joinResponse{}, err
 	}
 	if err := s.prepareToGrow(ctx); err != nil {
-		return nil, err
+		return joinResponse{}, err
 	}
 	if err := s.admit(ctx, raft.ServerID(from), req); err != nil {
-		return nil, err
+		return joinResponse{}, err
 	}
 	resp := joinResponse{ClusterID: s.opts.Peers.ClusterID(), Term: l.Term, LastIndex: s.raft.LastIndex()}
 	if !s.leads(l.Term) {
-		return nil, controller.ErrNotController
+		return joinResponse{}, controller.ErrNotController
 	}
-	return json.Marshal(resp)
+	return resp, nil
 }
 
 // prepareToGrow records the cluster ID and the leader's own address, which the log of a standalone node lacks.

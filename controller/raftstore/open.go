@@ -51,7 +51,7 @@ func Open(ctx context.Context, opts Options, m controller.Machine, first [][]byt
 	s.lifetime, s.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	if opts.Peers != nil {
 		s.self.Address = raft.ServerAddress(opts.Peers.Addr())
-		s.services = append(s.services, opts.Peers.Handle(statusService, s.serveStatus))
+		s.services = append(s.services, statusMethod.Handle(opts.RPC, s.serveStatus))
 	}
 	founded := false
 	if !exists {
@@ -200,7 +200,7 @@ func (s *Store) enterGroup(ctx context.Context, founded bool) error {
 	if s.opts.Peers == nil {
 		return nil
 	}
-	s.services = append(s.services, s.opts.Peers.Handle(joinService, s.serveJoin))
+	s.services = append(s.services, joinMethod.Handle(s.opts.RPC, s.serveJoin))
 	switch {
 	case founded:
 		return s.retry(ctx, s.checkFormed)

@@ -17,6 +17,7 @@ import (
 	"github.com/felixlog/felix/internal/diskreserve"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/internal/vfs"
 )
 
@@ -28,6 +29,8 @@ type Options struct {
 	Node ids.NodeID
 	// Peers connects to the other members. It is nil on a standalone node.
 	Peers *peer.Transport
+	// RPC is the node's endpoint on Peers, and is required with it.
+	RPC *rpc.Endpoint
 	// Seeds lists the controllers through which this node founds or joins a group. It may include this node.
 	Seeds []controller.Member
 	// ClusterID is the cluster that the node's other data belongs to, if any. Such a node never founds a group.
@@ -85,7 +88,7 @@ type Store struct {
 
 	lifetime context.Context
 	cancel   context.CancelFunc
-	services []func() // each stops a peer service
+	services []func() // each stops a handler
 	wg       sync.WaitGroup
 	futures  sync.WaitGroup // goroutines waiting for a raft future
 	mu       sync.Mutex

@@ -70,10 +70,6 @@ func TestEveryControllerMustSupportAMetadataVersion(t *testing.T) {
 		if g.nodes["n1"].CheckMembers(t.Context(), cluster.MetadataLatest+1) == nil {
 			t.Error("a future version was accepted")
 		}
-		g.nodes["n3"].Handle("max-metadata-version", nil)
-		if check() == nil {
-			t.Error("a controller of the previous release was accepted")
-		}
 		g.kill("n3")
 		if check() == nil {
 			t.Error("a stopped controller was accepted")

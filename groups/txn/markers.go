@@ -10,7 +10,6 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/replica"
 )
 
@@ -41,16 +40,16 @@ func (s *Service) writeMarkers(
 	var mu sync.Mutex
 	var failure, epochLost error
 	send := func(leader ids.BrokerID, targets []markerTarget) {
-		res, callErr := s.call(ctx, leader, request{Markers: &markerRequest{marker, targets}})
-		if callErr == nil && len(res.Errors) != len(targets) {
+		results, callErr := call(ctx, s, markersMethod, leader, &markerRequest{marker, targets})
+		if callErr == nil && len(results) != len(targets) {
 			callErr = errBadMessage
 		}
 		mu.Lock()
 		defer mu.Unlock()
 		for i, target := range targets {
 			err := callErr
-			if err == nil && res.Errors[i] != nil {
-				err = peer.DecodeError(res.Errors[i])
+			if err == nil {
+				err = results[i]
 			}
 			switch errcode.Of(err) {
 			case errcode.OK, errcode.InvalidTxnState, errcode.TransactionCoordinatorFenced:
@@ -98,15 +97,13 @@ func (s *Service) routeMarkers(ctx context.Context, partitions []ids.ShardID) (m
 }
 
 // writeLocalMarkers appends all markers before it waits for any, so that they share syncs and round trips.
-func (s *Service) writeLocalMarkers(ctx context.Context, req *markerRequest) [][]byte {
-	waits, results := make([]func() error, len(req.Targets)), make([][]byte, len(req.Targets))
+func (s *Service) writeLocalMarkers(ctx context.Context, req *markerRequest) []error {
+	waits, results := make([]func() error, len(req.Targets)), make([]error, len(req.Targets))
 	for i, target := range req.Targets {
 		waits[i] = s.startMarker(ctx, target, req.Marker)
 	}
 	for i, wait := range waits {
-		if err := wait(); err != nil {
-			results[i] = peer.EncodeError(err)
-		}
+		results[i] = wait()
 	}
 	return results
 }

@@ -135,11 +135,11 @@ func (s *Service) askCoordinators(ctx context.Context, open []replica.OpenTransa
 	}
 	verdicts := make([]verdict, len(open))
 	for p := range int32(cluster.TransactionsPartitions) {
-		res, err := s.callCoordinator(ctx, p, request{Resolve: &resolveRequest{p, open, abort}})
-		if err != nil || len(res.Verdicts) != len(open) {
+		res, err := callCoordinator(ctx, s, resolveMethod, p, &resolveRequest{p, open, abort})
+		if err != nil || len(res) != len(open) {
 			return nil, cmp.Or(err, errBadMessage)
 		}
-		for i, v := range res.Verdicts {
+		for i, v := range res {
 			verdicts[i] = max(verdicts[i], v)
 		}
 	}

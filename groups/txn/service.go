@@ -2,7 +2,6 @@ package txn
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"sync"
 	"time"
@@ -10,6 +9,7 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
 )
@@ -33,8 +33,8 @@ type ServiceOptions struct {
 	Sync func(context.Context) error
 	// EnsureTopic creates the transactions topic if it does not exist.
 	EnsureTopic func(context.Context) error
-	// Call passes a request to Service.Handle on another node.
-	Call func(context.Context, cluster.Node, []byte) ([]byte, error)
+	// RPC is the endpoint on which the service calls, and is called by, the services of all brokers.
+	RPC *rpc.Endpoint
 	// Offsets stores the groups topic, and may be nil. Records stores all other topics.
 	Records, Offsets Participant
 }
@@ -42,18 +42,38 @@ type ServiceOptions struct {
 // Service connects this node's Coordinator and partitions to those of the cluster. It is safe for concurrent use.
 type Service struct {
 	*Coordinator
-	node ServiceOptions
+	node  ServiceOptions
+	stops []func() // each stops a handler
 
 	mu        sync.Mutex
 	firstSeen map[replica.OpenTransaction]time.Time // guarded by mu
 }
 
-// NewService returns a Service. It does no I/O and starts no goroutines.
+// NewService returns a Service and registers its handlers. It does no I/O and starts no goroutines.
 func NewService(opts ServiceOptions) *Service {
 	s := &Service{node: opts}
 	opts.WriteMarkers = s.writeMarkers
 	s.Coordinator = New(opts.Options)
+	s.stops = []func(){
+		enlistMethod.Handle(opts.RPC, func(ctx context.Context, _ ids.NodeID, e *Enlistment) (Enlisted, error) {
+			return s.enlist(ctx, e)
+		}),
+		markersMethod.Handle(opts.RPC, func(ctx context.Context, _ ids.NodeID, req *markerRequest) ([]error, error) {
+			return s.writeLocalMarkers(ctx, req), nil
+		}),
+		resolveMethod.Handle(opts.RPC, func(_ context.Context, _ ids.NodeID, req *resolveRequest) ([]verdict, error) {
+			return s.resolve(req)
+		}),
+	}
 	return s
+}
+
+// Close closes the coordinator, and then stops the handlers, through which it writes its last markers.
+func (s *Service) Close(ctx context.Context) {
+	s.Coordinator.Close(ctx)
+	for _, stop := range s.stops {
+		stop()
+	}
 }
 
 // EnsureTopic creates the transactions topic if it does not exist.
@@ -63,76 +83,39 @@ func (s *Service) EnsureTopic(ctx context.Context) error {
 	return s.node.EnsureTopic(ctx)
 }
 
-// request is the JSON message between nodes. Exactly one field is set.
-type request struct {
-	Enlist  *Enlistment     `json:",omitempty"`
-	Markers *markerRequest  `json:",omitempty"`
-	Resolve *resolveRequest `json:",omitempty"`
-}
-
-type response struct {
-	Enlisted Enlisted  `json:",omitzero"`
-	Errors   [][]byte  `json:",omitempty"` // per marker: nil, or the result of peer.EncodeError
-	Verdicts []verdict `json:",omitempty"`
-}
+var (
+	enlistMethod  = rpc.NewMethod[*Enlistment, Enlisted]("Transactions.Enlist", rpc.Transactions, rpc.AnyNode)
+	markersMethod = rpc.NewMethod[*markerRequest, []error]("Transactions.WriteMarkers", rpc.Transactions, rpc.AnyNode)
+	resolveMethod = rpc.NewMethod[*resolveRequest, []verdict]("Transactions.Resolve", rpc.Transactions, rpc.AnyNode)
+)
 
 var errBadMessage = errors.New("txn: malformed message from another node")
 
-// Handle serves a request from another node. It is a peer.Handler.
-func (s *Service) Handle(ctx context.Context, _ ids.NodeID, body []byte) ([]byte, error) {
-	var req request
-	if err := json.Unmarshal(body, &req); err != nil {
-		return nil, err
-	}
-	res, err := s.serve(ctx, req)
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(res)
-}
-
-func (s *Service) serve(ctx context.Context, req request) (res response, err error) {
-	switch {
-	case req.Enlist != nil:
-		res.Enlisted, err = s.enlist(ctx, req.Enlist)
-	case req.Markers != nil:
-		res.Errors = s.writeLocalMarkers(ctx, req.Markers)
-	case req.Resolve != nil:
-		res.Verdicts, err = s.resolve(req.Resolve)
-	default:
-		err = errBadMessage
-	}
-	return res, err
-}
-
-// call serves req on a broker, which may be this one.
-func (s *Service) call(ctx context.Context, to ids.BrokerID, req request) (res response, _ error) {
+// call calls m on a broker, which may be this one.
+func call[Req, Resp any](
+	ctx context.Context, s *Service, m *rpc.Method[Req, Resp], to ids.BrokerID, req Req,
+) (res Resp, _ error) {
 	if to == s.node.Self {
-		return s.serve(ctx, req)
+		return m.Call(ctx, s.node.RPC, s.node.RPC.Self(), req)
 	}
 	node, ok := s.node.Image().Node(to)
 	if !ok {
 		return res, errcode.New(errcode.NoLeader, "the shard has no leader")
 	}
-	body, err := json.Marshal(req)
-	if err != nil {
-		return res, err
-	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	if body, err = s.node.Call(ctx, node, body); err == nil {
-		err = json.Unmarshal(body, &res)
-	}
-	return res, err
+	return m.Call(ctx, s.node.RPC, rpc.Target{ID: node.ID, Addr: node.PeerAddr}, req)
 }
 
-// callCoordinator serves req on the leader of a shard of the transactions topic.
-func (s *Service) callCoordinator(ctx context.Context, shard int32, req request) (response, error) {
+// callCoordinator calls m on the leader of a shard of the transactions topic.
+func callCoordinator[Req, Resp any](
+	ctx context.Context, s *Service, m *rpc.Method[Req, Resp], shard int32, req Req,
+) (res Resp, _ error) {
 	t := s.node.Image().TopicByID(cluster.TransactionsTopicID)
 	if t == nil {
-		return response{}, ErrNotAvailable
+		return res, ErrNotAvailable
 	}
-	return s.call(ctx, t.Partitions[shard].Leader, req)
+	return call(ctx, s, m, t.Partitions[shard].Leader, req)
 }
 
 // Enlistment asks a coordinator whether a producer may write to partitions (KIP-890).
@@ -151,10 +134,10 @@ type Enlisted struct {
 
 // Enlist sends e to its coordinator, on any node. It fails with ErrFenced, ErrUnknownProducer or ErrNotAvailable.
 func (s *Service) Enlist(ctx context.Context, e *Enlistment) (Enlisted, error) {
-	res, err := s.callCoordinator(ctx, ShardOf(e.Key), request{Enlist: e})
+	res, err := callCoordinator(ctx, s, enlistMethod, ShardOf(e.Key), e)
 	switch errcode.Of(err) {
 	case errcode.OK:
-		return res.Enlisted, nil
+		return res, nil
 	case errcode.InvalidTxnState:
 		return Enlisted{Missing: e.Partitions}, nil
 	case errcode.ProducerFenced:

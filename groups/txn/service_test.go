@@ -14,6 +14,8 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/peer/peertest"
+	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection/projectiontest"
 )
@@ -44,7 +46,7 @@ func (s *serviceFixture) WriteMarker(
 
 func serviceImage(t *testing.T) *cluster.Image {
 	b := cluster.NewBuilder(cluster.NewImage(nil))
-	b.PutNode(cluster.Node{ID: "other", Broker: 2})
+	b.PutNode(cluster.Node{ID: "other", Broker: 2, PeerAddr: peertest.Addr("other")})
 	for id, n := range map[ids.TopicID]int{cluster.TransactionsTopicID: cluster.TransactionsPartitions, {1}: 1} {
 		list := slices.Repeat([]cluster.Partition{{Leader: 2, Replicas: []ids.BrokerID{2}}}, n)
 		if err := b.PutTopic(&cluster.Topic{
@@ -73,7 +75,8 @@ func runService(t *testing.T, test func(context.Context, *serviceFixture, *fixtu
 			},
 			Self: 1, Image: func() *cluster.Image { return image }, Records: s,
 			Sync: context.Cause, EnsureTopic: context.Cause,
-			Call: func(ctx context.Context, _ cluster.Node, b []byte) ([]byte, error) { return s.Handle(ctx, "", b) },
+			// The service reaches itself through the network, at the address of the other broker.
+			RPC: rpc.NewEndpoint("self", peertest.NewNetwork(t).Start("other")),
 		})
 		defer s.Close(ctx)
 		host.Start()
@@ -126,7 +129,9 @@ func TestOrphanCheckNeedsEveryCoordinator(t *testing.T) {
 	runService(t, func(ctx context.Context, s *serviceFixture, f *fixture) {
 		s.logs[ShardOf(key)].Resign()
 		synctest.Wait()
-		f.want(s.EndOrphans(ctx), ErrNotCoordinator)
+		if err := s.EndOrphans(ctx); errcode.Of(err) != errcode.NotCoordinator {
+			f.t.Errorf("got %v, want %v", err, ErrNotCoordinator)
+		}
 	})
 }
 

@@ -63,8 +63,18 @@ var restrictedModules = map[string][]string{
 	"github.com/spf13/cobra":            {"cmd", "server"},
 }
 
+// peerUsers are the packages that may import internal/peer, to set it up or to use its byte streams. All others, and
+// the front ends in particular, reach other nodes through internal/rpc.
+var peerUsers = []string{
+	"internal/rpc", "internal/peer/peertest", "replica/transport", "broker", "controller", "controller/raftstore",
+	"controller/pgstore", "server", "server/internal/certs", "server/internal/provision",
+}
+
 // checkImport returns the reason that package from may not import path, or "" if the import is allowed.
 func checkImport(from, path string) string {
+	if path == Module+"/internal/peer" && !slices.Contains(peerUsers, from) {
+		return "use internal/rpc"
+	}
 	if to, ok := strings.CutPrefix(path, Module+"/"); ok {
 		from, to = componentOf(from), componentOf(to)
 		switch {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"go/ast"
 	"go/token"
+	"go/types"
 	"slices"
 	"strings"
 )
@@ -20,6 +21,7 @@ var rules = map[string]rule{
 	"bare_go":       bareGo,
 	"exported_docs": exportedDocs,
 	"file_length":   fileLength,
+	"peer_calls":    peerCalls,
 	"skips":         skips,
 }
 
@@ -47,6 +49,31 @@ func bareGo(s source) []string {
 	ast.Inspect(s.file, func(n ast.Node) bool {
 		if g, ok := n.(*ast.GoStmt); ok {
 			out = append(out, s.position(g.Pos())+": bare go statement: use the type's WaitGroup (wg.Go) or an errgroup")
+		}
+		return true
+	})
+	return out
+}
+
+// peerCalls returns a violation for each call between nodes that package server declares, because it only wires
+// components together, and for each use of the untyped requests of a peer.Transport outside internal/rpc.
+func peerCalls(s source) []string {
+	if s.isTest() || isWithin(s.pkg, "internal/rpc") || isWithin(s.pkg, "internal/peer") {
+		return nil
+	}
+	var out []string
+	ast.Inspect(s.file, func(n ast.Node) bool {
+		sel, ok := n.(*ast.SelectorExpr)
+		if !ok {
+			return true
+		}
+		receiver := strings.ToLower(types.ExprString(sel.X))
+		isRequest := slices.Contains([]string{"Handle", "HandleOrdered", "Call", "Send"}, sel.Sel.Name)
+		switch {
+		case s.pkg == "server" && receiver == "rpc" && sel.Sel.Name == "NewMethod":
+			out = append(out, s.position(sel.Pos())+": declare the call in the package that owns its state")
+		case isRequest && strings.HasSuffix(receiver, "peers"):
+			out = append(out, s.position(sel.Pos())+": untyped peer request: use an rpc.Method")
 		}
 		return true
 	})

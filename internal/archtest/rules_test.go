@@ -23,6 +23,13 @@ func TestRulesDetectViolations(t *testing.T) {
 		{"kmsg_in_broker", "imports", "broker", "a.go", "package p\nimport \"github.com/twmb/franz-go/pkg/kmsg\"", 1},
 		{"kmsg_in_kafkaproto", "imports", "kafkaproto", "a.go", "package p\nimport \"github.com/twmb/franz-go/pkg/kmsg\"", 0},
 		{"test_skips_a_layer", "imports", "kafkaproto", "a_test.go", "package p\n" + own + `log"`, 0},
+		{"front_end_to_peer", "imports", "felixproto", "a.go", "package p\n" + own + `internal/peer"`, 1},
+		{"front_end_to_rpc", "imports", "felixproto", "a.go", "package p\n" + own + `internal/rpc"`, 0},
+
+		{"call_in_server", "peer_calls", "server", "a.go", "package p\nvar m = rpc.NewMethod[A, B]()", 1},
+		{"call_in_owner", "peer_calls", "broker", "a.go", "package p\nvar m = rpc.NewMethod[A, B]()", 0},
+		{"untyped_handler", "peer_calls", "server", "a.go", "package p\nfunc f() { n.peers.Handle() }", 1},
+		{"byte_stream", "peer_calls", "server", "a.go", "package p\nfunc f() { n.peers.Listen() }", 0},
 
 		{"bare_go", "bare_go", "log", "a.go", "package p\nfunc f() { go f() }", 1},
 		{"wait_group_go", "bare_go", "log", "a.go", "package p\nfunc f(wg *WG) { wg.Go(f2) }", 0},

@@ -141,7 +141,7 @@ type Topic struct {
 	Region   string     // restricts replica placement; "" means any region
 
 	Overrides map[string]string // explicitly set configs in canonical form, or nil
-	Config    *TopicConfig      // Overrides applied to the defaults; may be shared
+	Config    *TopicConfig      `rpc:"-"` // Overrides applied to the defaults; may be shared
 
 	// ReplicationFactor is the intended number of replicas. A partition that is being moved may have more.
 	ReplicationFactor int

@@ -31,11 +31,16 @@ func ClientMessage(err error) string {
 	if !IsSensitive(err) {
 		return err.Error()
 	}
-	cause := strings.ReplaceAll(Of(err).String(), "_", " ")
+	return "server error (" + ClientCause(err) + "); see the server log for details"
+}
+
+// ClientCause returns the part of a sensitive error that clients may see.
+func ClientCause(err error) string {
 	if errno, ok := errors.AsType[syscall.Errno](err); ok {
-		cause = errno.Error()
-	} else if sentinel, ok := errors.AsType[*Error](err); ok {
-		cause = sentinel.text
+		return errno.Error()
 	}
-	return "server error (" + cause + "); see the server log for details"
+	if sentinel, ok := errors.AsType[*Error](err); ok {
+		return sentinel.text
+	}
+	return strings.ReplaceAll(Of(err).String(), "_", " ")
 }

@@ -38,8 +38,8 @@ type Pending struct {
 	response chan message
 }
 
-// Call sends a request to a service of node at addr and waits for the response. It never retries. The error is the
-// handler's, or wraps ErrNotSent or ErrNoResponse. After ErrNoResponse, request may still be in use and must not be
+// Call sends a request to a service of node at addr and waits for the response. It never retries. The error wraps
+// ErrNotSent or ErrNoResponse. After ErrNoResponse, request may still be in use and must not be
 // modified.
 func (t *Transport) Call(ctx context.Context, node ids.NodeID, addr, service string, request []byte) ([]byte, error) {
 	p, err := t.Send(ctx, node, addr, service, request)
@@ -76,9 +76,6 @@ func (p *Pending) Wait(ctx context.Context) ([]byte, error) {
 			return nil, fmt.Errorf("%w: %w", ErrNoResponse, cause)
 		}
 		m = <-p.response // it arrived in the meantime
-	}
-	if m.failed {
-		return nil, DecodeError(m.body)
 	}
 	return m.body, nil
 }

@@ -16,8 +16,8 @@ func TestRequestsArriveInOrderAndCompleteInAnyOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.NewNetwork(t)
 		a, b := network.Start("a"), network.Start("b")
-		var responders []func([]byte, error)
-		b.HandleOrdered("s", func(_ context.Context, _ ids.NodeID, _ []byte, respond func([]byte, error)) {
+		var responders []func([]byte)
+		b.HandleOrdered("s", func(_ context.Context, _ *peer.Conn, _ []byte, respond func([]byte)) {
 			responders = append(responders, respond)
 		})
 		var pending []*peer.Pending
@@ -30,7 +30,7 @@ func TestRequestsArriveInOrderAndCompleteInAnyOrder(t *testing.T) {
 		}
 		synctest.Wait()
 		for i, respond := range slices.Backward(responders) {
-			respond([]byte{byte(i)}, nil)
+			respond([]byte{byte(i)})
 		}
 		for i, p := range pending {
 			if got, err := p.Wait(t.Context()); err != nil || int(got[0]) != i {
@@ -50,10 +50,10 @@ func TestCallReportsWhetherTheHandlerMayHaveRun(t *testing.T) {
 				t.Fatalf("got %v, want %v", err, want)
 			}
 		}
-		stop := b.Handle("s", func(ctx context.Context, _ ids.NodeID, _ []byte) ([]byte, error) {
+		stop := b.Handle("s", func(ctx context.Context, _ *peer.Conn, _ []byte) []byte {
 			network.Isolate("b")
 			<-ctx.Done()
-			return nil, nil
+			return nil
 		})
 		expect("c", peer.ErrWrongNode)
 		expect("b", peer.ErrNoResponse)

@@ -15,7 +15,7 @@ var (
 	ErrNoService = errors.New("service not available")
 )
 
-// Failures of a request. An error that wraps neither was returned by the remote handler.
+// Failures of a request.
 var (
 	// ErrNotSent means that the handler did not run, so a retry is safe.
 	ErrNotSent = errors.New("request not sent")

@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"golang.org/x/sync/semaphore"
-
-	"github.com/felixlog/felix/internal/ids"
 )
 
 // A connection is not read while its requests in flight exceed these limits.
@@ -20,19 +18,19 @@ const (
 )
 
 // Handler serves one request, whose body it owns. ctx is done when the caller's deadline passes or the connection
-// closes. The response must not be modified afterward. See EncodeError for what the caller learns about an error.
-type Handler func(ctx context.Context, from ids.NodeID, request []byte) ([]byte, error)
+// closes. The response must not be modified afterward. It must not exceed MaxMessageBytes.
+type Handler func(ctx context.Context, from *Conn, request []byte) []byte
 
 // OrderedHandler is like Handler, but the next request of the connection waits until it returns. It must call respond
 // exactly once, at any time and from any goroutine. respond does not block.
-type OrderedHandler func(ctx context.Context, from ids.NodeID, request []byte, respond func([]byte, error))
+type OrderedHandler func(ctx context.Context, from *Conn, request []byte, respond func([]byte))
 
 // Handle serves each request for service in its own goroutine. stop removes the service, closes its connections and
 // waits for h to return. Close does the same for all services.
 func (t *Transport) Handle(service string, h Handler) (stop func()) {
 	var running sync.WaitGroup
 	stopReading := t.HandleOrdered(service,
-		func(ctx context.Context, from ids.NodeID, request []byte, respond func([]byte, error)) {
+		func(ctx context.Context, from *Conn, request []byte, respond func([]byte)) {
 			running.Add(1)
 			t.wg.Go(func() {
 				defer running.Done()
@@ -102,16 +100,10 @@ func (t *Transport) serveRequests(ctx context.Context, c *Conn, h OrderedHandler
 		}
 		reqCtx, finish := requestContext(ctx, req)
 		t.metrics.requests.Inc()
-		h(reqCtx, c.Node(), req.body, func(body []byte, err error) {
+		h(reqCtx, c, req.body, func(body []byte) {
 			finish()
 			t.metrics.requests.Dec()
-			if err == nil {
-				err = checkSize(body)
-			}
-			if err != nil {
-				body = EncodeError(err)
-			}
-			responses <- response{message{id: req.id, failed: err != nil, body: body}, inFlight, weight}
+			responses <- response{message{id: req.id, body: body}, inFlight, weight}
 		})
 	}
 }

@@ -10,14 +10,18 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/felixlog/felix/internal/ids"
 )
 
 const (
 	// protocol is both the ALPN name and the version in a hello.
-	protocol      = "felix-internal/1"
-	maxHelloBytes = 4 << 10
+	protocol       = protocolPrefix + "2"
+	protocolPrefix = "felix-internal/"
+	// previousProtocol is not supported. TLS still accepts it, so that both nodes can report why they cannot connect.
+	previousProtocol = protocolPrefix + "1"
+	maxHelloBytes    = 4 << 10
 )
 
 // hello is the first frame in each direction. It is JSON, so that later versions can add fields.
@@ -54,11 +58,24 @@ func readHello(r io.Reader) (hello, error) {
 	if err != nil && !errors.Is(err, ErrMalformed) {
 		return h, err
 	}
-	if err != nil || json.Unmarshal(text, &h) != nil || h.Protocol != protocol || h.Node == "" {
+	if err != nil || json.Unmarshal(text, &h) != nil || !strings.HasPrefix(h.Protocol, protocolPrefix) || h.Node == "" {
 		return h, fmt.Errorf("%w: expected a %s hello; check the address, and that all nodes or none use peer TLS",
 			ErrMalformed, protocol)
 	}
 	return h, nil
+}
+
+// checkProtocol returns an error unless the other node uses this release's protocol.
+func (t *Transport) checkProtocol(remote ids.NodeID, remoteProtocol string) error {
+	if remoteProtocol == protocol {
+		return nil
+	}
+	// Every release logs a rejection with the reason of ErrMalformed.
+	return &remoteError{cause: ErrMalformed, text: fmt.Sprintf(
+		"incompatible releases: node %s uses the peer protocol %.32s, but node %s uses %s: "+
+			"stop all nodes and start them with the same release (see docs/guides/upgrade.md)",
+		remote, remoteProtocol, t.opts.Node, protocol,
+	)}
 }
 
 func checkCluster(local, remote hello) error {
@@ -106,8 +123,9 @@ func (t *Transport) startTLS(ctx context.Context, c *Conn) error {
 		return err
 	}
 	conf := &tls.Config{
-		MinVersion: tls.VersionTLS13, NextProtos: []string{protocol}, Certificates: []tls.Certificate{*cert},
-		ClientAuth: tls.RequireAnyClientCert, InsecureSkipVerify: true, // see authenticate
+		MinVersion: tls.VersionTLS13, NextProtos: []string{protocol, previousProtocol},
+		Certificates: []tls.Certificate{*cert},
+		ClientAuth:   tls.RequireAnyClientCert, InsecureSkipVerify: true, // see authenticate
 		SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
 	}
 	side := tls.Client
@@ -147,10 +165,22 @@ func CheckController(cert *x509.Certificate) error {
 	return nil
 }
 
+// CheckController returns an error if the other node's certificate is restricted to the broker role.
+func (c *Conn) CheckController() error {
+	if c.transport.opts.Credentials == nil {
+		return nil
+	}
+	secure, ok := c.Conn.(*tls.Conn)
+	if !ok {
+		return ErrCertificate
+	}
+	return CheckController(secure.ConnectionState().PeerCertificates[0])
+}
+
 // authorize checks that the authenticated client of c may use the service that it requested.
 func (t *Transport) authorize(c *Conn) error {
-	if secure, ok := c.Conn.(*tls.Conn); ok && slices.Contains(t.opts.ControllerServices, c.remote.Service) {
-		return CheckController(secure.ConnectionState().PeerCertificates[0])
+	if slices.Contains(t.opts.ControllerServices, c.remote.Service) {
+		return c.CheckController()
 	}
 	return nil
 }
@@ -162,6 +192,9 @@ func (t *Transport) clientHandshake(ctx context.Context, c *Conn, node ids.NodeI
 	if err := t.authenticate(c, node, x509.ExtKeyUsageServerAuth); err != nil {
 		return err
 	}
+	if secure, ok := c.Conn.(*tls.Conn); ok && secure.ConnectionState().NegotiatedProtocol == previousProtocol {
+		return t.checkProtocol(node, previousProtocol)
+	}
 	local := t.hello()
 	local.Service, local.Addr = service, t.Addr()
 	if err := writeHello(c, local); err != nil {
@@ -169,8 +202,13 @@ func (t *Transport) clientHandshake(ctx context.Context, c *Conn, node ids.NodeI
 	}
 	c.remote, err = readHello(c)
 	switch {
+	case errors.Is(err, io.EOF):
+		// Without TLS, this is all that a node with the previous protocol reveals.
+		return fmt.Errorf("%w instead of a hello: the node is stopping or runs an incompatible release", err)
 	case err != nil:
 		return err
+	case c.remote.Protocol != protocol:
+		return t.checkProtocol(c.remote.Node, c.remote.Protocol)
 	case c.remote.Reason != "":
 		return &remoteError{text: c.remote.Error, cause: reasons[c.remote.Reason]}
 	case node == "":
@@ -194,6 +232,9 @@ func (t *Transport) serverHandshake(ctx context.Context, c *Conn) (serve func(*C
 	serve = t.services[c.remote.Service]
 	t.mu.Unlock()
 	if err = t.authenticate(c, c.remote.Node, x509.ExtKeyUsageClientAuth); err == nil {
+		err = t.checkProtocol(c.remote.Node, c.remote.Protocol)
+	}
+	if err == nil {
 		err = checkCluster(local, c.remote)
 	}
 	if err == nil {
@@ -203,7 +244,8 @@ func (t *Transport) serverHandshake(ctx context.Context, c *Conn) (serve func(*C
 		err = fmt.Errorf("%w: %q", ErrNoService, c.remote.Service)
 	}
 	if err != nil {
-		_ = writeHello(c, hello{Protocol: protocol, Node: local.Node, Reason: reasonOf(err), Error: err.Error()})
+		// The rejection names the dialer's protocol, because the dialer would not read it otherwise.
+		_ = writeHello(c, hello{Protocol: c.remote.Protocol, Node: local.Node, Reason: reasonOf(err), Error: err.Error()})
 		return nil, err
 	}
 	t.addresses.learn(c.remote.Node, c.remote.Addr)

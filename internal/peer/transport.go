@@ -25,6 +25,8 @@ const (
 	// connectTimeout is short, because a new attempt finds a healed network sooner than TCP's exponential backoff.
 	connectTimeout   = 2 * time.Second
 	acceptRetryDelay = 50 * time.Millisecond
+	// defaultMaxConnections suffices for over 250 nodes, each of which opens at most seven, besides those of Raft.
+	defaultMaxConnections = 2048
 	// rejectionLogInterval limits the log rate, because a misconfigured node reconnects continuously.
 	rejectionLogInterval = 10 * time.Second
 )
@@ -52,7 +54,7 @@ type Options struct {
 	// ControllerServices lists the services that are denied to certificates with BrokerOnlyUnit.
 	ControllerServices []string
 
-	MaxConnections      int           // inbound; default 512
+	MaxConnections      int           // inbound; default 2048
 	MaxConnectionsPerIP int           // inbound, except from loopback; default 64
 	HandshakeTimeout    time.Duration // default 5 s
 
@@ -102,7 +104,8 @@ func Serve(ln net.Listener, opts Options) (*Transport, error) {
 		opts: opts, ln: ln, clusterID: opts.ClusterID, metrics: newMetrics(opts.Registerer),
 		logger: cmp.Or(opts.Logger, zap.NewNop()).Named("peer").WithOptions(sampled),
 		limiter: connlimit.New(connlimit.Options{
-			Max: cmp.Or(opts.MaxConnections, 512), MaxPerIP: cmp.Or(opts.MaxConnectionsPerIP, 64), ExemptLoopback: true,
+			Max: cmp.Or(opts.MaxConnections, defaultMaxConnections), MaxPerIP: cmp.Or(opts.MaxConnectionsPerIP, 64),
+			ExemptLoopback: true,
 		}),
 		services: map[string]func(*Conn){}, conns: map[*Conn]struct{}{}, clients: map[destination]*client{},
 	}

@@ -18,8 +18,8 @@ import (
 	"github.com/felixlog/felix/internal/testcert"
 )
 
-func echo(_ context.Context, from ids.NodeID, request []byte) ([]byte, error) {
-	return append([]byte(from+":"), request...), nil
+func echo(_ context.Context, from *peer.Conn, request []byte) []byte {
+	return append([]byte(from.Node()+":"), request...)
 }
 
 func serveTCP(t *testing.T, opts peer.Options) *peer.Transport {
@@ -74,6 +74,50 @@ func TestHandshakeChecksBothEnds(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestPreviousProtocolIsRejectedWithAnExplanation(t *testing.T) {
+	const previous, want = "felix-internal/1", "incompatible releases: node old uses the peer protocol felix-internal/1"
+	ca := testcert.NewCA()
+	issue := func(name string) *tls.Certificate {
+		return &ca.Issue(x509.Certificate{DNSNames: []string{name}, NotAfter: time.Now().Add(time.Hour)}).TLS
+	}
+	cert := issue("new")
+	current := serveTCP(t, peer.Options{Node: "new", Credentials: &peer.Credentials{
+		CAs: ca.Pool(), Certificate: func() (*tls.Certificate, error) { return cert, nil },
+	}})
+	old := &tls.Config{
+		NextProtos: []string{previous}, Certificates: []tls.Certificate{*issue("old")}, InsecureSkipVerify: true,
+	}
+
+	c, err := tls.Dial("tcp", current.Addr(), old)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	_ = peer.WriteFrame(c, []byte(`{"protocol":"`+previous+`","node":"old","service":"echo"}`))
+	rejection, err := peer.ReadFrame(c, nil, 1<<10)
+	for _, part := range []string{`"protocol":"` + previous, `"reason":"malformed"`, want} {
+		if !strings.Contains(string(rejection), part) {
+			t.Errorf("got %s, %v; want %s", rejection, err, part)
+		}
+	}
+
+	ln, err := tls.Listen("tcp", "127.0.0.1:0", old)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
+	go func() {
+		if c, err := ln.Accept(); err == nil {
+			_, _ = c.Read(make([]byte, 1))
+			_ = c.Close()
+		}
+	}()
+	_, err = current.Dial(t.Context(), "old", ln.Addr().String(), "echo")
+	if !peer.IsMisconfigured(err) || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want %s", err, want)
 	}
 }
 

@@ -2,4 +2,3 @@
 package metadatapb
 
 //go:generate go run -C ../../../internal/tools/protogen . controller/internal/metadatapb/metadata.proto
-//go:generate go run -C ../../../internal/tools/protogen . controller/internal/metadatapb/peer.proto

@@ -1189,7 +1189,7 @@ func (x *Login) GetExpires() int64 {
 type Receipt struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	RequestId     string                 `protobuf:"bytes,1,opt,name=request_id,json=requestId" json:"request_id,omitempty"`
-	Result        []byte                 `protobuf:"bytes,2,opt,name=result" json:"result,omitempty"` // JSON
+	Result        []byte                 `protobuf:"bytes,2,opt,name=result" json:"result,omitempty"` // a felix.rpc.Result
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

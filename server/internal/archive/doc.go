@@ -1,2 +1,3 @@
-// Package archive converts between logs and the messages and objects of package backup.
+// Package archive converts between logs and the messages and objects of package backup, and serves a
+// cluster's logs to a backup.
 package archive

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 
@@ -16,8 +17,6 @@ import (
 const (
 	finalizeCommand      = "features finalize metadata_v3 --yes"
 	finalizeDenseCommand = "features finalize dense_offsets --yes"
-	// maxElections limits the restarts that are used to elect a controller leader of a given release.
-	maxElections = 10
 )
 
 // upgradeScenario follows docs/guides/upgrade.md.
@@ -28,7 +27,7 @@ type upgradeScenario struct {
 	passed            []string
 }
 
-// RunUpgrade upgrades three nodes from the previous release, rolls one back on the way, and finalizes the upgrade.
+// RunUpgrade upgrades three nodes from the previous release, rolls them back on the way, and finalizes the upgrade.
 func RunUpgrade(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 	previous, err := previousBinary(ctx, o)
 	if err != nil {
@@ -45,11 +44,11 @@ func (r *upgradeScenario) play(ctx context.Context) error {
 		name string
 		run  func(context.Context) error
 	}{
-		{"old controller leader", func(ctx context.Context) error { return r.mixReleases(ctx, r.previous) }},
-		{"new controller leader", func(ctx context.Context) error { return r.mixReleases(ctx, r.current) }},
-		{"rollback after a kill", r.rollBack},
-		{"all brokers upgraded", r.upgradeRemaining},
-		{"old controller-only node", r.addOldController},
+		{"mixed releases rejected", r.mixReleases},
+		{"upgraded", func(ctx context.Context) error { return r.restartAll(ctx, (*node).terminate, r.current) }},
+		{"rollback after a kill", func(ctx context.Context) error { return r.restartAll(ctx, (*node).kill, r.previous) }},
+		{"upgraded again", func(ctx context.Context) error { return r.restartAll(ctx, (*node).terminate, r.current) }},
+		{"stopped controller-only node", r.addController},
 		{"finalized", func(ctx context.Context) error { return r.felixctl(ctx, finalizeCommand) }},
 		{"old binary rejected", r.rejectDowngrade},
 		{"dense offsets", r.finalizeDenseOffsets},
@@ -68,11 +67,6 @@ func (r *upgradeScenario) play(ctx context.Context) error {
 	return nil
 }
 
-// running returns the members that use binary.
-func (r *upgradeScenario) running(binary string) []*node {
-	return slices.DeleteFunc(slices.Clone(r.nodes), func(n *node) bool { return n.binary != binary })
-}
-
 // restart stops n if it runs, starts it with binary and waits for the guide's health checks.
 func (r *upgradeScenario) restart(ctx context.Context, n *node, binary string) error {
 	if n.process != nil {
@@ -80,17 +74,31 @@ func (r *upgradeScenario) restart(ctx context.Context, n *node, binary string) e
 			return err
 		}
 	}
+	return r.startAll(ctx, binary, n)
+}
+
+// launch starts a stopped node with binary.
+func (r *upgradeScenario) launch(n *node, binary string) error {
 	logf("starting %s with %s", n.name, binary)
 	n.binary = binary
 	r.restarts++
-	if err := n.start(); err != nil {
-		return err
+	return n.start()
+}
+
+// startAll starts stopped nodes with binary and waits for the guide's health checks.
+func (r *upgradeScenario) startAll(ctx context.Context, binary string, nodes ...*node) error {
+	for _, n := range nodes {
+		if err := r.launch(n, binary); err != nil {
+			return err
+		}
 	}
-	if err := r.awaitReady(ctx, n); err != nil {
-		return err
+	for _, n := range nodes {
+		if err := r.awaitReady(ctx, n); err != nil {
+			return err
+		}
 	}
 	err := await(ctx, "a healthy status", func(ctx context.Context) error {
-		out, err := r.felixctlOn(ctx, n, "cluster status")
+		out, err := r.felixctlOn(ctx, nodes[0], "cluster status")
 		if err == nil && !strings.Contains(strings.Join(strings.Fields(out), " "), "cluster healthy") {
 			return errors.New(out)
 		}
@@ -102,15 +110,41 @@ func (r *upgradeScenario) restart(ctx context.Context, n *node, binary string) e
 	return r.awaitRecovery(ctx)
 }
 
-// mixReleases upgrades one more node. It then changes the metadata through each node while the controller leader runs
-// leaderBinary.
-func (r *upgradeScenario) mixReleases(ctx context.Context, leaderBinary string) error {
-	old := r.running(r.previous)
-	upgraded := old[len(old)-1]
-	if err := r.restart(ctx, upgraded, r.current); err != nil {
+// mixReleases upgrades a single node, which both releases must report. It then rolls that node back.
+func (r *upgradeScenario) mixReleases(ctx context.Context) error {
+	old, upgraded := r.nodes[:len(r.nodes)-1], r.nodes[len(r.nodes)-1]
+	if err := errors.Join(upgraded.terminate(), r.launch(upgraded, r.current)); err != nil {
 		return err
 	}
-	if err := r.elect(ctx, leaderBinary); err != nil {
+	reported := func(n *node) bool {
+		text, _ := os.ReadFile(n.process.LogPath) // a failure is reported as a missing warning
+		return strings.Contains(string(text), "incompatible releases")
+	}
+	for _, side := range [][]*node{{upgraded}, old} {
+		err := await(ctx, "a warning about the releases", func(context.Context) error {
+			if !slices.ContainsFunc(side, reported) {
+				return fmt.Errorf("%s logged: %s", side[0].name, side[0].process.LogTail())
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	if err := upgraded.kill(); err != nil {
+		return err
+	}
+	return r.startAll(ctx, r.previous, upgraded)
+}
+
+// restartAll stops the whole cluster and starts it with binary. It then changes the metadata through each node.
+func (r *upgradeScenario) restartAll(ctx context.Context, stop func(*node) error, binary string) error {
+	for _, n := range r.nodes {
+		if err := stop(n); err != nil {
+			return err
+		}
+	}
+	if err := r.startAll(ctx, binary, r.nodes...); err != nil {
 		return err
 	}
 	for _, n := range r.nodes {
@@ -125,27 +159,7 @@ func (r *upgradeScenario) mixReleases(ctx context.Context, leaderBinary string) 
 			}
 		}
 	}
-	return errors.Join(r.createTopic(ctx, fmt.Sprint("topic-", r.restarts), 1, 3),
-		r.expectRejection(ctx, upgraded, finalizeCommand, old[0].name),
-		r.expectRejection(ctx, upgraded, finalizeDenseCommand, "dense_offsets"))
-}
-
-// elect restarts the controller leader until one that runs binary is elected.
-func (r *upgradeScenario) elect(ctx context.Context, binary string) error {
-	for range maxElections {
-		var leader *node
-		err := await(ctx, "a controller leader", func(ctx context.Context) (err error) {
-			leader, err = r.controllerLeader(ctx)
-			return err
-		})
-		if err != nil || leader.binary == binary {
-			return err
-		}
-		if err := r.restart(ctx, leader, leader.binary); err != nil {
-			return err
-		}
-	}
-	return fmt.Errorf("no controller that runs %s was elected", binary)
+	return r.createTopic(ctx, fmt.Sprint("topic-", r.restarts), 1, 3)
 }
 
 // expectRejection requires a felixctl command to fail with a message that contains reason.
@@ -163,36 +177,20 @@ func (r *upgradeScenario) expectRejection(ctx context.Context, n *node, line, re
 	})
 }
 
-// rollBack kills an upgraded node, requires a failover between releases, and restarts it with the previous binary.
-func (r *upgradeScenario) rollBack(ctx context.Context) error {
-	upgraded := r.running(r.current)
-	n := upgraded[0]
-	if err := errors.Join(n.kill(), r.probe(ctx, []*node{n}), r.restart(ctx, n, r.previous)); err != nil {
-		return err
-	}
-	return r.expectRejection(ctx, upgraded[1], finalizeCommand, n.name)
-}
-
-func (r *upgradeScenario) upgradeRemaining(ctx context.Context) error {
-	for _, n := range r.running(r.previous) {
-		if err := r.restart(ctx, n, r.current); err != nil {
-			return err
-		}
-	}
-	return r.felixctl(ctx, finalizeCommand+" --dry-run")
-}
-
-// addOldController checks that a node without the broker role prevents finalizing until it is upgraded.
-func (r *upgradeScenario) addOldController(ctx context.Context) error {
+// addController checks that a node without the broker role prevents finalizing while it is down, and that the features
+// must be finalized in order.
+func (r *upgradeScenario) addController(ctx context.Context) error {
 	n := r.all[len(r.nodes)]
 	n.controllerOnly = true
 	if err := n.configure(r.all, r.o.FsyncMode()); err != nil {
 		return err
 	}
-	if err := r.restart(ctx, n, r.previous); err != nil {
+	if err := r.restart(ctx, n, r.current); err != nil {
 		return err
 	}
-	if err := r.expectRejection(ctx, r.nodes[0], finalizeCommand, n.name); err != nil {
+	err := errors.Join(n.terminate(), r.expectRejection(ctx, r.nodes[0], finalizeCommand, n.name),
+		r.expectRejection(ctx, r.nodes[0], finalizeDenseCommand, "dense_offsets"))
+	if err != nil {
 		return err
 	}
 	return r.restart(ctx, n, r.current)

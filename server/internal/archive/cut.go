@@ -1,9 +1,8 @@
-package server
+package archive
 
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"maps"
 	"slices"
 	"sync"
@@ -15,6 +14,7 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/rpc"
 )
 
 const (
@@ -33,16 +33,23 @@ const (
 	cutResume cutStep = "resume" // see txn.Coordinator.Resume
 )
 
+type cutRequest struct {
+	Log  ids.ShardID
+	Step cutStep
+}
+
+var cutMethod = rpc.NewMethod[cutRequest, ids.Offset]("Backup.Cut", rpc.Bulk, rpc.AnyNode)
+
 type logOffsets = map[backup.LogID]ids.Offset
 
 // Cut implements backup.Source. While no transaction is decided or has markers in flight, each one has committed either
 // in all of its logs or in none, so the logs need not be queried at the same moment.
-func (s *backupSource) Cut(ctx context.Context) ([]byte, error) {
+func (s *Source) Cut(ctx context.Context) ([]byte, error) {
 	// Rehearse first, so that an unavailable shard fails the attempt without pausing any transaction.
 	if _, err := s.readEnds(ctx); err != nil {
 		return nil, err
 	}
-	coordinators := func() []backup.LogID { return backupCatalog(s.node.controller.Image()).Transactions }
+	coordinators := func() []backup.LogID { return backupCatalog(s.Controller.Image()).Transactions }
 	paused, cancel := context.WithTimeout(ctx, maxCutPause)
 	defer cancel()
 	var cut backup.Cut
@@ -65,7 +72,7 @@ func (s *backupSource) Cut(ctx context.Context) ([]byte, error) {
 
 // readEnds returns the high watermarks of the logs that take part in transactions. The groups come first, so that their
 // offsets are not ahead of the records. The coordinators come last, so that they know every open transaction.
-func (s *backupSource) readEnds(ctx context.Context) (logOffsets, error) {
+func (s *Source) readEnds(ctx context.Context) (logOffsets, error) {
 	ends := logOffsets{}
 	for _, selectLogs := range []func(backup.Catalog) []backup.LogID{
 		func(c backup.Catalog) []backup.LogID {
@@ -74,10 +81,10 @@ func (s *backupSource) readEnds(ctx context.Context) (logOffsets, error) {
 		func(c backup.Catalog) []backup.LogID { return c.Records },
 		func(c backup.Catalog) []backup.LogID { return c.Transactions },
 	} {
-		if err := s.node.controller.Sync(ctx); err != nil { // the previous logs may refer to new topics
+		if err := s.Controller.Sync(ctx); err != nil { // the previous logs may refer to new topics
 			return nil, err
 		}
-		found, err := s.askLeaders(ctx, selectLogs(backupCatalog(s.node.controller.Image())), cutEnd)
+		found, err := s.askLeaders(ctx, selectLogs(backupCatalog(s.Controller.Image())), cutEnd)
 		if err != nil {
 			return nil, err
 		}
@@ -87,21 +94,16 @@ func (s *backupSource) readEnds(ctx context.Context) (logOffsets, error) {
 }
 
 // askLeaders runs a step on all logs, even if it fails on some. The result omits the logs of deleted topics.
-func (s *backupSource) askLeaders(ctx context.Context, logs []backup.LogID, step cutStep) (logOffsets, error) {
+func (s *Source) askLeaders(ctx context.Context, logs []backup.LogID, step cutStep) (logOffsets, error) {
 	var mu sync.Mutex
 	var g errgroup.Group
 	g.SetLimit(cutWorkers)
 	offsets := logOffsets{}
 	for _, id := range logs {
 		g.Go(func() error {
-			b, deleted, err := s.forward(ctx, backupRequest{Log: id, From: ids.NoOffset, Step: step})
+			offset, deleted, err := callLeader(ctx, s, cutMethod, id, cutRequest{id.ShardID, step})
 			if err != nil || deleted {
 				return err
-			}
-			var offset ids.Offset
-			if json.Unmarshal(b, &offset) != nil { // an earlier release ignores Step, and returns an envelope
-				return errcode.New(errcode.InvalidRequest,
-					"a node runs an earlier release, which cannot back up whole transactions: finish the upgrade first")
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -113,10 +115,11 @@ func (s *backupSource) askLeaders(ctx context.Context, logs []backup.LogID, step
 }
 
 // runCutStep runs a step on a log that this node leads.
-func (s *backupSource) runCutStep(ctx context.Context, id ids.ShardID, step cutStep) (ids.Offset, error) {
+func (s *logServer) runCutStep(ctx context.Context, _ ids.NodeID, req cutRequest) (ids.Offset, error) {
+	id, step := req.Log, req.Step
 	switch isCoordinator := id.Topic == cluster.TransactionsTopicID; {
 	case step == cutEnd:
-		term, err := s.node.broker.Term(id)
+		term, err := s.broker.Term(id)
 		if err == nil {
 			err = cmp.Or(s.awaitMarkers(ctx, id), term.Barrier(ctx))
 		}
@@ -125,9 +128,9 @@ func (s *backupSource) runCutStep(ctx context.Context, id ids.ShardID, step cutS
 		}
 		return term.Bounds().HighWatermark, term.Ended()
 	case step == cutPause && isCoordinator:
-		return s.node.txns.Pause(ctx, id.Partition, maxCutPause)
+		return s.txns.Pause(ctx, id.Partition, maxCutPause)
 	case step == cutResume && isCoordinator:
-		return s.node.txns.Resume(id.Partition)
+		return s.txns.Resume(id.Partition)
 	default:
 		return 0, errcode.Newf(errcode.InvalidRequest, "invalid step %.16q for log %s", step, id)
 	}

@@ -1,0 +1,341 @@
+package rpc
+
+import (
+	"fmt"
+	"reflect"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/rpc/internal/rpcpb"
+)
+
+var errMalformed = errcode.New(errcode.InvalidRequest, "malformed peer message, or one from a newer release")
+
+var ignoreUnknown = proto.UnmarshalOptions{DiscardUnknown: true}
+
+func schema() protoreflect.FileDescriptor { return rpcpb.File_internal_rpc_internal_rpcpb_rpc_proto }
+
+// Codec encodes values of type T as a message of rpc.proto. It copies them to and from the generated type by
+// reflection, so that no package needs conversion code.
+type Codec[T any] struct {
+	message protoreflect.MessageType
+	binding binding
+}
+
+// NewCodec binds T to the named message. It panics unless they match:
+//
+//   - A struct and its message have the same fields, ignoring case and underscores. The tag `rpc:"-"` omits a field.
+//   - An error is the message Error. Any other type matches a message whose only field matches it.
+//   - A slice is a repeated field, a map with string keys is a map, and a byte slice or array is bytes.
+//   - A number needs a field of the same signedness that is at least as wide.
+//
+// Nil pointers and byte slices stay distinct from zero values. An empty slice or map becomes nil, unless it has a
+// message of its own.
+func NewCodec[T any](message string) Codec[T] {
+	d := schema().Messages().ByName(protoreflect.Name(message))
+	if d == nil {
+		panic("rpc: unknown message " + message)
+	}
+	return newCodec[T](d)
+}
+
+func newCodec[T any](d protoreflect.MessageDescriptor) Codec[T] {
+	message, err := protoregistry.GlobalTypes.FindMessageByName(d.FullName())
+	if err != nil {
+		panic(err) // unreachable: rpcpb registers its messages
+	}
+	return Codec[T]{message, bindMessage(reflect.TypeFor[T](), d)}
+}
+
+// Encode returns the encoding of v, which must not be a nil pointer.
+func (c Codec[T]) Encode(v T) []byte { return c.append(nil, v) }
+
+// Decode is the inverse of Encode. It rejects unknown fields, because ignoring a part of a request could change its
+// meaning. Its errors have the kind InvalidRequest.
+func (c Codec[T]) Decode(b []byte) (T, error) { return c.decode(b, proto.UnmarshalOptions{}) }
+
+func (c Codec[T]) append(b []byte, v T) []byte {
+	m := c.message.New()
+	c.binding.store(reflect.ValueOf(&v).Elem(), m)
+	b, err := proto.MarshalOptions{}.MarshalAppend(b, m.Interface())
+	if err != nil {
+		panic(err) // unreachable: the schema has no required fields or UTF-8 validation
+	}
+	return b
+}
+
+func (c Codec[T]) decode(b []byte, opts proto.UnmarshalOptions) (v T, _ error) {
+	m := c.message.New()
+	if opts.Unmarshal(b, m.Interface()) != nil || !c.binding.load(m, reflect.ValueOf(&v).Elem()) {
+		return *new(T), errMalformed
+	}
+	return v, nil
+}
+
+// binding copies between an addressable Go value and a message, or one field of it. load reports whether the input is
+// valid.
+type binding struct {
+	store func(reflect.Value, protoreflect.Message)
+	load  func(protoreflect.Message, reflect.Value) bool
+}
+
+func mismatch(t reflect.Type, d protoreflect.Descriptor) string {
+	return fmt.Sprintf("rpc: the Go type %v does not match %s in rpc.proto", t, d.FullName())
+}
+
+func bindMessage(t reflect.Type, d protoreflect.MessageDescriptor) binding {
+	var b binding
+	switch {
+	case t == reflect.TypeFor[error]():
+		return bindError(d)
+	case t.Kind() == reflect.Pointer:
+		elem := bindMessage(t.Elem(), d)
+		return binding{
+			func(v reflect.Value, m protoreflect.Message) { elem.store(v.Elem(), m) },
+			func(m protoreflect.Message, v reflect.Value) bool { return elem.load(m, allocate(v)) },
+		}
+	case t.Kind() == reflect.Struct:
+		b = bindStruct(t, d)
+	case d.Fields().Len() == 1:
+		b = bindField(t, d.Fields().Get(0))
+	default:
+		panic(mismatch(t, d))
+	}
+	return binding{b.store, func(m protoreflect.Message, v reflect.Value) bool {
+		return len(m.GetUnknown()) == 0 && b.load(m, v)
+	}}
+}
+
+// allocate sets a pointer to a new value, and returns that value.
+func allocate(pointer reflect.Value) reflect.Value {
+	pointer.Set(reflect.New(pointer.Type().Elem()))
+	return pointer.Elem()
+}
+
+func bindError(d protoreflect.MessageDescriptor) binding {
+	wire := bindMessage(reflect.TypeFor[wireError](), d)
+	return binding{
+		func(v reflect.Value, m protoreflect.Message) {
+			err, _ := reflect.TypeAssert[error](v)
+			wire.store(reflect.ValueOf(new(toWire(err))).Elem(), m)
+		},
+		func(m protoreflect.Message, v reflect.Value) bool {
+			var w wireError
+			ok := wire.load(m, reflect.ValueOf(&w).Elem())
+			v.Set(reflect.ValueOf(new(fromWire(w))).Elem())
+			return ok
+		},
+	}
+}
+
+func bindStruct(t reflect.Type, d protoreflect.MessageDescriptor) binding {
+	type field struct {
+		binding
+		index      int
+		descriptor protoreflect.FieldDescriptor
+	}
+	unbound := map[string]protoreflect.FieldDescriptor{}
+	for i := range d.Fields().Len() {
+		fd := d.Fields().Get(i)
+		unbound[strings.ReplaceAll(string(fd.Name()), "_", "")] = fd
+	}
+	var fields []field
+	for i := range t.NumField() {
+		f := t.Field(i)
+		name := strings.ToLower(f.Name)
+		switch fd := unbound[name]; {
+		case f.Tag.Get("rpc") == "-":
+		case fd == nil || !f.IsExported():
+			panic(mismatch(t, d) + ": the message lacks the field " + f.Name)
+		default:
+			fields = append(fields, field{bindField(f.Type, fd), i, fd})
+			delete(unbound, name)
+		}
+	}
+	for _, fd := range unbound {
+		panic(mismatch(t, fd))
+	}
+	return binding{
+		func(v reflect.Value, m protoreflect.Message) {
+			for _, f := range fields {
+				// Zero values are omitted, so an older node rejects a new field only when it is used.
+				if value := v.Field(f.index); !value.IsZero() {
+					f.store(value, m)
+				}
+			}
+		},
+		func(m protoreflect.Message, v reflect.Value) bool {
+			for _, f := range fields {
+				if m.Has(f.descriptor) && !f.load(m, v.Field(f.index)) {
+					return false
+				}
+			}
+			return true
+		},
+	}
+}
+
+func bindField(t reflect.Type, fd protoreflect.FieldDescriptor) binding {
+	switch {
+	case fd.IsList() && t.Kind() == reflect.Slice:
+		return bindList(t, fd)
+	case fd.IsMap() && t.Kind() == reflect.Map && t.Key() == reflect.TypeFor[string]():
+		return bindMap(t, fd)
+	case fd.IsList() || fd.IsMap():
+		panic(mismatch(t, fd))
+	}
+	c := newConverter(t, fd)
+	return binding{
+		func(v reflect.Value, m protoreflect.Message) {
+			m.Set(fd, c.encode(v, func() value { return m.NewField(fd) }))
+		},
+		func(m protoreflect.Message, v reflect.Value) bool { return c.decode(m.Get(fd), v) },
+	}
+}
+
+func bindList(t reflect.Type, fd protoreflect.FieldDescriptor) binding {
+	c := newConverter(t.Elem(), fd)
+	return binding{
+		func(v reflect.Value, m protoreflect.Message) {
+			list := m.Mutable(fd).List()
+			newElement := list.NewElement
+			for i := range v.Len() {
+				list.Append(c.encode(v.Index(i), newElement))
+			}
+		},
+		func(m protoreflect.Message, v reflect.Value) bool {
+			list := m.Get(fd).List()
+			v.Set(reflect.MakeSlice(t, list.Len(), list.Len()))
+			for i := range list.Len() {
+				if !c.decode(list.Get(i), v.Index(i)) {
+					return false
+				}
+			}
+			return true
+		},
+	}
+}
+
+func bindMap(t reflect.Type, fd protoreflect.FieldDescriptor) binding {
+	c := newConverter(t.Elem(), fd.MapValue())
+	return binding{
+		func(v reflect.Value, m protoreflect.Message) {
+			entries, elem := m.Mutable(fd).Map(), reflect.New(t.Elem()).Elem()
+			for it := v.MapRange(); it.Next(); {
+				elem.SetIterValue(it)
+				entries.Set(protoreflect.ValueOfString(it.Key().String()).MapKey(), c.encode(elem, entries.NewValue))
+			}
+		},
+		func(m protoreflect.Message, v reflect.Value) bool {
+			ok := true
+			v.Set(reflect.MakeMap(t))
+			m.Get(fd).Map().Range(func(key protoreflect.MapKey, entry value) bool {
+				elem := reflect.New(t.Elem()).Elem()
+				ok = c.decode(entry, elem)
+				v.SetMapIndex(reflect.ValueOf(key.String()), elem)
+				return ok
+			})
+			return ok
+		},
+	}
+}
+
+type value = protoreflect.Value
+
+// converter converts a singular field, or one element of a list or map. newMessage allocates one of a message type.
+type converter struct {
+	encode func(v reflect.Value, newMessage func() value) value
+	decode func(value, reflect.Value) bool
+}
+
+func newConverter(t reflect.Type, fd protoreflect.FieldDescriptor) converter {
+	switch {
+	case fd.Kind() == protoreflect.MessageKind:
+		b := bindMessage(t, fd.Message())
+		return converter{
+			func(v reflect.Value, newMessage func() value) value {
+				m := newMessage()
+				b.store(v, m.Message())
+				return m
+			},
+			func(m value, v reflect.Value) bool { return b.load(m.Message(), v) },
+		}
+	case t.Kind() == reflect.Pointer:
+		elem := newConverter(t.Elem(), fd)
+		return converter{
+			func(v reflect.Value, _ func() value) value { return elem.encode(v.Elem(), nil) },
+			func(scalar value, v reflect.Value) bool { return elem.decode(scalar, allocate(v)) },
+		}
+	case !holds(fd.Kind(), t):
+		panic(mismatch(t, fd))
+	}
+	kind := fd.Kind()
+	return converter{func(v reflect.Value, _ func() value) value { return encodeScalar(v, kind) }, decodeScalar}
+}
+
+// holds reports whether a field of the given kind can hold every value of t.
+func holds(kind protoreflect.Kind, t reflect.Type) bool {
+	switch zero := reflect.Zero(t); {
+	case zero.CanInt():
+		return kind == protoreflect.Int64Kind || kind == protoreflect.Int32Kind && t.Bits() <= 32
+	case zero.CanUint():
+		return kind == protoreflect.Uint64Kind || kind == protoreflect.Uint32Kind && t.Bits() <= 32
+	case t.Kind() == reflect.Slice || t.Kind() == reflect.Array:
+		return kind == protoreflect.BytesKind && t.Elem().Kind() == reflect.Uint8
+	default:
+		return kind == protoreflect.StringKind && t.Kind() == reflect.String ||
+			kind == protoreflect.BoolKind && t.Kind() == reflect.Bool ||
+			kind == protoreflect.DoubleKind && t.Kind() == reflect.Float64
+	}
+}
+
+func encodeScalar(v reflect.Value, kind protoreflect.Kind) value {
+	switch kind {
+	case protoreflect.Int32Kind:
+		return protoreflect.ValueOfInt32(int32(v.Int()))
+	case protoreflect.Int64Kind:
+		return protoreflect.ValueOfInt64(v.Int())
+	case protoreflect.Uint32Kind:
+		return protoreflect.ValueOfUint32(uint32(v.Uint()))
+	case protoreflect.Uint64Kind:
+		return protoreflect.ValueOfUint64(v.Uint())
+	case protoreflect.DoubleKind:
+		return protoreflect.ValueOfFloat64(v.Float())
+	case protoreflect.BoolKind:
+		return protoreflect.ValueOfBool(v.Bool())
+	case protoreflect.StringKind:
+		return protoreflect.ValueOfString(v.String())
+	default:
+		return protoreflect.ValueOfBytes(v.Bytes())
+	}
+}
+
+// decodeScalar reports false if scalar does not fit into v.
+func decodeScalar(scalar value, v reflect.Value) bool {
+	switch {
+	case v.CanInt():
+		v.SetInt(scalar.Int())
+		return v.Int() == scalar.Int()
+	case v.CanUint():
+		v.SetUint(scalar.Uint())
+		return v.Uint() == scalar.Uint()
+	case v.CanFloat():
+		v.SetFloat(scalar.Float())
+	case v.Kind() == reflect.Bool:
+		v.SetBool(scalar.Bool())
+	case v.Kind() == reflect.String:
+		v.SetString(scalar.String())
+	case v.Kind() == reflect.Array:
+		copy(v.Bytes(), scalar.Bytes())
+		return len(scalar.Bytes()) == v.Len()
+	case len(scalar.Bytes()) == 0:
+		v.SetBytes([]byte{}) // present, and therefore not nil
+	default:
+		v.SetBytes(scalar.Bytes())
+	}
+	return true
+}

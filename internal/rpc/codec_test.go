@@ -1,0 +1,106 @@
+package rpc
+
+import (
+	"reflect"
+	"testing"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+type testResult struct {
+	Err             error
+	Offset          *int64
+	Applied, Exists bool
+	Version         uint64
+	Counter         int8
+	NeedBytes       int
+	Value           []byte
+	Local           string `rpc:"-"`
+}
+
+type testUsage struct{ Subscriptions, CacheBytes, StorageBytes int64 }
+
+var (
+	resultsCodec = NewCodec[[]testResult]("ForwardResults")
+	usageCodec   = NewCodec[map[string]map[string]testUsage]("UsageReport")
+	shardCodec   = NewCodec[ids.ShardID]("ShardID")
+)
+
+func roundTrip[T any](t *testing.T, c Codec[T], want T) {
+	t.Helper()
+	if got, err := c.Decode(c.Encode(want)); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, %v; want %+v", got, err, want)
+	}
+}
+
+func TestValuesRoundTrip(t *testing.T) {
+	roundTrip(t, resultsCodec, []testResult{
+		{}, {Offset: new(int64), Value: []byte{}}, {Err: &errcode.RangeError{End: 3}, Counter: -1, Value: []byte("v")},
+	})
+	roundTrip(t, usageCodec, map[string]map[string]testUsage{"\xff": {"": {CacheBytes: 1}}, "idle": {}})
+	roundTrip(t, shardCodec, ids.ShardID{Topic: ids.TopicID{15: 1}, Partition: -1, Kind: ids.QueueLog})
+	roundTrip(t, NewCodec[[]error]("MarkerResults"), []error{nil, errcode.New(errcode.NotReady, "later")})
+}
+
+func TestValuesThatDoNotFitAreRejected(t *testing.T) {
+	if got, err := NewCodec[int8]("Int64").Decode(NewCodec[int]("Int64").Encode(128)); err == nil {
+		t.Errorf("128 became %d", got)
+	}
+	if got, err := shardCodec.Decode([]byte("\x0a\x01x")); err == nil {
+		t.Errorf("a topic ID of one byte became %v", got)
+	}
+}
+
+func TestUnknownFieldsAreIgnoredOnlyInResponses(t *testing.T) {
+	nested := []byte("\x0a\x02\x78\x01")
+	if _, err := resultsCodec.Decode(nested); errcode.Of(err) != errcode.InvalidRequest {
+		t.Errorf("request: %v", err)
+	}
+	if got, err := resultsCodec.decode(nested, ignoreUnknown); err != nil || len(got) != 1 {
+		t.Errorf("response: %v, %v", got, err)
+	}
+}
+
+func TestMismatchedTypesPanic(t *testing.T) {
+	for name, bind := range map[string]func(){
+		"missing field": func() { NewCodec[struct{ Leader int32 }]("NotLeaderError") },
+		"extra field":   func() { NewCodec[struct{ Tail, Head int64 }]("OffsetMismatchError") },
+		"too wide":      func() { NewCodec[[]int64]("Brokers") },
+		"signedness":    func() { NewCodec[int64]("Uint64") },
+		"not a list":    func() { NewCodec[string]("Strings") },
+		"no method":     func() { NewMethod[Empty, Empty]("Postgres.Pong", Control, AnyNode) },
+	} {
+		func() {
+			defer func() {
+				if recover() == nil {
+					t.Errorf("%s: no panic", name)
+				}
+			}()
+			bind()
+		}()
+	}
+}
+
+func FuzzDecode(f *testing.F) {
+	f.Add(resultsCodec.Encode([]testResult{{Err: &errcode.RangeError{End: 3}, Value: []byte("v")}}))
+	f.Add(usageCodec.Encode(map[string]map[string]testUsage{"t": {"n": {1, 2, 3}}}))
+	f.Add(shardCodec.Encode(ids.ShardID{Topic: ids.TopicID{1}}))
+	f.Add(append([]byte{byte(len(whoCalls.name))}, whoCalls.name+"x"...))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if len(NewEndpoint("a", nil).serve(t.Context(), nil, b)) == 0 {
+			t.Error("a response has no status")
+		}
+		if results, err := resultsCodec.Decode(b); err == nil {
+			for _, r := range results {
+				if r.Err != nil && errcode.Of(r.Err) == errcode.OK {
+					t.Error("an error was decoded as success")
+				}
+			}
+		}
+		_, _ = usageCodec.Decode(b)
+		if shard, err := shardCodec.Decode(b); err == nil {
+			roundTrip(t, shardCodec, shard)
+		}
+	})
+}
