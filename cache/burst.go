@@ -10,7 +10,8 @@ import (
 
 // Call is a request in a burst, and its outcome.
 type Call struct {
-	Request
+	Request `rpc:"-"` // another node returns only the outcome
+
 	Done   bool // Result and Err are set
 	Result Result
 	Err    error

@@ -21,7 +21,7 @@ func (st *stream) completeLocally(r *publishRequest, res broker.PublishResult) e
 		return nil
 	}
 	p := newPendingPublish()
-	p.st, p.id, p.format, p.admittedAt = st, r.id, r.format, st.c.s.opts.Now()
+	p.st, p.id, p.format, p.Admitted = st, r.id, r.format, st.c.s.opts.Now()
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	if !st.isOrdered(r.format) {
@@ -83,7 +83,11 @@ func (st *stream) sendAckLocked(p *pendingPublish, res broker.PublishResult) {
 // appendAck appends the binary or JSON response frame for a publish.
 func (st *stream) appendAck(b []byte, p *pendingPublish, res broker.PublishResult) []byte {
 	if p.format == ackBinary && st.flags.Has(wire.FlagPublishAck) {
-		ack := wire.PublishAck{RequestID: p.id, Owner: p.owner}
+		ack := wire.PublishAck{RequestID: p.id}
+		if p.ForwardedTo != nil {
+			owner, _ := st.c.s.redirectOf(p.ForwardedTo)
+			ack.Owner = wire.Some(owner)
+		}
 		if res.Err != nil {
 			f := st.c.s.failureOf(res.Err)
 			code, _ := wire.ParseCode(f.Code)
@@ -166,8 +170,8 @@ func (st *stream) hasOverdueAck(now time.Time) bool {
 	}
 	oldest := st.ackRing[st.head&uint64(len(st.ackRing)-1)]
 	limit := st.c.s.opts.AckTimeout + 2*st.c.s.opts.EnqueueTimeout
-	if st.c.s.clustered() {
-		limit += 2 * st.c.s.forwardTimeout() // it may have waited in its lane
+	if st.c.s.opts.Router.Clustered() {
+		limit += 2 * st.c.s.opts.Router.Timeout() // it may have waited in its lane
 	}
-	return now.Sub(oldest.admittedAt) > limit
+	return now.Sub(oldest.Admitted) > limit
 }

@@ -63,11 +63,11 @@ func TestPipelinedAcksAreOrdered(t *testing.T) {
 		must(t, err)
 		pubs = append(pubs, p)
 	}
-	pubs[2].complete(nil, broker.PublishResult{Offset: 7})
-	pubs[1].complete(nil, broker.PublishResult{Offset: ids.NoOffset})
+	pubs[2].Complete(broker.PublishResult{Offset: 7})
+	pubs[1].Complete(broker.PublishResult{Offset: ids.NoOffset})
 	s.send(&wire.Topology{})
 	expect[*wire.TopologyView](s)
-	pubs[0].complete(nil, broker.PublishResult{Offset: 5})
+	pubs[0].Complete(broker.PublishResult{Offset: 5})
 	for i, want := range []wire.Opt[uint64]{wire.Some(uint64(5)), {}, wire.Some(uint64(7))} {
 		if a := s.ack(); a.RequestID != uint64(10+i) || a.Offset != want {
 			t.Errorf("ack %d: %+v", i, a)

@@ -98,7 +98,7 @@ func (st *stream) handleAuth(ctx context.Context, a *wire.Auth) error {
 		}
 		return errStopping
 	}
-	id, err := s.verify(ctx, a.TenantID, a.Token)
+	id, err := s.opts.Router.Verify(ctx, a.TenantID, a.Token)
 	if err == nil && s.opts.BindCertificates {
 		err = st.c.checkCertificate(id)
 	}
@@ -109,6 +109,7 @@ func (st *stream) handleAuth(ctx context.Context, a *wire.Auth) error {
 		return &requestError{code: wire.CodeUnauthenticated, message: "the token is not valid for this tenant"}
 	}
 	st.sess = st.c.openSession(id, s.opts.Caller(id))
+	st.lanes = s.opts.Router.NewLanes(id, s.tasks.start)
 	if st.out == nil {
 		return nil
 	}
@@ -135,15 +136,4 @@ func (st *stream) handleAuth(ctx context.Context, a *wire.Auth) error {
 	ok.SetFeatures(served, features)
 	st.reply(ok)
 	return nil
-}
-
-// verify checks a token. After a failure it tries again if there is newer metadata, because the tenant or its signing
-// key may just have been created through another node.
-func (s *Server) verify(ctx context.Context, tenant, token string) (*auth.Identity, error) {
-	image := s.opts.Broker.Image()
-	id, err := s.opts.Verifier.Verify(ctx, tenant, token)
-	if err != nil && s.freshImage() != image {
-		return s.opts.Verifier.Verify(ctx, tenant, token)
-	}
-	return id, err
 }

@@ -7,7 +7,9 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/cache"
+	"github.com/felixlog/felix/cache/service"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
@@ -20,38 +22,9 @@ const cacheFeatures = wire.FeatureCacheDelete | wire.FeatureCacheConditional | w
 
 // cacheCall is a cache or counter request in the form common to all of them.
 type cacheCall struct {
-	cache.Call
+	service.Call
 	scope   wire.CacheScope
 	id, ttl wire.Opt[uint64]
-	shard   ids.ShardID // set by locate
-	durable bool
-	quorum  bool
-}
-
-func (c *cacheCall) action() auth.Action {
-	if c.Op.IsRead() {
-		return auth.CacheRead
-	}
-	return auth.CacheWrite
-}
-
-// allowedFor reports whether id has the permission that c requires.
-func (c *cacheCall) allowedFor(id *auth.Identity) bool {
-	return id.Grants.AllowedCacheKey(c.action(), c.scope.TenantID, c.scope.Namespace, c.scope.Cache, c.Key)
-}
-
-// locate finds the shard of c's key in the topic that stores the cache.
-func (c *cacheCall) locate(topic *cluster.Topic) {
-	c.shard, c.durable = topic.Shard(broker.Route(topic, []byte(c.Key), true)), topic.Durable
-	c.quorum = topic.Consistency == cluster.ConsistencyQuorum
-}
-
-// localError converts an error from this node's table. A commit timeout on a Quorum cache has its own code.
-func (c *cacheCall) localError(err error) error {
-	if c.quorum && errcode.Of(err) == errcode.Unacknowledged {
-		return broker.ErrQuorumTimeout
-	}
-	return err
 }
 
 // newCacheCall returns nil if m is not a cache or counter request.
@@ -59,7 +32,7 @@ func newCacheCall(m wire.Message) *cacheCall {
 	var c *cacheCall
 	begin := func(op cache.Op, scope wire.CacheScope, key string, id wire.Opt[uint64]) {
 		c = &cacheCall{scope: scope, id: id}
-		c.Op, c.Key, c.MaxBytes = op, key, smallResponseBytes
+		c.Namespace, c.Name, c.Op, c.Key, c.MaxBytes = scope.Namespace, scope.Cache, op, key, smallResponseBytes
 	}
 	switch m := m.(type) {
 	case *wire.CacheGet:
@@ -89,57 +62,48 @@ func newCacheCall(m wire.Message) *cacheCall {
 
 // handleCacheCall executes one prepared call and responds to it, reserving memory for a large value.
 func (st *stream) handleCacheCall(ctx context.Context, c *cacheCall) {
+	caches := st.c.s.opts.Caches
 	if c.Result.NeedBytes == 0 {
-		c.Result, c.Err = st.executeCacheCall(ctx, c)
+		caches.Do(ctx, st.sess.identity, &c.Call)
 	}
-	res, err := c.Result, c.Err
-	for res.NeedBytes > 0 {
-		c.MaxBytes, res = res.NeedBytes, cache.Result{}
+	if c.Done {
+		st.send(wire.AppendMessage(make([]byte, 0, c.responseBytes()), st.cacheResponse(c)))
+	}
+	for !c.Done {
+		c.MaxBytes = c.Result.NeedBytes
 		st.respondLarge(func(memory *budget.Reservation) (wire.Message, error) {
 			if err := st.reserveResponseMemory(memory, memoryPerPayloadByte*int64(c.MaxBytes)); err != nil {
+				c.Done = true
 				return nil, err
 			}
-			if res, err = st.executeCacheCall(ctx, c); res.NeedBytes > 0 {
+			if caches.Do(ctx, st.sess.identity, &c.Call); !c.Done {
 				return nil, nil // the value has grown
 			}
-			return st.cacheResponse(c, res, err), nil
+			return st.cacheResponse(c), nil
 		})
-		if res.NeedBytes == 0 {
-			return
-		}
 	}
-	st.send(wire.AppendMessage(make([]byte, 0, c.responseBytes()), st.cacheResponse(c, res, err)))
 }
 
-// prepareCacheCall authorizes c, converts its TTL and finds the shard of its key.
+// prepareCacheCall authorizes c, converts its TTL and finds its cache.
 func (st *stream) prepareCacheCall(ctx context.Context, c *cacheCall) error {
-	if !c.allowedFor(st.sess.identity) {
-		return st.deny(c.action().String(), cacheObject(c.scope))
+	action := service.Action(c.Op)
+	if !st.sess.identity.Grants.AllowedCacheKey(action, c.scope.TenantID, c.Namespace, c.Name, c.Key) {
+		return st.deny(action.String(), cacheObject(c.scope))
 	}
 	if c.ttl.Set && (c.ttl.Value == 0 || c.ttl.Value > uint64(cache.MaxTTL/time.Millisecond)) {
 		return invalidRequest("the TTL must be between 1 ms and 100 years")
 	}
 	c.TTL = time.Duration(c.ttl.Value) * time.Millisecond
-	topic, err := st.cacheTopic(ctx, c.scope)
-	if err == nil {
-		c.locate(topic)
-	} else if isUnconfirmed(err) || errcode.Of(err) == errcode.NotController {
+	var err error
+	c.Topic, err = st.cacheTopic(ctx, c.scope)
+	if route.Unconfirmed(err) || errcode.Of(err) == errcode.NotController {
 		err = broker.ErrNoLeader // only the cache's placement is in doubt
 	}
 	return err
 }
 
-// runCacheCall executes an authorized call on this node.
-func (s *Server) runCacheCall(ctx context.Context, c *cacheCall) (cache.Result, error) {
-	table, err := s.caches.Table(c.shard, c.durable)
-	if err != nil {
-		return cache.Result{}, err
-	}
-	res, err := table.Do(ctx, c.Request)
-	return res, c.localError(err)
-}
-
-func (st *stream) cacheResponse(c *cacheCall, res cache.Result, err error) wire.Message {
+func (st *stream) cacheResponse(c *cacheCall) wire.Message {
+	res, err := &c.Result, c.Err
 	version := wire.Opt[uint64]{Value: res.Version, Set: res.Exists}
 	switch {
 	case err != nil && c.Op.IsRead():

@@ -2,11 +2,9 @@ package felixproto
 
 import (
 	"context"
-	"sync"
 
-	"github.com/felixlog/felix/cache"
+	"github.com/felixlog/felix/cache/service"
 	"github.com/felixlog/felix/felixproto/wire"
-	"github.com/felixlog/felix/internal/ids"
 )
 
 const (
@@ -20,14 +18,15 @@ const (
 // one key take effect in order. All responses stay in request order, because an error response has no request ID.
 func (st *stream) handleCacheCalls(ctx context.Context, first *cacheCall) {
 	calls := st.readCacheBurst(first)
-	for _, c := range calls {
+	burst := make([]*service.Call, len(calls))
+	for i, c := range calls {
+		burst[i] = &c.Call
 		if err := st.prepareCacheCall(ctx, c); err != nil {
 			c.Done, c.Err = true, markReadRetryable(err) // nothing was written
 		}
 	}
 	if len(calls) > 1 {
-		st.c.s.runLocalCacheCalls(calls)
-		st.runSlowCacheCalls(ctx, calls)
+		st.c.s.opts.Caches.Do(ctx, st.sess.identity, burst...)
 		defer st.frames.grow(cacheBurstBytes)
 	}
 	var frames []byte
@@ -44,7 +43,7 @@ func (st *stream) handleCacheCalls(ctx context.Context, first *cacheCall) {
 		if frames == nil {
 			frames = make([]byte, 0, min((len(calls)-i)*c.responseBytes(), cacheBurstBytes))
 		}
-		frames = wire.AppendMessage(frames, st.cacheResponse(c, c.Result, c.Err))
+		frames = wire.AppendMessage(frames, st.cacheResponse(c))
 	}
 	st.send(frames)
 }
@@ -74,63 +73,4 @@ func (st *stream) readCacheBurst(first *cacheCall) []*cacheCall {
 		calls = append(calls, c)
 	}
 	return calls
-}
-
-// runLocalCacheCalls executes one burst on each shard that this node leads.
-func (s *Server) runLocalCacheCalls(calls []*cacheCall) {
-	bursts, arrived := map[ids.ShardID][]*cache.Call{}, s.opts.Now()
-	var firsts, started []*cacheCall
-	for _, c := range calls {
-		if c.Done {
-			continue
-		}
-		started = append(started, c)
-		if bursts[c.shard] = append(bursts[c.shard], &c.Call); len(bursts[c.shard]) == 1 {
-			firsts = append(firsts, c)
-		}
-	}
-	var pending sync.WaitGroup
-	for _, c := range firsts {
-		if _, err := s.opts.Broker.Term(c.shard); err != nil {
-			continue
-		}
-		if table, err := s.caches.Table(c.shard, c.durable); err == nil {
-			table.StartBurst(bursts[c.shard], &pending)
-		}
-	}
-	pending.Wait()
-	for _, c := range started {
-		if c.Err = c.localError(c.Err); c.Err == nil || !s.clustered() {
-			continue
-		}
-		if c.Op.IsRead() && isUnconfirmed(c.Err) {
-			c.Err = errLeaderUnreachable
-		}
-		c.Done, c.Err = !isMisrouted(c.Err) || !s.mayReroute(arrived), asUnavailable(c.Err)
-	}
-}
-
-// runSlowCacheCalls executes the calls that wait for the disk or another node, with a goroutine for each key. It
-// leaves a call whose response needs a memory reservation, and later calls for its key.
-func (st *stream) runSlowCacheCalls(ctx context.Context, calls []*cacheCall) {
-	byKey := map[string][]*cacheCall{}
-	for _, c := range calls {
-		if !c.Done {
-			byKey[c.Key] = append(byKey[c.Key], c)
-		}
-	}
-	var running sync.WaitGroup
-	for _, queue := range byKey {
-		running.Go(func() {
-			for _, c := range queue {
-				if c.Result.NeedBytes == 0 {
-					c.Result, c.Err = st.executeCacheCall(ctx, c)
-				}
-				if c.Done = c.Result.NeedBytes == 0; !c.Done {
-					return
-				}
-			}
-		})
-	}
-	running.Wait()
 }

@@ -1,11 +1,16 @@
 package felixproto
 
 import (
+	"context"
 	"strconv"
 	"testing"
 	"time"
 
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/cache"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 func TestPipelinedCacheCallsKeepTheirOrder(t *testing.T) {
@@ -41,5 +46,76 @@ func TestPipelinedCacheCallsKeepTheirOrder(t *testing.T) {
 			}
 		}
 		expect[*wire.CacheShardsView](s)
+	}
+}
+
+// pipeline sends requests in one write, so that they form one burst.
+func (s *testStream) pipeline(requests ...wire.Message) {
+	var frames []byte
+	for _, m := range requests {
+		frames = wire.AppendMessage(frames, m)
+	}
+	s.write(frames)
+}
+
+func TestBurstIsForwardedOnceAndOnlyMisroutedCallsAreRepeated(t *testing.T) {
+	p := newTestPair(t, time.Minute)
+	sizes := make(chan int, 10)
+	cacheMethod.Handle(p.replaceOwner(),
+		func(_ context.Context, _ ids.NodeID, req forwardedCacheCalls) (out []cacheOutcome, _ error) {
+			sizes <- len(req.Body.Calls)
+			for _, c := range req.Body.Calls {
+				o := cacheOutcome{Done: true, Result: cache.Result{Exists: true, Counter: c.Delta}}
+				if c.Key == "misrouted" && len(sizes) == 1 {
+					o.Err = broker.ErrNotReady
+				}
+				out = append(out, o)
+			}
+			return out, nil
+		})
+	var adds []wire.Message
+	for i, key := range []string{"a", "misrouted", "a", "misrouted"} {
+		adds = append(adds, &wire.CounterAdd{CacheScope: kvScope, Key: key, Delta: int64(i)})
+	}
+	s := p.entry.connect().open("admin")
+	s.pipeline(adds...)
+	for i := range int64(len(adds)) {
+		if v := expect[*wire.CounterValue](s); v.Value.Value != i {
+			t.Errorf("call %d: got %+v", i, v)
+		}
+	}
+	if len(sizes) != 2 || <-sizes != 4 || <-sizes != 2 {
+		t.Error("want one request with all calls, and one with the misrouted calls")
+	}
+}
+
+func TestBurstSpansLocalAndRemoteShards(t *testing.T) {
+	p := newTestPair(t, time.Minute)
+	id, split := ids.TopicID{3}, wire.CacheScope{TenantID: "t1", Namespace: "default", Cache: "split"}
+	for _, r := range []*testServer{p.entry, p.owner} {
+		r.meta.change(func(b *cluster.Builder) {
+			b.PutCache(&cluster.Cache{ID: id, Tenant: "t1", Namespace: "default", Name: "split", Shards: 3})
+		})
+		r.createStream("split", 3, true, func(topic *cluster.Topic) {
+			topic.ID, topic.Internal, topic.Partitions[2] = id, true, soleReplica(2, 0)
+		})
+	}
+	const keys = 12
+	var adds []wire.Message
+	for i := range 2 * keys {
+		adds = append(adds, &wire.CounterAdd{CacheScope: split, Key: strconv.Itoa(i % keys), Delta: 1})
+	}
+	s := p.entry.connect().open("admin")
+	for done := 0; done < 4*keys; { // the first burst loads the shards
+		s.pipeline(adds...)
+		for range adds {
+			if v := expect[*wire.CounterValue](s); v.Value.Value != int64(done/keys+1) {
+				t.Fatalf("call %d: got %+v", done, v)
+			}
+			done++
+		}
+	}
+	if n := metricValue(t, p.entry, "felix_broker_forwards_total"); n == 0 || n >= 4*keys {
+		t.Errorf("%v calls were forwarded, want only some", n)
 	}
 }

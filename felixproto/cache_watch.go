@@ -97,14 +97,14 @@ func (st *stream) openWatch(ctx context.Context, m *wire.CacheWatch) (*cache.Wat
 	case int64(m.Shard.Value) >= int64(len(topic.Partitions)):
 		return nil, nil, invalidRequest("the cache has no such shard")
 	}
-	led, err := st.leaderShard(topic, shard)
+	led, err := st.c.s.opts.Router.LeaderShard(st.c.q.Context(), topic, shard)
 	if err != nil {
 		return nil, nil, err
 	}
 	if err := checkHistory(led, m.History.Value, m.FromOffset.Value); err != nil {
 		return nil, nil, st.confirmCursorError(led, err)
 	}
-	table, err := st.c.s.caches.Table(topic.Shard(shard), topic.Durable)
+	table, err := st.c.s.opts.Caches.Table(topic.Shard(shard), topic.Durable)
 	if err != nil {
 		return nil, nil, err
 	}

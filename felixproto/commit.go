@@ -58,7 +58,7 @@ func (st *stream) handleStateGet(ctx context.Context, m *wire.StateGet) (*wire.S
 	if err != nil {
 		return nil, err
 	}
-	shard, err := st.leaderShard(topic, partition)
+	shard, err := st.c.s.opts.Router.LeaderShard(st.c.q.Context(), topic, partition)
 	if err != nil {
 		return nil, err
 	}

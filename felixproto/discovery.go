@@ -110,7 +110,7 @@ func (st *stream) handleShardOwners(ctx context.Context, m *wire.ShardOwners) (w
 		switch {
 		case p.Leader == ids.NoBroker:
 			o.Unavailable = wire.ReasonNotAssigned
-		case st.c.s.clustered() && st.c.s.opts.Broker.Image().Offline(topic, &p) != cluster.Online:
+		case st.c.s.opts.Router.Clustered() && st.c.s.opts.Broker.Image().Offline(topic, &p) != cluster.Online:
 			o.Unavailable = wire.ReasonOwnerUnavailable
 		default:
 			owner := st.c.s.owner(int32(p.Leader))

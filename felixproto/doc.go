@@ -11,8 +11,8 @@
 // are sent in request order. Sending never blocks: a temporary writer goroutine handles responses that flow control
 // delays, and the stream pauses reading while too many are pending.
 //
-// In a cluster, plain publishes and cache calls are forwarded to their shard's leader, and other requests are
-// redirected. A forwarded write is repeated only after an error that proves it was not applied.
+// In a cluster, package route forwards plain publishes and cache calls to their shard's leader. Other requests are
+// redirected.
 //
 // # Invariants
 //

@@ -6,6 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -17,7 +18,6 @@ var ErrServerClosed = errors.New("felixproto: server closed")
 // Errors that originate in this package.
 var (
 	errNoCertificate = errcode.New(errcode.AuthenticationFailed, "felixproto: the client presented no certificate")
-	errForbidden     = errcode.New(errcode.UnauthorizedTopic, "forbidden")
 	errOtherTenant   = errcode.New(errcode.UnauthorizedTopic, "forbidden: tenant mismatch")
 
 	errStreamMemoryFull = limitExceeded(
@@ -88,6 +88,8 @@ func (s *Server) failureOf(err error) wire.Failure {
 			f.RetryAfterMillis = wire.Some(r.retryAfterMillis)
 		}
 		return f
+	case errors.Is(err, route.ErrTokenRejected):
+		return s.failureOf(&requestError{code: wire.CodeForbidden, reason: wire.ReasonTokenRejected, message: err.Error()})
 	case errors.As(err, &over):
 		f := s.kindFailure(err)
 		f.Reason = over.Reason
@@ -101,10 +103,10 @@ func (s *Server) failureOf(err error) wire.Failure {
 
 // kindFailure converts err to its wire form using the mapping in package errcode.
 func (s *Server) kindFailure(err error) wire.Failure {
-	if e, ok := s.otherLeader(err); e != nil && !ok {
-		err = asUnavailable(err) // there is no successor to redirect to yet
+	if e, ok := s.opts.Router.OtherLeader(err); e != nil && !ok {
+		err = route.WithoutRedirect(err) // there is no successor to redirect to yet
 	} else if ok && s.opts.Broker.IsDown(ids.BrokerID(e.Leader)) {
-		err = errLeaderUnreachable
+		err = route.ErrLeaderUnreachable
 	}
 	row := errcode.Of(err).Felix()
 	if awaitsRepair(err) {

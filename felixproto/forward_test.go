@@ -2,12 +2,13 @@ package felixproto
 
 import (
 	"context"
-	"errors"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/broker/route"
+	"github.com/felixlog/felix/cache"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
@@ -35,9 +36,8 @@ func newTestPair(t *testing.T, hold time.Duration) *testPair {
 	start := func(node ids.NodeID, self ids.BrokerID) *testServer {
 		r := newTestServer(t, testOptions{
 			broker: func(o *broker.Options) { o.Self, o.HoldTime, o.MaxHeld = self, hold, 100 },
-			server: func(o *Options) {
-				o.NodeID, o.Peers, o.AckTimeout = string(node), rpc.NewEndpoint(node, network.Start(node)), time.Minute
-			},
+			server: func(o *Options) { o.NodeID, o.AckTimeout = string(node), time.Minute },
+			router: func(o *route.Options) { o.Peers = rpc.NewEndpoint(node, network.Start(node)) },
 		})
 		r.meta.change(func(b *cluster.Builder) {
 			b.PutNode(cluster.Node{ID: "n1", Broker: 1, Live: true, PeerAddr: peertest.Addr("n1")})
@@ -81,8 +81,8 @@ func TestForwardedPublishesKeepTheirOrder(t *testing.T) {
 			t.Fatalf("publish %d: %+v", i, a)
 		}
 	}
-	if used := p.entry.server.forwardMemory.Used(); used != 0 {
-		t.Errorf("%d bytes are still charged", used)
+	if used := metricValue(t, p.entry, "felix_broker_forward_bytes"); used != 0 {
+		t.Errorf("%v bytes are still charged", used)
 	}
 }
 
@@ -105,65 +105,133 @@ func TestHeldPublishesRunLocallyAfterPromotion(t *testing.T) {
 	}
 }
 
+// These types mirror the messages of packages route and service, so that a test can act as either node.
+type (
+	forwardedRoute struct {
+		Topic         ids.TopicID
+		Partition     int32
+		Epoch         ids.LeaderEpoch
+		Tenant, Token string
+	}
+	forwardedPublishes struct {
+		Route forwardedRoute
+		Body  struct {
+			Batches      [][]byte
+			PayloadBytes []int
+		}
+	}
+	publishOutcome struct {
+		Err    error
+		Offset ids.Offset
+	}
+	forwardedCacheCalls struct {
+		Route forwardedRoute
+		Body  struct {
+			Namespace, Name string
+			Calls           []cache.Request
+		}
+	}
+	cacheOutcome struct {
+		Done   bool
+		Err    error
+		Result cache.Result
+	}
+)
+
+var (
+	publishMethod = rpc.NewMethod[forwardedPublishes, []publishOutcome]("Streams.Publish", rpc.Forwarding, rpc.AnyNode)
+	cacheMethod   = rpc.NewMethod[forwardedCacheCalls, []cacheOutcome]("Caches.Execute", rpc.Forwarding, rpc.AnyNode)
+	ownerTarget   = rpc.Target{ID: "n2", Addr: peertest.Addr("n2")}
+)
+
 func TestLeaderValidatesForwardedRequests(t *testing.T) {
 	p := newTestPair(t, time.Minute)
-	cacheCall := &forwardedCacheCall{Namespace: "default", Name: "kv"}
+	from := rpc.NewEndpoint("n3", p.network.Start("n3"))
 	for name, tc := range map[string]struct {
-		change func(*forwardRequest)
+		change func(*forwardedPublishes)
 		want   errcode.Kind
 	}{
-		"wrong shard":      {func(r *forwardRequest) { r.Partition = 1 }, errcode.NotReady},
-		"older epoch":      {func(r *forwardRequest) { r.Epoch = 0 }, errcode.NotLeader},
-		"newer epoch":      {func(r *forwardRequest) { r.Epoch = 2 }, errcode.NotReady},
-		"no token":         {func(r *forwardRequest) { r.Token = "" }, errcode.AuthenticationFailed},
-		"no permission":    {func(r *forwardRequest) { r.Token = "reader" }, errcode.UnauthorizedTopic},
-		"other tenant":     {func(r *forwardRequest) { r.Tenant = "t2" }, errcode.UnauthorizedTopic},
-		"publish to cache": {func(r *forwardRequest) { r.Topic = kvID }, errcode.UnauthorizedTopic},
-		"stream as cache":  {func(r *forwardRequest) { r.Cache = cacheCall }, errcode.NotReady},
-		"missing size":     {func(r *forwardRequest) { r.PayloadBytes = nil }, errcode.InvalidRequest},
-		"no cache permission": {
-			func(r *forwardRequest) { r.Topic, r.Cache, r.Token = kvID, cacheCall, "writer" }, errcode.UnauthorizedTopic,
-		},
+		"wrong shard":      {func(r *forwardedPublishes) { r.Route.Partition = 1 }, errcode.NotReady},
+		"older epoch":      {func(r *forwardedPublishes) { r.Route.Epoch = 0 }, errcode.NotLeader},
+		"newer epoch":      {func(r *forwardedPublishes) { r.Route.Epoch = 2 }, errcode.NotReady},
+		"no token":         {func(r *forwardedPublishes) { r.Route.Token = "" }, errcode.AuthenticationFailed},
+		"no permission":    {func(r *forwardedPublishes) { r.Route.Token = "reader" }, errcode.UnauthorizedTopic},
+		"other tenant":     {func(r *forwardedPublishes) { r.Route.Tenant = "t2" }, errcode.UnauthorizedTopic},
+		"publish to cache": {func(r *forwardedPublishes) { r.Route.Topic = kvID }, errcode.UnauthorizedTopic},
+		"missing size":     {func(r *forwardedPublishes) { r.Body.PayloadBytes = nil }, errcode.InvalidRequest},
 	} {
-		req := forwardRequest{Topic: demoID, Epoch: 1, Tenant: "t1", Token: "admin", PayloadBytes: []int{1}}
+		req := forwardedPublishes{Route: forwardedRoute{Topic: demoID, Epoch: 1, Tenant: "t1", Token: "admin"}}
+		req.Body.Batches, req.Body.PayloadBytes = [][]byte{[]byte("x")}, []int{1}
 		tc.change(&req)
-		if req.Cache == nil {
-			req.Batches = [][]byte{[]byte("x")}
-		}
-		if _, err := p.owner.server.handleForward(t.Context(), "n1", &req); errcode.Of(err) != tc.want {
+		if _, err := publishMethod.Call(t.Context(), from, ownerTarget, req); errcode.Of(err) != tc.want {
 			t.Errorf("%s: got %v, want %v", name, err, tc.want)
+		}
+	}
+	for name, tc := range map[string]struct {
+		change func(*forwardedCacheCalls)
+		want   errcode.Kind
+	}{
+		"valid":             {func(*forwardedCacheCalls) {}, errcode.OK},
+		"stream as cache":   {func(r *forwardedCacheCalls) { r.Route.Topic = demoID }, errcode.NotReady},
+		"other tenant":      {func(r *forwardedCacheCalls) { r.Route.Tenant = "t2" }, errcode.NotReady},
+		"no permission":     {func(r *forwardedCacheCalls) { r.Route.Token = "writer" }, errcode.UnauthorizedTopic},
+		"unknown operation": {func(r *forwardedCacheCalls) { r.Body.Calls[0].Op = 99 }, errcode.InvalidRequest},
+	} {
+		req := forwardedCacheCalls{Route: forwardedRoute{Topic: kvID, Epoch: 1, Tenant: "t1", Token: "admin"}}
+		req.Body.Namespace, req.Body.Name, req.Body.Calls = "default", "kv", []cache.Request{{Key: "k"}}
+		tc.change(&req)
+		outcomes, err := cacheMethod.Call(t.Context(), from, ownerTarget, req)
+		if err == nil {
+			err = outcomes[0].Err
+		}
+		if errcode.Of(err) != tc.want {
+			t.Errorf("cache, %s: got %v, want %v", name, err, tc.want)
 		}
 	}
 }
 
-// replaceOwner makes the entry node forward to h.
-func (p *testPair) replaceOwner(h rpc.Handler[*forwardRequest, []forwardResult]) {
-	forwardMethod.Handle(rpc.NewEndpoint("n3", p.network.Start("n3")), h)
+// replaceOwner makes the entry node forward to the endpoint that it returns.
+func (p *testPair) replaceOwner() *rpc.Endpoint {
 	p.entry.meta.change(func(b *cluster.Builder) {
 		b.PutNode(cluster.Node{ID: "n3", Broker: 3, Live: true, PeerAddr: peertest.Addr("n3")})
 	})
 	p.entry.setLeader(3, 2)
+	return rpc.NewEndpoint("n3", p.network.Start("n3"))
 }
 
 func TestForwardedWriteIsNotRepeatedAfterLostResponse(t *testing.T) {
 	p := newTestPair(t, time.Minute)
 	var calls atomic.Int32
-	p.replaceOwner(func(ctx context.Context, _ ids.NodeID, _ *forwardRequest) ([]forwardResult, error) {
+	hang := func(ctx context.Context) error {
 		calls.Add(1)
 		<-ctx.Done()
-		return nil, ctx.Err()
+		return ctx.Err()
+	}
+	owner := p.replaceOwner()
+	publishMethod.Handle(owner, func(ctx context.Context, _ ids.NodeID, _ forwardedPublishes) ([]publishOutcome, error) {
+		return nil, hang(ctx)
+	})
+	cacheMethod.Handle(owner, func(ctx context.Context, _ ids.NodeID, _ forwardedCacheCalls) ([]cacheOutcome, error) {
+		return nil, hang(ctx)
 	})
 	c := p.entry.connect()
 	publisher, counter := c.open("admin"), c.open("admin")
 	publisher.publish(1, "demo", "v")
-	counter.send(&wire.CounterAdd{CacheScope: kvScope, Key: "k", Delta: 1})
+	counter.pipeline(&wire.CounterGet{CacheScope: kvScope, Key: "k"},
+		&wire.CounterAdd{CacheScope: kvScope, Key: "k", Delta: 1}, &wire.CounterGet{CacheScope: kvScope, Key: "k"})
 	testutil.Eventually(t, "both writes arrive", func() bool { return calls.Load() == 2 })
 	p.entry.setLeader(1, 3) // a repeated write would now succeed
 	if a := publisher.ack(); a.Code != wire.CodeUnacknowledged || a.Retry != wire.RetryOutcomeUnknown {
 		t.Errorf("publish: %+v", a)
 	}
+	if e := expect[*wire.Error](counter); e.Reason != wire.ReasonOwnerUnavailable {
+		t.Errorf("a read that the write may have overtaken: %+v", e)
+	}
 	if e := expect[*wire.Error](counter); e.Retry != "outcome_unknown" {
 		t.Errorf("counter: %+v", e)
+	}
+	if v := expect[*wire.CounterValue](counter); v.Value.Set {
+		t.Errorf("the repeated read found %+v", v)
 	}
 }
 
@@ -177,28 +245,30 @@ func TestShutdownCompletesForwardedWrites(t *testing.T) {
 	s := p.entry.connect().open("admin")
 	s.publish(1, "demo", "v")
 	testutil.Eventually(t, "the record awaits its commit", func() bool { return shard.Bounds().End == 1 })
-	p.owner.server.closeLinger = time.Minute // until the idle client disconnects, to allow for a slow machine
-	closed := make(chan error, 1)
-	go func() { closed <- p.owner.server.Close(t.Context()) }()
+	from, closed := rpc.NewEndpoint("n3", p.network.Start("n3")), make(chan struct{})
+	go func() {
+		defer close(closed)
+		p.owner.router.Close(t.Context())
+	}()
 	testutil.Eventually(t, "further requests are rejected", func() bool {
-		_, err := p.owner.server.handleForward(t.Context(), "n1", &forwardRequest{})
-		return errors.Is(err, errForwardsDrained)
+		req := forwardedPublishes{Route: forwardedRoute{Topic: demoID, Epoch: 2}}
+		_, err := publishMethod.Call(t.Context(), from, ownerTarget, req)
+		return errcode.Of(err) == errcode.NotReady
 	})
 	p.owner.assign(&topic, cluster.Partition{Leader: 2, Epoch: 3, TermStart: 1, Replicas: []ids.BrokerID{2}})
 	if a := s.ack(); a.Failed {
 		t.Errorf("got %+v", a)
 	}
-	p.owner.server.SetSuspended(true) // disconnects the clients
-	must(t, <-closed)
+	<-closed
 }
 
 func TestSuccessorDoesNotRedirectToThePreviousLeader(t *testing.T) {
 	var r atomic.Pointer[testServer]
 	r.Store(newTestServer(t, testOptions{
 		broker: func(o *broker.Options) { o.HoldTime, o.MaxHeld = time.Minute, 1 },
-		server: func(o *Options) {
+		router: func(o *route.Options) {
 			o.Peers = rpc.NewEndpoint("n1", nil)
-			o.SyncMetadata = func(context.Context) error {
+			o.Sync = func(context.Context) error {
 				r.Load().setLeader(testBrokerID, 2)
 				return nil
 			}
@@ -213,7 +283,7 @@ func TestSuccessorDoesNotRedirectToThePreviousLeader(t *testing.T) {
 
 func TestTokenRejectedByLeaderIsForbidden(t *testing.T) {
 	p := newTestPair(t, time.Minute)
-	p.replaceOwner(func(context.Context, ids.NodeID, *forwardRequest) ([]forwardResult, error) {
+	publishMethod.Handle(p.replaceOwner(), func(context.Context, ids.NodeID, forwardedPublishes) ([]publishOutcome, error) {
 		return nil, errNoCertificate
 	})
 	s := p.entry.connect().open("admin")

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
@@ -18,7 +19,8 @@ import (
 func newClusterMember(t *testing.T, configure func(*broker.Options)) *testServer {
 	t.Helper()
 	return newTestServer(t, testOptions{
-		broker: configure, server: func(o *Options) { o.Peers, o.AckTimeout = rpc.NewEndpoint("n1", nil), time.Minute },
+		broker: configure, server: func(o *Options) { o.AckTimeout = time.Minute },
+		router: func(o *route.Options) { o.Peers = rpc.NewEndpoint("n1", nil) },
 	})
 }
 

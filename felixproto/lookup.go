@@ -64,7 +64,7 @@ func (st *stream) lookupTopic(image *cluster.Image, namespace, name string) (*cl
 
 // freshImage returns the latest metadata, or old if the authenticated tenant no longer exists in it.
 func (st *stream) freshImage(old *cluster.Image) *cluster.Image {
-	if image := st.c.s.freshImage(); st.checkTenantExists(image) == nil {
+	if image := st.c.s.opts.Router.FreshImage(); st.checkTenantExists(image) == nil {
 		return image
 	}
 	return old
@@ -114,7 +114,7 @@ func (st *stream) openShard(
 	if int64(shard) >= int64(len(topic.Partitions)) {
 		return nil, nil, errNoShard
 	}
-	open, err := st.leaderShard(topic, int32(shard))
+	open, err := st.c.s.opts.Router.LeaderShard(st.c.q.Context(), topic, int32(shard))
 	return topic, open, err
 }
 

@@ -16,7 +16,7 @@ type metrics struct {
 
 	connected, handshakeFailed, authTimeout, authFailed, unsupported, overdue prometheus.Counter
 
-	rejected, socketsRejected, malformed, droppedPublishes, forwards *prometheus.CounterVec
+	rejected, socketsRejected, malformed, droppedPublishes *prometheus.CounterVec
 }
 
 func newMetrics(reg prometheus.Registerer, s *Server) *metrics {
@@ -37,14 +37,11 @@ func newMetrics(reg prometheus.Registerer, s *Server) *metrics {
 	gaugeFunc("felix_quic_window_bytes", "Total growth of connection receive windows, in bytes.", s.windowMemory.Used)
 	gaugeFunc("felix_quic_reading_bytes", "Bytes reserved for large requests and responses.", s.frameMemory.Used)
 	gaugeFunc("felix_state_bytes", "Bytes of entity state cached for state_get requests.", s.states.UsedBytes)
-	gaugeFunc("felix_broker_forward_bytes", "Bytes of native requests that are held or forwarded.", s.forwardMemory.Used)
 	gaugeFunc("felix_native_tcp_sockets", "Open sockets of native TCP clients: one per connection and one per stream.",
 		func() int64 { return int64(s.tcp.Sockets()) })
 	return &metrics{
 		socketsRejected: vec("felix_native_tcp_sockets_rejected_total",
 			"Sockets of native TCP clients that failed the handshake or exceeded a limit, by reason.", "reason"),
-		forwards: vec("felix_broker_forwards_total",
-			"Attempts to forward a publish or cache call to its leader, by outcome: responded, not_sent or unknown.", "outcome"),
 		connections:   gauge("felix_quic_connections", "Open native client connections."),
 		subscriptions: gauge("felix_sub_connection_subscribers", "Open subscriptions."),
 		connected:     counter("felix_quic_connections_total", "Native client connections that completed the handshake."),

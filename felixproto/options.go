@@ -2,7 +2,6 @@ package felixproto
 
 import (
 	"cmp"
-	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -13,25 +12,20 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/broker/route"
+	"github.com/felixlog/felix/cache/service"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/rpc"
 )
 
-// Verifier authenticates tokens. It is implemented by *access.Verifier.
-type Verifier interface {
-	// Verify returns the identity for a token that is currently valid for tenant. All errors have the kind
-	// AuthenticationFailed and reveal no details to the client.
-	Verify(ctx context.Context, tenant, token string) (*auth.Identity, error)
-}
-
-// Options configures a Server. Broker, Verifier, Caller, Pool and TLS are required.
+// Options configures a Server. Broker, Router, Caches, Caller, Pool and TLS are required.
 type Options struct {
-	Broker   *broker.Broker
-	Verifier Verifier
+	Broker *broker.Broker
+	Router *route.Router // also verifies tokens
+	Caches *service.Caches
 	// Caller converts an authenticated identity to the broker's authorization context.
 	Caller func(*auth.Identity) *broker.Caller
 	Pool   *buf.Pool
@@ -52,11 +46,6 @@ type Options struct {
 	// detect a crash without waiting for their idle timeout. Keep it secret, because it can be used to terminate
 	// connections. The zero value disables stateless resets.
 	ResetKey [32]byte
-
-	// Peers carries forwarded requests. It is nil on a standalone node.
-	Peers *rpc.Endpoint
-	// SyncMetadata, if set, waits until this node has applied all completed metadata changes.
-	SyncMetadata func(context.Context) error
 
 	NodeID string
 	// Advertise is the IP:port that this node reports to clients. If empty, no address is reported.
@@ -79,8 +68,8 @@ type Options struct {
 	MaxStreamWindow  int // default 16 MiB
 	// Memory is the node's memory budget. It may be nil.
 	Memory *budget.Node
-	// MemoryBudget applies if Memory is nil. Durable caches get all of it, entity state half, and each other component
-	// a quarter. The default is 256 MiB.
+	// MemoryBudget applies if Memory is nil. Entity state gets half of it, and each other component a quarter. The
+	// default is 256 MiB.
 	MemoryBudget int64
 
 	// PublishWindow is the maximum number of unacknowledged publishes on a stream that negotiated pipelining (ordered
@@ -107,8 +96,6 @@ type Options struct {
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer
 	Now        func() time.Time
-	// ClusterNow is the clock by which cache entries expire. Default Now.
-	ClusterNow func() time.Time
 
 	// frameStallWindow is how long a large frame may stall while others wait for its memory. Tests shorten it.
 	frameStallWindow time.Duration
@@ -122,6 +109,9 @@ const (
 	// connBytesFactor times Options.ConnBytes limits the in-flight publish bytes of all identities on a connection.
 	connBytesFactor = 4
 )
+
+// DefaultMaxRecord is the default of Options.MaxRecord.
+const DefaultMaxRecord = 12_000_000
 
 func (o Options) withDefaults() Options {
 	o.MaxConnections = cmp.Or(o.MaxConnections, 8192)
@@ -142,7 +132,7 @@ func (o Options) withDefaults() Options {
 	o.WriteBytes = cmp.Or(o.WriteBytes, 64<<10)
 	o.EventsPerFrame = cmp.Or(o.EventsPerFrame, 64)
 	o.BytesPerFrame = cmp.Or(o.BytesPerFrame, 256<<10)
-	o.MaxRecord = cmp.Or(o.MaxRecord, 12_000_000)
+	o.MaxRecord = cmp.Or(o.MaxRecord, DefaultMaxRecord)
 	o.MaxDecodedBytes = cmp.Or(o.MaxDecodedBytes, 16<<20)
 	o.RecordsPerRead = cmp.Or(o.RecordsPerRead, 10_000)
 	o.MaxIdentitySubscriptions = cmp.Or(o.MaxIdentitySubscriptions, 4096)
@@ -158,16 +148,13 @@ func (o Options) withDefaults() Options {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
-	if o.ClusterNow == nil {
-		o.ClusterNow = o.Now
-	}
 	return o
 }
 
 func (o *Options) validate() error {
 	switch {
-	case o.Broker == nil, o.Verifier == nil, o.Caller == nil, o.Pool == nil, o.TLS == nil:
-		return errors.New("felixproto: broker, verifier, caller, pool and TLS are required")
+	case o.Broker == nil, o.Router == nil, o.Caches == nil, o.Caller == nil, o.Pool == nil, o.TLS == nil:
+		return errors.New("felixproto: broker, router, caches, caller, pool and TLS are required")
 	case o.BytesPerFrame > o.MaxFrame:
 		return fmt.Errorf("felixproto: event frame size %d exceeds the maximum frame size %d", o.BytesPerFrame,
 			o.MaxFrame)

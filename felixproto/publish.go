@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/cluster"
@@ -44,21 +45,14 @@ const (
 
 // pendingPublish tracks a publish from admission until its ack is sent. Values are pooled.
 type pendingPublish struct {
-	broker.Publication
+	route.Publish
 	st           *stream
 	usage        *principalUsage
 	id           uint64
 	format       ackFormat
 	bytes        int
-	admittedAt   time.Time
 	needsHistory bool   // the ack must wait for history
 	history      string // token for the ack
-
-	// These fields are used only in a cluster.
-	lane        *lane
-	seq         uint64               // position in the stream's arrival order
-	queuedBytes int64                // charged to Server.forwardMemory
-	owner       wire.Opt[wire.Owner] // the leader that accepted a forwarded publish
 
 	// The result of a completed publish that is waiting for earlier acks. Guarded by stream.mu.
 	done   bool
@@ -69,9 +63,7 @@ var pendingPublishPool = sync.Pool{New: func() any { return new(pendingPublish) 
 
 func newPendingPublish() *pendingPublish {
 	p, _ := pendingPublishPool.Get().(*pendingPublish)
-	if p.Done == nil {
-		p.Done = p.complete
-	}
+	p.Receiver = p
 	return p
 }
 
@@ -85,7 +77,7 @@ func (st *stream) publish(r *publishRequest) error {
 		return st.rejectPublish(r, err)
 	}
 	shard, err := st.c.s.opts.Broker.Shard(topic, partition)
-	if st.c.s.clustered() && broker.Holdable(err) {
+	if st.c.s.opts.Router.Clustered() && broker.Holdable(err) {
 		shard = nil // the lane finds the leader
 	} else if err != nil {
 		return st.rejectPublish(r, err)
@@ -119,11 +111,9 @@ func (st *stream) publish(r *publishRequest) error {
 		st.cancelPublish(p)
 		return st.rejectPublish(r, err)
 	}
-	if st.c.s.clustered() {
-		st.routePublish(topic.Shard(partition), p)
-	} else {
-		st.c.s.opts.Broker.Publish(&p.Publication)
-	}
+	// The protocol redirects all but plain publishes.
+	p.Forwardable = p.Producer == 0 && p.format != ackConditional && p.format != ackCommit
+	st.lanes.Publish(topic.Shard(partition), &p.Publish)
 	return nil
 }
 
@@ -152,7 +142,7 @@ func (st *stream) checkExpectedHistory(r *publishRequest, topic *cluster.Topic, 
 	if r.history.Value == "" || r.expected == ids.NoOffset {
 		return nil
 	}
-	shard, err := st.leaderShard(topic, partition)
+	shard, err := st.c.s.opts.Router.LeaderShard(st.c.q.Context(), topic, partition)
 	if err != nil {
 		return err
 	}
@@ -234,7 +224,7 @@ func (st *stream) admitPublish(r *publishRequest, mode broker.PublishMode) (*pen
 	}
 	p := newPendingPublish()
 	p.st, p.usage, p.id, p.format, p.bytes = st, st.sess.usage, r.id, r.format, n
-	p.admittedAt = st.c.s.opts.Now()
+	p.Admitted = st.c.s.opts.Now()
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	st.inFlight++
@@ -299,24 +289,18 @@ func (p *pendingPublish) recycle() {
 	pendingPublishPool.Put(p)
 }
 
-// complete is the broker's completion callback. It may run on any goroutine and never blocks.
-func (p *pendingPublish) complete(_ *broker.Publication, res broker.PublishResult) {
-	if p.lane != nil {
-		p.lane.onResult(p, res)
-	} else {
-		p.acknowledge(res)
-	}
-}
-
-// acknowledge sends or queues the ack without blocking.
-func (p *pendingPublish) acknowledge(res broker.PublishResult) {
+// Complete sends or queues the ack. It may run on any goroutine and never blocks.
+func (p *pendingPublish) Complete(res broker.PublishResult) {
 	st := p.st
 	// Building a token may read the log. Such acks are never ordered, so another goroutine can send them.
 	if p.needsHistory && res.Err == nil && st.c.s.tasks.start(func() {
 		p.needsHistory, p.history = false, p.Shard.Term().History().Token
-		p.acknowledge(res)
+		p.Complete(res)
 	}) {
 		return
+	}
+	if res.Err != nil && p.format == ackNone && p.Batch != nil { // otherwise the broker has counted it
+		st.c.s.recordDroppedPublish(st, res.Err)
 	}
 	st.c.releasePublishBytes(p.usage, p.bytes)
 	st.mu.Lock()

@@ -32,22 +32,22 @@ func (st *stream) handleQueueRequest(ctx context.Context, m wire.GroupRequest) {
 	case *wire.GroupPoll:
 		st.respondLarge(func(memory *budget.Reservation) (wire.Message, error) {
 			response, err := st.handleGroupPoll(ctx, q, m, &queueReader{st: st, shard: shard, memory: memory})
-			return response, st.c.s.awaitRedirect(ctx, shard.ID(), err)
+			return response, st.c.s.opts.Router.AwaitRedirect(ctx, shard.ID(), err)
 		})
 	case *wire.GroupDeadLetters:
 		st.respondLarge(func(memory *budget.Reservation) (wire.Message, error) {
 			response, err := st.listDeadLetters(ctx, q, m, memory)
-			return response, st.c.s.awaitRedirect(ctx, shard.ID(), err)
+			return response, st.c.s.opts.Router.AwaitRedirect(ctx, shard.ID(), err)
 		})
 	case *wire.GroupDescribe:
 		response, err := describeQueue(ctx, q, m)
-		st.respond(response, st.c.s.awaitRedirect(ctx, shard.ID(), err))
+		st.respond(response, st.c.s.opts.Router.AwaitRedirect(ctx, shard.ID(), err))
 	default:
 		response, err := updateQueue(ctx, q, m)
 		if err == nil && queueAction(m) == auth.GroupManage {
 			st.c.s.opts.Audit.Changed(st.actor(), wire.TypeOf(m), groupObject(m).String())
 		}
-		err = st.c.s.awaitRedirect(ctx, shard.ID(), err)
+		err = st.c.s.opts.Router.AwaitRedirect(ctx, shard.ID(), err)
 		if errors.Is(err, queue.ErrClaimLost) {
 			err = &requestError{code: wire.CodeStaleClaim, retry: wire.RetryFatal, cause: err}
 		}
@@ -87,7 +87,7 @@ func (st *stream) openQueue(m wire.GroupRequest) (q queue.Queue, shard *broker.S
 	case int64(scope.Shard) >= int64(len(topic.Partitions)):
 		return q, nil, errNoShard
 	}
-	if shard, err = st.leaderShard(topic, int32(scope.Shard)); err != nil {
+	if shard, err = st.c.s.opts.Router.LeaderShard(st.c.q.Context(), topic, int32(scope.Shard)); err != nil {
 		return q, nil, err
 	}
 	q, err = opts.Queues.Queue(shard.ID(), scope.Group)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -13,16 +12,12 @@ import (
 	"github.com/quic-go/quic-go"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
-	"golang.org/x/sync/semaphore"
-	"golang.org/x/sync/singleflight"
 
 	"github.com/felixlog/felix/cache"
 	"github.com/felixlog/felix/felixproto/internal/delivery"
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/connlimit"
-	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/stall"
 )
 
@@ -48,28 +43,21 @@ type Server struct {
 	metrics     *metrics
 	connLimiter *connlimit.Limiter
 	tcp         *transport.TCPServer
-	caches      *cache.Store
 	delivery    *delivery.Manager
 	states      *cache.States
 
-	readSlots     chan struct{}  // semaphore that limits concurrent log reads
-	connMemory    *budget.Budget // connections, streams and subscriptions
-	windowMemory  *budget.Budget // growth of the connections' receive windows
-	frameMemory   *budget.Pool   // large request frames and large responses
-	forwardMemory *budget.Budget // requests that are held or forwarded
-
-	syncGroup singleflight.Group // for Options.SyncMetadata
-	syncs     atomic.Uint64      // completed calls to it
+	readSlots    chan struct{}  // semaphore that limits concurrent log reads
+	connMemory   *budget.Budget // connections, streams and subscriptions
+	windowMemory *budget.Budget // growth of the connections' receive windows
+	frameMemory  *budget.Pool   // large request frames and large responses
 
 	subscriptionIDs atomic.Uint64
 	connectionIDs   atomic.Uint64
 
-	forwards     forwardGate
-	closeLinger  time.Duration // see defaultCloseLinger
-	draining     atomic.Bool   // set by Close; new connections and streams are rejected
-	suspended    atomic.Bool   // see SetSuspended
-	tasks        taskGroup
-	stopForwards func() // stops serving other nodes; set by the first Serve in a cluster
+	closeLinger time.Duration // see defaultCloseLinger
+	draining    atomic.Bool   // set by Close; new connections and streams are rejected
+	suspended   atomic.Bool   // see SetSuspended
+	tasks       taskGroup
 
 	mu         sync.Mutex // guards the fields below
 	listeners  map[*quic.Listener]struct{}
@@ -97,17 +85,6 @@ func New(opts Options) (*Server, error) {
 			Host:   opts.Broker.Projections(),
 			Memory: opts.Memory.ShareOr(budget.EntityState, 2*share), MaxDecodedBytes: opts.MaxDecodedBytes,
 		}),
-		caches: cache.NewStore(cache.StoreOptions{
-			Host:     opts.Broker.Projections(),
-			Tenant:   func(id ids.TopicID) string { return opts.Broker.Image().CacheTenant(id) },
-			DiskFull: opts.Broker.DiskFull, MaxValueBytes: opts.MaxRecord,
-			Memory:          opts.Memory.ShareOr(budget.DurableCaches, opts.MemoryBudget),
-			EvictableMemory: opts.Memory.ShareOr(budget.MemoryCaches, share),
-			Quotas:          opts.Broker.Accounts(),
-			UniqueVersions:  func() bool { return opts.Broker.Image().MetadataVersion() >= cluster.MetadataV3 },
-			CommitTimeout:   opts.AckTimeout, Logger: opts.Logger.Named("cache"),
-			Registerer: opts.Registerer, Now: opts.ClusterNow,
-		}),
 		connMemory:   opts.Memory.Share(budget.NativeConnections),
 		windowMemory: opts.Memory.ShareOr(budget.ReceiveWindows, share),
 		frameMemory: budget.NewPool(opts.Memory.ShareOr(budget.NativeFrames, share), budget.PoolOptions{
@@ -119,7 +96,7 @@ func New(opts Options) (*Server, error) {
 		stopSweeps:  make(chan struct{}),
 		closed:      make(chan struct{}),
 		readSlots:   make(chan struct{}, maxConcurrentReads),
-		closeLinger: defaultCloseLinger, forwards: forwardGate{slots: semaphore.NewWeighted(math.MaxInt64)},
+		closeLinger: defaultCloseLinger,
 	}
 	s.delivery = delivery.NewManager(delivery.Options{
 		Pool: opts.Pool, QueueMemory: opts.Memory.ShareOr(budget.SubscriberQueues, share),
@@ -130,7 +107,6 @@ func New(opts Options) (*Server, error) {
 		MaxRecordBytes: opts.MaxRecord, MaxDecodedBytes: opts.MaxDecodedBytes,
 		Logger: logger, PeerLogger: s.peerLog, Registerer: opts.Registerer,
 	})
-	s.forwardMemory = opts.Memory.ShareOr(budget.PublishQueue, share).Child(budget.Unlimited)
 	s.tcp = s.newTCPServer()
 	s.metrics = newMetrics(opts.Registerer, s)
 	s.subscriptionIDs.Store(1)
@@ -147,9 +123,6 @@ func (s *Server) addListener(l *quic.Listener) bool {
 	if !s.sweeping {
 		s.sweeping = true
 		s.tasks.start(s.sweep)
-		if s.clustered() {
-			s.stopForwards = forwardMethod.Handle(s.opts.Peers, s.handleForward)
-		}
 	}
 	return true
 }
@@ -237,17 +210,12 @@ func (s *Server) Close(ctx context.Context) error {
 			}
 		})
 	}
-	s.drainForwards(ctx)
 	wg.Wait()
 	close(s.stopSweeps)
 	// Do not hold s.mu here: closing a listener blocks until pending handshakes end.
 	for _, l := range s.listenerList() {
 		_ = l.Close()
 	}
-	if s.stopForwards != nil {
-		s.stopForwards()
-	}
-	s.caches.Close(ctx)
 	s.states.Close()
 	s.tasks.closeAndWait()
 	close(s.closed)

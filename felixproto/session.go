@@ -6,6 +6,7 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/internal/connlimit"
@@ -102,7 +103,7 @@ func (st *stream) actor() audit.Actor {
 // deny audits a request that lacks a permission and returns its error.
 func (st *stream) deny(action string, object auth.Object) error {
 	st.c.s.opts.Audit.Denied(st.actor(), action, object.String())
-	return errForbidden
+	return route.ErrForbidden
 }
 
 // cacheObject names a cache in the audit log. It omits the key, which may be personal data.

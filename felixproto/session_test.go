@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/groups/queue"
@@ -84,9 +85,10 @@ func outcomeOf(m wire.Message) string {
 func TestEveryRequestWithoutPermissionsAndAsAnotherTenant(t *testing.T) {
 	r := newTestServer(t, testOptions{server: func(o *Options) {
 		o.Queues = new(queue.Service) // no request may reach it
-		o.Verifier = &fakeVerifier{grants: map[string][]string{
+	}, router: func(o *route.Options) {
+		o.Verify = (&fakeVerifier{grants: map[string][]string{
 			"t1/caller": {}, "t2/caller": {"tenant.manage:tenant:t2", "tenant.manage:tenant:t1"},
-		}}
+		}}).Verify
 	}})
 	r.createStream("demo", 1, true)
 	r.createCache(wire.CacheScope{TenantID: "t1", Namespace: "default", Cache: "demo"}, 1)
@@ -124,12 +126,13 @@ func TestRelatedPermissionIsNotEnough(t *testing.T) {
 	const subscribe = "stream.subscribe:stream:t1/default/demo"
 	r := newTestServer(t, testOptions{server: func(o *Options) {
 		o.Queues = new(queue.Service) // no request may reach it
-		o.Verifier = &fakeVerifier{grants: map[string][]string{
+	}, router: func(o *route.Options) {
+		o.Verify = (&fakeVerifier{grants: map[string][]string{
 			"t1/reader": {subscribe},
 			"t1/worker": {subscribe, "group.consume:group:t1/default/demo/workers"},
 			"t1/key":    {"cache.read:cache:t1/default/demo/k"},
 			"t1/admin":  {"tenant.manage:tenant:t1"},
-		}}
+		}}).Verify
 	}})
 	conn, cache := r.connect(), wire.CacheScope{TenantID: "t1", Namespace: "default", Cache: "demo"}
 	for _, c := range []struct {
@@ -152,7 +155,7 @@ func TestRelatedPermissionIsNotEnough(t *testing.T) {
 
 // revocableVerifier returns identities that are valid until revoked is set.
 type revocableVerifier struct {
-	Verifier
+	verify  func(ctx context.Context, tenant, token string) (*auth.Identity, error)
 	revoked atomic.Bool
 }
 
@@ -161,7 +164,7 @@ type sessionFunc func() (*auth.Identity, error)
 func (f sessionFunc) Current() (*auth.Identity, error) { return f() }
 
 func (v *revocableVerifier) Verify(ctx context.Context, tenant, token string) (*auth.Identity, error) {
-	id, err := v.Verifier.Verify(ctx, tenant, token)
+	id, err := v.verify(ctx, tenant, token)
 	if err == nil {
 		id.Session = sessionFunc(func() (*auth.Identity, error) {
 			if v.revoked.Load() {
@@ -175,7 +178,7 @@ func (v *revocableVerifier) Verify(ctx context.Context, tenant, token string) (*
 
 func TestIdleSubscriberIsNotifiedOfRevocation(t *testing.T) {
 	v := new(revocableVerifier)
-	r := newTestServer(t, testOptions{server: func(o *Options) { v.Verifier, o.Verifier = o.Verifier, v }})
+	r := newTestServer(t, testOptions{router: func(o *route.Options) { v.verify, o.Verify = o.Verify, v.Verify }})
 	r.createStream("demo", 1, true)
 	c := r.connect()
 	s := c.open("reader")

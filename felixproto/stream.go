@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/budget"
@@ -33,7 +34,7 @@ type stream struct {
 	ackOnCommit bool          // the client requested acks only after the write
 
 	lastLookup cachedLookup // used only by the reading goroutine
-	lanes      laneSet
+	lanes      *route.Lanes
 
 	mu            sync.Mutex            // guards the fields below
 	changed       *sync.Cond            // signalled when a field below changes
@@ -275,7 +276,7 @@ func (st *stream) finish(err error) {
 	case isRequestError(err):
 		st.drain()
 		st.replyError(err)
-	case st.c.s.clustered() && st.isStopping() && !errors.Is(err, io.EOF):
+	case st.c.s.opts.Router.Clustered() && st.isStopping() && !errors.Is(err, io.EOF):
 		// This proves that later requests were not executed, so the client can send them to another node.
 		st.drain()
 		st.reply(&wire.Error{Failure: st.c.s.failureOf(errStopping)})

@@ -17,6 +17,9 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/broker/route"
+	"github.com/felixlog/felix/cache"
+	"github.com/felixlog/felix/cache/service"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/cluster"
@@ -129,6 +132,7 @@ type testServer struct {
 	shared   *log.Shared
 	syncer   *log.Syncer
 	broker   *broker.Broker
+	router   *route.Router
 	server   *Server
 	registry *prometheus.Registry
 	addr     *net.UDPAddr
@@ -143,6 +147,7 @@ type testOptions struct {
 	sync      log.SyncMode
 	pauseSync bool // no fsync completes until the test starts testServer.syncer
 	broker    func(*broker.Options)
+	router    func(*route.Options)
 	server    func(*Options)
 }
 
@@ -183,7 +188,7 @@ func newTestServer(t testing.TB, o testOptions) *testServer {
 	ca := testcert.NewCA()
 	r.roots = ca.Pool()
 	so := Options{
-		Broker: r.broker, Verifier: r.verifier, Pool: r.shared.Pool, NodeID: "n1", AckOnCommit: true,
+		Broker: r.broker, Pool: r.shared.Pool, NodeID: "n1", AckOnCommit: true,
 		Registerer:  r.registry,
 		IdleTimeout: time.Minute, AckTimeout: bo.AckWait, // allow for a slow machine
 		Caller: func(id *auth.Identity) *broker.Caller {
@@ -196,6 +201,19 @@ func newTestServer(t testing.TB, o testOptions) *testServer {
 	if o.server != nil {
 		o.server(&so)
 	}
+	so = so.withDefaults()
+	ro := route.Options{
+		Broker: r.broker, Verify: r.verifier.Verify, Caller: so.Caller, CommitTimeout: so.AckTimeout, Pool: so.Pool,
+		Memory: budget.New(so.MemoryBudget / 4), Registerer: r.registry, Now: so.Now,
+	}
+	if o.router != nil {
+		o.router(&ro)
+	}
+	r.router = route.New(ro)
+	so.Router, so.Caches = r.router, service.New(r.broker, r.router, cache.StoreOptions{
+		Memory: budget.New(so.MemoryBudget), EvictableMemory: budget.New(so.MemoryBudget / 4),
+		MaxValueBytes: so.MaxRecord, CommitTimeout: so.AckTimeout, Logger: so.Logger, Registerer: r.registry, Now: so.Now,
+	})
 	r.server, err = New(so)
 	must(t, err)
 	ln, err := Listen(t.Context(), "127.0.0.1:0", true, 1<<20, 1<<20)
@@ -213,6 +231,8 @@ func (r *testServer) close() {
 	if err := r.server.Close(ctx); err != nil {
 		r.t.Error(err)
 	}
+	cancel() // no other node needs time to learn the new leaders
+	r.router.Close(ctx)
 	if err := <-r.served; !errors.Is(err, ErrServerClosed) {
 		r.t.Error(err)
 	}

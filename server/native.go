@@ -11,12 +11,16 @@ import (
 	"net/netip"
 	"os"
 	"strings"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/broker/route"
+	"github.com/felixlog/felix/cache"
+	"github.com/felixlog/felix/cache/service"
 	"github.com/felixlog/felix/felixproto"
-	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/internal/budget"
 )
 
 // bindNative binds the native listener's sockets. It returns nil if the listener is disabled.
@@ -49,9 +53,7 @@ func (n *Node) nativeAddress() string {
 }
 
 // serveNative starts the native protocol server, which takes ownership of ln.
-func (n *Node) serveNative(
-	ctx context.Context, ln *felixproto.Listener, verifier felixproto.Verifier, now func() time.Time,
-) error {
+func (n *Node) serveNative(ctx context.Context, ln *felixproto.Listener, now func() time.Time) error {
 	c := &n.config.Native
 	conf, err := n.clientTLS(now)
 	if err != nil {
@@ -62,15 +64,25 @@ func (n *Node) serveNative(
 		return fmt.Errorf("QUIC stateless reset key: %w", err)
 	}
 	n.queues = n.newQueueService(now)
-	var peers *rpc.Endpoint
-	if n.peers != nil {
-		peers = n.rpc
+	commitTimeout := max(c.AckWait, n.config.QuorumTimeout+500*time.Millisecond)
+	routing := route.Options{
+		Broker: n.broker, Sync: n.controller.Sync, Verify: n.verifiers.broker.Verify, Caller: callerOf,
+		CommitTimeout: commitTimeout, Pool: n.pool, Memory: n.memory.Share(budget.PublishQueue).Child(budget.Unlimited),
+		Registerer: n.registry, Now: now,
 	}
+	if n.peers != nil {
+		routing.Peers = n.rpc
+	}
+	n.router = route.New(routing)
+	n.caches = service.New(n.broker, n.router, cache.StoreOptions{
+		Memory: n.memory.Share(budget.DurableCaches), EvictableMemory: n.memory.Share(budget.MemoryCaches),
+		MaxValueBytes: felixproto.DefaultMaxRecord, CommitTimeout: commitTimeout,
+		Logger: n.rootLogger.Named("cache"), Registerer: n.registry, Now: n.clock.Now,
+	})
 	server, err := felixproto.New(felixproto.Options{
-		Peers: peers, SyncMetadata: n.controller.Sync,
 		Memory:   n.memory,
 		ResetKey: resetKey,
-		Broker:   n.broker, Verifier: verifier, Caller: callerOf, Pool: n.pool, TLS: conf,
+		Broker:   n.broker, Router: n.router, Caches: n.caches, Caller: callerOf, Pool: n.pool, TLS: conf,
 		RequireALPN: n.config.TLS.RequireALPN, BindCertificates: n.config.TLS.BindSubject,
 		Queues: n.queues, NodeID: n.config.NodeID, Advertise: n.nativeAddress(),
 		MaxConnections:           cmp.Or(c.MaxConnections, math.MaxInt32),
@@ -81,12 +93,12 @@ func (n *Node) serveNative(
 		IdleTimeout: c.IdleTimeout, KeepAlive: c.KeepAlive, MTUDiscovery: c.MTUDiscovery,
 		PublishWindow: cmp.Or(c.Window, -1), AckOnCommit: c.AckOnCommit, IngressWait: c.IngressWait,
 		ConnBytes:  int(c.ConnInflightBytes),
-		AckTimeout: max(c.AckWait, n.config.QuorumTimeout+500*time.Millisecond), EnqueueTimeout: c.QueueWait,
+		AckTimeout: commitTimeout, EnqueueTimeout: c.QueueWait,
 		QueueCapacity: c.SubQueueCapacity, MaxQueueCapacity: c.SubQueueMaxCapacity, QueueBytes: int(c.SubQueueBytes),
 		WriteBytes: int(c.WriteBytes), EventsPerFrame: c.EventsPerFrame, BytesPerFrame: int(c.BytesPerFrame),
 		MaxDecodedBytes: int(n.config.MaxBatchDecodedBytes), RecordsPerRead: c.RecordsPerRead,
 		MaxIdentitySubscriptions: c.SubscriptionsPerIdentity, MaxConnSubscriptions: c.SubscriptionsPerConn,
-		Audit: n.audit, Logger: n.rootLogger, Registerer: n.registry, Now: now, ClusterNow: n.clock.Now,
+		Audit: n.audit, Logger: n.rootLogger, Registerer: n.registry, Now: now,
 	})
 	if err != nil {
 		return fmt.Errorf("create native listener: %w", err)
@@ -109,7 +121,25 @@ func (n *Node) drainNative(ctx context.Context, timeout time.Duration) error {
 	n.logger.Info("draining native requests", zap.Duration("timeout", timeout))
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errDrainDeadline)
 	defer cancel()
-	return n.native.Close(ctx)
+	return n.closeNative(ctx)
+}
+
+// closeNative completes the requests of native clients and those that other nodes have forwarded, until ctx is done.
+func (n *Node) closeNative(ctx context.Context) error {
+	// After the deadline, do not wait for the commits of cache calls. Otherwise the caches close with the broker.
+	aborted := make(chan struct{})
+	stop := context.AfterFunc(ctx, func() {
+		defer close(aborted)
+		n.caches.Close(ctx)
+	})
+	var forwards sync.WaitGroup
+	forwards.Go(func() { n.router.Close(ctx) })
+	err := n.native.Close(ctx)
+	forwards.Wait()
+	if !stop() {
+		<-aborted
+	}
+	return err
 }
 
 // loadOrCreateSecret reads a 32-byte secret from a file. It generates a new one if the file is missing or has the

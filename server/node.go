@@ -19,6 +19,8 @@ import (
 
 	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/broker/route"
+	"github.com/felixlog/felix/cache/service"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/api"
 	"github.com/felixlog/felix/controller/fleet"
@@ -69,6 +71,8 @@ type Node struct {
 	memory     *budget.Node
 	broker     *broker.Broker      // nil without the broker role
 	kafka      *kafkaproto.Server  // nil if disabled
+	router     *route.Router       // nil if the native listener is disabled
+	caches     *service.Caches     // nil if the native listener is disabled
 	queues     *queue.Service      // nil if the native listener is disabled
 	native     *felixproto.Server  // nil if disabled
 	groups     *groups.Coordinator // nil if the Kafka listener is disabled
@@ -377,7 +381,7 @@ func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOpti
 		}
 	}
 	if native != nil {
-		if err := n.serveNative(ctx, native, n.verifiers.broker, opts.Now); err != nil {
+		if err := n.serveNative(ctx, native, opts.Now); err != nil {
 			return err
 		}
 	}

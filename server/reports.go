@@ -95,7 +95,7 @@ func (n *Node) measureUsage(report cluster.UsageReport) {
 	if n.broker != nil {
 		n.broker.MeasureUsage(report)
 	}
-	if n.native != nil {
-		n.native.MeasureUsage(report)
+	if n.caches != nil {
+		n.caches.MeasureUsage(report)
 	}
 }

@@ -225,7 +225,7 @@ func (n *Node) closeFrontEnds(ctx context.Context) (failed error) {
 		failed = errors.Join(failed, n.kafka.Close(ctx))
 	}
 	if n.native != nil {
-		failed = errors.Join(failed, n.native.Close(ctx))
+		failed = errors.Join(failed, n.closeNative(ctx))
 	}
 	return failed
 }

@@ -19,7 +19,7 @@ var allowedImports = map[string][]string{
 	"server": {
 		"kafkaproto", "felixproto", "broker", "groups", "cache", "log", "log/recordbatch", "controller", "auth",
 		"client", // server/servertest returns a client configuration
-		"controller/api/apitypes", "internal/cluster", "server/internal/console",
+		"controller/api/apitypes", "internal/cluster", "server/internal/console", "broker/route/leader", "cache/service",
 	},
 	// The console is a client of the front ends, so it cannot bypass their authorization.
 	"server/internal/console": {"client", "auth", "controller/api/apitypes", "log/recordbatch"},
@@ -27,15 +27,16 @@ var allowedImports = map[string][]string{
 	"kafkaproto": {"broker", "groups", "log/recordbatch", "auth", "internal/cluster"},
 	"felixproto": {
 		"broker", "groups", "cache", "log/recordbatch", "auth", "felixproto/wire", "internal/cluster",
-		"felixproto/transport",
+		"felixproto/transport", "cache/service",
 	},
-	"broker":     {"replica", "log", "log/recordbatch", "auth", "internal/cluster"},
-	"groups":     {"replica", "log/recordbatch", "internal/cluster"},
-	"cache":      {"replica", "log/recordbatch", "internal/cluster"},
-	"replica":    {"log", "log/recordbatch", "internal/cluster"},
-	"log":        {"log/recordbatch"},
-	"controller": {"auth", "controller/api/apitypes", "internal/cluster"},
-	"auth":       {"internal/cluster"},
+	"cache/service": {"cache", "broker", "auth", "internal/cluster"},
+	"broker":        {"replica", "log", "log/recordbatch", "auth", "internal/cluster", "broker/route/leader"},
+	"groups":        {"replica", "log/recordbatch", "internal/cluster", "broker/route/leader"},
+	"cache":         {"replica", "log/recordbatch", "internal/cluster"},
+	"replica":       {"log", "log/recordbatch", "internal/cluster"},
+	"log":           {"log/recordbatch"},
+	"controller":    {"auth", "controller/api/apitypes", "internal/cluster"},
+	"auth":          {"internal/cluster"},
 
 	// These packages define data formats. They are separate components so that importing one does not allow importing
 	// its parent.
@@ -45,6 +46,7 @@ var allowedImports = map[string][]string{
 	"internal/cluster":        {},
 
 	"felixproto/transport": {},
+	"broker/route/leader":  {"internal/cluster"},
 
 	"internal": {},
 }

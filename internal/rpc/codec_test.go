@@ -9,20 +9,24 @@ import (
 )
 
 type testResult struct {
-	Err             error
-	Offset          *int64
+	Done   *bool
+	Err    error
+	Result testValue
+	Local  string `rpc:"-"`
+}
+
+type testValue struct {
 	Applied, Exists bool
 	Version         uint64
 	Counter         int8
 	NeedBytes       int
 	Value           []byte
-	Local           string `rpc:"-"`
 }
 
 type testUsage struct{ Subscriptions, CacheBytes, StorageBytes int64 }
 
 var (
-	resultsCodec = NewCodec[[]testResult]("ForwardResults")
+	resultsCodec = NewCodec[[]testResult]("CacheOutcomes")
 	usageCodec   = NewCodec[map[string]map[string]testUsage]("UsageReport")
 	shardCodec   = NewCodec[ids.ShardID]("ShardID")
 )
@@ -36,7 +40,9 @@ func roundTrip[T any](t *testing.T, c Codec[T], want T) {
 
 func TestValuesRoundTrip(t *testing.T) {
 	roundTrip(t, resultsCodec, []testResult{
-		{}, {Offset: new(int64), Value: []byte{}}, {Err: &errcode.RangeError{End: 3}, Counter: -1, Value: []byte("v")},
+		{},
+		{Done: new(bool), Result: testValue{Value: []byte{}}},
+		{Err: &errcode.RangeError{End: 3}, Result: testValue{Counter: -1, Value: []byte("v")}},
 	})
 	roundTrip(t, usageCodec, map[string]map[string]testUsage{"\xff": {"": {CacheBytes: 1}}, "idle": {}})
 	roundTrip(t, shardCodec, ids.ShardID{Topic: ids.TopicID{15: 1}, Partition: -1, Kind: ids.QueueLog})
@@ -83,7 +89,7 @@ func TestMismatchedTypesPanic(t *testing.T) {
 }
 
 func FuzzDecode(f *testing.F) {
-	f.Add(resultsCodec.Encode([]testResult{{Err: &errcode.RangeError{End: 3}, Value: []byte("v")}}))
+	f.Add(resultsCodec.Encode([]testResult{{Err: &errcode.RangeError{End: 3}, Result: testValue{Value: []byte("v")}}}))
 	f.Add(usageCodec.Encode(map[string]map[string]testUsage{"t": {"n": {1, 2, 3}}}))
 	f.Add(shardCodec.Encode(ids.ShardID{Topic: ids.TopicID{1}}))
 	f.Add(append([]byte{byte(len(whoCalls.name))}, whoCalls.name+"x"...))

@@ -1557,34 +1557,31 @@ func (x *Watermark) GetOffset() int64 {
 	return 0
 }
 
-type ForwardRequest struct {
+type Route struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Topic         []byte                 `protobuf:"bytes,1,opt,name=topic" json:"topic,omitempty"`
 	Partition     *int32                 `protobuf:"varint,2,opt,name=partition" json:"partition,omitempty"`
 	Epoch         *int32                 `protobuf:"varint,3,opt,name=epoch" json:"epoch,omitempty"`
 	Tenant        *string                `protobuf:"bytes,4,opt,name=tenant" json:"tenant,omitempty"`
 	Token         *string                `protobuf:"bytes,5,opt,name=token" json:"token,omitempty"`
-	Batches       [][]byte               `protobuf:"bytes,6,rep,name=batches" json:"batches,omitempty"`
-	PayloadBytes  []int64                `protobuf:"varint,7,rep,packed,name=payload_bytes,json=payloadBytes" json:"payload_bytes,omitempty"`
-	Cache         *CacheCall             `protobuf:"bytes,8,opt,name=cache" json:"cache,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ForwardRequest) Reset() {
-	*x = ForwardRequest{}
+func (x *Route) Reset() {
+	*x = Route{}
 	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ForwardRequest) String() string {
+func (x *Route) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ForwardRequest) ProtoMessage() {}
+func (*Route) ProtoMessage() {}
 
-func (x *ForwardRequest) ProtoReflect() protoreflect.Message {
+func (x *Route) ProtoReflect() protoreflect.Message {
 	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1596,96 +1593,68 @@ func (x *ForwardRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ForwardRequest.ProtoReflect.Descriptor instead.
-func (*ForwardRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use Route.ProtoReflect.Descriptor instead.
+func (*Route) Descriptor() ([]byte, []int) {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{28}
 }
 
-func (x *ForwardRequest) GetTopic() []byte {
+func (x *Route) GetTopic() []byte {
 	if x != nil {
 		return x.Topic
 	}
 	return nil
 }
 
-func (x *ForwardRequest) GetPartition() int32 {
+func (x *Route) GetPartition() int32 {
 	if x != nil && x.Partition != nil {
 		return *x.Partition
 	}
 	return 0
 }
 
-func (x *ForwardRequest) GetEpoch() int32 {
+func (x *Route) GetEpoch() int32 {
 	if x != nil && x.Epoch != nil {
 		return *x.Epoch
 	}
 	return 0
 }
 
-func (x *ForwardRequest) GetTenant() string {
+func (x *Route) GetTenant() string {
 	if x != nil && x.Tenant != nil {
 		return *x.Tenant
 	}
 	return ""
 }
 
-func (x *ForwardRequest) GetToken() string {
+func (x *Route) GetToken() string {
 	if x != nil && x.Token != nil {
 		return *x.Token
 	}
 	return ""
 }
 
-func (x *ForwardRequest) GetBatches() [][]byte {
-	if x != nil {
-		return x.Batches
-	}
-	return nil
-}
-
-func (x *ForwardRequest) GetPayloadBytes() []int64 {
-	if x != nil {
-		return x.PayloadBytes
-	}
-	return nil
-}
-
-func (x *ForwardRequest) GetCache() *CacheCall {
-	if x != nil {
-		return x.Cache
-	}
-	return nil
-}
-
-type CacheCall struct {
+type PublishRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Namespace     *string                `protobuf:"bytes,1,opt,name=namespace" json:"namespace,omitempty"`
-	Name          *string                `protobuf:"bytes,2,opt,name=name" json:"name,omitempty"`
-	Op            *uint32                `protobuf:"varint,3,opt,name=op" json:"op,omitempty"`
-	Key           *string                `protobuf:"bytes,4,opt,name=key" json:"key,omitempty"`
-	Value         []byte                 `protobuf:"bytes,5,opt,name=value" json:"value,omitempty"`
-	Ttl           *int64                 `protobuf:"varint,6,opt,name=ttl" json:"ttl,omitempty"` // nanoseconds
-	Version       *uint64                `protobuf:"varint,7,opt,name=version" json:"version,omitempty"`
-	Delta         *int64                 `protobuf:"varint,8,opt,name=delta" json:"delta,omitempty"`
-	MaxBytes      *int64                 `protobuf:"varint,9,opt,name=max_bytes,json=maxBytes" json:"max_bytes,omitempty"`
+	Route         *Route                 `protobuf:"bytes,1,opt,name=route" json:"route,omitempty"`
+	Body          *PublishRequest_Body   `protobuf:"bytes,2,opt,name=body" json:"body,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *CacheCall) Reset() {
-	*x = CacheCall{}
+func (x *PublishRequest) Reset() {
+	*x = PublishRequest{}
 	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *CacheCall) String() string {
+func (x *PublishRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*CacheCall) ProtoMessage() {}
+func (*PublishRequest) ProtoMessage() {}
 
-func (x *CacheCall) ProtoReflect() protoreflect.Message {
+func (x *PublishRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1697,95 +1666,46 @@ func (x *CacheCall) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use CacheCall.ProtoReflect.Descriptor instead.
-func (*CacheCall) Descriptor() ([]byte, []int) {
+// Deprecated: Use PublishRequest.ProtoReflect.Descriptor instead.
+func (*PublishRequest) Descriptor() ([]byte, []int) {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{29}
 }
 
-func (x *CacheCall) GetNamespace() string {
-	if x != nil && x.Namespace != nil {
-		return *x.Namespace
-	}
-	return ""
-}
-
-func (x *CacheCall) GetName() string {
-	if x != nil && x.Name != nil {
-		return *x.Name
-	}
-	return ""
-}
-
-func (x *CacheCall) GetOp() uint32 {
-	if x != nil && x.Op != nil {
-		return *x.Op
-	}
-	return 0
-}
-
-func (x *CacheCall) GetKey() string {
-	if x != nil && x.Key != nil {
-		return *x.Key
-	}
-	return ""
-}
-
-func (x *CacheCall) GetValue() []byte {
+func (x *PublishRequest) GetRoute() *Route {
 	if x != nil {
-		return x.Value
+		return x.Route
 	}
 	return nil
 }
 
-func (x *CacheCall) GetTtl() int64 {
-	if x != nil && x.Ttl != nil {
-		return *x.Ttl
+func (x *PublishRequest) GetBody() *PublishRequest_Body {
+	if x != nil {
+		return x.Body
 	}
-	return 0
+	return nil
 }
 
-func (x *CacheCall) GetVersion() uint64 {
-	if x != nil && x.Version != nil {
-		return *x.Version
-	}
-	return 0
-}
-
-func (x *CacheCall) GetDelta() int64 {
-	if x != nil && x.Delta != nil {
-		return *x.Delta
-	}
-	return 0
-}
-
-func (x *CacheCall) GetMaxBytes() int64 {
-	if x != nil && x.MaxBytes != nil {
-		return *x.MaxBytes
-	}
-	return 0
-}
-
-type ForwardResults struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Results       []*ForwardResult       `protobuf:"bytes,1,rep,name=results" json:"results,omitempty"`
+type PublishResults struct {
+	state         protoimpl.MessageState   `protogen:"open.v1"`
+	Results       []*PublishResults_Result `protobuf:"bytes,1,rep,name=results" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ForwardResults) Reset() {
-	*x = ForwardResults{}
+func (x *PublishResults) Reset() {
+	*x = PublishResults{}
 	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ForwardResults) String() string {
+func (x *PublishResults) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ForwardResults) ProtoMessage() {}
+func (*PublishResults) ProtoMessage() {}
 
-func (x *ForwardResults) ProtoReflect() protoreflect.Message {
+func (x *PublishResults) ProtoReflect() protoreflect.Message {
 	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1797,46 +1717,40 @@ func (x *ForwardResults) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ForwardResults.ProtoReflect.Descriptor instead.
-func (*ForwardResults) Descriptor() ([]byte, []int) {
+// Deprecated: Use PublishResults.ProtoReflect.Descriptor instead.
+func (*PublishResults) Descriptor() ([]byte, []int) {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{30}
 }
 
-func (x *ForwardResults) GetResults() []*ForwardResult {
+func (x *PublishResults) GetResults() []*PublishResults_Result {
 	if x != nil {
 		return x.Results
 	}
 	return nil
 }
 
-type ForwardResult struct {
+type CacheRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Err           *Error                 `protobuf:"bytes,1,opt,name=err" json:"err,omitempty"`
-	Offset        *int64                 `protobuf:"varint,2,opt,name=offset" json:"offset,omitempty"`
-	Applied       *bool                  `protobuf:"varint,3,opt,name=applied" json:"applied,omitempty"`
-	Exists        *bool                  `protobuf:"varint,4,opt,name=exists" json:"exists,omitempty"`
-	Version       *uint64                `protobuf:"varint,5,opt,name=version" json:"version,omitempty"`
-	Counter       *int64                 `protobuf:"varint,6,opt,name=counter" json:"counter,omitempty"`
-	NeedBytes     *int64                 `protobuf:"varint,7,opt,name=need_bytes,json=needBytes" json:"need_bytes,omitempty"`
-	Value         []byte                 `protobuf:"bytes,8,opt,name=value" json:"value,omitempty"`
+	Route         *Route                 `protobuf:"bytes,1,opt,name=route" json:"route,omitempty"`
+	Body          *CacheRequest_Body     `protobuf:"bytes,2,opt,name=body" json:"body,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ForwardResult) Reset() {
-	*x = ForwardResult{}
+func (x *CacheRequest) Reset() {
+	*x = CacheRequest{}
 	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ForwardResult) String() string {
+func (x *CacheRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ForwardResult) ProtoMessage() {}
+func (*CacheRequest) ProtoMessage() {}
 
-func (x *ForwardResult) ProtoReflect() protoreflect.Message {
+func (x *CacheRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1848,63 +1762,65 @@ func (x *ForwardResult) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ForwardResult.ProtoReflect.Descriptor instead.
-func (*ForwardResult) Descriptor() ([]byte, []int) {
+// Deprecated: Use CacheRequest.ProtoReflect.Descriptor instead.
+func (*CacheRequest) Descriptor() ([]byte, []int) {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{31}
 }
 
-func (x *ForwardResult) GetErr() *Error {
+func (x *CacheRequest) GetRoute() *Route {
 	if x != nil {
-		return x.Err
+		return x.Route
 	}
 	return nil
 }
 
-func (x *ForwardResult) GetOffset() int64 {
-	if x != nil && x.Offset != nil {
-		return *x.Offset
-	}
-	return 0
-}
-
-func (x *ForwardResult) GetApplied() bool {
-	if x != nil && x.Applied != nil {
-		return *x.Applied
-	}
-	return false
-}
-
-func (x *ForwardResult) GetExists() bool {
-	if x != nil && x.Exists != nil {
-		return *x.Exists
-	}
-	return false
-}
-
-func (x *ForwardResult) GetVersion() uint64 {
-	if x != nil && x.Version != nil {
-		return *x.Version
-	}
-	return 0
-}
-
-func (x *ForwardResult) GetCounter() int64 {
-	if x != nil && x.Counter != nil {
-		return *x.Counter
-	}
-	return 0
-}
-
-func (x *ForwardResult) GetNeedBytes() int64 {
-	if x != nil && x.NeedBytes != nil {
-		return *x.NeedBytes
-	}
-	return 0
-}
-
-func (x *ForwardResult) GetValue() []byte {
+func (x *CacheRequest) GetBody() *CacheRequest_Body {
 	if x != nil {
-		return x.Value
+		return x.Body
+	}
+	return nil
+}
+
+type CacheOutcomes struct {
+	state         protoimpl.MessageState   `protogen:"open.v1"`
+	Outcomes      []*CacheOutcomes_Outcome `protobuf:"bytes,1,rep,name=outcomes" json:"outcomes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CacheOutcomes) Reset() {
+	*x = CacheOutcomes{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CacheOutcomes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CacheOutcomes) ProtoMessage() {}
+
+func (x *CacheOutcomes) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CacheOutcomes.ProtoReflect.Descriptor instead.
+func (*CacheOutcomes) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *CacheOutcomes) GetOutcomes() []*CacheOutcomes_Outcome {
+	if x != nil {
+		return x.Outcomes
 	}
 	return nil
 }
@@ -1921,7 +1837,7 @@ type Enlistment struct {
 
 func (x *Enlistment) Reset() {
 	*x = Enlistment{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[32]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1933,7 +1849,7 @@ func (x *Enlistment) String() string {
 func (*Enlistment) ProtoMessage() {}
 
 func (x *Enlistment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[32]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1946,7 +1862,7 @@ func (x *Enlistment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlistment.ProtoReflect.Descriptor instead.
 func (*Enlistment) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{32}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Enlistment) GetKey() *Enlistment_Key {
@@ -1987,7 +1903,7 @@ type Enlisted struct {
 
 func (x *Enlisted) Reset() {
 	*x = Enlisted{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[33]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1999,7 +1915,7 @@ func (x *Enlisted) String() string {
 func (*Enlisted) ProtoMessage() {}
 
 func (x *Enlisted) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[33]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2012,7 +1928,7 @@ func (x *Enlisted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlisted.ProtoReflect.Descriptor instead.
 func (*Enlisted) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{33}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Enlisted) GetMissing() []*ShardID {
@@ -2039,7 +1955,7 @@ type MarkerRequest struct {
 
 func (x *MarkerRequest) Reset() {
 	*x = MarkerRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[34]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2051,7 +1967,7 @@ func (x *MarkerRequest) String() string {
 func (*MarkerRequest) ProtoMessage() {}
 
 func (x *MarkerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[34]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2064,7 +1980,7 @@ func (x *MarkerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerRequest.ProtoReflect.Descriptor instead.
 func (*MarkerRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{34}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *MarkerRequest) GetMarker() *MarkerRequest_Marker {
@@ -2090,7 +2006,7 @@ type MarkerResults struct {
 
 func (x *MarkerResults) Reset() {
 	*x = MarkerResults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[35]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2102,7 +2018,7 @@ func (x *MarkerResults) String() string {
 func (*MarkerResults) ProtoMessage() {}
 
 func (x *MarkerResults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[35]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2115,7 +2031,7 @@ func (x *MarkerResults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerResults.ProtoReflect.Descriptor instead.
 func (*MarkerResults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{35}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *MarkerResults) GetErrors() []*Error {
@@ -2136,7 +2052,7 @@ type ResolveRequest struct {
 
 func (x *ResolveRequest) Reset() {
 	*x = ResolveRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[36]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2148,7 +2064,7 @@ func (x *ResolveRequest) String() string {
 func (*ResolveRequest) ProtoMessage() {}
 
 func (x *ResolveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[36]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2161,7 +2077,7 @@ func (x *ResolveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveRequest.ProtoReflect.Descriptor instead.
 func (*ResolveRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{36}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ResolveRequest) GetShard() int32 {
@@ -2194,7 +2110,7 @@ type QueueGroups struct {
 
 func (x *QueueGroups) Reset() {
 	*x = QueueGroups{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[37]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2206,7 +2122,7 @@ func (x *QueueGroups) String() string {
 func (*QueueGroups) ProtoMessage() {}
 
 func (x *QueueGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[37]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2219,7 +2135,7 @@ func (x *QueueGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueGroups.ProtoReflect.Descriptor instead.
 func (*QueueGroups) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{37}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *QueueGroups) GetGroups() map[string]*QueueInfo {
@@ -2242,7 +2158,7 @@ type QueueInfo struct {
 
 func (x *QueueInfo) Reset() {
 	*x = QueueInfo{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[38]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2254,7 +2170,7 @@ func (x *QueueInfo) String() string {
 func (*QueueInfo) ProtoMessage() {}
 
 func (x *QueueInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[38]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2267,7 +2183,7 @@ func (x *QueueInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueInfo.ProtoReflect.Descriptor instead.
 func (*QueueInfo) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{38}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *QueueInfo) GetPosition() int64 {
@@ -2317,7 +2233,7 @@ type DeadLetterQuery struct {
 
 func (x *DeadLetterQuery) Reset() {
 	*x = DeadLetterQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[39]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2329,7 +2245,7 @@ func (x *DeadLetterQuery) String() string {
 func (*DeadLetterQuery) ProtoMessage() {}
 
 func (x *DeadLetterQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[39]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2342,7 +2258,7 @@ func (x *DeadLetterQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterQuery.ProtoReflect.Descriptor instead.
 func (*DeadLetterQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{39}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *DeadLetterQuery) GetShard() *ShardID {
@@ -2384,7 +2300,7 @@ type BackupRead struct {
 
 func (x *BackupRead) Reset() {
 	*x = BackupRead{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[40]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2396,7 +2312,7 @@ func (x *BackupRead) String() string {
 func (*BackupRead) ProtoMessage() {}
 
 func (x *BackupRead) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[40]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2409,7 +2325,7 @@ func (x *BackupRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRead.ProtoReflect.Descriptor instead.
 func (*BackupRead) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{40}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *BackupRead) GetLog() *ShardID {
@@ -2443,7 +2359,7 @@ type BackupCut struct {
 
 func (x *BackupCut) Reset() {
 	*x = BackupCut{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[41]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2455,7 +2371,7 @@ func (x *BackupCut) String() string {
 func (*BackupCut) ProtoMessage() {}
 
 func (x *BackupCut) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[41]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2468,7 +2384,7 @@ func (x *BackupCut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupCut.ProtoReflect.Descriptor instead.
 func (*BackupCut) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{41}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *BackupCut) GetLog() *ShardID {
@@ -2500,7 +2416,7 @@ type NodeActivity struct {
 
 func (x *NodeActivity) Reset() {
 	*x = NodeActivity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[42]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2512,7 +2428,7 @@ func (x *NodeActivity) String() string {
 func (*NodeActivity) ProtoMessage() {}
 
 func (x *NodeActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[42]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2525,7 +2441,7 @@ func (x *NodeActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity.ProtoReflect.Descriptor instead.
 func (*NodeActivity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{42}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *NodeActivity) GetRecordsIn() float64 {
@@ -2588,7 +2504,7 @@ type FeedRequest struct {
 
 func (x *FeedRequest) Reset() {
 	*x = FeedRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[43]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2600,7 +2516,7 @@ func (x *FeedRequest) String() string {
 func (*FeedRequest) ProtoMessage() {}
 
 func (x *FeedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[43]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2613,7 +2529,7 @@ func (x *FeedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedRequest.ProtoReflect.Descriptor instead.
 func (*FeedRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{43}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *FeedRequest) GetVersion() uint64 {
@@ -2649,7 +2565,7 @@ type FeedResponse struct {
 
 func (x *FeedResponse) Reset() {
 	*x = FeedResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[44]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2661,7 +2577,7 @@ func (x *FeedResponse) String() string {
 func (*FeedResponse) ProtoMessage() {}
 
 func (x *FeedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[44]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2674,7 +2590,7 @@ func (x *FeedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedResponse.ProtoReflect.Descriptor instead.
 func (*FeedResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{44}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *FeedResponse) GetMembers() []*Member {
@@ -2714,7 +2630,7 @@ type MemberList struct {
 
 func (x *MemberList) Reset() {
 	*x = MemberList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[45]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2726,7 +2642,7 @@ func (x *MemberList) String() string {
 func (*MemberList) ProtoMessage() {}
 
 func (x *MemberList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[45]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2739,7 +2655,7 @@ func (x *MemberList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberList.ProtoReflect.Descriptor instead.
 func (*MemberList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{45}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *MemberList) GetMembers() []*Member {
@@ -2760,7 +2676,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[46]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2772,7 +2688,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[46]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2785,7 +2701,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{46}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Member) GetId() string {
@@ -2821,7 +2737,7 @@ type Leadership struct {
 
 func (x *Leadership) Reset() {
 	*x = Leadership{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[47]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2833,7 +2749,7 @@ func (x *Leadership) String() string {
 func (*Leadership) ProtoMessage() {}
 
 func (x *Leadership) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[47]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2846,7 +2762,7 @@ func (x *Leadership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leadership.ProtoReflect.Descriptor instead.
 func (*Leadership) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{47}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Leadership) GetLeader() string {
@@ -2889,7 +2805,7 @@ type Proposal struct {
 
 func (x *Proposal) Reset() {
 	*x = Proposal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2901,7 +2817,7 @@ func (x *Proposal) String() string {
 func (*Proposal) ProtoMessage() {}
 
 func (x *Proposal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2914,7 +2830,7 @@ func (x *Proposal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proposal.ProtoReflect.Descriptor instead.
 func (*Proposal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{48}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Proposal) GetRequestId() string {
@@ -3007,7 +2923,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3019,7 +2935,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3032,7 +2948,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{49}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Command) GetCommand() isCommand_Command {
@@ -3821,7 +3737,7 @@ type AbandonShard struct {
 
 func (x *AbandonShard) Reset() {
 	*x = AbandonShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3833,7 +3749,7 @@ func (x *AbandonShard) String() string {
 func (*AbandonShard) ProtoMessage() {}
 
 func (x *AbandonShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3846,7 +3762,7 @@ func (x *AbandonShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonShard.ProtoReflect.Descriptor instead.
 func (*AbandonShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{50}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *AbandonShard) GetTopic() []byte {
@@ -3873,7 +3789,7 @@ type ActivateSigningKey struct {
 
 func (x *ActivateSigningKey) Reset() {
 	*x = ActivateSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3885,7 +3801,7 @@ func (x *ActivateSigningKey) String() string {
 func (*ActivateSigningKey) ProtoMessage() {}
 
 func (x *ActivateSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3898,7 +3814,7 @@ func (x *ActivateSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateSigningKey.ProtoReflect.Descriptor instead.
 func (*ActivateSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{51}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ActivateSigningKey) GetTenant() string {
@@ -3924,7 +3840,7 @@ type AllocateProducerIDs struct {
 
 func (x *AllocateProducerIDs) Reset() {
 	*x = AllocateProducerIDs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3936,7 +3852,7 @@ func (x *AllocateProducerIDs) String() string {
 func (*AllocateProducerIDs) ProtoMessage() {}
 
 func (x *AllocateProducerIDs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3949,7 +3865,7 @@ func (x *AllocateProducerIDs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocateProducerIDs.ProtoReflect.Descriptor instead.
 func (*AllocateProducerIDs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{52}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *AllocateProducerIDs) GetCount() int32 {
@@ -3975,7 +3891,7 @@ type AlterCredentials struct {
 
 func (x *AlterCredentials) Reset() {
 	*x = AlterCredentials{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3987,7 +3903,7 @@ func (x *AlterCredentials) String() string {
 func (*AlterCredentials) ProtoMessage() {}
 
 func (x *AlterCredentials) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4000,7 +3916,7 @@ func (x *AlterCredentials) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterCredentials.ProtoReflect.Descriptor instead.
 func (*AlterCredentials) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{53}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *AlterCredentials) GetTenant() string {
@@ -4069,7 +3985,7 @@ type AlterPartitions struct {
 
 func (x *AlterPartitions) Reset() {
 	*x = AlterPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4081,7 +3997,7 @@ func (x *AlterPartitions) String() string {
 func (*AlterPartitions) ProtoMessage() {}
 
 func (x *AlterPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4094,7 +4010,7 @@ func (x *AlterPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterPartitions.ProtoReflect.Descriptor instead.
 func (*AlterPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{54}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *AlterPartitions) GetBroker() int32 {
@@ -4122,7 +4038,7 @@ type CreateLogin struct {
 
 func (x *CreateLogin) Reset() {
 	*x = CreateLogin{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4134,7 +4050,7 @@ func (x *CreateLogin) String() string {
 func (*CreateLogin) ProtoMessage() {}
 
 func (x *CreateLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4147,7 +4063,7 @@ func (x *CreateLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLogin.ProtoReflect.Descriptor instead.
 func (*CreateLogin) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{55}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *CreateLogin) GetLogin() *Login {
@@ -4182,7 +4098,7 @@ type CreateNamespace struct {
 
 func (x *CreateNamespace) Reset() {
 	*x = CreateNamespace{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4194,7 +4110,7 @@ func (x *CreateNamespace) String() string {
 func (*CreateNamespace) ProtoMessage() {}
 
 func (x *CreateNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4207,7 +4123,7 @@ func (x *CreateNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNamespace.ProtoReflect.Descriptor instead.
 func (*CreateNamespace) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{56}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *CreateNamespace) GetTenant() string {
@@ -4241,7 +4157,7 @@ type CreatePartitions struct {
 
 func (x *CreatePartitions) Reset() {
 	*x = CreatePartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4253,7 +4169,7 @@ func (x *CreatePartitions) String() string {
 func (*CreatePartitions) ProtoMessage() {}
 
 func (x *CreatePartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4266,7 +4182,7 @@ func (x *CreatePartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePartitions.ProtoReflect.Descriptor instead.
 func (*CreatePartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{57}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *CreatePartitions) GetTopics() []*NewPartitions {
@@ -4293,7 +4209,7 @@ type CreateResources struct {
 
 func (x *CreateResources) Reset() {
 	*x = CreateResources{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4305,7 +4221,7 @@ func (x *CreateResources) String() string {
 func (*CreateResources) ProtoMessage() {}
 
 func (x *CreateResources) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4318,7 +4234,7 @@ func (x *CreateResources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResources.ProtoReflect.Descriptor instead.
 func (*CreateResources) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{58}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *CreateResources) GetStreams() []*NewStream {
@@ -4344,7 +4260,7 @@ type CreateStreams struct {
 
 func (x *CreateStreams) Reset() {
 	*x = CreateStreams{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4356,7 +4272,7 @@ func (x *CreateStreams) String() string {
 func (*CreateStreams) ProtoMessage() {}
 
 func (x *CreateStreams) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4369,7 +4285,7 @@ func (x *CreateStreams) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateStreams.ProtoReflect.Descriptor instead.
 func (*CreateStreams) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{59}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *CreateStreams) GetStreams() []*NewStream {
@@ -4390,7 +4306,7 @@ type CreateTenant struct {
 
 func (x *CreateTenant) Reset() {
 	*x = CreateTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4402,7 +4318,7 @@ func (x *CreateTenant) String() string {
 func (*CreateTenant) ProtoMessage() {}
 
 func (x *CreateTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4415,7 +4331,7 @@ func (x *CreateTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTenant.ProtoReflect.Descriptor instead.
 func (*CreateTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{60}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *CreateTenant) GetName() string {
@@ -4449,7 +4365,7 @@ type CreateTopics struct {
 
 func (x *CreateTopics) Reset() {
 	*x = CreateTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4461,7 +4377,7 @@ func (x *CreateTopics) String() string {
 func (*CreateTopics) ProtoMessage() {}
 
 func (x *CreateTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4474,7 +4390,7 @@ func (x *CreateTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTopics.ProtoReflect.Descriptor instead.
 func (*CreateTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *CreateTopics) GetTopics() []*NewTopic {
@@ -4504,7 +4420,7 @@ type CreateUser struct {
 
 func (x *CreateUser) Reset() {
 	*x = CreateUser{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4516,7 +4432,7 @@ func (x *CreateUser) String() string {
 func (*CreateUser) ProtoMessage() {}
 
 func (x *CreateUser) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4529,7 +4445,7 @@ func (x *CreateUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUser.ProtoReflect.Descriptor instead.
 func (*CreateUser) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{62}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *CreateUser) GetUser() *User {
@@ -4579,7 +4495,7 @@ type DeleteCache struct {
 
 func (x *DeleteCache) Reset() {
 	*x = DeleteCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4591,7 +4507,7 @@ func (x *DeleteCache) String() string {
 func (*DeleteCache) ProtoMessage() {}
 
 func (x *DeleteCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4604,7 +4520,7 @@ func (x *DeleteCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCache.ProtoReflect.Descriptor instead.
 func (*DeleteCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{63}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *DeleteCache) GetTenant() string {
@@ -4644,7 +4560,7 @@ type DeleteGrouping struct {
 
 func (x *DeleteGrouping) Reset() {
 	*x = DeleteGrouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4656,7 +4572,7 @@ func (x *DeleteGrouping) String() string {
 func (*DeleteGrouping) ProtoMessage() {}
 
 func (x *DeleteGrouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4669,7 +4585,7 @@ func (x *DeleteGrouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteGrouping.ProtoReflect.Descriptor instead.
 func (*DeleteGrouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{64}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *DeleteGrouping) GetGrouping() *Grouping {
@@ -4689,7 +4605,7 @@ type DeleteIssuer struct {
 
 func (x *DeleteIssuer) Reset() {
 	*x = DeleteIssuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4701,7 +4617,7 @@ func (x *DeleteIssuer) String() string {
 func (*DeleteIssuer) ProtoMessage() {}
 
 func (x *DeleteIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4714,7 +4630,7 @@ func (x *DeleteIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteIssuer.ProtoReflect.Descriptor instead.
 func (*DeleteIssuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{65}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *DeleteIssuer) GetTenant() string {
@@ -4741,7 +4657,7 @@ type DeleteNamespace struct {
 
 func (x *DeleteNamespace) Reset() {
 	*x = DeleteNamespace{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4753,7 +4669,7 @@ func (x *DeleteNamespace) String() string {
 func (*DeleteNamespace) ProtoMessage() {}
 
 func (x *DeleteNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4766,7 +4682,7 @@ func (x *DeleteNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNamespace.ProtoReflect.Descriptor instead.
 func (*DeleteNamespace) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{66}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *DeleteNamespace) GetTenant() string {
@@ -4792,7 +4708,7 @@ type DeletePolicy struct {
 
 func (x *DeletePolicy) Reset() {
 	*x = DeletePolicy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4804,7 +4720,7 @@ func (x *DeletePolicy) String() string {
 func (*DeletePolicy) ProtoMessage() {}
 
 func (x *DeletePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4817,7 +4733,7 @@ func (x *DeletePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePolicy.ProtoReflect.Descriptor instead.
 func (*DeletePolicy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{67}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *DeletePolicy) GetPolicy() *Policy {
@@ -4836,7 +4752,7 @@ type DeleteTenant struct {
 
 func (x *DeleteTenant) Reset() {
 	*x = DeleteTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4848,7 +4764,7 @@ func (x *DeleteTenant) String() string {
 func (*DeleteTenant) ProtoMessage() {}
 
 func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4861,7 +4777,7 @@ func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenant.ProtoReflect.Descriptor instead.
 func (*DeleteTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{68}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *DeleteTenant) GetName() string {
@@ -4880,7 +4796,7 @@ type DeleteTopics struct {
 
 func (x *DeleteTopics) Reset() {
 	*x = DeleteTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4892,7 +4808,7 @@ func (x *DeleteTopics) String() string {
 func (*DeleteTopics) ProtoMessage() {}
 
 func (x *DeleteTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4905,7 +4821,7 @@ func (x *DeleteTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTopics.ProtoReflect.Descriptor instead.
 func (*DeleteTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{69}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *DeleteTopics) GetTopics() []*TopicRef {
@@ -4925,7 +4841,7 @@ type DeleteUser struct {
 
 func (x *DeleteUser) Reset() {
 	*x = DeleteUser{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4937,7 +4853,7 @@ func (x *DeleteUser) String() string {
 func (*DeleteUser) ProtoMessage() {}
 
 func (x *DeleteUser) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4950,7 +4866,7 @@ func (x *DeleteUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUser.ProtoReflect.Descriptor instead.
 func (*DeleteUser) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{70}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *DeleteUser) GetTenant() string {
@@ -4977,7 +4893,7 @@ type DrainNode struct {
 
 func (x *DrainNode) Reset() {
 	*x = DrainNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4989,7 +4905,7 @@ func (x *DrainNode) String() string {
 func (*DrainNode) ProtoMessage() {}
 
 func (x *DrainNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5002,7 +4918,7 @@ func (x *DrainNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNode.ProtoReflect.Descriptor instead.
 func (*DrainNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{71}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *DrainNode) GetId() string {
@@ -5028,7 +4944,7 @@ type FinalizeFeature struct {
 
 func (x *FinalizeFeature) Reset() {
 	*x = FinalizeFeature{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5040,7 +4956,7 @@ func (x *FinalizeFeature) String() string {
 func (*FinalizeFeature) ProtoMessage() {}
 
 func (x *FinalizeFeature) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5053,7 +4969,7 @@ func (x *FinalizeFeature) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeFeature.ProtoReflect.Descriptor instead.
 func (*FinalizeFeature) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{72}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *FinalizeFeature) GetFeature() uint32 {
@@ -5072,7 +4988,7 @@ type FinalizeMetadataVersion struct {
 
 func (x *FinalizeMetadataVersion) Reset() {
 	*x = FinalizeMetadataVersion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5084,7 +5000,7 @@ func (x *FinalizeMetadataVersion) String() string {
 func (*FinalizeMetadataVersion) ProtoMessage() {}
 
 func (x *FinalizeMetadataVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5097,7 +5013,7 @@ func (x *FinalizeMetadataVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeMetadataVersion.ProtoReflect.Descriptor instead.
 func (*FinalizeMetadataVersion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *FinalizeMetadataVersion) GetVersion() uint32 {
@@ -5121,7 +5037,7 @@ type InitializeTenant struct {
 
 func (x *InitializeTenant) Reset() {
 	*x = InitializeTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5133,7 +5049,7 @@ func (x *InitializeTenant) String() string {
 func (*InitializeTenant) ProtoMessage() {}
 
 func (x *InitializeTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5146,7 +5062,7 @@ func (x *InitializeTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitializeTenant.ProtoReflect.Descriptor instead.
 func (*InitializeTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{74}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *InitializeTenant) GetName() string {
@@ -5201,7 +5117,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5213,7 +5129,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5226,7 +5142,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{75}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *MoveShards) GetMoves() []*ShardMove {
@@ -5252,7 +5168,7 @@ type PausePlacement struct {
 
 func (x *PausePlacement) Reset() {
 	*x = PausePlacement{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5264,7 +5180,7 @@ func (x *PausePlacement) String() string {
 func (*PausePlacement) ProtoMessage() {}
 
 func (x *PausePlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5277,7 +5193,7 @@ func (x *PausePlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PausePlacement.ProtoReflect.Descriptor instead.
 func (*PausePlacement) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{76}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *PausePlacement) GetPaused() bool {
@@ -5298,7 +5214,7 @@ type PlaceCache struct {
 
 func (x *PlaceCache) Reset() {
 	*x = PlaceCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5310,7 +5226,7 @@ func (x *PlaceCache) String() string {
 func (*PlaceCache) ProtoMessage() {}
 
 func (x *PlaceCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5323,7 +5239,7 @@ func (x *PlaceCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceCache.ProtoReflect.Descriptor instead.
 func (*PlaceCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{77}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *PlaceCache) GetTenant() string {
@@ -5356,7 +5272,7 @@ type PutGrouping struct {
 
 func (x *PutGrouping) Reset() {
 	*x = PutGrouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5368,7 +5284,7 @@ func (x *PutGrouping) String() string {
 func (*PutGrouping) ProtoMessage() {}
 
 func (x *PutGrouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5381,7 +5297,7 @@ func (x *PutGrouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutGrouping.ProtoReflect.Descriptor instead.
 func (*PutGrouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{78}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *PutGrouping) GetGrouping() *Grouping {
@@ -5402,7 +5318,7 @@ type PutIssuer struct {
 
 func (x *PutIssuer) Reset() {
 	*x = PutIssuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5414,7 +5330,7 @@ func (x *PutIssuer) String() string {
 func (*PutIssuer) ProtoMessage() {}
 
 func (x *PutIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5427,7 +5343,7 @@ func (x *PutIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutIssuer.ProtoReflect.Descriptor instead.
 func (*PutIssuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *PutIssuer) GetTenant() string {
@@ -5460,7 +5376,7 @@ type PutPolicy struct {
 
 func (x *PutPolicy) Reset() {
 	*x = PutPolicy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5472,7 +5388,7 @@ func (x *PutPolicy) String() string {
 func (*PutPolicy) ProtoMessage() {}
 
 func (x *PutPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5485,7 +5401,7 @@ func (x *PutPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutPolicy.ProtoReflect.Descriptor instead.
 func (*PutPolicy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *PutPolicy) GetPolicy() *Policy {
@@ -5505,7 +5421,7 @@ type PutSigningKey struct {
 
 func (x *PutSigningKey) Reset() {
 	*x = PutSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5517,7 +5433,7 @@ func (x *PutSigningKey) String() string {
 func (*PutSigningKey) ProtoMessage() {}
 
 func (x *PutSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5530,7 +5446,7 @@ func (x *PutSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSigningKey.ProtoReflect.Descriptor instead.
 func (*PutSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{81}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *PutSigningKey) GetTenant() string {
@@ -5556,7 +5472,7 @@ type ReassignPartitions struct {
 
 func (x *ReassignPartitions) Reset() {
 	*x = ReassignPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5568,7 +5484,7 @@ func (x *ReassignPartitions) String() string {
 func (*ReassignPartitions) ProtoMessage() {}
 
 func (x *ReassignPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5581,7 +5497,7 @@ func (x *ReassignPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReassignPartitions.ProtoReflect.Descriptor instead.
 func (*ReassignPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ReassignPartitions) GetChanges() []*Reassignment {
@@ -5605,7 +5521,7 @@ type RefreshLogin struct {
 
 func (x *RefreshLogin) Reset() {
 	*x = RefreshLogin{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5617,7 +5533,7 @@ func (x *RefreshLogin) String() string {
 func (*RefreshLogin) ProtoMessage() {}
 
 func (x *RefreshLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5630,7 +5546,7 @@ func (x *RefreshLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshLogin.ProtoReflect.Descriptor instead.
 func (*RefreshLogin) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *RefreshLogin) GetTenant() string {
@@ -5698,7 +5614,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5710,7 +5626,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5723,7 +5639,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{84}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *RegisterNode) GetId() string {
@@ -5841,7 +5757,7 @@ type RemoveNode struct {
 
 func (x *RemoveNode) Reset() {
 	*x = RemoveNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5853,7 +5769,7 @@ func (x *RemoveNode) String() string {
 func (*RemoveNode) ProtoMessage() {}
 
 func (x *RemoveNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5866,7 +5782,7 @@ func (x *RemoveNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNode.ProtoReflect.Descriptor instead.
 func (*RemoveNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *RemoveNode) GetId() string {
@@ -5893,7 +5809,7 @@ type ReportLostReplicas struct {
 
 func (x *ReportLostReplicas) Reset() {
 	*x = ReportLostReplicas{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5905,7 +5821,7 @@ func (x *ReportLostReplicas) String() string {
 func (*ReportLostReplicas) ProtoMessage() {}
 
 func (x *ReportLostReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5918,7 +5834,7 @@ func (x *ReportLostReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLostReplicas.ProtoReflect.Descriptor instead.
 func (*ReportLostReplicas) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ReportLostReplicas) GetBroker() int32 {
@@ -5945,7 +5861,7 @@ type RetireSigningKey struct {
 
 func (x *RetireSigningKey) Reset() {
 	*x = RetireSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5957,7 +5873,7 @@ func (x *RetireSigningKey) String() string {
 func (*RetireSigningKey) ProtoMessage() {}
 
 func (x *RetireSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5970,7 +5886,7 @@ func (x *RetireSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireSigningKey.ProtoReflect.Descriptor instead.
 func (*RetireSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{87}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *RetireSigningKey) GetTenant() string {
@@ -5996,7 +5912,7 @@ type RevokePrincipal struct {
 
 func (x *RevokePrincipal) Reset() {
 	*x = RevokePrincipal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6008,7 +5924,7 @@ func (x *RevokePrincipal) String() string {
 func (*RevokePrincipal) ProtoMessage() {}
 
 func (x *RevokePrincipal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6021,7 +5937,7 @@ func (x *RevokePrincipal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokePrincipal.ProtoReflect.Descriptor instead.
 func (*RevokePrincipal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{88}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *RevokePrincipal) GetRevocation() *Revocation {
@@ -6041,7 +5957,7 @@ type SetClientQuotas struct {
 
 func (x *SetClientQuotas) Reset() {
 	*x = SetClientQuotas{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6053,7 +5969,7 @@ func (x *SetClientQuotas) String() string {
 func (*SetClientQuotas) ProtoMessage() {}
 
 func (x *SetClientQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6066,7 +5982,7 @@ func (x *SetClientQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClientQuotas.ProtoReflect.Descriptor instead.
 func (*SetClientQuotas) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *SetClientQuotas) GetChanges() []*QuotaChange {
@@ -6095,7 +6011,7 @@ type SetGroupConfig struct {
 
 func (x *SetGroupConfig) Reset() {
 	*x = SetGroupConfig{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6107,7 +6023,7 @@ func (x *SetGroupConfig) String() string {
 func (*SetGroupConfig) ProtoMessage() {}
 
 func (x *SetGroupConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6120,7 +6036,7 @@ func (x *SetGroupConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetGroupConfig.ProtoReflect.Descriptor instead.
 func (*SetGroupConfig) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *SetGroupConfig) GetTenant() string {
@@ -6161,7 +6077,7 @@ type SetNodeSettings struct {
 
 func (x *SetNodeSettings) Reset() {
 	*x = SetNodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6173,7 +6089,7 @@ func (x *SetNodeSettings) String() string {
 func (*SetNodeSettings) ProtoMessage() {}
 
 func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6186,7 +6102,7 @@ func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeSettings.ProtoReflect.Descriptor instead.
 func (*SetNodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{91}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *SetNodeSettings) GetId() string {
@@ -6218,7 +6134,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6230,7 +6146,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6243,7 +6159,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{92}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *SetQuota) GetScope() *Scope {
@@ -6305,7 +6221,7 @@ type SetTopicConfigs struct {
 
 func (x *SetTopicConfigs) Reset() {
 	*x = SetTopicConfigs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6317,7 +6233,7 @@ func (x *SetTopicConfigs) String() string {
 func (*SetTopicConfigs) ProtoMessage() {}
 
 func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6330,7 +6246,7 @@ func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicConfigs.ProtoReflect.Descriptor instead.
 func (*SetTopicConfigs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{93}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *SetTopicConfigs) GetTopics() []*TopicConfigChange {
@@ -6358,7 +6274,7 @@ type SetTopicDefaults struct {
 
 func (x *SetTopicDefaults) Reset() {
 	*x = SetTopicDefaults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6370,7 +6286,7 @@ func (x *SetTopicDefaults) String() string {
 func (*SetTopicDefaults) ProtoMessage() {}
 
 func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6383,7 +6299,7 @@ func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicDefaults.ProtoReflect.Descriptor instead.
 func (*SetTopicDefaults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{94}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *SetTopicDefaults) GetChanges() []*ConfigChange {
@@ -6416,7 +6332,7 @@ type StartRebalance struct {
 
 func (x *StartRebalance) Reset() {
 	*x = StartRebalance{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6428,7 +6344,7 @@ func (x *StartRebalance) String() string {
 func (*StartRebalance) ProtoMessage() {}
 
 func (x *StartRebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6441,7 +6357,7 @@ func (x *StartRebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRebalance.ProtoReflect.Descriptor instead.
 func (*StartRebalance) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{95}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *StartRebalance) GetUnpin() bool {
@@ -6462,7 +6378,7 @@ type StopNode struct {
 
 func (x *StopNode) Reset() {
 	*x = StopNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6474,7 +6390,7 @@ func (x *StopNode) String() string {
 func (*StopNode) ProtoMessage() {}
 
 func (x *StopNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6487,7 +6403,7 @@ func (x *StopNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopNode.ProtoReflect.Descriptor instead.
 func (*StopNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *StopNode) GetBroker() int32 {
@@ -6521,7 +6437,7 @@ type ThrottleMoves struct {
 
 func (x *ThrottleMoves) Reset() {
 	*x = ThrottleMoves{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6533,7 +6449,7 @@ func (x *ThrottleMoves) String() string {
 func (*ThrottleMoves) ProtoMessage() {}
 
 func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6546,7 +6462,7 @@ func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleMoves.ProtoReflect.Descriptor instead.
 func (*ThrottleMoves) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ThrottleMoves) GetBytesPerSecond() int64 {
@@ -6574,7 +6490,7 @@ type ThrottleNode struct {
 
 func (x *ThrottleNode) Reset() {
 	*x = ThrottleNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6586,7 +6502,7 @@ func (x *ThrottleNode) String() string {
 func (*ThrottleNode) ProtoMessage() {}
 
 func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6599,7 +6515,7 @@ func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleNode.ProtoReflect.Descriptor instead.
 func (*ThrottleNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{98}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ThrottleNode) GetBroker() int32 {
@@ -6637,7 +6553,7 @@ type UpdateCache struct {
 
 func (x *UpdateCache) Reset() {
 	*x = UpdateCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6649,7 +6565,7 @@ func (x *UpdateCache) String() string {
 func (*UpdateCache) ProtoMessage() {}
 
 func (x *UpdateCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6662,7 +6578,7 @@ func (x *UpdateCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateCache.ProtoReflect.Descriptor instead.
 func (*UpdateCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *UpdateCache) GetTenant() string {
@@ -6723,7 +6639,7 @@ type UpdateStream struct {
 
 func (x *UpdateStream) Reset() {
 	*x = UpdateStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6735,7 +6651,7 @@ func (x *UpdateStream) String() string {
 func (*UpdateStream) ProtoMessage() {}
 
 func (x *UpdateStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6748,7 +6664,7 @@ func (x *UpdateStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStream.ProtoReflect.Descriptor instead.
 func (*UpdateStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{100}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *UpdateStream) GetStream() *TopicRef {
@@ -6822,7 +6738,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6834,7 +6750,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6847,7 +6763,7 @@ func (x *Credential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Credential.ProtoReflect.Descriptor instead.
 func (*Credential) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Credential) GetId() string {
@@ -6917,7 +6833,7 @@ type PartitionChange struct {
 
 func (x *PartitionChange) Reset() {
 	*x = PartitionChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6929,7 +6845,7 @@ func (x *PartitionChange) String() string {
 func (*PartitionChange) ProtoMessage() {}
 
 func (x *PartitionChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6942,7 +6858,7 @@ func (x *PartitionChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionChange.ProtoReflect.Descriptor instead.
 func (*PartitionChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{102}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *PartitionChange) GetTopic() []byte {
@@ -7031,7 +6947,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7043,7 +6959,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7056,7 +6972,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{103}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Login) GetTenant() string {
@@ -7126,7 +7042,7 @@ type NewPartitions struct {
 
 func (x *NewPartitions) Reset() {
 	*x = NewPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7138,7 +7054,7 @@ func (x *NewPartitions) String() string {
 func (*NewPartitions) ProtoMessage() {}
 
 func (x *NewPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7151,7 +7067,7 @@ func (x *NewPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewPartitions.ProtoReflect.Descriptor instead.
 func (*NewPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *NewPartitions) GetTopic() *TopicRef {
@@ -7194,7 +7110,7 @@ type NewStream struct {
 
 func (x *NewStream) Reset() {
 	*x = NewStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7206,7 +7122,7 @@ func (x *NewStream) String() string {
 func (*NewStream) ProtoMessage() {}
 
 func (x *NewStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7219,7 +7135,7 @@ func (x *NewStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewStream.ProtoReflect.Descriptor instead.
 func (*NewStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{105}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *NewStream) GetTopicRef() *TopicRef {
@@ -7313,7 +7229,7 @@ type NewCache struct {
 
 func (x *NewCache) Reset() {
 	*x = NewCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7325,7 +7241,7 @@ func (x *NewCache) String() string {
 func (*NewCache) ProtoMessage() {}
 
 func (x *NewCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7338,7 +7254,7 @@ func (x *NewCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewCache.ProtoReflect.Descriptor instead.
 func (*NewCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{106}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *NewCache) GetTopicRef() *TopicRef {
@@ -7393,7 +7309,7 @@ type NewSigningKey struct {
 
 func (x *NewSigningKey) Reset() {
 	*x = NewSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7405,7 +7321,7 @@ func (x *NewSigningKey) String() string {
 func (*NewSigningKey) ProtoMessage() {}
 
 func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7418,7 +7334,7 @@ func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSigningKey.ProtoReflect.Descriptor instead.
 func (*NewSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *NewSigningKey) GetId() string {
@@ -7455,7 +7371,7 @@ type NewTopic struct {
 
 func (x *NewTopic) Reset() {
 	*x = NewTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7467,7 +7383,7 @@ func (x *NewTopic) String() string {
 func (*NewTopic) ProtoMessage() {}
 
 func (x *NewTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7480,7 +7396,7 @@ func (x *NewTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewTopic.ProtoReflect.Descriptor instead.
 func (*NewTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *NewTopic) GetId() []byte {
@@ -7578,7 +7494,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7590,7 +7506,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7603,7 +7519,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *User) GetTenant() string {
@@ -7639,7 +7555,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7651,7 +7567,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7664,7 +7580,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *Policy) GetTenant() string {
@@ -7706,7 +7622,7 @@ type Grouping struct {
 
 func (x *Grouping) Reset() {
 	*x = Grouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7718,7 +7634,7 @@ func (x *Grouping) String() string {
 func (*Grouping) ProtoMessage() {}
 
 func (x *Grouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7731,7 +7647,7 @@ func (x *Grouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grouping.ProtoReflect.Descriptor instead.
 func (*Grouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Grouping) GetTenant() string {
@@ -7767,7 +7683,7 @@ type TopicRef struct {
 
 func (x *TopicRef) Reset() {
 	*x = TopicRef{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7779,7 +7695,7 @@ func (x *TopicRef) String() string {
 func (*TopicRef) ProtoMessage() {}
 
 func (x *TopicRef) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7792,7 +7708,7 @@ func (x *TopicRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicRef.ProtoReflect.Descriptor instead.
 func (*TopicRef) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *TopicRef) GetId() []byte {
@@ -7837,7 +7753,7 @@ type Issuer struct {
 
 func (x *Issuer) Reset() {
 	*x = Issuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7849,7 +7765,7 @@ func (x *Issuer) String() string {
 func (*Issuer) ProtoMessage() {}
 
 func (x *Issuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7862,7 +7778,7 @@ func (x *Issuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issuer.ProtoReflect.Descriptor instead.
 func (*Issuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *Issuer) GetUrl() string {
@@ -7921,7 +7837,7 @@ type ShardMove struct {
 
 func (x *ShardMove) Reset() {
 	*x = ShardMove{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7933,7 +7849,7 @@ func (x *ShardMove) String() string {
 func (*ShardMove) ProtoMessage() {}
 
 func (x *ShardMove) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7946,7 +7862,7 @@ func (x *ShardMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMove.ProtoReflect.Descriptor instead.
 func (*ShardMove) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ShardMove) GetTopic() []byte {
@@ -8001,7 +7917,7 @@ type MoveLimits struct {
 
 func (x *MoveLimits) Reset() {
 	*x = MoveLimits{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8013,7 +7929,7 @@ func (x *MoveLimits) String() string {
 func (*MoveLimits) ProtoMessage() {}
 
 func (x *MoveLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8026,7 +7942,7 @@ func (x *MoveLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveLimits.ProtoReflect.Descriptor instead.
 func (*MoveLimits) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *MoveLimits) GetCluster() int64 {
@@ -8054,7 +7970,7 @@ type Reassignment struct {
 
 func (x *Reassignment) Reset() {
 	*x = Reassignment{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8066,7 +7982,7 @@ func (x *Reassignment) String() string {
 func (*Reassignment) ProtoMessage() {}
 
 func (x *Reassignment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8079,7 +7995,7 @@ func (x *Reassignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reassignment.ProtoReflect.Descriptor instead.
 func (*Reassignment) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *Reassignment) GetTopic() []byte {
@@ -8114,7 +8030,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8126,7 +8042,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8139,7 +8055,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Revocation) GetTenant() string {
@@ -8173,7 +8089,7 @@ type QuotaChange struct {
 
 func (x *QuotaChange) Reset() {
 	*x = QuotaChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8185,7 +8101,7 @@ func (x *QuotaChange) String() string {
 func (*QuotaChange) ProtoMessage() {}
 
 func (x *QuotaChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8198,7 +8114,7 @@ func (x *QuotaChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaChange.ProtoReflect.Descriptor instead.
 func (*QuotaChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *QuotaChange) GetEntity() *QuotaEntity {
@@ -8226,7 +8142,7 @@ type ConfigChange struct {
 
 func (x *ConfigChange) Reset() {
 	*x = ConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8238,7 +8154,7 @@ func (x *ConfigChange) String() string {
 func (*ConfigChange) ProtoMessage() {}
 
 func (x *ConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8251,7 +8167,7 @@ func (x *ConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigChange.ProtoReflect.Descriptor instead.
 func (*ConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *ConfigChange) GetName() string {
@@ -8286,7 +8202,7 @@ type NodeSettings struct {
 
 func (x *NodeSettings) Reset() {
 	*x = NodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8298,7 +8214,7 @@ func (x *NodeSettings) String() string {
 func (*NodeSettings) ProtoMessage() {}
 
 func (x *NodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8311,7 +8227,7 @@ func (x *NodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSettings.ProtoReflect.Descriptor instead.
 func (*NodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *NodeSettings) GetRetentionMs() int64 {
@@ -8345,7 +8261,7 @@ type Scope struct {
 
 func (x *Scope) Reset() {
 	*x = Scope{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8357,7 +8273,7 @@ func (x *Scope) String() string {
 func (*Scope) ProtoMessage() {}
 
 func (x *Scope) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8370,7 +8286,7 @@ func (x *Scope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scope.ProtoReflect.Descriptor instead.
 func (*Scope) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Scope) GetTenant() string {
@@ -8398,7 +8314,7 @@ type TopicConfigChange struct {
 
 func (x *TopicConfigChange) Reset() {
 	*x = TopicConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8410,7 +8326,7 @@ func (x *TopicConfigChange) String() string {
 func (*TopicConfigChange) ProtoMessage() {}
 
 func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8423,7 +8339,7 @@ func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicConfigChange.ProtoReflect.Descriptor instead.
 func (*TopicConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *TopicConfigChange) GetTopic() *TopicRef {
@@ -8457,7 +8373,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8469,7 +8385,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8482,7 +8398,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *Retention) GetMs() int64 {
@@ -8513,7 +8429,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8525,7 +8441,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8538,7 +8454,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *Result) GetVersion() uint64 {
@@ -8594,7 +8510,7 @@ type QuotaEntity struct {
 
 func (x *QuotaEntity) Reset() {
 	*x = QuotaEntity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8606,7 +8522,7 @@ func (x *QuotaEntity) String() string {
 func (*QuotaEntity) ProtoMessage() {}
 
 func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8619,7 +8535,7 @@ func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaEntity.ProtoReflect.Descriptor instead.
 func (*QuotaEntity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *QuotaEntity) GetTenant() string {
@@ -8653,7 +8569,7 @@ type RateChange struct {
 
 func (x *RateChange) Reset() {
 	*x = RateChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8665,7 +8581,7 @@ func (x *RateChange) String() string {
 func (*RateChange) ProtoMessage() {}
 
 func (x *RateChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8678,7 +8594,7 @@ func (x *RateChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateChange.ProtoReflect.Descriptor instead.
 func (*RateChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *RateChange) GetRate() uint32 {
@@ -8707,7 +8623,7 @@ type ItemResult struct {
 
 func (x *ItemResult) Reset() {
 	*x = ItemResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8719,7 +8635,7 @@ func (x *ItemResult) String() string {
 func (*ItemResult) ProtoMessage() {}
 
 func (x *ItemResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8732,7 +8648,7 @@ func (x *ItemResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ItemResult.ProtoReflect.Descriptor instead.
 func (*ItemResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *ItemResult) GetErr() *Error {
@@ -8794,7 +8710,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8806,7 +8722,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8819,7 +8735,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *Node) GetId() string {
@@ -8993,7 +8909,7 @@ type QuotaName struct {
 
 func (x *QuotaName) Reset() {
 	*x = QuotaName{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9005,7 +8921,7 @@ func (x *QuotaName) String() string {
 func (*QuotaName) ProtoMessage() {}
 
 func (x *QuotaName) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9018,7 +8934,7 @@ func (x *QuotaName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaName.ProtoReflect.Descriptor instead.
 func (*QuotaName) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *QuotaName) GetKind() uint32 {
@@ -9059,7 +8975,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9071,7 +8987,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9084,7 +9000,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *Topic) GetId() []byte {
@@ -9216,7 +9132,7 @@ type Cache struct {
 
 func (x *Cache) Reset() {
 	*x = Cache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9228,7 +9144,7 @@ func (x *Cache) String() string {
 func (*Cache) ProtoMessage() {}
 
 func (x *Cache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9241,7 +9157,7 @@ func (x *Cache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cache.ProtoReflect.Descriptor instead.
 func (*Cache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *Cache) GetId() []byte {
@@ -9321,7 +9237,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9333,7 +9249,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9346,7 +9262,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *Partition) GetLeader() int32 {
@@ -9408,7 +9324,7 @@ type Transient struct {
 
 func (x *Transient) Reset() {
 	*x = Transient{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9420,7 +9336,7 @@ func (x *Transient) String() string {
 func (*Transient) ProtoMessage() {}
 
 func (x *Transient) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9433,7 +9349,7 @@ func (x *Transient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transient.ProtoReflect.Descriptor instead.
 func (*Transient) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *Transient) GetTarget() []int32 {
@@ -9499,6 +9415,406 @@ func (x *Transient) GetLostDirectory() string {
 	return ""
 }
 
+type PublishRequest_Body struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Batches       [][]byte               `protobuf:"bytes,1,rep,name=batches" json:"batches,omitempty"`
+	PayloadBytes  []int64                `protobuf:"varint,2,rep,packed,name=payload_bytes,json=payloadBytes" json:"payload_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PublishRequest_Body) Reset() {
+	*x = PublishRequest_Body{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PublishRequest_Body) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PublishRequest_Body) ProtoMessage() {}
+
+func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PublishRequest_Body.ProtoReflect.Descriptor instead.
+func (*PublishRequest_Body) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{29, 0}
+}
+
+func (x *PublishRequest_Body) GetBatches() [][]byte {
+	if x != nil {
+		return x.Batches
+	}
+	return nil
+}
+
+func (x *PublishRequest_Body) GetPayloadBytes() []int64 {
+	if x != nil {
+		return x.PayloadBytes
+	}
+	return nil
+}
+
+type PublishResults_Result struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Err           *Error                 `protobuf:"bytes,1,opt,name=err" json:"err,omitempty"`
+	Offset        *int64                 `protobuf:"varint,2,opt,name=offset" json:"offset,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PublishResults_Result) Reset() {
+	*x = PublishResults_Result{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PublishResults_Result) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PublishResults_Result) ProtoMessage() {}
+
+func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PublishResults_Result.ProtoReflect.Descriptor instead.
+func (*PublishResults_Result) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{30, 0}
+}
+
+func (x *PublishResults_Result) GetErr() *Error {
+	if x != nil {
+		return x.Err
+	}
+	return nil
+}
+
+func (x *PublishResults_Result) GetOffset() int64 {
+	if x != nil && x.Offset != nil {
+		return *x.Offset
+	}
+	return 0
+}
+
+type CacheRequest_Call struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Op            *uint32                `protobuf:"varint,1,opt,name=op" json:"op,omitempty"`
+	Key           *string                `protobuf:"bytes,2,opt,name=key" json:"key,omitempty"`
+	Value         []byte                 `protobuf:"bytes,3,opt,name=value" json:"value,omitempty"`
+	Ttl           *int64                 `protobuf:"varint,4,opt,name=ttl" json:"ttl,omitempty"` // nanoseconds
+	Version       *uint64                `protobuf:"varint,5,opt,name=version" json:"version,omitempty"`
+	Delta         *int64                 `protobuf:"varint,6,opt,name=delta" json:"delta,omitempty"`
+	MaxBytes      *int64                 `protobuf:"varint,7,opt,name=max_bytes,json=maxBytes" json:"max_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CacheRequest_Call) Reset() {
+	*x = CacheRequest_Call{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CacheRequest_Call) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CacheRequest_Call) ProtoMessage() {}
+
+func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CacheRequest_Call.ProtoReflect.Descriptor instead.
+func (*CacheRequest_Call) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{31, 0}
+}
+
+func (x *CacheRequest_Call) GetOp() uint32 {
+	if x != nil && x.Op != nil {
+		return *x.Op
+	}
+	return 0
+}
+
+func (x *CacheRequest_Call) GetKey() string {
+	if x != nil && x.Key != nil {
+		return *x.Key
+	}
+	return ""
+}
+
+func (x *CacheRequest_Call) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *CacheRequest_Call) GetTtl() int64 {
+	if x != nil && x.Ttl != nil {
+		return *x.Ttl
+	}
+	return 0
+}
+
+func (x *CacheRequest_Call) GetVersion() uint64 {
+	if x != nil && x.Version != nil {
+		return *x.Version
+	}
+	return 0
+}
+
+func (x *CacheRequest_Call) GetDelta() int64 {
+	if x != nil && x.Delta != nil {
+		return *x.Delta
+	}
+	return 0
+}
+
+func (x *CacheRequest_Call) GetMaxBytes() int64 {
+	if x != nil && x.MaxBytes != nil {
+		return *x.MaxBytes
+	}
+	return 0
+}
+
+type CacheRequest_Body struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     *string                `protobuf:"bytes,1,opt,name=namespace" json:"namespace,omitempty"`
+	Name          *string                `protobuf:"bytes,2,opt,name=name" json:"name,omitempty"`
+	Calls         []*CacheRequest_Call   `protobuf:"bytes,3,rep,name=calls" json:"calls,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CacheRequest_Body) Reset() {
+	*x = CacheRequest_Body{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CacheRequest_Body) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CacheRequest_Body) ProtoMessage() {}
+
+func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CacheRequest_Body.ProtoReflect.Descriptor instead.
+func (*CacheRequest_Body) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{31, 1}
+}
+
+func (x *CacheRequest_Body) GetNamespace() string {
+	if x != nil && x.Namespace != nil {
+		return *x.Namespace
+	}
+	return ""
+}
+
+func (x *CacheRequest_Body) GetName() string {
+	if x != nil && x.Name != nil {
+		return *x.Name
+	}
+	return ""
+}
+
+func (x *CacheRequest_Body) GetCalls() []*CacheRequest_Call {
+	if x != nil {
+		return x.Calls
+	}
+	return nil
+}
+
+type CacheOutcomes_Result struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Applied       *bool                  `protobuf:"varint,1,opt,name=applied" json:"applied,omitempty"`
+	Exists        *bool                  `protobuf:"varint,2,opt,name=exists" json:"exists,omitempty"`
+	Version       *uint64                `protobuf:"varint,3,opt,name=version" json:"version,omitempty"`
+	Value         []byte                 `protobuf:"bytes,4,opt,name=value" json:"value,omitempty"`
+	Counter       *int64                 `protobuf:"varint,5,opt,name=counter" json:"counter,omitempty"`
+	NeedBytes     *int64                 `protobuf:"varint,6,opt,name=need_bytes,json=needBytes" json:"need_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CacheOutcomes_Result) Reset() {
+	*x = CacheOutcomes_Result{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CacheOutcomes_Result) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CacheOutcomes_Result) ProtoMessage() {}
+
+func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CacheOutcomes_Result.ProtoReflect.Descriptor instead.
+func (*CacheOutcomes_Result) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{32, 0}
+}
+
+func (x *CacheOutcomes_Result) GetApplied() bool {
+	if x != nil && x.Applied != nil {
+		return *x.Applied
+	}
+	return false
+}
+
+func (x *CacheOutcomes_Result) GetExists() bool {
+	if x != nil && x.Exists != nil {
+		return *x.Exists
+	}
+	return false
+}
+
+func (x *CacheOutcomes_Result) GetVersion() uint64 {
+	if x != nil && x.Version != nil {
+		return *x.Version
+	}
+	return 0
+}
+
+func (x *CacheOutcomes_Result) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *CacheOutcomes_Result) GetCounter() int64 {
+	if x != nil && x.Counter != nil {
+		return *x.Counter
+	}
+	return 0
+}
+
+func (x *CacheOutcomes_Result) GetNeedBytes() int64 {
+	if x != nil && x.NeedBytes != nil {
+		return *x.NeedBytes
+	}
+	return 0
+}
+
+type CacheOutcomes_Outcome struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Done          *bool                  `protobuf:"varint,1,opt,name=done" json:"done,omitempty"`
+	Err           *Error                 `protobuf:"bytes,2,opt,name=err" json:"err,omitempty"`
+	Result        *CacheOutcomes_Result  `protobuf:"bytes,3,opt,name=result" json:"result,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CacheOutcomes_Outcome) Reset() {
+	*x = CacheOutcomes_Outcome{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CacheOutcomes_Outcome) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CacheOutcomes_Outcome) ProtoMessage() {}
+
+func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CacheOutcomes_Outcome.ProtoReflect.Descriptor instead.
+func (*CacheOutcomes_Outcome) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{32, 1}
+}
+
+func (x *CacheOutcomes_Outcome) GetDone() bool {
+	if x != nil && x.Done != nil {
+		return *x.Done
+	}
+	return false
+}
+
+func (x *CacheOutcomes_Outcome) GetErr() *Error {
+	if x != nil {
+		return x.Err
+	}
+	return nil
+}
+
+func (x *CacheOutcomes_Outcome) GetResult() *CacheOutcomes_Result {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
 type Enlistment_Key struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Tenant        *string                `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
@@ -9510,7 +9826,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9522,7 +9838,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9535,7 +9851,7 @@ func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlistment_Key.ProtoReflect.Descriptor instead.
 func (*Enlistment_Key) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{32, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{33, 0}
 }
 
 func (x *Enlistment_Key) GetTenant() string {
@@ -9569,7 +9885,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9581,7 +9897,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9594,7 +9910,7 @@ func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlistment_Producer.ProtoReflect.Descriptor instead.
 func (*Enlistment_Producer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{32, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{33, 1}
 }
 
 func (x *Enlistment_Producer) GetId() int64 {
@@ -9626,7 +9942,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9638,7 +9954,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9651,7 +9967,7 @@ func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerRequest_Marker.ProtoReflect.Descriptor instead.
 func (*MarkerRequest_Marker) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{34, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{35, 0}
 }
 
 func (x *MarkerRequest_Marker) GetProducerId() int64 {
@@ -9713,7 +10029,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9725,7 +10041,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9738,7 +10054,7 @@ func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerRequest_Target.ProtoReflect.Descriptor instead.
 func (*MarkerRequest_Target) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{34, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{35, 1}
 }
 
 func (x *MarkerRequest_Target) GetShard() *ShardID {
@@ -9769,7 +10085,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9781,7 +10097,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9794,7 +10110,7 @@ func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveRequest_Transaction.ProtoReflect.Descriptor instead.
 func (*ResolveRequest_Transaction) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{36, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{37, 0}
 }
 
 func (x *ResolveRequest_Transaction) GetShard() *ShardID {
@@ -9849,7 +10165,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9861,7 +10177,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9874,7 +10190,7 @@ func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity_Bucket.ProtoReflect.Descriptor instead.
 func (*NodeActivity_Bucket) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{42, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{43, 0}
 }
 
 func (x *NodeActivity_Bucket) GetSeconds() float64 {
@@ -9901,7 +10217,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9913,7 +10229,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9926,7 +10242,7 @@ func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proposal_Guard.ProtoReflect.Descriptor instead.
 func (*Proposal_Guard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{48, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{49, 0}
 }
 
 func (x *Proposal_Guard) GetTenant() string {
@@ -10064,38 +10380,53 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\tWatermark\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x16\n" +
-	"\x06offset\x18\x03 \x01(\x03R\x06offset\"\xf3\x01\n" +
-	"\x0eForwardRequest\x12\x14\n" +
+	"\x06offset\x18\x03 \x01(\x03R\x06offset\"\x7f\n" +
+	"\x05Route\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\x05R\x05epoch\x12\x16\n" +
 	"\x06tenant\x18\x04 \x01(\tR\x06tenant\x12\x14\n" +
-	"\x05token\x18\x05 \x01(\tR\x05token\x12\x18\n" +
-	"\abatches\x18\x06 \x03(\fR\abatches\x12#\n" +
-	"\rpayload_bytes\x18\a \x03(\x03R\fpayloadBytes\x12*\n" +
-	"\x05cache\x18\b \x01(\v2\x14.felix.rpc.CacheCallR\x05cache\"\xd4\x01\n" +
-	"\tCacheCall\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\x12\x0e\n" +
-	"\x02op\x18\x03 \x01(\rR\x02op\x12\x10\n" +
-	"\x03key\x18\x04 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x05 \x01(\fR\x05value\x12\x10\n" +
-	"\x03ttl\x18\x06 \x01(\x03R\x03ttl\x12\x18\n" +
-	"\aversion\x18\a \x01(\x04R\aversion\x12\x14\n" +
-	"\x05delta\x18\b \x01(\x03R\x05delta\x12\x1b\n" +
-	"\tmax_bytes\x18\t \x01(\x03R\bmaxBytes\"D\n" +
-	"\x0eForwardResults\x122\n" +
-	"\aresults\x18\x01 \x03(\v2\x18.felix.rpc.ForwardResultR\aresults\"\xe6\x01\n" +
-	"\rForwardResult\x12\"\n" +
+	"\x05token\x18\x05 \x01(\tR\x05token\"\xb3\x01\n" +
+	"\x0ePublishRequest\x12&\n" +
+	"\x05route\x18\x01 \x01(\v2\x10.felix.rpc.RouteR\x05route\x122\n" +
+	"\x04body\x18\x02 \x01(\v2\x1e.felix.rpc.PublishRequest.BodyR\x04body\x1aE\n" +
+	"\x04Body\x12\x18\n" +
+	"\abatches\x18\x01 \x03(\fR\abatches\x12#\n" +
+	"\rpayload_bytes\x18\x02 \x03(\x03R\fpayloadBytes\"\x92\x01\n" +
+	"\x0ePublishResults\x12:\n" +
+	"\aresults\x18\x01 \x03(\v2 .felix.rpc.PublishResults.ResultR\aresults\x1aD\n" +
+	"\x06Result\x12\"\n" +
 	"\x03err\x18\x01 \x01(\v2\x10.felix.rpc.ErrorR\x03err\x12\x16\n" +
-	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x18\n" +
-	"\aapplied\x18\x03 \x01(\bR\aapplied\x12\x16\n" +
-	"\x06exists\x18\x04 \x01(\bR\x06exists\x12\x18\n" +
-	"\aversion\x18\x05 \x01(\x04R\aversion\x12\x18\n" +
-	"\acounter\x18\x06 \x01(\x03R\acounter\x12\x1d\n" +
+	"\x06offset\x18\x02 \x01(\x03R\x06offset\"\xf6\x02\n" +
+	"\fCacheRequest\x12&\n" +
+	"\x05route\x18\x01 \x01(\v2\x10.felix.rpc.RouteR\x05route\x120\n" +
+	"\x04body\x18\x02 \x01(\v2\x1c.felix.rpc.CacheRequest.BodyR\x04body\x1a\x9d\x01\n" +
+	"\x04Call\x12\x0e\n" +
+	"\x02op\x18\x01 \x01(\rR\x02op\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x03 \x01(\fR\x05value\x12\x10\n" +
+	"\x03ttl\x18\x04 \x01(\x03R\x03ttl\x12\x18\n" +
+	"\aversion\x18\x05 \x01(\x04R\aversion\x12\x14\n" +
+	"\x05delta\x18\x06 \x01(\x03R\x05delta\x12\x1b\n" +
+	"\tmax_bytes\x18\a \x01(\x03R\bmaxBytes\x1al\n" +
+	"\x04Body\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x122\n" +
+	"\x05calls\x18\x03 \x03(\v2\x1c.felix.rpc.CacheRequest.CallR\x05calls\"\xef\x02\n" +
+	"\rCacheOutcomes\x12<\n" +
+	"\boutcomes\x18\x01 \x03(\v2 .felix.rpc.CacheOutcomes.OutcomeR\boutcomes\x1a\xa3\x01\n" +
+	"\x06Result\x12\x18\n" +
+	"\aapplied\x18\x01 \x01(\bR\aapplied\x12\x16\n" +
+	"\x06exists\x18\x02 \x01(\bR\x06exists\x12\x18\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x14\n" +
+	"\x05value\x18\x04 \x01(\fR\x05value\x12\x18\n" +
+	"\acounter\x18\x05 \x01(\x03R\acounter\x12\x1d\n" +
 	"\n" +
-	"need_bytes\x18\a \x01(\x03R\tneedBytes\x12\x14\n" +
-	"\x05value\x18\b \x01(\fR\x05value\"\xbe\x02\n" +
+	"need_bytes\x18\x06 \x01(\x03R\tneedBytes\x1az\n" +
+	"\aOutcome\x12\x12\n" +
+	"\x04done\x18\x01 \x01(\bR\x04done\x12\"\n" +
+	"\x03err\x18\x02 \x01(\v2\x10.felix.rpc.ErrorR\x03err\x127\n" +
+	"\x06result\x18\x03 \x01(\v2\x1f.felix.rpc.CacheOutcomes.ResultR\x06result\"\xbe\x02\n" +
 	"\n" +
 	"Enlistment\x12+\n" +
 	"\x03key\x18\x01 \x01(\v2\x19.felix.rpc.Enlistment.KeyR\x03key\x12:\n" +
@@ -10757,9 +11088,11 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x06Broker\x123\n" +
 	"\x05Usage\x12\x12.felix.rpc.Strings\x1a\x16.felix.rpc.UsageReport\x128\n" +
 	"\n" +
-	"Watermarks\x12\x10.felix.rpc.Empty\x1a\x18.felix.rpc.WatermarkList2I\n" +
-	"\x06Native\x12?\n" +
-	"\aForward\x12\x19.felix.rpc.ForwardRequest\x1a\x19.felix.rpc.ForwardResults2\xc0\x01\n" +
+	"Watermarks\x12\x10.felix.rpc.Empty\x1a\x18.felix.rpc.WatermarkList2J\n" +
+	"\aStreams\x12?\n" +
+	"\aPublish\x12\x19.felix.rpc.PublishRequest\x1a\x19.felix.rpc.PublishResults2F\n" +
+	"\x06Caches\x12<\n" +
+	"\aExecute\x12\x17.felix.rpc.CacheRequest\x1a\x18.felix.rpc.CacheOutcomes2\xc0\x01\n" +
 	"\fTransactions\x124\n" +
 	"\x06Enlist\x12\x15.felix.rpc.Enlistment\x1a\x13.felix.rpc.Enlisted\x12B\n" +
 	"\fWriteMarkers\x12\x18.felix.rpc.MarkerRequest\x1a\x18.felix.rpc.MarkerResults\x126\n" +
@@ -10796,7 +11129,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 146)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 153)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -10826,124 +11159,131 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Usage)(nil),                      // 25: felix.rpc.Usage
 	(*WatermarkList)(nil),              // 26: felix.rpc.WatermarkList
 	(*Watermark)(nil),                  // 27: felix.rpc.Watermark
-	(*ForwardRequest)(nil),             // 28: felix.rpc.ForwardRequest
-	(*CacheCall)(nil),                  // 29: felix.rpc.CacheCall
-	(*ForwardResults)(nil),             // 30: felix.rpc.ForwardResults
-	(*ForwardResult)(nil),              // 31: felix.rpc.ForwardResult
-	(*Enlistment)(nil),                 // 32: felix.rpc.Enlistment
-	(*Enlisted)(nil),                   // 33: felix.rpc.Enlisted
-	(*MarkerRequest)(nil),              // 34: felix.rpc.MarkerRequest
-	(*MarkerResults)(nil),              // 35: felix.rpc.MarkerResults
-	(*ResolveRequest)(nil),             // 36: felix.rpc.ResolveRequest
-	(*QueueGroups)(nil),                // 37: felix.rpc.QueueGroups
-	(*QueueInfo)(nil),                  // 38: felix.rpc.QueueInfo
-	(*DeadLetterQuery)(nil),            // 39: felix.rpc.DeadLetterQuery
-	(*BackupRead)(nil),                 // 40: felix.rpc.BackupRead
-	(*BackupCut)(nil),                  // 41: felix.rpc.BackupCut
-	(*NodeActivity)(nil),               // 42: felix.rpc.NodeActivity
-	(*FeedRequest)(nil),                // 43: felix.rpc.FeedRequest
-	(*FeedResponse)(nil),               // 44: felix.rpc.FeedResponse
-	(*MemberList)(nil),                 // 45: felix.rpc.MemberList
-	(*Member)(nil),                     // 46: felix.rpc.Member
-	(*Leadership)(nil),                 // 47: felix.rpc.Leadership
-	(*Proposal)(nil),                   // 48: felix.rpc.Proposal
-	(*Command)(nil),                    // 49: felix.rpc.Command
-	(*AbandonShard)(nil),               // 50: felix.rpc.AbandonShard
-	(*ActivateSigningKey)(nil),         // 51: felix.rpc.ActivateSigningKey
-	(*AllocateProducerIDs)(nil),        // 52: felix.rpc.AllocateProducerIDs
-	(*AlterCredentials)(nil),           // 53: felix.rpc.AlterCredentials
-	(*AlterPartitions)(nil),            // 54: felix.rpc.AlterPartitions
-	(*CreateLogin)(nil),                // 55: felix.rpc.CreateLogin
-	(*CreateNamespace)(nil),            // 56: felix.rpc.CreateNamespace
-	(*CreatePartitions)(nil),           // 57: felix.rpc.CreatePartitions
-	(*CreateResources)(nil),            // 58: felix.rpc.CreateResources
-	(*CreateStreams)(nil),              // 59: felix.rpc.CreateStreams
-	(*CreateTenant)(nil),               // 60: felix.rpc.CreateTenant
-	(*CreateTopics)(nil),               // 61: felix.rpc.CreateTopics
-	(*CreateUser)(nil),                 // 62: felix.rpc.CreateUser
-	(*DeleteCache)(nil),                // 63: felix.rpc.DeleteCache
-	(*DeleteGrouping)(nil),             // 64: felix.rpc.DeleteGrouping
-	(*DeleteIssuer)(nil),               // 65: felix.rpc.DeleteIssuer
-	(*DeleteNamespace)(nil),            // 66: felix.rpc.DeleteNamespace
-	(*DeletePolicy)(nil),               // 67: felix.rpc.DeletePolicy
-	(*DeleteTenant)(nil),               // 68: felix.rpc.DeleteTenant
-	(*DeleteTopics)(nil),               // 69: felix.rpc.DeleteTopics
-	(*DeleteUser)(nil),                 // 70: felix.rpc.DeleteUser
-	(*DrainNode)(nil),                  // 71: felix.rpc.DrainNode
-	(*FinalizeFeature)(nil),            // 72: felix.rpc.FinalizeFeature
-	(*FinalizeMetadataVersion)(nil),    // 73: felix.rpc.FinalizeMetadataVersion
-	(*InitializeTenant)(nil),           // 74: felix.rpc.InitializeTenant
-	(*MoveShards)(nil),                 // 75: felix.rpc.MoveShards
-	(*PausePlacement)(nil),             // 76: felix.rpc.PausePlacement
-	(*PlaceCache)(nil),                 // 77: felix.rpc.PlaceCache
-	(*PutGrouping)(nil),                // 78: felix.rpc.PutGrouping
-	(*PutIssuer)(nil),                  // 79: felix.rpc.PutIssuer
-	(*PutPolicy)(nil),                  // 80: felix.rpc.PutPolicy
-	(*PutSigningKey)(nil),              // 81: felix.rpc.PutSigningKey
-	(*ReassignPartitions)(nil),         // 82: felix.rpc.ReassignPartitions
-	(*RefreshLogin)(nil),               // 83: felix.rpc.RefreshLogin
-	(*RegisterNode)(nil),               // 84: felix.rpc.RegisterNode
-	(*RemoveNode)(nil),                 // 85: felix.rpc.RemoveNode
-	(*ReportLostReplicas)(nil),         // 86: felix.rpc.ReportLostReplicas
-	(*RetireSigningKey)(nil),           // 87: felix.rpc.RetireSigningKey
-	(*RevokePrincipal)(nil),            // 88: felix.rpc.RevokePrincipal
-	(*SetClientQuotas)(nil),            // 89: felix.rpc.SetClientQuotas
-	(*SetGroupConfig)(nil),             // 90: felix.rpc.SetGroupConfig
-	(*SetNodeSettings)(nil),            // 91: felix.rpc.SetNodeSettings
-	(*SetQuota)(nil),                   // 92: felix.rpc.SetQuota
-	(*SetTopicConfigs)(nil),            // 93: felix.rpc.SetTopicConfigs
-	(*SetTopicDefaults)(nil),           // 94: felix.rpc.SetTopicDefaults
-	(*StartRebalance)(nil),             // 95: felix.rpc.StartRebalance
-	(*StopNode)(nil),                   // 96: felix.rpc.StopNode
-	(*ThrottleMoves)(nil),              // 97: felix.rpc.ThrottleMoves
-	(*ThrottleNode)(nil),               // 98: felix.rpc.ThrottleNode
-	(*UpdateCache)(nil),                // 99: felix.rpc.UpdateCache
-	(*UpdateStream)(nil),               // 100: felix.rpc.UpdateStream
-	(*Credential)(nil),                 // 101: felix.rpc.Credential
-	(*PartitionChange)(nil),            // 102: felix.rpc.PartitionChange
-	(*Login)(nil),                      // 103: felix.rpc.Login
-	(*NewPartitions)(nil),              // 104: felix.rpc.NewPartitions
-	(*NewStream)(nil),                  // 105: felix.rpc.NewStream
-	(*NewCache)(nil),                   // 106: felix.rpc.NewCache
-	(*NewSigningKey)(nil),              // 107: felix.rpc.NewSigningKey
-	(*NewTopic)(nil),                   // 108: felix.rpc.NewTopic
-	(*User)(nil),                       // 109: felix.rpc.User
-	(*Policy)(nil),                     // 110: felix.rpc.Policy
-	(*Grouping)(nil),                   // 111: felix.rpc.Grouping
-	(*TopicRef)(nil),                   // 112: felix.rpc.TopicRef
-	(*Issuer)(nil),                     // 113: felix.rpc.Issuer
-	(*ShardMove)(nil),                  // 114: felix.rpc.ShardMove
-	(*MoveLimits)(nil),                 // 115: felix.rpc.MoveLimits
-	(*Reassignment)(nil),               // 116: felix.rpc.Reassignment
-	(*Revocation)(nil),                 // 117: felix.rpc.Revocation
-	(*QuotaChange)(nil),                // 118: felix.rpc.QuotaChange
-	(*ConfigChange)(nil),               // 119: felix.rpc.ConfigChange
-	(*NodeSettings)(nil),               // 120: felix.rpc.NodeSettings
-	(*Scope)(nil),                      // 121: felix.rpc.Scope
-	(*TopicConfigChange)(nil),          // 122: felix.rpc.TopicConfigChange
-	(*Retention)(nil),                  // 123: felix.rpc.Retention
-	(*Result)(nil),                     // 124: felix.rpc.Result
-	(*QuotaEntity)(nil),                // 125: felix.rpc.QuotaEntity
-	(*RateChange)(nil),                 // 126: felix.rpc.RateChange
-	(*ItemResult)(nil),                 // 127: felix.rpc.ItemResult
-	(*Node)(nil),                       // 128: felix.rpc.Node
-	(*QuotaName)(nil),                  // 129: felix.rpc.QuotaName
-	(*Topic)(nil),                      // 130: felix.rpc.Topic
-	(*Cache)(nil),                      // 131: felix.rpc.Cache
-	(*Partition)(nil),                  // 132: felix.rpc.Partition
-	(*Transient)(nil),                  // 133: felix.rpc.Transient
-	nil,                                // 134: felix.rpc.UsageReport.TenantsEntry
-	nil,                                // 135: felix.rpc.TenantUsage.NamespacesEntry
-	(*Enlistment_Key)(nil),             // 136: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 137: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 138: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 139: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 140: felix.rpc.ResolveRequest.Transaction
-	nil,                                // 141: felix.rpc.QueueGroups.GroupsEntry
-	(*NodeActivity_Bucket)(nil),        // 142: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 143: felix.rpc.Proposal.Guard
-	nil,                                // 144: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 145: felix.rpc.Topic.OverridesEntry
+	(*Route)(nil),                      // 28: felix.rpc.Route
+	(*PublishRequest)(nil),             // 29: felix.rpc.PublishRequest
+	(*PublishResults)(nil),             // 30: felix.rpc.PublishResults
+	(*CacheRequest)(nil),               // 31: felix.rpc.CacheRequest
+	(*CacheOutcomes)(nil),              // 32: felix.rpc.CacheOutcomes
+	(*Enlistment)(nil),                 // 33: felix.rpc.Enlistment
+	(*Enlisted)(nil),                   // 34: felix.rpc.Enlisted
+	(*MarkerRequest)(nil),              // 35: felix.rpc.MarkerRequest
+	(*MarkerResults)(nil),              // 36: felix.rpc.MarkerResults
+	(*ResolveRequest)(nil),             // 37: felix.rpc.ResolveRequest
+	(*QueueGroups)(nil),                // 38: felix.rpc.QueueGroups
+	(*QueueInfo)(nil),                  // 39: felix.rpc.QueueInfo
+	(*DeadLetterQuery)(nil),            // 40: felix.rpc.DeadLetterQuery
+	(*BackupRead)(nil),                 // 41: felix.rpc.BackupRead
+	(*BackupCut)(nil),                  // 42: felix.rpc.BackupCut
+	(*NodeActivity)(nil),               // 43: felix.rpc.NodeActivity
+	(*FeedRequest)(nil),                // 44: felix.rpc.FeedRequest
+	(*FeedResponse)(nil),               // 45: felix.rpc.FeedResponse
+	(*MemberList)(nil),                 // 46: felix.rpc.MemberList
+	(*Member)(nil),                     // 47: felix.rpc.Member
+	(*Leadership)(nil),                 // 48: felix.rpc.Leadership
+	(*Proposal)(nil),                   // 49: felix.rpc.Proposal
+	(*Command)(nil),                    // 50: felix.rpc.Command
+	(*AbandonShard)(nil),               // 51: felix.rpc.AbandonShard
+	(*ActivateSigningKey)(nil),         // 52: felix.rpc.ActivateSigningKey
+	(*AllocateProducerIDs)(nil),        // 53: felix.rpc.AllocateProducerIDs
+	(*AlterCredentials)(nil),           // 54: felix.rpc.AlterCredentials
+	(*AlterPartitions)(nil),            // 55: felix.rpc.AlterPartitions
+	(*CreateLogin)(nil),                // 56: felix.rpc.CreateLogin
+	(*CreateNamespace)(nil),            // 57: felix.rpc.CreateNamespace
+	(*CreatePartitions)(nil),           // 58: felix.rpc.CreatePartitions
+	(*CreateResources)(nil),            // 59: felix.rpc.CreateResources
+	(*CreateStreams)(nil),              // 60: felix.rpc.CreateStreams
+	(*CreateTenant)(nil),               // 61: felix.rpc.CreateTenant
+	(*CreateTopics)(nil),               // 62: felix.rpc.CreateTopics
+	(*CreateUser)(nil),                 // 63: felix.rpc.CreateUser
+	(*DeleteCache)(nil),                // 64: felix.rpc.DeleteCache
+	(*DeleteGrouping)(nil),             // 65: felix.rpc.DeleteGrouping
+	(*DeleteIssuer)(nil),               // 66: felix.rpc.DeleteIssuer
+	(*DeleteNamespace)(nil),            // 67: felix.rpc.DeleteNamespace
+	(*DeletePolicy)(nil),               // 68: felix.rpc.DeletePolicy
+	(*DeleteTenant)(nil),               // 69: felix.rpc.DeleteTenant
+	(*DeleteTopics)(nil),               // 70: felix.rpc.DeleteTopics
+	(*DeleteUser)(nil),                 // 71: felix.rpc.DeleteUser
+	(*DrainNode)(nil),                  // 72: felix.rpc.DrainNode
+	(*FinalizeFeature)(nil),            // 73: felix.rpc.FinalizeFeature
+	(*FinalizeMetadataVersion)(nil),    // 74: felix.rpc.FinalizeMetadataVersion
+	(*InitializeTenant)(nil),           // 75: felix.rpc.InitializeTenant
+	(*MoveShards)(nil),                 // 76: felix.rpc.MoveShards
+	(*PausePlacement)(nil),             // 77: felix.rpc.PausePlacement
+	(*PlaceCache)(nil),                 // 78: felix.rpc.PlaceCache
+	(*PutGrouping)(nil),                // 79: felix.rpc.PutGrouping
+	(*PutIssuer)(nil),                  // 80: felix.rpc.PutIssuer
+	(*PutPolicy)(nil),                  // 81: felix.rpc.PutPolicy
+	(*PutSigningKey)(nil),              // 82: felix.rpc.PutSigningKey
+	(*ReassignPartitions)(nil),         // 83: felix.rpc.ReassignPartitions
+	(*RefreshLogin)(nil),               // 84: felix.rpc.RefreshLogin
+	(*RegisterNode)(nil),               // 85: felix.rpc.RegisterNode
+	(*RemoveNode)(nil),                 // 86: felix.rpc.RemoveNode
+	(*ReportLostReplicas)(nil),         // 87: felix.rpc.ReportLostReplicas
+	(*RetireSigningKey)(nil),           // 88: felix.rpc.RetireSigningKey
+	(*RevokePrincipal)(nil),            // 89: felix.rpc.RevokePrincipal
+	(*SetClientQuotas)(nil),            // 90: felix.rpc.SetClientQuotas
+	(*SetGroupConfig)(nil),             // 91: felix.rpc.SetGroupConfig
+	(*SetNodeSettings)(nil),            // 92: felix.rpc.SetNodeSettings
+	(*SetQuota)(nil),                   // 93: felix.rpc.SetQuota
+	(*SetTopicConfigs)(nil),            // 94: felix.rpc.SetTopicConfigs
+	(*SetTopicDefaults)(nil),           // 95: felix.rpc.SetTopicDefaults
+	(*StartRebalance)(nil),             // 96: felix.rpc.StartRebalance
+	(*StopNode)(nil),                   // 97: felix.rpc.StopNode
+	(*ThrottleMoves)(nil),              // 98: felix.rpc.ThrottleMoves
+	(*ThrottleNode)(nil),               // 99: felix.rpc.ThrottleNode
+	(*UpdateCache)(nil),                // 100: felix.rpc.UpdateCache
+	(*UpdateStream)(nil),               // 101: felix.rpc.UpdateStream
+	(*Credential)(nil),                 // 102: felix.rpc.Credential
+	(*PartitionChange)(nil),            // 103: felix.rpc.PartitionChange
+	(*Login)(nil),                      // 104: felix.rpc.Login
+	(*NewPartitions)(nil),              // 105: felix.rpc.NewPartitions
+	(*NewStream)(nil),                  // 106: felix.rpc.NewStream
+	(*NewCache)(nil),                   // 107: felix.rpc.NewCache
+	(*NewSigningKey)(nil),              // 108: felix.rpc.NewSigningKey
+	(*NewTopic)(nil),                   // 109: felix.rpc.NewTopic
+	(*User)(nil),                       // 110: felix.rpc.User
+	(*Policy)(nil),                     // 111: felix.rpc.Policy
+	(*Grouping)(nil),                   // 112: felix.rpc.Grouping
+	(*TopicRef)(nil),                   // 113: felix.rpc.TopicRef
+	(*Issuer)(nil),                     // 114: felix.rpc.Issuer
+	(*ShardMove)(nil),                  // 115: felix.rpc.ShardMove
+	(*MoveLimits)(nil),                 // 116: felix.rpc.MoveLimits
+	(*Reassignment)(nil),               // 117: felix.rpc.Reassignment
+	(*Revocation)(nil),                 // 118: felix.rpc.Revocation
+	(*QuotaChange)(nil),                // 119: felix.rpc.QuotaChange
+	(*ConfigChange)(nil),               // 120: felix.rpc.ConfigChange
+	(*NodeSettings)(nil),               // 121: felix.rpc.NodeSettings
+	(*Scope)(nil),                      // 122: felix.rpc.Scope
+	(*TopicConfigChange)(nil),          // 123: felix.rpc.TopicConfigChange
+	(*Retention)(nil),                  // 124: felix.rpc.Retention
+	(*Result)(nil),                     // 125: felix.rpc.Result
+	(*QuotaEntity)(nil),                // 126: felix.rpc.QuotaEntity
+	(*RateChange)(nil),                 // 127: felix.rpc.RateChange
+	(*ItemResult)(nil),                 // 128: felix.rpc.ItemResult
+	(*Node)(nil),                       // 129: felix.rpc.Node
+	(*QuotaName)(nil),                  // 130: felix.rpc.QuotaName
+	(*Topic)(nil),                      // 131: felix.rpc.Topic
+	(*Cache)(nil),                      // 132: felix.rpc.Cache
+	(*Partition)(nil),                  // 133: felix.rpc.Partition
+	(*Transient)(nil),                  // 134: felix.rpc.Transient
+	nil,                                // 135: felix.rpc.UsageReport.TenantsEntry
+	nil,                                // 136: felix.rpc.TenantUsage.NamespacesEntry
+	(*PublishRequest_Body)(nil),        // 137: felix.rpc.PublishRequest.Body
+	(*PublishResults_Result)(nil),      // 138: felix.rpc.PublishResults.Result
+	(*CacheRequest_Call)(nil),          // 139: felix.rpc.CacheRequest.Call
+	(*CacheRequest_Body)(nil),          // 140: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 141: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 142: felix.rpc.CacheOutcomes.Outcome
+	(*Enlistment_Key)(nil),             // 143: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 144: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 145: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 146: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 147: felix.rpc.ResolveRequest.Transaction
+	nil,                                // 148: felix.rpc.QueueGroups.GroupsEntry
+	(*NodeActivity_Bucket)(nil),        // 149: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 150: felix.rpc.Proposal.Guard
+	nil,                                // 151: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 152: felix.rpc.Topic.OverridesEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	10,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
@@ -10951,203 +11291,212 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	22,  // 2: felix.rpc.NodeReport.replicas:type_name -> felix.rpc.ReplicaReport
 	8,   // 3: felix.rpc.NodeReport.stalled_moves:type_name -> felix.rpc.ShardID
 	8,   // 4: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
-	134, // 5: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
-	135, // 6: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
+	135, // 5: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
+	136, // 6: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
 	27,  // 7: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
-	29,  // 8: felix.rpc.ForwardRequest.cache:type_name -> felix.rpc.CacheCall
-	31,  // 9: felix.rpc.ForwardResults.results:type_name -> felix.rpc.ForwardResult
-	9,   // 10: felix.rpc.ForwardResult.err:type_name -> felix.rpc.Error
-	136, // 11: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	137, // 12: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
-	8,   // 13: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
-	8,   // 14: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	138, // 15: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	139, // 16: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
-	9,   // 17: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	140, // 18: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
-	141, // 19: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
-	8,   // 20: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
-	8,   // 21: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
-	8,   // 22: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	142, // 23: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
-	46,  // 24: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
-	46,  // 25: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
-	49,  // 26: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	143, // 27: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
-	50,  // 28: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
-	51,  // 29: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
-	52,  // 30: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
-	53,  // 31: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
-	54,  // 32: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
-	55,  // 33: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
-	56,  // 34: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
-	57,  // 35: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
-	58,  // 36: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
-	59,  // 37: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
-	60,  // 38: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
-	61,  // 39: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
-	62,  // 40: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
-	63,  // 41: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
-	64,  // 42: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
-	65,  // 43: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
-	66,  // 44: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
-	67,  // 45: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
-	68,  // 46: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
-	69,  // 47: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
-	70,  // 48: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
-	71,  // 49: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
-	72,  // 50: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
-	73,  // 51: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
-	74,  // 52: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
-	75,  // 53: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
-	76,  // 54: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
-	77,  // 55: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
-	78,  // 56: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
-	79,  // 57: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
-	80,  // 58: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
-	81,  // 59: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
-	82,  // 60: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
-	83,  // 61: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
-	84,  // 62: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
-	85,  // 63: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
-	86,  // 64: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
-	87,  // 65: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
-	88,  // 66: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
-	89,  // 67: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
-	90,  // 68: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
-	91,  // 69: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
-	92,  // 70: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
-	93,  // 71: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
-	94,  // 72: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
-	95,  // 73: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
-	96,  // 74: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
-	97,  // 75: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
-	98,  // 76: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
-	99,  // 77: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
-	100, // 78: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
-	101, // 79: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
-	101, // 80: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
-	102, // 81: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
-	103, // 82: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
-	104, // 83: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
-	105, // 84: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
-	106, // 85: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
-	105, // 86: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
-	107, // 87: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
-	108, // 88: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
-	109, // 89: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
-	110, // 90: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
-	111, // 91: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
-	110, // 92: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
-	112, // 93: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
-	107, // 94: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
-	110, // 95: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
-	111, // 96: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
-	113, // 97: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
-	114, // 98: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
-	115, // 99: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
-	111, // 100: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
-	113, // 101: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
-	110, // 102: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
-	107, // 103: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
-	116, // 104: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
-	8,   // 105: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
-	117, // 106: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
-	118, // 107: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
-	119, // 108: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
-	120, // 109: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
-	121, // 110: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
-	122, // 111: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
-	119, // 112: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
-	112, // 113: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
-	123, // 114: felix.rpc.UpdateStream.retention:type_name -> felix.rpc.Retention
-	112, // 115: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
-	7,   // 116: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
-	112, // 117: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
-	123, // 118: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
-	112, // 119: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
-	7,   // 120: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	144, // 121: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
-	101, // 122: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
-	7,   // 123: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
-	125, // 124: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
-	126, // 125: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
-	112, // 126: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
-	119, // 127: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
-	127, // 128: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
-	128, // 129: felix.rpc.Result.node:type_name -> felix.rpc.Node
-	9,   // 130: felix.rpc.Result.err:type_name -> felix.rpc.Error
-	129, // 131: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
-	129, // 132: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
-	9,   // 133: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
-	130, // 134: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
-	131, // 135: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
-	120, // 136: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	145, // 137: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
-	132, // 138: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
-	133, // 139: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
-	24,  // 140: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
-	25,  // 141: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
-	8,   // 142: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	8,   // 143: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	38,  // 144: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	17,  // 145: felix.rpc.Fleet.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 146: felix.rpc.Fleet.Clock:input_type -> felix.rpc.Empty
-	0,   // 147: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	19,  // 148: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 149: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	0,   // 150: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	5,   // 151: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	0,   // 152: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.Empty
-	28,  // 153: felix.rpc.Native.Forward:input_type -> felix.rpc.ForwardRequest
-	32,  // 154: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	34,  // 155: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	36,  // 156: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	8,   // 157: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	39,  // 158: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	40,  // 159: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	41,  // 160: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 161: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 162: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	48,  // 163: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 164: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	43,  // 165: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 166: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 167: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 168: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 169: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 170: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 171: felix.rpc.Fleet.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 172: felix.rpc.Fleet.Clock:output_type -> felix.rpc.Int64
-	18,  // 173: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	20,  // 174: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 175: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	21,  // 176: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	23,  // 177: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	26,  // 178: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	30,  // 179: felix.rpc.Native.Forward:output_type -> felix.rpc.ForwardResults
-	33,  // 180: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	35,  // 181: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 182: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	37,  // 183: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	6,   // 184: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.Offsets
-	4,   // 185: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 186: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 187: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	42,  // 188: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	124, // 189: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 190: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	44,  // 191: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 192: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	45,  // 193: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 194: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	47,  // 195: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 196: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	171, // [171:197] is the sub-list for method output_type
-	145, // [145:171] is the sub-list for method input_type
-	145, // [145:145] is the sub-list for extension type_name
-	145, // [145:145] is the sub-list for extension extendee
-	0,   // [0:145] is the sub-list for field type_name
+	28,  // 8: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
+	137, // 9: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
+	138, // 10: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
+	28,  // 11: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
+	140, // 12: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	142, // 13: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	143, // 14: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	144, // 15: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	8,   // 16: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
+	8,   // 17: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
+	145, // 18: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	146, // 19: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	9,   // 20: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
+	147, // 21: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	148, // 22: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	8,   // 23: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
+	8,   // 24: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
+	8,   // 25: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
+	149, // 26: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	47,  // 27: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
+	47,  // 28: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
+	50,  // 29: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
+	150, // 30: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	51,  // 31: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
+	52,  // 32: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
+	53,  // 33: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
+	54,  // 34: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
+	55,  // 35: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
+	56,  // 36: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
+	57,  // 37: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
+	58,  // 38: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
+	59,  // 39: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
+	60,  // 40: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
+	61,  // 41: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
+	62,  // 42: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
+	63,  // 43: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
+	64,  // 44: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
+	65,  // 45: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
+	66,  // 46: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
+	67,  // 47: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
+	68,  // 48: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
+	69,  // 49: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
+	70,  // 50: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
+	71,  // 51: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
+	72,  // 52: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
+	73,  // 53: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
+	74,  // 54: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
+	75,  // 55: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
+	76,  // 56: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
+	77,  // 57: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
+	78,  // 58: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
+	79,  // 59: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
+	80,  // 60: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
+	81,  // 61: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
+	82,  // 62: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
+	83,  // 63: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
+	84,  // 64: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
+	85,  // 65: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
+	86,  // 66: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
+	87,  // 67: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
+	88,  // 68: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
+	89,  // 69: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
+	90,  // 70: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
+	91,  // 71: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
+	92,  // 72: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
+	93,  // 73: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
+	94,  // 74: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
+	95,  // 75: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
+	96,  // 76: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
+	97,  // 77: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
+	98,  // 78: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
+	99,  // 79: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
+	100, // 80: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
+	101, // 81: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
+	102, // 82: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
+	102, // 83: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
+	103, // 84: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
+	104, // 85: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
+	105, // 86: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
+	106, // 87: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
+	107, // 88: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
+	106, // 89: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
+	108, // 90: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
+	109, // 91: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
+	110, // 92: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
+	111, // 93: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
+	112, // 94: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
+	111, // 95: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
+	113, // 96: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
+	108, // 97: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
+	111, // 98: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
+	112, // 99: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
+	114, // 100: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
+	115, // 101: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
+	116, // 102: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
+	112, // 103: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
+	114, // 104: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
+	111, // 105: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
+	108, // 106: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
+	117, // 107: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
+	8,   // 108: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
+	118, // 109: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
+	119, // 110: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
+	120, // 111: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
+	121, // 112: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
+	122, // 113: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
+	123, // 114: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
+	120, // 115: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
+	113, // 116: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
+	124, // 117: felix.rpc.UpdateStream.retention:type_name -> felix.rpc.Retention
+	113, // 118: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
+	7,   // 119: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
+	113, // 120: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
+	124, // 121: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
+	113, // 122: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
+	7,   // 123: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
+	151, // 124: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	102, // 125: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
+	7,   // 126: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
+	126, // 127: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
+	127, // 128: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
+	113, // 129: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
+	120, // 130: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
+	128, // 131: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
+	129, // 132: felix.rpc.Result.node:type_name -> felix.rpc.Node
+	9,   // 133: felix.rpc.Result.err:type_name -> felix.rpc.Error
+	130, // 134: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
+	130, // 135: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
+	9,   // 136: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
+	131, // 137: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
+	132, // 138: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
+	121, // 139: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
+	152, // 140: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	133, // 141: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
+	134, // 142: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
+	24,  // 143: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
+	25,  // 144: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
+	9,   // 145: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
+	139, // 146: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.Call
+	9,   // 147: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	141, // 148: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	8,   // 149: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	8,   // 150: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	39,  // 151: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	17,  // 152: felix.rpc.Fleet.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 153: felix.rpc.Fleet.Clock:input_type -> felix.rpc.Empty
+	0,   // 154: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	19,  // 155: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 156: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	0,   // 157: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	5,   // 158: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	0,   // 159: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.Empty
+	29,  // 160: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	31,  // 161: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	33,  // 162: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	35,  // 163: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	37,  // 164: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	8,   // 165: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	40,  // 166: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	41,  // 167: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	42,  // 168: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 169: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 170: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	49,  // 171: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 172: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	44,  // 173: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 174: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 175: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 176: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 177: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 178: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 179: felix.rpc.Fleet.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 180: felix.rpc.Fleet.Clock:output_type -> felix.rpc.Int64
+	18,  // 181: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	20,  // 182: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 183: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	21,  // 184: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	23,  // 185: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	26,  // 186: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	30,  // 187: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	32,  // 188: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	34,  // 189: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	36,  // 190: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 191: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	38,  // 192: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	6,   // 193: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.Offsets
+	4,   // 194: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 195: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 196: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	43,  // 197: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	125, // 198: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 199: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	45,  // 200: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 201: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	46,  // 202: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 203: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	48,  // 204: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 205: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	179, // [179:206] is the sub-list for method output_type
+	152, // [152:179] is the sub-list for method input_type
+	152, // [152:152] is the sub-list for extension type_name
+	152, // [152:152] is the sub-list for extension extendee
+	0,   // [0:152] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
@@ -11155,7 +11504,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 	if File_internal_rpc_internal_rpcpb_rpc_proto != nil {
 		return
 	}
-	file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49].OneofWrappers = []any{
+	file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50].OneofWrappers = []any{
 		(*Command_AbandonShard)(nil),
 		(*Command_ActivateSigningKey)(nil),
 		(*Command_AllocateProducerIds)(nil),
@@ -11214,9 +11563,9 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   146,
+			NumMessages:   153,
 			NumExtensions: 0,
-			NumServices:   11,
+			NumServices:   12,
 		},
 		GoTypes:           file_internal_rpc_internal_rpcpb_rpc_proto_goTypes,
 		DependencyIndexes: file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs,

@@ -1,0 +1,282 @@
+package service
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/broker/route"
+	"github.com/felixlog/felix/cache"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// Caches serves the caches of the whole cluster. Its Store has the shards that this node leads. It is safe for
+// concurrent use.
+type Caches struct {
+	*cache.Store
+	broker *broker.Broker
+	router *route.Router
+}
+
+// New returns the service, and registers it with b's projection host and with r. It takes the fields Host, Tenant,
+// DiskFull, Quotas and UniqueVersions of opts from b.
+func New(b *broker.Broker, r *route.Router, opts cache.StoreOptions) *Caches {
+	opts.Host, opts.DiskFull, opts.Quotas = b.Projections(), b.DiskFull, b.Accounts()
+	opts.Tenant = func(id ids.TopicID) string { return b.Image().CacheTenant(id) }
+	opts.UniqueVersions = func() bool { return b.Image().MetadataVersion() >= cluster.MetadataV3 }
+	s := &Caches{Store: cache.NewStore(opts), broker: b, router: r}
+	executeMethod.Handle(r, s.serve)
+	return s
+}
+
+// Call is a request for a cache of the client's tenant, and its outcome.
+type Call struct {
+	cache.Call
+	Namespace, Name string
+	Topic           *cluster.Topic // stores the cache; see broker.Broker.CacheTopic
+}
+
+// Action returns the permission that op requires on its key.
+func Action(op cache.Op) auth.Action {
+	if op.IsRead() {
+		return auth.CacheRead
+	}
+	return auth.CacheWrite
+}
+
+// Do executes the calls that are not Done, at most route.MaxBatch, which the caller must have authorized. Calls for one
+// key take effect in order. Those for one shard share appends, read barriers and one request to another node.
+//
+// A call whose value exceeds its MaxBytes is not Done afterwards, nor are later calls for its key. The caller passes
+// them to Do again. A single call is Done unless its Result has NeedBytes.
+func (s *Caches) Do(ctx context.Context, client *auth.Identity, calls ...*Call) {
+	var batches []*batch
+	for _, c := range calls {
+		if c.Done {
+			continue
+		}
+		shard := c.Topic.Shard(broker.Route(c.Topic, []byte(c.Key), true))
+		i := slices.IndexFunc(batches, func(b *batch) bool { return b.shard == shard })
+		if i < 0 {
+			i, batches = len(batches), append(batches, &batch{
+				s: s, namespace: c.Namespace, name: c.Name, topic: c.Topic, shard: shard,
+			})
+		}
+		c.Result, batches[i].calls = cache.Result{}, append(batches[i].calls, &c.Call)
+	}
+	if len(batches) == 1 {
+		batches[0].run(ctx, client)
+		return
+	}
+	// Most calls for a local shard complete in a burst, which needs no goroutine.
+	var bursts, running sync.WaitGroup
+	local := batches[:0]
+	for _, b := range batches {
+		if _, err := s.broker.Term(b.shard); err != nil {
+			running.Go(func() { b.run(ctx, client) })
+			continue
+		}
+		local = append(local, b)
+		b.startBurst(&bursts)
+	}
+	bursts.Wait()
+	for _, b := range local {
+		b.convertTimeouts()
+		_ = b.removeDone() // run repeats the misrouted calls
+		if len(b.calls) > 0 {
+			running.Go(func() { b.run(ctx, client) })
+		}
+	}
+	running.Wait()
+}
+
+// batch holds the unfinished calls for one shard, in order.
+type batch struct {
+	s               *Caches
+	namespace, name string
+	topic           *cluster.Topic
+	shard           ids.ShardID
+	calls           []*cache.Call
+}
+
+// run executes the calls on the shard's leader.
+func (b *batch) run(ctx context.Context, client *auth.Identity) {
+	err := b.s.router.Run(ctx, b.shard, func(to *errcode.NotLeaderError) error {
+		if to == nil {
+			b.execute(ctx)
+		} else {
+			b.forward(ctx, client, to)
+		}
+		return b.removeDone()
+	})
+	if err != nil {
+		b.fail(err)
+	}
+}
+
+func (b *batch) fail(err error) {
+	for _, c := range b.calls {
+		if !c.Done {
+			c.Done, c.Result, c.Err = true, cache.Result{}, err
+		}
+	}
+}
+
+// repeatable reports whether c has failed without an effect, and may succeed on the shard's next leader.
+func repeatable(c *cache.Call) bool {
+	return c.Err != nil && (route.Misrouted(c.Err) || c.Op.IsRead() && route.Unconfirmed(c.Err))
+}
+
+// removeDone removes the calls that have their final outcome. If a call is to be repeated, it returns the reason.
+func (b *batch) removeDone() (misrouted error) {
+	for i, c := range b.calls {
+		if c.Err == nil || !b.s.router.Clustered() {
+			continue
+		}
+		if repeatable(c) && !route.Misrouted(c.Err) {
+			c.Err = route.ErrLeaderUnreachable // a read has no unknown outcome
+		}
+		// After a later write to its key that may have been applied, a repeated call would take effect out of order.
+		overtakes := func(later *cache.Call) bool {
+			return later.Key == c.Key && later.Done && !later.Op.IsRead() && !repeatable(later)
+		}
+		if repeatable(c) && !slices.ContainsFunc(b.calls[i+1:], overtakes) {
+			misrouted, *c = c.Err, cache.Call{Request: c.Request}
+		}
+		c.Err = route.WithoutRedirect(c.Err)
+	}
+	b.calls = slices.DeleteFunc(b.calls, func(c *cache.Call) bool { return c.Done })
+	return misrouted
+}
+
+func (b *batch) startBurst(pending *sync.WaitGroup) {
+	if table, err := b.s.Table(b.shard, b.topic.Durable); err == nil {
+		table.StartBurst(b.calls, pending)
+	}
+}
+
+// execute runs the calls on this node. Those that a burst skips wait for the disk, with a goroutine for each key.
+func (b *batch) execute(ctx context.Context) {
+	defer b.convertTimeouts()
+	if len(b.calls) == 1 {
+		b.executeInOrder(ctx, b.calls)
+		return
+	}
+	var pending sync.WaitGroup
+	b.startBurst(&pending)
+	pending.Wait()
+	byKey := map[string][]*cache.Call{}
+	for _, c := range b.calls {
+		if !c.Done || repeatable(c) {
+			byKey[c.Key] = append(byKey[c.Key], c)
+		}
+	}
+	for _, calls := range byKey {
+		pending.Go(func() { b.executeInOrder(ctx, calls) })
+	}
+	pending.Wait()
+}
+
+// executeInOrder stops at a call that will be executed again, because the later ones must not overtake it.
+func (b *batch) executeInOrder(ctx context.Context, calls []*cache.Call) {
+	for _, c := range calls {
+		if !c.Done && c.Result.NeedBytes == 0 {
+			table, err := b.s.Table(b.shard, b.topic.Durable)
+			if err == nil {
+				c.Result, err = table.Do(ctx, c.Request)
+			}
+			c.Done, c.Err = c.Result.NeedBytes == 0, err
+		}
+		if !c.Done || repeatable(c) {
+			return
+		}
+	}
+}
+
+// convertTimeouts gives the commit timeouts of this node their own code if the cache requires a quorum.
+func (b *batch) convertTimeouts() {
+	for _, c := range b.calls {
+		if b.topic.Consistency == cluster.ConsistencyQuorum && errcode.Of(c.Err) == errcode.Unacknowledged {
+			c.Err = broker.ErrQuorumTimeout
+		}
+	}
+}
+
+var executeMethod = route.NewMethod[request, cache.Call]("Caches.Execute")
+
+// request is a forwarded batch.
+type request struct {
+	Namespace, Name string
+	Calls           []cache.Request
+}
+
+// Size implements route.Batch.
+func (r request) Size() (requests int, bytes int64) {
+	for i := range r.Calls {
+		bytes += int64(len(r.Calls[i].Key) + len(r.Calls[i].Value))
+	}
+	return len(r.Calls), bytes
+}
+
+func (b *batch) forward(ctx context.Context, client *auth.Identity, to *errcode.NotLeaderError) {
+	req := request{b.namespace, b.name, make([]cache.Request, len(b.calls))}
+	for i, c := range b.calls {
+		req.Calls[i] = c.Request
+	}
+	outcomes, err := executeMethod.Forward(ctx, b.s.router, client, b.shard, to, req)
+	if err != nil {
+		b.fail(err)
+		return
+	}
+	for i, c := range b.calls {
+		c.Done, c.Err, c.Result = outcomes[i].Done, outcomes[i].Err, outcomes[i].Result
+	}
+}
+
+// serve executes a batch that another node has forwarded.
+func (s *Caches) serve(
+	ctx context.Context, client *auth.Identity, topic *cluster.Topic, partition int32, req request,
+) ([]cache.Call, error) {
+	b, calls := &batch{s: s, topic: topic, shard: topic.Shard(partition)}, make([]cache.Call, len(req.Calls))
+	named := s.broker.Image().Cache(client.Tenant, req.Namespace, req.Name)
+	for i := range calls {
+		c := &calls[i]
+		switch c.Request = req.Calls[i]; {
+		case !client.Grants.AllowedCacheKey(Action(c.Op), client.Tenant, req.Namespace, req.Name, c.Key):
+			c.Done, c.Err = true, route.ErrForbidden
+		case named == nil || named.ID != topic.ID: // the permission is for the name, so the name must lead to this topic
+			return nil, route.ErrStaleRoute
+		case c.Op > cache.CounterAdd || broker.Route(topic, []byte(c.Key), true) != partition:
+			return nil, route.ErrMalformed
+		default:
+			b.calls = append(b.calls, c)
+		}
+	}
+	if len(b.calls) > 0 {
+		if _, err := s.broker.AwaitShard(ctx, b.shard, time.Time{}); err != nil {
+			return nil, err
+		}
+		b.execute(ctx)
+	}
+	if ctx.Err() != nil {
+		return nil, broker.ErrUnacknowledged // the errors of the calls may only reflect the cancellation
+	}
+	return calls, nil
+}
+
+// MeasureUsage adds the size of the cache shards that this node leads to the tenants in report. It omits the shards
+// that are still loading.
+func (s *Caches) MeasureUsage(report cluster.UsageReport) {
+	for tenant, usage := range report {
+		for c := range s.broker.Image().CachesIn(cluster.Scope{Tenant: tenant}) {
+			for i := range c.Shards {
+				usage.Add(c.Namespace, cluster.Usage{CacheBytes: s.SizeBytes(ids.ShardID{Topic: c.ID, Partition: i})})
+			}
+		}
+	}
+}
