@@ -34,6 +34,7 @@ func startGroups(t *testing.T, disk *vfs.Mem, mode log.SyncMode) (*broker.Broker
 	t.Helper()
 	const self = 1
 	b := cluster.NewBuilder(cluster.NewImage(nil))
+	b.PutNode(cluster.Node{ID: "node", Broker: self, Live: true})
 	b.PutTenant(cluster.Tenant{Name: "t"})
 	n := cluster.GroupsTopic()
 	for _, topic := range []*cluster.Topic{

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/felixlog/felix/broker/route/leader"
 	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/internal/budget"
@@ -28,7 +29,7 @@ func (n *Node) newQueueService(now func() time.Time) *queue.Service {
 type queueLister struct{ queue.Lister }
 
 func (n *Node) queueLister() queueLister {
-	return queueLister{queue.Lister{RPC: n.rpc, Image: n.controller.Image}}
+	return queueLister{queue.Lister{Client: leader.Client{RPC: n.rpc, Image: n.controller.Image}}}
 }
 
 // Groups implements api.Queues.

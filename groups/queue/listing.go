@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/broker/route/leader"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
@@ -35,16 +35,13 @@ type Shards interface {
 }
 
 // Lister lists the queues of a shard on its leader, which may be this node. The caller must authorize the request.
-type Lister struct {
-	RPC   *rpc.Endpoint
-	Image func() *cluster.Image
-}
+type Lister struct{ leader.Client }
 
 // Serve lets every node list the queues that s hosts.
 func (l Lister) Serve(s *Service, shards Shards) (stop func()) {
 	stopGroups := groupsMethod.Handle(l.RPC,
 		func(ctx context.Context, _ ids.NodeID, shard ids.ShardID) (map[string]Info, error) {
-			if _, err := l.partition(shard); err != nil {
+			if err := l.checkShard(shard); err != nil {
 				return nil, err
 			}
 			if !shards.HasLog(shard.WithKind(ids.QueueLog)) {
@@ -56,7 +53,7 @@ func (l Lister) Serve(s *Service, shards Shards) (stop func()) {
 		})
 	stopDeadLetters := deadLettersMethod.Handle(l.RPC,
 		func(ctx context.Context, _ ids.NodeID, q deadLetterQuery) ([]ids.Offset, error) {
-			if _, err := l.partition(q.Shard); err != nil {
+			if err := l.checkShard(q.Shard); err != nil {
 				return nil, err
 			}
 			group, err := s.Queue(q.Shard, q.Group)
@@ -83,28 +80,20 @@ func (l Lister) DeadLetters(
 	return listOnLeader(ctx, l, deadLettersMethod, shard, deadLetterQuery{shard, group, from, limit})
 }
 
-func (l Lister) partition(shard ids.ShardID) (*cluster.Partition, error) {
+func (l Lister) checkShard(shard ids.ShardID) error {
 	t := l.Image().TopicByID(shard.Topic)
 	if t == nil || shard.Kind != ids.RecordLog || shard.Partition < 0 || int(shard.Partition) >= len(t.Partitions) {
-		return nil, errUnknownShard
+		return errUnknownShard
 	}
-	return &t.Partitions[shard.Partition], nil
+	return nil
 }
 
 func listOnLeader[Req, Resp any](
 	ctx context.Context, l Lister, m *rpc.Method[Req, Resp], shard ids.ShardID, req Req,
-) (resp Resp, _ error) {
-	p, err := l.partition(shard)
-	if err != nil {
-		return resp, err
-	}
-	leader, ok := l.Image().Node(p.Leader)
-	if !ok {
-		return resp, errcode.New(errcode.NotLeader, "the shard has no leader")
-	}
+) (Resp, error) {
 	ctx, cancel := context.WithTimeout(ctx, listingTimeout)
 	defer cancel()
-	resp, err = m.Call(ctx, l.RPC, rpc.Target{ID: leader.ID, Addr: leader.PeerAddr}, req)
+	resp, err := leader.Call(ctx, l.Client, m, shard, req)
 	if errors.Is(err, rpc.ErrNoHandler) {
 		err = errcode.New(errcode.NotLeader, "the shard's leader is restarting, or its native listener is disabled")
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/felixlog/felix/broker/route/leader"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -39,8 +40,8 @@ func (s *Service) writeMarkers(
 	}
 	var mu sync.Mutex
 	var failure, epochLost error
-	send := func(leader ids.BrokerID, targets []markerTarget) {
-		results, callErr := call(ctx, s, markersMethod, leader, &markerRequest{marker, targets})
+	send := func(to ids.BrokerID, targets []markerTarget) {
+		results, callErr := leader.CallBroker(ctx, s.leaders, markersMethod, to, &markerRequest{marker, targets})
 		if callErr == nil && len(results) != len(targets) {
 			callErr = errBadMessage
 		}
@@ -61,9 +62,9 @@ func (s *Service) writeMarkers(
 		}
 	}
 	var wg sync.WaitGroup
-	for leader, targets := range byLeader {
-		if leader != s.node.Self {
-			wg.Go(func() { send(leader, targets) })
+	for to, targets := range byLeader {
+		if to != s.node.Self {
+			wg.Go(func() { send(to, targets) })
 		}
 	}
 	send(s.node.Self, byLeader[s.node.Self])

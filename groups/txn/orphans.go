@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/broker/route/leader"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -135,7 +136,7 @@ func (s *Service) askCoordinators(ctx context.Context, open []replica.OpenTransa
 	}
 	verdicts := make([]verdict, len(open))
 	for p := range int32(cluster.TransactionsPartitions) {
-		res, err := callCoordinator(ctx, s, resolveMethod, p, &resolveRequest{p, open, abort})
+		res, err := leader.Call(ctx, s.leaders, resolveMethod, shardID(p), &resolveRequest{p, open, abort})
 		if err != nil || len(res) != len(open) {
 			return nil, cmp.Or(err, errBadMessage)
 		}

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/felixlog/felix/broker/route/leader"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -42,8 +43,9 @@ type ServiceOptions struct {
 // Service connects this node's Coordinator and partitions to those of the cluster. It is safe for concurrent use.
 type Service struct {
 	*Coordinator
-	node  ServiceOptions
-	stops []func() // each stops a handler
+	node    ServiceOptions
+	leaders leader.Client
+	stops   []func() // each stops a handler
 
 	mu        sync.Mutex
 	firstSeen map[replica.OpenTransaction]time.Time // guarded by mu
@@ -51,7 +53,7 @@ type Service struct {
 
 // NewService returns a Service and registers its handlers. It does no I/O and starts no goroutines.
 func NewService(opts ServiceOptions) *Service {
-	s := &Service{node: opts}
+	s := &Service{node: opts, leaders: leader.Client{RPC: opts.RPC, Image: opts.Image, Timeout: callTimeout}}
 	opts.WriteMarkers = s.writeMarkers
 	s.Coordinator = New(opts.Options)
 	s.stops = []func(){
@@ -91,33 +93,6 @@ var (
 
 var errBadMessage = errors.New("txn: malformed message from another node")
 
-// call calls m on a broker, which may be this one.
-func call[Req, Resp any](
-	ctx context.Context, s *Service, m *rpc.Method[Req, Resp], to ids.BrokerID, req Req,
-) (res Resp, _ error) {
-	if to == s.node.Self {
-		return m.Call(ctx, s.node.RPC, s.node.RPC.Self(), req)
-	}
-	node, ok := s.node.Image().Node(to)
-	if !ok {
-		return res, errcode.New(errcode.NoLeader, "the shard has no leader")
-	}
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	return m.Call(ctx, s.node.RPC, rpc.Target{ID: node.ID, Addr: node.PeerAddr}, req)
-}
-
-// callCoordinator calls m on the leader of a shard of the transactions topic.
-func callCoordinator[Req, Resp any](
-	ctx context.Context, s *Service, m *rpc.Method[Req, Resp], shard int32, req Req,
-) (res Resp, _ error) {
-	t := s.node.Image().TopicByID(cluster.TransactionsTopicID)
-	if t == nil {
-		return res, ErrNotAvailable
-	}
-	return call(ctx, s, m, t.Partitions[shard].Leader, req)
-}
-
 // Enlistment asks a coordinator whether a producer may write to partitions (KIP-890).
 type Enlistment struct {
 	Key        Key
@@ -134,7 +109,7 @@ type Enlisted struct {
 
 // Enlist sends e to its coordinator, on any node. It fails with ErrFenced, ErrUnknownProducer or ErrNotAvailable.
 func (s *Service) Enlist(ctx context.Context, e *Enlistment) (Enlisted, error) {
-	res, err := callCoordinator(ctx, s, enlistMethod, ShardOf(e.Key), e)
+	res, err := leader.Call(ctx, s.leaders, enlistMethod, shardID(ShardOf(e.Key)), e)
 	switch errcode.Of(err) {
 	case errcode.OK:
 		return res, nil

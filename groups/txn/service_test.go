@@ -46,6 +46,7 @@ func (s *serviceFixture) WriteMarker(
 
 func serviceImage(t *testing.T) *cluster.Image {
 	b := cluster.NewBuilder(cluster.NewImage(nil))
+	b.PutNode(cluster.Node{ID: "self", Broker: 1})
 	b.PutNode(cluster.Node{ID: "other", Broker: 2, PeerAddr: peertest.Addr("other")})
 	for id, n := range map[ids.TopicID]int{cluster.TransactionsTopicID: cluster.TransactionsPartitions, {1}: 1} {
 		list := slices.Repeat([]cluster.Partition{{Leader: 2, Replicas: []ids.BrokerID{2}}}, n)

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/broker/route/leader"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/groups/txn"
 	"github.com/felixlog/felix/internal/backup"
@@ -114,11 +115,7 @@ func callLeader[Req, Resp any](
 	case int(id.Partition) >= len(t.Partitions):
 		return resp, false, errcode.Newf(errcode.InvalidRequest, "log %s does not exist", id)
 	}
-	if leader, ok := c.Image().Node(t.Partitions[id.Partition].Leader); ok {
-		resp, err = m.Call(ctx, s.RPC, rpc.Target{ID: leader.ID, Addr: leader.PeerAddr}, req)
-	} else {
-		err = errcode.New(errcode.LeadershipLost, "the shard has no leader")
-	}
+	resp, err = leader.Call(ctx, leader.Client{RPC: s.RPC, Image: c.Image}, m, id.ShardID, req)
 	if err != nil && errcode.Of(err) != errcode.InvalidRequest {
 		err = errcode.Newf(errcode.LeadershipLost, "cannot read shard %d of %s/%s from its leader: %s",
 			id.Partition, t.Tenant, t.FullName(), errcode.ClientMessage(err))
