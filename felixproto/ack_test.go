@@ -59,7 +59,7 @@ func TestPipelinedAcksAreOrdered(t *testing.T) {
 	conn.mu.Unlock()
 	var pubs []*pendingPublish
 	for id := range 3 {
-		p, err := st.admitPublish(&publishRequest{id: uint64(10 + id), format: ackBinary}, broker.OnCommit)
+		p, err := st.pub.admitPublish(&publishRequest{id: uint64(10 + id), format: ackBinary}, broker.OnCommit)
 		must(t, err)
 		pubs = append(pubs, p)
 	}

@@ -109,7 +109,7 @@ func (st *stream) handleAuth(ctx context.Context, a *wire.Auth) error {
 		return &requestError{code: wire.CodeUnauthenticated, message: "the token is not valid for this tenant"}
 	}
 	st.sess = st.c.openSession(id, s.opts.Caller(id))
-	st.lanes = s.opts.Router.NewLanes(id, s.tasks.start)
+	st.pub.lanes = s.opts.Router.NewLanes(id, s.tasks.start)
 	if st.out == nil {
 		return nil
 	}
@@ -119,7 +119,7 @@ func (st *stream) handleAuth(ctx context.Context, a *wire.Auth) error {
 		return nil
 	}
 	st.flags = a.ClientFlags.Value & serverFlags
-	st.ackOnCommit = features.Has(wire.FeatureAckOnCommit)
+	st.pub.ackOnCommit = features.Has(wire.FeatureAckOnCommit)
 	ok := &wire.AuthOK{ServerFlags: serverFlags}
 	// Advertise explicit shards only to a client that offered them. For other clients the shard field is ignored, and
 	// records would silently go to a different shard.
@@ -127,8 +127,8 @@ func (st *stream) handleAuth(ctx context.Context, a *wire.Auth) error {
 	if s.opts.PublishWindow <= 0 {
 		served &^= wire.FeaturePublishPipeline | wire.FeatureStreamPublishWindow
 	} else if features.Has(wire.FeaturePublishPipeline) {
-		st.window = s.opts.PublishWindow
-		ok.PublishWindow = wire.Some(uint32(st.window))
+		st.pub.window = s.opts.PublishWindow
+		ok.PublishWindow = wire.Some(uint32(st.pub.window))
 	}
 	if st.c.s.opts.Queues != nil {
 		served |= queueFeatures

@@ -85,17 +85,17 @@ func (st *stream) handleCacheCall(ctx context.Context, c *cacheCall) {
 }
 
 // prepareCacheCall authorizes c, converts its TTL and finds its cache.
-func (st *stream) prepareCacheCall(ctx context.Context, c *cacheCall) error {
+func (sess *session) prepareCacheCall(ctx context.Context, c *cacheCall) error {
 	action := service.Action(c.Op)
-	if !st.sess.identity.Grants.AllowedCacheKey(action, c.scope.TenantID, c.Namespace, c.Name, c.Key) {
-		return st.deny(action.String(), cacheObject(c.scope))
+	if !sess.identity.Grants.AllowedCacheKey(action, c.scope.TenantID, c.Namespace, c.Name, c.Key) {
+		return sess.deny(action.String(), cacheObject(c.scope))
 	}
 	if c.ttl.Set && (c.ttl.Value == 0 || c.ttl.Value > uint64(cache.MaxTTL/time.Millisecond)) {
 		return invalidRequest("the TTL must be between 1 ms and 100 years")
 	}
 	c.TTL = time.Duration(c.ttl.Value) * time.Millisecond
 	var err error
-	c.Topic, err = st.cacheTopic(ctx, c.scope)
+	c.Topic, err = sess.cacheTopic(ctx, c.scope)
 	if route.Unconfirmed(err) || errcode.Of(err) == errcode.NotController {
 		err = broker.ErrNoLeader // only the cache's placement is in doubt
 	}
@@ -127,30 +127,30 @@ func (st *stream) cacheResponse(c *cacheCall) wire.Message {
 }
 
 // findCache looks up a cache in the caller's tenant and returns nil if it does not exist.
-func (st *stream) findCache(scope wire.CacheScope) (*cluster.Cache, error) {
-	if err := st.checkSameTenant([]byte(scope.TenantID)); err != nil {
+func (sess *session) findCache(scope wire.CacheScope) (*cluster.Cache, error) {
+	if err := sess.checkSameTenant([]byte(scope.TenantID)); err != nil {
 		return nil, err
 	}
-	image := st.c.s.opts.Broker.Image()
-	if err := st.checkTenantExists(image); err != nil {
+	image := sess.c.s.opts.Broker.Image()
+	if err := sess.checkTenantExists(image); err != nil {
 		return nil, err
 	}
 	if c := image.Cache(scope.TenantID, scope.Namespace, scope.Cache); c != nil {
 		return c, nil
 	}
-	return st.freshImage(image).Cache(scope.TenantID, scope.Namespace, scope.Cache), nil
+	return sess.freshImage(image).Cache(scope.TenantID, scope.Namespace, scope.Cache), nil
 }
 
 // discoverCacheTopic returns the placement of a cache, or nil if the cache does not exist. Only a caller who may use
 // the cache causes it to be placed. Until then, other callers see shards without a leader.
-func (st *stream) discoverCacheTopic(ctx context.Context, scope wire.CacheScope) (*cluster.Topic, error) {
-	c, err := st.findCache(scope)
+func (sess *session) discoverCacheTopic(ctx context.Context, scope wire.CacheScope) (*cluster.Topic, error) {
+	c, err := sess.findCache(scope)
 	if c == nil {
 		return nil, err
 	}
-	b, allowed := st.c.s.opts.Broker, st.sess.identity.Grants.AllowedAnyCacheKey
+	b, allowed := sess.c.s.opts.Broker, sess.identity.Grants.AllowedAnyCacheKey
 	if allowed(auth.CacheRead, c.Tenant, c.Namespace, c.Name) || allowed(auth.CacheWrite, c.Tenant, c.Namespace, c.Name) {
-		return b.CacheTopic(ctx, st.sess.caller, c)
+		return b.CacheTopic(ctx, sess.caller, c)
 	}
 	if topic := b.Image().TopicByID(c.ID); topic != nil {
 		return topic, nil
@@ -161,13 +161,13 @@ func (st *stream) discoverCacheTopic(ctx context.Context, scope wire.CacheScope)
 var errNoCache = notFound("cache not found")
 
 // cacheTopic returns the topic that stores a cache. It does not check permissions.
-func (st *stream) cacheTopic(ctx context.Context, scope wire.CacheScope) (*cluster.Topic, error) {
-	c, err := st.findCache(scope)
+func (sess *session) cacheTopic(ctx context.Context, scope wire.CacheScope) (*cluster.Topic, error) {
+	c, err := sess.findCache(scope)
 	if err != nil {
 		return nil, err
 	}
 	if c == nil {
 		return nil, errNoCache
 	}
-	return st.c.s.opts.Broker.CacheTopic(ctx, st.sess.caller, c)
+	return sess.c.s.opts.Broker.CacheTopic(ctx, sess.caller, c)
 }

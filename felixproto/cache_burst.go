@@ -21,7 +21,7 @@ func (st *stream) handleCacheCalls(ctx context.Context, first *cacheCall) {
 	burst := make([]*service.Call, len(calls))
 	for i, c := range calls {
 		burst[i] = &c.Call
-		if err := st.prepareCacheCall(ctx, c); err != nil {
+		if err := st.sess.prepareCacheCall(ctx, c); err != nil {
 			c.Done, c.Err = true, markReadRetryable(err) // nothing was written
 		}
 	}

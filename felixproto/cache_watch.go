@@ -22,7 +22,7 @@ const watchMemoryBytes = 12 << 10
 
 // handleCacheWatch opens an event stream and starts a goroutine that delivers the watch's events.
 func (st *stream) handleCacheWatch(ctx context.Context, m *wire.CacheWatch) error {
-	w, shard, err := st.openWatch(ctx, m)
+	w, shard, err := st.sess.openWatch(ctx, m)
 	if err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func (st *stream) handleCacheWatch(ctx context.Context, m *wire.CacheWatch) erro
 	}
 	st.reply(resp)
 	notifyMoved := st.features.Has(wire.FeatureShardMoved)
-	unguard := st.guardAccess(func(g *auth.Grants) bool { return mayWatch(g, m) },
+	unguard := st.sess.guardAccess(func(g *auth.Grants) bool { return mayWatch(g, m) },
 		func() { out.CancelWrite(streamNoError) })
 	if !c.s.tasks.start(func() {
 		defer release()
@@ -76,15 +76,15 @@ func mayWatch(g *auth.Grants, m *wire.CacheWatch) bool {
 }
 
 // openWatch authorizes and starts a watch.
-func (st *stream) openWatch(ctx context.Context, m *wire.CacheWatch) (*cache.Watch, *broker.Shard, error) {
+func (sess *session) openWatch(ctx context.Context, m *wire.CacheWatch) (*cache.Watch, *broker.Shard, error) {
 	r := cache.WatchRequest{Key: m.Key.Or(m.Prefix.Value), Prefix: m.Prefix.Set, From: ids.NoOffset, Retained: m.Retained}
 	if m.FromOffset.Set {
 		r.From = clampOffset(m.FromOffset.Value)
 	}
-	if !mayWatch(st.sess.identity.Grants, m) {
-		return nil, nil, st.deny(auth.CacheRead.String(), cacheObject(m.CacheScope))
+	if !mayWatch(sess.identity.Grants, m) {
+		return nil, nil, sess.deny(auth.CacheRead.String(), cacheObject(m.CacheScope))
 	}
-	topic, err := st.cacheTopic(ctx, m.CacheScope)
+	topic, err := sess.cacheTopic(ctx, m.CacheScope)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -97,14 +97,14 @@ func (st *stream) openWatch(ctx context.Context, m *wire.CacheWatch) (*cache.Wat
 	case int64(m.Shard.Value) >= int64(len(topic.Partitions)):
 		return nil, nil, invalidRequest("the cache has no such shard")
 	}
-	led, err := st.c.s.opts.Router.LeaderShard(st.c.q.Context(), topic, shard)
+	led, err := sess.c.s.opts.Router.LeaderShard(sess.c.q.Context(), topic, shard)
 	if err != nil {
 		return nil, nil, err
 	}
 	if err := checkHistory(led, m.History.Value, m.FromOffset.Value); err != nil {
-		return nil, nil, st.confirmCursorError(led, err)
+		return nil, nil, sess.confirmCursorError(led, err)
 	}
-	table, err := st.c.s.opts.Caches.Table(topic.Shard(shard), topic.Durable)
+	table, err := sess.c.s.opts.Caches.Table(topic.Shard(shard), topic.Durable)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -112,7 +112,7 @@ func (st *stream) openWatch(ctx context.Context, m *wire.CacheWatch) (*cache.Wat
 	if outside, ok := errors.AsType[*errcode.RangeError](err); ok && outside.Requested > outside.End {
 		err = &cursorError{reason: wire.CursorInFuture, requested: m.FromOffset.Value, available: ids.Offset(outside.End)}
 	}
-	return w, led, st.confirmCursorError(led, err)
+	return w, led, sess.confirmCursorError(led, err)
 }
 
 // deliverWatch writes events to out until the watch or the stream ends. A failure resets the stream, so that the

@@ -13,7 +13,7 @@ import (
 
 // handleCommit appends an event and its state changes as one record, so readers see both or neither. The changes are
 // stored in a record header, which native subscribers do not receive.
-func (st *stream) handleCommit(m *wire.Commit) error {
+func (pub *publisher) handleCommit(m *wire.Commit) error {
 	r := publishRequest{
 		id: m.RequestID, format: ackCommit, tenant: []byte(m.TenantID), namespace: []byte(m.Namespace),
 		stream: []byte(m.Stream),
@@ -31,23 +31,23 @@ func (st *stream) handleCommit(m *wire.Commit) error {
 		changes[i] = cache.Change{Key: c.Key, Value: c.Value, Delete: c.Op == wire.ChangeDelete}
 	}
 	value := cache.AppendCommit(nil, changes)
-	if len(value)+len(m.Event) > st.c.s.opts.MaxRecord {
-		return st.rejectPublish(&r, invalidRequest("the event and its changes exceed the maximum record size"))
+	if len(value)+len(m.Event) > pub.c.s.opts.MaxRecord {
+		return pub.rejectPublish(&r, invalidRequest("the event and its changes exceed the maximum record size"))
 	}
 	r.header = recordbatch.RecordHeader{Key: []byte(cache.CommitHeader), Value: value}
-	return st.publish(&r)
+	return pub.publish(&r)
 }
 
 // handleStateGet returns the value of one key in an entity's state.
-func (st *stream) handleStateGet(ctx context.Context, m *wire.StateGet) (*wire.StateValue, error) {
+func (sess *session) handleStateGet(ctx context.Context, m *wire.StateGet) (*wire.StateValue, error) {
 	key := m.EntityKey
 	if key == nil {
 		key = []byte{}
 	}
-	if err := st.checkSameTenant([]byte(m.TenantID)); err != nil {
+	if err := sess.checkSameTenant([]byte(m.TenantID)); err != nil {
 		return nil, err
 	}
-	topic, err := st.resolveTopic(broker.StreamSubscribe, []byte(m.Namespace), []byte(m.Stream))
+	topic, err := sess.resolveTopic(broker.StreamSubscribe, []byte(m.Namespace), []byte(m.Stream))
 	if err != nil {
 		return nil, err
 	}
@@ -58,11 +58,11 @@ func (st *stream) handleStateGet(ctx context.Context, m *wire.StateGet) (*wire.S
 	if err != nil {
 		return nil, err
 	}
-	shard, err := st.c.s.opts.Router.LeaderShard(st.c.q.Context(), topic, partition)
+	shard, err := sess.c.s.opts.Router.LeaderShard(sess.c.q.Context(), topic, partition)
 	if err != nil {
 		return nil, err
 	}
-	state, err := st.c.s.states.Get(ctx, topic.Tenant, topic.Shard(partition), stateShard{shard}, key, m.Key)
+	state, err := sess.c.s.states.Get(ctx, topic.Tenant, topic.Shard(partition), stateShard{shard}, key, m.Key)
 	if err == nil {
 		err = shard.Confirm(ctx) // a deposed leader must not return stale state
 	}

@@ -252,7 +252,7 @@ func (c *conn) abortOverdueStreams(now time.Time) {
 	c.mu.Lock()
 	var late []*stream
 	for st := range c.openStreams {
-		if st.hasOverdueAck(now) {
+		if st.pub.hasOverdueAck(now) {
 			late = append(late, st)
 		}
 	}
@@ -277,7 +277,7 @@ func (c *conn) openSession(id *auth.Identity, caller *broker.Caller) *session {
 	u.sessions++
 	c.mu.Unlock()
 	c.markAuthenticated()
-	return &session{usage: u, original: id, identity: id, caller: caller}
+	return &session{c: c, usage: u, original: id, identity: id, caller: caller}
 }
 
 // closeSession undoes openSession when an authenticated stream ends. It decrements the principal's session count, and

@@ -10,17 +10,17 @@ import (
 
 // handleTopology lists the available brokers that have an advertised address. A single node reports itself as a
 // one-node cluster.
-func (st *stream) handleTopology() (wire.Message, error) {
-	if err := st.checkTenantExists(st.c.s.opts.Broker.Image()); err != nil {
+func (sess *session) handleTopology() (wire.Message, error) {
+	if err := sess.checkTenantExists(sess.c.s.opts.Broker.Image()); err != nil {
 		return nil, err
 	}
-	view := &wire.TopologyView{Isolated: st.c.s.opts.Broker.Isolated()}
-	for _, node := range st.c.s.opts.Broker.Image().Nodes() {
+	view := &wire.TopologyView{Isolated: sess.c.s.opts.Broker.Isolated()}
+	for _, node := range sess.c.s.opts.Broker.Image().Nodes() {
 		available := node.Available()
-		if node.Broker == st.c.s.opts.Broker.Self() {
-			available = !st.c.s.draining.Load() && !node.Stopping
+		if node.Broker == sess.c.s.opts.Broker.Self() {
+			available = !sess.c.s.draining.Load() && !node.Stopping
 		}
-		if o := st.c.s.owner(int32(node.Broker)); available && o.Addr != "" {
+		if o := sess.c.s.owner(int32(node.Broker)); available && o.Addr != "" {
 			view.Brokers = append(view.Brokers, wire.Broker{NodeID: o.NodeID, Addr: o.Addr})
 		}
 	}
@@ -42,17 +42,17 @@ func (s *Server) owner(number int32) wire.Owner {
 
 // discoverTopic looks up a topic for a discovery request and returns nil if it does not exist. Discovery requires no
 // permission but is limited to the caller's tenant.
-func (st *stream) discoverTopic(tenant, namespace, name string) (*cluster.Topic, error) {
-	if err := st.checkSameTenant([]byte(tenant)); err != nil {
+func (sess *session) discoverTopic(tenant, namespace, name string) (*cluster.Topic, error) {
+	if err := sess.checkSameTenant([]byte(tenant)); err != nil {
 		return nil, err
 	}
-	image := st.c.s.opts.Broker.Image()
-	if err := st.checkTenantExists(image); err != nil {
+	image := sess.c.s.opts.Broker.Image()
+	if err := sess.checkTenantExists(image); err != nil {
 		return nil, err
 	}
 	topic := image.Topic(tenant, namespace, name)
 	if topic == nil {
-		topic = st.freshImage(image).Topic(tenant, namespace, name)
+		topic = sess.freshImage(image).Topic(tenant, namespace, name)
 	}
 	if topic != nil && topic.Internal {
 		topic = nil
@@ -60,8 +60,8 @@ func (st *stream) discoverTopic(tenant, namespace, name string) (*cluster.Topic,
 	return topic, nil
 }
 
-func (st *stream) handleStreamShards(m *wire.StreamShards) (wire.Message, error) {
-	topic, err := st.discoverTopic(m.TenantID, m.Namespace, m.Stream)
+func (sess *session) handleStreamShards(m *wire.StreamShards) (wire.Message, error) {
+	topic, err := sess.discoverTopic(m.TenantID, m.Namespace, m.Stream)
 	if err != nil {
 		return nil, err
 	}
@@ -75,8 +75,8 @@ func (st *stream) handleStreamShards(m *wire.StreamShards) (wire.Message, error)
 	return view, nil
 }
 
-func (st *stream) handleCacheShards(m *wire.CacheShards) (wire.Message, error) {
-	c, err := st.findCache(m.CacheScope)
+func (sess *session) handleCacheShards(m *wire.CacheShards) (wire.Message, error) {
+	c, err := sess.findCache(m.CacheScope)
 	if err != nil {
 		return nil, err
 	}
@@ -87,16 +87,16 @@ func (st *stream) handleCacheShards(m *wire.CacheShards) (wire.Message, error) {
 	return view, nil
 }
 
-func (st *stream) handleShardOwners(ctx context.Context, m *wire.ShardOwners) (wire.Message, error) {
+func (sess *session) handleShardOwners(ctx context.Context, m *wire.ShardOwners) (wire.Message, error) {
 	var (
 		topic *cluster.Topic
 		err   error
 	)
 	if m.Kind == wire.KindCache {
-		topic, err = st.discoverCacheTopic(ctx,
+		topic, err = sess.discoverCacheTopic(ctx,
 			wire.CacheScope{TenantID: m.TenantID, Namespace: m.Namespace, Cache: m.Name})
 	} else {
-		topic, err = st.discoverTopic(m.TenantID, m.Namespace, m.Name)
+		topic, err = sess.discoverTopic(m.TenantID, m.Namespace, m.Name)
 	}
 	if err != nil {
 		return nil, err
@@ -110,10 +110,10 @@ func (st *stream) handleShardOwners(ctx context.Context, m *wire.ShardOwners) (w
 		switch {
 		case p.Leader == ids.NoBroker:
 			o.Unavailable = wire.ReasonNotAssigned
-		case st.c.s.opts.Router.Clustered() && st.c.s.opts.Broker.Image().Offline(topic, &p) != cluster.Online:
+		case sess.c.s.opts.Router.Clustered() && sess.c.s.opts.Broker.Image().Offline(topic, &p) != cluster.Online:
 			o.Unavailable = wire.ReasonOwnerUnavailable
 		default:
-			owner := st.c.s.owner(int32(p.Leader))
+			owner := sess.c.s.owner(int32(p.Leader))
 			o.NodeID, o.Addr = owner.NodeID, owner.Addr
 		}
 		view.Owners = append(view.Owners, o)

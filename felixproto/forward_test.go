@@ -283,7 +283,8 @@ func TestSuccessorDoesNotRedirectToThePreviousLeader(t *testing.T) {
 
 func TestTokenRejectedByLeaderIsForbidden(t *testing.T) {
 	p := newTestPair(t, time.Minute)
-	publishMethod.Handle(p.replaceOwner(), func(context.Context, ids.NodeID, forwardedPublishes) ([]publishOutcome, error) {
+	owner := p.replaceOwner()
+	publishMethod.Handle(owner, func(context.Context, ids.NodeID, forwardedPublishes) ([]publishOutcome, error) {
 		return nil, errNoCertificate
 	})
 	s := p.entry.connect().open("admin")
@@ -352,10 +353,12 @@ func TestReadersEndWithShardMoved(t *testing.T) {
 }
 
 func TestFailedCommitIsNotARedirect(t *testing.T) {
-	st := &stream{c: &conn{s: newTestServer(t, testOptions{}).server}, features: defaultFeatures}
+	c := &conn{s: newTestServer(t, testOptions{}).server}
+	pub := &publisher{c: c, st: &stream{c: c, features: defaultFeatures}}
 	lost := errcode.Newf(errcode.LeadershipLost, "commit: %w", &errcode.NotLeaderError{Leader: 2})
 	for _, format := range []ackFormat{ackJSON, ackIdempotent, ackConditional, ackCommit} {
-		if code, _ := responseCode(st.publishErrorResponse(&pendingPublish{format: format}, lost)); code != "leadership_lost" {
+		code, _ := responseCode(pub.publishErrorResponse(&pendingPublish{format: format}, lost))
+		if code != "leadership_lost" {
 			t.Errorf("format %d: got %s", format, code)
 		}
 	}

@@ -14,20 +14,20 @@ import (
 
 // authorizeInspect checks that the caller has the node.view permission on the cluster. No other permission implies
 // it.
-func (st *stream) authorizeInspect() error {
-	if !st.sess.identity.Grants.AllowedCluster(auth.NodeView) {
-		st.c.s.opts.Audit.Denied(st.actor(), auth.NodeView.String(), "cluster:*")
+func (sess *session) authorizeInspect() error {
+	if !sess.identity.Grants.AllowedCluster(auth.NodeView) {
+		sess.c.s.opts.Audit.Denied(sess.actor(), auth.NodeView.String(), "cluster:*")
 		return &requestError{code: wire.CodeForbidden, message: "forbidden: needs node.view on cluster:*"}
 	}
-	return st.checkTenantExists(st.c.s.opts.Broker.Image())
+	return sess.checkTenantExists(sess.c.s.opts.Broker.Image())
 }
 
 // handleShardInspect returns this node's view of a shard, which may belong to any tenant.
-func (st *stream) handleShardInspect(m *wire.ShardInspect) (wire.Message, error) {
-	if err := st.authorizeInspect(); err != nil {
+func (sess *session) handleShardInspect(m *wire.ShardInspect) (wire.Message, error) {
+	if err := sess.authorizeInspect(); err != nil {
 		return nil, err
 	}
-	s := st.c.s
+	s := sess.c.s
 	view := wire.ShardView{NodeID: s.opts.NodeID, Role: "none", Phase: "unassigned", Reason: "not_assigned_here"}
 	topic := s.opts.Broker.Image().Topic(m.TenantID, m.Namespace, m.Name)
 	if topic == nil || m.Kind != wire.KindStream {
@@ -94,11 +94,11 @@ const (
 )
 
 // handleSubscriptionsList returns one page of this node's subscriptions, sorted by stream, shard and subscriber ID.
-func (st *stream) handleSubscriptionsList(m *wire.SubscriptionsList) (wire.Message, error) {
-	if err := st.authorizeInspect(); err != nil {
+func (sess *session) handleSubscriptionsList(m *wire.SubscriptionsList) (wire.Message, error) {
+	if err := sess.authorizeInspect(); err != nil {
 		return nil, err
 	}
-	s := st.c.s
+	s := sess.c.s
 	limit := defaultListLimit
 	if m.Limit > 0 {
 		limit = int(min(m.Limit, maxListLimit))

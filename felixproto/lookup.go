@@ -17,14 +17,14 @@ type cachedLookup struct {
 }
 
 // resolveTopic authorizes action and returns the topic. It caches the result for publishes.
-func (st *stream) resolveTopic(action broker.Action, namespace, name []byte) (*cluster.Topic, error) {
-	image := st.c.s.opts.Broker.Image()
-	r := &st.lastLookup
+func (sess *session) resolveTopic(action broker.Action, namespace, name []byte) (*cluster.Topic, error) {
+	image := sess.c.s.opts.Broker.Image()
+	r := &sess.lastLookup
 	if r.image == image && action == broker.StreamPublish && string(namespace) == r.namespace &&
 		string(name) == r.stream {
 		return r.topic, r.err
 	}
-	topic, err := st.authorizeAndLookup(image, action, string(namespace), string(name))
+	topic, err := sess.authorizeAndLookup(image, action, string(namespace), string(name))
 	if action == broker.StreamPublish {
 		*r = cachedLookup{image: image, namespace: string(namespace), stream: string(name), topic: topic, err: err}
 	}
@@ -32,25 +32,25 @@ func (st *stream) resolveTopic(action broker.Action, namespace, name []byte) (*c
 }
 
 // authorizeAndLookup checks permission before existence, so that an unauthorized client cannot discover topics.
-func (st *stream) authorizeAndLookup(
+func (sess *session) authorizeAndLookup(
 	image *cluster.Image, action broker.Action, namespace, name string,
 ) (*cluster.Topic, error) {
-	if !st.sess.caller.Allowed(action, namespace, name) {
-		return nil, st.deny(action.String(),
-			auth.Object{Kind: auth.StreamObject, Tenant: st.tenantName(), Namespace: namespace, Name: name})
+	if !sess.caller.Allowed(action, namespace, name) {
+		return nil, sess.deny(action.String(),
+			auth.Object{Kind: auth.StreamObject, Tenant: sess.original.Tenant, Namespace: namespace, Name: name})
 	}
-	return st.lookupTopic(image, namespace, name)
+	return sess.lookupTopic(image, namespace, name)
 }
 
 // lookupTopic finds a stream of the authenticated tenant. The caller must authorize the request first.
-func (st *stream) lookupTopic(image *cluster.Image, namespace, name string) (*cluster.Topic, error) {
-	tenant := st.sess.original.Tenant
-	if err := st.checkTenantExists(image); err != nil {
+func (sess *session) lookupTopic(image *cluster.Image, namespace, name string) (*cluster.Topic, error) {
+	tenant := sess.original.Tenant
+	if err := sess.checkTenantExists(image); err != nil {
 		return nil, err
 	}
 	topic := image.Topic(tenant, namespace, name)
 	if topic == nil {
-		image = st.freshImage(image)
+		image = sess.freshImage(image)
 		topic = image.Topic(tenant, namespace, name)
 	}
 	switch {
@@ -63,8 +63,8 @@ func (st *stream) lookupTopic(image *cluster.Image, namespace, name string) (*cl
 }
 
 // freshImage returns the latest metadata, or old if the authenticated tenant no longer exists in it.
-func (st *stream) freshImage(old *cluster.Image) *cluster.Image {
-	if image := st.c.s.opts.Router.FreshImage(); st.checkTenantExists(image) == nil {
+func (sess *session) freshImage(old *cluster.Image) *cluster.Image {
+	if image := sess.c.s.opts.Router.FreshImage(); sess.checkTenantExists(image) == nil {
 		return image
 	}
 	return old
@@ -72,17 +72,17 @@ func (st *stream) freshImage(old *cluster.Image) *cluster.Image {
 
 // checkTenantExists returns an error if the tenant was deleted after the stream authenticated, even if its name has
 // been reused.
-func (st *stream) checkTenantExists(image *cluster.Image) error {
-	if id := st.sess.original; !image.HasTenant(id.Tenant, id.Incarnation) {
+func (sess *session) checkTenantExists(image *cluster.Image) error {
+	if id := sess.original; !image.HasTenant(id.Tenant, id.Incarnation) {
 		return notFound("tenant not found")
 	}
 	return nil
 }
 
 // checkSameTenant rejects a request for a tenant other than the authenticated one.
-func (st *stream) checkSameTenant(tenant []byte) error {
-	if string(tenant) != st.sess.original.Tenant {
-		st.c.s.opts.Audit.Denied(st.actor(), "access", "tenant:"+string(tenant))
+func (sess *session) checkSameTenant(tenant []byte) error {
+	if string(tenant) != sess.original.Tenant {
+		sess.c.s.opts.Audit.Denied(sess.actor(), "access", "tenant:"+string(tenant))
 		return errOtherTenant
 	}
 	return nil
@@ -101,20 +101,20 @@ func choosePartition(topic *cluster.Topic, requested wire.Opt[uint32], key []byt
 }
 
 // openShard authorizes action on a stream and returns the shard with the given number.
-func (st *stream) openShard(
+func (sess *session) openShard(
 	action broker.Action, scope *wire.StreamScope, shard uint32,
 ) (*cluster.Topic, *broker.Shard, error) {
-	if err := st.checkSameTenant([]byte(scope.TenantID)); err != nil {
+	if err := sess.checkSameTenant([]byte(scope.TenantID)); err != nil {
 		return nil, nil, err
 	}
-	topic, err := st.resolveTopic(action, []byte(scope.Namespace), []byte(scope.Stream))
+	topic, err := sess.resolveTopic(action, []byte(scope.Namespace), []byte(scope.Stream))
 	if err != nil {
 		return nil, nil, err
 	}
 	if int64(shard) >= int64(len(topic.Partitions)) {
 		return nil, nil, errNoShard
 	}
-	open, err := st.c.s.opts.Router.LeaderShard(st.c.q.Context(), topic, int32(shard))
+	open, err := sess.c.s.opts.Router.LeaderShard(sess.c.q.Context(), topic, int32(shard))
 	return topic, open, err
 }
 

@@ -20,34 +20,34 @@ func (st *stream) handleMessage(ctx context.Context, payload []byte) error {
 	}
 	switch m := m.(type) {
 	case *wire.Publish:
-		return st.handleJSONPublish(&m.StreamScope, wire.MakePayloads(m.Payload), m.Key, m.Shard, m.RequestID, m.Ack)
+		return st.pub.handleJSONPublish(&m.StreamScope, wire.MakePayloads(m.Payload), m.Key, m.Shard, m.RequestID, m.Ack)
 	case *wire.PublishBatch:
-		return st.handleJSONPublish(&m.StreamScope, m.Payloads, m.Key, m.Shard, m.RequestID, m.Ack)
+		return st.pub.handleJSONPublish(&m.StreamScope, m.Payloads, m.Key, m.Shard, m.RequestID, m.Ack)
 	case *wire.PublishIdempotent:
-		return st.handleIdempotentPublish(m)
+		return st.pub.handleIdempotentPublish(m)
 	case *wire.PublishIf:
-		return st.handleConditionalPublish(m)
+		return st.pub.handleConditionalPublish(m)
 	case *wire.ProducerInit:
-		st.respond(st.handleProducerInit(ctx, m))
+		st.respond(st.sess.handleProducerInit(ctx, m))
 	case *wire.Subscribe:
 		st.respond(nil, st.handleSubscribe(m))
 	case *wire.Topology:
-		st.respond(st.handleTopology())
+		st.respond(st.sess.handleTopology())
 	case *wire.StreamShards:
-		st.respond(st.handleStreamShards(m))
+		st.respond(st.sess.handleStreamShards(m))
 	case *wire.ShardOwners:
-		st.respond(st.handleShardOwners(ctx, m))
+		st.respond(st.sess.handleShardOwners(ctx, m))
 	case *wire.CacheShards:
-		st.respond(st.handleCacheShards(m))
+		st.respond(st.sess.handleCacheShards(m))
 	case *wire.CacheGet, *wire.CachePut, *wire.CacheDelete, *wire.CachePutIf, *wire.CacheDeleteIf,
 		*wire.CounterGet, *wire.CounterAdd:
 		st.handleCacheCalls(ctx, newCacheCall(m))
 	case *wire.CacheWatch:
 		st.respond(nil, st.handleCacheWatch(ctx, m))
 	case *wire.Commit:
-		return st.handleCommit(m)
+		return st.pub.handleCommit(m)
 	case *wire.StateGet:
-		value, err := st.handleStateGet(ctx, m)
+		value, err := st.sess.handleStateGet(ctx, m)
 		if err != nil || len(value.Value) <= smallResponseBytes {
 			st.respond(value, err)
 			break
@@ -58,16 +58,16 @@ func (st *stream) handleMessage(ctx context.Context, payload []byte) error {
 	case *wire.StreamRead:
 		st.respondLarge(func(memory *budget.Reservation) (wire.Message, error) { return st.handleStreamRead(m, memory) })
 	case *wire.OffsetForTime:
-		st.respond(st.handleOffsetForTime(ctx, m))
+		st.respond(st.sess.handleOffsetForTime(ctx, m))
 	case wire.GroupRequest:
 		if st.c.s.opts.Queues == nil {
 			return st.rejectUnsupported(&wire.Unsupported{RequestType: wire.TypeOf(m), RequestID: wire.RequestID(payload)})
 		}
 		st.handleQueueRequest(ctx, m)
 	case *wire.ShardInspect:
-		st.respond(st.handleShardInspect(m))
+		st.respond(st.sess.handleShardInspect(m))
 	case *wire.SubscriptionsList:
-		st.respond(st.handleSubscriptionsList(m))
+		st.respond(st.sess.handleSubscriptionsList(m))
 	case *wire.Auth:
 		st.replyError(invalidRequest("the stream is already authenticated"))
 	case *wire.Extension:
@@ -84,11 +84,11 @@ func (st *stream) handleMessage(ctx context.Context, payload []byte) error {
 func (st *stream) handleUniMessage(m wire.Message) error {
 	switch m := m.(type) {
 	case *wire.Publish:
-		return st.handleJSONPublish(&m.StreamScope, wire.MakePayloads(m.Payload), m.Key, m.Shard, m.RequestID, m.Ack)
+		return st.pub.handleJSONPublish(&m.StreamScope, wire.MakePayloads(m.Payload), m.Key, m.Shard, m.RequestID, m.Ack)
 	case *wire.PublishBatch:
-		return st.handleJSONPublish(&m.StreamScope, m.Payloads, m.Key, m.Shard, m.RequestID, m.Ack)
+		return st.pub.handleJSONPublish(&m.StreamScope, m.Payloads, m.Key, m.Shard, m.RequestID, m.Ack)
 	case *wire.PublishIdempotent:
-		return st.handleIdempotentPublish(m)
+		return st.pub.handleIdempotentPublish(m)
 	}
 	return errStop
 }
@@ -118,7 +118,7 @@ func (st *stream) handleParseError(err error) error {
 		r.format = ackIdempotent
 	}
 	if r.format != ackNone && bad.RequestID.Set {
-		return st.rejectPublish(&r, err)
+		return st.pub.rejectPublish(&r, err)
 	}
 	st.replyError(err)
 	return nil

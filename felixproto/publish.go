@@ -16,6 +16,34 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
+// publisher admits the publishes of one stream, passes them to their shards and acknowledges them.
+type publisher struct {
+	c  *conn
+	st *stream
+	// These fields are set during authentication.
+	lanes       *route.Lanes
+	window      int  // maximum unacknowledged publishes; 0 if acks are unordered
+	ackOnCommit bool // the client requested acks only after the write
+
+	// These fields are guarded by stream.mu, so that acks are queued and sent in one step.
+	inFlight      int                   // publishes that have not completed
+	inFlightBytes int                   // total size of those publishes
+	unacked       int                   // publishes whose ack has not been sent
+	ackRing       []*pendingPublish     // ring buffer of ordered acks; the length is a power of two
+	head          uint64                // sequence number of the oldest entry in ackRing
+	tail          uint64                // sequence number of the next entry in ackRing
+	scratch       [ackScratchBytes]byte // reusable buffer for encoding acks
+}
+
+// fullLocked reports whether too many publishes are pending to read another request.
+func (pub *publisher) fullLocked() bool {
+	limit, waiting := maxInFlight, pub.inFlight
+	if pub.window > 0 { // with ordered acks, a completed publish counts until its ack is sent
+		limit, waiting = pub.window, max(waiting, pub.unacked)
+	}
+	return waiting >= limit || pub.inFlightBytes >= maxInFlightBytes
+}
+
 // publishRequest is the common representation of binary, JSON, idempotent and conditional publishes and of commits.
 type publishRequest struct {
 	id                        uint64
@@ -46,7 +74,7 @@ const (
 // pendingPublish tracks a publish from admission until its ack is sent. Values are pooled.
 type pendingPublish struct {
 	route.Publish
-	st           *stream
+	pub          *publisher
 	usage        *principalUsage
 	id           uint64
 	format       ackFormat
@@ -68,68 +96,68 @@ func newPendingPublish() *pendingPublish {
 }
 
 // publish validates r and submits it to the broker, or rejects it. An error ends the stream.
-func (st *stream) publish(r *publishRequest) error {
-	topic, partition, err := st.publishTarget(r)
+func (pub *publisher) publish(r *publishRequest) error {
+	topic, partition, err := pub.st.sess.publishTarget(r)
 	if err != nil {
-		return st.rejectPublish(r, err)
+		return pub.rejectPublish(r, err)
 	}
-	if err := st.checkExpectedHistory(r, topic, partition); err != nil {
-		return st.rejectPublish(r, err)
+	if err := pub.st.sess.checkExpectedHistory(r, topic, partition); err != nil {
+		return pub.rejectPublish(r, err)
 	}
-	shard, err := st.c.s.opts.Broker.Shard(topic, partition)
-	if st.c.s.opts.Router.Clustered() && broker.Holdable(err) {
+	shard, err := pub.c.s.opts.Broker.Shard(topic, partition)
+	if pub.c.s.opts.Router.Clustered() && broker.Holdable(err) {
 		shard = nil // the lane finds the leader
 	} else if err != nil {
-		return st.rejectPublish(r, err)
+		return pub.rejectPublish(r, err)
 	}
 	if r.payloads.Count() == 0 {
 		if r.format == ackConditional {
-			return st.rejectPublish(r, invalidRequest("a conditional publish must not be empty"))
+			return pub.rejectPublish(r, invalidRequest("a conditional publish must not be empty"))
 		}
 		// An empty batch succeeds without reaching the broker.
-		return st.completeLocally(r, broker.PublishResult{Offset: ids.NoOffset})
+		return pub.completeLocally(r, broker.PublishResult{Offset: ids.NoOffset})
 	}
-	if r.idempotent && r.producer == 0 {
-		return st.rejectPublish(r, &errcode.SequenceError{Reason: errcode.SequenceUnknownProducer}) // ID 0 is never allocated
+	if r.idempotent && r.producer == 0 { // ID 0 is never allocated
+		return pub.rejectPublish(r, &errcode.SequenceError{Reason: errcode.SequenceUnknownProducer})
 	}
-	mode := st.publishMode(r, topic)
-	startTime := st.c.s.opts.Now()
-	p, err := st.admitPublish(r, mode)
+	mode := pub.publishMode(r, topic)
+	startTime := pub.c.s.opts.Now()
+	p, err := pub.admitPublish(r, mode)
 	if err != nil {
 		if shard != nil {
 			shard.CountRejected(mode)
 		}
-		return st.rejectPublish(r, err)
+		return pub.rejectPublish(r, err)
 	}
-	p.Caller, p.Shard, p.Mode = st.sess.caller, shard, mode
-	p.Wait = mode == broker.FireAndForget && st.c.s.opts.IngressWait
+	p.Caller, p.Shard, p.Mode = pub.st.sess.caller, shard, mode
+	p.Wait = mode == broker.FireAndForget && pub.c.s.opts.IngressWait
 	p.Records, p.Bytes = r.payloads.Count(), r.payloads.Bytes()+r.payloads.Count()*len(r.key)+len(r.header.Value)
 	p.Arrived = startTime
 	p.Expected, p.needsHistory = r.expected, r.history.Set
 	p.Producer, p.Sequence = r.producer, r.sequence
-	if p.Batch, err = st.buildBatch(r); err != nil {
-		st.cancelPublish(p)
-		return st.rejectPublish(r, err)
+	if p.Batch, err = pub.buildBatch(r); err != nil {
+		pub.cancelPublish(p)
+		return pub.rejectPublish(r, err)
 	}
 	// The protocol redirects all but plain publishes.
 	p.Forwardable = p.Producer == 0 && p.format != ackConditional && p.format != ackCommit
-	st.lanes.Publish(topic.Shard(partition), &p.Publish)
+	pub.lanes.Publish(topic.Shard(partition), &p.Publish)
 	return nil
 }
 
 // publishTarget authorizes and validates a publish and returns its destination.
-func (st *stream) publishTarget(r *publishRequest) (*cluster.Topic, int32, error) {
-	if err := st.checkSameTenant(r.tenant); err != nil {
+func (sess *session) publishTarget(r *publishRequest) (*cluster.Topic, int32, error) {
+	if err := sess.checkSameTenant(r.tenant); err != nil {
 		return nil, 0, err
 	}
-	topic, err := st.resolveTopic(broker.StreamPublish, r.namespace, r.stream)
+	topic, err := sess.resolveTopic(broker.StreamPublish, r.namespace, r.stream)
 	if err != nil {
 		return nil, 0, err
 	}
 	if (r.format == ackConditional || r.format == ackCommit) && !topic.Durable {
 		return nil, 0, invalidRequest("the stream is in memory only; conditional publishes and commits require a durable stream")
 	}
-	if n := maxPayloadSize(r.payloads); n > st.c.s.opts.MaxRecord {
+	if n := maxPayloadSize(r.payloads); n > sess.c.s.opts.MaxRecord {
 		return nil, 0, invalidRequest("a record exceeds the maximum record size")
 	}
 	partition, err := choosePartition(topic, r.shard, r.key)
@@ -138,15 +166,15 @@ func (st *stream) publishTarget(r *publishRequest) (*cluster.Topic, int32, error
 
 // checkExpectedHistory rejects a conditional write if records below its expected offset have been replaced. The log
 // may have grown back to the same offset, so the condition alone could hold.
-func (st *stream) checkExpectedHistory(r *publishRequest, topic *cluster.Topic, partition int32) error {
+func (sess *session) checkExpectedHistory(r *publishRequest, topic *cluster.Topic, partition int32) error {
 	if r.history.Value == "" || r.expected == ids.NoOffset {
 		return nil
 	}
-	shard, err := st.c.s.opts.Router.LeaderShard(st.c.q.Context(), topic, partition)
+	shard, err := sess.c.s.opts.Router.LeaderShard(sess.c.q.Context(), topic, partition)
 	if err != nil {
 		return err
 	}
-	err = st.confirmCursorError(shard, checkHistory(shard, r.history.Value, uint64(r.expected)))
+	err = sess.confirmCursorError(shard, checkHistory(shard, r.history.Value, uint64(r.expected)))
 	if _, diverged := errors.AsType[*cursorError](err); diverged {
 		return &errcode.OffsetMismatchError{Tail: int64(shard.Bounds().End)}
 	}
@@ -162,11 +190,11 @@ func maxPayloadSize(p wire.Payloads) int {
 }
 
 // publishMode decides whether a publish is acknowledged when queued, when committed or not at all.
-func (st *stream) publishMode(r *publishRequest, topic *cluster.Topic) broker.PublishMode {
+func (pub *publisher) publishMode(r *publishRequest, topic *cluster.Topic) broker.PublishMode {
 	switch {
 	case r.format == ackNone:
 		return broker.FireAndForget
-	case r.format != ackBinary && r.format != ackJSON, topic.Durable && (st.ackOnCommit || st.c.s.opts.AckOnCommit),
+	case r.format != ackBinary && r.format != ackJSON, topic.Durable && (pub.ackOnCommit || pub.c.s.opts.AckOnCommit),
 		topic.Durable && (topic.Consistency == cluster.ConsistencyQuorum || topic.Config.SyncRecords() > 0):
 		return broker.OnCommit
 	}
@@ -175,15 +203,15 @@ func (st *stream) publishMode(r *publishRequest, topic *cluster.Topic) broker.Pu
 
 // buildBatch encodes a publish as a record batch. The broker later sets the offset, epoch, timestamps, producer and
 // checksum.
-func (st *stream) buildBatch(r *publishRequest) (*buf.Ref, error) {
+func (pub *publisher) buildBatch(r *publishRequest) (*buf.Ref, error) {
 	size := r.maxBatchBytes()
 	if size > broker.MaxPublishBatch { // a long key with many tiny records can expand a small frame enormously
 		return nil, invalidRequest("the batch is too large because its key is stored in every record")
 	}
-	ref := st.c.s.opts.Pool.Get(size)
+	ref := pub.c.s.opts.Pool.Get(size)
 	var b recordbatch.Builder
 	b.Reset(ref.Bytes()[:0], recordbatch.BuilderOptions{SkipChecksum: true})
-	now := st.c.s.opts.Now().UnixMilli()
+	now := pub.c.s.opts.Now().UnixMilli()
 	for payload := range r.payloads.All() {
 		if r.header.Key != nil {
 			b.Append(now, r.key, payload, r.header)
@@ -213,27 +241,27 @@ func (r *publishRequest) maxBatchBytes() int {
 
 // admitPublish applies the in-flight limits to a publish and reserves its position in the ack order. Depending on
 // mode, it waits for capacity or returns an overload error.
-func (st *stream) admitPublish(r *publishRequest, mode broker.PublishMode) (*pendingPublish, error) {
+func (pub *publisher) admitPublish(r *publishRequest, mode broker.PublishMode) (*pendingPublish, error) {
 	n := r.maxBatchBytes()
 	acked := r.format != ackNone
-	if acked && st.tooManyUnacked() {
+	if acked && pub.tooManyUnacked() {
 		return nil, &errcode.OverloadError{Reason: errcode.PublishQueueFull, RetryAfter: defaultRetryAfter}
 	}
-	if err := st.acquirePublishBytes(n, mode); err != nil {
+	if err := pub.acquirePublishBytes(n, mode); err != nil {
 		return nil, err
 	}
 	p := newPendingPublish()
-	p.st, p.usage, p.id, p.format, p.bytes = st, st.sess.usage, r.id, r.format, n
-	p.Admitted = st.c.s.opts.Now()
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	st.inFlight++
-	st.inFlightBytes += n
+	p.pub, p.usage, p.id, p.format, p.bytes = pub, pub.st.sess.usage, r.id, r.format, n
+	p.Admitted = pub.c.s.opts.Now()
+	pub.st.mu.Lock()
+	defer pub.st.mu.Unlock()
+	pub.inFlight++
+	pub.inFlightBytes += n
 	if acked {
-		st.unacked++
+		pub.unacked++
 	}
-	if st.isOrdered(r.format) {
-		st.enqueueAckLocked(p)
+	if pub.isOrdered(r.format) {
+		pub.enqueueAckLocked(p)
 	}
 	return p, nil
 }
@@ -241,44 +269,44 @@ func (st *stream) admitPublish(r *publishRequest, mode broker.PublishMode) (*pen
 // defaultRetryAfter is the backoff suggested to a publisher that exceeds an in-flight limit.
 const defaultRetryAfter = 20 * time.Millisecond
 
-func (st *stream) tooManyUnacked() bool {
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	return st.unacked >= maxUnacked
+func (pub *publisher) tooManyUnacked() bool {
+	pub.st.mu.Lock()
+	defer pub.st.mu.Unlock()
+	return pub.unacked >= maxUnacked
 }
 
 // acquirePublishBytes charges n bytes against the connection's in-flight limits. Publishes that are acknowledged on
 // commit wait for capacity, as do fire-and-forget publishes with IngressWait. Waiting pauses the stream.
-func (st *stream) acquirePublishBytes(n int, mode broker.PublishMode) error {
+func (pub *publisher) acquirePublishBytes(n int, mode broker.PublishMode) error {
 	var timeout time.Duration
-	if mode == broker.OnCommit || mode == broker.FireAndForget && st.c.s.opts.IngressWait {
-		timeout = st.c.s.opts.EnqueueTimeout
+	if mode == broker.OnCommit || mode == broker.FireAndForget && pub.c.s.opts.IngressWait {
+		timeout = pub.c.s.opts.EnqueueTimeout
 	}
-	if !st.c.acquirePublishBytes(st.sess.usage, n, timeout) {
+	if !pub.c.acquirePublishBytes(pub.st.sess.usage, n, timeout) {
 		return &errcode.OverloadError{Reason: errcode.PublishQueueFull, RetryAfter: defaultRetryAfter}
 	}
 	return nil
 }
 
 // cancelPublish undoes admitPublish for a publish that never reached the broker.
-func (st *stream) cancelPublish(p *pendingPublish) {
-	st.mu.Lock()
-	if st.isOrdered(p.format) {
-		st.tail--
-		st.ackRing[st.tail&uint64(len(st.ackRing)-1)] = nil
+func (pub *publisher) cancelPublish(p *pendingPublish) {
+	pub.st.mu.Lock()
+	if pub.isOrdered(p.format) {
+		pub.tail--
+		pub.ackRing[pub.tail&uint64(len(pub.ackRing)-1)] = nil
 	}
-	st.removeInFlightLocked(p)
+	pub.removeInFlightLocked(p)
 	if p.format != ackNone {
-		st.unacked--
+		pub.unacked--
 	}
-	st.mu.Unlock()
-	st.c.releasePublishBytes(p.usage, p.bytes)
+	pub.st.mu.Unlock()
+	pub.c.releasePublishBytes(p.usage, p.bytes)
 	p.recycle()
 }
 
-func (st *stream) removeInFlightLocked(p *pendingPublish) {
-	st.inFlight--
-	st.inFlightBytes -= p.bytes
+func (pub *publisher) removeInFlightLocked(p *pendingPublish) {
+	pub.inFlight--
+	pub.inFlightBytes -= p.bytes
 }
 
 // recycle resets p and returns it to the pool.
@@ -291,49 +319,49 @@ func (p *pendingPublish) recycle() {
 
 // Complete sends or queues the ack. It may run on any goroutine and never blocks.
 func (p *pendingPublish) Complete(res broker.PublishResult) {
-	st := p.st
+	pub := p.pub
 	// Building a token may read the log. Such acks are never ordered, so another goroutine can send them.
-	if p.needsHistory && res.Err == nil && st.c.s.tasks.start(func() {
+	if p.needsHistory && res.Err == nil && pub.c.s.tasks.start(func() {
 		p.needsHistory, p.history = false, p.Shard.Term().History().Token
 		p.Complete(res)
 	}) {
 		return
 	}
 	if res.Err != nil && p.format == ackNone && p.Batch != nil { // otherwise the broker has counted it
-		st.c.s.recordDroppedPublish(st, res.Err)
+		pub.c.s.recordDroppedPublish(pub.st, res.Err)
 	}
-	st.c.releasePublishBytes(p.usage, p.bytes)
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	st.removeInFlightLocked(p)
+	pub.c.releasePublishBytes(p.usage, p.bytes)
+	pub.st.mu.Lock()
+	defer pub.st.mu.Unlock()
+	pub.removeInFlightLocked(p)
 	switch {
 	case p.format == ackNone:
 		p.recycle()
-	case st.isOrdered(p.format):
+	case pub.isOrdered(p.format):
 		p.done, p.result = true, res
-		st.flushAcksLocked()
+		pub.flushAcksLocked()
 	default:
-		st.sendAckLocked(p, res)
-		st.unacked--
+		pub.sendAckLocked(p, res)
+		pub.unacked--
 		p.recycle()
 	}
-	st.changed.Broadcast()
+	pub.st.changed.Broadcast()
 }
 
 // handleBinaryPublish parses and submits a binary publish frame.
-func (st *stream) handleBinaryPublish(flags wire.Flags, payload []byte) error {
+func (pub *publisher) handleBinaryPublish(flags wire.Flags, payload []byte) error {
 	p, err := wire.ParseBinaryPublish(flags, payload)
 	if err != nil {
 		var bad *wire.DecodeError
-		if !errors.As(err, &bad) || bad.Action != wire.Continue || st.out == nil {
+		if !errors.As(err, &bad) || bad.Action != wire.Continue || pub.st.out == nil {
 			return err
 		}
-		st.c.s.metrics.countMalformed(bad.Fault.String())
+		pub.c.s.metrics.countMalformed(bad.Fault.String())
 		r := publishRequest{id: bad.RequestID.Value, format: ackBinary}
 		if flags.Has(wire.FlagIdempotent) {
 			r.format = ackIdempotent
 		}
-		return st.rejectPublish(&r, err)
+		return pub.rejectPublish(&r, err)
 	}
 	r := publishRequest{
 		id: p.RequestID, tenant: p.TenantID, namespace: p.Namespace, stream: p.Stream, key: p.Key, payloads: p.Payloads,
@@ -345,19 +373,19 @@ func (st *stream) handleBinaryPublish(flags wire.Flags, payload []byte) error {
 	case p.Ack != wire.AckNone:
 		r.format = ackBinary
 	}
-	return st.publish(st.disableAckIfUnidirectional(&r))
+	return pub.publish(pub.disableAckIfUnidirectional(&r))
 }
 
 // disableAckIfUnidirectional makes r fire-and-forget if the stream cannot carry responses.
-func (st *stream) disableAckIfUnidirectional(r *publishRequest) *publishRequest {
-	if st.out == nil {
+func (pub *publisher) disableAckIfUnidirectional(r *publishRequest) *publishRequest {
+	if pub.st.out == nil {
 		r.format = ackNone
 	}
 	return r
 }
 
 // handleJSONPublish submits a publish or publish_batch request.
-func (st *stream) handleJSONPublish(
+func (pub *publisher) handleJSONPublish(
 	scope *wire.StreamScope, payloads wire.Payloads, key []byte, shard wire.Opt[uint32], id wire.Opt[uint64],
 	ack wire.AckMode,
 ) error {
@@ -369,44 +397,44 @@ func (st *stream) handleJSONPublish(
 	if ack != wire.AckNone {
 		r.format = ackJSON
 	}
-	return st.publish(st.disableAckIfUnidirectional(&r))
+	return pub.publish(pub.disableAckIfUnidirectional(&r))
 }
 
-func (st *stream) handleIdempotentPublish(m *wire.PublishIdempotent) error {
+func (pub *publisher) handleIdempotentPublish(m *wire.PublishIdempotent) error {
 	r := publishRequest{
 		id: m.RequestID, format: ackIdempotent, tenant: []byte(m.TenantID), namespace: []byte(m.Namespace),
 		stream: []byte(m.Stream), key: m.Key,
 		shard: m.Shard, payloads: m.Payloads, idempotent: true, producer: m.ProducerID, sequence: m.Sequence,
 		expected: ids.NoOffset,
 	}
-	return st.publish(st.disableAckIfUnidirectional(&r))
+	return pub.publish(pub.disableAckIfUnidirectional(&r))
 }
 
-func (st *stream) handleConditionalPublish(m *wire.PublishIf) error {
+func (pub *publisher) handleConditionalPublish(m *wire.PublishIf) error {
 	r := publishRequest{
 		id: m.RequestID, format: ackConditional, tenant: []byte(m.TenantID), namespace: []byte(m.Namespace),
 		stream: []byte(m.Stream), key: m.Key,
 		shard: m.Shard, payloads: m.Payloads, expected: clampOffset(m.ExpectedOffset), history: m.History,
 	}
-	return st.publish(&r)
+	return pub.publish(&r)
 }
 
 // handleProducerInit allocates an idempotent producer ID.
-func (st *stream) handleProducerInit(ctx context.Context, m *wire.ProducerInit) (wire.Message, error) {
-	if err := st.checkTenantExists(st.c.s.opts.Broker.Image()); err != nil {
+func (sess *session) handleProducerInit(ctx context.Context, m *wire.ProducerInit) (wire.Message, error) {
+	if err := sess.checkTenantExists(sess.c.s.opts.Broker.Image()); err != nil {
 		return nil, err
 	}
 	// An ID grants nothing, because every publish is authorized. Naming a stream only reports a denial earlier.
 	if m.Stream != "" {
-		if err := st.checkSameTenant([]byte(m.TenantID)); err != nil {
+		if err := sess.checkSameTenant([]byte(m.TenantID)); err != nil {
 			return nil, err
 		}
-		if _, err := st.authorizeAndLookup(st.c.s.opts.Broker.Image(), broker.StreamPublish, m.Namespace,
+		if _, err := sess.authorizeAndLookup(sess.c.s.opts.Broker.Image(), broker.StreamPublish, m.Namespace,
 			m.Stream); err != nil {
 			return nil, err
 		}
 	}
-	id, err := st.c.s.opts.Broker.AllocateNativeProducer(ctx, st.sess.caller)
+	id, err := sess.c.s.opts.Broker.AllocateNativeProducer(ctx, sess.caller)
 	if err != nil {
 		return nil, err
 	}

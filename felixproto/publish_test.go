@@ -96,7 +96,7 @@ func TestPublishRejectedAtUnackedLimit(t *testing.T) {
 		s.publish(uint64(i), "demo", paddedPayload(i, 10))
 	}
 	testutil.Eventually(t, "the unacked limit is reached",
-		func() bool { st := r.publishingStream(); return st != nil && st.tooManyUnacked() })
+		func() bool { st := r.publishingStream(); return st != nil && st.pub.tooManyUnacked() })
 	for i := maxUnacked; i < maxUnacked+more; i++ {
 		s.publish(uint64(i), "demo", paddedPayload(i, 10))
 	}
@@ -210,7 +210,7 @@ func TestOversizedBatchFromRepeatedKeyIsRejected(t *testing.T) {
 		st = open
 	}
 	conn.mu.Unlock()
-	ref, err := st.buildBatch(&publishRequest{
+	ref, err := st.pub.buildBatch(&publishRequest{
 		key: make([]byte, 1<<16-1), payloads: wire.MakePayloads(make([][]byte, 1000)...),
 	})
 	if err == nil {

@@ -23,7 +23,7 @@ const memoryPerOffset = 40
 
 // handleQueueRequest responds to a queue group request.
 func (st *stream) handleQueueRequest(ctx context.Context, m wire.GroupRequest) {
-	q, shard, err := st.openQueue(m)
+	q, shard, err := st.sess.openQueue(m)
 	if err != nil {
 		st.respond(nil, err)
 		return
@@ -45,7 +45,7 @@ func (st *stream) handleQueueRequest(ctx context.Context, m wire.GroupRequest) {
 	default:
 		response, err := updateQueue(ctx, q, m)
 		if err == nil && queueAction(m) == auth.GroupManage {
-			st.c.s.opts.Audit.Changed(st.actor(), wire.TypeOf(m), groupObject(m).String())
+			st.c.s.opts.Audit.Changed(st.sess.actor(), wire.TypeOf(m), groupObject(m).String())
 		}
 		err = st.c.s.opts.Router.AwaitRedirect(ctx, shard.ID(), err)
 		if errors.Is(err, queue.ErrClaimLost) {
@@ -69,16 +69,16 @@ func queueAction(m wire.GroupRequest) auth.Action {
 }
 
 // openQueue authorizes m and returns its group and shard. Permission is checked before existence.
-func (st *stream) openQueue(m wire.GroupRequest) (q queue.Queue, shard *broker.Shard, err error) {
-	scope, opts, id := m.Scope(), &st.c.s.opts, st.sess.identity
+func (sess *session) openQueue(m wire.GroupRequest) (q queue.Queue, shard *broker.Shard, err error) {
+	scope, opts, id := m.Scope(), &sess.c.s.opts, sess.identity
 	action := queueAction(m)
-	if err := st.checkSameTenant([]byte(scope.TenantID)); err != nil {
+	if err := sess.checkSameTenant([]byte(scope.TenantID)); err != nil {
 		return q, nil, err
 	}
 	if !id.Grants.AllowedGroup(action, id.Tenant, scope.Namespace, scope.Stream, scope.Group) {
-		return q, nil, st.deny(action.String(), groupObject(m))
+		return q, nil, sess.deny(action.String(), groupObject(m))
 	}
-	topic, err := st.lookupTopic(opts.Broker.Image(), scope.Namespace, scope.Stream)
+	topic, err := sess.lookupTopic(opts.Broker.Image(), scope.Namespace, scope.Stream)
 	switch {
 	case err != nil:
 		return q, nil, err
@@ -87,7 +87,7 @@ func (st *stream) openQueue(m wire.GroupRequest) (q queue.Queue, shard *broker.S
 	case int64(scope.Shard) >= int64(len(topic.Partitions)):
 		return q, nil, errNoShard
 	}
-	if shard, err = st.c.s.opts.Router.LeaderShard(st.c.q.Context(), topic, int32(scope.Shard)); err != nil {
+	if shard, err = sess.c.s.opts.Router.LeaderShard(sess.c.q.Context(), topic, int32(scope.Shard)); err != nil {
 		return q, nil, err
 	}
 	q, err = opts.Queues.Queue(shard.ID(), scope.Group)

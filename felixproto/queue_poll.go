@@ -27,7 +27,7 @@ func (st *stream) handleGroupPoll(
 	defer cancel()
 	defer context.AfterFunc(st.readCtx, cancel)()
 	defer context.AfterFunc(st.out.Context(), cancel)()
-	defer st.guardAccess(func(g *auth.Grants) bool {
+	defer st.sess.guardAccess(func(g *auth.Grants) bool {
 		return g.AllowedGroup(auth.GroupConsume, m.TenantID, m.Namespace, m.Stream, m.Group)
 	}, cancel)()
 	records, err := q.Poll(ctx, queue.PollRequest{

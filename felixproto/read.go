@@ -21,7 +21,7 @@ const (
 
 // handleStreamRead returns one page of committed records. It may wait for memory, but never for new records.
 func (st *stream) handleStreamRead(m *wire.StreamRead, memory *budget.Reservation) (wire.Message, error) {
-	topic, shard, err := st.openShard(broker.StreamSubscribe, &m.StreamScope, m.Shard)
+	topic, shard, err := st.sess.openShard(broker.StreamSubscribe, &m.StreamScope, m.Shard)
 	if err != nil {
 		return nil, err
 	}
@@ -31,7 +31,7 @@ func (st *stream) handleStreamRead(m *wire.StreamRead, memory *budget.Reservatio
 	b := shard.Bounds()
 	from, err := validateOffset(m.From, b)
 	if err != nil {
-		return nil, st.confirmCursorError(shard, err)
+		return nil, st.sess.confirmCursorError(shard, err)
 	}
 	p := page{
 		s: st.c.s, next: from, end: max(from, b.LastStable),
@@ -170,8 +170,8 @@ func (p *page) addBatch(batch []byte) error {
 }
 
 // handleOffsetForTime returns the offset of the first record at or after the requested time.
-func (st *stream) handleOffsetForTime(ctx context.Context, m *wire.OffsetForTime) (wire.Message, error) {
-	topic, shard, err := st.openShard(broker.StreamSubscribe, &m.StreamScope, m.Shard)
+func (sess *session) handleOffsetForTime(ctx context.Context, m *wire.OffsetForTime) (wire.Message, error) {
+	topic, shard, err := sess.openShard(broker.StreamSubscribe, &m.StreamScope, m.Shard)
 	if err != nil {
 		return nil, err
 	}

@@ -35,9 +35,9 @@ func (s *Server) shardMoved(id ids.ShardID, cause error) *wire.ShardMoved {
 
 // confirmCursorError returns err, unless it reports a future or diverged offset and this node cannot confirm that it
 // still leads the shard. Clients treat that as a loss, but a deposed leader merely lacks the newest records.
-func (st *stream) confirmCursorError(shard *broker.Shard, err error) error {
-	if e, ok := errors.AsType[*cursorError](err); ok && e.reason != wire.CursorTooOld && st.c.s.opts.Router.Clustered() {
-		if deposed := shard.Confirm(st.c.q.Context()); deposed != nil {
+func (sess *session) confirmCursorError(shard *broker.Shard, err error) error {
+	if e, ok := errors.AsType[*cursorError](err); ok && e.reason != wire.CursorTooOld && sess.c.s.opts.Router.Clustered() {
+		if deposed := shard.Confirm(sess.c.q.Context()); deposed != nil {
 			return deposed
 		}
 	}

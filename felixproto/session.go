@@ -16,14 +16,17 @@ import (
 // that has another credential can send those again.
 var errRevoked = &requestError{code: wire.CodeRevoked, message: auth.ErrRevoked.Error()}
 
-// session is the authenticated identity of a stream.
+// session is the authenticated identity of a stream. It resolves names within its tenant, authorizes requests, and
+// handles those that need nothing else of the stream.
 type session struct {
+	c        *conn
 	usage    *principalUsage
 	original *auth.Identity // immutable; its permissions may be out of date
 
 	// These fields are updated before each request, and are used only by the stream's reading goroutine.
-	identity *auth.Identity
-	caller   *broker.Caller
+	identity   *auth.Identity
+	caller     *broker.Caller
+	lastLookup cachedLookup
 }
 
 // currentIdentity returns id with its present permissions, or nil if it was revoked. The identities of a deleted tenant
@@ -36,14 +39,14 @@ func (s *Server) currentIdentity(id *auth.Identity) *auth.Identity {
 	return current
 }
 
-// refreshSession applies changes of credentials and access rules to the stream.
-func (st *stream) refreshSession() error {
-	id := st.c.s.currentIdentity(st.sess.identity)
+// refresh applies changes of credentials and access rules to the session.
+func (sess *session) refresh() error {
+	id := sess.c.s.currentIdentity(sess.identity)
 	if id == nil {
 		return errRevoked
 	}
-	if id != st.sess.identity {
-		st.sess.identity, st.sess.caller, st.lastLookup = id, st.c.s.opts.Caller(id), cachedLookup{}
+	if id != sess.identity {
+		sess.identity, sess.caller, sess.lastLookup = id, sess.c.s.opts.Caller(id), cachedLookup{}
 	}
 	return nil
 }
@@ -56,8 +59,8 @@ type accessGuard struct {
 }
 
 // guardAccess registers an accessGuard until release is called. The guard may outlive the stream.
-func (st *stream) guardAccess(allowed func(*auth.Grants) bool, end func()) (release func()) {
-	c, g := st.c, &accessGuard{identity: st.sess.identity, allowed: allowed, end: end}
+func (sess *session) guardAccess(allowed func(*auth.Grants) bool, end func()) (release func()) {
+	c, g := sess.c, &accessGuard{identity: sess.identity, allowed: allowed, end: end}
 	c.mu.Lock()
 	c.guards[g] = struct{}{}
 	c.mu.Unlock()
@@ -96,13 +99,13 @@ func (c *conn) actor(tenant, principal string) audit.Actor {
 	return audit.Actor{Protocol: "native", Address: connlimit.IP(c.q.RemoteAddr()), Tenant: tenant, Principal: principal}
 }
 
-func (st *stream) actor() audit.Actor {
-	return st.c.actor(st.sess.original.Tenant, st.sess.original.Principal)
+func (sess *session) actor() audit.Actor {
+	return sess.c.actor(sess.original.Tenant, sess.original.Principal)
 }
 
 // deny audits a request that lacks a permission and returns its error.
-func (st *stream) deny(action string, object auth.Object) error {
-	st.c.s.opts.Audit.Denied(st.actor(), action, object.String())
+func (sess *session) deny(action string, object auth.Object) error {
+	sess.c.s.opts.Audit.Denied(sess.actor(), action, object.String())
 	return route.ErrForbidden
 }
 

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/budget"
@@ -27,33 +26,23 @@ type stream struct {
 	readCtx    context.Context //nolint:containedctx // scoped to the reading goroutine
 	cancelRead context.CancelFunc
 	// These fields are set during authentication, before any response is sent.
-	sess        *session
-	flags       wire.Flags    // frame flags that the client supports
-	features    wire.Features // features that the client offered
-	window      int           // maximum unacknowledged publishes; 0 if acks are unordered
-	ackOnCommit bool          // the client requested acks only after the write
+	sess     *session
+	flags    wire.Flags    // frame flags that the client supports
+	features wire.Features // features that the client offered
 
-	lastLookup cachedLookup // used only by the reading goroutine
-	lanes      *route.Lanes
+	pub publisher
 
-	mu            sync.Mutex            // guards the fields below
-	changed       *sync.Cond            // signalled when a field below changes
-	inFlight      int                   // publishes that have not completed
-	inFlightBytes int                   // total size of those publishes
-	unacked       int                   // publishes whose ack has not been sent
-	ackRing       []*pendingPublish     // ring buffer of ordered acks; the length is a power of two
-	head          uint64                // sequence number of the oldest entry in ackRing
-	tail          uint64                // sequence number of the next entry in ackRing
-	pending       []byte                // response bytes waiting for the writer goroutine
-	writingBytes  int                   // response bytes that the writer goroutine is writing
-	writing       bool                  // the writer goroutine is running
-	directBytes   int                   // bytes written without blocking since the last blocking write
-	reservation   *budget.Reservation   // memory of a large response in pending, or nil
-	corked        bool                  // responses are collected in pending; see cork
-	corkTimer     *time.Timer           // nil until the first cork
-	broken        bool                  // responses can no longer be written
-	stopping      bool                  // no more requests are read
-	scratch       [ackScratchBytes]byte // reusable buffer for encoding acks
+	mu           sync.Mutex          // guards the fields below
+	changed      *sync.Cond          // signalled when a field below or in pub changes
+	pending      []byte              // response bytes waiting for the writer goroutine
+	writingBytes int                 // response bytes that the writer goroutine is writing
+	writing      bool                // the writer goroutine is running
+	directBytes  int                 // bytes written without blocking since the last blocking write
+	reservation  *budget.Reservation // memory of a large response in pending, or nil
+	corked       bool                // responses are collected in pending; see cork
+	corkTimer    *time.Timer         // nil until the first cork
+	broken       bool                // responses can no longer be written
+	stopping     bool                // no more requests are read
 }
 
 // ackScratchBytes is a buffer size that fits most publish acks.
@@ -77,6 +66,7 @@ const (
 
 func newStream(c *conn, in transport.ReceiveStream, out transport.Stream) *stream {
 	st := &stream{c: c, in: in, out: out}
+	st.pub = publisher{c: c, st: st}
 	st.changed = sync.NewCond(&st.mu)
 	st.readCtx, st.cancelRead = context.WithCancel(c.q.Context())
 	st.frames = frameReader{
@@ -120,14 +110,14 @@ func (st *stream) readLoop(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer st.guardAccess(nil, st.stop)()
+	defer st.sess.guardAccess(nil, st.stop)()
 	for err == nil {
 		err = st.handleNextFrame(ctx)
 	}
-	if errors.Is(err, io.EOF) || st.refreshSession() == nil {
+	if errors.Is(err, io.EOF) || st.sess.refresh() == nil {
 		return err
 	}
-	st.c.s.opts.Audit.AuthenticationFailed(st.actor(), auth.ReasonRevoked.String())
+	st.c.s.opts.Audit.AuthenticationFailed(st.sess.actor(), auth.ReasonRevoked.String())
 	return errRevoked
 }
 
@@ -139,7 +129,7 @@ func (st *stream) handleNextFrame(ctx context.Context) error {
 	}
 	h, payload, err := st.frames.next(st.readCtx, st.c.s.opts.MaxFrame)
 	if err == nil {
-		err = st.refreshSession()
+		err = st.sess.refresh()
 	}
 	if err != nil {
 		return err
@@ -151,7 +141,7 @@ func (st *stream) handleNextFrame(ctx context.Context) error {
 		if st.c.q.IsTCP() {
 			return st.handleTCPPublish(h.Flags, payload)
 		}
-		return st.handleBinaryPublish(h.Flags, payload)
+		return st.pub.handleBinaryPublish(h.Flags, payload)
 	default:
 		return invalidRequest("this frame type is not valid in a request")
 	}
@@ -165,11 +155,11 @@ func (st *stream) handleTCPPublish(flags wire.Flags, payload []byte) error {
 	next, _, more := st.frames.peek(st.c.s.opts.MaxFrame)
 	if layout, _ := next.Flags.Layout(); !more || layout != wire.LayoutPublish {
 		defer st.uncork()
-		return st.handleBinaryPublish(flags, payload)
+		return st.pub.handleBinaryPublish(flags, payload)
 	}
 	st.cork()
 	defer st.frames.grow(publishBurstBytes)
-	return st.handleBinaryPublish(flags, payload)
+	return st.pub.handleBinaryPublish(flags, payload)
 }
 
 // largeFrameTimeout is how long a client may take to send a frame that holds a memory reservation.
@@ -191,7 +181,7 @@ func (st *stream) setFrameDeadline(until time.Time) {
 func (st *stream) waitForCapacity() bool {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	for !st.broken && !st.stopping && st.fullLocked() {
+	for !st.broken && !st.stopping && (st.pub.fullLocked() || len(st.pending)+st.writingBytes >= maxPendingBytes) {
 		if st.corked {
 			st.uncorkLocked()
 			continue
@@ -199,20 +189,6 @@ func (st *stream) waitForCapacity() bool {
 		st.changed.Wait()
 	}
 	return !st.broken && !st.stopping
-}
-
-// fullLocked reports whether the stream has too many pending publishes or responses to read another request.
-func (st *stream) fullLocked() bool {
-	limit := maxInFlight
-	if st.window > 0 {
-		limit = st.window
-	}
-	// With ordered acks, a completed publish counts until its ack is sent.
-	waiting := st.inFlight
-	if st.window > 0 {
-		waiting = max(waiting, st.unacked)
-	}
-	return waiting >= limit || st.inFlightBytes >= maxInFlightBytes || len(st.pending)+st.writingBytes >= maxPendingBytes
 }
 
 // stop makes the stream stop reading requests, during server shutdown or after a revocation.
@@ -299,7 +275,7 @@ func (st *stream) finish(err error) {
 func (st *stream) drain() bool {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	for !st.broken && (st.inFlight > 0 || st.unacked > 0 || st.writing) {
+	for !st.broken && (st.pub.inFlight > 0 || st.pub.unacked > 0 || st.writing) {
 		st.changed.Wait()
 	}
 	return !st.broken

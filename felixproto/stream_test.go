@@ -28,7 +28,7 @@ func TestReadingPausesAtInFlightLimit(t *testing.T) {
 		}
 		st.mu.Lock()
 		defer st.mu.Unlock()
-		return st.inFlight
+		return st.pub.inFlight
 	}
 	testutil.Eventually(t, "the in-flight limit is reached", func() bool { return waiting() == maxInFlight })
 	next := c.open("admin")
@@ -76,7 +76,7 @@ func TestPublishWindowAppliesBackpressure(t *testing.T) {
 		}
 		st.mu.Lock()
 		defer st.mu.Unlock()
-		return st.unacked == 256
+		return st.pub.unacked == 256
 	})
 	r.syncer.Start()
 	for i := range n {

@@ -25,7 +25,7 @@ type subscription struct {
 // handleSubscribe opens an event stream and starts delivery. The response is sent before any event, so a long replay
 // cannot use up the connection's flow-control window and block it.
 func (st *stream) handleSubscribe(m *wire.Subscribe) error {
-	topic, shard, err := st.openShard(broker.StreamSubscribe, &m.StreamScope, m.Shard)
+	topic, shard, err := st.sess.openShard(broker.StreamSubscribe, &m.StreamScope, m.Shard)
 	if err != nil {
 		return err
 	}
@@ -43,7 +43,7 @@ func (st *stream) handleSubscribe(m *wire.Subscribe) error {
 		if errors.As(err, &outside) {
 			outside.stream = topic.ID.String()
 		}
-		return st.confirmCursorError(shard, err)
+		return st.sess.confirmCursorError(shard, err)
 	}
 	usage := st.sess.usage
 	scope := cluster.Scope{Tenant: topic.Tenant, Namespace: topic.Namespace}
@@ -62,7 +62,7 @@ func (st *stream) handleSubscribe(m *wire.Subscribe) error {
 		params.History, resp.History = delivery.NewHistoryFeed(shard)
 	}
 	sub.Subscription = st.c.s.delivery.NewSubscription(out, start, params)
-	sub.unguard = st.guardAccess(
+	sub.unguard = st.sess.guardAccess(
 		func(g *auth.Grants) bool {
 			return g.Allowed(auth.StreamSubscribe, topic.Tenant, topic.Namespace, topic.Name)
 		},

@@ -296,7 +296,7 @@ func (r *testServer) publishingStream() *stream {
 		defer conn.mu.Unlock()
 		for st := range conn.openStreams {
 			st.mu.Lock()
-			found := st.inFlight > 0
+			found := st.pub.inFlight > 0
 			st.mu.Unlock()
 			if found {
 				return st
@@ -310,7 +310,7 @@ func (r *testServer) publishingStream() *stream {
 func (st *stream) inFlightCount() int {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	return st.inFlight
+	return st.pub.inFlight
 }
 
 // onlySubscription returns the server's subscription, and fails the test unless there is exactly one.
