@@ -48,8 +48,7 @@ type Broker struct {
 	closing      chan struct{} // closed when Close begins
 	closeOnce    sync.Once
 
-	leadership signal
-	held       atomic.Int64 // requests in AwaitShard
+	leaders Leaders
 
 	pendingRemovals sync.Map // set of ids.TopicID: deleted topics whose files could not be removed
 
@@ -113,6 +112,7 @@ func New(opts Options) (*Broker, error) {
 		damagePending:   make(trigger, 1),
 		cancel:          func() {},
 	}
+	b.leaders.b = b
 	b.accounts = quota.NewAccounts(quota.Options{
 		Tenants: b.quotas, Image: b.Image, Metrics: m.forQuotas, Registerer: opts.Registerer,
 	})
@@ -133,6 +133,9 @@ func (b *Broker) Self() ids.BrokerID { return b.opts.Self }
 
 // Image returns this node's latest snapshot of the cluster metadata.
 func (b *Broker) Image() *cluster.Image { return b.opts.Metadata.Image() }
+
+// Leaders returns this node's view of the shards' leaders.
+func (b *Broker) Leaders() *Leaders { return &b.leaders }
 
 // Projections returns the host for services that keep state on this node's shards. Register them before Start.
 func (b *Broker) Projections() *projection.Host { return b.host }
@@ -218,7 +221,7 @@ func (b *Broker) Stream(caller *Caller, namespace, stream string) (*cluster.Topi
 
 // Shard returns a shard of t, opening it if necessary. t must come from this broker's Image. The possible errors are
 // ErrUnknownShard, ErrNoLeader, *errcode.NotLeaderError, ErrClosed, a NotReady error while the leadership changes (see
-// AwaitShard), and a StorageFailed error if the log cannot be opened.
+// Leaders.AwaitShard), and a StorageFailed error if the log cannot be opened.
 func (b *Broker) Shard(t *cluster.Topic, partition int32) (*Shard, error) {
 	return b.shard(t, t.Shard(partition))
 }

@@ -185,7 +185,7 @@ func (c *testCluster) leader() (n *testNode, s *Shard) {
 	c.t.Helper()
 	c.await("a leader", func() bool {
 		n = c.nodes[c.partition().Leader]
-		s, _ = n.b.AwaitShard(c.t.Context(), c.id, time.Time{})
+		s, _ = n.b.Leaders().AwaitShard(c.t.Context(), c.id, time.Time{})
 		return s != nil
 	})
 	return n, s

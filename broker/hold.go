@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/felixlog/felix/internal/cluster"
@@ -12,9 +13,17 @@ import (
 	"github.com/felixlog/felix/replica"
 )
 
+// Leaders is this node's view of the shards' leaders. It holds requests while a leadership changes, and knows which
+// other brokers can be reached. Both front ends and package route use it. It is safe for concurrent use.
+type Leaders struct {
+	b       *Broker
+	changed signal
+	held    atomic.Int64 // requests in AwaitShard
+}
+
 // LeadershipChanged returns a channel that is closed when the broker next applies a metadata image, or a term starts
 // or ends on this node. Get the channel before checking a shard, so that no change is missed.
-func (b *Broker) LeadershipChanged() <-chan struct{} { return b.leadership.next() }
+func (l *Leaders) LeadershipChanged() <-chan struct{} { return l.changed.next() }
 
 // Holdable reports whether err, from a lookup or a write, means that the shard's leadership is changing or has changed
 // and that nothing was written. The request can be repeated after AwaitShard.
@@ -24,40 +33,40 @@ func Holdable(err error) bool {
 }
 
 // HoldTime returns Options.HoldTime.
-func (b *Broker) HoldTime() time.Duration { return b.opts.HoldTime }
+func (l *Leaders) HoldTime() time.Duration { return l.b.opts.HoldTime }
 
-// AwaitShard is like Shard, but uses the latest metadata and waits while this node is taking over or handing over the
-// shard. It returns an *errcode.NotLeaderError once the metadata names another leader.
+// AwaitShard is like Broker.Shard, but uses the latest metadata and waits while this node is taking over or handing
+// over the shard. It returns an *errcode.NotLeaderError once the metadata names another leader.
 //
 // It returns ErrMoving, ErrNoMajority or ErrLeaseExpired when Options.HoldTime has passed since the request arrived, or
 // if Options.MaxHeld requests are waiting. A zero arrival time means now. Concurrent calls return in any order.
-func (b *Broker) AwaitShard(ctx context.Context, id ids.ShardID, arrived time.Time) (*Shard, error) {
-	s, err := b.latestShard(id)
+func (l *Leaders) AwaitShard(ctx context.Context, id ids.ShardID, arrived time.Time) (*Shard, error) {
+	s, err := l.latestShard(id)
 	if !errors.Is(err, ErrNotReady) {
 		return s, err
 	}
-	start, limit := b.opts.Now(), b.opts.HoldTime
+	start, limit := l.b.opts.Now(), l.b.opts.HoldTime
 	if !arrived.IsZero() {
 		limit -= start.Sub(arrived)
 	}
-	defer b.held.Add(-1)
-	if b.held.Add(1) > int64(b.opts.MaxHeld) || limit <= 0 {
-		return nil, b.rejectHeld(id)
+	defer l.held.Add(-1)
+	if l.held.Add(1) > int64(l.b.opts.MaxHeld) || limit <= 0 {
+		return nil, l.rejectHeld(id)
 	}
-	b.metrics.holds.Inc()
-	defer func() { b.metrics.holdSeconds.Observe(b.opts.Now().Sub(start).Seconds()) }()
+	l.b.metrics.holds.Inc()
+	defer func() { l.b.metrics.holdSeconds.Observe(l.b.opts.Now().Sub(start).Seconds()) }()
 	timeout := time.NewTimer(limit)
 	defer timeout.Stop()
 	for {
-		changed := b.leadership.next()
-		if s, err = b.latestShard(id); !errors.Is(err, ErrNotReady) {
+		changed := l.changed.next()
+		if s, err = l.latestShard(id); !errors.Is(err, ErrNotReady) {
 			return s, err
 		}
 		select {
 		case <-changed:
 		case <-timeout.C:
-			return nil, b.rejectHeld(id)
-		case <-b.closing:
+			return nil, l.rejectHeld(id)
+		case <-l.b.closing:
 			return nil, ErrClosed
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
@@ -66,13 +75,13 @@ func (b *Broker) AwaitShard(ctx context.Context, id ids.ShardID, arrived time.Ti
 }
 
 // rejectHeld counts a request that cannot wait any longer and returns its error.
-func (b *Broker) rejectHeld(id ids.ShardID) error {
-	if _, err := b.Term(id); errors.Is(err, replica.ErrLeaseExpired) {
-		b.metrics.leaseRejections.Inc()
+func (l *Leaders) rejectHeld(id ids.ShardID) error {
+	if _, err := l.b.Term(id); errors.Is(err, replica.ErrLeaseExpired) {
+		l.b.metrics.leaseRejections.Inc()
 		return ErrLeaseExpired
 	}
-	b.metrics.holdsRejected.Inc()
-	if b.manager.LacksMajority(id) {
+	l.b.metrics.holdsRejected.Inc()
+	if l.b.manager.LacksMajority(id) {
 		return ErrNoMajority
 	}
 	return ErrMoving
@@ -80,13 +89,13 @@ func (b *Broker) rejectHeld(id ids.ShardID) error {
 
 // latestShard looks up a shard in the latest metadata. It returns ErrNotReady if that names this node as the leader
 // but the shard does not accept writes.
-func (b *Broker) latestShard(id ids.ShardID) (*Shard, error) {
-	t := b.Image().TopicByID(id.Topic)
+func (l *Leaders) latestShard(id ids.ShardID) (*Shard, error) {
+	t := l.b.Image().TopicByID(id.Topic)
 	if t == nil {
 		return nil, ErrUnknownShard
 	}
-	s, err := b.shard(t, id)
-	if Holdable(err) && t.Partitions[id.Partition].Leader == b.opts.Self {
+	s, err := l.b.shard(t, id)
+	if Holdable(err) && t.Partitions[id.Partition].Leader == l.b.opts.Self {
 		return nil, ErrNotReady
 	}
 	return s, err
@@ -97,15 +106,15 @@ const maxFailoverWait = 2 * time.Second
 
 // AwaitFailover waits briefly if this node has just lost contact with a leader that the metadata still shows as healthy.
 // Call it before naming leaders to a client, which would otherwise try the dead one and then back off.
-func (b *Broker) AwaitFailover(ctx context.Context) {
-	if b.transport == nil {
+func (l *Leaders) AwaitFailover(ctx context.Context) {
+	if l.b.transport == nil {
 		return
 	}
 	const recheck = 50 * time.Millisecond // regaining contact is not signaled
 	for start := time.Now(); time.Since(start) < maxFailoverWait; {
-		changed, img := b.leadership.next(), b.Image()
+		changed, img := l.changed.next(), l.b.Image()
 		if !slices.ContainsFunc(img.Nodes(), func(n cluster.Node) bool {
-			return n.Available() && img.Load(n.Broker).Leaders > 0 && b.transport.LostWithin(n.Broker, maxFailoverWait)
+			return n.Available() && img.Load(n.Broker).Leaders > 0 && l.b.transport.LostWithin(n.Broker, maxFailoverWait)
 		}) {
 			return
 		}
@@ -119,34 +128,34 @@ func (b *Broker) AwaitFailover(ctx context.Context) {
 }
 
 // SeenWithin reports whether this node is the given broker, has contact with it, or lost it less than d ago.
-func (b *Broker) SeenWithin(other ids.BrokerID, d time.Duration) bool {
-	return other == b.opts.Self || b.transport != nil && b.transport.SeenWithin(other, d)
+func (l *Leaders) SeenWithin(other ids.BrokerID, d time.Duration) bool {
+	return other == l.b.opts.Self || l.b.transport != nil && l.b.transport.SeenWithin(other, d)
 }
 
 // Isolated reports whether this node may have missed a failover, because it has lost its lease or contact with half
 // of the available brokers. It cannot know whether the others are still running.
-func (b *Broker) Isolated() bool {
-	if b.transport == nil {
+func (l *Leaders) Isolated() bool {
+	if l.b.transport == nil {
 		return false
 	}
 	// If the metadata shows this node as unreachable, it has received the failover that goes with that.
-	self, _ := b.Image().Node(b.opts.Self)
-	return !b.opts.Cluster.Lease.Valid() || self.Available() && b.inMinority()
+	self, _ := l.b.Image().Node(l.b.opts.Self)
+	return !l.b.opts.Cluster.Lease.Valid() || self.Available() && l.inMinority()
 }
 
 // Stranded reports whether this node has lost both its lease and that contact, so that clients are better served by any
 // other broker. It is false if the others are known to have crashed.
-func (b *Broker) Stranded() bool {
-	if b.transport == nil || b.opts.Cluster.Lease.Valid() || !b.inMinority() {
+func (l *Leaders) Stranded() bool {
+	if l.b.transport == nil || l.b.opts.Cluster.Lease.Valid() || !l.inMinority() {
 		return false
 	}
-	silent := func(peer ids.BrokerID) bool { return !b.transport.Refused(peer) }
-	return slices.ContainsFunc(b.transport.Suspects(), silent)
+	silent := func(peer ids.BrokerID) bool { return !l.b.transport.Refused(peer) }
+	return slices.ContainsFunc(l.b.transport.Suspects(), silent)
 }
 
-func (b *Broker) inMinority() bool {
-	suspects, available, lost := b.transport.Suspects(), 0, 0
-	for _, n := range b.Image().Nodes() {
+func (l *Leaders) inMinority() bool {
+	suspects, available, lost := l.b.transport.Suspects(), 0, 0
+	for _, n := range l.b.Image().Nodes() {
 		if n.Available() {
 			available++
 			if slices.Contains(suspects, n.Broker) {
@@ -159,7 +168,7 @@ func (b *Broker) inMinority() bool {
 
 // IsDown reports whether another broker is known not to be running, so that no client should be sent to it. One that
 // is merely unreachable may still serve clients under its lease.
-func (b *Broker) IsDown(other ids.BrokerID) bool {
-	n, known := b.Image().Node(other)
-	return known && (!n.Live || n.Unreachable && b.transport != nil && b.transport.Refused(other))
+func (l *Leaders) IsDown(other ids.BrokerID) bool {
+	n, known := l.b.Image().Node(other)
+	return known && (!n.Live || n.Unreachable && l.b.transport != nil && l.b.transport.Refused(other))
 }

@@ -82,7 +82,7 @@ func (b *Broker) applyImage() {
 	b.accounts.Refresh()
 	b.applied.Store(img)
 	b.host.MetadataChanged()
-	b.leadership.broadcast()
+	b.leaders.changed.broadcast()
 }
 
 // AppliedVersion returns the version of the latest metadata image that is in effect for this node's shards.

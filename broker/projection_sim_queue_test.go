@@ -54,7 +54,7 @@ func (h *jobHistory) update(offset ids.Offset, f func(*simJob)) {
 }
 
 func (h *jobHistory) publish(p *simProcess, _ *rand.Rand) {
-	if shard, err := p.b.AwaitShard(h.sim.t.Context(), h.sim.id, time.Time{}); err == nil {
+	if shard, err := p.b.Leaders().AwaitShard(h.sim.t.Context(), h.sim.id, time.Time{}); err == nil {
 		if res := <-p.publish(h.sim.t, shard, OnCommit, "job"); res.Err == nil {
 			h.update(res.Offset, func(*simJob) {})
 		}

@@ -436,7 +436,7 @@ func TestQuorumStreamCommitsNothingWithoutMajority(t *testing.T) {
 			t.Partitions[0].Replicas = []ids.BrokerID{self, 2, 3}
 			t.Overrides = map[string]string{"segment.bytes": "1048576", "retention.bytes": "1"} // one batch per segment
 		})
-		s, err := tb.b.AwaitShard(t.Context(), topic.Shard(0), time.Time{})
+		s, err := tb.b.Leaders().AwaitShard(t.Context(), topic.Shard(0), time.Time{})
 		c.must(err)
 		c.network.Isolate(nodeID(self))
 		start := time.Now()

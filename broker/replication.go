@@ -59,7 +59,7 @@ func (b *Broker) initReplication() {
 		WakeProposer: b.proposalsPending.fire, WakeWorker: b.jobsPending.fire,
 		OnChange: func(id ids.ShardID) {
 			b.host.TermChanged(id)
-			b.leadership.broadcast()
+			b.leaders.changed.broadcast()
 		},
 	}
 	metrics, img := transport.NewMetrics(b.opts.Registerer), b.applied.Load()

@@ -45,7 +45,7 @@ func TestAwaitFailoverWaitsOnlyShortlyAfterALeaderIsLost(t *testing.T) {
 		time.Sleep(time.Second)
 		wait := func() time.Duration {
 			start := time.Now()
-			c.nodes[2].b.AwaitFailover(t.Context())
+			c.nodes[2].b.Leaders().AwaitFailover(t.Context())
 			return time.Since(start)
 		}
 		healthy := wait()
@@ -66,7 +66,7 @@ func TestBrokerThatWasNeverReachedIsNotSeen(t *testing.T) {
 		c.nodes[2].stop()
 		c.start(2)
 		time.Sleep(time.Second) // fake time, in which broker 2 fails to connect
-		if c.nodes[2].b.SeenWithin(1, time.Minute) || !c.nodes[3].b.SeenWithin(1, time.Minute) {
+		if c.nodes[2].b.Leaders().SeenWithin(1, time.Minute) || !c.nodes[3].b.Leaders().SeenWithin(1, time.Minute) {
 			t.Error("only broker 3 has seen broker 1")
 		}
 		c.start(1)
@@ -77,13 +77,14 @@ func TestBrokerThatWasNeverReachedIsNotSeen(t *testing.T) {
 func TestLeaderWithoutPeersReportsTheCause(t *testing.T) {
 	runCluster(t, log.SyncNone, quorumStream, func(t *testing.T, c *testCluster) {
 		n, s := c.leader()
-		if time.Sleep(time.Second); n.b.Isolated() {
+		if time.Sleep(time.Second); n.b.Leaders().Isolated() {
 			t.Error("a healthy node is isolated")
 		}
 		c.network.Isolate(nodeID(1))
 		time.Sleep(2 * testLease)
-		if _, err := n.b.AwaitShard(t.Context(), s.id, time.Time{}); !errors.Is(err, ErrNoMajority) || !n.b.Isolated() {
-			t.Errorf("got %v, isolated = %t", err, n.b.Isolated())
+		_, err := n.b.Leaders().AwaitShard(t.Context(), s.id, time.Time{})
+		if !errors.Is(err, ErrNoMajority) || !n.b.Leaders().Isolated() {
+			t.Errorf("got %v, isolated = %t", err, n.b.Leaders().Isolated())
 		}
 		if time.Sleep(2 * summaryInterval); n.b.Replication().Stuck == 0 {
 			t.Error("the summary omits the shard")
@@ -211,7 +212,7 @@ func TestLeaseLimitsEarlyAcknowledgementsAndHoldsRequests(t *testing.T) {
 			t.Errorf("after the lease: %+v", r)
 		}
 		start := time.Now()
-		_, err := n.b.AwaitShard(t.Context(), s.id, start.Add(-time.Second))
+		_, err := n.b.Leaders().AwaitShard(t.Context(), s.id, start.Add(-time.Second))
 		if errcode.Of(err).Felix().Reason != "fenced" || time.Since(start) != time.Second {
 			t.Errorf("held for %v: %v", time.Since(start), err)
 		}
@@ -219,7 +220,7 @@ func TestLeaseLimitsEarlyAcknowledgementsAndHoldsRequests(t *testing.T) {
 		results := make(chan error)
 		for range n.b.opts.MaxHeld + 1 {
 			go func() {
-				_, err := n.b.AwaitShard(t.Context(), s.id, time.Time{})
+				_, err := n.b.Leaders().AwaitShard(t.Context(), s.id, time.Time{})
 				results <- err
 			}()
 		}
@@ -315,7 +316,7 @@ func TestUncommittedRecordStaysHiddenAfterRestartAndFailover(t *testing.T) {
 		s.hosts[1].state.Store(connected) // a broker must see its own registration
 		s.startProcess(1)
 		s.disconnect(1, partitioned)
-		if _, err := s.nodes[1].b.AwaitShard(t.Context(), s.id, time.Time{}); err == nil {
+		if _, err := s.nodes[1].b.Leaders().AwaitShard(t.Context(), s.id, time.Time{}); err == nil {
 			t.Error("the restarted leader serves without a majority")
 		}
 		s.failOver()

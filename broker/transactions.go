@@ -39,7 +39,7 @@ func (s *Shard) BeginVerification(producerID int64, epoch int16) (v Verification
 func (b *Broker) WriteMarker(
 	ctx context.Context, id ids.ShardID, epoch ids.LeaderEpoch, marker replica.EndTransaction,
 ) (wait func() error, _ error) {
-	s, err := b.latestShard(id)
+	s, err := b.leaders.latestShard(id)
 	if err != nil {
 		return nil, err
 	}

@@ -14,7 +14,7 @@ func (sess *session) handleTopology() (wire.Message, error) {
 	if err := sess.checkTenantExists(sess.c.s.opts.Broker.Image()); err != nil {
 		return nil, err
 	}
-	view := &wire.TopologyView{Isolated: sess.c.s.opts.Broker.Isolated()}
+	view := &wire.TopologyView{Isolated: sess.c.s.opts.Broker.Leaders().Isolated()}
 	for _, node := range sess.c.s.opts.Broker.Image().Nodes() {
 		available := node.Available()
 		if node.Broker == sess.c.s.opts.Broker.Self() {

@@ -105,7 +105,7 @@ func (s *Server) failureOf(err error) wire.Failure {
 func (s *Server) kindFailure(err error) wire.Failure {
 	if e, ok := s.opts.Router.OtherLeader(err); e != nil && !ok {
 		err = route.WithoutRedirect(err) // there is no successor to redirect to yet
-	} else if ok && s.opts.Broker.IsDown(ids.BrokerID(e.Leader)) {
+	} else if ok && s.opts.Broker.Leaders().IsDown(ids.BrokerID(e.Leader)) {
 		err = route.ErrLeaderUnreachable
 	}
 	row := errcode.Of(err).Felix()

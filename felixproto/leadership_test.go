@@ -82,7 +82,7 @@ func TestPublishIsRejectedUnwrittenBeyondTheHoldLimits(t *testing.T) {
 		r.assign(topic, soleReplica(testBrokerID, 1))
 		// The term may start in the background, and the hold limits do not let a publish wait for it.
 		testutil.Eventually(t, "the shard accepts writes", func() bool {
-			_, err := r.broker.AwaitShard(t.Context(), topic.Shard(0), time.Time{})
+			_, err := r.broker.Leaders().AwaitShard(t.Context(), topic.Shard(0), time.Time{})
 			return err == nil
 		})
 		if s.publish(2, "demo", "accepted"); s.ack().Offset != wire.Some[uint64](0) {

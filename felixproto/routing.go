@@ -11,7 +11,7 @@ import (
 // redirectOf describes the leader to which err redirects a client. It returns false if there is none, or it is down.
 func (s *Server) redirectOf(err error) (wire.Owner, bool) {
 	e, ok := s.opts.Router.OtherLeader(err)
-	if !ok || s.opts.Broker.IsDown(ids.BrokerID(e.Leader)) {
+	if !ok || s.opts.Broker.Leaders().IsDown(ids.BrokerID(e.Leader)) {
 		return wire.Owner{}, false
 	}
 	owner := s.owner(e.Leader)

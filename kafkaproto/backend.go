@@ -48,13 +48,13 @@ type backend interface {
 	LeadershipChanged() <-chan struct{}
 	// Shard returns the open shard of a partition that this node leads.
 	Shard(t *cluster.Topic, partition int32) (shard, error)
-	// AwaitShard is like Shard, but waits during a change of leadership. See broker.Broker.AwaitShard.
+	// AwaitShard is like Shard, but waits during a change of leadership. See broker.Leaders.AwaitShard.
 	AwaitShard(ctx context.Context, id ids.ShardID, arrived time.Time) (shard, error)
 	// AwaitFailover waits briefly while a failed leader is being replaced.
 	AwaitFailover(ctx context.Context)
 	// SeenWithin reports whether this node is the given broker, has contact with it, or lost it less than d ago.
 	SeenWithin(other ids.BrokerID, d time.Duration) bool
-	// Stranded reports whether this node is cut off from its cluster. See broker.Broker.Stranded.
+	// Stranded reports whether this node is cut off from its cluster. See broker.Leaders.Stranded.
 	Stranded() bool
 	// Offline reports whether this node's replica of a shard is too damaged to open.
 	Offline(id ids.ShardID) bool
@@ -110,7 +110,10 @@ type groupAdmin interface {
 }
 
 // brokerAdapter adapts *broker.Broker to the backend and adminBackend interfaces.
-type brokerAdapter struct{ *broker.Broker }
+type brokerAdapter struct {
+	*broker.Broker
+	*broker.Leaders
+}
 
 var (
 	_ backend = brokerAdapter{}
@@ -124,7 +127,7 @@ func (b brokerAdapter) Shard(t *cluster.Topic, partition int32) (shard, error) {
 
 // AwaitShard implements backend.
 func (b brokerAdapter) AwaitShard(ctx context.Context, id ids.ShardID, arrived time.Time) (shard, error) {
-	return recordView(b.Broker.AwaitShard(ctx, id, arrived))
+	return recordView(b.Leaders.AwaitShard(ctx, id, arrived))
 }
 
 func recordView(s *broker.Shard, err error) (shard, error) {

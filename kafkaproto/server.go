@@ -73,7 +73,7 @@ func New(opts Options) (*Server, error) {
 	if opts.Broker == nil {
 		return nil, errors.New("kafkaproto: Options.Broker is required")
 	}
-	return newServer(opts, brokerAdapter{opts.Broker})
+	return newServer(opts, brokerAdapter{opts.Broker, opts.Broker.Leaders()})
 }
 
 // newServer is like New but accepts any backend, so that tests can pass a fake.

@@ -194,7 +194,7 @@ func (n *Node) watchMetadata(ctx context.Context) {
 	n.stopMetadataWatch = cancel
 	n.wg.Go(func() {
 		for {
-			changed := n.broker.LeadershipChanged()
+			changed := n.broker.Leaders().LeadershipChanged()
 			img := n.controller.Image()
 			if n.groups != nil {
 				n.groups.Apply(img)

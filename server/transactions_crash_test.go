@@ -51,7 +51,7 @@ func (n *crashNode) check(_ any, err error) {
 }
 
 func (n *crashNode) shard(id ids.ShardID) *broker.Shard {
-	s, err := n.broker.AwaitShard(n.t.Context(), id, time.Time{})
+	s, err := n.broker.Leaders().AwaitShard(n.t.Context(), id, time.Time{})
 	n.check(nil, err)
 	return s
 }

@@ -84,7 +84,7 @@ func TestOrphanedTransactionsAreAborted(t *testing.T) {
 		ProducerID: 7, Verify: func() (int32, error) { return 3, nil },
 	})
 	s.check(err)
-	shard, err := s.broker.AwaitShard(t.Context(), ids.ShardID{Topic: s.orders}, time.Time{})
+	shard, err := s.broker.Leaders().AwaitShard(t.Context(), ids.ShardID{Topic: s.orders}, time.Time{})
 	s.check(err)
 	batch := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{
 		Producer: &recordbatch.Producer{ID: 7}, Transactional: true,

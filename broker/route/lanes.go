@@ -140,7 +140,7 @@ func (l *lane) run() {
 	if rewound {
 		l.r.pause(arrived)
 	}
-	l.dispatch(l.r.opts.Broker.AwaitShard(context.Background(), l.id, arrived))
+	l.dispatch(l.r.leaders.AwaitShard(context.Background(), l.id, arrived))
 }
 
 // dispatch publishes the queue to shard. If the lookup of the shard failed with err, it forwards or rejects one group.
@@ -278,7 +278,7 @@ func (r *Router) servePublishes(
 	case topic.Internal, topic.Tenant != caller.Tenant, !caller.Allowed(broker.StreamPublish, topic.Namespace, topic.Name):
 		return nil, ErrForbidden
 	}
-	shard, err := r.opts.Broker.AwaitShard(ctx, topic.Shard(partition), time.Time{})
+	shard, err := r.leaders.AwaitShard(ctx, topic.Shard(partition), time.Time{})
 	if err != nil {
 		return nil, err
 	}

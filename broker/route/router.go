@@ -56,6 +56,7 @@ type Options struct {
 // concurrent use once its methods are registered.
 type Router struct {
 	opts     Options
+	leaders  *broker.Leaders
 	forwards *prometheus.CounterVec
 	stops    []func()            // each stops a handler
 	serving  *semaphore.Weighted // one unit per forwarded request in flight; Close acquires all of them
@@ -68,7 +69,7 @@ func New(opts Options) *Router {
 	f.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "felix_broker_forward_bytes", Help: "Bytes of native requests that are held or forwarded.",
 	}, func() float64 { return float64(opts.Memory.Used()) })
-	r := &Router{opts: opts, serving: semaphore.NewWeighted(math.MaxInt64)}
+	r := &Router{opts: opts, leaders: opts.Broker.Leaders(), serving: semaphore.NewWeighted(math.MaxInt64)}
 	r.forwards = f.NewCounterVec(prometheus.CounterOpts{
 		Name: "felix_broker_forwards_total",
 		Help: "Attempts to forward a publish or cache call to its leader, by outcome: responded, not_sent or unknown.",
@@ -96,7 +97,7 @@ func (r *Router) Close(ctx context.Context) {
 func (r *Router) Clustered() bool { return r.opts.Peers != nil }
 
 // Timeout is how long the leader may take to hold and commit a forwarded request.
-func (r *Router) Timeout() time.Duration { return r.opts.Broker.HoldTime() + r.opts.CommitTimeout }
+func (r *Router) Timeout() time.Duration { return r.leaders.HoldTime() + r.opts.CommitTimeout }
 
 // FreshImage returns metadata that includes the changes just made through other nodes. If the controllers are
 // unreachable, it returns the local metadata.
@@ -121,7 +122,7 @@ func (r *Router) Verify(ctx context.Context, tenant, token string) (*auth.Identi
 }
 
 // LeaderShard returns a shard that this node leads. It waits while the node takes over or hands over the shard. Its
-// errors are those of broker.Broker.AwaitShard.
+// errors are those of broker.Leaders.AwaitShard.
 func (r *Router) LeaderShard(ctx context.Context, topic *cluster.Topic, partition int32) (*broker.Shard, error) {
 	b := r.opts.Broker
 	shard, err := b.Shard(topic, partition)
@@ -138,14 +139,14 @@ func (r *Router) LeaderShard(ctx context.Context, topic *cluster.Topic, partitio
 		// they are sent back.
 		r.FreshImage()
 	}
-	return b.AwaitShard(ctx, topic.Shard(partition), time.Time{})
+	return r.leaders.AwaitShard(ctx, topic.Shard(partition), time.Time{})
 }
 
 // AwaitRedirect handles the error of a request that had already found its shard. If a handover rejected the request,
 // it waits for the successor and returns a redirect. Otherwise it returns err.
 func (r *Router) AwaitRedirect(ctx context.Context, id ids.ShardID, err error) error {
 	if broker.Holdable(err) {
-		if _, moved := r.opts.Broker.AwaitShard(ctx, id, time.Time{}); moved != nil {
+		if _, moved := r.leaders.AwaitShard(ctx, id, time.Time{}); moved != nil {
 			return moved
 		}
 	}
@@ -168,7 +169,7 @@ func (r *Router) Run(ctx context.Context, shard ids.ShardID, attempt func(to *er
 		return attempt(nil)
 	}
 	for arrived := r.opts.Now(); ; r.pause(arrived) {
-		_, err := r.opts.Broker.AwaitShard(ctx, shard, arrived)
+		_, err := r.leaders.AwaitShard(ctx, shard, arrived)
 		if err == nil {
 			err = attempt(nil)
 		} else if to, ok := r.OtherLeader(err); ok {
@@ -182,14 +183,14 @@ func (r *Router) Run(ctx context.Context, shard ids.ShardID, attempt func(to *er
 
 // mayRetry reports whether a request that failed with err can be repeated, and is still within the hold time.
 func (r *Router) mayRetry(err error, arrived time.Time) bool {
-	return Misrouted(err) && r.opts.Now().Sub(arrived) < r.opts.Broker.HoldTime()
+	return Misrouted(err) && r.opts.Now().Sub(arrived) < r.leaders.HoldTime()
 }
 
 // pause waits for a leadership change. The change may have happened already, or it may be the leader whose metadata is
 // out of date, so the wait is limited to a fraction of the time since the request arrived.
 func (r *Router) pause(arrived time.Time) {
 	select {
-	case <-r.opts.Broker.LeadershipChanged():
+	case <-r.leaders.LeadershipChanged():
 	case <-time.After(min(time.Millisecond+r.opts.Now().Sub(arrived)/8, maxPause)):
 	}
 }

@@ -258,7 +258,7 @@ func (s *Caches) serve(
 		}
 	}
 	if len(b.calls) > 0 {
-		if _, err := s.broker.AwaitShard(ctx, b.shard, time.Time{}); err != nil {
+		if _, err := s.broker.Leaders().AwaitShard(ctx, b.shard, time.Time{}); err != nil {
 			return nil, err
 		}
 		b.execute(ctx)
