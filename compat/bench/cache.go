@@ -50,6 +50,7 @@ func (b *bench) keyValueCache(ctx context.Context) {
 			s.Compare("felix", jetStreamVariant.name, report.Higher("throughput", "op/s", 2))
 		}
 	}
+	b.forwardedCache(ctx)
 	b.cacheWatchers(ctx)
 	b.largeCache(ctx)
 }

@@ -166,6 +166,33 @@ func (s *Stream) Write(b []byte) error {
 	return err
 }
 
+// Pipeline sends frames with n JSON requests and reads their responses. It fails if one is an error.
+func (s *Stream) Pipeline(frames []byte, n int) error {
+	_ = s.q.SetReadDeadline(time.Now().Add(setupTimeout))
+	err := s.Write(frames)
+	for ; err == nil && n > 0; n-- {
+		var m wire.Message
+		m, err = s.in.message()
+		if failed, ok := m.(*wire.Error); ok {
+			return fmt.Errorf("request rejected: %s", failed.Message)
+		}
+	}
+	return err
+}
+
+// CacheOwner returns the address of the node that leads the first shard of a cache.
+func (c *Conn) CacheOwner(ctx context.Context, cache string) (string, error) {
+	s, err := c.Open(ctx)
+	if err != nil {
+		return "", err
+	}
+	m, err := s.roundTrip(&wire.ShardOwners{TenantID: Tenant, Namespace: Namespace, Name: cache, Kind: wire.KindCache})
+	if view, ok := m.(*wire.ShardOwnersView); ok && len(view.Owners) > 0 {
+		return view.Owners[0].Addr, nil
+	}
+	return "", errors.Join(err, fmt.Errorf("unexpected shard_owners response %T %+v", m, m))
+}
+
 // Acks reads acknowledgements until the stream fails or a publish is rejected. For each burst it calls got with the
 // count and the last offset, or -1 if there is none.
 func (s *Stream) Acks(got func(n int, offset int64)) error {
