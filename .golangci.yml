@@ -48,7 +48,7 @@ linters:
           list-mode: lax
           files:
             - "!**/kafkaproto/**"
-            - "!**/server/internal/console/**"
+            - "!**/admin/console/**"
             - "!**/compat/**"
             - "!$test"
           deny:

@@ -4,9 +4,10 @@ import (
 	"context"
 	"slices"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // DefaultReplicationFactor is used when a topic is created with replication factor -1.
@@ -42,14 +43,14 @@ type NewPartitions struct {
 type ConfigChanges struct {
 	Topic   TopicName
 	Replace bool
-	Changes []cluster.ConfigChange
+	Changes []kafkaconfig.ConfigChange
 }
 
 // TopicResult is the result for one topic of an admin request. Results are in request order.
 type TopicResult struct {
 	// Topic is the topic after the change (or the proposed change, with validateOnly), or just before its deletion.
 	// It is nil on error.
-	Topic *cluster.Topic
+	Topic *metadata.Topic
 	Err   error // carries an errcode.Kind
 }
 
@@ -67,7 +68,7 @@ func (b *Broker) DefaultPartitions() int32 { return b.opts.DefaultPartitions }
 // PolicyViolation (the namespace does not exist and the caller may not create it) and QuorumTimeout (the outcome is
 // unknown).
 func (b *Broker) CreateTopics(ctx context.Context, caller *Caller, topics []NewTopic, validateOnly bool) []TopicResult {
-	cmd := cluster.CreateTopics{Topics: make([]cluster.NewTopic, 0, len(topics)), ValidateOnly: validateOnly}
+	cmd := metadata.CreateTopics{Topics: make([]metadata.NewTopic, 0, len(topics)), ValidateOnly: validateOnly}
 	out := newTopicResults(len(topics))
 	for i := range topics {
 		t := &topics[i]
@@ -82,8 +83,8 @@ func (b *Broker) CreateTopics(ctx context.Context, caller *Caller, topics []NewT
 }
 
 // newTopic converts a client's request to the controller's form, with a new topic ID and this broker's defaults.
-func (b *Broker) newTopic(caller *Caller, t *NewTopic) cluster.NewTopic {
-	n := cluster.NewTopic{
+func (b *Broker) newTopic(caller *Caller, t *NewTopic) metadata.NewTopic {
+	n := metadata.NewTopic{
 		ID: ids.NewTopicID(), Tenant: caller.Tenant, Namespace: t.Namespace, Name: t.Stream,
 		CreateNamespace: b.opts.AutoCreateNamespaces || caller.Allowed(NamespaceManage, t.Namespace, ""),
 		Partitions:      t.Partitions, ReplicationFactor: t.ReplicationFactor, Assignment: t.Assignment,
@@ -115,7 +116,7 @@ func (b *Broker) CreateTopic(ctx context.Context, caller *Caller, namespace, str
 // The error kinds are UnauthorizedTopic, UnknownShard for an unknown name, and UnknownTopicID for an ID that is
 // unknown or that the caller may not describe.
 func (b *Broker) DeleteTopics(ctx context.Context, caller *Caller, topics []TopicName) []TopicResult {
-	cmd := cluster.DeleteTopics{Topics: make([]cluster.TopicRef, 0, len(topics))}
+	cmd := metadata.DeleteTopics{Topics: make([]metadata.TopicRef, 0, len(topics))}
 	out := newTopicResults(len(topics))
 	for i := range topics {
 		if ref, ok := b.resolve(caller, TopicDelete, &topics[i], i, out); ok {
@@ -131,11 +132,11 @@ func (b *Broker) DeleteTopics(ctx context.Context, caller *Caller, topics []Topi
 func (b *Broker) CreatePartitions(
 	ctx context.Context, caller *Caller, topics []NewPartitions, validateOnly bool,
 ) []TopicResult {
-	cmd := cluster.CreatePartitions{Topics: make([]cluster.NewPartitions, 0, len(topics)), ValidateOnly: validateOnly}
+	cmd := metadata.CreatePartitions{Topics: make([]metadata.NewPartitions, 0, len(topics)), ValidateOnly: validateOnly}
 	out := newTopicResults(len(topics))
 	for i := range topics {
 		if ref, ok := b.resolve(caller, TopicAlter, &topics[i].Topic, i, out); ok {
-			cmd.Topics = append(cmd.Topics, cluster.NewPartitions{
+			cmd.Topics = append(cmd.Topics, metadata.NewPartitions{
 				Topic: ref, Count: topics[i].Count, Assignment: topics[i].Assignment,
 			})
 		}
@@ -145,8 +146,8 @@ func (b *Broker) CreatePartitions(
 
 // ReassignPartitions starts or cancels changes of replica sets. Besides the errors of DeleteTopics, it reports
 // InvalidReplicaAssignment and NoReassignmentInProgress.
-func (b *Broker) ReassignPartitions(ctx context.Context, caller *Caller, changes []cluster.Reassignment) []TopicResult {
-	var cmd cluster.ReassignPartitions
+func (b *Broker) ReassignPartitions(ctx context.Context, caller *Caller, changes []metadata.Reassignment) []TopicResult {
+	var cmd metadata.ReassignPartitions
 	out := newTopicResults(len(changes))
 	for i, change := range changes {
 		if _, ok := b.resolve(caller, StreamManage, &TopicName{ID: change.Topic}, i, out); ok {
@@ -161,14 +162,14 @@ func (b *Broker) ReassignPartitions(ctx context.Context, caller *Caller, changes
 func (b *Broker) AlterTopicConfigs(
 	ctx context.Context, caller *Caller, topics []ConfigChanges, validateOnly bool,
 ) []TopicResult {
-	cmd := cluster.SetTopicConfigs{Topics: make([]cluster.TopicConfigChange, 0, len(topics)), ValidateOnly: validateOnly}
+	cmd := metadata.SetTopicConfigs{Topics: make([]metadata.TopicConfigChange, 0, len(topics)), ValidateOnly: validateOnly}
 	out := newTopicResults(len(topics))
 	for i := range topics {
 		ref, ok := b.resolve(caller, TopicAlterConfigs, &topics[i].Topic, i, out)
 		if !ok {
 			continue
 		}
-		cmd.Topics = append(cmd.Topics, cluster.TopicConfigChange{
+		cmd.Topics = append(cmd.Topics, metadata.TopicConfigChange{
 			Topic: ref, Replace: topics[i].Replace, Changes: withoutUnknownDeletes(topics[i].Changes),
 		})
 	}
@@ -177,24 +178,24 @@ func (b *Broker) AlterTopicConfigs(
 
 // withoutUnknownDeletes drops deletions of unknown configs, which succeed in Kafka. MirrorMaker deletes every config
 // that has its default value on the source cluster, including those that only older Kafka releases know.
-func withoutUnknownDeletes(changes []cluster.ConfigChange) []cluster.ConfigChange {
-	return slices.DeleteFunc(slices.Clone(changes), func(ch cluster.ConfigChange) bool {
-		return ch.Op == cluster.ConfigDelete && cluster.TopicConfigByName(ch.Name) == nil
+func withoutUnknownDeletes(changes []kafkaconfig.ConfigChange) []kafkaconfig.ConfigChange {
+	return slices.DeleteFunc(slices.Clone(changes), func(ch kafkaconfig.ConfigChange) bool {
+		return ch.Op == kafkaconfig.ConfigDelete && kafkaconfig.TopicConfigByName(ch.Name) == nil
 	})
 }
 
 // AlterTopicDefaults changes the cluster-wide defaults of topic configs. They are in effect on this node on return. It
 // fails with UnauthorizedCluster unless the caller manages the cluster.
-func (b *Broker) AlterTopicDefaults(ctx context.Context, caller *Caller, cmd cluster.SetTopicDefaults) error {
+func (b *Broker) AlterTopicDefaults(ctx context.Context, caller *Caller, cmd metadata.SetTopicDefaults) error {
 	return b.alterCluster(ctx, caller, cmd, false) // the controller handles cmd.ValidateOnly
 }
 
 // ThrottleNode changes a broker's replication throttles. It requires the same permission as AlterTopicDefaults.
-func (b *Broker) ThrottleNode(ctx context.Context, caller *Caller, cmd cluster.ThrottleNode, validateOnly bool) error {
+func (b *Broker) ThrottleNode(ctx context.Context, caller *Caller, cmd metadata.ThrottleNode, validateOnly bool) error {
 	return b.alterCluster(ctx, caller, cmd, validateOnly)
 }
 
-func (b *Broker) alterCluster(ctx context.Context, caller *Caller, cmd cluster.Command, authorizeOnly bool) error {
+func (b *Broker) alterCluster(ctx context.Context, caller *Caller, cmd metadata.Command, authorizeOnly bool) error {
 	if !caller.Authenticated() || !caller.ManagesCluster {
 		return errcode.Newf(errcode.UnauthorizedCluster,
 			"node.manage permission is required on cluster:*; for anonymous clients, set FELIX_KAFKA_ANONYMOUS_CLUSTER_ADMIN")
@@ -212,7 +213,7 @@ func (b *Broker) alterCluster(ctx context.Context, caller *Caller, cmd cluster.C
 
 // ChangeAccess applies a command that changes the users or access rules of the caller's tenant. The front end must have
 // authorized it.
-func (b *Broker) ChangeAccess(ctx context.Context, caller *Caller, cmd cluster.Command) error {
+func (b *Broker) ChangeAccess(ctx context.Context, caller *Caller, cmd metadata.Command) error {
 	res, err := b.opts.Metadata.Propose(ctx, caller.guard(cmd))
 	if err != nil {
 		return err
@@ -224,23 +225,23 @@ func (b *Broker) ChangeAccess(ctx context.Context, caller *Caller, cmd cluster.C
 // A topic ID that the caller may not describe is reported as unknown.
 func (b *Broker) resolve(
 	caller *Caller, action Action, t *TopicName, i int, out *topicResults,
-) (cluster.TopicRef, bool) {
+) (metadata.TopicRef, bool) {
 	namespace, stream := t.Namespace, t.Stream
 	if !t.ID.IsZero() {
 		have := b.Image().TopicByID(t.ID)
 		if have == nil || !caller.Authenticated() || have.Tenant != caller.Tenant || have.Internal ||
 			!caller.Allowed(TopicDescribe, have.Namespace, have.Name) {
 			out.results[i].Err = errcode.Newf(errcode.UnknownTopicID, "there is no topic with id %s", t.ID.Base64())
-			return cluster.TopicRef{}, false
+			return metadata.TopicRef{}, false
 		}
 		namespace, stream = have.Namespace, have.Name
 	}
 	if !caller.Allowed(action, namespace, stream) {
 		out.deny(i, namespace, stream)
-		return cluster.TopicRef{}, false
+		return metadata.TopicRef{}, false
 	}
 	out.include(i)
-	return cluster.TopicRef{ID: t.ID, Tenant: caller.Tenant, Namespace: namespace, Name: stream}, true
+	return metadata.TopicRef{ID: t.ID, Tenant: caller.Tenant, Namespace: namespace, Name: stream}, true
 }
 
 // topicResults collects the results of an admin request in which some items fail locally and the rest are proposed to
@@ -263,7 +264,7 @@ func (o *topicResults) deny(i int, namespace, stream string) {
 
 // propose sends cmd to the controller, unless every item has already failed, and returns the merged results. It
 // applies the new metadata to the open shards first, so the caller immediately sees its own change.
-func (o *topicResults) propose(ctx context.Context, b *Broker, caller *Caller, cmd cluster.Command) []TopicResult {
+func (o *topicResults) propose(ctx context.Context, b *Broker, caller *Caller, cmd metadata.Command) []TopicResult {
 	if len(o.proposed) == 0 {
 		return o.results
 	}

@@ -12,12 +12,13 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/storetest"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // adminFixture is a broker connected to a real controller with an in-memory store.
@@ -40,7 +41,7 @@ func newAdminFixture(t *testing.T, change func(*Options)) *adminFixture {
 	if err != nil {
 		t.Fatal(err)
 	}
-	res, err := meta.Propose(t.Context(), cluster.RegisterNode{ID: "n", KafkaHost: "127.0.0.1", KafkaPort: 9092})
+	res, err := meta.Propose(t.Context(), metadata.RegisterNode{ID: "n", KafkaHost: "127.0.0.1", KafkaPort: 9092})
 	if err != nil || res.Err != nil {
 		t.Fatal(err, res.Err)
 	}
@@ -127,7 +128,7 @@ func TestAuthorizationPrecedesExistenceCheck(t *testing.T) {
 		t.Fatal(err)
 	}
 	have := f.b.Image().Topic("default", "default", "have")
-	if _, err := f.b.opts.Metadata.Propose(t.Context(), cluster.CreateTenant{Name: "elsewhere"}); err != nil {
+	if _, err := f.b.opts.Metadata.Propose(t.Context(), metadata.CreateTenant{Name: "elsewhere"}); err != nil {
 		t.Fatal(err)
 	}
 	limited := &Caller{Tenant: "default", Permissions: permissionSet{
@@ -197,25 +198,25 @@ func TestCreatePartitionsAndAlterConfigs(t *testing.T) {
 	if n := len(f.b.Image().Topic("default", "default", "t").Partitions); n != 6 {
 		t.Errorf("%d partitions, want 6", n)
 	}
-	set := func(replace, dry bool, changes ...cluster.ConfigChange) []TopicResult {
+	set := func(replace, dry bool, changes ...kafkaconfig.ConfigChange) []TopicResult {
 		return f.b.AlterTopicConfigs(t.Context(), f.admin, []ConfigChanges{
 			{Topic: name, Replace: replace, Changes: changes},
 		}, dry)
 	}
-	retention := cluster.ConfigChange{Name: "retention.ms", Value: "5"}
+	retention := kafkaconfig.ConfigChange{Name: "retention.ms", Value: "5"}
 	wantKinds(t, "validate", set(false, true, retention), errcode.OK)
 	if o := f.b.Image().Topic("default", "default", "t").Overrides; o != nil {
 		t.Errorf("validateOnly set overrides %v", o)
 	}
-	wantKinds(t, "set", set(false, false, retention, cluster.ConfigChange{
-		Name: "cleanup.policy", Op: cluster.ConfigAppend, Value: "compact",
+	wantKinds(t, "set", set(false, false, retention, kafkaconfig.ConfigChange{
+		Name: "cleanup.policy", Op: kafkaconfig.ConfigAppend, Value: "compact",
 	}), errcode.OK)
-	wantKinds(t, "unknown", set(false, false, cluster.ConfigChange{Name: "x", Value: "1"}), errcode.InvalidConfig)
+	wantKinds(t, "unknown", set(false, false, kafkaconfig.ConfigChange{Name: "x", Value: "1"}), errcode.InvalidConfig)
 	topic := f.b.Image().Topic("default", "default", "t")
 	if topic.Config.RetentionMs != 5 || !topic.Config.CleanupCompact || !topic.Config.CleanupDelete {
 		t.Errorf("configured: %+v", topic.Overrides)
 	}
-	wantKinds(t, "replace", set(true, false, cluster.ConfigChange{Name: "segment.ms", Value: "7"}), errcode.OK)
+	wantKinds(t, "replace", set(true, false, kafkaconfig.ConfigChange{Name: "segment.ms", Value: "7"}), errcode.OK)
 	if diff := cmp.Diff(map[string]string{"segment.ms": "7"},
 		f.b.Image().Topic("default", "default", "t").Overrides); diff != "" {
 		t.Error(diff)
@@ -230,8 +231,8 @@ func TestRedundantConfigChangesAreAccepted(t *testing.T) {
 	}
 	wantKinds(t, "change", f.b.AlterTopicConfigs(t.Context(), f.admin, []ConfigChanges{{
 		Topic: TopicName{Namespace: "default", Stream: "t"},
-		Changes: []cluster.ConfigChange{
-			{Name: "message.format.version", Op: cluster.ConfigDelete},
+		Changes: []kafkaconfig.ConfigChange{
+			{Name: "message.format.version", Op: kafkaconfig.ConfigDelete},
 			{Name: "cleanup.policy", Value: "delete,compact,delete"},
 		},
 	}}, false), errcode.OK)
@@ -242,7 +243,7 @@ func TestRedundantConfigChangesAreAccepted(t *testing.T) {
 
 func TestCallerOfDeletedTenantCannotModifyRecreatedTenant(t *testing.T) {
 	f := newAdminFixture(t, nil)
-	for _, cmd := range []cluster.Command{cluster.DeleteTenant{Name: "default"}, cluster.CreateTenant{Name: "default"}} {
+	for _, cmd := range []metadata.Command{metadata.DeleteTenant{Name: "default"}, metadata.CreateTenant{Name: "default"}} {
 		if res, err := f.b.opts.Metadata.Propose(t.Context(), cmd); err != nil || res.Err != nil {
 			t.Fatal(err, res.Err)
 		}
@@ -260,13 +261,13 @@ func TestCallerOfDeletedTenantCannotModifyRecreatedTenant(t *testing.T) {
 		wantKinds(t, "grow", f.b.CreatePartitions(t.Context(), f.admin, []NewPartitions{{Topic: name, Count: 9}}, dry),
 			gone)
 		wantKinds(t, "configure", f.b.AlterTopicConfigs(t.Context(), f.admin, []ConfigChanges{
-			{Topic: name, Changes: []cluster.ConfigChange{{Name: "retention.ms", Value: "5"}}},
+			{Topic: name, Changes: []kafkaconfig.ConfigChange{{Name: "retention.ms", Value: "5"}}},
 		}, dry), gone)
-		change := cluster.QuotaChange{
-			Entity: cluster.QuotaEntity{User: cluster.QuotaName{Kind: cluster.QuotaDefault}},
-			Rates:  []cluster.RateChange{{Rate: cluster.ProducerByteRate, Value: 1}},
+		change := metadata.QuotaChange{
+			Entity: metadata.QuotaEntity{User: metadata.QuotaName{Kind: metadata.QuotaDefault}},
+			Rates:  []metadata.RateChange{{Rate: metadata.ProducerByteRate, Value: 1}},
 		}
-		if errs := f.b.AlterClientQuotas(t.Context(), f.admin, []cluster.QuotaChange{change},
+		if errs := f.b.AlterClientQuotas(t.Context(), f.admin, []metadata.QuotaChange{change},
 			dry); errcode.Of(errs[0]) != gone {
 			t.Errorf("quota: %v", errs[0])
 		}

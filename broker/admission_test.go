@@ -11,12 +11,12 @@ import (
 
 	"github.com/felixlog/felix/broker/internal/admission"
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestFloodingTenantDoesNotBlockOthers(t *testing.T) {
@@ -401,7 +401,7 @@ func TestAcknowledgedButUnwrittenPublishIsCounted(t *testing.T) {
 				t.Fatalf("unexpected result %+v", r)
 			}
 		}
-		tb.meta.update(func(b *cluster.Builder) { b.DeleteTopic(topic) })
+		tb.meta.update(func(b *metadata.Builder) { b.DeleteTopic(topic) })
 		synctest.Wait()
 		release()
 		synctest.Wait()

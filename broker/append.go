@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 	"github.com/felixlog/felix/replica"
 )
 
@@ -168,7 +168,7 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 // rewrite recompresses batch and fixes its timestamps as the topic's config requires. It returns the batch to write,
 // its header and its backing buffer. If that buffer is not owner, the caller must release it.
 func (s *Shard) rewrite(
-	cfg *cluster.TopicConfig, batch []byte, checked recordbatch.Result, owner *buf.Ref, now int64,
+	cfg *kafkaconfig.TopicConfig, batch []byte, checked recordbatch.Result, owner *buf.Ref, now int64,
 ) ([]byte, recordbatch.Header, *buf.Ref, error) {
 	h := checked.Header
 	codec := h.Codec()
@@ -227,7 +227,7 @@ func (s *Shard) validate(batch []byte, options recordbatch.ValidateOptions) (res
 	return res, err
 }
 
-func (s *Shard) validateOptions(cfg *cluster.TopicConfig, in AppendInput, now int64) recordbatch.ValidateOptions {
+func (s *Shard) validateOptions(cfg *kafkaconfig.TopicConfig, in AppendInput, now int64) recordbatch.ValidateOptions {
 	return recordbatch.ValidateOptions{
 		MaxBatchBytes:      int(cfg.MaxMessageBytes),
 		MaxDecodedBytes:    s.b.opts.MaxDecodedBytes,

@@ -15,10 +15,10 @@ import (
 	"github.com/felixlog/felix/broker/internal/admission"
 	"github.com/felixlog/felix/broker/internal/quota"
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/ring"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
 	"github.com/felixlog/felix/replica/transport"
@@ -53,9 +53,9 @@ type Broker struct {
 	pendingRemovals sync.Map // set of ids.TopicID: deleted topics whose files could not be removed
 
 	applyMu  sync.Mutex
-	applied  atomic.Pointer[cluster.Image] // written under applyMu
-	deleted  []*cluster.Topic              // guarded by applyMu; awaiting removeDeleted
-	removeMu sync.Mutex                    // held while deleted topics are removed
+	applied  atomic.Pointer[metadata.Image] // written under applyMu
+	deleted  []*metadata.Topic              // guarded by applyMu; awaiting removeDeleted
+	removeMu sync.Mutex                     // held while deleted topics are removed
 
 	manager   *replica.Manager
 	host      *projection.Host
@@ -119,7 +119,7 @@ func New(opts Options) (*Broker, error) {
 	b.applied.Store(opts.Metadata.Image())
 	b.summary.Store(&ReplicationSummary{})
 	b.host = projection.NewHost(projection.HostOptions{
-		Self: opts.Self, Term: b.Term, Topic: func(id ids.TopicID) *cluster.Topic { return b.Image().TopicByID(id) },
+		Self: opts.Self, Term: b.Term, Topic: func(id ids.TopicID) *metadata.Topic { return b.Image().TopicByID(id) },
 	})
 	b.initReplication()
 	b.registerReplicationMetrics(opts.Registerer)
@@ -132,7 +132,7 @@ func New(opts Options) (*Broker, error) {
 func (b *Broker) Self() ids.BrokerID { return b.opts.Self }
 
 // Image returns this node's latest snapshot of the cluster metadata.
-func (b *Broker) Image() *cluster.Image { return b.opts.Metadata.Image() }
+func (b *Broker) Image() *metadata.Image { return b.opts.Metadata.Image() }
 
 // Leaders returns this node's view of the shards' leaders.
 func (b *Broker) Leaders() *Leaders { return &b.leaders }
@@ -204,7 +204,7 @@ func (b *Broker) Close(ctx context.Context) error {
 
 // Stream looks up a stream in the caller's tenant. It returns ErrUnknownTenant, ErrUnknownNamespace or
 // ErrUnknownStream if there is none. The front end must authorize the caller first.
-func (b *Broker) Stream(caller *Caller, namespace, stream string) (*cluster.Topic, error) {
+func (b *Broker) Stream(caller *Caller, namespace, stream string) (*metadata.Topic, error) {
 	img := b.Image()
 	if t := img.Topic(caller.Tenant, namespace, stream); t != nil && !t.Internal {
 		return t, nil
@@ -222,12 +222,12 @@ func (b *Broker) Stream(caller *Caller, namespace, stream string) (*cluster.Topi
 // Shard returns a shard of t, opening it if necessary. t must come from this broker's Image. The possible errors are
 // ErrUnknownShard, ErrNoLeader, *errcode.NotLeaderError, ErrClosed, a NotReady error while the leadership changes (see
 // Leaders.AwaitShard), and a StorageFailed error if the log cannot be opened.
-func (b *Broker) Shard(t *cluster.Topic, partition int32) (*Shard, error) {
+func (b *Broker) Shard(t *metadata.Topic, partition int32) (*Shard, error) {
 	return b.shard(t, t.Shard(partition))
 }
 
 // shard is Shard for a log of any kind.
-func (b *Broker) shard(t *cluster.Topic, id ids.ShardID) (*Shard, error) {
+func (b *Broker) shard(t *metadata.Topic, id ids.ShardID) (*Shard, error) {
 	if id.Partition < 0 || int(id.Partition) >= len(t.Partitions) {
 		return nil, ErrUnknownShard
 	}
@@ -263,7 +263,7 @@ func (b *Broker) Term(id ids.ShardID) (*replica.Term, error) {
 }
 
 // ShardIfOpen returns the shard if it is already open and this node serves it, and nil otherwise.
-func (b *Broker) ShardIfOpen(t *cluster.Topic, partition int32) *Shard {
+func (b *Broker) ShardIfOpen(t *metadata.Topic, partition int32) *Shard {
 	local := b.registry.get(t.Shard(partition))
 	if local == nil {
 		return nil

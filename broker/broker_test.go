@@ -8,11 +8,11 @@ import (
 
 	dto "github.com/prometheus/client_model/go"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestConcurrentOpensReturnSameShard(t *testing.T) {
@@ -50,7 +50,7 @@ func TestUnknownTopicDirectoriesAreKept(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			g := &fixture{meta: newStubMetadata(), now: f.now}
 			if tc.remembered {
-				g.meta.update(func(b *cluster.Builder) { b.RecordDeletions([]ids.TopicID{topic.ID}) })
+				g.meta.update(func(b *metadata.Builder) { b.RecordDeletions([]ids.TopicID{topic.ID}) })
 			}
 			g.open(t, image.ProcessKillImage(), log.SyncPeriodic)
 			_, err := g.fs.Stat(g.b.topicDir(topic.ID))

@@ -4,17 +4,17 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // CacheTopic returns the internal topic that stores c, and creates it on first use. The front end must authorize the
 // caller first.
-func (b *Broker) CacheTopic(ctx context.Context, caller *Caller, c *cluster.Cache) (*cluster.Topic, error) {
+func (b *Broker) CacheTopic(ctx context.Context, caller *Caller, c *metadata.Cache) (*metadata.Topic, error) {
 	if t := b.Image().TopicByID(c.ID); t != nil {
 		return t, nil
 	}
 	res, err := b.opts.Metadata.Propose(ctx,
-		caller.guard(cluster.PlaceCache{Tenant: c.Tenant, Namespace: c.Namespace, Name: c.Name}))
+		caller.guard(metadata.PlaceCache{Tenant: c.Tenant, Namespace: c.Namespace, Name: c.Name}))
 	image := b.Image()
 	if t := image.TopicByID(c.ID); t != nil {
 		return t, nil

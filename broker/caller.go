@@ -1,6 +1,6 @@
 package broker
 
-import "github.com/felixlog/felix/internal/cluster"
+import "github.com/felixlog/felix/metadata"
 
 // Action is an operation that requires a permission.
 type Action uint8
@@ -63,7 +63,7 @@ type Caller struct {
 	Tenant    string // the caller sees only this tenant's namespaces and streams
 	Principal string // user name; safe to log
 	// Incarnation is the tenant's incarnation number when the caller authenticated. It keeps callers of a deleted
-	// tenant out of a new tenant with the same name. See cluster.Tenant.
+	// tenant out of a new tenant with the same name. See metadata.Tenant.
 	Incarnation uint64
 	// Permissions restricts the caller within the tenant. Nil allows everything, as for anonymous clients of a single
 	// node.
@@ -98,6 +98,6 @@ func (c *Caller) AllowedGroup(action Action, group string) bool { return c.Allow
 
 // guard wraps cmd so that the controller rejects it if the caller's tenant has been deleted or recreated since the
 // caller authenticated.
-func (c *Caller) guard(cmd cluster.Command) cluster.Command {
-	return cluster.Guarded{Tenant: c.Tenant, Incarnation: c.Incarnation, Command: cmd}
+func (c *Caller) guard(cmd metadata.Command) metadata.Command {
+	return metadata.Guarded{Tenant: c.Tenant, Incarnation: c.Incarnation, Command: cmd}
 }

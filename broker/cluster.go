@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
 )
 
 const (
@@ -17,14 +17,14 @@ const (
 )
 
 var (
-	usageMethod     = rpc.NewMethod[[]string, cluster.UsageReport]("Broker.Usage", rpc.Control, rpc.AnyNode)
+	usageMethod     = rpc.NewMethod[[]string, metadata.UsageReport]("Broker.Usage", rpc.Control, rpc.AnyNode)
 	watermarkMethod = rpc.NewMethod[rpc.Empty, []watermark]("Broker.Watermarks", rpc.Control, rpc.AnyNode)
 )
 
 // Cluster collects state from all live brokers. It also works on a standalone node, and on one that is not a broker.
 type Cluster struct {
 	RPC   *rpc.Endpoint
-	Image func() *cluster.Image
+	Image func() *metadata.Image
 }
 
 // Targets returns this node and the other live brokers.
@@ -39,11 +39,11 @@ func (c Cluster) Targets() []rpc.Target {
 }
 
 // ServeUsage lets every node ask for this node's quota usage. measure adds that of the tenants in its argument.
-func (c Cluster) ServeUsage(measure func(cluster.UsageReport)) (stop func()) {
-	return usageMethod.Handle(c.RPC, func(_ context.Context, _ ids.NodeID, tenants []string) (cluster.UsageReport, error) {
-		report := cluster.UsageReport{}
+func (c Cluster) ServeUsage(measure func(metadata.UsageReport)) (stop func()) {
+	return usageMethod.Handle(c.RPC, func(_ context.Context, _ ids.NodeID, tenants []string) (metadata.UsageReport, error) {
+		report := metadata.UsageReport{}
 		for _, tenant := range tenants {
-			report[tenant] = cluster.TenantUsage{}
+			report[tenant] = metadata.TenantUsage{}
 		}
 		measure(report)
 		return report, nil
@@ -51,13 +51,13 @@ func (c Cluster) ServeUsage(measure func(cluster.UsageReport)) (stop func()) {
 }
 
 // collectUsage returns the report of each live broker. It is nil for a broker that did not respond.
-func (c Cluster) collectUsage(ctx context.Context, tenants []string) map[ids.NodeID]cluster.UsageReport {
+func (c Cluster) collectUsage(ctx context.Context, tenants []string) map[ids.NodeID]metadata.UsageReport {
 	if len(tenants) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, usageTimeout)
 	defer cancel()
-	reports := map[ids.NodeID]cluster.UsageReport{}
+	reports := map[ids.NodeID]metadata.UsageReport{}
 	for r := range usageMethod.Broadcast(ctx, c.RPC, c.Targets(), tenants) {
 		reports[r.From.ID] = r.Value
 	}
@@ -65,8 +65,8 @@ func (c Cluster) collectUsage(ctx context.Context, tenants []string) map[ids.Nod
 }
 
 // TenantUsage returns the usage of a tenant. partial reports that a live broker did not respond.
-func (c Cluster) TenantUsage(ctx context.Context, tenant string) (_ cluster.TenantUsage, partial bool) {
-	total := cluster.UsageReport{}
+func (c Cluster) TenantUsage(ctx context.Context, tenant string) (_ metadata.TenantUsage, partial bool) {
+	total := metadata.UsageReport{}
 	for _, report := range c.collectUsage(ctx, []string{tenant}) {
 		total.Merge(report)
 		partial = partial || report == nil
@@ -77,9 +77,9 @@ func (c Cluster) TenantUsage(ctx context.Context, tenant string) (_ cluster.Tena
 // TrackUsage keeps b's view of the cluster-wide usage current until ctx is done. The last report of an unreachable
 // broker counts until that broker is declared down, which is when others take over its shards.
 func (c Cluster) TrackUsage(ctx context.Context, b *Broker) {
-	var previous map[ids.NodeID]cluster.UsageReport
+	var previous map[ids.NodeID]metadata.UsageReport
 	for {
-		reports, total := c.collectUsage(ctx, sizeLimitedTenants(c.Image())), cluster.UsageReport{}
+		reports, total := c.collectUsage(ctx, sizeLimitedTenants(c.Image())), metadata.UsageReport{}
 		for node, report := range reports {
 			if report == nil {
 				reports[node] = previous[node]
@@ -96,8 +96,8 @@ func (c Cluster) TrackUsage(ctx context.Context, b *Broker) {
 	}
 }
 
-func sizeLimitedTenants(image *cluster.Image) (names []string) {
-	limited := func(n *cluster.Namespace) bool { return n.Quota.LimitsSize() }
+func sizeLimitedTenants(image *metadata.Image) (names []string) {
+	limited := func(n *metadata.Namespace) bool { return n.Quota.LimitsSize() }
 	for _, t := range image.Tenants() {
 		if t.Quota.LimitsSize() || slices.ContainsFunc(image.Namespaces(t.Name), limited) {
 			names = append(names, t.Name)

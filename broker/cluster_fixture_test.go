@@ -14,13 +14,13 @@ import (
 	"go.uber.org/zap/zaptest"
 
 	"github.com/felixlog/felix/controller"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/diskreserve"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/peer/peertest"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 )
 
 // testCluster runs three brokers in fake time. They share one image, which the controller's rules update.
@@ -62,22 +62,22 @@ func (n *testNode) space() (vfs.Space, error) {
 
 func nodeID(b ids.BrokerID) ids.NodeID { return ids.NodeID(fmt.Sprint("n", b)) }
 
-func runCluster(t *testing.T, mode log.SyncMode, configure func(*cluster.Topic), test func(*testing.T, *testCluster)) {
+func runCluster(t *testing.T, mode log.SyncMode, configure func(*metadata.Topic), test func(*testing.T, *testCluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		c := &testCluster{
 			stubMetadata: newStubMetadata(), t: t, mode: mode, network: peertest.NewNetwork(t),
 			nodes: map[ids.BrokerID]*testNode{},
 		}
-		c.img = cluster.NewImage(nil)
-		c.update(func(b *cluster.Builder) { b.SetClusterID("test") })
+		c.img = metadata.NewImage(nil)
+		c.update(func(b *metadata.Builder) { b.SetClusterID("test") })
 		brokers := []ids.BrokerID{1, 2, 3}
 		for _, b := range brokers {
 			mem := vfs.NewMem()
 			c.nodes[b] = &testNode{mem: mem, disk: vfs.NewFault(mem)}
 			c.start(b)
 		}
-		c.id = c.addStream(t, "t", "s", true, 1, func(t *cluster.Topic) {
+		c.id = c.addStream(t, "t", "s", true, 1, func(t *metadata.Topic) {
 			t.ReplicationFactor, t.Partitions[0].Replicas = len(brokers), brokers
 		}, configure).Shard(0)
 		c.write()
@@ -86,21 +86,21 @@ func runCluster(t *testing.T, mode log.SyncMode, configure func(*cluster.Topic),
 	})
 }
 
-func quorumStream(t *cluster.Topic) { t.Consistency = cluster.ConsistencyQuorum }
+func quorumStream(t *metadata.Topic) { t.Consistency = metadata.ConsistencyQuorum }
 
 // runClusters runs a test for each combination of consistency level and commit rule.
 func runClusters(t *testing.T, test func(*testing.T, *testCluster)) {
 	t.Helper()
-	for _, level := range []cluster.Consistency{cluster.ConsistencyQuorum, cluster.ConsistencyLeader} {
+	for _, level := range []metadata.Consistency{metadata.ConsistencyQuorum, metadata.ConsistencyLeader} {
 		for _, mode := range []log.SyncMode{log.SyncNone, log.SyncOnCommit} {
 			t.Run(fmt.Sprint(level, "/", mode), func(t *testing.T) {
-				runCluster(t, mode, func(t *cluster.Topic) { t.Consistency = level }, test)
+				runCluster(t, mode, func(t *metadata.Topic) { t.Consistency = level }, test)
 			})
 		}
 	}
 }
 
-func (c *testCluster) Propose(_ context.Context, cmd cluster.Command) (res cluster.Result, _ error) {
+func (c *testCluster) Propose(_ context.Context, cmd metadata.Command) (res metadata.Result, _ error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.img, res = controller.Execute(c.img, cmd)
@@ -109,7 +109,7 @@ func (c *testCluster) Propose(_ context.Context, cmd cluster.Command) (res clust
 	return res, nil
 }
 
-func (c *testCluster) execute(cmd cluster.Command) {
+func (c *testCluster) execute(cmd metadata.Command) {
 	c.t.Helper()
 	res, _ := c.Propose(c.t.Context(), cmd)
 	c.must(res.Err)
@@ -135,7 +135,7 @@ func (c *testCluster) start(b ids.BrokerID) {
 			c.configurePeers(b, o)
 		}
 	})
-	c.execute(cluster.RegisterNode{
+	c.execute(metadata.RegisterNode{
 		ID: id, PeerAddr: addr, Directory: "d", PreviousIncarnation: previous.Incarnation, LeaseReads: true,
 		Clean: previous.Stopping,
 	})
@@ -166,7 +166,7 @@ func (c *testCluster) start(b ids.BrokerID) {
 	}
 }
 
-func (c *testCluster) partition() *cluster.Partition {
+func (c *testCluster) partition() *metadata.Partition {
 	return &c.Image().TopicByID(c.id.Topic).Partitions[0]
 }
 

@@ -4,10 +4,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/deadline"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // commitWait is the state of a written Publication that is waiting for its commit.
@@ -34,7 +34,7 @@ func (p *Publication) awaitCommit(until ids.Offset) {
 		w.owner, w.waiter.Notify = p, p.onCommit
 	}
 	w.waiter.Until, w.timeouts = until, &s.b.leaderTimeouts
-	if s.topic.Load().Consistency == cluster.ConsistencyQuorum {
+	if s.topic.Load().Consistency == metadata.ConsistencyQuorum {
 		w.timeouts = &s.b.quorumTimeouts
 	}
 	w.timeouts.add(p)

@@ -6,10 +6,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 )
 
 // A shard with blocked syncs writes at most Options.CommitConcurrency publishes and does not block other shards.
@@ -90,20 +90,20 @@ func TestCommitTimeoutThatExpiresBeforeTheWaitStarts(t *testing.T) {
 func TestCommitTimeout(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
-		level  cluster.Consistency
+		level  metadata.Consistency
 		change func(*Options)
 		after  time.Duration
 		want   errcode.Kind
 	}{
-		{"leader", cluster.ConsistencyLeader, func(*Options) {}, 5500 * time.Millisecond, errcode.Unacknowledged},
-		{"leader_with_a_longer_wait", cluster.ConsistencyLeader, func(o *Options) {
+		{"leader", metadata.ConsistencyLeader, func(*Options) {}, 5500 * time.Millisecond, errcode.Unacknowledged},
+		{"leader_with_a_longer_wait", metadata.ConsistencyLeader, func(o *Options) {
 			o.AckWait = 8 * time.Second
 		}, 8 * time.Second, errcode.Unacknowledged},
-		{"quorum", cluster.ConsistencyQuorum, func(*Options) {}, 5 * time.Second, errcode.QuorumTimeout},
+		{"quorum", metadata.ConsistencyQuorum, func(*Options) {}, 5 * time.Second, errcode.QuorumTimeout},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			runWithFakeTime(t, log.SyncOnCommit, func(t *testing.T, tb *testBroker) {
-				s := tb.shard(t, tb.meta.addStream(t, "t", "s", true, 1, func(t *cluster.Topic) {
+				s := tb.shard(t, tb.meta.addStream(t, "t", "s", true, 1, func(t *metadata.Topic) {
 					t.Consistency = tc.level
 				}), 0)
 				unblock := tb.b.opts.Shared.FS.(*gateFS).blockSyncs()

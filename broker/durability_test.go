@@ -10,14 +10,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 )
 
-func withOverride(name, value string) func(*cluster.Topic) {
-	return func(t *cluster.Topic) { t.Overrides = map[string]string{name: value} }
+func withOverride(name, value string) func(*metadata.Topic) {
+	return func(t *metadata.Topic) { t.Overrides = map[string]string{name: value} }
 }
 
 func TestFlushConfigLimitsUnsyncedAcknowledgements(t *testing.T) {
@@ -76,7 +76,7 @@ func TestEndOfEpochWithoutRecords(t *testing.T) {
 		topic := tb.meta.addStream(t, "t", "orders", true, 2)
 		written, empty := tb.shard(t, topic, 0), tb.shard(t, topic, 1)
 		tb.mustPublish(t, written, make([]string, 10)...)
-		tb.meta.addStream(t, "t", "orders", true, 2, func(t *cluster.Topic) {
+		tb.meta.addStream(t, "t", "orders", true, 2, func(t *metadata.Topic) {
 			t.Partitions[0].Epoch, t.Partitions[1].Epoch = 2, 2
 		})
 		synctest.Wait()

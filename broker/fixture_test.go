@@ -16,41 +16,41 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 const self ids.BrokerID = 1
 
 // ledBy returns an assignment in which this node follows leader, or is the only replica.
-func ledBy(leader ids.BrokerID, epoch ids.LeaderEpoch) cluster.Partition {
-	return cluster.Partition{Leader: leader, Epoch: epoch, Replicas: slices.Compact([]ids.BrokerID{leader, self})}
+func ledBy(leader ids.BrokerID, epoch ids.LeaderEpoch) metadata.Partition {
+	return metadata.Partition{Leader: leader, Epoch: epoch, Replicas: slices.Compact([]ids.BrokerID{leader, self})}
 }
 
 // stubMetadata is a Metadata whose image tests edit directly.
 type stubMetadata struct {
 	mu      sync.Mutex
-	img     *cluster.Image
+	img     *metadata.Image
 	changed chan struct{}
 }
 
 func newStubMetadata() *stubMetadata {
 	m := &stubMetadata{changed: make(chan struct{})}
-	b := cluster.NewBuilder(cluster.NewImage(nil))
+	b := metadata.NewBuilder(metadata.NewImage(nil))
 	b.SetClusterID("test")
-	b.PutNode(cluster.Node{ID: "n1", Broker: self, KafkaHost: "127.0.0.1", KafkaPort: 9092, Live: true})
-	b.PutTenant(cluster.Tenant{Name: "t"})
-	b.PutNamespace(cluster.Namespace{Tenant: "t", Name: "ns"})
+	b.PutNode(metadata.Node{ID: "n1", Broker: self, KafkaHost: "127.0.0.1", KafkaPort: 9092, Live: true})
+	b.PutTenant(metadata.Tenant{Name: "t"})
+	b.PutNamespace(metadata.Namespace{Tenant: "t", Name: "ns"})
 	m.img = b.Build(1)
 	return m
 }
 
-func (m *stubMetadata) Image() *cluster.Image {
+func (m *stubMetadata) Image() *metadata.Image {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.img
@@ -62,33 +62,33 @@ func (m *stubMetadata) Changed() <-chan struct{} {
 	return m.changed
 }
 
-func (m *stubMetadata) Propose(context.Context, cluster.Command) (cluster.Result, error) {
-	return cluster.Result{}, errors.New("not implemented")
+func (m *stubMetadata) Propose(context.Context, metadata.Command) (metadata.Result, error) {
+	return metadata.Result{}, errors.New("not implemented")
 }
 
-func (m *stubMetadata) update(f func(*cluster.Builder)) {
+func (m *stubMetadata) update(f func(*metadata.Builder)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	b := cluster.NewBuilder(m.img)
+	b := metadata.NewBuilder(m.img)
 	f(b)
 	m.img = b.Build(m.img.Version() + 1)
 	close(m.changed)
 	m.changed = make(chan struct{})
 }
 
-func (m *stubMetadata) addTopic(t *testing.T, name string, partitions int, overrides map[string]string) *cluster.Topic {
+func (m *stubMetadata) addTopic(t *testing.T, name string, partitions int, overrides map[string]string) *metadata.Topic {
 	t.Helper()
-	topic := &cluster.Topic{
+	topic := &metadata.Topic{
 		ID: ids.TopicID{1, byte(len(name)), name[0]}, Tenant: "t", Namespace: "ns", Name: name, Durable: true,
 		CreatedByKafka: true,
-		Consistency:    cluster.ConsistencyLeader, Overrides: overrides,
+		Consistency:    metadata.ConsistencyLeader, Overrides: overrides,
 	}
 	for range partitions {
-		topic.Partitions = append(topic.Partitions, cluster.Partition{
+		topic.Partitions = append(topic.Partitions, metadata.Partition{
 			Leader: self, Epoch: 0, Replicas: []ids.BrokerID{self},
 		})
 	}
-	m.update(func(b *cluster.Builder) {
+	m.update(func(b *metadata.Builder) {
 		if err := b.PutTopic(topic); err != nil {
 			t.Fatal(err)
 		}
@@ -145,7 +145,7 @@ func (f *fixture) open(t *testing.T, fs *vfs.Mem, mode log.SyncMode) {
 	})
 }
 
-func (f *fixture) shard(t *testing.T, topic *cluster.Topic, p int32) *Shard {
+func (f *fixture) shard(t *testing.T, topic *metadata.Topic, p int32) *Shard {
 	t.Helper()
 	s, err := f.b.Shard(topic, p)
 	if err != nil {
@@ -228,25 +228,25 @@ type testBroker struct {
 
 // addStream adds a native stream, with its tenant and namespace, to the metadata.
 func (m *stubMetadata) addStream(
-	t testing.TB, tenant, name string, durable bool, shards int, change ...func(*cluster.Topic),
-) *cluster.Topic {
+	t testing.TB, tenant, name string, durable bool, shards int, change ...func(*metadata.Topic),
+) *metadata.Topic {
 	t.Helper()
-	topic := &cluster.Topic{
+	topic := &metadata.Topic{
 		ID: ids.TopicID{2, byte(len(name)), name[0], tenant[0]}, Tenant: tenant, Namespace: "ns", Name: name,
 		Durable:     durable,
-		Consistency: cluster.ConsistencyLeader,
+		Consistency: metadata.ConsistencyLeader,
 	}
 	for range shards {
-		topic.Partitions = append(topic.Partitions, cluster.Partition{
+		topic.Partitions = append(topic.Partitions, metadata.Partition{
 			Leader: self, Epoch: 0, Replicas: []ids.BrokerID{self},
 		})
 	}
 	for _, c := range change {
 		c(topic)
 	}
-	m.update(func(b *cluster.Builder) {
-		b.PutTenant(cluster.Tenant{Name: tenant})
-		b.PutNamespace(cluster.Namespace{Tenant: tenant, Name: "ns"})
+	m.update(func(b *metadata.Builder) {
+		b.PutTenant(metadata.Tenant{Name: tenant})
+		b.PutNamespace(metadata.Namespace{Tenant: tenant, Name: "ns"})
 		if err := b.PutTopic(topic); err != nil {
 			t.Fatal(err)
 		}
@@ -295,7 +295,7 @@ func newTestBroker(t testing.TB, meta *stubMetadata, fs vfs.FS, mode log.SyncMod
 	return tb
 }
 
-func (tb *testBroker) shard(t testing.TB, topic *cluster.Topic, p int32) *Shard {
+func (tb *testBroker) shard(t testing.TB, topic *metadata.Topic, p int32) *Shard {
 	t.Helper()
 	s, err := tb.b.Shard(topic, p)
 	if err != nil {

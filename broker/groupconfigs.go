@@ -3,13 +3,13 @@ package broker
 import (
 	"context"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 // AlterGroupConfig changes the configs of a Kafka consumer group in the caller's tenant. It requires GroupManage.
 func (b *Broker) AlterGroupConfig(
-	ctx context.Context, caller *Caller, cmd cluster.SetGroupConfig, validateOnly bool,
+	ctx context.Context, caller *Caller, cmd metadata.SetGroupConfig, validateOnly bool,
 ) error {
 	if !caller.AllowedGroup(GroupManage, cmd.Group) {
 		return errcode.Newf(errcode.UnauthorizedGroup, "group.manage permission is required")

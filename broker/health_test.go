@@ -14,10 +14,11 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 	"github.com/felixlog/felix/replica"
 )
 
@@ -76,7 +77,7 @@ func TestCorruptionFoundByAReadIsRepaired(t *testing.T) {
 }
 
 func TestOnlyCompleteCopyIsNotDiscarded(t *testing.T) {
-	runCluster(t, log.SyncNone, func(*cluster.Topic) {}, func(t *testing.T, c *testCluster) {
+	runCluster(t, log.SyncNone, func(*metadata.Topic) {}, func(t *testing.T, c *testCluster) {
 		c.nodes[2].stop()
 		c.nodes[3].stop()
 		c.write()
@@ -153,12 +154,12 @@ func TestShardIsReadableAfterAllDisksFill(t *testing.T) {
 
 func TestStateLogsMayUseTheDiskReserve(t *testing.T) {
 	for id, want := range map[ids.ShardID]log.ReserveUse{
-		{Topic: cluster.GroupsTopicID}:       log.ReserveForAll,
-		{Topic: cluster.TransactionsTopicID}: log.ReserveForAll,
-		{Kind: ids.QueueLog}:                 log.ReserveForAll,
-		{Topic: ids.TopicID{1}}:              log.ReserveForTombstones, // a cache
+		{Topic: metadata.GroupsTopicID}:       log.ReserveForAll,
+		{Topic: metadata.TransactionsTopicID}: log.ReserveForAll,
+		{Kind: ids.QueueLog}:                  log.ReserveForAll,
+		{Topic: ids.TopicID{1}}:               log.ReserveForTombstones, // a cache
 	} {
-		topic := &cluster.Topic{ID: id.Topic, Internal: id.Kind != ids.QueueLog, Config: &cluster.TopicConfig{}}
+		topic := &metadata.Topic{ID: id.Topic, Internal: id.Kind != ids.QueueLog, Config: &kafkaconfig.TopicConfig{}}
 		if got := LogConfig(topic, id.Kind).ReserveUse; got != want {
 			t.Errorf("%v: got %d, want %d", id, got, want)
 		}
@@ -245,7 +246,7 @@ func TestBlockedManagerStopsLeaseRenewal(t *testing.T) {
 }
 
 func TestPromotedReplicaThatCannotBeOpenedHandsBack(t *testing.T) {
-	pair := func(t *cluster.Topic) {
+	pair := func(t *metadata.Topic) {
 		t.CreatedByKafka, t.ReplicationFactor, t.Partitions[0].Replicas = true, 2, []ids.BrokerID{1, 2}
 	}
 	runCluster(t, log.SyncNone, pair, func(_ *testing.T, c *testCluster) {
@@ -253,7 +254,7 @@ func TestPromotedReplicaThatCannotBeOpenedHandsBack(t *testing.T) {
 		c.nodes[2].stop()
 		c.corrupt(2)
 		// The failover marks broker 1 as lagging, although it has every record.
-		c.execute(cluster.StopNode{Broker: 1, Incarnation: 1, Surrender: true})
+		c.execute(metadata.StopNode{Broker: 1, Incarnation: 1, Surrender: true})
 		c.start(2)
 		c.start(1)
 		c.write()

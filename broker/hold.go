@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 )
 
@@ -113,7 +113,7 @@ func (l *Leaders) AwaitFailover(ctx context.Context) {
 	const recheck = 50 * time.Millisecond // regaining contact is not signaled
 	for start := time.Now(); time.Since(start) < maxFailoverWait; {
 		changed, img := l.changed.next(), l.b.Image()
-		if !slices.ContainsFunc(img.Nodes(), func(n cluster.Node) bool {
+		if !slices.ContainsFunc(img.Nodes(), func(n metadata.Node) bool {
 			return n.Available() && img.Load(n.Broker).Leaders > 0 && l.b.transport.LostWithin(n.Broker, maxFailoverWait)
 		}) {
 			return

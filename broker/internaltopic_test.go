@@ -6,25 +6,25 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 // internalShard creates the internal groups topic and opens one of its shards.
 func internalShard(t *testing.T, f *fixture) *Shard {
 	t.Helper()
-	n := cluster.GroupsTopic()
-	topic := &cluster.Topic{
+	n := metadata.GroupsTopic()
+	topic := &metadata.Topic{
 		ID: n.ID, Tenant: n.Tenant, Namespace: n.Namespace, Name: n.Name, Durable: true, Internal: true,
-		Consistency: cluster.ConsistencyLeader, Overrides: n.Overrides,
+		Consistency: metadata.ConsistencyLeader, Overrides: n.Overrides,
 	}
 	for range n.Partitions {
-		topic.Partitions = append(topic.Partitions, cluster.Partition{Leader: self, Replicas: []ids.BrokerID{self}})
+		topic.Partitions = append(topic.Partitions, metadata.Partition{Leader: self, Replicas: []ids.BrokerID{self}})
 	}
-	f.meta.update(func(b *cluster.Builder) {
+	f.meta.update(func(b *metadata.Builder) {
 		if err := b.PutTopic(topic); err != nil {
 			t.Fatal(err)
 		}
@@ -34,7 +34,7 @@ func internalShard(t *testing.T, f *fixture) *Shard {
 
 func openInternal(t *testing.T, f *fixture) *Shard {
 	t.Helper()
-	s, err := f.b.Shard(f.meta.Image().TopicByID(cluster.GroupsTopicID), 3)
+	s, err := f.b.Shard(f.meta.Image().TopicByID(metadata.GroupsTopicID), 3)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,9 +7,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestRetentionRunsDuringSlowCompaction(t *testing.T) {
@@ -60,7 +60,7 @@ func TestOpenAndRemovalResumeAfterDescriptorsReturn(t *testing.T) {
 }
 
 func TestOnlyAConfirmedLeaderDeletes(t *testing.T) {
-	expiring := func(t *cluster.Topic) {
+	expiring := func(t *metadata.Topic) {
 		quorumStream(t)
 		t.Overrides = map[string]string{"retention.ms": "1000"}
 	}

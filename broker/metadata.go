@@ -9,9 +9,10 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // reconcileOpened applies any change or deletion of a topic that raced with opening one of its shards. The image with
@@ -67,7 +68,7 @@ func (b *Broker) applyImage() {
 		b.transport.SetNodes(img.Nodes())
 	}
 	b.manager.ApplyImage(img)
-	cluster.Diff(previous, img, func(old, now *cluster.Topic) {
+	metadata.Diff(previous, img, func(old, now *metadata.Topic) {
 		if now == nil {
 			b.deleted = append(b.deleted, old)
 			b.removalsPending.fire()
@@ -107,9 +108,9 @@ func (b *Broker) removeDeleted() bool {
 
 // warnInapplicable warns about each config that has no effect in Felix and was set or changed between the topic
 // versions old and now. old is nil for a new topic.
-func (b *Broker) warnInapplicable(old, now *cluster.Topic) {
+func (b *Broker) warnInapplicable(old, now *metadata.Topic) {
 	for name, value := range now.Overrides {
-		d := cluster.TopicConfigByName(name)
+		d := kafkaconfig.TopicConfigByName(name)
 		if d != nil && d.Inapplicable() != "" && (old == nil || old.Overrides[name] != value) {
 			b.logger.Warn("topic config has no effect", zap.String("stream", now.FullName()),
 				zap.String("config", name), zap.String("reason", d.Inapplicable()))
@@ -119,8 +120,8 @@ func (b *Broker) warnInapplicable(old, now *cluster.Topic) {
 
 // warnInapplicableDefaults warns about each config that has no effect in Felix and whose cluster-wide default
 // changed.
-func (b *Broker) warnInapplicableDefaults(old, now *cluster.TopicConfig) {
-	for _, d := range cluster.TopicConfigs() {
+func (b *Broker) warnInapplicableDefaults(old, now *kafkaconfig.TopicConfig) {
+	for _, d := range kafkaconfig.TopicConfigs() {
 		if d.Inapplicable() != "" && d.Value(old) != d.Value(now) {
 			b.logger.Warn("topic config has no effect", zap.String("config", d.Name), zap.String("reason", d.Inapplicable()))
 		}
@@ -128,7 +129,7 @@ func (b *Broker) warnInapplicableDefaults(old, now *cluster.TopicConfig) {
 }
 
 // applyTopic applies a new version of the shard's topic.
-func (s *localShard) applyTopic(t *cluster.Topic) {
+func (s *localShard) applyTopic(t *metadata.Topic) {
 	if old := s.topic.Swap(t); s.log != nil && old.Config != t.Config {
 		s.log.SetConfig(s.logConfig())
 		s.replica.SetSyncRecords(t.Config.SyncRecords())
@@ -136,7 +137,7 @@ func (s *localShard) applyTopic(t *cluster.Topic) {
 }
 
 // deleteTopic closes a deleted topic's shards and removes their files.
-func (b *Broker) deleteTopic(t *cluster.Topic) {
+func (b *Broker) deleteTopic(t *metadata.Topic) {
 	for _, s := range b.registry.removeTopic(t.ID) {
 		b.metrics.shardsOpen.Dec()
 		if err := s.replica.Delete(); err != nil {
@@ -173,7 +174,7 @@ const queueSegmentBytes = 8 << 20
 func (s *localShard) logConfig() log.Config { return LogConfig(s.Topic(), s.id.Kind) }
 
 // LogConfig returns the config of a topic's logs. A queue state log takes only the sync settings from its topic.
-func LogConfig(t *cluster.Topic, kind ids.LogKind) log.Config {
+func LogConfig(t *metadata.Topic, kind ids.LogKind) log.Config {
 	c := logConfig(t.Config)
 	if t.StoresCache() {
 		c.ReserveUse = log.ReserveForTombstones
@@ -191,7 +192,7 @@ func LogConfig(t *cluster.Topic, kind ids.LogKind) log.Config {
 }
 
 // logConfig converts a topic config to a log config.
-func logConfig(c *cluster.TopicConfig) log.Config {
+func logConfig(c *kafkaconfig.TopicConfig) log.Config {
 	var syncAge time.Duration
 	if c.SyncMs != math.MaxInt64 {
 		syncAge = milliseconds(c.SyncMs)

@@ -10,12 +10,12 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 // crashRecordingFS removes directory trees one file at a time and snapshots the file system after each step, to
@@ -61,7 +61,7 @@ func TestCrashDuringTopicDeletionLeavesNoCorruption(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	f.meta.update(func(b *cluster.Builder) { b.DeleteTopic(topic); b.RecordDeletions([]ids.TopicID{topic.ID}) })
+	f.meta.update(func(b *metadata.Builder) { b.DeleteTopic(topic); b.RecordDeletions([]ids.TopicID{topic.ID}) })
 	f.b.applyLatestImage()
 	if len(fs.images) < 8 {
 		t.Fatalf("%d images", len(fs.images))
@@ -75,7 +75,7 @@ func TestCrashDuringTopicDeletionLeavesNoCorruption(t *testing.T) {
 			t.Errorf("image %d: %v", i, v)
 		}
 		g := &fixture{meta: newStubMetadata(), now: f.now}
-		g.meta.update(func(b *cluster.Builder) { b.RecordDeletions([]ids.TopicID{topic.ID}) })
+		g.meta.update(func(b *metadata.Builder) { b.RecordDeletions([]ids.TopicID{topic.ID}) })
 		g.open(t, image, log.SyncPeriodic)
 		if left, err := image.ReadDir("data/shards"); err != nil || len(left) > 0 {
 			t.Errorf("image %d: files remain after restart: %v, %v", i, left, err)
@@ -104,7 +104,7 @@ func TestTopicDeletionFailsWaitersAndRemovesFiles(t *testing.T) {
 	if waiting, err := s.Wait(&Waiter{Until: 2, Notify: func(err error) { notified <- err }}); !waiting || err != nil {
 		t.Fatalf("wait: %v, %v", waiting, err)
 	}
-	f.meta.update(func(b *cluster.Builder) { b.DeleteTopic(topic); b.RecordDeletions([]ids.TopicID{topic.ID}) })
+	f.meta.update(func(b *metadata.Builder) { b.DeleteTopic(topic); b.RecordDeletions([]ids.TopicID{topic.ID}) })
 	f.b.applyLatestImage()
 	if err := <-notified; errcode.Of(err) != errcode.UnknownShard {
 		t.Errorf("waiter got %v, want UnknownShard", err)
@@ -128,10 +128,10 @@ func TestLeadershipFollowsMetadata(t *testing.T) {
 	topic := f.meta.addTopic(t, "orders", 1, nil)
 	s := f.shard(t, topic, 0)
 	f.append(t, s, "a")
-	move := func(leader ids.BrokerID, epoch ids.LeaderEpoch) *cluster.Topic {
+	move := func(leader ids.BrokerID, epoch ids.LeaderEpoch) *metadata.Topic {
 		moved := topic.Clone()
-		moved.Partitions = []cluster.Partition{ledBy(leader, epoch)}
-		f.meta.update(func(b *cluster.Builder) {
+		moved.Partitions = []metadata.Partition{ledBy(leader, epoch)}
+		f.meta.update(func(b *metadata.Builder) {
 			if err := b.PutTopic(moved); err != nil {
 				t.Fatal(err)
 			}

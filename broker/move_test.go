@@ -5,13 +5,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 )
 
 func (c *testCluster) startMove(replicas ...ids.BrokerID) {
-	c.execute(cluster.ReassignPartitions{Changes: []cluster.Reassignment{{Topic: c.id.Topic, Replicas: replicas}}})
+	c.execute(metadata.ReassignPartitions{Changes: []metadata.Reassignment{{Topic: c.id.Topic, Replicas: replicas}}})
 }
 
 func TestMoveHandsOverOnceAndDeletesTheOldCopy(t *testing.T) {
@@ -57,7 +57,7 @@ func TestProducerSequencesMove(t *testing.T) {
 }
 
 func TestMoveWaitsForPublishesAcknowledgedOnEnqueue(t *testing.T) {
-	leaderStream := func(t *cluster.Topic) { t.Consistency = cluster.ConsistencyLeader }
+	leaderStream := func(t *metadata.Topic) { t.Consistency = metadata.ConsistencyLeader }
 	runCluster(t, log.SyncNone, leaderStream, func(t *testing.T, c *testCluster) {
 		c.startMove(1)
 		c.converge()

@@ -5,11 +5,11 @@ import (
 	"errors"
 
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 // appendNative validates p's batch, fills in its header, compresses it if the topic requires that, and appends it.
@@ -74,7 +74,7 @@ const MaxPublishBatch = 32 << 20
 
 // validateNative checks a batch built by the native front end against the size limits and the topic's key
 // requirement. A malformed batch is a server bug and yields an Internal error.
-func (s *Shard) validateNative(topic *cluster.Topic, p *Publication, batch []byte) error {
+func (s *Shard) validateNative(topic *metadata.Topic, p *Publication, batch []byte) error {
 	h, err := recordbatch.ParseHeader(batch)
 	if err != nil {
 		return errcode.Newf(errcode.Internal, "broker: malformed native batch: %w", err)

@@ -8,11 +8,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 )
 
 // publishIdempotent publishes a batch with a producer ID and sequence number, and waits for the result.
@@ -41,7 +41,7 @@ func TestIdempotentProducer(t *testing.T) {
 	for _, durable := range []bool{true, false} {
 		t.Run(fmt.Sprint("durable_", durable), func(t *testing.T) {
 			tb := newTestBroker(t, newStubMetadata(), vfs.NewMem(), log.SyncPeriodic)
-			s := tb.shard(t, tb.meta.addStream(t, "t", "s", durable, 1, func(t *cluster.Topic) {
+			s := tb.shard(t, tb.meta.addStream(t, "t", "s", durable, 1, func(t *metadata.Topic) {
 				t.Overrides = map[string]string{"compression.type": "zstd"} // stored bytes differ from sent bytes
 			}), 0)
 			id := producerID(testCaller, 7)
@@ -105,7 +105,7 @@ func TestProducerStateSurvivesRestartOnlyIfDurable(t *testing.T) {
 	id := producerID(testCaller, 7)
 	tb := newTestBroker(t, meta, fs, log.SyncPeriodic)
 	for seq := range uint64(3) {
-		for _, topic := range []*cluster.Topic{durable, ephemeral} {
+		for _, topic := range []*metadata.Topic{durable, ephemeral} {
 			if r := tb.publishIdempotent(t, tb.shard(t, topic, 0), id, seq, fmt.Sprint("a", seq), "b"); r.Err != nil {
 				t.Fatal(r.Err)
 			}

@@ -12,11 +12,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/ring"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 )
 
@@ -52,7 +52,7 @@ func (b *Broker) open(id ids.ShardID) (*localShard, error) {
 	if !t.Internal { // internal topics do not count against any tenant
 		s.tenant = b.metrics.tenant(t.Tenant)
 		s.quota = b.quotas.Limiter(t.Tenant, s.tenant.quota.delayed)
-		s.account = b.accounts.Account(cluster.Scope{Tenant: t.Tenant, Namespace: t.Namespace})
+		s.account = b.accounts.Account(metadata.Scope{Tenant: t.Tenant, Namespace: t.Namespace})
 	}
 	b.scheduler.InitQueue(&s.queue, t.Tenant, t.Durable)
 	s.topic.Store(t)
@@ -69,7 +69,7 @@ func (b *Broker) open(id ids.ShardID) (*localShard, error) {
 }
 
 // attach opens the shard's store and passes it to the manager.
-func (s *localShard) attach(t *cluster.Topic) (err error) {
+func (s *localShard) attach(t *metadata.Topic) (err error) {
 	s.attaching.Add(1)
 	defer func() {
 		s.attaching.Done() // first, because Close waits for a sync that may be waiting in onDurable
@@ -154,7 +154,7 @@ func newRingPool(memory *budget.Budget) *ringPool {
 }
 
 // newRing returns the in-memory store for a shard of the ephemeral topic t.
-func (b *Broker) newRing(t *cluster.Topic) *ring.Ring {
+func (b *Broker) newRing(t *metadata.Topic) *ring.Ring {
 	pool := b.streamRings
 	if t.StoresCache() {
 		pool = b.cacheRings
@@ -251,7 +251,7 @@ func (b *Broker) finishRemoval(name string) {
 
 // handleOrphan handles a topic directory that is not in the metadata. It removes the directory if the topic is known
 // to be deleted, and otherwise keeps it and logs a warning.
-func (b *Broker) handleOrphan(img *cluster.Image, id ids.TopicID) {
+func (b *Broker) handleOrphan(img *metadata.Image, id ids.TopicID) {
 	if img.WasDeleted(id) {
 		b.removeFiles(id)
 		return

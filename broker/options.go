@@ -10,20 +10,20 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Metadata is the broker's interface to the controller.
 type Metadata interface {
 	// Image returns this node's latest metadata snapshot. It is never nil.
-	Image() *cluster.Image
+	Image() *metadata.Image
 	// Changed returns a channel that is closed when the next image is published.
 	Changed() <-chan struct{}
 	// Propose submits cmd and waits until this node's Image reflects it. The result holds per-item outcomes. An error
 	// means that the whole command was rejected or that its outcome is unknown.
-	Propose(ctx context.Context, cmd cluster.Command) (cluster.Result, error)
+	Propose(ctx context.Context, cmd metadata.Command) (metadata.Result, error)
 }
 
 // Options configures a Broker. Zero numeric fields take their defaults.

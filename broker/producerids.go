@@ -6,9 +6,9 @@ import (
 	"encoding/binary"
 	"sync"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 )
 
 // A native producer ID consists of, from high to low bits: a flag (bit 62), a hash of the owning principal, and a
@@ -97,7 +97,7 @@ func ownerHash(caller *Caller) uint64 {
 // refillProducerIDs reserves a new block of IDs from the controller. The caller must have set refillDone.
 func (b *Broker) refillProducerIDs(ctx context.Context) error {
 	p := &b.producerIDs
-	res, err := b.opts.Metadata.Propose(ctx, cluster.AllocateProducerIDs{Count: producerIDBlockSize})
+	res, err := b.opts.Metadata.Propose(ctx, metadata.AllocateProducerIDs{Count: producerIDBlockSize})
 	if err == nil {
 		err = res.Err
 	}

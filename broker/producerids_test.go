@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 // producerIDMetadata is a stubMetadata that can allocate blocks of producer IDs.
@@ -19,14 +19,14 @@ type producerIDMetadata struct {
 	next int64
 }
 
-func (m *producerIDMetadata) Propose(_ context.Context, cmd cluster.Command) (cluster.Result, error) {
-	ask, ok := cmd.(cluster.AllocateProducerIDs)
+func (m *producerIDMetadata) Propose(_ context.Context, cmd metadata.Command) (metadata.Result, error) {
+	ask, ok := cmd.(metadata.AllocateProducerIDs)
 	if !ok {
-		return cluster.Result{}, errors.New("not implemented")
+		return metadata.Result{}, errors.New("not implemented")
 	}
 	first := m.next
 	m.next += int64(ask.Count)
-	return cluster.Result{First: first}, nil
+	return metadata.Result{First: first}, nil
 }
 
 // producerID builds a native producer ID with serial number n that is owned by caller.

@@ -9,22 +9,22 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/cache"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 )
 
 // runCache runs a test on a replicated cache that broker 1 leads. The empty key has the value "old".
-func runCache(t *testing.T, level cluster.Consistency, test func(*testing.T, *projectionSim)) {
+func runCache(t *testing.T, level metadata.Consistency, test func(*testing.T, *projectionSim)) {
 	t.Helper()
 	runCluster(t, log.SyncOnCommit, quorumStream, func(t *testing.T, c *testCluster) {
 		s := newProjectionSim(c, 1, nil)
 		defer s.close()
 		base := c.Image().TopicByID(s.cacheID.Topic)
-		s.cacheID = c.addStream(t, "t", "kv", true, 1, func(t *cluster.Topic) {
+		s.cacheID = c.addStream(t, "t", "kv", true, 1, func(t *metadata.Topic) {
 			t.ReplicationFactor, t.Partitions[0].Replicas = 3, []ids.BrokerID{1, 2, 3}
 			t.Overrides, t.Consistency = base.Overrides, level
 		}).Shard(0)
@@ -100,7 +100,7 @@ func (s *projectionSim) startCalls(requests ...cache.Request) chan error {
 }
 
 func TestCacheRevealsNothingWithoutAMajority(t *testing.T) {
-	runCache(t, cluster.ConsistencyQuorum, func(t *testing.T, s *projectionSim) {
+	runCache(t, metadata.ConsistencyQuorum, func(t *testing.T, s *projectionSim) {
 		events := s.watch(1, ids.NoOffset, false)
 		s.disconnect(2, paused)
 		s.disconnect(3, paused)
@@ -123,7 +123,7 @@ func TestCacheRevealsNothingWithoutAMajority(t *testing.T) {
 }
 
 func TestDeposedCacheLeaderReportsAnUnknownOutcome(t *testing.T) {
-	runCache(t, cluster.ConsistencyQuorum, func(t *testing.T, s *projectionSim) {
+	runCache(t, metadata.ConsistencyQuorum, func(t *testing.T, s *projectionSim) {
 		s.disconnect(1, partitioned)
 		result := s.startCalls(cache.Request{Op: cache.Put})
 		s.failOver()
@@ -136,7 +136,7 @@ func TestDeposedCacheLeaderReportsAnUnknownOutcome(t *testing.T) {
 }
 
 func TestCacheHistorySurvivesFailover(t *testing.T) {
-	runCache(t, cluster.ConsistencyQuorum, func(t *testing.T, s *projectionSim) {
+	runCache(t, metadata.ConsistencyQuorum, func(t *testing.T, s *projectionSim) {
 		s.awaitCall(1, cache.Request{Op: cache.Put, Key: "expires", TTL: time.Second})
 		before := s.watch(1, 0, false)(3 * time.Second)
 		leader := s.failOver()
@@ -152,7 +152,7 @@ func TestCacheHistorySurvivesFailover(t *testing.T) {
 }
 
 func TestRemovedKeysDoNotReturnFromAReplicaThatMissedACompaction(t *testing.T) {
-	runCache(t, cluster.ConsistencyQuorum, func(t *testing.T, s *projectionSim) {
+	runCache(t, metadata.ConsistencyQuorum, func(t *testing.T, s *projectionSim) {
 		const adds = 8
 		s.awaitCall(1, cache.Request{Op: cache.Put, Key: "expires", TTL: time.Second})
 		kept := s.awaitCall(1, cache.Request{Op: cache.Put, Key: "kept"})
@@ -182,7 +182,7 @@ func TestRemovedKeysDoNotReturnFromAReplicaThatMissedACompaction(t *testing.T) {
 }
 
 func TestHistoryTokensSurviveFailoverAndCompaction(t *testing.T) {
-	runCache(t, cluster.ConsistencyQuorum, func(t *testing.T, s *projectionSim) {
+	runCache(t, metadata.ConsistencyQuorum, func(t *testing.T, s *projectionSim) {
 		term := func(b ids.BrokerID) *replica.Term {
 			term, err := s.nodes[b].b.Term(s.cacheID)
 			s.must(err)
@@ -212,7 +212,7 @@ func TestHistoryTokensSurviveFailoverAndCompaction(t *testing.T) {
 }
 
 func TestCacheWritesNoExpiryWithoutALease(t *testing.T) {
-	runCache(t, cluster.ConsistencyLeader, func(t *testing.T, s *projectionSim) {
+	runCache(t, metadata.ConsistencyLeader, func(t *testing.T, s *projectionSim) {
 		s.awaitCall(1, cache.Request{Op: cache.Put, TTL: time.Second})
 		l := s.nodes[1].b.registry.get(s.cacheID).log
 		before := l.Bounds().End
@@ -225,7 +225,7 @@ func TestCacheWritesNoExpiryWithoutALease(t *testing.T) {
 }
 
 func TestLeaderCacheWaitsForTheOnlyCopyOfAWrite(t *testing.T) {
-	runCache(t, cluster.ConsistencyLeader, func(t *testing.T, s *projectionSim) {
+	runCache(t, metadata.ConsistencyLeader, func(t *testing.T, s *projectionSim) {
 		s.stopProcess(2)
 		s.stopProcess(3)
 		put := s.awaitCall(1, cache.Request{Op: cache.Put})
@@ -233,7 +233,7 @@ func TestLeaderCacheWaitsForTheOnlyCopyOfAWrite(t *testing.T) {
 		s.startProcess(2)
 		s.startProcess(3)
 		n, _ := s.Image().Node(1)
-		s.execute(cluster.UpdateFleet{Nodes: []cluster.NodeState{
+		s.execute(metadata.UpdateFleet{Nodes: []metadata.NodeState{
 			{Broker: 1, Incarnation: n.Incarnation, LiveChanged: n.LiveChanged, Unreachable: true},
 		}})
 		if time.Sleep(2 * testLease); s.cacheLeader() > 1 {
@@ -247,7 +247,7 @@ func TestLeaderCacheWaitsForTheOnlyCopyOfAWrite(t *testing.T) {
 }
 
 func TestCachePutIsInvisibleAfterAFailedSync(t *testing.T) {
-	runCache(t, cluster.ConsistencyLeader, func(t *testing.T, s *projectionSim) {
+	runCache(t, metadata.ConsistencyLeader, func(t *testing.T, s *projectionSim) {
 		s.cacheID = s.addStream(t, "t", "unreplicated", true, 1).Shard(0)
 		s.awaitCall(1, cache.Request{Op: cache.Put})
 		events := s.watch(1, ids.NoOffset, false)
@@ -267,10 +267,10 @@ func TestCachePutIsInvisibleAfterAFailedSync(t *testing.T) {
 }
 
 func TestInMemoryShardsKeepTheirDataThroughALeaseExpiry(t *testing.T) {
-	runCache(t, cluster.ConsistencyLeader, func(t *testing.T, s *projectionSim) {
+	runCache(t, metadata.ConsistencyLeader, func(t *testing.T, s *projectionSim) {
 		n, ctx := s.nodes[1], t.Context()
 		stream := s.addStream(t, "t", "events", false, 1)
-		id := s.addStream(t, "t", "memory", false, 1, func(t *cluster.Topic) { t.Internal = true }).Shard(0)
+		id := s.addStream(t, "t", "memory", false, 1, func(t *metadata.Topic) { t.Internal = true }).Shard(0)
 		table, err := s.hosts[1].process.Load().caches.Table(id, false)
 		s.must(err)
 		first, err := table.Do(ctx, cache.Request{Op: cache.Put, Key: "first"})

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/groups/queue"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 )
 
 const simMaxAttempts = 3
@@ -170,7 +170,7 @@ func TestQueueStateSurvivesFailover(t *testing.T) {
 }
 
 func TestQueueRequiresLeadershipAndLease(t *testing.T) {
-	runCluster(t, log.SyncNone, func(*cluster.Topic) {}, func(t *testing.T, c *testCluster) {
+	runCluster(t, log.SyncNone, func(*metadata.Topic) {}, func(t *testing.T, c *testCluster) {
 		for range 3 {
 			c.write()
 		}

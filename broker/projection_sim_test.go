@@ -17,13 +17,13 @@ import (
 	"github.com/felixlog/felix/cache"
 	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 )
 
 // projectionSim runs a Quorum cache and a queue on three brokers in fake time. The seed selects the faults and the
@@ -49,7 +49,7 @@ type simHost struct {
 	*testCluster
 	state   atomic.Int32
 	skew    atomic.Int64 // how far the wall clock of the cache and the queues is behind
-	stale   atomic.Pointer[cluster.Image]
+	stale   atomic.Pointer[metadata.Image]
 	process atomic.Pointer[simProcess]
 }
 
@@ -59,16 +59,16 @@ type simProcess struct {
 	queues *queue.Service
 }
 
-func (h *simHost) Image() *cluster.Image {
+func (h *simHost) Image() *metadata.Image {
 	if h.state.Load() != connected {
 		return h.stale.Load()
 	}
 	return h.testCluster.Image()
 }
 
-func (h *simHost) Propose(ctx context.Context, cmd cluster.Command) (cluster.Result, error) {
+func (h *simHost) Propose(ctx context.Context, cmd metadata.Command) (metadata.Result, error) {
 	if h.state.Load() != connected {
-		return cluster.Result{}, ErrNoLeader
+		return metadata.Result{}, ErrNoLeader
 	}
 	return h.testCluster.Propose(ctx, cmd)
 }
@@ -131,7 +131,7 @@ func newProjectionSim(c *testCluster, seed uint64, counts map[string]int) *proje
 		c.nodes[b].stop()
 		s.startProcess(b)
 	}
-	s.cacheID = c.addStream(c.t, "t", "cache", true, 1, quorumStream, func(t *cluster.Topic) {
+	s.cacheID = c.addStream(c.t, "t", "cache", true, 1, quorumStream, func(t *metadata.Topic) {
 		t.ReplicationFactor, t.Partitions[0].Replicas = len(brokers), brokers
 		t.Overrides = map[string]string{
 			"cleanup.policy": "compact", "segment.ms": "300", "delete.retention.ms": "1", "min.cleanable.dirty.ratio": "0",
@@ -156,7 +156,7 @@ func (s *projectionSim) startProcess(id ids.BrokerID) {
 		queues: queue.New(queue.Options{
 			Visibility: 300 * time.Millisecond, MaxAttempts: simMaxAttempts, Now: now,
 			Host:   b.Projections(),
-			Stream: func(t *cluster.Topic, partition int32) (queue.Stream, error) { return b.Shard(t, partition) },
+			Stream: func(t *metadata.Topic, partition int32) (queue.Stream, error) { return b.Shard(t, partition) },
 		}),
 	})
 }
@@ -183,9 +183,9 @@ func (s *projectionSim) upTo(d time.Duration) time.Duration {
 
 // setUnreachable makes the controller replace b as a leader. NoBroker declares all nodes reachable.
 func (s *projectionSim) setUnreachable(b ids.BrokerID) {
-	var update cluster.UpdateFleet
+	var update metadata.UpdateFleet
 	for _, n := range s.Image().Nodes() {
-		state := cluster.NodeState{
+		state := metadata.NodeState{
 			Broker: n.Broker, Incarnation: n.Incarnation, LiveChanged: n.LiveChanged, Live: true, Unreachable: n.Broker == b,
 		}
 		if b != ids.NoBroker && b != n.Broker {

@@ -5,10 +5,10 @@ import (
 
 	"github.com/felixlog/felix/broker/internal/admission"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/routing"
+	"github.com/felixlog/felix/metadata"
 )
 
 // PublishMode determines when a publish is acknowledged and what happens to it if the queue is full.
@@ -130,7 +130,7 @@ func (p *Publication) effectiveMode() PublishMode {
 		return OnCommit
 	case !p.Shard.Durable():
 		return OnAccept
-	case p.Shard.topic.Load().Consistency == cluster.ConsistencyQuorum, p.Shard.Topic().Config.SyncRecords() > 0:
+	case p.Shard.topic.Load().Consistency == metadata.ConsistencyQuorum, p.Shard.Topic().Config.SyncRecords() > 0:
 		return OnCommit
 	default:
 		return p.Mode
@@ -230,12 +230,12 @@ func (p *Publication) sequenceError() error {
 }
 
 // Route returns the partition for a native publish with the given key. Publishes without a key go to partition 0.
-func Route(t *cluster.Topic, key []byte, hasKey bool) int32 {
+func Route(t *metadata.Topic, key []byte, hasKey bool) int32 {
 	n := len(t.Partitions)
 	switch {
 	case !hasKey || n <= 1:
 		return 0
-	case t.Routing == cluster.RoutingJumpHash:
+	case t.Routing == metadata.RoutingJumpHash:
 		return int32(routing.Jump(key, uint32(n)))
 	default:
 		return int32(routing.Modulo(key, uint32(n)))

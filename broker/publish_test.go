@@ -13,19 +13,19 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestPublishResultByMode(t *testing.T) {
 	tb := newTestBroker(t, newStubMetadata(), vfs.NewMem(), log.SyncPeriodic)
 	durable := tb.shard(t, tb.meta.addStream(t, "t", "durable", true, 1), 0)
 	ephemeral := tb.shard(t, tb.meta.addStream(t, "t", "ephemeral", false, 1), 0)
-	quorum := tb.shard(t, tb.meta.addStream(t, "t", "quorum", true, 1, func(t *cluster.Topic) {
-		t.Consistency = cluster.ConsistencyQuorum
+	quorum := tb.shard(t, tb.meta.addStream(t, "t", "quorum", true, 1, func(t *metadata.Topic) {
+		t.Consistency = metadata.ConsistencyQuorum
 	}), 0)
 	tests := []struct {
 		name   string
@@ -81,7 +81,7 @@ func TestPublishResultByMode(t *testing.T) {
 func TestMaxMessageBytesAppliesPerRecord(t *testing.T) {
 	const limit = 1000
 	tb := newTestBroker(t, newStubMetadata(), vfs.NewMem(), log.SyncPeriodic)
-	s := tb.shard(t, tb.meta.addStream(t, "t", "small", true, 1, func(t *cluster.Topic) {
+	s := tb.shard(t, tb.meta.addStream(t, "t", "small", true, 1, func(t *metadata.Topic) {
 		t.Overrides = map[string]string{"max.message.bytes": strconv.Itoa(limit)}
 	}), 0)
 	single := nativeBatch(t, tb.pool, strings.Repeat("x", limit/2))
@@ -106,10 +106,10 @@ func TestMaxMessageBytesAppliesPerRecord(t *testing.T) {
 
 func TestInvalidPublishIsRejected(t *testing.T) {
 	tb := newTestBroker(t, newStubMetadata(), vfs.NewMem(), log.SyncPeriodic)
-	durable := tb.shard(t, tb.meta.addStream(t, "t", "durable", true, 1, func(t *cluster.Topic) {
+	durable := tb.shard(t, tb.meta.addStream(t, "t", "durable", true, 1, func(t *metadata.Topic) {
 		t.Overrides = map[string]string{"max.message.bytes": "1000"}
 	}), 0)
-	compacted := tb.shard(t, tb.meta.addStream(t, "t", "compacted", true, 1, func(t *cluster.Topic) {
+	compacted := tb.shard(t, tb.meta.addStream(t, "t", "compacted", true, 1, func(t *metadata.Topic) {
 		t.Overrides = map[string]string{"cleanup.policy": "compact"}
 	}), 0)
 	ephemeral := tb.shard(t, tb.meta.addStream(t, "t", "ephemeral", false, 1), 0)
@@ -367,7 +367,7 @@ func TestDeletingEphemeralShardFailsWaitersAndPublishes(t *testing.T) {
 			err != nil {
 			t.Fatal(err)
 		}
-		meta.update(func(b *cluster.Builder) { b.DeleteTopic(topic) })
+		meta.update(func(b *metadata.Builder) { b.DeleteTopic(topic) })
 		if err := <-notified; errcode.Of(err) != errcode.UnknownShard {
 			t.Errorf("waiter got %v, want UnknownShard", err)
 		}
@@ -398,10 +398,10 @@ func TestLeadershipLossFailsPublishes(t *testing.T) {
 		if !waits.pending() {
 			t.Fatalf("completed before the sync: %+v", <-waits)
 		}
-		for _, topic := range []*cluster.Topic{durable, ephemeral} {
+		for _, topic := range []*metadata.Topic{durable, ephemeral} {
 			moved := *topic
-			moved.Partitions = []cluster.Partition{{Leader: 2, Epoch: 1, Replicas: []ids.BrokerID{2}}}
-			meta.update(func(b *cluster.Builder) {
+			moved.Partitions = []metadata.Partition{{Leader: 2, Epoch: 1, Replicas: []ids.BrokerID{2}}}
+			meta.update(func(b *metadata.Builder) {
 				if err := b.PutTopic(&moved); err != nil {
 					t.Fatal(err)
 				}
@@ -431,8 +431,8 @@ func TestQuorumStreamCommitsNothingWithoutMajority(t *testing.T) {
 	runCluster(t, log.SyncPeriodic, quorumStream, func(t *testing.T, c *testCluster) {
 		const n = 4
 		tb := c.nodes[self]
-		topic := c.addStream(t, "t", "small", true, 1, func(t *cluster.Topic) {
-			t.Consistency = cluster.ConsistencyQuorum
+		topic := c.addStream(t, "t", "small", true, 1, func(t *metadata.Topic) {
+			t.Consistency = metadata.ConsistencyQuorum
 			t.Partitions[0].Replicas = []ids.BrokerID{self, 2, 3}
 			t.Overrides = map[string]string{"segment.bytes": "1048576", "retention.bytes": "1"} // one batch per segment
 		})
@@ -493,21 +493,21 @@ func TestRoute(t *testing.T) {
 		{"\xd0\xba\xd0\xbb\xd1\x8e\xd1\x87", []int32{0, 2, 0, 4, 8, 4}, []int32{2, 7, 9, 9}},
 		{"\x00\xff", []int32{1, 1, 3, 3, 7, 11}, []int32{0, 0, 10, 14}},
 	}
-	route := func(n int, how cluster.Routing, key string, has bool) int32 {
-		return Route(&cluster.Topic{Routing: how, Partitions: make([]cluster.Partition, n)}, []byte(key), has)
+	route := func(n int, how metadata.Routing, key string, has bool) int32 {
+		return Route(&metadata.Topic{Routing: how, Partitions: make([]metadata.Partition, n)}, []byte(key), has)
 	}
 	for _, tc := range tests {
 		for i, n := range counts {
-			if got := route(n, cluster.RoutingModulo, tc.key, true); got != tc.modulo[i] {
+			if got := route(n, metadata.RoutingModulo, tc.key, true); got != tc.modulo[i] {
 				t.Errorf("%q modulo %d: %d, want %d", tc.key, n, got, tc.modulo[i])
 			}
 		}
 		for i, n := range jumps {
-			if got := route(n, cluster.RoutingJumpHash, tc.key, true); got != tc.jump[i] {
+			if got := route(n, metadata.RoutingJumpHash, tc.key, true); got != tc.jump[i] {
 				t.Errorf("%q jump %d: %d, want %d", tc.key, n, got, tc.jump[i])
 			}
 		}
-		for _, how := range []cluster.Routing{cluster.RoutingModulo, cluster.RoutingJumpHash} {
+		for _, how := range []metadata.Routing{metadata.RoutingModulo, metadata.RoutingJumpHash} {
 			if got := route(8, how, tc.key, false); got != 0 {
 				t.Errorf("without a key: %d", got)
 			}
@@ -519,7 +519,7 @@ func TestRoute(t *testing.T) {
 	// With jump hashing, adding a shard moves keys only to the new shard.
 	for i := range 10_000 {
 		key := fmt.Sprint("key-", i)
-		before, after := route(8, cluster.RoutingJumpHash, key, true), route(9, cluster.RoutingJumpHash, key, true)
+		before, after := route(8, metadata.RoutingJumpHash, key, true), route(9, metadata.RoutingJumpHash, key, true)
 		if after != before && after != 8 {
 			t.Fatalf("%s moved from %d to %d", key, before, after)
 		}

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/broker/internal/quota"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 // PublishQuotas holds the tenants' publish rate limits: a Default rate, overrides in Tenants, and a Burst duration.
@@ -21,18 +21,18 @@ const MaxPublishBurst = quota.MaxBurst
 
 // ChargeClientQuota charges bytes to the Kafka client quota that matches the caller and client ID. It returns how
 // long to throttle the client. Charging 0 bytes queries the throttle time. The client string is not retained.
-func (b *Broker) ChargeClientQuota(caller *Caller, client string, rate cluster.QuotaRate, bytes int) time.Duration {
+func (b *Broker) ChargeClientQuota(caller *Caller, client string, rate metadata.QuotaRate, bytes int) time.Duration {
 	return b.clientQuotas.Charge(b.Image(), caller.Tenant, caller.Principal, client, rate, bytes)
 }
 
 // PublishDebt returns the time until a tenant or namespace is within its publish quota.
-func (b *Broker) PublishDebt(scope cluster.Scope) time.Duration {
+func (b *Broker) PublishDebt(scope metadata.Scope) time.Duration {
 	return max(b.quotas.Debt(scope.Tenant), b.accounts.Debt(scope))
 }
 
 // ClientQuotas returns the client quotas of the caller's tenant, sorted by entity. It fails with UnauthorizedCluster
 // if the caller may not manage the tenant.
-func (b *Broker) ClientQuotas(caller *Caller) ([]*cluster.ClientQuota, error) {
+func (b *Broker) ClientQuotas(caller *Caller) ([]*metadata.ClientQuota, error) {
 	if !caller.Allowed(TenantManage, "", "") {
 		return nil, errTenantManageRequired
 	}
@@ -45,7 +45,7 @@ func (b *Broker) ClientQuotas(caller *Caller) ([]*cluster.ClientQuota, error) {
 // It returns one error per change. The kinds are UnauthorizedCluster, InvalidRequest, NotController, PolicyViolation
 // (too many quotas) and QuorumTimeout (the outcome is unknown).
 func (b *Broker) AlterClientQuotas(
-	ctx context.Context, caller *Caller, changes []cluster.QuotaChange, validateOnly bool,
+	ctx context.Context, caller *Caller, changes []metadata.QuotaChange, validateOnly bool,
 ) []error {
 	out := make([]error, len(changes))
 	var err error
@@ -56,9 +56,9 @@ func (b *Broker) AlterClientQuotas(
 		for i := range changes {
 			changes[i].Entity.Tenant = caller.Tenant
 		}
-		var res cluster.Result
+		var res metadata.Result
 		res, err = b.opts.Metadata.Propose(ctx,
-			caller.guard(cluster.SetClientQuotas{Changes: changes, ValidateOnly: validateOnly}))
+			caller.guard(metadata.SetClientQuotas{Changes: changes, ValidateOnly: validateOnly}))
 		if err == nil {
 			err = res.Err
 		}

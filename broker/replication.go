@@ -8,9 +8,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/transport"
 )
@@ -102,10 +102,10 @@ func (b *Broker) startReplication(ctx context.Context) {
 func (b *Broker) propose(ctx context.Context) bool {
 	changes, lost := b.manager.Proposals()
 	if len(changes) > 0 {
-		b.submit(ctx, cluster.AlterPartitions{Broker: b.opts.Self, Changes: changes})
+		b.submit(ctx, metadata.AlterPartitions{Broker: b.opts.Self, Changes: changes})
 	}
 	if len(lost) > 0 {
-		results := b.submit(ctx, cluster.ReportLostReplicas{Broker: b.opts.Self, Shards: lost})
+		results := b.submit(ctx, metadata.ReportLostReplicas{Broker: b.opts.Self, Shards: lost})
 		for i, id := range lost {
 			if i < len(results) && results[i].Err == nil {
 				b.metrics.rebuilds.Inc()
@@ -117,7 +117,7 @@ func (b *Broker) propose(ctx context.Context) bool {
 }
 
 // submit proposes cmd and applies the resulting image. It returns nil if the outcome is unknown.
-func (b *Broker) submit(ctx context.Context, cmd cluster.Command) []cluster.ItemResult {
+func (b *Broker) submit(ctx context.Context, cmd metadata.Command) []metadata.ItemResult {
 	ctx, cancel := context.WithTimeout(ctx, proposalTimeout)
 	defer cancel()
 	res, err := b.opts.Metadata.Propose(ctx, cmd)
@@ -156,4 +156,4 @@ func (b *Broker) HandOver(ctx context.Context) (remaining int) {
 }
 
 // isReplicated reports whether a shard has, or is about to have, a copy on another node.
-func isReplicated(p *cluster.Partition) bool { return len(p.Replicas) > 1 || len(p.Target()) > 0 }
+func isReplicated(p *metadata.Partition) bool { return len(p.Replicas) > 1 || len(p.Target()) > 0 }

@@ -7,11 +7,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestDeadLeaderIsSuspectedAndReplaced(t *testing.T) {
@@ -23,9 +23,9 @@ func TestDeadLeaderIsSuspectedAndReplaced(t *testing.T) {
 		for _, b := range []ids.BrokerID{2, 3} {
 			c.await("suspicion", func() bool { return slices.Equal(*c.nodes[b].suspects.Load(), []ids.BrokerID{1}) })
 		}
-		var update cluster.UpdateFleet
+		var update metadata.UpdateFleet
 		for _, n := range c.Image().Nodes() {
-			update.Nodes = append(update.Nodes, cluster.NodeState{
+			update.Nodes = append(update.Nodes, metadata.NodeState{
 				Broker: n.Broker, Incarnation: n.Incarnation, LiveChanged: n.LiveChanged, Live: true,
 				Unreachable: n.Broker == 1, Suspects: *c.nodes[n.Broker].suspects.Load(),
 			})
@@ -117,7 +117,7 @@ func TestHandOverFailsNoWrite(t *testing.T) {
 func TestReplicaThatLeftTheSetIsRemoved(t *testing.T) {
 	runCluster(t, log.SyncNone, quorumStream, func(_ *testing.T, c *testCluster) {
 		reassign := func(replicas ...ids.BrokerID) {
-			c.execute(cluster.ReassignPartitions{Changes: []cluster.Reassignment{{Topic: c.id.Topic, Replicas: replicas}}})
+			c.execute(metadata.ReassignPartitions{Changes: []metadata.Reassignment{{Topic: c.id.Topic, Replicas: replicas}}})
 			c.write()
 			c.converge()
 		}
@@ -134,8 +134,8 @@ func TestReplicaThatLeftTheSetIsRemoved(t *testing.T) {
 }
 
 func TestAcksDetermineHowManyFollowersAreAwaited(t *testing.T) {
-	configure := func(t *cluster.Topic) {
-		t.Consistency, t.Overrides = cluster.ConsistencyQuorum, map[string]string{"min.insync.replicas": "4"}
+	configure := func(t *metadata.Topic) {
+		t.Consistency, t.Overrides = metadata.ConsistencyQuorum, map[string]string{"min.insync.replicas": "4"}
 	}
 	runCluster(t, log.SyncOnCommit, configure, func(t *testing.T, c *testCluster) {
 		_, s := c.leader()
@@ -235,7 +235,7 @@ func TestLeaseLimitsEarlyAcknowledgementsAndHoldsRequests(t *testing.T) {
 }
 
 func TestLeaseReadsNeedNoMajority(t *testing.T) {
-	cache := func(t *cluster.Topic) { t.Internal, t.Partitions[0].Replicas = true, []ids.BrokerID{1, 2, 3} }
+	cache := func(t *metadata.Topic) { t.Internal, t.Partitions[0].Replicas = true, []ids.BrokerID{1, 2, 3} }
 	runCluster(t, log.SyncNone, quorumStream, func(t *testing.T, c *testCluster) {
 		c.id = c.addStream(t, "t", "cache", true, 1, quorumStream, cache).Shard(0)
 		n, s := c.leader()
@@ -249,7 +249,7 @@ func TestLeaseReadsNeedNoMajority(t *testing.T) {
 }
 
 func TestOutdatedLeaderFetchesFromWithdrawnFollowers(t *testing.T) {
-	leaderStream := func(t *cluster.Topic) { t.Consistency = cluster.ConsistencyLeader }
+	leaderStream := func(t *metadata.Topic) { t.Consistency = metadata.ConsistencyLeader }
 	runCluster(t, log.SyncNone, leaderStream, func(t *testing.T, c *testCluster) {
 		time.Sleep(time.Minute) // until a write withdraws the followers again
 		for range 5 {
@@ -263,7 +263,7 @@ func TestOutdatedLeaderFetchesFromWithdrawnFollowers(t *testing.T) {
 		n.stop()
 		n.mem = vfs.NewMem()
 		n.disk = vfs.NewFault(n.mem)
-		c.execute(cluster.RegisterNode{ID: nodeID(1), PeerAddr: "old:1", Directory: "d", Rebooted: true})
+		c.execute(metadata.RegisterNode{ID: nodeID(1), PeerAddr: "old:1", Directory: "d", Rebooted: true})
 		c.start(1)
 		c.write()
 		c.converge()
@@ -274,8 +274,8 @@ func TestStreamIsRecreatedWhileItsLeaderIsDown(t *testing.T) {
 	runCluster(t, log.SyncNone, quorumStream, func(t *testing.T, c *testCluster) {
 		old := c.Image().TopicByID(c.id.Topic)
 		c.nodes[1].stop()
-		c.update(func(b *cluster.Builder) { b.DeleteTopic(old); b.RecordDeletions([]ids.TopicID{old.ID}) })
-		c.id = c.addStream(t, old.Tenant, old.Name, true, 1, quorumStream, func(t *cluster.Topic) {
+		c.update(func(b *metadata.Builder) { b.DeleteTopic(old); b.RecordDeletions([]ids.TopicID{old.ID}) })
+		c.id = c.addStream(t, old.Tenant, old.Name, true, 1, quorumStream, func(t *metadata.Topic) {
 			t.ID[0]++
 			t.Partitions[0].Leader, t.Partitions[0].Replicas = 2, []ids.BrokerID{1, 2, 3}
 		}).Shard(0)
@@ -288,7 +288,7 @@ func TestStreamIsRecreatedWhileItsLeaderIsDown(t *testing.T) {
 }
 
 func TestProducerSequencesSurviveFailover(t *testing.T) {
-	runCache(t, cluster.ConsistencyQuorum, func(t *testing.T, s *projectionSim) {
+	runCache(t, metadata.ConsistencyQuorum, func(t *testing.T, s *projectionSim) {
 		publish := func() PublishResult {
 			n, shard := s.leader()
 			return n.publishIdempotent(t, shard, producerID(testCaller, 1), 0, "v")
@@ -305,7 +305,7 @@ func TestProducerSequencesSurviveFailover(t *testing.T) {
 }
 
 func TestUncommittedRecordStaysHiddenAfterRestartAndFailover(t *testing.T) {
-	runCache(t, cluster.ConsistencyQuorum, func(t *testing.T, s *projectionSim) {
+	runCache(t, metadata.ConsistencyQuorum, func(t *testing.T, s *projectionSim) {
 		s.converge() // broker 1 leads
 		n, shard := s.leader()
 		s.disconnect(1, partitioned)

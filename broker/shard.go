@@ -8,11 +8,11 @@ import (
 
 	"github.com/felixlog/felix/broker/internal/admission"
 	"github.com/felixlog/felix/broker/internal/quota"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/ring"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 )
 
@@ -63,7 +63,7 @@ type Shard struct {
 type localShard struct {
 	id      ids.ShardID
 	b       *Broker
-	topic   atomic.Pointer[cluster.Topic] // from the latest applied metadata
+	topic   atomic.Pointer[metadata.Topic] // from the latest applied metadata
 	replica *replica.Replica
 	store   store          // either log or ring
 	log     *log.Log       // nil for an ephemeral stream
@@ -97,13 +97,13 @@ func (s *localShard) isServing() bool {
 	return err == nil
 }
 
-func (s *localShard) assignment() *cluster.Partition { return &s.Topic().Partitions[s.id.Partition] }
+func (s *localShard) assignment() *metadata.Partition { return &s.Topic().Partitions[s.id.Partition] }
 
 // ID returns the shard's topic ID and partition.
 func (s *Shard) ID() ids.ShardID { return s.id }
 
 // Topic returns the shard's topic from the latest applied metadata.
-func (s *localShard) Topic() *cluster.Topic { return s.topic.Load() }
+func (s *localShard) Topic() *metadata.Topic { return s.topic.Load() }
 
 // Durable reports whether the shard is stored on disk. The offsets of an ephemeral shard are internal and are never
 // sent to clients.

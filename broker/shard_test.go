@@ -8,10 +8,10 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 )
 
@@ -41,11 +41,11 @@ func TestDeleteRecords(t *testing.T) {
 }
 
 // setLeader publishes metadata in which leader leads topic's only shard at epoch.
-func (tb *testBroker) setLeader(t *testing.T, topic *cluster.Topic, leader ids.BrokerID, epoch ids.LeaderEpoch) {
+func (tb *testBroker) setLeader(t *testing.T, topic *metadata.Topic, leader ids.BrokerID, epoch ids.LeaderEpoch) {
 	t.Helper()
 	moved := *topic
-	moved.Partitions = []cluster.Partition{ledBy(leader, epoch)}
-	tb.meta.update(func(b *cluster.Builder) {
+	moved.Partitions = []metadata.Partition{ledBy(leader, epoch)}
+	tb.meta.update(func(b *metadata.Builder) {
 		if err := b.PutTopic(&moved); err != nil {
 			t.Fatal(err)
 		}
@@ -86,7 +86,7 @@ func TestShardOfAnEndedTermStaysUnusable(t *testing.T) {
 // records below N, and anything else is a record.
 func (tb *testBroker) writeHistory(t *testing.T, name, steps string) *replica.Term {
 	t.Helper()
-	topic := tb.meta.addStream(t, "t", name, true, 1, func(topic *cluster.Topic) { copy(topic.ID[:], name) })
+	topic := tb.meta.addStream(t, "t", name, true, 1, func(topic *metadata.Topic) { copy(topic.ID[:], name) })
 	for step := range strings.FieldsSeq(steps) {
 		text, deletes := strings.CutPrefix(step, "delete")
 		switch n, err := strconv.Atoi(text); {

@@ -5,11 +5,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 )
 
@@ -41,7 +41,7 @@ func (c *testCluster) losePower(rnd *rand.Rand, destroyed ids.BrokerID) {
 	c.nodes[destroyed].mem = vfs.NewMem()
 	for b := ids.BrokerID(1); b <= 3; b++ {
 		c.nodes[b].stop()
-		c.execute(cluster.RegisterNode{ID: nodeID(b), PeerAddr: "old:1", Directory: "d", Rebooted: true})
+		c.execute(metadata.RegisterNode{ID: nodeID(b), PeerAddr: "old:1", Directory: "d", Rebooted: true})
 	}
 	for b := ids.BrokerID(1); b <= 3; b++ {
 		c.nodes[b].disk = vfs.NewFault(c.nodes[b].mem)
@@ -51,8 +51,8 @@ func (c *testCluster) losePower(rnd *rand.Rand, destroyed ids.BrokerID) {
 
 // The leader's disk is destroyed too, which proves that followers sync.
 func TestTransactionalWritesSurvivePowerFailureOfAllNodes(t *testing.T) {
-	for _, level := range []cluster.Consistency{cluster.ConsistencyQuorum, cluster.ConsistencyLeader} {
-		configure := func(t *cluster.Topic) { t.Consistency, t.CreatedByKafka = level, true }
+	for _, level := range []metadata.Consistency{metadata.ConsistencyQuorum, metadata.ConsistencyLeader} {
+		configure := func(t *metadata.Topic) { t.Consistency, t.CreatedByKafka = level, true }
 		runCluster(t, log.SyncPeriodic, configure, func(t *testing.T, c *testCluster) {
 			c.configureBroker = syncTransactions
 			rnd := rand.New(rand.NewPCG(1, 0))

@@ -4,8 +4,8 @@ import (
 	"math"
 
 	"github.com/felixlog/felix/broker/internal/quota"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 // maxTombstoneBytes is the size of the largest tombstone that is exempt from storage quotas.
@@ -19,7 +19,7 @@ func (b *Broker) Accounts() *quota.Accounts { return b.accounts }
 
 // MeasureUsage adds this node's subscriptions, and the size of the stream shards that it leads, to the tenants in
 // report.
-func (b *Broker) MeasureUsage(report cluster.UsageReport) {
+func (b *Broker) MeasureUsage(report metadata.UsageReport) {
 	b.accounts.CountSubscriptions(report)
 	for _, s := range b.registry.all() {
 		t := s.Topic()
@@ -31,7 +31,7 @@ func (b *Broker) MeasureUsage(report cluster.UsageReport) {
 		// Deleted records stay on disk until their segment is removed, which may require further writes.
 		if bounds := s.log.Bounds(); bounds.Start < bounds.End {
 			retained := int64(s.log.Available(bounds.Start, bounds.End, math.MaxInt))
-			usage.Add(t.Namespace, cluster.Usage{StorageBytes: min(bounds.SizeBytes, retained)})
+			usage.Add(t.Namespace, metadata.Usage{StorageBytes: min(bounds.SizeBytes, retained)})
 		}
 	}
 }

@@ -4,19 +4,19 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 // setQuotas sets the quotas of tenant t and namespace t/ns, and measures their usage.
-func setQuotas(b *Broker, meta *stubMetadata, tenant, namespace cluster.Quota) {
-	meta.update(func(m *cluster.Builder) {
-		m.PutTenant(cluster.Tenant{Name: "t", Quota: tenant})
-		m.PutNamespace(cluster.Namespace{Tenant: "t", Name: "ns", Quota: namespace})
+func setQuotas(b *Broker, meta *stubMetadata, tenant, namespace metadata.Quota) {
+	meta.update(func(m *metadata.Builder) {
+		m.PutTenant(metadata.Tenant{Name: "t", Quota: tenant})
+		m.PutNamespace(metadata.Namespace{Tenant: "t", Name: "ns", Quota: namespace})
 	})
-	report := cluster.UsageReport{"t": {}}
+	report := metadata.UsageReport{"t": {}}
 	b.MeasureUsage(report)
 	b.Accounts().SetUsage(report)
 }
@@ -43,13 +43,13 @@ func TestStorageQuotaAllowsDuplicatesAndTombstones(t *testing.T) {
 		}
 		value := []byte("v")
 		send(errcode.OK, 0, value)
-		setQuotas(f.b, f.meta, cluster.Quota{StorageBytes: 1}, cluster.Quota{StorageBytes: 1 << 20})
+		setQuotas(f.b, f.meta, metadata.Quota{StorageBytes: 1}, metadata.Quota{StorageBytes: 1 << 20})
 		send(errcode.OK, 0, value)
 		send(errcode.LimitExceeded, 1, nil, value)
 		send(errcode.OK, 1, nil, nil)
-		setQuotas(f.b, f.meta, cluster.Quota{}, cluster.Quota{StorageBytes: 1})
+		setQuotas(f.b, f.meta, metadata.Quota{}, metadata.Quota{StorageBytes: 1})
 		send(errcode.LimitExceeded, 3, value)
-		setQuotas(f.b, f.meta, cluster.Quota{}, cluster.Quota{})
+		setQuotas(f.b, f.meta, metadata.Quota{}, metadata.Quota{})
 		send(errcode.OK, 3, value)
 	}
 }
@@ -57,8 +57,8 @@ func TestStorageQuotaAllowsDuplicatesAndTombstones(t *testing.T) {
 func TestStoredRateAppliesToOpenShardsAndKeepsDebt(t *testing.T) {
 	f := newFixture(t, log.SyncNone)
 	s := f.shard(t, f.meta.addTopic(t, "a", 1, nil), 0)
-	tenant, namespace := cluster.Scope{Tenant: "t"}, cluster.Scope{Tenant: "t", Namespace: "ns"}
-	setQuotas(f.b, f.meta, cluster.Quota{PublishRecords: 2}, cluster.Quota{PublishRecords: 1})
+	tenant, namespace := metadata.Scope{Tenant: "t"}, metadata.Scope{Tenant: "t", Namespace: "ns"}
+	setQuotas(f.b, f.meta, metadata.Quota{PublishRecords: 2}, metadata.Quota{PublishRecords: 1})
 	debt := 4*time.Second - f.b.opts.Quotas.Burst
 	if got := f.append(t, s, "a", "b", "c", "d").ThrottleTime; got != debt {
 		t.Errorf("throttled for %v, want %v", got, debt)
@@ -66,7 +66,7 @@ func TestStoredRateAppliesToOpenShardsAndKeepsDebt(t *testing.T) {
 	if got := f.b.PublishDebt(tenant); got != debt-2*time.Second {
 		t.Errorf("the tenant's debt is %v, want %v", got, debt-2*time.Second)
 	}
-	setQuotas(f.b, f.meta, cluster.Quota{PublishBytes: 1}, cluster.Quota{PublishRecords: 10})
+	setQuotas(f.b, f.meta, metadata.Quota{PublishBytes: 1}, metadata.Quota{PublishRecords: 10})
 	if got := f.b.PublishDebt(namespace); got != debt/10 {
 		t.Errorf("the debt at the higher rate is %v, want %v", got, debt/10)
 	}

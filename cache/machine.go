@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/deadline"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
 )
@@ -46,7 +46,7 @@ type versionBase struct {
 	base uint64
 }
 
-func (s *Store) newMachine(r *projection.Runtime[*machine], t *cluster.Topic, term *replica.Term) (*machine, error) {
+func (s *Store) newMachine(r *projection.Runtime[*machine], t *metadata.Topic, term *replica.Term) (*machine, error) {
 	m := &machine{
 		table: Table{store: s, runtime: r, durable: t.Durable}, term: term, watches: map[string]map[*Watch]struct{}{},
 		items: newIndex(), bases: []versionBase{{}}, largestValue: new(atomic.Int64),

@@ -11,8 +11,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica/projection"
 )
 
@@ -101,7 +101,7 @@ func NewStore(opts StoreOptions) *Store {
 		},
 	}
 	s.shards = projection.Register(opts.Host, projection.Options[*machine]{
-		Selects: func(t *cluster.Topic, kind ids.LogKind) bool { return t.StoresCache() && kind == ids.RecordLog },
+		Selects: func(t *metadata.Topic, kind ids.LogKind) bool { return t.StoresCache() && kind == ids.RecordLog },
 		Model:   projection.ApplyAfterCommit, New: s.newMachine,
 		LoadTimeout: loadTimeout, CommitTimeout: opts.CommitTimeout, BatchBytes: pageBytes, Memory: opts.Memory,
 		LoadSlots: s.scanSlots, Logger: opts.Logger, Now: opts.Now,

@@ -5,18 +5,18 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // createResources creates streams and caches atomically. It returns b, or a new builder if it rolled back.
-func (s *state) createResources(b *cluster.Builder, c cluster.CreateResources) (*cluster.Builder, cluster.Result) {
-	if n := len(c.Streams) + len(c.Caches); n > cluster.MaxCreateResources {
+func (s *state) createResources(b *metadata.Builder, c metadata.CreateResources) (*metadata.Builder, metadata.Result) {
+	if n := len(c.Streams) + len(c.Caches); n > metadata.MaxCreateResources {
 		return b, errorResult(errcode.InvalidRequest, "request has %d streams and caches; the limit is %d",
-			n, cluster.MaxCreateResources)
+			n, metadata.MaxCreateResources)
 	}
-	items := make([]cluster.ItemResult, 0, len(c.Streams)+len(c.Caches))
+	items := make([]metadata.ItemResult, 0, len(c.Streams)+len(c.Caches))
 	for i := range c.Streams {
 		items = append(items, s.createStream(b, &c.Streams[i]))
 	}
@@ -28,34 +28,34 @@ func (s *state) createResources(b *cluster.Builder, c cluster.CreateResources) (
 
 // rollbackOnError returns b if all items succeeded. Otherwise it marks the created items as not attempted and returns
 // a new builder without their changes.
-func (s *state) rollbackOnError(b *cluster.Builder, items []cluster.ItemResult) (*cluster.Builder, cluster.Result) {
+func (s *state) rollbackOnError(b *metadata.Builder, items []metadata.ItemResult) (*metadata.Builder, metadata.Result) {
 	failed := false
 	for i := range items {
 		failed = failed || items[i].Err != nil
 	}
 	if !failed {
-		return b, cluster.Result{Items: items}
+		return b, metadata.Result{Items: items}
 	}
 	for i := range items {
 		if items[i].Err == nil && !items[i].Unchanged {
-			items[i] = cluster.ItemResult{Err: errNotAttempted}
+			items[i] = metadata.ItemResult{Err: errNotAttempted}
 		}
 	}
-	return cluster.NewBuilder(s.image), cluster.Result{Items: items}
+	return metadata.NewBuilder(s.image), metadata.Result{Items: items}
 }
 
 // createCache creates one cache. Like the control API, it checks values, then existence, then state.
-func createCache(b *cluster.Builder, n *cluster.NewCache) cluster.ItemResult {
+func createCache(b *metadata.Builder, n *metadata.NewCache) metadata.ItemResult {
 	m := b.Current()
 	if err := cmp.Or(checkInMemory(m, !n.Ephemeral, n.ReplicationFactor, n.Consistency), checkNewCache(n)); err != nil {
-		return cluster.ItemResult{Err: err}
+		return metadata.ItemResult{Err: err}
 	}
 	if m.Namespace(n.Tenant, n.Namespace) == nil {
-		return cluster.ItemResult{
+		return metadata.ItemResult{
 			Err: errcode.Newf(errcode.ResourceNotFound, "namespace %s does not exist", n.Namespace),
 		}
 	}
-	next := &cluster.Cache{
+	next := &metadata.Cache{
 		ID: n.ID, Tenant: n.Tenant, Namespace: n.Namespace, Name: n.Name, DisplayName: n.DisplayName,
 		Shards: n.Shards, ReplicationFactor: n.ReplicationFactor, Consistency: streamConsistency(n.Consistency),
 		Ephemeral: n.Ephemeral,
@@ -63,96 +63,96 @@ func createCache(b *cluster.Builder, n *cluster.NewCache) cluster.ItemResult {
 	if existing := m.Cache(n.Tenant, n.Namespace, n.Name); existing != nil {
 		next.ID = existing.ID
 		if *next != *existing {
-			return cluster.ItemResult{
-				Err: cluster.Conflictf(cluster.ConflictExists, "cache %s already exists with a different configuration",
+			return metadata.ItemResult{
+				Err: metadata.Conflictf(metadata.ConflictExists, "cache %s already exists with a different configuration",
 					existing.FullName()),
 			}
 		}
-		return cluster.ItemResult{Cache: existing, Unchanged: true}
+		return metadata.ItemResult{Cache: existing, Unchanged: true}
 	}
 	if err := checkCacheCapacity(m, n); err != nil {
-		return cluster.ItemResult{Err: err}
+		return metadata.ItemResult{Err: err}
 	}
 	b.PutCache(next)
-	return cluster.ItemResult{Cache: next}
+	return metadata.ItemResult{Cache: next}
 }
 
 // checkCacheCapacity checks that the cluster can hold a new cache. Cache shards are placed on first use, but the
 // replication factor must be satisfiable, as for a stream.
-func checkCacheCapacity(m *cluster.Image, n *cluster.NewCache) error {
+func checkCacheCapacity(m *metadata.Image, n *metadata.NewCache) error {
 	_, err := eligible(candidates(m, n.ID, nil), int(n.ReplicationFactor))
 	switch {
 	case n.ID.IsZero():
 		return errcode.Newf(errcode.Internal, "cache ID is missing") // a bug in the proposer
 	case err != nil:
 		return err
-	case m.CacheCount() >= cluster.MaxCaches:
+	case m.CacheCount() >= metadata.MaxCaches:
 		return errcode.Newf(errcode.PolicyViolation, "the cluster has reached its limit of %d caches",
-			cluster.MaxCaches)
+			metadata.MaxCaches)
 	}
 	return nil
 }
 
-func checkNewCache(n *cluster.NewCache) error {
-	if err := cluster.ValidateName("namespace", n.Namespace); err != nil {
+func checkNewCache(n *metadata.NewCache) error {
+	if err := metadata.ValidateName("namespace", n.Namespace); err != nil {
 		return err
 	}
-	if err := cluster.ValidateName("cache", n.Name); err != nil {
+	if err := metadata.ValidateName("cache", n.Name); err != nil {
 		return err
 	}
 	switch {
-	case n.Shards < 1 || n.Shards > cluster.MaxStreamShards:
+	case n.Shards < 1 || n.Shards > metadata.MaxStreamShards:
 		return errcode.Newf(errcode.InvalidPartitions, "shard count must be 1 to %d, got %d",
-			cluster.MaxStreamShards, n.Shards)
-	case n.ReplicationFactor < 1 || n.ReplicationFactor > cluster.MaxStreamReplicas:
+			metadata.MaxStreamShards, n.Shards)
+	case n.ReplicationFactor < 1 || n.ReplicationFactor > metadata.MaxStreamReplicas:
 		return errcode.Newf(errcode.InvalidReplicationFactor, "replication factor must be 1 to %d, got %d",
-			cluster.MaxStreamReplicas, n.ReplicationFactor)
+			metadata.MaxStreamReplicas, n.ReplicationFactor)
 	case n.Ephemeral && n.ReplicationFactor > 1:
 		return errcode.Newf(errcode.InvalidReplicationFactor, "an in-memory cache cannot be replicated")
-	case n.Consistency > cluster.ConsistencyQuorum:
+	case n.Consistency > metadata.ConsistencyQuorum:
 		return errcode.Newf(errcode.Internal, "cache %.64q has an invalid consistency level", n.Name)
 	}
 	return checkCacheDisplayName(n.DisplayName)
 }
 
 func checkCacheDisplayName(name string) error {
-	if len(name) > cluster.MaxCacheDisplayNameLength {
-		return errcode.Newf(errcode.InvalidRequest, "display name exceeds %d bytes", cluster.MaxCacheDisplayNameLength)
+	if len(name) > metadata.MaxCacheDisplayNameLength {
+		return errcode.Newf(errcode.InvalidRequest, "display name exceeds %d bytes", metadata.MaxCacheDisplayNameLength)
 	}
 	return nil
 }
 
-func updateCache(b *cluster.Builder, c cluster.UpdateCache) cluster.ItemResult {
+func updateCache(b *metadata.Builder, c metadata.UpdateCache) metadata.ItemResult {
 	existing, err := findCache(b.Current(), c.Tenant, c.Namespace, c.Name)
 	if err != nil {
-		return cluster.ItemResult{Err: err}
+		return metadata.ItemResult{Err: err}
 	}
 	next := *existing
 	next.DisplayName = *cmp.Or(c.DisplayName, &existing.DisplayName)
 	next.ReplicationFactor = cmp.Or(c.ReplicationFactor, existing.ReplicationFactor)
 	next.Consistency = cmp.Or(c.Consistency, existing.Consistency)
 	if next == *existing {
-		return cluster.ItemResult{Cache: existing, Unchanged: true}
+		return metadata.ItemResult{Cache: existing, Unchanged: true}
 	}
-	if c.Consistency > cluster.ConsistencyQuorum {
-		return cluster.ItemResult{Err: errcode.New(errcode.Internal, "invalid consistency level")}
+	if c.Consistency > metadata.ConsistencyQuorum {
+		return metadata.ItemResult{Err: errcode.New(errcode.Internal, "invalid consistency level")}
 	}
 	err = cmp.Or(checkCacheDisplayName(next.DisplayName), checkInMemory(b.Current(), !next.Ephemeral, 1, c.Consistency),
 		checkFactorChange(b.Current(), !next.Ephemeral, int(existing.ReplicationFactor), int(next.ReplicationFactor)))
 	if err == nil && cacheTopic(b.Current(), existing) != nil {
-		err = updateStream(b, &cluster.UpdateStream{
-			Stream: cluster.TopicRef{ID: next.ID}, ReplicationFactor: c.ReplicationFactor, Consistency: c.Consistency,
+		err = updateStream(b, &metadata.UpdateStream{
+			Stream: metadata.TopicRef{ID: next.ID}, ReplicationFactor: c.ReplicationFactor, Consistency: c.Consistency,
 		}).Err
 	}
 	if err != nil {
-		return cluster.ItemResult{Err: err}
+		return metadata.ItemResult{Err: err}
 	}
 	b.PutCache(&next)
-	return cluster.ItemResult{Cache: &next}
+	return metadata.ItemResult{Cache: &next}
 }
 
 // deleteCache deletes a cache only if its ID matches, so a concurrently re-created cache survives.
-func deleteCache(b *cluster.Builder, c cluster.DeleteCache) error {
+func deleteCache(b *metadata.Builder, c metadata.DeleteCache) error {
 	existing, err := findCache(b.Current(), c.Tenant, c.Namespace, c.Name)
 	switch {
 	case err != nil:
@@ -160,12 +160,12 @@ func deleteCache(b *cluster.Builder, c cluster.DeleteCache) error {
 	case existing.ID != c.ID:
 		return cacheNotFound(c.Namespace, c.Name)
 	}
-	deleteCacheTopics(b, slices.Values([]*cluster.Cache{existing}))
+	deleteCacheTopics(b, slices.Values([]*metadata.Cache{existing}))
 	b.DeleteCache(existing)
 	return nil
 }
 
-func findCache(m *cluster.Image, tenant, namespace, name string) (*cluster.Cache, error) {
+func findCache(m *metadata.Image, tenant, namespace, name string) (*metadata.Cache, error) {
 	c := m.Cache(tenant, namespace, name)
 	if c == nil {
 		return nil, cacheNotFound(namespace, name)
@@ -177,17 +177,17 @@ func cacheNotFound(namespace, name string) error {
 	return errcode.Newf(errcode.ResourceNotFound, "cache %.64q does not exist in namespace %.64q", name, namespace)
 }
 
-func (s *state) placeCache(b *cluster.Builder, c cluster.PlaceCache) error {
+func (s *state) placeCache(b *metadata.Builder, c metadata.PlaceCache) error {
 	existing, err := findCache(b.Current(), c.Tenant, c.Namespace, c.Name)
 	if err != nil || b.Current().TopicByID(existing.ID) != nil {
 		return err
 	}
-	_, err = s.createTopic(b, new(cluster.CacheTopic(existing)))
+	_, err = s.createTopic(b, new(metadata.CacheTopic(existing)))
 	return err
 }
 
 // deleteCacheTopics deletes the topics that store the given caches.
-func deleteCacheTopics(b *cluster.Builder, caches iter.Seq[*cluster.Cache]) {
+func deleteCacheTopics(b *metadata.Builder, caches iter.Seq[*metadata.Cache]) {
 	var deleted []ids.TopicID
 	for c := range caches {
 		if t := cacheTopic(b.Current(), c); t != nil {
@@ -201,7 +201,7 @@ func deleteCacheTopics(b *cluster.Builder, caches iter.Seq[*cluster.Cache]) {
 }
 
 // cacheTopic returns the topic that stores c, or nil if c has not been placed.
-func cacheTopic(m *cluster.Image, c *cluster.Cache) *cluster.Topic {
+func cacheTopic(m *metadata.Image, c *metadata.Cache) *metadata.Topic {
 	if t := m.TopicByID(c.ID); t != nil && t.Internal {
 		return t
 	}
@@ -209,8 +209,8 @@ func cacheTopic(m *cluster.Image, c *cluster.Cache) *cluster.Topic {
 }
 
 // cachesOf iterates over a tenant's caches.
-func cachesOf(m *cluster.Image, tenant string) iter.Seq[*cluster.Cache] {
-	return func(yield func(*cluster.Cache) bool) {
+func cachesOf(m *metadata.Image, tenant string) iter.Seq[*metadata.Cache] {
+	return func(yield func(*metadata.Cache) bool) {
 		for _, ns := range m.Namespaces(tenant) {
 			for c := range m.CachesAfter(tenant, ns.Name, "") {
 				if !yield(c) {

@@ -10,7 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/felixlog/felix/controller/internal/metadatapb"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // A log entry starts with a format byte. A snapshot starts with snapshotMagic and a format byte. See FORMAT.md.
@@ -19,7 +20,7 @@ const (
 	snapshotFormat = 5
 	snapshotMagic  = "FLXMETA\n"
 
-	// The formats of cluster.MetadataLegacy are read only to migrate a data directory.
+	// The formats of metadata.MetadataLegacy are read only to migrate a data directory.
 	legacyEntryFormat    = 1
 	legacySnapshotFormat = 4
 )
@@ -38,9 +39,9 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 const maxSnapshotBytes = 2 << 30
 
 // encodeEntry encodes a log entry that turns from into to.
-func encodeEntry(from, to *cluster.Image, receipts ...*metadatapb.Receipt) []byte {
+func encodeEntry(from, to *metadata.Image, receipts ...*metadatapb.Receipt) []byte {
 	base := from
-	if from.MetadataVersion() == cluster.MetadataLegacy {
+	if from.MetadataVersion() == metadata.MetadataLegacy {
 		// Legacy entries are executed again on replay. Log the whole image, so that it no longer depends on them.
 		base = nil
 	}
@@ -50,7 +51,7 @@ func encodeEntry(from, to *cluster.Image, receipts ...*metadatapb.Receipt) []byt
 }
 
 // EncodeSnapshot encodes an image deterministically.
-func EncodeSnapshot(m *cluster.Image) []byte {
+func EncodeSnapshot(m *metadata.Image) []byte {
 	d := newDelta(nil, m)
 	d.ImageVersion = m.Version()
 	return appendDelta(append([]byte(snapshotMagic), snapshotFormat), d)
@@ -86,9 +87,9 @@ func unmarshalDelta(body []byte) (*metadatapb.Delta, error) {
 	if err := (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(body, d); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
-	if cluster.MetadataVersion(d.MetadataVersion) > cluster.MetadataLatest {
+	if metadata.MetadataVersion(d.MetadataVersion) > metadata.MetadataLatest {
 		return nil, fmt.Errorf("%w: the cluster uses metadata version %d, but this server supports up to %d: upgrade it",
-			ErrUnsupported, d.MetadataVersion, cluster.MetadataLatest)
+			ErrUnsupported, d.MetadataVersion, metadata.MetadataLatest)
 	}
 	// Ignoring a field would make this member's state differ from the writer's.
 	if proto.Size(d) != len(body) {
@@ -106,7 +107,7 @@ func (s *state) applyEntry(position uint64, entry []byte) error {
 	if err != nil {
 		return err
 	}
-	if format == legacyEntryFormat && s.image.MetadataVersion() == cluster.MetadataLegacy {
+	if format == legacyEntryFormat && s.image.MetadataVersion() == metadata.MetadataLegacy {
 		cmd, err := decodeLegacyCommand(body)
 		if err == nil {
 			s.apply(position, cmd)
@@ -130,8 +131,8 @@ func (s *state) applyEntry(position uint64, entry []byte) error {
 }
 
 // DecodeSnapshot is the inverse of EncodeSnapshot. defaults is this node's default topic config; see
-// cluster.NewImage.
-func DecodeSnapshot(b []byte, defaults *cluster.TopicConfig) (*cluster.Image, error) {
+// metadata.NewImage.
+func DecodeSnapshot(b []byte, defaults *kafkaconfig.TopicConfig) (*metadata.Image, error) {
 	format, body, err := unframe(b, snapshotMagic)
 	switch {
 	case err != nil:
@@ -149,7 +150,7 @@ func DecodeSnapshot(b []byte, defaults *cluster.TopicConfig) (*cluster.Image, er
 	if !d.Full {
 		return nil, fmt.Errorf("%w: incomplete snapshot", ErrCorrupt)
 	}
-	s := newState(cluster.NewImage(defaults))
+	s := newState(metadata.NewImage(defaults))
 	if err := s.applyDelta(d.ImageVersion, d); err != nil {
 		return nil, err
 	}
@@ -157,7 +158,7 @@ func DecodeSnapshot(b []byte, defaults *cluster.TopicConfig) (*cluster.Image, er
 }
 
 // readSnapshot reads and decodes a snapshot of at most maxSnapshotBytes.
-func readSnapshot(from io.Reader, defaults *cluster.TopicConfig) (*cluster.Image, error) {
+func readSnapshot(from io.Reader, defaults *kafkaconfig.TopicConfig) (*metadata.Image, error) {
 	b, err := io.ReadAll(io.LimitReader(from, maxSnapshotBytes+1))
 	if err != nil {
 		return nil, fmt.Errorf("read metadata snapshot: %w", err)

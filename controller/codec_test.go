@@ -13,53 +13,54 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/felixlog/felix/controller/internal/metadatapb"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // sampleCommands returns commands of every type that together set every field.
-func sampleCommands() []cluster.Command {
-	full := cluster.NewTopic{
+func sampleCommands() []metadata.Command {
+	full := metadata.NewTopic{
 		ID: topicID(1), Tenant: "t", Namespace: "n", Name: "s",
 		CreateNamespace: true, Partitions: 3, ReplicationFactor: 2,
 		Assignment: [][]ids.BrokerID{{1, 2}, {2, 1}}, Durable: true, CreatedByKafka: true, Internal: true,
 		Overrides: map[string]string{"retention.ms": "1", "cleanup.policy": "compact", "": ""},
 	}
-	ref := cluster.TopicRef{ID: topicID(2), Tenant: "t", Namespace: "n", Name: "s"}
-	return append([]cluster.Command{
-		cluster.Bootstrap{ClusterID: "c", Tenant: "default", Namespace: "default"},
-		cluster.RegisterNode{ID: "n1", KafkaHost: "::1", KafkaPort: 9092, Rack: "r", Clean: true},
-		cluster.CreateTenant{Name: "t", DisplayName: "T é"},
-		cluster.CreateNamespace{Tenant: "t", Name: "n"},
-		cluster.CreateTopics{
-			Topics: []cluster.NewTopic{full, {ID: topicID(3), Name: "x", Partitions: -1, ReplicationFactor: -1}},
+	ref := metadata.TopicRef{ID: topicID(2), Tenant: "t", Namespace: "n", Name: "s"}
+	return append([]metadata.Command{
+		metadata.Bootstrap{ClusterID: "c", Tenant: "default", Namespace: "default"},
+		metadata.RegisterNode{ID: "n1", KafkaHost: "::1", KafkaPort: 9092, Rack: "r", Clean: true},
+		metadata.CreateTenant{Name: "t", DisplayName: "T é"},
+		metadata.CreateNamespace{Tenant: "t", Name: "n"},
+		metadata.CreateTopics{
+			Topics: []metadata.NewTopic{full, {ID: topicID(3), Name: "x", Partitions: -1, ReplicationFactor: -1}},
 		},
-		cluster.DeleteTopics{Topics: []cluster.TopicRef{ref, {Name: "x"}}},
-		cluster.CreatePartitions{
-			Topics: []cluster.NewPartitions{{Topic: ref, Count: 7, Assignment: [][]ids.BrokerID{{1}}}},
+		metadata.DeleteTopics{Topics: []metadata.TopicRef{ref, {Name: "x"}}},
+		metadata.CreatePartitions{
+			Topics: []metadata.NewPartitions{{Topic: ref, Count: 7, Assignment: [][]ids.BrokerID{{1}}}},
 		},
-		cluster.SetTopicConfigs{Topics: []cluster.TopicConfigChange{{
+		metadata.SetTopicConfigs{Topics: []metadata.TopicConfigChange{{
 			Topic: ref, Replace: true,
-			Changes: []cluster.ConfigChange{
-				{Name: "a", Op: cluster.ConfigAppend, Value: "v"}, {Name: "b", Op: cluster.ConfigDelete},
+			Changes: []kafkaconfig.ConfigChange{
+				{Name: "a", Op: kafkaconfig.ConfigAppend, Value: "v"}, {Name: "b", Op: kafkaconfig.ConfigDelete},
 			},
 		}}},
-		cluster.AllocateProducerIDs{Count: 1000},
-		cluster.SetClientQuotas{Changes: []cluster.QuotaChange{
+		metadata.AllocateProducerIDs{Count: 1000},
+		metadata.SetClientQuotas{Changes: []metadata.QuotaChange{
 			{
-				Entity: cluster.QuotaEntity{
-					Tenant: "default", User: cluster.QuotaName{Kind: cluster.QuotaNamed, Name: "u é"},
-					Client: cluster.QuotaName{Kind: cluster.QuotaDefault},
+				Entity: metadata.QuotaEntity{
+					Tenant: "default", User: metadata.QuotaName{Kind: metadata.QuotaNamed, Name: "u é"},
+					Client: metadata.QuotaName{Kind: metadata.QuotaDefault},
 				},
-				Rates: []cluster.RateChange{
-					{Rate: cluster.ProducerByteRate, Value: 1 << 40}, {Rate: cluster.ConsumerByteRate, Value: 1},
+				Rates: []metadata.RateChange{
+					{Rate: metadata.ProducerByteRate, Value: 1 << 40}, {Rate: metadata.ConsumerByteRate, Value: 1},
 				},
 			},
 			{
-				Entity: cluster.QuotaEntity{
-					Tenant: "default", Client: cluster.QuotaName{Kind: cluster.QuotaNamed, Name: "c"},
+				Entity: metadata.QuotaEntity{
+					Tenant: "default", Client: metadata.QuotaName{Kind: metadata.QuotaNamed, Name: "c"},
 				},
-				Rates: []cluster.RateChange{{Rate: cluster.ProducerByteRate}},
+				Rates: []metadata.RateChange{{Rate: metadata.ProducerByteRate}},
 			},
 		}},
 	}, append(sampleStreamCommands(), sampleResourceCommands()...)...)
@@ -69,14 +70,14 @@ func sampleCommands() []cluster.Command {
 // snapshot. Their snapshots must be identical.
 func TestSimApplyIsDeterministic(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 7))
-	one, two := newState(cluster.NewImage(nil)), newState(cluster.NewImage(nil))
+	one, two := newState(metadata.NewImage(nil)), newState(metadata.NewImage(nil))
 	base := one.image
-	one.apply(0, cluster.FinalizeMetadataVersion{Version: cluster.MetadataLatest})
+	one.apply(0, metadata.FinalizeMetadataVersion{Version: metadata.MetadataLatest})
 	streams, keys, caches, rules := 0, 0, 0, 0
 	for i := range 1200 {
 		cmd := randomCommand(rng, i)
 		if i > 10 && rng.IntN(4) == 0 {
-			cmd = cluster.Guarded{Tenant: "default", Incarnation: uint64(rng.IntN(4) / 3), Command: cmd}
+			cmd = metadata.Guarded{Tenant: "default", Incarnation: uint64(rng.IntN(4) / 3), Command: cmd}
 		}
 		one.apply(uint64(i+1), cmd)
 		if !endsBatch(cmd) && i%4 == 1 {
@@ -114,15 +115,15 @@ func TestSimApplyIsDeterministic(t *testing.T) {
 	}
 }
 
-func randomCommand(rng *rand.Rand, i int) cluster.Command {
+func randomCommand(rng *rand.Rand, i int) metadata.Command {
 	name := fmt.Sprint("t", rng.IntN(30))
 	ns := fmt.Sprint("n", rng.IntN(3))
-	ref := cluster.TopicRef{Tenant: "default", Namespace: ns, Name: name}
+	ref := metadata.TopicRef{Tenant: "default", Namespace: ns, Name: name}
 	switch {
 	case i == 0:
-		return cluster.Bootstrap{ClusterID: "c", Tenant: "default", Namespace: "default"}
+		return metadata.Bootstrap{ClusterID: "c", Tenant: "default", Namespace: "default"}
 	case i < 4 || rng.IntN(30) == 0:
-		return cluster.RegisterNode{
+		return metadata.RegisterNode{
 			ID: ids.NodeID(fmt.Sprint("node", rng.IntN(4))), KafkaHost: "h", KafkaPort: 1, Clean: rng.IntN(2) == 0,
 		}
 	}
@@ -132,36 +133,36 @@ func randomCommand(rng *rand.Rand, i int) cluster.Command {
 	case 8, 9, 10:
 		return randomResourceCommand(rng, i)
 	case 4:
-		name := func() cluster.QuotaName {
-			n := cluster.QuotaName{Kind: cluster.QuotaNameKind(rng.IntN(3))}
-			if n.Kind == cluster.QuotaNamed {
+		name := func() metadata.QuotaName {
+			n := metadata.QuotaName{Kind: metadata.QuotaNameKind(rng.IntN(3))}
+			if n.Kind == metadata.QuotaNamed {
 				n.Name = fmt.Sprint("q", rng.IntN(3))
 			}
 			return n
 		}
-		return cluster.SetClientQuotas{Changes: []cluster.QuotaChange{{
-			Entity: cluster.QuotaEntity{Tenant: "default", User: name(), Client: name()},
-			Rates:  []cluster.RateChange{{Rate: cluster.QuotaRate(1 + rng.IntN(2)), Value: int64(rng.IntN(3))}},
+		return metadata.SetClientQuotas{Changes: []metadata.QuotaChange{{
+			Entity: metadata.QuotaEntity{Tenant: "default", User: name(), Client: name()},
+			Rates:  []metadata.RateChange{{Rate: metadata.QuotaRate(1 + rng.IntN(2)), Value: int64(rng.IntN(3))}},
 		}}}
 	case 0:
-		return cluster.DeleteTopics{Topics: []cluster.TopicRef{ref}}
+		return metadata.DeleteTopics{Topics: []metadata.TopicRef{ref}}
 	case 1:
-		return cluster.CreatePartitions{Topics: []cluster.NewPartitions{{Topic: ref, Count: int32(rng.IntN(8))}}}
+		return metadata.CreatePartitions{Topics: []metadata.NewPartitions{{Topic: ref, Count: int32(rng.IntN(8))}}}
 	case 2:
-		return cluster.SetTopicConfigs{Topics: []cluster.TopicConfigChange{{
+		return metadata.SetTopicConfigs{Topics: []metadata.TopicConfigChange{{
 			Topic: ref, Replace: rng.IntN(2) == 0,
-			Changes: []cluster.ConfigChange{
-				{Name: "retention.ms", Op: cluster.ConfigOp(rng.IntN(2)), Value: fmt.Sprint(rng.IntN(100))},
+			Changes: []kafkaconfig.ConfigChange{
+				{Name: "retention.ms", Op: kafkaconfig.ConfigOp(rng.IntN(2)), Value: fmt.Sprint(rng.IntN(100))},
 				{
-					Name: "cleanup.policy", Op: cluster.ConfigOp(rng.IntN(4)),
+					Name: "cleanup.policy", Op: kafkaconfig.ConfigOp(rng.IntN(4)),
 					Value: []string{"compact", "delete"}[rng.IntN(2)],
 				},
 			},
 		}}}
 	case 3:
-		return cluster.AllocateProducerIDs{Count: int32(rng.IntN(100))}
+		return metadata.AllocateProducerIDs{Count: int32(rng.IntN(100))}
 	default:
-		return cluster.CreateTopics{Topics: []cluster.NewTopic{{
+		return metadata.CreateTopics{Topics: []metadata.NewTopic{{
 			ID: topicID(i), Tenant: "default",
 			Namespace: ns, Name: name, CreateNamespace: true, Partitions: int32(rng.IntN(4)),
 			ReplicationFactor: int16(rng.IntN(3)), CreatedByKafka: true,
@@ -194,7 +195,7 @@ func TestDecodeLegacyCommands(t *testing.T) {
 
 // FuzzEntry checks that any entry that applies leaves an image that survives a snapshot.
 func FuzzEntry(f *testing.F) {
-	empty, entries := cluster.NewImage(nil), legacyEntries(f)
+	empty, entries := metadata.NewImage(nil), legacyEntries(f)
 	s := newState(empty)
 	for _, cmd := range sampleCommands() {
 		s.applyNext(cmd)
@@ -228,17 +229,17 @@ func TestEntriesPreserveEveryField(t *testing.T) {
 	leader, follower := newTestState(t), newTestState(t)
 	commands := append(sampleStreamCommands(), sampleCommands()...)
 	commands = append(commands,
-		cluster.RegisterNode{ID: "a", Rack: "not UTF-8: \xff", MaxMetadataVersion: 7},
-		cluster.SetTopicDefaults{Changes: []cluster.ConfigChange{{Name: "log.roll.hours", Value: "2"}}},
-		cluster.DeleteTenant{Name: "t"})
+		metadata.RegisterNode{ID: "a", Rack: "not UTF-8: \xff", MaxMetadataVersion: 7},
+		metadata.SetTopicDefaults{Changes: []kafkaconfig.ConfigChange{{Name: "log.roll.hours", Value: "2"}}},
+		metadata.DeleteTenant{Name: "t"})
 	for _, cmd := range commands {
 		base := leader.image
 		res := leader.applyNext(cmd)
 		if err := follower.applyEntry(res.Version, encodeEntry(base, leader.image)); err != nil {
 			t.Fatal(err)
 		}
-		want, _ := cluster.DiffResources(cluster.NewImage(nil), leader.image)
-		got, _ := cluster.DiffResources(cluster.NewImage(nil), follower.image)
+		want, _ := metadata.DiffResources(metadata.NewImage(nil), leader.image)
+		got, _ := metadata.DiffResources(metadata.NewImage(nil), follower.image)
 		if !reflect.DeepEqual(got, want) {
 			t.Fatalf("after %T: %s", cmd, cmp.Diff(want, got))
 		}

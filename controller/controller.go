@@ -16,10 +16,11 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // OpenStore opens a Store that applies commands to m. If the store is new, it atomically writes first as its initial
@@ -44,9 +45,9 @@ type Options struct {
 	Tenant    string
 	Namespace string
 	// PendingFeatures are the features that a new cluster does not finalize.
-	PendingFeatures cluster.Features
-	// Defaults is this node's default topic config. If nil, cluster.DefaultTopicConfig is used.
-	Defaults *cluster.TopicConfig
+	PendingFeatures metadata.Features
+	// Defaults is this node's default topic config. If nil, kafkaconfig.DefaultTopicConfig is used.
+	Defaults *kafkaconfig.TopicConfig
 	// Memory limits the estimated size of the metadata and its shards. If nil, only the fixed limits apply.
 	Memory *budget.Budget
 
@@ -56,7 +57,7 @@ type Options struct {
 
 func (o Options) withDefaults() Options {
 	o.Tenant = cmp.Or(o.Tenant, "default")
-	o.Namespace = cmp.Or(o.Namespace, cluster.DefaultNamespace)
+	o.Namespace = cmp.Or(o.Namespace, metadata.DefaultNamespace)
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
 	}
@@ -78,10 +79,10 @@ type Controller struct {
 	rpc      *rpc.Endpoint
 	receipts *receiptTable
 	memory   *budget.Budget
-	defaults *cluster.TopicConfig
+	defaults *kafkaconfig.TopicConfig
 
 	state *state // owned by the store's apply goroutine
-	image atomic.Pointer[cluster.Image]
+	image atomic.Pointer[metadata.Image]
 
 	stops []func() // each stops a handler
 
@@ -106,7 +107,7 @@ func Open(ctx context.Context, opts Options) (*Controller, error) {
 		return nil, errors.New("controller: Store, or Peers and Seeds, are required, and Peers requires RPC")
 	}
 	if opts.Defaults == nil {
-		opts.Defaults = cluster.DefaultTopicConfig()
+		opts.Defaults = kafkaconfig.DefaultTopicConfig()
 	}
 	first, err := bootstrapEntry(opts)
 	if err != nil {
@@ -173,7 +174,7 @@ func newController(opts Options) *Controller {
 	c := &Controller{
 		logger:   opts.Logger.Named("controller"),
 		metrics:  newMetrics(opts.Registerer),
-		state:    newState(cluster.NewImage(opts.Defaults)),
+		state:    newState(metadata.NewImage(opts.Defaults)),
 		defaults: opts.Defaults,
 		queue:    make(chan *proposal, maxBatchCommands),
 		memory:   opts.Memory,
@@ -191,11 +192,11 @@ func newController(opts Options) *Controller {
 
 // bootstrapEntry returns the first log entry of a new cluster.
 func bootstrapEntry(opts Options) ([]byte, error) {
-	empty := cluster.NewImage(opts.Defaults)
-	b := cluster.NewBuilder(empty)
-	b.SetMetadataVersion(cluster.MetadataLatest)
-	b.SetFeatures(cluster.AllFeatures &^ opts.PendingFeatures)
-	cmd := cluster.Bootstrap{ClusterID: newClusterID(), Tenant: opts.Tenant, Namespace: opts.Namespace}
+	empty := metadata.NewImage(opts.Defaults)
+	b := metadata.NewBuilder(empty)
+	b.SetMetadataVersion(metadata.MetadataLatest)
+	b.SetFeatures(metadata.AllFeatures &^ opts.PendingFeatures)
+	cmd := metadata.Bootstrap{ClusterID: newClusterID(), Tenant: opts.Tenant, Namespace: opts.Namespace}
 	if err := applyBootstrap(b, cmd); err != nil {
 		return nil, err
 	}
@@ -215,7 +216,7 @@ func newClusterID() string {
 }
 
 // Image returns the latest metadata image. It never blocks or returns nil.
-func (c *Controller) Image() *cluster.Image { return c.image.Load() }
+func (c *Controller) Image() *metadata.Image { return c.image.Load() }
 
 // Changed returns a channel that is closed when the next image is published. Call it before Image to avoid missing an
 // update.
@@ -242,7 +243,7 @@ func (c *Controller) Close() error {
 }
 
 // publish makes m the current image and notifies callers of Changed.
-func (c *Controller) publish(m *cluster.Image) {
+func (c *Controller) publish(m *metadata.Image) {
 	if c.peers != nil && c.peers.ClusterID() == "" {
 		c.peers.SetClusterID(m.ClusterID())
 	}

@@ -8,8 +8,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 // memoryStore is a Store that applies commands synchronously and persists nothing.
@@ -46,7 +46,7 @@ func openController(t *testing.T) *Controller {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.Propose(t.Context(), cluster.RegisterNode{ID: "n", KafkaHost: "h", KafkaPort: 1}); err != nil {
+	if _, err := c.Propose(t.Context(), metadata.RegisterNode{ID: "n", KafkaHost: "h", KafkaPort: 1}); err != nil {
 		t.Fatal(err)
 	}
 	return c
@@ -58,7 +58,7 @@ func TestProposePublishesImage(t *testing.T) {
 		t.Errorf("cluster id %q, want 22 characters", id)
 	}
 	changed := c.Changed()
-	res, err := c.Propose(t.Context(), cluster.CreateTopics{Topics: []cluster.NewTopic{newTestTopic(1, "t")}})
+	res, err := c.Propose(t.Context(), metadata.CreateTopics{Topics: []metadata.NewTopic{newTestTopic(1, "t")}})
 	if err != nil || res.Items[0].Err != nil {
 		t.Fatal(err, res)
 	}
@@ -78,7 +78,7 @@ func TestValidateOnlyChangesNothing(t *testing.T) {
 	bad := newTestTopic(2, "bad")
 	bad.Partitions = 0
 	res, err := c.Propose(t.Context(),
-		cluster.CreateTopics{Topics: []cluster.NewTopic{newTestTopic(1, "t"), bad}, ValidateOnly: true})
+		metadata.CreateTopics{Topics: []metadata.NewTopic{newTestTopic(1, "t"), bad}, ValidateOnly: true})
 	if err != nil || res.Items[0].Err != nil || errcode.Of(res.Items[1].Err) != errcode.InvalidPartitions {
 		t.Errorf("validate only: %v, %+v", err, res)
 	}
@@ -97,7 +97,7 @@ func TestConcurrentCreatesSucceedOnce(t *testing.T) {
 	for i := range kinds {
 		wg.Go(func() {
 			res, err := c.Propose(t.Context(),
-				cluster.CreateTopics{Topics: []cluster.NewTopic{newTestTopic(i+1, "same")}})
+				metadata.CreateTopics{Topics: []metadata.NewTopic{newTestTopic(i+1, "same")}})
 			if err != nil {
 				t.Error(err)
 				return
@@ -133,7 +133,7 @@ func TestUnreadableCommandStopsTheMachine(t *testing.T) {
 }
 
 func BenchmarkCreateTenThousandTopics(b *testing.B) {
-	list := make([]cluster.NewTopic, 10_000)
+	list := make([]metadata.NewTopic, 10_000)
 	for i := range list {
 		list[i] = newTestTopic(i+1, "t"+string(rune('a'+i%26))+topicID(i).String())
 	}
@@ -143,8 +143,8 @@ func BenchmarkCreateTenThousandTopics(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		_, _ = c.Propose(b.Context(), cluster.RegisterNode{ID: "n", KafkaHost: "h", KafkaPort: 1})
-		if res, err := c.Propose(b.Context(), cluster.CreateTopics{Topics: list}); err != nil ||
+		_, _ = c.Propose(b.Context(), metadata.RegisterNode{ID: "n", KafkaHost: "h", KafkaPort: 1})
+		if res, err := c.Propose(b.Context(), metadata.CreateTopics{Topics: list}); err != nil ||
 			res.Items[9999].Err != nil {
 			b.Fatal(err)
 		}

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/controller/internal/metadatapb"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // applyDelta advances s.image to the given version. It checks only that d is well formed. Naming rules and limits were
@@ -17,19 +17,19 @@ import (
 func (s *state) applyDelta(version uint64, d *metadatapb.Delta) error {
 	base := s.image
 	if d.Full {
-		base = cluster.NewImage(base.NodeDefaults())
+		base = metadata.NewImage(base.NodeDefaults())
 	}
-	b := cluster.NewBuilder(base)
-	b.SetMetadataVersion(cluster.MetadataVersion(d.MetadataVersion))
-	b.SetFeatures(cluster.OriginalFeatures&^cluster.Features(d.PendingFeatures) | cluster.Features(d.FinalizedFeatures))
+	b := metadata.NewBuilder(base)
+	b.SetMetadataVersion(metadata.MetadataVersion(d.MetadataVersion))
+	b.SetFeatures(metadata.OriginalFeatures&^metadata.Features(d.PendingFeatures) | metadata.Features(d.FinalizedFeatures))
 	b.SetClusterID(d.ClusterId)
 	b.SetNextBroker(ids.BrokerID(d.NextBroker))
 	b.SetNextProducerID(d.NextProducerId)
 	b.SetLastTenantDeletion(d.LastTenantDeletion)
 	b.SetPlacementPaused(d.PlacementPaused)
 	a := deltaApplier{b: b, sets: &s.sets, err: b.SetTopicDefaults(d.TopicDefaults)}
-	b.SetMoveControl(cluster.MoveControl{
-		Rebalance:      decodeEnum(&a, d.Rebalance, cluster.RebalanceRunning),
+	b.SetMoveControl(metadata.MoveControl{
+		Rebalance:      decodeEnum(&a, d.Rebalance, metadata.RebalanceRunning),
 		BytesPerSecond: d.MoveBytesPerSecond, CopiesPaused: d.CopiesPaused,
 	})
 	a.remove(d)
@@ -46,7 +46,7 @@ func (s *state) applyDelta(version uint64, d *metadatapb.Delta) error {
 
 // deltaApplier decodes the resources of a delta into a builder, which must be discarded if err is set.
 type deltaApplier struct {
-	b    *cluster.Builder
+	b    *metadata.Builder
 	sets *replicaSets
 	err  error // the first error
 }
@@ -76,7 +76,7 @@ func (a *deltaApplier) remove(d *metadatapb.Delta) {
 		a.b.DeleteCache(a.cache(c))
 	}
 	for _, q := range d.RemovedQuotas {
-		a.b.PutQuota(cluster.ClientQuota{Entity: a.quota(q).Entity})
+		a.b.PutQuota(metadata.ClientQuota{Entity: a.quota(q).Entity})
 	}
 	for _, p := range d.RemovedPolicies {
 		a.b.DeletePolicy(decodePolicy(p))
@@ -95,14 +95,14 @@ func (a *deltaApplier) put(d *metadatapb.Delta) {
 		a.b.PutNode(decodeNode(n))
 	}
 	for _, t := range d.Tenants {
-		a.b.PutTenant(cluster.Tenant{
+		a.b.PutTenant(metadata.Tenant{
 			Name: t.Name, DisplayName: t.DisplayName, Incarnation: t.Incarnation, Bootstrapped: t.Bootstrapped,
 			Keys: convert(t.Keys, a.key), AdminCreated: t.AdminCreated, Issuers: convert(t.Issuers, decodeIssuer),
 			Quota: decodeLimits(t.Quota),
 		})
 	}
 	for _, n := range d.Namespaces {
-		a.b.PutNamespace(cluster.Namespace{
+		a.b.PutNamespace(metadata.Namespace{
 			Tenant: n.Tenant, Name: n.Name, DisplayName: n.DisplayName, Quota: decodeLimits(n.Quota),
 		})
 	}
@@ -149,25 +149,25 @@ func decodeEnum[T ~uint8](a *deltaApplier, v uint32, last T) T {
 	return T(v)
 }
 
-func (a *deltaApplier) key(k *metadatapb.SigningKey) cluster.SigningKey {
+func (a *deltaApplier) key(k *metadatapb.SigningKey) metadata.SigningKey {
 	if len(k.Seed) == 0 && len(k.Public) == ed25519.PublicKeySize && k.State != 0 {
-		return cluster.SigningKey{ID: k.Id, Public: k.Public, State: decodeEnum(a, k.State, cluster.KeyPrevious)}
+		return metadata.SigningKey{ID: k.Id, Public: k.Public, State: decodeEnum(a, k.State, metadata.KeyPrevious)}
 	}
 	if !a.check(len(k.Seed) == ed25519.SeedSize && k.State != 0, "invalid signing key") {
-		return cluster.SigningKey{}
+		return metadata.SigningKey{}
 	}
-	return cluster.NewSigningKey{ID: k.Id, Seed: k.Seed}.Key(decodeEnum(a, k.State, cluster.KeyPrevious))
+	return metadata.NewSigningKey{ID: k.Id, Seed: k.Seed}.Key(decodeEnum(a, k.State, metadata.KeyPrevious))
 }
 
-func (a *deltaApplier) topic(t *metadatapb.Topic) *cluster.Topic {
-	return &cluster.Topic{
+func (a *deltaApplier) topic(t *metadatapb.Topic) *metadata.Topic {
+	return &metadata.Topic{
 		ID: a.id(t.Id), Tenant: t.Tenant, Namespace: t.Namespace, Name: t.Name,
 		Durable: t.Durable, CreatedByKafka: t.CreatedByKafka, Internal: t.Internal,
 		ReplicationFactor: int(t.ReplicationFactor),
-		Consistency:       decodeEnum(a, t.Consistency, cluster.ConsistencyQuorum),
-		Kind:              decodeEnum(a, t.Kind, cluster.KindQueue),
-		Delivery:          decodeEnum(a, t.Delivery, cluster.AtMostOnce),
-		Routing:           decodeEnum(a, t.Routing, cluster.RoutingJumpHash),
+		Consistency:       decodeEnum(a, t.Consistency, metadata.ConsistencyQuorum),
+		Kind:              decodeEnum(a, t.Kind, metadata.KindQueue),
+		Delivery:          decodeEnum(a, t.Delivery, metadata.AtMostOnce),
+		Routing:           decodeEnum(a, t.Routing, metadata.RoutingJumpHash),
 		Region:            t.Region,
 		Reported:          t.Reported,
 		Overrides:         t.Overrides,
@@ -175,17 +175,17 @@ func (a *deltaApplier) topic(t *metadatapb.Topic) *cluster.Topic {
 	}
 }
 
-func (a *deltaApplier) partition(p *metadatapb.Partition) cluster.Partition {
-	out := cluster.Partition{
+func (a *deltaApplier) partition(p *metadatapb.Partition) metadata.Partition {
+	out := metadata.Partition{
 		Leader: ids.BrokerID(p.Leader), Epoch: ids.LeaderEpoch(p.Epoch),
 		TermStart: ids.LeaderEpoch(p.TermStart), Version: p.Version,
 		Replicas: a.brokers(p.Replicas),
 	}
-	out.SetTransient(cluster.Transient{
+	out.SetTransient(metadata.Transient{
 		Target: a.brokers(p.Target), Lagging: a.brokers(p.Lagging),
-		Origin: a.brokers(p.Origin), Reason: decodeEnum(a, p.MoveReason, cluster.MoveRollback), Pinned: p.Pinned,
+		Origin: a.brokers(p.Origin), Reason: decodeEnum(a, p.MoveReason, metadata.MoveRollback), Pinned: p.Pinned,
 		Withdrawn: a.brokers(p.Withdrawn), Recovering: a.brokers(p.Recovering),
-		Former: decodeEnum(a, p.FormerConsistency, cluster.ConsistencyReported), LostDirectory: p.LostDirectory,
+		Former: decodeEnum(a, p.FormerConsistency, metadata.ConsistencyReported), LostDirectory: p.LostDirectory,
 	})
 	return out
 }
@@ -197,45 +197,45 @@ func (a *deltaApplier) brokers(set []int32) []ids.BrokerID {
 	return a.sets.intern(convert(set, func(b int32) ids.BrokerID { return ids.BrokerID(b) }))
 }
 
-func (a *deltaApplier) cache(c *metadatapb.Cache) *cluster.Cache {
-	return &cluster.Cache{
+func (a *deltaApplier) cache(c *metadatapb.Cache) *metadata.Cache {
+	return &metadata.Cache{
 		ID: a.id(c.Id), Tenant: c.Tenant, Namespace: c.Namespace, Name: c.Name, DisplayName: c.DisplayName,
 		Shards: c.Shards, ReplicationFactor: int16(c.ReplicationFactor),
-		Consistency: decodeEnum(a, c.Consistency, cluster.ConsistencyQuorum),
+		Consistency: decodeEnum(a, c.Consistency, metadata.ConsistencyQuorum),
 		Ephemeral:   c.Ephemeral,
 	}
 }
 
-func (a *deltaApplier) quota(q *metadatapb.Quota) cluster.ClientQuota {
-	return cluster.ClientQuota{
-		Entity: cluster.QuotaEntity{
+func (a *deltaApplier) quota(q *metadatapb.Quota) metadata.ClientQuota {
+	return metadata.ClientQuota{
+		Entity: metadata.QuotaEntity{
 			Tenant: q.Tenant,
-			User:   cluster.QuotaName{Kind: decodeEnum(a, q.UserKind, cluster.QuotaNamed), Name: q.User},
-			Client: cluster.QuotaName{Kind: decodeEnum(a, q.ClientKind, cluster.QuotaNamed), Name: q.Client},
+			User:   metadata.QuotaName{Kind: decodeEnum(a, q.UserKind, metadata.QuotaNamed), Name: q.User},
+			Client: metadata.QuotaName{Kind: decodeEnum(a, q.ClientKind, metadata.QuotaNamed), Name: q.Client},
 		},
 		Producer: q.ProducerByteRate, Consumer: q.ConsumerByteRate,
 	}
 }
 
-func decodeNode(n *metadatapb.Node) cluster.Node {
-	return cluster.Node{
+func decodeNode(n *metadatapb.Node) metadata.Node {
+	return metadata.Node{
 		ID: ids.NodeID(n.Id), Broker: ids.BrokerID(n.Broker), KafkaHost: n.KafkaHost, KafkaPort: n.KafkaPort,
-		Rack: n.Rack, Incarnation: n.Incarnation, Live: n.Live, KafkaListeners: cluster.Listeners(n.KafkaListeners),
-		MaxMetadataVersion: cluster.MetadataVersion(n.MaxMetadataVersion),
+		Rack: n.Rack, Incarnation: n.Incarnation, Live: n.Live, KafkaListeners: metadata.Listeners(n.KafkaListeners),
+		MaxMetadataVersion: metadata.MetadataVersion(n.MaxMetadataVersion),
 		PeerAddr:           n.PeerAddr, NativeAddr: n.NativeAddr, Directory: n.Directory, Process: n.Process,
 		Expiry: time.Duration(n.ExpiryNanos), LeaseReads: n.LeaseReads,
 		Unreachable: n.Unreachable, Stopping: n.Stopping, Removed: n.Removed, LiveChanged: n.LiveChanged,
 		Draining: n.Draining, SendRate: n.SendRate, ReceiveRate: n.ReceiveRate,
-		Settings: cluster.NodeSettings{
+		Settings: metadata.NodeSettings{
 			RetentionMs: n.RetentionMs, RetentionBytes: n.RetentionBytes, OffsetRetentionMs: n.OffsetRetentionMs,
 		},
 	}
 }
 
-func decodePolicy(p *metadatapb.Policy) cluster.Policy {
-	return cluster.Policy{Tenant: p.Tenant, Subject: p.Subject, Object: p.Object, Action: p.Action}
+func decodePolicy(p *metadatapb.Policy) metadata.Policy {
+	return metadata.Policy{Tenant: p.Tenant, Subject: p.Subject, Object: p.Object, Action: p.Action}
 }
 
-func decodeGrouping(g *metadatapb.Grouping) cluster.Grouping {
-	return cluster.Grouping{Tenant: g.Tenant, User: g.User, Role: g.Role}
+func decodeGrouping(g *metadatapb.Grouping) metadata.Grouping {
+	return metadata.Grouping{Tenant: g.Tenant, User: g.User, Role: g.Role}
 }

@@ -6,21 +6,21 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/felixlog/felix/controller/internal/metadatapb"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // newDelta returns the changes that turn from into to. If from is nil, it returns a full delta.
-func newDelta(from, to *cluster.Image) *metadatapb.Delta {
+func newDelta(from, to *metadata.Image) *metadatapb.Delta {
 	full := from == nil
 	if full {
-		from = cluster.NewImage(to.NodeDefaults())
+		from = metadata.NewImage(to.NodeDefaults())
 	}
-	put, removed := cluster.DiffResources(from, to)
+	put, removed := metadata.DiffResources(from, to)
 	d := &metadatapb.Delta{
 		MetadataVersion:    uint32(to.MetadataVersion()),
-		PendingFeatures:    uint32(cluster.OriginalFeatures &^ to.Features()),
-		FinalizedFeatures:  uint32(to.Features() &^ cluster.OriginalFeatures),
+		PendingFeatures:    uint32(metadata.OriginalFeatures &^ to.Features()),
+		FinalizedFeatures:  uint32(to.Features() &^ metadata.OriginalFeatures),
 		Full:               full,
 		ClusterId:          to.ClusterID(),
 		NextBroker:         int32(to.NextBroker()),
@@ -41,9 +41,9 @@ func newDelta(from, to *cluster.Image) *metadatapb.Delta {
 		Groupings:       convert(put.Groupings, encodeGrouping),
 		TopicTombstones: convert(newTombstones(from.Deleted(), to.Deleted()), encodeID),
 
-		RemovedTenants:    convert(removed.Tenants, func(t *cluster.Tenant) string { return t.Name }),
+		RemovedTenants:    convert(removed.Tenants, func(t *metadata.Tenant) string { return t.Name }),
 		RemovedNamespaces: convert(removed.Namespaces, encodeNamespace),
-		RemovedTopics:     convert(removed.Topics, func(t *cluster.Topic) []byte { return encodeID(t.ID) }),
+		RemovedTopics:     convert(removed.Topics, func(t *metadata.Topic) []byte { return encodeID(t.ID) }),
 		RemovedCaches:     convert(removed.Caches, encodeCache),
 		RemovedQuotas:     convert(removed.Quotas, encodeQuota),
 		RemovedPolicies:   convert(removed.Policies, encodePolicy),
@@ -59,14 +59,14 @@ func newDelta(from, to *cluster.Image) *metadatapb.Delta {
 }
 
 // addTopic adds t to d, or only its changed partitions if its other stored fields equal those of old.
-func addTopic(d *metadatapb.Delta, old, t *cluster.Topic) {
+func addTopic(d *metadatapb.Delta, old, t *metadata.Topic) {
 	next := encodeTopicSettings(t)
 	if old == nil || len(old.Partitions) != len(t.Partitions) || !proto.Equal(encodeTopicSettings(old), next) {
 		next.Partitions = convert(t.Partitions, encodePartition)
 		d.Topics = append(d.Topics, next)
 		return
 	}
-	cluster.DiffPartitions(old, t, func(i int32) {
+	metadata.DiffPartitions(old, t, func(i int32) {
 		d.PartitionUpdates = append(d.PartitionUpdates,
 			&metadatapb.PartitionUpdate{Topic: next.Id, Index: i, Partition: encodePartition(t.Partitions[i])})
 	})
@@ -92,7 +92,7 @@ func convert[A, B any](list []A, f func(A) B) []B {
 
 func encodeID(id ids.TopicID) []byte { return id[:] }
 
-func encodeNode(n cluster.Node) *metadatapb.Node {
+func encodeNode(n metadata.Node) *metadatapb.Node {
 	return &metadatapb.Node{
 		Id: string(n.ID), Broker: int32(n.Broker), KafkaHost: n.KafkaHost, KafkaPort: n.KafkaPort, Rack: n.Rack,
 		Incarnation: n.Incarnation, Live: n.Live, MaxMetadataVersion: uint32(n.MaxMetadataVersion),
@@ -105,11 +105,11 @@ func encodeNode(n cluster.Node) *metadatapb.Node {
 	}
 }
 
-func encodeTenant(t *cluster.Tenant) *metadatapb.Tenant {
+func encodeTenant(t *metadata.Tenant) *metadatapb.Tenant {
 	return &metadatapb.Tenant{
 		Name: t.Name, DisplayName: t.DisplayName, Incarnation: t.Incarnation, Bootstrapped: t.Bootstrapped,
 		AdminCreated: t.AdminCreated, Issuers: convert(t.Issuers, encodeIssuer), Quota: encodeLimits(t.Quota),
-		Keys: convert(t.Keys, func(k cluster.SigningKey) *metadatapb.SigningKey {
+		Keys: convert(t.Keys, func(k metadata.SigningKey) *metadatapb.SigningKey {
 			if k.Seed == nil {
 				return &metadatapb.SigningKey{Id: k.ID, Public: k.Public, State: uint32(k.State)}
 			}
@@ -118,11 +118,11 @@ func encodeTenant(t *cluster.Tenant) *metadatapb.Tenant {
 	}
 }
 
-func encodeNamespace(n *cluster.Namespace) *metadatapb.Namespace {
+func encodeNamespace(n *metadata.Namespace) *metadatapb.Namespace {
 	return &metadatapb.Namespace{Tenant: n.Tenant, Name: n.Name, DisplayName: n.DisplayName, Quota: encodeLimits(n.Quota)}
 }
 
-func encodeTopicSettings(t *cluster.Topic) *metadatapb.Topic {
+func encodeTopicSettings(t *metadata.Topic) *metadatapb.Topic {
 	return &metadatapb.Topic{
 		Id: t.ID[:], Tenant: t.Tenant, Namespace: t.Namespace, Name: t.Name,
 		Durable: t.Durable, CreatedByKafka: t.CreatedByKafka, Internal: t.Internal,
@@ -132,7 +132,7 @@ func encodeTopicSettings(t *cluster.Topic) *metadatapb.Topic {
 	}
 }
 
-func encodePartition(p cluster.Partition) *metadatapb.Partition {
+func encodePartition(p metadata.Partition) *metadatapb.Partition {
 	var origin []ids.BrokerID
 	if p.Moving() {
 		origin = p.Transient.Origin
@@ -151,7 +151,7 @@ func encodeBrokers(set []ids.BrokerID) []int32 {
 	return convert(set, func(b ids.BrokerID) int32 { return int32(b) })
 }
 
-func encodeCache(c *cluster.Cache) *metadatapb.Cache {
+func encodeCache(c *metadata.Cache) *metadatapb.Cache {
 	return &metadatapb.Cache{
 		Id: c.ID[:], Tenant: c.Tenant, Namespace: c.Namespace, Name: c.Name, DisplayName: c.DisplayName,
 		Shards: c.Shards, ReplicationFactor: int32(c.ReplicationFactor), Consistency: uint32(c.Consistency),
@@ -159,7 +159,7 @@ func encodeCache(c *cluster.Cache) *metadatapb.Cache {
 	}
 }
 
-func encodeQuota(q *cluster.ClientQuota) *metadatapb.Quota {
+func encodeQuota(q *metadata.ClientQuota) *metadatapb.Quota {
 	e := q.Entity
 	return &metadatapb.Quota{
 		Tenant: e.Tenant, UserKind: uint32(e.User.Kind), User: e.User.Name,
@@ -168,10 +168,10 @@ func encodeQuota(q *cluster.ClientQuota) *metadatapb.Quota {
 	}
 }
 
-func encodePolicy(p *cluster.Policy) *metadatapb.Policy {
+func encodePolicy(p *metadata.Policy) *metadatapb.Policy {
 	return &metadatapb.Policy{Tenant: p.Tenant, Subject: p.Subject, Object: p.Object, Action: p.Action}
 }
 
-func encodeGrouping(g *cluster.Grouping) *metadatapb.Grouping {
+func encodeGrouping(g *metadata.Grouping) *metadatapb.Grouping {
 	return &metadatapb.Grouping{Tenant: g.Tenant, User: g.User, Role: g.Role}
 }

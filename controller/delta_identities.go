@@ -2,11 +2,11 @@ package controller
 
 import (
 	"github.com/felixlog/felix/controller/internal/metadatapb"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // addIdentities adds the changed users, logins and revocations to d.
-func addIdentities(d *metadatapb.Delta, put, removed *cluster.Resources) {
+func addIdentities(d *metadatapb.Delta, put, removed *metadata.Resources) {
 	d.Users, d.RemovedUsers = convert(put.Users, encodeUser), convert(removed.Users, encodeUser)
 	d.Logins, d.RemovedLogins = convert(put.Logins, encodeLogin), convert(removed.Logins, encodeLogin)
 	d.Revocations = convert(put.Revocations, encodeRevocation)
@@ -34,59 +34,59 @@ func (a *deltaApplier) updateIdentities(d *metadatapb.Delta) {
 	}
 }
 
-func encodeUser(u *cluster.User) *metadatapb.User {
+func encodeUser(u *metadata.User) *metadatapb.User {
 	return &metadatapb.User{Tenant: u.Tenant, Name: u.Name, Credentials: convert(u.Credentials, encodeCredential)}
 }
 
-func (a *deltaApplier) user(u *metadatapb.User) *cluster.User {
-	return &cluster.User{Tenant: u.Tenant, Name: u.Name, Credentials: convert(u.Credentials, a.credential)}
+func (a *deltaApplier) user(u *metadatapb.User) *metadata.User {
+	return &metadata.User{Tenant: u.Tenant, Name: u.Name, Credentials: convert(u.Credentials, a.credential)}
 }
 
-func encodeCredential(c cluster.Credential) *metadatapb.Credential {
+func encodeCredential(c metadata.Credential) *metadatapb.Credential {
 	return &metadatapb.Credential{
 		Id: c.ID, Mechanism: uint32(c.Mechanism), Salt: c.Salt, Iterations: int32(c.Iterations),
 		StoredKey: c.StoredKey, ServerKey: c.ServerKey, Created: c.Created,
 	}
 }
 
-func (a *deltaApplier) credential(c *metadatapb.Credential) cluster.Credential {
-	return cluster.Credential{
-		ID: c.Id, Mechanism: decodeEnum(a, c.Mechanism, cluster.ScramSHA512), Salt: c.Salt,
+func (a *deltaApplier) credential(c *metadatapb.Credential) metadata.Credential {
+	return metadata.Credential{
+		ID: c.Id, Mechanism: decodeEnum(a, c.Mechanism, metadata.ScramSHA512), Salt: c.Salt,
 		Iterations: int(c.Iterations), StoredKey: c.StoredKey, ServerKey: c.ServerKey, Created: c.Created,
 	}
 }
 
-func encodeLogin(l *cluster.Login) *metadatapb.Login {
+func encodeLogin(l *metadata.Login) *metadatapb.Login {
 	return &metadatapb.Login{
 		Tenant: l.Tenant, Principal: l.Principal, Id: l.ID, Issuer: l.Issuer, Groups: l.Groups,
 		Request: l.Request, Digest: l.Digest, Expires: l.Expires,
 	}
 }
 
-func decodeLogin(l *metadatapb.Login) *cluster.Login {
-	return &cluster.Login{
+func decodeLogin(l *metadatapb.Login) *metadata.Login {
+	return &metadata.Login{
 		Tenant: l.Tenant, Principal: l.Principal, ID: l.Id, Issuer: l.Issuer, Groups: l.Groups,
 		Request: l.Request, Digest: l.Digest, Expires: l.Expires,
 	}
 }
 
-func encodeRevocation(r *cluster.Revocation) *metadatapb.Revocation {
+func encodeRevocation(r *metadata.Revocation) *metadatapb.Revocation {
 	return &metadatapb.Revocation{Tenant: r.Tenant, Principal: r.Principal, At: r.At}
 }
 
-func decodeRevocation(r *metadatapb.Revocation) *cluster.Revocation {
-	return &cluster.Revocation{Tenant: r.Tenant, Principal: r.Principal, At: r.At}
+func decodeRevocation(r *metadatapb.Revocation) *metadata.Revocation {
+	return &metadata.Revocation{Tenant: r.Tenant, Principal: r.Principal, At: r.At}
 }
 
-func encodeIssuer(i cluster.Issuer) *metadatapb.Issuer {
+func encodeIssuer(i metadata.Issuer) *metadatapb.Issuer {
 	return &metadatapb.Issuer{
 		Url: i.URL, Audiences: i.Audiences, DiscoveryUrl: i.DiscoveryURL, KeysUrl: i.KeysURL,
 		SubjectClaim: i.SubjectClaim, GroupsClaim: i.GroupsClaim,
 	}
 }
 
-func decodeIssuer(i *metadatapb.Issuer) cluster.Issuer {
-	return cluster.Issuer{
+func decodeIssuer(i *metadatapb.Issuer) metadata.Issuer {
+	return metadata.Issuer{
 		URL: i.Url, Audiences: i.Audiences, DiscoveryURL: i.DiscoveryUrl, KeysURL: i.KeysUrl,
 		SubjectClaim: i.SubjectClaim, GroupsClaim: i.GroupsClaim,
 	}

@@ -1,5 +1,5 @@
 // Package controller implements the replicated metadata state machine. The leader executes commands against the latest
-// cluster.Image and commits the resulting changes to a Store (see FORMAT.md). Every node, including the leader, applies
+// metadata.Image and commits the resulting changes to a Store (see FORMAT.md). Every node, including the leader, applies
 // those changes to produce the next image. Other nodes forward their commands to the leader; see
 // docs/design/controller.md.
 //
@@ -20,7 +20,7 @@
 //
 // A tenant's incarnation is the version of the last tenant deletion before its creation, or 0 if there was none.
 //
-// Commands from clients are wrapped in cluster.Guarded, because the client's tenant may be deleted before the command
+// Commands from clients are wrapped in metadata.Guarded, because the client's tenant may be deleted before the command
 // is executed. Fair-share limits apply only to guarded commands.
 //
 // # Concurrency

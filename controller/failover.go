@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 func (e *partitionEditor) available(b ids.BrokerID) bool { return e.node(b).Available() }
@@ -26,7 +26,7 @@ func compareBool(a, b bool) int {
 
 // best returns the healthiest of a nonempty list of candidates to lead p. Ties go to the broker that has gained the
 // fewest shards in this command, which spreads the shards of each topic, and then to the one that leads the fewest.
-func (e *partitionEditor) best(p *cluster.Partition, candidates []ids.BrokerID) ids.BrokerID {
+func (e *partitionEditor) best(p *metadata.Partition, candidates []ids.BrokerID) ids.BrokerID {
 	m := e.b.Current()
 	return slices.MinFunc(candidates, func(a, b ids.BrokerID) int {
 		return cmp.Or(
@@ -41,7 +41,7 @@ func (e *partitionEditor) best(p *cluster.Partition, candidates []ids.BrokerID) 
 
 // promote replaces the leader with the best promotable follower among candidates, and reports whether there was one.
 // Any replica of a Quorum shard is promotable, because its fence finds the committed records.
-func (e *partitionEditor) promote(t *cluster.Topic, p *cluster.Partition, candidates []ids.BrokerID) bool {
+func (e *partitionEditor) promote(t *metadata.Topic, p *metadata.Partition, candidates []ids.BrokerID) bool {
 	candidates = without(candidates, p.Leader)
 	if !t.UsesQuorum(p) {
 		candidates = without(without(candidates, p.Withdrawn()...), p.Recovering()...)
@@ -55,7 +55,7 @@ func (e *partitionEditor) promote(t *cluster.Topic, p *cluster.Partition, candid
 }
 
 // replaceDownLeader fails p over if its leader's lease has expired. Without a successor, p keeps its leader.
-func (e *partitionEditor) replaceDownLeader(t *cluster.Topic, p *cluster.Partition) {
+func (e *partitionEditor) replaceDownLeader(t *metadata.Topic, p *metadata.Partition) {
 	switch {
 	case p.Leader == ids.NoBroker || e.live(p.Leader):
 	case t.Durable:
@@ -66,12 +66,12 @@ func (e *partitionEditor) replaceDownLeader(t *cluster.Topic, p *cluster.Partiti
 }
 
 // placeAfresh assigns p to one available broker, without its records. It reports whether there was such a broker.
-func (e *partitionEditor) placeAfresh(p *cluster.Partition) bool {
-	brokers := filter(convert(e.b.Current().Nodes(), func(n cluster.Node) ids.BrokerID { return n.Broker }), e.available)
+func (e *partitionEditor) placeAfresh(p *metadata.Partition) bool {
+	brokers := filter(convert(e.b.Current().Nodes(), func(n metadata.Node) ids.BrokerID { return n.Broker }), e.available)
 	if len(brokers) == 0 {
 		return false
 	}
-	*p = cluster.Partition{Epoch: p.Epoch, Version: p.Version, Replicas: []ids.BrokerID{e.best(p, brokers)}}
+	*p = metadata.Partition{Epoch: p.Epoch, Version: p.Version, Replicas: []ids.BrokerID{e.best(p, brokers)}}
 	startTerm(p, p.Replicas[0])
 	return true
 }
@@ -85,7 +85,7 @@ func (s suspicions) connected(a, b ids.BrokerID) bool {
 }
 
 // hasMajority reports whether b is connected to a majority of p's replicas, including itself.
-func (s suspicions) hasMajority(p *cluster.Partition, b ids.BrokerID) bool {
+func (s suspicions) hasMajority(p *metadata.Partition, b ids.BrokerID) bool {
 	n := 0
 	for _, other := range p.Replicas {
 		if s.connected(b, other) {
@@ -97,7 +97,7 @@ func (s suspicions) hasMajority(p *cluster.Partition, b ids.BrokerID) bool {
 
 // replaceIsolatedLeader fails a Quorum shard over if its leader has no majority and another replica has one. It does not
 // wait for the lease, because the successor's fence stops the old leader even if the suspicion is false.
-func (e *partitionEditor) replaceIsolatedLeader(t *cluster.Topic, p *cluster.Partition, s suspicions) {
+func (e *partitionEditor) replaceIsolatedLeader(t *metadata.Topic, p *metadata.Partition, s suspicions) {
 	if len(s) == 0 || !t.UsesQuorum(p) || s.hasMajority(p, p.Leader) || e.node(p.Leader).ReadsOnLease(t) {
 		return
 	}
@@ -112,7 +112,7 @@ func (e *partitionEditor) replaceIsolatedLeader(t *cluster.Topic, p *cluster.Par
 	}
 }
 
-func updateFleet(b *cluster.Builder, c cluster.UpdateFleet, position uint64) {
+func updateFleet(b *metadata.Builder, c metadata.UpdateFleet, position uint64) {
 	e := newPartitionEditor(b)
 	var current []ids.BrokerID
 	for _, state := range c.Nodes {
@@ -137,9 +137,9 @@ func updateFleet(b *cluster.Builder, c cluster.UpdateFleet, position uint64) {
 			s[state.Broker] = intersect(state.Suspects, current)
 		}
 	}
-	e.editAll(func(t *cluster.Topic, p *cluster.Partition) {
+	e.editAll(func(t *metadata.Topic, p *metadata.Partition) {
 		e.replaceDownLeader(t, p)
-		if b.Current().Features().Has(cluster.LeaseFreeReads) {
+		if b.Current().Features().Has(metadata.LeaseFreeReads) {
 			e.replaceIsolatedLeader(t, p, s)
 		}
 	})
@@ -149,29 +149,29 @@ func updateFleet(b *cluster.Builder, c cluster.UpdateFleet, position uint64) {
 }
 
 // Stranded reports whether AbandonShard accepts partition p of t, because its live replicas cannot serve it.
-func Stranded(m *cluster.Image, t *cluster.Topic, p *cluster.Partition) bool {
-	return m.Offline(t, p) != cluster.Online && newPartitionEditor(cluster.NewBuilder(m)).stranded(t, p)
+func Stranded(m *metadata.Image, t *metadata.Topic, p *metadata.Partition) bool {
+	return m.Offline(t, p) != metadata.Online && newPartitionEditor(metadata.NewBuilder(m)).stranded(t, p)
 }
 
-func (e *partitionEditor) stranded(t *cluster.Topic, p *cluster.Partition) bool {
+func (e *partitionEditor) stranded(t *metadata.Topic, p *metadata.Partition) bool {
 	if t.UsesQuorum(p) {
 		return !p.CanFence(e.live)
 	}
 	survivors := filter(p.Replicas, e.live)
-	if t.ConsistencyOf(p) == cluster.ConsistencyReported && len(survivors) <= len(p.Replicas)/2 {
+	if t.ConsistencyOf(p) == metadata.ConsistencyReported && len(survivors) <= len(p.Replicas)/2 {
 		return true
 	}
 	return !e.live(p.Leader) && !e.promote(t, new(*p), survivors)
 }
 
-func abandonShard(b *cluster.Builder, c cluster.AbandonShard) error {
+func abandonShard(b *metadata.Builder, c metadata.AbandonShard) error {
 	e := newPartitionEditor(b)
 	defer e.flush()
-	return e.edit(c.Topic, c.Partition, func(t *cluster.Topic, p *cluster.Partition) error {
+	return e.edit(c.Topic, c.Partition, func(t *metadata.Topic, p *metadata.Partition) error {
 		survivors := filter(p.Replicas, e.live)
 		switch {
 		case !e.stranded(t, p):
-			return cluster.Conflictf(cluster.ConflictNotStranded,
+			return metadata.Conflictf(metadata.ConflictNotStranded,
 				"the shard has a live leader, or a replica that can take over without losing records")
 		case len(survivors) > 0:
 			p.Replicas = survivors

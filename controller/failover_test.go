@@ -6,9 +6,9 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 type brokerSet = []ids.BrokerID
@@ -21,9 +21,9 @@ type testFleet struct {
 
 // newTestFleet registers brokers 1 to nodes and creates a topic with the given replica sets, if there are any.
 func newTestFleet(t *testing.T, nodes int, level string, sets ...brokerSet) testFleet {
-	f := testFleet{newState(cluster.NewImage(nil)), t}
-	f.run(errcode.OK, cluster.FinalizeMetadataVersion{Version: cluster.MetadataLatest})
-	f.run(errcode.OK, cluster.Bootstrap{ClusterID: "c", Tenant: "default", Namespace: "default"})
+	f := testFleet{newState(metadata.NewImage(nil)), t}
+	f.run(errcode.OK, metadata.FinalizeMetadataVersion{Version: metadata.MetadataLatest})
+	f.run(errcode.OK, metadata.Bootstrap{ClusterID: "c", Tenant: "default", Namespace: "default"})
 	for b := range ids.BrokerID(nodes) {
 		f.run(errcode.OK, f.registration(b+1))
 	}
@@ -31,14 +31,14 @@ func newTestFleet(t *testing.T, nodes int, level string, sets ...brokerSet) test
 		n := newTestTopic(1, "t")
 		n.Durable, n.Assignment = true, sets
 		if level != "" {
-			n.Overrides = map[string]string{cluster.ConfigConsistency: level}
+			n.Overrides = map[string]string{metadata.ConfigConsistency: level}
 		}
-		f.run(errcode.OK, cluster.CreateTopics{Topics: []cluster.NewTopic{n}})
+		f.run(errcode.OK, metadata.CreateTopics{Topics: []metadata.NewTopic{n}})
 	}
 	return f
 }
 
-func (f testFleet) run(want errcode.Kind, cmd cluster.Command) {
+func (f testFleet) run(want errcode.Kind, cmd metadata.Command) {
 	f.t.Helper()
 	next, res := Execute(f.image, cmd)
 	for _, item := range res.Items {
@@ -55,10 +55,10 @@ func (f testFleet) run(want errcode.Kind, cmd cluster.Command) {
 }
 
 // registration returns the command with which broker b starts after its process was killed.
-func (f testFleet) registration(b ids.BrokerID) cluster.RegisterNode {
+func (f testFleet) registration(b ids.BrokerID) metadata.RegisterNode {
 	n, _ := f.image.Node(b)
 	name := fmt.Sprint("n", b)
-	return cluster.RegisterNode{
+	return metadata.RegisterNode{
 		ID: ids.NodeID(name), PeerAddr: name, NativeAddr: name, Directory: name, Expiry: 1,
 		PreviousIncarnation: n.Incarnation, Process: f.image.Version(),
 	}
@@ -66,9 +66,9 @@ func (f testFleet) registration(b ids.BrokerID) cluster.RegisterNode {
 
 // update marks exactly the given brokers as down.
 func (f testFleet) update(s suspicions, down ...ids.BrokerID) {
-	var cmd cluster.UpdateFleet
+	var cmd metadata.UpdateFleet
 	for _, n := range f.image.Nodes() {
-		cmd.Nodes = append(cmd.Nodes, cluster.NodeState{
+		cmd.Nodes = append(cmd.Nodes, metadata.NodeState{
 			Broker: n.Broker, Incarnation: n.Incarnation, LiveChanged: n.LiveChanged, Suspects: s[n.Broker],
 			Live: len(without(down, n.Broker)) == len(down),
 		})
@@ -76,17 +76,17 @@ func (f testFleet) update(s suspicions, down ...ids.BrokerID) {
 	f.run(errcode.OK, cmd)
 }
 
-func (f testFleet) topic() *cluster.Topic { return f.image.TopicByID(topicID(1)) }
+func (f testFleet) topic() *metadata.Topic { return f.image.TopicByID(topicID(1)) }
 
 // alter proposes a change to partition 0 on behalf of its leader.
-func (f testFleet) alter(want errcode.Kind, c cluster.PartitionChange) {
+func (f testFleet) alter(want errcode.Kind, c metadata.PartitionChange) {
 	f.t.Helper()
 	p := f.topic().Partitions[0]
 	c.Topic, c.Leader, c.Version = topicID(1), cmp.Or(c.Leader, p.Leader), cmp.Or(c.Version, p.Version)
 	if c.Replicas == nil {
 		c.Replicas = p.Replicas
 	}
-	f.run(want, cluster.AlterPartitions{Broker: p.Leader, Changes: []cluster.PartitionChange{c}})
+	f.run(want, metadata.AlterPartitions{Broker: p.Leader, Changes: []metadata.PartitionChange{c}})
 }
 
 // expect compares a summary of partition 0 with want.
@@ -99,7 +99,7 @@ func (f testFleet) expect(want string) {
 			got += fmt.Sprintf(", %s %v", []string{"target", "withdrawn", "recovering"}[i], set)
 		}
 	}
-	if reason := f.image.Offline(f.topic(), p); reason != cluster.Online {
+	if reason := f.image.Offline(f.topic(), p); reason != metadata.Online {
 		got += ", " + string(reason)
 	}
 	if got != want {
@@ -144,7 +144,7 @@ func TestFailoverSpreadsLeadersAndReplacesDeadSuccessor(t *testing.T) {
 
 func TestLeaderShardWaitsForPromotableFollower(t *testing.T) {
 	f := newTestFleet(t, 3, "leader", brokerSet{1, 2, 3})
-	f.alter(errcode.OK, cluster.PartitionChange{Withdrawn: brokerSet{2}})
+	f.alter(errcode.OK, metadata.PartitionChange{Withdrawn: brokerSet{2}})
 	f.update(nil, 1, 3)
 	f.expect("leader 1 of [1 2 3], epoch 0 since 0, withdrawn [2], leader_down")
 	f.run(errcode.OK, f.registration(3))
@@ -153,15 +153,15 @@ func TestLeaderShardWaitsForPromotableFollower(t *testing.T) {
 
 func TestEphemeralShardIsPlacedAfresh(t *testing.T) {
 	f := newTestFleet(t, 2, "")
-	ref := cluster.TopicRef{ID: topicID(1), Tenant: "default", Namespace: "default", Name: "s"}
-	f.run(errcode.OK, cluster.CreateStreams{Streams: []cluster.NewStream{{TopicRef: ref, Shards: 1, ReplicationFactor: 1}}})
+	ref := metadata.TopicRef{ID: topicID(1), Tenant: "default", Namespace: "default", Name: "s"}
+	f.run(errcode.OK, metadata.CreateStreams{Streams: []metadata.NewStream{{TopicRef: ref, Shards: 1, ReplicationFactor: 1}}})
 	f.expect("leader 1 of [1], epoch 0 since 0")
 	f.update(nil, 1)
 	f.expect("leader 2 of [2], epoch 1 since 1")
 }
 
 func TestAbandonShard(t *testing.T) {
-	abandon := cluster.AbandonShard{Topic: topicID(1)}
+	abandon := metadata.AbandonShard{Topic: topicID(1)}
 	f := newTestFleet(t, 2, "", brokerSet{1})
 	f.run(errcode.PolicyViolation, abandon)
 	f.update(nil, 1)
@@ -184,8 +184,8 @@ func TestLeaseReadsDelayCacheFailover(t *testing.T) {
 	cmd := f.registration(1)
 	cmd.LeaseReads = true
 	f.run(errcode.OK, cmd)
-	cache := cluster.Cache{ID: topicID(1), Shards: 1, ReplicationFactor: 3, Consistency: cluster.ConsistencyQuorum}
-	f.run(errcode.OK, cluster.CreateTopics{Topics: []cluster.NewTopic{cluster.CacheTopic(&cache)}})
+	cache := metadata.Cache{ID: topicID(1), Shards: 1, ReplicationFactor: 3, Consistency: metadata.ConsistencyQuorum}
+	f.run(errcode.OK, metadata.CreateTopics{Topics: []metadata.NewTopic{metadata.CacheTopic(&cache)}})
 	f.update(suspicions{2: {1}, 3: {1}})
 	f.expect("leader 1 of [1 2 3], epoch 0 since 0")
 	f.update(nil, 1)

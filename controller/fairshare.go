@@ -3,41 +3,41 @@ package controller
 import (
 	"iter"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 // sharedLimit is a cluster-wide resource limit, with functions that measure total and per-tenant usage.
 type sharedLimit struct {
 	desc  string
 	limit int
-	total func(*cluster.Image) int
-	used  func(m *cluster.Image, tenant string) int
+	total func(*metadata.Image) int
+	used  func(m *metadata.Image, tenant string) int
 }
 
 var sharedLimits = [...]sharedLimit{
-	{"namespaces", cluster.MaxNamespaces, (*cluster.Image).NamespaceCount, func(m *cluster.Image, tenant string) int {
+	{"namespaces", metadata.MaxNamespaces, (*metadata.Image).NamespaceCount, func(m *metadata.Image, tenant string) int {
 		return len(m.Namespaces(tenant))
 	}},
-	{"streams", cluster.MaxTopics, (*cluster.Image).TopicCount, sumTopics(func(*cluster.Topic) int { return 1 })},
+	{"streams", metadata.MaxTopics, (*metadata.Image).TopicCount, sumTopics(func(*metadata.Topic) int { return 1 })},
 	{
-		"shards", cluster.MaxPartitions, (*cluster.Image).PartitionCount,
-		sumTopics(func(t *cluster.Topic) int { return len(t.Partitions) }),
+		"shards", metadata.MaxPartitions, (*metadata.Image).PartitionCount,
+		sumTopics(func(t *metadata.Topic) int { return len(t.Partitions) }),
 	},
 	{
-		"bytes of topic configs", cluster.MaxOverrideBytes, (*cluster.Image).OverrideBytes,
-		sumTopics(func(t *cluster.Topic) int {
-			return cluster.OverrideBytes(t.Overrides)
+		"bytes of topic configs", metadata.MaxOverrideBytes, (*metadata.Image).OverrideBytes,
+		sumTopics(func(t *metadata.Topic) int {
+			return metadata.OverrideBytes(t.Overrides)
 		}),
 	},
-	{"caches", cluster.MaxCaches, (*cluster.Image).CacheCount, func(m *cluster.Image, tenant string) int {
+	{"caches", metadata.MaxCaches, (*metadata.Image).CacheCount, func(m *metadata.Image, tenant string) int {
 		return count(cachesOf(m, tenant))
 	}},
 	{
-		"bytes of access rules", cluster.MaxRuleBytes, (*cluster.Image).RuleBytes,
-		func(m *cluster.Image, tenant string) int {
-			return sumBytes(m.PoliciesAfter(cluster.Policy{Tenant: tenant})) +
-				sumBytes(m.GroupingsAfter(cluster.Grouping{Tenant: tenant})) +
+		"bytes of access rules", metadata.MaxRuleBytes, (*metadata.Image).RuleBytes,
+		func(m *metadata.Image, tenant string) int {
+			return sumBytes(m.PoliciesAfter(metadata.Policy{Tenant: tenant})) +
+				sumBytes(m.GroupingsAfter(metadata.Grouping{Tenant: tenant})) +
 				sumBytes(m.UsersAfter(tenant, "")) + sumBytes(m.Logins(tenant)) + sumBytes(m.Revocations(tenant)) +
 				sumBytes(m.GroupConfigs(tenant))
 		},
@@ -45,9 +45,9 @@ var sharedLimits = [...]sharedLimit{
 }
 
 // sumTopics returns a function that sums size over a tenant's topics, including those that store its caches.
-func sumTopics(size func(*cluster.Topic) int) func(m *cluster.Image, tenant string) int {
-	return func(m *cluster.Image, tenant string) (n int) {
-		m.TopicsOf(tenant, func(t *cluster.Topic) bool { n += size(t); return true })
+func sumTopics(size func(*metadata.Topic) int) func(m *metadata.Image, tenant string) int {
+	return func(m *metadata.Image, tenant string) (n int) {
+		m.TopicsOf(tenant, func(t *metadata.Topic) bool { n += size(t); return true })
 		for c := range cachesOf(m, tenant) {
 			if t := cacheTopic(m, c); t != nil {
 				n += size(t)
@@ -68,7 +68,7 @@ func sumBytes[T interface{ Bytes() int }](from iter.Seq[T]) (n int) {
 // tenant's usage of a resource beyond the amount that remains free. A single-tenant cluster is exempt.
 //
 // Only guarded commands are checked, so that logs written before this rule replay to the same state.
-func checkFairShare(before, after *cluster.Image, tenant string) error {
+func checkFairShare(before, after *metadata.Image, tenant string) error {
 	if len(after.Tenants()) < 2 {
 		return nil
 	}

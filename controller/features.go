@@ -1,19 +1,19 @@
 package controller
 
 import (
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 // finalizeFeature enables a feature. Shards that no longer need reports keep sending them until their leader adopts the
 // new rule, as in any change of the consistency level.
-func finalizeFeature(b *cluster.Builder, feature cluster.Features) error {
+func finalizeFeature(b *metadata.Builder, feature metadata.Features) error {
 	features := b.Current().Features() | feature
-	if !cluster.AllFeatures.Has(feature) {
+	if !metadata.AllFeatures.Has(feature) {
 		return errcode.Newf(errcode.InvalidRequest, "unknown feature %#x", uint32(feature))
 	}
 	if missing := features.MissingPrerequisites(); missing != 0 {
-		return cluster.Conflictf("missing_prerequisite", "%v depends on other features: finalize %v first", feature, missing)
+		return metadata.Conflictf("missing_prerequisite", "%v depends on other features: finalize %v first", feature, missing)
 	}
 	b.SetFeatures(features)
 	for _, old := range b.Current().SortedTopics() {

@@ -3,21 +3,21 @@ package controller
 import (
 	"testing"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestNewFeatureStaysOffUntilItIsFinalized(t *testing.T) {
-	s := newState(cluster.NewImage(nil))
+	s := newState(metadata.NewImage(nil))
 	for _, step := range []struct {
-		cmd   cluster.Command
+		cmd   metadata.Command
 		want  errcode.Kind
 		dense bool
 	}{
-		{cluster.FinalizeMetadataVersion{Version: cluster.MetadataV2}, errcode.OK, false},
-		{cluster.FinalizeFeature{Feature: cluster.DenseOffsets}, errcode.PolicyViolation, false},
-		{cluster.FinalizeMetadataVersion{Version: cluster.MetadataV3}, errcode.OK, false},
-		{cluster.FinalizeFeature{Feature: cluster.DenseOffsets}, errcode.OK, true},
+		{metadata.FinalizeMetadataVersion{Version: metadata.MetadataV2}, errcode.OK, false},
+		{metadata.FinalizeFeature{Feature: metadata.DenseOffsets}, errcode.PolicyViolation, false},
+		{metadata.FinalizeMetadataVersion{Version: metadata.MetadataV3}, errcode.OK, false},
+		{metadata.FinalizeFeature{Feature: metadata.DenseOffsets}, errcode.OK, true},
 	} {
 		if err := s.applyNext(step.cmd).Err; errcode.Of(err) != step.want {
 			t.Fatalf("%#v: got %v, want %v", step.cmd, err, step.want)
@@ -26,7 +26,7 @@ func TestNewFeatureStaysOffUntilItIsFinalized(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if f := stored.Features(); !f.Has(cluster.OriginalFeatures) || f.Has(cluster.DenseOffsets) != step.dense {
+		if f := stored.Features(); !f.Has(metadata.OriginalFeatures) || f.Has(metadata.DenseOffsets) != step.dense {
 			t.Errorf("after %#v the features are %v", step.cmd, f)
 		}
 	}

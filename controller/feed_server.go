@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 const (
@@ -39,7 +39,7 @@ type feedServer struct {
 
 type feedSession struct {
 	from  uint64
-	image *cluster.Image
+	image *metadata.Image
 	delta []byte // nil once it has been sent
 }
 
@@ -65,7 +65,7 @@ func (f *feedServer) serve(ctx context.Context, node ids.NodeID, req feedRequest
 }
 
 // next waits for an image newer than version and encodes the changes. base is the image last sent to the node.
-func (f *feedServer) next(ctx context.Context, base *cluster.Image, version uint64) feedSession {
+func (f *feedServer) next(ctx context.Context, base *metadata.Image, version uint64) feedSession {
 	if m := f.c.Image(); m.Version() == version {
 		base = m
 	} else if base != nil && base.Version() != version {

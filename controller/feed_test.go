@@ -6,14 +6,14 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/peer/peertest"
 	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestFeedSendsLargeImageInChunks(t *testing.T) {
-	b := cluster.NewBuilder(openController(t).Image())
-	b.PutTenant(cluster.Tenant{Name: "large", DisplayName: strings.Repeat("x", 2*feedChunkBytes)})
+	b := metadata.NewBuilder(openController(t).Image())
+	b.PutTenant(metadata.Tenant{Name: "large", DisplayName: strings.Repeat("x", 2*feedChunkBytes)})
 	want := b.Build(100)
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.NewNetwork(t)

@@ -6,9 +6,9 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // maxRequestIDLength limits the request IDs that other nodes can add to the log.
@@ -16,7 +16,7 @@ const maxRequestIDLength = 64
 
 // forward commits cmd through the leader, which may be this node, and retries across elections. All attempts share a
 // request ID, so at most one is executed.
-func (c *Controller) forward(ctx context.Context, cmd cluster.Command) (res cluster.Result, err error) {
+func (c *Controller) forward(ctx context.Context, cmd metadata.Command) (res metadata.Result, err error) {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	// A leader of an earlier release cannot decode a new command, so it could not explain the rejection.
@@ -51,24 +51,24 @@ func (c *Controller) forward(ctx context.Context, cmd cluster.Command) (res clus
 	case errors.Is(last, ErrDiskFull):
 		err = last
 	}
-	return cluster.Result{}, err
+	return metadata.Result{}, err
 }
 
 // proposeTo makes one attempt to commit cmd.
 func (c *Controller) proposeTo(
-	ctx context.Context, l Leadership, req request, cmd cluster.Command,
-) (cluster.Result, error) {
+	ctx context.Context, l Leadership, req request, cmd metadata.Command,
+) (metadata.Result, error) {
 	if l.Local {
 		return c.proposeLocally(ctx, &proposal{cmd: cmd, request: req, term: l.Term})
 	}
 	p, err := newForwardedProposal(req, cmd)
 	if err != nil {
-		return cluster.Result{}, err
+		return metadata.Result{}, err
 	}
 	c.metrics.forwarded.Inc()
 	res, err := proposeMethod.Call(ctx, c.rpc, c.target(l), p)
 	if err != nil {
-		return cluster.Result{}, leaderError(err)
+		return metadata.Result{}, leaderError(err)
 	}
 	if err := resolveConfigs(res, c.Image()); err != nil {
 		return res, fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
@@ -76,7 +76,7 @@ func (c *Controller) proposeTo(
 	return res, nil
 }
 
-func (c *Controller) serveProposal(ctx context.Context, from ids.NodeID, p *forwardedProposal) (cluster.Result, error) {
+func (c *Controller) serveProposal(ctx context.Context, from ids.NodeID, p *forwardedProposal) (metadata.Result, error) {
 	var err error
 	switch cmd := p.command(); {
 	case cmd == nil || p.RequestID == "" || len(p.RequestID) > maxRequestIDLength:
@@ -88,24 +88,24 @@ func (c *Controller) serveProposal(ctx context.Context, from ids.NodeID, p *forw
 	default:
 		return c.proposeLocally(ctx, &proposal{cmd: cmd, request: request{p.RequestID, p.Since}})
 	}
-	return cluster.Result{}, err
+	return metadata.Result{}, err
 }
 
 // maySend reports whether a node may forward cmd. A command that speaks for a node must come from that node.
-func maySend(m *cluster.Image, from ids.NodeID, cmd cluster.Command) bool {
+func maySend(m *metadata.Image, from ids.NodeID, cmd metadata.Command) bool {
 	sender, known := m.NodeByID(from)
 	switch c := cmd.(type) {
-	case cluster.Guarded:
+	case metadata.Guarded:
 		return maySend(m, from, c.Command)
-	case cluster.RegisterNode:
+	case metadata.RegisterNode:
 		return c.ID == from
-	case cluster.SetNodeSettings:
+	case metadata.SetNodeSettings:
 		return c.ID == from
-	case cluster.StopNode:
+	case metadata.StopNode:
 		return known && c.Broker == sender.Broker
-	case cluster.AlterPartitions:
+	case metadata.AlterPartitions:
 		return known && c.Broker == sender.Broker
-	case cluster.ReportLostReplicas:
+	case metadata.ReportLostReplicas:
 		return known && c.Broker == sender.Broker
 	default:
 		return true

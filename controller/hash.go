@@ -8,14 +8,14 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // hashInterval is how often a member compares its image with the leader's, if the image has changed.
 const hashInterval = 30 * time.Second
 
-func hashImage(m *cluster.Image) []byte {
+func hashImage(m *metadata.Image) []byte {
 	sum := sha256.Sum256(EncodeSnapshot(m))
 	return sum[:]
 }
@@ -30,7 +30,7 @@ func (c *Controller) serveHash(_ context.Context, _ ids.NodeID, version uint64) 
 
 // compareHashes detects members that applied the same log with different results. It runs until Close.
 func (c *Controller) compareHashes() {
-	var compared *cluster.Image
+	var compared *metadata.Image
 	for pause(c.lifetime, hashInterval) {
 		if l, _ := c.Leadership(); l.Local {
 			continue
@@ -42,7 +42,7 @@ func (c *Controller) compareHashes() {
 }
 
 // compareHash compares m with the leader's image. It reports false if the leader could not supply that version.
-func (c *Controller) compareHash(ctx context.Context, m *cluster.Image) bool {
+func (c *Controller) compareHash(ctx context.Context, m *metadata.Image) bool {
 	want, err := callLeader(ctx, c, hashMethod, m.Version())
 	if err != nil || len(want) == 0 {
 		return false

@@ -6,16 +6,16 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestDivergedImageIsReported(t *testing.T) {
 	c := openController(t)
 	core, logs := observer.New(zap.ErrorLevel)
 	c.logger = zap.New(core)
-	b := cluster.NewBuilder(c.Image())
+	b := metadata.NewBuilder(c.Image())
 	b.SetNextProducerID(7)
-	for want, m := range []*cluster.Image{c.Image(), b.Build(c.Image().Version())} {
+	for want, m := range []*metadata.Image{c.Image(), b.Build(c.Image().Version())} {
 		if !c.compareHash(t.Context(), m) || logs.Len() != want {
 			t.Errorf("%d mismatches, want %d", logs.Len(), want)
 		}

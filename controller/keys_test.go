@@ -6,16 +6,16 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 // formatKeys formats a tenant's keys as space-separated "seed number:state" pairs.
-func formatKeys(m *cluster.Image, tenant string) string {
+func formatKeys(m *metadata.Image, tenant string) string {
 	var out []string
 	for _, k := range m.Tenant(tenant).Keys {
 		for n := range 20 {
-			if cluster.KeyFromSeed(keySeed(n)).ID == k.ID {
+			if metadata.KeyFromSeed(keySeed(n)).ID == k.ID {
 				out = append(out, fmt.Sprintf("%d:%s", n, k.State))
 			}
 		}
@@ -25,23 +25,23 @@ func formatKeys(m *cluster.Image, tenant string) string {
 
 func TestSigningKeyRotation(t *testing.T) {
 	s := newTestState(t)
-	key := func(n int) cluster.NewSigningKey { return cluster.KeyFromSeed(keySeed(n)) }
-	put := func(n int) cluster.Command { return cluster.PutSigningKey{Tenant: "t", Key: key(n)} }
-	activate := func(n int) cluster.Command { return cluster.ActivateSigningKey{Tenant: "t", ID: key(n).ID} }
-	retire := func(n int) cluster.Command { return cluster.RetireSigningKey{Tenant: "t", ID: key(n).ID} }
+	key := func(n int) metadata.NewSigningKey { return metadata.KeyFromSeed(keySeed(n)) }
+	put := func(n int) metadata.Command { return metadata.PutSigningKey{Tenant: "t", Key: key(n)} }
+	activate := func(n int) metadata.Command { return metadata.ActivateSigningKey{Tenant: "t", ID: key(n).ID} }
+	retire := func(n int) metadata.Command { return metadata.RetireSigningKey{Tenant: "t", ID: key(n).ID} }
 	for i, c := range []struct {
-		cmd  cluster.Command
+		cmd  metadata.Command
 		kind errcode.Kind
 		code string
 		want string
 	}{
-		{cluster.CreateTenant{Name: "t", Key: key(0)}, errcode.OK, "", "0:current"},
-		{cluster.CreateTenant{Name: "t", Key: key(9)}, errcode.OK, "", "0:current"},
+		{metadata.CreateTenant{Name: "t", Key: key(0)}, errcode.OK, "", "0:current"},
+		{metadata.CreateTenant{Name: "t", Key: key(9)}, errcode.OK, "", "0:current"},
 		{put(1), errcode.OK, "", "0:current 1:staged"},
 		{put(1), errcode.OK, "", "0:current 1:staged"},
 		{put(0), errcode.OK, "", "0:current 1:staged"},
 		{put(2), errcode.OK, "", "0:current 1:staged 2:staged"},
-		{retire(0), errcode.PolicyViolation, cluster.ConflictSigningKey, "0:current 1:staged 2:staged"},
+		{retire(0), errcode.PolicyViolation, metadata.ConflictSigningKey, "0:current 1:staged 2:staged"},
 		{activate(2), errcode.OK, "", "2:current 0:previous 1:staged"},
 		{activate(2), errcode.OK, "", "2:current 0:previous 1:staged"},
 		{activate(7), errcode.ResourceNotFound, "", "2:current 0:previous 1:staged"},
@@ -50,20 +50,20 @@ func TestSigningKeyRotation(t *testing.T) {
 		{activate(1), errcode.OK, "", "1:current 2:previous"},
 		{activate(2), errcode.OK, "", "2:current 1:previous"},
 		{
-			cluster.PutSigningKey{Tenant: "t", Key: cluster.NewSigningKey{ID: key(1).ID, Seed: keySeed(5)}},
-			errcode.TopicExists, cluster.ConflictExists, "2:current 1:previous",
+			metadata.PutSigningKey{Tenant: "t", Key: metadata.NewSigningKey{ID: key(1).ID, Seed: keySeed(5)}},
+			errcode.TopicExists, metadata.ConflictExists, "2:current 1:previous",
 		},
 		{
-			cluster.PutSigningKey{Tenant: "t", Key: cluster.NewSigningKey{ID: "k", Seed: []byte("short")}},
+			metadata.PutSigningKey{Tenant: "t", Key: metadata.NewSigningKey{ID: "k", Seed: []byte("short")}},
 			errcode.Internal, "", "2:current 1:previous",
 		},
 		{
-			cluster.PutSigningKey{Tenant: "t", Key: cluster.NewSigningKey{Seed: keySeed(5)}},
+			metadata.PutSigningKey{Tenant: "t", Key: metadata.NewSigningKey{Seed: keySeed(5)}},
 			errcode.Internal, "",
 			"2:current 1:previous",
 		},
-		{cluster.PutSigningKey{Tenant: "u", Key: key(5)}, errcode.ResourceNotFound, "", "2:current 1:previous"},
-		{cluster.ActivateSigningKey{Tenant: "u", ID: key(1).ID}, errcode.ResourceNotFound, "", "2:current 1:previous"},
+		{metadata.PutSigningKey{Tenant: "u", Key: key(5)}, errcode.ResourceNotFound, "", "2:current 1:previous"},
+		{metadata.ActivateSigningKey{Tenant: "u", ID: key(1).ID}, errcode.ResourceNotFound, "", "2:current 1:previous"},
 	} {
 		res := s.applyNext(c.cmd)
 		if errcode.Of(res.Err) != c.kind || conflictCode(res.Err) != c.code {
@@ -82,9 +82,9 @@ func TestSigningKeyRotation(t *testing.T) {
 	if err != nil || formatKeys(back, "t") != formatKeys(s.image, "t") {
 		t.Errorf("after a snapshot: %v", err)
 	}
-	for n := 3; n < 3+cluster.MaxSigningKeys; n++ {
+	for n := 3; n < 3+metadata.MaxSigningKeys; n++ {
 		res := s.applyNext(put(n))
-		if full := n-3 >= cluster.MaxSigningKeys-2; full != (conflictCode(res.Err) == cluster.ConflictTooManyKeys) {
+		if full := n-3 >= metadata.MaxSigningKeys-2; full != (conflictCode(res.Err) == metadata.ConflictTooManyKeys) {
 			t.Errorf("key %d: %v", n, res.Err)
 		}
 	}
@@ -96,12 +96,12 @@ func TestActivateFirstKey(t *testing.T) {
 	if _, ok := s.image.Tenant("default").CurrentKey(); ok {
 		t.Fatal("tenant without keys has a current key")
 	}
-	k := cluster.KeyFromSeed(keySeed(0))
-	s.applyNext(cluster.PutSigningKey{Tenant: "default", Key: k})
+	k := metadata.KeyFromSeed(keySeed(0))
+	s.applyNext(metadata.PutSigningKey{Tenant: "default", Key: k})
 	if _, ok := s.image.Tenant("default").CurrentKey(); ok {
 		t.Error("staged key became current without activation")
 	}
-	if res := s.applyNext(cluster.ActivateSigningKey{Tenant: "default", ID: k.ID}); res.Err != nil ||
+	if res := s.applyNext(metadata.ActivateSigningKey{Tenant: "default", ID: k.ID}); res.Err != nil ||
 		formatKeys(s.image, "default") != "0:current" {
 		t.Errorf("%v: %s", res.Err, formatKeys(s.image, "default"))
 	}

@@ -7,10 +7,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
 )
 
 const (
@@ -23,14 +23,14 @@ var errNoLeader = fmt.Errorf("%w, and no leader responded: check that a majority
 	"and Postgres if the cluster uses it", ErrNotController)
 
 var (
-	proposeMethod = rpc.NewMethod[*forwardedProposal, cluster.Result]("Controller.Propose", rpc.Control, rpc.AnyNode)
+	proposeMethod = rpc.NewMethod[*forwardedProposal, metadata.Result]("Controller.Propose", rpc.Control, rpc.AnyNode)
 	syncMethod    = rpc.NewMethod[rpc.Empty, uint64]("Controller.Sync", rpc.Control, rpc.AnyNode)
 	feedMethod    = rpc.NewMethod[feedRequest, feedResponse]("Controller.Feed", rpc.Control, rpc.AnyNode)
 	hashMethod    = rpc.NewMethod[uint64, []byte]("Controller.Hash", rpc.Control, rpc.ControllersOnly)
 	membersMethod = rpc.NewMethod[rpc.Empty, []Member]("Controller.Members", rpc.Control, rpc.AnyNode)
 	removeMethod  = rpc.NewMethod[ids.NodeID, rpc.Empty]("Controller.RemoveMember", rpc.Control, rpc.AnyNode)
 	leaderMethod  = rpc.NewMethod[rpc.Empty, Leadership]("Controller.Leader", rpc.Liveness, rpc.AnyNode)
-	versionMethod = rpc.NewMethod[rpc.Empty, cluster.MetadataVersion](
+	versionMethod = rpc.NewMethod[rpc.Empty, metadata.MetadataVersion](
 		"Controller.MaxMetadataVersion", rpc.Control, rpc.AnyNode,
 	)
 )
@@ -56,8 +56,8 @@ func (c *Controller) serve() {
 			l, _ := c.Leadership()
 			return l, nil
 		}),
-		versionMethod.Handle(c.rpc, func(context.Context, ids.NodeID, rpc.Empty) (cluster.MetadataVersion, error) {
-			return cluster.MetadataLatest, nil
+		versionMethod.Handle(c.rpc, func(context.Context, ids.NodeID, rpc.Empty) (metadata.MetadataVersion, error) {
+			return metadata.MetadataLatest, nil
 		}),
 	}
 }

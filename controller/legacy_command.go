@@ -3,8 +3,9 @@ package controller
 import (
 	"fmt"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // Command kinds of legacyEntryFormat.
@@ -41,10 +42,10 @@ const (
 )
 
 // decodeLegacyCommand decodes the body of a log entry in legacyEntryFormat.
-func decodeLegacyCommand(body []byte) (cluster.Command, error) {
+func decodeLegacyCommand(body []byte) (metadata.Command, error) {
 	r := &reader{b: body}
 	kind := r.byte()
-	var g cluster.Guarded
+	var g metadata.Guarded
 	guarded := kind == kindGuarded
 	if guarded {
 		g.Tenant, g.Incarnation = r.text(), r.uint()
@@ -62,47 +63,47 @@ func decodeLegacyCommand(body []byte) (cluster.Command, error) {
 }
 
 // command reads the fields of an unguarded command. It returns nil if kind is unknown.
-func (r *reader) command(kind byte) cluster.Command {
-	var cmd cluster.Command
+func (r *reader) command(kind byte) metadata.Command {
+	var cmd metadata.Command
 	switch kind {
 	case kindBootstrap:
-		cmd = cluster.Bootstrap{ClusterID: r.text(), Tenant: r.text(), Namespace: r.text()}
+		cmd = metadata.Bootstrap{ClusterID: r.text(), Tenant: r.text(), Namespace: r.text()}
 	case kindRegisterNode:
-		cmd = cluster.RegisterNode{
+		cmd = metadata.RegisterNode{
 			ID: ids.NodeID(r.text()), KafkaHost: r.text(), KafkaPort: r.int32(), Rack: r.text(), Clean: r.bool(),
 		}
 	case kindCreateTenant:
-		cmd = cluster.CreateTenant{Name: r.text(), DisplayName: r.text()}
+		cmd = metadata.CreateTenant{Name: r.text(), DisplayName: r.text()}
 	case kindCreateNamespace:
-		cmd = cluster.CreateNamespace{Tenant: r.text(), Name: r.text()}
+		cmd = metadata.CreateNamespace{Tenant: r.text(), Name: r.text()}
 	case kindCreateTopics:
-		c := cluster.CreateTopics{Topics: make([]cluster.NewTopic, r.count(minNewTopicBytes))}
+		c := metadata.CreateTopics{Topics: make([]metadata.NewTopic, r.count(minNewTopicBytes))}
 		for i := range c.Topics {
 			c.Topics[i] = r.newTopic()
 		}
 		cmd = c
 	case kindDeleteTopics:
-		c := cluster.DeleteTopics{Topics: make([]cluster.TopicRef, r.count(minTopicRefBytes))}
+		c := metadata.DeleteTopics{Topics: make([]metadata.TopicRef, r.count(minTopicRefBytes))}
 		for i := range c.Topics {
 			c.Topics[i] = r.topicRef()
 		}
 		cmd = c
 	case kindCreatePartitions:
-		c := cluster.CreatePartitions{Topics: make([]cluster.NewPartitions, r.count(minTopicRefBytes+2))}
+		c := metadata.CreatePartitions{Topics: make([]metadata.NewPartitions, r.count(minTopicRefBytes+2))}
 		for i := range c.Topics {
-			c.Topics[i] = cluster.NewPartitions{Topic: r.topicRef(), Count: r.int32(), Assignment: r.assignment()}
+			c.Topics[i] = metadata.NewPartitions{Topic: r.topicRef(), Count: r.int32(), Assignment: r.assignment()}
 		}
 		cmd = c
 	case kindSetTopicConfigs:
-		c := cluster.SetTopicConfigs{Topics: make([]cluster.TopicConfigChange, r.count(minTopicRefBytes+2))}
+		c := metadata.SetTopicConfigs{Topics: make([]metadata.TopicConfigChange, r.count(minTopicRefBytes+2))}
 		for i := range c.Topics {
 			c.Topics[i] = r.configChange()
 		}
 		cmd = c
 	case kindAllocateProducerIDs:
-		cmd = cluster.AllocateProducerIDs{Count: r.int32()}
+		cmd = metadata.AllocateProducerIDs{Count: r.int32()}
 	case kindSetClientQuotas:
-		c := cluster.SetClientQuotas{Changes: make([]cluster.QuotaChange, r.count(minQuotaEntityBytes+1))}
+		c := metadata.SetClientQuotas{Changes: make([]metadata.QuotaChange, r.count(minQuotaEntityBytes+1))}
 		for i := range c.Changes {
 			c.Changes[i] = r.quotaChange()
 		}
@@ -121,7 +122,7 @@ const (
 	minTopicRefBytes = 16 + 3
 )
 
-// Flag bits of an encoded cluster.NewTopic.
+// Flag bits of an encoded metadata.NewTopic.
 const (
 	flagCreateNamespace = 1 << iota
 	flagDurable
@@ -130,8 +131,8 @@ const (
 	topicFlags = 1<<iota - 1
 )
 
-func (r *reader) newTopic() cluster.NewTopic {
-	t := cluster.NewTopic{ID: r.id(), Tenant: r.text(), Namespace: r.text(), Name: r.text()}
+func (r *reader) newTopic() metadata.NewTopic {
+	t := metadata.NewTopic{ID: r.id(), Tenant: r.text(), Namespace: r.text(), Name: r.text()}
 	f := r.flags(topicFlags)
 	t.CreateNamespace, t.Durable = f&flagCreateNamespace != 0, f&flagDurable != 0
 	t.CreatedByKafka, t.Internal = f&flagCreatedByKafka != 0, f&flagInternal != 0
@@ -150,8 +151,8 @@ func (r *reader) flags(known byte) byte {
 	return f
 }
 
-func (r *reader) topicRef() cluster.TopicRef {
-	return cluster.TopicRef{ID: r.id(), Tenant: r.text(), Namespace: r.text(), Name: r.text()}
+func (r *reader) topicRef() metadata.TopicRef {
+	return metadata.TopicRef{ID: r.id(), Tenant: r.text(), Namespace: r.text(), Name: r.text()}
 }
 
 func (r *reader) assignment() [][]ids.BrokerID {
@@ -185,13 +186,13 @@ func (r *reader) overrides() map[string]string {
 	return m
 }
 
-func (r *reader) configChange() cluster.TopicConfigChange {
-	c := cluster.TopicConfigChange{Topic: r.topicRef(), Replace: r.bool()}
+func (r *reader) configChange() metadata.TopicConfigChange {
+	c := metadata.TopicConfigChange{Topic: r.topicRef(), Replace: r.bool()}
 	if n := r.count(3); n > 0 {
-		c.Changes = make([]cluster.ConfigChange, n)
+		c.Changes = make([]kafkaconfig.ConfigChange, n)
 	}
 	for i := range c.Changes {
-		c.Changes[i] = cluster.ConfigChange{Name: r.text(), Op: cluster.ConfigOp(r.byte()), Value: r.text()}
+		c.Changes[i] = kafkaconfig.ConfigChange{Name: r.text(), Op: kafkaconfig.ConfigOp(r.byte()), Value: r.text()}
 	}
 	return c
 }

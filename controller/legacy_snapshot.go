@@ -4,14 +4,15 @@ import (
 	"crypto/ed25519"
 	"fmt"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // decodeLegacySnapshot decodes the body of a snapshot in legacySnapshotFormat.
-func decodeLegacySnapshot(body []byte, defaults *cluster.TopicConfig) (*cluster.Image, error) {
+func decodeLegacySnapshot(body []byte, defaults *kafkaconfig.TopicConfig) (*metadata.Image, error) {
 	r := &reader{b: body}
-	build := cluster.NewBuilder(cluster.NewImage(defaults))
+	build := metadata.NewBuilder(metadata.NewImage(defaults))
 	version := r.uint()
 	build.SetClusterID(r.text())
 	build.SetNextBroker(ids.BrokerID(r.int32()))
@@ -39,15 +40,15 @@ func decodeLegacySnapshot(body []byte, defaults *cluster.TopicConfig) (*cluster.
 }
 
 // tenant reads a tenant with its namespaces and keys.
-func (r *reader) tenant(build *cluster.Builder) {
-	t := cluster.Tenant{Name: r.text(), DisplayName: r.text()}
+func (r *reader) tenant(build *metadata.Builder) {
+	t := metadata.Tenant{Name: r.text(), DisplayName: r.text()}
 	if t.Incarnation = r.uint(); t.Incarnation > build.Current().LastTenantDeletion() {
 		r.fail("invalid tenant incarnation")
 	}
 	t.Bootstrapped = r.bool()
 	build.PutTenant(t)
 	for range r.count(1) {
-		n := cluster.Namespace{Tenant: t.Name, Name: r.text()}
+		n := metadata.Namespace{Tenant: t.Name, Name: r.text()}
 		n.DisplayName = r.text()
 		build.PutNamespace(n)
 	}
@@ -56,14 +57,14 @@ func (r *reader) tenant(build *cluster.Builder) {
 	}
 }
 
-func (r *reader) node() cluster.Node {
-	return cluster.Node{
+func (r *reader) node() metadata.Node {
+	return metadata.Node{
 		ID: ids.NodeID(r.text()), Broker: ids.BrokerID(r.int32()), KafkaHost: r.text(), KafkaPort: r.int32(),
 		Rack: r.text(), Incarnation: r.uint(), Live: r.bool(),
 	}
 }
 
-func (r *reader) topics(build *cluster.Builder) error {
+func (r *reader) topics(build *metadata.Builder) error {
 	sets := make([][]ids.BrokerID, r.count(1))
 	for i := range sets {
 		sets[i] = make([]ids.BrokerID, r.count(1))
@@ -72,15 +73,15 @@ func (r *reader) topics(build *cluster.Builder) error {
 		}
 	}
 	for range r.count(16 + 3 + 4) {
-		t := &cluster.Topic{ID: r.id(), Tenant: r.text(), Namespace: r.text(), Name: r.text()}
+		t := &metadata.Topic{ID: r.id(), Tenant: r.text(), Namespace: r.text(), Name: r.text()}
 		f := r.flags(topicFlags &^ flagCreateNamespace)
 		t.Durable, t.CreatedByKafka, t.Internal = f&flagDurable != 0, f&flagCreatedByKafka != 0, f&flagInternal != 0
-		if t.Consistency = cluster.Consistency(r.byte()); t.Consistency > cluster.ConsistencyQuorum {
+		if t.Consistency = metadata.Consistency(r.byte()); t.Consistency > metadata.ConsistencyQuorum {
 			r.fail("unknown consistency")
 		}
 		r.streamFields(t)
 		t.Overrides = r.overrides()
-		t.Partitions = make([]cluster.Partition, r.count(3))
+		t.Partitions = make([]metadata.Partition, r.count(3))
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
 			p.Leader, p.Epoch = ids.BrokerID(r.int32()), ids.LeaderEpoch(r.int32())
@@ -104,22 +105,22 @@ func (r *reader) topics(build *cluster.Builder) error {
 }
 
 // streamFields reads the topic fields that apply only to native streams.
-func (r *reader) streamFields(t *cluster.Topic) {
-	t.Kind, t.Delivery, t.Routing = cluster.StreamKind(r.byte()), cluster.Delivery(r.byte()), cluster.Routing(r.byte())
-	if t.Kind > cluster.KindQueue || t.Delivery > cluster.AtMostOnce || t.Routing > cluster.RoutingJumpHash {
+func (r *reader) streamFields(t *metadata.Topic) {
+	t.Kind, t.Delivery, t.Routing = metadata.StreamKind(r.byte()), metadata.Delivery(r.byte()), metadata.Routing(r.byte())
+	if t.Kind > metadata.KindQueue || t.Delivery > metadata.AtMostOnce || t.Routing > metadata.RoutingJumpHash {
 		r.fail("unknown kind, delivery or routing")
 	}
 	t.Region = r.text()
 }
 
-func (r *reader) caches(build *cluster.Builder) {
+func (r *reader) caches(build *metadata.Builder) {
 	for range r.count(minNewCacheBytes) {
 		n := r.newCache()
 		m := build.Current()
 		switch {
 		case r.err != nil:
 			return
-		case n.ID == (ids.TopicID{}) || n.Consistency == cluster.ConsistencyDefault || checkNewCache(&n) != nil ||
+		case n.ID == (ids.TopicID{}) || n.Consistency == metadata.ConsistencyDefault || checkNewCache(&n) != nil ||
 			m.Namespace(n.Tenant, n.Namespace) == nil:
 			r.fail("invalid cache")
 			return
@@ -127,7 +128,7 @@ func (r *reader) caches(build *cluster.Builder) {
 			r.fail("duplicate cache")
 			return
 		}
-		build.PutCache(&cluster.Cache{
+		build.PutCache(&metadata.Cache{
 			ID: n.ID, Tenant: n.Tenant, Namespace: n.Namespace, Name: n.Name, DisplayName: n.DisplayName,
 			Shards: n.Shards, ReplicationFactor: n.ReplicationFactor, Consistency: n.Consistency,
 		})
@@ -137,16 +138,16 @@ func (r *reader) caches(build *cluster.Builder) {
 // minKeyBytes is the minimum encoded size of a signing key in a snapshot.
 const minKeyBytes = 1 + 1 + ed25519.SeedSize + 1
 
-func (r *reader) keys() []cluster.SigningKey {
+func (r *reader) keys() []metadata.SigningKey {
 	n := r.count(minKeyBytes)
 	if n == 0 {
 		return nil
 	}
-	t := cluster.Tenant{Keys: make([]cluster.SigningKey, 0, n)}
+	t := metadata.Tenant{Keys: make([]metadata.SigningKey, 0, n)}
 	for i := range n {
-		k, state := r.newKey(), cluster.KeyState(r.byte())
+		k, state := r.newKey(), metadata.KeyState(r.byte())
 		_, duplicate := t.Key(k.ID)
-		known := state == cluster.KeyStaged || state == cluster.KeyPrevious || state == cluster.KeyCurrent && i == 0
+		known := state == metadata.KeyStaged || state == metadata.KeyPrevious || state == metadata.KeyCurrent && i == 0
 		if r.err == nil && (checkNewKey(k) != nil || duplicate || !known) {
 			r.fail("invalid signing key")
 		}
@@ -159,9 +160,9 @@ func (r *reader) keys() []cluster.SigningKey {
 }
 
 // quotas reads the quotas section of a snapshot. It is sorted, so each insertion is an append.
-func (r *reader) quotas(build *cluster.Builder) {
+func (r *reader) quotas(build *metadata.Builder) {
 	for range r.count(minQuotaEntityBytes + 2) {
-		q := cluster.ClientQuota{Entity: r.quotaEntity(), Producer: r.int(), Consumer: r.int()}
+		q := metadata.ClientQuota{Entity: r.quotaEntity(), Producer: r.int(), Consumer: r.int()}
 		switch {
 		case r.err != nil:
 			return
@@ -176,7 +177,7 @@ func (r *reader) quotas(build *cluster.Builder) {
 	}
 }
 
-func (r *reader) rules(build *cluster.Builder) {
+func (r *reader) rules(build *metadata.Builder) {
 	for range r.count(minPolicyBytes) {
 		p := r.policy()
 		if r.err != nil {

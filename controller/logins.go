@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 // revocationSeconds is how long a revocation is kept. It far exceeds the lifetime of the tokens that a server issues.
@@ -15,44 +15,44 @@ import (
 const revocationSeconds = 30 * 24 * 60 * 60
 
 // putIssuer stores an issuer. The proposer validates its URLs, because those rules are configurable.
-func putIssuer(b *cluster.Builder, c cluster.PutIssuer) error {
+func putIssuer(b *metadata.Builder, c metadata.PutIssuer) error {
 	old, err := findTenant(b.Current(), c.Tenant)
 	if err != nil {
 		return err
 	}
 	t := withoutIssuer(*old, c.Issuer.URL)
 	switch {
-	case c.Issuer.Bytes() > cluster.MaxIssuerBytes:
-		return errcode.Newf(errcode.InvalidRequest, "the issuer's settings exceed %d bytes", cluster.MaxIssuerBytes)
+	case c.Issuer.Bytes() > metadata.MaxIssuerBytes:
+		return errcode.Newf(errcode.InvalidRequest, "the issuer's settings exceed %d bytes", metadata.MaxIssuerBytes)
 	case old.Issuer(c.Issuer.URL) != nil && !c.Replace:
-		return cluster.Conflictf(cluster.ConflictExists, "issuer %s already exists", c.Issuer.URL)
-	case len(t.Issuers) >= cluster.MaxIssuers:
+		return metadata.Conflictf(metadata.ConflictExists, "issuer %s already exists", c.Issuer.URL)
+	case len(t.Issuers) >= metadata.MaxIssuers:
 		return errcode.Newf(errcode.PolicyViolation, "tenant %s has reached its limit of %d issuers",
-			t.Name, cluster.MaxIssuers)
+			t.Name, metadata.MaxIssuers)
 	}
 	t.Issuers = append(t.Issuers, c.Issuer)
 	b.PutTenant(t)
 	return nil
 }
 
-func withoutIssuer(t cluster.Tenant, url string) cluster.Tenant {
-	t.Issuers = slices.DeleteFunc(slices.Clone(t.Issuers), func(i cluster.Issuer) bool { return i.URL == url })
+func withoutIssuer(t metadata.Tenant, url string) metadata.Tenant {
+	t.Issuers = slices.DeleteFunc(slices.Clone(t.Issuers), func(i metadata.Issuer) bool { return i.URL == url })
 	return t
 }
 
 var errUnknownIssuer = errcode.New(errcode.ResourceNotFound, "the tenant does not trust this issuer")
 
-func deleteIssuer(b *cluster.Builder, c cluster.DeleteIssuer) error {
+func deleteIssuer(b *metadata.Builder, c metadata.DeleteIssuer) error {
 	t := b.Current().Tenant(c.Tenant)
 	if t.Issuer(c.URL) == nil {
 		return errUnknownIssuer
 	}
 	b.PutTenant(withoutIssuer(*t, c.URL))
-	deleteLogins(b, c.Tenant, func(l *cluster.Login) bool { return l.Issuer == c.URL })
+	deleteLogins(b, c.Tenant, func(l *metadata.Login) bool { return l.Issuer == c.URL })
 	return nil
 }
 
-func findLogins(m *cluster.Image, tenant string, match func(*cluster.Login) bool) (found []*cluster.Login) {
+func findLogins(m *metadata.Image, tenant string, match func(*metadata.Login) bool) (found []*metadata.Login) {
 	for l := range m.Logins(tenant) {
 		if match(l) {
 			found = append(found, l)
@@ -61,13 +61,13 @@ func findLogins(m *cluster.Image, tenant string, match func(*cluster.Login) bool
 	return found
 }
 
-func deleteLogins(b *cluster.Builder, tenant string, match func(*cluster.Login) bool) {
+func deleteLogins(b *metadata.Builder, tenant string, match func(*metadata.Login) bool) {
 	for _, l := range findLogins(b.Current(), tenant, match) {
 		b.DeleteLogin(l)
 	}
 }
 
-func createLogin(b *cluster.Builder, c cluster.CreateLogin) error {
+func createLogin(b *metadata.Builder, c metadata.CreateLogin) error {
 	l := &c.Login
 	if b.Current().Tenant(l.Tenant).Issuer(l.Issuer) == nil {
 		return errUnknownIssuer
@@ -75,16 +75,16 @@ func createLogin(b *cluster.Builder, c cluster.CreateLogin) error {
 	if c.Authenticated != 0 && c.Authenticated < b.Current().RevokedAt(l.Tenant, l.Principal) {
 		return errcode.Newf(errcode.AuthenticationFailed, "the subject was revoked after the provider issued this token")
 	}
-	if l.Bytes() > cluster.MaxLoginBytes {
-		return errcode.Newf(errcode.InvalidRequest, "the groups and restrictions exceed %d bytes", cluster.MaxLoginBytes)
+	if l.Bytes() > metadata.MaxLoginBytes {
+		return errcode.Newf(errcode.InvalidRequest, "the groups and restrictions exceed %d bytes", metadata.MaxLoginBytes)
 	}
-	deleteLogins(b, l.Tenant, func(o *cluster.Login) bool { return o.Expires <= c.Now })
+	deleteLogins(b, l.Tenant, func(o *metadata.Login) bool { return o.Expires <= c.Now })
 	if err := checkRuleBytes(b.Current(), l.Bytes()); err != nil {
 		return err
 	}
-	own := findLogins(b.Current(), l.Tenant, func(o *cluster.Login) bool { return o.Principal == l.Principal })
-	if len(own) >= cluster.MaxLoginsPerPrincipal {
-		b.DeleteLogin(slices.MinFunc(own, func(x, y *cluster.Login) int { return cmp.Compare(x.Expires, y.Expires) }))
+	own := findLogins(b.Current(), l.Tenant, func(o *metadata.Login) bool { return o.Principal == l.Principal })
+	if len(own) >= metadata.MaxLoginsPerPrincipal {
+		b.DeleteLogin(slices.MinFunc(own, func(x, y *metadata.Login) int { return cmp.Compare(x.Expires, y.Expires) }))
 	}
 	b.PutLogin(l)
 	return nil
@@ -94,7 +94,7 @@ var errLoginEnded = errcode.New(errcode.ResourceNotFound, "the login has ended")
 
 // refreshLogin implements refresh token rotation (RFC 9700, section 4.14.2). A replayed token means that two parties
 // have held it. The server cannot know which one is legitimate, so both lose the login.
-func refreshLogin(b *cluster.Builder, c cluster.RefreshLogin) error {
+func refreshLogin(b *metadata.Builder, c metadata.RefreshLogin) error {
 	l := b.Current().Login(c.Tenant, c.Principal, c.ID)
 	if l == nil {
 		return errLoginEnded
@@ -115,32 +115,32 @@ func refreshLogin(b *cluster.Builder, c cluster.RefreshLogin) error {
 
 // revokeLogin ends the access tokens and sessions of l. To limit the metadata that one principal can create, it revokes
 // the whole principal after many replays.
-func revokeLogin(b *cluster.Builder, l *cluster.Login, now int64) error {
-	r := cluster.Revocation{Tenant: l.Tenant, Principal: l.RevocationName(), At: now}
-	if len(loginRevocations(b.Current(), l.Tenant, l.Principal)) >= cluster.MaxLoginsPerPrincipal {
+func revokeLogin(b *metadata.Builder, l *metadata.Login, now int64) error {
+	r := metadata.Revocation{Tenant: l.Tenant, Principal: l.RevocationName(), At: now}
+	if len(loginRevocations(b.Current(), l.Tenant, l.Principal)) >= metadata.MaxLoginsPerPrincipal {
 		r.Principal = l.Principal
 	}
-	return revokePrincipal(b, cluster.RevokePrincipal{Revocation: r})
+	return revokePrincipal(b, metadata.RevokePrincipal{Revocation: r})
 }
 
-func loginRevocations(m *cluster.Image, tenant, principal string) []*cluster.Revocation {
-	prefix := cluster.LoginRevocationPrefix(principal)
+func loginRevocations(m *metadata.Image, tenant, principal string) []*metadata.Revocation {
+	prefix := metadata.LoginRevocationPrefix(principal)
 	return slices.DeleteFunc(slices.Collect(m.Revocations(tenant)),
-		func(r *cluster.Revocation) bool { return !strings.HasPrefix(r.Principal, prefix) })
+		func(r *metadata.Revocation) bool { return !strings.HasPrefix(r.Principal, prefix) })
 }
 
-func revokePrincipal(b *cluster.Builder, c cluster.RevokePrincipal) error {
+func revokePrincipal(b *metadata.Builder, c metadata.RevokePrincipal) error {
 	r := &c.Revocation
 	_, err := findTenant(b.Current(), r.Tenant)
 	if err := cmp.Or(err, checkSubject("principal", r.Principal)); err != nil {
 		return err
 	}
 	for _, old := range slices.Collect(b.Current().Revocations(r.Tenant)) {
-		if old.At < r.At-revocationSeconds && !strings.HasPrefix(old.Principal, cluster.UserPrefix) {
+		if old.At < r.At-revocationSeconds && !strings.HasPrefix(old.Principal, metadata.UserPrefix) {
 			b.DeleteRevocation(old)
 		}
 	}
-	deleteLogins(b, r.Tenant, func(l *cluster.Login) bool { return l.Principal == r.Principal })
+	deleteLogins(b, r.Tenant, func(l *metadata.Login) bool { return l.Principal == r.Principal })
 	if err := checkRuleBytes(b.Current(), r.Bytes()); err != nil {
 		return err
 	}

@@ -1,8 +1,8 @@
 package controller
 
 import (
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Estimated memory use, in bytes.
@@ -20,7 +20,7 @@ var errMemoryFull = errcode.New(errcode.PolicyViolation,
 	"the metadata would exceed its share of the memory budget: delete unused topics or raise memory_budget_bytes")
 
 // memoryBytes estimates the memory that a node needs to serve m.
-func memoryBytes(m *cluster.Image) int64 {
+func memoryBytes(m *metadata.Image) int64 {
 	objects := len(m.Tenants()) + m.NamespaceCount() + m.TopicCount() + m.CacheCount() + m.QuotaCount()
 	configBytes := max(m.OverrideBytes()-m.TopicCount()*includedConfigBytes, 0)
 	return int64(m.PartitionCount())*shardMemoryBytes + int64(objects)*objectMemoryBytes +
@@ -28,12 +28,12 @@ func memoryBytes(m *cluster.Image) int64 {
 }
 
 // applyWithinBudget applies cmd to a scratch state, and undoes it if it grows the metadata beyond the memory budget.
-func (c *Controller) applyWithinBudget(scratch *state, position uint64, cmd cluster.Command) cluster.Result {
+func (c *Controller) applyWithinBudget(scratch *state, position uint64, cmd metadata.Command) metadata.Result {
 	before := scratch.image
 	res := scratch.apply(position, cmd)
 	if bytes := memoryBytes(scratch.image); bytes > memoryBytes(before) && !c.memory.Admit(bytes-memoryBytes(c.Image())) {
 		scratch.image = before
-		return cluster.Result{Err: errMemoryFull}
+		return metadata.Result{Err: errMemoryFull}
 	}
 	return res
 }

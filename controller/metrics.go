@@ -4,7 +4,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 type metrics struct {
@@ -55,7 +55,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 }
 
 // observe sets the gauges for the image's version, topic count and partition count.
-func (m *metrics) observe(image *cluster.Image) {
+func (m *metrics) observe(image *metadata.Image) {
 	m.version.Set(float64(image.Version()))
 	m.topics.Set(float64(image.TopicCount()))
 	m.partitions.Set(float64(image.PartitionCount()))

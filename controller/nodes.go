@@ -3,9 +3,9 @@ package controller
 import (
 	"slices"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // dataLoss describes how much of its acknowledged data a node may have lost since its last registration.
@@ -17,7 +17,7 @@ const (
 	lostDirectory          // a different data directory
 )
 
-func lossSince(old cluster.Node, c cluster.RegisterNode) dataLoss {
+func lossSince(old metadata.Node, c metadata.RegisterNode) dataLoss {
 	switch {
 	case old.Directory != "" && old.PeerAddr != "" && old.Directory != c.Directory:
 		return lostDirectory
@@ -29,10 +29,10 @@ func lossSince(old cluster.Node, c cluster.RegisterNode) dataLoss {
 	return lostNothing
 }
 
-func applyRegisterNode(b *cluster.Builder, c cluster.RegisterNode) cluster.Result {
+func applyRegisterNode(b *metadata.Builder, c metadata.RegisterNode) metadata.Result {
 	m := b.Current()
 	old, known := m.NodeByID(c.ID)
-	n := cluster.Node{
+	n := metadata.Node{
 		ID: c.ID, Broker: old.Broker, KafkaHost: c.KafkaHost, KafkaPort: c.KafkaPort, PeerAddr: c.PeerAddr,
 		NativeAddr: c.NativeAddr, Rack: c.Rack, Directory: c.Directory, Process: c.Process, Expiry: c.Expiry,
 		Incarnation: old.Incarnation + 1, Live: true, LeaseReads: c.LeaseReads, MaxMetadataVersion: c.MaxMetadataVersion,
@@ -42,15 +42,15 @@ func applyRegisterNode(b *cluster.Builder, c cluster.RegisterNode) cluster.Resul
 	n.Settings = old.Settings
 	loss := lossSince(old, c)
 	switch {
-	case c.ID == "" || len(c.ID) > cluster.MaxNameLength:
-		return errorResult(errcode.InvalidRequest, "node ID must have 1 to %d characters", cluster.MaxNameLength)
+	case c.ID == "" || len(c.ID) > metadata.MaxNameLength:
+		return errorResult(errcode.InvalidRequest, "node ID must have 1 to %d characters", metadata.MaxNameLength)
 	case c.KafkaPort < 0 || c.KafkaPort > 65535:
 		return errorResult(errcode.InvalidRequest, "node %s: invalid port %d", c.ID, c.KafkaPort)
 	case !n.Supports(m.MetadataVersion()):
 		return errorResult(errcode.PolicyViolation, "node %s does not support metadata version %d: upgrade it",
 			c.ID, m.MetadataVersion())
 	case c.Process != 0 && c.Process == old.Process:
-		return cluster.Result{Node: old, Unchanged: true}
+		return metadata.Result{Node: old, Unchanged: true}
 	case loss == lostDirectory && old.Live && old.PeerAddr != c.PeerAddr:
 		return errorResult(errcode.DuplicateResource,
 			"node ID %s is in use by a live node at %s: choose another ID, or stop that node", c.ID, old.PeerAddr)
@@ -61,21 +61,21 @@ func applyRegisterNode(b *cluster.Builder, c cluster.RegisterNode) cluster.Resul
 	}
 	b.PutNode(n)
 	e := newPartitionEditor(b)
-	e.editAll(func(t *cluster.Topic, p *cluster.Partition) {
+	e.editAll(func(t *metadata.Topic, p *metadata.Partition) {
 		// Even after a clean shutdown, the directory may be an older copy. Its new records must not extend an epoch
 		// that clients know with other records. Legacy entries replay with their original rule.
-		legacyClean := m.MetadataVersion() == cluster.MetadataLegacy && c.Clean && loss == lostNothing
+		legacyClean := m.MetadataVersion() == metadata.MetadataLegacy && c.Clean && loss == lostNothing
 		if p.HasCopy(n.Broker) && !legacyClean {
 			e.restartReplica(t, p, old, loss)
 		}
 		e.replaceDownLeader(t, p)
 	})
 	scheduleRebalance(b, n)
-	return cluster.Result{Node: n}
+	return metadata.Result{Node: n}
 }
 
 // restartReplica updates a partition after a node that has a copy has registered again. old is its former registration.
-func (e *partitionEditor) restartReplica(t *cluster.Topic, p *cluster.Partition, old cluster.Node, loss dataLoss) {
+func (e *partitionEditor) restartReplica(t *metadata.Topic, p *metadata.Partition, old metadata.Node, loss dataLoss) {
 	b := old.Broker
 	switch {
 	case p.Leader == ids.NoBroker:
@@ -99,7 +99,7 @@ func (e *partitionEditor) restartReplica(t *cluster.Topic, p *cluster.Partition,
 
 // markRecovering records that b's copy may be incomplete, and moves the leadership away from it if possible. It returns
 // false and changes nothing if the shard has no other source for its committed records.
-func (e *partitionEditor) markRecovering(t *cluster.Topic, p *cluster.Partition, b ids.BrokerID) bool {
+func (e *partitionEditor) markRecovering(t *metadata.Topic, p *metadata.Partition, b ids.BrokerID) bool {
 	switch {
 	case p.Leader != b:
 		p.Epoch++
@@ -121,7 +121,7 @@ func (e *partitionEditor) markRecovering(t *cluster.Topic, p *cluster.Partition,
 
 // restartFrom starts a term of a shard that has no copy that is known to be complete. All replicas become recovering, so
 // the leader fetches the furthest log of the live ones and may reset the others.
-func restartFrom(p *cluster.Partition, leader ids.BrokerID) {
+func restartFrom(p *metadata.Partition, leader ids.BrokerID) {
 	startTerm(p, leader)
 	followers := without(p.Replicas, leader)
 	p.SetLostDirectory("")
@@ -137,11 +137,11 @@ var errOnlyCopy = errcode.New(errcode.EligibleLeadersNotAvailable, "no other rep
 // errLeasedLeader prevents two leaders: nothing would stop the reporting one from serving under its lease.
 var errLeasedLeader = errcode.New(errcode.EligibleLeadersNotAvailable, "the leader must hand over the shard first")
 
-func reportLostReplicas(b *cluster.Builder, c cluster.ReportLostReplicas) []cluster.ItemResult {
+func reportLostReplicas(b *metadata.Builder, c metadata.ReportLostReplicas) []metadata.ItemResult {
 	e := newPartitionEditor(b)
-	items := make([]cluster.ItemResult, len(c.Shards))
+	items := make([]metadata.ItemResult, len(c.Shards))
 	for i, shard := range c.Shards {
-		items[i].Err = e.edit(shard.Topic, shard.Partition, func(t *cluster.Topic, p *cluster.Partition) error {
+		items[i].Err = e.edit(shard.Topic, shard.Partition, func(t *metadata.Topic, p *metadata.Partition) error {
 			if !p.HasCopy(c.Broker) {
 				return nil
 			}
@@ -161,7 +161,7 @@ func reportLostReplicas(b *cluster.Builder, c cluster.ReportLostReplicas) []clus
 	return items
 }
 
-func setNodeSettings(b *cluster.Builder, c cluster.SetNodeSettings) error {
+func setNodeSettings(b *metadata.Builder, c metadata.SetNodeSettings) error {
 	n, ok := b.Current().NodeByID(c.ID)
 	if !ok {
 		return errcode.Newf(errcode.ResourceNotFound, "node %.64q does not exist", c.ID)
@@ -171,7 +171,7 @@ func setNodeSettings(b *cluster.Builder, c cluster.SetNodeSettings) error {
 	return nil
 }
 
-func stopNode(b *cluster.Builder, c cluster.StopNode) error {
+func stopNode(b *metadata.Builder, c metadata.StopNode) error {
 	n, ok := b.Current().Node(c.Broker)
 	if !ok || n.Incarnation != c.Incarnation {
 		return errcode.Newf(errcode.FencedEpoch, "broker %d has registered again", c.Broker)
@@ -183,20 +183,20 @@ func stopNode(b *cluster.Builder, c cluster.StopNode) error {
 	return nil
 }
 
-func removeNode(b *cluster.Builder, c cluster.RemoveNode) error {
+func removeNode(b *metadata.Builder, c metadata.RemoveNode) error {
 	m := b.Current()
 	n, ok := m.NodeByID(c.ID)
-	removedWitness := func(o cluster.Node) bool { return o.Removed && slices.Contains(c.Witnesses, o.ID) }
+	removedWitness := func(o metadata.Node) bool { return o.Removed && slices.Contains(c.Witnesses, o.ID) }
 	switch {
 	case !ok || n.Removed:
 		return errcode.Newf(errcode.ResourceNotFound, "node %.64q does not exist", c.ID)
 	case n.Live && (!n.Draining || m.Copies(n.Broker) > 0):
-		return cluster.Conflictf(cluster.ConflictNodeLive, "node %s is live: drain it and wait until it has no shards", c.ID)
+		return metadata.Conflictf(metadata.ConflictNodeLive, "node %s is live: drain it and wait until it has no shards", c.ID)
 	case slices.ContainsFunc(m.Nodes(), removedWitness):
-		return cluster.Conflictf(cluster.ConflictStalePlan, "another controller is being removed: try again")
+		return metadata.Conflictf(metadata.ConflictStalePlan, "another controller is being removed: try again")
 	}
 	if count := countDependents(m, n.Broker); count > 0 {
-		return cluster.Conflictf(cluster.ConflictLastReplica, "node %s may have the last good replica of %d offline shards: "+
+		return metadata.Conflictf(metadata.ConflictLastReplica, "node %s may have the last good replica of %d offline shards: "+
 			"restart it, or lose their records with felixctl placement abandon", c.ID, count)
 	}
 	n.Removed, n.Live = true, false // a node without shards has no use for its lease

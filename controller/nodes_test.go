@@ -3,20 +3,21 @@ package controller
 import (
 	"testing"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 func TestRegistrationDetectsLostRecords(t *testing.T) {
-	killed := func(*cluster.RegisterNode) {}
-	rebooted := func(c *cluster.RegisterNode) { c.Rebooted = true }
-	restored := func(c *cluster.RegisterNode) { c.PreviousIncarnation-- }
-	wiped := func(c *cluster.RegisterNode) { c.Directory = "new" }
+	killed := func(*metadata.RegisterNode) {}
+	rebooted := func(c *metadata.RegisterNode) { c.Rebooted = true }
+	restored := func(c *metadata.RegisterNode) { c.PreviousIncarnation-- }
+	wiped := func(c *metadata.RegisterNode) { c.Directory = "new" }
 	for _, c := range []struct {
 		level          string
 		set, withdrawn brokerSet
-		fault          func(*cluster.RegisterNode)
+		fault          func(*metadata.RegisterNode)
 		want           string
 	}{
 		{"quorum", brokerSet{1, 2, 3}, nil, killed, "leader 2 of [1 2 3], epoch 1 since 1"},
@@ -41,7 +42,7 @@ func TestRegistrationDetectsLostRecords(t *testing.T) {
 		},
 	} {
 		f := newTestFleet(t, 3, c.level, c.set)
-		f.alter(errcode.OK, cluster.PartitionChange{Withdrawn: c.withdrawn})
+		f.alter(errcode.OK, metadata.PartitionChange{Withdrawn: c.withdrawn})
 		cmd := f.registration(1)
 		c.fault(&cmd)
 		f.run(errcode.OK, cmd)
@@ -74,7 +75,7 @@ func TestDuplicateNodeIDIsRejectedWhileLive(t *testing.T) {
 
 func TestReportLostReplicasKeepsASource(t *testing.T) {
 	f := newTestFleet(t, 3, "", brokerSet{1, 2, 3}, brokerSet{1, 2, 3})
-	report := cluster.ReportLostReplicas{Broker: 1}
+	report := metadata.ReportLostReplicas{Broker: 1}
 	report.Shards = append(report.Shards, f.topic().Shard(0))
 	f.run(errcode.OK, report)
 	f.run(errcode.OK, report)
@@ -86,20 +87,20 @@ func TestReportLostReplicasKeepsASource(t *testing.T) {
 
 func TestStoppingNodeKeepsShardsUntilItSurrenders(t *testing.T) {
 	f := newTestFleet(t, 2, "", brokerSet{1, 2})
-	f.run(errcode.OK, cluster.StopNode{Broker: 1, Incarnation: 1})
-	f.run(errcode.FencedEpoch, cluster.StopNode{Broker: 1, Surrender: true})
+	f.run(errcode.OK, metadata.StopNode{Broker: 1, Incarnation: 1})
+	f.run(errcode.FencedEpoch, metadata.StopNode{Broker: 1, Surrender: true})
 	f.update(nil)
 	f.expect("leader 1 of [1 2], epoch 0 since 0")
-	f.run(errcode.OK, cluster.StopNode{Broker: 1, Incarnation: 1, Surrender: true})
+	f.run(errcode.OK, metadata.StopNode{Broker: 1, Incarnation: 1, Surrender: true})
 	f.expect("leader 2 of [1 2], epoch 1 since 1")
 	f.update(nil) // a late heartbeat
-	f.alter(errcode.EligibleLeadersNotAvailable, cluster.PartitionChange{Leader: 1, NewTerm: true})
+	f.alter(errcode.EligibleLeadersNotAvailable, metadata.PartitionChange{Leader: 1, NewTerm: true})
 }
 
 func TestDirectoryThatMissedTheShutdownIsOutdated(t *testing.T) {
 	for clean, want := range map[bool]string{true: "epoch 0 since 0", false: "epoch 1 since 0, recovering [2]"} {
 		f := newTestFleet(t, 3, "", brokerSet{1, 2, 3})
-		f.run(errcode.OK, cluster.StopNode{Broker: 2, Incarnation: 1, Surrender: true})
+		f.run(errcode.OK, metadata.StopNode{Broker: 2, Incarnation: 1, Surrender: true})
 		cmd := f.registration(2)
 		cmd.Clean = clean
 		f.run(errcode.OK, cmd)
@@ -108,22 +109,22 @@ func TestDirectoryThatMissedTheShutdownIsOutdated(t *testing.T) {
 }
 
 func TestRetentionDefaultIsTheHighestOfAllBrokers(t *testing.T) {
-	own := cluster.DefaultTopicConfig()
+	own := kafkaconfig.DefaultTopicConfig()
 	own.RetentionMs = 1 // this node's setting is wrong
-	s := newState(cluster.NewImage(own))
-	s.applyNext(cluster.Bootstrap{ClusterID: "c", Tenant: "t", Namespace: "n"})
-	s.applyNext(cluster.FinalizeMetadataVersion{Version: cluster.MetadataV3})
-	register := func(id ids.NodeID) cluster.Command { return cluster.RegisterNode{ID: id, KafkaHost: "h"} }
-	set := func(id ids.NodeID, ms int64) cluster.Command {
-		return cluster.SetNodeSettings{ID: id, Settings: cluster.NodeSettings{RetentionMs: ms, RetentionBytes: -1}}
+	s := newState(metadata.NewImage(own))
+	s.applyNext(metadata.Bootstrap{ClusterID: "c", Tenant: "t", Namespace: "n"})
+	s.applyNext(metadata.FinalizeMetadataVersion{Version: metadata.MetadataV3})
+	register := func(id ids.NodeID) metadata.Command { return metadata.RegisterNode{ID: id, KafkaHost: "h"} }
+	set := func(id ids.NodeID, ms int64) metadata.Command {
+		return metadata.SetNodeSettings{ID: id, Settings: metadata.NodeSettings{RetentionMs: ms, RetentionBytes: -1}}
 	}
 	s.applyNext(register("a"))
 	s.applyNext(register("b"))
-	s.applyNext(cluster.CreateTopics{Topics: []cluster.NewTopic{{
+	s.applyNext(metadata.CreateTopics{Topics: []metadata.NewTopic{{
 		ID: ids.TopicID{1}, Tenant: "t", Namespace: "n", Name: "s", Partitions: 1, ReplicationFactor: 1, Durable: true,
 	}}})
 	for _, step := range []struct {
-		cmd  cluster.Command
+		cmd  metadata.Command
 		want int64
 	}{
 		{set("a", 5000), 5000},
@@ -140,7 +141,7 @@ func TestRetentionDefaultIsTheHighestOfAllBrokers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, m := range []*cluster.Image{s.image, restored} {
+		for _, m := range []*metadata.Image{s.image, restored} {
 			if got := m.TopicByID(ids.TopicID{1}).Config.RetentionMs; got != step.want {
 				t.Errorf("after %+v: retention.ms is %d, want %d", step.cmd, got, step.want)
 			}

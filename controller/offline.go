@@ -5,12 +5,12 @@ import (
 	"context"
 	"sync"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Replay passes an empty state machine to load, which must feed it a stored snapshot and log entries. It returns the
 // resulting metadata image.
-func Replay(load func(Machine) error) (*cluster.Image, error) {
+func Replay(load func(Machine) error) (*metadata.Image, error) {
 	c := newController(Options{}.withDefaults())
 	if err := load(machine{c}); err != nil {
 		return nil, err
@@ -20,7 +20,7 @@ func Replay(load func(Machine) error) (*cluster.Image, error) {
 
 // Draft opens a store that starts from base, or as a new cluster if base is nil, and persists nothing. Repair tools
 // use it to prepare an image with ordinary commands.
-func Draft(base *cluster.Image) OpenStore {
+func Draft(base *metadata.Image) OpenStore {
 	return func(ctx context.Context, m Machine, first [][]byte) (Store, error) {
 		s := &draftStore{machine: m}
 		if base != nil {

@@ -4,24 +4,24 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // partitionEditor changes partitions of a builder, copying the partition array of each topic only once.
 type partitionEditor struct {
-	b       *cluster.Builder
-	copies  map[ids.TopicID]*cluster.Topic
+	b       *metadata.Builder
+	copies  map[ids.TopicID]*metadata.Topic
 	leaders map[ids.BrokerID]int // change in the number of shards that each broker leads
 }
 
-func newPartitionEditor(b *cluster.Builder) *partitionEditor {
-	return &partitionEditor{b: b, copies: map[ids.TopicID]*cluster.Topic{}, leaders: map[ids.BrokerID]int{}}
+func newPartitionEditor(b *metadata.Builder) *partitionEditor {
+	return &partitionEditor{b: b, copies: map[ids.TopicID]*metadata.Topic{}, leaders: map[ids.BrokerID]int{}}
 }
 
 // topic returns the edited version of a topic, which must have the given partition.
-func (e *partitionEditor) topic(id ids.TopicID, partition int32) (*cluster.Topic, error) {
+func (e *partitionEditor) topic(id ids.TopicID, partition int32) (*metadata.Topic, error) {
 	t := e.copies[id]
 	if t == nil {
 		t = e.b.Current().TopicByID(id)
@@ -33,7 +33,7 @@ func (e *partitionEditor) topic(id ids.TopicID, partition int32) (*cluster.Topic
 }
 
 // set replaces partition i of t.
-func (e *partitionEditor) set(t *cluster.Topic, i int, p cluster.Partition) {
+func (e *partitionEditor) set(t *metadata.Topic, i int, p metadata.Partition) {
 	next := e.copies[t.ID]
 	if next == nil {
 		next = new(*t)
@@ -46,7 +46,7 @@ func (e *partitionEditor) set(t *cluster.Topic, i int, p cluster.Partition) {
 }
 
 // edit calls change with a copy of one partition. If it succeeds, the copy becomes the partition's next version.
-func (e *partitionEditor) edit(id ids.TopicID, i int32, change func(*cluster.Topic, *cluster.Partition) error) error {
+func (e *partitionEditor) edit(id ids.TopicID, i int32, change func(*metadata.Topic, *metadata.Partition) error) error {
 	t, err := e.topic(id, i)
 	if err != nil {
 		return err
@@ -61,8 +61,8 @@ func (e *partitionEditor) edit(id ids.TopicID, i int32, change func(*cluster.Top
 }
 
 // editAll calls change with a copy of each partition, in a deterministic order, and flushes those that it modifies.
-func (e *partitionEditor) editAll(change func(*cluster.Topic, *cluster.Partition)) {
-	var p cluster.Partition
+func (e *partitionEditor) editAll(change func(*metadata.Topic, *metadata.Partition)) {
+	var p metadata.Partition
 	for _, t := range e.b.Current().SortedTopics() {
 		for i := range t.Partitions {
 			p = t.Partitions[i]
@@ -85,7 +85,7 @@ func (e *partitionEditor) flush() {
 }
 
 // node returns a broker's registration, or the zero Node.
-func (e *partitionEditor) node(b ids.BrokerID) cluster.Node {
+func (e *partitionEditor) node(b ids.BrokerID) metadata.Node {
 	n, _ := e.b.Current().Node(b)
 	return n
 }
@@ -116,19 +116,19 @@ func intersect(set, other []ids.BrokerID) []ids.BrokerID {
 }
 
 // startTerm names the leader of a new epoch.
-func startTerm(p *cluster.Partition, leader ids.BrokerID) {
+func startTerm(p *metadata.Partition, leader ids.BrokerID) {
 	p.Epoch++
 	p.Leader, p.TermStart = leader, p.Epoch
 	p.SetLagging(without(p.Lagging(), leader))
 	p.SetWithdrawn(without(p.Withdrawn(), leader))
 }
 
-func alterPartitions(b *cluster.Builder, c cluster.AlterPartitions) []cluster.ItemResult {
+func alterPartitions(b *metadata.Builder, c metadata.AlterPartitions) []metadata.ItemResult {
 	e := newPartitionEditor(b)
-	items := make([]cluster.ItemResult, len(c.Changes))
+	items := make([]metadata.ItemResult, len(c.Changes))
 	for i := range c.Changes {
 		change := &c.Changes[i]
-		items[i].Err = e.edit(change.Topic, change.Partition, func(t *cluster.Topic, p *cluster.Partition) error {
+		items[i].Err = e.edit(change.Topic, change.Partition, func(t *metadata.Topic, p *metadata.Partition) error {
 			if err := e.checkChange(c.Broker, p, change); err != nil {
 				return err
 			}
@@ -143,7 +143,7 @@ func alterPartitions(b *cluster.Builder, c cluster.AlterPartitions) []cluster.It
 	return items
 }
 
-func (e *partitionEditor) checkChange(from ids.BrokerID, p *cluster.Partition, c *cluster.PartitionChange) error {
+func (e *partitionEditor) checkChange(from ids.BrokerID, p *metadata.Partition, c *metadata.PartitionChange) error {
 	added, removed := without(c.Replicas, p.Replicas...), without(p.Replicas, c.Replicas...)
 	switch {
 	case p.Leader != from:
@@ -166,7 +166,7 @@ func (e *partitionEditor) checkChange(from ids.BrokerID, p *cluster.Partition, c
 }
 
 // applyChange applies a change that has passed checkChange.
-func applyChange(t *cluster.Topic, p *cluster.Partition, c *cluster.PartitionChange) {
+func applyChange(t *metadata.Topic, p *metadata.Partition, c *metadata.PartitionChange) {
 	newEpoch := len(c.Replicas) != len(p.Replicas)
 	if newEpoch {
 		p.Replicas = slices.Clone(c.Replicas)
@@ -175,12 +175,12 @@ func applyChange(t *cluster.Topic, p *cluster.Partition, c *cluster.PartitionCha
 	p.SetLagging(intersect(c.Lagging, p.Replicas))
 	p.SetWithdrawn(intersect(c.Withdrawn, p.Replicas))
 	p.SetRecovering(intersect(c.Recovering, p.Replicas))
-	if c.AdoptConsistency && !c.NewTerm && p.Former() != cluster.ConsistencyDefault {
+	if c.AdoptConsistency && !c.NewTerm && p.Former() != metadata.ConsistencyDefault {
 		// The leader commits under the former level until it sees this change. No follower can take over before the
 		// leader has seen it and has vouched for that follower.
-		p.SetFormer(cluster.ConsistencyDefault)
+		p.SetFormer(metadata.ConsistencyDefault)
 		newEpoch = true
-		if followers := without(p.Replicas, p.Leader); t.CommitRule() == cluster.ConsistencyQuorum {
+		if followers := without(p.Replicas, p.Leader); t.CommitRule() == metadata.ConsistencyQuorum {
 			p.SetRecovering(followers)
 			p.SetWithdrawn(nil)
 		} else {
@@ -195,7 +195,7 @@ func applyChange(t *cluster.Topic, p *cluster.Partition, c *cluster.PartitionCha
 }
 
 // finishTarget ends a change of the replica set once the set has the target's members.
-func finishTarget(p *cluster.Partition) {
+func finishTarget(p *metadata.Partition) {
 	if len(p.Target()) == len(p.Replicas) && len(without(p.Target(), p.Replicas...)) == 0 {
 		p.Replicas = p.Target()
 		p.SetTarget(nil)
@@ -203,7 +203,7 @@ func finishTarget(p *cluster.Partition) {
 }
 
 // setConsistency changes the level of t, which must be a copy.
-func setConsistency(t *cluster.Topic, level cluster.Consistency) {
+func setConsistency(t *metadata.Topic, level metadata.Consistency) {
 	former := t.CommitRule()
 	t.Consistency = level
 	deferCommitRule(t, former)
@@ -211,15 +211,15 @@ func setConsistency(t *cluster.Topic, level cluster.Consistency) {
 
 // deferCommitRule makes each replicated partition of t keep the former rule until its leader adopts t.CommitRule. With a
 // single replica, all rules behave the same.
-func deferCommitRule(t *cluster.Topic, former cluster.Consistency) {
-	if former == t.CommitRule() || former == cluster.ConsistencyDefault {
+func deferCommitRule(t *metadata.Topic, former metadata.Consistency) {
+	if former == t.CommitRule() || former == metadata.ConsistencyDefault {
 		return
 	}
 	t.Partitions = slices.Clone(t.Partitions)
 	for i := range t.Partitions {
 		p := &t.Partitions[i]
 		if p.SetFormer(cmp.Or(p.Former(), former)); p.Former() == t.CommitRule() || len(p.Replicas) == 1 {
-			p.SetFormer(cluster.ConsistencyDefault)
+			p.SetFormer(metadata.ConsistencyDefault)
 		}
 		p.Version++
 	}

@@ -6,26 +6,26 @@ import (
 	"math"
 	"slices"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // checkPartitionLimits checks that adding partitions stays within the per-topic and cluster-wide limits.
-func checkPartitionLimits(m *cluster.Image, existing, added int) error {
+func checkPartitionLimits(m *metadata.Image, existing, added int) error {
 	switch {
-	case existing+added > cluster.MaxPartitionsPerTopic:
+	case existing+added > metadata.MaxPartitionsPerTopic:
 		return errcode.Newf(errcode.InvalidPartitions, "%d partitions requested; the limit per topic is %d",
-			existing+added, cluster.MaxPartitionsPerTopic)
-	case m.PartitionCount()+added > cluster.MaxPartitions:
+			existing+added, metadata.MaxPartitionsPerTopic)
+	case m.PartitionCount()+added > metadata.MaxPartitions:
 		return errcode.Newf(errcode.PolicyViolation, "too many partitions: the cluster has %d and its limit is %d",
-			m.PartitionCount(), cluster.MaxPartitions)
+			m.PartitionCount(), metadata.MaxPartitions)
 	}
 	return nil
 }
 
 // placeTopic validates a new topic's partition count and replication factor and assigns its replicas.
-func (s *state) placeTopic(m *cluster.Image, n *cluster.NewTopic) ([]cluster.Partition, error) {
+func (s *state) placeTopic(m *metadata.Image, n *metadata.NewTopic) ([]metadata.Partition, error) {
 	switch {
 	case n.ReplicationFactor <= 0:
 		return nil, errcode.Newf(errcode.InvalidReplicationFactor, "replication factor must be positive, got %d",
@@ -45,8 +45,8 @@ type candidate struct {
 	broker       ids.BrokerID
 	zone         string
 	available    bool
-	topic, total cluster.Load // its share of this topic and of all topics
-	pending      int          // new partitions that it leads and that have no followers yet
+	topic, total metadata.Load // its share of this topic and of all topics
+	pending      int           // new partitions that it leads and that have no followers yet
 }
 
 // compareAsLeader orders candidates for leading a new partition, least loaded first.
@@ -62,7 +62,7 @@ func compareAsFollower(a, b *candidate) int {
 }
 
 // candidates returns the brokers that may hold replicas of a topic, with their load given its existing partitions.
-func candidates(m *cluster.Image, topic ids.TopicID, existing []cluster.Partition) (out []*candidate) {
+func candidates(m *metadata.Image, topic ids.TopicID, existing []metadata.Partition) (out []*candidate) {
 	for _, n := range m.Nodes() {
 		if n.Removed || !m.CanHost(n, topic) {
 			continue
@@ -103,7 +103,7 @@ func eligible(all []*candidate, factor int) ([]*candidate, error) {
 
 // addFollowers appends brokers to set until it has factor members or none is left. It prefers the zones in which the set
 // has the fewest members, and then the least loaded brokers.
-func addFollowers(m *cluster.Image, brokers []*candidate, set []ids.BrokerID, factor int) []ids.BrokerID {
+func addFollowers(m *metadata.Image, brokers []*candidate, set []ids.BrokerID, factor int) []ids.BrokerID {
 	inZone := map[string]int{}
 	for _, b := range set {
 		n, _ := m.Node(b)
@@ -132,7 +132,7 @@ func addFollowers(m *cluster.Image, brokers []*candidate, set []ids.BrokerID, fa
 // place greedily assigns count new partitions to the least loaded brokers: first all preferred leaders, then the
 // followers. For a new topic, brokers differ by at most one leader and, unless they have zones, by one replica. Ties are
 // broken by the load from other topics.
-func (s *state) place(m *cluster.Image, all []*candidate, count, factor int) ([]cluster.Partition, error) {
+func (s *state) place(m *metadata.Image, all []*candidate, count, factor int) ([]metadata.Partition, error) {
 	brokers, err := eligible(all, factor)
 	if err != nil {
 		return nil, err
@@ -147,12 +147,12 @@ func (s *state) place(m *cluster.Image, all []*candidate, count, factor int) ([]
 		c.pending++
 		leaders[i] = c
 	}
-	out := make([]cluster.Partition, count)
+	out := make([]metadata.Partition, count)
 	for i, leader := range leaders {
 		leader.pending--
 		set := append(make([]ids.BrokerID, 0, factor), leader.broker)
 		set = s.sets.intern(addFollowers(m, brokers, set, factor))
-		out[i] = cluster.Partition{Leader: leader.broker, Replicas: set}
+		out[i] = metadata.Partition{Leader: leader.broker, Replicas: set}
 		out[i].SetLagging(filter(set, func(b ids.BrokerID) bool {
 			n, _ := m.Node(b)
 			return !n.Available()
@@ -167,14 +167,14 @@ func (s *state) place(m *cluster.Image, all []*candidate, count, factor int) ([]
 
 // assignManually validates a client-supplied replica assignment as Kafka does and returns the partitions. Each
 // partition must have factor replicas; 0 means as many as the first.
-func (s *state) assignManually(m *cluster.Image, assignment [][]ids.BrokerID, factor int) ([]cluster.Partition, error) {
+func (s *state) assignManually(m *metadata.Image, assignment [][]ids.BrokerID, factor int) ([]metadata.Partition, error) {
 	if err := checkPartitionLimits(m, 0, len(assignment)); err != nil {
 		return nil, err
 	}
 	if factor == 0 {
 		factor = len(assignment[0])
 	}
-	out := make([]cluster.Partition, len(assignment))
+	out := make([]metadata.Partition, len(assignment))
 	for i, set := range assignment {
 		switch {
 		case len(set) == 0:
@@ -195,8 +195,8 @@ func (s *state) assignManually(m *cluster.Image, assignment [][]ids.BrokerID, fa
 					"partition %d lists broker %d, which is not live", i, b)
 			}
 		}
-		out[i] = cluster.Partition{Leader: set[0], Replicas: s.sets.intern(set)}
-		out[i].SetPinned(m.MetadataVersion() >= cluster.MetadataV2)
+		out[i] = metadata.Partition{Leader: set[0], Replicas: s.sets.intern(set)}
+		out[i].SetPinned(m.MetadataVersion() >= metadata.MetadataV2)
 	}
 	return out, nil
 }
@@ -233,13 +233,13 @@ func (s *replicaSets) intern(set []ids.BrokerID) []ids.BrokerID {
 	return existing
 }
 
-func pausePlacement(b *cluster.Builder, paused bool) cluster.Result {
+func pausePlacement(b *metadata.Builder, paused bool) metadata.Result {
 	control := b.Current().MoveControl()
 	control.CopiesPaused = control.CopiesPaused && paused
 	b.SetMoveControl(control)
 	if b.Current().PlacementPaused() == paused {
-		return cluster.Result{Unchanged: true}
+		return metadata.Result{Unchanged: true}
 	}
 	b.SetPlacementPaused(paused)
-	return cluster.Result{}
+	return metadata.Result{}
 }

@@ -5,14 +5,14 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestPausePlacement(t *testing.T) {
 	s := newTestState(t)
 	for _, c := range []struct{ paused, unchanged bool }{{false, true}, {true, false}, {true, true}, {false, false}} {
-		if res := s.applyNext(cluster.PausePlacement{Paused: c.paused}); res.Err != nil ||
+		if res := s.applyNext(metadata.PausePlacement{Paused: c.paused}); res.Err != nil ||
 			res.Unchanged != c.unchanged || s.image.PlacementPaused() != c.paused {
 			t.Errorf("%+v: %+v", c, res)
 		}
@@ -22,13 +22,13 @@ func TestPausePlacement(t *testing.T) {
 func newStateWithBrokers(t *testing.T, brokers int) *state {
 	s := newTestState(t)
 	for n := 2; n < brokers; n++ {
-		s.applyNext(cluster.RegisterNode{ID: ids.NodeID(fmt.Sprint("n", n))})
+		s.applyNext(metadata.RegisterNode{ID: ids.NodeID(fmt.Sprint("n", n))})
 	}
 	return s
 }
 
 // imbalance returns the largest difference between two brokers in the number of leaders and of replicas.
-func imbalance(brokers int, topics ...*cluster.Topic) (leaders, replicas int) {
+func imbalance(brokers int, topics ...*metadata.Topic) (leaders, replicas int) {
 	led, held := make([]int, brokers), make([]int, brokers)
 	for _, t := range topics {
 		for _, p := range t.Partitions {
@@ -48,7 +48,7 @@ func TestPlacementIsEven(t *testing.T) {
 			for i := range 40 {
 				n := newTestTopic(i+1, fmt.Sprint("t", i))
 				n.Partitions, n.ReplicationFactor = int32(max(1, i-10)), int16(factor)
-				topic := s.applyNext(cluster.CreateTopics{Topics: []cluster.NewTopic{n}}).Items[0].Topic
+				topic := s.applyNext(metadata.CreateTopics{Topics: []metadata.NewTopic{n}}).Items[0].Topic
 				leaders, replicas := imbalance(brokers, topic)
 				allLeaders, allReplicas := imbalance(brokers, s.image.SortedTopics()...)
 				if leaders > 1 || replicas > 1 || allLeaders > 1 || allReplicas > 3 {
@@ -67,9 +67,9 @@ func TestPlacementIsEven(t *testing.T) {
 
 func TestAddedPartitionsFillNewBroker(t *testing.T) {
 	s := newTestState(t)
-	s.applyNext(cluster.CreateTopics{Topics: []cluster.NewTopic{newTestTopic(1, "t")}})
-	s.applyNext(cluster.RegisterNode{ID: "new"})
-	s.applyNext(cluster.CreatePartitions{Topics: []cluster.NewPartitions{{Topic: cluster.TopicRef{ID: topicID(1)}, Count: 6}}})
+	s.applyNext(metadata.CreateTopics{Topics: []metadata.NewTopic{newTestTopic(1, "t")}})
+	s.applyNext(metadata.RegisterNode{ID: "new"})
+	s.applyNext(metadata.CreatePartitions{Topics: []metadata.NewPartitions{{Topic: metadata.TopicRef{ID: topicID(1)}, Count: 6}}})
 	for _, n := range s.image.Nodes() {
 		if got := s.image.Load(n.Broker).Leaders; got != 2 {
 			t.Errorf("broker %d leads %d partitions, want 2", n.Broker, got)
@@ -86,7 +86,7 @@ func TestPlacementSpreadsOverZones(t *testing.T) {
 	}
 	n := newTestTopic(1, "t")
 	n.Partitions, n.ReplicationFactor = 30, 3
-	f.applyNext(cluster.CreateTopics{Topics: []cluster.NewTopic{n}})
+	f.applyNext(metadata.CreateTopics{Topics: []metadata.NewTopic{n}})
 	for _, p := range f.topic().Partitions {
 		zones := convert(p.Replicas, func(b ids.BrokerID) int { return int(b-1) / 2 })
 		if slices.Sort(zones); !slices.Equal(zones, []int{0, 1, 2}) {
@@ -102,7 +102,7 @@ func TestPlacementIncludesDownMinority(t *testing.T) {
 	f := newTestFleet(t, 3, "")
 	n := newTestTopic(1, "t")
 	n.Partitions, n.ReplicationFactor = 6, 3
-	create := cluster.CreateTopics{Topics: []cluster.NewTopic{n}}
+	create := metadata.CreateTopics{Topics: []metadata.NewTopic{n}}
 	f.update(nil, 1, 2)
 	if f.applyNext(create).Items[0].Err == nil {
 		t.Error("created a topic without a majority of its replicas")
@@ -110,7 +110,7 @@ func TestPlacementIncludesDownMinority(t *testing.T) {
 	f.update(nil, 1)
 	f.applyNext(create)
 	for b, leaders := range map[ids.BrokerID]int{1: 0, 2: 3, 3: 3} {
-		if got := f.image.Load(b); got != (cluster.Load{Leaders: leaders, Replicas: 6}) {
+		if got := f.image.Load(b); got != (metadata.Load{Leaders: leaders, Replicas: 6}) {
 			t.Errorf("broker %d has %+v", b, got)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/controller/internal/metadatapb"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // maxBatchCommands limits the number of commands that share a log entry, and the number waiting for the next entry.
@@ -20,12 +20,12 @@ const commitTimeout = 30 * time.Second
 
 // proposal is a command waiting to be committed.
 type proposal struct {
-	cmd     cluster.Command
+	cmd     metadata.Command
 	request request
 	term    uint64 // if not zero, the command is executed only while this node leads in this term
 
 	done   chan struct{} // closed once result and err are set
-	result cluster.Result
+	result metadata.Result
 	err    error
 }
 
@@ -35,17 +35,17 @@ type proposal struct {
 //
 // ErrUnknownOutcome means that the command may still take effect; canceling ctx does not cancel the command.
 // ErrNotController, ErrClosed and ErrStopped mean that it was not applied.
-func (c *Controller) Propose(ctx context.Context, cmd cluster.Command) (cluster.Result, error) {
+func (c *Controller) Propose(ctx context.Context, cmd metadata.Command) (metadata.Result, error) {
 	if validateOnly(cmd) {
 		if ctx.Err() == nil {
 			if err := c.Sync(ctx); err != nil {
-				return cluster.Result{}, err
+				return metadata.Result{}, err
 			}
 		}
 		m := c.Image()
 		return c.applyWithinBudget(newState(m), m.Version(), cmd), nil
 	}
-	var res cluster.Result
+	var res metadata.Result
 	var err error
 	switch {
 	case c.peers == nil:
@@ -64,9 +64,9 @@ func (c *Controller) Propose(ctx context.Context, cmd cluster.Command) (cluster.
 
 // ProposeAsLeader is like Propose, but returns ErrNotController unless this node leads in term. Use it for decisions
 // that depend on the leader's in-memory state, such as the expiry of a lease.
-func (c *Controller) ProposeAsLeader(ctx context.Context, term uint64, cmd cluster.Command) (cluster.Result, error) {
+func (c *Controller) ProposeAsLeader(ctx context.Context, term uint64, cmd metadata.Command) (metadata.Result, error) {
 	if !c.leads(term) {
-		return cluster.Result{}, ErrNotController
+		return metadata.Result{}, ErrNotController
 	}
 	return c.proposeLocally(ctx, &proposal{cmd: cmd, term: term})
 }
@@ -77,10 +77,10 @@ func (c *Controller) leads(term uint64) bool {
 }
 
 // proposeLocally commits p through this node's store.
-func (c *Controller) proposeLocally(ctx context.Context, p *proposal) (cluster.Result, error) {
+func (c *Controller) proposeLocally(ctx context.Context, p *proposal) (metadata.Result, error) {
 	p.done = make(chan struct{})
 	if err := c.submit(ctx, p); err != nil {
-		return cluster.Result{}, err
+		return metadata.Result{}, err
 	}
 	return p.result, nil
 }
@@ -156,11 +156,11 @@ func (c *Controller) nextBatch() (batch []*proposal) {
 
 // endsBatch reports whether cmd must be the last command of its entry. Tenants and namespaces are identified by name,
 // so a delta cannot express that one was deleted and created again.
-func endsBatch(cmd cluster.Command) bool {
+func endsBatch(cmd metadata.Command) bool {
 	switch c := cmd.(type) {
-	case cluster.Guarded:
+	case metadata.Guarded:
 		return endsBatch(c.Command)
-	case cluster.DeleteTenant, cluster.DeleteNamespace:
+	case metadata.DeleteTenant, metadata.DeleteNamespace:
 		return true
 	default:
 		return false
@@ -182,7 +182,7 @@ func (c *Controller) commit(batch []*proposal) error {
 	if err != nil {
 		return err
 	}
-	applied, ok := res.(*cluster.Image)
+	applied, ok := res.(*metadata.Image)
 	if !ok {
 		return errStaleEntry
 	}
@@ -228,20 +228,20 @@ func (c *Controller) execute(scratch *state, batch []*proposal) (executed []*pro
 }
 
 // validateOnly reports whether cmd is a dry run.
-func validateOnly(cmd cluster.Command) bool {
+func validateOnly(cmd metadata.Command) bool {
 	switch c := cmd.(type) {
-	case cluster.Guarded:
-		_, nested := c.Command.(cluster.Guarded)
+	case metadata.Guarded:
+		_, nested := c.Command.(metadata.Guarded)
 		return !nested && validateOnly(c.Command)
-	case cluster.CreateTopics:
+	case metadata.CreateTopics:
 		return c.ValidateOnly
-	case cluster.CreatePartitions:
+	case metadata.CreatePartitions:
 		return c.ValidateOnly
-	case cluster.SetTopicConfigs:
+	case metadata.SetTopicConfigs:
 		return c.ValidateOnly
-	case cluster.SetClientQuotas:
+	case metadata.SetClientQuotas:
 		return c.ValidateOnly
-	case cluster.SetTopicDefaults:
+	case metadata.SetTopicDefaults:
 		return c.ValidateOnly
 	default:
 		return false

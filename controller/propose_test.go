@@ -6,7 +6,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // gatedStore blocks proposals until gate is closed.
@@ -25,8 +25,8 @@ func TestProposalsAreBatchedAndRetriedWhenStale(t *testing.T) {
 		c := openController(t)
 		store := gatedStore{c.store, make(chan struct{})}
 		c.store = store
-		cmd := cluster.AllocateProducerIDs{Count: 1}
-		results := make([]cluster.Result, 4)
+		cmd := metadata.AllocateProducerIDs{Count: 1}
+		results := make([]metadata.Result, 4)
 		for i := range results {
 			go func() { results[i], _ = c.Propose(t.Context(), cmd) }()
 			synctest.Wait()

@@ -5,24 +5,28 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
-func userQuotaChange(tenant, user string, rates ...cluster.RateChange) cluster.QuotaChange {
-	return cluster.QuotaChange{
-		Entity: cluster.QuotaEntity{Tenant: tenant, User: cluster.QuotaName{Kind: cluster.QuotaNamed, Name: user}},
+func userQuotaChange(tenant, user string, rates ...metadata.RateChange) metadata.QuotaChange {
+	return metadata.QuotaChange{
+		Entity: metadata.QuotaEntity{Tenant: tenant, User: metadata.QuotaName{Kind: metadata.QuotaNamed, Name: user}},
 		Rates:  rates,
 	}
 }
 
 func TestSetClientQuotas(t *testing.T) {
 	s := newTestState(t)
-	produced := func(v int64) cluster.RateChange { return cluster.RateChange{Rate: cluster.ProducerByteRate, Value: v} }
-	consumed := func(v int64) cluster.RateChange { return cluster.RateChange{Rate: cluster.ConsumerByteRate, Value: v} }
+	produced := func(v int64) metadata.RateChange {
+		return metadata.RateChange{Rate: metadata.ProducerByteRate, Value: v}
+	}
+	consumed := func(v int64) metadata.RateChange {
+		return metadata.RateChange{Rate: metadata.ConsumerByteRate, Value: v}
+	}
 	steps := []struct {
 		name     string
-		change   cluster.QuotaChange
+		change   metadata.QuotaChange
 		want     errcode.Kind
 		existing string // expected quotas, as user:producer/consumer
 	}{
@@ -48,18 +52,18 @@ func TestSetClientQuotas(t *testing.T) {
 			"a:0/7",
 		},
 		{
-			"empty_entity", cluster.QuotaChange{
-				Entity: cluster.QuotaEntity{Tenant: "default"}, Rates: []cluster.RateChange{produced(1)},
+			"empty_entity", metadata.QuotaChange{
+				Entity: metadata.QuotaEntity{Tenant: "default"}, Rates: []metadata.RateChange{produced(1)},
 			}, errcode.InvalidRequest, "a:0/7",
 		},
 		{
-			"unknown_rate", userQuotaChange("default", "u", cluster.RateChange{Rate: 3, Value: 1}), errcode.Internal,
+			"unknown_rate", userQuotaChange("default", "u", metadata.RateChange{Rate: 3, Value: 1}), errcode.Internal,
 			"a:0/7",
 		},
 	}
 	for _, step := range steps {
 		t.Run(step.name, func(t *testing.T) {
-			res := s.applyNext(cluster.SetClientQuotas{Changes: []cluster.QuotaChange{step.change}})
+			res := s.applyNext(metadata.SetClientQuotas{Changes: []metadata.QuotaChange{step.change}})
 			if got := errcode.Of(res.Items[0].Err); got != step.want {
 				t.Errorf("got %v (%v), want %v", got, res.Items[0].Err, step.want)
 			}
@@ -77,25 +81,25 @@ func TestSetClientQuotas(t *testing.T) {
 // At the limit, existing quotas can be changed or removed, but new ones are rejected.
 func TestClientQuotaLimit(t *testing.T) {
 	s := newTestState(t)
-	var all []cluster.QuotaChange
-	for i := range cluster.MaxClientQuotas + 1 {
+	var all []metadata.QuotaChange
+	for i := range metadata.MaxClientQuotas + 1 {
 		all = append(all, userQuotaChange("default",
-			fmt.Sprint("u", i), cluster.RateChange{Rate: cluster.ProducerByteRate, Value: 1}))
+			fmt.Sprint("u", i), metadata.RateChange{Rate: metadata.ProducerByteRate, Value: 1}))
 	}
-	items := s.applyNext(cluster.SetClientQuotas{Changes: all}).Items
+	items := s.applyNext(metadata.SetClientQuotas{Changes: all}).Items
 	for i, item := range items {
 		want := errcode.OK
-		if i == cluster.MaxClientQuotas {
+		if i == metadata.MaxClientQuotas {
 			want = errcode.PolicyViolation
 		}
 		if got := errcode.Of(item.Err); got != want {
 			t.Fatalf("entity %d: %v, want %v", i, item.Err, want)
 		}
 	}
-	res := s.applyNext(cluster.SetClientQuotas{Changes: []cluster.QuotaChange{
-		userQuotaChange("default", "u1", cluster.RateChange{Rate: cluster.ProducerByteRate, Value: 2}),
-		userQuotaChange("default", "u2", cluster.RateChange{Rate: cluster.ProducerByteRate}),
-		all[cluster.MaxClientQuotas],
+	res := s.applyNext(metadata.SetClientQuotas{Changes: []metadata.QuotaChange{
+		userQuotaChange("default", "u1", metadata.RateChange{Rate: metadata.ProducerByteRate, Value: 2}),
+		userQuotaChange("default", "u2", metadata.RateChange{Rate: metadata.ProducerByteRate}),
+		all[metadata.MaxClientQuotas],
 	}})
 	for i, item := range res.Items {
 		if item.Err != nil {
@@ -103,7 +107,7 @@ func TestClientQuotaLimit(t *testing.T) {
 		}
 	}
 	m, err := DecodeSnapshot(EncodeSnapshot(s.image), nil)
-	if err != nil || m.QuotaCount() != cluster.MaxClientQuotas {
+	if err != nil || m.QuotaCount() != metadata.MaxClientQuotas {
 		t.Errorf("snapshot round trip at the limit: %v", err)
 	}
 }

@@ -6,37 +6,37 @@ import (
 	"unicode/utf8"
 
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 // putPolicy validates and stores a policy. The proposer is responsible for authorization.
-func putPolicy(b *cluster.Builder, p cluster.Policy) cluster.Result {
+func putPolicy(b *metadata.Builder, p metadata.Policy) metadata.Result {
 	if err := checkPolicy(&p); err != nil {
-		return cluster.Result{Err: err}
+		return metadata.Result{Err: err}
 	}
 	m := b.Current()
 	if _, err := findTenant(m, p.Tenant); err != nil {
-		return cluster.Result{Err: err}
+		return metadata.Result{Err: err}
 	}
-	if o, _ := auth.ParseObject(p.Object); o.IsKafka() && m.MetadataVersion() < cluster.MetadataV2 {
+	if o, _ := auth.ParseObject(p.Object); o.IsKafka() && m.MetadataVersion() < metadata.MetadataV2 {
 		return errorResult(errcode.PolicyViolation, "Kafka ACLs require metadata version 2: finish the upgrade first")
 	}
 	if m.HasPolicy(p) {
-		return cluster.Result{Unchanged: true}
+		return metadata.Result{Unchanged: true}
 	}
-	if count(m.PoliciesAfter(cluster.Policy{Tenant: p.Tenant})) >= cluster.MaxPolicies {
+	if count(m.PoliciesAfter(metadata.Policy{Tenant: p.Tenant})) >= metadata.MaxPolicies {
 		return errorResult(errcode.PolicyViolation, "tenant %s has reached its limit of %d policies",
-			p.Tenant, cluster.MaxPolicies)
+			p.Tenant, metadata.MaxPolicies)
 	}
 	if err := checkRuleBytes(m, p.Bytes()); err != nil {
-		return cluster.Result{Err: err}
+		return metadata.Result{Err: err}
 	}
 	b.PutPolicy(p)
-	return cluster.Result{}
+	return metadata.Result{}
 }
 
-func deletePolicy(b *cluster.Builder, p cluster.Policy) error {
+func deletePolicy(b *metadata.Builder, p metadata.Policy) error {
 	if !b.Current().HasPolicy(p) {
 		return errcode.Newf(errcode.ResourceNotFound, "policy does not exist")
 	}
@@ -44,29 +44,29 @@ func deletePolicy(b *cluster.Builder, p cluster.Policy) error {
 	return nil
 }
 
-func putGrouping(b *cluster.Builder, g cluster.Grouping) cluster.Result {
+func putGrouping(b *metadata.Builder, g metadata.Grouping) metadata.Result {
 	if err := checkGrouping(&g); err != nil {
-		return cluster.Result{Err: err}
+		return metadata.Result{Err: err}
 	}
 	m := b.Current()
 	if _, err := findTenant(m, g.Tenant); err != nil {
-		return cluster.Result{Err: err}
+		return metadata.Result{Err: err}
 	}
 	if m.HasGrouping(g) {
-		return cluster.Result{Unchanged: true}
+		return metadata.Result{Unchanged: true}
 	}
-	if count(m.GroupingsAfter(cluster.Grouping{Tenant: g.Tenant})) >= cluster.MaxGroupings {
+	if count(m.GroupingsAfter(metadata.Grouping{Tenant: g.Tenant})) >= metadata.MaxGroupings {
 		return errorResult(errcode.PolicyViolation, "tenant %s has reached its limit of %d groupings",
-			g.Tenant, cluster.MaxGroupings)
+			g.Tenant, metadata.MaxGroupings)
 	}
 	if err := checkRuleBytes(m, g.Bytes()); err != nil {
-		return cluster.Result{Err: err}
+		return metadata.Result{Err: err}
 	}
 	b.PutGrouping(g)
-	return cluster.Result{}
+	return metadata.Result{}
 }
 
-func deleteGrouping(b *cluster.Builder, g cluster.Grouping) error {
+func deleteGrouping(b *metadata.Builder, g metadata.Grouping) error {
 	if !b.Current().HasGrouping(g) {
 		return errcode.Newf(errcode.ResourceNotFound, "grouping does not exist")
 	}
@@ -74,9 +74,9 @@ func deleteGrouping(b *cluster.Builder, g cluster.Grouping) error {
 	return nil
 }
 
-// checkRuleBytes checks that the cluster's access rules can grow by more bytes within cluster.MaxRuleBytes.
-func checkRuleBytes(m *cluster.Image, more int) error {
-	if m.RuleBytes()+more > cluster.MaxRuleBytes {
+// checkRuleBytes checks that the cluster's access rules can grow by more bytes within metadata.MaxRuleBytes.
+func checkRuleBytes(m *metadata.Image, more int) error {
+	if m.RuleBytes()+more > metadata.MaxRuleBytes {
 		return errcode.Newf(errcode.PolicyViolation,
 			"the cluster's access rules use %d bytes and have reached their size limit", m.RuleBytes())
 	}
@@ -91,7 +91,7 @@ func count[T any](from iter.Seq[T]) (n int) {
 }
 
 // checkPolicy checks that p is a valid permission and does not refer to another tenant's object.
-func checkPolicy(p *cluster.Policy) error {
+func checkPolicy(p *metadata.Policy) error {
 	if err := checkSubject("subject", p.Subject); err != nil {
 		return err
 	}
@@ -105,7 +105,7 @@ func checkPolicy(p *cluster.Policy) error {
 	return nil
 }
 
-func checkGrouping(g *cluster.Grouping) error {
+func checkGrouping(g *metadata.Grouping) error {
 	if err := checkSubject("user", g.User); err != nil {
 		return err
 	}
@@ -124,9 +124,9 @@ func checkSubject(desc, name string) error {
 	switch {
 	case name == "":
 		return errcode.Newf(errcode.InvalidRequest, "%s is empty", desc)
-	case len(name) > cluster.MaxSubjectLength:
+	case len(name) > metadata.MaxSubjectLength:
 		return errcode.Newf(errcode.InvalidRequest, "%s has %d bytes, at most %d are allowed",
-			desc, len(name), cluster.MaxSubjectLength)
+			desc, len(name), metadata.MaxSubjectLength)
 	case !utf8.ValidString(name):
 		return errcode.Newf(errcode.InvalidRequest, "%s is not UTF-8", desc)
 	}

@@ -5,7 +5,7 @@ import (
 	"encoding/base64"
 	"fmt"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Relocate returns the metadata of a new cluster that has the resources of img, but whose only brokers are nodes. They
@@ -14,8 +14,8 @@ import (
 //
 // The result is deterministic. The cluster ID is a hash of salt and the result, so nodes that were given different
 // arguments reject each other.
-func Relocate(img *cluster.Image, nodes []cluster.Node, salt string) (*cluster.Image, error) {
-	s, b := newState(img), cluster.NewBuilder(img)
+func Relocate(img *metadata.Image, nodes []metadata.Node, salt string) (*metadata.Image, error) {
+	s, b := newState(img), metadata.NewBuilder(img)
 	b.DeleteNodes()
 	for _, n := range nodes {
 		n.Broker, n.Live, n.MaxMetadataVersion = b.Current().NextBroker(), true, img.MetadataVersion()

@@ -6,41 +6,41 @@ import (
 	"slices"
 
 	"github.com/felixlog/felix/controller/placement"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // setTarget makes p's leader change the replica set to target. A change of order alone takes effect at once.
-func setTarget(p *cluster.Partition, target []ids.BrokerID) {
+func setTarget(p *metadata.Partition, target []ids.BrokerID) {
 	p.SetTarget(target)
 	finishTarget(p)
 }
 
 // growCoordinatorTopic replicates the groups or transactions topic once there are enough brokers.
-func growCoordinatorTopic(b *cluster.Builder, t *cluster.Topic) {
+func growCoordinatorTopic(b *metadata.Builder, t *metadata.Topic) {
 	m := b.Current()
-	if m.PlacementPaused() || t.ReplicationFactor >= cluster.GroupsReplicationFactor ||
-		len(availableOnly(candidates(m, t.ID, nil))) < cluster.GroupsReplicationFactor {
+	if m.PlacementPaused() || t.ReplicationFactor >= metadata.GroupsReplicationFactor ||
+		len(availableOnly(candidates(m, t.ID, nil))) < metadata.GroupsReplicationFactor {
 		return
 	}
 	next := new(*t)
-	setFactor(next, cluster.GroupsReplicationFactor)
+	setFactor(next, metadata.GroupsReplicationFactor)
 	addReplicas(m, next)
 	b.ReplaceTopic(t, next)
 }
 
 // setFactor changes the replication factor of t, which must be a copy. The consistency level follows, unless it was set
 // explicitly or t is a native stream, whose default does not depend on the factor.
-func setFactor(t *cluster.Topic, factor int) {
-	if factor != t.ReplicationFactor && t.Overrides[cluster.ConfigConsistency] == "" && (t.CreatedByKafka || t.Internal) {
-		setConsistency(t, cluster.ConsistencyDefault.Resolve(factor))
+func setFactor(t *metadata.Topic, factor int) {
+	if factor != t.ReplicationFactor && t.Overrides[metadata.ConfigConsistency] == "" && (t.CreatedByKafka || t.Internal) {
+		setConsistency(t, metadata.ConsistencyDefault.Resolve(factor))
 	}
 	t.ReplicationFactor = factor
 }
 
 // checkFactorChange validates a request to change the replication factor of a stream or cache.
-func checkFactorChange(m *cluster.Image, durable bool, from, to int) error {
+func checkFactorChange(m *metadata.Image, durable bool, from, to int) error {
 	switch {
 	case to == from:
 		return nil
@@ -54,7 +54,7 @@ func checkFactorChange(m *cluster.Image, durable bool, from, to int) error {
 }
 
 // raiseFactor raises the replication factor of t, which must be a copy, and plans the new replicas.
-func raiseFactor(m *cluster.Image, t *cluster.Topic, factor int) error {
+func raiseFactor(m *metadata.Image, t *metadata.Topic, factor int) error {
 	if err := checkFactorChange(m, t.Durable, t.ReplicationFactor, factor); err != nil || factor == t.ReplicationFactor {
 		return err
 	}
@@ -64,7 +64,7 @@ func raiseFactor(m *cluster.Image, t *cluster.Topic, factor int) error {
 }
 
 // addReplicas gives a target to the shards of t, which must be a copy, that have too few replicas.
-func addReplicas(m *cluster.Image, t *cluster.Topic) {
+func addReplicas(m *metadata.Image, t *metadata.Topic) {
 	brokers := candidates(m, t.ID, t.Partitions)
 	t.Partitions = slices.Clone(t.Partitions)
 	for i := range t.Partitions {
@@ -77,7 +77,7 @@ func addReplicas(m *cluster.Image, t *cluster.Topic) {
 }
 
 // extendSet returns set with up to factor members, or nil if no broker can be added.
-func extendSet(m *cluster.Image, brokers []*candidate, set []ids.BrokerID, factor int) []ids.BrokerID {
+func extendSet(m *metadata.Image, brokers []*candidate, set []ids.BrokerID, factor int) []ids.BrokerID {
 	available := availableOnly(brokers)
 	target := addFollowers(m, available, slices.Clone(set), factor)
 	if len(target) == len(set) {
@@ -102,17 +102,17 @@ func extendSet(m *cluster.Image, brokers []*candidate, set []ids.BrokerID, facto
 	return placement.Prefer(target, leader.broker)
 }
 
-func reassignPartitions(b *cluster.Builder, c cluster.ReassignPartitions) []cluster.ItemResult {
+func reassignPartitions(b *metadata.Builder, c metadata.ReassignPartitions) []metadata.ItemResult {
 	e := newPartitionEditor(b)
-	items := make([]cluster.ItemResult, len(c.Changes))
+	items := make([]metadata.ItemResult, len(c.Changes))
 	for i, r := range c.Changes {
-		items[i].Err = e.edit(r.Topic, r.Partition, func(t *cluster.Topic, p *cluster.Partition) error {
-			move := cluster.ShardMove{To: r.Replicas, Reason: cluster.MoveOperator, Pin: true}
+		items[i].Err = e.edit(r.Topic, r.Partition, func(t *metadata.Topic, p *metadata.Partition) error {
+			move := metadata.ShardMove{To: r.Replicas, Reason: metadata.MoveOperator, Pin: true}
 			if r.Replicas == nil {
 				if !p.Moving() {
 					return errcode.New(errcode.NoReassignmentInProgress, "the partition is not being reassigned")
 				}
-				move.To, move.Reason = p.Origin(), cluster.MoveRollback
+				move.To, move.Reason = p.Origin(), metadata.MoveRollback
 			}
 			if err := e.checkTarget(t, p, move.To); err != nil {
 				return err
@@ -129,13 +129,13 @@ func reassignPartitions(b *cluster.Builder, c cluster.ReassignPartitions) []clus
 }
 
 // deriveFactor sets the replication factor of t, which must be a copy, to the size of its smallest planned set.
-func deriveFactor(t *cluster.Topic) {
+func deriveFactor(t *metadata.Topic) {
 	smallest := slices.MinFunc(t.Partitions,
-		func(a, b cluster.Partition) int { return cmp.Compare(len(a.Planned()), len(b.Planned())) })
+		func(a, b metadata.Partition) int { return cmp.Compare(len(a.Planned()), len(b.Planned())) })
 	setFactor(t, len(smallest.Planned()))
 }
 
-func (e *partitionEditor) checkTarget(t *cluster.Topic, p *cluster.Partition, target []ids.BrokerID) error {
+func (e *partitionEditor) checkTarget(t *metadata.Topic, p *metadata.Partition, target []ids.BrokerID) error {
 	switch {
 	case !t.Durable:
 		return errcode.New(errcode.InvalidReplicaAssignment, "an in-memory stream cannot be reassigned")

@@ -6,7 +6,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestCorruptSnapshotIsRejected(t *testing.T) {
@@ -34,7 +34,7 @@ func TestCorruptSnapshotIsRejected(t *testing.T) {
 
 // FuzzSnapshot adds a valid checksum to its input and checks that any snapshot that decodes survives a round trip.
 func FuzzSnapshot(f *testing.F) {
-	s := newState(cluster.NewImage(nil))
+	s := newState(metadata.NewImage(nil))
 	for i, cmd := range append(sampleCommands()[:2], append(sampleStreamCommands(), sampleCommands()...)...) {
 		s.apply(uint64(i+1), cmd)
 		b := EncodeSnapshot(s.image)
@@ -62,17 +62,17 @@ func FuzzSnapshot(f *testing.F) {
 func TestLargestSnapshotIsReadable(t *testing.T) {
 	const (
 		number    = 10 // maximum varint size
-		tenant    = 2*cluster.MaxDisplayNameLength + cluster.MaxSigningKeys*(maxKeyIDLength+64) + number
-		namespace = cluster.MaxNameLength + cluster.MaxDisplayNameLength + 2*number
-		topic     = 16 + 3*cluster.MaxTopicLength + cluster.MaxNameLength + 16*number
-		partition = (3 + cluster.MaxStreamReplicas) * number
-		quota     = cluster.MaxNameLength + 2*cluster.MaxQuotaNameLength + 8*number
-		cache     = 16 + 3*cluster.MaxNameLength + cluster.MaxCacheDisplayNameLength + 8*number
+		tenant    = 2*metadata.MaxDisplayNameLength + metadata.MaxSigningKeys*(maxKeyIDLength+64) + number
+		namespace = metadata.MaxNameLength + metadata.MaxDisplayNameLength + 2*number
+		topic     = 16 + 3*metadata.MaxTopicLength + metadata.MaxNameLength + 16*number
+		partition = (3 + metadata.MaxStreamReplicas) * number
+		quota     = metadata.MaxNameLength + 2*metadata.MaxQuotaNameLength + 8*number
+		cache     = 16 + 3*metadata.MaxNameLength + metadata.MaxCacheDisplayNameLength + 8*number
 		// A rule has up to four non-empty strings, each with a length prefix.
-		rules      = 3 * cluster.MaxRuleBytes
-		everything = cluster.MaxTenants*tenant + cluster.MaxNamespaces*namespace + cluster.MaxTopics*topic + cluster.MaxPartitions*partition +
-			cluster.MaxQuotas*quota + 2*cluster.MaxOverrideBytes + 16*cluster.MaxDeletedTopicIDs +
-			cluster.MaxCaches*cache + rules
+		rules      = 3 * metadata.MaxRuleBytes
+		everything = metadata.MaxTenants*tenant + metadata.MaxNamespaces*namespace + metadata.MaxTopics*topic + metadata.MaxPartitions*partition +
+			metadata.MaxQuotas*quota + 2*metadata.MaxOverrideBytes + 16*metadata.MaxDeletedTopicIDs +
+			metadata.MaxCaches*cache + rules
 	)
 	if everything > maxSnapshotBytes {
 		t.Errorf("the limits allow a snapshot of %d bytes, but maxSnapshotBytes is %d", everything, maxSnapshotBytes)

@@ -3,8 +3,8 @@ package controller
 import (
 	"errors"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Producer ID limits. Kafka producer IDs stay below 1<<62, because that bit marks native producers.
@@ -15,16 +15,16 @@ const (
 
 // state is the metadata state machine. It is not safe for concurrent use.
 type state struct {
-	image *cluster.Image
+	image *metadata.Image
 	sets  replicaSets
 
 	receipts *receiptTable // nil in a scratch state
 }
 
-func newState(image *cluster.Image) *state { return &state{image: image} }
+func newState(image *metadata.Image) *state { return &state{image: image} }
 
 // Execute returns the image that follows m if cmd is applied. It is deterministic and commits nothing.
-func Execute(m *cluster.Image, cmd cluster.Command) (*cluster.Image, cluster.Result) {
+func Execute(m *metadata.Image, cmd metadata.Command) (*metadata.Image, metadata.Result) {
 	s := newState(m)
 	res := s.apply(m.Version()+1, cmd)
 	return s.image, res
@@ -32,15 +32,15 @@ func Execute(m *cluster.Image, cmd cluster.Command) (*cluster.Image, cluster.Res
 
 // apply executes cmd and advances s.image to the version given by position. A rejected command or item has
 // no effect, and its error is reported in the result.
-func (s *state) apply(position uint64, cmd cluster.Command) cluster.Result {
-	b := cluster.NewBuilder(s.image)
-	var res cluster.Result
-	if g, ok := cmd.(cluster.Guarded); !ok {
+func (s *state) apply(position uint64, cmd metadata.Command) metadata.Result {
+	b := metadata.NewBuilder(s.image)
+	var res metadata.Result
+	if g, ok := cmd.(metadata.Guarded); !ok {
 		b, res = s.execute(b, position, cmd)
 	} else if s.image.HasTenant(g.Tenant, g.Incarnation) {
 		b, res = s.execute(b, position, g.Command)
 		if err := checkFairShare(s.image, b.Current(), g.Tenant); err != nil {
-			b, res = cluster.NewBuilder(s.image), cluster.Result{Err: err}
+			b, res = metadata.NewBuilder(s.image), metadata.Result{Err: err}
 		}
 	} else {
 		res = errorResult(errcode.ResourceNotFound, "tenant %.64q no longer exists", g.Tenant)
@@ -51,63 +51,63 @@ func (s *state) apply(position uint64, cmd cluster.Command) cluster.Result {
 }
 
 // execute applies an unguarded command to b. It returns b, or a new builder if the command rolled back.
-func (s *state) execute(b *cluster.Builder, position uint64, cmd cluster.Command) (*cluster.Builder, cluster.Result) {
+func (s *state) execute(b *metadata.Builder, position uint64, cmd metadata.Command) (*metadata.Builder, metadata.Result) {
 	if err := checkVersion(b.Current(), cmd); err != nil {
-		return b, cluster.Result{Err: err}
+		return b, metadata.Result{Err: err}
 	}
-	var res cluster.Result
+	var res metadata.Result
 	switch c := cmd.(type) {
-	case cluster.FinalizeMetadataVersion:
+	case metadata.FinalizeMetadataVersion:
 		res = finalizeMetadataVersion(b, c.Version)
-	case cluster.FinalizeFeature:
+	case metadata.FinalizeFeature:
 		res.Err = finalizeFeature(b, c.Feature)
-	case cluster.SetTopicDefaults:
+	case metadata.SetTopicDefaults:
 		res.Err = setTopicDefaults(b, c)
-	case cluster.Bootstrap:
+	case metadata.Bootstrap:
 		res.Err = applyBootstrap(b, c)
-	case cluster.CreateTenant:
+	case metadata.CreateTenant:
 		res = applyCreateTenant(b, c)
-	case cluster.CreateNamespace:
+	case metadata.CreateNamespace:
 		res = applyCreateNamespace(b, c)
-	case cluster.CreateTopics:
+	case metadata.CreateTopics:
 		res.Items = s.createTopics(b, c.Topics)
-	case cluster.DeleteTopics:
+	case metadata.DeleteTopics:
 		res.Items = deleteTopics(b, c.Topics)
-	case cluster.CreatePartitions:
+	case metadata.CreatePartitions:
 		res.Items = s.createPartitions(b, c.Topics)
-	case cluster.SetTopicConfigs:
+	case metadata.SetTopicConfigs:
 		res.Items = setTopicConfigs(b, c.Topics)
-	case cluster.AllocateProducerIDs:
+	case metadata.AllocateProducerIDs:
 		res = applyAllocateProducerIDs(b, c)
-	case cluster.SetGroupConfig:
+	case metadata.SetGroupConfig:
 		res.Err = setGroupConfig(b, c)
-	case cluster.SetQuota:
+	case metadata.SetQuota:
 		res.Err = setQuota(b, c)
-	case cluster.SetClientQuotas:
+	case metadata.SetClientQuotas:
 		res.Items = setClientQuotas(b, c.Changes)
-	case cluster.CreateStreams:
+	case metadata.CreateStreams:
 		b, res = s.createStreams(b, c.Streams)
-	case cluster.UpdateStream:
-		res.Items = []cluster.ItemResult{updateStream(b, &c)}
-	case cluster.DeleteNamespace:
+	case metadata.UpdateStream:
+		res.Items = []metadata.ItemResult{updateStream(b, &c)}
+	case metadata.DeleteNamespace:
 		res.Err = s.deleteNamespace(b, c)
-	case cluster.DeleteTenant:
+	case metadata.DeleteTenant:
 		res.Err = s.deleteTenant(b, c, position)
-	case cluster.InitializeTenant:
+	case metadata.InitializeTenant:
 		b, res.Err = s.initializeTenant(b, c)
-	case cluster.CreateResources:
+	case metadata.CreateResources:
 		b, res = s.createResources(b, c)
-	case cluster.UpdateCache:
-		res.Items = []cluster.ItemResult{updateCache(b, c)}
-	case cluster.PlaceCache:
+	case metadata.UpdateCache:
+		res.Items = []metadata.ItemResult{updateCache(b, c)}
+	case metadata.PlaceCache:
 		res.Err = s.placeCache(b, c)
-	case cluster.DeleteCache:
+	case metadata.DeleteCache:
 		res.Err = deleteCache(b, c)
-	case cluster.PausePlacement:
+	case metadata.PausePlacement:
 		res = pausePlacement(b, c.Paused)
-	case cluster.CreateUser:
+	case metadata.CreateUser:
 		if res = createUser(b, c); res.Err != nil {
-			b = cluster.NewBuilder(s.image)
+			b = metadata.NewBuilder(s.image)
 		}
 	default:
 		res = executeAccess(b, position, cmd)
@@ -116,35 +116,35 @@ func (s *state) execute(b *cluster.Builder, position uint64, cmd cluster.Command
 }
 
 // executeAccess applies a command that concerns credentials or access rules, and passes others to executeFleet.
-func executeAccess(b *cluster.Builder, position uint64, cmd cluster.Command) (res cluster.Result) {
+func executeAccess(b *metadata.Builder, position uint64, cmd metadata.Command) (res metadata.Result) {
 	switch c := cmd.(type) {
-	case cluster.PutSigningKey:
+	case metadata.PutSigningKey:
 		res = putSigningKey(b, c)
-	case cluster.ActivateSigningKey:
+	case metadata.ActivateSigningKey:
 		res.Err = activateSigningKey(b, c)
-	case cluster.RetireSigningKey:
+	case metadata.RetireSigningKey:
 		res.Err = retireSigningKey(b, c)
-	case cluster.PutPolicy:
+	case metadata.PutPolicy:
 		res = putPolicy(b, c.Policy)
-	case cluster.DeletePolicy:
+	case metadata.DeletePolicy:
 		res.Err = deletePolicy(b, c.Policy)
-	case cluster.PutGrouping:
+	case metadata.PutGrouping:
 		res = putGrouping(b, c.Grouping)
-	case cluster.DeleteGrouping:
+	case metadata.DeleteGrouping:
 		res.Err = deleteGrouping(b, c.Grouping)
-	case cluster.AlterCredentials:
+	case metadata.AlterCredentials:
 		res.Err = alterCredentials(b, c)
-	case cluster.DeleteUser:
+	case metadata.DeleteUser:
 		res.Err = deleteUser(b, c)
-	case cluster.PutIssuer:
+	case metadata.PutIssuer:
 		res.Err = putIssuer(b, c)
-	case cluster.DeleteIssuer:
+	case metadata.DeleteIssuer:
 		res.Err = deleteIssuer(b, c)
-	case cluster.CreateLogin:
+	case metadata.CreateLogin:
 		res.Err = createLogin(b, c)
-	case cluster.RefreshLogin:
+	case metadata.RefreshLogin:
 		res.Err = refreshLogin(b, c)
-	case cluster.RevokePrincipal:
+	case metadata.RevokePrincipal:
 		res.Err = revokePrincipal(b, c)
 	default:
 		res = executeFleet(b, position, cmd)
@@ -153,25 +153,25 @@ func executeAccess(b *cluster.Builder, position uint64, cmd cluster.Command) (re
 }
 
 // executeFleet applies a command that concerns nodes or shard assignments.
-func executeFleet(b *cluster.Builder, position uint64, cmd cluster.Command) (res cluster.Result) {
+func executeFleet(b *metadata.Builder, position uint64, cmd metadata.Command) (res metadata.Result) {
 	switch c := cmd.(type) {
-	case cluster.RegisterNode:
+	case metadata.RegisterNode:
 		res = applyRegisterNode(b, c)
-	case cluster.SetNodeSettings:
+	case metadata.SetNodeSettings:
 		res.Err = setNodeSettings(b, c)
-	case cluster.StopNode:
+	case metadata.StopNode:
 		res.Err = stopNode(b, c)
-	case cluster.RemoveNode:
+	case metadata.RemoveNode:
 		res.Err = removeNode(b, c)
-	case cluster.ReassignPartitions:
+	case metadata.ReassignPartitions:
 		res.Items = reassignPartitions(b, c)
-	case cluster.UpdateFleet:
+	case metadata.UpdateFleet:
 		updateFleet(b, c, position)
-	case cluster.AlterPartitions:
+	case metadata.AlterPartitions:
 		res.Items = alterPartitions(b, c)
-	case cluster.ReportLostReplicas:
+	case metadata.ReportLostReplicas:
 		res.Items = reportLostReplicas(b, c)
-	case cluster.AbandonShard:
+	case metadata.AbandonShard:
 		res.Err = abandonShard(b, c)
 	default:
 		res = executeMoves(b, cmd)
@@ -179,74 +179,74 @@ func executeFleet(b *cluster.Builder, position uint64, cmd cluster.Command) (res
 	return res
 }
 
-func applyBootstrap(b *cluster.Builder, c cluster.Bootstrap) error {
+func applyBootstrap(b *metadata.Builder, c metadata.Bootstrap) error {
 	if b.Current().ClusterID() != "" {
 		return nil
 	}
 	if c.ClusterID == "" {
 		return errcode.Newf(errcode.InvalidRequest, "the cluster id is empty")
 	}
-	if err := cluster.ValidateName("tenant", c.Tenant); err != nil {
+	if err := metadata.ValidateName("tenant", c.Tenant); err != nil {
 		return err
 	}
-	if err := cluster.ValidateName("namespace", c.Namespace); err != nil {
+	if err := metadata.ValidateName("namespace", c.Namespace); err != nil {
 		return err
 	}
 	b.SetClusterID(c.ClusterID)
-	b.PutTenant(cluster.Tenant{Name: c.Tenant})
-	b.PutNamespace(cluster.Namespace{Tenant: c.Tenant, Name: c.Namespace})
+	b.PutTenant(metadata.Tenant{Name: c.Tenant})
+	b.PutNamespace(metadata.Namespace{Tenant: c.Tenant, Name: c.Namespace})
 	return nil
 }
 
-func applyCreateTenant(b *cluster.Builder, c cluster.CreateTenant) cluster.Result {
-	if err := cluster.ValidateName("tenant", c.Name); err != nil {
-		return cluster.Result{Err: err}
+func applyCreateTenant(b *metadata.Builder, c metadata.CreateTenant) metadata.Result {
+	if err := metadata.ValidateName("tenant", c.Name); err != nil {
+		return metadata.Result{Err: err}
 	}
 	if t := b.Current().Tenant(c.Name); t != nil {
 		if t.DisplayName != c.DisplayName {
-			return cluster.Result{
-				Err: cluster.Conflictf(cluster.ConflictExists, "tenant %s already exists with a different display name",
+			return metadata.Result{
+				Err: metadata.Conflictf(metadata.ConflictExists, "tenant %s already exists with a different display name",
 					c.Name),
 			}
 		}
-		return cluster.Result{Unchanged: true}
+		return metadata.Result{Unchanged: true}
 	}
 	if err := checkDisplayName(c.DisplayName); err != nil {
-		return cluster.Result{Err: err}
+		return metadata.Result{Err: err}
 	}
-	if n := len(b.Current().Tenants()); n >= cluster.MaxTenants {
+	if n := len(b.Current().Tenants()); n >= metadata.MaxTenants {
 		return errorResult(errcode.PolicyViolation,
 			"the cluster has reached its limit of %d tenants: delete one first", n)
 	}
-	t := cluster.Tenant{Name: c.Name, DisplayName: c.DisplayName, Incarnation: b.Current().LastTenantDeletion()}
+	t := metadata.Tenant{Name: c.Name, DisplayName: c.DisplayName, Incarnation: b.Current().LastTenantDeletion()}
 	if !c.Key.IsZero() {
 		if err := checkNewKey(c.Key); err != nil {
-			return cluster.Result{Err: err}
+			return metadata.Result{Err: err}
 		}
-		t.Keys = []cluster.SigningKey{c.Key.Key(cluster.KeyCurrent)}
+		t.Keys = []metadata.SigningKey{c.Key.Key(metadata.KeyCurrent)}
 	}
 	b.PutTenant(t)
-	return cluster.Result{}
+	return metadata.Result{}
 }
 
-func applyCreateNamespace(b *cluster.Builder, c cluster.CreateNamespace) cluster.Result {
-	if err := cluster.ValidateName("namespace", c.Name); err != nil {
-		return cluster.Result{Err: err}
+func applyCreateNamespace(b *metadata.Builder, c metadata.CreateNamespace) metadata.Result {
+	if err := metadata.ValidateName("namespace", c.Name); err != nil {
+		return metadata.Result{Err: err}
 	}
 	if b.Current().Tenant(c.Tenant) == nil {
 		return errorResult(errcode.ResourceNotFound, "tenant %q does not exist", c.Tenant)
 	}
 	if b.Current().Namespace(c.Tenant, c.Name) != nil {
-		return cluster.Result{Unchanged: true}
+		return metadata.Result{Unchanged: true}
 	}
 	if err := errors.Join(checkDisplayName(c.DisplayName), checkNamespaceLimit(b.Current())); err != nil {
-		return cluster.Result{Err: err}
+		return metadata.Result{Err: err}
 	}
-	b.PutNamespace(cluster.Namespace{Tenant: c.Tenant, Name: c.Name, DisplayName: c.DisplayName})
-	return cluster.Result{}
+	b.PutNamespace(metadata.Namespace{Tenant: c.Tenant, Name: c.Name, DisplayName: c.DisplayName})
+	return metadata.Result{}
 }
 
-func applyAllocateProducerIDs(b *cluster.Builder, c cluster.AllocateProducerIDs) cluster.Result {
+func applyAllocateProducerIDs(b *metadata.Builder, c metadata.AllocateProducerIDs) metadata.Result {
 	first := b.Current().NextProducerID()
 	switch {
 	case c.Count < 1 || c.Count > maxProducerIDBlock:
@@ -256,9 +256,9 @@ func applyAllocateProducerIDs(b *cluster.Builder, c cluster.AllocateProducerIDs)
 		return errorResult(errcode.Internal, "producer IDs are exhausted")
 	}
 	b.SetNextProducerID(first + int64(c.Count))
-	return cluster.Result{First: first}
+	return metadata.Result{First: first}
 }
 
-func errorResult(k errcode.Kind, format string, args ...any) cluster.Result {
-	return cluster.Result{Err: errcode.Newf(k, format, args...)}
+func errorResult(k errcode.Kind, format string, args ...any) metadata.Result {
+	return metadata.Result{Err: errcode.Newf(k, format, args...)}
 }

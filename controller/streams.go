@@ -4,18 +4,18 @@ import (
 	"cmp"
 	"maps"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // createStreams creates streams atomically. It returns b, or a new builder if it rolled back.
-func (s *state) createStreams(b *cluster.Builder, list []cluster.NewStream) (*cluster.Builder, cluster.Result) {
-	if n := len(list); n > cluster.MaxCreateStreams {
+func (s *state) createStreams(b *metadata.Builder, list []metadata.NewStream) (*metadata.Builder, metadata.Result) {
+	if n := len(list); n > metadata.MaxCreateStreams {
 		return b, errorResult(errcode.InvalidRequest, "request has %d streams; the limit is %d",
-			n, cluster.MaxCreateStreams)
+			n, metadata.MaxCreateStreams)
 	}
-	items := make([]cluster.ItemResult, len(list))
+	items := make([]metadata.ItemResult, len(list))
 	for i := range list {
 		items[i] = s.createStream(b, &list[i])
 	}
@@ -26,48 +26,48 @@ var errNotAttempted = errcode.New(errcode.OperationNotAttempted,
 	"controller: not created because another item in the request failed")
 
 // createStream creates one stream. Like the control API, it checks values, then existence, then state.
-func (s *state) createStream(b *cluster.Builder, n *cluster.NewStream) cluster.ItemResult {
+func (s *state) createStream(b *metadata.Builder, n *metadata.NewStream) metadata.ItemResult {
 	m := b.Current()
 	if err := cmp.Or(checkNewStream(n), checkInMemory(m, n.Durable, n.ReplicationFactor, n.Consistency)); err != nil {
-		return cluster.ItemResult{Err: err}
+		return metadata.ItemResult{Err: err}
 	}
 	if m.Namespace(n.Tenant, n.Namespace) == nil {
-		return cluster.ItemResult{
+		return metadata.ItemResult{
 			Err: errcode.Newf(errcode.ResourceNotFound, "namespace %s does not exist", n.Namespace),
 		}
 	}
 	if t := m.Topic(n.Tenant, n.Namespace, n.Name); t != nil {
 		if !matchesRequest(t, n) {
-			return cluster.ItemResult{
-				Err: cluster.Conflictf(cluster.ConflictExists,
+			return metadata.ItemResult{
+				Err: metadata.Conflictf(metadata.ConflictExists,
 					"stream %s already exists with a different configuration", t.FullName()),
 			}
 		}
-		return cluster.ItemResult{Topic: t, Unchanged: true}
+		return metadata.ItemResult{Topic: t, Unchanged: true}
 	}
 	if n.ID.IsZero() || m.TopicByID(n.ID) != nil {
 		// The proposer generates random IDs, so this is a server bug.
-		return cluster.ItemResult{Err: errcode.Newf(errcode.Internal, "topic id %s is in use", n.ID)}
+		return metadata.ItemResult{Err: errcode.Newf(errcode.Internal, "topic id %s is in use", n.ID)}
 	}
 	if err := checkTopicLimit(m); err != nil {
-		return cluster.ItemResult{Err: err}
+		return metadata.ItemResult{Err: err}
 	}
 	overrides := map[string]string{}
 	n.Retention.Apply(overrides)
-	cluster.SetConsistency(overrides, streamConsistency(n.Consistency))
+	metadata.SetConsistency(overrides, streamConsistency(n.Consistency))
 	partitions, err := s.placeStream(m, n)
 	if err != nil {
-		return cluster.ItemResult{Err: err}
+		return metadata.ItemResult{Err: err}
 	}
-	t, err := putTopic(b, &cluster.Topic{
+	t, err := putTopic(b, &metadata.Topic{
 		ID: n.ID, Tenant: n.Tenant, Namespace: n.Namespace, Name: n.Name, Durable: n.Durable,
 		Kind: n.Kind, Delivery: n.Delivery, Routing: n.Routing, Region: n.Region,
 		Overrides: overrides, ReplicationFactor: int(n.ReplicationFactor), Partitions: partitions,
 	})
-	return cluster.ItemResult{Topic: t, Err: err}
+	return metadata.ItemResult{Topic: t, Err: err}
 }
 
-func (s *state) placeStream(m *cluster.Image, n *cluster.NewStream) ([]cluster.Partition, error) {
+func (s *state) placeStream(m *metadata.Image, n *metadata.NewStream) ([]metadata.Partition, error) {
 	if err := checkPartitionLimits(m, 0, int(n.Shards)); err != nil {
 		return nil, err
 	}
@@ -80,31 +80,31 @@ func (s *state) placeStream(m *cluster.Image, n *cluster.NewStream) ([]cluster.P
 
 // streamConsistency defaults a native stream's consistency to Leader. The result is stored as an override, so unlike
 // a Kafka topic's it never depends on the replication factor.
-func streamConsistency(c cluster.Consistency) cluster.Consistency {
-	if c == cluster.ConsistencyDefault {
-		return cluster.ConsistencyLeader
+func streamConsistency(c metadata.Consistency) metadata.Consistency {
+	if c == metadata.ConsistencyDefault {
+		return metadata.ConsistencyLeader
 	}
 	return c
 }
 
-func checkNewStream(n *cluster.NewStream) error {
-	if err := cluster.ValidateName("namespace", n.Namespace); err != nil {
+func checkNewStream(n *metadata.NewStream) error {
+	if err := metadata.ValidateName("namespace", n.Namespace); err != nil {
 		return err
 	}
-	if err := cluster.ValidateStreamName(n.Namespace, n.Name); err != nil {
+	if err := metadata.ValidateStreamName(n.Namespace, n.Name); err != nil {
 		return err
 	}
 	switch {
-	case n.Shards < 1 || n.Shards > cluster.MaxStreamShards:
+	case n.Shards < 1 || n.Shards > metadata.MaxStreamShards:
 		return errcode.Newf(errcode.InvalidPartitions, "shard count must be 1 to %d, got %d",
-			cluster.MaxStreamShards, n.Shards)
-	case n.ReplicationFactor < 1 || n.ReplicationFactor > cluster.MaxStreamReplicas:
+			metadata.MaxStreamShards, n.Shards)
+	case n.ReplicationFactor < 1 || n.ReplicationFactor > metadata.MaxStreamReplicas:
 		return errcode.Newf(errcode.InvalidReplicationFactor, "replication factor must be 1 to %d, got %d",
-			cluster.MaxStreamReplicas, n.ReplicationFactor)
-	case len(n.Region) > cluster.MaxNameLength:
-		return errcode.Newf(errcode.InvalidRequest, "region name exceeds %d bytes", cluster.MaxNameLength)
-	case n.Kind > cluster.KindQueue || n.Delivery > cluster.AtMostOnce || n.Routing > cluster.RoutingJumpHash ||
-		n.Consistency > cluster.ConsistencyQuorum:
+			metadata.MaxStreamReplicas, n.ReplicationFactor)
+	case len(n.Region) > metadata.MaxNameLength:
+		return errcode.Newf(errcode.InvalidRequest, "region name exceeds %d bytes", metadata.MaxNameLength)
+	case n.Kind > metadata.KindQueue || n.Delivery > metadata.AtMostOnce || n.Routing > metadata.RoutingJumpHash ||
+		n.Consistency > metadata.ConsistencyQuorum:
 		return errcode.Newf(errcode.Internal, "stream %.64q has an invalid kind, delivery, routing or consistency",
 			n.Name)
 	}
@@ -112,16 +112,16 @@ func checkNewStream(n *cluster.NewStream) error {
 }
 
 // checkInMemory rejects the guarantees that an in-memory stream or cache cannot give, because it has one copy.
-func checkInMemory(m *cluster.Image, durable bool, factor int16, level cluster.Consistency) error {
-	replicated := factor > 1 || level == cluster.ConsistencyQuorum
-	if durable || !replicated || m.MetadataVersion() == cluster.MetadataLegacy {
+func checkInMemory(m *metadata.Image, durable bool, factor int16, level metadata.Consistency) error {
+	replicated := factor > 1 || level == metadata.ConsistencyQuorum
+	if durable || !replicated || m.MetadataVersion() == metadata.MetadataLegacy {
 		return nil
 	}
 	return errcode.New(errcode.InvalidRequest, "in-memory streams and caches are not replicated: "+
 		"create it with durable set to true, or use one replica and Leader consistency")
 }
 
-func checkRetention(r cluster.Retention) error {
+func checkRetention(r metadata.Retention) error {
 	if r.Ms < 0 || r.Bytes < 0 {
 		return errcode.Newf(errcode.InvalidRequest, "retention limits must be positive")
 	}
@@ -130,7 +130,7 @@ func checkRetention(r cluster.Retention) error {
 
 // matchesRequest reports whether the existing stream t has the settings in n. Routing is compared only if n specifies
 // it.
-func matchesRequest(t *cluster.Topic, n *cluster.NewStream) bool {
+func matchesRequest(t *metadata.Topic, n *metadata.NewStream) bool {
 	return !t.Internal && t.Kind == n.Kind && t.Delivery == n.Delivery && t.Durable == n.Durable &&
 		t.Region == n.Region &&
 		len(t.Partitions) == int(n.Shards) && t.ReplicationFactor == int(n.ReplicationFactor) &&
@@ -138,20 +138,20 @@ func matchesRequest(t *cluster.Topic, n *cluster.NewStream) bool {
 		(n.AnyRouting || t.Routing == n.Routing)
 }
 
-func updateStream(b *cluster.Builder, c *cluster.UpdateStream) cluster.ItemResult {
+func updateStream(b *metadata.Builder, c *metadata.UpdateStream) metadata.ItemResult {
 	t, err := findTopic(b.Current(), &c.Stream)
 	if err != nil {
-		return cluster.ItemResult{Err: err}
+		return metadata.ItemResult{Err: err}
 	}
 	if c.Durable != nil && *c.Durable != t.Durable {
-		return cluster.ItemResult{Err: cluster.Conflictf(cluster.ConflictDurabilityFixed,
+		return metadata.ItemResult{Err: metadata.Conflictf(metadata.ConflictDurabilityFixed,
 			"the durability of stream %s cannot be changed: delete and re-create the stream", t.FullName())}
 	}
-	if c.Consistency > cluster.ConsistencyQuorum || c.Delivery != nil && *c.Delivery > cluster.AtMostOnce {
-		return cluster.ItemResult{Err: errcode.Newf(errcode.Internal, "invalid consistency or delivery")}
+	if c.Consistency > metadata.ConsistencyQuorum || c.Delivery != nil && *c.Delivery > metadata.AtMostOnce {
+		return metadata.ItemResult{Err: errcode.Newf(errcode.Internal, "invalid consistency or delivery")}
 	}
 	if err := checkInMemory(b.Current(), t.Durable, 1, c.Consistency); err != nil {
-		return cluster.ItemResult{Err: err}
+		return metadata.ItemResult{Err: err}
 	}
 	next := *t
 	next.Overrides = maps.Clone(t.Overrides)
@@ -160,45 +160,45 @@ func updateStream(b *cluster.Builder, c *cluster.UpdateStream) cluster.ItemResul
 	}
 	if c.Retention != nil {
 		if err := checkRetention(*c.Retention); err != nil {
-			return cluster.ItemResult{Err: err}
+			return metadata.ItemResult{Err: err}
 		}
 	}
 	c.ApplyRetention(next.Overrides)
-	if c.Consistency != cluster.ConsistencyDefault {
-		cluster.SetConsistency(next.Overrides, c.Consistency)
+	if c.Consistency != metadata.ConsistencyDefault {
+		metadata.SetConsistency(next.Overrides, c.Consistency)
 	}
 	if c.Delivery != nil {
 		next.Delivery = *c.Delivery
 	}
 	factor := cmp.Or(int(c.ReplicationFactor), t.ReplicationFactor)
 	if err := raiseFactor(b.Current(), &next, factor); err != nil {
-		return cluster.ItemResult{Err: err}
+		return metadata.ItemResult{Err: err}
 	}
 	if maps.Equal(next.Overrides, t.Overrides) && next.Delivery == t.Delivery && factor == t.ReplicationFactor {
-		return cluster.ItemResult{Topic: t, Unchanged: true}
+		return metadata.ItemResult{Topic: t, Unchanged: true}
 	}
 	if next.Overrides, err = checkOverrides(next.Overrides); err != nil {
-		return cluster.ItemResult{Err: err}
+		return metadata.ItemResult{Err: err}
 	}
 	t, err = putTopic(b, &next)
-	return cluster.ItemResult{Topic: t, Err: err}
+	return metadata.ItemResult{Topic: t, Err: err}
 }
 
-func (s *state) deleteNamespace(b *cluster.Builder, c cluster.DeleteNamespace) error {
+func (s *state) deleteNamespace(b *metadata.Builder, c metadata.DeleteNamespace) error {
 	if b.Current().Namespace(c.Tenant, c.Name) == nil {
 		return errcode.Newf(errcode.ResourceNotFound, "namespace %.64q does not exist", c.Name)
 	}
-	s.deleteMatchingTopics(b, c.Tenant, func(t *cluster.Topic) bool { return t.Namespace == c.Name })
+	s.deleteMatchingTopics(b, c.Tenant, func(t *metadata.Topic) bool { return t.Namespace == c.Name })
 	deleteCacheTopics(b, s.image.CachesAfter(c.Tenant, c.Name, ""))
 	b.DeleteNamespace(c.Tenant, c.Name)
 	return nil
 }
 
-func (s *state) deleteTenant(b *cluster.Builder, c cluster.DeleteTenant, position uint64) error {
+func (s *state) deleteTenant(b *metadata.Builder, c metadata.DeleteTenant, position uint64) error {
 	if b.Current().Tenant(c.Name) == nil {
 		return errcode.Newf(errcode.ResourceNotFound, "tenant %.64q does not exist", c.Name)
 	}
-	s.deleteMatchingTopics(b, c.Name, func(*cluster.Topic) bool { return true })
+	s.deleteMatchingTopics(b, c.Name, func(*metadata.Topic) bool { return true })
 	deleteCacheTopics(b, cachesOf(s.image, c.Name))
 	b.DeleteTenant(c.Name)
 	// Advance the incarnation, so that a new tenant with this name does not inherit sessions or groups.
@@ -208,9 +208,9 @@ func (s *state) deleteTenant(b *cluster.Builder, c cluster.DeleteTenant, positio
 
 // deleteMatchingTopics deletes a tenant's topics for which match returns true. It works in name order, so every node
 // records the same list of deletions.
-func (s *state) deleteMatchingTopics(b *cluster.Builder, tenant string, match func(*cluster.Topic) bool) {
+func (s *state) deleteMatchingTopics(b *metadata.Builder, tenant string, match func(*metadata.Topic) bool) {
 	var deleted []ids.TopicID
-	s.image.TopicsOf(tenant, func(t *cluster.Topic) bool {
+	s.image.TopicsOf(tenant, func(t *metadata.Topic) bool {
 		if match(t) {
 			b.DeleteTopic(t)
 			deleted = append(deleted, t.ID)

@@ -9,14 +9,14 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
-func newTestStream(n int, name string, change ...func(*cluster.NewStream)) cluster.NewStream {
-	s := cluster.NewStream{
-		TopicRef: cluster.TopicRef{ID: topicID(n), Tenant: "default", Namespace: "default", Name: name}, Shards: 2,
+func newTestStream(n int, name string, change ...func(*metadata.NewStream)) metadata.NewStream {
+	s := metadata.NewStream{
+		TopicRef: metadata.TopicRef{ID: topicID(n), Tenant: "default", Namespace: "default", Name: name}, Shards: 2,
 		ReplicationFactor: 1,
 	}
 	for _, f := range change {
@@ -27,7 +27,7 @@ func newTestStream(n int, name string, change ...func(*cluster.NewStream)) clust
 
 // conflictCode returns the code of a ConflictError, or "" for any other error.
 func conflictCode(err error) string {
-	var c *cluster.ConflictError
+	var c *metadata.ConflictError
 	if errors.As(err, &c) {
 		return c.Code
 	}
@@ -36,74 +36,74 @@ func conflictCode(err error) string {
 
 func TestCreateStreamValidation(t *testing.T) {
 	s := newTestState(t)
-	if res := s.applyNext(cluster.CreateStreams{Streams: []cluster.NewStream{newTestStream(1, "have")}}); res.Items[0].Err != nil {
+	if res := s.applyNext(metadata.CreateStreams{Streams: []metadata.NewStream{newTestStream(1, "have")}}); res.Items[0].Err != nil {
 		t.Fatal(res.Items[0].Err)
 	}
 	for _, c := range []struct {
 		name string
-		n    cluster.NewStream
+		n    metadata.NewStream
 		kind errcode.Kind
 	}{
 		{"bad_name", newTestStream(2, "a b"), errcode.InvalidTopic},
 		{"dot_dot", newTestStream(2, ".."), errcode.InvalidTopic},
 		{"long_name", newTestStream(2, strings.Repeat("x", 250)), errcode.InvalidTopic},
 		{
-			"long_with_namespace", newTestStream(2, strings.Repeat("x", 240), func(n *cluster.NewStream) {
+			"long_with_namespace", newTestStream(2, strings.Repeat("x", 240), func(n *metadata.NewStream) {
 				n.Namespace = "namespace0"
 			}), errcode.InvalidTopic,
 		},
 		{
-			"bad_namespace", newTestStream(2, "s", func(n *cluster.NewStream) { n.Namespace = "-" }),
+			"bad_namespace", newTestStream(2, "s", func(n *metadata.NewStream) { n.Namespace = "-" }),
 			errcode.InvalidTopic,
 		},
-		{"no_shards", newTestStream(2, "s", func(n *cluster.NewStream) { n.Shards = 0 }), errcode.InvalidPartitions},
+		{"no_shards", newTestStream(2, "s", func(n *metadata.NewStream) { n.Shards = 0 }), errcode.InvalidPartitions},
 		{
-			"too_many_shards", newTestStream(2, "s", func(n *cluster.NewStream) { n.Shards = 1025 }),
+			"too_many_shards", newTestStream(2, "s", func(n *metadata.NewStream) { n.Shards = 1025 }),
 			errcode.InvalidPartitions,
 		},
 		{
-			"no_replicas", newTestStream(2, "s", func(n *cluster.NewStream) { n.ReplicationFactor = 0 }),
+			"no_replicas", newTestStream(2, "s", func(n *metadata.NewStream) { n.ReplicationFactor = 0 }),
 			errcode.InvalidReplicationFactor,
 		},
 		{
-			"eight_replicas", newTestStream(2, "s", func(n *cluster.NewStream) { n.ReplicationFactor = 8 }),
+			"eight_replicas", newTestStream(2, "s", func(n *metadata.NewStream) { n.ReplicationFactor = 8 }),
 			errcode.InvalidReplicationFactor,
 		},
 		{
-			"too_few_brokers", newTestStream(2, "s", func(n *cluster.NewStream) { n.Durable, n.ReplicationFactor = true, 3 }),
+			"too_few_brokers", newTestStream(2, "s", func(n *metadata.NewStream) { n.Durable, n.ReplicationFactor = true, 3 }),
 			errcode.InvalidReplicationFactor,
 		},
 		{
-			"negative_age", newTestStream(2, "s", func(n *cluster.NewStream) { n.Retention.Ms = -1 }),
+			"negative_age", newTestStream(2, "s", func(n *metadata.NewStream) { n.Retention.Ms = -1 }),
 			errcode.InvalidRequest,
 		},
 		{
-			"negative_size", newTestStream(2, "s", func(n *cluster.NewStream) { n.Retention.Bytes = -1 }),
+			"negative_size", newTestStream(2, "s", func(n *metadata.NewStream) { n.Retention.Bytes = -1 }),
 			errcode.InvalidRequest,
 		},
 		{
-			"long_region", newTestStream(2, "s", func(n *cluster.NewStream) { n.Region = strings.Repeat("r", 129) }),
+			"long_region", newTestStream(2, "s", func(n *metadata.NewStream) { n.Region = strings.Repeat("r", 129) }),
 			errcode.InvalidRequest,
 		},
-		{"no_such_kind", newTestStream(2, "s", func(n *cluster.NewStream) { n.Kind = 2 }), errcode.Internal},
+		{"no_such_kind", newTestStream(2, "s", func(n *metadata.NewStream) { n.Kind = 2 }), errcode.Internal},
 		{
-			"no_namespace", newTestStream(2, "s", func(n *cluster.NewStream) { n.Namespace = "other" }),
+			"no_namespace", newTestStream(2, "s", func(n *metadata.NewStream) { n.Namespace = "other" }),
 			errcode.ResourceNotFound,
 		},
 		{
-			"no_tenant", newTestStream(2, "s", func(n *cluster.NewStream) { n.Tenant = "nobody" }),
+			"no_tenant", newTestStream(2, "s", func(n *metadata.NewStream) { n.Tenant = "nobody" }),
 			errcode.ResourceNotFound,
 		},
 		{"used_id", newTestStream(1, "s"), errcode.Internal},
 		{
-			"conflicting_settings", newTestStream(2, "have", func(n *cluster.NewStream) { n.Shards = 3 }),
+			"conflicting_settings", newTestStream(2, "have", func(n *metadata.NewStream) { n.Shards = 3 }),
 			errcode.TopicExists,
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			before, version := EncodeSnapshot(s.image), s.image.Version()
-			res := s.applyNext(cluster.CreateStreams{
-				Streams: []cluster.NewStream{newTestStream(9, "first"), c.n, newTestStream(1, "have")},
+			res := s.applyNext(metadata.CreateStreams{
+				Streams: []metadata.NewStream{newTestStream(9, "first"), c.n, newTestStream(1, "have")},
 			})
 			if got := errcode.Of(res.Items[1].Err); got != c.kind {
 				t.Errorf("%v (%v), want %v", res.Items[1].Err, got, c.kind)
@@ -118,38 +118,38 @@ func TestCreateStreamValidation(t *testing.T) {
 			}
 		})
 	}
-	many := make([]cluster.NewStream, cluster.MaxCreateStreams+1)
+	many := make([]metadata.NewStream, metadata.MaxCreateStreams+1)
 	for i := range many {
 		many[i] = newTestStream(100+i, fmt.Sprint("m", i))
 	}
-	if res := s.applyNext(cluster.CreateStreams{Streams: many}); errcode.Of(res.Err) != errcode.InvalidRequest {
+	if res := s.applyNext(metadata.CreateStreams{Streams: many}); errcode.Of(res.Err) != errcode.InvalidRequest {
 		t.Errorf("one stream too many: %v", res.Err)
 	}
-	if res := s.applyNext(cluster.CreateStreams{Streams: many[1:]}); res.Err != nil || res.Items[255].Err != nil {
+	if res := s.applyNext(metadata.CreateStreams{Streams: many[1:]}); res.Err != nil || res.Items[255].Err != nil {
 		t.Errorf("batch at the limit: %v", res.Err)
 	}
 }
 
 func TestCreateStreams(t *testing.T) {
 	s := newTestState(t)
-	full := newTestStream(2, "full", func(n *cluster.NewStream) {
-		n.Kind, n.Delivery, n.Routing, n.Region = cluster.KindQueue, cluster.AtMostOnce, cluster.RoutingJumpHash, "eu"
-		n.Durable, n.Consistency, n.ReplicationFactor = true, cluster.ConsistencyQuorum, 2
-		n.Retention = cluster.Retention{Ms: 5000, Bytes: 1 << 20}
+	full := newTestStream(2, "full", func(n *metadata.NewStream) {
+		n.Kind, n.Delivery, n.Routing, n.Region = metadata.KindQueue, metadata.AtMostOnce, metadata.RoutingJumpHash, "eu"
+		n.Durable, n.Consistency, n.ReplicationFactor = true, metadata.ConsistencyQuorum, 2
+		n.Retention = metadata.Retention{Ms: 5000, Bytes: 1 << 20}
 	})
-	res := s.applyNext(cluster.CreateStreams{Streams: []cluster.NewStream{newTestStream(1, "plain"), full}})
+	res := s.applyNext(metadata.CreateStreams{Streams: []metadata.NewStream{newTestStream(1, "plain"), full}})
 	if res.Err != nil || res.Items[0].Err != nil || res.Items[1].Err != nil {
 		t.Fatal(res)
 	}
 	plain := s.image.Topic("default", "default", "plain")
-	if plain.Durable || plain.CreatedByKafka || plain.Consistency != cluster.ConsistencyLeader ||
-		len(plain.Partitions) != 2 || plain.Retention() != (cluster.Retention{}) {
+	if plain.Durable || plain.CreatedByKafka || plain.Consistency != metadata.ConsistencyLeader ||
+		len(plain.Partitions) != 2 || plain.Retention() != (metadata.Retention{}) {
 		t.Errorf("plain: %+v", plain)
 	}
 	got := s.image.Topic("default", "default", "full")
-	if got.Kind != cluster.KindQueue || got.Delivery != cluster.AtMostOnce || got.Routing != cluster.RoutingJumpHash ||
+	if got.Kind != metadata.KindQueue || got.Delivery != metadata.AtMostOnce || got.Routing != metadata.RoutingJumpHash ||
 		got.Region != "eu" || !got.Durable ||
-		got.Consistency != cluster.ConsistencyQuorum || got.Config.RetentionMs != 5000 ||
+		got.Consistency != metadata.ConsistencyQuorum || got.Config.RetentionMs != 5000 ||
 		got.Config.RetentionBytes != 1<<20 || got.ReplicationFactor != 2 {
 		t.Errorf("full: %+v", got)
 	}
@@ -157,49 +157,49 @@ func TestCreateStreams(t *testing.T) {
 		t.Errorf("result %+v", res.Items[1])
 	}
 
-	with := func(change func(*cluster.NewStream)) cluster.NewStream {
+	with := func(change func(*metadata.NewStream)) metadata.NewStream {
 		n := full
 		n.ID = topicID(3)
 		change(&n)
 		return n
 	}
 	for name, c := range map[string]struct {
-		n    cluster.NewStream
+		n    metadata.NewStream
 		same bool
 	}{
-		"same": {with(func(*cluster.NewStream) {}), true},
+		"same": {with(func(*metadata.NewStream) {}), true},
 		"routing_omitted": {
-			with(func(n *cluster.NewStream) { n.Routing, n.AnyRouting = cluster.RoutingModulo, true }), true,
+			with(func(n *metadata.NewStream) { n.Routing, n.AnyRouting = metadata.RoutingModulo, true }), true,
 		},
-		"routing":     {with(func(n *cluster.NewStream) { n.Routing = cluster.RoutingModulo }), false},
-		"kind":        {with(func(n *cluster.NewStream) { n.Kind = cluster.KindStream }), false},
-		"shards":      {with(func(n *cluster.NewStream) { n.Shards = 4 }), false},
-		"factor":      {with(func(n *cluster.NewStream) { n.ReplicationFactor = 1 }), false},
-		"consistency": {with(func(n *cluster.NewStream) { n.Consistency = cluster.ConsistencyDefault }), false},
-		"delivery":    {with(func(n *cluster.NewStream) { n.Delivery = cluster.AtLeastOnce }), false},
-		"age":         {with(func(n *cluster.NewStream) { n.Retention.Ms = 5001 }), false},
-		"size":        {with(func(n *cluster.NewStream) { n.Retention.Bytes = 0 }), false},
-		"region":      {with(func(n *cluster.NewStream) { n.Region = "" }), false},
+		"routing":     {with(func(n *metadata.NewStream) { n.Routing = metadata.RoutingModulo }), false},
+		"kind":        {with(func(n *metadata.NewStream) { n.Kind = metadata.KindStream }), false},
+		"shards":      {with(func(n *metadata.NewStream) { n.Shards = 4 }), false},
+		"factor":      {with(func(n *metadata.NewStream) { n.ReplicationFactor = 1 }), false},
+		"consistency": {with(func(n *metadata.NewStream) { n.Consistency = metadata.ConsistencyDefault }), false},
+		"delivery":    {with(func(n *metadata.NewStream) { n.Delivery = metadata.AtLeastOnce }), false},
+		"age":         {with(func(n *metadata.NewStream) { n.Retention.Ms = 5001 }), false},
+		"size":        {with(func(n *metadata.NewStream) { n.Retention.Bytes = 0 }), false},
+		"region":      {with(func(n *metadata.NewStream) { n.Region = "" }), false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			item := s.applyNext(cluster.CreateStreams{Streams: []cluster.NewStream{c.n}}).Items[0]
+			item := s.applyNext(metadata.CreateStreams{Streams: []metadata.NewStream{c.n}}).Items[0]
 			if c.same && (item.Err != nil || !item.Unchanged || item.Topic.ID != topicID(2)) {
 				t.Errorf("%+v, want the existing stream", item)
 			}
-			if !c.same && conflictCode(item.Err) != cluster.ConflictExists {
+			if !c.same && conflictCode(item.Err) != metadata.ConflictExists {
 				t.Errorf("%+v, want a conflict", item)
 			}
 		})
 	}
-	duplicate := s.applyNext(cluster.CreateStreams{
-		Streams: []cluster.NewStream{newTestStream(4, "two"), newTestStream(5, "two")},
+	duplicate := s.applyNext(metadata.CreateStreams{
+		Streams: []metadata.NewStream{newTestStream(4, "two"), newTestStream(5, "two")},
 	})
 	if duplicate.Items[0].Err != nil || !duplicate.Items[1].Unchanged ||
 		s.image.Topic("default", "default", "two").ID != topicID(4) {
 		t.Errorf("duplicate name: %+v", duplicate)
 	}
-	grow := s.applyNext(cluster.CreatePartitions{
-		Topics: []cluster.NewPartitions{{Topic: cluster.TopicRef{ID: topicID(1)}, Count: 9}},
+	grow := s.applyNext(metadata.CreatePartitions{
+		Topics: []metadata.NewPartitions{{Topic: metadata.TopicRef{ID: topicID(1)}, Count: 9}},
 	})
 	if errcode.Of(grow.Items[0].Err) != errcode.InvalidPartitions {
 		t.Errorf("adding partitions to a native stream: %v, want InvalidPartitions", grow.Items[0].Err)
@@ -209,77 +209,77 @@ func TestCreateStreams(t *testing.T) {
 // Unlike a Kafka topic, a native stream with three replicas does not default to quorum consistency.
 func TestStreamDefaultsToLeaderConsistency(t *testing.T) {
 	s := newTestState(t)
-	s.applyNext(cluster.RegisterNode{ID: "c", KafkaHost: "h", KafkaPort: 3})
-	s.applyNext(cluster.CreateStreams{
-		Streams: []cluster.NewStream{newTestStream(1, "s", func(n *cluster.NewStream) {
+	s.applyNext(metadata.RegisterNode{ID: "c", KafkaHost: "h", KafkaPort: 3})
+	s.applyNext(metadata.CreateStreams{
+		Streams: []metadata.NewStream{newTestStream(1, "s", func(n *metadata.NewStream) {
 			n.Durable, n.ReplicationFactor = true, 3
 		})},
 	})
-	if got := s.image.TopicByID(topicID(1)).Consistency; got != cluster.ConsistencyLeader {
+	if got := s.image.TopicByID(topicID(1)).Consistency; got != metadata.ConsistencyLeader {
 		t.Errorf("consistency %v, want leader", got)
 	}
 }
 
 func TestUpdateStream(t *testing.T) {
 	s := newTestState(t)
-	s.applyNext(cluster.CreateStreams{Streams: []cluster.NewStream{newTestStream(1, "s", func(n *cluster.NewStream) {
-		n.Durable, n.Retention = true, cluster.Retention{Ms: 5000, Bytes: 10}
+	s.applyNext(metadata.CreateStreams{Streams: []metadata.NewStream{newTestStream(1, "s", func(n *metadata.NewStream) {
+		n.Durable, n.Retention = true, metadata.Retention{Ms: 5000, Bytes: 10}
 	})}})
-	ref := cluster.TopicRef{Tenant: "default", Namespace: "default", Name: "s"}
-	yes, no, once := true, false, cluster.AtMostOnce
-	bad := cluster.Delivery(9)
+	ref := metadata.TopicRef{Tenant: "default", Namespace: "default", Name: "s"}
+	yes, no, once := true, false, metadata.AtMostOnce
+	bad := metadata.Delivery(9)
 	for _, c := range []struct {
 		name   string
-		update cluster.UpdateStream
+		update metadata.UpdateStream
 		kind   errcode.Kind
 		code   string
 		want   string // expected retention, consistency and delivery
 	}{
-		{"nothing", cluster.UpdateStream{Stream: ref}, errcode.OK, "", "5000/10 leader AtLeastOnce"},
+		{"nothing", metadata.UpdateStream{Stream: ref}, errcode.OK, "", "5000/10 leader AtLeastOnce"},
 		{
 			"same_durable",
-			cluster.UpdateStream{Stream: ref, Durable: &yes},
+			metadata.UpdateStream{Stream: ref, Durable: &yes},
 			errcode.OK, "",
 			"5000/10 leader AtLeastOnce",
 		},
 		{
 			"durable",
-			cluster.UpdateStream{Stream: ref, Durable: &no, Delivery: &once},
+			metadata.UpdateStream{Stream: ref, Durable: &no, Delivery: &once},
 			errcode.PolicyViolation,
-			cluster.ConflictDurabilityFixed, "5000/10 leader AtLeastOnce",
+			metadata.ConflictDurabilityFixed, "5000/10 leader AtLeastOnce",
 		},
 		{
 			"negative",
-			cluster.UpdateStream{Stream: ref, Retention: &cluster.Retention{Ms: -1}, Delivery: &once},
+			metadata.UpdateStream{Stream: ref, Retention: &metadata.Retention{Ms: -1}, Delivery: &once},
 			errcode.InvalidRequest, "", "5000/10 leader AtLeastOnce",
 		},
 		{
 			"bad_delivery",
-			cluster.UpdateStream{Stream: ref, Delivery: &bad},
+			metadata.UpdateStream{Stream: ref, Delivery: &bad},
 			errcode.Internal, "",
 			"5000/10 leader AtLeastOnce",
 		},
-		{"delivery", cluster.UpdateStream{Stream: ref, Delivery: &once}, errcode.OK, "", "5000/10 leader AtMostOnce"},
+		{"delivery", metadata.UpdateStream{Stream: ref, Delivery: &once}, errcode.OK, "", "5000/10 leader AtMostOnce"},
 		{
 			"consistency",
-			cluster.UpdateStream{Stream: ref, Consistency: cluster.ConsistencyQuorum},
+			metadata.UpdateStream{Stream: ref, Consistency: metadata.ConsistencyQuorum},
 			errcode.OK, "",
 			"5000/10 quorum AtMostOnce",
 		},
 		{
 			"replaces_both_limits",
-			cluster.UpdateStream{Stream: ref, Retention: &cluster.Retention{Ms: 6000}},
+			metadata.UpdateStream{Stream: ref, Retention: &metadata.Retention{Ms: 6000}},
 			errcode.OK, "", "6000/0 quorum AtMostOnce",
 		},
 		{
 			"defaults",
-			cluster.UpdateStream{Stream: ref, Retention: &cluster.Retention{}},
+			metadata.UpdateStream{Stream: ref, Retention: &metadata.Retention{}},
 			errcode.OK, "",
 			"0/0 quorum AtMostOnce",
 		},
 		{
-			"missing", cluster.UpdateStream{
-				Stream: cluster.TopicRef{Tenant: "default", Namespace: "default", Name: "x"},
+			"missing", metadata.UpdateStream{
+				Stream: metadata.TopicRef{Tenant: "default", Namespace: "default", Name: "x"},
 			}, errcode.UnknownShard, "", "0/0 quorum AtMostOnce",
 		},
 	} {
@@ -302,19 +302,19 @@ func TestUpdateStream(t *testing.T) {
 
 func TestDeleteNamespaceAndTenant(t *testing.T) {
 	s := newTestState(t)
-	for _, cmd := range []cluster.Command{
-		cluster.CreateTenant{Name: "t", Key: cluster.KeyFromSeed(keySeed(0))},
-		cluster.CreateNamespace{Tenant: "t", Name: "a"},
-		cluster.CreateNamespace{Tenant: "t", Name: "b"},
-		cluster.CreateStreams{Streams: []cluster.NewStream{
-			newTestStream(1, "y", func(n *cluster.NewStream) { n.Tenant, n.Namespace = "t", "a" }),
-			newTestStream(2, "x", func(n *cluster.NewStream) { n.Tenant, n.Namespace = "t", "a" }),
-			newTestStream(3, "x", func(n *cluster.NewStream) { n.Tenant, n.Namespace = "t", "b" }),
+	for _, cmd := range []metadata.Command{
+		metadata.CreateTenant{Name: "t", Key: metadata.KeyFromSeed(keySeed(0))},
+		metadata.CreateNamespace{Tenant: "t", Name: "a"},
+		metadata.CreateNamespace{Tenant: "t", Name: "b"},
+		metadata.CreateStreams{Streams: []metadata.NewStream{
+			newTestStream(1, "y", func(n *metadata.NewStream) { n.Tenant, n.Namespace = "t", "a" }),
+			newTestStream(2, "x", func(n *metadata.NewStream) { n.Tenant, n.Namespace = "t", "a" }),
+			newTestStream(3, "x", func(n *metadata.NewStream) { n.Tenant, n.Namespace = "t", "b" }),
 			newTestStream(4, "x"),
 		}},
-		cluster.SetClientQuotas{Changes: []cluster.QuotaChange{
-			userQuotaChange("t", "u", cluster.RateChange{Rate: cluster.ProducerByteRate, Value: 1}),
-			userQuotaChange("default", "u", cluster.RateChange{Rate: cluster.ProducerByteRate, Value: 1}),
+		metadata.SetClientQuotas{Changes: []metadata.QuotaChange{
+			userQuotaChange("t", "u", metadata.RateChange{Rate: metadata.ProducerByteRate, Value: 1}),
+			userQuotaChange("default", "u", metadata.RateChange{Rate: metadata.ProducerByteRate, Value: 1}),
 		}},
 	} {
 		if res := s.applyNext(cmd); res.Err != nil {
@@ -322,16 +322,16 @@ func TestDeleteNamespaceAndTenant(t *testing.T) {
 		}
 	}
 	before := s.image
-	for _, cmd := range []cluster.Command{
-		cluster.DeleteNamespace{Tenant: "t", Name: "none"},
-		cluster.DeleteNamespace{Tenant: "none", Name: "a"},
-		cluster.DeleteTenant{Name: "none"},
+	for _, cmd := range []metadata.Command{
+		metadata.DeleteNamespace{Tenant: "t", Name: "none"},
+		metadata.DeleteNamespace{Tenant: "none", Name: "a"},
+		metadata.DeleteTenant{Name: "none"},
 	} {
 		if res := s.applyNext(cmd); errcode.Of(res.Err) != errcode.ResourceNotFound {
 			t.Errorf("%+v: %v, want ResourceNotFound", cmd, res.Err)
 		}
 	}
-	if res := s.applyNext(cluster.DeleteNamespace{Tenant: "t", Name: "a"}); res.Err != nil {
+	if res := s.applyNext(metadata.DeleteNamespace{Tenant: "t", Name: "a"}); res.Err != nil {
 		t.Fatal(res.Err)
 	}
 	if got, want := s.image.Deleted(), []ids.TopicID{topicID(2), topicID(1)}; !cmp.Equal(got, want) {
@@ -341,7 +341,7 @@ func TestDeleteNamespaceAndTenant(t *testing.T) {
 		s.image.PartitionCount() != 4 {
 		t.Errorf("%d topics with %d partitions are left", s.image.TopicCount(), s.image.PartitionCount())
 	}
-	if res := s.applyNext(cluster.DeleteTenant{Name: "t"}); res.Err != nil {
+	if res := s.applyNext(metadata.DeleteTenant{Name: "t"}); res.Err != nil {
 		t.Fatal(res.Err)
 	}
 	if s.image.Tenant("t") != nil || len(s.image.Namespaces("t")) != 0 || s.image.TopicCount() != 1 ||
@@ -357,11 +357,11 @@ func TestDeleteNamespaceAndTenant(t *testing.T) {
 		t.Error("an older image changed")
 	}
 	gone := map[ids.TopicID]bool{}
-	cluster.Diff(before, s.image, func(old, now *cluster.Topic) { gone[old.ID] = now == nil })
+	metadata.Diff(before, s.image, func(old, now *metadata.Topic) { gone[old.ID] = now == nil })
 	if want := (map[ids.TopicID]bool{topicID(1): true, topicID(2): true, topicID(3): true}); !cmp.Equal(gone, want) {
 		t.Errorf("Diff reports deletions %v, want %v", gone, want)
 	}
-	if res := s.applyNext(cluster.CreateTenant{Name: "t"}); res.Err != nil || res.Unchanged ||
+	if res := s.applyNext(metadata.CreateTenant{Name: "t"}); res.Err != nil || res.Unchanged ||
 		len(s.image.Tenant("t").Keys) != 0 {
 		t.Errorf("re-create: %+v", res)
 	}

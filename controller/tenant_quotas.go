@@ -4,20 +4,20 @@ import (
 	"cmp"
 
 	"github.com/felixlog/felix/controller/internal/metadatapb"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
-func setQuota(b *cluster.Builder, c cluster.SetQuota) error {
+func setQuota(b *metadata.Builder, c metadata.SetQuota) error {
 	m := b.Current()
 	old, exists := m.QuotaOf(c.Scope)
 	if !exists {
 		return errcode.Newf(errcode.ResourceNotFound, "%.300s does not exist", c.Scope)
 	}
 	if c.Clear {
-		old = cluster.Quota{}
+		old = metadata.Quota{}
 	}
-	q := cluster.Quota{
+	q := metadata.Quota{
 		PublishBytes:   *cmp.Or(c.PublishBytes, &old.PublishBytes),
 		PublishRecords: *cmp.Or(c.PublishRecords, &old.PublishRecords),
 		Subscriptions:  *cmp.Or(c.Subscriptions, &old.Subscriptions),
@@ -40,8 +40,8 @@ func setQuota(b *cluster.Builder, c cluster.SetQuota) error {
 }
 
 // encodeLimits omits an empty quota, because nodes that predate MetadataV2 reject the field.
-func encodeLimits(q cluster.Quota) *metadatapb.Limits {
-	if q == (cluster.Quota{}) {
+func encodeLimits(q metadata.Quota) *metadatapb.Limits {
+	if q == (metadata.Quota{}) {
 		return nil
 	}
 	return &metadatapb.Limits{
@@ -50,8 +50,8 @@ func encodeLimits(q cluster.Quota) *metadatapb.Limits {
 	}
 }
 
-func decodeLimits(l *metadatapb.Limits) cluster.Quota {
-	return cluster.Quota{
+func decodeLimits(l *metadatapb.Limits) metadata.Quota {
+	return metadata.Quota{
 		PublishBytes: l.GetPublishBytes(), PublishRecords: l.GetPublishRecords(), Subscriptions: l.GetSubscriptions(),
 		CacheBytes: l.GetCacheBytes(), StorageBytes: l.GetStorageBytes(),
 	}

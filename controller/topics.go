@@ -3,13 +3,14 @@ package controller
 import (
 	"maps"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
-func (s *state) createTopics(b *cluster.Builder, list []cluster.NewTopic) []cluster.ItemResult {
-	items := make([]cluster.ItemResult, len(list))
+func (s *state) createTopics(b *metadata.Builder, list []metadata.NewTopic) []metadata.ItemResult {
+	items := make([]metadata.ItemResult, len(list))
 	for i := range list {
 		items[i].Topic, items[i].Err = s.createTopic(b, &list[i])
 	}
@@ -18,7 +19,7 @@ func (s *state) createTopics(b *cluster.Builder, list []cluster.NewTopic) []clus
 
 // createTopic creates one topic. It validates in the same order as Kafka's controller (name, existence, configs,
 // replicas, partitions), so a request with several problems gets the same error.
-func (s *state) createTopic(b *cluster.Builder, n *cluster.NewTopic) (*cluster.Topic, error) {
+func (s *state) createTopic(b *metadata.Builder, n *metadata.NewTopic) (*metadata.Topic, error) {
 	if err := checkNewName(b.Current(), n); err != nil {
 		return nil, err
 	}
@@ -29,7 +30,7 @@ func (s *state) createTopic(b *cluster.Builder, n *cluster.NewTopic) (*cluster.T
 	if err != nil {
 		return nil, err
 	}
-	t := &cluster.Topic{
+	t := &metadata.Topic{
 		ID: n.ID, Tenant: n.Tenant, Namespace: n.Namespace, Name: n.Name,
 		Durable: n.Durable, CreatedByKafka: n.CreatedByKafka, Internal: n.Internal, Overrides: overrides,
 	}
@@ -50,23 +51,23 @@ func (s *state) createTopic(b *cluster.Builder, n *cluster.NewTopic) (*cluster.T
 		}
 	}
 	if t, err = putTopic(b, t); err == nil && missing {
-		b.PutNamespace(cluster.Namespace{Tenant: t.Tenant, Name: t.Namespace})
+		b.PutNamespace(metadata.Namespace{Tenant: t.Tenant, Name: t.Namespace})
 	}
 	return t, err
 }
 
 // checkNewName validates a new topic's name and ID and checks that its tenant and namespace exist.
-func checkNewName(m *cluster.Image, n *cluster.NewTopic) error {
+func checkNewName(m *metadata.Image, n *metadata.NewTopic) error {
 	if n.Internal {
 		return checkNewInternal(m, n)
 	}
-	if err := cluster.ValidateName("namespace", n.Namespace); err != nil {
+	if err := metadata.ValidateName("namespace", n.Namespace); err != nil {
 		return err
 	}
-	err := cluster.ValidateStreamName(n.Namespace, n.Name)
-	if n.CreatedByKafka && m.MetadataVersion() >= cluster.MetadataV1 {
+	err := metadata.ValidateStreamName(n.Namespace, n.Name)
+	if n.CreatedByKafka && m.MetadataVersion() >= metadata.MetadataV1 {
 		// The front end has checked the full length. Only it knows which namespace needs no prefix.
-		err = cluster.ValidateTopicName(n.Name)
+		err = metadata.ValidateTopicName(n.Name)
 	}
 	if err != nil {
 		return err
@@ -88,44 +89,44 @@ func checkNewName(m *cluster.Image, n *cluster.NewTopic) error {
 
 // checkNewInternal validates the name and ID of an internal topic, which must use the reserved system tenant and
 // namespace.
-func checkNewInternal(m *cluster.Image, n *cluster.NewTopic) error {
+func checkNewInternal(m *metadata.Image, n *metadata.NewTopic) error {
 	switch {
-	case n.Tenant != cluster.SystemTenant || n.Namespace != cluster.SystemNamespace || n.CreateNamespace:
+	case n.Tenant != metadata.SystemTenant || n.Namespace != metadata.SystemNamespace || n.CreateNamespace:
 		return errcode.Newf(errcode.Internal, "an internal topic cannot belong to tenant %q", n.Tenant)
 	case m.Topic(n.Tenant, n.Namespace, n.Name) != nil || m.TopicByID(n.ID) != nil:
 		return errcode.Newf(errcode.TopicExists, "internal topic %s already exists", n.Name)
 	case n.ID.IsZero():
 		return errcode.Newf(errcode.Internal, "internal topic ID is missing")
 	}
-	return cluster.ValidateStreamName(n.Namespace, n.Name)
+	return metadata.ValidateStreamName(n.Namespace, n.Name)
 }
 
 // checkOverrides validates topic config overrides and returns them in canonical form.
 func checkOverrides(m map[string]string) (map[string]string, error) {
-	if len(m) > cluster.MaxOverrides {
+	if len(m) > kafkaconfig.MaxOverrides {
 		return nil, errcode.Newf(errcode.InvalidConfig, "request has %d configs; the limit is %d",
-			len(m), cluster.MaxOverrides)
+			len(m), kafkaconfig.MaxOverrides)
 	}
 	long := "" // report the smallest name, to be deterministic
 	for name, value := range m {
-		if len(value) > cluster.MaxOverrideLength && (long == "" || name < long) {
+		if len(value) > kafkaconfig.MaxOverrideLength && (long == "" || name < long) {
 			long = name
 		}
 	}
 	if long != "" {
 		return nil, errcode.Newf(errcode.InvalidConfig, "the value of %.64q exceeds %d bytes",
-			long, cluster.MaxOverrideLength)
+			long, kafkaconfig.MaxOverrideLength)
 	}
-	return cluster.CanonicalOverrides(m)
+	return kafkaconfig.CanonicalOverrides(m)
 }
 
 // putTopic resolves t's consistency level, checks the config size limit and stores t. It returns t on success.
-func putTopic(b *cluster.Builder, t *cluster.Topic) (*cluster.Topic, error) {
-	level, err := cluster.ParseConsistency(t.Overrides[cluster.ConfigConsistency])
+func putTopic(b *metadata.Builder, t *metadata.Topic) (*metadata.Topic, error) {
+	level, err := kafkaconfig.ParseConsistency(t.Overrides[metadata.ConfigConsistency])
 	if err != nil {
 		return nil, errcode.Newf(errcode.InvalidConfig, "%w", err)
 	}
-	if b.Current().MetadataVersion() < cluster.MetadataV1 &&
+	if b.Current().MetadataVersion() < metadata.MetadataV1 &&
 		(t.Overrides["remote.log.copy.disable"] == "true" || t.Overrides["remote.log.delete.on.disable"] == "true") {
 		// The previous release rejected these, and its log must replay with the same results.
 		return nil, errcode.New(errcode.InvalidConfig, "this cluster has no tiered storage")
@@ -139,8 +140,8 @@ func putTopic(b *cluster.Builder, t *cluster.Topic) (*cluster.Topic, error) {
 	}
 	t.Reported = b.Current().Features().RequireReports(t)
 	// Keep the stored level unless the topic is new or its override has changed.
-	if t.Consistency == cluster.ConsistencyDefault ||
-		existing[cluster.ConfigConsistency] != t.Overrides[cluster.ConfigConsistency] {
+	if t.Consistency == metadata.ConsistencyDefault ||
+		existing[metadata.ConfigConsistency] != t.Overrides[metadata.ConfigConsistency] {
 		if !t.CreatedByKafka && !t.Internal {
 			level = streamConsistency(level)
 		}
@@ -154,7 +155,7 @@ func putTopic(b *cluster.Builder, t *cluster.Topic) (*cluster.Topic, error) {
 
 // findTopic resolves ref. A missing topic is UnknownTopicID when referenced by ID, and UnknownShard (Kafka's
 // UNKNOWN_TOPIC_OR_PARTITION) when referenced by name.
-func findTopic(m *cluster.Image, ref *cluster.TopicRef) (*cluster.Topic, error) {
+func findTopic(m *metadata.Image, ref *metadata.TopicRef) (*metadata.Topic, error) {
 	if !ref.ID.IsZero() {
 		t := m.TopicByID(ref.ID)
 		if t == nil || ref.Tenant != "" && t.Tenant != ref.Tenant {
@@ -170,8 +171,8 @@ func findTopic(m *cluster.Image, ref *cluster.TopicRef) (*cluster.Topic, error) 
 	return t, nil
 }
 
-func deleteTopics(b *cluster.Builder, refs []cluster.TopicRef) []cluster.ItemResult {
-	items := make([]cluster.ItemResult, len(refs))
+func deleteTopics(b *metadata.Builder, refs []metadata.TopicRef) []metadata.ItemResult {
+	items := make([]metadata.ItemResult, len(refs))
 	var deleted []ids.TopicID
 	for i := range refs {
 		t, err := findTopic(b.Current(), &refs[i])
@@ -189,8 +190,8 @@ func deleteTopics(b *cluster.Builder, refs []cluster.TopicRef) []cluster.ItemRes
 	return items
 }
 
-func (s *state) createPartitions(b *cluster.Builder, list []cluster.NewPartitions) []cluster.ItemResult {
-	items := make([]cluster.ItemResult, len(list))
+func (s *state) createPartitions(b *metadata.Builder, list []metadata.NewPartitions) []metadata.ItemResult {
+	items := make([]metadata.ItemResult, len(list))
 	for i := range list {
 		items[i].Topic, items[i].Err = s.growTopic(b, &list[i])
 	}
@@ -198,7 +199,7 @@ func (s *state) createPartitions(b *cluster.Builder, list []cluster.NewPartition
 }
 
 // growTopic adds partitions to a topic that was created through the Kafka protocol.
-func (s *state) growTopic(b *cluster.Builder, c *cluster.NewPartitions) (*cluster.Topic, error) {
+func (s *state) growTopic(b *metadata.Builder, c *metadata.NewPartitions) (*metadata.Topic, error) {
 	t, err := findTopic(b.Current(), &c.Topic)
 	if err != nil {
 		return nil, err
@@ -217,7 +218,7 @@ func (s *state) growTopic(b *cluster.Builder, c *cluster.NewPartitions) (*cluste
 	if err := checkPartitionLimits(b.Current(), existing, added); err != nil {
 		return nil, err
 	}
-	var more []cluster.Partition
+	var more []metadata.Partition
 	if len(c.Assignment) > 0 {
 		if len(c.Assignment) != added {
 			return nil, errcode.Newf(errcode.InvalidReplicaAssignment,
@@ -231,20 +232,20 @@ func (s *state) growTopic(b *cluster.Builder, c *cluster.NewPartitions) (*cluste
 		return nil, err
 	}
 	next := *t
-	next.Partitions = append(append(make([]cluster.Partition, 0, existing+added), t.Partitions...), more...)
+	next.Partitions = append(append(make([]metadata.Partition, 0, existing+added), t.Partitions...), more...)
 	b.ReplaceTopic(t, &next)
 	return &next, nil
 }
 
-func setTopicConfigs(b *cluster.Builder, list []cluster.TopicConfigChange) []cluster.ItemResult {
-	items := make([]cluster.ItemResult, len(list))
+func setTopicConfigs(b *metadata.Builder, list []metadata.TopicConfigChange) []metadata.ItemResult {
+	items := make([]metadata.ItemResult, len(list))
 	for i := range list {
 		items[i].Topic, items[i].Err = setTopicConfig(b, &list[i])
 	}
 	return items
 }
 
-func setTopicConfig(b *cluster.Builder, c *cluster.TopicConfigChange) (*cluster.Topic, error) {
+func setTopicConfig(b *metadata.Builder, c *metadata.TopicConfigChange) (*metadata.Topic, error) {
 	t, err := findTopic(b.Current(), &c.Topic)
 	if err != nil {
 		return nil, err
@@ -252,13 +253,13 @@ func setTopicConfig(b *cluster.Builder, c *cluster.TopicConfigChange) (*cluster.
 	overrides := map[string]string{}
 	if !c.Replace {
 		maps.Copy(overrides, t.Overrides)
-	} else if level, set := t.Overrides[cluster.ConfigConsistency]; set &&
-		b.Current().MetadataVersion() >= cluster.MetadataV1 {
+	} else if level, set := t.Overrides[metadata.ConfigConsistency]; set &&
+		b.Current().MetadataVersion() >= metadata.MetadataV1 {
 		// Kafka tools do not know this config, so omitting it must not weaken the stream's guarantees.
-		overrides[cluster.ConfigConsistency] = level
+		overrides[metadata.ConfigConsistency] = level
 	}
 	for _, ch := range c.Changes {
-		value, set, err := cluster.ApplyConfigChange(overrides, ch)
+		value, set, err := kafkaconfig.ApplyConfigChange(overrides, ch)
 		switch {
 		case err != nil:
 			return nil, err
@@ -275,7 +276,7 @@ func setTopicConfig(b *cluster.Builder, c *cluster.TopicConfigChange) (*cluster.
 	return putTopic(b, &next)
 }
 
-func setTopicDefaults(b *cluster.Builder, c cluster.SetTopicDefaults) error {
+func setTopicDefaults(b *metadata.Builder, c metadata.SetTopicDefaults) error {
 	next, err := c.Apply(b.Current().TopicDefaults())
 	if err != nil {
 		return err

@@ -6,22 +6,22 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 // createUser applies c to b. On error, the caller must discard b.
-func createUser(b *cluster.Builder, c cluster.CreateUser) cluster.Result {
+func createUser(b *metadata.Builder, c metadata.CreateUser) metadata.Result {
 	u := &c.User
 	t, err := findTenant(b.Current(), u.Tenant)
 	switch {
 	case err != nil:
-		return cluster.Result{Err: err}
+		return metadata.Result{Err: err}
 	case c.Replace:
 	case c.FirstAdmin && t.AdminCreated:
-		return cluster.Result{Unchanged: true}
+		return metadata.Result{Unchanged: true}
 	case b.Current().User(u.Tenant, u.Name) != nil:
-		return cluster.Result{Err: cluster.Conflictf(cluster.ConflictExists, "user %s already exists", u.Name)}
+		return metadata.Result{Err: metadata.Conflictf(metadata.ConflictExists, "user %s already exists", u.Name)}
 	}
 	if c.FirstAdmin {
 		marked := *t
@@ -34,24 +34,24 @@ func createUser(b *cluster.Builder, c cluster.CreateUser) cluster.Result {
 		err = cmp.Or(err, putPolicy(b, p).Err)
 	}
 	for _, role := range c.Roles {
-		err = cmp.Or(err, putGrouping(b, cluster.Grouping{Tenant: u.Tenant, User: u.Principal(), Role: role}).Err)
+		err = cmp.Or(err, putGrouping(b, metadata.Grouping{Tenant: u.Tenant, User: u.Principal(), Role: role}).Err)
 	}
-	return cluster.Result{Err: err}
+	return metadata.Result{Err: err}
 }
 
-func alterCredentials(b *cluster.Builder, c cluster.AlterCredentials) error {
+func alterCredentials(b *metadata.Builder, c metadata.AlterCredentials) error {
 	old, err := findUser(b.Current(), c.Tenant, c.Name)
 	if err != nil && (!c.Create || b.Current().Tenant(c.Tenant) == nil) {
 		return err
 	}
-	u := &cluster.User{Tenant: c.Tenant, Name: c.Name}
+	u := &metadata.User{Tenant: c.Tenant, Name: c.Name}
 	for _, m := range c.Delete {
 		if len(old.CredentialsFor(m)) == 0 {
 			return errcode.Newf(errcode.ResourceNotFound, "user %.64q has no %s credential", c.Name, m)
 		}
 	}
 	revoked := revokedSecrets(old, &c)
-	for _, m := range cluster.Mechanisms {
+	for _, m := range metadata.Mechanisms {
 		for _, have := range old.CredentialsFor(m) {
 			if !slices.Contains(c.Delete, m) && !slices.ContainsFunc(revoked, have.SameSecret) {
 				u.Credentials = append(u.Credentials, have)
@@ -63,7 +63,7 @@ func alterCredentials(b *cluster.Builder, c cluster.AlterCredentials) error {
 }
 
 // revokedSecrets returns a credential for each secret of u that c revokes.
-func revokedSecrets(u *cluster.User, c *cluster.AlterCredentials) (revoked []cluster.Credential) {
+func revokedSecrets(u *metadata.User, c *metadata.AlterCredentials) (revoked []metadata.Credential) {
 	switch previous, next := u.Rotation(); {
 	case c.RetireOld:
 		revoked = previous
@@ -77,7 +77,7 @@ func revokedSecrets(u *cluster.User, c *cluster.AlterCredentials) (revoked []clu
 }
 
 // putUser validates and stores a user.
-func putUser(b *cluster.Builder, u *cluster.User) error {
+func putUser(b *metadata.Builder, u *metadata.User) error {
 	if err := cmp.Or(checkUserName(u.Name), checkCredentials(u)); err != nil {
 		return err
 	}
@@ -90,36 +90,36 @@ func putUser(b *cluster.Builder, u *cluster.User) error {
 
 // checkUserName rejects names that would be ambiguous in a URL path, after a tenant or in HTTP basic authentication.
 func checkUserName(name string) error {
-	if len(name) > cluster.MaxUserNameLength || strings.ContainsAny(name, `/\:*`) || name == "." || name == ".." {
+	if len(name) > metadata.MaxUserNameLength || strings.ContainsAny(name, `/\:*`) || name == "." || name == ".." {
 		return errcode.Newf(errcode.InvalidRequest,
 			`a user name must have at most %d bytes, must not contain / \ : or *, and must not be . or ..`,
-			cluster.MaxUserNameLength)
+			metadata.MaxUserNameLength)
 	}
 	return checkSubject("user name", name)
 }
 
-func checkCredentials(u *cluster.User) error {
+func checkCredentials(u *metadata.User) error {
 	for _, c := range u.Credentials {
 		n, same := c.Mechanism.KeyBytes(), u.CredentialsFor(c.Mechanism)
 		switch {
 		case n == 0 || len(c.StoredKey) != n || len(c.ServerKey) != n || c.ID == "" || len(c.ID) > maxKeyIDLength:
 			return errcode.Newf(errcode.InvalidRequest, "the credential is malformed")
-		case len(c.Salt) == 0 || len(c.Salt) > cluster.MaxSaltLength:
-			return errcode.Newf(errcode.InvalidRequest, "the salt must have 1 to %d bytes", cluster.MaxSaltLength)
-		case c.Iterations < cluster.MinIterations || c.Iterations > cluster.MaxIterations:
+		case len(c.Salt) == 0 || len(c.Salt) > metadata.MaxSaltLength:
+			return errcode.Newf(errcode.InvalidRequest, "the salt must have 1 to %d bytes", metadata.MaxSaltLength)
+		case c.Iterations < metadata.MinIterations || c.Iterations > metadata.MaxIterations:
 			return errcode.Newf(errcode.InvalidRequest, "the iteration count must be %d to %d",
-				cluster.MinIterations, cluster.MaxIterations)
+				metadata.MinIterations, metadata.MaxIterations)
 		case len(same) > 2:
-			return cluster.Conflictf(cluster.ConflictTooManyKeys,
+			return metadata.Conflictf(metadata.ConflictTooManyKeys,
 				"user %s already has two secrets: finish or cancel the rotation first", u.Name)
 		case !bytes.Equal(c.Salt, same[0].Salt) || c.Iterations != same[0].Iterations:
-			return cluster.Conflictf(cluster.ConflictExists, "user %s was changed concurrently: try again", u.Name)
+			return metadata.Conflictf(metadata.ConflictExists, "user %s was changed concurrently: try again", u.Name)
 		}
 	}
 	return nil
 }
 
-func deleteUser(b *cluster.Builder, c cluster.DeleteUser) error {
+func deleteUser(b *metadata.Builder, c metadata.DeleteUser) error {
 	u, err := findUser(b.Current(), c.Tenant, c.Name)
 	if err != nil {
 		return err
@@ -134,7 +134,7 @@ func deleteUser(b *cluster.Builder, c cluster.DeleteUser) error {
 	return nil
 }
 
-func findUser(m *cluster.Image, tenant, name string) (*cluster.User, error) {
+func findUser(m *metadata.Image, tenant, name string) (*metadata.User, error) {
 	u := m.User(tenant, name)
 	if u == nil {
 		return nil, errcode.Newf(errcode.ResourceNotFound, "user %.64q does not exist", name)

@@ -3,13 +3,14 @@ package controller
 import (
 	"reflect"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 func init() {
-	rpc.RegisterError[*cluster.ConflictError]("ConflictError")
+	rpc.RegisterError[*metadata.ConflictError]("ConflictError")
 	rpc.RegisterSentinel("controller.unknown_outcome", ErrUnknownOutcome)
 	rpc.RegisterSentinel("controller.not_controller", ErrNotController)
 	rpc.RegisterSentinel("controller.disk_full", ErrDiskFull)
@@ -18,14 +19,14 @@ func init() {
 }
 
 // resultCodec encodes the results in receipts.
-var resultCodec = rpc.NewCodec[cluster.Result]("Result")
+var resultCodec = rpc.NewCodec[metadata.Result]("Result")
 
 // forwardedProposal is a command that a node sends to the leader.
 type forwardedProposal struct {
 	RequestID string // see request
 	Since     uint64
 	Command   forwardable
-	Guard     *guard // of a cluster.Guarded around the command
+	Guard     *guard // of a metadata.Guarded around the command
 }
 
 type guard struct {
@@ -36,62 +37,62 @@ type guard struct {
 // forwardable holds exactly one of the commands that a node may send to the leader. Each has a message in rpc.proto. A
 // command that speaks for one node also needs a case in maySend.
 type forwardable struct {
-	AbandonShard            *cluster.AbandonShard
-	ActivateSigningKey      *cluster.ActivateSigningKey
-	AllocateProducerIDs     *cluster.AllocateProducerIDs
-	AlterCredentials        *cluster.AlterCredentials
-	AlterPartitions         *cluster.AlterPartitions
-	CreateLogin             *cluster.CreateLogin
-	CreateNamespace         *cluster.CreateNamespace
-	CreatePartitions        *cluster.CreatePartitions
-	CreateResources         *cluster.CreateResources
-	CreateStreams           *cluster.CreateStreams
-	CreateTenant            *cluster.CreateTenant
-	CreateTopics            *cluster.CreateTopics
-	CreateUser              *cluster.CreateUser
-	DeleteCache             *cluster.DeleteCache
-	DeleteGrouping          *cluster.DeleteGrouping
-	DeleteIssuer            *cluster.DeleteIssuer
-	DeleteNamespace         *cluster.DeleteNamespace
-	DeletePolicy            *cluster.DeletePolicy
-	DeleteTenant            *cluster.DeleteTenant
-	DeleteTopics            *cluster.DeleteTopics
-	DeleteUser              *cluster.DeleteUser
-	DrainNode               *cluster.DrainNode
-	FinalizeFeature         *cluster.FinalizeFeature
-	FinalizeMetadataVersion *cluster.FinalizeMetadataVersion
-	InitializeTenant        *cluster.InitializeTenant
-	MoveShards              *cluster.MoveShards
-	PausePlacement          *cluster.PausePlacement
-	PlaceCache              *cluster.PlaceCache
-	PutGrouping             *cluster.PutGrouping
-	PutIssuer               *cluster.PutIssuer
-	PutPolicy               *cluster.PutPolicy
-	PutSigningKey           *cluster.PutSigningKey
-	ReassignPartitions      *cluster.ReassignPartitions
-	RefreshLogin            *cluster.RefreshLogin
-	RegisterNode            *cluster.RegisterNode
-	RemoveNode              *cluster.RemoveNode
-	ReportLostReplicas      *cluster.ReportLostReplicas
-	RetireSigningKey        *cluster.RetireSigningKey
-	RevokePrincipal         *cluster.RevokePrincipal
-	SetClientQuotas         *cluster.SetClientQuotas
-	SetGroupConfig          *cluster.SetGroupConfig
-	SetNodeSettings         *cluster.SetNodeSettings
-	SetQuota                *cluster.SetQuota
-	SetTopicConfigs         *cluster.SetTopicConfigs
-	SetTopicDefaults        *cluster.SetTopicDefaults
-	StartRebalance          *cluster.StartRebalance
-	StopNode                *cluster.StopNode
-	ThrottleMoves           *cluster.ThrottleMoves
-	ThrottleNode            *cluster.ThrottleNode
-	UpdateCache             *cluster.UpdateCache
-	UpdateStream            *cluster.UpdateStream
+	AbandonShard            *metadata.AbandonShard
+	ActivateSigningKey      *metadata.ActivateSigningKey
+	AllocateProducerIDs     *metadata.AllocateProducerIDs
+	AlterCredentials        *metadata.AlterCredentials
+	AlterPartitions         *metadata.AlterPartitions
+	CreateLogin             *metadata.CreateLogin
+	CreateNamespace         *metadata.CreateNamespace
+	CreatePartitions        *metadata.CreatePartitions
+	CreateResources         *metadata.CreateResources
+	CreateStreams           *metadata.CreateStreams
+	CreateTenant            *metadata.CreateTenant
+	CreateTopics            *metadata.CreateTopics
+	CreateUser              *metadata.CreateUser
+	DeleteCache             *metadata.DeleteCache
+	DeleteGrouping          *metadata.DeleteGrouping
+	DeleteIssuer            *metadata.DeleteIssuer
+	DeleteNamespace         *metadata.DeleteNamespace
+	DeletePolicy            *metadata.DeletePolicy
+	DeleteTenant            *metadata.DeleteTenant
+	DeleteTopics            *metadata.DeleteTopics
+	DeleteUser              *metadata.DeleteUser
+	DrainNode               *metadata.DrainNode
+	FinalizeFeature         *metadata.FinalizeFeature
+	FinalizeMetadataVersion *metadata.FinalizeMetadataVersion
+	InitializeTenant        *metadata.InitializeTenant
+	MoveShards              *metadata.MoveShards
+	PausePlacement          *metadata.PausePlacement
+	PlaceCache              *metadata.PlaceCache
+	PutGrouping             *metadata.PutGrouping
+	PutIssuer               *metadata.PutIssuer
+	PutPolicy               *metadata.PutPolicy
+	PutSigningKey           *metadata.PutSigningKey
+	ReassignPartitions      *metadata.ReassignPartitions
+	RefreshLogin            *metadata.RefreshLogin
+	RegisterNode            *metadata.RegisterNode
+	RemoveNode              *metadata.RemoveNode
+	ReportLostReplicas      *metadata.ReportLostReplicas
+	RetireSigningKey        *metadata.RetireSigningKey
+	RevokePrincipal         *metadata.RevokePrincipal
+	SetClientQuotas         *metadata.SetClientQuotas
+	SetGroupConfig          *metadata.SetGroupConfig
+	SetNodeSettings         *metadata.SetNodeSettings
+	SetQuota                *metadata.SetQuota
+	SetTopicConfigs         *metadata.SetTopicConfigs
+	SetTopicDefaults        *metadata.SetTopicDefaults
+	StartRebalance          *metadata.StartRebalance
+	StopNode                *metadata.StopNode
+	ThrottleMoves           *metadata.ThrottleMoves
+	ThrottleNode            *metadata.ThrottleNode
+	UpdateCache             *metadata.UpdateCache
+	UpdateStream            *metadata.UpdateStream
 }
 
-func newForwardedProposal(req request, cmd cluster.Command) (*forwardedProposal, error) {
+func newForwardedProposal(req request, cmd metadata.Command) (*forwardedProposal, error) {
 	p := &forwardedProposal{RequestID: req.id, Since: req.since}
-	if g, ok := cmd.(cluster.Guarded); ok {
+	if g, ok := cmd.(metadata.Guarded); ok {
 		p.Guard, cmd = &guard{g.Tenant, g.Incarnation}, g.Command
 	}
 	fields := reflect.ValueOf(&p.Command).Elem()
@@ -106,13 +107,13 @@ func newForwardedProposal(req request, cmd cluster.Command) (*forwardedProposal,
 }
 
 // command is the inverse of newForwardedProposal. It returns nil if p has no command.
-func (p *forwardedProposal) command() cluster.Command {
+func (p *forwardedProposal) command() metadata.Command {
 	fields := reflect.ValueOf(&p.Command).Elem()
 	for i := range fields.NumField() {
 		if f := fields.Field(i); !f.IsNil() {
-			cmd, _ := reflect.TypeAssert[cluster.Command](f.Elem())
+			cmd, _ := reflect.TypeAssert[metadata.Command](f.Elem())
 			if p.Guard != nil {
-				return cluster.Guarded{Tenant: p.Guard.Tenant, Incarnation: p.Guard.Incarnation, Command: cmd}
+				return metadata.Guarded{Tenant: p.Guard.Tenant, Incarnation: p.Guard.Incarnation, Command: cmd}
 			}
 			return cmd
 		}
@@ -121,7 +122,7 @@ func (p *forwardedProposal) command() cluster.Command {
 }
 
 // decodeResult decodes the result in a receipt.
-func decodeResult(b []byte, m *cluster.Image) (cluster.Result, error) {
+func decodeResult(b []byte, m *metadata.Image) (metadata.Result, error) {
 	res, err := resultCodec.Decode(b)
 	if err != nil {
 		return res, err
@@ -131,10 +132,10 @@ func decodeResult(b []byte, m *cluster.Image) (cluster.Result, error) {
 
 // resolveConfigs sets the topic configs of a decoded result. They are not encoded, because they depend on each node's
 // defaults.
-func resolveConfigs(res cluster.Result, m *cluster.Image) (err error) {
+func resolveConfigs(res metadata.Result, m *metadata.Image) (err error) {
 	for _, item := range res.Items {
 		if t := item.Topic; t != nil && err == nil {
-			t.Config, err = cluster.ParseTopicConfig(t.Overrides, m.DefaultsFor(t))
+			t.Config, err = kafkaconfig.ParseTopicConfig(t.Overrides, m.DefaultsFor(t))
 		}
 	}
 	return err

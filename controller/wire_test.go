@@ -7,17 +7,17 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/controller/internal/metadatapb"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
 )
 
 // populate allocates every pointer, slice and map in v. Unless zero is set, it gives scalars extreme values.
 func populate(v reflect.Value, zero bool) {
 	switch kind := v.Kind(); {
 	case v.Type() == reflect.TypeFor[error]():
-		v.Set(reflect.ValueOf(cluster.Conflictf(cluster.ConflictExists, "\xff")))
+		v.Set(reflect.ValueOf(metadata.Conflictf(metadata.ConflictExists, "\xff")))
 	case kind == reflect.Struct:
 		for i := range v.NumField() {
 			if v.Type().Field(i).Tag.Get("rpc") != "-" {
@@ -55,7 +55,7 @@ func TestCommandsRoundTrip(t *testing.T) {
 		for i := range reflect.TypeFor[forwardable]().NumField() {
 			v := reflect.New(reflect.TypeFor[forwardable]().Field(i).Type.Elem()).Elem()
 			populate(v, zero)
-			want := cluster.Guarded{Tenant: "t", Incarnation: 3, Command: v.Interface().(cluster.Command)}
+			want := metadata.Guarded{Tenant: "t", Incarnation: 3, Command: v.Interface().(metadata.Command)}
 			p, err := newForwardedProposal(request{}, want)
 			if err != nil {
 				t.Fatal(err)
@@ -64,7 +64,7 @@ func TestCommandsRoundTrip(t *testing.T) {
 				t.Errorf("%v: got %+v, %v; want %+v", v.Type(), got, err, want)
 			}
 		}
-		var want cluster.Result
+		var want metadata.Result
 		populate(reflect.ValueOf(&want).Elem(), zero)
 		if got, err := resultCodec.Decode(resultCodec.Encode(want)); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("result: got %+v, %v; want %+v", got, err, want)
@@ -73,7 +73,7 @@ func TestCommandsRoundTrip(t *testing.T) {
 }
 
 func TestEmptyReassignmentIsNotForwardedAsACancellation(t *testing.T) {
-	want := cluster.ReassignPartitions{Changes: []cluster.Reassignment{{Replicas: []ids.BrokerID{}}, {}}}
+	want := metadata.ReassignPartitions{Changes: []metadata.Reassignment{{Replicas: []ids.BrokerID{}}, {}}}
 	p, _ := newForwardedProposal(request{}, want)
 	if got, err := proposalCodec.Decode(proposalCodec.Encode(p)); err != nil || !reflect.DeepEqual(got.command(), want) {
 		t.Errorf("got %+v, %v", got, err)
@@ -84,7 +84,7 @@ func TestErrorsKeepTheirKindAndIdentity(t *testing.T) {
 	sentinels := []error{ErrUnknownOutcome, ErrNotController, ErrDiskFull, ErrStopped, errNotAttempted}
 	lookalike := errcode.Newf(errcode.InvalidRequest, "%s", ErrNotController.Error())
 	for _, want := range append([]error{lookalike, errNoLeader, errMemoryFull, errors.New("plain")}, sentinels...) {
-		res, err := decodeResult(resultCodec.Encode(cluster.Result{Err: want}), nil)
+		res, err := decodeResult(resultCodec.Encode(metadata.Result{Err: want}), nil)
 		if err != nil || res.Err.Error() != want.Error() || errcode.Of(res.Err) != errcode.Of(want) {
 			t.Fatalf("%v became %v, %v", want, res.Err, err)
 		}
@@ -98,11 +98,11 @@ func TestErrorsKeepTheirKindAndIdentity(t *testing.T) {
 
 func TestUnknownCommandsAndFieldsAreRejected(t *testing.T) {
 	c := openController(t)
-	if _, err := newForwardedProposal(request{}, cluster.UpdateFleet{}); errcode.Of(err) != errcode.InvalidRequest {
+	if _, err := newForwardedProposal(request{}, metadata.UpdateFleet{}); errcode.Of(err) != errcode.InvalidRequest {
 		t.Errorf("a command of the leader: %v", err)
 	}
 	pause := proposalCodec.Encode(&forwardedProposal{
-		RequestID: "r", Command: forwardable{PausePlacement: &cluster.PausePlacement{Paused: true}},
+		RequestID: "r", Command: forwardable{PausePlacement: &metadata.PausePlacement{Paused: true}},
 	})
 	before := c.Image()
 	for _, body := range []string{
@@ -124,7 +124,7 @@ func TestRequestIsNotRepeatedAfterItsReceiptIsEvicted(t *testing.T) {
 	c := openController(t)
 	req := request{"r", c.Image().Version()}
 	attempt := func() error {
-		_, err := c.proposeLocally(t.Context(), &proposal{cmd: cluster.AllocateProducerIDs{Count: 1}, request: req})
+		_, err := c.proposeLocally(t.Context(), &proposal{cmd: metadata.AllocateProducerIDs{Count: 1}, request: req})
 		return err
 	}
 	if err := errors.Join(attempt(), attempt()); err != nil {

@@ -12,9 +12,9 @@ import (
 	"github.com/felixlog/felix/cache/service"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 const cacheFeatures = wire.FeatureCacheDelete | wire.FeatureCacheConditional | wire.FeatureCounters |
@@ -127,7 +127,7 @@ func (st *stream) cacheResponse(c *cacheCall) wire.Message {
 }
 
 // findCache looks up a cache in the caller's tenant and returns nil if it does not exist.
-func (sess *session) findCache(scope wire.CacheScope) (*cluster.Cache, error) {
+func (sess *session) findCache(scope wire.CacheScope) (*metadata.Cache, error) {
 	if err := sess.checkSameTenant([]byte(scope.TenantID)); err != nil {
 		return nil, err
 	}
@@ -143,7 +143,7 @@ func (sess *session) findCache(scope wire.CacheScope) (*cluster.Cache, error) {
 
 // discoverCacheTopic returns the placement of a cache, or nil if the cache does not exist. Only a caller who may use
 // the cache causes it to be placed. Until then, other callers see shards without a leader.
-func (sess *session) discoverCacheTopic(ctx context.Context, scope wire.CacheScope) (*cluster.Topic, error) {
+func (sess *session) discoverCacheTopic(ctx context.Context, scope wire.CacheScope) (*metadata.Topic, error) {
 	c, err := sess.findCache(scope)
 	if c == nil {
 		return nil, err
@@ -155,13 +155,13 @@ func (sess *session) discoverCacheTopic(ctx context.Context, scope wire.CacheSco
 	if topic := b.Image().TopicByID(c.ID); topic != nil {
 		return topic, nil
 	}
-	return &cluster.Topic{Partitions: slices.Repeat([]cluster.Partition{{Leader: ids.NoBroker}}, int(c.Shards))}, nil
+	return &metadata.Topic{Partitions: slices.Repeat([]metadata.Partition{{Leader: ids.NoBroker}}, int(c.Shards))}, nil
 }
 
 var errNoCache = notFound("cache not found")
 
 // cacheTopic returns the topic that stores a cache. It does not check permissions.
-func (sess *session) cacheTopic(ctx context.Context, scope wire.CacheScope) (*cluster.Topic, error) {
+func (sess *session) cacheTopic(ctx context.Context, scope wire.CacheScope) (*metadata.Topic, error) {
 	c, err := sess.findCache(scope)
 	if err != nil {
 		return nil, err

@@ -9,8 +9,8 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/cache"
 	"github.com/felixlog/felix/felixproto/wire"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestPipelinedCacheCallsKeepTheirOrder(t *testing.T) {
@@ -93,10 +93,10 @@ func TestBurstSpansLocalAndRemoteShards(t *testing.T) {
 	p := newTestPair(t, time.Minute)
 	id, split := ids.TopicID{3}, wire.CacheScope{TenantID: "t1", Namespace: "default", Cache: "split"}
 	for _, r := range []*testServer{p.entry, p.owner} {
-		r.meta.change(func(b *cluster.Builder) {
-			b.PutCache(&cluster.Cache{ID: id, Tenant: "t1", Namespace: "default", Name: "split", Shards: 3})
+		r.meta.change(func(b *metadata.Builder) {
+			b.PutCache(&metadata.Cache{ID: id, Tenant: "t1", Namespace: "default", Name: "split", Shards: 3})
 		})
-		r.createStream("split", 3, true, func(topic *cluster.Topic) {
+		r.createStream("split", 3, true, func(topic *metadata.Topic) {
 			topic.ID, topic.Internal, topic.Partitions[2] = id, true, soleReplica(2, 0)
 		})
 	}

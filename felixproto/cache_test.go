@@ -7,16 +7,16 @@ import (
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/felixproto/wire"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 )
 
 // The fake metadata rejects PlaceCache, so an attempt to create the topic would produce an error response.
 func TestShardOwnersWithoutGrantDoesNotPlaceCache(t *testing.T) {
 	r := newTestServer(t, testOptions{})
-	r.meta.change(func(b *cluster.Builder) {
-		b.PutCache(&cluster.Cache{ID: ids.TopicID{9, 9}, Tenant: "t1", Namespace: "default", Name: "c", Shards: 2})
+	r.meta.change(func(b *metadata.Builder) {
+		b.PutCache(&metadata.Cache{ID: ids.TopicID{9, 9}, Tenant: "t1", Namespace: "default", Name: "c", Shards: 2})
 	})
 	s := r.connect().openAs("t1", "reader", defaultFlags, allFeatures)
 	s.send(&wire.ShardOwners{Kind: wire.KindCache, TenantID: "t1", Namespace: "default", Name: "c", RequestID: 1})
@@ -26,12 +26,12 @@ func TestShardOwnersWithoutGrantDoesNotPlaceCache(t *testing.T) {
 }
 
 // createCache creates a durable Quorum cache and returns its topic.
-func (r *testServer) createCache(scope wire.CacheScope, shards int) *cluster.Topic {
-	topic := r.createStream(scope.TenantID+scope.Namespace+scope.Cache, shards, true, func(topic *cluster.Topic) {
-		topic.Internal, topic.Consistency = true, cluster.ConsistencyQuorum
+func (r *testServer) createCache(scope wire.CacheScope, shards int) *metadata.Topic {
+	topic := r.createStream(scope.TenantID+scope.Namespace+scope.Cache, shards, true, func(topic *metadata.Topic) {
+		topic.Internal, topic.Consistency = true, metadata.ConsistencyQuorum
 	})
-	r.meta.change(func(b *cluster.Builder) {
-		b.PutCache(&cluster.Cache{
+	r.meta.change(func(b *metadata.Builder) {
+		b.PutCache(&metadata.Cache{
 			ID: topic.ID, Tenant: scope.TenantID, Namespace: scope.Namespace, Name: scope.Cache, Shards: int32(shards),
 		})
 	})

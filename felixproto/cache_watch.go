@@ -12,9 +12,9 @@ import (
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // watchMemoryBytes estimates the goroutine stack and key that a watch needs beyond subscriptionMemoryBytes.
@@ -27,7 +27,7 @@ func (st *stream) handleCacheWatch(ctx context.Context, m *wire.CacheWatch) erro
 		return err
 	}
 	c, usage, tenant := st.c, st.sess.usage, st.tenantName()
-	id, err := c.reserveSubscription(usage, cluster.Scope{Tenant: tenant, Namespace: m.Namespace}, m.SubscriptionID)
+	id, err := c.reserveSubscription(usage, metadata.Scope{Tenant: tenant, Namespace: m.Namespace}, m.SubscriptionID)
 	if err != nil {
 		w.Close()
 		return err

@@ -15,7 +15,7 @@ import (
 	"github.com/felixlog/felix/felixproto/internal/delivery"
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // conn is the server side of one connection.
@@ -299,7 +299,7 @@ func (c *conn) pruneUsageLocked(u *principalUsage) {
 // reserveSubscription checks the subscription limits and reserves the requested ID, or an unused one if none was
 // requested.
 func (c *conn) reserveSubscription(
-	u *principalUsage, scope cluster.Scope, requested wire.Opt[uint64],
+	u *principalUsage, scope metadata.Scope, requested wire.Opt[uint64],
 ) (id uint64, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/felixproto/wire"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Exactly one of two concurrent requests for an ID succeeds, and the server never assigns an ID that is in use.
@@ -21,7 +21,7 @@ func TestSubscriptionIDsAreUnique(t *testing.T) {
 	c := r.connect()
 	c.open("admin")
 	conn := r.server.connList()[0]
-	namespace := cluster.Scope{Tenant: "t1", Namespace: "default"}
+	namespace := metadata.Scope{Tenant: "t1", Namespace: "default"}
 	const n = 50
 	for id := range uint64(n) {
 		a := &principalUsage{}

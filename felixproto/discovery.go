@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/felixlog/felix/felixproto/wire"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // handleTopology lists the available brokers that have an advertised address. A single node reports itself as a
@@ -42,7 +42,7 @@ func (s *Server) owner(number int32) wire.Owner {
 
 // discoverTopic looks up a topic for a discovery request and returns nil if it does not exist. Discovery requires no
 // permission but is limited to the caller's tenant.
-func (sess *session) discoverTopic(tenant, namespace, name string) (*cluster.Topic, error) {
+func (sess *session) discoverTopic(tenant, namespace, name string) (*metadata.Topic, error) {
 	if err := sess.checkSameTenant([]byte(tenant)); err != nil {
 		return nil, err
 	}
@@ -68,7 +68,7 @@ func (sess *session) handleStreamShards(m *wire.StreamShards) (wire.Message, err
 	view := &wire.StreamShardsView{RequestID: m.RequestID}
 	if topic != nil {
 		view.Shards = uint32(len(topic.Partitions))
-		if topic.Routing == cluster.RoutingJumpHash {
+		if topic.Routing == metadata.RoutingJumpHash {
 			view.Routing = wire.MappingJumpHash
 		}
 	}
@@ -89,7 +89,7 @@ func (sess *session) handleCacheShards(m *wire.CacheShards) (wire.Message, error
 
 func (sess *session) handleShardOwners(ctx context.Context, m *wire.ShardOwners) (wire.Message, error) {
 	var (
-		topic *cluster.Topic
+		topic *metadata.Topic
 		err   error
 	)
 	if m.Kind == wire.KindCache {
@@ -110,7 +110,7 @@ func (sess *session) handleShardOwners(ctx context.Context, m *wire.ShardOwners)
 		switch {
 		case p.Leader == ids.NoBroker:
 			o.Unavailable = wire.ReasonNotAssigned
-		case sess.c.s.opts.Router.Clustered() && sess.c.s.opts.Broker.Image().Offline(topic, &p) != cluster.Online:
+		case sess.c.s.opts.Router.Clustered() && sess.c.s.opts.Broker.Image().Offline(topic, &p) != metadata.Online:
 			o.Unavailable = wire.ReasonOwnerUnavailable
 		default:
 			owner := sess.c.s.owner(int32(p.Leader))

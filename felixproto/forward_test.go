@@ -10,12 +10,12 @@ import (
 	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/cache"
 	"github.com/felixlog/felix/felixproto/wire"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer/peertest"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
 )
 
 // testPair is two connected nodes with separate copies of the metadata. Initially, owner leads the unreplicated stream
@@ -39,10 +39,10 @@ func newTestPair(t *testing.T, hold time.Duration) *testPair {
 			server: func(o *Options) { o.NodeID, o.AckTimeout = string(node), time.Minute },
 			router: func(o *route.Options) { o.Peers = rpc.NewEndpoint(node, network.Start(node)) },
 		})
-		r.meta.change(func(b *cluster.Builder) {
-			b.PutNode(cluster.Node{ID: "n1", Broker: 1, Live: true, PeerAddr: peertest.Addr("n1")})
-			b.PutNode(cluster.Node{ID: "n2", Broker: 2, Live: true, PeerAddr: peertest.Addr("n2"), NativeAddr: "10.0.0.2:5000"})
-			b.PutCache(&cluster.Cache{ID: kvID, Tenant: "t1", Namespace: "default", Name: "kv", Shards: 1})
+		r.meta.change(func(b *metadata.Builder) {
+			b.PutNode(metadata.Node{ID: "n1", Broker: 1, Live: true, PeerAddr: peertest.Addr("n1")})
+			b.PutNode(metadata.Node{ID: "n2", Broker: 2, Live: true, PeerAddr: peertest.Addr("n2"), NativeAddr: "10.0.0.2:5000"})
+			b.PutCache(&metadata.Cache{ID: kvID, Tenant: "t1", Namespace: "default", Name: "kv", Shards: 1})
 		})
 		r.setLeader(2, 1)
 		r.connect().open("admin") // waits for Serve
@@ -54,9 +54,9 @@ func newTestPair(t *testing.T, hold time.Duration) *testPair {
 // setLeader assigns "demo" and "kv" in this node's metadata.
 func (r *testServer) setLeader(leader ids.BrokerID, epoch ids.LeaderEpoch) {
 	for name, id := range map[string]ids.TopicID{"demo": demoID, "kv": kvID} {
-		r.createStream(name, 1, true, func(topic *cluster.Topic) {
+		r.createStream(name, 1, true, func(topic *metadata.Topic) {
 			topic.ID, topic.Internal = id, id == kvID
-			topic.Partitions[0] = cluster.Partition{
+			topic.Partitions[0] = metadata.Partition{
 				Leader: leader, Epoch: epoch, TermStart: epoch, Version: uint32(epoch), Replicas: []ids.BrokerID{leader},
 			}
 		})
@@ -192,8 +192,8 @@ func TestLeaderValidatesForwardedRequests(t *testing.T) {
 
 // replaceOwner makes the entry node forward to the endpoint that it returns.
 func (p *testPair) replaceOwner() *rpc.Endpoint {
-	p.entry.meta.change(func(b *cluster.Builder) {
-		b.PutNode(cluster.Node{ID: "n3", Broker: 3, Live: true, PeerAddr: peertest.Addr("n3")})
+	p.entry.meta.change(func(b *metadata.Builder) {
+		b.PutNode(metadata.Node{ID: "n3", Broker: 3, Live: true, PeerAddr: peertest.Addr("n3")})
 	})
 	p.entry.setLeader(3, 2)
 	return rpc.NewEndpoint("n3", p.network.Start("n3"))
@@ -241,7 +241,7 @@ func TestShutdownCompletesForwardedWrites(t *testing.T) {
 	withQuorum(&topic)
 	shard, err := p.owner.broker.Shard(&topic, 0)
 	must(t, err)
-	p.owner.assign(&topic, cluster.Partition{Leader: 2, Epoch: 2, TermStart: 1, Replicas: []ids.BrokerID{2, 3}})
+	p.owner.assign(&topic, metadata.Partition{Leader: 2, Epoch: 2, TermStart: 1, Replicas: []ids.BrokerID{2, 3}})
 	s := p.entry.connect().open("admin")
 	s.publish(1, "demo", "v")
 	testutil.Eventually(t, "the record awaits its commit", func() bool { return shard.Bounds().End == 1 })
@@ -255,7 +255,7 @@ func TestShutdownCompletesForwardedWrites(t *testing.T) {
 		_, err := publishMethod.Call(t.Context(), from, ownerTarget, req)
 		return errcode.Of(err) == errcode.NotReady
 	})
-	p.owner.assign(&topic, cluster.Partition{Leader: 2, Epoch: 3, TermStart: 1, Replicas: []ids.BrokerID{2}})
+	p.owner.assign(&topic, metadata.Partition{Leader: 2, Epoch: 3, TermStart: 1, Replicas: []ids.BrokerID{2}})
 	if a := s.ack(); a.Failed {
 		t.Errorf("got %+v", a)
 	}
@@ -274,7 +274,7 @@ func TestSuccessorDoesNotRedirectToThePreviousLeader(t *testing.T) {
 			}
 		},
 	}))
-	r.Load().createStream("demo", 1, true, func(topic *cluster.Topic) {
+	r.Load().createStream("demo", 1, true, func(topic *metadata.Topic) {
 		topic.ID, topic.Partitions[0] = demoID, soleReplica(2, 1)
 		topic.Partitions[0].SetTarget([]ids.BrokerID{testBrokerID})
 	})
@@ -319,7 +319,7 @@ func TestCacheCallsThroughNonOwner(t *testing.T) {
 
 func TestUnreachableLeaderIsNotAMiss(t *testing.T) {
 	p := newTestPair(t, 0)
-	p.entry.meta.change(func(b *cluster.Builder) { b.PutNode(cluster.Node{ID: "n2", Broker: 2, Unreachable: true}) })
+	p.entry.meta.change(func(b *metadata.Builder) { b.PutNode(metadata.Node{ID: "n2", Broker: 2, Unreachable: true}) })
 	s := p.entry.connect().open("admin")
 	s.send(&wire.CacheGet{CacheScope: kvScope, Key: "k"})
 	if e := expect[*wire.Error](s); e.Code != "shard_unavailable" || e.Reason != wire.ReasonOwnerUnavailable {

@@ -8,8 +8,8 @@ import (
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/felixproto/wire"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 // authorizeInspect checks that the caller has the node.view permission on the cluster. No other permission implies
@@ -72,7 +72,7 @@ func (sess *session) handleShardInspect(m *wire.ShardInspect) (wire.Message, err
 }
 
 // describeReplica adds the progress of this node's replica, and of its followers, to view.
-func (s *Server) describeReplica(view *wire.ShardView, r *broker.ReplicaStatus, p *cluster.Partition) {
+func (s *Server) describeReplica(view *wire.ShardView, r *broker.ReplicaStatus, p *metadata.Partition) {
 	view.Tail, view.Committed = wire.Some(uint64(r.End)), wire.Some(uint64(r.HighWatermark))
 	view.AcceptedGeneration, view.Detail = wire.Some(uint64(max(r.Epoch, 0))), cmp.Or(r.Reason, view.Detail)
 	for _, f := range r.Followers {

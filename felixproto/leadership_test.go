@@ -8,11 +8,11 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/felixproto/wire"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer/peertest"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
 )
 
 // newClusterMember returns a server that behaves as part of a cluster, although no other node is running.
@@ -25,23 +25,23 @@ func newClusterMember(t *testing.T, configure func(*broker.Options)) *testServer
 }
 
 // assign replaces the only partition of topic in this node's metadata, and waits until the broker has applied it.
-func (r *testServer) assign(topic *cluster.Topic, p cluster.Partition) {
+func (r *testServer) assign(topic *metadata.Topic, p metadata.Partition) {
 	r.t.Helper()
 	next := *topic
 	p.Version = uint32(p.Epoch)
-	next.Partitions = []cluster.Partition{p}
-	r.meta.change(func(b *cluster.Builder) { must(r.t, b.PutTopic(&next)) })
+	next.Partitions = []metadata.Partition{p}
+	r.meta.change(func(b *metadata.Builder) { must(r.t, b.PutTopic(&next)) })
 	testutil.Eventually(r.t, "the assignment is applied", func() bool {
 		return r.broker.AppliedVersion() == r.meta.Image().Version()
 	})
 }
 
 // soleReplica returns the assignment of a new term on one broker.
-func soleReplica(leader ids.BrokerID, epoch ids.LeaderEpoch) cluster.Partition {
-	return cluster.Partition{Leader: leader, Epoch: epoch, TermStart: epoch, Replicas: []ids.BrokerID{leader}}
+func soleReplica(leader ids.BrokerID, epoch ids.LeaderEpoch) metadata.Partition {
+	return metadata.Partition{Leader: leader, Epoch: epoch, TermStart: epoch, Replicas: []ids.BrokerID{leader}}
 }
 
-func withQuorum(t *cluster.Topic) { t.Consistency = cluster.ConsistencyQuorum }
+func withQuorum(t *metadata.Topic) { t.Consistency = metadata.ConsistencyQuorum }
 
 func TestPublishWithoutMajorityHasUnknownOutcome(t *testing.T) {
 	for want, timeout := range map[wire.Code]time.Duration{
@@ -53,11 +53,11 @@ func TestPublishWithoutMajorityHasUnknownOutcome(t *testing.T) {
 		must(t, err)
 		s := r.connect().open("admin")
 		replicas := []ids.BrokerID{testBrokerID, 2}
-		r.assign(topic, cluster.Partition{Leader: testBrokerID, Epoch: 1, Replicas: replicas})
+		r.assign(topic, metadata.Partition{Leader: testBrokerID, Epoch: 1, Replicas: replicas})
 		s.publish(1, "demo", "v")
 		testutil.Eventually(t, "the record is appended", func() bool { return shard.Bounds().End == 1 })
 		if want == wire.CodeLeadershipLost {
-			r.assign(topic, cluster.Partition{Leader: 2, Epoch: 2, TermStart: 2, Replicas: replicas})
+			r.assign(topic, metadata.Partition{Leader: 2, Epoch: 2, TermStart: 2, Replicas: replicas})
 		}
 		if a := s.ack(); a.Code != want || a.Retry != wire.RetryOutcomeUnknown {
 			t.Errorf("got %+v, want %v", a, want)
@@ -71,7 +71,7 @@ func TestPublishIsRejectedUnwrittenBeyondTheHoldLimits(t *testing.T) {
 		"count": func(o *broker.Options) { o.HoldTime, o.MaxHeld = time.Hour, 0 },
 	} {
 		r := newClusterMember(t, limit)
-		topic := r.createStream("demo", 1, true, withQuorum, func(t *cluster.Topic) {
+		topic := r.createStream("demo", 1, true, withQuorum, func(t *metadata.Topic) {
 			t.Partitions[0].Replicas = []ids.BrokerID{testBrokerID, 2, 3} // the fence never completes
 		})
 		s := r.connect().open("admin")
@@ -96,7 +96,7 @@ func TestClientIsNotRedirectedToANodeThatIsDown(t *testing.T) {
 	topic := r.createStream("demo", 1, true)
 	r.assign(topic, soleReplica(2, 1))
 	for _, live := range []bool{true, false} {
-		r.meta.change(func(b *cluster.Builder) { b.PutNode(cluster.Node{ID: "n2", Broker: 2, Live: live}) })
+		r.meta.change(func(b *metadata.Builder) { b.PutNode(metadata.Node{ID: "n2", Broker: 2, Live: live}) })
 		_, err := r.broker.Shard(r.meta.Image().TopicByID(topic.ID), 0)
 		_, redirect := r.server.redirectOf(err)
 		if f := r.server.failureOf(err); redirect != live || !live && f.Reason != wire.ReasonOwnerUnavailable {
@@ -117,8 +117,8 @@ func TestLapsedLeaseRejectsRequestsAsFenced(t *testing.T) {
 			OnSuspects: func([]ids.BrokerID) {}, OnHung: func(bool) {}, DiskStalled: func() bool { return false },
 		}
 	})
-	r.meta.change(func(b *cluster.Builder) {
-		b.PutCache(&cluster.Cache{ID: kvID, Tenant: "t1", Namespace: "default", Name: "kv", Shards: 1})
+	r.meta.change(func(b *metadata.Builder) {
+		b.PutCache(&metadata.Cache{ID: kvID, Tenant: "t1", Namespace: "default", Name: "kv", Shards: 1})
 	})
 	r.setLeader(testBrokerID, 1)
 	s := r.connect().open("admin")

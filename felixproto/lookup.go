@@ -4,20 +4,20 @@ import (
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/felixproto/wire"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // cachedLookup caches the topic lookup of a stream's last publish, because the next publish usually has the same
 // target.
 type cachedLookup struct {
-	image             *cluster.Image
+	image             *metadata.Image
 	namespace, stream string
-	topic             *cluster.Topic
+	topic             *metadata.Topic
 	err               error
 }
 
 // resolveTopic authorizes action and returns the topic. It caches the result for publishes.
-func (sess *session) resolveTopic(action broker.Action, namespace, name []byte) (*cluster.Topic, error) {
+func (sess *session) resolveTopic(action broker.Action, namespace, name []byte) (*metadata.Topic, error) {
 	image := sess.c.s.opts.Broker.Image()
 	r := &sess.lastLookup
 	if r.image == image && action == broker.StreamPublish && string(namespace) == r.namespace &&
@@ -33,8 +33,8 @@ func (sess *session) resolveTopic(action broker.Action, namespace, name []byte) 
 
 // authorizeAndLookup checks permission before existence, so that an unauthorized client cannot discover topics.
 func (sess *session) authorizeAndLookup(
-	image *cluster.Image, action broker.Action, namespace, name string,
-) (*cluster.Topic, error) {
+	image *metadata.Image, action broker.Action, namespace, name string,
+) (*metadata.Topic, error) {
 	if !sess.caller.Allowed(action, namespace, name) {
 		return nil, sess.deny(action.String(),
 			auth.Object{Kind: auth.StreamObject, Tenant: sess.original.Tenant, Namespace: namespace, Name: name})
@@ -43,7 +43,7 @@ func (sess *session) authorizeAndLookup(
 }
 
 // lookupTopic finds a stream of the authenticated tenant. The caller must authorize the request first.
-func (sess *session) lookupTopic(image *cluster.Image, namespace, name string) (*cluster.Topic, error) {
+func (sess *session) lookupTopic(image *metadata.Image, namespace, name string) (*metadata.Topic, error) {
 	tenant := sess.original.Tenant
 	if err := sess.checkTenantExists(image); err != nil {
 		return nil, err
@@ -63,7 +63,7 @@ func (sess *session) lookupTopic(image *cluster.Image, namespace, name string) (
 }
 
 // freshImage returns the latest metadata, or old if the authenticated tenant no longer exists in it.
-func (sess *session) freshImage(old *cluster.Image) *cluster.Image {
+func (sess *session) freshImage(old *metadata.Image) *metadata.Image {
 	if image := sess.c.s.opts.Router.FreshImage(); sess.checkTenantExists(image) == nil {
 		return image
 	}
@@ -72,7 +72,7 @@ func (sess *session) freshImage(old *cluster.Image) *cluster.Image {
 
 // checkTenantExists returns an error if the tenant was deleted after the stream authenticated, even if its name has
 // been reused.
-func (sess *session) checkTenantExists(image *cluster.Image) error {
+func (sess *session) checkTenantExists(image *metadata.Image) error {
 	if id := sess.original; !image.HasTenant(id.Tenant, id.Incarnation) {
 		return notFound("tenant not found")
 	}
@@ -90,7 +90,7 @@ func (sess *session) checkSameTenant(tenant []byte) error {
 
 // choosePartition returns the requested partition if there is one, and otherwise routes by key. A nil key means no
 // key.
-func choosePartition(topic *cluster.Topic, requested wire.Opt[uint32], key []byte) (int32, error) {
+func choosePartition(topic *metadata.Topic, requested wire.Opt[uint32], key []byte) (int32, error) {
 	switch {
 	case !requested.Set:
 		return broker.Route(topic, key, key != nil), nil
@@ -103,7 +103,7 @@ func choosePartition(topic *cluster.Topic, requested wire.Opt[uint32], key []byt
 // openShard authorizes action on a stream and returns the shard with the given number.
 func (sess *session) openShard(
 	action broker.Action, scope *wire.StreamScope, shard uint32,
-) (*cluster.Topic, *broker.Shard, error) {
+) (*metadata.Topic, *broker.Shard, error) {
 	if err := sess.checkSameTenant([]byte(scope.TenantID)); err != nil {
 		return nil, nil, err
 	}

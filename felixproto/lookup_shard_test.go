@@ -8,10 +8,10 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/felixproto/internal/delivery"
 	"github.com/felixlog/felix/felixproto/wire"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 // explicitShardFeatures is the feature set of a client that chooses shards itself.
@@ -24,7 +24,7 @@ type storedRecord struct {
 }
 
 // records returns all committed records of a shard.
-func (r *testServer) records(topic *cluster.Topic, shard uint32) []storedRecord {
+func (r *testServer) records(topic *metadata.Topic, shard uint32) []storedRecord {
 	r.t.Helper()
 	open, err := r.broker.Shard(topic, int32(shard))
 	must(r.t, err)
@@ -386,9 +386,9 @@ func TestExplicitShardState(t *testing.T) {
 func TestExplicitShardNotLeader(t *testing.T) {
 	r := newTestServer(t, testOptions{})
 	const other ids.BrokerID = 2
-	r.meta.change(func(b *cluster.Builder) { b.PutNode(cluster.Node{ID: "n2", Broker: other, Live: true}) })
-	r.createStream("demo", 3, true, func(topic *cluster.Topic) {
-		topic.Partitions[1] = cluster.Partition{Leader: other, Replicas: []ids.BrokerID{other}}
+	r.meta.change(func(b *metadata.Builder) { b.PutNode(metadata.Node{ID: "n2", Broker: other, Live: true}) })
+	r.createStream("demo", 3, true, func(topic *metadata.Topic) {
+		topic.Partitions[1] = metadata.Partition{Leader: other, Replicas: []ids.BrokerID{other}}
 		topic.Partitions[2].Leader = ids.NoBroker
 	})
 	s := r.connect().openAs("t1", "admin", defaultFlags, explicitShardFeatures)

@@ -6,7 +6,7 @@ import (
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/felixproto/wire"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // deleteTenant deletes tenant t1 and its streams. If recreate is set, it then creates a new tenant and streams with
@@ -14,9 +14,9 @@ import (
 func (r *testServer) deleteTenant(recreate bool) {
 	r.t.Helper()
 	var names []string
-	r.meta.change(func(b *cluster.Builder) {
-		var gone []*cluster.Topic
-		b.Current().TopicsOf("t1", func(topic *cluster.Topic) bool { gone = append(gone, topic); return true })
+	r.meta.change(func(b *metadata.Builder) {
+		var gone []*metadata.Topic
+		b.Current().TopicsOf("t1", func(topic *metadata.Topic) bool { gone = append(gone, topic); return true })
 		for _, topic := range gone {
 			names = append(names, topic.Name)
 			b.DeleteTopic(topic)
@@ -24,8 +24,8 @@ func (r *testServer) deleteTenant(recreate bool) {
 		b.DeleteTenant("t1")
 		b.SetLastTenantDeletion(b.Current().Version() + 1)
 		if recreate {
-			b.PutTenant(cluster.Tenant{Name: "t1", Incarnation: b.Current().LastTenantDeletion()})
-			b.PutNamespace(cluster.Namespace{Tenant: "t1", Name: "default"})
+			b.PutTenant(metadata.Tenant{Name: "t1", Incarnation: b.Current().LastTenantDeletion()})
+			b.PutNamespace(metadata.Namespace{Tenant: "t1", Name: "default"})
 		}
 	})
 	if recreate {
@@ -123,11 +123,11 @@ func TestKeyRouting(t *testing.T) {
 }
 
 func TestClientAndBrokerRoutingAgree(t *testing.T) {
-	for mapping, routing := range map[wire.Mapping]cluster.Routing{
-		wire.MappingModulo: cluster.RoutingModulo, wire.MappingJumpHash: cluster.RoutingJumpHash,
+	for mapping, routing := range map[wire.Mapping]metadata.Routing{
+		wire.MappingModulo: metadata.RoutingModulo, wire.MappingJumpHash: metadata.RoutingJumpHash,
 	} {
 		for _, shards := range []int{1, 2, 8, 13} {
-			topic := &cluster.Topic{Routing: routing, Partitions: make([]cluster.Partition, shards)}
+			topic := &metadata.Topic{Routing: routing, Partitions: make([]metadata.Partition, shards)}
 			for i := range 10_000 {
 				key := fmt.Appendf(nil, "key-%d", i)
 				if here, there := broker.Route(topic, key, true),

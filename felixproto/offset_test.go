@@ -8,26 +8,26 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/felixproto/internal/delivery"
 	"github.com/felixlog/felix/felixproto/wire"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Records are invisible until a quorum has them. The test commits them by shrinking the replica set.
 func TestReadersStopAtHighWatermark(t *testing.T) {
 	const n = 3
 	r := newTestServer(t, testOptions{broker: func(o *broker.Options) { o.QuorumTimeout = time.Minute }})
-	topic := r.createStream("demo", 1, true, func(topic *cluster.Topic) {
-		topic.Consistency = cluster.ConsistencyQuorum
+	topic := r.createStream("demo", 1, true, func(topic *metadata.Topic) {
+		topic.Consistency = metadata.ConsistencyQuorum
 	})
 	shard, err := r.broker.Shard(topic, 0)
 	must(t, err)
 	assign := func(epoch ids.LeaderEpoch, replicas ...ids.BrokerID) {
 		next := *topic
-		next.Partitions = []cluster.Partition{{Leader: testBrokerID, Epoch: epoch, Version: uint32(epoch), Replicas: replicas}}
-		r.meta.change(func(b *cluster.Builder) { must(t, b.PutTopic(&next)) })
+		next.Partitions = []metadata.Partition{{Leader: testBrokerID, Epoch: epoch, Version: uint32(epoch), Replicas: replicas}}
+		r.meta.change(func(b *metadata.Builder) { must(t, b.PutTopic(&next)) })
 		testutil.Eventually(t, "the assignment is applied", func() bool { return shard.Bounds().Epoch == epoch })
 	}
 	assign(1, testBrokerID, 2) // the term continues with a follower that never responds
@@ -141,7 +141,7 @@ func TestReadersSkipFullyCompactedLog(t *testing.T) {
 	compacting.Overrides = map[string]string{
 		"cleanup.policy": "compact", "segment.ms": "1", "min.cleanable.dirty.ratio": "0",
 	}
-	r.meta.change(func(b *cluster.Builder) { must(t, b.PutTopic(&compacting)) })
+	r.meta.change(func(b *metadata.Builder) { must(t, b.PutTopic(&compacting)) })
 	shard, err := r.broker.Shard(topic, 0)
 	must(t, err)
 	testutil.Eventually(t, "the log is compacted", func() bool {

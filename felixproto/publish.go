@@ -10,10 +10,10 @@ import (
 	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 // publisher admits the publishes of one stream, passes them to their shards and acknowledges them.
@@ -146,7 +146,7 @@ func (pub *publisher) publish(r *publishRequest) error {
 }
 
 // publishTarget authorizes and validates a publish and returns its destination.
-func (sess *session) publishTarget(r *publishRequest) (*cluster.Topic, int32, error) {
+func (sess *session) publishTarget(r *publishRequest) (*metadata.Topic, int32, error) {
 	if err := sess.checkSameTenant(r.tenant); err != nil {
 		return nil, 0, err
 	}
@@ -166,7 +166,7 @@ func (sess *session) publishTarget(r *publishRequest) (*cluster.Topic, int32, er
 
 // checkExpectedHistory rejects a conditional write if records below its expected offset have been replaced. The log
 // may have grown back to the same offset, so the condition alone could hold.
-func (sess *session) checkExpectedHistory(r *publishRequest, topic *cluster.Topic, partition int32) error {
+func (sess *session) checkExpectedHistory(r *publishRequest, topic *metadata.Topic, partition int32) error {
 	if r.history.Value == "" || r.expected == ids.NoOffset {
 		return nil
 	}
@@ -190,12 +190,12 @@ func maxPayloadSize(p wire.Payloads) int {
 }
 
 // publishMode decides whether a publish is acknowledged when queued, when committed or not at all.
-func (pub *publisher) publishMode(r *publishRequest, topic *cluster.Topic) broker.PublishMode {
+func (pub *publisher) publishMode(r *publishRequest, topic *metadata.Topic) broker.PublishMode {
 	switch {
 	case r.format == ackNone:
 		return broker.FireAndForget
 	case r.format != ackBinary && r.format != ackJSON, topic.Durable && (pub.ackOnCommit || pub.c.s.opts.AckOnCommit),
-		topic.Durable && (topic.Consistency == cluster.ConsistencyQuorum || topic.Config.SyncRecords() > 0):
+		topic.Durable && (topic.Consistency == metadata.ConsistencyQuorum || topic.Config.SyncRecords() > 0):
 		return broker.OnCommit
 	}
 	return broker.OnAccept

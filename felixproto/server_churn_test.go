@@ -17,8 +17,8 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
 )
 
 // churnTime is the default duration of TestChurn. The FELIX_CHURN environment variable overrides it.
@@ -286,7 +286,7 @@ func (c *churnWorkload) recreateStreamLoop() {
 	}
 	defer func() { _ = conn.q.CloseWithError(0, "") }()
 	for c.ctx.Err() == nil {
-		topic := c.createStream("other", 1, c.intN(2) == 0, func(*cluster.Topic) {})
+		topic := c.createStream("other", 1, c.intN(2) == 0, func(*metadata.Topic) {})
 		_, e := conn.subscribe("admin", &wire.Subscribe{StreamScope: scope("other")})
 		s := conn.open("admin")
 		for i := range 20 {

@@ -14,8 +14,8 @@ import (
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/groups/queue"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
 )
 
 // isolationResponses are the responses to a request for a resource of tenant t1.
@@ -185,7 +185,7 @@ func TestIdleSubscriberIsNotifiedOfRevocation(t *testing.T) {
 	s.send(&wire.Subscribe{StreamScope: scope("demo")})
 	events := c.eventStream(expect[*wire.Subscribed](s).SubscriptionID)
 	v.revoked.Store(true)
-	r.meta.change(func(b *cluster.Builder) { b.PutRevocation(&cluster.Revocation{Tenant: "t1", Principal: "reader"}) })
+	r.meta.change(func(b *metadata.Builder) { b.PutRevocation(&metadata.Revocation{Tenant: "t1", Principal: "reader"}) })
 	if got := outcomeOf(s.message()); got != "revoked" {
 		t.Errorf("the control stream ended with %s", got)
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/felixlog/felix/felixproto/internal/delivery"
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // subscription is a delivery subscription plus the data needed for connection limits and inspection.
@@ -46,7 +46,7 @@ func (st *stream) handleSubscribe(m *wire.Subscribe) error {
 		return st.sess.confirmCursorError(shard, err)
 	}
 	usage := st.sess.usage
-	scope := cluster.Scope{Tenant: topic.Tenant, Namespace: topic.Namespace}
+	scope := metadata.Scope{Tenant: topic.Tenant, Namespace: topic.Namespace}
 	id, err := st.c.reserveSubscription(usage, scope, m.SubscriptionID)
 	if err != nil {
 		return err
@@ -91,7 +91,7 @@ func (st *stream) handleSubscribe(m *wire.Subscribe) error {
 
 // deliveryParams derives a subscription's settings from the request and the stream's negotiated features.
 func (st *stream) deliveryParams(
-	sub *subscription, m *wire.Subscribe, id uint64, topic *cluster.Topic, shard *broker.Shard,
+	sub *subscription, m *wire.Subscribe, id uint64, topic *metadata.Topic, shard *broker.Shard,
 ) delivery.Params {
 	c := st.c // OnClose must not keep the request stream alive
 	p := delivery.Params{

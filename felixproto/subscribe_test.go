@@ -5,16 +5,16 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/felixproto/wire"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestSubscribeRedirectsToLeader(t *testing.T) {
 	const other ids.BrokerID = 2
 	r := newTestServer(t, testOptions{})
-	r.meta.change(func(b *cluster.Builder) { b.PutNode(cluster.Node{ID: "n2", Broker: other, Live: true}) })
-	r.createStream("demo", 1, true, func(topic *cluster.Topic) {
-		topic.Partitions[0] = cluster.Partition{Leader: other, Epoch: 7, Replicas: []ids.BrokerID{other}}
+	r.meta.change(func(b *metadata.Builder) { b.PutNode(metadata.Node{ID: "n2", Broker: other, Live: true}) })
+	r.createStream("demo", 1, true, func(topic *metadata.Topic) {
+		topic.Partitions[0] = metadata.Partition{Leader: other, Epoch: 7, Replicas: []ids.BrokerID{other}}
 	})
 	c := r.connect()
 	m := &wire.Subscribe{StreamScope: scope("demo")}
@@ -119,7 +119,7 @@ func TestDeletingStreamEndsSubscriptions(t *testing.T) {
 	if a := s.ack(); a.Code != wire.CodeNotFound || a.Retry != wire.RetryAfter {
 		t.Errorf("publish after the deletion: %+v", a)
 	}
-	r.meta.change(func(b *cluster.Builder) { b.DeleteNamespace("t1", "default") })
+	r.meta.change(func(b *metadata.Builder) { b.DeleteNamespace("t1", "default") })
 	s.publish(2, "demo", "x")
 	if a := s.ack(); a.Code != wire.CodeNotFound || a.Retry != wire.RetryAfter || a.Message != "namespace not found" {
 		t.Errorf("publish after deleting the namespace: %+v", a)

@@ -22,13 +22,13 @@ import (
 	"github.com/felixlog/felix/cache/service"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testcert"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
+	"github.com/felixlog/felix/metadata"
 )
 
 const testBrokerID ids.BrokerID = 1
@@ -36,24 +36,24 @@ const testBrokerID ids.BrokerID = 1
 // fakeMetadata is in-memory cluster metadata that tests modify directly.
 type fakeMetadata struct {
 	mu      sync.Mutex
-	img     *cluster.Image
+	img     *metadata.Image
 	changed chan struct{}
 }
 
 func newFakeMetadata() *fakeMetadata {
 	m := &fakeMetadata{changed: make(chan struct{})}
-	b := cluster.NewBuilder(cluster.NewImage(nil))
+	b := metadata.NewBuilder(metadata.NewImage(nil))
 	b.SetClusterID("test")
-	b.PutNode(cluster.Node{ID: "n1", Broker: testBrokerID, Live: true})
+	b.PutNode(metadata.Node{ID: "n1", Broker: testBrokerID, Live: true})
 	for _, tenant := range []string{"t1", "t2"} {
-		b.PutTenant(cluster.Tenant{Name: tenant})
-		b.PutNamespace(cluster.Namespace{Tenant: tenant, Name: "default"})
+		b.PutTenant(metadata.Tenant{Name: tenant})
+		b.PutNamespace(metadata.Namespace{Tenant: tenant, Name: "default"})
 	}
 	m.img = b.Build(1)
 	return m
 }
 
-func (m *fakeMetadata) Image() *cluster.Image {
+func (m *fakeMetadata) Image() *metadata.Image {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.img
@@ -66,24 +66,24 @@ func (m *fakeMetadata) Changed() <-chan struct{} {
 }
 
 // Propose supports only producer ID allocation.
-func (m *fakeMetadata) Propose(_ context.Context, cmd cluster.Command) (cluster.Result, error) {
-	c, ok := cmd.(cluster.AllocateProducerIDs)
+func (m *fakeMetadata) Propose(_ context.Context, cmd metadata.Command) (metadata.Result, error) {
+	c, ok := cmd.(metadata.AllocateProducerIDs)
 	if !ok {
-		return cluster.Result{}, errors.New("command not supported by fakeMetadata")
+		return metadata.Result{}, errors.New("command not supported by fakeMetadata")
 	}
 	var first int64
-	m.change(func(b *cluster.Builder) {
+	m.change(func(b *metadata.Builder) {
 		first = b.Current().NextProducerID()
 		b.SetNextProducerID(first + int64(c.Count))
 	})
-	return cluster.Result{First: first}, nil
+	return metadata.Result{First: first}, nil
 }
 
 // change applies f to the metadata and notifies watchers.
-func (m *fakeMetadata) change(f func(*cluster.Builder)) {
+func (m *fakeMetadata) change(f func(*metadata.Builder)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	b := cluster.NewBuilder(m.img)
+	b := metadata.NewBuilder(m.img)
 	f(b)
 	m.img = b.Build(m.img.Version() + 1)
 	close(m.changed)
@@ -239,26 +239,26 @@ func (r *testServer) close() {
 }
 
 // createStream creates a stream in tenant t1.
-func (r *testServer) createStream(name string, shards int, durable bool, change ...func(*cluster.Topic)) *cluster.Topic {
+func (r *testServer) createStream(name string, shards int, durable bool, change ...func(*metadata.Topic)) *metadata.Topic {
 	r.t.Helper()
-	topic := &cluster.Topic{
-		Tenant: "t1", Namespace: "default", Name: name, Durable: durable, Consistency: cluster.ConsistencyLeader,
+	topic := &metadata.Topic{
+		Tenant: "t1", Namespace: "default", Name: name, Durable: durable, Consistency: metadata.ConsistencyLeader,
 	}
 	_, err := rand.Read(topic.ID[:])
 	must(r.t, err)
 	for range shards {
 		topic.Partitions = append(topic.Partitions,
-			cluster.Partition{Leader: testBrokerID, Replicas: []ids.BrokerID{testBrokerID}})
+			metadata.Partition{Leader: testBrokerID, Replicas: []ids.BrokerID{testBrokerID}})
 	}
 	for _, f := range change {
 		f(topic)
 	}
-	r.meta.change(func(b *cluster.Builder) { must(r.t, b.PutTopic(topic)) })
+	r.meta.change(func(b *metadata.Builder) { must(r.t, b.PutTopic(topic)) })
 	return r.meta.Image().TopicByID(topic.ID)
 }
 
-func (r *testServer) deleteStream(topic *cluster.Topic) {
-	r.meta.change(func(b *cluster.Builder) { b.DeleteTopic(topic) })
+func (r *testServer) deleteStream(topic *metadata.Topic) {
+	r.meta.change(func(b *metadata.Builder) { b.DeleteTopic(topic) })
 }
 
 func must(t testing.TB, err error) {

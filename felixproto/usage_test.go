@@ -5,16 +5,16 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/felixproto/wire"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestSubscriptionQuotaSpansConnections(t *testing.T) {
-	quota := cluster.Quota{Subscriptions: 1}
-	for name, limit := range map[string]func(*cluster.Builder){
-		"tenant t1": func(b *cluster.Builder) { b.PutTenant(cluster.Tenant{Name: "t1", Quota: quota}) },
-		"namespace t1/default": func(b *cluster.Builder) {
-			b.PutNamespace(cluster.Namespace{Tenant: "t1", Name: "default", Quota: quota})
+	quota := metadata.Quota{Subscriptions: 1}
+	for name, limit := range map[string]func(*metadata.Builder){
+		"tenant t1": func(b *metadata.Builder) { b.PutTenant(metadata.Tenant{Name: "t1", Quota: quota}) },
+		"namespace t1/default": func(b *metadata.Builder) {
+			b.PutNamespace(metadata.Namespace{Tenant: "t1", Name: "default", Quota: quota})
 		},
 	} {
 		r := newTestServer(t, testOptions{})
@@ -29,7 +29,7 @@ func TestSubscriptionQuotaSpansConnections(t *testing.T) {
 		}
 		_ = first.q.CloseWithError(0, "")
 		testutil.Eventually(t, "the subscription is released", func() bool {
-			report := cluster.UsageReport{"t1": {}}
+			report := metadata.UsageReport{"t1": {}}
 			r.server.opts.Broker.MeasureUsage(report)
 			return report["t1"][""].Subscriptions == 0
 		})

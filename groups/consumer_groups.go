@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/groups/consumer"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/pattern"
+	"github.com/felixlog/felix/metadata"
 )
 
 const (
@@ -66,7 +66,7 @@ func (c *Coordinator) ConsumerHeartbeat(r *ConsumerHeartbeatRequest, done func(C
 func (c *Coordinator) validateHeartbeat(r *ConsumerHeartbeatRequest) error {
 	tooLong := func(s string) bool { return len(s) > maxNameBytes }
 	switch {
-	case c.opts.Image().MetadataVersion() < cluster.MetadataV2:
+	case c.opts.Image().MetadataVersion() < metadata.MetadataV2:
 		return errConsumerDisabled
 	case strings.TrimSpace(r.Group) == "":
 		return errcode.Newf(errcode.InvalidRequest, "the group id must not be empty")

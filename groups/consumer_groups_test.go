@@ -7,19 +7,19 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/groups/consumer"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
-func (h *harness) changeImage(change func(*cluster.Builder)) {
-	b := cluster.NewBuilder(h.currentImage())
+func (h *harness) changeImage(change func(*metadata.Builder)) {
+	b := metadata.NewBuilder(h.currentImage())
 	change(b)
 	h.setImage(b.Build(h.currentImage().Version() + 1))
 }
 
 func newConsumerHarness(t *testing.T, change ...func(*Options)) *harness {
 	h := newHarness(t, change...)
-	h.changeImage(func(b *cluster.Builder) { b.SetMetadataVersion(cluster.MetadataV2) })
+	h.changeImage(func(b *metadata.Builder) { b.SetMetadataVersion(metadata.MetadataV2) })
 	return h
 }
 
@@ -71,7 +71,7 @@ func (h *harness) beginHandover() (a, b *testConsumer) {
 
 func TestConsumerProtocolRequiresMetadataV2(t *testing.T) {
 	h := newHarness(t)
-	h.changeImage(func(b *cluster.Builder) { b.SetMetadataVersion(cluster.MetadataV2 - 1) })
+	h.changeImage(func(b *metadata.Builder) { b.SetMetadataVersion(metadata.MetadataV2 - 1) })
 	h.wantKind(h.heartbeat(&testConsumer{id: "a"}), errcode.UnsupportedVersion)
 }
 
@@ -95,8 +95,8 @@ func TestHandoverSurvivesFailover(t *testing.T) {
 func TestConsumerTimeoutsAndExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newConsumerHarness(t, func(o *Options) { o.OffsetRetention = 5 * time.Minute })
-		h.changeImage(func(b *cluster.Builder) {
-			b.PutGroupConfig(&cluster.GroupConfig{Tenant: "t", Group: "g", SessionTimeoutMs: 1_200_000})
+		h.changeImage(func(b *metadata.Builder) {
+			b.PutGroupConfig(&metadata.GroupConfig{Tenant: "t", Group: "g", SessionTimeoutMs: 1_200_000})
 		})
 		h.mustCommit(testKey, 7)
 		a, b := h.beginHandover()

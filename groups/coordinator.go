@@ -15,8 +15,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
 )
@@ -41,8 +41,8 @@ type Coordinator struct {
 	groups atomic.Int64   // number of groups in all shards
 	memory *budget.Budget // bytes of member state in all shards
 
-	applyMu sync.Mutex     // serializes Apply
-	applied *cluster.Image // guarded by applyMu; nil before Start
+	applyMu sync.Mutex      // serializes Apply
+	applied *metadata.Image // guarded by applyMu; nil before Start
 
 	closeOnce sync.Once
 	closed    chan struct{} // closed when Close finishes
@@ -60,8 +60,8 @@ func New(opts Options) (*Coordinator, error) {
 		cancel: func() {}, closed: make(chan struct{}),
 	}
 	c.shards = projection.Register(opts.Host, projection.Options[*shard]{
-		Topic: cluster.GroupsTopicID, Model: projection.ApplyAfterCommit,
-		New: func(r *projection.Runtime[*shard], _ *cluster.Topic, term *replica.Term) (*shard, error) {
+		Topic: metadata.GroupsTopicID, Model: projection.ApplyAfterCommit,
+		New: func(r *projection.Runtime[*shard], _ *metadata.Topic, term *replica.Term) (*shard, error) {
 			return newShard(c, r.ID().Partition, term), nil
 		},
 		OnLoad:         func(took time.Duration, err error) { c.metrics.loadDone(took, err) },
@@ -101,7 +101,7 @@ func (c *Coordinator) Close(ctx context.Context) error {
 // Apply must be called when the metadata changes. It purges the offsets of deleted topics and the groups of deleted
 // tenants. Purging consults Options.Image, which may be newer than img, and ignores an image older than the last one
 // applied.
-func (c *Coordinator) Apply(img *cluster.Image) {
+func (c *Coordinator) Apply(img *metadata.Image) {
 	c.applyMu.Lock()
 	defer c.applyMu.Unlock()
 	if c.applied == nil || img == c.applied || img.Version() < c.applied.Version() {
@@ -113,18 +113,18 @@ func (c *Coordinator) Apply(img *cluster.Image) {
 		c.eachShard((*shard).purgeDeletedTenantsLocked)
 	}
 	gone := false
-	cluster.Diff(before, img, func(_, now *cluster.Topic) { gone = gone || now == nil })
+	metadata.Diff(before, img, func(_, now *metadata.Topic) { gone = gone || now == nil })
 	if gone {
 		c.eachShard((*shard).purgeDeletedTopicsLocked)
 	}
 }
 
 // anyTenantDeleted reports whether any tenant in before has been deleted or recreated in img.
-func anyTenantDeleted(before, img *cluster.Image) bool {
+func anyTenantDeleted(before, img *metadata.Image) bool {
 	if before.LastTenantDeletion() == img.LastTenantDeletion() {
 		return false
 	}
-	return slices.ContainsFunc(before.Tenants(), func(t *cluster.Tenant) bool {
+	return slices.ContainsFunc(before.Tenants(), func(t *metadata.Tenant) bool {
 		return !img.HasTenant(t.Name, t.Incarnation)
 	})
 }
@@ -146,7 +146,7 @@ func shardOf(k Key) int32 {
 	}
 	h ^= h >> 32
 	h ^= h >> 16 // the low bits of FNV alone are weak for short names
-	return int32(h % cluster.GroupsPartitions)
+	return int32(h % metadata.GroupsPartitions)
 }
 
 // do runs request under the lock of k's shard. It returns request's error, or the reason the shard is not loaded.
@@ -159,7 +159,7 @@ func (c *Coordinator) do(k Key, request func(*shard) error) (err error) {
 
 // visit runs f under the lock of shard p, or returns the reason the shard is not loaded.
 func (c *Coordinator) visit(p int32, f func(*shard)) error {
-	id := ids.ShardID{Topic: cluster.GroupsTopicID, Partition: p}
+	id := ids.ShardID{Topic: metadata.GroupsTopicID, Partition: p}
 	return clientError(c.shards.Do(id, func(s *shard, _ *projection.Tx) error {
 		f(s)
 		return nil

@@ -8,9 +8,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // When leadership returns, the coordinator resumes from the log.
@@ -127,7 +127,7 @@ func TestConfirmFailsWithoutAQuorum(t *testing.T) {
 		h := newHarness(t)
 		wantErr(t, h.c.Confirm(testKey), nil)
 		log := h.log(testKey)
-		log.Assign(cluster.Partition{Leader: self, Epoch: log.Replica.Epoch() + 1, Replicas: []ids.BrokerID{self, 2, 3}})
+		log.Assign(metadata.Partition{Leader: self, Epoch: log.Replica.Epoch() + 1, Replicas: []ids.BrokerID{self, 2, 3}})
 		wantErr(t, h.c.Confirm(testKey), ErrNotAvailable)
 	})
 }
@@ -141,7 +141,7 @@ func TestShardLoadsWhenItsTermBegins(t *testing.T) {
 			h.mu.Lock()
 			h.openErr = err
 			h.mu.Unlock()
-			h.opts.Host.TermChanged(ids.ShardID{Topic: cluster.GroupsTopicID, Partition: shardOf(testKey)})
+			h.opts.Host.TermChanged(ids.ShardID{Topic: metadata.GroupsTopicID, Partition: shardOf(testKey)})
 			synctest.Wait()
 		}
 		h.log(testKey).Resign()

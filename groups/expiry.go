@@ -9,8 +9,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // expireLoop calls ExpireOnce periodically until the coordinator closes.
@@ -31,7 +31,7 @@ func (c *Coordinator) expireLoop(ctx context.Context) {
 // members or offsets.
 func (c *Coordinator) ExpireOnce() {
 	const chunkSize = 256 // groups checked before releasing the lock, so that requests can proceed
-	for p := range int32(cluster.GroupsPartitions) {
+	for p := range int32(metadata.GroupsPartitions) {
 		var all []*groupEntry
 		// A shard that is not loaded is skipped until the next pass.
 		_ = c.visit(p, func(s *shard) {
@@ -134,7 +134,7 @@ func (s *shard) purgeDeletedTenantsLocked() {
 // tenantDeleted reports whether k's tenant has been deleted. Being absent from img is not enough, because a previous
 // leader with newer metadata may have written the group. img must also include a tenant deletion made after the
 // tenant was created.
-func tenantDeleted(img *cluster.Image, k Key) bool {
+func tenantDeleted(img *metadata.Image, k Key) bool {
 	return !img.HasTenant(k.Tenant, k.Incarnation) && k.Incarnation < img.LastTenantDeletion()
 }
 

@@ -7,8 +7,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
 )
 
 // recreatedKey is testKey after its tenant has been recreated with incarnation 7.
@@ -54,9 +54,9 @@ func TestTenantDeletionRemovesGroups(t *testing.T) {
 		h.restart()
 	}
 	// Restore the original incarnation to show that tombstones were written.
-	b := cluster.NewBuilder(h.currentImage())
+	b := metadata.NewBuilder(h.currentImage())
 	b.DeleteTenant("t")
-	b.PutTenant(cluster.Tenant{Name: "t"})
+	b.PutTenant(metadata.Tenant{Name: "t"})
 	h.mu.Lock()
 	h.img = b.Build(9)
 	h.mu.Unlock()
@@ -95,20 +95,20 @@ func TestGroupCreatedAfterTenantDeletionIsPurged(t *testing.T) {
 
 // Apply may receive an image that predates a tenant or topic for which offsets have already been committed.
 func TestStaleImageDoesNotPurgeNewOffsets(t *testing.T) {
-	between := func(h *harness) *cluster.Image {
-		b := cluster.NewBuilder(h.currentImage())
+	between := func(h *harness) *metadata.Image {
+		b := metadata.NewBuilder(h.currentImage())
 		b.DeleteTenant("t")
 		b.SetLastTenantDeletion(7)
 		return b.Build(7)
 	}
 	tests := []struct {
 		name   string
-		late   func(*harness) *cluster.Image
-		newest func(*harness) *cluster.Image
+		late   func(*harness) *metadata.Image
+		newest func(*harness) *metadata.Image
 		key    Key
 	}{
-		{"tenant_recreated", between, func(h *harness) *cluster.Image { return h.recreateTenant(7, "t") }, recreatedKey},
-		{"topic_created", func(h *harness) *cluster.Image { return h.buildImage(1) }, func(h *harness) *cluster.Image {
+		{"tenant_recreated", between, func(h *harness) *metadata.Image { return h.recreateTenant(7, "t") }, recreatedKey},
+		{"topic_created", func(h *harness) *metadata.Image { return h.buildImage(1) }, func(h *harness) *metadata.Image {
 			return h.buildImage(1, topicA)
 		}, testKey},
 	}
@@ -137,11 +137,11 @@ func TestLoadKeepsGroupsOfTenantNotYetInMetadata(t *testing.T) {
 	h.setImage(h.recreateTenant(7, "t"))
 	known := h.currentImage()
 	h.mustCommit(recreatedKey, 5)
-	b := cluster.NewBuilder(known)
+	b := metadata.NewBuilder(known)
 	b.DeleteTenant("t")
 	behind := b.Build(6)
 	for _, step := range []struct {
-		img  *cluster.Image
+		img  *metadata.Image
 		want int64
 	}{{behind, 5}, {known, 5}} {
 		h.mu.Lock()
@@ -287,7 +287,7 @@ func TestLoadKeepsOffsetsOfTopicNotYetInMetadata(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
 		h.mustCommit(testKey, 5)
-		lagging := cluster.NewBuilder(h.img)
+		lagging := metadata.NewBuilder(h.img)
 		lagging.DeleteTopic(h.img.TopicByID(topicA)) // absent, but not recorded as deleted
 		h.img = lagging.Build(1)
 		h.restart()

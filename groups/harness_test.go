@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
 	"github.com/felixlog/felix/replica/projection/projectiontest"
@@ -24,15 +24,15 @@ var errDisk = errcode.New(errcode.StorageFailed, "test: disk")
 type harness struct {
 	t      testing.TB
 	c      *Coordinator
-	shards [cluster.GroupsPartitions]*projectiontest.Log
+	shards [metadata.GroupsPartitions]*projectiontest.Log
 	opts   Options
 	// session is the members' session timeout. The default is long, so that members do not expire on a slow machine.
 	session time.Duration
 
 	mu      sync.Mutex
-	img     *cluster.Image
-	openErr error                         // returned by term
-	loads   [cluster.GroupsPartitions]int // calls to term
+	img     *metadata.Image
+	openErr error                          // returned by term
+	loads   [metadata.GroupsPartitions]int // calls to term
 }
 
 var (
@@ -67,31 +67,31 @@ func (h *harness) term(id ids.ShardID) (*replica.Term, error) {
 	return h.shards[id.Partition].Term()
 }
 
-func (h *harness) currentImage() *cluster.Image {
+func (h *harness) currentImage() *metadata.Image {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.img
 }
 
 // buildImage returns metadata with the groups topic and the given topics. version is also used as the leader epoch.
-func (h *harness) buildImage(version uint64, topics ...ids.TopicID) *cluster.Image {
+func (h *harness) buildImage(version uint64, topics ...ids.TopicID) *metadata.Image {
 	h.t.Helper()
 	base := h.img
 	if base == nil {
-		base = cluster.NewImage(nil)
+		base = metadata.NewImage(nil)
 	}
-	b := cluster.NewBuilder(base)
+	b := metadata.NewBuilder(base)
 	if h.img == nil {
 		for _, tenant := range []string{"default", "t", "u"} {
-			b.PutTenant(cluster.Tenant{Name: tenant})
+			b.PutTenant(metadata.Tenant{Name: tenant})
 		}
 	}
 	put := func(id ids.TopicID, tenant, ns, name string, partitions int) {
-		t := &cluster.Topic{
-			ID: id, Tenant: tenant, Namespace: ns, Name: name, Durable: true, Consistency: cluster.ConsistencyLeader,
+		t := &metadata.Topic{
+			ID: id, Tenant: tenant, Namespace: ns, Name: name, Durable: true, Consistency: metadata.ConsistencyLeader,
 		}
 		for range partitions {
-			t.Partitions = append(t.Partitions, cluster.Partition{
+			t.Partitions = append(t.Partitions, metadata.Partition{
 				Leader: self, Epoch: ids.LeaderEpoch(version), Replicas: []ids.BrokerID{self},
 			})
 		}
@@ -99,8 +99,8 @@ func (h *harness) buildImage(version uint64, topics ...ids.TopicID) *cluster.Ima
 			h.t.Fatal(err)
 		}
 	}
-	put(cluster.GroupsTopicID, cluster.SystemTenant, cluster.SystemNamespace, cluster.GroupsTopicName,
-		cluster.GroupsPartitions)
+	put(metadata.GroupsTopicID, metadata.SystemTenant, metadata.SystemNamespace, metadata.GroupsTopicName,
+		metadata.GroupsPartitions)
 	for _, id := range []ids.TopicID{topicA, topicB} {
 		if slices.Contains(topics, id) {
 			put(id, "t", "default", string('a'+rune(id[2])-3), 4)
@@ -114,16 +114,16 @@ func (h *harness) buildImage(version uint64, topics ...ids.TopicID) *cluster.Ima
 
 // recreateTenant returns metadata in which the tenant has been deleted and created again, with version as its
 // incarnation.
-func (h *harness) recreateTenant(version uint64, name string) *cluster.Image {
-	b := cluster.NewBuilder(h.currentImage())
+func (h *harness) recreateTenant(version uint64, name string) *metadata.Image {
+	b := metadata.NewBuilder(h.currentImage())
 	b.DeleteTenant(name)
 	b.SetLastTenantDeletion(version)
-	b.PutTenant(cluster.Tenant{Name: name, Incarnation: version})
+	b.PutTenant(metadata.Tenant{Name: name, Incarnation: version})
 	return b.Build(version)
 }
 
 // setImage makes img the current metadata and applies it to the coordinator.
-func (h *harness) setImage(img *cluster.Image) {
+func (h *harness) setImage(img *metadata.Image) {
 	h.mu.Lock()
 	h.img = img
 	h.mu.Unlock()
@@ -301,8 +301,8 @@ func (h *harness) newTerm() {
 
 // newReplayShard returns an empty shard that is not attached to a runtime.
 func newReplayShard() *shard {
-	image := cluster.NewImage(nil)
-	opts := Options{Image: func() *cluster.Image { return image }}
+	image := metadata.NewImage(nil)
+	opts := Options{Image: func() *metadata.Image { return image }}
 	return newShard(&Coordinator{memory: budget.New(1 << 40), opts: opts}, 0, nil)
 }
 

@@ -12,8 +12,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/felixlog/felix/groups/consumer"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // collector computes the group count, offset count and consumer lag metrics at scrape time.
@@ -124,16 +124,16 @@ func groupLabel(id string) string {
 
 // topicLag is a group's consumer lag on one topic.
 type topicLag struct {
-	topic   *cluster.Topic
+	topic   *metadata.Topic
 	records int64
 }
 
 // lagsLocked returns a group's lag per topic, sorted by topic name.
-func (s *shard) lagsLocked(e *groupEntry, img *cluster.Image, marks map[ids.ShardID]ids.Offset) []topicLag {
+func (s *shard) lagsLocked(e *groupEntry, img *metadata.Image, marks map[ids.ShardID]ids.Offset) []topicLag {
 	if e.removed {
 		return nil
 	}
-	sums := map[*cluster.Topic]int64{}
+	sums := map[*metadata.Topic]int64{}
 	for at, o := range e.offsets {
 		t := img.TopicByID(s.topics.id(at))
 		if t == nil {

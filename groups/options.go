@@ -9,8 +9,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica/projection"
 )
 
@@ -18,12 +18,12 @@ import (
 type Options struct {
 	Host *projection.Host // runs the shards of the groups topic
 	// Image returns this node's latest metadata. It never returns nil.
-	Image func() *cluster.Image
+	Image func() *metadata.Image
 	// HighWatermarks returns the known high watermarks of the cluster's shards. It is called at most once per scrape,
 	// without locks held. If it is nil, lag is not reported.
 	HighWatermarks func() map[ids.ShardID]ids.Offset
 	// DefaultNamespace is the namespace whose topics have no prefix in subscriptions. Default
-	// cluster.DefaultNamespace.
+	// metadata.DefaultNamespace.
 	DefaultNamespace string
 
 	MinSessionTimeout time.Duration // group.min.session.timeout.ms; default 6 s
@@ -54,7 +54,7 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
-	o.DefaultNamespace = cmp.Or(o.DefaultNamespace, cluster.DefaultNamespace)
+	o.DefaultNamespace = cmp.Or(o.DefaultNamespace, metadata.DefaultNamespace)
 	o.MinSessionTimeout = cmp.Or(o.MinSessionTimeout, 6*time.Second)
 	o.MaxSessionTimeout = cmp.Or(o.MaxSessionTimeout, 30*time.Minute)
 	o.InitialRebalanceDelay = cmp.Or(o.InitialRebalanceDelay, 3*time.Second)

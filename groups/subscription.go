@@ -3,14 +3,14 @@ package groups
 import (
 	"encoding/binary"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // topicName returns the name that Kafka clients use for t.
-func (c *Coordinator) topicName(t *cluster.Topic) string {
-	if t.ID == cluster.GroupsTopicID {
-		return cluster.GroupsKafkaName
+func (c *Coordinator) topicName(t *metadata.Topic) string {
+	if t.ID == metadata.GroupsTopicID {
+		return metadata.GroupsKafkaName
 	}
 	if t.Namespace == c.opts.DefaultNamespace {
 		return t.Name
@@ -19,9 +19,9 @@ func (c *Coordinator) topicName(t *cluster.Topic) string {
 }
 
 // topicByName returns the topic that the Kafka clients of k's tenant know by name, or nil.
-func (c *Coordinator) topicByName(img *cluster.Image, k Key, name string) *cluster.Topic {
-	if name == cluster.GroupsKafkaName {
-		return img.TopicByID(cluster.GroupsTopicID)
+func (c *Coordinator) topicByName(img *metadata.Image, k Key, name string) *metadata.Topic {
+	if name == metadata.GroupsKafkaName {
+		return img.TopicByID(metadata.GroupsTopicID)
 	}
 	namespace, stream, ok := ids.CutNamespace(name, c.opts.DefaultNamespace)
 	if !ok {
@@ -29,7 +29,7 @@ func (c *Coordinator) topicByName(img *cluster.Image, k Key, name string) *clust
 	}
 	t := img.Topic(k.Tenant, namespace, stream)
 	if t == nil || !t.Durable || t.Internal || !img.HasTenant(k.Tenant, k.Incarnation) ||
-		cluster.ValidateTopicName(name) != nil {
+		metadata.ValidateTopicName(name) != nil {
 		return nil
 	}
 	return t

@@ -6,9 +6,9 @@ import (
 	"errors"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 )
 
@@ -145,7 +145,7 @@ func (c *Coordinator) ConfirmStable(k Key) (unstable []TopicPartition, _ error) 
 func (c *Coordinator) WriteMarker(
 	_ context.Context, id ids.ShardID, epoch ids.LeaderEpoch, m replica.EndTransaction,
 ) (wait func() error, err error) {
-	if id.Partition < 0 || id.Partition >= cluster.GroupsPartitions {
+	if id.Partition < 0 || id.Partition >= metadata.GroupsPartitions {
 		return nil, ErrNotCoordinator
 	}
 	result := make(chan error, 1)
@@ -214,7 +214,7 @@ func (c *Coordinator) OpenTransactions() (open []replica.OpenTransaction) {
 		for id, p := range s.txns.producers {
 			if p.offsets > 0 {
 				open = append(open, replica.OpenTransaction{
-					Shard: ids.ShardID{Topic: cluster.GroupsTopicID, Partition: s.index}, LeaderEpoch: s.term.Bounds().Epoch,
+					Shard: ids.ShardID{Topic: metadata.GroupsTopicID, Partition: s.index}, LeaderEpoch: s.term.Bounds().Epoch,
 					ProducerID: id, ProducerEpoch: p.epoch, CoordinatorEpoch: p.coordinatorEpoch, Start: p.start,
 				})
 			}

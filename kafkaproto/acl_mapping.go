@@ -7,9 +7,9 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 const (
@@ -22,19 +22,19 @@ const (
 
 // subjectOf returns the policy subject for an ACL principal, or "" if there is none.
 func subjectOf(principal string) string {
-	if s, ok := strings.CutPrefix(principal, subjectPrincipal); ok && !strings.HasPrefix(s, cluster.UserPrefix) {
+	if s, ok := strings.CutPrefix(principal, subjectPrincipal); ok && !strings.HasPrefix(s, metadata.UserPrefix) {
 		return s
 	}
 	user, ok := strings.CutPrefix(principal, userPrincipal)
 	if !ok || user == "" || user == auth.Any || user == "ANONYMOUS" {
 		return ""
 	}
-	return cluster.UserPrefix + user
+	return metadata.UserPrefix + user
 }
 
 // principalOf is the inverse of subjectOf.
 func principalOf(subject string) string {
-	if user, ok := strings.CutPrefix(subject, cluster.UserPrefix); ok {
+	if user, ok := strings.CutPrefix(subject, metadata.UserPrefix); ok {
 		return userPrincipal + user
 	}
 	return subjectPrincipal + subject
@@ -52,7 +52,7 @@ type acl struct {
 	aclResource
 	principal string
 	operation kmsg.ACLOperation
-	policy    *cluster.Policy
+	policy    *metadata.Policy
 }
 
 // resourceKinds maps ACL resource types to policy objects.
@@ -81,15 +81,15 @@ var actionOperations = func() map[auth.Action]kmsg.ACLOperation {
 }()
 
 // policyOf returns the policy that enforces a, or an InvalidRequest error if no policy has exactly that effect.
-func policyOf(tenant string, a *kmsg.CreateACLsRequestCreation) (cluster.Policy, error) {
+func policyOf(tenant string, a *kmsg.CreateACLsRequestCreation) (metadata.Policy, error) {
 	if problem := aclProblem(a); problem != "" {
-		return cluster.Policy{}, errcode.Newf(errcode.InvalidRequest, "this ACL cannot be enforced: %s", problem)
+		return metadata.Policy{}, errcode.Newf(errcode.InvalidRequest, "this ACL cannot be enforced: %s", problem)
 	}
 	o := auth.Object{
 		Kind: resourceKinds[a.ResourceType], Tenant: tenant, Leaf: a.ResourceName,
 		Prefix: a.ResourcePatternType == prefixed,
 	}
-	p := cluster.Policy{
+	p := metadata.Policy{
 		Tenant: tenant, Subject: subjectOf(a.Principal), Object: o.String(), Action: operationActions[a.Operation].String(),
 	}
 	_, err := auth.ParsePermission(p.Action + ":" + p.Object)
@@ -121,7 +121,7 @@ func aclProblem(a *kmsg.CreateACLsRequestCreation) string {
 }
 
 // aclOf returns p as an ACL, or false if it has no such form.
-func (n topicNamer) aclOf(p *cluster.Policy) (acl, bool) {
+func (n topicNamer) aclOf(p *metadata.Policy) (acl, bool) {
 	perm, err := auth.ParsePermission(p.Action + ":" + p.Object)
 	operation, listed := actionOperations[perm.Action]
 	if err != nil || !listed {
@@ -168,7 +168,7 @@ func (p *aclPermissions) Allowed(action broker.Action, namespace, stream string)
 	if int(action) >= len(aclActions) {
 		return false
 	}
-	kind, name := auth.KafkaTopicObject, make([]byte, 0, cluster.MaxTopicLength)
+	kind, name := auth.KafkaTopicObject, make([]byte, 0, metadata.MaxTopicLength)
 	switch {
 	case action == broker.GroupConsume || action == broker.GroupManage || action == broker.GroupDescribe:
 		kind = auth.KafkaGroupObject

@@ -9,8 +9,8 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 var defaultNames = topicNamer{defaultNamespace: "default"}
@@ -96,7 +96,7 @@ func TestInexactACLsAreRejected(t *testing.T) {
 func TestStreamPoliciesAreListedAsACLs(t *testing.T) {
 	var got []string
 	for _, object := range []string{"*/*", "default/*", "default/a", "n/*", "n/a"} {
-		if a, ok := defaultNames.aclOf(&cluster.Policy{Action: "stream.publish", Object: "stream:t/" + object}); ok {
+		if a, ok := defaultNames.aclOf(&metadata.Policy{Action: "stream.publish", Object: "stream:t/" + object}); ok {
 			got = append(got, a.pattern.String()+" "+a.name)
 		}
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 // DescribeAcls, CreateAcls and DeleteAcls, versions 1 to 3.
@@ -41,7 +41,7 @@ func (c *call) authorizeACLs(a auth.Action) error {
 
 // acls returns the ACLs of the caller's tenant.
 func (c *call) acls() (list []acl) {
-	for p := range c.image().PoliciesAfter(cluster.Policy{Tenant: c.caller().Tenant}) {
+	for p := range c.image().PoliciesAfter(metadata.Policy{Tenant: c.caller().Tenant}) {
 		if a, ok := c.srv.names.aclOf(p); ok {
 			list = append(list, a)
 		}
@@ -113,7 +113,7 @@ func handleCreateACLs(c *call) {
 	policies, err := c.policiesOf(req.Creations)
 	for i := range resp.Results {
 		if err == nil {
-			err = c.changeAccess(cluster.PutPolicy{Policy: policies[i]}, describePolicy(&policies[i]))
+			err = c.changeAccess(metadata.PutPolicy{Policy: policies[i]}, describePolicy(&policies[i]))
 		}
 		resp.Results[i].ErrorCode, resp.Results[i].ErrorMessage = c.errorFields(err)
 	}
@@ -122,11 +122,11 @@ func handleCreateACLs(c *call) {
 
 // policiesOf authorizes and converts a request's ACLs. One invalid ACL fails them all, because storing an ALLOW
 // without its accompanying DENY would grant more than was intended.
-func (c *call) policiesOf(creations []kmsg.CreateACLsRequestCreation) ([]cluster.Policy, error) {
+func (c *call) policiesOf(creations []kmsg.CreateACLsRequestCreation) ([]metadata.Policy, error) {
 	if err := c.authorizeACLs(auth.RBACPolicyManage); err != nil {
 		return nil, err
 	}
-	var policies []cluster.Policy
+	var policies []metadata.Policy
 	for i := range creations {
 		p, err := policyOf(c.caller().Tenant, &creations[i])
 		if err != nil {
@@ -137,7 +137,7 @@ func (c *call) policiesOf(creations []kmsg.CreateACLsRequestCreation) ([]cluster
 	return policies, nil
 }
 
-func describePolicy(p *cluster.Policy) string {
+func describePolicy(p *metadata.Policy) string {
 	return p.Action + " on " + p.Object + " for " + p.Subject
 }
 
@@ -173,7 +173,7 @@ func (c *call) deleteACL(a acl) kmsg.DeleteACLsResponseResultMatchingACL {
 		ResourceType: a.kind, ResourceName: a.name, ResourcePatternType: a.pattern,
 		Principal: a.principal, Host: auth.Any, Operation: a.operation, PermissionType: kmsg.ACLPermissionTypeAllow,
 	}
-	err := c.changeAccess(cluster.DeletePolicy{Policy: *a.policy}, describePolicy(a.policy))
+	err := c.changeAccess(metadata.DeletePolicy{Policy: *a.policy}, describePolicy(a.policy))
 	if errcode.Of(err) != errcode.ResourceNotFound { // a concurrent request may have deleted it
 		out.ErrorCode, out.ErrorMessage = c.errorFields(err)
 	}

@@ -6,7 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/groups/txn"
+	"github.com/felixlog/felix/txn"
 )
 
 // AddOffsetsToTxn, versions 0 to 4.

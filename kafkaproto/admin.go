@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // adminBackend extends backend with the broker operations used by the offset, producer ID, topic and config APIs.
@@ -21,15 +21,15 @@ type adminBackend interface {
 	DeleteTopics(ctx context.Context, caller *Caller, topics []broker.TopicName) []broker.TopicResult
 	CreatePartitions(ctx context.Context, caller *Caller, topics []broker.NewPartitions,
 		validateOnly bool) []broker.TopicResult
-	ReassignPartitions(ctx context.Context, caller *Caller, changes []cluster.Reassignment) []broker.TopicResult
-	ThrottleNode(ctx context.Context, caller *Caller, cmd cluster.ThrottleNode, validateOnly bool) error
-	AlterTopicDefaults(ctx context.Context, caller *Caller, cmd cluster.SetTopicDefaults) error
-	AlterGroupConfig(ctx context.Context, caller *Caller, cmd cluster.SetGroupConfig, validateOnly bool) error
+	ReassignPartitions(ctx context.Context, caller *Caller, changes []metadata.Reassignment) []broker.TopicResult
+	ThrottleNode(ctx context.Context, caller *Caller, cmd metadata.ThrottleNode, validateOnly bool) error
+	AlterTopicDefaults(ctx context.Context, caller *Caller, cmd metadata.SetTopicDefaults) error
+	AlterGroupConfig(ctx context.Context, caller *Caller, cmd metadata.SetGroupConfig, validateOnly bool) error
 	AlterTopicConfigs(ctx context.Context, caller *Caller, topics []broker.ConfigChanges,
 		validateOnly bool) []broker.TopicResult
-	ClientQuotas(caller *Caller) ([]*cluster.ClientQuota, error)
-	AlterClientQuotas(ctx context.Context, caller *Caller, changes []cluster.QuotaChange, validateOnly bool) []error
-	ChangeAccess(ctx context.Context, caller *Caller, cmd cluster.Command) error
+	ClientQuotas(caller *Caller) ([]*metadata.ClientQuota, error)
+	AlterClientQuotas(ctx context.Context, caller *Caller, changes []metadata.QuotaChange, validateOnly bool) []error
+	ChangeAccess(ctx context.Context, caller *Caller, cmd metadata.Command) error
 	AllocateProducerID(ctx context.Context) (int64, error)
 	Replicas() []broker.ReplicaStatus
 }
@@ -70,7 +70,7 @@ func (c *call) adminContext(timeoutMs int32) (context.Context, context.CancelFun
 }
 
 // lookupShard is openShard for the admin APIs.
-func (c *call) lookupShard(t *cluster.Topic, partition int32, epoch ids.LeaderEpoch) (adminShard, error) {
+func (c *call) lookupShard(t *metadata.Topic, partition int32, epoch ids.LeaderEpoch) (adminShard, error) {
 	if t.Internal {
 		t = c.srv.backend.Image().TopicByID(t.ID) // see offsetsTopic
 	}

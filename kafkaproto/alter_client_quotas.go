@@ -5,8 +5,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 // AlterClientQuotas, versions 0 and 1.
@@ -14,7 +14,7 @@ import (
 //	1  flexible
 //
 // Each entity is changed atomically. A null name denotes the default entity. Overlapping quotas have the same
-// precedence as in Kafka; see cluster.TenantQuotas.
+// precedence as in Kafka; see metadata.TenantQuotas.
 //
 // Differences from Kafka: quotas belong to a tenant, and changing them requires tenant.manage. Only producer_byte_rate
 // and consumer_byte_rate are supported; other keys get INVALID_CONFIG. IP entities and duplicate entities get
@@ -26,14 +26,14 @@ func handleAlterClientQuotas(c *call) {
 	req := c.req.(*kmsg.AlterClientQuotasRequest)
 	resp := c.emptyResponse().(*kmsg.AlterClientQuotasResponse)
 	errs := make([]error, len(req.Entries))
-	seen := keyCounts[cluster.QuotaEntity]{}
-	changes := make([]cluster.QuotaChange, len(req.Entries))
+	seen := keyCounts[metadata.QuotaEntity]{}
+	changes := make([]metadata.QuotaChange, len(req.Entries))
 	for i := range req.Entries {
 		if changes[i], errs[i] = parseQuotaChange(&req.Entries[i]); errs[i] == nil {
 			seen.add(changes[i].Entity)
 		}
 	}
-	var wanted []cluster.QuotaChange
+	var wanted []metadata.QuotaChange
 	var indexes []int
 	for i := range changes {
 		switch {
@@ -63,8 +63,8 @@ func handleAlterClientQuotas(c *call) {
 	c.reply(resp)
 }
 
-func parseQuotaChange(requested *kmsg.AlterClientQuotasRequestEntry) (cluster.QuotaChange, error) {
-	var out cluster.QuotaChange
+func parseQuotaChange(requested *kmsg.AlterClientQuotasRequestEntry) (metadata.QuotaChange, error) {
+	var out metadata.QuotaChange
 	for i := range requested.Entity {
 		if err := addEntityPart(&out.Entity, requested.Entity[i].Type, requested.Entity[i].Name); err != nil {
 			return out, err
@@ -75,11 +75,11 @@ func parseQuotaChange(requested *kmsg.AlterClientQuotasRequestEntry) (cluster.Qu
 	}
 	for i := range requested.Ops {
 		op := &requested.Ops[i]
-		rate, err := cluster.ParseQuotaRate(op.Key)
+		rate, err := metadata.ParseQuotaRate(op.Key)
 		if err != nil {
 			return out, err
 		}
-		change := cluster.RateChange{Rate: rate}
+		change := metadata.RateChange{Rate: rate}
 		if !op.Remove {
 			if op.Value != math.Trunc(op.Value) || !(op.Value >= 1 && op.Value < math.MaxInt64) {
 				return out, errcode.Newf(errcode.InvalidRequest, "quota %s must be a positive integer, got %g",
@@ -93,8 +93,8 @@ func parseQuotaChange(requested *kmsg.AlterClientQuotasRequestEntry) (cluster.Qu
 }
 
 // addEntityPart sets the user or client ID of e from one component of a request's entity.
-func addEntityPart(e *cluster.QuotaEntity, kind string, name *string) error {
-	var part *cluster.QuotaName
+func addEntityPart(e *metadata.QuotaEntity, kind string, name *string) error {
+	var part *metadata.QuotaName
 	switch kind {
 	case entityUser:
 		part = &e.User
@@ -106,16 +106,16 @@ func addEntityPart(e *cluster.QuotaEntity, kind string, name *string) error {
 	default:
 		return errcode.Newf(errcode.InvalidRequest, "unhandled client quota entity type %.64q", kind)
 	}
-	if part.Kind != cluster.QuotaAny {
+	if part.Kind != metadata.QuotaAny {
 		return errcode.Newf(errcode.InvalidRequest, "entity type %s appears twice in one entity", kind)
 	}
 	switch {
 	case name == nil:
-		part.Kind = cluster.QuotaDefault
+		part.Kind = metadata.QuotaDefault
 	case *name == "":
 		return errcode.Newf(errcode.InvalidRequest, "the %s name is empty; use null for the default", kind)
 	default:
-		*part = cluster.QuotaName{Kind: cluster.QuotaNamed, Name: *name}
+		*part = metadata.QuotaName{Kind: metadata.QuotaNamed, Name: *name}
 	}
 	return nil
 }

@@ -7,8 +7,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // AlterConfigs, versions 0 to 2.
@@ -31,7 +32,7 @@ import (
 type resourceChange struct {
 	kind     kmsg.ConfigResourceType
 	name     string
-	changes  []cluster.ConfigChange
+	changes  []kafkaconfig.ConfigChange
 	nullKeys []string // keys whose required value is null
 }
 
@@ -56,7 +57,7 @@ func handleAlterConfigs(c *call) {
 		r := &req.Resources[i]
 		list[i] = resourceChange{kind: r.ResourceType, name: r.ResourceName}
 		for j := range r.Configs {
-			list[i].add(r.Configs[j].Name, cluster.ConfigSet, r.Configs[j].Value)
+			list[i].add(r.Configs[j].Name, kafkaconfig.ConfigSet, r.Configs[j].Value)
 		}
 	}
 	resp.Resources = make([]kmsg.AlterConfigsResponseResource, 0, len(list))
@@ -77,7 +78,7 @@ func handleIncrementalAlterConfigs(c *call) {
 		r := &req.Resources[i]
 		list[i] = resourceChange{kind: r.ResourceType, name: r.ResourceName}
 		for j := range r.Configs {
-			list[i].add(r.Configs[j].Name, cluster.ConfigOp(r.Configs[j].Op), r.Configs[j].Value)
+			list[i].add(r.Configs[j].Name, kafkaconfig.ConfigOp(r.Configs[j].Op), r.Configs[j].Value)
 		}
 	}
 	resp.Resources = make([]kmsg.IncrementalAlterConfigsResponseResource, 0, len(list))
@@ -90,12 +91,12 @@ func handleIncrementalAlterConfigs(c *call) {
 	c.reply(resp)
 }
 
-func (r *resourceChange) add(name string, op cluster.ConfigOp, value *string) {
-	ch := cluster.ConfigChange{Name: name, Op: op}
+func (r *resourceChange) add(name string, op kafkaconfig.ConfigOp, value *string) {
+	ch := kafkaconfig.ConfigChange{Name: name, Op: op}
 	switch {
 	case value != nil:
 		ch.Value = *value
-	case op != cluster.ConfigDelete:
+	case op != kafkaconfig.ConfigDelete:
 		r.nullKeys = append(r.nullKeys, name)
 	}
 	r.changes = append(r.changes, ch)
@@ -139,7 +140,7 @@ func (c *call) alterConfigs(list []resourceChange, replace, validateOnly bool) [
 			continue
 		}
 		o := resourceResult{kind: r.kind, name: r.name}
-		var t *cluster.Topic
+		var t *metadata.Topic
 		if key == (resourceKey{kind: kmsg.ConfigResourceTypeBroker}) && !duplicate {
 			o.err = c.alterTopicDefaults(r, replace, validateOnly)
 		} else if r.kind == kmsg.ConfigResourceTypeBroker && !duplicate {
@@ -169,11 +170,11 @@ func (c *call) alterTopicDefaults(r *resourceChange, replace, validateOnly bool)
 	ctx, cancel := c.adminContext(0)
 	defer cancel()
 	return c.admin().AlterTopicDefaults(ctx, c.caller(),
-		cluster.SetTopicDefaults{Changes: r.changes, Replace: replace, ValidateOnly: validateOnly})
+		metadata.SetTopicDefaults{Changes: r.changes, Replace: replace, ValidateOnly: validateOnly})
 }
 
 // alterableTopic returns the topic that r refers to, if the change is well formed and the caller is authorized.
-func (c *call) alterableTopic(image *cluster.Image, r *resourceChange, duplicate bool) (*cluster.Topic, error) {
+func (c *call) alterableTopic(image *metadata.Image, r *resourceChange, duplicate bool) (*metadata.Topic, error) {
 	switch {
 	case duplicate:
 		return nil, errDuplicateResource

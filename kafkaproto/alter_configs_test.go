@@ -6,8 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 func TestAlterConfigs(t *testing.T) {
@@ -158,7 +158,7 @@ func TestEveryTopicDefaultCanBeSetAndDeleted(t *testing.T) {
 			t.Errorf("%s is %s from %v, want %s from %v", name, *c.Value, c.Source, value, source)
 		}
 	}
-	for _, d := range cluster.TopicConfigs() {
+	for _, d := range kafkaconfig.TopicConfigs() {
 		for _, s := range d.Synonyms {
 			value, effective := d.Default, d.Default
 			if s.UnitMs != 0 {

@@ -6,8 +6,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 // AlterPartitionReassignments, versions 0 and 1, flexible.
@@ -29,7 +29,7 @@ func handleAlterPartitionReassignments(c *call) {
 		return
 	}
 	image := c.image()
-	var changes []cluster.Reassignment
+	var changes []metadata.Reassignment
 	var results []*kmsg.AlterPartitionAssignmentsResponseTopicPartition // parallel to changes
 	for i := range req.Topics {
 		requested := &req.Topics[i]
@@ -39,7 +39,7 @@ func handleAlterPartitionReassignments(c *call) {
 		t, topicErr := c.authorizeTopic(image, requested.Topic, broker.StreamManage)
 		for j := range requested.Partitions {
 			p, result := &requested.Partitions[j], &out.Partitions[j]
-			change, err := cluster.Reassignment{}, topicErr
+			change, err := metadata.Reassignment{}, topicErr
 			if err == nil {
 				change, err = newReassignment(t, p, req.AllowReplicationFactorChange)
 			}
@@ -60,9 +60,9 @@ func handleAlterPartitionReassignments(c *call) {
 
 // newReassignment converts one partition of the request. The controller validates the brokers.
 func newReassignment(
-	t *cluster.Topic, p *kmsg.AlterPartitionAssignmentsRequestTopicPartition, mayResize bool,
-) (cluster.Reassignment, error) {
-	change := cluster.Reassignment{Topic: t.ID, Partition: p.Partition}
+	t *metadata.Topic, p *kmsg.AlterPartitionAssignmentsRequestTopicPartition, mayResize bool,
+) (metadata.Reassignment, error) {
+	change := metadata.Reassignment{Topic: t.ID, Partition: p.Partition}
 	if p.Partition < 0 || int(p.Partition) >= len(t.Partitions) {
 		return change, errNoPartition
 	}

@@ -5,9 +5,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/kafkaproto/internal/wire"
+	"github.com/felixlog/felix/metadata"
 )
 
 // ApiVersions, versions 0 to 4.
@@ -34,7 +34,7 @@ func handleAPIVersions(c *call) {
 	for _, a := range c.srv.apis.sorted {
 		// Some clients choose their group protocol by whether these are listed.
 		if (a.key == keyConsumerGroupHeartbeat || a.key == keyConsumerGroupDescribe) &&
-			c.srv.backend.Image().MetadataVersion() < cluster.MetadataV2 {
+			c.srv.backend.Image().MetadataVersion() < metadata.MetadataV2 {
 			continue
 		}
 		resp.ApiKeys = append(resp.ApiKeys, a.advertisement())

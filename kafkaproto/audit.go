@@ -10,9 +10,9 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/audit"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // maxAuditedRequestBytes is the size up to which the entry for a change includes the request.
@@ -48,7 +48,7 @@ func (c *call) auditTopicDenial(err error, name string, id ids.TopicID) {
 }
 
 // changeAccess applies and audits a change to the users or rules of the caller's tenant. It does not authorize it.
-func (c *call) changeAccess(cmd cluster.Command, description string) error {
+func (c *call) changeAccess(cmd metadata.Command, description string) error {
 	ctx, cancel := c.adminContext(0)
 	defer cancel()
 	err := c.admin().ChangeAccess(ctx, c.caller(), cmd)
@@ -110,7 +110,7 @@ type responseItem struct {
 
 // objectFields maps the response fields that name a resource to the prefix of its name in the audit log.
 var objectFields = map[string]string{
-	"Group": "group:", "Key": "group:", "Topic": "topic:", "ResourceName": "config:", "User": cluster.UserPrefix,
+	"Group": "group:", "Key": "group:", "Topic": "topic:", "ResourceName": "config:", "User": metadata.UserPrefix,
 }
 
 // walk visits the struct v and the structs in its slices. item describes the enclosing struct.

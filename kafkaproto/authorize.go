@@ -5,13 +5,13 @@ import (
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 // authorizeTopic returns the named topic if the caller may perform one of the actions, or any action if none is
 // given. It checks permission (errForbidden) before existence (errNoTopic). An internal topic cannot be managed.
-func (c *call) authorizeTopic(image *cluster.Image, name string, actions ...broker.Action) (*cluster.Topic, error) {
+func (c *call) authorizeTopic(image *metadata.Image, name string, actions ...broker.Action) (*metadata.Topic, error) {
 	namespace, stream, err := c.srv.names.split(name)
 	if err != nil {
 		return nil, errNoTopic

@@ -8,10 +8,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestTopicAdminRequiresPermission(t *testing.T) {
@@ -179,7 +179,7 @@ var topicRequests = []struct {
 func TestInMemoryStreamsAreHidden(t *testing.T) {
 	h := newBrokerHarness(t, nil)
 	oneRecord = makeBatch(t, 1, []byte("x"))
-	res, err := h.meta.Propose(t.Context(), cluster.CreateTopics{Topics: []cluster.NewTopic{
+	res, err := h.meta.Propose(t.Context(), metadata.CreateTopics{Topics: []metadata.NewTopic{
 		{
 			ID: ids.TopicID{1: 1}, Tenant: "default", Namespace: "default", Name: "memory", Partitions: 1,
 			ReplicationFactor: 1, CreateNamespace: true,

@@ -6,8 +6,8 @@ import (
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // shard is the subset of broker.RecordView used by Produce and Fetch.
@@ -43,11 +43,11 @@ type shardReader interface {
 // backend is the subset of the broker used by Produce, Fetch and Metadata. brokerAdapter implements it.
 type backend interface {
 	Self() ids.BrokerID
-	Image() *cluster.Image
+	Image() *metadata.Image
 	// LeadershipChanged returns a channel that is closed when the metadata or this node's leaderships next change.
 	LeadershipChanged() <-chan struct{}
 	// Shard returns the open shard of a partition that this node leads.
-	Shard(t *cluster.Topic, partition int32) (shard, error)
+	Shard(t *metadata.Topic, partition int32) (shard, error)
 	// AwaitShard is like Shard, but waits during a change of leadership. See broker.Leaders.AwaitShard.
 	AwaitShard(ctx context.Context, id ids.ShardID, arrived time.Time) (shard, error)
 	// AwaitFailover waits briefly while a failed leader is being replaced.
@@ -62,9 +62,9 @@ type backend interface {
 	ObservePublishLatency(took time.Duration)
 	// ChargeClientQuota charges bytes to the client's quota and returns the throttle time. Pass 0 bytes to query the
 	// throttle time only.
-	ChargeClientQuota(caller *Caller, client string, rate cluster.QuotaRate, bytes int) time.Duration
+	ChargeClientQuota(caller *Caller, client string, rate metadata.QuotaRate, bytes int) time.Duration
 	// PublishDebt returns the time until a tenant or namespace is within its publish quota.
-	PublishDebt(scope cluster.Scope) time.Duration
+	PublishDebt(scope metadata.Scope) time.Duration
 	// CreateTopic creates a durable topic with the broker's defaults. It succeeds if the topic already exists.
 	CreateTopic(ctx context.Context, caller *Caller, namespace, stream string) error
 }
@@ -121,7 +121,7 @@ var (
 )
 
 // Shard implements backend.
-func (b brokerAdapter) Shard(t *cluster.Topic, partition int32) (shard, error) {
+func (b brokerAdapter) Shard(t *metadata.Topic, partition int32) (shard, error) {
 	return recordView(b.Broker.Shard(t, partition))
 }
 

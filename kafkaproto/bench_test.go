@@ -9,9 +9,9 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // stubShard discards appends and always returns the same batch, so that benchmarks measure only this package.
@@ -42,7 +42,7 @@ type stubBackend struct {
 	stub *stubShard
 }
 
-func (n stubBackend) Shard(*cluster.Topic, int32) (shard, error) { return n.stub, nil }
+func (n stubBackend) Shard(*metadata.Topic, int32) (shard, error) { return n.stub, nil }
 
 // newBenchConn returns a server connection without a reader goroutine, for use with handleFrame. Its peer discards
 // all responses.

@@ -8,8 +8,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 // handler handles one request. The connection's reader waits for it, so a handler that blocks delays only that
@@ -49,10 +49,10 @@ func (c *call) caller() *Caller { return c.conn.currentCaller() }
 
 // image returns the current cluster metadata. If the caller's tenant has been deleted, it returns an empty image, so
 // that the closing connection cannot see a new tenant with the same name.
-func (c *call) image() *cluster.Image {
+func (c *call) image() *metadata.Image {
 	img := c.srv.backend.Image()
 	if caller := c.caller(); caller.Authenticated() && !img.HasTenant(caller.Tenant, caller.Incarnation) {
-		return cluster.NewImage(img.Defaults())
+		return metadata.NewImage(img.Defaults())
 	}
 	return img
 }

@@ -8,13 +8,14 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 type configSynonym = kmsg.DescribeConfigsResponseResourceConfigConfigSynonym
 
 // topicConfigValue returns the effective value of a topic config and its source.
-func topicConfigValue(d *cluster.ConfigDef, t *cluster.Topic, image *cluster.Image) (string, kmsg.ConfigSource) {
+func topicConfigValue(d *kafkaconfig.ConfigDef, t *metadata.Topic, image *metadata.Image) (string, kmsg.ConfigSource) {
 	if v, set := t.Overrides[d.Name]; set {
 		return v, kmsg.ConfigSourceDynamicTopicConfig
 	}
@@ -27,7 +28,7 @@ func topicConfigValue(d *cluster.ConfigDef, t *cluster.Topic, image *cluster.Ima
 // topicConfigSynonyms returns the synonyms of a topic config in order of precedence: the topic override, cluster-wide
 // defaults, the node's setting and the built-in default. The built-in default uses the same name as in Kafka, which
 // prefers hours to minutes to milliseconds.
-func topicConfigSynonyms(d *cluster.ConfigDef, t *cluster.Topic, image *cluster.Image) []configSynonym {
+func topicConfigSynonyms(d *kafkaconfig.ConfigDef, t *metadata.Topic, image *metadata.Image) []configSynonym {
 	out := []configSynonym{}
 	add := func(name, value string, source kmsg.ConfigSource) {
 		out = append(out, configSynonym{Name: name, Value: &value, Source: source})
@@ -61,7 +62,7 @@ func inUnit(value string, unitMs int64) string {
 }
 
 // brokerConfigValues returns this node's settings, keyed by Kafka broker config name.
-func (c *call) brokerConfigValues(image *cluster.Image) map[string]string {
+func (c *call) brokerConfigValues(image *metadata.Image) map[string]string {
 	o := &c.srv.opts
 	self := strconv.Itoa(int(c.admin().Self()))
 	values := map[string]string{

@@ -8,8 +8,8 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/groups/consumer"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // ConsumerGroupHeartbeat (KIP-848), versions 0 and 1, flexible.
@@ -69,7 +69,7 @@ func (c *call) mayDescribeName(name string) bool {
 
 // findTopics returns the names of the matching topics that the caller may describe.
 func (c *call) findTopics(match func(string) bool) (names []string) {
-	c.srv.eachTopic(c.image(), c.caller().Tenant, func(name string, t *cluster.Topic) {
+	c.srv.eachTopic(c.image(), c.caller().Tenant, func(name string, t *metadata.Topic) {
 		if !t.Internal && match(name) && mayDescribe(c.caller(), t.Namespace, t.Name) {
 			names = append(names, name)
 		}

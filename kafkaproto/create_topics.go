@@ -4,9 +4,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // CreateTopics, versions 0 to 7.
@@ -124,7 +125,7 @@ func parseAssignment(list []kmsg.CreateTopicsRequestTopicReplicaAssignment) ([][
 }
 
 func (c *call) fillCreateResult(
-	out *kmsg.CreateTopicsResponseTopic, res broker.TopicResult, image *cluster.Image, validateOnly bool,
+	out *kmsg.CreateTopicsResponseTopic, res broker.TopicResult, image *metadata.Image, validateOnly bool,
 ) {
 	if res.Err != nil {
 		out.ErrorCode, out.ErrorMessage = c.errorFields(res.Err)
@@ -137,8 +138,8 @@ func (c *call) fillCreateResult(
 		return
 	}
 	out.NumPartitions, out.ReplicationFactor = int32(len(res.Topic.Partitions)), int16(res.Topic.ReplicationFactor)
-	out.Configs = make([]kmsg.CreateTopicsResponseTopicConfig, 0, len(cluster.TopicConfigs()))
-	for _, d := range cluster.TopicConfigs() {
+	out.Configs = make([]kmsg.CreateTopicsResponseTopicConfig, 0, len(kafkaconfig.TopicConfigs()))
+	for _, d := range kafkaconfig.TopicConfigs() {
 		value, source := topicConfigValue(&d, res.Topic, image)
 		cfg := kmsg.NewCreateTopicsResponseTopicConfig()
 		cfg.Name, cfg.Value, cfg.Source = d.Name, &value, int8(source)

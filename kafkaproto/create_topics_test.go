@@ -7,9 +7,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // topicSpec describes one topic of a CreateTopics request.
@@ -118,7 +118,7 @@ func TestCreateTopicsValidatesEachTopic(t *testing.T) {
 				t.Errorf("%s: %d partitions, factor %d", w.name, got.NumPartitions, got.ReplicationFactor)
 			case ids.TopicID(got.TopicID).IsZero() == (created && w.kind == errcode.OK):
 				t.Errorf("%s: topic id %x", w.name, got.TopicID)
-			case w.kind == errcode.OK && len(got.Configs) != len(cluster.TopicConfigs()):
+			case w.kind == errcode.OK && len(got.Configs) != len(kafkaconfig.TopicConfigs()):
 				t.Errorf("%s: got %d configs, want all", w.name, len(got.Configs))
 			}
 		}

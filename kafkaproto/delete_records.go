@@ -6,9 +6,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // DeleteRecords, versions 0 to 2.
@@ -52,7 +52,7 @@ func handleDeleteRecords(c *call) {
 }
 
 func (c *call) deleteRecords(
-	ctx context.Context, t *cluster.Topic, p *kmsg.DeleteRecordsRequestTopicPartition,
+	ctx context.Context, t *metadata.Topic, p *kmsg.DeleteRecordsRequestTopicPartition,
 ) (ids.Offset, error) {
 	s, err := c.lookupShard(t, p.Partition, ids.NoEpoch)
 	switch {

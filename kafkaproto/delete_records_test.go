@@ -6,8 +6,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 func TestDeleteRecords(t *testing.T) {
@@ -15,7 +15,7 @@ func TestDeleteRecords(t *testing.T) {
 	h.createTopics(2, "t", "compacted")
 	h.b.AlterTopicConfigs(t.Context(), &Caller{Tenant: "default"}, []broker.ConfigChanges{{
 		Topic:   broker.TopicName{Namespace: "default", Stream: "compacted"},
-		Changes: []cluster.ConfigChange{{Name: "cleanup.policy", Value: "compact"}},
+		Changes: []kafkaconfig.ConfigChange{{Name: "cleanup.policy", Value: "compact"}},
 	}}, false)
 	h.appendRecords("t", 0, nil, 1, 2, 3, 4)
 	send := func(topic string, partition int32, offset int64) kmsg.DeleteRecordsResponseTopicPartition {

@@ -3,8 +3,8 @@ package kafkaproto
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 // DescribeClientQuotas, versions 0 and 1.
@@ -54,22 +54,22 @@ func handleDescribeClientQuotas(c *call) {
 }
 
 // quotaEntry converts q to a response entry. A null name denotes the default entity.
-func quotaEntry(q *cluster.ClientQuota) kmsg.DescribeClientQuotasResponseEntry {
+func quotaEntry(q *metadata.ClientQuota) kmsg.DescribeClientQuotasResponseEntry {
 	out := kmsg.NewDescribeClientQuotasResponseEntry()
-	part := func(kind string, n cluster.QuotaName) {
-		if n.Kind == cluster.QuotaAny {
+	part := func(kind string, n metadata.QuotaName) {
+		if n.Kind == metadata.QuotaAny {
 			return
 		}
 		e := kmsg.NewDescribeClientQuotasResponseEntryEntity()
 		e.Type = kind
-		if n.Kind == cluster.QuotaNamed {
+		if n.Kind == metadata.QuotaNamed {
 			e.Name = &n.Name
 		}
 		out.Entity = append(out.Entity, e)
 	}
 	part(entityUser, q.Entity.User)
 	part(entityClientID, q.Entity.Client)
-	for _, rate := range [...]cluster.QuotaRate{cluster.ProducerByteRate, cluster.ConsumerByteRate} {
+	for _, rate := range [...]metadata.QuotaRate{metadata.ProducerByteRate, metadata.ConsumerByteRate} {
 		if q.Rate(rate) > 0 {
 			v := kmsg.NewDescribeClientQuotasResponseEntryValue()
 			v.Key, v.Value = rate.String(), float64(q.Rate(rate))
@@ -90,7 +90,7 @@ type quotaFilter struct {
 type componentFilter struct {
 	present bool
 	any     bool // matches any name, including the default
-	name    cluster.QuotaName
+	name    metadata.QuotaName
 }
 
 func newQuotaFilter(req *kmsg.DescribeClientQuotasRequest) (quotaFilter, error) {
@@ -128,13 +128,13 @@ func newComponentFilter(requested *kmsg.DescribeClientQuotasRequestComponent) (c
 	f := componentFilter{present: true}
 	switch {
 	case requested.MatchType == matchExact && requested.Match != nil:
-		f.name = cluster.QuotaName{Kind: cluster.QuotaNamed, Name: *requested.Match}
+		f.name = metadata.QuotaName{Kind: metadata.QuotaNamed, Name: *requested.Match}
 	case requested.MatchType == matchExact:
 		return f, errcode.Newf(errcode.InvalidRequest, "an exact match requires a name")
 	case requested.Match != nil:
 		return f, errcode.Newf(errcode.InvalidRequest, "a name is allowed only with an exact match")
 	case requested.MatchType == matchDefault:
-		f.name = cluster.QuotaName{Kind: cluster.QuotaDefault}
+		f.name = metadata.QuotaName{Kind: metadata.QuotaDefault}
 	case requested.MatchType == matchAny:
 		f.any = true
 	default:
@@ -143,16 +143,16 @@ func newComponentFilter(requested *kmsg.DescribeClientQuotasRequestComponent) (c
 	return f, nil
 }
 
-func (f *quotaFilter) matches(e *cluster.QuotaEntity) bool {
+func (f *quotaFilter) matches(e *metadata.QuotaEntity) bool {
 	return !f.byIP && f.user.matches(e.User, f.strict) && f.client.matches(e.Client, f.strict)
 }
 
-func (f *componentFilter) matches(n cluster.QuotaName, strict bool) bool {
+func (f *componentFilter) matches(n metadata.QuotaName, strict bool) bool {
 	switch {
 	case !f.present:
-		return !strict || n.Kind == cluster.QuotaAny
+		return !strict || n.Kind == metadata.QuotaAny
 	case f.any:
-		return n.Kind != cluster.QuotaAny
+		return n.Kind != metadata.QuotaAny
 	default:
 		return n == f.name
 	}

@@ -8,8 +8,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // DescribeConfigs, versions 0 to 4.
@@ -46,7 +47,7 @@ func handleDescribeConfigs(c *call) {
 // configDescriber builds the resources of a DescribeConfigs response.
 type configDescriber struct {
 	c              *call
-	image          *cluster.Image
+	image          *metadata.Image
 	synonyms, docs bool
 }
 
@@ -92,7 +93,7 @@ func (d *configDescriber) describeTopic(
 	if err != nil {
 		return err
 	}
-	list := cluster.TopicConfigs()
+	list := kafkaconfig.TopicConfigs()
 	for i := range list {
 		def := &list[i]
 		if !configRequested(requested.ConfigNames, def.Name) {
@@ -113,7 +114,7 @@ func (d *configDescriber) describeTopic(
 }
 
 func (d *configDescriber) setTypeAndDoc(
-	cfg *kmsg.DescribeConfigsResponseResourceConfig, typ cluster.ConfigType, doc string,
+	cfg *kmsg.DescribeConfigsResponseResourceConfig, typ kafkaconfig.ConfigType, doc string,
 ) {
 	cfg.ConfigType = kmsg.ConfigType(typ)
 	if d.docs {
@@ -135,7 +136,7 @@ func (d *configDescriber) describeBroker(
 		return errcode.Newf(errcode.InvalidRequest,
 			"unexpected broker id, expected %s or an empty name, but received %.32q", self, requested.ResourceName)
 	}
-	for _, b := range cluster.BrokerConfigs(d.c.brokerConfigValues(d.image), d.image.Defaults()) {
+	for _, b := range kafkaconfig.BrokerConfigs(d.c.brokerConfigValues(d.image), d.image.Defaults()) {
 		if !configRequested(requested.ConfigNames, b.Name) {
 			continue
 		}
@@ -151,8 +152,8 @@ func (d *configDescriber) describeTopicDefaults(names []string, out *kmsg.Descri
 		if !configRequested(names, name) {
 			continue
 		}
-		def, _ := cluster.TopicConfigBySynonym(name)
-		cfg := d.brokerConfig(cluster.BrokerConfig{Name: name, Type: def.Type, Value: defaults[name], Doc: def.Doc})
+		def, _ := kafkaconfig.TopicConfigBySynonym(name)
+		cfg := d.brokerConfig(kafkaconfig.BrokerConfig{Name: name, Type: def.Type, Value: defaults[name], Doc: def.Doc})
 		// This resource does not belong to a broker, so it has no static or built-in values.
 		cfg.ConfigSynonyms = slices.DeleteFunc(cfg.ConfigSynonyms,
 			func(s configSynonym) bool { return s.Source != cfg.Source })
@@ -160,11 +161,11 @@ func (d *configDescriber) describeTopicDefaults(names []string, out *kmsg.Descri
 	}
 }
 
-func (d *configDescriber) brokerConfig(b cluster.BrokerConfig) kmsg.DescribeConfigsResponseResourceConfig {
+func (d *configDescriber) brokerConfig(b kafkaconfig.BrokerConfig) kmsg.DescribeConfigsResponseResourceConfig {
 	synonyms := []configSynonym{{Name: b.Name, Value: &b.Value, Source: kmsg.ConfigSourceStaticBrokerConfig}}
-	def, _ := cluster.TopicConfigBySynonym(b.Name)
+	def, _ := kafkaconfig.TopicConfigBySynonym(b.Name)
 	if def != nil {
-		synonyms = topicConfigSynonyms(def, new(cluster.Topic), d.image)
+		synonyms = topicConfigSynonyms(def, new(metadata.Topic), d.image)
 	} else if b.Default {
 		synonyms[0].Source = kmsg.ConfigSourceDefaultConfig
 	}

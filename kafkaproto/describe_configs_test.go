@@ -6,8 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 func describeConfigs(
@@ -35,7 +35,7 @@ func TestDescribeConfigs(t *testing.T) {
 	const topic, node = kmsg.ConfigResourceTypeTopic, kmsg.ConfigResourceTypeBroker
 	for v := int16(0); v <= 4; v++ {
 		r := describeConfigs(t, h, v, topic, "t", true)
-		if len(r.Configs) != len(cluster.TopicConfigs()) || r.ErrorCode != 0 {
+		if len(r.Configs) != len(kafkaconfig.TopicConfigs()) || r.ErrorCode != 0 {
 			t.Fatalf("version %d: %d configurations, error %d", v, len(r.Configs), r.ErrorCode)
 		}
 		for _, c := range r.Configs {
@@ -72,7 +72,7 @@ func TestDescribeConfigs(t *testing.T) {
 	byName := map[string]kmsg.DescribeConfigsResponseResourceConfig{}
 	for _, c := range r.Configs {
 		byName[c.Name] = c
-		topicConfig, _ := cluster.TopicConfigBySynonym(c.Name)
+		topicConfig, _ := kafkaconfig.TopicConfigBySynonym(c.Name)
 		if c.ReadOnly != (topicConfig == nil) || c.Value == nil || len(c.ConfigSynonyms) != 1 {
 			t.Errorf("broker configuration %+v", c)
 		}

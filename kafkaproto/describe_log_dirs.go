@@ -3,8 +3,8 @@ package kafkaproto
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // DescribeLogDirs, versions 1 to 5.
@@ -37,7 +37,7 @@ func handleDescribeLogDirs(c *call) {
 	}
 	dir.Topics = []kmsg.DescribeLogDirsResponseDirTopic{}
 	if req.Topics == nil {
-		image.TopicsOf(c.caller().Tenant, func(t *cluster.Topic) bool {
+		image.TopicsOf(c.caller().Tenant, func(t *metadata.Topic) bool {
 			name := c.srv.names.nameOf(t)
 			if name != "" && visible(t) && mayDescribe(c.caller(), t.Namespace, t.Name) {
 				c.addPartitionSizes(&dir, sizes, name, t, nil)
@@ -57,7 +57,7 @@ func handleDescribeLogDirs(c *call) {
 // addPartitionSizes adds to dir the sizes of the requested partitions that this node stores. A nil list means all
 // partitions.
 func (c *call) addPartitionSizes(
-	dir *kmsg.DescribeLogDirsResponseDir, sizes map[ids.ShardID]int64, name string, t *cluster.Topic, requested []int32,
+	dir *kmsg.DescribeLogDirsResponseDir, sizes map[ids.ShardID]int64, name string, t *metadata.Topic, requested []int32,
 ) {
 	if requested == nil {
 		requested = make([]int32, len(t.Partitions))

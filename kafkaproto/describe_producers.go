@@ -4,8 +4,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // DescribeProducers, version 0.
@@ -42,7 +42,7 @@ func handleDescribeProducers(c *call) {
 
 // activeProducers adds the partition's idempotent producers to result.
 func (c *call) activeProducers(
-	t *cluster.Topic, partition int32, result *kmsg.DescribeProducersResponseTopicPartition,
+	t *metadata.Topic, partition int32, result *kmsg.DescribeProducersResponseTopicPartition,
 ) error {
 	s, err := c.lookupShard(t, partition, ids.NoEpoch)
 	if err != nil {

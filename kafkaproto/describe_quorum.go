@@ -5,8 +5,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // DescribeQuorum, versions 0 to 2, flexible.
@@ -74,7 +74,7 @@ func handleDescribeQuorum(c *call) {
 	c.reply(resp)
 }
 
-func (c *call) describeQuorum(image *cluster.Image, p *kmsg.DescribeQuorumResponseTopicPartition) {
+func (c *call) describeQuorum(image *metadata.Image, p *kmsg.DescribeQuorumResponseTopicPartition) {
 	self, _ := image.Node(c.srv.backend.Self())
 	q := Quorum{Leader: self.ID, Term: self.Incarnation, Voters: []ids.NodeID{self.ID}}
 	if c.srv.opts.Quorum != nil {

@@ -6,8 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 // DescribeTopicPartitions, version 0 (KIP-966).
@@ -52,7 +52,7 @@ func handleDescribeTopicPartitions(c *call) {
 // topicPageBuilder builds one page of a DescribeTopicPartitions response.
 type topicPageBuilder struct {
 	c         *call
-	image     *cluster.Image
+	image     *metadata.Image
 	resp      *kmsg.DescribeTopicPartitionsResponse
 	remaining int // partitions that still fit in the response
 }
@@ -64,7 +64,7 @@ func (d *topicPageBuilder) names(req *kmsg.DescribeTopicPartitionsRequest) []str
 		names = append(names, req.Topics[i].Topic)
 	}
 	if caller := d.c.caller(); len(req.Topics) == 0 && caller.Authenticated() {
-		d.c.srv.eachTopic(d.image, caller.Tenant, func(name string, t *cluster.Topic) {
+		d.c.srv.eachTopic(d.image, caller.Tenant, func(name string, t *metadata.Topic) {
 			if mayDescribe(caller, t.Namespace, t.Name) {
 				names = append(names, name)
 			}
@@ -129,7 +129,7 @@ func (d *topicPageBuilder) setCursor(name string, partition int32) {
 }
 
 func (d *topicPageBuilder) fillPartition(
-	out *kmsg.DescribeTopicPartitionsResponseTopicPartition, t *cluster.Topic, index int32,
+	out *kmsg.DescribeTopicPartitionsResponseTopicPartition, t *metadata.Topic, index int32,
 ) {
 	p := d.c.partitionState(d.image, t, index)
 	out.Partition, out.ErrorCode, out.LeaderID, out.LeaderEpoch = index, d.c.kindCode(p.failure), p.leader, p.epoch

@@ -8,9 +8,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // ElectLeaders, versions 0 to 2.
@@ -75,7 +75,7 @@ func handleElectLeaders(c *call) {
 // election.
 func (c *call) electAll(ctx context.Context, kind int8, resp *kmsg.ElectLeadersResponse) {
 	image := c.image()
-	image.TopicsOf(c.caller().Tenant, func(t *cluster.Topic) bool {
+	image.TopicsOf(c.caller().Tenant, func(t *metadata.Topic) bool {
 		out := kmsg.NewElectLeadersResponseTopic()
 		out.Topic, out.Partitions = c.srv.names.nameOf(t), []kmsg.ElectLeadersResponseTopicPartition{}
 		if out.Topic == "" || !visible(t) || !c.caller().Allowed(broker.StreamManage, t.Namespace, t.Name) {
@@ -99,7 +99,7 @@ func (c *call) electionResult(partition int32, err error) kmsg.ElectLeadersRespo
 }
 
 // elect waits for the election of one partition, if image shows that one is needed and possible.
-func (c *call) elect(ctx context.Context, image *cluster.Image, t *cluster.Topic, partition int32, kind int8) error {
+func (c *call) elect(ctx context.Context, image *metadata.Image, t *metadata.Topic, partition int32, kind int8) error {
 	id := t.Shard(partition)
 	if err := electionState(image, id, kind); !errors.Is(err, errElectionPending) {
 		return err
@@ -123,7 +123,7 @@ func (c *call) elect(ctx context.Context, image *cluster.Image, t *cluster.Topic
 }
 
 // electionState returns the error that describes a partition's election. It is never nil.
-func electionState(image *cluster.Image, id ids.ShardID, kind int8) error {
+func electionState(image *metadata.Image, id ids.ShardID, kind int8) error {
 	p := assignment(image, id)
 	if p == nil {
 		return errNoPartition

@@ -6,8 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestElectLeaders(t *testing.T) {
@@ -31,7 +31,7 @@ func TestElectLeaders(t *testing.T) {
 	h.backend.addTopic("default", "a", 2)
 	moved := h.backend.addRemoteTopic("moved") // led by its preferred replica
 	lost := *moved
-	lost.Name, lost.Partitions = "lost", []cluster.Partition{
+	lost.Name, lost.Partitions = "lost", []metadata.Partition{
 		{Leader: ids.NoBroker, Epoch: 3, Replicas: []ids.BrokerID{1}},
 	}
 	h.backend.putTopic(&lost, 0)

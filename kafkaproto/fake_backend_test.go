@@ -13,9 +13,9 @@ import (
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 )
 
@@ -27,73 +27,73 @@ type fakeBackend struct {
 	peersLostFor atomic.Int64 // a time.Duration
 
 	mu         sync.Mutex
-	image      *cluster.Image
+	image      *metadata.Image
 	shards     map[ids.ShardID]*fakeShard
 	created    int           // number of CreateTopic calls
 	createGate chan struct{} // if not nil, CreateTopic blocks until it is closed
 	lastID     byte
-	throttles  map[cluster.QuotaRate]time.Duration
+	throttles  map[metadata.QuotaRate]time.Duration
 	charges    []quotaCharge
 	changed    chan struct{}
 	onAwait    atomic.Pointer[func() error] // stands in for the wait of AwaitShard
 }
 
 func newFakeBackend() *fakeBackend {
-	b := cluster.NewBuilder(cluster.NewImage(nil))
+	b := metadata.NewBuilder(metadata.NewImage(nil))
 	b.SetClusterID("test-cluster")
-	b.PutNode(cluster.Node{ID: "n1", Broker: 1, KafkaHost: "127.0.0.1", KafkaPort: 9092, Live: true})
-	b.PutNode(cluster.Node{ID: "n2", Broker: 2, KafkaHost: "other.example", KafkaPort: 9093, Rack: "r2", Live: true})
-	b.PutTenant(cluster.Tenant{Name: testTenant})
-	b.PutTenant(cluster.Tenant{Name: "t2"})
-	b.PutNamespace(cluster.Namespace{Tenant: testTenant, Name: "default"})
+	b.PutNode(metadata.Node{ID: "n1", Broker: 1, KafkaHost: "127.0.0.1", KafkaPort: 9092, Live: true})
+	b.PutNode(metadata.Node{ID: "n2", Broker: 2, KafkaHost: "other.example", KafkaPort: 9093, Rack: "r2", Live: true})
+	b.PutTenant(metadata.Tenant{Name: testTenant})
+	b.PutTenant(metadata.Tenant{Name: "t2"})
+	b.PutNamespace(metadata.Namespace{Tenant: testTenant, Name: "default"})
 	return &fakeBackend{image: b.Build(1), shards: map[ids.ShardID]*fakeShard{}}
 }
 
 // addRemoteTopic creates a topic that broker 2 leads at epoch 7.
-func (n *fakeBackend) addRemoteTopic(stream string) *cluster.Topic {
+func (n *fakeBackend) addRemoteTopic(stream string) *metadata.Topic {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	t := &cluster.Topic{Tenant: testTenant, Namespace: "default", Name: stream, Durable: true}
-	t.Partitions = []cluster.Partition{{Leader: 2, Epoch: 7, Replicas: []ids.BrokerID{2}}}
+	t := &metadata.Topic{Tenant: testTenant, Namespace: "default", Name: stream, Durable: true}
+	t.Partitions = []metadata.Partition{{Leader: 2, Epoch: 7, Replicas: []ids.BrokerID{2}}}
 	return n.addLocked(t, 0)
 }
 
 // putTopic adds t and appends the given number of local partitions to it.
-func (n *fakeBackend) putTopic(t *cluster.Topic, partitions int) {
+func (n *fakeBackend) putTopic(t *metadata.Topic, partitions int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.addLocked(t, partitions)
 }
 
 // addTopic creates a topic whose partitions broker 1 leads at epoch 3.
-func (n *fakeBackend) addTopic(namespace, stream string, partitions int) *cluster.Topic {
+func (n *fakeBackend) addTopic(namespace, stream string, partitions int) *metadata.Topic {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.addLocked(&cluster.Topic{
+	return n.addLocked(&metadata.Topic{
 		Tenant: testTenant, Namespace: namespace, Name: stream, Durable: true,
 	}, partitions)
 }
 
-func (n *fakeBackend) addLocked(t *cluster.Topic, partitions int) *cluster.Topic {
+func (n *fakeBackend) addLocked(t *metadata.Topic, partitions int) *metadata.Topic {
 	n.lastID++
 	t.ID = ids.TopicID{0: 0xfe, 15: n.lastID}
 	for range partitions {
-		t.Partitions = append(t.Partitions, cluster.Partition{Leader: 1, Epoch: 3, Replicas: []ids.BrokerID{1}})
+		t.Partitions = append(t.Partitions, metadata.Partition{Leader: 1, Epoch: 3, Replicas: []ids.BrokerID{1}})
 	}
-	b := cluster.NewBuilder(n.image)
-	b.PutNamespace(cluster.Namespace{Tenant: t.Tenant, Name: t.Namespace})
+	b := metadata.NewBuilder(n.image)
+	b.PutNamespace(metadata.Namespace{Tenant: t.Tenant, Name: t.Namespace})
 	b.PutTopic(t)
 	n.image = b.Build(n.image.Version() + 1)
 	return t
 }
 
-func (n *fakeBackend) Image() *cluster.Image {
+func (n *fakeBackend) Image() *metadata.Image {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.image
 }
 
-func (n *fakeBackend) Shard(t *cluster.Topic, partition int32) (shard, error) {
+func (n *fakeBackend) Shard(t *metadata.Topic, partition int32) (shard, error) {
 	if partition < 0 || int(partition) >= len(t.Partitions) {
 		return nil, broker.ErrUnknownShard
 	}
@@ -123,10 +123,10 @@ func (n *fakeBackend) SeenWithin(_ ids.BrokerID, d time.Duration) bool {
 func (n *fakeBackend) Stranded() bool { return n.stranded.Load() }
 
 // update publishes a new image.
-func (n *fakeBackend) update(change func(*cluster.Builder)) {
+func (n *fakeBackend) update(change func(*metadata.Builder)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	b := cluster.NewBuilder(n.image)
+	b := metadata.NewBuilder(n.image)
 	change(b)
 	n.image = b.Build(n.image.Version() + 1)
 	if n.changed != nil {
@@ -136,10 +136,10 @@ func (n *fakeBackend) update(change func(*cluster.Builder)) {
 }
 
 // assign replaces the partitions of t.
-func (n *fakeBackend) assign(t *cluster.Topic, partitions ...cluster.Partition) {
+func (n *fakeBackend) assign(t *metadata.Topic, partitions ...metadata.Partition) {
 	changed := *t
 	changed.Partitions = partitions
-	n.update(func(b *cluster.Builder) { b.PutTopic(&changed) })
+	n.update(func(b *metadata.Builder) { b.PutTopic(&changed) })
 }
 
 func (n *fakeBackend) AwaitShard(_ context.Context, id ids.ShardID, _ time.Time) (shard, error) {
@@ -151,7 +151,7 @@ func (n *fakeBackend) AwaitShard(_ context.Context, id ids.ShardID, _ time.Time)
 	return n.Shard(n.Image().TopicByID(id.Topic), id.Partition)
 }
 
-func (n *fakeBackend) shard(t *cluster.Topic, partition int32) *fakeShard {
+func (n *fakeBackend) shard(t *metadata.Topic, partition int32) *fakeShard {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	id := t.Shard(partition)
@@ -164,19 +164,19 @@ func (n *fakeBackend) shard(t *cluster.Topic, partition int32) *fakeShard {
 }
 
 // ChargeClientQuota records the call and returns the throttle time configured for rate.
-func (n *fakeBackend) ChargeClientQuota(_ *Caller, client string, rate cluster.QuotaRate, bytes int) time.Duration {
+func (n *fakeBackend) ChargeClientQuota(_ *Caller, client string, rate metadata.QuotaRate, bytes int) time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.charges = append(n.charges, quotaCharge{client, rate, bytes})
 	return n.throttles[rate]
 }
 
-func (n *fakeBackend) PublishDebt(cluster.Scope) time.Duration { return 0 }
+func (n *fakeBackend) PublishDebt(metadata.Scope) time.Duration { return 0 }
 
 // quotaCharge records the arguments of a ChargeClientQuota call.
 type quotaCharge struct {
 	client string
-	rate   cluster.QuotaRate
+	rate   metadata.QuotaRate
 	bytes  int
 }
 
@@ -197,7 +197,7 @@ func (n *fakeBackend) CreateTopic(_ context.Context, caller *Caller, namespace, 
 	if n.image.Topic(caller.Tenant, namespace, stream) != nil {
 		return nil
 	}
-	n.addLocked(&cluster.Topic{Tenant: caller.Tenant, Namespace: namespace, Name: stream, Durable: true}, 1)
+	n.addLocked(&metadata.Topic{Tenant: caller.Tenant, Namespace: namespace, Name: stream, Durable: true}, 1)
 	return nil
 }
 

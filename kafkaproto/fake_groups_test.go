@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/groups"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // fakeGroups is a group coordinator that records its calls and returns canned results. While paused, it queues
@@ -273,19 +273,19 @@ func newGroupHarness(t testing.TB, change func(*Options)) (*harness, *fakeGroups
 
 // putGroupsTopic creates the internal groups topic with one shard per leader.
 func (n *fakeBackend) putGroupsTopic(leaders ...ids.BrokerID) {
-	topic := &cluster.Topic{
-		ID: cluster.GroupsTopicID, Tenant: cluster.SystemTenant, Namespace: cluster.SystemNamespace,
-		Name:    cluster.GroupsTopicName,
+	topic := &metadata.Topic{
+		ID: metadata.GroupsTopicID, Tenant: metadata.SystemTenant, Namespace: metadata.SystemNamespace,
+		Name:    metadata.GroupsTopicName,
 		Durable: true, Internal: true,
 	}
 	for _, leader := range leaders {
-		topic.Partitions = append(topic.Partitions, cluster.Partition{
+		topic.Partitions = append(topic.Partitions, metadata.Partition{
 			Leader: leader, Epoch: 3, Replicas: []ids.BrokerID{1},
 		})
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	b := cluster.NewBuilder(n.image)
+	b := metadata.NewBuilder(n.image)
 	b.PutTopic(topic)
 	n.image = b.Build(n.image.Version() + 1)
 }

@@ -9,10 +9,10 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Fetch, versions 4 to 18.
@@ -47,7 +47,7 @@ type fetchOp struct {
 	api           *api
 	version       int16
 	correlationID int32
-	image         *cluster.Image
+	image         *metadata.Image
 	minBytes      int
 	maxBytes      int
 	readCommitted bool
@@ -76,8 +76,8 @@ type fetchOp struct {
 	timer         *time.Timer
 	charge        int64 // bytes acquired from srv.responseMemory
 
-	usedPrefetch bool                           // the response contains prefetched records
-	offsetsViews [cluster.GroupsPartitions]bool // the partitions of __consumer_offsets in the request
+	usedPrefetch bool                            // the response contains prefetched records
+	offsetsViews [metadata.GroupsPartitions]bool // the partitions of __consumer_offsets in the request
 }
 
 // fetchPart is one partition of a fetch.
@@ -91,7 +91,7 @@ type fetchPart struct {
 	lastEpoch ids.LeaderEpoch
 	session   *sessionPart
 
-	topic   *cluster.Topic
+	topic   *metadata.Topic
 	shard   shard
 	stable  bool  // shard is a broker.StableView
 	err     error // guarded by fetchOp.mu while the fetch waits
@@ -345,7 +345,7 @@ type fetchQuota struct {
 
 // charge adds bytes to the client's consumer quota usage and returns the throttle time.
 func (q *fetchQuota) charge(s *Server, bytes int) time.Duration {
-	return s.backend.ChargeClientQuota(&q.caller, q.client, cluster.ConsumerByteRate, bytes)
+	return s.backend.ChargeClientQuota(&q.caller, q.client, metadata.ConsumerByteRate, bytes)
 }
 
 func (f *fetchOp) recordMetrics(read int) {

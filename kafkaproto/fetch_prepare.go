@@ -2,14 +2,14 @@ package kafkaproto
 
 import (
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // prepare authorizes and validates each partition, and records failures in the partition's err.
 func (f *fetchOp) prepare(c *call, replica int32) {
-	var topic *cluster.Topic
+	var topic *metadata.Topic
 	var err error
 	for i := range f.parts {
 		p := &f.parts[i]
@@ -32,7 +32,7 @@ func (f *fetchOp) prepare(c *call, replica int32) {
 }
 
 // resolve returns p's topic if the caller may read it.
-func (f *fetchOp) resolve(caller *Caller, p *fetchPart) (*cluster.Topic, error) {
+func (f *fetchOp) resolve(caller *Caller, p *fetchPart) (*metadata.Topic, error) {
 	if f.version >= 13 {
 		topic := f.srv.topicByID(f.image, caller.Tenant, p.id)
 		switch {

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/list"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Fetch sessions (KIP-227) let requests and responses list only the partitions that changed. A session is kept in
@@ -208,7 +208,7 @@ func (s *fetchSessionCache) resize(f *fetchSession, by int) bool {
 // validNameLengths reports whether all topic names are within the length limit. Sessions do not store longer names.
 func validNameLengths(parts []fetchPart) bool {
 	for i := range parts {
-		if len(parts[i].name) > cluster.MaxTopicLength {
+		if len(parts[i].name) > metadata.MaxTopicLength {
 			return false
 		}
 	}

@@ -5,10 +5,10 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/groups/txn"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/txn"
 )
 
 // FindCoordinator, versions 0 to 6.
@@ -56,7 +56,7 @@ func handleFindCoordinator(c *call) {
 
 // coordinatorResult returns the FindCoordinator response entry for one key.
 func (c *call) coordinatorResult(
-	image *cluster.Image, keyType int8, key string,
+	image *metadata.Image, keyType int8, key string,
 ) kmsg.FindCoordinatorResponseCoordinator {
 	out := kmsg.NewFindCoordinatorResponseCoordinator()
 	out.Key, out.NodeID, out.Port = key, -1, -1
@@ -69,53 +69,53 @@ func (c *call) coordinatorResult(
 	return out
 }
 
-func (c *call) findCoordinator(image *cluster.Image, keyType int8, key string) (cluster.Node, error) {
+func (c *call) findCoordinator(image *metadata.Image, keyType int8, key string) (metadata.Node, error) {
 	switch {
 	case keyType == 0:
 		return c.findGroupCoordinator(image, key)
 	case keyType == 1:
 		return c.findTransactionCoordinator(key)
 	case keyType == 2 && c.version >= 6 && c.srv.opts.Groups == nil:
-		return cluster.Node{}, errNoGroups
+		return metadata.Node{}, errNoGroups
 	case keyType == 2 && c.version >= 6:
-		return cluster.Node{}, errNoShareGroups
+		return metadata.Node{}, errNoShareGroups
 	default:
-		return cluster.Node{}, errKeyType
+		return metadata.Node{}, errKeyType
 	}
 }
 
-func (c *call) findGroupCoordinator(image *cluster.Image, name string) (cluster.Node, error) {
+func (c *call) findGroupCoordinator(image *metadata.Image, name string) (metadata.Node, error) {
 	if c.srv.opts.Groups == nil {
-		return cluster.Node{}, errNoGroups
+		return metadata.Node{}, errNoGroups
 	}
 	key, err := c.authorizeGroup(name, broker.GroupDescribe, broker.GroupManage)
 	if err != nil {
-		return cluster.Node{}, err
+		return metadata.Node{}, err
 	}
-	return c.coordinatorNode(image, cluster.GroupsTopicID, c.srv.opts.Groups.ShardOf(key))
+	return c.coordinatorNode(image, metadata.GroupsTopicID, c.srv.opts.Groups.ShardOf(key))
 }
 
 // findTransactionCoordinator creates the transactions topic on first use.
-func (c *call) findTransactionCoordinator(id string) (cluster.Node, error) {
+func (c *call) findTransactionCoordinator(id string) (metadata.Node, error) {
 	key, err := c.authorizeTransaction(id, broker.TransactionDescribe)
 	if err != nil {
-		return cluster.Node{}, err
+		return metadata.Node{}, err
 	}
 	if err := c.transactions().EnsureTopic(c.context()); err != nil {
 		c.srv.peerLog.Warn("cannot create the transactions topic", zap.Error(err))
-		return cluster.Node{}, errNoCoordinator
+		return metadata.Node{}, errNoCoordinator
 	}
-	return c.coordinatorNode(c.image(), cluster.TransactionsTopicID, txn.ShardOf(key))
+	return c.coordinatorNode(c.image(), metadata.TransactionsTopicID, txn.ShardOf(key))
 }
 
-func (c *call) coordinatorNode(image *cluster.Image, topic ids.TopicID, p int32) (cluster.Node, error) {
+func (c *call) coordinatorNode(image *metadata.Image, topic ids.TopicID, p int32) (metadata.Node, error) {
 	t := image.TopicByID(topic)
 	if t == nil || p < 0 || int(p) >= len(t.Partitions) {
-		return cluster.Node{}, errNoCoordinator
+		return metadata.Node{}, errNoCoordinator
 	}
 	n, known := c.conn.listener.node(image, t.Partitions[p].Leader)
 	if !known || !advertised(image, &n) {
-		return cluster.Node{}, errNoCoordinator
+		return metadata.Node{}, errNoCoordinator
 	}
 	return n, nil
 }

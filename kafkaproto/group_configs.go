@@ -6,7 +6,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // configSourceGroup is Kafka's DYNAMIC_GROUP_CONFIG.
@@ -20,7 +21,7 @@ func (c *call) alterGroupConfig(r *resourceChange, replace, validateOnly bool) e
 	ctx, cancel := c.adminContext(0)
 	defer cancel()
 	return c.admin().AlterGroupConfig(ctx, c.caller(),
-		cluster.SetGroupConfig{Group: r.name, Changes: r.changes, Replace: replace}, validateOnly)
+		metadata.SetGroupConfig{Group: r.name, Changes: r.changes, Replace: replace}, validateOnly)
 }
 
 func (d *configDescriber) describeGroup(
@@ -46,7 +47,7 @@ func (d *configDescriber) describeGroup(
 		if d.synonyms {
 			cfg.ConfigSynonyms = synonyms
 		}
-		d.setTypeAndDoc(&cfg, cluster.TypeInt, s.Doc)
+		d.setTypeAndDoc(&cfg, kafkaconfig.TypeInt, s.Doc)
 		out.Configs = append(out.Configs, cfg)
 	}
 	return nil

@@ -10,16 +10,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/groups"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection/projectiontest"
 )
 
 // groupLogs holds all shards of the groups topic.
-type groupLogs [cluster.GroupsPartitions]*projectiontest.Log
+type groupLogs [metadata.GroupsPartitions]*projectiontest.Log
 
 func newGroupLogs() *groupLogs {
 	logs := &groupLogs{}
@@ -35,7 +35,7 @@ func newCoordinatorHarness(t *testing.T, logs *groupLogs, tenant string) (*harne
 	t.Helper()
 	prepare := func(n *fakeBackend) {
 		n.addTopic("default", "t", 1)
-		n.putGroupsTopic(slices.Repeat([]ids.BrokerID{1}, cluster.GroupsPartitions)...)
+		n.putGroupsTopic(slices.Repeat([]ids.BrokerID{1}, metadata.GroupsPartitions)...)
 	}
 	metadata := newFakeBackend() // the coordinator is created before the server, so it gets its own copy
 	prepare(metadata)

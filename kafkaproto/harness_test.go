@@ -17,11 +17,11 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/storetest"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 // brokerHarness runs a server on a real broker and controller with an in-memory file system. It embeds a connected
@@ -52,7 +52,7 @@ func (h *brokerHarness) createTopics(partitions int32, streams ...string) {
 	}
 }
 
-func (h *brokerHarness) findTopic(name string) *cluster.Topic {
+func (h *brokerHarness) findTopic(name string) *metadata.Topic {
 	namespace, stream, _ := h.srv.names.split(name)
 	return h.b.Image().Topic("default", namespace, stream)
 }
@@ -90,7 +90,7 @@ func newPipeHarness(t *testing.T, quotas broker.PublishQuotas, change func(*Opti
 	if err != nil {
 		t.Fatal(err)
 	}
-	res, err := meta.Propose(t.Context(), cluster.RegisterNode{ID: "n", KafkaHost: "127.0.0.1", KafkaPort: 9092})
+	res, err := meta.Propose(t.Context(), metadata.RegisterNode{ID: "n", KafkaHost: "127.0.0.1", KafkaPort: 9092})
 	if err != nil || res.Err != nil {
 		t.Fatal(err, res.Err)
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Caller is the tenant, principal and permissions of a client. See broker.Caller.
@@ -39,10 +39,10 @@ type Verifier interface {
 // SCRAMVerifier checks SCRAM credentials. Implementations are safe for concurrent use.
 type SCRAMVerifier interface {
 	// KeyFactors returns a salt and iteration count, even if the user does not exist.
-	KeyFactors(user string, m cluster.Mechanism) scram.KeyFactors
+	KeyFactors(user string, m metadata.Mechanism) scram.KeyFactors
 	// VerifyProof succeeds if proves returns true for one of the user's credentials.
-	VerifyProof(ctx context.Context, from netip.Addr, user string, m cluster.Mechanism,
-		proves func(cluster.Credential) bool) (Identity, error)
+	VerifyProof(ctx context.Context, from netip.Addr, user string, m metadata.Mechanism,
+		proves func(metadata.Credential) bool) (Identity, error)
 }
 
 // source returns Source, or an equivalent without grants if the identity is fixed. The receiver may be nil.
@@ -69,7 +69,7 @@ func (c *conn) setIdentity(id Identity) {
 	if id.Source != nil {
 		id.Caller = *c.srv.opts.CallerOf(id.Source)
 		id.Caller.ACLs = &aclPermissions{id.Source.Grants, c.srv.names}
-		id.Caller.Principal = strings.TrimPrefix(id.Caller.Principal, cluster.UserPrefix) // as in client quotas
+		id.Caller.Principal = strings.TrimPrefix(id.Caller.Principal, metadata.UserPrefix) // as in client quotas
 	}
 	c.authenticated = true
 	c.tenant.Store(&tenantRef{id.Caller.Tenant, id.Caller.Incarnation})

@@ -6,8 +6,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/groups/txn"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/txn"
 )
 
 // InitProducerId, versions 0 to 5.

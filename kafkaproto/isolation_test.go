@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // isolationCase checks tenant isolation for one API. probe sends requests and summarizes the responses; wantA and
@@ -289,7 +289,7 @@ func TestTenantIsolation(t *testing.T) {
 	})
 	oneRecord = makeBatch(t, 1, []byte("x"))
 	for _, tenant := range []string{"a", "b"} {
-		if res, err := h.meta.Propose(t.Context(), cluster.CreateTenant{Name: tenant}); err != nil || res.Err != nil {
+		if res, err := h.meta.Propose(t.Context(), metadata.CreateTenant{Name: tenant}); err != nil || res.Err != nil {
 			t.Fatal(err, res.Err)
 		}
 	}

@@ -1,10 +1,10 @@
 package kafkaproto
 
 import (
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/kafkaproto/internal/wire"
+	"github.com/felixlog/felix/metadata"
 )
 
 // leaderHints collects the leader hints of one response (KIP-951). All hints come from one image, the latest when the
@@ -12,12 +12,12 @@ import (
 type leaderHints struct {
 	srv   *Server
 	conn  *conn
-	image *cluster.Image // nil until a hint is needed
-	nodes []cluster.Node // the distinct brokers that the hints refer to
+	image *metadata.Image // nil until a hint is needed
+	nodes []metadata.Node // the distinct brokers that the hints refer to
 }
 
 // find returns the leader hint for a partition that failed with err. t is nil if the topic was not found.
-func (h *leaderHints) find(t *cluster.Topic, partition int32, err error) leaderHint {
+func (h *leaderHints) find(t *metadata.Topic, partition int32, err error) leaderHint {
 	none := leaderHint{leader: ids.NoBroker}
 	if err == nil || t == nil {
 		return none
@@ -65,7 +65,7 @@ func (h leaderHint) appendLeader(dst []byte, tag byte) []byte {
 
 // appendEndpoints appends a response's top-level tagged fields: NodeEndpoints with the addresses of nodes, if there
 // are any.
-func appendEndpoints(dst []byte, nodes []cluster.Node) []byte {
+func appendEndpoints(dst []byte, nodes []metadata.Node) []byte {
 	if len(nodes) == 0 {
 		return append(dst, 0)
 	}

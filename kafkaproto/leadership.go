@@ -7,9 +7,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // A client can learn of a new topic or leader from another node before this node does, and can reach a leader that is
@@ -88,7 +88,7 @@ func mayBeStale(err error) bool {
 }
 
 // openShard returns the shard of a partition that this node leads, and checks the client's leader epoch.
-func (c *call) openShard(t *cluster.Topic, partition int32, epoch ids.LeaderEpoch) (shard, error) {
+func (c *call) openShard(t *metadata.Topic, partition int32, epoch ids.LeaderEpoch) (shard, error) {
 	sh, err := c.srv.backend.Shard(t, partition)
 	if err == nil {
 		if err = sh.CheckEpoch(epoch); err == nil {

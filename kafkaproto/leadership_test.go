@@ -12,9 +12,9 @@ import (
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // runAsClusterNode runs test under synctest against a fake backend. sync stands in for the controller.
@@ -35,8 +35,8 @@ func runAsClusterNode(t *testing.T, sync func(*fakeBackend) error, test func(*te
 
 func upToDate(*fakeBackend) error { return nil }
 
-func ledBy(leader ids.BrokerID, epoch ids.LeaderEpoch) cluster.Partition {
-	return cluster.Partition{Leader: leader, Epoch: epoch, Replicas: []ids.BrokerID{1, 2}}
+func ledBy(leader ids.BrokerID, epoch ids.LeaderEpoch) metadata.Partition {
+	return metadata.Partition{Leader: leader, Epoch: epoch, Replicas: []ids.BrokerID{1, 2}}
 }
 
 func (c *client) produceToA() kmsg.ProduceResponseTopicPartition {

@@ -7,8 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 // ListConfigResources, versions 0 and 1, flexible. Version 0 was ListClientMetricsResources.
@@ -43,7 +43,7 @@ func handleListConfigResources(c *call) {
 	}
 	image := c.image()
 	if wanted(kmsg.ConfigResourceTypeTopic) {
-		image.TopicsOf(c.caller().Tenant, func(t *cluster.Topic) bool {
+		image.TopicsOf(c.caller().Tenant, func(t *metadata.Topic) bool {
 			if name := c.srv.names.nameOf(t); name != "" && visible(t) &&
 				mayDescribe(c.caller(), t.Namespace, t.Name) {
 				add(kmsg.ConfigResourceTypeTopic, name)

@@ -7,9 +7,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // ListOffsets, versions 1 to 11.
@@ -146,7 +146,7 @@ func (c *call) listOffsetResult(
 }
 
 // shardToList validates p and returns its shard.
-func (c *call) shardToList(t *cluster.Topic, p *kmsg.ListOffsetsRequestTopicPartition) (adminShard, error) {
+func (c *call) shardToList(t *metadata.Topic, p *kmsg.ListOffsetsRequestTopicPartition) (adminShard, error) {
 	if since, special := timestampMinVersion[p.Timestamp]; p.Timestamp < 0 && (!special || c.version < since) {
 		return nil, errTimestamp
 	}

@@ -5,7 +5,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // ListPartitionReassignments, version 0.
@@ -26,7 +26,7 @@ func handleListPartitionReassignments(c *call) {
 	for _, t := range req.Topics {
 		requested[t.Topic] = append(requested[t.Topic], t.Partitions...)
 	}
-	c.srv.eachTopic(c.image(), c.caller().Tenant, func(name string, t *cluster.Topic) {
+	c.srv.eachTopic(c.image(), c.caller().Tenant, func(name string, t *metadata.Topic) {
 		out := kmsg.ListPartitionReassignmentsResponseTopic{Topic: name}
 		for i := range int32(len(t.Partitions)) {
 			if p := &t.Partitions[i]; len(p.Target()) > 0 && (req.Topics == nil || slices.Contains(requested[name], i)) {

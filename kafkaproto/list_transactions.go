@@ -7,8 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/groups/txn"
 	"github.com/felixlog/felix/internal/pattern"
+	"github.com/felixlog/felix/txn"
 )
 
 // ListTransactions, versions 0 to 2, flexible.

@@ -7,14 +7,14 @@ import (
 	"crypto/x509"
 	"errors"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Listener holds the name and security settings of one listening socket. Responses direct a client to the listener of
 // the same name on the other brokers (KIP-103).
 type Listener struct {
-	// Name is cluster.DefaultListener if empty.
+	// Name is metadata.DefaultListener if empty.
 	Name string
 	// Verifier checks SASL credentials. If it is nil, SASL is disabled.
 	Verifier Verifier
@@ -44,16 +44,16 @@ func (l *Listener) validate() error {
 }
 
 // node returns a broker with its address on this listener. KafkaHost is empty if the broker has no such listener.
-func (l *Listener) node(image *cluster.Image, id ids.BrokerID) (cluster.Node, bool) {
+func (l *Listener) node(image *metadata.Image, id ids.BrokerID) (metadata.Node, bool) {
 	n, known := image.Node(id)
-	return n.OnListener(cmp.Or(l.Name, cluster.DefaultListener)), known
+	return n.OnListener(cmp.Or(l.Name, metadata.DefaultListener)), known
 }
 
 // nodes returns the brokers that have this listener, each with its address on it.
-func (l *Listener) nodes(image *cluster.Image) []cluster.Node {
-	out := make([]cluster.Node, 0, len(image.Nodes()))
+func (l *Listener) nodes(image *metadata.Image) []metadata.Node {
+	out := make([]metadata.Node, 0, len(image.Nodes()))
 	for _, n := range image.Nodes() {
-		if n = n.OnListener(cmp.Or(l.Name, cluster.DefaultListener)); n.KafkaHost != "" {
+		if n = n.OnListener(cmp.Or(l.Name, metadata.DefaultListener)); n.KafkaHost != "" {
 			out = append(out, n)
 		}
 	}

@@ -7,9 +7,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Metadata, versions 0 to 13.
@@ -76,7 +76,7 @@ func (c *call) requestsOnlyKnownTopics() bool {
 	}
 	image, caller := c.image(), c.caller()
 	for _, requested := range req.Topics {
-		var t *cluster.Topic
+		var t *metadata.Topic
 		if requested.Topic == nil {
 			t = c.srv.topicByID(image, caller.Tenant, requested.TopicID)
 		} else if namespace, stream, err := c.srv.names.split(*requested.Topic); err == nil {
@@ -93,7 +93,7 @@ func (c *call) requestsOnlyKnownTopics() bool {
 type metadataBuilder struct {
 	c          *call
 	resp       *kmsg.MetadataResponse
-	image      *cluster.Image
+	image      *metadata.Image
 	operations bool // include each topic's authorized operations
 	createErrs map[string]error
 }
@@ -125,7 +125,7 @@ const failedBrokerTime = 10 * time.Second
 // Since version 2.10, librdkafka discards a broker that a response omits, but keeps it in its cache of coordinators.
 // rd_kafka_send_offsets_to_transaction then waits forever (librdkafka issue 5511). While the broker is listed, the
 // client looks for a new coordinator. Other clients would only waste attempts on it.
-func (m *metadataBuilder) listsFailed(n *cluster.Node) bool {
+func (m *metadataBuilder) listsFailed(n *metadata.Node) bool {
 	return m.c.conn.librdkafka.Load() && n.KafkaHost != "" && m.c.srv.backend.SeenWithin(n.Broker, failedBrokerTime)
 }
 
@@ -136,7 +136,7 @@ func (m *metadataBuilder) addAllTopics() {
 	if !caller.Authenticated() {
 		return
 	}
-	m.c.srv.eachTopic(m.image, caller.Tenant, func(name string, t *cluster.Topic) {
+	m.c.srv.eachTopic(m.image, caller.Tenant, func(name string, t *metadata.Topic) {
 		if mayDescribe(caller, t.Namespace, t.Name) {
 			m.resp.Topics = append(m.resp.Topics, m.describeTopic(name, t))
 		}
@@ -258,7 +258,7 @@ func (m *metadataBuilder) errorResult(k errcode.Kind) kmsg.MetadataResponseTopic
 }
 
 // describeTopic returns the response entry for t. It does not check authorization.
-func (m *metadataBuilder) describeTopic(name string, t *cluster.Topic) kmsg.MetadataResponseTopic {
+func (m *metadataBuilder) describeTopic(name string, t *metadata.Topic) kmsg.MetadataResponseTopic {
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic, out.TopicID, out.IsInternal = &name, t.ID, t.Internal
 	if m.operations {
@@ -271,7 +271,7 @@ func (m *metadataBuilder) describeTopic(name string, t *cluster.Topic) kmsg.Meta
 	return out
 }
 
-func (m *metadataBuilder) fillPartition(out *kmsg.MetadataResponseTopicPartition, t *cluster.Topic, index int32) {
+func (m *metadataBuilder) fillPartition(out *kmsg.MetadataResponseTopicPartition, t *metadata.Topic, index int32) {
 	p := m.c.partitionState(m.image, t, index)
 	out.Partition, out.ErrorCode, out.Leader, out.LeaderEpoch = index, m.c.kindCode(p.failure), p.leader, p.epoch
 	out.Replicas, out.ISR, out.OfflineReplicas = p.replicas, p.isr, p.offline

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // newMetadataRequest returns a Metadata request for the named topics.
@@ -37,7 +37,7 @@ func TestMetadataVersions(t *testing.T) {
 	topic := h.backend.addTopic("ns", "a.b", 2)
 	h.backend.addTopic("default", "plain", 1)
 	h.backend.addRemoteTopic("moved")
-	for _, unseen := range []*cluster.Topic{
+	for _, unseen := range []*metadata.Topic{
 		{Tenant: testTenant, Namespace: "default", Name: "memory"},
 		{Tenant: testTenant, Namespace: "default", Name: "with.dot", Durable: true},
 		{Tenant: testTenant, Namespace: "dotted.ns", Name: "x", Durable: true},

@@ -5,8 +5,8 @@ import (
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // OffsetCommit, versions 2 to 10.
@@ -85,7 +85,7 @@ func handleOffsetCommit(c *call) {
 
 // authorizeOffsetTopic looks up a topic for OffsetCommit or OffsetFetch, by name up to version 9 and by ID
 // afterwards. It fails with errForbidden, errNoTopic or errNoTopicID.
-func (c *call) authorizeOffsetTopic(image *cluster.Image, name string, id ids.TopicID) (*cluster.Topic, error) {
+func (c *call) authorizeOffsetTopic(image *metadata.Image, name string, id ids.TopicID) (*metadata.Topic, error) {
 	action := broker.TopicDescribeOffsets
 	if c.api.key == keyOffsetCommit {
 		action = broker.StreamSubscribe

@@ -8,9 +8,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/groups"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 func newOffsetCommitRequest(
@@ -41,7 +41,7 @@ func TestOffsetCommit(t *testing.T) {
 		}}
 	})
 	topic, denied := h.backend.addTopic("default", "t", 2), h.backend.addTopic("default", "denied", 1)
-	foreign := &cluster.Topic{Tenant: "t2", Namespace: "default", Name: "t", Durable: true}
+	foreign := &metadata.Topic{Tenant: "t2", Namespace: "default", Name: "t", Durable: true}
 	h.backend.putTopic(foreign, 1)
 	c := h.dial()
 	for v := int16(2); v <= 10; v++ {

@@ -5,9 +5,9 @@ import (
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // OffsetFetch, versions 1 to 10.
@@ -73,7 +73,7 @@ func handleOffsetFetch(c *call) {
 // offsetFetcher builds the groups of an OffsetFetch response.
 type offsetFetcher struct {
 	c     *call
-	image *cluster.Image
+	image *metadata.Image
 
 	requireStable bool
 	unstable      map[groups.TopicPartition]bool // of the current group

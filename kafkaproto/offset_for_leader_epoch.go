@@ -3,8 +3,8 @@ package kafkaproto
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // OffsetForLeaderEpoch, versions 2 to 4.
@@ -44,7 +44,7 @@ func handleOffsetForLeaderEpoch(c *call) {
 }
 
 func (c *call) endOfEpoch(
-	t *cluster.Topic, p *kmsg.OffsetForLeaderEpochRequestTopicPartition,
+	t *metadata.Topic, p *kmsg.OffsetForLeaderEpochRequestTopicPartition,
 ) (ids.LeaderEpoch, ids.Offset, error) {
 	s, err := c.lookupShard(t, p.Partition, ids.LeaderEpoch(p.CurrentLeaderEpoch))
 	if err != nil {

@@ -5,16 +5,16 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestOffsetForLeaderEpoch(t *testing.T) {
 	h := newBrokerHarness(t, nil)
 	h.createTopics(1, "t")
 	h.appendRecords("t", 0, nil, 1, 2, 3)
-	if res, err := h.meta.Propose(t.Context(), cluster.RegisterNode{
+	if res, err := h.meta.Propose(t.Context(), metadata.RegisterNode{
 		ID: "n", KafkaHost: "127.0.0.1", KafkaPort: 9092,
 	}); err != nil || res.Err != nil {
 		t.Fatal(err, res.Err)

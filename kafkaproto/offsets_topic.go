@@ -8,10 +8,10 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 // __consumer_offsets is a read-only view of the groups topic, which all tenants share. Each read converts the stored
@@ -21,7 +21,7 @@ import (
 // maxOffsetsReadBytes limits the stored bytes that one read converts.
 const maxOffsetsReadBytes = 128 << 10
 
-var errDuplicateOffsetsPartition = errcode.New(errcode.InvalidRequest, "duplicate partition of "+cluster.GroupsKafkaName)
+var errDuplicateOffsetsPartition = errcode.New(errcode.InvalidRequest, "duplicate partition of "+metadata.GroupsKafkaName)
 
 // offsetsView is one partition of __consumer_offsets as one caller sees it.
 type offsetsView struct {
@@ -33,7 +33,7 @@ type offsetsView struct {
 // openOffsetsView opens a partition of __consumer_offsets, filtered to the records that the caller may see. A fetch
 // may open each partition only once, because the response size does not limit the work spent on omitted records.
 func (f *fetchOp) openOffsetsView(c *call, p *fetchPart) (shard, error) {
-	sh, err := c.openShard(f.image.TopicByID(cluster.GroupsTopicID), p.index, p.epoch)
+	sh, err := c.openShard(f.image.TopicByID(metadata.GroupsTopicID), p.index, p.epoch)
 	if err != nil {
 		return nil, err
 	}

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Produce, versions 3 to 13 (0 to 2 are advertised and close the connection, see api.advertisedMin).
@@ -48,7 +48,7 @@ type produceOp struct {
 	acks          int16
 	timeout       time.Duration
 	started       time.Time
-	image         *cluster.Image
+	image         *metadata.Image
 	failure       errcode.Kind
 	throttleTime  time.Duration // longest throttle time of any append
 	throttleMs    int32         // throttle_time_ms
@@ -83,7 +83,7 @@ type produceTopic struct {
 type producePart struct {
 	index   int32
 	records []byte // valid while the handler runs
-	topic   *cluster.Topic
+	topic   *metadata.Topic
 	shard   shard // nil unless appended
 	res     broker.AppendResult
 	err     error         // guarded by produceOp.mu once the partition is waiting
@@ -250,7 +250,7 @@ func (p *produceOp) retryAppend(c *call, part *producePart, in broker.AppendInpu
 func (p *produceOp) countAppended(c *call) {
 	if p.bytes > 0 && p.image.Quotas(c.caller().Tenant) != nil {
 		p.throttleTime = max(p.throttleTime,
-			p.srv.backend.ChargeClientQuota(c.caller(), unsafeString(c.clientID), cluster.ProducerByteRate, p.bytes))
+			p.srv.backend.ChargeClientQuota(c.caller(), unsafeString(c.clientID), metadata.ProducerByteRate, p.bytes))
 	}
 	p.throttleMs = max(p.throttleMs, c.throttle(p.throttleTime))
 	m := p.srv.metrics
@@ -262,7 +262,7 @@ func (p *produceOp) countAppended(c *call) {
 }
 
 // resolve calls lookup, with newer metadata if the topic is unknown.
-func (p *produceOp) resolve(c *call, t *produceTopic) (*cluster.Topic, error) {
+func (p *produceOp) resolve(c *call, t *produceTopic) (*metadata.Topic, error) {
 	topic, err := p.lookup(c.caller(), t)
 	if err != nil && mayBeStale(err) && c.syncMetadata() {
 		p.image = c.image()
@@ -276,7 +276,7 @@ func (p *produceOp) resolve(c *call, t *produceTopic) (*cluster.Topic, error) {
 
 // lookup returns t's topic if the caller may write to it. For a name, it checks permission first, so that the error
 // does not reveal whether the topic exists.
-func (p *produceOp) lookup(caller *Caller, t *produceTopic) (*cluster.Topic, error) {
+func (p *produceOp) lookup(caller *Caller, t *produceTopic) (*metadata.Topic, error) {
 	if p.version >= 13 {
 		topic := p.srv.topicByID(p.image, caller.Tenant, t.id)
 		switch {

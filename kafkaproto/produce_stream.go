@@ -8,10 +8,10 @@ import (
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/kafkaproto/internal/wire"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Large Produce requests are streamed: each partition's batch is read into its own buffer and appended before the
@@ -137,7 +137,7 @@ func (p *produceOp) streamTopic(s *bodyStream, c *call, requestErr error, flexib
 		s.fail(wire.ErrMalformed)
 		return
 	}
-	var topic *cluster.Topic
+	var topic *metadata.Topic
 	err := requestErr
 	if err == nil {
 		topic, err = p.resolve(c, t)

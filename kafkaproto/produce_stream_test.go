@@ -14,13 +14,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
 )
 
 // largeProduce returns a 300 kB request with batches of mixed sizes for one known and one unknown topic.
-func largeProduce(t *testing.T, version int16, known, unknown *cluster.Topic) *kmsg.ProduceRequest {
+func largeProduce(t *testing.T, version int16, known, unknown *metadata.Topic) *kmsg.ProduceRequest {
 	req := kmsg.NewPtrProduceRequest()
 	req.SetVersion(version)
 	req.Acks, req.TimeoutMillis = -1, 5000
@@ -51,7 +51,7 @@ func TestStreamedProduceMatchesBuffered(t *testing.T) {
 			h := newHarness(t, nil)
 			topic := h.backend.addTopic("ns", "a.b", 3)
 			c := h.dial()
-			req := largeProduce(t, version, topic, &cluster.Topic{ID: [16]byte{9}})
+			req := largeProduce(t, version, topic, &metadata.Topic{ID: [16]byte{9}})
 			if pieces == 0 { // a long client ID forces the buffered path
 				b := encodeWithClientID(req, 5, string(make([]byte, 2*maxStreamedHeaderBytes)))
 				c.write(b)
@@ -246,7 +246,7 @@ func TestTruncatedProduceCommitsAppendedBatches(t *testing.T) {
 	topic := h.backend.addTopic("ns", "a.b", 3)
 	sh := h.backend.shard(topic, 0)
 	sh.set(func() { sh.needsSync = true })
-	b := encode(largeProduce(t, 9, topic, &cluster.Topic{ID: [16]byte{9}}), 1)
+	b := encode(largeProduce(t, 9, topic, &metadata.Topic{ID: [16]byte{9}}), 1)
 	c := h.dial()
 	c.write(b[:280_000])
 	testutil.Eventually(t, "the first batch is appended", func() bool { return sh.Bounds().End > 0 })

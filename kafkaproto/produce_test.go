@@ -9,9 +9,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
 )
 
 // newProduceRequest returns a version 9 request with acks=all for one partition.
@@ -62,12 +62,12 @@ func TestProduceVersions(t *testing.T) {
 func TestProduceErrors(t *testing.T) {
 	h := newHarness(t, nil)
 	h.backend.addTopic("default", "a", 1)
-	hidden := &cluster.Topic{Tenant: testTenant, Namespace: "default", Name: "memory"}
+	hidden := &metadata.Topic{Tenant: testTenant, Namespace: "default", Name: "memory"}
 	h.backend.putTopic(hidden, 1)
-	h.backend.putTopic(&cluster.Topic{
+	h.backend.putTopic(&metadata.Topic{
 		Tenant: testTenant, Namespace: "default", Name: "__internal", Durable: true, Internal: true,
 	}, 1)
-	h.backend.putTopic(&cluster.Topic{Tenant: "other", Namespace: "default", Name: "theirs", Durable: true}, 1)
+	h.backend.putTopic(&metadata.Topic{Tenant: "other", Namespace: "default", Name: "theirs", Durable: true}, 1)
 	h.backend.addRemoteTopic("moved")
 	c := h.dial()
 	cases := []struct {

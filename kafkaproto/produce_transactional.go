@@ -5,11 +5,11 @@ import (
 	"slices"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/groups/txn"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/kafkaproto/internal/wire"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/txn"
 )
 
 var (

@@ -6,9 +6,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // The dynamic configs of one broker, which kafka-reassign-partitions --throttle sets (KIP-73).
@@ -21,17 +22,17 @@ var errBrokerConfigsReadOnly = errcode.New(errcode.InvalidRequest, "the configs 
 	"for replication throttles: change its settings, or set a topic default with --entity-default")
 
 // throttleCommand converts the changes to one broker's configs. Deleting any other config has no effect.
-func (r *resourceChange) throttleCommand(replace bool) (cmd cluster.ThrottleNode, err error) {
+func (r *resourceChange) throttleCommand(replace bool) (cmd metadata.ThrottleNode, err error) {
 	if replace {
 		cmd.SendRate, cmd.ReceiveRate = new(int64), new(int64)
 	}
 	for _, ch := range r.changes {
 		var rate int64
-		if ch.Op != cluster.ConfigDelete {
+		if ch.Op != kafkaconfig.ConfigDelete {
 			if ch.Name != leaderRateConfig && ch.Name != followerRateConfig {
 				return cmd, errBrokerConfigsReadOnly
 			}
-			if rate, err = strconv.ParseInt(ch.Value, 10, 64); err != nil || rate < 1 || ch.Op != cluster.ConfigSet {
+			if rate, err = strconv.ParseInt(ch.Value, 10, 64); err != nil || rate < 1 || ch.Op != kafkaconfig.ConfigSet {
 				return cmd, errcode.Newf(errcode.InvalidRequest, "%s must be set to a positive integer", ch.Name)
 			}
 		}
@@ -76,7 +77,7 @@ func (d *configDescriber) describeThrottles(names []string, out *kmsg.DescribeCo
 		if d.synonyms {
 			cfg.ConfigSynonyms = []configSynonym{{Name: name, Value: cfg.Value, Source: cfg.Source}}
 		}
-		d.setTypeAndDoc(&cfg, cluster.TypeLong, doc)
+		d.setTypeAndDoc(&cfg, kafkaconfig.TypeLong, doc)
 		out.Configs = append(out.Configs, cfg)
 	}
 	n, _ := d.image.Node(d.c.admin().Self())

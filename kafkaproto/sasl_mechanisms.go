@@ -11,8 +11,8 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/auth/access"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 const (
@@ -44,7 +44,7 @@ func (l *Listener) mechanisms() (names []string) {
 	}
 	names = append(names, mechanismPlain)
 	if l.SCRAM != nil {
-		names = append(names, cluster.ScramSHA256.String(), cluster.ScramSHA512.String())
+		names = append(names, metadata.ScramSHA256.String(), metadata.ScramSHA512.String())
 	}
 	if l.VerifyToken != nil {
 		names = append(names, mechanismOAuthBearer)
@@ -54,7 +54,7 @@ func (l *Listener) mechanisms() (names []string) {
 
 // firstStep starts an exchange for an enabled mechanism.
 func (c *conn) firstStep(mechanism string) saslStep {
-	for _, m := range cluster.Mechanisms {
+	for _, m := range metadata.Mechanisms {
 		if m.String() == mechanism {
 			return (&scramExchange{conn: c, mechanism: m}).challenge
 		}
@@ -127,7 +127,7 @@ func parseOAuthBearer(message string) (authzID, token string, err error) {
 // because it supports one secret per user and rejects the nonce that librdkafka sends before version 2.6.1.
 type scramExchange struct {
 	conn                     *conn
-	mechanism                cluster.Mechanism
+	mechanism                metadata.Mechanism
 	header                   string // the GS2 header of the client's first message
 	clientFirst, serverFirst string // clientFirst excludes the header
 }
@@ -169,7 +169,7 @@ func (e *scramExchange) verify(message []byte) (r saslResult, err error) {
 		_, _ = mac.Write([]byte(e.clientFirst + "," + e.serverFirst + "," + final)) // never fails
 		return mac.Sum(nil)
 	}
-	proves := func(stored cluster.Credential) bool {
+	proves := func(stored metadata.Credential) bool {
 		clientKey, digest := sign(stored.StoredKey), hash()
 		subtle.XORBytes(clientKey, clientKey, proof)
 		_, _ = digest.Write(clientKey)

@@ -12,20 +12,20 @@ import (
 	"github.com/xdg-go/scram"
 
 	"github.com/felixlog/felix/auth/access"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // oneCredential gives every user the same credential.
 type oneCredential struct{ stored scram.StoredCredentials }
 
-func (f oneCredential) KeyFactors(string, cluster.Mechanism) scram.KeyFactors {
+func (f oneCredential) KeyFactors(string, metadata.Mechanism) scram.KeyFactors {
 	return f.stored.KeyFactors
 }
 
 func (f oneCredential) VerifyProof(
-	_ context.Context, _ netip.Addr, _ string, _ cluster.Mechanism, proves func(cluster.Credential) bool,
+	_ context.Context, _ netip.Addr, _ string, _ metadata.Mechanism, proves func(metadata.Credential) bool,
 ) (Identity, error) {
-	if !proves(cluster.Credential{StoredKey: f.stored.StoredKey, ServerKey: f.stored.ServerKey}) {
+	if !proves(metadata.Credential{StoredKey: f.stored.StoredKey, ServerKey: f.stored.ServerKey}) {
 		return Identity{}, access.ErrBadCredentials
 	}
 	return Identity{Caller: Caller{Tenant: testTenant, Principal: "p"}}, nil
@@ -42,7 +42,7 @@ func wantSASLRejected(t *testing.T, message []byte) {
 	_, _, _ = parsePlain(message)
 	_, _, _ = parseOAuthBearer(string(message))
 	c := &conn{srv: new(Server), sasl: new(saslState), listener: &Listener{SCRAM: oneCredential{}}}
-	e := scramExchange{conn: c, mechanism: cluster.ScramSHA256}
+	e := scramExchange{conn: c, mechanism: metadata.ScramSHA256}
 	if _, err := e.verify(message); err == nil {
 		t.Error("a proof was accepted without the password")
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 // DescribeUserScramCredentials and AlterUserScramCredentials, version 0 (KIP-554).
@@ -65,8 +65,8 @@ func handleDescribeSCRAM(c *call) {
 	c.reply(resp)
 }
 
-func credentialInfos(u *cluster.User) (out []kmsg.DescribeUserSCRAMCredentialsResponseResultCredentialInfo) {
-	for _, m := range cluster.Mechanisms {
+func credentialInfos(u *metadata.User) (out []kmsg.DescribeUserSCRAMCredentialsResponseResultCredentialInfo) {
+	for _, m := range metadata.Mechanisms {
 		if list := u.CredentialsFor(m); len(list) > 0 {
 			out = append(out, kmsg.DescribeUserSCRAMCredentialsResponseResultCredentialInfo{
 				Mechanism: int8(m), Iterations: int32(list[0].Iterations),
@@ -78,13 +78,13 @@ func credentialInfos(u *cluster.User) (out []kmsg.DescribeUserSCRAMCredentialsRe
 
 // userChange holds a request's changes to one user, which succeed or fail together.
 type userChange struct {
-	cmd        cluster.AlterCredentials
+	cmd        metadata.AlterCredentials
 	mechanisms uint8 // bit set of the mechanisms that cmd changes
 	err        error
 }
 
 // include records that the change affects m.
-func (u *userChange) include(m cluster.Mechanism) {
+func (u *userChange) include(m metadata.Mechanism) {
 	switch {
 	case u.cmd.Name == "":
 		u.err = errcode.New(errcode.UnacceptableCredential, "the user name is empty")
@@ -99,20 +99,20 @@ func (u *userChange) include(m cluster.Mechanism) {
 // userChanges groups the request's deletions and upsertions by user.
 func (c *call) userChanges(req *kmsg.AlterUserSCRAMCredentialsRequest) (list []*userChange) {
 	byName := map[string]*userChange{}
-	find := func(name string, m cluster.Mechanism) *userChange {
+	find := func(name string, m metadata.Mechanism) *userChange {
 		if byName[name] == nil {
-			byName[name] = &userChange{cmd: cluster.AlterCredentials{Tenant: c.caller().Tenant, Name: name}}
+			byName[name] = &userChange{cmd: metadata.AlterCredentials{Tenant: c.caller().Tenant, Name: name}}
 			list = append(list, byName[name])
 		}
 		byName[name].include(m)
 		return byName[name]
 	}
 	for _, d := range req.Deletions {
-		u := find(d.Name, cluster.Mechanism(d.Mechanism))
-		u.cmd.Delete = append(u.cmd.Delete, cluster.Mechanism(d.Mechanism))
+		u := find(d.Name, metadata.Mechanism(d.Mechanism))
+		u.cmd.Delete = append(u.cmd.Delete, metadata.Mechanism(d.Mechanism))
 	}
 	for _, s := range req.Upsertions {
-		m := cluster.Mechanism(s.Mechanism)
+		m := metadata.Mechanism(s.Mechanism)
 		u, factors := find(s.Name, m), scram.KeyFactors{Salt: string(s.Salt), Iters: int(s.Iterations)}
 		if len(s.SaltedPassword) != m.KeyBytes() {
 			u.err = cmp.Or(u.err, errcode.Newf(errcode.UnacceptableCredential, "the salted password has the wrong size"))
@@ -134,7 +134,7 @@ func handleAlterSCRAM(c *call) {
 }
 
 func (c *call) alterUser(u *userChange) error {
-	principal := cluster.UserPrefix + u.cmd.Name
+	principal := metadata.UserPrefix + u.cmd.Name
 	if !access.MayManagePrincipal(c.image(), c.conn.identity.Load().source().Grants, u.cmd.Tenant, principal) {
 		return errAlterUser
 	}

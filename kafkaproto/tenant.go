@@ -6,7 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // errTenantDeleted closes the connections of a deleted tenant.
@@ -19,7 +19,7 @@ type tenantRef struct {
 	incarnation uint64
 }
 
-func (t *tenantRef) existsIn(img *cluster.Image) bool { return img.HasTenant(t.name, t.incarnation) }
+func (t *tenantRef) existsIn(img *metadata.Image) bool { return img.HasTenant(t.name, t.incarnation) }
 
 // setTenant records the tenant of a new anonymous connection.
 func (c *conn) setTenant(t *tenantRef) {
@@ -51,7 +51,7 @@ func (c *conn) tenantDeleted() bool {
 // Apply closes the connections whose tenant or credential no longer exists in img, and completes the waiting fetches
 // of those whose permissions may have changed. Call it whenever a new metadata image is published. Requests that
 // arrive before the call detect the change themselves.
-func (s *Server) Apply(img *cluster.Image) {
+func (s *Server) Apply(img *metadata.Image) {
 	if s.accessVersion.Swap(img.AccessVersion()) == img.AccessVersion() {
 		return
 	}

@@ -11,18 +11,18 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/groups"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
 )
 
 // deleteTenant deletes a tenant and its topics. If recreate is true, it then creates a new tenant and topics with the
 // same names.
-func (n *fakeBackend) deleteTenant(name string, recreate bool) *cluster.Image {
+func (n *fakeBackend) deleteTenant(name string, recreate bool) *metadata.Image {
 	n.mu.Lock()
 	var topics []string
-	b := cluster.NewBuilder(n.image)
-	n.image.TopicsOf(name, func(t *cluster.Topic) bool {
+	b := metadata.NewBuilder(n.image)
+	n.image.TopicsOf(name, func(t *metadata.Topic) bool {
 		topics = append(topics, t.Name)
 		b.DeleteTopic(t)
 		return true
@@ -31,7 +31,7 @@ func (n *fakeBackend) deleteTenant(name string, recreate bool) *cluster.Image {
 	version := n.image.Version() + 1
 	b.SetLastTenantDeletion(version)
 	if recreate {
-		b.PutTenant(cluster.Tenant{Name: name, Incarnation: version})
+		b.PutTenant(metadata.Tenant{Name: name, Incarnation: version})
 	}
 	n.image = b.Build(version)
 	n.mu.Unlock()

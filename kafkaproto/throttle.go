@@ -4,8 +4,8 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 const (
@@ -25,9 +25,9 @@ var errOverQuota = errcode.New(errcode.ThrottlingQuotaExceeded, "not written: th
 // quotaDebt returns the time until the client and its tenant, or p.namespace if set, are within their quotas.
 func (p *produceOp) quotaDebt(c *call) time.Duration {
 	caller, backend := c.caller(), p.srv.backend
-	debt := backend.PublishDebt(cluster.Scope{Tenant: caller.Tenant, Namespace: p.namespace})
+	debt := backend.PublishDebt(metadata.Scope{Tenant: caller.Tenant, Namespace: p.namespace})
 	if p.image.Quotas(caller.Tenant) != nil {
-		debt = max(debt, backend.ChargeClientQuota(caller, unsafeString(c.clientID), cluster.ProducerByteRate, 0))
+		debt = max(debt, backend.ChargeClientQuota(caller, unsafeString(c.clientID), metadata.ProducerByteRate, 0))
 	}
 	return debt
 }
@@ -68,7 +68,7 @@ func (p *produceOp) awaitQuota(c *call) error {
 }
 
 // awaitNamespaceQuota is like awaitQuota for the namespace of t. Consecutive batches of one namespace share the result.
-func (p *produceOp) awaitNamespaceQuota(c *call, t *cluster.Topic) error {
+func (p *produceOp) awaitNamespaceQuota(c *call, t *metadata.Topic) error {
 	if p.namespace != t.Namespace {
 		p.namespace, p.namespaceErr = t.Namespace, nil
 		if n := p.image.Namespace(t.Tenant, t.Namespace); n != nil && n.Quota.LimitsRate() {
@@ -80,8 +80,8 @@ func (p *produceOp) awaitNamespaceQuota(c *call, t *cluster.Topic) error {
 
 // limitBytes caps maxBytes at the bytes that the client's fetch quota allows in fetchQuotaSeconds, so that one
 // response does not cause a long throttle time.
-func (q *fetchQuota) limitBytes(image *cluster.Image, maxBytes int) int {
-	found := image.Quotas(q.caller.Tenant).Find(cluster.ConsumerByteRate, q.caller.Principal, q.client)
+func (q *fetchQuota) limitBytes(image *metadata.Image, maxBytes int) int {
+	found := image.Quotas(q.caller.Tenant).Find(metadata.ConsumerByteRate, q.caller.Principal, q.client)
 	if found == nil || found.Consumer > int64(maxBytes/fetchQuotaSeconds) {
 		return maxBytes
 	}

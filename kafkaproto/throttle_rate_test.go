@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // quotaLoad describes clients that ignore throttle_time_ms.
@@ -54,7 +54,7 @@ func (l quotaLoad) run(t *testing.T, quota string, n int) int64 {
 	h := newPipeHarness(t, broker.PublishQuotas{Default: tenantRates[quota], Burst: time.Second}, nil)
 	h.createTopics(1, "a")
 	if namespace, ok := map[string]string{"stored": "", "namespace": "default"}[quota]; ok {
-		cmd := cluster.SetQuota{Scope: cluster.Scope{Tenant: "default", Namespace: namespace}, PublishBytes: &rate}
+		cmd := metadata.SetQuota{Scope: metadata.Scope{Tenant: "default", Namespace: namespace}, PublishBytes: &rate}
 		if res, err := h.meta.Propose(t.Context(), cmd); err != nil || res.Err != nil {
 			t.Fatal(err, res.Err)
 		}

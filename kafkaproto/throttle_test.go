@@ -10,9 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
 )
 
 // newThrottledHarness returns a harness with a two-partition topic. Appends to partition 0 report the given throttle
@@ -225,9 +225,9 @@ func testFetchOverClientQuota(t *testing.T) {
 func TestWaitingFetchOverClientQuota(t *testing.T) {
 	h := newHarness(t, nil)
 	sh := h.backend.shard(h.backend.addTopic("default", "a", 1), 0)
-	b := cluster.NewBuilder(h.backend.Image())
-	b.PutQuota(cluster.ClientQuota{
-		Entity:   cluster.QuotaEntity{Tenant: testTenant, User: cluster.QuotaName{Kind: cluster.QuotaDefault}},
+	b := metadata.NewBuilder(h.backend.Image())
+	b.PutQuota(metadata.ClientQuota{
+		Entity:   metadata.QuotaEntity{Tenant: testTenant, User: metadata.QuotaName{Kind: metadata.QuotaDefault}},
 		Consumer: 1,
 	})
 	h.backend.mu.Lock()
@@ -239,7 +239,7 @@ func TestWaitingFetchOverClientQuota(t *testing.T) {
 	id := c.send(req)
 	testutil.Eventually(t, "the request is waiting", func() bool { return sh.numWaiters() == 1 })
 	h.backend.mu.Lock()
-	h.backend.throttles = map[cluster.QuotaRate]time.Duration{cluster.ConsumerByteRate: 70 * time.Millisecond}
+	h.backend.throttles = map[metadata.QuotaRate]time.Duration{metadata.ConsumerByteRate: 70 * time.Millisecond}
 	h.backend.mu.Unlock()
 	appendValues(t, sh, "x")
 	resp := c.receive(req, id).(*kmsg.FetchResponse)
@@ -255,7 +255,7 @@ func TestWaitingFetchOverClientQuota(t *testing.T) {
 	h.backend.mu.Lock()
 	defer h.backend.mu.Unlock()
 	if last := h.backend.charges[len(h.backend.charges)-1]; last.client != "test" || last.bytes == 0 ||
-		last.rate != cluster.ConsumerByteRate {
+		last.rate != metadata.ConsumerByteRate {
 		t.Errorf("last quota charge = %+v", last)
 	}
 }

@@ -3,9 +3,9 @@ package kafkaproto
 import (
 	"strings"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // topicNamer maps Kafka topic names to Felix namespaces and streams and back. "a.b.c" is stream "b.c" in namespace
@@ -19,7 +19,7 @@ type topicNamer struct {
 // split returns the namespace and stream for a topic name, or an InvalidTopic error. It does not allocate for valid
 // names.
 func (n topicNamer) split(topic string) (namespace, stream string, err error) {
-	if err := cluster.ValidateTopicName(topic); err != nil {
+	if err := metadata.ValidateTopicName(topic); err != nil {
 		return "", "", err
 	}
 	if namespace, stream, ok := ids.CutNamespace(topic, n.defaultNamespace); ok {
@@ -37,14 +37,14 @@ func (n topicNamer) join(namespace, stream string) string {
 		}
 		return stream
 	}
-	if strings.IndexByte(namespace, '.') >= 0 || len(namespace)+1+len(stream) > cluster.MaxTopicLength {
+	if strings.IndexByte(namespace, '.') >= 0 || len(namespace)+1+len(stream) > metadata.MaxTopicLength {
 		return ""
 	}
 	return namespace + "." + stream
 }
 
 // nameOf is like join, but also returns "" for a stream that uses the name of an internal topic.
-func (n topicNamer) nameOf(t *cluster.Topic) string {
+func (n topicNamer) nameOf(t *metadata.Topic) string {
 	if !t.Internal && n.reserved(t.Namespace, t.Name) {
 		return ""
 	}
@@ -54,7 +54,7 @@ func (n topicNamer) nameOf(t *cluster.Topic) string {
 // reserved reports whether a name belongs to one of Kafka's internal topics, which clients cannot create or change.
 func (n topicNamer) reserved(namespace, stream string) bool {
 	switch stream {
-	case cluster.GroupsKafkaName, "__transaction_state", "__share_group_state", "__cluster_metadata":
+	case metadata.GroupsKafkaName, "__transaction_state", "__share_group_state", "__cluster_metadata":
 		return namespace == n.defaultNamespace
 	default:
 		return false
@@ -62,7 +62,7 @@ func (n topicNamer) reserved(namespace, stream string) bool {
 }
 
 // visible reports whether t is exposed to Kafka clients, which see only durable, non-internal topics.
-func visible(t *cluster.Topic) bool { return t != nil && t.Durable && !t.Internal }
+func visible(t *metadata.Topic) bool { return t != nil && t.Durable && !t.Internal }
 
 var (
 	// errNoTopic is returned for a name that matches no visible topic.

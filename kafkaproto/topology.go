@@ -3,25 +3,25 @@ package kafkaproto
 import (
 	"slices"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // online reports whether clients should consider n to be running. An unreachable or stopping node stays online while it
 // leads a partition, because it may still be serving.
-func online(image *cluster.Image, n *cluster.Node) bool {
+func online(image *metadata.Image, n *metadata.Node) bool {
 	return n.Live && (!n.Unreachable || image.Load(n.Broker).Leaders > 0)
 }
 
 // advertised reports whether responses may direct clients to n.
-func advertised(image *cluster.Image, n *cluster.Node) bool {
+func advertised(image *metadata.Image, n *metadata.Node) bool {
 	return n.KafkaHost != "" && online(image, n)
 }
 
 // controllerID returns the broker to which clients should send admin requests. Every broker forwards them to the
 // controller, so any healthy one will do. If none is healthy, it returns this node.
-func (s *Server) controllerID(image *cluster.Image, nodes []cluster.Node) ids.BrokerID {
+func (s *Server) controllerID(image *metadata.Image, nodes []metadata.Node) ids.BrokerID {
 	for i := range nodes {
 		if n := &nodes[i]; advertised(image, n) && !n.Unreachable {
 			return n.Broker
@@ -37,7 +37,7 @@ type partitionState struct {
 	failure                errcode.Kind
 }
 
-func (c *call) partitionState(image *cluster.Image, t *cluster.Topic, index int32) partitionState {
+func (c *call) partitionState(image *metadata.Image, t *metadata.Topic, index int32) partitionState {
 	s, p := c.srv, &t.Partitions[index]
 	out := partitionState{
 		leader: int32(p.Leader), epoch: int32(p.Epoch), replicas: wireBrokers(allReplicas(p)),
@@ -62,7 +62,7 @@ func (c *call) partitionState(image *cluster.Image, t *cluster.Topic, index int3
 
 // allReplicas returns p's replicas in Kafka's form. During a reassignment, that is the target followed by the replicas
 // that are being removed (KIP-455).
-func allReplicas(p *cluster.Partition) []ids.BrokerID {
+func allReplicas(p *metadata.Partition) []ids.BrokerID {
 	if len(p.Target()) == 0 {
 		return p.Replicas
 	}
@@ -75,7 +75,7 @@ func subtract(a, b []ids.BrokerID) []ids.BrokerID {
 }
 
 // assignment returns a shard's assignment, or nil if the image does not have the shard.
-func assignment(image *cluster.Image, id ids.ShardID) *cluster.Partition {
+func assignment(image *metadata.Image, id ids.ShardID) *metadata.Partition {
 	t := image.TopicByID(id.Topic)
 	if t == nil || id.Partition < 0 || int(id.Partition) >= len(t.Partitions) {
 		return nil

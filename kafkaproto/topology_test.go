@@ -7,28 +7,28 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestMetadataReflectsNodeHealth(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
-		node   cluster.Node // broker 0
+		node   metadata.Node // broker 0
 		leader ids.BrokerID
 		want   string // brokers, controller, error, leader, ISR, offline replicas
 	}{
-		{"healthy", cluster.Node{Live: true, KafkaHost: "h"}, 0, "3 0 0 0 [0 1] []"},
-		{"failed over", cluster.Node{Live: true, Unreachable: true, KafkaHost: "h"}, 1, "2 1 0 1 [1] [0]"},
-		{"handing over", cluster.Node{Live: true, Unreachable: true, KafkaHost: "h"}, 0, "3 1 0 0 [0 1] []"},
-		{"dead leader", cluster.Node{KafkaHost: "h"}, 0, "2 1 5 -1 [0 1] [0]"},
-		{"no listener", cluster.Node{Live: true}, 0, "2 1 72 -1 [0 1] []"},
+		{"healthy", metadata.Node{Live: true, KafkaHost: "h"}, 0, "3 0 0 0 [0 1] []"},
+		{"failed over", metadata.Node{Live: true, Unreachable: true, KafkaHost: "h"}, 1, "2 1 0 1 [1] [0]"},
+		{"handing over", metadata.Node{Live: true, Unreachable: true, KafkaHost: "h"}, 0, "3 1 0 0 [0 1] []"},
+		{"dead leader", metadata.Node{KafkaHost: "h"}, 0, "2 1 5 -1 [0 1] [0]"},
+		{"no listener", metadata.Node{Live: true}, 0, "2 1 72 -1 [0 1] []"},
 	} {
 		runAsClusterNode(t, upToDate, func(t *testing.T, n *fakeBackend, c *client) {
-			n.update(func(b *cluster.Builder) { b.PutNode(tc.node) })
-			n.assign(n.addRemoteTopic("a"), cluster.Partition{
+			n.update(func(b *metadata.Builder) { b.PutNode(tc.node) })
+			n.assign(n.addRemoteTopic("a"), metadata.Partition{
 				Leader: tc.leader, Replicas: []ids.BrokerID{0, 1, 2},
-				Transient: &cluster.Transient{Lagging: []ids.BrokerID{2}},
+				Transient: &metadata.Transient{Lagging: []ids.BrokerID{2}},
 			})
 			m := c.roundTrip(newMetadataRequest(9, "a")).(*kmsg.MetadataResponse)
 			p := m.Topics[0].Partitions[0]
@@ -47,7 +47,7 @@ func TestFailedBrokerIsBrieflyListedForLibrdkafka(t *testing.T) {
 		brokers  int
 	}{{"librdkafka", 0, 3}, {"confluent-kafka-python", 0, 3}, {"librdkafka", failedBrokerTime, 2}, {"kgo", 0, 2}} {
 		runAsClusterNode(t, upToDate, func(t *testing.T, n *fakeBackend, c *client) {
-			n.update(func(b *cluster.Builder) { b.PutNode(cluster.Node{KafkaHost: "h"}) })
+			n.update(func(b *metadata.Builder) { b.PutNode(metadata.Node{KafkaHost: "h"}) })
 			n.peersLostFor.Store(int64(tc.lostFor))
 			hello := kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: tc.software, ClientSoftwareVersion: "1"}
 			c.roundTrip(&hello)

@@ -7,10 +7,10 @@ import (
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups"
-	"github.com/felixlog/felix/groups/txn"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/txn"
 )
 
 // Transactions is the transaction service; see *txn.Service for the contract of each method.
@@ -55,7 +55,7 @@ func (c *call) authorizeTransaction(id string, action broker.Action) (txn.Key, e
 	return txn.Key{Tenant: caller.Tenant, Incarnation: caller.Incarnation, ID: id}, nil
 }
 
-func (c *call) upgraded() bool { return c.srv.backend.Image().MetadataVersion() >= cluster.MetadataV2 }
+func (c *call) upgraded() bool { return c.srv.backend.Image().MetadataVersion() >= metadata.MetadataV2 }
 
 // notInTransaction returns the error for a write outside a transaction. abortable is whether the API version defines
 // TRANSACTION_ABORTABLE.
@@ -68,7 +68,7 @@ func notInTransaction(abortable bool) error {
 }
 
 // checkPartition returns topicErr, or errNoPartition if t lacks the partition.
-func checkPartition(t *cluster.Topic, topicErr error, partition int32) error {
+func checkPartition(t *metadata.Topic, topicErr error, partition int32) error {
 	if topicErr == nil && (partition < 0 || int(partition) >= len(t.Partitions)) {
 		return errNoPartition
 	}
@@ -77,5 +77,5 @@ func checkPartition(t *cluster.Topic, topicErr error, partition int32) error {
 
 // offsetsShard returns the partition through which a group takes part in a transaction.
 func (c *call) offsetsShard(k groups.Key) []ids.ShardID {
-	return []ids.ShardID{{Topic: cluster.GroupsTopicID, Partition: c.srv.opts.Groups.ShardOf(k)}}
+	return []ids.ShardID{{Topic: metadata.GroupsTopicID, Partition: c.srv.opts.Groups.ShardOf(k)}}
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups"
-	"github.com/felixlog/felix/groups/txn"
+	"github.com/felixlog/felix/txn"
 )
 
 // TxnOffsetCommit, versions 0 to 5.

@@ -4,10 +4,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/groups/txn"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/txn"
 )
 
 // WriteTxnMarkers, versions 1 and 2, flexible.
@@ -43,7 +43,7 @@ func handleWriteTxnMarkers(c *call) {
 	c.reply(resp)
 }
 
-func (c *call) abortTransaction(t *cluster.Topic, partition int32, m *kmsg.WriteTxnMarkersRequestMarker) error {
+func (c *call) abortTransaction(t *metadata.Topic, partition int32, m *kmsg.WriteTxnMarkersRequestMarker) error {
 	switch _, err := c.openShard(t, partition, ids.NoEpoch); {
 	case m.Committed:
 		return errCommitMarker

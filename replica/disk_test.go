@@ -6,17 +6,17 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 // newKeyScenario returns a compacted log with one key that all replicas have synced, and a function that deletes the
 // key and keeps writing until the tombstone has long expired.
 func newKeyScenario(t *testing.T) (s *simulation, deleteKey func()) {
 	s = newSimulation(t, 1, 3, true)
-	s.createTopic(cluster.ConsistencyQuorum, 3, true)
+	s.createTopic(metadata.ConsistencyQuorum, 3, true)
 	s.converge()
 	m := s.models[ids.QueueLog]
 	put := func(value string) {
@@ -57,7 +57,7 @@ func TestFollowerThatLostAPurgedTombstoneIsReset(t *testing.T) {
 
 func TestLeaderWithAFailedSyncAcknowledgesNothing(t *testing.T) {
 	s := newSimulation(t, 1, 3, true)
-	m := s.createTopic(cluster.ConsistencyQuorum, 3, true)
+	m := s.createTopic(metadata.ConsistencyQuorum, 3, true)
 	s.converge()
 	term, end := m.term(m.leader()), m.write()
 	result := outcome(term.Await, end, Committed)
@@ -171,8 +171,8 @@ func TestOpenTransactionDoesNotStopANewLeaderOnFullDisks(t *testing.T) {
 
 func TestCommittedRecordsSurviveAPowerLossOnAllNodes(t *testing.T) {
 	s := newSimulation(t, 1, 3, true)
-	s.createTopic(cluster.ConsistencyQuorum, 3, true)
-	s.createTopic(cluster.ConsistencyLeader, 3, false)
+	s.createTopic(metadata.ConsistencyQuorum, 3, true)
+	s.createTopic(metadata.ConsistencyLeader, 3, false)
 	for range 3 {
 		for _, m := range s.models {
 			m.writeCommitted()

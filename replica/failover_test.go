@@ -6,15 +6,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // These tests script interleavings that random faults rarely produce. The simulation checks its invariants throughout.
 
 // newManualScenario returns a Quorum shard with committed records, which the controller does not fail over by itself.
 func newManualScenario(t *testing.T) (*simulation, *logModel) {
-	s, m, _ := newScenario(t, cluster.ConsistencyQuorum, true)
+	s, m, _ := newScenario(t, metadata.ConsistencyQuorum, true)
 	s.monitorPaused = true
 	m.write()
 	s.converge()
@@ -22,9 +22,9 @@ func newManualScenario(t *testing.T) (*simulation, *logModel) {
 }
 
 // proposal returns a change of the current assignment that names a leader and declares all replicas in sync.
-func (m *logModel) proposal(leader ids.BrokerID) cluster.AlterPartitions {
+func (m *logModel) proposal(leader ids.BrokerID) metadata.AlterPartitions {
 	p := m.partition()
-	return cluster.AlterPartitions{Broker: p.Leader, Changes: []cluster.PartitionChange{{
+	return metadata.AlterPartitions{Broker: p.Leader, Changes: []metadata.PartitionChange{{
 		Topic: m.id.Topic, Version: p.Version, Replicas: p.Replicas, Leader: leader, NewTerm: leader != p.Leader,
 	}}}
 }
@@ -52,7 +52,7 @@ func (s *simulation) isolateOnly(b ids.BrokerID) {
 
 // This is figure 8 of the Raft paper.
 func TestInheritedRecordsCommitOnlyWithTheGenerationStart(t *testing.T) {
-	s, m := newModeScenario(t, cluster.OriginalFeatures, false)
+	s, m := newModeScenario(t, metadata.OriginalFeatures, false)
 	m.write()
 	s.converge()
 	committed := m.end()
@@ -112,7 +112,7 @@ func TestReplicaSetChangeKeepsAWorkingMajority(t *testing.T) {
 }
 
 func TestLateProposalDoesNotReinstateAFollower(t *testing.T) {
-	s, m, _ := newScenario(t, cluster.ConsistencyLeader, true)
+	s, m, _ := newScenario(t, metadata.ConsistencyLeader, true)
 	late := m.proposal(1)
 	s.isolateOnly(3)
 	m.writeCommitted()
@@ -121,21 +121,21 @@ func TestLateProposalDoesNotReinstateAFollower(t *testing.T) {
 }
 
 func TestLeaderDoesNotResumeWhileItsHandoverMaySucceed(t *testing.T) {
-	s, m, _ := newScenario(t, cluster.ConsistencyLeader, true)
+	s, m, _ := newScenario(t, metadata.ConsistencyLeader, true)
 	p := m.leader()
 	p.proposing = true // the test delivers the proposals
 	p.manager.SetHealth(Draining)
 	changes, _ := p.manager.Proposals()
 	p.manager.SetHealth(Healthy)
 	s.runFor(2 * time.Duration(handoverTicks) * TickInterval)
-	s.execute(cluster.AlterPartitions{Broker: p.broker, Changes: changes})
+	s.execute(metadata.AlterPartitions{Broker: p.broker, Changes: changes})
 	s.require(m.leader() != p, "the handover failed")
 	m.checkCluster()
 }
 
 func TestFailoverWaitsForAMajorityDespiteASpareNode(t *testing.T) {
 	s := newSimulation(t, 1, 4, false)
-	m := s.createTopic(cluster.ConsistencyQuorum, 3, true)
+	m := s.createTopic(metadata.ConsistencyQuorum, 3, true)
 	s.converge()
 	s.isolate(3, 1)
 	m.writeCommitted()
@@ -149,12 +149,12 @@ func TestFailoverWaitsForAMajorityDespiteASpareNode(t *testing.T) {
 }
 
 func TestLeaderReturnsAfterItsShardWasAbandoned(t *testing.T) {
-	s, m, _ := newScenario(t, cluster.ConsistencyLeader, false)
+	s, m, _ := newScenario(t, metadata.ConsistencyLeader, false)
 	s.isolateOnly(1)
 	m.writeCommitted()
 	m.leader().kill()
 	s.runFor(10 * time.Second)
-	s.must(s.execute(cluster.AbandonShard{Topic: m.id.Topic}).Err)
+	s.must(s.execute(metadata.AbandonShard{Topic: m.id.Topic}).Err)
 	*m = *newLogModel(s, m.id) // the records were given up
 	m.writeCommitted()
 	s.models = nil // broker 1 has the abandoned records until it is reset
@@ -167,8 +167,8 @@ func TestLeaderReturnsAfterItsShardWasAbandoned(t *testing.T) {
 }
 
 func TestLostControllerResponsesStopOnlyLeaderShards(t *testing.T) {
-	s, leased, _ := newScenario(t, cluster.ConsistencyLeader, true)
-	quorum := s.createTopic(cluster.ConsistencyQuorum, 3, true)
+	s, leased, _ := newScenario(t, metadata.ConsistencyLeader, true)
+	quorum := s.createTopic(metadata.ConsistencyQuorum, 3, true)
 	s.converge()
 	s.network.cut[route{ids.NoBroker, 1}] = true
 	s.runFor(3 * simTiming.Expiry)
@@ -194,7 +194,7 @@ func TestDeposedLeaderWithASlowClockCommitsAndConfirmsNothing(t *testing.T) {
 }
 
 func TestLeaseOnAHalfSpeedClockIsSafeWhileHeartbeatsArrive(t *testing.T) {
-	s, m, _ := newScenario(t, cluster.ConsistencyLeader, true)
+	s, m, _ := newScenario(t, metadata.ConsistencyLeader, true)
 	leader := m.leader()
 	leader.clockRate = 2
 	s.runFor(10 * simTiming.Expiry)
@@ -203,7 +203,7 @@ func TestLeaseOnAHalfSpeedClockIsSafeWhileHeartbeatsArrive(t *testing.T) {
 }
 
 func TestFailoverSurvivesAChangeOfTheController(t *testing.T) {
-	s, m, _ := newScenario(t, cluster.ConsistencyQuorum, true)
+	s, m, _ := newScenario(t, metadata.ConsistencyQuorum, true)
 	m.writeCommitted()
 	s.isolate(1, 2, 3, ids.NoBroker)
 	s.runFor(700 * time.Millisecond) // the followers are about to report the leader
@@ -213,18 +213,18 @@ func TestFailoverSurvivesAChangeOfTheController(t *testing.T) {
 }
 
 func TestAbandoningAWipedLeaderKeepsTheFollowersRecords(t *testing.T) {
-	s, m, _ := newScenario(t, cluster.ConsistencyLeader, false)
+	s, m, _ := newScenario(t, metadata.ConsistencyLeader, false)
 	m.writeCommitted()
 	s.runFor(500 * time.Millisecond) // the followers have the records, but are not promotable yet
 	m.leader().kill()
 	s.node(1).start(wipeDisk)
-	s.must(s.execute(cluster.AbandonShard{Topic: m.id.Topic}).Err)
+	s.must(s.execute(metadata.AbandonShard{Topic: m.id.Topic}).Err)
 	m.writeCommitted()
 	s.converge()
 }
 
 func TestWriteAdmittedBeforeALongPauseIsRejected(t *testing.T) {
-	s, m, _ := newScenario(t, cluster.ConsistencyLeader, true)
+	s, m, _ := newScenario(t, metadata.ConsistencyLeader, true)
 	paused := m.leader()
 	term := m.term(paused)
 	paused.pausedUntil = s.now + time.Minute

@@ -3,10 +3,10 @@ package replica
 import (
 	"slices"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 // fenced reports whether the replicas that have accepted this epoch are certain to include one with every committed
@@ -162,7 +162,7 @@ func (s *shard) startGeneration() bool {
 	if source, _ := s.source(); source != nil || !s.mayCatchUp() {
 		return false
 	}
-	s.lead.comparing = !s.hasFeature(cluster.GenerationStart)
+	s.lead.comparing = !s.hasFeature(metadata.GenerationStart)
 	for _, r := range s.logs {
 		if r.position.End == 0 || r.position.Epoch == s.epoch || s.lead.comparing {
 			continue

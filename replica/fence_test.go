@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/metadata"
 )
 
 // rollBack restarts a node with an older state of its disk. The controller sees an ordinary restart.
@@ -40,7 +40,7 @@ func (s *simulation) remountVolume() {
 }
 
 func TestRestartedLeaderRecoversLostRecordsFromItsFollowers(t *testing.T) {
-	for _, level := range []cluster.Consistency{cluster.ConsistencyLeader, cluster.ConsistencyQuorum} {
+	for _, level := range []metadata.Consistency{metadata.ConsistencyLeader, metadata.ConsistencyQuorum} {
 		for _, laterEpoch := range []bool{false, true} {
 			t.Run(fmt.Sprint(level, "/later epoch=", laterEpoch), func(t *testing.T) {
 				s, m, _ := newScenario(t, level, false)
@@ -64,7 +64,7 @@ func TestRestartedLeaderRecoversLostRecordsFromItsFollowers(t *testing.T) {
 }
 
 func TestRestartedLeaderReplacesItsUncommittedTailWithCommittedRecords(t *testing.T) {
-	s, m, _ := newScenario(t, cluster.ConsistencyLeader, false)
+	s, m, _ := newScenario(t, metadata.ConsistencyLeader, false)
 	m.writeCommitted()
 	s.converge()
 	s.isolate(1, 2, 3, ids.NoBroker)
@@ -97,7 +97,7 @@ func TestElectionHearsAllReachableReplicas(t *testing.T) {
 }
 
 func TestFollowerThatLostAcknowledgedRecordsIsRecovering(t *testing.T) {
-	for _, level := range []cluster.Consistency{cluster.ConsistencyLeader, cluster.ConsistencyQuorum} {
+	for _, level := range []metadata.Consistency{metadata.ConsistencyLeader, metadata.ConsistencyQuorum} {
 		s, m, _ := newScenario(t, level, true)
 		n := s.node(2)
 		old := n.disk.ProcessKillImage()
@@ -123,7 +123,7 @@ func TestMajorityServesAfterARebootIfCommitsAreSynced(t *testing.T) {
 }
 
 func TestLeaderIgnoresTheStartOffsetOfADivergedFollower(t *testing.T) {
-	s, m, term := newScenario(t, cluster.ConsistencyLeader, true)
+	s, m, term := newScenario(t, metadata.ConsistencyLeader, true)
 	m.writeCommitted()
 	m.deletable = m.end()
 	s.must(term.AdvanceStart(m.end()))
@@ -146,7 +146,7 @@ func TestLeaderIgnoresTheStartOffsetOfADivergedFollower(t *testing.T) {
 }
 
 func TestRestartedLeaderWaitsForItsSourceToReconnect(t *testing.T) {
-	s, m, _ := newScenario(t, cluster.ConsistencyLeader, false)
+	s, m, _ := newScenario(t, metadata.ConsistencyLeader, false)
 	m.writeCommitted()
 	n := s.node(1)
 	old := n.disk.ProcessKillImage()

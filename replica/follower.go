@@ -7,9 +7,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 )
 
 // followerState is the state of a follower in one leader epoch.
@@ -65,7 +65,7 @@ func (s *shard) stateMessage() Message {
 	}
 	msg.Logs, msg.NoFailback = s.logStates(), s.m.failback.active.Load()
 	extentKnown := s.disk.files == loaded || s.disk.files == unloaded && s.disk.unopened != nil
-	if s.disk.damaged && extentKnown && s.m.image.Load().MetadataVersion() >= cluster.MetadataV3 {
+	if s.disk.damaged && extentKnown && s.m.image.Load().MetadataVersion() >= metadata.MetadataV3 {
 		msg.Health = Lost
 		for k, r := range s.logs {
 			if r.log == nil && s.disk.files == unloaded {

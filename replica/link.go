@@ -3,9 +3,9 @@ package replica
 import (
 	"slices"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/list"
+	"github.com/felixlog/felix/metadata"
 )
 
 // link is a shard's relationship with one other replica or learner. Most of it is used only by a leader.
@@ -28,12 +28,12 @@ type link struct {
 	session
 }
 
-// standing holds a replica's membership in the lists of cluster.Partition with the same names.
+// standing holds a replica's membership in the lists of metadata.Partition with the same names.
 type standing struct {
 	lagging, withdrawn, recovering bool
 }
 
-func standingOf(p *cluster.Partition, b ids.BrokerID) standing {
+func standingOf(p *metadata.Partition, b ids.BrokerID) standing {
 	return standing{slices.Contains(p.Lagging(), b), slices.Contains(p.Withdrawn(), b), slices.Contains(p.Recovering(), b)}
 }
 

@@ -7,17 +7,17 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/list"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Manager holds all replicas of a node, including unreplicated and ephemeral ones. It is safe for concurrent use.
 type Manager struct {
 	opts ManagerOptions
 
-	image  atomic.Pointer[cluster.Image] // the applied image
-	now    atomic.Int64                  // the number of ticks so far
+	image  atomic.Pointer[metadata.Image] // the applied image
+	now    atomic.Int64                   // the number of ticks so far
 	health atomic.Uint32
 	leased atomic.Bool // the lease was valid at the last tick
 	lapsed atomic.Bool // a check has found the lease expired since the last tick
@@ -68,8 +68,8 @@ func NewManager(opts ManagerOptions) *Manager {
 
 // ApplyImage applies the assignments in img. Calls must not overlap. The caller deletes the logs of deleted topics,
 // with Replica.Delete.
-func (m *Manager) ApplyImage(img *cluster.Image) {
-	type change struct{ from, to *cluster.Topic }
+func (m *Manager) ApplyImage(img *metadata.Image) {
+	type change struct{ from, to *metadata.Topic }
 	var changes []change
 	old := m.image.Swap(img)
 	m.updateCopyRates()
@@ -78,7 +78,7 @@ func (m *Manager) ApplyImage(img *cluster.Image) {
 			m.applyTopic(nil, t)
 		}
 	}
-	cluster.Diff(old, img, func(from, to *cluster.Topic) { changes = append(changes, change{from, to}) })
+	metadata.Diff(old, img, func(from, to *metadata.Topic) { changes = append(changes, change{from, to}) })
 	slices.SortFunc(changes, func(a, b change) int { return cmp.Or(a.to, a.from).ID.Compare(cmp.Or(b.to, b.from).ID) })
 	for _, c := range changes {
 		if c.to == nil {
@@ -93,7 +93,7 @@ func (m *Manager) ApplyImage(img *cluster.Image) {
 }
 
 // applyTopic applies the partitions of t that differ from those of old, which may be nil.
-func (m *Manager) applyTopic(old, t *cluster.Topic) {
+func (m *Manager) applyTopic(old, t *metadata.Topic) {
 	for i := range t.Partitions {
 		p, id := &t.Partitions[i], t.Shard(int32(i))
 		if old != nil && i < len(old.Partitions) && p.Equal(&old.Partitions[i]) && old.Consistency == t.Consistency {
@@ -108,7 +108,7 @@ func (m *Manager) applyTopic(old, t *cluster.Topic) {
 	}
 }
 
-func (m *Manager) removeTopic(t *cluster.Topic) {
+func (m *Manager) removeTopic(t *metadata.Topic) {
 	for i := range t.Partitions {
 		id := t.Shard(int32(i))
 		m.update(id, (*shard).remove)

@@ -7,13 +7,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/metadata"
 )
 
 // newScenario returns a healthy simulation of three nodes with one shard, and the term of its leader, broker 1.
-func newScenario(t *testing.T, level cluster.Consistency, byKafka bool) (*simulation, *logModel, *Term) {
+func newScenario(t *testing.T, level metadata.Consistency, byKafka bool) (*simulation, *logModel, *Term) {
 	s := newSimulation(t, 1, 3, false)
 	m := s.createTopic(level, 3, byKafka)
 	s.converge()
@@ -57,7 +57,7 @@ func TestIdleShardsAreCheap(t *testing.T) {
 		return int64(stats.HeapAlloc)
 	}
 	before := heapBytes()
-	s.must(s.execute(cluster.CreateTopics{Topics: []cluster.NewTopic{{
+	s.must(s.execute(metadata.CreateTopics{Topics: []metadata.NewTopic{{
 		ID: ids.TopicID{1}, Tenant: "t", Namespace: "n", Name: "wide", Durable: true, CreatedByKafka: true,
 		Partitions: shards, ReplicationFactor: 3,
 	}}}).Items[0].Err)
@@ -78,7 +78,7 @@ func TestIdleShardsAreCheap(t *testing.T) {
 }
 
 func TestShardWithADeadFollowerBecomesIdle(t *testing.T) {
-	s, m, term := newScenario(t, cluster.ConsistencyQuorum, true)
+	s, m, term := newScenario(t, metadata.ConsistencyQuorum, true)
 	s.node(3).process.kill()
 	end := m.write()
 	s.runFor(10 * time.Second)
@@ -91,7 +91,7 @@ func TestShardWithADeadFollowerBecomesIdle(t *testing.T) {
 }
 
 func TestAppendsArePipelinedUpToTheWindow(t *testing.T) {
-	s, m, _ := newScenario(t, cluster.ConsistencyQuorum, true)
+	s, m, _ := newScenario(t, metadata.ConsistencyQuorum, true)
 	manager, sent := m.leader().manager, 0
 	for range 50 {
 		m.write()
@@ -107,11 +107,11 @@ func TestAppendsArePipelinedUpToTheWindow(t *testing.T) {
 }
 
 func TestCatchUpDoesNotDelayLiveShards(t *testing.T) {
-	s, live, _ := newScenario(t, cluster.ConsistencyQuorum, true)
+	s, live, _ := newScenario(t, metadata.ConsistencyQuorum, true)
 	manager := live.leader().manager
 	var behind []*logModel
 	for range 5 {
-		behind = append(behind, s.createTopic(cluster.ConsistencyQuorum, 3, true))
+		behind = append(behind, s.createTopic(metadata.ConsistencyQuorum, 3, true))
 	}
 	s.converge()
 	for _, m := range behind {
@@ -127,7 +127,7 @@ func TestCatchUpDoesNotDelayLiveShards(t *testing.T) {
 }
 
 func TestFollowerKeepsConflictingCommittedRecordsUnlessRecovering(t *testing.T) {
-	s, m, _ := newScenario(t, cluster.ConsistencyLeader, true)
+	s, m, _ := newScenario(t, metadata.ConsistencyLeader, true)
 	end := m.write()
 	s.converge()
 	s.models = nil         // the leader loses its disk, the controller does not notice, and no follower is reachable
@@ -142,13 +142,13 @@ func TestFollowerKeepsConflictingCommittedRecordsUnlessRecovering(t *testing.T) 
 	reason := func() Reason { return m.leader().manager.Status()[0].Followers[0].Reason }
 	s.require(follower.position.End == end && reason() == ReasonDiverged, "the follower did not halt")
 
-	s.must(s.execute(cluster.ReportLostReplicas{Broker: 2, Shards: []ids.ShardID{m.id}}).Items[0].Err)
+	s.must(s.execute(metadata.ReportLostReplicas{Broker: 2, Shards: []ids.ShardID{m.id}}).Items[0].Err)
 	s.runFor(5 * time.Second)
 	s.require(follower.position.End == 0 && reason() == "", "the recovering follower was not reset")
 }
 
 func TestDamagedLeaderIsRebuilt(t *testing.T) {
-	for _, level := range []cluster.Consistency{cluster.ConsistencyLeader, cluster.ConsistencyQuorum} {
+	for _, level := range []metadata.Consistency{metadata.ConsistencyLeader, metadata.ConsistencyQuorum} {
 		s, m, _ := newScenario(t, level, true)
 		m.write()
 		m.leader().manager.ReportDamage(m.id)
@@ -158,14 +158,14 @@ func TestDamagedLeaderIsRebuilt(t *testing.T) {
 }
 
 func TestLateDamageReportDoesNotReplaceALeasedLeader(t *testing.T) {
-	s, m, _ := newScenario(t, cluster.ConsistencyLeader, true)
-	res := s.execute(cluster.ReportLostReplicas{Broker: 1, Shards: []ids.ShardID{m.id}})
+	s, m, _ := newScenario(t, metadata.ConsistencyLeader, true)
+	res := s.execute(metadata.ReportLostReplicas{Broker: 1, Shards: []ids.ShardID{m.id}})
 	s.require(res.Items[0].Err != nil && m.partition().Leader == 1, "the shard has two leaders")
 }
 
 func TestLeaderStreamFailsOverOnlyWhenIdle(t *testing.T) {
 	for idle, failsOver := range map[time.Duration]bool{200 * time.Millisecond: false, 3 * time.Second: true} {
-		s, m, _ := newScenario(t, cluster.ConsistencyLeader, false)
+		s, m, _ := newScenario(t, metadata.ConsistencyLeader, false)
 		m.write()
 		s.runFor(idle)
 		m.leader().kill()

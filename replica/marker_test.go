@@ -9,12 +9,12 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/diskreserve"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 // elections drives a Quorum shard with three replicas by hand, while the clock stands still. All start with one
@@ -24,7 +24,7 @@ type elections struct{ *logModel }
 func newElections(t testing.TB, commitOnSync bool) elections {
 	s := newSimulation(t, 1, 3, commitOnSync)
 	s.monitorPaused = true
-	e := elections{s.createTopic(cluster.ConsistencyQuorum, 3, true)}
+	e := elections{s.createTopic(metadata.ConsistencyQuorum, 3, true)}
 	s.runUntil("a term", time.Minute, func() bool { return e.term(e.leader()) != nil })
 	e.writeOne()
 	s.runUntil("three copies", time.Minute, func() bool {
@@ -108,7 +108,7 @@ func (e elections) check() {
 func newFigure8(t *testing.T) elections {
 	s := newSimulation(t, 1, 3, false)
 	s.monitorPaused = true
-	e := elections{s.createTopic(cluster.ConsistencyQuorum, 3, true)}
+	e := elections{s.createTopic(metadata.ConsistencyQuorum, 3, true)}
 	s.converge()
 	s.must(errors.Join(s.node(2).process.Open(e.id), s.node(3).process.Open(e.id)))
 	e.writeOne()

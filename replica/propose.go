@@ -3,8 +3,8 @@ package replica
 import (
 	"slices"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // proposalState tracks the changes proposed for the current version of the assignment. Any of them may take effect at
@@ -18,7 +18,7 @@ type proposalState struct {
 
 // Proposals returns the items for an AlterPartitions and a ReportLostReplicas command. Call it until both are empty.
 // The Manager learns the outcome of changes from the image and retries by itself.
-func (m *Manager) Proposals() (changes []cluster.PartitionChange, lost []ids.ShardID) {
+func (m *Manager) Proposals() (changes []metadata.PartitionChange, lost []ids.ShardID) {
 	limit := maxProposals
 	if !m.anyPeerUp() {
 		limit = packetProposals // the cause may be that this node's large packets are lost
@@ -68,8 +68,8 @@ func (s *shard) wantsToPropose() bool {
 }
 
 // propose returns the standing of all replicas, and at most one change of the leader, level or replica set.
-func (s *shard) propose() cluster.PartitionChange {
-	c := cluster.PartitionChange{
+func (s *shard) propose() metadata.PartitionChange {
+	c := metadata.PartitionChange{
 		Topic: s.id.Topic, Partition: s.id.Partition, Version: s.assignment.Version,
 		Leader: s.self(), Replicas: s.assignment.Replicas,
 	}
@@ -78,7 +78,7 @@ func (s *shard) propose() cluster.PartitionChange {
 	} else if l := s.readySuccessor(); l != nil {
 		c.Leader, c.NewTerm, s.lead.proposal.handover = l.broker, true, true
 		if s.leavesInHandover() {
-			c.Replicas = cluster.Subtract(c.Replicas, []ids.BrokerID{s.self()})
+			c.Replicas = metadata.Subtract(c.Replicas, []ids.BrokerID{s.self()})
 		}
 	} else if s.wantsNewLevel() {
 		c.AdoptConsistency = true
@@ -86,7 +86,7 @@ func (s *shard) propose() cluster.PartitionChange {
 		c.Replicas = next
 	}
 	// The controller assumes that each of two Quorum replicas is complete, which the current majorities do not ensure.
-	becomesPair := s.level == cluster.ConsistencyQuorum && len(c.Replicas) == 2 && len(s.assignment.Replicas) != 2
+	becomesPair := s.level == metadata.ConsistencyQuorum && len(c.Replicas) == 2 && len(s.assignment.Replicas) != 2
 	for _, b := range c.Replicas {
 		st := s.ownStanding()
 		if l := s.link(b); l != nil {
@@ -104,7 +104,7 @@ func (s *shard) propose() cluster.PartitionChange {
 	return c
 }
 
-func (st standing) addTo(c *cluster.PartitionChange, b ids.BrokerID) {
+func (st standing) addTo(c *metadata.PartitionChange, b ids.BrokerID) {
 	if st.lagging {
 		c.Lagging = append(c.Lagging, b)
 	}
@@ -134,10 +134,10 @@ func (l *link) standing() standing {
 		lagging:    l.lag.lagging || l.recorded.lagging && !l.replicating(),
 		recovering: l.forgetful() || l.recorded.recovering && (!s.established() || !l.has(s.lead.epochStart)),
 	}
-	if s.level == cluster.ConsistencyLeader {
+	if s.level == metadata.ConsistencyLeader {
 		st.withdrawn = !l.member || l.forgetful() || l.shouldWithdraw() || l.recorded.withdrawn && !l.hasCommitted()
 	}
-	if s.level == cluster.ConsistencyReported {
+	if s.level == metadata.ConsistencyReported {
 		st.withdrawn = !l.member || l.forgetful() || l.omitFromReport()
 	}
 	return st
@@ -164,7 +164,7 @@ func (l *link) hasDeletions() bool {
 }
 
 func (s *shard) wantsNewLevel() bool {
-	return s.assignment.Former() != cluster.ConsistencyDefault && s.mayReconfigure()
+	return s.assignment.Former() != metadata.ConsistencyDefault && s.mayReconfigure()
 }
 
 func (s *shard) mayReconfigure() bool {
@@ -246,7 +246,7 @@ func (s *shard) nextReplicasWithoutCommit() []ids.BrokerID {
 		remaining := 1 + s.countFollowers(func(o *link) bool { return o != l && complete(o) })
 		// If half of the smaller set is complete, the others cannot form a majority.
 		if !slices.Contains(p.Target(), l.broker) && 2*remaining >= len(p.Replicas)-1 {
-			return cluster.Subtract(p.Replicas, []ids.BrokerID{l.broker})
+			return metadata.Subtract(p.Replicas, []ids.BrokerID{l.broker})
 		}
 	}
 	return nil

@@ -3,7 +3,7 @@ package replica
 import (
 	"slices"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // advanceRelocation moves an in-memory shard. There is nothing to copy, so the leader ends its term and proposes the
@@ -24,7 +24,7 @@ func (s *shard) advanceRelocation() {
 
 func (s *shard) relocating() bool { return s.inMemory && s.lead.handover.successor != nil }
 
-func (s *shard) proposeRelocation(c *cluster.PartitionChange) {
+func (s *shard) proposeRelocation(c *metadata.PartitionChange) {
 	c.Leader, c.NewTerm, s.lead.proposal.handover = s.lead.handover.successor.broker, true, true
 	if !slices.Contains(c.Replicas, c.Leader) {
 		c.Replicas = append(slices.Clone(c.Replicas), c.Leader)

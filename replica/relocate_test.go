@@ -4,10 +4,10 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/controller"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestInMemoryShardStartsEmptyWhenItReturns(t *testing.T) {
@@ -15,14 +15,14 @@ func TestInMemoryShardStartsEmptyWhenItReturns(t *testing.T) {
 		image, id := newSimulation(t, 1, 2, false).image, ids.ShardID{Topic: ids.TopicID{1}}
 		storage, changes := &dropCounter{}, 0
 		m := NewManager(ManagerOptions{Self: 1, Storage: storage, OnChange: func(ids.ShardID) { changes++ }})
-		image, _ = controller.Execute(image, cluster.CreateTopics{Topics: []cluster.NewTopic{
+		image, _ = controller.Execute(image, metadata.CreateTopics{Topics: []metadata.NewTopic{
 			{ID: id.Topic, Tenant: "t", Namespace: "n", Name: "s", Assignment: [][]ids.BrokerID{{1}}},
 		}})
 		m.ApplyImage(image)
 		for _, leader := range []ids.BrokerID{2, 1} {
-			topic, b := *image.TopicByID(id.Topic), cluster.NewBuilder(image)
+			topic, b := *image.TopicByID(id.Topic), metadata.NewBuilder(image)
 			epoch := topic.Partitions[0].Epoch + 1
-			topic.Partitions = []cluster.Partition{{
+			topic.Partitions = []metadata.Partition{{
 				Leader: leader, Epoch: epoch, TermStart: epoch, Version: uint32(epoch), Replicas: []ids.BrokerID{leader},
 			}}
 			if err := b.PutTopic(&topic); err != nil {
@@ -61,20 +61,20 @@ func TestInMemoryShardStopsServingBeforeItMoves(t *testing.T) {
 	for _, cancelled := range []bool{false, true} {
 		image, id := newSimulation(t, 1, 2, false).image, ids.ShardID{Topic: ids.TopicID{1}}
 		m := NewManager(ManagerOptions{Self: 1})
-		execute := func(cmd cluster.Command) {
+		execute := func(cmd metadata.Command) {
 			image, _ = controller.Execute(image, cmd)
 			m.ApplyImage(image)
 		}
-		move := func(from, to ids.BrokerID, reason cluster.MoveReason) {
-			execute(cluster.MoveShards{Moves: []cluster.ShardMove{
+		move := func(from, to ids.BrokerID, reason metadata.MoveReason) {
+			execute(metadata.MoveShards{Moves: []metadata.ShardMove{
 				{Topic: id.Topic, From: []ids.BrokerID{from}, To: []ids.BrokerID{to}, Reason: reason},
 			}})
 		}
-		execute(cluster.FinalizeMetadataVersion{Version: cluster.MetadataLatest})
-		execute(cluster.CreateTopics{Topics: []cluster.NewTopic{
+		execute(metadata.FinalizeMetadataVersion{Version: metadata.MetadataLatest})
+		execute(metadata.CreateTopics{Topics: []metadata.NewTopic{
 			{ID: id.Topic, Tenant: "t", Namespace: "n", Name: "s", Assignment: [][]ids.BrokerID{{1}}},
 		}})
-		move(1, 2, cluster.MoveOperator)
+		move(1, 2, metadata.MoveOperator)
 		changes, _ := m.Proposals()
 		for range 2 * handoverTicks {
 			if m.Tick(); m.shard(id).phase >= serving {
@@ -83,10 +83,10 @@ func TestInMemoryShardStopsServingBeforeItMoves(t *testing.T) {
 		}
 		leader, want := ids.BrokerID(2), following
 		if cancelled {
-			move(2, 1, cluster.MoveRollback)
+			move(2, 1, metadata.MoveRollback)
 			leader, want = 1, serving
 		}
-		execute(cluster.AlterPartitions{Broker: 1, Changes: changes})
+		execute(metadata.AlterPartitions{Broker: 1, Changes: changes})
 		p := &image.TopicByID(id.Topic).Partitions[0]
 		if got := m.shard(id).phase; got != want || p.Leader != leader || p.Moving() || len(p.Replicas) != 1 {
 			t.Errorf("cancelled %v: phase %d, assignment %+v", cancelled, got, p)

@@ -6,10 +6,10 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 )
 
 // A replica repairs a damaged segment from its own intact batches and those of the other replicas, as in
@@ -64,7 +64,7 @@ type repairExchange struct {
 // reason. It has the effect of ReportDamage if the log cannot be repaired in place. It may be called repeatedly.
 func (m *Manager) RepairDamage(id ids.ShardID) {
 	m.update(id, func(s *shard) {
-		supported := m.image.Load().MetadataVersion() >= cluster.MetadataV3
+		supported := m.image.Load().MetadataVersion() >= metadata.MetadataV3
 		if r := s.logs[id.Kind]; !supported || !s.rule.replicated() || !slices.Contains(s.assignment.Replicas, s.self()) {
 			s.reportDamage()
 		} else if r.repair == nil && s.disk.files != dropping {

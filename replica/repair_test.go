@@ -9,17 +9,17 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
+	"github.com/felixlog/felix/metadata"
 )
 
 // newRepairScenario returns a log of several segments that three replicas have synced.
 func newRepairScenario(t *testing.T) (*simulation, *logModel) {
 	s := newSimulation(t, 1, 3, true)
-	m := s.createTopic(cluster.ConsistencyQuorum, 3, true)
+	m := s.createTopic(metadata.ConsistencyQuorum, 3, true)
 	s.converge()
 	for range 18 {
 		m.write()
@@ -165,8 +165,8 @@ func TestLeaderGivesWayIfAnUnreplicatedRecordIsDamaged(t *testing.T) {
 
 func TestDamagedReplicaIsRebuiltUntilAllNodesCanRepair(t *testing.T) {
 	s, m := newRepairScenario(t)
-	b := cluster.NewBuilder(s.image)
-	b.SetMetadataVersion(cluster.MetadataV2)
+	b := metadata.NewBuilder(s.image)
+	b.SetMetadataVersion(metadata.MetadataV2)
 	s.image = b.Build(s.image.Version() + 1)
 	s.runFor(time.Second)
 	m.damage(2, 2)

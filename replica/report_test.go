@@ -8,28 +8,28 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 const (
-	modeG = cluster.GenerationStart
-	modeM = modeG | cluster.MajorityAck
+	modeG = metadata.GenerationStart
+	modeM = modeG | metadata.MajorityAck
 )
 
 // startWithFeatures sets the features of a cluster that has no topics yet.
-func (s *simulation) startWithFeatures(f cluster.Features) {
-	b := cluster.NewBuilder(s.image)
-	b.SetMetadataVersion(cluster.MetadataLatest)
+func (s *simulation) startWithFeatures(f metadata.Features) {
+	b := metadata.NewBuilder(s.image)
+	b.SetMetadataVersion(metadata.MetadataLatest)
 	b.SetFeatures(f)
 	s.image = b.Build(s.image.Version() + 1)
 }
 
 // finalizeNextFeature finalizes one of the pending features whose prerequisites are finalized, if there is one.
 func (s *simulation) finalizeNextFeature() {
-	for _, bit := range s.rnd.Perm(len(cluster.AllFeatures.Names())) {
-		f := cluster.Features(1 << bit)
-		if !s.image.Features().Has(f) && s.execute(cluster.FinalizeFeature{Feature: f}).Err == nil {
+	for _, bit := range s.rnd.Perm(len(metadata.AllFeatures.Names())) {
+		f := metadata.Features(1 << bit)
+		if !s.image.Features().Has(f) && s.execute(metadata.FinalizeFeature{Feature: f}).Err == nil {
 			s.counts["finalized"]++
 			return
 		}
@@ -37,14 +37,14 @@ func (s *simulation) finalizeNextFeature() {
 }
 
 // newModeScenario returns a serving Quorum stream or cache, which the controller does not fail over by itself.
-func newModeScenario(t testing.TB, f cluster.Features, cache bool) (s *simulation, m *logModel) {
+func newModeScenario(t testing.TB, f metadata.Features, cache bool) (s *simulation, m *logModel) {
 	s = newSimulation(t, 1, 3, false)
 	s.startWithFeatures(f)
 	s.monitorPaused = true
 	if cache {
 		m = s.createCache(3)
 	} else {
-		m = s.createTopic(cluster.ConsistencyQuorum, 3, false)
+		m = s.createTopic(metadata.ConsistencyQuorum, 3, false)
 	}
 	s.runUntil("a term", time.Minute, func() bool { return m.term(m.leader()) != nil })
 	return s, m
@@ -52,17 +52,17 @@ func newModeScenario(t testing.TB, f cluster.Features, cache bool) (s *simulatio
 
 func TestFeaturesDetermineWhatOutlastsTheLease(t *testing.T) {
 	for _, c := range []struct {
-		features             cluster.Features
+		features             metadata.Features
 		cache, writes, reads bool
 	}{
 		{features: 0},
 		{features: modeG},
 		{features: modeM, writes: true},
-		{features: modeM | cluster.LeaseFreeReads, writes: true, reads: true},
+		{features: modeM | metadata.LeaseFreeReads, writes: true, reads: true},
 		{features: modeM, cache: true},
-		{features: modeM | cluster.LeaseFreeReads, cache: true, reads: true},
-		{features: modeM | cluster.FencedCaches, cache: true, writes: true},
-		{features: cluster.AllFeatures, cache: true, writes: true, reads: true},
+		{features: modeM | metadata.LeaseFreeReads, cache: true, reads: true},
+		{features: modeM | metadata.FencedCaches, cache: true, writes: true},
+		{features: metadata.AllFeatures, cache: true, writes: true, reads: true},
 	} {
 		t.Run(fmt.Sprint(c.features, "/cache=", c.cache), func(t *testing.T) {
 			s, m := newModeScenario(t, c.features, c.cache)
@@ -118,7 +118,7 @@ func TestReportedCommitChecksTheLeaseAgain(t *testing.T) {
 }
 
 func TestFeaturesDetermineWhetherAHandoverUsesAnOffset(t *testing.T) {
-	for features, want := range map[cluster.Features]ids.Offset{0: 0, modeG: 1, cluster.OriginalFeatures: 1, cluster.AllFeatures: 0} {
+	for features, want := range map[metadata.Features]ids.Offset{0: 0, modeG: 1, metadata.OriginalFeatures: 1, metadata.AllFeatures: 0} {
 		s, m := newModeScenario(t, features, false)
 		m.writeCommitted()
 		end := m.end()
@@ -133,7 +133,7 @@ func TestFeaturesDetermineWhetherAHandoverUsesAnOffset(t *testing.T) {
 func TestFinalizingFeaturesDoesNotEndTheTerm(t *testing.T) {
 	s, m := newModeScenario(t, 0, true)
 	term := m.term(m.leader())
-	for s.image.Features() != cluster.AllFeatures {
+	for s.image.Features() != metadata.AllFeatures {
 		result := outcome(term.Await, m.write(), Committed)
 		s.finalizeNextFeature()
 		s.converge()
@@ -143,7 +143,7 @@ func TestFinalizingFeaturesDoesNotEndTheTerm(t *testing.T) {
 }
 
 func TestLeaseDoesNotConfirmReadsWhileAHandoverMaySucceed(t *testing.T) {
-	s, m := newModeScenario(t, cluster.AllFeatures, true)
+	s, m := newModeScenario(t, metadata.AllFeatures, true)
 	s.converge()
 	term := m.term(m.leader())
 	s.isolateOnly(1)

@@ -1,6 +1,6 @@
 package replica
 
-import "github.com/felixlog/felix/internal/cluster"
+import "github.com/felixlog/felix/metadata"
 
 // commitRule determines which replicas must store a record before it commits, and what keeps a replaced leader from
 // committing. See docs/design/replication.md and docs/design/quorum-modes.md.
@@ -23,13 +23,13 @@ const (
 	commitMajority
 )
 
-func commitRuleOf(t *cluster.Topic, p *cluster.Partition) commitRule {
+func commitRuleOf(t *metadata.Topic, p *metadata.Partition) commitRule {
 	switch {
 	case !t.Durable || len(p.Replicas) < 2:
 		return commitAlone
 	case t.UsesQuorum(p):
 		return commitMajority
-	case t.ConsistencyOf(p) == cluster.ConsistencyReported:
+	case t.ConsistencyOf(p) == metadata.ConsistencyReported:
 		return commitReported
 	case t.CreatedByKafka:
 		return commitPromotable

@@ -4,11 +4,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestOccasionalWritesRarelyChangeTheMetadata(t *testing.T) {
-	s, m, _ := newScenario(t, cluster.ConsistencyLeader, false)
+	s, m, _ := newScenario(t, metadata.ConsistencyLeader, false)
 	before := m.partition().Version
 	for range 18 {
 		m.writeCommitted()
@@ -18,7 +18,7 @@ func TestOccasionalWritesRarelyChangeTheMetadata(t *testing.T) {
 }
 
 func TestLeaderStreamNeverWaitsLongForAFollower(t *testing.T) {
-	s, m, term := newScenario(t, cluster.ConsistencyLeader, false)
+	s, m, term := newScenario(t, metadata.ConsistencyLeader, false)
 	m.writeCommitted()
 	s.converge() // the next write may not start a withdrawal
 	s.isolateOnly(3)
@@ -28,7 +28,7 @@ func TestLeaderStreamNeverWaitsLongForAFollower(t *testing.T) {
 }
 
 func TestBusyLeaderStreamWithdrawsItsFollowersWithinAMinute(t *testing.T) {
-	s, m, _ := newScenario(t, cluster.ConsistencyLeader, false)
+	s, m, _ := newScenario(t, metadata.ConsistencyLeader, false)
 	m.writeCommitted()
 	s.converge()
 	for range 160 {

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 var (
@@ -71,7 +71,7 @@ func search[S searchable](initial func() S, visit func(S)) int {
 type searchState struct {
 	*logModel
 	writes, failovers int
-	reports           []cluster.AlterPartitions // in flight to the controller
+	reports           []metadata.AlterPartitions // in flight to the controller
 	acknowledged      []Position
 }
 
@@ -107,7 +107,7 @@ func (st *searchState) actions() (all []searchAction) {
 			func() { p.applyImage(s.image) }, "update the metadata on ", n.name)
 		add(sh.wantsToPropose() && s.now < p.leaseEnd, func() {
 			changes, _ := p.manager.Proposals()
-			st.reports = append(st.reports, cluster.AlterPartitions{Broker: n.broker, Changes: changes})
+			st.reports = append(st.reports, metadata.AlterPartitions{Broker: n.broker, Changes: changes})
 		}, "send a report from ", n.name)
 		for _, l := range sh.links {
 			to := s.node(l.broker)
@@ -146,7 +146,7 @@ func (st *searchState) expireLeader() {
 	old := st.leader()
 	old.leaseEnd = 0
 	n, _ := st.sim.image.Node(old.broker)
-	st.sim.execute(cluster.UpdateFleet{Nodes: []cluster.NodeState{
+	st.sim.execute(metadata.UpdateFleet{Nodes: []metadata.NodeState{
 		{Broker: n.Broker, Incarnation: n.Incarnation, LiveChanged: n.LiveChanged},
 	}})
 	if st.failovers == 1 && st.leader() == old {

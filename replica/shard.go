@@ -7,10 +7,10 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/list"
+	"github.com/felixlog/felix/metadata"
 )
 
 // phase is this node's role in a shard. A leader passes through the phases in order. It returns to establishing when
@@ -35,8 +35,8 @@ type shard struct {
 	mu sync.Mutex
 
 	// From the latest metadata.
-	assignment     cluster.Partition
-	level          cluster.Consistency
+	assignment     metadata.Partition
+	level          metadata.Consistency
 	rule           commitRule
 	held           bool // this node is a replica or a learner
 	inMemory       bool // the shard is ephemeral
@@ -81,7 +81,7 @@ func (s *shard) initLogs() {
 
 func (s *shard) self() ids.BrokerID { return s.m.opts.Self }
 
-func (s *shard) hasFeature(f cluster.Features) bool { return s.m.image.Load().Features().Has(f) }
+func (s *shard) hasFeature(f metadata.Features) bool { return s.m.image.Load().Features().Has(f) }
 
 // leaseOnly is like role.leaseOnly.
 func (s *shard) leaseOnly() bool { return s.rule.needsLease() && s.readsNeedLease }
@@ -95,12 +95,12 @@ func (s *shard) logger() *zap.Logger {
 }
 
 // holds reports whether broker b keeps a copy of partition p. Ephemeral shards are not replicated.
-func holds(t *cluster.Topic, p *cluster.Partition, b ids.BrokerID) bool {
+func holds(t *metadata.Topic, p *metadata.Partition, b ids.BrokerID) bool {
 	return p.Leader == b || t.Durable && p.HasCopy(b)
 }
 
 // assign applies the shard's metadata.
-func (s *shard) assign(t *cluster.Topic, p *cluster.Partition) {
+func (s *shard) assign(t *metadata.Topic, p *metadata.Partition) {
 	if p.Epoch < s.epoch {
 		return // a message has revealed that this assignment is obsolete
 	}
@@ -113,10 +113,10 @@ func (s *shard) assign(t *cluster.Topic, p *cluster.Partition) {
 	s.inMemory = !t.Durable
 	s.assignment, s.level, s.held = *p, t.ConsistencyOf(p), holds(t, p, s.self())
 	s.rule = commitRuleOf(t, p)
-	s.dense = s.hasFeature(cluster.DenseOffsets) && s.rule != commitReported
+	s.dense = s.hasFeature(metadata.DenseOffsets) && s.rule != commitReported
 	self, _ := s.m.image.Load().Node(s.self())
 	s.readsOnLease = self.ReadsOnLease(t)
-	s.readsNeedLease = !s.rule.needsMajority() || !s.hasFeature(cluster.LeaseFreeReads)
+	s.readsNeedLease = !s.rule.needsMajority() || !s.hasFeature(metadata.LeaseFreeReads)
 
 	var peers []ids.BrokerID
 	if s.held && t.Durable {

@@ -3,13 +3,14 @@ package replica
 import (
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // simPolicy limits record logs according to their topic in img, and compacts queue logs.
-func simPolicy(img *cluster.Image, id ids.ShardID) log.Config {
+func simPolicy(img *metadata.Image, id ids.ShardID) log.Config {
 	c := log.Config{SegmentBytes: 1000, IndexIntervalBytes: 300, RetentionBytes: 3000, RetentionAge: -1}
 	if id.Kind == ids.QueueLog {
 		c.Compact, c.DeleteRetention = true, time.Second
@@ -44,12 +45,12 @@ func (s *simulation) disturbCleanup() {
 
 // setRetention sets retention.ms. If ms is empty, it restores the size limit.
 func (m *logModel) setRetention(ms string) {
-	change := cluster.ConfigChange{Name: "retention.ms", Value: ms}
+	change := kafkaconfig.ConfigChange{Name: "retention.ms", Value: ms}
 	if ms == "" {
-		change.Op = cluster.ConfigDelete
+		change.Op = kafkaconfig.ConfigDelete
 	}
-	m.sim.must(m.sim.execute(cluster.SetTopicConfigs{Topics: []cluster.TopicConfigChange{{
-		Topic: cluster.TopicRef{ID: m.id.Topic}, Changes: []cluster.ConfigChange{change},
+	m.sim.must(m.sim.execute(metadata.SetTopicConfigs{Topics: []metadata.TopicConfigChange{{
+		Topic: metadata.TopicRef{ID: m.id.Topic}, Changes: []kafkaconfig.ConfigChange{change},
 	}}}).Items[0].Err)
 }
 

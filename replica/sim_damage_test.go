@@ -7,10 +7,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 // storedBatch is the location of a batch on a node's disk.
@@ -66,7 +66,7 @@ func (p *simProcess) flip(file string, pos int64, bits byte) {
 func (m *logModel) flipBits() {
 	s, a := m.sim, m.partition()
 	if s.damaged || len(a.Replicas) < 2 || len(a.Target())+len(a.Recovering()) > 0 ||
-		s.image.MetadataVersion() < cluster.MetadataV3 {
+		s.image.MetadataVersion() < metadata.MetadataV3 {
 		return
 	}
 	start, end := ids.Offset(0), m.end()

@@ -7,10 +7,11 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/controller"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // route is one direction between two brokers. NoBroker stands for the controller.
@@ -117,9 +118,9 @@ func (s *simulation) injectFault() {
 		m.reassign(brokers[:min(len(brokers), pick(s, []int{1, 2, 3, 3, 3, 4, 5, 5}))]...)
 	default:
 		level := pick(s, []string{"leader", "quorum"})
-		s.must(s.execute(cluster.SetTopicConfigs{Topics: []cluster.TopicConfigChange{{
-			Topic:   cluster.TopicRef{ID: m.id.Topic},
-			Changes: []cluster.ConfigChange{{Name: cluster.ConfigConsistency, Value: level}},
+		s.must(s.execute(metadata.SetTopicConfigs{Topics: []metadata.TopicConfigChange{{
+			Topic:   metadata.TopicRef{ID: m.id.Topic},
+			Changes: []kafkaconfig.ConfigChange{{Name: metadata.ConfigConsistency, Value: level}},
 		}}}).Items[0].Err)
 	}
 }
@@ -154,11 +155,11 @@ func (s *simulation) crash(p *simProcess) {
 }
 
 // tolerates reports whether every shard keeps an intact copy if cmd declares that b has lost records.
-func (s *simulation) tolerates(cmd cluster.Command, b ids.BrokerID) bool {
+func (s *simulation) tolerates(cmd metadata.Command, b ids.BrokerID) bool {
 	img, _ := controller.Execute(s.image, cmd)
-	return !slices.ContainsFunc(img.SortedTopics(), func(t *cluster.Topic) bool {
+	return !slices.ContainsFunc(img.SortedTopics(), func(t *metadata.Topic) bool {
 		p := &t.Partitions[0]
-		if lost, ok := cmd.(cluster.ReportLostReplicas); ok && lost.Shards[0].Topic != t.ID {
+		if lost, ok := cmd.(metadata.ReportLostReplicas); ok && lost.Shards[0].Topic != t.ID {
 			return false
 		}
 		if t.UsesQuorum(p) {
@@ -183,7 +184,7 @@ func (s *simulation) crashDuringIO(p *simProcess) {
 // shutDown emulates SIGTERM.
 func (s *simulation) shutDown(p *simProcess) {
 	s.after(0, p, func() {
-		stop := cluster.StopNode{Broker: p.broker, Incarnation: p.incarnation}
+		stop := metadata.StopNode{Broker: p.broker, Incarnation: p.incarnation}
 		s.execute(stop)
 		p.manager.SetHealth(Draining)
 		s.after(s.upTo(time.Second), p, func() {

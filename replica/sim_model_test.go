@@ -8,10 +8,10 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 // logModel is the reference history of one log, its clients, and the invariants that compare it with the replicas.
@@ -55,16 +55,16 @@ type simProducer struct {
 func newLogModel(s *simulation, id ids.ShardID) *logModel {
 	return &logModel{
 		sim: s, id: id, written: map[Position]simRecord{}, latest: map[string]ids.Offset{},
-		minRank: Position{Epoch: ids.NoEpoch}, dense: s.image.Features().Has(cluster.DenseOffsets),
+		minRank: Position{Epoch: ids.NoEpoch}, dense: s.image.Features().Has(metadata.DenseOffsets),
 		leaders: map[ids.LeaderEpoch]*simProcess{}, open: map[int64][]ids.Offset{},
 	}
 }
 
-func (m *logModel) String() string                { return fmt.Sprintf("log %d.%d", m.id.Topic[0], m.id.Kind) }
-func (m *logModel) topic() *cluster.Topic         { return m.sim.image.TopicByID(m.id.Topic) }
-func (m *logModel) partition() *cluster.Partition { return &m.topic().Partitions[0] }
-func (m *logModel) leader() *simProcess           { return m.sim.node(m.partition().Leader).process }
-func (m *logModel) end() ids.Offset               { return ids.Offset(len(m.committed)) }
+func (m *logModel) String() string                 { return fmt.Sprintf("log %d.%d", m.id.Topic[0], m.id.Kind) }
+func (m *logModel) topic() *metadata.Topic         { return m.sim.image.TopicByID(m.id.Topic) }
+func (m *logModel) partition() *metadata.Partition { return &m.topic().Partitions[0] }
+func (m *logModel) leader() *simProcess            { return m.sim.node(m.partition().Leader).process }
+func (m *logModel) end() ids.Offset                { return ids.Offset(len(m.committed)) }
 
 func (m *logModel) require(ok bool, p *simProcess, violation string) {
 	if !ok {
@@ -73,7 +73,7 @@ func (m *logModel) require(ok bool, p *simProcess, violation string) {
 }
 
 func (m *logModel) reassign(replicas ...ids.BrokerID) {
-	m.sim.execute(cluster.ReassignPartitions{Changes: []cluster.Reassignment{{Topic: m.id.Topic, Replicas: replicas}}})
+	m.sim.execute(metadata.ReassignPartitions{Changes: []metadata.Reassignment{{Topic: m.id.Topic, Replicas: replicas}}})
 }
 
 // clientRequest sends a request to every process that believes that it leads a random log.
@@ -362,7 +362,7 @@ func (m *logModel) read(l *log.Log, from ids.Offset) map[ids.Offset]simRecord {
 // converged reports whether the preferred leader serves, no change is pending and all replicas are equal.
 func (m *logModel) converged() bool {
 	a := m.partition()
-	if len(a.Target())+len(a.Lagging())+len(a.Withdrawn())+len(a.Recovering()) > 0 || a.Former() != cluster.ConsistencyDefault ||
+	if len(a.Target())+len(a.Lagging())+len(a.Withdrawn())+len(a.Recovering()) > 0 || a.Former() != metadata.ConsistencyDefault ||
 		a.Leader != a.Replicas[0] || m.term(m.leader()) == nil {
 		return false
 	}

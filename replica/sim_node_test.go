@@ -6,13 +6,13 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/felixlog/felix/controller/fleet"
+	"github.com/felixlog/felix/controller/liveness"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
+	"github.com/felixlog/felix/metadata"
 )
 
 // simNode is a machine and its disk.
@@ -65,14 +65,14 @@ const (
 
 var simMetrics = log.NewMetrics(nil)
 
-func (n *simNode) registration(fate diskFate) cluster.RegisterNode {
+func (n *simNode) registration(fate diskFate) metadata.RegisterNode {
 	directory := n.directory
 	if fate == wipeDisk {
 		directory++
 	}
-	return cluster.RegisterNode{
+	return metadata.RegisterNode{
 		ID: n.name, PeerAddr: string(n.name), Directory: strconv.Itoa(directory), PreviousIncarnation: n.incarnation,
-		Rebooted: fate == loseUnsynced && !n.sim.commitOnSync, MaxMetadataVersion: cluster.MetadataLatest,
+		Rebooted: fate == loseUnsynced && !n.sim.commitOnSync, MaxMetadataVersion: metadata.MetadataLatest,
 	}
 }
 
@@ -213,7 +213,7 @@ func (p *simProcess) ping() (suspects []ids.BrokerID) {
 func (p *simProcess) heartbeat(suspects []ids.BrokerID) {
 	s := p.sim
 	leaseEnd := s.now + p.drifted(simTiming.Lease())
-	h := fleet.Heartbeat{
+	h := liveness.Heartbeat{
 		Node: p.name, Incarnation: p.incarnation, ImageVersion: p.manager.image.Load().Version(), Suspects: suspects,
 	}
 	s.transmit(p, nil, func() {
@@ -229,7 +229,7 @@ func (p *simProcess) offerImage() {
 	}
 }
 
-func (p *simProcess) applyImage(img *cluster.Image) {
+func (p *simProcess) applyImage(img *metadata.Image) {
 	if img.Version() > p.manager.image.Load().Version() {
 		p.manager.ApplyImage(img)
 	}
@@ -239,10 +239,10 @@ func (p *simProcess) propose() bool {
 	s := p.sim
 	changes, lost := p.manager.Proposals()
 	if len(changes) > 0 {
-		s.transmit(p, nil, func() { s.execute(cluster.AlterPartitions{Broker: p.broker, Changes: changes}) })
+		s.transmit(p, nil, func() { s.execute(metadata.AlterPartitions{Broker: p.broker, Changes: changes}) })
 	}
 	for _, id := range lost {
-		cmd := cluster.ReportLostReplicas{Broker: p.broker, Shards: []ids.ShardID{id}}
+		cmd := metadata.ReportLostReplicas{Broker: p.broker, Shards: []ids.ShardID{id}}
 		s.transmit(p, nil, func() {
 			if s.tolerates(cmd, p.broker) && s.execute(cmd).Items[0].Err == nil {
 				s.counts["discard"]++

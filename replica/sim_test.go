@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/controller"
-	"github.com/felixlog/felix/controller/fleet"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/controller/liveness"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/metadata"
 )
 
 // simulation runs real managers and logs, the controller's state machine and its liveness monitor on one goroutine, in
@@ -39,14 +39,14 @@ type simulation struct {
 	models       []*logModel
 	network      simNetwork
 
-	image   *cluster.Image // the controller's state
-	monitor *fleet.Monitor
+	image   *metadata.Image // the controller's state
+	monitor *liveness.Monitor
 	// monitorPaused leaves failovers to the test. Leases are still renewed.
 	monitorPaused bool
 }
 
 var (
-	simTiming = fleet.Timing{Heartbeat: 500 * time.Millisecond, Expiry: 2 * time.Second}
+	simTiming = liveness.Timing{Heartbeat: 500 * time.Millisecond, Expiry: 2 * time.Second}
 	simOrigin = time.Unix(1_700_000_000, 0)
 )
 
@@ -92,14 +92,14 @@ func runSimulation(t testing.TB, seed uint64, steps int) *simulation {
 	nodes := 3 + 2*int(seed%2)
 	s := newSimulation(t, seed, nodes, seed%4 >= 2)
 	if seed%3 == 0 {
-		s.startWithFeatures(pick(s, []cluster.Features{0, 0, modeG, cluster.OriginalFeatures}))
+		s.startWithFeatures(pick(s, []metadata.Features{0, 0, modeG, metadata.OriginalFeatures}))
 	}
 	if s.chance(50) {
 		s.createCache(nodes)
 	} else {
-		s.createTopic(cluster.ConsistencyQuorum, nodes, true)
+		s.createTopic(metadata.ConsistencyQuorum, nodes, true)
 	}
-	s.createTopic(cluster.ConsistencyLeader, 2+s.rnd.IntN(2), s.chance(50))
+	s.createTopic(metadata.ConsistencyLeader, 2+s.rnd.IntN(2), s.chance(50))
 	for s.steps < steps {
 		end := s.steps + stepsPerRound
 		s.repeat(40*time.Millisecond, end, s.clientRequest)
@@ -126,13 +126,13 @@ func runSimulation(t testing.TB, seed uint64, steps int) *simulation {
 func newSimulation(t testing.TB, seed uint64, nodes int, commitOnSync bool) *simulation {
 	s := &simulation{
 		t: t, rnd: rand.New(rand.NewPCG(seed, 0)), counts: map[string]int{}, commitOnSync: commitOnSync,
-		tracing: os.Getenv("FELIX_SIM_TRACE") != "", image: cluster.NewImage(nil),
+		tracing: os.Getenv("FELIX_SIM_TRACE") != "", image: metadata.NewImage(nil),
 		network: simNetwork{cut: map[route]bool{}, narrow: map[route]bool{}, arrival: map[route]time.Duration{}},
 	}
-	s.must(s.execute(cluster.Bootstrap{ClusterID: "sim", Tenant: "t", Namespace: "n"}).Err)
-	s.startWithFeatures(cluster.AllFeatures)
+	s.must(s.execute(metadata.Bootstrap{ClusterID: "sim", Tenant: "t", Namespace: "n"}).Err)
+	s.startWithFeatures(metadata.AllFeatures)
 	s.electController()
-	s.repeat(2*fleet.TickInterval, math.MaxInt, s.stepMonitor)
+	s.repeat(2*liveness.TickInterval, math.MaxInt, s.stepMonitor)
 	for i := range nodes {
 		n := &simNode{sim: s, name: ids.NodeID(fmt.Sprint("node-", i+1)), disk: vfs.NewMem()}
 		n.start(keepDisk)
@@ -142,21 +142,21 @@ func newSimulation(t testing.TB, seed uint64, nodes int, commitOnSync bool) *sim
 }
 
 // createTopic creates a topic with one partition on the first nodes, and returns the model of its record log.
-func (s *simulation) createTopic(level cluster.Consistency, replicas int, byKafka bool) *logModel {
-	return s.addTopic(cluster.NewTopic{Tenant: "t", Namespace: "n", CreatedByKafka: byKafka}, level, replicas)
+func (s *simulation) createTopic(level metadata.Consistency, replicas int, byKafka bool) *logModel {
+	return s.addTopic(metadata.NewTopic{Tenant: "t", Namespace: "n", CreatedByKafka: byKafka}, level, replicas)
 }
 
 // createCache creates the internal topic of a Quorum cache.
 func (s *simulation) createCache(replicas int) *logModel {
-	return s.addTopic(cluster.NewTopic{Tenant: cluster.SystemTenant, Namespace: cluster.SystemNamespace, Internal: true},
-		cluster.ConsistencyQuorum, replicas)
+	return s.addTopic(metadata.NewTopic{Tenant: metadata.SystemTenant, Namespace: metadata.SystemNamespace, Internal: true},
+		metadata.ConsistencyQuorum, replicas)
 }
 
-func (s *simulation) addTopic(t cluster.NewTopic, level cluster.Consistency, replicas int) *logModel {
+func (s *simulation) addTopic(t metadata.NewTopic, level metadata.Consistency, replicas int) *logModel {
 	id := ids.TopicID{byte(1 + len(s.models))}
 	t.ID, t.Name, t.Durable, t.Assignment = id, id.String(), true, [][]ids.BrokerID{s.brokers()[:replicas]}
-	t.Overrides = map[string]string{cluster.ConfigConsistency: level.String()}
-	s.must(s.execute(cluster.CreateTopics{Topics: []cluster.NewTopic{t}}).Items[0].Err)
+	t.Overrides = map[string]string{metadata.ConfigConsistency: level.String()}
+	s.must(s.execute(metadata.CreateTopics{Topics: []metadata.NewTopic{t}}).Items[0].Err)
 	for k := range ids.LogKind(LogsPerShard) {
 		s.models = append(s.models, newLogModel(s, ids.ShardID{Topic: id, Kind: k}))
 	}
@@ -267,12 +267,12 @@ func (s *simulation) converge() {
 }
 
 // execute commits a command. Each node learns of it after its own delay.
-func (s *simulation) execute(cmd cluster.Command) cluster.Result {
+func (s *simulation) execute(cmd metadata.Command) metadata.Result {
 	old := s.image
 	img, res := controller.Execute(old, cmd)
 	s.image = img
 	s.trace("commit %T%+v", cmd, cmd)
-	cluster.Diff(old, img, func(from, to *cluster.Topic) {
+	metadata.Diff(old, img, func(from, to *metadata.Topic) {
 		if from == nil || to == nil {
 			return
 		}
@@ -289,7 +289,9 @@ func (s *simulation) execute(cmd cluster.Command) cluster.Result {
 
 func (s *simulation) clock() time.Time { return simOrigin.Add(s.now) }
 
-func (s *simulation) electController() { s.monitor = fleet.NewMonitor(s.clock(), s.image, simTiming) }
+func (s *simulation) electController() {
+	s.monitor = liveness.NewMonitor(s.clock(), s.image, simTiming)
+}
 
 func (s *simulation) stepMonitor() {
 	if s.monitorPaused {

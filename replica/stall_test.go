@@ -7,13 +7,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestLeaderWhoseRecordsAreDroppedGivesWayAndBacksOff(t *testing.T) {
-	s, m, _ := newScenario(t, cluster.ConsistencyQuorum, true)
+	s, m, _ := newScenario(t, metadata.ConsistencyQuorum, true)
 	m.writeCommitted()
 	s.dropRecordsFrom(1)
 	failures := 0
@@ -36,7 +36,7 @@ func TestLeaderWhoseRecordsAreDroppedGivesWayAndBacksOff(t *testing.T) {
 }
 
 func TestLeaderStaysIfItsRecordsReachOneFollower(t *testing.T) {
-	s, m, term := newScenario(t, cluster.ConsistencyQuorum, true)
+	s, m, term := newScenario(t, metadata.ConsistencyQuorum, true)
 	s.network.narrow[route{1, 2}] = true
 	m.writeCommitted()
 	s.runFor(20 * time.Second)
@@ -44,7 +44,7 @@ func TestLeaderStaysIfItsRecordsReachOneFollower(t *testing.T) {
 }
 
 func TestLeasedLeaderThatOnlyTheControllerReachesGivesWay(t *testing.T) {
-	s, m, _ := newScenario(t, cluster.ConsistencyLeader, true)
+	s, m, _ := newScenario(t, metadata.ConsistencyLeader, true)
 	m.writeCommitted()
 	s.isolate(1, 2, 3)
 	m.write()
@@ -56,7 +56,7 @@ func TestLeasedLeaderThatOnlyTheControllerReachesGivesWay(t *testing.T) {
 
 func TestMoveIsReportedWhileItIsStalled(t *testing.T) {
 	s := newSimulation(t, 1, 4, false)
-	m := s.createTopic(cluster.ConsistencyQuorum, 3, true)
+	m := s.createTopic(metadata.ConsistencyQuorum, 3, true)
 	m.writeCommitted()
 	stalled := func() bool { return m.leader().manager.Status()[0].MoveStalled }
 	s.isolate(1, 4)
@@ -71,7 +71,7 @@ func TestMoveIsReportedWhileItIsStalled(t *testing.T) {
 
 func TestFullLeaderKeepsAMovingShardUntilAllMembersHaveResponded(t *testing.T) {
 	s := newSimulation(t, 1, 6, false)
-	m := s.createTopic(cluster.ConsistencyQuorum, 3, true)
+	m := s.createTopic(metadata.ConsistencyQuorum, 3, true)
 	m.writeCommitted()
 	s.converge()
 	s.exhaustDisks(2, 3)
@@ -92,7 +92,7 @@ func TestFullLeaderKeepsAMovingShardUntilAllMembersHaveResponded(t *testing.T) {
 func TestNewLeaderMovesOffFullDisksThatCannotStoreItsInheritedRecords(t *testing.T) {
 	for _, target := range [][]ids.BrokerID{{4, 5, 6}, {4, 5, 3}, {4, 2, 3}} {
 		s := newSimulation(t, 1, 6, false)
-		m := s.createTopic(cluster.ConsistencyQuorum, 3, true)
+		m := s.createTopic(metadata.ConsistencyQuorum, 3, true)
 		m.writeCommitted()
 		s.converge()
 		s.exhaustDisks(2, 3)
@@ -116,7 +116,7 @@ func TestNewLeaderMovesOffFullDisksThatCannotStoreItsInheritedRecords(t *testing
 
 func TestMoveOffFullDisksKeepsWhatTheQueueLogHasCommitted(t *testing.T) {
 	s := newSimulation(t, 1, 4, false)
-	m := s.createTopic(cluster.ConsistencyQuorum, 3, true)
+	m := s.createTopic(metadata.ConsistencyQuorum, 3, true)
 	queue := s.models[ids.QueueLog]
 	m.writeCommitted()
 	s.converge()
@@ -140,7 +140,7 @@ func TestMoveOffFullDisksKeepsWhatTheQueueLogHasCommitted(t *testing.T) {
 }
 
 func TestReplicaMovesOffFullDisks(t *testing.T) {
-	for _, level := range []cluster.Consistency{cluster.ConsistencyQuorum, cluster.ConsistencyLeader} {
+	for _, level := range []metadata.Consistency{metadata.ConsistencyQuorum, metadata.ConsistencyLeader} {
 		for _, target := range [][]ids.BrokerID{{1, 2, 4}, {4, 2, 3}, {2, 3, 4}, {4, 1, 2}} {
 			s := newSimulation(t, 1, 4, false)
 			m := s.createTopic(level, 3, true)

@@ -8,14 +8,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestLevelsWaitForTheirReplicas(t *testing.T) {
-	s, m, term := newScenario(t, cluster.ConsistencyQuorum, true)
+	s, m, term := newScenario(t, metadata.ConsistencyQuorum, true)
 	s.node(2).process.pausedUntil = s.now + 100*time.Millisecond
 	s.node(3).process.pausedUntil = s.now + 300*time.Millisecond
 	end := m.write()
@@ -31,7 +31,7 @@ func TestLevelsWaitForTheirReplicas(t *testing.T) {
 
 func TestOnlySyncedRecordsCommitInOnCommitMode(t *testing.T) {
 	s := newSimulation(t, 1, 1, true)
-	m := s.createTopic(cluster.ConsistencyLeader, 1, true)
+	m := s.createTopic(metadata.ConsistencyLeader, 1, true)
 	s.converge()
 	term, end := m.term(m.leader()), m.write()
 	synced := outcome(term.Await, end, Committed)
@@ -51,7 +51,7 @@ func TestOnlySyncedRecordsCommitInOnCommitMode(t *testing.T) {
 // An empty result would look like a gap left by compaction, and the reader would skip committed records.
 func TestReadOfRecordsHiddenByAFailedSyncFails(t *testing.T) {
 	s := newSimulation(t, 1, 1, false)
-	m := s.createTopic(cluster.ConsistencyLeader, 1, true)
+	m := s.createTopic(metadata.ConsistencyLeader, 1, true)
 	s.converge()
 	term := m.term(m.leader())
 	end := m.write()
@@ -67,7 +67,7 @@ func TestReadOfRecordsHiddenByAFailedSyncFails(t *testing.T) {
 }
 
 func TestTermEndsWithoutAMajority(t *testing.T) {
-	s, m, term := newScenario(t, cluster.ConsistencyQuorum, true)
+	s, m, term := newScenario(t, metadata.ConsistencyQuorum, true)
 	s.isolate(1, 2, 3, ids.NoBroker)
 	write, read := outcome(term.Await, m.write(), Committed), outcome(term.Confirm, 0, 0)
 	s.runUntil("the rejection of acks=1", 3*time.Second, func() bool { return term.CheckMajority() != nil })
@@ -81,7 +81,7 @@ func TestTermEndsWithoutAMajority(t *testing.T) {
 }
 
 func TestTermSurvivesAReplicaSetChange(t *testing.T) {
-	s, m, term := newScenario(t, cluster.ConsistencyQuorum, true)
+	s, m, term := newScenario(t, metadata.ConsistencyQuorum, true)
 	for _, replicas := range [][]ids.BrokerID{{1}, {1, 2, 3}} {
 		m.write()
 		m.reassign(replicas...)
@@ -92,7 +92,7 @@ func TestTermSurvivesAReplicaSetChange(t *testing.T) {
 }
 
 func TestLeaseLapseBetweenTicksStartsANewTerm(t *testing.T) {
-	s, m, term := newScenario(t, cluster.ConsistencyLeader, true)
+	s, m, term := newScenario(t, metadata.ConsistencyLeader, true)
 	p, changed := m.leader(), term.r.Changed()
 	p.leaseEnd = s.now
 	_, err := term.Append(log.AppendInput{})
@@ -105,7 +105,7 @@ func TestLeaseLapseBetweenTicksStartsANewTerm(t *testing.T) {
 }
 
 func TestHandoverAcknowledgesWritesInFlight(t *testing.T) {
-	s, m, term := newScenario(t, cluster.ConsistencyQuorum, true)
+	s, m, term := newScenario(t, metadata.ConsistencyQuorum, true)
 	old, end := m.leader().manager, m.write()
 	inFlight := outcome(term.Await, end, Copies(3))
 	old.SetHealth(Draining)
@@ -125,7 +125,7 @@ func TestHandoverAcknowledgesWritesInFlight(t *testing.T) {
 func TestLastStableEqualsHighWatermarkWithoutTransactions(t *testing.T) {
 	const records = 5000
 	s := newSimulation(t, 1, 1, false)
-	m := s.createTopic(cluster.ConsistencyLeader, 1, true)
+	m := s.createTopic(metadata.ConsistencyLeader, 1, true)
 	s.converge()
 	term := m.term(m.leader())
 	var (
@@ -160,7 +160,7 @@ func (s interruptedStore) Read(from, limit ids.Offset, n int, whole bool, dst []
 }
 
 func TestReadFailsIfTheTermEndsMeanwhile(t *testing.T) {
-	s, m, term := newScenario(t, cluster.ConsistencyQuorum, true)
+	s, m, term := newScenario(t, metadata.ConsistencyQuorum, true)
 	m.write()
 	s.converge()
 	term.r.store = interruptedStore{term.r.store, func() { m.leader().manager.SetHealth(Draining) }}

@@ -5,20 +5,20 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestThrottleLimitsOnlyLearners(t *testing.T) {
 	const rate = 100
-	for _, cmd := range []cluster.Command{
-		cluster.ThrottleMoves{BytesPerSecond: new(int64(rate))},
-		cluster.ThrottleMoves{CopiesPaused: new(true)},
-		cluster.ThrottleNode{Broker: 1, SendRate: new(int64(rate))},
-		cluster.ThrottleNode{Broker: 4, ReceiveRate: new(int64(rate))},
+	for _, cmd := range []metadata.Command{
+		metadata.ThrottleMoves{BytesPerSecond: new(int64(rate))},
+		metadata.ThrottleMoves{CopiesPaused: new(true)},
+		metadata.ThrottleNode{Broker: 1, SendRate: new(int64(rate))},
+		metadata.ThrottleNode{Broker: 4, ReceiveRate: new(int64(rate))},
 	} {
 		s := newSimulation(t, 1, 4, false)
-		s.must(s.execute(cluster.FinalizeMetadataVersion{Version: cluster.MetadataLatest}).Err)
-		m := s.createTopic(cluster.ConsistencyQuorum, 3, true)
+		s.must(s.execute(metadata.FinalizeMetadataVersion{Version: metadata.MetadataLatest}).Err)
+		m := s.createTopic(metadata.ConsistencyQuorum, 3, true)
 		s.must(s.execute(cmd).Err)
 		s.converge()
 		for range 30 {
@@ -30,7 +30,7 @@ func TestThrottleLimitsOnlyLearners(t *testing.T) {
 		s.require(leader.CopiedBytes() <= int64(5*rate+leader.opts.TransferBytes), "the copy exceeded the throttle")
 		s.require(!slices.Contains(m.partition().Replicas, 4), "the learner joined without the records")
 		m.writeCommitted()
-		s.execute(cluster.ThrottleMoves{CopiesPaused: new(false)})
+		s.execute(metadata.ThrottleMoves{CopiesPaused: new(false)})
 		s.runUntil("the move", 2*time.Minute, func() bool { return !m.partition().Moving() })
 	}
 }

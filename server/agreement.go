@@ -9,8 +9,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	"go.uber.org/zap"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
 )
 
@@ -59,9 +59,9 @@ func (n *Node) monitorAgreement(ctx context.Context) {
 }
 
 // settingsUpdate returns the command that stores this broker's settings, and whether the metadata needs it.
-func (n *Node) settingsUpdate() (cmd cluster.SetNodeSettings, needed bool) {
-	defaults, m := topicDefaults(&n.config), n.controller.Image()
-	cmd = cluster.SetNodeSettings{ID: ids.NodeID(n.config.NodeID), Settings: cluster.NodeSettings{
+func (n *Node) settingsUpdate() (cmd metadata.SetNodeSettings, needed bool) {
+	defaults, m := n.config.TopicDefaults(), n.controller.Image()
+	cmd = metadata.SetNodeSettings{ID: ids.NodeID(n.config.NodeID), Settings: metadata.NodeSettings{
 		RetentionMs: defaults.RetentionMs, RetentionBytes: defaults.RetentionBytes,
 		OffsetRetentionMs: n.config.Groups.OffsetsRetention.Milliseconds(),
 	}}
@@ -76,18 +76,18 @@ func (n *Node) disagreement() string {
 }
 
 // settingsProblem names a setting of the broker id that no majority of the brokers shares, or returns "".
-func settingsProblem(m *cluster.Image, id ids.NodeID) string {
+func settingsProblem(m *metadata.Image, id ids.NodeID) string {
 	self, _ := m.NodeByID(id)
 	if !self.Settings.Known() {
 		return ""
 	}
 	for _, setting := range []struct {
 		name  string
-		value func(cluster.NodeSettings) int64
+		value func(metadata.NodeSettings) int64
 	}{
-		{"storage.retention_seconds", func(s cluster.NodeSettings) int64 { return s.RetentionMs }},
-		{"storage.retention_bytes", func(s cluster.NodeSettings) int64 { return s.RetentionBytes }},
-		{"kafka.offsets_retention_minutes", func(s cluster.NodeSettings) int64 { return s.OffsetRetentionMs }},
+		{"storage.retention_seconds", func(s metadata.NodeSettings) int64 { return s.RetentionMs }},
+		{"storage.retention_bytes", func(s metadata.NodeSettings) int64 { return s.RetentionBytes }},
+		{"kafka.offsets_retention_minutes", func(s metadata.NodeSettings) int64 { return s.OffsetRetentionMs }},
 	} {
 		same, different := 0, 0
 		for _, other := range m.Nodes() {

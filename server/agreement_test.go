@@ -4,15 +4,15 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestNodeWithOtherSettingsIsReported(t *testing.T) {
-	b := cluster.NewBuilder(cluster.NewImage(nil))
+	b := metadata.NewBuilder(metadata.NewImage(nil))
 	for i, ms := range []int64{1000, 5000, 5000} {
-		b.PutNode(cluster.Node{
-			ID: ids.NodeID(rune('a' + i)), Broker: ids.BrokerID(i + 1), Settings: cluster.NodeSettings{RetentionMs: ms},
+		b.PutNode(metadata.Node{
+			ID: ids.NodeID(rune('a' + i)), Broker: ids.BrokerID(i + 1), Settings: metadata.NodeSettings{RetentionMs: ms},
 		})
 	}
 	m := b.Build(1)

@@ -9,11 +9,11 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/admin/api"
+	"github.com/felixlog/felix/admin/backup/archive"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/auth/idp"
 	"github.com/felixlog/felix/controller"
-	"github.com/felixlog/felix/controller/api"
-	"github.com/felixlog/felix/server/internal/archive"
 	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/devmode"

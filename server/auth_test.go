@@ -22,18 +22,18 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/testcert"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
 )
 
 // createTenant creates a tenant with a signing key and returns a signer for its tokens.
 func createTenant(t *testing.T, n *Node, tenant string, seed byte) *auth.Signer {
 	t.Helper()
-	key := cluster.KeyFromSeed(bytes.Repeat([]byte{seed}, ed25519.SeedSize))
-	for _, cmd := range []cluster.Command{
-		cluster.CreateTenant{Name: tenant, Key: key}, cluster.CreateNamespace{Tenant: tenant, Name: "default"},
+	key := metadata.KeyFromSeed(bytes.Repeat([]byte{seed}, ed25519.SeedSize))
+	for _, cmd := range []metadata.Command{
+		metadata.CreateTenant{Name: tenant, Key: key}, metadata.CreateNamespace{Tenant: tenant, Name: "default"},
 	} {
 		if _, err := n.propose(t.Context(), cmd); err != nil {
 			t.Fatal(err)

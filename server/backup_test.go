@@ -15,11 +15,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/admin/backup"
 	"github.com/felixlog/felix/client"
-	"github.com/felixlog/felix/internal/backup"
-	"github.com/felixlog/felix/internal/backup/objectstore"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/objectstore"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server"
 	"github.com/felixlog/felix/server/servertest"
 )
@@ -159,7 +159,7 @@ func TestRestoreHasOnlyWholeTransactions(t *testing.T) {
 	var count int64
 	f.transact(producer, "x", 1)
 	f.beforeRead = func(id backup.LogID) {
-		if id.Kind == ids.RecordLog && !cluster.IsCoordinatorTopic(id.Topic) {
+		if id.Kind == ids.RecordLog && !metadata.IsCoordinatorTopic(id.Topic) {
 			mu.Lock()
 			defer mu.Unlock()
 			f.must(producer.EndTransaction(ctx, kgo.TryCommit))

@@ -8,7 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/controller"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/recovery"
 )
 
@@ -82,9 +82,9 @@ func (w *catalogWriter) save() (pause time.Duration, ok bool) {
 }
 
 // Propose implements broker.Metadata. It saves a new block of producer IDs before the broker can issue any of them.
-func (w *catalogWriter) Propose(ctx context.Context, cmd cluster.Command) (cluster.Result, error) {
+func (w *catalogWriter) Propose(ctx context.Context, cmd metadata.Command) (metadata.Result, error) {
 	res, err := w.Controller.Propose(ctx, cmd)
-	if _, ok := cmd.(cluster.AllocateProducerIDs); ok && err == nil {
+	if _, ok := cmd.(metadata.AllocateProducerIDs); ok && err == nil {
 		w.save()
 	}
 	return res, err

@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/felixlog/felix/controller/fleet"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/controller/liveness"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
 )
 
 const (
@@ -83,7 +83,7 @@ func (c *clusterClock) problem() string {
 }
 
 // clockWitnesses returns the addresses of the other nodes that should be running.
-func (n *Node) clockWitnesses(m *cluster.Image) map[ids.NodeID]string {
+func (n *Node) clockWitnesses(m *metadata.Image) map[ids.NodeID]string {
 	addrs := map[ids.NodeID]string{}
 	for _, c := range n.config.Cluster.Controllers {
 		addrs[ids.NodeID(c.ID)] = c.Addr
@@ -109,7 +109,7 @@ func (n *Node) compareClocks(ctx context.Context) {
 	}
 	var readings []clockReading
 	sent, agreeing := time.Now(), 1
-	for wall := range fleet.ReadWallClocks(ctx, n.rpc, witnesses) {
+	for wall := range liveness.ReadWallClocks(ctx, n.rpc, witnesses) {
 		if time.Since(sent) > clockTimeout {
 			break // this process was paused during the call, so the reading is outdated
 		}

@@ -4,7 +4,8 @@ import (
 	"os"
 	"testing"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/server/command"
 	"github.com/felixlog/felix/server/internal/datadir"
 )
 
@@ -12,9 +13,9 @@ func TestRepairSalvagesReplicaOnlyOnRequest(t *testing.T) {
 	dir, segment := stoppedDataDir(t)
 	n := startTestNode(t, dir)
 	img := n.controller.Image()
-	for _, cmd := range []cluster.Command{
-		cluster.RegisterNode{ID: "other", PeerAddr: "other:1"},
-		cluster.UpdateStream{Stream: cluster.TopicRef{ID: img.Topic("default", "default", "checked").ID}, ReplicationFactor: 2},
+	for _, cmd := range []metadata.Command{
+		metadata.RegisterNode{ID: "other", PeerAddr: "other:1"},
+		metadata.UpdateStream{Stream: metadata.TopicRef{ID: img.Topic("default", "default", "checked").ID}, ReplicationFactor: 2},
 	} {
 		_, err := n.propose(t.Context(), cmd)
 		noError(t, err)
@@ -22,7 +23,7 @@ func TestRepairSalvagesReplicaOnlyOnRequest(t *testing.T) {
 	noError(t, n.Close(t.Context()), os.Truncate(segment, 100),
 		datadir.Claim(dir, n.config.NodeID, "", datadir.Membership{ClusterID: img.ClusterID(), Incarnation: 2}))
 
-	if status, out, stderr := runCommand(t, "log", "repair", dir, "--yes"); status != exitCorrupt {
+	if status, out, stderr := runCommand(t, "log", "repair", dir, "--yes"); status != command.ExitCorrupt {
 		t.Errorf("without --last-copy: status %d\n%s%s", status, out, stderr)
 	}
 	if status, out, stderr := runCommand(t, "log", "repair", dir, "--yes", "--last-copy"); status != 0 {

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/server/command"
 	"github.com/felixlog/felix/server/internal/logtool"
 )
 
@@ -63,7 +64,7 @@ func TestLogCommandVerdicts(t *testing.T) {
 		verify  int
 		verdict string
 	}{
-		{"clean", func(*testing.T, string) {}, exitOK, exitOK, "clean"},
+		{"clean", func(*testing.T, string) {}, command.ExitOK, command.ExitOK, "clean"},
 		{"torn_tail", func(t *testing.T, segment string) {
 			f, err := os.OpenFile(segment, os.O_WRONLY|os.O_APPEND, 0)
 			if err != nil {
@@ -75,7 +76,7 @@ func TestLogCommandVerdicts(t *testing.T) {
 			if err := f.Close(); err != nil {
 				t.Fatal(err)
 			}
-		}, exitRepair, exitRepair, "would_repair"},
+		}, command.ExitRepair, command.ExitRepair, "would_repair"},
 		{"flipped_bit", func(t *testing.T, segment string) {
 			text, err := os.ReadFile(segment)
 			if err != nil {
@@ -85,7 +86,7 @@ func TestLogCommandVerdicts(t *testing.T) {
 			if err := os.WriteFile(segment, text, 0o600); err != nil {
 				t.Fatal(err)
 			}
-		}, exitCorrupt, exitCorrupt, "would_refuse"},
+		}, command.ExitCorrupt, command.ExitCorrupt, "would_refuse"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -106,7 +107,7 @@ func TestLogCommandVerdicts(t *testing.T) {
 			if report.Verdict != tt.verdict || len(report.Logs) != 1 || report.Totals.Logs != 1 {
 				t.Errorf("got %+v, want verdict %s of one log", report, tt.verdict)
 			}
-			if findings := report.Logs[0].Findings; (len(findings) > 0) != (tt.verify != exitOK) {
+			if findings := report.Logs[0].Findings; (len(findings) > 0) != (tt.verify != command.ExitOK) {
 				t.Errorf("got findings %+v", findings)
 			} else if len(findings) > 0 && (filepath.Base(findings[0].File) != filepath.Base(segment) ||
 				findings[0].Position <= 0) {
@@ -124,23 +125,23 @@ func TestLogCommandVerdicts(t *testing.T) {
 func TestLogCommandArguments(t *testing.T) {
 	dir, segment := stoppedDataDir(t)
 	topic := filepath.Base(filepath.Dir(filepath.Dir(segment)))
-	if status, out, stderr := runCommand(t, "log", "verify", dir, topic+"/0"); status != exitOK ||
+	if status, out, stderr := runCommand(t, "log", "verify", dir, topic+"/0"); status != command.ExitOK ||
 		!strings.Contains(out, "1 logs") {
 		t.Errorf("one log: got %d %q %q", status, out, stderr)
 	}
-	if status, out, _ := runCommand(t, "log", "verify", dir, topic+"/7"); status != exitOK ||
+	if status, out, _ := runCommand(t, "log", "verify", dir, topic+"/7"); status != command.ExitOK ||
 		!strings.Contains(out, "0 logs") {
 		t.Errorf("unknown partition: got %d %q", status, out)
 	}
-	if status, _, stderr := runCommand(t, "log", "verify", dir, "orders"); status != exitUsage ||
+	if status, _, stderr := runCommand(t, "log", "verify", dir, "orders"); status != command.ExitUsage ||
 		!strings.Contains(stderr, "TOPIC-ID") {
 		t.Errorf("topic name instead of ID: got %d %q", status, stderr)
 	}
-	if status, _, stderr := runCommand(t, "log", "verify", filepath.Join(dir, "none")); status != exitFailure ||
+	if status, _, stderr := runCommand(t, "log", "verify", filepath.Join(dir, "none")); status != command.ExitFailure ||
 		!strings.Contains(stderr, "data directory") {
 		t.Errorf("no directory: got %d %q", status, stderr)
 	}
-	if status, _, stderr := runCommand(t, "log", "verify", dir, "-o", "xml"); status != exitUsage ||
+	if status, _, stderr := runCommand(t, "log", "verify", dir, "-o", "xml"); status != command.ExitUsage ||
 		!strings.Contains(stderr, "xml") {
 		t.Errorf("invalid output format: got %d %q", status, stderr)
 	}
@@ -149,10 +150,10 @@ func TestLogCommandArguments(t *testing.T) {
 	if err := os.Mkdir(filepath.Join(elsewhere, "journal"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	for _, command := range []string{"inspect", "verify"} {
-		if status, out, stderr := runCommand(t, "log", command, elsewhere); status != exitFailure || out != "" ||
+	for _, name := range []string{"inspect", "verify"} {
+		if status, out, stderr := runCommand(t, "log", name, elsewhere); status != command.ExitFailure || out != "" ||
 			!strings.Contains(stderr, "is not a Felix data directory") {
-			t.Errorf("%s elsewhere: got %d %q %q", command, status, out, stderr)
+			t.Errorf("%s elsewhere: got %d %q %q", name, status, out, stderr)
 		}
 	}
 	id, err := ids.ParseTopicID(topic)
@@ -160,13 +161,13 @@ func TestLogCommandArguments(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, form := range []string{id.Base64(), id.Base64() + "==", id.Base64() + "/0"} {
-		if status, out, stderr := runCommand(t, "log", "verify", dir, form); status != exitOK ||
+		if status, out, stderr := runCommand(t, "log", "verify", dir, form); status != command.ExitOK ||
 			!strings.Contains(out, "1 logs") {
 			t.Errorf("id %s: got %d %q %q", form, status, out, stderr)
 		}
 	}
 	startTestNode(t, dir)
-	if status, _, stderr := runCommand(t, "log", "verify", dir); status != exitFailure ||
+	if status, _, stderr := runCommand(t, "log", "verify", dir); status != command.ExitFailure ||
 		!strings.HasSuffix(stderr, "stop the node first\n") {
 		t.Errorf("a running node: got %d %q", status, stderr)
 	}
@@ -200,11 +201,11 @@ func TestVerifyFindsCorruptSealedSegment(t *testing.T) {
 	if err := os.WriteFile(found[0], text, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if status, out, stderr := runCommand(t, "log", "inspect", dir); status != exitOK {
+	if status, out, stderr := runCommand(t, "log", "inspect", dir); status != command.ExitOK {
 		t.Errorf("inspect: got %d\n%s%s", status, out, stderr)
 	}
 	status, out, stderr := runCommand(t, "log", "verify", dir, "--segments")
-	if status != exitCorrupt || !strings.Contains(out, "damaged: "+found[0]+" at ") ||
+	if status != command.ExitCorrupt || !strings.Contains(out, "damaged: "+found[0]+" at ") ||
 		!strings.Contains(out, "1 corrupt region") || !strings.Contains(out, "1 damaged, 0 would be refused") {
 		t.Errorf("verify: got %d\n%s%s", status, out, stderr)
 	}

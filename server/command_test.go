@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/felixlog/felix/server/command"
 )
 
 // process is a call of Main running in the background of a test.
@@ -91,7 +93,7 @@ func TestMainServesUntilASignal(t *testing.T) {
 	p.waitLine(t, `"msg":"serving"`)
 	p.signal(t)
 	p.waitLine(t, `"msg":"drain complete"`)
-	if status := p.wait(t); status != exitOK {
+	if status := p.wait(t); status != command.ExitOK {
 		t.Errorf("got exit status %d, want 0", status)
 	}
 	if _, err := os.Stat(p.ready); !errors.Is(err, os.ErrNotExist) {
@@ -111,7 +113,7 @@ func TestSecondSignalEndsThePredrain(t *testing.T) {
 	p.waitLine(t, "delaying drain")
 	p.signal(t)
 	p.waitLine(t, "predrain interrupted")
-	if status := p.wait(t); status != exitOK {
+	if status := p.wait(t); status != command.ExitOK {
 		t.Errorf("got exit status %d, want 0", status)
 	}
 }
@@ -141,8 +143,8 @@ func TestSecondSignalForcesTheDrain(t *testing.T) {
 	p.waitLine(t, `still draining Kafka requests","connections":1`)
 	p.signal(t)
 	p.waitLine(t, "shutdown forced")
-	if status := p.wait(t); status != exitFailure {
-		t.Errorf("got exit status %d, want %d", status, exitFailure)
+	if status := p.wait(t); status != command.ExitFailure {
+		t.Errorf("got exit status %d, want %d", status, command.ExitFailure)
 	}
 }
 
@@ -186,28 +188,28 @@ func TestMainExitStatus(t *testing.T) {
 		want int
 		text string
 	}{
-		{"version", []string{"--version"}, exitOK, "felix "},
-		{"version_command", []string{"version"}, exitOK, "felix " + Version},
-		{"help", []string{"serve", "--help"}, exitOK, "--kafka-listen"},
-		{"print_config", []string{"serve", "--print-config"}, exitOK, "Development mode"},
-		{"unknown_flag", []string{"serve", "--nope"}, exitUsage, "unknown flag"},
-		{"argument", []string{"serve", "here"}, exitUsage, "unknown command"},
-		{"command", []string{"sreve"}, exitUsage, "unknown command"},
+		{"version", []string{"--version"}, command.ExitOK, "felix "},
+		{"version_command", []string{"version"}, command.ExitOK, "felix " + Version},
+		{"help", []string{"serve", "--help"}, command.ExitOK, "--kafka-listen"},
+		{"print_config", []string{"serve", "--print-config"}, command.ExitOK, "Development mode"},
+		{"unknown_flag", []string{"serve", "--nope"}, command.ExitUsage, "unknown flag"},
+		{"argument", []string{"serve", "here"}, command.ExitUsage, "unknown command"},
+		{"command", []string{"sreve"}, command.ExitUsage, "unknown command"},
 		{
 			"contradiction_printed",
 			[]string{"serve", "--print-config", "--tls-cert", "a.pem"},
-			exitUsage,
+			command.ExitUsage,
 			"must be set together",
 		},
 		{
 			"contradiction_with_origins",
 			[]string{"serve", "--print-config", "--tls-cert", "a.pem"},
-			exitUsage,
+			command.ExitUsage,
 			"cert: a.pem  # flag --tls-cert",
 		},
-		{"bad_value", []string{"serve", "--fsync", "always"}, exitUsage, "periodic"},
-		{"missing_config", []string{"serve", "--config", "/none.yml"}, exitUsage, "no such file"},
-		{"cannot_start", []string{"serve", "--data-dir", "/dev/null"}, exitFailure, "data directory"},
+		{"bad_value", []string{"serve", "--fsync", "always"}, command.ExitUsage, "periodic"},
+		{"missing_config", []string{"serve", "--config", "/none.yml"}, command.ExitUsage, "no such file"},
+		{"cannot_start", []string{"serve", "--data-dir", "/dev/null"}, command.ExitFailure, "data directory"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

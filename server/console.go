@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/felixlog/felix/server/internal/console"
+	"github.com/felixlog/felix/admin/console"
 	"github.com/felixlog/felix/server/internal/datadir"
 	"github.com/felixlog/felix/server/internal/devmode"
 )

@@ -13,12 +13,12 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/felixlog/felix/admin/console"
 	"github.com/felixlog/felix/client"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/kafkaproto"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
-	"github.com/felixlog/felix/server/internal/console"
 )
 
 // consoleKafkaService carries the Kafka connections of the consoles on other nodes.
@@ -42,7 +42,7 @@ func (n *Node) serveConsolePeers() {
 }
 
 func (n *Node) hasKafkaBroker() bool {
-	return slices.ContainsFunc(n.controller.Image().Nodes(), func(node cluster.Node) bool { return node.KafkaHost != "" })
+	return slices.ContainsFunc(n.controller.Image().Nodes(), func(node metadata.Node) bool { return node.KafkaHost != "" })
 }
 
 func (n *Node) brokerName(broker int32) string {

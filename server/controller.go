@@ -11,11 +11,11 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/controller"
-	"github.com/felixlog/felix/controller/fleet"
+	"github.com/felixlog/felix/controller/liveness"
 	"github.com/felixlog/felix/controller/raftstore"
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
 )
 
@@ -31,9 +31,9 @@ func (n *Node) register(ctx context.Context) (ids.BrokerID, error) {
 	if err := n.ensureTenants(ctx); err != nil || !n.config.HasRole(config.RoleBroker) {
 		return ids.NoBroker, err
 	}
-	cmd := cluster.RegisterNode{
+	cmd := metadata.RegisterNode{
 		ID:    ids.NodeID(n.config.NodeID),
-		Clean: n.clean, MaxMetadataVersion: cluster.MetadataLatest,
+		Clean: n.clean, MaxMetadataVersion: metadata.MetadataLatest,
 		NativeAddr: n.nativeAddress(), Rack: n.config.Cluster.Zone,
 		Expiry: n.config.Cluster.ExpiryTimeout, LeaseReads: n.config.Cluster.QuorumReads == "lease",
 	}
@@ -47,14 +47,14 @@ func (n *Node) register(ctx context.Context) (ids.BrokerID, error) {
 	}
 	n.recordIncarnation(res.Node.Incarnation)
 	if n.peers != nil {
-		n.agent = fleet.NewAgent(res.Node, n.fleet.options)
+		n.agent = liveness.NewAgent(res.Node, n.fleet.options)
 	}
 	return res.Node.Broker, n.ensureGroupsTopic(ctx)
 }
 
 // propose applies a metadata command. It returns an error if the proposal fails or the command is rejected. In a
 // cluster it retries until the controllers have a leader, so cmd must be idempotent.
-func (n *Node) propose(ctx context.Context, cmd cluster.Command) (cluster.Result, error) {
+func (n *Node) propose(ctx context.Context, cmd metadata.Command) (metadata.Result, error) {
 	res, err := n.controller.Propose(ctx, cmd)
 	for n.peers != nil && (errors.Is(err, controller.ErrNotController) || errors.Is(err, controller.ErrUnknownOutcome)) {
 		select {
@@ -91,12 +91,12 @@ func (n *Node) ensureTenants(ctx context.Context) error {
 // ensureTenant creates a tenant and its default namespace, unless they exist.
 func (n *Node) ensureTenant(ctx context.Context, name string) error {
 	if n.controller.Image().Tenant(name) == nil {
-		if _, err := n.propose(ctx, cluster.CreateTenant{Name: name}); err != nil {
+		if _, err := n.propose(ctx, metadata.CreateTenant{Name: name}); err != nil {
 			return fmt.Errorf("create tenant %s: %w", name, err)
 		}
 	}
 	if n.controller.Image().Namespace(name, n.config.Kafka.DefaultNamespace) == nil {
-		cmd := cluster.CreateNamespace{Tenant: name, Name: n.config.Kafka.DefaultNamespace}
+		cmd := metadata.CreateNamespace{Tenant: name, Name: n.config.Kafka.DefaultNamespace}
 		if _, err := n.propose(ctx, cmd); err != nil {
 			return fmt.Errorf("create namespace %s of tenant %s: %w", cmd.Name, name, err)
 		}
@@ -128,7 +128,7 @@ func (n *Node) openController(ctx context.Context) error {
 		// A new cluster starts with the anonymous tenant.
 		Tenant: n.config.Kafka.AnonymousTenant, Namespace: n.config.Kafka.DefaultNamespace,
 		Memory:   n.memory.Share(budget.Metadata),
-		Defaults: topicDefaults(&n.config), PendingFeatures: n.config.Cluster.PendingFeatures,
+		Defaults: n.config.TopicDefaults(), PendingFeatures: n.config.Cluster.PendingFeatures,
 		Logger: n.rootLogger, Registerer: n.registry,
 	})
 	if err != nil {
@@ -154,7 +154,7 @@ func (n *Node) defaultReplicationFactor() int {
 
 // defaultReplicas returns the default replication factor. Unless it is configured, it is 3 if the cluster is meant to
 // have three brokers, and otherwise 1. Brokers that are down count, so that an outage cannot lower it.
-func defaultReplicas(c *config.ClusterConfig, m *cluster.Image) int {
+func defaultReplicas(c *config.ClusterConfig, m *metadata.Image) int {
 	brokers, registeredControllers := 0, 0
 	for _, n := range m.Nodes() {
 		if !n.Removed {
@@ -172,18 +172,6 @@ func defaultReplicas(c *config.ClusterConfig, m *cluster.Image) int {
 		return cmp.Or(c.DefaultReplicationFactor, 3)
 	}
 	return cmp.Or(c.DefaultReplicationFactor, 1)
-}
-
-// topicDefaults returns Kafka's default topic config with the node's storage settings applied.
-func topicDefaults(settings *config.Config) *cluster.TopicConfig {
-	s := &settings.Storage
-	c := cluster.DefaultTopicConfig()
-	c.SegmentBytes = s.SegmentBytes
-	c.RetentionBytes = s.RetentionBytes
-	c.RetentionMs = max(s.Retention.Milliseconds(), -1)
-	c.IndexIntervalBytes = int32(s.IndexSpacingBytes)
-	c.Preallocate = s.Preallocate
-	return c
 }
 
 // watchMetadata passes each new metadata image to the group coordinator and then to the Kafka server, until

@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
 )
 
@@ -40,7 +40,7 @@ func TestRecreatedTenantInheritsNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if _, err := n.propose(t.Context(), cluster.DeleteTenant{Name: "acme"}); err != nil {
+	if _, err := n.propose(t.Context(), metadata.DeleteTenant{Name: "acme"}); err != nil {
 		t.Fatal(err)
 	}
 	fresh := createTenant(t, n, "acme", 2)
@@ -86,12 +86,12 @@ func TestDefaultReplicationFactorCountsBrokers(t *testing.T) {
 		{"abc", "x", 0, 1},
 		{"abc", "abc", 2, 2},
 	} {
-		c, b := config.ClusterConfig{DefaultReplicationFactor: tc.configured}, cluster.NewBuilder(cluster.NewImage(nil))
+		c, b := config.ClusterConfig{DefaultReplicationFactor: tc.configured}, metadata.NewBuilder(metadata.NewImage(nil))
 		for _, id := range tc.controllers {
 			c.Controllers = append(c.Controllers, config.Controller{ID: string(id), Addr: "host:1"})
 		}
 		for i, id := range tc.brokers {
-			b.PutNode(cluster.Node{ID: ids.NodeID(id), Broker: ids.BrokerID(i + 1)})
+			b.PutNode(metadata.Node{ID: ids.NodeID(id), Broker: ids.BrokerID(i + 1)})
 		}
 		if got := defaultReplicas(&c, b.Build(1)); got != tc.want {
 			t.Errorf("%+v: got %d", tc, got)

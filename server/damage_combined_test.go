@@ -13,6 +13,7 @@ import (
 
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/journal"
+	"github.com/felixlog/felix/server/command"
 )
 
 // oldestSegment is removed to imitate a crash after retention deleted it but before the journal recorded that.
@@ -22,7 +23,7 @@ const oldestSegment = "shards/{rolled}/0/*00.log"
 func wantNoDamage(t *testing.T, dir string) {
 	t.Helper()
 	for range 2 {
-		if status, out, _ := runCommand(t, "log", "verify", dir); status != exitOK && status != exitRepair {
+		if status, out, _ := runCommand(t, "log", "verify", dir); status != command.ExitOK && status != command.ExitRepair {
 			t.Errorf("verify: got status %d\n%s", status, out)
 		}
 		n := startFixtureNode(t, dir)
@@ -73,7 +74,7 @@ func (f *damageFixture) testRepairSavesSpace(t *testing.T) {
 	f.damage(t, dir, segment, "flipped")
 	damaged, err := os.Stat(f.find(t, dir, segment))
 	noError(t, err)
-	wantCommand(t, exitOK, "log", "repair", dir, "--yes")
+	wantCommand(t, command.ExitOK, "log", "repair", dir, "--yes")
 	if kept, err := os.Stat(f.find(t, dir, "quarantine/*/"+segment)); err != nil || !os.SameFile(damaged, kept) {
 		t.Errorf("the quarantine does not hold the original file: %v", err)
 	}
@@ -89,7 +90,7 @@ func (f *damageFixture) testCommitBeyondEnd(t *testing.T) {
 	f.damage(t, dir, "shards/{late}", "removed")
 	const want = `group "readers" committed offset 7 of default/default/late/0, which ends at 0`
 	for range 2 { // the second run has nothing to repair
-		out := wantCommand(t, exitOK, "log", "repair", dir, "--yes")
+		out := wantCommand(t, command.ExitOK, "log", "repair", dir, "--yes")
 		if !strings.Contains(out, want) || strings.Count(out, "committed offset") != 1 {
 			t.Errorf("want only the warning %q, got:\n%s", want, out)
 		}
@@ -97,7 +98,7 @@ func (f *damageFixture) testCommitBeyondEnd(t *testing.T) {
 	n := startFixtureNode(t, dir)
 	n.commit(t, fixtureGroup, lateTopic, 0)
 	n.stop(t)
-	if out := wantCommand(t, exitOK, "log", "repair", dir); out != "No repair is needed.\n" {
+	if out := wantCommand(t, command.ExitOK, "log", "repair", dir); out != "No repair is needed.\n" {
 		t.Errorf("after resetting the offset: got %q", out)
 	}
 }

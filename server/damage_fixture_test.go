@@ -18,8 +18,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/groups/queue"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // The fixture's topics each hold the records "0" to "11", one per batch.
@@ -36,7 +36,7 @@ var fixtureTopics = []string{rolledTopic, activeTopic, lateTopic}
 // damageFixture is the data directory of a stopped node, and an older backup of it.
 type damageFixture struct {
 	dir, backup string
-	image       *cluster.Image
+	image       *metadata.Image
 }
 
 func noError(t *testing.T, errs ...error) {
@@ -133,7 +133,7 @@ func (n *fixtureNode) seekQueue(t *testing.T, to ids.Offset, ifNew bool) ids.Off
 func (n *fixtureNode) growMetadataLog(t *testing.T) {
 	t.Helper()
 	for range 55 {
-		_, err := n.propose(t.Context(), cluster.AllocateProducerIDs{Count: 1})
+		_, err := n.propose(t.Context(), metadata.AllocateProducerIDs{Count: 1})
 		noError(t, err)
 	}
 }
@@ -172,7 +172,7 @@ func newDamageFixture(t *testing.T) *damageFixture {
 	return f
 }
 
-func (f *damageFixture) topic(name string) *cluster.Topic {
+func (f *damageFixture) topic(name string) *metadata.Topic {
 	return f.image.Topic("default", "default", name)
 }
 
@@ -253,7 +253,7 @@ func (f *damageFixture) checkRecovered(t *testing.T, n *fixtureNode, plan string
 		t.Errorf("got queue position %d, want 7 after this repair:\n%s", got, plan)
 	}
 	// The groups log holds one record for each commit.
-	lost, want := lostOffsets(plan, cluster.GroupsTopicName), map[string]int64{activeTopic: -1, lateTopic: -1}
+	lost, want := lostOffsets(plan, metadata.GroupsTopicName), map[string]int64{activeTopic: -1, lateTopic: -1}
 	for i, topic := range []string{activeTopic, lateTopic, lateTopic} {
 		if !slices.Contains(lost, int64(i)) {
 			want[topic] = int64(3 + 2*i)

@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestMemberReplacesJournalOnlyIfPeersHaveItsRecords(t *testing.T) {
@@ -28,8 +28,8 @@ func TestMemberReplacesJournalOnlyIfPeersHaveItsRecords(t *testing.T) {
 	startMember(t, plan[0])
 	startMember(t, plan[1])
 	third := startMember(t, plan[2])
-	ref := cluster.TopicRef{Tenant: "default", Namespace: "default", Name: "orders"}
-	_, err := third.propose(t.Context(), cluster.UpdateStream{Stream: ref, ReplicationFactor: 3})
+	ref := metadata.TopicRef{Tenant: "default", Namespace: "default", Name: "orders"}
+	_, err := third.propose(t.Context(), metadata.UpdateStream{Stream: ref, ReplicationFactor: 3})
 	check(err)
 	awaitReplicas(t, third, 3)
 	check(third.Close(t.Context()))

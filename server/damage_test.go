@@ -18,6 +18,7 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/server/command"
 )
 
 // damageOutcome is how a node reacts to damage. docs/guides/recovery.md explains each value.
@@ -190,7 +191,7 @@ func (f *damageFixture) checkDamage(t *testing.T, dir string, want damageOutcome
 	t.Helper()
 	requireUnchanged(t, dir, func() bool {
 		status, out, stderr := runCommand(t, "log", "verify", dir)
-		if status == exitFailure || (status == exitCorrupt) == (want == recovers) ||
+		if status == command.ExitFailure || (status == command.ExitCorrupt) == (want == recovers) ||
 			strings.Contains(out, "would refuse:") != (want == noStart || want == shardOffline) {
 			t.Errorf("verify: got status %d for outcome %q\n%s%s", status, want, out, stderr)
 		}
@@ -200,13 +201,13 @@ func (f *damageFixture) checkDamage(t *testing.T, dir string, want damageOutcome
 		t.Fatalf("got outcome %q, want %q", got, want)
 	}
 	if want != recovers {
-		plan := wantCommand(t, exitOK, "log", "repair", dir, "--yes")
-		wantCommand(t, exitOK, "log", "verify", dir)
+		plan := wantCommand(t, command.ExitOK, "log", "repair", dir, "--yes")
+		wantCommand(t, command.ExitOK, "log", "verify", dir)
 		n := startFixtureNode(t, dir)
 		f.checkRecovered(t, n, plan)
 		n.stop(t)
 	}
-	wantCommand(t, exitOK, "log", "verify", dir)
+	wantCommand(t, command.ExitOK, "log", "verify", dir)
 }
 
 // TestDamage damages copies of a data directory, and checks how startup, "felix log verify" and "felix log repair"
@@ -290,16 +291,16 @@ func (f *damageFixture) testConfirmation(t *testing.T) {
 	}
 	requireUnchanged(t, dir, func() bool {
 		for _, status := range []int{repair(""), repair("n\n"), repair("y\n", "--dry-run", "--yes")} {
-			if status != exitCorrupt {
+			if status != command.ExitCorrupt {
 				t.Errorf("unconfirmed repair: got status %d", status)
 			}
 		}
 		return true
 	})
-	if status := repair("y\n"); status != exitOK || readTree(t, dir)[f.find(t, dir, "quarantine/*/"+segment)] != damaged {
+	if status := repair("y\n"); status != command.ExitOK || readTree(t, dir)[f.find(t, dir, "quarantine/*/"+segment)] != damaged {
 		t.Errorf("got status %d, want success and the damaged segment in quarantine", status)
 	}
-	if out := wantCommand(t, exitOK, "log", "repair", dir); out != "No repair is needed.\n" {
+	if out := wantCommand(t, command.ExitOK, "log", "repair", dir); out != "No repair is needed.\n" {
 		t.Errorf("second repair: got %q", out)
 	}
 }
@@ -310,7 +311,7 @@ func (f *damageFixture) testOfflineIsVisible(t *testing.T) {
 	dir := copyDir(t, f.dir)
 	f.damage(t, dir, "shards/{active}/0", "removed")
 	f.damage(t, dir, "shards/{groups}/*/*.log", "flipped")
-	if out := wantCommand(t, exitCorrupt, "log", "verify", dir); !strings.Contains(out, "default/default/active/0") {
+	if out := wantCommand(t, command.ExitCorrupt, "log", "verify", dir); !strings.Contains(out, "default/default/active/0") {
 		t.Errorf("verify does not name the missing partition:\n%s", out)
 	}
 	n := startFixtureNode(t, dir)
@@ -351,13 +352,13 @@ func (f *damageFixture) testMetadataMovedBack(t *testing.T) {
 // adoptAll repairs dir, naming the given topics, and checks the records and committed offsets.
 func (f *damageFixture) adoptAll(t *testing.T, dir string, topics ...string) {
 	t.Helper()
-	wantCommand(t, exitCorrupt, "log", "verify", dir)
+	wantCommand(t, command.ExitCorrupt, "log", "verify", dir)
 	args := []string{"log", "repair", dir, "--yes", "--tenant", "default"}
 	for _, name := range topics {
 		args = append(args, "--name", f.topic(name).ID.String()+"="+name)
 	}
-	plan := wantCommand(t, exitOK, args...)
-	wantCommand(t, exitOK, "log", "verify", dir)
+	plan := wantCommand(t, command.ExitOK, args...)
+	wantCommand(t, command.ExitOK, "log", "verify", dir)
 	n := startFixtureNode(t, dir)
 	img := n.controller.Image()
 	if img.NextProducerID() < f.image.NextProducerID() || img.TopicByID(f.topic(lateTopic).ID).Config.RetentionMs != -1 {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/auth/access"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/devmode"
 )
 
@@ -120,12 +120,12 @@ func TestRetiredDevelopmentKey(t *testing.T) {
 	token := readToken(t, files.Token())
 	retire := func(n *Node) {
 		t.Helper()
-		next := cluster.KeyFromSeed(devmode.NewSeed())
+		next := metadata.KeyFromSeed(devmode.NewSeed())
 		previous, _ := n.controller.Image().Tenant("default").CurrentKey()
-		for _, cmd := range []cluster.Command{
-			cluster.PutSigningKey{Tenant: "default", Key: next},
-			cluster.ActivateSigningKey{Tenant: "default", ID: next.ID},
-			cluster.RetireSigningKey{Tenant: "default", ID: previous.ID},
+		for _, cmd := range []metadata.Command{
+			metadata.PutSigningKey{Tenant: "default", Key: next},
+			metadata.ActivateSigningKey{Tenant: "default", ID: next.ID},
+			metadata.RetireSigningKey{Tenant: "default", ID: previous.ID},
 		} {
 			if _, err := n.propose(t.Context(), cmd); err != nil {
 				t.Fatal(err)
@@ -149,8 +149,8 @@ func TestRetiredDevelopmentKey(t *testing.T) {
 	check(n)
 	token = readToken(t, files.Token())
 	for _, k := range n.controller.Image().Tenant("default").Keys {
-		if k.State != cluster.KeyCurrent && strings.HasPrefix(k.ID, auth.DevelopmentKeyPrefix) {
-			if _, err := n.propose(t.Context(), cluster.RetireSigningKey{Tenant: "default", ID: k.ID}); err != nil {
+		if k.State != metadata.KeyCurrent && strings.HasPrefix(k.ID, auth.DevelopmentKeyPrefix) {
+			if _, err := n.propose(t.Context(), metadata.RetireSigningKey{Tenant: "default", ID: k.ID}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -179,11 +179,11 @@ func TestLeavingDevModeRevokesTokens(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			plain := cluster.KeyFromSeed(seed)
-			for _, cmd := range []cluster.Command{
-				cluster.PutSigningKey{Tenant: "default", Key: plain},
-				cluster.ActivateSigningKey{Tenant: "default", ID: plain.ID},
-				cluster.RetireSigningKey{Tenant: "default", ID: auth.DevelopmentKeyPrefix + plain.ID},
+			plain := metadata.KeyFromSeed(seed)
+			for _, cmd := range []metadata.Command{
+				metadata.PutSigningKey{Tenant: "default", Key: plain},
+				metadata.ActivateSigningKey{Tenant: "default", ID: plain.ID},
+				metadata.RetireSigningKey{Tenant: "default", ID: auth.DevelopmentKeyPrefix + plain.ID},
 			} {
 				if _, err := n.propose(t.Context(), cmd); err != nil {
 					t.Fatal(err)
@@ -195,7 +195,7 @@ func TestLeavingDevModeRevokesTokens(t *testing.T) {
 			signs, _ := n.controller.Image().Tenant("default").CurrentKey()
 			fillKeys(t, n)
 			for _, k := range append(slices.Clone(n.controller.Image().Tenant("default").Keys[1:]), signs) {
-				if _, err := n.propose(t.Context(), cluster.ActivateSigningKey{Tenant: "default", ID: k.ID}); err != nil {
+				if _, err := n.propose(t.Context(), metadata.ActivateSigningKey{Tenant: "default", ID: k.ID}); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -244,9 +244,9 @@ func TestLeavingDevModeRevokesTokens(t *testing.T) {
 // fillKeys adds staged keys to the default tenant until it reaches the key limit.
 func fillKeys(t *testing.T, n *Node) {
 	t.Helper()
-	for len(n.controller.Image().Tenant("default").Keys) < cluster.MaxSigningKeys {
-		next := cluster.KeyFromSeed(devmode.NewSeed())
-		if _, err := n.propose(t.Context(), cluster.PutSigningKey{Tenant: "default", Key: next}); err != nil {
+	for len(n.controller.Image().Tenant("default").Keys) < metadata.MaxSigningKeys {
+		next := metadata.KeyFromSeed(devmode.NewSeed())
+		if _, err := n.propose(t.Context(), metadata.PutSigningKey{Tenant: "default", Key: next}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -320,8 +320,8 @@ func TestDevelopmentBootstrap(t *testing.T) {
 	if err := json.Unmarshal([]byte(readToken(t, path)), &at); err != nil {
 		t.Fatal(err)
 	}
-	key := cluster.KeyFromSeed(devmode.NewSeed())
-	if _, err := n.propose(t.Context(), cluster.CreateTenant{Name: "acme", Key: key}); err != nil {
+	key := metadata.KeyFromSeed(devmode.NewSeed())
+	if _, err := n.propose(t.Context(), metadata.CreateTenant{Name: "acme", Key: key}); err != nil {
 		t.Fatal(err)
 	}
 	url := at.URL + "/internal/bootstrap/tenants/acme/dev-token"

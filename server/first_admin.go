@@ -11,7 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/auth/access"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 const minAdminSecretLength = 16
@@ -26,16 +26,16 @@ func (n *Node) ensureFirstAdmin(ctx context.Context, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	if m.MetadataVersion() < cluster.MetadataV2 {
+	if m.MetadataVersion() < metadata.MetadataV2 {
 		if !c.Reset {
 			n.logger.Warn("the first administrator requires metadata_v2: when every node is upgraded, " +
 				"start one controller with --reset-admin, which finalizes that version irreversibly")
 			return nil
 		}
-		if err := n.controller.CheckMembers(ctx, cluster.MetadataV2); err != nil {
+		if err := n.controller.CheckMembers(ctx, metadata.MetadataV2); err != nil {
 			return err
 		}
-		if _, err := n.propose(ctx, cluster.FinalizeMetadataVersion{Version: cluster.MetadataV2}); err != nil {
+		if _, err := n.propose(ctx, metadata.FinalizeMetadataVersion{Version: metadata.MetadataV2}); err != nil {
 			return err
 		}
 	}
@@ -58,9 +58,9 @@ func (n *Node) ensureFirstAdmin(ctx context.Context, now time.Time) error {
 
 // hadAdmin reports whether the cluster has had a first administrator. If other tenants are in use but the
 // administrator's is missing, it is taken to have been deleted, so that a restart does not revive the initial secret.
-func hadAdmin(m *cluster.Image, tenant string) bool {
+func hadAdmin(m *metadata.Image, tenant string) bool {
 	missing := m.Tenant(tenant) == nil
-	return slices.ContainsFunc(m.Tenants(), func(t *cluster.Tenant) bool {
+	return slices.ContainsFunc(m.Tenants(), func(t *metadata.Tenant) bool {
 		return t.AdminCreated || missing && len(t.Keys) > 0
 	})
 }
@@ -78,8 +78,8 @@ func readAdminSecret(path string) (string, error) {
 // startupProposer is an access.Proposer that waits for the controllers to have a leader.
 type startupProposer struct{ n *Node }
 
-func (p startupProposer) Image() *cluster.Image { return p.n.controller.Image() }
+func (p startupProposer) Image() *metadata.Image { return p.n.controller.Image() }
 
-func (p startupProposer) Propose(ctx context.Context, cmd cluster.Command) (cluster.Result, error) {
+func (p startupProposer) Propose(ctx context.Context, cmd metadata.Command) (metadata.Result, error) {
 	return p.n.propose(ctx, cmd)
 }

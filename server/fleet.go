@@ -6,7 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/felixlog/felix/controller/fleet"
+	"github.com/felixlog/felix/controller/liveness"
 )
 
 // stopNoticeTimeout limits each notice to the controller during shutdown. It is short because the last nodes of a
@@ -15,8 +15,8 @@ const stopNoticeTimeout = time.Second
 
 // fleetState holds the node's part in tracking which brokers are alive.
 type fleetState struct {
-	options  fleet.Options
-	mover    *fleet.Mover
+	options  liveness.Options
+	mover    *liveness.Mover
 	stops    []context.CancelFunc
 	graceful bool // announceStop was called
 }
@@ -31,16 +31,16 @@ func (n *Node) runFleetTask(ctx context.Context, task func(context.Context)) {
 // startFleet monitors the brokers whenever this node leads the controllers.
 func (n *Node) startFleet(ctx context.Context) {
 	c := &n.config.Cluster
-	n.fleet.options = fleet.Options{
+	n.fleet.options = liveness.Options{
 		Controller: n.controller, RPC: n.rpc,
-		Timing:  fleet.Timing{Heartbeat: c.HeartbeatInterval, Expiry: c.ExpiryTimeout, Margin: c.RegrantMargin},
-		Metrics: fleet.NewMetrics(n.registry, n.controller.Image), Logger: n.rootLogger.Named("fleet"),
+		Timing:  liveness.Timing{Heartbeat: c.HeartbeatInterval, Expiry: c.ExpiryTimeout, Margin: c.RegrantMargin},
+		Metrics: liveness.NewMetrics(n.registry, n.controller.Image), Logger: n.rootLogger.Named("fleet"),
 	}
-	n.fleet.mover = fleet.NewMover(n.fleet.options,
-		fleet.MovePolicy{Limits: c.MoveLimits, RestoreAfter: c.RestoreAfter, RebalanceAfter: c.RebalanceAfter})
+	n.fleet.mover = liveness.NewMover(n.fleet.options,
+		liveness.MovePolicy{Limits: c.MoveLimits, RestoreAfter: c.RestoreAfter, RebalanceAfter: c.RebalanceAfter})
 	if c.Enabled() {
 		n.runFleetTask(ctx, func(ctx context.Context) { n.fleet.mover.Run(ctx, n.controller, n.fullDisks) })
-		n.runFleetTask(ctx, func(ctx context.Context) { fleet.Serve(ctx, n.fleet.options) })
+		n.runFleetTask(ctx, func(ctx context.Context) { liveness.Serve(ctx, n.fleet.options) })
 	}
 }
 
@@ -66,20 +66,20 @@ func (n *Node) startHeartbeats(ctx context.Context) {
 // announceStop keeps the cluster from giving this node new leadership.
 func (n *Node) announceStop(ctx context.Context) {
 	n.fleet.graceful = true
-	n.sendStopNotice(ctx, (*fleet.Agent).AnnounceStop)
+	n.sendStopNotice(ctx, (*liveness.Agent).AnnounceStop)
 }
 
 // stopFleet stops the heartbeats and the monitor. In a graceful shutdown, it first surrenders the lease.
 func (n *Node) stopFleet(ctx context.Context) {
 	if n.fleet.graceful {
-		n.sendStopNotice(ctx, (*fleet.Agent).Surrender)
+		n.sendStopNotice(ctx, (*liveness.Agent).Surrender)
 	}
 	for _, stop := range n.fleet.stops {
 		stop()
 	}
 }
 
-func (n *Node) sendStopNotice(ctx context.Context, send func(*fleet.Agent, context.Context) error) {
+func (n *Node) sendStopNotice(ctx context.Context, send func(*liveness.Agent, context.Context) error) {
 	if n.agent == nil {
 		return
 	}

@@ -10,24 +10,24 @@ import (
 
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/kafkaproto"
+	"github.com/felixlog/felix/metadata"
 )
 
 var _ kafkaproto.Groups = (*groups.Coordinator)(nil)
 
 // ensureGroupsTopic creates the internal topic for consumer group state if it does not exist.
 func (n *Node) ensureGroupsTopic(ctx context.Context) error {
-	if n.controller.Image().TopicByID(cluster.GroupsTopicID) != nil {
+	if n.controller.Image().TopicByID(metadata.GroupsTopicID) != nil {
 		return nil
 	}
-	topic := cluster.GroupsTopic()
+	topic := metadata.GroupsTopic()
 	topic.ReplicationFactor = int16(n.awaitFoundingBrokers(ctx))
 	return n.createInternalTopic(ctx, topic)
 }
 
-func (n *Node) createInternalTopic(ctx context.Context, topic cluster.NewTopic) error {
-	res, err := n.propose(ctx, cluster.CreateTopics{Topics: []cluster.NewTopic{topic}})
+func (n *Node) createInternalTopic(ctx context.Context, topic metadata.NewTopic) error {
+	res, err := n.propose(ctx, metadata.CreateTopics{Topics: []metadata.NewTopic{topic}})
 	if err == nil && len(res.Items) == 1 {
 		err = res.Items[0].Err
 	}

@@ -10,20 +10,20 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
+	"github.com/felixlog/felix/metadata"
 )
 
 // fixedMetadata is a broker.Metadata with a fixed image.
-type fixedMetadata struct{ img *cluster.Image }
+type fixedMetadata struct{ img *metadata.Image }
 
-func (m fixedMetadata) Image() *cluster.Image    { return m.img }
+func (m fixedMetadata) Image() *metadata.Image   { return m.img }
 func (m fixedMetadata) Changed() <-chan struct{} { return make(chan struct{}) }
-func (m fixedMetadata) Propose(context.Context, cluster.Command) (cluster.Result, error) {
+func (m fixedMetadata) Propose(context.Context, metadata.Command) (metadata.Result, error) {
 	panic("not implemented")
 }
 
@@ -33,18 +33,18 @@ var crashTopicID = ids.TopicID{1}
 func startGroups(t *testing.T, disk *vfs.Mem, mode log.SyncMode) (*broker.Broker, *groups.Coordinator) {
 	t.Helper()
 	const self = 1
-	b := cluster.NewBuilder(cluster.NewImage(nil))
-	b.PutNode(cluster.Node{ID: "node", Broker: self, Live: true})
-	b.PutTenant(cluster.Tenant{Name: "t"})
-	n := cluster.GroupsTopic()
-	for _, topic := range []*cluster.Topic{
+	b := metadata.NewBuilder(metadata.NewImage(nil))
+	b.PutNode(metadata.Node{ID: "node", Broker: self, Live: true})
+	b.PutTenant(metadata.Tenant{Name: "t"})
+	n := metadata.GroupsTopic()
+	for _, topic := range []*metadata.Topic{
 		{ID: n.ID, Tenant: n.Tenant, Namespace: n.Namespace, Name: n.Name, Internal: true, Overrides: n.Overrides},
-		{ID: cluster.TransactionsTopicID, Tenant: n.Tenant, Namespace: n.Namespace, Name: "txn", Internal: true},
+		{ID: metadata.TransactionsTopicID, Tenant: n.Tenant, Namespace: n.Namespace, Name: "txn", Internal: true},
 		{ID: crashTopicID, Tenant: "t", Namespace: "default", Name: "a"},
 	} {
-		topic.Durable, topic.Consistency = true, cluster.ConsistencyLeader
+		topic.Durable, topic.Consistency = true, metadata.ConsistencyLeader
 		for range n.Partitions {
-			topic.Partitions = append(topic.Partitions, cluster.Partition{Leader: self, Replicas: []ids.BrokerID{self}})
+			topic.Partitions = append(topic.Partitions, metadata.Partition{Leader: self, Replicas: []ids.BrokerID{self}})
 		}
 		if err := b.PutTopic(topic); err != nil {
 			t.Fatal(err)
@@ -73,7 +73,7 @@ func startGroups(t *testing.T, disk *vfs.Mem, mode log.SyncMode) (*broker.Broker
 		t.Fatal(err)
 	}
 	c, err := groups.New(groups.Options{
-		Image: func() *cluster.Image { return img }, InitialRebalanceDelay: -1,
+		Image: func() *metadata.Image { return img }, InitialRebalanceDelay: -1,
 		Host: node.Projections(),
 	})
 	if err != nil {

@@ -11,14 +11,14 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/auth/access"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/kafkaproto"
+	"github.com/felixlog/felix/metadata"
 )
 
 // kafkaVerifier verifies the credentials of Kafka clients.
 type kafkaVerifier struct {
-	image             func() *cluster.Image
+	image             func() *metadata.Image
 	users             *access.Authority
 	tokens            *access.Verifier
 	static            *staticVerifier
@@ -76,14 +76,14 @@ func (v *kafkaVerifier) verifyStatic(
 }
 
 // KeyFactors implements kafkaproto.SCRAMVerifier.
-func (v *kafkaVerifier) KeyFactors(user string, m cluster.Mechanism) scram.KeyFactors {
+func (v *kafkaVerifier) KeyFactors(user string, m metadata.Mechanism) scram.KeyFactors {
 	at := v.attempt(netip.Addr{}, user)
 	return access.KeyFactors(v.image(), at.Tenant, at.User, m)
 }
 
 // VerifyProof implements kafkaproto.SCRAMVerifier.
 func (v *kafkaVerifier) VerifyProof(
-	ctx context.Context, from netip.Addr, user string, m cluster.Mechanism, proves func(cluster.Credential) bool,
+	ctx context.Context, from netip.Addr, user string, m metadata.Mechanism, proves func(metadata.Credential) bool,
 ) (id kafkaproto.Identity, err error) {
 	id.Source, err = v.users.VerifyProof(ctx, v.attempt(from, user), m, proves)
 	return id, err
@@ -106,7 +106,7 @@ func (v *kafkaVerifier) verifyCertificate(cert *x509.Certificate) (id kafkaproto
 	if at.User == "" {
 		return id, errcode.New(errcode.AuthenticationFailed, "the certificate's subject names no user")
 	}
-	id.Source, err = v.users.Identify(at.Tenant, cluster.UserPrefix+at.User, auth.Origin{})
+	id.Source, err = v.users.Identify(at.Tenant, metadata.UserPrefix+at.User, auth.Origin{})
 	if err == nil && id.Source.Origin.RevokedAt >= max(1, cert.NotBefore.Unix()) {
 		err = errcode.New(errcode.AuthenticationFailed, "the user was revoked after the certificate was issued")
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/testcert"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestRemovingAnACLStopsWaitingFetchesAndFetchSessions(t *testing.T) {
@@ -59,13 +59,13 @@ func TestSCRAMAcceptsBothSecretsDuringRotation(t *testing.T) {
 			t.Errorf("%s with %s: got %v, want %v", user, secret, err, want)
 		}
 	}
-	s.apply(cluster.AlterCredentials{Tenant: "other", Name: "a=b,c", Add: s.credentials("other", "a=b,c", "new")})
+	s.apply(metadata.AlterCredentials{Tenant: "other", Name: "a=b,c", Add: s.credentials("other", "a=b,c", "new")})
 	try("other/a=b,c", userSecret, nil)
 	try("other/a=b,c", "new", nil)
 	try("a=b,c", "new", kerr.SaslAuthenticationFailed)
 	idle.want(kmsg.NewPtrMetadataRequest(), 0)
 
-	s.apply(cluster.AlterCredentials{Tenant: "other", Name: "a=b,c", RetireOld: true})
+	s.apply(metadata.AlterCredentials{Tenant: "other", Name: "a=b,c", RetireOld: true})
 	idle.wantClosed()
 	try("other/a=b,c", userSecret, kerr.SaslAuthenticationFailed)
 	s.wantAudit("authentication failed", "other/a=b,c", "protocol", "kafka")
@@ -108,10 +108,10 @@ func TestOAuthBearerSessionFollowsItsToken(t *testing.T) {
 	s.wantAudit("authentication failed", "p:alice", "reason", "audience")
 	wrong.want(&kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte{1}}, 58)
 
-	old, next := s.controller.Image().Tenant("acme").Keys[0], cluster.KeyFromSeed([]byte(strings.Repeat("k", 32)))
-	s.apply(cluster.PutSigningKey{Tenant: "acme", Key: next})
-	s.apply(cluster.ActivateSigningKey{Tenant: "acme", ID: next.ID})
-	s.apply(cluster.RetireSigningKey{Tenant: "acme", ID: old.ID})
+	old, next := s.controller.Image().Tenant("acme").Keys[0], metadata.KeyFromSeed([]byte(strings.Repeat("k", 32)))
+	s.apply(metadata.PutSigningKey{Tenant: "acme", Key: next})
+	s.apply(metadata.ActivateSigningKey{Tenant: "acme", ID: next.ID})
+	s.apply(metadata.RetireSigningKey{Tenant: "acme", ID: old.ID})
 	c.wantClosed()
 }
 
@@ -134,7 +134,7 @@ func TestClientCertificateNamesTheUser(t *testing.T) {
 			t.Cleanup(func() { _ = nc.Close() })
 			return &kafkaConn{nc, s}
 		}
-		s.apply(cluster.PutPolicy{Policy: cluster.Policy{
+		s.apply(metadata.PutPolicy{Policy: metadata.Policy{
 			Tenant: "default", Subject: "user:" + user, Action: "stream.publish", Object: "stream:default/default/orders",
 		}})
 		app := dial(ca, "app")
@@ -143,8 +143,8 @@ func TestClientCertificateNamesTheUser(t *testing.T) {
 		if _, err := dial(testcert.NewCA(), "app").Read(make([]byte, 1)); err == nil || strings.Contains(err.Error(), "timeout") {
 			t.Errorf("a certificate from another CA: %v", err)
 		}
-		s.apply(cluster.RevokePrincipal{
-			Revocation: cluster.Revocation{Tenant: "default", Principal: "user:" + user, At: time.Now().Unix()},
+		s.apply(metadata.RevokePrincipal{
+			Revocation: metadata.Revocation{Tenant: "default", Principal: "user:" + user, At: time.Now().Unix()},
 		})
 		app.wantClosed()
 		dial(ca, "app").wantClosed()

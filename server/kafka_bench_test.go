@@ -11,7 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // BenchmarkKafkaAuthorization compares a user that holds 10,000 rules with a static user, whose requests are not
@@ -20,7 +20,7 @@ import (
 func BenchmarkKafkaAuthorization(b *testing.B) {
 	s := startSecuredNode(b)
 	rules := []string{"kafka.all:kafka-topic:default/order*"}
-	for i := 1; i < cluster.MaxPolicies; i++ {
+	for i := 1; i < metadata.MaxPolicies; i++ {
 		rules = append(rules, fmt.Sprintf([]string{
 			"kafka.all:kafka-topic:default/%d*", "kafka.all:kafka-topic:default/t%d",
 			"stream.publish:stream:default/default/s%d", "stream.subscribe:stream:default/default/s%d",

@@ -17,9 +17,9 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/felixlog/felix/auth/access"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 const userSecret = "correct-horse"
@@ -54,13 +54,13 @@ func (s *securedNode) check(err error) {
 	}
 }
 
-func (s *securedNode) apply(cmd cluster.Command) {
+func (s *securedNode) apply(cmd metadata.Command) {
 	s.t.Helper()
 	_, err := s.propose(s.t.Context(), cmd)
 	s.check(err)
 }
 
-func (s *securedNode) credentials(tenant, name, secret string) []cluster.Credential {
+func (s *securedNode) credentials(tenant, name, secret string) []metadata.Credential {
 	list, err := access.NewCredentials(s.controller.Image(), tenant, name, secret, time.Now())
 	s.check(err)
 	return list
@@ -69,12 +69,12 @@ func (s *securedNode) credentials(tenant, name, secret string) []cluster.Credent
 // addUser creates a user with userSecret.
 func (s *securedNode) addUser(tenant, name string, permissions ...string) {
 	s.t.Helper()
-	cmd := cluster.CreateUser{
-		User: cluster.User{Tenant: tenant, Name: name, Credentials: s.credentials(tenant, name, userSecret)},
+	cmd := metadata.CreateUser{
+		User: metadata.User{Tenant: tenant, Name: name, Credentials: s.credentials(tenant, name, userSecret)},
 	}
 	for _, p := range permissions {
 		action, object, _ := strings.Cut(p, ":")
-		cmd.Policies = append(cmd.Policies, cluster.Policy{Action: action, Object: object})
+		cmd.Policies = append(cmd.Policies, metadata.Policy{Action: action, Object: object})
 	}
 	s.apply(cmd)
 }

@@ -8,8 +8,8 @@ import (
 	"net"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/kafkaproto"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/config"
 )
@@ -22,15 +22,15 @@ type kafkaListener struct {
 
 // bindKafka binds every Kafka listener, or none if one fails.
 func (n *Node) bindKafka(ctx context.Context) error {
-	var named cluster.Listeners
+	var named metadata.Listeners
 	for _, l := range n.config.Kafka.Listeners() {
 		ln, err := listen(ctx, l.Listen)
 		switch {
-		case err != nil && l.Name == cluster.DefaultListener:
+		case err != nil && l.Name == metadata.DefaultListener:
 			return errors.Join(listenError("Kafka clients", "kafka-listen", err), n.unbindKafka())
 		case err != nil:
 			return errors.Join(fmt.Errorf("kafka.listeners: %s: %w", l.Name, err), n.unbindKafka())
-		case l.Name != cluster.DefaultListener:
+		case l.Name != metadata.DefaultListener:
 			named = named.With(l.Name, ln.Addr().String())
 		}
 		l.Advertise = cmp.Or(l.Advertise, ln.Addr().String())
@@ -49,11 +49,11 @@ func (n *Node) unbindKafka() (err error) {
 }
 
 // advertiseKafka adds the addresses of the Kafka listeners to a registration.
-func (n *Node) advertiseKafka(r *cluster.RegisterNode) error {
+func (n *Node) advertiseKafka(r *metadata.RegisterNode) error {
 	if len(n.kafkaListeners) == 0 {
 		return nil
 	}
-	var all cluster.Listeners
+	var all metadata.Listeners
 	for _, l := range n.kafkaListeners {
 		all = all.With(l.Name, l.Advertise)
 	}
@@ -61,7 +61,7 @@ func (n *Node) advertiseKafka(r *cluster.RegisterNode) error {
 	if len(n.config.Kafka.NamedListen) == 0 {
 		return nil
 	}
-	if n.controller.Image().MetadataVersion() < cluster.MetadataV2 {
+	if n.controller.Image().MetadataVersion() < metadata.MetadataV2 {
 		return errors.New("kafka.listeners requires metadata version 2: start without it and finish the upgrade first")
 	}
 	r.KafkaListeners = all

@@ -11,9 +11,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/controller/raftstore"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
@@ -79,7 +79,7 @@ func (n *Node) recordIncarnation(incarnation uint64) {
 }
 
 // describeMembership fills in the fields of a registration that apply only in a cluster.
-func (n *Node) describeMembership(r *cluster.RegisterNode) {
+func (n *Node) describeMembership(r *metadata.RegisterNode) {
 	if n.peers == nil {
 		return
 	}

@@ -15,10 +15,10 @@ import (
 	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/datadir"
 	"github.com/felixlog/felix/server/internal/provision"
@@ -75,8 +75,8 @@ func standaloneSettings(dir string) provision.Settings {
 func awaitReplicas(t *testing.T, n *Node, want int) {
 	t.Helper()
 	testutil.EventuallyWithin(t, time.Minute, "every shard is replicated", func() bool {
-		for _, topic := range []*cluster.Topic{
-			n.controller.Image().TopicByID(cluster.GroupsTopicID), n.controller.Image().Topic("default", "default", "orders"),
+		for _, topic := range []*metadata.Topic{
+			n.controller.Image().TopicByID(metadata.GroupsTopicID), n.controller.Image().Topic("default", "default", "orders"),
 		} {
 			for _, p := range topic.Partitions {
 				if len(p.InSync()) != want {
@@ -101,8 +101,8 @@ func TestStandaloneNodeGrowsToThree(t *testing.T) {
 	first = startMember(t, plan[0])
 	second := startMember(t, plan[1])
 	startMember(t, plan[2])
-	ref := cluster.TopicRef{Tenant: "default", Namespace: "default", Name: "orders"}
-	if _, err := second.propose(t.Context(), cluster.UpdateStream{Stream: ref, ReplicationFactor: 3}); err != nil {
+	ref := metadata.TopicRef{Tenant: "default", Namespace: "default", Name: "orders"}
+	if _, err := second.propose(t.Context(), metadata.UpdateStream{Stream: ref, ReplicationFactor: 3}); err != nil {
 		t.Fatal(err)
 	}
 	awaitReplicas(t, second, 3)
@@ -190,7 +190,7 @@ func TestRegistrationReportsOnlyUncleanReboots(t *testing.T) {
 	} {
 		next := Node{config: n.config, peers: n.peers, membership: stored, clean: tc.clean}
 		next.membership.BootID, next.membership.Synced = tc.boot, tc.synced
-		var got cluster.RegisterNode
+		var got metadata.RegisterNode
 		next.describeMembership(&got)
 		if got.Rebooted != tc.want || got.PreviousIncarnation != 1 || got.Directory == "" {
 			t.Errorf("%+v: got %+v", tc, got)
@@ -201,7 +201,7 @@ func TestRegistrationReportsOnlyUncleanReboots(t *testing.T) {
 	if err := datadir.Claim(restored.config.DataDir, n.config.NodeID, "", stored); err != nil {
 		t.Fatal(err)
 	}
-	var got cluster.RegisterNode
+	var got metadata.RegisterNode
 	if restored.describeMembership(&got); stored.Origin != "" && !got.Rebooted {
 		t.Error("a copy of a running node's directory was not reported")
 	}

@@ -18,10 +18,10 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Each of these amounts exceeds its limit on a full node with a 16 MiB budget.
@@ -219,9 +219,9 @@ func TestEvictableMemoryFillsIdleNodeAndYieldsToOtherLoad(t *testing.T) {
 	const total, valueBytes, shards = 16 << 20, 60_000, 4
 	dir, ctx := t.TempDir(), t.Context()
 	n := startFixtureNode(t, dir, fmt.Sprint("FELIX_MEMORY_BUDGET_BYTES=", total))
-	_, err := n.propose(ctx, cluster.CreateResources{
-		Caches: []cluster.NewCache{{
-			TopicRef: cluster.TopicRef{ID: ids.TopicID{7}, Tenant: "default", Namespace: "default", Name: "c"},
+	_, err := n.propose(ctx, metadata.CreateResources{
+		Caches: []metadata.NewCache{{
+			TopicRef: metadata.TopicRef{ID: ids.TopicID{7}, Tenant: "default", Namespace: "default", Name: "c"},
 			Shards:   shards, ReplicationFactor: 1, Ephemeral: true,
 		}},
 	})

@@ -17,21 +17,21 @@ import (
 	"golang.org/x/net/netutil"
 	"golang.org/x/sys/unix"
 
+	"github.com/felixlog/felix/admin/api"
+	"github.com/felixlog/felix/admin/backup/archive"
+	"github.com/felixlog/felix/admin/console"
 	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/cache/service"
 	"github.com/felixlog/felix/controller"
-	"github.com/felixlog/felix/controller/api"
-	"github.com/felixlog/felix/controller/fleet"
+	"github.com/felixlog/felix/controller/liveness"
 	"github.com/felixlog/felix/felixproto"
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/groups/queue"
-	"github.com/felixlog/felix/groups/txn"
 	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/diskreserve"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
@@ -39,13 +39,13 @@ import (
 	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
-	"github.com/felixlog/felix/server/internal/archive"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/config"
-	"github.com/felixlog/felix/server/internal/console"
 	"github.com/felixlog/felix/server/internal/datadir"
 	"github.com/felixlog/felix/server/internal/devmode"
 	"github.com/felixlog/felix/server/internal/recovery"
+	"github.com/felixlog/felix/txn"
 )
 
 // Node is a running Felix server. Its methods are safe for concurrent use.
@@ -65,7 +65,7 @@ type Node struct {
 	catalog    *catalogWriter
 	fleet      fleetState
 	clock      clusterClock
-	agent      *fleet.Agent // nil on a standalone node and without the broker role
+	agent      *liveness.Agent // nil on a standalone node and without the broker role
 	shared     *log.Shared
 	pool       *buf.Pool
 	memory     *budget.Node
@@ -250,7 +250,7 @@ func (n *Node) openDataDir(now time.Time) (fresh bool, err error) {
 func (n *Node) warnIfNoSigningKeys() {
 	k := &n.config.Kafka
 	byToken := n.native != nil || n.api != nil || n.kafka != nil && k.AnonymousTenant == "" && len(k.PlainUsers) == 0
-	initialized := func(t *cluster.Tenant) bool { return len(t.Keys) > 0 || t.AdminCreated }
+	initialized := func(t *metadata.Tenant) bool { return len(t.Keys) > 0 || t.AdminCreated }
 	if !byToken || slices.ContainsFunc(n.controller.Image().Tenants(), initialized) {
 		return
 	}
@@ -327,7 +327,7 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions, native *felixprot
 		return err
 	}
 	n.rpc = rpc.NewEndpoint(ids.NodeID(n.config.NodeID), n.peers)
-	n.fleet.stops = append(n.fleet.stops, fleet.ServeWallClock(n.rpc, n.clock.wall))
+	n.fleet.stops = append(n.fleet.stops, liveness.ServeWallClock(n.rpc, n.clock.wall))
 	if err := n.openJournal(); err != nil {
 		return err
 	}

@@ -9,22 +9,14 @@ import (
 	"github.com/felixlog/felix/controller/pgstore"
 	"github.com/felixlog/felix/controller/raftstore"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/provision"
 	"github.com/felixlog/felix/server/internal/recovery"
 )
 
-func postgresDatabase(c *config.PostgresConfig) (db pgstore.Database, err error) {
-	if db = (pgstore.Database{URL: c.URL, Timeout: c.Timeout}); db.URL == "" {
-		db.URL, err = provision.ReadPostgresURL(c.URLPath)
-	}
-	return db, err
-}
-
 // postgresOpener opens the Postgres metadata store, unless this node or its cluster still uses Raft.
 func (n *Node) postgresOpener(seeds []controller.Member) controller.OpenStore {
 	return func(ctx context.Context, m controller.Machine, first [][]byte) (controller.Store, error) {
-		db, err := postgresDatabase(&n.config.Postgres)
+		db, err := provision.PostgresDatabase(&n.config.Postgres)
 		if err != nil {
 			return nil, err
 		}

@@ -13,9 +13,9 @@ import (
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
 )
 
 // connectQueue returns a client's handle to a queue group of the stream "jobs".
@@ -116,7 +116,7 @@ func TestQueueStateLogIsCompacted(t *testing.T) {
 func TestQueuePermissions(t *testing.T) {
 	n := startFixtureNode(t, t.TempDir())
 	signer := createTenant(t, n.Node, "acme", 1)
-	_, err := n.propose(t.Context(), cluster.CreateTopics{Topics: []cluster.NewTopic{{
+	_, err := n.propose(t.Context(), metadata.CreateTopics{Topics: []metadata.NewTopic{{
 		ID: ids.TopicID{7, 7}, Tenant: "acme", Namespace: "default", Name: "jobs", Partitions: 1, ReplicationFactor: 1,
 		Durable: true,
 	}}})

@@ -6,20 +6,20 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestHandoverAndLeaseAffectLeadershipAndHealth(t *testing.T) {
 	t.Parallel()
 	plan := planMembers(t, 2, 1)
 	stays, leaves := startMember(t, plan[0]), startMember(t, plan[1])
-	topic := cluster.NewTopic{
+	topic := metadata.NewTopic{
 		ID: ids.NewTopicID(), Tenant: "default", Namespace: "default", Name: "orders", Durable: true, CreatedByKafka: true,
 		Assignment: [][]ids.BrokerID{{leaves.broker.Self(), stays.broker.Self()}},
 	}
-	res, err := stays.propose(t.Context(), cluster.CreateTopics{Topics: []cluster.NewTopic{topic}})
+	res, err := stays.propose(t.Context(), metadata.CreateTopics{Topics: []metadata.NewTopic{topic}})
 	if err != nil || res.Items[0].Err != nil {
 		t.Fatalf("create topic: %+v, %v", res, err)
 	}

@@ -3,10 +3,10 @@ package server
 import (
 	"context"
 
-	"github.com/felixlog/felix/controller/api"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/admin/api"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
 )
 
@@ -91,7 +91,7 @@ func (n *Node) collectReports(ctx context.Context) []api.NodeReport {
 }
 
 // measureUsage adds this node's quota usage to report.
-func (n *Node) measureUsage(report cluster.UsageReport) {
+func (n *Node) measureUsage(report metadata.UsageReport) {
 	if n.broker != nil {
 		n.broker.MeasureUsage(report)
 	}

@@ -10,12 +10,21 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/felixlog/felix/controller/fleet"
+	"github.com/felixlog/felix/controller/liveness"
+	"github.com/felixlog/felix/server/command"
 	"github.com/felixlog/felix/server/internal/config"
 )
 
 // freeMemoryDelay is how long after startup the process returns unused memory to the operating system.
 const freeMemoryDelay = 3 * time.Second
+
+// Process holds the operating system inputs and outputs of Main.
+type Process = command.Process
+
+// Main runs the felix command line and returns the exit status of the process.
+func Main(ctx context.Context, p Process) int {
+	return command.Main(ctx, p, command.Server{Version: Version, Run: runNode, Logged: ErrForced})
+}
 
 // runNode runs a node until a signal arrives, ctx is done or a listener fails, and then shuts it down. Each further
 // signal interrupts one wait of the shutdown.
@@ -70,7 +79,7 @@ func (n *Node) waitForStop(ctx context.Context, reloads <-chan os.Signal, reload
 		case <-ctx.Done():
 			return nil
 		case err := <-n.Failed():
-			if errors.Is(err, fleet.ErrRemoved) { // a service manager would restart a process that fails
+			if errors.Is(err, liveness.ErrRemoved) { // a service manager would restart a process that fails
 				n.logger.Info("stopping because this node was removed from the cluster")
 				return nil
 			}

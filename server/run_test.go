@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/felixlog/felix/server/command"
 	"github.com/felixlog/felix/server/internal/certs"
 )
 
@@ -42,7 +43,7 @@ func TestHangupReloadsCertificatesAndLogLevels(t *testing.T) {
 	p.waitLine(t, "certificate reloaded")
 	p.waitLine(t, "keeping the previous log levels")
 	p.signal(t)
-	if status := p.wait(t); status != exitOK {
+	if status := p.wait(t); status != command.ExitOK {
 		t.Errorf("got exit status %d, want 0", status)
 	}
 }

@@ -4,9 +4,9 @@ import (
 	"context"
 	"sync"
 
-	"github.com/felixlog/felix/groups/txn"
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/txn"
 )
 
 // openTransactions starts the transaction service. A broker without a Kafka listener needs it too, because it can become
@@ -41,17 +41,17 @@ func (n *Node) openTransactions(ctx context.Context) {
 func (n *Node) ensureTransactionsTopic(ctx context.Context) error {
 	image := n.controller.Image()
 	switch {
-	case image.TopicByID(cluster.TransactionsTopicID) != nil:
+	case image.TopicByID(metadata.TransactionsTopicID) != nil:
 		return nil
-	case image.MetadataVersion() < cluster.MetadataV2:
+	case image.MetadataVersion() < metadata.MetadataV2:
 		return txn.ErrNotAvailable
 	}
-	topic, brokers := cluster.TransactionsTopic(), 0
+	topic, brokers := metadata.TransactionsTopic(), 0
 	for _, node := range image.Nodes() {
 		if node.Eligible() && node.KafkaHost != "" {
 			brokers++
 		}
 	}
-	topic.ReplicationFactor = int16(min(max(brokers, 1), cluster.GroupsReplicationFactor))
+	topic.ReplicationFactor = int16(min(max(brokers, 1), metadata.GroupsReplicationFactor))
 	return n.createInternalTopic(ctx, topic)
 }

@@ -10,13 +10,13 @@ import (
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups"
-	"github.com/felixlog/felix/groups/txn"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/txn"
 )
 
 // crashNode is a broker with both coordinators on a simulated disk. Its periodic sync never runs.
@@ -74,8 +74,8 @@ func TestTransactionSurvivesPowerFailureAfterEachStep(t *testing.T) {
 	id, group := txn.Key{Tenant: "t", ID: "pay"}, groups.Key{Tenant: "t", Group: "g"}
 	partitions := []ids.ShardID{{Topic: crashTopicID}, {Topic: crashTopicID, Partition: 1}}
 	var offsets []ids.ShardID
-	for i := range int32(cluster.GroupsPartitions) {
-		offsets = append(offsets, ids.ShardID{Topic: cluster.GroupsTopicID, Partition: i})
+	for i := range int32(metadata.GroupsPartitions) {
+		offsets = append(offsets, ids.ShardID{Topic: metadata.GroupsTopicID, Partition: i})
 	}
 	p := txn.Producer{ID: 7}
 	steps := []func(context.Context, *crashNode){

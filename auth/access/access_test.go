@@ -13,34 +13,34 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/controller"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // fixture is an Authority over metadata with the tenant "t" and its administrator "admin".
 type fixture struct {
 	*Authority
 	t             *testing.T
-	image, latest *cluster.Image // Sync sets image to latest
+	image, latest *metadata.Image // Sync sets image to latest
 }
 
 var admin = Admin{Tenant: "t", Name: "admin", Secret: "secret"}
 
 func newFixture(t *testing.T) *fixture {
-	b := cluster.NewBuilder(cluster.NewImage(nil))
-	b.SetMetadataVersion(cluster.MetadataV2)
-	b.PutTenant(cluster.Tenant{Name: "t"})
+	b := metadata.NewBuilder(metadata.NewImage(nil))
+	b.SetMetadataVersion(metadata.MetadataV2)
+	b.PutTenant(metadata.Tenant{Name: "t"})
 	f := &fixture{t: t, image: b.Build(1)}
 	f.Authority = New(f, time.Now)
 	f.ensureAdmin(admin, true)
 	return f
 }
 
-func (f *fixture) Image() *cluster.Image { return f.image }
+func (f *fixture) Image() *metadata.Image { return f.image }
 
 func (f *fixture) Sync(context.Context) error { f.image = f.latest; return nil }
 
 // Propose passes the result through a snapshot, to check that it is stored completely.
-func (f *fixture) Propose(_ context.Context, cmd cluster.Command) (res cluster.Result, err error) {
+func (f *fixture) Propose(_ context.Context, cmd metadata.Command) (res metadata.Result, err error) {
 	f.image, res = controller.Execute(f.image, cmd)
 	f.image, err = controller.DecodeSnapshot(controller.EncodeSnapshot(f.image), nil)
 	f.latest = f.image
@@ -53,7 +53,7 @@ func (f *fixture) check(err error) {
 	}
 }
 
-func (f *fixture) apply(cmd cluster.Command) {
+func (f *fixture) apply(cmd metadata.Command) {
 	res, err := f.Propose(f.t.Context(), cmd)
 	f.check(cmp.Or(err, res.Err))
 }
@@ -74,7 +74,7 @@ func (f *fixture) login(secret string) *auth.Identity {
 
 func TestAdministratorIsCreatedOnceUnlessReset(t *testing.T) {
 	f := newFixture(t)
-	f.apply(cluster.DeleteUser{Tenant: "t", Name: "admin"})
+	f.apply(metadata.DeleteUser{Tenant: "t", Name: "admin"})
 	f.ensureAdmin(admin, false)
 	stale := f.image
 	f.ensureAdmin(Admin{Tenant: "t", Name: "admin", Secret: "new", Reset: true}, true)
@@ -85,16 +85,16 @@ func TestAdministratorIsCreatedOnceUnlessReset(t *testing.T) {
 }
 
 func TestSessionEndsWithAnythingItReliedOn(t *testing.T) {
-	key := cluster.KeyFromSeed(make([]byte, 32))
-	for _, cmd := range []cluster.Command{
-		cluster.DeleteTenant{Name: "t"},
-		cluster.DeleteUser{Tenant: "t", Name: "admin"},
-		cluster.AlterCredentials{Tenant: "t", Name: "admin", Delete: cluster.Mechanisms[:]},
-		cluster.RetireSigningKey{Tenant: "t", ID: key.ID},
-		cluster.RevokePrincipal{Revocation: cluster.Revocation{Tenant: "t", Principal: "user:admin", At: 1}},
+	key := metadata.KeyFromSeed(make([]byte, 32))
+	for _, cmd := range []metadata.Command{
+		metadata.DeleteTenant{Name: "t"},
+		metadata.DeleteUser{Tenant: "t", Name: "admin"},
+		metadata.AlterCredentials{Tenant: "t", Name: "admin", Delete: metadata.Mechanisms[:]},
+		metadata.RetireSigningKey{Tenant: "t", ID: key.ID},
+		metadata.RevokePrincipal{Revocation: metadata.Revocation{Tenant: "t", Principal: "user:admin", At: 1}},
 	} {
 		f := newFixture(t)
-		f.apply(cluster.PutSigningKey{Tenant: "t", Key: key})
+		f.apply(metadata.PutSigningKey{Tenant: "t", Key: key})
 		signer, err := auth.NewSigner(key.ID, key.Seed)
 		f.check(err)
 		token, err := auth.Mint(auth.Claims{
@@ -122,7 +122,7 @@ func TestSessionEndsWithAnythingItReliedOn(t *testing.T) {
 func TestCredentialsMatchSCRAMAndHideUnknownUsers(t *testing.T) {
 	f := newFixture(t)
 	user := f.image.User("t", "admin")
-	f.apply(cluster.DeleteUser{Tenant: "t", Name: "admin"})
+	f.apply(metadata.DeleteUser{Tenant: "t", Name: "admin"})
 	for _, got := range user.Credentials {
 		client, err := Hash(got.Mechanism).NewClient("admin", "secret", "")
 		f.check(err)
@@ -173,10 +173,10 @@ func TestKeyIDsDoNotLookLikeFlags(t *testing.T) {
 func TestSettingAPasswordRevokesTheOldSecretForAllMechanisms(t *testing.T) {
 	f := newFixture(t)
 	old := f.login("secret")
-	for _, m := range []cluster.Mechanism{cluster.ScramSHA512, cluster.ScramSHA256} {
+	for _, m := range []metadata.Mechanism{metadata.ScramSHA512, metadata.ScramSHA256} {
 		c, err := hashSecret(m, KeyFactors(f.image, "t", "admin", m), m.String(), time.Now())
 		f.check(err)
-		f.apply(cluster.AlterCredentials{Tenant: "t", Name: "admin", Set: []cluster.Credential{c}})
+		f.apply(metadata.AlterCredentials{Tenant: "t", Name: "admin", Set: []metadata.Credential{c}})
 		if _, err := f.VerifyPassword(t.Context(), Attempt{Tenant: "t", User: "admin"}, "secret"); err == nil {
 			t.Error("the old secret is still accepted")
 		}
@@ -184,7 +184,7 @@ func TestSettingAPasswordRevokesTheOldSecretForAllMechanisms(t *testing.T) {
 			t.Error("the old session is still valid")
 		}
 	}
-	for _, m := range cluster.Mechanisms { // separately set passwords are independent, as in Kafka
+	for _, m := range metadata.Mechanisms { // separately set passwords are independent, as in Kafka
 		f.login(m.String())
 	}
 }
@@ -193,7 +193,7 @@ func TestSettingAPasswordRevokesTheOldSecretForAllMechanisms(t *testing.T) {
 func TestRevocationOfAUserIsNeverForgotten(t *testing.T) {
 	f := newFixture(t)
 	for i, principal := range []string{"user:cert", "subject", "another"} {
-		f.apply(cluster.RevokePrincipal{Revocation: cluster.Revocation{Tenant: "t", Principal: principal, At: int64(i) * 1e8}})
+		f.apply(metadata.RevokePrincipal{Revocation: metadata.Revocation{Tenant: "t", Principal: principal, At: int64(i) * 1e8}})
 	}
 	if user, subject := f.image.RevokedAt("t", "user:cert"), f.image.RevokedAt("t", "subject"); user == 0 || subject != 0 {
 		t.Errorf("the user is revoked at %d and the subject at %d, want only the user", user, subject)

@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Proposer changes the cluster metadata.
 type Proposer interface {
-	Image() *cluster.Image
-	Propose(ctx context.Context, cmd cluster.Command) (cluster.Result, error)
+	Image() *metadata.Image
+	Propose(ctx context.Context, cmd metadata.Command) (metadata.Result, error)
 }
 
 // Admin describes a cluster's first administrator.
@@ -31,12 +31,12 @@ func EnsureAdmin(ctx context.Context, p Proposer, a Admin, now time.Time) (chang
 	if t := m.Tenant(a.Tenant); t != nil && t.AdminCreated && !a.Reset {
 		return false, nil
 	}
-	cmd := cluster.CreateUser{User: cluster.User{Tenant: a.Tenant, Name: a.Name}, FirstAdmin: true, Replace: a.Reset}
+	cmd := metadata.CreateUser{User: metadata.User{Tenant: a.Tenant, Name: a.Name}, FirstAdmin: true, Replace: a.Reset}
 	if cmd.User.Credentials, err = NewCredentials(m, a.Tenant, a.Name, a.Secret, now); err != nil {
 		return false, err
 	}
 	for _, perm := range append(auth.TenantAdminPermissions(a.Tenant), auth.ClusterAdminPermissions()...) {
-		cmd.Policies = append(cmd.Policies, cluster.Policy{Action: perm.Action.String(), Object: perm.Object.String()})
+		cmd.Policies = append(cmd.Policies, metadata.Policy{Action: perm.Action.String(), Object: perm.Object.String()})
 	}
 	res, err := p.Propose(ctx, cmd)
 	if err := cmp.Or(err, res.Err); err != nil || res.Unchanged {
@@ -53,18 +53,18 @@ func EnsureSigningKey(ctx context.Context, p Proposer, tenant string) error {
 		}
 	}
 	key := NewSigningKey()
-	res, err := p.Propose(ctx, cluster.PutSigningKey{Tenant: tenant, Key: key})
+	res, err := p.Propose(ctx, metadata.PutSigningKey{Tenant: tenant, Key: key})
 	if err == nil && res.Err == nil {
-		res, err = p.Propose(ctx, cluster.ActivateSigningKey{Tenant: tenant, ID: key.ID})
+		res, err = p.Propose(ctx, metadata.ActivateSigningKey{Tenant: tenant, ID: key.ID})
 	}
 	return cmp.Or(err, res.Err)
 }
 
 // NewSigningKey generates a signing key whose ID cannot be mistaken for a command-line flag.
-func NewSigningKey() cluster.NewSigningKey {
+func NewSigningKey() metadata.NewSigningKey {
 	for seed := make([]byte, ed25519.SeedSize); ; {
 		_, _ = rand.Read(seed) // never fails
-		if key := cluster.KeyFromSeed(seed); key.ID[0] != '-' {
+		if key := metadata.KeyFromSeed(seed); key.ID[0] != '-' {
 			return key
 		}
 	}

@@ -8,13 +8,13 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Metadata is a node's view of the cluster metadata.
 type Metadata interface {
 	// Image returns the latest image without blocking.
-	Image() *cluster.Image
+	Image() *metadata.Image
 	// Sync returns once Image includes all changes that were acknowledged on any node.
 	Sync(ctx context.Context) error
 }
@@ -41,7 +41,7 @@ const syncTimeout = 2 * time.Second
 
 // catchUp reports whether there are credentials or rules newer than m. They may just have been created through
 // another node.
-func (a *Authority) catchUp(ctx context.Context, m *cluster.Image) bool {
+func (a *Authority) catchUp(ctx context.Context, m *metadata.Image) bool {
 	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
 	_ = a.metadata.Sync(ctx) // fall back to the local image

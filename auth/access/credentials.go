@@ -10,15 +10,15 @@ import (
 
 	"github.com/xdg-go/scram"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // NewSecret returns a random secret with at least 128 bits of entropy. Its prefix helps secret scanners.
 func NewSecret() string { return "felix_" + rand.Text() }
 
 // Hash returns the hash function of a mechanism.
-func Hash(m cluster.Mechanism) scram.HashGeneratorFcn {
-	if m == cluster.ScramSHA512 {
+func Hash(m metadata.Mechanism) scram.HashGeneratorFcn {
+	if m == metadata.ScramSHA512 {
 		return scram.SHA512
 	}
 	return scram.SHA256
@@ -27,19 +27,19 @@ func Hash(m cluster.Mechanism) scram.HashGeneratorFcn {
 // KeyFactors returns the salt and iteration count of a user's credentials. For an unknown user it returns the values
 // that the user would be created with. A SCRAM challenge therefore does not reveal whether the user exists, unless a
 // Kafka client chose the salt.
-func KeyFactors(m *cluster.Image, tenant, user string, mechanism cluster.Mechanism) scram.KeyFactors {
+func KeyFactors(m *metadata.Image, tenant, user string, mechanism metadata.Mechanism) scram.KeyFactors {
 	if list := m.User(tenant, user).CredentialsFor(mechanism); len(list) > 0 {
 		return scram.KeyFactors{Salt: string(list[0].Salt), Iters: list[0].Iterations}
 	}
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %d", m.ClusterID(), tenant, user, mechanism))
-	return scram.KeyFactors{Salt: string(sum[:24]), Iters: cluster.MinIterations}
+	return scram.KeyFactors{Salt: string(sum[:24]), Iters: metadata.MinIterations}
 }
 
 // NewCredentials hashes a secret for every mechanism. The results can coexist with the user's credentials in m.
-func NewCredentials(m *cluster.Image, tenant, user, secret string, now time.Time) ([]cluster.Credential, error) {
-	var list []cluster.Credential
+func NewCredentials(m *metadata.Image, tenant, user, secret string, now time.Time) ([]metadata.Credential, error) {
+	var list []metadata.Credential
 	secretID := rand.Text()
-	for _, mechanism := range cluster.Mechanisms {
+	for _, mechanism := range metadata.Mechanisms {
 		c, err := hashSecret(mechanism, KeyFactors(m, tenant, user, mechanism), secret, now)
 		if err != nil {
 			return nil, err
@@ -51,13 +51,13 @@ func NewCredentials(m *cluster.Image, tenant, user, secret string, now time.Time
 }
 
 // hashSecret derives a credential. Like Kafka, it does not normalize the secret with SASLprep.
-func hashSecret(m cluster.Mechanism, f scram.KeyFactors, secret string, now time.Time) (cluster.Credential, error) {
+func hashSecret(m metadata.Mechanism, f scram.KeyFactors, secret string, now time.Time) (metadata.Credential, error) {
 	salted, err := pbkdf2.Key(Hash(m), secret, []byte(f.Salt), f.Iters, m.KeyBytes())
 	return SaltedCredential(m, f, salted, now), err
 }
 
 // SaltedCredential derives a credential from the SaltedPassword of RFC 5802, which Kafka's admin clients send.
-func SaltedCredential(m cluster.Mechanism, f scram.KeyFactors, salted []byte, now time.Time) cluster.Credential {
+func SaltedCredential(m metadata.Mechanism, f scram.KeyFactors, salted []byte, now time.Time) metadata.Credential {
 	derive := func(label string) []byte {
 		mac := hmac.New(Hash(m), salted)
 		_, _ = mac.Write([]byte(label)) // never fails
@@ -65,7 +65,7 @@ func SaltedCredential(m cluster.Mechanism, f scram.KeyFactors, salted []byte, no
 	}
 	stored := Hash(m)()
 	_, _ = stored.Write(derive("Client Key"))
-	return cluster.Credential{
+	return metadata.Credential{
 		ID: rand.Text(), Mechanism: m, Salt: []byte(f.Salt), Iterations: f.Iters,
 		StoredKey: stored.Sum(nil), ServerKey: derive("Server Key"), Created: now.Unix(),
 	}

@@ -6,12 +6,12 @@ import (
 	"sync"
 
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // PermissionsOf returns the permissions that policies grant to a principal, its groups and their roles. It does not
 // add the permissions that those imply.
-func PermissionsOf(m *cluster.Image, tenant, principal string, groups ...string) (perms []auth.Permission) {
+func PermissionsOf(m *metadata.Image, tenant, principal string, groups ...string) (perms []auth.Permission) {
 	seen := map[auth.Permission]bool{}
 	for _, s := range m.SubjectsOf(tenant, principal, groups...) {
 		for p := range m.PoliciesOf(tenant, s) {
@@ -29,7 +29,7 @@ func PermissionsOf(m *cluster.Image, tenant, principal string, groups ...string)
 // secret gives access to the principal's permissions. The holder therefore needs tenant.manage, and must have or be
 // able to grant every permission that tenant.manage does not imply. The principal need not exist yet.
 // The same applies to each of the other subjects.
-func MayManagePrincipal(m *cluster.Image, g *auth.Grants, tenant, principal string, others ...string) bool {
+func MayManagePrincipal(m *metadata.Image, g *auth.Grants, tenant, principal string, others ...string) bool {
 	exceeds := func(p auth.Permission) bool {
 		return p.Action != auth.GroupConsume && p.Action != auth.GroupManage && !p.Object.IsKafka() &&
 			!g.Holds(p) && !g.MayGrant(p)
@@ -56,7 +56,7 @@ type grantKey struct {
 }
 
 // get returns the permissions that id has in m.
-func (c *grantCache) get(m *cluster.Image, id *auth.Identity) *auth.Grants {
+func (c *grantCache) get(m *metadata.Image, id *auth.Identity) *auth.Grants {
 	if id.Origin == nil {
 		return id.Grants
 	}

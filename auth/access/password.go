@@ -7,8 +7,8 @@ import (
 	"net/netip"
 
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 var (
@@ -26,14 +26,14 @@ type Attempt struct {
 
 // VerifyPassword authenticates a user by its plaintext secret. It returns ErrBadCredentials or ErrThrottled.
 func (a *Authority) VerifyPassword(ctx context.Context, at Attempt, secret string) (*auth.Identity, error) {
-	return a.authenticate(ctx, at, func(m *cluster.Image) (string, error) {
+	return a.authenticate(ctx, at, func(m *metadata.Image) (string, error) {
 		wait, cancel := context.WithTimeout(ctx, maxDelay)
 		defer cancel()
 		if a.hashing.Acquire(wait, 1) != nil {
 			return "", ErrThrottled
 		}
 		defer a.hashing.Release(1)
-		for _, mechanism := range cluster.Mechanisms {
+		for _, mechanism := range metadata.Mechanisms {
 			got, err := hashSecret(mechanism, KeyFactors(m, at.Tenant, at.User, mechanism), secret, a.now())
 			for _, c := range m.User(at.Tenant, at.User).CredentialsFor(mechanism) {
 				if err == nil && hmac.Equal(got.StoredKey, c.StoredKey) {
@@ -48,9 +48,9 @@ func (a *Authority) VerifyPassword(ctx context.Context, at Attempt, secret strin
 // VerifyProof completes a SCRAM exchange that started with KeyFactors. It calls proves with each of the user's
 // credentials until that returns true. It returns the same errors as VerifyPassword.
 func (a *Authority) VerifyProof(
-	ctx context.Context, at Attempt, mechanism cluster.Mechanism, proves func(cluster.Credential) bool,
+	ctx context.Context, at Attempt, mechanism metadata.Mechanism, proves func(metadata.Credential) bool,
 ) (*auth.Identity, error) {
-	return a.authenticate(ctx, at, func(m *cluster.Image) (string, error) {
+	return a.authenticate(ctx, at, func(m *metadata.Image) (string, error) {
 		decoy := SaltedCredential(mechanism, KeyFactors(m, at.Tenant, at.User, mechanism), []byte(NewSecret()), a.now())
 		// Always try two credentials, so that timing does not reveal how many exist.
 		for _, c := range append(m.User(at.Tenant, at.User).CredentialsFor(mechanism), decoy, decoy)[:2] {
@@ -64,7 +64,7 @@ func (a *Authority) VerifyProof(
 
 // authenticate starts a session for the credential whose ID match returns.
 func (a *Authority) authenticate(
-	ctx context.Context, at Attempt, match func(*cluster.Image) (string, error),
+	ctx context.Context, at Attempt, match func(*metadata.Image) (string, error),
 ) (*auth.Identity, error) {
 	var credential string
 	err := a.LimitGuesses(ctx, at, func() (err error) {
@@ -77,5 +77,5 @@ func (a *Authority) authenticate(
 	if err != nil {
 		return nil, err
 	}
-	return a.Identify(at.Tenant, cluster.UserPrefix+at.User, auth.Origin{Credential: credential})
+	return a.Identify(at.Tenant, metadata.UserPrefix+at.User, auth.Origin{Credential: credential})
 }

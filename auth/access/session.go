@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // session implements auth.Session.
@@ -58,9 +58,9 @@ func (s *session) update() (*auth.Identity, error) {
 }
 
 // isRevoked reports whether m lacks anything that the authentication of id relied on.
-func isRevoked(m *cluster.Image, id *auth.Identity) bool {
+func isRevoked(m *metadata.Image, id *auth.Identity) bool {
 	t, o := m.Tenant(id.Tenant), id.Origin
-	isSigner := func(k cluster.SigningKey) bool { return bytes.Equal(k.Public, id.Key) }
+	isSigner := func(k metadata.SigningKey) bool { return bytes.Equal(k.Public, id.Key) }
 	switch {
 	case t == nil || t.Incarnation != id.Incarnation,
 		id.Key != nil && !slices.ContainsFunc(t.Keys, isSigner),
@@ -69,7 +69,7 @@ func isRevoked(m *cluster.Image, id *auth.Identity) bool {
 	case o == nil:
 		return m.RevokedAt(id.Tenant, id.Principal) >= id.Issued.Unix()
 	}
-	user := m.User(id.Tenant, strings.TrimPrefix(id.Principal, cluster.UserPrefix))
+	user := m.User(id.Tenant, strings.TrimPrefix(id.Principal, metadata.UserPrefix))
 	return m.RevokedAt(id.Tenant, id.Principal) > o.RevokedAt ||
 		o.Credential != "" && !user.HasCredential(o.Credential) ||
 		o.Login != "" && m.RevokedAt(id.Tenant, o.Login) != 0 ||

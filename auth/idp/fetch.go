@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 const (
@@ -27,7 +27,7 @@ const (
 var ErrUnreachable = errors.New("the identity provider is unreachable")
 
 // CheckIssuer validates an issuer's settings without contacting it.
-func (v *Verifier) CheckIssuer(i *cluster.Issuer) error {
+func (v *Verifier) CheckIssuer(i *metadata.Issuer) error {
 	switch {
 	case !strings.Contains(i.URL, "://") || strings.ContainsAny(i.URL, "#|\x00"):
 		// These characters separate the issuer from a group or subject.

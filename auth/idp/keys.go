@@ -11,7 +11,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 const (
@@ -32,7 +32,7 @@ type keySet struct {
 
 // keysOf returns an issuer's keys, after trying to replace them if they have reached maxAge. Concurrent calls share one
 // request.
-func (v *Verifier) keysOf(ctx context.Context, issuer *cluster.Issuer, maxAge time.Duration) keySet {
+func (v *Verifier) keysOf(ctx context.Context, issuer *metadata.Issuer, maxAge time.Duration) keySet {
 	id := fmt.Sprintf("%q %q %q", issuer.URL, issuer.DiscoveryURL, issuer.KeysURL)
 	if set := v.cached(id); v.now().Sub(set.fetched) < maxAge {
 		return set
@@ -74,7 +74,7 @@ func (v *Verifier) store(id string, set keySet) {
 	v.keys[id] = set
 }
 
-func (v *Verifier) fetchKeys(ctx context.Context, issuer *cluster.Issuer) (keys []crypto.PublicKey, err error) {
+func (v *Verifier) fetchKeys(ctx context.Context, issuer *metadata.Issuer) (keys []crypto.PublicKey, err error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	target := issuer.KeysURL
@@ -105,6 +105,6 @@ func (v *Verifier) fetchKeys(ctx context.Context, issuer *cluster.Issuer) (keys 
 	return keys, nil
 }
 
-func discoveryURL(i *cluster.Issuer) string {
+func discoveryURL(i *metadata.Issuer) string {
 	return cmp.Or(i.DiscoveryURL, strings.TrimSuffix(i.URL, "/")+"/.well-known/openid-configuration")
 }

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Algorithms lists the signature algorithms that can be allowed. The first two are the default.
@@ -68,7 +68,7 @@ type Subject struct {
 }
 
 // Verify checks a token of the issuer. The error matches ErrUnreachable if the provider's keys are unavailable.
-func (v *Verifier) Verify(ctx context.Context, issuer *cluster.Issuer, token string) (Subject, error) {
+func (v *Verifier) Verify(ctx context.Context, issuer *metadata.Issuer, token string) (Subject, error) {
 	conf := &oidc.Config{SupportedSigningAlgs: v.opts.Algorithms, SkipClientIDCheck: true, SkipExpiryCheck: true}
 	var err error
 	// The second attempt finds a key that the provider has just started to use.
@@ -87,7 +87,7 @@ func (v *Verifier) Verify(ctx context.Context, issuer *cluster.Issuer, token str
 }
 
 // subjectOf validates the audience and times of a correctly signed token, and applies the issuer's claim mappings.
-func (v *Verifier) subjectOf(issuer *cluster.Issuer, token *oidc.IDToken) (s Subject, err error) {
+func (v *Verifier) subjectOf(issuer *metadata.Issuer, token *oidc.IDToken) (s Subject, err error) {
 	var claims jwt.MapClaims
 	if err := token.Claims(&claims); err != nil {
 		return s, err

@@ -9,10 +9,10 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 // maxForwardBytes is the size at which a forwarded request takes no further publishes.
@@ -269,7 +269,7 @@ type publishResult struct {
 
 // servePublishes submits forwarded publishes in order and waits for all of their results.
 func (r *Router) servePublishes(
-	ctx context.Context, client *auth.Identity, topic *cluster.Topic, partition int32, req publishes,
+	ctx context.Context, client *auth.Identity, topic *metadata.Topic, partition int32, req publishes,
 ) ([]publishResult, error) {
 	caller := r.opts.Caller(client)
 	switch {

@@ -6,10 +6,10 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker/route/leader"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
 )
 
 // MaxBatch limits the requests that are forwarded together.
@@ -37,7 +37,7 @@ type Batch interface {
 // Handler authorizes a forwarded batch for the client, and executes it on this node. It returns one result for each
 // request, or an error for all of them.
 type Handler[B Batch, Result any] func(
-	ctx context.Context, client *auth.Identity, topic *cluster.Topic, partition int32, batch B,
+	ctx context.Context, client *auth.Identity, topic *metadata.Topic, partition int32, batch B,
 ) ([]Result, error)
 
 // Method forwards one kind of batch. It is immutable.

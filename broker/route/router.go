@@ -16,10 +16,10 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
 )
 
 const (
@@ -101,7 +101,7 @@ func (r *Router) Timeout() time.Duration { return r.leaders.HoldTime() + r.opts.
 
 // FreshImage returns metadata that includes the changes just made through other nodes. If the controllers are
 // unreachable, it returns the local metadata.
-func (r *Router) FreshImage() *cluster.Image {
+func (r *Router) FreshImage() *metadata.Image {
 	if r.Clustered() && r.opts.Sync != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), syncTimeout)
 		defer cancel()
@@ -123,7 +123,7 @@ func (r *Router) Verify(ctx context.Context, tenant, token string) (*auth.Identi
 
 // LeaderShard returns a shard that this node leads. It waits while the node takes over or hands over the shard. Its
 // errors are those of broker.Leaders.AwaitShard.
-func (r *Router) LeaderShard(ctx context.Context, topic *cluster.Topic, partition int32) (*broker.Shard, error) {
+func (r *Router) LeaderShard(ctx context.Context, topic *metadata.Topic, partition int32) (*broker.Shard, error) {
 	b := r.opts.Broker
 	shard, err := b.Shard(topic, partition)
 	if !broker.Holdable(err) {

@@ -10,9 +10,9 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/cache"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Caches serves the caches of the whole cluster. Its Store has the shards that this node leads. It is safe for
@@ -28,7 +28,7 @@ type Caches struct {
 func New(b *broker.Broker, r *route.Router, opts cache.StoreOptions) *Caches {
 	opts.Host, opts.DiskFull, opts.Quotas = b.Projections(), b.DiskFull, b.Accounts()
 	opts.Tenant = func(id ids.TopicID) string { return b.Image().CacheTenant(id) }
-	opts.UniqueVersions = func() bool { return b.Image().MetadataVersion() >= cluster.MetadataV3 }
+	opts.UniqueVersions = func() bool { return b.Image().MetadataVersion() >= metadata.MetadataV3 }
 	s := &Caches{Store: cache.NewStore(opts), broker: b, router: r}
 	executeMethod.Handle(r, s.serve)
 	return s
@@ -38,7 +38,7 @@ func New(b *broker.Broker, r *route.Router, opts cache.StoreOptions) *Caches {
 type Call struct {
 	cache.Call
 	Namespace, Name string
-	Topic           *cluster.Topic // stores the cache; see broker.Broker.CacheTopic
+	Topic           *metadata.Topic // stores the cache; see broker.Broker.CacheTopic
 }
 
 // Action returns the permission that op requires on its key.
@@ -99,7 +99,7 @@ func (s *Caches) Do(ctx context.Context, client *auth.Identity, calls ...*Call) 
 type batch struct {
 	s               *Caches
 	namespace, name string
-	topic           *cluster.Topic
+	topic           *metadata.Topic
 	shard           ids.ShardID
 	calls           []*cache.Call
 }
@@ -201,7 +201,7 @@ func (b *batch) executeInOrder(ctx context.Context, calls []*cache.Call) {
 // convertTimeouts gives the commit timeouts of this node their own code if the cache requires a quorum.
 func (b *batch) convertTimeouts() {
 	for _, c := range b.calls {
-		if b.topic.Consistency == cluster.ConsistencyQuorum && errcode.Of(c.Err) == errcode.Unacknowledged {
+		if b.topic.Consistency == metadata.ConsistencyQuorum && errcode.Of(c.Err) == errcode.Unacknowledged {
 			c.Err = broker.ErrQuorumTimeout
 		}
 	}
@@ -240,7 +240,7 @@ func (b *batch) forward(ctx context.Context, client *auth.Identity, to *errcode.
 
 // serve executes a batch that another node has forwarded.
 func (s *Caches) serve(
-	ctx context.Context, client *auth.Identity, topic *cluster.Topic, partition int32, req request,
+	ctx context.Context, client *auth.Identity, topic *metadata.Topic, partition int32, req request,
 ) ([]cache.Call, error) {
 	b, calls := &batch{s: s, topic: topic, shard: topic.Shard(partition)}, make([]cache.Call, len(req.Calls))
 	named := s.broker.Image().Cache(client.Tenant, req.Namespace, req.Name)
@@ -271,11 +271,11 @@ func (s *Caches) serve(
 
 // MeasureUsage adds the size of the cache shards that this node leads to the tenants in report. It omits the shards
 // that are still loading.
-func (s *Caches) MeasureUsage(report cluster.UsageReport) {
+func (s *Caches) MeasureUsage(report metadata.UsageReport) {
 	for tenant, usage := range report {
-		for c := range s.broker.Image().CachesIn(cluster.Scope{Tenant: tenant}) {
+		for c := range s.broker.Image().CachesIn(metadata.Scope{Tenant: tenant}) {
 			for i := range c.Shards {
-				usage.Add(c.Namespace, cluster.Usage{CacheBytes: s.SizeBytes(ids.ShardID{Topic: c.ID, Partition: i})})
+				usage.Add(c.Namespace, metadata.Usage{CacheBytes: s.SizeBytes(ids.ShardID{Topic: c.ID, Partition: i})})
 			}
 		}
 	}

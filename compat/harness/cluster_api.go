@@ -13,7 +13,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/felixlog/felix/controller/api/apitypes"
+	"github.com/felixlog/felix/admin/api/apitypes"
 )
 
 // DevFile returns the path of one of a Felix cluster's development credentials, such as "token".

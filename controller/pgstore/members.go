@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/controller"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
 )
 
 const (
@@ -33,7 +33,7 @@ func (s *Store) RemoveMember(ctx context.Context, id ids.NodeID) error {
 	found := slices.DeleteFunc(s.Members(), func(m controller.Member) bool { return m.ID != id })
 	switch {
 	case id == s.opts.Node || len(controller.Responders(ctx, s.opts.RPC, pingMethod, found)) > 0:
-		return cluster.Conflictf(cluster.ConflictNodeLive,
+		return metadata.Conflictf(metadata.ConflictNodeLive,
 			"controller %s is running: stop it, or restart it without the controller role", id)
 	case len(found) == 0:
 		return errcode.Newf(errcode.ResourceNotFound, "node %.64q is not a controller", id)

@@ -8,8 +8,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/felixlog/felix/controller"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // ErrSuperseded means that the database already holds an import of newer metadata.
@@ -17,7 +17,7 @@ var ErrSuperseded = errors.New("newer metadata has already been imported")
 
 // Import fills an empty database with img, which was derived from the metadata of version from. Until a controller has
 // used the database, it also replaces an import of the same cluster that is not newer.
-func (d Database) Import(ctx context.Context, img *cluster.Image, from uint64) error {
+func (d Database) Import(ctx context.Context, img *metadata.Image, from uint64) error {
 	state := controller.EncodeSnapshot(img)
 	at := cursor{position: img.Version() - 1}.next(state)
 	return d.exclusively(ctx, func(ctx context.Context, tx pgx.Tx, h *head) error {
@@ -41,7 +41,7 @@ func (d Database) Import(ctx context.Context, img *cluster.Image, from uint64) e
 
 // Export returns the metadata of a stopped cluster, and marks the database so that no controller uses it again. known
 // is the last metadata that node has seen. Only the same node can repeat an export.
-func (d Database) Export(ctx context.Context, node ids.NodeID, known *cluster.Image) (img *cluster.Image, err error) {
+func (d Database) Export(ctx context.Context, node ids.NodeID, known *metadata.Image) (img *metadata.Image, err error) {
 	reason := "its metadata was exported to node " + string(node)
 	err = d.exclusively(ctx, func(ctx context.Context, tx pgx.Tx, h *head) (err error) {
 		if err := h.checkCluster(known.ClusterID()); err != nil {

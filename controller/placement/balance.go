@@ -3,8 +3,8 @@ package placement
 import (
 	"slices"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // gain is how much a move reduces three measures, in order of importance: the pairs of replicas that share a zone, and
@@ -14,7 +14,7 @@ type gain [3]int
 
 // The gains that a move must exceed in the first and second pass. Spreading each topic first avoids moves that only
 // the totals would justify, and that would later be undone.
-var thresholds = []gain{{0, 0, cluster.MaxPartitions}, {}}
+var thresholds = []gain{{0, 0, metadata.MaxPartitions}, {}}
 
 func (g gain) exceeds(o gain) bool { return slices.Compare(g[:], o[:]) > 0 }
 
@@ -22,10 +22,10 @@ func (g gain) exceeds(o gain) bool { return slices.Compare(g[:], o[:]) > 0 }
 func (pl *planner) balance() {
 	pl.balancing = true
 	// Equal numbers of replicas are not enough if one large shard, or another program, fills the disks.
-	pl.pass(cluster.MoveBalance, pl.blockedByFullDisks, pl.replaceFull)
+	pl.pass(metadata.MoveBalance, pl.blockedByFullDisks, pl.replaceFull)
 	for _, improve := range []func([]ids.BrokerID, gain) []ids.BrokerID{pl.moveReplica, pl.moveLeader} {
 		for _, threshold := range thresholds {
-			pl.pass(cluster.MoveBalance, pl.movable, func(s shard) []ids.BrokerID { return improve(s.Replicas, threshold) })
+			pl.pass(metadata.MoveBalance, pl.movable, func(s shard) []ids.BrokerID { return improve(s.Replicas, threshold) })
 		}
 		if len(pl.Moves)+pl.InFlight > 0 {
 			return
@@ -42,7 +42,7 @@ func (pl *planner) movable(s shard) bool {
 // blockedByFullDisks reports whether a shard that a rebalance may move lacks a majority with space. That includes a
 // shard whose balancing move is in flight, because the move may need such a majority.
 func (pl *planner) blockedByFullDisks(s shard) bool {
-	mayMove := s.topic.Durable && !s.Pinned() && (!s.Moving() || s.MoveReason() == cluster.MoveBalance)
+	mayMove := s.topic.Durable && !s.Pinned() && (!s.Moving() || s.MoveReason() == metadata.MoveBalance)
 	return mayMove && pl.lacksSpace(s.Planned())
 }
 

@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Plan lists the moves that a cluster needs next, regardless of limits and pauses.
 type Plan struct {
-	Moves []cluster.ShardMove // at most one per shard, the most urgent first
+	Moves []metadata.ShardMove // at most one per shard, the most urgent first
 	// Unplaceable lists the shards that need a new replica for which there is no broker.
 	Unplaceable []ids.ShardID
 	// Balanced reports that the running rebalance has nothing left to do.
@@ -21,23 +21,23 @@ type Plan struct {
 
 // broker is a node and its load after all moves in flight and all moves planned so far. Leaders are preferred leaders.
 type broker struct {
-	cluster.Node
+	metadata.Node
 	lost         bool
-	full, filled bool         // see Conditions
-	topic, total cluster.Load // of the current topic and of all topics
+	full, filled bool          // see Conditions
+	topic, total metadata.Load // of the current topic and of all topics
 }
 
 func (b *broker) leaving() bool { return b.lost || b.Draining }
 
 type planner struct {
 	Plan
-	image     *cluster.Image
+	image     *metadata.Image
 	brokers   []broker // indexed by broker ID
-	targets   map[*cluster.Partition][]ids.BrokerID
+	targets   map[*metadata.Partition][]ids.BrokerID
 	balancing bool // the passes for more urgent reasons are over
 
-	topic        *cluster.Topic // the current topic
-	destinations []*broker      // the brokers that can receive its replicas
+	topic        *metadata.Topic // the current topic
+	destinations []*broker       // the brokers that can receive its replicas
 }
 
 // Conditions describes the brokers beyond what the metadata records.
@@ -52,10 +52,10 @@ type Conditions struct {
 }
 
 // New plans the moves for m.
-func New(m *cluster.Image, c Conditions) *Plan {
+func New(m *metadata.Image, c Conditions) *Plan {
 	pl := &planner{
 		image: m, brokers: make([]broker, m.NextBroker()),
-		targets: map[*cluster.Partition][]ids.BrokerID{},
+		targets: map[*metadata.Partition][]ids.BrokerID{},
 	}
 	stable := true // a broker that may return soon would make a rebalance move shards twice
 	for _, n := range m.Nodes() {
@@ -65,11 +65,11 @@ func New(m *cluster.Image, c Conditions) *Plan {
 		stable = stable && (n.Available() || b.leaving())
 	}
 	pl.countTotals()
-	pl.pass(cluster.MoveRollback, pl.obsolete, rollback)
-	pl.pass(cluster.MoveRestore, pl.incomplete, pl.evacuate)
-	pl.pass(cluster.MoveDrain, pl.ledByDraining, pl.evacuate)
-	pl.pass(cluster.MoveDrain, pl.followedByDraining, pl.evacuate)
-	if stable && m.MoveControl().Rebalance == cluster.RebalanceRunning {
+	pl.pass(metadata.MoveRollback, pl.obsolete, rollback)
+	pl.pass(metadata.MoveRestore, pl.incomplete, pl.evacuate)
+	pl.pass(metadata.MoveDrain, pl.ledByDraining, pl.evacuate)
+	pl.pass(metadata.MoveDrain, pl.followedByDraining, pl.evacuate)
+	if stable && m.MoveControl().Rebalance == metadata.RebalanceRunning {
 		pl.balance()
 	}
 	slices.SortFunc(pl.Unplaceable, ids.ShardID.Compare)
@@ -78,22 +78,22 @@ func New(m *cluster.Image, c Conditions) *Plan {
 }
 
 // topics iterates over all topics in a deterministic order.
-func (pl *planner) topics(yield func(*cluster.Topic) bool) { pl.image.TopicsAfter("", "", "", yield) }
+func (pl *planner) topics(yield func(*metadata.Topic) bool) { pl.image.TopicsAfter("", "", "", yield) }
 
 // shard is a partition and its topic.
 type shard struct {
-	*cluster.Partition
-	topic *cluster.Topic
+	*metadata.Partition
+	topic *metadata.Topic
 	index int32
 }
 
 // pass plans a move for each shard that has none yet, that matches, and for which choose returns a different set.
-func (pl *planner) pass(reason cluster.MoveReason, matches func(shard) bool, choose func(shard) []ids.BrokerID) {
+func (pl *planner) pass(reason metadata.MoveReason, matches func(shard) bool, choose func(shard) []ids.BrokerID) {
 	for t := range pl.topics {
 		for i := range t.Partitions {
 			s := shard{&t.Partitions[i], t, int32(i)}
 			if !matches(s) || pl.targets[s.Partition] != nil ||
-				reason.Automatic() && pl.image.Offline(t, s.Partition) != cluster.Online {
+				reason.Automatic() && pl.image.Offline(t, s.Partition) != metadata.Online {
 				continue
 			}
 			pl.selectTopic(t)
@@ -101,20 +101,20 @@ func (pl *planner) pass(reason cluster.MoveReason, matches func(shard) bool, cho
 			if slices.Equal(from, to) {
 				continue
 			}
-			for _, load := range []func(*broker) *cluster.Load{topicLoad, totalLoad} {
+			for _, load := range []func(*broker) *metadata.Load{topicLoad, totalLoad} {
 				pl.count(from, load, -1)
 				pl.count(to, load, 1)
 			}
 			pl.targets[s.Partition] = to
-			pl.Moves = append(pl.Moves, cluster.ShardMove{Topic: t.ID, Partition: s.index, From: from, To: to, Reason: reason})
+			pl.Moves = append(pl.Moves, metadata.ShardMove{Topic: t.ID, Partition: s.index, From: from, To: to, Reason: reason})
 		}
 	}
 }
 
-func topicLoad(b *broker) *cluster.Load { return &b.topic }
-func totalLoad(b *broker) *cluster.Load { return &b.total }
+func topicLoad(b *broker) *metadata.Load { return &b.topic }
+func totalLoad(b *broker) *metadata.Load { return &b.total }
 
-func (pl *planner) count(set []ids.BrokerID, load func(*broker) *cluster.Load, n int) {
+func (pl *planner) count(set []ids.BrokerID, load func(*broker) *metadata.Load, n int) {
 	load(&pl.brokers[set[0]]).Leaders += n
 	for _, b := range set {
 		load(&pl.brokers[b]).Replicas += n
@@ -126,7 +126,7 @@ func (pl *planner) countTotals() {
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
 			pl.count(p.Planned(), totalLoad, 1)
-			if p.Moving() && pl.image.Offline(t, p) == cluster.Online {
+			if p.Moving() && pl.image.Offline(t, p) == metadata.Online {
 				pl.InFlight++
 			}
 		}
@@ -134,14 +134,14 @@ func (pl *planner) countTotals() {
 }
 
 // selectTopic makes t the current topic.
-func (pl *planner) selectTopic(t *cluster.Topic) {
+func (pl *planner) selectTopic(t *metadata.Topic) {
 	if pl.topic == t {
 		return
 	}
 	pl.topic, pl.destinations = t, pl.destinations[:0]
 	for i := range pl.brokers {
 		b := &pl.brokers[i]
-		if b.topic = (cluster.Load{}); b.Eligible() && pl.image.CanHost(b.Node, t.ID) {
+		if b.topic = (metadata.Load{}); b.Eligible() && pl.image.CanHost(b.Node, t.ID) {
 			pl.destinations = append(pl.destinations, b)
 		}
 	}
@@ -165,15 +165,15 @@ func (pl *planner) obsolete(s shard) bool {
 		return false
 	}
 	failed := func(b *broker) bool { // an operator's move waits for a destination that was shut down cleanly
-		outOfSpace := b.full && (s.MoveReason() == cluster.MoveBalance || s.MoveReason().Automatic() && pl.hasSpare(s))
-		return b.leaving() || outOfSpace || !b.Live && (!b.Stopping || s.MoveReason() != cluster.MoveOperator)
+		outOfSpace := b.full && (s.MoveReason() == metadata.MoveBalance || s.MoveReason().Automatic() && pl.hasSpare(s))
+		return b.leaving() || outOfSpace || !b.Live && (!b.Stopping || s.MoveReason() != metadata.MoveOperator)
 	}
-	if pl.anyOf(cluster.Subtract(s.Target(), rollback(s)), failed) {
+	if pl.anyOf(metadata.Subtract(s.Target(), rollback(s)), failed) {
 		return true
 	}
-	replaced := cluster.Subtract(s.Replicas, s.Target())
+	replaced := metadata.Subtract(s.Replicas, s.Target())
 	recorded := len(s.Transient.Origin) > 0 // otherwise the reason is unknown
-	return recorded && s.MoveReason() == cluster.MoveRestore && len(s.Replicas) == len(s.Target()) &&
+	return recorded && s.MoveReason() == metadata.MoveRestore && len(s.Replicas) == len(s.Target()) &&
 		!pl.anyOf(replaced, func(b *broker) bool { return !b.Eligible() })
 }
 
@@ -186,7 +186,7 @@ func (pl *planner) hasSpare(s shard) bool {
 
 // rollback returns the original replica set or, if one of its members has already left, the current one.
 func rollback(s shard) []ids.BrokerID {
-	if len(cluster.Subtract(s.Origin(), s.Replicas)) > 0 {
+	if len(metadata.Subtract(s.Origin(), s.Replicas)) > 0 {
 		return s.Replicas
 	}
 	return s.Origin()
@@ -231,7 +231,7 @@ func (pl *planner) replace(s shard) []ids.BrokerID {
 // evacuate is like replace, and chooses a successor for a preferred leader that is replaced or draining.
 func (pl *planner) evacuate(s shard) []ids.BrokerID {
 	if !s.topic.Durable { // only the leader has the shard
-		s.Partition = &cluster.Partition{Replicas: []ids.BrokerID{s.Leader}}
+		s.Partition = &metadata.Partition{Replicas: []ids.BrokerID{s.Leader}}
 	}
 	set := pl.replace(s)
 	if to := pl.leastLeading(set); to != nil && (set[0] != s.Planned()[0] || pl.brokers[set[0]].Draining) {
@@ -243,7 +243,7 @@ func (pl *planner) evacuate(s shard) []ids.BrokerID {
 // Prefer returns a copy of set with b as its first member.
 func Prefer(set []ids.BrokerID, b ids.BrokerID) []ids.BrokerID {
 	first := []ids.BrokerID{b}
-	return slices.Concat(first, cluster.Subtract(set, first))
+	return slices.Concat(first, metadata.Subtract(set, first))
 }
 
 // destination returns the best broker for position at of set, or nil. Disk space takes precedence over zones,

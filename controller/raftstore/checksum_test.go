@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/felixlog/felix/controller"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // This test flips random bits in the database. With the seal file, every flip must be detected. Without it, as after
@@ -22,7 +22,7 @@ func TestCorruptLogIsDetected(t *testing.T) {
 	registerNode(t, c, true)
 	createTopics(t, c, newTopics(20, 2))
 	for range 10 {
-		if _, err := c.Propose(t.Context(), cluster.AllocateProducerIDs{Count: 5}); err != nil {
+		if _, err := c.Propose(t.Context(), metadata.AllocateProducerIDs{Count: 5}); err != nil {
 			t.Fatal(err)
 		}
 	}

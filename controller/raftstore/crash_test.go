@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/controller"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
 )
 
 // childDirEnv is the environment variable that makes the test binary run a store in the given directory until it is
@@ -40,7 +40,7 @@ func runChild() bool {
 		return true
 	}
 	fmt.Println("cluster", c.Image().ClusterID())
-	if _, err := c.Propose(ctx, cluster.RegisterNode{ID: "n1", KafkaHost: "h", KafkaPort: 1}); err != nil {
+	if _, err := c.Propose(ctx, metadata.RegisterNode{ID: "n1", KafkaHost: "h", KafkaPort: 1}); err != nil {
 		fmt.Println("failed", err)
 		return true
 	}
@@ -50,16 +50,16 @@ func runChild() bool {
 		wg.Go(func() {
 			for i := 0; ; i++ {
 				name := fmt.Sprintf("p%d.w%d.%d", os.Getpid(), w, i)
-				topic := cluster.NewTopic{
+				topic := metadata.NewTopic{
 					ID: randomID(), Tenant: "default", Namespace: "default",
 					Name: name, Partitions: 1, ReplicationFactor: 1,
 				}
-				res, err := c.Propose(ctx, cluster.CreateTopics{Topics: []cluster.NewTopic{topic}})
+				res, err := c.Propose(ctx, metadata.CreateTopics{Topics: []metadata.NewTopic{topic}})
 				if err != nil || res.Items[0].Err != nil {
 					fmt.Println("failed", err, res)
 					return
 				}
-				block, err := c.Propose(ctx, cluster.AllocateProducerIDs{Count: 10})
+				block, err := c.Propose(ctx, metadata.AllocateProducerIDs{Count: 10})
 				if err != nil {
 					fmt.Println("failed", err)
 					return

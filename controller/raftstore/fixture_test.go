@@ -14,11 +14,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/felixlog/felix/controller"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/peer/peertest"
 	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
 )
 
 // group runs controllers on an in-memory network. All durations are in synctest's virtual time.
@@ -211,7 +211,7 @@ func (g *group) check(err error) {
 }
 
 // propose commits cmd through the given node.
-func (g *group) propose(id ids.NodeID, cmd cluster.Command) cluster.Result {
+func (g *group) propose(id ids.NodeID, cmd metadata.Command) metadata.Result {
 	g.t.Helper()
 	res, err := g.nodes[id].Propose(g.t.Context(), cmd)
 	g.check(err)
@@ -219,7 +219,7 @@ func (g *group) propose(id ids.NodeID, cmd cluster.Command) cluster.Result {
 }
 
 // increment is a command that is not idempotent, so Image.NextProducerID counts its executions.
-var increment = cluster.AllocateProducerIDs{Count: 1}
+var increment = metadata.AllocateProducerIDs{Count: 1}
 
 // converged checks that all nodes have the same image, in which increment was executed want times.
 func (g *group) converged(want int64) {

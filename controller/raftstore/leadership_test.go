@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/controller"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer/peertest"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestEveryNodeProposesWithoutWaitingForATimer(t *testing.T) {
@@ -62,7 +62,7 @@ func TestWritesAreAppliedOnceAcrossLeaderKills(t *testing.T) {
 func TestRetryReturnsTheResultOfItsFirstAttempt(t *testing.T) {
 	withGroup(t, func(t *testing.T, g *group) {
 		g.start(brokerOnly)
-		g.propose("n2", cluster.RegisterNode{ID: "n2", MaxMetadataVersion: cluster.MetadataLatest})
+		g.propose("n2", metadata.RegisterNode{ID: "n2", MaxMetadataVersion: metadata.MetadataLatest})
 		g.converged(0)
 		old, _ := g.nodes["n1"].Leadership()
 		freeze := sync.OnceValue(func() error { g.freeze("n1"); return nil })
@@ -155,7 +155,7 @@ func TestLeaderWhoseLargeMessagesAreLostIsReplaced(t *testing.T) {
 		g.launch("n1", peertest.DropLargeWrites(&narrow))
 		g.start("n1", "n2", "n3")
 		narrow.Store(true)
-		cmd := cluster.RegisterNode{ID: "n2", MaxMetadataVersion: cluster.MetadataLatest}
+		cmd := metadata.RegisterNode{ID: "n2", MaxMetadataVersion: metadata.MetadataLatest}
 		cmd.Rack = strings.Repeat("x", 2000)
 		start := time.Now()
 		g.propose("n2", cmd)
@@ -169,13 +169,13 @@ func TestNodeSpeaksOnlyForItself(t *testing.T) {
 	withGroup(t, func(t *testing.T, g *group) {
 		var other ids.BrokerID
 		for _, id := range []ids.NodeID{"n2", "n3"} {
-			other = g.propose(id, cluster.RegisterNode{ID: id, MaxMetadataVersion: cluster.MetadataLatest}).Node.Broker
+			other = g.propose(id, metadata.RegisterNode{ID: id, MaxMetadataVersion: metadata.MetadataLatest}).Node.Broker
 		}
-		for _, cmd := range []cluster.Command{
-			cluster.RegisterNode{ID: "n3"},
-			cluster.AlterPartitions{Broker: other},
-			cluster.StopNode{Broker: other},
-			cluster.Guarded{Tenant: "default", Command: cluster.ReportLostReplicas{Broker: other}},
+		for _, cmd := range []metadata.Command{
+			metadata.RegisterNode{ID: "n3"},
+			metadata.AlterPartitions{Broker: other},
+			metadata.StopNode{Broker: other},
+			metadata.Guarded{Tenant: "default", Command: metadata.ReportLostReplicas{Broker: other}},
 		} {
 			if _, err := g.nodes["n2"].Propose(t.Context(), cmd); errcode.Of(err) != errcode.PolicyViolation {
 				t.Errorf("%T: %v", cmd, err)
@@ -186,10 +186,10 @@ func TestNodeSpeaksOnlyForItself(t *testing.T) {
 
 func TestBrokerReceivesOnlyPublicKeys(t *testing.T) {
 	withGroup(t, func(t *testing.T, g *group) {
-		key := cluster.KeyFromSeed(bytes.Repeat([]byte{7}, 32))
-		g.propose("n2", cluster.CreateTenant{Name: "snapshot", Key: key})
+		key := metadata.KeyFromSeed(bytes.Repeat([]byte{7}, 32))
+		g.propose("n2", metadata.CreateTenant{Name: "snapshot", Key: key})
 		g.start(brokerOnly)
-		g.propose(brokerOnly, cluster.CreateTenant{Name: "delta", Key: key})
+		g.propose(brokerOnly, metadata.CreateTenant{Name: "delta", Key: key})
 		img, err := controller.DecodeSnapshot(controller.EncodeSnapshot(g.nodes[brokerOnly].Image()), nil)
 		g.check(err)
 		for _, name := range []string{"snapshot", "delta"} {

@@ -8,10 +8,10 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/controller"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
 )
 
 const maxMembers = 9
@@ -74,7 +74,7 @@ func (s *Store) RemoveMember(ctx context.Context, id ids.NodeID) error {
 	case !ok:
 		return errcode.Newf(errcode.ResourceNotFound, "node %.64q is not a controller", id)
 	case s.runningAt(ctx, server) != "":
-		return cluster.Conflictf(cluster.ConflictNodeLive,
+		return metadata.Conflictf(metadata.ConflictNodeLive,
 			"controller %s is running: stop it, or restart it without the controller role", id)
 	case ctx.Err() != nil:
 		return controller.ErrNotController

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/controller"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Only the owner can access the store's files, including snapshots written by older releases.
@@ -52,7 +52,7 @@ func TestFilesArePrivate(t *testing.T) {
 	}
 	c := open()
 	testutil.Eventually(t, "a snapshot is written", func() bool {
-		if _, err := c.Propose(t.Context(), cluster.AllocateProducerIDs{Count: 1}); err != nil {
+		if _, err := c.Propose(t.Context(), metadata.AllocateProducerIDs{Count: 1}); err != nil {
 			t.Fatal(err)
 		}
 		entries, err := os.ReadDir(filepath.Join(dir, snapshotsName))

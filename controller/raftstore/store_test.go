@@ -14,8 +14,8 @@ import (
 
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/storetest"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestMain(m *testing.M) {
@@ -43,10 +43,10 @@ func openController(tb testing.TB, dir string) *controller.Controller {
 	return c
 }
 
-func newTopics(n int, partitions int32) cluster.CreateTopics {
-	c := cluster.CreateTopics{Topics: make([]cluster.NewTopic, n)}
+func newTopics(n int, partitions int32) metadata.CreateTopics {
+	c := metadata.CreateTopics{Topics: make([]metadata.NewTopic, n)}
 	for i := range c.Topics {
-		c.Topics[i] = cluster.NewTopic{
+		c.Topics[i] = metadata.NewTopic{
 			ID: randomID(), Tenant: "default", Namespace: "default", Name: fmt.Sprintf("topic-%05d", i),
 			Partitions: partitions, ReplicationFactor: 1, Durable: true, CreatedByKafka: true,
 		}
@@ -59,17 +59,17 @@ func randomID() (id ids.TopicID) {
 	return id
 }
 
-func registerNode(tb testing.TB, c *controller.Controller, clean bool) cluster.Node {
+func registerNode(tb testing.TB, c *controller.Controller, clean bool) metadata.Node {
 	tb.Helper()
 	res, err := c.Propose(tb.Context(),
-		cluster.RegisterNode{ID: "n1", KafkaHost: "127.0.0.1", KafkaPort: 9092, Clean: clean})
+		metadata.RegisterNode{ID: "n1", KafkaHost: "127.0.0.1", KafkaPort: 9092, Clean: clean})
 	if err != nil || res.Err != nil {
 		tb.Fatal(err, res.Err)
 	}
 	return res.Node
 }
 
-func createTopics(tb testing.TB, c *controller.Controller, cmd cluster.CreateTopics) {
+func createTopics(tb testing.TB, c *controller.Controller, cmd metadata.CreateTopics) {
 	tb.Helper()
 	res, err := c.Propose(tb.Context(), cmd)
 	if err != nil {
@@ -162,11 +162,11 @@ func TestMetadataSurvivesManySnapshots(t *testing.T) {
 	for round := range 3 {
 		c := openController(t, dir)
 		node := registerNode(t, c, false)
-		if want := uint64(round + 1); node.Incarnation != want || node.Broker != cluster.FirstBroker {
+		if want := uint64(round + 1); node.Incarnation != want || node.Broker != metadata.FirstBroker {
 			t.Errorf("round %d: %+v", round, node)
 		}
 		for range 60 { // above closeSnapshotEntries
-			if _, err := c.Propose(t.Context(), cluster.AllocateProducerIDs{Count: 1}); err != nil {
+			if _, err := c.Propose(t.Context(), metadata.AllocateProducerIDs{Count: 1}); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/controller"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // testdata/legacy.zip is the raft directory of a server at metadata version 0. It created resources named "snapshot",
@@ -24,7 +24,7 @@ func TestUpgradeLegacyDirectory(t *testing.T) {
 	if err := errors.Join(os.CopyFS(dir, archive), archive.Close()); err != nil {
 		t.Fatal(err)
 	}
-	load := func() *cluster.Image {
+	load := func() *metadata.Image {
 		c, err := controller.Open(t.Context(), controller.Options{Store: Opener(Options{Dir: dir, Node: "node-1"})})
 		if err != nil {
 			t.Fatal(err)
@@ -43,14 +43,14 @@ func TestUpgradeLegacyDirectory(t *testing.T) {
 	for _, name := range []string{"snapshot", "log"} {
 		stream, topic := m.Topic("default", "default", name), m.Topic("default", "default", name+"-topic")
 		for what, ok := range map[string]bool{
-			"stream":    stream.Consistency == cluster.ConsistencyQuorum && stream.Routing == cluster.RoutingJumpHash,
+			"stream":    stream.Consistency == metadata.ConsistencyQuorum && stream.Routing == metadata.RoutingJumpHash,
 			"topic":     topic.ReplicationFactor == 1 && len(topic.Partitions) == 3 && topic.Config.RetentionMs == 7e6,
 			"rejection": m.Topic("default", "default", name+"-rejected") == nil,
 			"cache":     m.Cache("default", "default", name).Shards == 4,
 			"tenant":    m.Tenant(name).Incarnation > 0,
 			"namespace": m.Namespace("default", name) != nil,
 			"policy":    len(slices.Collect(m.PoliciesOf("default", "role:"+name))) == 1,
-			"grouping":  m.HasGrouping(cluster.Grouping{Tenant: "default", User: "p:" + name, Role: "role:" + name}),
+			"grouping":  m.HasGrouping(metadata.Grouping{Tenant: "default", User: "p:" + name, Role: "role:" + name}),
 		} {
 			if !ok {
 				t.Errorf("the %s in the %s was not preserved", what, name)
@@ -65,9 +65,9 @@ func TestUpgradeLegacyDirectory(t *testing.T) {
 func TestEveryControllerMustSupportAMetadataVersion(t *testing.T) {
 	withGroup(t, func(t *testing.T, g *group) {
 		g.start(brokerOnly)
-		check := func() error { return g.nodes[brokerOnly].CheckMembers(t.Context(), cluster.MetadataLatest) }
+		check := func() error { return g.nodes[brokerOnly].CheckMembers(t.Context(), metadata.MetadataLatest) }
 		g.check(check())
-		if g.nodes["n1"].CheckMembers(t.Context(), cluster.MetadataLatest+1) == nil {
+		if g.nodes["n1"].CheckMembers(t.Context(), metadata.MetadataLatest+1) == nil {
 			t.Error("a future version was accepted")
 		}
 		g.kill("n3")
@@ -75,6 +75,6 @@ func TestEveryControllerMustSupportAMetadataVersion(t *testing.T) {
 			t.Error("a stopped controller was accepted")
 		}
 		g.start("n3")
-		g.check(g.nodes["n3"].CheckMembers(t.Context(), cluster.MetadataLatest))
+		g.check(g.nodes["n3"].CheckMembers(t.Context(), metadata.MetadataLatest))
 	})
 }

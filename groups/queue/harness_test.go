@@ -8,9 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection/projectiontest"
 )
@@ -65,7 +65,7 @@ func (h *harness) open(state *projectiontest.Log) Queue {
 	opts := h.opts
 	h.opts.Registerer = nil // metrics can be registered only once
 	opts.Host = projectiontest.NewHost(1, true, func(ids.ShardID) (*replica.Term, error) { return state.Term() })
-	opts.Stream = func(*cluster.Topic, int32) (Stream, error) { return h, nil }
+	opts.Stream = func(*metadata.Topic, int32) (Stream, error) { return h, nil }
 	q, err := New(opts).Queue(ids.ShardID{}, "g")
 	h.ok(err)
 	return q

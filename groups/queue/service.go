@@ -9,8 +9,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
 )
@@ -35,7 +35,7 @@ type Stream interface {
 type Options struct {
 	Host *projection.Host // runs the state logs
 	// Stream returns a shard that this node leads, and opens it if necessary.
-	Stream func(t *cluster.Topic, partition int32) (Stream, error)
+	Stream func(t *metadata.Topic, partition int32) (Stream, error)
 
 	Visibility    time.Duration // default duration of a claim; default 30 s
 	MaxVisibility time.Duration // limit for claims and delays, at least Visibility; default 12 h
@@ -68,7 +68,7 @@ func New(opts Options) *Service {
 	opts.Logger = cmp.Or(opts.Logger, zap.NewNop()).Named("queue")
 	s := &Service{opts: opts}
 	s.shards = projection.Register(opts.Host, projection.Options[*machine]{
-		Selects: func(_ *cluster.Topic, kind ids.LogKind) bool { return kind == ids.QueueLog },
+		Selects: func(_ *metadata.Topic, kind ids.LogKind) bool { return kind == ids.QueueLog },
 		Model:   projection.RunAhead, New: s.newMachine,
 		OnWriteFailure: func() { s.metrics.failures.Inc() },
 		OnLoad: func(_ time.Duration, err error) {
@@ -82,7 +82,7 @@ func New(opts Options) *Service {
 	return s
 }
 
-func (s *Service) newMachine(r *projection.Runtime[*machine], t *cluster.Topic, _ *replica.Term) (*machine, error) {
+func (s *Service) newMachine(r *projection.Runtime[*machine], t *metadata.Topic, _ *replica.Term) (*machine, error) {
 	stream, err := s.opts.Stream(t, r.ID().Partition)
 	if err != nil {
 		return nil, err

@@ -13,53 +13,63 @@ const Module = "github.com/felixlog/felix"
 // also import its own packages and the leaf libraries in internal. A package belongs to its nearest listed ancestor.
 var allowedImports = map[string][]string{
 	"cmd/felix":    {"server"},
-	"cmd/felixctl": {"client", "auth", "controller/api/apitypes"},
+	"cmd/felixctl": {"client", "auth", "admin/api/apitypes", "admin/backup", "admin/kafka"},
 	"client":       {"felixproto/wire", "felixproto/transport"},
 
 	"server": {
-		"kafkaproto", "felixproto", "broker", "groups", "cache", "log", "log/recordbatch", "controller", "auth",
+		"admin/api", "admin/api/apitypes", "admin/backup", "admin/backup/archive", "admin/console", "kafkaproto",
+		"felixproto", "groups", "txn", "cache", "cache/service", "broker", "broker/route/leader", "log",
+		"log/recordbatch", "controller", "metadata", "auth",
 		"client", // server/servertest returns a client configuration
-		"controller/api/apitypes", "internal/cluster", "server/internal/console", "broker/route/leader", "cache/service",
+	},
+
+	"admin/api": {"admin/api/apitypes", "admin/backup", "controller", "metadata", "auth"},
+	"admin/backup/archive": {
+		"admin/backup", "txn", "broker", "broker/route/leader", "log", "log/recordbatch", "controller", "metadata",
 	},
 	// The console is a client of the front ends, so it cannot bypass their authorization.
-	"server/internal/console": {"client", "auth", "controller/api/apitypes", "log/recordbatch"},
+	"admin/console": {"admin/api/apitypes", "admin/kafka", "client", "auth", "log/recordbatch"},
 
-	"kafkaproto": {"broker", "groups", "log/recordbatch", "auth", "internal/cluster"},
+	"kafkaproto": {"groups", "txn", "broker", "log/recordbatch", "metadata", "auth"},
 	"felixproto": {
-		"broker", "groups", "cache", "log/recordbatch", "auth", "felixproto/wire", "internal/cluster",
-		"felixproto/transport", "cache/service",
+		"felixproto/wire", "felixproto/transport", "groups", "cache", "cache/service", "broker", "log/recordbatch",
+		"metadata", "auth",
 	},
-	"cache/service": {"cache", "broker", "auth", "internal/cluster"},
-	"broker":        {"replica", "log", "log/recordbatch", "auth", "internal/cluster", "broker/route/leader"},
-	"groups":        {"replica", "log/recordbatch", "internal/cluster", "broker/route/leader"},
-	"cache":         {"replica", "log/recordbatch", "internal/cluster"},
-	"replica":       {"log", "log/recordbatch", "internal/cluster"},
-	"log":           {"log/recordbatch"},
-	"controller":    {"auth", "controller/api/apitypes", "internal/cluster"},
-	"auth":          {"internal/cluster"},
 
-	// These packages define data formats. They are separate components so that importing one does not allow importing
-	// its parent.
-	"felixproto/wire":         {},
-	"log/recordbatch":         {},
-	"controller/api/apitypes": {},
-	"internal/cluster":        {},
+	"groups":        {"broker/route/leader", "replica", "log/recordbatch", "metadata"},
+	"txn":           {"broker/route/leader", "replica", "log/recordbatch", "metadata"},
+	"cache":         {"replica", "log/recordbatch", "metadata"},
+	"cache/service": {"cache", "broker", "metadata", "auth"},
 
+	"broker":              {"broker/route/leader", "replica", "log", "log/recordbatch", "metadata", "auth"},
+	"broker/route/leader": {"metadata"},
+	"replica":             {"log", "log/recordbatch", "metadata"},
+	"controller":          {"metadata", "auth"},
+	"log":                 {"log/recordbatch"},
+	"auth":                {"metadata"},
+	"metadata":            {},
+
+	// Clients use these packages too. They are separate components so that importing one does not allow importing its
+	// parent.
+	"admin/api/apitypes":   {},
+	"admin/backup":         {},
+	"admin/kafka":          {},
 	"felixproto/transport": {},
-	"broker/route/leader":  {"internal/cluster"},
+	"felixproto/wire":      {},
+	"log/recordbatch":      {},
 
-	"internal": {},
+	"internal": {}, // leaf libraries
 }
 
 // restrictedModules confines third-party modules to the listed directories, so that their types do not spread into
 // internal APIs.
 var restrictedModules = map[string][]string{
-	"github.com/twmb/franz-go/pkg/kmsg": {"kafkaproto", "server/internal/console"},
-	"github.com/twmb/franz-go/pkg/kgo":  {"cmd/felixctl", "internal/kafkaadmin", "server/internal/console"},
-	"github.com/twmb/franz-go/pkg/kadm": {"cmd/felixctl", "internal/kafkaadmin", "server/internal/console"},
+	"github.com/twmb/franz-go/pkg/kmsg": {"kafkaproto", "admin/console"},
+	"github.com/twmb/franz-go/pkg/kgo":  {"cmd/felixctl", "admin/kafka", "admin/console"},
+	"github.com/twmb/franz-go/pkg/kadm": {"cmd/felixctl", "admin/kafka", "admin/console"},
 	"github.com/quic-go/quic-go":        {"felixproto", "client"},
 	"github.com/hashicorp/raft":         {"controller/raftstore"},
-	"github.com/minio/minio-go":         {"internal/backup/objectstore"},
+	"github.com/minio/minio-go":         {"internal/objectstore"},
 	"github.com/jackc/pgx":              {"controller/pgstore"},
 	"github.com/golang-jwt/jwt":         {"auth"},
 	"github.com/spf13/cobra":            {"cmd", "server"},

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 )
 
@@ -14,7 +14,7 @@ import (
 type HostOptions struct {
 	Self ids.BrokerID
 	// Topic returns a topic from the node's latest metadata, or nil. It must not block.
-	Topic func(ids.TopicID) *cluster.Topic
+	Topic func(ids.TopicID) *metadata.Topic
 	// Term returns this node's leadership of a log, and opens or creates the log if necessary. After a NotLeader,
 	// NoLeader, NotReady or UnknownShard error a runtime waits for TermChanged. Other errors are retried with backoff.
 	Term func(ids.ShardID) (*replica.Term, error)
@@ -35,9 +35,9 @@ type Host struct {
 // service is the part of a registration that does not depend on the type of its state.
 type service struct {
 	host       *Host
-	topic      ids.TopicID                            // see Options.Topic
-	selects    func(*cluster.Topic, ids.LogKind) bool // see Options.Selects
-	newRuntime func(ids.ShardID) hosted               // nil for views
+	topic      ids.TopicID                             // see Options.Topic
+	selects    func(*metadata.Topic, ids.LogKind) bool // see Options.Selects
+	newRuntime func(ids.ShardID) hosted                // nil for views
 }
 
 // entry is the state of one log and the service that owns it.
@@ -144,7 +144,7 @@ func (h *Host) register(s *service) {
 }
 
 // stores reports whether the service keeps state in t's logs of the given kind.
-func (s *service) stores(t *cluster.Topic, kind ids.LogKind) bool {
+func (s *service) stores(t *metadata.Topic, kind ids.LogKind) bool {
 	if s.selects != nil {
 		return s.selects(t, kind)
 	}

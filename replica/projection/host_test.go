@@ -5,9 +5,9 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
 	"github.com/felixlog/felix/replica/projection/projectiontest"
@@ -17,7 +17,7 @@ import (
 type hostFixture struct {
 	fixture
 	shards  *projection.Shards[*resumable]
-	topic   atomic.Pointer[cluster.Topic]
+	topic   atomic.Pointer[metadata.Topic]
 	termErr atomic.Pointer[error] // replaces the log's term
 
 	opened, created, stopped atomic.Int32
@@ -40,7 +40,7 @@ func runHost(t *testing.T, model projection.Model, test func(*hostFixture)) {
 		f := &hostFixture{fixture: fixture{t: t, log: projectiontest.NewLog()}}
 		f.assign(projectiontest.Self, 1)
 		f.host = projection.NewHost(projection.HostOptions{
-			Self: projectiontest.Self, Topic: func(ids.TopicID) *cluster.Topic { return f.topic.Load() },
+			Self: projectiontest.Self, Topic: func(ids.TopicID) *metadata.Topic { return f.topic.Load() },
 			Term: func(ids.ShardID) (*replica.Term, error) {
 				f.opened.Add(1)
 				if err := f.termErr.Load(); err != nil {
@@ -50,8 +50,8 @@ func runHost(t *testing.T, model projection.Model, test func(*hostFixture)) {
 			},
 		})
 		f.shards = projection.Register(f.host, projection.Options[*resumable]{
-			Selects: func(_ *cluster.Topic, kind ids.LogKind) bool { return kind == stateLog.Kind }, Model: model,
-			New: func(*projection.Runtime[*resumable], *cluster.Topic, *replica.Term) (*resumable, error) {
+			Selects: func(_ *metadata.Topic, kind ids.LogKind) bool { return kind == stateLog.Kind }, Model: model,
+			New: func(*projection.Runtime[*resumable], *metadata.Topic, *replica.Term) (*resumable, error) {
 				f.created.Add(1)
 				return &resumable{counters{values: map[string]int{}}, f}, nil
 			},
@@ -64,8 +64,8 @@ func runHost(t *testing.T, model projection.Model, test func(*hostFixture)) {
 }
 
 func (f *hostFixture) assign(leader ids.BrokerID, since ids.LeaderEpoch) {
-	p := cluster.Partition{Leader: leader, TermStart: since}
-	f.topic.Store(&cluster.Topic{ID: stateLog.Topic, Partitions: []cluster.Partition{p}})
+	p := metadata.Partition{Leader: leader, TermStart: since}
+	f.topic.Store(&metadata.Topic{ID: stateLog.Topic, Partitions: []metadata.Partition{p}})
 }
 
 func (f *hostFixture) notify() {

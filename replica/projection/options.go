@@ -7,8 +7,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 )
 
@@ -67,12 +67,12 @@ type Options[M Machine] struct {
 	Topic ids.TopicID
 	// Selects reports whether the service stores state in t's logs of the given kind. The host loads only the logs that
 	// exist; Runtime.LoadAndDo creates the others. Selects is called at every change of leadership and must be cheap.
-	Selects func(t *cluster.Topic, kind ids.LogKind) bool
+	Selects func(t *metadata.Topic, kind ids.LogKind) bool
 	Model   Model
 	// New returns an empty machine for r's log, which belongs to t. It is called without locks and may block. The
 	// machine may keep term to read committed records, outside the runtime's lock. Errors are handled like those of
 	// HostOptions.Term.
-	New func(r *Runtime[M], t *cluster.Topic, term *replica.Term) (M, error)
+	New func(r *Runtime[M], t *metadata.Topic, term *replica.Term) (M, error)
 
 	LoadTimeout     time.Duration  // how long Runtime.LoadAndDo waits for a load; default no limit
 	CommitTimeout   time.Duration  // how long a reply may wait; default 5 s

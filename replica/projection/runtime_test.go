@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
 	"github.com/felixlog/felix/replica/projection/projectiontest"
@@ -80,7 +80,7 @@ func open(t *testing.T, l *projectiontest.Log) *fixture {
 	var err error
 	f.Runtime, err = projection.Register(f.host, projection.Options[*counters]{
 		Memory: memory, MaxPendingBytes: 64 << 10, BatchBytes: 8 << 10,
-		New: func(*projection.Runtime[*counters], *cluster.Topic, *replica.Term) (*counters, error) {
+		New: func(*projection.Runtime[*counters], *metadata.Topic, *replica.Term) (*counters, error) {
 			return &counters{values: map[string]int{}}, nil
 		},
 	}).Runtime(ids.ShardID{})
@@ -237,7 +237,7 @@ func TestEndOfTermDistinguishesWrittenFromUnwritten(t *testing.T) {
 
 func TestReadWaitsForAQuorumToConfirmTheLeader(t *testing.T) {
 	run(t, func(_ *testing.T, f *fixture) {
-		f.log.Assign(cluster.Partition{Leader: 1, Epoch: f.log.Replica.Epoch() + 1, Replicas: []ids.BrokerID{1, 2, 3}})
+		f.log.Assign(metadata.Partition{Leader: 1, Epoch: f.log.Replica.Epoch() + 1, Replicas: []ids.BrokerID{1, 2, 3}})
 		f.log.Manager.SetPeer(2, true)
 		first := f.read()
 		ack := f.log.Manager.Pull(2, nil)[0]

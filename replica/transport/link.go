@@ -12,9 +12,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/metadata"
 )
 
 const (
@@ -26,7 +26,7 @@ const (
 // link holds the connections to one incarnation of another broker.
 type link struct {
 	t      *Transport
-	node   cluster.Node
+	node   metadata.Node
 	logger *zap.Logger
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -46,7 +46,7 @@ type link struct {
 	refused atomic.Bool               // the latest attempt to connect found no process at the peer's address
 }
 
-func (t *Transport) startLink(ctx context.Context, n cluster.Node) *link {
+func (t *Transport) startLink(ctx context.Context, n metadata.Node) *link {
 	l := &link{
 		t: t, node: n, logger: t.opts.Logger.With(zap.String("node", string(n.ID))),
 		pending: make(chan struct{}, 1), pingDue: make(chan struct{}, 1), session: make(chan struct{}, 1),

@@ -14,9 +14,9 @@ import (
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 )
 
@@ -34,7 +34,7 @@ type Manager interface {
 
 // Options configures a Transport. Fields without a default are required.
 type Options struct {
-	Self    cluster.Node // this process's registration
+	Self    metadata.Node // this process's registration
 	Peers   *peer.Transport
 	Manager Manager
 
@@ -58,7 +58,7 @@ type Transport struct {
 	changed chan struct{} // wakes Run
 
 	mu       sync.RWMutex
-	nodes    []cluster.Node
+	nodes    []metadata.Node
 	links    map[ids.BrokerID]*link // written only by Run
 	detector *detector
 }
@@ -75,7 +75,7 @@ func New(opts Options) *Transport {
 }
 
 // SetNodes sets the cluster's brokers. It does not block, and it retains nodes.
-func (t *Transport) SetNodes(nodes []cluster.Node) {
+func (t *Transport) SetNodes(nodes []metadata.Node) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.nodes = nodes
@@ -146,7 +146,7 @@ func (t *Transport) publishSuspects(previous []ids.BrokerID) []ids.BrokerID {
 
 // updateLinks keeps one link for the current registration of every other broker.
 func (t *Transport) updateLinks(ctx context.Context) {
-	wanted := map[ids.BrokerID]cluster.Node{}
+	wanted := map[ids.BrokerID]metadata.Node{}
 	t.mu.RLock()
 	for _, n := range t.nodes {
 		if n.Broker != t.opts.Self.Broker && n.PeerAddr != "" && !n.Removed {

@@ -15,15 +15,15 @@ import (
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/peer/peertest"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 )
 
-var testNodes = []cluster.Node{
+var testNodes = []metadata.Node{
 	{ID: "a", Broker: 1, PeerAddr: peertest.Addr("a"), Incarnation: 2},
 	{ID: "b", Broker: 2, PeerAddr: peertest.Addr("b"), Incarnation: 2},
 }
@@ -43,7 +43,7 @@ func (e *endpoint) Receive(_ ids.BrokerID, m *replica.Message, _ *replica.Comple
 }
 
 func startEndpoint(
-	t *testing.T, network *peertest.Network, self cluster.Node, options ...func(*peer.Options),
+	t *testing.T, network *peertest.Network, self metadata.Node, options ...func(*peer.Options),
 ) *endpoint {
 	t.Helper()
 	e, memory := &endpoint{}, budget.New(1<<20)

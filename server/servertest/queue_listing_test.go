@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/client"
-	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )

@@ -13,8 +13,8 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/client"
-	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/internal/testutil"
 )
 

@@ -9,9 +9,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Names of the limits in metrics and errors.
@@ -23,8 +23,8 @@ const (
 
 // Options configures Accounts.
 type Options struct {
-	Tenants *Tenants              // provides the clock and the burst
-	Image   func() *cluster.Image // returns the latest metadata
+	Tenants *Tenants               // provides the clock and the burst
+	Image   func() *metadata.Image // returns the latest metadata
 	// Metrics returns a tenant's metric label and its counter of delayed batches.
 	Metrics    func(tenant string) (label string, delayed prometheus.Counter)
 	Registerer prometheus.Registerer
@@ -38,8 +38,8 @@ type Accounts struct {
 	fullCaches atomic.Pointer[map[ids.TopicID]*violation]
 
 	mu       sync.Mutex
-	accounts map[cluster.Scope]*Account
-	usage    cluster.UsageReport
+	accounts map[metadata.Scope]*Account
+	usage    metadata.UsageReport
 	ratios   map[ratioLabels]float64 // the current series of ratio
 }
 
@@ -49,7 +49,7 @@ type ratioLabels struct{ tenant, quota string }
 // the quota of its tenant.
 type Account struct {
 	owner   *Accounts
-	scope   cluster.Scope
+	scope   metadata.Scope
 	tenant  *Account // nil for a tenant
 	label   string
 	delayed prometheus.Counter
@@ -57,8 +57,8 @@ type Account struct {
 	limiter     atomic.Pointer[Limiter]   // nil if the rate is unlimited
 	storageFull atomic.Pointer[violation] // nil below the limit
 
-	quota         cluster.Quota // guarded by owner.mu
-	subscriptions int64         // guarded by owner.mu
+	quota         metadata.Quota // guarded by owner.mu
+	subscriptions int64          // guarded by owner.mu
 }
 
 // violation describes a limit that has been reached.
@@ -80,7 +80,7 @@ func (v *violation) reject() error {
 func NewAccounts(opts Options) *Accounts {
 	f, labels := promauto.With(opts.Registerer), []string{"tenant", "quota"}
 	q := &Accounts{
-		opts: opts, accounts: map[cluster.Scope]*Account{},
+		opts: opts, accounts: map[metadata.Scope]*Account{},
 		rejected: f.NewCounterVec(prometheus.CounterOpts{
 			Name: "felix_tenant_quota_rejected_total",
 			Help: "Requests that hit the subscriptions, cache_bytes or storage_bytes quota of a tenant or namespace.",
@@ -95,19 +95,19 @@ func NewAccounts(opts Options) *Accounts {
 }
 
 // Account returns the account of a scope. It remains valid until the scope is deleted.
-func (q *Accounts) Account(scope cluster.Scope) *Account {
+func (q *Accounts) Account(scope metadata.Scope) *Account {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.accountLocked(scope)
 }
 
-func (q *Accounts) accountLocked(scope cluster.Scope) *Account {
+func (q *Accounts) accountLocked(scope metadata.Scope) *Account {
 	a := q.accounts[scope]
 	if a == nil {
 		a = &Account{owner: q, scope: scope}
 		a.label, a.delayed = q.opts.Metrics(scope.Tenant)
 		if scope.Namespace != "" {
-			a.tenant = q.accountLocked(cluster.Scope{Tenant: scope.Tenant})
+			a.tenant = q.accountLocked(metadata.Scope{Tenant: scope.Tenant})
 		}
 		quota, _ := q.opts.Image().QuotaOf(scope)
 		a.setQuotaLocked(quota)
@@ -117,7 +117,7 @@ func (q *Accounts) accountLocked(scope cluster.Scope) *Account {
 }
 
 // SetUsage replaces the cluster-wide usage. It takes ownership of usage.
-func (q *Accounts) SetUsage(usage cluster.UsageReport) {
+func (q *Accounts) SetUsage(usage metadata.UsageReport) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(usage) == 0 && len(q.usage) == 0 {
@@ -126,7 +126,7 @@ func (q *Accounts) SetUsage(usage cluster.UsageReport) {
 	q.usage = usage
 	for tenant, namespaces := range usage {
 		for name := range namespaces {
-			q.accountLocked(cluster.Scope{Tenant: tenant, Namespace: name})
+			q.accountLocked(metadata.Scope{Tenant: tenant, Namespace: name})
 		}
 	}
 	q.refreshLocked()
@@ -187,7 +187,7 @@ func (a *Account) check(name string, used, limit int64, remedy string) *violatio
 	}
 }
 
-func (a *Account) setQuotaLocked(quota cluster.Quota) {
+func (a *Account) setQuotaLocked(quota metadata.Quota) {
 	if quota == a.quota {
 		return
 	}
@@ -203,7 +203,7 @@ func (a *Account) setQuotaLocked(quota cluster.Quota) {
 }
 
 // Debt returns the time until a scope is within its own publish rate.
-func (q *Accounts) Debt(scope cluster.Scope) time.Duration {
+func (q *Accounts) Debt(scope metadata.Scope) time.Duration {
 	if quota, _ := q.opts.Image().QuotaOf(scope); !quota.LimitsRate() {
 		return 0
 	}
@@ -217,12 +217,12 @@ func (q *Accounts) CheckCache(id ids.TopicID) error { return (*q.fullCaches.Load
 func (q *Accounts) CacheFull(id ids.TopicID) bool { return (*q.fullCaches.Load())[id] != nil }
 
 // CountSubscriptions adds this node's subscriptions to the tenants in report.
-func (q *Accounts) CountSubscriptions(report cluster.UsageReport) {
+func (q *Accounts) CountSubscriptions(report metadata.UsageReport) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for scope, a := range q.accounts {
 		if usage := report[scope.Tenant]; usage != nil && a.tenant != nil && a.subscriptions > 0 {
-			usage.Add(scope.Namespace, cluster.Usage{Subscriptions: a.subscriptions})
+			usage.Add(scope.Namespace, metadata.Usage{Subscriptions: a.subscriptions})
 		}
 	}
 }

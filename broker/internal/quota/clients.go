@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 const (
@@ -25,7 +25,7 @@ const (
 type clientKey struct {
 	tenant, user, client string
 	kind                 bucketScope
-	rate                 cluster.QuotaRate
+	rate                 metadata.QuotaRate
 }
 
 // bucketScope specifies which clients share a bucket.
@@ -55,16 +55,16 @@ type Clients struct {
 func NewClients(now func() time.Time, throttled *prometheus.CounterVec) *Clients {
 	return &Clients{
 		now: now, start: now(), buckets: map[clientKey]*bucket{}, lastSweep: -sweepInterval,
-		produced: throttled.WithLabelValues(cluster.ProducerByteRate.String()),
-		consumed: throttled.WithLabelValues(cluster.ConsumerByteRate.String()),
+		produced: throttled.WithLabelValues(metadata.ProducerByteRate.String()),
+		consumed: throttled.WithLabelValues(metadata.ConsumerByteRate.String()),
 	}
 }
 
 // keyOf returns the key of the bucket that q assigns to a client. Under a default quota, each user, client ID or pair
 // gets its own bucket.
-func keyOf(q *cluster.ClientQuota, tenant, user, client string, rate cluster.QuotaRate) clientKey {
+func keyOf(q *metadata.ClientQuota, tenant, user, client string, rate metadata.QuotaRate) clientKey {
 	k := clientKey{tenant: tenant, rate: rate, kind: perUserAndClient}
-	byUser, byClient := q.Entity.User.Kind != cluster.QuotaAny, q.Entity.Client.Kind != cluster.QuotaAny
+	byUser, byClient := q.Entity.User.Kind != metadata.QuotaAny, q.Entity.Client.Kind != metadata.QuotaAny
 	if byUser {
 		k.user = user
 	}
@@ -83,14 +83,14 @@ func keyOf(q *cluster.ClientQuota, tenant, user, client string, rate cluster.Quo
 // Charge charges bytes to the quota in img that matches the user and client ID. It returns how long to throttle the
 // client, which is 0 if the client is within its quota or has none.
 func (c *Clients) Charge(
-	img *cluster.Image, tenant, user, client string, rate cluster.QuotaRate, bytes int,
+	img *metadata.Image, tenant, user, client string, rate metadata.QuotaRate, bytes int,
 ) time.Duration {
 	q := img.Quotas(tenant).Find(rate, user, client)
 	if q == nil {
 		return 0
 	}
 	// No quota can name a longer client ID, so longer IDs with the same prefix share a bucket.
-	k := keyOf(q, tenant, user, client[:min(len(client), cluster.MaxQuotaNameLength)], rate)
+	k := keyOf(q, tenant, user, client[:min(len(client), metadata.MaxQuotaNameLength)], rate)
 	now := c.now().Sub(c.start)
 	c.mu.Lock()
 	b := c.bucketLocked(k, q, now)
@@ -100,7 +100,7 @@ func (c *Clients) Charge(
 	throttle := b.charge(now, bytes)
 	c.mu.Unlock()
 	if throttle > 0 && bytes > 0 {
-		if rate == cluster.ConsumerByteRate {
+		if rate == metadata.ConsumerByteRate {
 			c.consumed.Inc()
 		} else {
 			c.produced.Inc()
@@ -110,7 +110,7 @@ func (c *Clients) Charge(
 }
 
 // bucketLocked returns the bucket for k, creating it if possible, or else q's overflow bucket.
-func (c *Clients) bucketLocked(k clientKey, q *cluster.ClientQuota, now time.Duration) *bucket {
+func (c *Clients) bucketLocked(k clientKey, q *metadata.ClientQuota, now time.Duration) *bucket {
 	if b := c.buckets[k]; b != nil {
 		return b
 	}
@@ -131,7 +131,7 @@ func (c *Clients) bucketLocked(k clientKey, q *cluster.ClientQuota, now time.Dur
 }
 
 // encodeName returns a string that uniquely identifies n, including its kind.
-func encodeName(n cluster.QuotaName) string { return string('0'+rune(n.Kind)) + n.Name }
+func encodeName(n metadata.QuotaName) string { return string('0'+rune(n.Kind)) + n.Name }
 
 // sweepLocked evicts fully refilled buckets, which are equivalent to new ones. It reports whether another bucket can
 // be added.

@@ -8,46 +8,46 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // testClients is a Clients with a fake clock and the metadata that holds its quotas.
 type testClients struct {
 	*Clients
-	image *cluster.Image
+	image *metadata.Image
 	clock *fakeClock
 }
 
 func newTestClients() *testClients {
 	clock := &fakeClock{time.UnixMilli(1_700_000_000_000)}
 	throttled := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "throttled"}, []string{"quota"})
-	return &testClients{NewClients(clock.now, throttled), cluster.NewImage(nil), clock}
+	return &testClients{NewClients(clock.now, throttled), metadata.NewImage(nil), clock}
 }
 
 func (b *testClients) setQuota(user, client string, produce, consume int64) {
-	build := cluster.NewBuilder(b.image)
-	build.PutQuota(cluster.ClientQuota{
-		Entity: cluster.QuotaEntity{Tenant: "t", User: quotaName(user), Client: quotaName(client)}, Producer: produce,
+	build := metadata.NewBuilder(b.image)
+	build.PutQuota(metadata.ClientQuota{
+		Entity: metadata.QuotaEntity{Tenant: "t", User: quotaName(user), Client: quotaName(client)}, Producer: produce,
 		Consumer: consume,
 	})
 	b.image = build.Build(b.image.Version() + 1)
 }
 
 // quotaName parses s as part of a quota entity: "" matches any name and "*" is the default entity.
-func quotaName(s string) cluster.QuotaName {
+func quotaName(s string) metadata.QuotaName {
 	switch s {
 	case "":
-		return cluster.QuotaName{}
+		return metadata.QuotaName{}
 	case "*":
-		return cluster.QuotaName{Kind: cluster.QuotaDefault}
+		return metadata.QuotaName{Kind: metadata.QuotaDefault}
 	default:
-		return cluster.QuotaName{Kind: cluster.QuotaNamed, Name: s}
+		return metadata.QuotaName{Kind: metadata.QuotaNamed, Name: s}
 	}
 }
 
 // produce charges bytes to the client's produce quota and returns the throttle time.
 func (b *testClients) produce(user, client string, bytes int) time.Duration {
-	return b.Charge(b.image, "t", user, client, cluster.ProducerByteRate, bytes)
+	return b.Charge(b.image, "t", user, client, metadata.ProducerByteRate, bytes)
 }
 
 // Four clients each send one second's quota twice. The throttle times show which of them share a bucket.
@@ -70,7 +70,7 @@ func TestClientsShareBucketByQuotaEntity(t *testing.T) {
 			var got []string
 			for _, c := range clients {
 				first, second := b.produce(c[0], c[1], 1000), b.produce(c[0], c[1], 1000)
-				if b.image.Quotas("t").Find(cluster.ProducerByteRate, c[0], c[1]) == nil {
+				if b.image.Quotas("t").Find(metadata.ProducerByteRate, c[0], c[1]) == nil {
 					got = append(got, "- -")
 					continue
 				}
@@ -99,10 +99,10 @@ func TestClientQuotaOverTime(t *testing.T) {
 	charge(0, 0)
 	charge(500*time.Millisecond, 500)
 	charge(500*time.Millisecond, 0)
-	if got := b.Charge(b.image, "t", "u", "c", cluster.ConsumerByteRate, 501); got != 2*time.Millisecond {
+	if got := b.Charge(b.image, "t", "u", "c", metadata.ConsumerByteRate, 501); got != 2*time.Millisecond {
 		t.Errorf("consumer throttle time = %v, want 2ms", got)
 	}
-	if got := b.Charge(b.image, "other", "u", "c", cluster.ProducerByteRate, 1<<20); got != 0 {
+	if got := b.Charge(b.image, "other", "u", "c", metadata.ProducerByteRate, 1<<20); got != 0 {
 		t.Errorf("same user name in another tenant was throttled for %v", got)
 	}
 	b.clock.t = b.clock.t.Add(600 * time.Millisecond)
@@ -136,7 +136,7 @@ func TestClientBucketCountIsLimited(t *testing.T) {
 	if got := b.produce("u", "later", 1000); got != 0 || len(b.buckets) != 1 {
 		t.Errorf("after refill: throttle time %v and %d buckets, want 0 and 1", got, len(b.buckets))
 	}
-	long := strings.Repeat("x", cluster.MaxQuotaNameLength)
+	long := strings.Repeat("x", metadata.MaxQuotaNameLength)
 	b.produce("u", long+"1", 1000)
 	if got := b.produce("u", long+"2", 1000); got != time.Second {
 		t.Errorf("throttle time = %v, want 1s because long ids are truncated", got)

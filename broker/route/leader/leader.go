@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
 )
 
 // deposedGrace is the least time that a leader has to respond after it has been replaced.
@@ -20,7 +20,7 @@ var ErrNone = errcode.New(errcode.NoLeader, "the shard has no leader")
 // Client finds and reaches the leaders. It is safe for concurrent use.
 type Client struct {
 	RPC     *rpc.Endpoint
-	Image   func() *cluster.Image
+	Image   func() *metadata.Image
 	Timeout time.Duration // for a call to another node; 0 means none
 }
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // hub fans out one shard's newly committed records to its live subscriptions. It buffers no records: when the high
@@ -18,7 +18,7 @@ type hub struct {
 	m     *Manager
 	shard Shard
 	id    ids.ShardID
-	topic *cluster.Topic
+	topic *metadata.Topic
 
 	waiter  broker.Waiter // registered only by run
 	encoder frameEncoder  // owned by run while running is true, otherwise guarded by mu

@@ -17,11 +17,11 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testcert"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 // fakeShard is an in-memory Shard with one record per batch. Records are committed as soon as they are appended.
@@ -122,7 +122,7 @@ func newFixture(t *testing.T, durable bool, queueCapacity int) *fixture {
 	m := newTestManager(func(f func()) bool { wg.Go(f); return true })
 	f := &fixture{t: t, events: in}
 	f.sub = m.NewSubscription(out, 0, Params{
-		Conn: transport.QUIC(server), Topic: &cluster.Topic{Tenant: "t1", Durable: durable}, Shard: &f.shard,
+		Conn: transport.QUIC(server), Topic: &metadata.Topic{Tenant: "t1", Durable: durable}, Shard: &f.shard,
 		Flags: wire.FlagOffsets, Capacity: queueCapacity, OnClose: func() {},
 	})
 	t.Cleanup(func() {

@@ -11,9 +11,9 @@ import (
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // State is the lifecycle state of a Subscription.
@@ -42,7 +42,7 @@ type Params struct {
 	ID        uint64 // unique within the connection
 	Conn      transport.Conn
 	ConnID    uint64
-	Topic     *cluster.Topic
+	Topic     *metadata.Topic
 	Shard     Shard
 	ShardID   ids.ShardID
 	Flags     wire.Flags // optional event fields to send: offsets, skipped count, timestamps

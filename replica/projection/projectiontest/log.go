@@ -7,12 +7,12 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 )
 
@@ -24,7 +24,7 @@ type Log struct {
 	Replica *replica.Replica
 	Manager *replica.Manager
 
-	image *cluster.Image // the metadata that Manager has applied
+	image *metadata.Image // the metadata that Manager has applied
 
 	mu        sync.Mutex
 	batches   []storedBatch
@@ -44,8 +44,8 @@ func NewLog() *Log { return new(Log).open() }
 // open creates l's replica and makes it the leader.
 func (l *Log) open() *Log {
 	l.Manager = replica.NewManager(replica.ManagerOptions{Self: Self, Storage: noFiles{}})
-	l.image = cluster.NewImage(nil)
-	l.Assign(cluster.Partition{Leader: Self, Epoch: 1, Replicas: []ids.BrokerID{Self}})
+	l.image = metadata.NewImage(nil)
+	l.Assign(metadata.Partition{Leader: Self, Epoch: 1, Replicas: []ids.BrokerID{Self}})
 	var err error
 	if l.Replica, err = l.Manager.Attach(ids.ShardID{Topic: topicID}, (*store)(l), true); err != nil {
 		panic(err)
@@ -56,10 +56,10 @@ func (l *Log) open() *Log {
 var topicID = ids.TopicID{1}
 
 // Assign changes the assignment of the log, which has Quorum consistency. Records cannot be replicated.
-func (l *Log) Assign(p cluster.Partition) {
-	b := cluster.NewBuilder(l.image)
-	b.ReplaceTopic(l.image.TopicByID(topicID), &cluster.Topic{
-		ID: topicID, Durable: true, Consistency: cluster.ConsistencyQuorum, Partitions: []cluster.Partition{p},
+func (l *Log) Assign(p metadata.Partition) {
+	b := metadata.NewBuilder(l.image)
+	b.ReplaceTopic(l.image.TopicByID(topicID), &metadata.Topic{
+		ID: topicID, Durable: true, Consistency: metadata.ConsistencyQuorum, Partitions: []metadata.Partition{p},
 	})
 	l.image = b.Build(l.image.Version() + 1)
 	l.Manager.ApplyImage(l.image)
@@ -87,13 +87,13 @@ func (l *Log) Term() (*replica.Term, error) {
 
 // Lead makes Self the leader in a new epoch.
 func (l *Log) Lead() {
-	l.Assign(cluster.Partition{Leader: Self, Epoch: l.Replica.Epoch() + 1, Replicas: []ids.BrokerID{Self}})
+	l.Assign(metadata.Partition{Leader: Self, Epoch: l.Replica.Epoch() + 1, Replicas: []ids.BrokerID{Self}})
 }
 
 // Resign ends the term in favor of another broker.
 func (l *Log) Resign() {
 	const other = Self + 1
-	l.Assign(cluster.Partition{Leader: other, Epoch: l.Replica.Epoch() + 1, Replicas: []ids.BrokerID{Self, other}})
+	l.Assign(metadata.Partition{Leader: other, Epoch: l.Replica.Epoch() + 1, Replicas: []ids.BrokerID{Self, other}})
 }
 
 // Pause leaves later appends uncommitted until Commit or Resume.

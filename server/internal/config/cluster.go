@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // The roles of a node.
@@ -35,14 +35,14 @@ type ClusterConfig struct {
 	SuspectAfter                                    time.Duration // 0 disables fast failover
 
 	MoveHold           time.Duration // 0 holds no requests
-	MoveLimits         cluster.MoveLimits
+	MoveLimits         metadata.MoveLimits
 	MoveBytesPerSecond int
 	RestoreAfter       time.Duration
 	RebalanceAfter     time.Duration
 	MoveHoldMax        int
-	HandoffTimeout     time.Duration    // 0 skips the handover
-	PendingFeatures    cluster.Features // not finalized when the cluster is created
-	QuorumReads        string           // "majority" or "lease"
+	HandoffTimeout     time.Duration     // 0 skips the handover
+	PendingFeatures    metadata.Features // not finalized when the cluster is created
+	QuorumReads        string            // "majority" or "lease"
 }
 
 // Enabled reports whether the node is a member of a cluster, rather than standalone.

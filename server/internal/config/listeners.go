@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // KafkaListener is the resolved configuration of one Kafka listener.
@@ -28,7 +28,7 @@ func (k *KafkaConfig) Listeners() []KafkaListener {
 	reserved := k.TLS && slices.ContainsFunc(named, func(l KafkaListener) bool { return l.Anonymous })
 	anonymous := k.AnonymousTenant != "" && !reserved
 	return slices.Insert(named, 0, KafkaListener{
-		Name: cluster.DefaultListener, Listen: k.Listen, Advertise: k.Advertise, TLS: k.TLS,
+		Name: metadata.DefaultListener, Listen: k.Listen, Advertise: k.Advertise, TLS: k.TLS,
 		Anonymous: anonymous, SASL: !anonymous || len(k.PlainUsers) > 0,
 	})
 }

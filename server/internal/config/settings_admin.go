@@ -1,6 +1,6 @@
 package config
 
-import "github.com/felixlog/felix/internal/cluster"
+import "github.com/felixlog/felix/metadata"
 
 // The default identity of the first administrator.
 const (
@@ -44,7 +44,7 @@ func adminSettings() []setting {
 }
 
 func (c *Config) validateAdmin() []error {
-	errs := errorList{cluster.ValidateName("tenant", c.Admin.Tenant)}
+	errs := errorList{metadata.ValidateName("tenant", c.Admin.Tenant)}
 	if c.Admin.Reset && c.Admin.SecretFile == "" {
 		errs.addf("--reset-admin requires admin.secret_file")
 	}

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 func membershipSettings() []setting {
@@ -30,7 +30,7 @@ func membershipSettings() []setting {
 				"0 means 3 if the cluster has at least three brokers, and otherwise 1. Brokers that are down count. If " +
 				"the controllers are also brokers, so do those that have not started yet.",
 			bind: func(c *Config) binding {
-				return bindInt(&c.Cluster.DefaultReplicationFactor, 0, cluster.MaxStreamReplicas)
+				return bindInt(&c.Cluster.DefaultReplicationFactor, 0, metadata.MaxStreamReplicas)
 			},
 		},
 		{
@@ -165,14 +165,14 @@ func leadershipSettings() []setting {
 }
 
 // bindInitialFeatures stores the features that the setting omits.
-func bindInitialFeatures(pending *cluster.Features) binding {
+func bindInitialFeatures(pending *metadata.Features) binding {
 	return binding{
 		set: func(s string) error {
-			var features cluster.Features
+			var features metadata.Features
 			for name := range strings.SplitSeq(s, ",") {
-				f, err := cluster.ParseFeature(strings.TrimSpace(name))
+				f, err := metadata.ParseFeature(strings.TrimSpace(name))
 				if s == "all" {
-					f = cluster.AllFeatures
+					f = metadata.AllFeatures
 				} else if err != nil && s != "none" {
 					return err
 				}
@@ -181,14 +181,14 @@ func bindInitialFeatures(pending *cluster.Features) binding {
 			if missing := features.MissingPrerequisites(); missing != 0 {
 				return fmt.Errorf("these features also require %v", missing)
 			}
-			*pending = cluster.AllFeatures &^ features
+			*pending = metadata.AllFeatures &^ features
 			return nil
 		},
 		get: func() string {
 			if *pending == 0 {
 				return "all"
 			}
-			return cmp.Or(strings.Join((cluster.AllFeatures&^*pending).Names(), ","), "none")
+			return cmp.Or(strings.Join((metadata.AllFeatures&^*pending).Names(), ","), "none")
 		},
 	}
 }

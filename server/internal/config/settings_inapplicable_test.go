@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // fieldsConsumed finds the fields of the struct v that hold a setting, by changing each one and watching get. It
@@ -64,11 +64,11 @@ func TestEverySettingHasAnEffectOrIsInapplicable(t *testing.T) {
 		c := new(Config)
 		check(s.name(), s.Inapplicable, c, s.bind(c).get)
 	}
-	for _, d := range cluster.TopicConfigs() {
+	for _, d := range kafkaconfig.TopicConfigs() {
 		if f.reachesConsumer(f.overrides[d.Name]) && d.Inapplicable() == "" {
 			continue
 		}
-		c := new(cluster.TopicConfig)
+		c := new(kafkaconfig.TopicConfig)
 		check("topic config "+d.Name, d.Inapplicable(), c, func() string { return d.Value(c) })
 	}
 }

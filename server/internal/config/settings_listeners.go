@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 func listenerSettings() []setting {
@@ -125,7 +125,7 @@ func checkProtocol(s string) error {
 
 func (c *Config) validateNamedListeners() []error {
 	k := &c.Kafka
-	errs := errorList{cluster.ValidateName("tenant", k.DefaultTenant)}
+	errs := errorList{metadata.ValidateName("tenant", k.DefaultTenant)}
 	for _, v := range slices.Concat(k.NamedAdvertise, k.NamedSecurity) {
 		if k.NamedListen.get(v.name) == "" {
 			errs.addf("listener %s has an advertised address or a security protocol, but is not in kafka.listeners", v.name)
@@ -150,7 +150,7 @@ func (c *Config) listenerProblem(l KafkaListener) string {
 	switch {
 	case !c.HasRole(RoleBroker):
 		return "requires the broker role"
-	case l.Name == cluster.DefaultListener && c.Kafka.Listen != "":
+	case l.Name == metadata.DefaultListener && c.Kafka.Listen != "":
 		return "is already the name of kafka.listen"
 	case host == "" || ip.IsUnspecified() || l.Advertise != "" && portOf(l.Advertise) == "":
 		return "needs an address that clients can reach in kafka.advertised_listeners"

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 func quotaSettings() []setting {
@@ -81,7 +81,7 @@ func parseQuota(entry string) (tenant string, rate broker.PublishRate, err error
 	if len(fields) != 3 {
 		return "", rate, errors.New("each comma-separated entry must be tenant:bytes:records")
 	}
-	if err := cluster.ValidateName("tenant", fields[0]); err != nil {
+	if err := metadata.ValidateName("tenant", fields[0]); err != nil {
 		return "", rate, err
 	}
 	if rate.Bytes, err = parseBytes(fields[1]); err != nil {

@@ -3,6 +3,8 @@ package config
 import (
 	"math"
 	"time"
+
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 func storageSettings() []setting {
@@ -115,4 +117,16 @@ func storageSettings() []setting {
 			bind: func(c *Config) binding { return bindInt(&c.Storage.OpenParallel, 1, 256) },
 		},
 	}
+}
+
+// TopicDefaults returns Kafka's default topic config with the node's storage settings applied.
+func (c *Config) TopicDefaults() *kafkaconfig.TopicConfig {
+	s := &c.Storage
+	t := kafkaconfig.DefaultTopicConfig()
+	t.SegmentBytes = s.SegmentBytes
+	t.RetentionBytes = s.RetentionBytes
+	t.RetentionMs = max(s.Retention.Milliseconds(), -1)
+	t.IndexIntervalBytes = int32(s.IndexSpacingBytes)
+	t.Preallocate = s.Preallocate
+	return t
 }

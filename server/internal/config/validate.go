@@ -7,7 +7,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // validate checks for invalid combinations of settings and reports all of them in one error.
@@ -135,12 +135,12 @@ func (l *Loaded) devModeHint() string {
 // created directories and bound ports.
 func (l *Loaded) validateNames() []error {
 	k := &l.Config.Kafka
-	errs := []error{cluster.ValidateName("namespace", k.DefaultNamespace)}
+	errs := []error{metadata.ValidateName("namespace", k.DefaultNamespace)}
 	if k.AnonymousTenant != "" {
-		errs = append(errs, cluster.ValidateName("tenant", k.AnonymousTenant))
+		errs = append(errs, metadata.ValidateName("tenant", k.AnonymousTenant))
 	}
 	for _, u := range k.PlainUsers {
-		errs = append(errs, cluster.ValidateName("tenant", u.Tenant))
+		errs = append(errs, metadata.ValidateName("tenant", u.Tenant))
 	}
 	return errs
 }

@@ -9,7 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
 )
@@ -33,10 +33,10 @@ type Issuer struct {
 	// sync is Keyring.Sync, or nil if files is not shared.
 	sync func(context.Context) error
 	// publish makes a key the tenant's only development key. isPublished reports whether the tenant has the key.
-	publish     func(context.Context, cluster.NewSigningKey) error
-	isPublished func(cluster.NewSigningKey) bool
+	publish     func(context.Context, metadata.NewSigningKey) error
+	isPublished func(metadata.NewSigningKey) bool
 
-	key    cluster.NewSigningKey
+	key    metadata.NewSigningKey
 	minted time.Time // wall-clock time, because the monotonic clock stops while the machine is suspended
 }
 
@@ -46,8 +46,8 @@ func NewIssuer(c *config.Config, keys Keyring, now func() time.Time) *Issuer {
 	d := &Issuer{
 		files: Files{c.DevDir()}, local: Files{c.LocalDevDir()},
 		tenant: tenant, namespace: c.Kafka.DefaultNamespace, now: now,
-		publish:     func(ctx context.Context, key cluster.NewSigningKey) error { return keys.publish(ctx, tenant, key) },
-		isPublished: func(key cluster.NewSigningKey) bool { return keys.hasKey(tenant, key.Seed) },
+		publish:     func(ctx context.Context, key metadata.NewSigningKey) error { return keys.publish(ctx, tenant, key) },
+		isPublished: func(key metadata.NewSigningKey) bool { return keys.hasKey(tenant, key.Seed) },
 	}
 	if c.SharedDevDir != "" {
 		d.sync = keys.Sync
@@ -88,7 +88,7 @@ func (d *Issuer) ensureKey(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if !created && !d.isPublished(cluster.NewSigningKey{Seed: seed}) {
+	if !created && !d.isPublished(metadata.NewSigningKey{Seed: seed}) {
 		if seed, err = d.files.createSeed(); err != nil {
 			return err
 		}
@@ -105,7 +105,7 @@ func (d *Issuer) ensureSharedKey(ctx context.Context) error {
 	if d.sync == nil {
 		return d.ensureKey(ctx)
 	}
-	if seed, err := d.files.ReadSeed(); err == nil && d.isPublished(cluster.NewSigningKey{Seed: seed}) {
+	if seed, err := d.files.ReadSeed(); err == nil && d.isPublished(metadata.NewSigningKey{Seed: seed}) {
 		d.key = developmentKey(seed) // skip the lock, so that a paused node cannot block a restart
 		return nil
 	}

@@ -13,8 +13,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestDevelopmentTokensAreRenewed(t *testing.T) {
@@ -29,8 +29,8 @@ func TestDevelopmentTokensAreRenewed(t *testing.T) {
 			defer mu.Unlock()
 			return time.Now().Add(ahead)
 		}}
-		d.isPublished = func(key cluster.NewSigningKey) bool { return true }
-		d.publish = func(_ context.Context, key cluster.NewSigningKey) error {
+		d.isPublished = func(key metadata.NewSigningKey) bool { return true }
+		d.publish = func(_ context.Context, key metadata.NewSigningKey) error {
 			published = append(published, key.ID)
 			return nil
 		}

@@ -15,23 +15,23 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Keyring publishes and retires development keys in the cluster metadata.
 type Keyring struct {
 	// Image returns the current metadata.
-	Image func() *cluster.Image
+	Image func() *metadata.Image
 	// Propose applies a metadata command, and returns an error if it is rejected.
-	Propose func(context.Context, cluster.Command) (cluster.Result, error)
+	Propose func(context.Context, metadata.Command) (metadata.Result, error)
 	// Sync waits until Image includes the changes that other nodes have made.
 	Sync   func(context.Context) error
 	Logger *zap.Logger
 }
 
 // developmentKey returns the key for seed, with the development prefix on its ID.
-func developmentKey(seed []byte) cluster.NewSigningKey {
-	k := cluster.KeyFromSeed(seed)
+func developmentKey(seed []byte) metadata.NewSigningKey {
+	k := metadata.KeyFromSeed(seed)
 	k.ID = auth.DevelopmentKeyPrefix + k.ID
 	return k
 }
@@ -40,18 +40,18 @@ func developmentKey(seed []byte) cluster.NewSigningKey {
 func (r Keyring) hasKey(tenant string, seed []byte) bool {
 	t := r.Image().Tenant(tenant)
 	public := ed25519.NewKeyFromSeed(seed)[ed25519.SeedSize:] // only controllers know the seeds
-	return t != nil && slices.ContainsFunc(t.Keys, func(k cluster.SigningKey) bool { return bytes.Equal(k.Public, public) })
+	return t != nil && slices.ContainsFunc(t.Keys, func(k metadata.SigningKey) bool { return bytes.Equal(k.Public, public) })
 }
 
 // publish adds key to the tenant and retires all earlier development keys, which invalidates their tokens. The key
 // becomes the tenant's signing key unless a regular key already is.
-func (r Keyring) publish(ctx context.Context, tenant string, key cluster.NewSigningKey) error {
+func (r Keyring) publish(ctx context.Context, tenant string, key metadata.NewSigningKey) error {
 	t := r.Image().Tenant(tenant)
 	if t == nil {
 		return fmt.Errorf("tenant %s does not exist", tenant)
 	}
 	if _, ok := t.Key(key.ID); !ok {
-		if len(t.Keys) >= cluster.MaxSigningKeys {
+		if len(t.Keys) >= metadata.MaxSigningKeys {
 			if err := r.retireAll(ctx, key.Seed, key.ID); err != nil {
 				return err
 			}
@@ -59,12 +59,12 @@ func (r Keyring) publish(ctx context.Context, tenant string, key cluster.NewSign
 				return fmt.Errorf("tenant %s does not exist", tenant)
 			}
 		}
-		if _, err := r.Propose(ctx, cluster.PutSigningKey{Tenant: tenant, Key: key}); err != nil {
+		if _, err := r.Propose(ctx, metadata.PutSigningKey{Tenant: tenant, Key: key}); err != nil {
 			return err
 		}
 	}
 	if k, ok := t.CurrentKey(); !ok || isDevelopmentKey(k, key.Seed) && k.ID != key.ID {
-		if _, err := r.Propose(ctx, cluster.ActivateSigningKey{Tenant: tenant, ID: key.ID}); err != nil {
+		if _, err := r.Propose(ctx, metadata.ActivateSigningKey{Tenant: tenant, ID: key.ID}); err != nil {
 			return err
 		}
 	}
@@ -73,7 +73,7 @@ func (r Keyring) publish(ctx context.Context, tenant string, key cluster.NewSign
 
 // isDevelopmentKey reports whether k has the development ID prefix or the development seed. Earlier versions
 // published the key without the prefix.
-func isDevelopmentKey(k cluster.SigningKey, seed []byte) bool {
+func isDevelopmentKey(k metadata.SigningKey, seed []byte) bool {
 	return strings.HasPrefix(k.ID, auth.DevelopmentKeyPrefix) || len(seed) > 0 && bytes.Equal(k.Seed, seed)
 }
 
@@ -86,12 +86,12 @@ func (r Keyring) retireAll(ctx context.Context, seed []byte, keepID string) erro
 			if k.ID == keepID || !isDevelopmentKey(k, seed) {
 				continue
 			}
-			if k.State == cluster.KeyCurrent {
+			if k.State == metadata.KeyCurrent {
 				if err := r.replaceSigningKey(ctx, t.Name, seed); err != nil {
 					return err
 				}
 			}
-			if _, err := r.Propose(ctx, cluster.RetireSigningKey{Tenant: t.Name, ID: k.ID}); err != nil {
+			if _, err := r.Propose(ctx, metadata.RetireSigningKey{Tenant: t.Name, ID: k.ID}); err != nil {
 				return err
 			}
 			r.Logger.Info("development key retired", zap.String("tenant", t.Name), zap.String("kid", k.ID))
@@ -107,7 +107,7 @@ func (r Keyring) replaceSigningKey(ctx context.Context, tenant string, seed []by
 	if t == nil {
 		return fmt.Errorf("tenant %s does not exist", tenant)
 	}
-	findKey := func(state cluster.KeyState) string {
+	findKey := func(state metadata.KeyState) string {
 		for _, k := range t.Keys {
 			if k.State == state && !isDevelopmentKey(k, seed) {
 				return k.ID
@@ -115,18 +115,18 @@ func (r Keyring) replaceSigningKey(ctx context.Context, tenant string, seed []by
 		}
 		return ""
 	}
-	id := findKey(cluster.KeyStaged)
-	if id == "" && len(t.Keys) >= cluster.MaxSigningKeys {
-		id = findKey(cluster.KeyPrevious)
+	id := findKey(metadata.KeyStaged)
+	if id == "" && len(t.Keys) >= metadata.MaxSigningKeys {
+		id = findKey(metadata.KeyPrevious)
 	}
 	if id == "" {
-		next := cluster.KeyFromSeed(NewSeed())
-		if _, err := r.Propose(ctx, cluster.PutSigningKey{Tenant: tenant, Key: next}); err != nil {
+		next := metadata.KeyFromSeed(NewSeed())
+		if _, err := r.Propose(ctx, metadata.PutSigningKey{Tenant: tenant, Key: next}); err != nil {
 			return err
 		}
 		id = next.ID
 	}
-	_, err := r.Propose(ctx, cluster.ActivateSigningKey{Tenant: tenant, ID: id})
+	_, err := r.Propose(ctx, metadata.ActivateSigningKey{Tenant: tenant, ID: id})
 	return err
 }
 

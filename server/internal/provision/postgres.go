@@ -5,6 +5,8 @@ import (
 	"os"
 	"strings"
 
+	"github.com/felixlog/felix/controller/pgstore"
+	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
 )
 
@@ -47,4 +49,12 @@ func (d Deployment) copyPostgresURL(h Host) error {
 		return err
 	}
 	return datadir.WriteFile(d.path(h.Node, postgresURLFile), url, 0o600)
+}
+
+// PostgresDatabase returns the database that the settings name.
+func PostgresDatabase(c *config.PostgresConfig) (db pgstore.Database, err error) {
+	if db = (pgstore.Database{URL: c.URL, Timeout: c.Timeout}); db.URL == "" {
+		db.URL, err = ReadPostgresURL(c.URLPath)
+	}
+	return db, err
 }

@@ -11,9 +11,9 @@ import (
 	"path/filepath"
 
 	"github.com/felixlog/felix/controller"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/journal"
+	"github.com/felixlog/felix/metadata"
 )
 
 const (
@@ -31,7 +31,7 @@ var (
 // Catalog is a backup copy of the cluster metadata, with the journal's position at the same moment. It is used to
 // detect and repair lost or outdated state. The image and the position must be durable before the catalog is saved.
 type Catalog struct {
-	Image   *cluster.Image
+	Image   *metadata.Image
 	Journal journal.Position
 }
 

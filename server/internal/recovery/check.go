@@ -12,11 +12,11 @@ import (
 
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/raftstore"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/datadir"
 	"github.com/felixlog/felix/server/internal/devmode"
 )
@@ -36,7 +36,7 @@ type State struct {
 	// Findings lists the problems that are not confined to one log.
 	Findings []log.Finding
 	// Image is the newest intact metadata, from raft/ or the catalog. It is nil if there is none.
-	Image *cluster.Image
+	Image *metadata.Image
 
 	dir     string
 	used    bool          // a node has served from the directory, so missing state has been lost
@@ -199,7 +199,7 @@ func (s *State) CheckDevKey() {
 func (s *State) InspectLogs(
 	opts log.InspectOptions, progress func(done, total int, shard *log.ShardReport),
 ) (*log.Report, error) {
-	img, selected := cmp.Or(s.Image, cluster.NewImage(nil)), opts.Shards
+	img, selected := cmp.Or(s.Image, metadata.NewImage(nil)), opts.Shards
 	opts.IgnoreJournal, opts.ReportMissing = s.reported(journalName), true
 	opts.Shards = func(id ids.ShardID) bool {
 		return (selected == nil || selected(id)) && (img.TopicByID(id.Topic) != nil || !img.WasDeleted(id.Topic))
@@ -237,7 +237,7 @@ func (s *State) InspectLogs(
 }
 
 // partitionOf returns the metadata of a shard, or nil if img does not have it.
-func partitionOf(img *cluster.Image, id ids.ShardID) *cluster.Partition {
+func partitionOf(img *metadata.Image, id ids.ShardID) *metadata.Partition {
 	if t := img.TopicByID(id.Topic); t != nil && int(id.Partition) < len(t.Partitions) {
 		return &t.Partitions[id.Partition]
 	}

@@ -6,11 +6,11 @@ import (
 	"slices"
 
 	"github.com/felixlog/felix/groups"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
 )
 
 // commitKey identifies a committed offset.
@@ -40,7 +40,7 @@ func (s *State) CommitsBeyondEnd(report *log.Report) ([]string, error) {
 		}
 	}
 	for i := range report.Shards {
-		if r := &report.Shards[i]; r.Shard.Topic == cluster.GroupsTopicID {
+		if r := &report.Shards[i]; r.Shard.Topic == metadata.GroupsTopicID {
 			if err := r.EachBatch(vfs.OS{}, func(batch []byte) error { return eachChange(batch, apply) }); err != nil {
 				return nil, fmt.Errorf("read %s: %w", s.Name(r.Shard), err)
 			}

@@ -4,11 +4,11 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/datadir"
 )
 
@@ -34,7 +34,7 @@ func (s *State) journalVerdict(loadErr error) log.Verdict {
 }
 
 // dependsOn reports whether b may have the only complete copy of p.
-func dependsOn(t *cluster.Topic, p *cluster.Partition, b ids.BrokerID) bool {
+func dependsOn(t *metadata.Topic, p *metadata.Partition, b ids.BrokerID) bool {
 	if !t.Durable || !slices.Contains(p.Replicas, b) {
 		return false
 	}

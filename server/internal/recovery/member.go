@@ -13,20 +13,20 @@ import (
 
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/raftstore"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/datadir"
 )
 
 // isClustered reports whether img, which may be nil, describes a node with a peer listener.
-func isClustered(img *cluster.Image) bool {
-	return img != nil && slices.ContainsFunc(img.Nodes(), func(n cluster.Node) bool { return n.PeerAddr != "" })
+func isClustered(img *metadata.Image) bool {
+	return img != nil && slices.ContainsFunc(img.Nodes(), func(n metadata.Node) bool { return n.PeerAddr != "" })
 }
 
 // checkMemberRaft classifies the result of loading a cluster member's metadata log. A member never rebuilds that log,
 // because the result would differ from the other members' logs. It discards the log and copies the leader's.
-func (s *State) checkMemberRaft(img *cluster.Image, stored raftstore.Stored, err error) {
+func (s *State) checkMemberRaft(img *metadata.Image, stored raftstore.Stored, err error) {
 	const remedy = "; it is copied again from the other controllers"
 	switch saved := s.catalog.Image; {
 	case errors.Is(err, fs.ErrNotExist):

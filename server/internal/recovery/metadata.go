@@ -13,9 +13,9 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/raftstore"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 )
 
 const (
@@ -58,8 +58,8 @@ func (u *usage) add(id ids.ShardID, epoch ids.LeaderEpoch, producers iter.Seq[in
 
 // advance returns the next version of img, with every leader epoch and the next producer ID raised above the values
 // in both img and u.
-func (u *usage) advance(img *cluster.Image) *cluster.Image {
-	b := cluster.NewBuilder(img)
+func (u *usage) advance(img *metadata.Image) *metadata.Image {
+	b := metadata.NewBuilder(img)
 	b.SetNextProducerID(max(img.NextProducerID(), u.nextProducerID) + producerIDMargin)
 	for t := range img.EachTopic {
 		next := t.Clone()
@@ -75,7 +75,7 @@ func (u *usage) advance(img *cluster.Image) *cluster.Image {
 }
 
 // replaceRaft replaces the metadata log with one that holds img.
-func (s *State) replaceRaft(img *cluster.Image, q quarantine) error {
+func (s *State) replaceRaft(img *metadata.Image, q quarantine) error {
 	if len(img.Nodes()) != 1 {
 		return errors.New("only the metadata log of a single-node cluster can be rebuilt")
 	}
@@ -83,7 +83,7 @@ func (s *State) replaceRaft(img *cluster.Image, q quarantine) error {
 }
 
 // installRaft replaces the metadata log with one that holds img and has node as its only member.
-func (s *State) installRaft(img *cluster.Image, node ids.NodeID, q quarantine) error {
+func (s *State) installRaft(img *metadata.Image, node ids.NodeID, q quarantine) error {
 	temp := s.path(raftName + ".tmp")
 	if err := os.RemoveAll(temp); err != nil {
 		return err
@@ -98,7 +98,7 @@ func (s *State) installRaft(img *cluster.Image, node ids.NodeID, q quarantine) e
 }
 
 // unknownLogs returns the partition count that each topic needs so that img covers all logs.
-func unknownLogs(img *cluster.Image, report *log.Report) map[ids.TopicID]int32 {
+func unknownLogs(img *metadata.Image, report *log.Report) map[ids.TopicID]int32 {
 	counts := map[ids.TopicID]int32{}
 	for i := range report.Shards {
 		if id := report.Shards[i].Shard; img == nil || partitionOf(img, id) == nil {
@@ -110,15 +110,15 @@ func unknownLogs(img *cluster.Image, report *log.Report) map[ids.TopicID]int32 {
 
 // adopt returns metadata in which each topic in counts exists with that many partitions. It starts from the surviving
 // metadata, or from a new cluster if there is none.
-func (p *Plan) adopt(ctx context.Context, counts map[ids.TopicID]int32, o Options) (_ *cluster.Image, err error) {
+func (p *Plan) adopt(ctx context.Context, counts map[ids.TopicID]int32, o Options) (_ *metadata.Image, err error) {
 	c, err := controller.Open(ctx, controller.Options{Store: controller.Draft(p.state.Image)})
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, c.Close()) }()
-	var commands []cluster.Command
+	var commands []metadata.Command
 	if len(c.Image().Nodes()) == 0 {
-		commands = append(commands, cluster.RegisterNode{ID: p.state.owner})
+		commands = append(commands, metadata.RegisterNode{ID: p.state.owner})
 	}
 	for _, id := range slices.SortedFunc(maps.Keys(counts), ids.TopicID.Compare) {
 		commands = append(commands, p.adoptTopic(c.Image(), id, counts[id], o)...)
@@ -136,31 +136,31 @@ func (p *Plan) adopt(ctx context.Context, counts map[ids.TopicID]int32, o Option
 }
 
 // adoptTopic returns the commands that create or extend topic id so that it has count partitions.
-func (p *Plan) adoptTopic(img *cluster.Image, id ids.TopicID, count int32, o Options) (commands []cluster.Command) {
+func (p *Plan) adoptTopic(img *metadata.Image, id ids.TopicID, count int32, o Options) (commands []metadata.Command) {
 	if t := img.TopicByID(id); t != nil {
 		p.step("Grow topic %s/%s to the %d partitions found on disk.", t.Tenant, t.FullName(), count)
-		return append(commands, cluster.CreatePartitions{
-			Topics: []cluster.NewPartitions{{Topic: cluster.TopicRef{ID: id}, Count: count}},
+		return append(commands, metadata.CreatePartitions{
+			Topics: []metadata.NewPartitions{{Topic: metadata.TopicRef{ID: id}, Count: count}},
 		})
 	}
-	topic := cluster.GroupsTopic()
-	if id == cluster.TransactionsTopicID {
-		topic = cluster.TransactionsTopic()
+	topic := metadata.GroupsTopic()
+	if id == metadata.TransactionsTopicID {
+		topic = metadata.TransactionsTopic()
 	}
 	if id != topic.ID {
-		topic = cluster.NewTopic{
-			ID: id, Tenant: o.Tenant, Namespace: cluster.DefaultNamespace, CreateNamespace: true,
+		topic = metadata.NewTopic{
+			ID: id, Tenant: o.Tenant, Namespace: metadata.DefaultNamespace, CreateNamespace: true,
 			Name:       cmp.Or(o.Names[id], "recovered-"+id.String()),
 			Partitions: count, ReplicationFactor: 1, Durable: true, CreatedByKafka: true,
 			// The original config is unknown, so nothing may be deleted.
 			Overrides: map[string]string{"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"},
 		}
 		if img.Tenant(o.Tenant) == nil {
-			commands = append(commands, cluster.CreateTenant{Name: o.Tenant})
+			commands = append(commands, metadata.CreateTenant{Name: o.Tenant})
 		}
 		p.step("Recover the logs of %s as topic %s in tenant %s (partitions: %d, unlimited retention).\n"+
 			"  Lost: its name, tenant and config. Use --name and --tenant to choose the first two.",
 			id, topic.Name, o.Tenant, count)
 	}
-	return append(commands, cluster.CreateTopics{Topics: []cluster.NewTopic{topic}})
+	return append(commands, metadata.CreateTopics{Topics: []metadata.NewTopic{topic}})
 }

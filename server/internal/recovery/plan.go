@@ -11,11 +11,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
+	"github.com/felixlog/felix/metadata"
 )
 
 // Options supplies what a repair cannot read from the data directory.
@@ -41,7 +41,7 @@ type Plan struct {
 	state      *State
 	quarantine quarantine
 	logs       []*log.Salvage
-	image      *cluster.Image // replaces the metadata log if not nil
+	image      *metadata.Image // replaces the metadata log if not nil
 	report     *log.Report
 
 	salvagesReplica bool // a log of a replicated shard is among logs
@@ -116,10 +116,10 @@ func (p *Plan) planLog(r *log.ShardReport, used *usage) error {
 		lost = append(lost, fmt.Sprintf("any records from offset %d on", salvage.End))
 	}
 	text := cmp.Or(strings.Join(lost, ", "), "no records")
-	if len(lost) > 0 && r.Shard.Topic == cluster.GroupsTopicID {
+	if len(lost) > 0 && r.Shard.Topic == metadata.GroupsTopicID {
 		text += ". These held consumer group state: an affected group returns to its previous commit, if it has one"
 	}
-	if len(lost) > 0 && r.Shard.Topic == cluster.TransactionsTopicID {
+	if len(lost) > 0 && r.Shard.Topic == metadata.TransactionsTopicID {
 		text += ". These held transaction state: an affected transaction is aborted wherever it is still open"
 	}
 	if len(lost) > 0 && r.Shard.Kind == ids.QueueLog {

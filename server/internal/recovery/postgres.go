@@ -9,8 +9,8 @@ import (
 
 	"github.com/felixlog/felix/controller/pgstore"
 	"github.com/felixlog/felix/controller/raftstore"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
 )
 
 // ErrStandalone means that the data directory must belong to a cluster before its metadata can move to Postgres.
@@ -66,6 +66,6 @@ func (s *State) ExportFromPostgres(ctx context.Context, db pgstore.Database, now
 }
 
 // startLineage gives img a version above any that its previous store can have reached.
-func startLineage(img *cluster.Image) *cluster.Image {
-	return cluster.NewBuilder(img).Build(raftstore.NextLineage(img.Version()))
+func startLineage(img *metadata.Image) *metadata.Image {
+	return metadata.NewBuilder(img).Build(raftstore.NextLineage(img.Version()))
 }

@@ -11,17 +11,18 @@ import (
 	"strings"
 	"time"
 
+	"github.com/felixlog/felix/admin/backup"
+	"github.com/felixlog/felix/admin/backup/archive"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/raftstore"
-	"github.com/felixlog/felix/internal/backup"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
-	"github.com/felixlog/felix/server/internal/archive"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 	"github.com/felixlog/felix/server/internal/datadir"
 )
 
@@ -42,12 +43,12 @@ type Restore struct {
 	Manifest   *backup.Manifest
 	Dir        string
 	Node       ids.NodeID
-	Defaults   *cluster.TopicConfig
+	Defaults   *kafkaconfig.TopicConfig
 
 	// These fields must be equal on all nodes.
-	Name        string         // distinguishes this cluster from others that are restored from the same backup
-	Brokers     []cluster.Node // with only ID and Rack
-	Controllers []ids.NodeID   // empty for a standalone node
+	Name        string          // distinguishes this cluster from others that are restored from the same backup
+	Brokers     []metadata.Node // with only ID and Rack
+	Controllers []ids.NodeID    // empty for a standalone node
 }
 
 // Restored summarizes a restore.
@@ -134,7 +135,7 @@ func (r *Restore) clear() error {
 }
 
 // plan returns the metadata of the new cluster.
-func (r *Restore) plan(ctx context.Context) (*cluster.Image, error) {
+func (r *Restore) plan(ctx context.Context) (*metadata.Image, error) {
 	if err := r.Repository.CheckComplete(ctx, r.Manifest); err != nil {
 		return nil, err
 	}
@@ -153,7 +154,7 @@ func (r *Restore) plan(ctx context.Context) (*cluster.Image, error) {
 	}
 	img = startLineage(new(usage).advance(img)) // clients may hold epochs and producer IDs from after the backup
 	nodes := slices.Clone(r.Brokers)
-	slices.SortFunc(nodes, func(a, b cluster.Node) int { return strings.Compare(string(a.ID), string(b.ID)) })
+	slices.SortFunc(nodes, func(a, b metadata.Node) int { return strings.Compare(string(a.ID), string(b.ID)) })
 	for i := range nodes {
 		if n := &nodes[i]; len(r.Controllers) > 0 {
 			// A node that starts without a restore has another directory ID, so its empty logs are not trusted.
@@ -174,7 +175,7 @@ func (r *Restore) founder() ids.NodeID {
 }
 
 // share returns the part of the backup that this node stores.
-func (r *Restore) share(img *cluster.Image) *backup.Manifest {
+func (r *Restore) share(img *metadata.Image) *backup.Manifest {
 	self, isBroker := img.NodeByID(r.Node)
 	m := *r.Manifest
 	m.Logs = slices.DeleteFunc(slices.Clone(m.Logs), func(l backup.Log) bool {
@@ -183,7 +184,7 @@ func (r *Restore) share(img *cluster.Image) *backup.Manifest {
 	return &m
 }
 
-func (r *Restore) write(ctx context.Context, img *cluster.Image, logs []backup.Log) error {
+func (r *Restore) write(ctx context.Context, img *metadata.Image, logs []backup.Log) error {
 	if err := r.clear(); err != nil {
 		return err
 	}
@@ -203,7 +204,7 @@ func (r *Restore) write(ctx context.Context, img *cluster.Image, logs []backup.L
 }
 
 // writeLogs writes the logs and the journal, and leaves them as a clean shutdown would.
-func (r *Restore) writeLogs(ctx context.Context, img *cluster.Image, logs []backup.Log) error {
+func (r *Restore) writeLogs(ctx context.Context, img *metadata.Image, logs []backup.Log) error {
 	j, err := journal.Open(vfs.OS{}, r.path(journalName), journal.Options{})
 	if err != nil {
 		return err
@@ -221,7 +222,7 @@ func (r *Restore) writeLogs(ctx context.Context, img *cluster.Image, logs []back
 			return err
 		}
 		err = archive.Import(ctx, r.Repository, &logs[i], l)
-		if err == nil && id.Topic == cluster.TransactionsTopicID {
+		if err == nil && id.Topic == metadata.TransactionsTopicID {
 			err = fenceProducers(l)
 		}
 		return errors.Join(err, l.Close(true))

@@ -4,9 +4,9 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/felixlog/felix/groups/txn"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/txn"
 )
 
 const (

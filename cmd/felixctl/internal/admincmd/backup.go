@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/felixlog/felix/admin/backup"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/internal/backup"
-	"github.com/felixlog/felix/internal/backup/objectstore"
+	"github.com/felixlog/felix/internal/objectstore"
 )
 
 func (a *app) backupCommand() *cobra.Command {

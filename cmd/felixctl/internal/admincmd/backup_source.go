@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/felixlog/felix/admin/backup"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/internal/backup"
 	"github.com/felixlog/felix/internal/ids"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 // Exit statuses, as documented in docs/reference/felixctl.md.
@@ -83,9 +83,9 @@ func ExitStatusOf(err error) int {
 	switch {
 	case errors.As(err, &s):
 		return s.status
-	case errors.Is(err, kafkaadmin.ErrNotFound):
+	case errors.Is(err, kafka.ErrNotFound):
 		return ExitNotFound
-	case errors.Is(err, kafkaadmin.ErrRejected):
+	case errors.Is(err, kafka.ErrRejected):
 		return ExitRejected
 	case errors.As(err, &file):
 		return ExitFailure // checked first because the wrapped syscall.Errno also implements net.Error

@@ -11,9 +11,9 @@ import (
 
 	"github.com/gofrs/flock"
 
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
-	"github.com/felixlog/felix/controller/api/apitypes"
 )
 
 // Login is the content of a login file, which "felixctl login" creates.

@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/cmd/felixctl/internal/admincmd"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/controller/api/apitypes"
 )
 
 func TestStreamLifecycle(t *testing.T) {

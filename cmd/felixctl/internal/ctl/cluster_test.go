@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/cmd/felixctl/internal/admincmd"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/server/servertest"
 )
 

@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/controller/api/apitypes"
 )
 
 // TestControlAPIConnectionErrors checks the exit status and message for invalid tokens and connection settings.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/servertest"
 )
 
@@ -26,7 +26,7 @@ func TestClusterServesWhileFeaturesAreFinalizedOneByOne(t *testing.T) {
 	await(cli.ExitRejected, "features finalize fenced_caches --yes", "finalize generation_start, majority_ack first")
 	await(cli.ExitNotFound, "features finalize other --yes", "use one of")
 	await(cli.ExitOK, "features ls", "generation_start  no")
-	for _, name := range cluster.AllFeatures.Names() {
+	for _, name := range metadata.AllFeatures.Names() {
 		await(cli.ExitOK, "pub orders "+name, "")
 		await(cli.ExitOK, "cache put prices last "+name, "")
 		await(cli.ExitOK, "features finalize "+name+" --dry-run", "can be finalized")

@@ -12,9 +12,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/kafkacmd"
-	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 // startNodeWithRecords starts a node with the topics orders (3 partitions of 10 records, one second apart from
@@ -113,7 +113,7 @@ func TestGroupLifecycleOnFelix(t *testing.T) {
 
 	member := joinGroup(t, addr, "billing")
 	consumeAndCommit(t, member)
-	rows := decode[[]kafkaadmin.GroupRow](t, expectRun(t, cli.ExitOK, "", []string{"group", "list", "-o", "json", b}))
+	rows := decode[[]kafka.GroupRow](t, expectRun(t, cli.ExitOK, "", []string{"group", "list", "-o", "json", b}))
 	if len(rows) != 1 || rows[0].Group != "billing" || rows[0].State != "Stable" || rows[0].Type != "classic" ||
 		rows[0].ProtocolType != "consumer" || rows[0].Members != 1 {
 		t.Errorf("got %+v", rows)
@@ -133,7 +133,7 @@ func TestGroupLifecycleOnFelix(t *testing.T) {
 		info.Members[0].ClientID != "biller" || info.Coordinator.Port == 0 || info.Protocol == "" {
 		t.Fatalf("got %+v", info)
 	}
-	if diff := cmp.Diff([]kafkaadmin.TopicPartitions{{Topic: "orders", Partitions: []int32{0, 1, 2}}}, info.Members[0].Partitions); diff != "" {
+	if diff := cmp.Diff([]kafka.TopicPartitions{{Topic: "orders", Partitions: []int32{0, 1, 2}}}, info.Members[0].Partitions); diff != "" {
 		t.Error(diff)
 	}
 	if info.TotalLag == nil || *info.TotalLag != 4 || len(info.Offsets) != 3 || info.Offsets[1].End != 14 ||
@@ -178,7 +178,7 @@ func TestGroupLifecycleOnFelix(t *testing.T) {
 	if got := expectRun(t, cli.ExitOK, "", []string{"group", "delete", "other", "--yes", "-o", "json", b}).out; !strings.Contains(got, `"deleted": true`) {
 		t.Errorf("got %s", got)
 	}
-	if rows := decode[[]kafkaadmin.GroupRow](t, expectRun(t, cli.ExitOK, "", []string{"group", "list", "-o", "json", b})); len(rows) != 0 {
+	if rows := decode[[]kafka.GroupRow](t, expectRun(t, cli.ExitOK, "", []string{"group", "list", "-o", "json", b})); len(rows) != 0 {
 		t.Errorf("got %+v, want none", rows)
 	}
 }

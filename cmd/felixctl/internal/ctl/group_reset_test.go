@@ -12,8 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 func TestResetOffsets(t *testing.T) {
@@ -119,21 +119,21 @@ func TestResetPlanIsJSON(t *testing.T) {
 	type plan struct {
 		Group      string
 		DryRun     bool `json:"dry_run"`
-		Partitions []kafkaadmin.ResetRow
+		Partitions []kafka.ResetRow
 	}
 	args := []string{
 		"group", "reset-offsets", "billing", "--topic", "orders:1,0", "--to-offset", "12", "-o", "json", c.flag,
 	}
-	rows := []kafkaadmin.ResetRow{
+	rows := []kafka.ResetRow{
 		{Topic: "orders", Partition: 0, Old: 4, New: 10, End: 10, Result: "planned", Note: "12 is out of range"},
 		{Topic: "orders", Partition: 1, Old: -1, New: 10, End: 10, Result: "planned", Note: "12 is out of range"},
 	}
 	got := expectRun(t, cli.ExitOK, "", args)
-	if diff := cmp.Diff(decode[plan](t, got), plan{"billing", true, rows}, cmp.AllowUnexported(kafkaadmin.ResetRow{})); diff != "" || got.err != "" {
+	if diff := cmp.Diff(decode[plan](t, got), plan{"billing", true, rows}, cmp.AllowUnexported(kafka.ResetRow{})); diff != "" || got.err != "" {
 		t.Error(diff, got.err)
 	}
 	rows[0].Result, rows[1].Result = "reset", "reset"
-	if diff := cmp.Diff(decode[plan](t, expectRun(t, cli.ExitOK, "", append(args, "--execute"))), plan{"billing", false, rows}, cmp.AllowUnexported(kafkaadmin.ResetRow{})); diff != "" {
+	if diff := cmp.Diff(decode[plan](t, expectRun(t, cli.ExitOK, "", append(args, "--execute"))), plan{"billing", false, rows}, cmp.AllowUnexported(kafka.ResetRow{})); diff != "" {
 		t.Error(diff)
 	}
 }

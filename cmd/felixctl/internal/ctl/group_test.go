@@ -15,9 +15,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/kafkacmd"
-	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 // fakeCluster is a two-broker kfake cluster with the topics orders (3 partitions of 10 records, one second apart from
@@ -121,17 +121,17 @@ func (c *fakeCluster) join(ctx context.Context, group, clientID string, opts ...
 func TestGroupList(t *testing.T) {
 	c := newFakeCluster(t)
 	expectRun(t, cli.ExitOK, "", []string{"group", "list", c.flag}, "GROUP  STATE")
-	if got := decode[[]kafkaadmin.GroupRow](t, expectRun(t, cli.ExitOK, "", []string{"group", "list", "-o", "json", c.flag})); got == nil || len(got) != 0 {
+	if got := decode[[]kafka.GroupRow](t, expectRun(t, cli.ExitOK, "", []string{"group", "list", "-o", "json", c.flag})); got == nil || len(got) != 0 {
 		t.Errorf("got %#v, want an empty list", got)
 	}
 	c.commit("idle", map[string]int64{"orders/0": 1})
 	c.join(t.Context(), "billing", "biller")
 	c.join(t.Context(), "custom", "other", kgo.GroupProtocol("sorting"))
-	got := decode[[]kafkaadmin.GroupRow](t, expectRun(t, cli.ExitOK, "", []string{"group", "ls", "-o", "json", c.flag}))
+	got := decode[[]kafka.GroupRow](t, expectRun(t, cli.ExitOK, "", []string{"group", "ls", "-o", "json", c.flag}))
 	for i := range got {
 		got[i].Coordinator = 0 // depends on a hash of the group name
 	}
-	all := []kafkaadmin.GroupRow{
+	all := []kafka.GroupRow{
 		{Group: "billing", State: "Stable", Type: "classic", ProtocolType: "consumer", Members: 1},
 		{Group: "custom", State: "Stable", Type: "classic", ProtocolType: "sorting", Members: 1},
 		{Group: "idle", State: "Empty", Type: "classic", ProtocolType: got[2].ProtocolType, Members: 0},
@@ -171,16 +171,16 @@ func TestGroupDescribe(t *testing.T) {
 	if m.ClientID != "biller" || !strings.Contains(m.Host, "127.0.0.1") || m.MemberID == "" {
 		t.Errorf("got %+v", m)
 	}
-	if diff := cmp.Diff(m.Partitions, []kafkaadmin.TopicPartitions{{Topic: "orders", Partitions: []int32{0, 1, 2}}}); diff != "" {
+	if diff := cmp.Diff(m.Partitions, []kafka.TopicPartitions{{Topic: "orders", Partitions: []int32{0, 1, 2}}}); diff != "" {
 		t.Error(diff)
 	}
-	offsets := []kafkaadmin.GroupOffset{
+	offsets := []kafka.GroupOffset{
 		{Topic: "orders", Partition: 0, Committed: 4, Metadata: "at 4", End: 10, Lag: 6, Owner: m.MemberID},
 		{Topic: "orders", Partition: 1, Committed: 10, Metadata: "at 10", End: 10, Lag: 0, Owner: m.MemberID},
 		{Topic: "orders", Partition: 2, Committed: -1, End: 10, Lag: -1, Owner: m.MemberID},
 		{Topic: "payments", Partition: 0, Committed: 0, Metadata: "at 0"},
 	}
-	if diff := cmp.Diff(info.Offsets, offsets, cmp.AllowUnexported(kafkaadmin.GroupOffset{})); diff != "" {
+	if diff := cmp.Diff(info.Offsets, offsets, cmp.AllowUnexported(kafka.GroupOffset{})); diff != "" {
 		t.Error(diff)
 	}
 	if info.TotalLag == nil || *info.TotalLag != 6 {
@@ -263,7 +263,7 @@ func TestKIP848Group(t *testing.T) {
 		info.Coordinator.Port == 0 {
 		t.Errorf("got %+v", info)
 	}
-	rows := decode[[]kafkaadmin.GroupRow](t,
+	rows := decode[[]kafka.GroupRow](t,
 		expectRun(t, cli.ExitOK, "", []string{"group", "list", "--state", "stable", "-o", "json", c.flag}))
 	if len(rows) != 1 || rows[0].Type != "consumer" || rows[0].Members != 1 {
 		t.Errorf("got %+v", rows)

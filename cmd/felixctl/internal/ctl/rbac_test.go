@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/controller/api/apitypes"
 )
 
 func TestAccessRules(t *testing.T) {

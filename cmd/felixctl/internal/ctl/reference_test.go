@@ -98,7 +98,7 @@ func TestCommandsAreDescribed(t *testing.T) {
 }
 
 func TestConsoleCommandsAreValid(t *testing.T) {
-	for line := range strings.Lines(testutil.ReadFile(t, "../../../../server/internal/console/testdata/commands.txt")) {
+	for line := range strings.Lines(testutil.ReadFile(t, "../../../../admin/console/testdata/commands.txt")) {
 		line = strings.TrimSpace(line)
 		c, _, err := (&app{&cli.App{}}).root().Find(shellWords(strings.TrimPrefix(line, "felixctl ")))
 		if err != nil || c.HasSubCommands() {

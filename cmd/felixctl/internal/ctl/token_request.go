@@ -8,9 +8,9 @@ import (
 	"net/http"
 	"path/filepath"
 
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/controller/api/apitypes"
 )
 
 // developmentBootstrapFile holds the URL and secret of a development node's bootstrap listener. It is stored next to

@@ -13,9 +13,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
+	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
-	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 // app adds this package's commands to the shared CLI state.
@@ -29,7 +29,7 @@ func Commands(shared *cli.App) []*cobra.Command {
 }
 
 // connect creates a Kafka client and checks that a broker responds within --timeout. The caller must close the client.
-func (a *app) connect(ctx context.Context, extra ...kgo.Opt) (*kafkaadmin.Client, error) {
+func (a *app) connect(ctx context.Context, extra ...kgo.Opt) (*kafka.Client, error) {
 	opts, err := a.clientOptions()
 	if err != nil {
 		return nil, err
@@ -38,7 +38,7 @@ func (a *app) connect(ctx context.Context, extra ...kgo.Opt) (*kafkaadmin.Client
 	if err != nil {
 		return nil, cli.UsageErrorf("%w", err)
 	}
-	c := kafkaadmin.New(kc)
+	c := kafka.New(kc)
 	c.Admin.SetTimeoutMillis(int32(a.Timeout.Milliseconds()))
 	if err := a.ping(ctx, c); err != nil {
 		kc.Close()
@@ -80,7 +80,7 @@ func (a *app) clientOptions() ([]kgo.Opt, error) {
 
 // completeKafka provides shell completion from the names that list returns. It offers nothing on error.
 func (a *app) completeKafka(
-	cmd *cobra.Command, given []string, prefix string, list func(context.Context, *kafkaadmin.Client) ([]string, error),
+	cmd *cobra.Command, given []string, prefix string, list func(context.Context, *kafka.Client) ([]string, error),
 ) ([]string, cobra.ShellCompDirective) {
 	if a.ResolveSettings(cmd) != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
@@ -107,7 +107,7 @@ func (a *app) tlsConfig() (*tls.Config, error) {
 
 // ping checks that a seed broker responds, and explains common TLS, SASL and address mistakes. Without this check the
 // client library would retry silently for minutes.
-func (a *app) ping(ctx context.Context, c *kafkaadmin.Client) error {
+func (a *app) ping(ctx context.Context, c *kafka.Client) error {
 	wait, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
 	err := c.Ping(wait)
@@ -121,7 +121,7 @@ func (a *app) ping(ctx context.Context, c *kafkaadmin.Client) error {
 	}
 	var kafkaErr *kerr.Error
 	if errors.As(err, &kafkaErr) {
-		return kafkaadmin.Wrap("authenticate to "+a.Brokers, err, "")
+		return kafka.Wrap("authenticate to "+a.Brokers, err, "")
 	}
 	var unknown x509.UnknownAuthorityError
 	if errors.As(err, &unknown) {

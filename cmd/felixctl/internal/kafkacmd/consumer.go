@@ -15,9 +15,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
-	"github.com/felixlog/felix/internal/kafkaadmin"
 	"github.com/felixlog/felix/internal/logpos"
 )
 
@@ -25,7 +25,7 @@ import (
 type consumer struct {
 	app     *app
 	flags   *consumeFlags
-	client  *kafkaadmin.Client
+	client  *kafka.Client
 	monitor *recordio.ConnMonitor
 	topic   string
 	print   recordio.Formatter
@@ -77,7 +77,7 @@ func (r *consumer) start(ctx context.Context, from logpos.Position) error {
 }
 
 // plan returns the start offset of each partition to read, and stores the end offsets and leaders in r.
-func (r *consumer) plan(ctx context.Context, c *kafkaadmin.Client, from logpos.Position) (map[int32]kgo.Offset, error) {
+func (r *consumer) plan(ctx context.Context, c *kafka.Client, from logpos.Position) (map[int32]kgo.Offset, error) {
 	details, err := lookupTopics(ctx, c, []string{r.topic})
 	if err != nil {
 		return nil, err
@@ -92,7 +92,7 @@ func (r *consumer) plan(ctx context.Context, c *kafkaadmin.Client, from logpos.P
 				len(details[r.topic].Partitions))
 		}
 	}
-	ranges := map[kafkaadmin.Partition]kafkaadmin.LogRange{}
+	ranges := map[kafka.Partition]kafka.LogRange{}
 	for key, s := range all {
 		if len(r.flags.partitions) == 0 || slices.Contains(r.flags.partitions, key.Index) {
 			ranges[key] = s
@@ -105,7 +105,7 @@ func (r *consumer) plan(ctx context.Context, c *kafkaadmin.Client, from logpos.P
 	}
 	offsets := map[int32]kgo.Offset{}
 	for p, at := range starts {
-		end := ranges[kafkaadmin.Partition{Topic: r.topic, Index: p}].End
+		end := ranges[kafka.Partition{Topic: r.topic, Index: p}].End
 		if r.flags.exit && at >= end {
 			continue // already at the end
 		}
@@ -119,7 +119,7 @@ func (r *consumer) plan(ctx context.Context, c *kafkaadmin.Client, from logpos.P
 // stopAtOpenTransactions lowers the end of each range to its last stable offset, if only committed records are read. If
 // that offset is unavailable, checkIdle finds the end instead.
 func (r *consumer) stopAtOpenTransactions(
-	ctx context.Context, c *kafkaadmin.Client, ranges map[kafkaadmin.Partition]kafkaadmin.LogRange,
+	ctx context.Context, c *kafka.Client, ranges map[kafka.Partition]kafka.LogRange,
 ) {
 	if r.flags.isolation != readCommitted {
 		return
@@ -211,9 +211,9 @@ func (r *consumer) handleFetchErrors(ctx context.Context, fetches kgo.Fetches) e
 			continue // this partition is finished
 		}
 		if !isTransient(e.Err) {
-			return kafkaadmin.Wrap(where, e.Err, "")
+			return kafka.Wrap(where, e.Err, "")
 		}
-		transientErr = kafkaadmin.Wrap(where, e.Err, "")
+		transientErr = kafka.Wrap(where, e.Err, "")
 	}
 	if transientErr == nil {
 		return nil
@@ -303,13 +303,13 @@ func (r *consumer) verifyEndOffsets(ctx context.Context) error {
 		return err
 	}
 	for _, p := range slices.Sorted(maps.Keys(r.ends)) {
-		s, ok := ranges[kafkaadmin.Partition{Topic: r.topic, Index: p}]
+		s, ok := ranges[kafka.Partition{Topic: r.topic, Index: p}]
 		switch {
 		case !ok:
 			return cli.NotFoundErrorf("%s partition %d no longer exists: read up to offset %d of %d", r.topic, p,
 				r.next[p], r.ends[p])
 		case s.Err != nil:
-			return kafkaadmin.Wrap(fmt.Sprintf("read %s partition %d at offset %d", r.topic, p, r.next[p]), s.Err, "")
+			return kafka.Wrap(fmt.Sprintf("read %s partition %d at offset %d", r.topic, p, r.next[p]), s.Err, "")
 		case s.End < r.ends[p]:
 			return fmt.Errorf("%s partition %d was truncated to offset %d from %d while reading: records were lost",
 				r.topic, p, s.End, r.ends[p])

@@ -6,8 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 func TestGroupErrorExitStatus(t *testing.T) {
@@ -20,7 +20,7 @@ func TestGroupErrorExitStatus(t *testing.T) {
 		{kerr.UnknownMemberID, cli.ExitRejected},
 		{errors.New("x"), cli.ExitFailure},
 	} {
-		if got := cli.ExitStatusOf(kafkaadmin.Wrap("x", tt.err, "")); got != tt.want {
+		if got := cli.ExitStatusOf(kafka.Wrap("x", tt.err, "")); got != tt.want {
 			t.Errorf("%v: got %d, want %d", tt.err, got, tt.want)
 		}
 	}

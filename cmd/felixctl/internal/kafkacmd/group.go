@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 func (a *app) groupCommand() *cobra.Command {
@@ -20,8 +20,8 @@ func (a *app) groupCommand() *cobra.Command {
 
 // groupStates lists the valid values of --state.
 var groupStates = []string{
-	kafkaadmin.StateEmpty, "PreparingRebalance", "CompletingRebalance", "Stable", "Assigning", "Reconciling",
-	kafkaadmin.StateDead,
+	kafka.StateEmpty, "PreparingRebalance", "CompletingRebalance", "Stable", "Assigning", "Reconciling",
+	kafka.StateDead,
 }
 
 // parseStates validates --state values, ignoring case, and returns their canonical spellings.
@@ -76,7 +76,7 @@ func (a *app) groupListCommand() *cobra.Command {
 
 // completeGroups provides shell completion of group names by querying the server.
 func (a *app) completeGroups(cmd *cobra.Command, given []string, prefix string) ([]string, cobra.ShellCompDirective) {
-	return a.completeKafka(cmd, given, prefix, func(ctx context.Context, c *kafkaadmin.Client) ([]string, error) {
+	return a.completeKafka(cmd, given, prefix, func(ctx context.Context, c *kafka.Client) ([]string, error) {
 		listed, err := c.Admin.ListGroups(ctx)
 		return listed.Groups(), err
 	})

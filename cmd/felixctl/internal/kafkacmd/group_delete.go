@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 func (a *app) groupDeleteCommand() *cobra.Command {
@@ -33,7 +33,7 @@ func (a *app) groupDeleteCommand() *cobra.Command {
 			if err := a.checkDeletable(ctx, c, names); err != nil {
 				return err
 			}
-			groups := cli.EscapeUnprintable(kafkaadmin.FormatGroupNames(names))
+			groups := cli.EscapeUnprintable(kafka.FormatGroupNames(names))
 			if err := a.Confirm("permanently delete " + groups + " and all committed offsets"); err != nil {
 				return err
 			}
@@ -41,7 +41,7 @@ func (a *app) groupDeleteCommand() *cobra.Command {
 			defer cancel()
 			responses, err := c.Admin.DeleteGroups(ctx, names...)
 			if err != nil && len(responses) == 0 {
-				return kafkaadmin.Wrap("delete "+kafkaadmin.FormatGroupNames(names), err, "")
+				return kafka.Wrap("delete "+kafka.FormatGroupNames(names), err, "")
 			}
 			return a.reportGroupsDeleted(responses, err, names)
 		},
@@ -49,7 +49,7 @@ func (a *app) groupDeleteCommand() *cobra.Command {
 }
 
 // checkDeletable returns an error if any of the groups does not exist or has members.
-func (a *app) checkDeletable(ctx context.Context, c *kafkaadmin.Client, names []string) error {
+func (a *app) checkDeletable(ctx context.Context, c *kafka.Client, names []string) error {
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
 	views, err := c.Groups(ctx, names)
@@ -89,7 +89,7 @@ func (a *app) reportGroupsDeleted(responses kadm.DeleteGroupResponses, cause err
 				r.Err = errors.New("the group is missing from the server's response")
 			}
 		}
-		err := kafkaadmin.Wrap("delete group "+name, r.Err, r.ErrMessage)
+		err := kafka.Wrap("delete group "+name, r.Err, r.ErrMessage)
 		out.Add(deleted{name, err == nil, cli.ErrorText(err)}, "deleted", err, name)
 	}
 	return out.Print(a.App, "GROUP")
@@ -138,8 +138,8 @@ provided that none of them is subscribed to those topics.`,
 // committedInScope returns the group's committed offsets within sc. It fails if sc names a topic or partition without
 // one.
 func (a *app) committedInScope(
-	ctx context.Context, c *kafkaadmin.Client, group string, sc kafkaadmin.Scope,
-) (map[kafkaadmin.Partition]kafkaadmin.CommittedOffset, error) {
+	ctx context.Context, c *kafka.Client, group string, sc kafka.Scope,
+) (map[kafka.Partition]kafka.CommittedOffset, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
 	if _, err := c.Group(ctx, group); err != nil {
@@ -149,20 +149,20 @@ func (a *app) committedInScope(
 	if err != nil {
 		return nil, err
 	}
-	out := map[kafkaadmin.Partition]kafkaadmin.CommittedOffset{}
+	out := map[kafka.Partition]kafka.CommittedOffset{}
 	for key, committed := range all {
 		if sc.Has(key) {
 			out[key] = committed
 		}
 	}
-	topics := kafkaadmin.TopicsOf(out)
+	topics := kafka.TopicsOf(out)
 	for topic, partitions := range sc {
 		if !slices.Contains(topics, topic) {
 			return nil, cli.NotFoundErrorf("group %q has no committed offset in topic %q: "+
 				"see felixctl group describe %s --offsets", group, topic, group)
 		}
 		for _, p := range partitions {
-			if _, ok := out[kafkaadmin.Partition{Topic: topic, Index: p}]; !ok {
+			if _, ok := out[kafka.Partition{Topic: topic, Index: p}]; !ok {
 				return nil, cli.NotFoundErrorf("group %q has no committed offset in topic %q partition %d: "+
 					"see felixctl group describe %s --offsets", group, topic, p, group)
 			}
@@ -172,7 +172,7 @@ func (a *app) committedInScope(
 }
 
 func (a *app) deleteOffsets(
-	ctx context.Context, c *kafkaadmin.Client, group string, commits map[kafkaadmin.Partition]kafkaadmin.CommittedOffset,
+	ctx context.Context, c *kafka.Client, group string, commits map[kafka.Partition]kafka.CommittedOffset,
 ) error {
 	type deleted struct {
 		Topic     string `json:"topic"`
@@ -189,17 +189,17 @@ func (a *app) deleteOffsets(
 	}
 	responses, err := c.Admin.DeleteOffsets(ctx, group, set)
 	if err != nil {
-		topics := strings.Join(kafkaadmin.TopicsOf(commits), ", ")
-		return kafkaadmin.Wrap(fmt.Sprintf("delete offsets of group %s in %s", group, topics), err, "")
+		topics := strings.Join(kafka.TopicsOf(commits), ", ")
+		return kafka.Wrap(fmt.Sprintf("delete offsets of group %s in %s", group, topics), err, "")
 	}
 	var out cli.Results[deleted]
-	for _, key := range kafkaadmin.SortedPartitions(commits) {
+	for _, key := range kafka.SortedPartitions(commits) {
 		err, ok := responses.Lookup(key.Topic, key.Index)
 		if !ok {
-			err = kafkaadmin.ErrPartitionOmitted
+			err = kafka.ErrPartitionOmitted
 		}
 		op := fmt.Sprintf("delete offsets of group %s, topic %s partition %d", group, key.Topic, key.Index)
-		err = kafkaadmin.Wrap(op, err, "")
+		err = kafka.Wrap(op, err, "")
 		before := commits[key].Offset
 		out.Add(deleted{key.Topic, key.Index, before, err == nil, cli.ErrorText(err)}, "deleted", err, key.Topic,
 			fmt.Sprint(key.Index), cli.IntOrDash(before))

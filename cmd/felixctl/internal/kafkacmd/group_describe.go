@@ -8,21 +8,21 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 // GroupInfo is the output of "group describe" for one group. Sections that were not requested are omitted.
 type GroupInfo struct {
-	Group        string                   `json:"group"`
-	State        string                   `json:"state"`
-	Type         string                   `json:"type"` // classic or consumer
-	ProtocolType string                   `json:"protocol_type"`
-	Protocol     string                   `json:"protocol"`
-	Coordinator  kafkaadmin.Coordinator   `json:"coordinator"`
-	MemberCount  int                      `json:"member_count"`
-	Members      []kafkaadmin.GroupMember `json:"members,omitzero"`
-	Offsets      []kafkaadmin.GroupOffset `json:"offsets,omitzero"`
+	Group        string              `json:"group"`
+	State        string              `json:"state"`
+	Type         string              `json:"type"` // classic or consumer
+	ProtocolType string              `json:"protocol_type"`
+	Protocol     string              `json:"protocol"`
+	Coordinator  kafka.Coordinator   `json:"coordinator"`
+	MemberCount  int                 `json:"member_count"`
+	Members      []kafka.GroupMember `json:"members,omitzero"`
+	Offsets      []kafka.GroupOffset `json:"offsets,omitzero"`
 	// TotalLag is the sum of the partition lags. It is nil if offsets were not requested, and -1 if any partition
 	// reported an error.
 	TotalLag *int64 `json:"total_lag,omitempty"`
@@ -79,7 +79,7 @@ To back up a group's offsets, save the JSON output. Restore them with reset-offs
 
 // describeGroups describes the groups in the order given. It fails if any of them does not exist.
 func describeGroups(
-	ctx context.Context, c *kafkaadmin.Client, names []string, parts groupSections,
+	ctx context.Context, c *kafka.Client, names []string, parts groupSections,
 ) ([]GroupInfo, error) {
 	views, err := c.Groups(ctx, names)
 	if err != nil {
@@ -103,7 +103,7 @@ func describeGroups(
 			if info.Offsets, err = c.GroupOffsets(ctx, v); err != nil {
 				return nil, err
 			}
-			total := kafkaadmin.TotalLag(info.Offsets)
+			total := kafka.TotalLag(info.Offsets)
 			info.TotalLag = &total
 		}
 		infos = append(infos, info)
@@ -157,7 +157,7 @@ func formatProtocol(info GroupInfo) string {
 	return cli.OrDash(info.ProtocolType) + ", " + info.Protocol
 }
 
-func (a *app) printMembers(members []kafkaadmin.GroupMember) error {
+func (a *app) printMembers(members []kafka.GroupMember) error {
 	rows := make([][]string, len(members))
 	for i, m := range members {
 		rows[i] = []string{m.MemberID, cli.OrDash(m.InstanceID), cli.OrDash(m.ClientID), m.Host, formatAssignment(m)}
@@ -167,13 +167,13 @@ func (a *app) printMembers(members []kafkaadmin.GroupMember) error {
 
 // formatAssignment formats a member's partitions as "orders:0-3,5 payments:1". For an opaque assignment it shows the
 // size.
-func formatAssignment(m kafkaadmin.GroupMember) string {
+func formatAssignment(m kafka.GroupMember) string {
 	if m.AssignmentBytes > 0 {
 		return "assignment of " + cli.FormatBytes(int64(m.AssignmentBytes))
 	}
 	parts := make([]string, len(m.Partitions))
 	for i, t := range m.Partitions {
-		parts[i] = t.Topic + ":" + kafkaadmin.FormatRanges(t.Partitions)
+		parts[i] = t.Topic + ":" + kafka.FormatRanges(t.Partitions)
 	}
 	return cli.OrDash(strings.Join(parts, " "))
 }

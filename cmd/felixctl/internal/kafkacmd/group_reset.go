@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/internal/kafkaadmin"
 	"github.com/felixlog/felix/internal/logpos"
 )
 
@@ -87,7 +87,7 @@ unless --topic selects a subset.`,
 }
 
 // target validates the flag combination and returns the reset target. The caller loads the --from-file offsets.
-func (f *resetFlags) target(fl *pflag.FlagSet, now time.Time) (kafkaadmin.ResetTarget, error) {
+func (f *resetFlags) target(fl *pflag.FlagSet, now time.Time) (kafka.ResetTarget, error) {
 	var chosen []string
 	for _, name := range targetFlags {
 		if fl.Changed(name) {
@@ -96,60 +96,60 @@ func (f *resetFlags) target(fl *pflag.FlagSet, now time.Time) (kafkaadmin.ResetT
 	}
 	switch {
 	case len(chosen) != 1:
-		return kafkaadmin.ResetTarget{}, cli.UsageErrorf("specify exactly one of --%s", strings.Join(targetFlags, ", --"))
+		return kafka.ResetTarget{}, cli.UsageErrorf("specify exactly one of --%s", strings.Join(targetFlags, ", --"))
 	case f.execute && f.dryRun:
-		return kafkaadmin.ResetTarget{}, cli.UsageErrorf("--execute and --dry-run are mutually exclusive")
+		return kafka.ResetTarget{}, cli.UsageErrorf("--execute and --dry-run are mutually exclusive")
 	case len(f.topics) > 0 && f.allTopics:
-		return kafkaadmin.ResetTarget{}, cli.UsageErrorf("--topic and --all-topics are mutually exclusive")
+		return kafka.ResetTarget{}, cli.UsageErrorf("--topic and --all-topics are mutually exclusive")
 	case len(f.topics) == 0 && !f.allTopics && chosen[0] != "from-file":
-		return kafkaadmin.ResetTarget{},
+		return kafka.ResetTarget{},
 			cli.UsageErrorf("select partitions with --topic NAME, --topic NAME:0,1,2 or --all-topics")
 	}
 	for name, given := range map[string]bool{"to-earliest": f.earliest, "to-latest": f.latest, "to-current": f.current} {
 		if chosen[0] == name && !given {
-			return kafkaadmin.ResetTarget{}, cli.UsageErrorf("--%s=false does not select a target", name)
+			return kafka.ResetTarget{}, cli.UsageErrorf("--%s=false does not select a target", name)
 		}
 	}
 	switch chosen[0] {
 	case "to-earliest":
-		return kafkaadmin.ResetTarget{To: logpos.Position{Kind: logpos.FromEarliest}}, nil
+		return kafka.ResetTarget{To: logpos.Position{Kind: logpos.FromEarliest}}, nil
 	case "to-latest":
-		return kafkaadmin.ResetTarget{To: logpos.Position{Kind: logpos.FromLatest}}, nil
+		return kafka.ResetTarget{To: logpos.Position{Kind: logpos.FromLatest}}, nil
 	case "to-offset":
 		if f.offset < 0 {
-			return kafkaadmin.ResetTarget{}, cli.UsageErrorf("--to-offset must not be negative")
+			return kafka.ResetTarget{}, cli.UsageErrorf("--to-offset must not be negative")
 		}
-		return kafkaadmin.ResetTarget{To: logpos.Position{Kind: logpos.FromOffset, Value: f.offset}}, nil
+		return kafka.ResetTarget{To: logpos.Position{Kind: logpos.FromOffset, Value: f.offset}}, nil
 	case "shift-by":
-		return kafkaadmin.ResetTarget{Kind: kafkaadmin.ToShifted, Shift: f.shift}, nil
+		return kafka.ResetTarget{Kind: kafka.ToShifted, Shift: f.shift}, nil
 	case "to-datetime":
 		ms, ok := logpos.ParseTime(f.datetime, now)
 		if !ok {
-			return kafkaadmin.ResetTarget{},
+			return kafka.ResetTarget{},
 				cli.UsageErrorf("--to-datetime: invalid time %q: use a form like 2026-01-31T12:00:00Z, "+
 					"2026-01-31T12:00:00+02:00 or 2026-01-31", f.datetime)
 		}
-		return kafkaadmin.AtTime(ms), nil
+		return kafka.AtTime(ms), nil
 	case "by-duration":
 		d, err := time.ParseDuration(f.ago)
 		if err != nil || d < 0 {
-			return kafkaadmin.ResetTarget{},
+			return kafka.ResetTarget{},
 				cli.UsageErrorf("--by-duration: invalid duration %q: use a form like 30s, 90m or 36h", f.ago)
 		}
-		return kafkaadmin.AtTime(now.Add(-d).UnixMilli()), nil
+		return kafka.AtTime(now.Add(-d).UnixMilli()), nil
 	case "to-current":
-		return kafkaadmin.ResetTarget{Kind: kafkaadmin.ToCurrent}, nil
+		return kafka.ResetTarget{Kind: kafka.ToCurrent}, nil
 	default:
-		return kafkaadmin.ResetTarget{Kind: kafkaadmin.ToSaved}, nil
+		return kafka.ResetTarget{Kind: kafka.ToSaved}, nil
 	}
 }
 
-func (a *app) resetOffsets(ctx context.Context, group string, f *resetFlags, t kafkaadmin.ResetTarget) error {
+func (a *app) resetOffsets(ctx context.Context, group string, f *resetFlags, t kafka.ResetTarget) error {
 	sc, err := parseScope(f.topics)
 	if err != nil {
 		return err
 	}
-	if t.Kind == kafkaadmin.ToSaved {
+	if t.Kind == kafka.ToSaved {
 		if t.Saved, err = a.readOffsetFile(f.file, group); err != nil {
 			return err
 		}
@@ -178,14 +178,14 @@ func (a *app) resetOffsets(ctx context.Context, group string, f *resetFlags, t k
 }
 
 // printReset prints the planned or applied changes, followed by a notice if this was a dry run.
-func (a *app) printReset(group string, r *kafkaadmin.Reset, executed bool) error {
+func (a *app) printReset(group string, r *kafka.Reset, executed bool) error {
 	out := struct {
-		Group      string                 `json:"group"`
-		DryRun     bool                   `json:"dry_run"`
-		Partitions []*kafkaadmin.ResetRow `json:"partitions"`
+		Group      string            `json:"group"`
+		DryRun     bool              `json:"dry_run"`
+		Partitions []*kafka.ResetRow `json:"partitions"`
 	}{group, !executed, r.Rows}
 	header := []string{"TOPIC", "PARTITION", "BEFORE", "AFTER", "CHANGE", "START", "HIGH WATERMARK", "RESULT"}
-	noted := slices.ContainsFunc(r.Rows, func(row *kafkaadmin.ResetRow) bool { return row.Note != "" })
+	noted := slices.ContainsFunc(r.Rows, func(row *kafka.ResetRow) bool { return row.Note != "" })
 	if noted {
 		header = append(header, "NOTE")
 	}

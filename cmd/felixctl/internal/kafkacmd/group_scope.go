@@ -11,14 +11,14 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 // parseScope parses --topic values of the form NAME or NAME:0,1,2. A bare NAME overrides partition lists for that
 // topic.
-func parseScope(list []string) (kafkaadmin.Scope, error) {
-	out := kafkaadmin.Scope{}
+func parseScope(list []string) (kafka.Scope, error) {
+	out := kafka.Scope{}
 	for _, text := range list {
 		topic, numbers, some := strings.Cut(text, ":")
 		if topic == "" {
@@ -50,7 +50,7 @@ func parseScope(list []string) (kafkaadmin.Scope, error) {
 const maxOffsetFileBytes = 64 << 20
 
 // readOffsetFile loads the offsets for --from-file. The path "-" means standard input.
-func (a *app) readOffsetFile(path, group string) (map[kafkaadmin.Partition]kafkaadmin.CommittedOffset, error) {
+func (a *app) readOffsetFile(path, group string) (map[kafka.Partition]kafka.CommittedOffset, error) {
 	var text []byte
 	var err error
 	if path == "-" {
@@ -90,7 +90,7 @@ var errBadOffsetFile = errors.New("expected the output of `felixctl group descri
 // and committed offsets of group, or of the only group in the file. Partitions without a committed offset are skipped.
 func parseOffsetFile(
 	text []byte, group string,
-) (from string, offsets map[kafkaadmin.Partition]kafkaadmin.CommittedOffset, err error) {
+) (from string, offsets map[kafka.Partition]kafka.CommittedOffset, err error) {
 	var infos []GroupInfo
 	if text = bytes.TrimSpace(text); bytes.HasPrefix(text, []byte("{")) {
 		infos = make([]GroupInfo, 1)
@@ -108,15 +108,15 @@ func parseOffsetFile(
 	case i < 0:
 		return "", nil, fmt.Errorf("the file describes %d groups, but not group %q", len(infos), group)
 	}
-	offsets = map[kafkaadmin.Partition]kafkaadmin.CommittedOffset{}
+	offsets = map[kafka.Partition]kafka.CommittedOffset{}
 	for _, o := range infos[i].Offsets {
-		key := kafkaadmin.Partition{Topic: o.Topic, Index: o.Partition}
+		key := kafka.Partition{Topic: o.Topic, Index: o.Partition}
 		if _, twice := offsets[key]; twice || o.Topic == "" || o.Partition < 0 {
 			return "", nil, fmt.Errorf("%w: invalid or duplicate entry for topic %q partition %d", errBadOffsetFile,
 				o.Topic, o.Partition)
 		}
 		if o.Committed >= 0 {
-			offsets[key] = kafkaadmin.CommittedOffset{Offset: o.Committed, Metadata: o.Metadata}
+			offsets[key] = kafka.CommittedOffset{Offset: o.Committed, Metadata: o.Metadata}
 		}
 	}
 	if len(offsets) == 0 {

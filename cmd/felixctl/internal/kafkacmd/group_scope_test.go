@@ -6,22 +6,22 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 func TestParseScope(t *testing.T) {
 	tests := []struct {
 		name string
 		in   []string
-		want kafkaadmin.Scope
+		want kafka.Scope
 	}{
-		{"none", nil, kafkaadmin.Scope{}},
-		{"whole", []string{"a"}, kafkaadmin.Scope{"a": nil}},
-		{"some", []string{"a:0,2"}, kafkaadmin.Scope{"a": {0, 2}}},
-		{"in_pieces", []string{"a:0", "b", "a:1,0"}, kafkaadmin.Scope{"a": {0, 1}, "b": nil}},
-		{"whole_after_some", []string{"a:0", "a"}, kafkaadmin.Scope{"a": nil}},
-		{"some_after_whole", []string{"a", "a:0"}, kafkaadmin.Scope{"a": nil}},
+		{"none", nil, kafka.Scope{}},
+		{"whole", []string{"a"}, kafka.Scope{"a": nil}},
+		{"some", []string{"a:0,2"}, kafka.Scope{"a": {0, 2}}},
+		{"in_pieces", []string{"a:0", "b", "a:1,0"}, kafka.Scope{"a": {0, 1}, "b": nil}},
+		{"whole_after_some", []string{"a:0", "a"}, kafka.Scope{"a": nil}},
+		{"some_after_whole", []string{"a", "a:0"}, kafka.Scope{"a": nil}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -75,7 +75,7 @@ func TestParseOffsetFile(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			from, got, err := parseOffsetFile([]byte(tt.text), "a")
-			if err != nil || from != tt.from || len(got) != 1 || got[kafkaadmin.Partition{Topic: "t", Index: 1}].Offset != tt.offset {
+			if err != nil || from != tt.from || len(got) != 1 || got[kafka.Partition{Topic: "t", Index: 1}].Offset != tt.offset {
 				t.Errorf("got %q, %v, %v", from, got, err)
 			}
 		})

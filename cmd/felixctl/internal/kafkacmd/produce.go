@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
-	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 // produceFlags holds the flags of the produce command.
@@ -134,7 +134,7 @@ func (a *app) produce(cmd *cobra.Command, f produceFlags, args []string) error {
 const defaultBatchBytes = 1_000_012
 
 // maxBatchBytes returns the topic's max.message.bytes, capped at the maximum request size, or 0 if it is unknown.
-func (a *app) maxBatchBytes(ctx context.Context, c *kafkaadmin.Client, topic string) int32 {
+func (a *app) maxBatchBytes(ctx context.Context, c *kafka.Client, topic string) int32 {
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
 	configs, err := describeConfigs(ctx, c, []string{topic})
@@ -151,7 +151,7 @@ func (a *app) maxBatchBytes(ctx context.Context, c *kafkaadmin.Client, topic str
 
 // checkPartition returns an error if --partition is out of range. A nonexistent topic is accepted, because producing
 // may auto-create it.
-func (f *produceFlags) checkPartition(ctx context.Context, a *app, c *kafkaadmin.Client, topic string) error {
+func (f *produceFlags) checkPartition(ctx context.Context, a *app, c *kafka.Client, topic string) error {
 	if f.partition < 0 {
 		return nil
 	}
@@ -159,7 +159,7 @@ func (f *produceFlags) checkPartition(ctx context.Context, a *app, c *kafkaadmin
 	defer cancel()
 	details, err := c.Admin.ListTopicsWithInternal(ctx, topic)
 	if err != nil {
-		return kafkaadmin.Wrap("look up topics", err, "")
+		return kafka.Wrap("look up topics", err, "")
 	}
 	t, ok := details[topic]
 	if _, has := t.Partitions[f.partition]; ok && t.Err == nil && !has {

@@ -10,14 +10,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
-	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 // producer holds the state of one produce command.
 type producer struct {
-	client       *kafkaadmin.Client
+	client       *kafka.Client
 	flags        *produceFlags
 	headers      []kgo.RecordHeader
 	monitor      *recordio.ConnMonitor
@@ -104,9 +104,9 @@ func (w *producer) stallError(ctx context.Context, pending int) error {
 		return cli.UnreachableErrorf("%s: the server at %s is not responding and may be overloaded", rest,
 			w.app.Brokers)
 	}
-	for _, key := range kafkaadmin.SortedPartitions(ranges) {
+	for _, key := range kafka.SortedPartitions(ranges) {
 		if err := ranges[key].Err; err != nil {
-			return kafkaadmin.Wrap(fmt.Sprintf("%s: partition %d", rest, key.Index), err, "")
+			return kafka.Wrap(fmt.Sprintf("%s: partition %d", rest, key.Index), err, "")
 		}
 	}
 	return fmt.Errorf("%s, although the server at %s is responding: "+
@@ -150,7 +150,7 @@ func (w *producer) onAck(r *kgo.Record, err error) {
 		if errors.Is(err, kerr.PolicyViolation) { // the client library drops the server's message
 			message = "a storage quota or another policy rejected the record: see felixctl quota ls"
 		}
-		err = kafkaadmin.Wrap("produce to "+w.acks.Topic, err, message)
+		err = kafka.Wrap("produce to "+w.acks.Topic, err, message)
 	}
 	w.acks.Complete(r.Partition, r.Offset, err)
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 func (a *app) topicCommand() *cobra.Command {
@@ -57,7 +57,7 @@ func (a *app) topicListCommand() *cobra.Command {
 		defer c.Close()
 		details, err := c.Admin.ListTopicsWithInternal(ctx)
 		if err != nil {
-			return kafkaadmin.Wrap("list topics", err, "")
+			return kafka.Wrap("list topics", err, "")
 		}
 		if !internal {
 			details.FilterInternal()
@@ -96,7 +96,7 @@ func (a *app) printTopics(rows []TopicRow) error {
 }
 
 // summarizeTopics fetches the offsets and disk usage of the topics and returns one row per topic, sorted by name.
-func summarizeTopics(ctx context.Context, c *kafkaadmin.Client, details kadm.TopicDetails) ([]TopicRow, error) {
+func summarizeTopics(ctx context.Context, c *kafka.Client, details kadm.TopicDetails) ([]TopicRow, error) {
 	rows := make([]TopicRow, 0, len(details))
 	if len(details) == 0 {
 		return rows, nil
@@ -112,7 +112,7 @@ func summarizeTopics(ctx context.Context, c *kafkaadmin.Client, details kadm.Top
 			Replicas: t.Partitions.NumReplicas(), Bytes: -1,
 		}
 		for _, p := range t.Partitions.Numbers() {
-			s := ranges[kafkaadmin.Partition{Topic: t.Topic, Index: p}]
+			s := ranges[kafka.Partition{Topic: t.Topic, Index: p}]
 			if s.Err != nil {
 				row.Failed = append(row.Failed, FailedPartition{Partition: p, Error: s.Err.Error()})
 			}
@@ -123,7 +123,7 @@ func summarizeTopics(ctx context.Context, c *kafkaadmin.Client, details kadm.Top
 		} else if sizes != nil {
 			row.Bytes = 0
 			for p := range t.Partitions {
-				row.Bytes += sizes[kafkaadmin.Partition{Topic: t.Topic, Index: p}]
+				row.Bytes += sizes[kafka.Partition{Topic: t.Topic, Index: p}]
 			}
 		}
 		rows = append(rows, row)
@@ -134,8 +134,8 @@ func summarizeTopics(ctx context.Context, c *kafkaadmin.Client, details kadm.Top
 // partitionSizes returns the size in bytes of each partition on its leader, or nil if DescribeLogDirs is unsupported or
 // denied, or if a partition's leader did not respond.
 func partitionSizes(
-	ctx context.Context, c *kafkaadmin.Client, details kadm.TopicDetails,
-) map[kafkaadmin.Partition]int64 {
+	ctx context.Context, c *kafka.Client, details kadm.TopicDetails,
+) map[kafka.Partition]int64 {
 	sets := map[int32]kadm.TopicsSet{}
 	details.EachPartition(func(p kadm.PartitionDetail) {
 		if set := sets[p.Leader]; p.Leader >= 0 {
@@ -143,14 +143,14 @@ func partitionSizes(
 			sets[p.Leader] = set
 		}
 	})
-	out := map[kafkaadmin.Partition]int64{}
+	out := map[kafka.Partition]int64{}
 	for leader, set := range sets {
 		dirs, err := c.Admin.DescribeBrokerLogDirs(ctx, leader, set)
 		if err != nil || dirs.Error() != nil {
 			return nil
 		}
 		dirs.EachPartition(func(p kadm.DescribedLogDirPartition) {
-			out[kafkaadmin.Partition{Topic: p.Topic, Index: p.Partition}] += p.Size
+			out[kafka.Partition{Topic: p.Topic, Index: p.Partition}] += p.Size
 		})
 	}
 	return out
@@ -185,7 +185,7 @@ func (a *app) topicCreateCommand() *cobra.Command {
 		defer c.Close()
 		result, err := c.Admin.CreateTopics(ctx, partitions, replicas, values, names...)
 		if err != nil {
-			return kafkaadmin.Wrap("create topics", err, "")
+			return kafka.Wrap("create topics", err, "")
 		}
 		return a.reportCreated(result, names, ifNotExists)
 	}
@@ -260,7 +260,7 @@ func (a *app) reportCreated(result kadm.CreateTopicResponses, names []string, if
 		case ifNotExists && errors.Is(r.Err, kerr.TopicAlreadyExists):
 			result = "exists"
 		default:
-			err = kafkaadmin.Wrap("create topic "+name, r.Err, r.ErrMessage)
+			err = kafka.Wrap("create topic "+name, r.Err, r.ErrMessage)
 			line.Error = err.Error()
 		}
 		out.Add(line, result, err, name, counts[0], counts[1])
@@ -312,7 +312,7 @@ func (a *app) topicDeleteCommand() *cobra.Command {
 			defer cancel()
 			responses, err := c.Admin.DeleteTopics(ctx, names...)
 			if err != nil {
-				return kafkaadmin.Wrap("delete topics", err, "")
+				return kafka.Wrap("delete topics", err, "")
 			}
 			return a.reportDeleted(responses, names)
 		},
@@ -338,17 +338,17 @@ func (a *app) reportDeleted(responses kadm.DeleteTopicResponses, names []string)
 		if !ok {
 			r.Err = errors.New("the topic is missing from the server's response")
 		}
-		err := kafkaadmin.Wrap("delete topic "+name, r.Err, r.ErrMessage)
+		err := kafka.Wrap("delete topic "+name, r.Err, r.ErrMessage)
 		out.Add(cli.DeleteResult{Name: name, Deleted: err == nil, Error: cli.ErrorText(err)}, "deleted", err, name)
 	}
 	return out.Print(a.App, "NAME")
 }
 
 // lookupTopics returns the metadata of the named topics. It fails if any of them does not exist.
-func lookupTopics(ctx context.Context, c *kafkaadmin.Client, names []string) (kadm.TopicDetails, error) {
+func lookupTopics(ctx context.Context, c *kafka.Client, names []string) (kadm.TopicDetails, error) {
 	details, err := c.Admin.ListTopicsWithInternal(ctx, names...)
 	if err != nil {
-		return nil, kafkaadmin.Wrap("look up topics", err, "")
+		return nil, kafka.Wrap("look up topics", err, "")
 	}
 	for _, name := range names {
 		t, ok := details[name]
@@ -357,7 +357,7 @@ func lookupTopics(ctx context.Context, c *kafkaadmin.Client, names []string) (ka
 			return nil, cli.NotFoundErrorf("topic %q does not exist: see felixctl topic list, "+
 				"or create it with felixctl topic create %s", name, name)
 		case t.Err != nil:
-			return nil, kafkaadmin.Wrap("look up topic "+name, t.Err, "")
+			return nil, kafka.Wrap("look up topic "+name, t.Err, "")
 		}
 	}
 	return details, nil
@@ -365,7 +365,7 @@ func lookupTopics(ctx context.Context, c *kafkaadmin.Client, names []string) (ka
 
 // completeTopics provides shell completion of topic names by querying the server.
 func (a *app) completeTopics(cmd *cobra.Command, given []string, prefix string) ([]string, cobra.ShellCompDirective) {
-	return a.completeKafka(cmd, given, prefix, func(ctx context.Context, c *kafkaadmin.Client) ([]string, error) {
+	return a.completeKafka(cmd, given, prefix, func(ctx context.Context, c *kafka.Client) ([]string, error) {
 		details, err := c.Admin.ListTopics(ctx)
 		return details.Names(), err
 	})

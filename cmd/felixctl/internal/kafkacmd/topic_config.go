@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 // configEntry is one topic config value and its source.
@@ -103,15 +103,15 @@ func parseChanges(set, unset []string) ([]kadm.AlterConfig, error) {
 }
 
 // describeConfigs returns the configuration of each topic, sorted by name.
-func describeConfigs(ctx context.Context, c *kafkaadmin.Client, topics []string) (map[string][]configEntry, error) {
+func describeConfigs(ctx context.Context, c *kafka.Client, topics []string) (map[string][]configEntry, error) {
 	responses, err := c.Admin.DescribeTopicConfigs(ctx, topics...)
 	if err != nil {
-		return nil, kafkaadmin.Wrap("read configuration", err, "")
+		return nil, kafka.Wrap("read configuration", err, "")
 	}
 	out := map[string][]configEntry{}
 	for _, r := range responses {
 		if r.Err != nil {
-			return nil, kafkaadmin.Wrap("read configuration of "+r.Name, r.Err, r.ErrMessage)
+			return nil, kafka.Wrap("read configuration of "+r.Name, r.Err, r.ErrMessage)
 		}
 		for _, e := range r.Configs {
 			entry := configEntry{Name: e.Key, Value: e.MaybeValue(), Source: "broker", Secret: e.Sensitive}
@@ -149,15 +149,15 @@ func (a *app) printConfigs(entries []configEntry, all bool) error {
 }
 
 func (a *app) changeConfigs(
-	ctx context.Context, c *kafkaadmin.Client, topic string, changes []kadm.AlterConfig, before []configEntry,
+	ctx context.Context, c *kafka.Client, topic string, changes []kadm.AlterConfig, before []configEntry,
 ) error {
 	responses, err := c.Admin.AlterTopicConfigs(ctx, changes, topic)
 	if err != nil {
-		return kafkaadmin.Wrap("change configuration", err, "")
+		return kafka.Wrap("change configuration", err, "")
 	}
 	for _, r := range responses {
 		if r.Err != nil {
-			return kafkaadmin.Wrap("change configuration of "+topic, r.Err, r.ErrMessage)
+			return kafka.Wrap("change configuration of "+topic, r.Err, r.ErrMessage)
 		}
 	}
 	after, err := describeConfigs(ctx, c, []string{topic})

@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 // TopicInfo is the output of "topic describe" for one topic.
@@ -69,7 +69,7 @@ func (a *app) topicDescribeCommand() *cobra.Command {
 	}
 }
 
-func describeTopics(ctx context.Context, c *kafkaadmin.Client, names []string) ([]TopicInfo, error) {
+func describeTopics(ctx context.Context, c *kafka.Client, names []string) ([]TopicInfo, error) {
 	details, err := lookupTopics(ctx, c, names)
 	if err != nil {
 		return nil, err
@@ -104,9 +104,9 @@ func describeTopics(ctx context.Context, c *kafkaadmin.Client, names []string) (
 }
 
 func describePartition(
-	p kadm.PartitionDetail, ranges map[kafkaadmin.Partition]kafkaadmin.LogRange, sizes map[kafkaadmin.Partition]int64,
+	p kadm.PartitionDetail, ranges map[kafka.Partition]kafka.LogRange, sizes map[kafka.Partition]int64,
 ) PartitionInfo {
-	key := kafkaadmin.Partition{Topic: p.Topic, Index: p.Partition}
+	key := kafka.Partition{Topic: p.Topic, Index: p.Partition}
 	info := PartitionInfo{
 		Partition: p.Partition, Leader: p.Leader, Epoch: p.LeaderEpoch, Replicas: p.Replicas, InSync: p.ISR, Start: -1,
 		End: -1, Bytes: -1,

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/internal/kafkaadmin"
 )
 
 func (a *app) txnCommand() *cobra.Command {
@@ -19,7 +19,7 @@ func (a *app) txnCommand() *cobra.Command {
 		a.txnListCommand(), a.txnDescribeCommand(), a.txnAbortCommand())
 }
 
-func formatAge(v kafkaadmin.Transaction) string {
+func formatAge(v kafka.Transaction) string {
 	if v.AgeMs < 0 {
 		return "-"
 	}
@@ -27,7 +27,7 @@ func formatAge(v kafkaadmin.Transaction) string {
 }
 
 // withClient calls f with a new client, within the command's timeout.
-func (a *app) withClient(ctx context.Context, f func(context.Context, *kafkaadmin.Client) error, opts ...kgo.Opt) error {
+func (a *app) withClient(ctx context.Context, f func(context.Context, *kafka.Client) error, opts ...kgo.Opt) error {
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
 	c, err := a.connect(ctx, opts...)
@@ -38,8 +38,8 @@ func (a *app) withClient(ctx context.Context, f func(context.Context, *kafkaadmi
 	return f(ctx, c)
 }
 
-func (a *app) transaction(ctx context.Context, id string) (v kafkaadmin.Transaction, err error) {
-	err = a.withClient(ctx, func(ctx context.Context, c *kafkaadmin.Client) error {
+func (a *app) transaction(ctx context.Context, id string) (v kafka.Transaction, err error) {
+	err = a.withClient(ctx, func(ctx context.Context, c *kafka.Client) error {
 		views, err := c.Transactions(ctx, id)
 		if len(views) == 0 {
 			return cmp.Or[error](err, cli.NotFoundErrorf("transactional ID %q does not exist: see felixctl txn list --all", id))
@@ -57,7 +57,7 @@ func (a *app) txnListCommand() *cobra.Command {
 	}
 	all := list.Flags().Bool("all", false, "include transactional IDs without an open transaction")
 	list.RunE = func(cmd *cobra.Command, _ []string) error {
-		return a.withClient(cmd.Context(), func(ctx context.Context, c *kafkaadmin.Client) error {
+		return a.withClient(cmd.Context(), func(ctx context.Context, c *kafka.Client) error {
 			views, err := c.ListTransactions(ctx, *all)
 			if err != nil {
 				return err
@@ -103,7 +103,7 @@ func (a *app) txnAbortCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if v.State != kafkaadmin.TxnOngoing {
+			if v.State != kafka.TxnOngoing {
 				return cli.RejectedErrorf("%q has no ongoing transaction: its state is %s", v.ID, v.State)
 			}
 			if err := a.Confirm(fmt.Sprintf("abort the transaction of %q, open for %s", v.ID, formatAge(v))); err != nil {

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/felixlog/felix/controller/api/apitypes"
+	"github.com/felixlog/felix/admin/api/apitypes"
 )
 
 // get returns the body of a successful response from a node's API or metrics listener.

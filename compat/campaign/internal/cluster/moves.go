@@ -12,9 +12,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/compat/campaign/internal/campaign"
 	"github.com/felixlog/felix/compat/harness"
-	"github.com/felixlog/felix/controller/api/apitypes"
 )
 
 // movesPerRound limits the shards that move to one destination at the same time.

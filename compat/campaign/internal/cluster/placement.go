@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/felixlog/felix/controller/api/apitypes"
+	"github.com/felixlog/felix/admin/api/apitypes"
 )
 
 // assignments returns n's view of all shards of streams, caches and coordinators.

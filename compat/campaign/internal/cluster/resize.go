@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/compat/campaign/internal/campaign"
-	"github.com/felixlog/felix/controller/api/apitypes"
 )
 
 // resizeScenario adds and removes nodes.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/compat/campaign/internal/campaign"
-	"github.com/felixlog/felix/controller/api/apitypes"
 )
 
 const (

@@ -27,7 +27,7 @@ var clusterMutants = []mutant{
 func droppedMarker(kind, condition string) mutant {
 	const line = "participant := s.node.Records"
 	return mutant{
-		name: kind + " marker is dropped", file: "groups/txn/markers.go", workload: "transfer", correct: line,
+		name: kind + " marker is dropped", file: "txn/markers.go", workload: "transfer", correct: line,
 		faulty: "if " + condition + " && m.Serial%11 == 1 && to.Shard.Partition == 0 " +
 			"{ return func() error { return nil } }\n" + line,
 	}

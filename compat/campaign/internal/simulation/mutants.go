@@ -213,7 +213,7 @@ var mutants = []mutant{
 		correct: "for k, end := range ends {", faulty: "for k, end := range ends[:1] {",
 	},
 	{
-		name: "lease has no margin", file: "controller/fleet/timing.go",
+		name: "lease has no margin", file: "controller/liveness/timing.go",
 		correct: "return expiry + max(t.Margin, expiry/4)", faulty: "return expiry * 3 / 4",
 	},
 	{
@@ -290,19 +290,19 @@ var mutants = []mutant{
 		test: "InMemoryShardStopsServing",
 	},
 	{
-		name: "lease starts when the response arrives", file: "controller/fleet/agent.go",
+		name: "lease starts when the response arrives", file: "controller/liveness/agent.go",
 		correct: "a.grant.Store(g)", faulty: "g.sent = currentInstant(); a.grant.Store(g)",
-		pkg: "./controller/fleet", test: "Lease",
+		pkg: "./controller/liveness", test: "Lease",
 	},
 	{
-		name: "lease clock stops during a suspension", file: "controller/fleet/lease.go",
+		name: "lease clock stops during a suspension", file: "controller/liveness/lease.go",
 		correct: "max(d, boot-i.boot)", faulty: "min(d, boot-i.boot)",
-		pkg: "./controller/fleet", test: "Lease",
+		pkg: "./controller/liveness", test: "Lease",
 	},
 	{
-		name: "deposed controller renews leases", file: "controller/fleet/service.go",
+		name: "deposed controller renews leases", file: "controller/liveness/service.go",
 		correct: "s.Controller.VerifyLeader(ctx, l.Term)", faulty: "nil",
-		pkg: "./controller/fleet", test: "Lease",
+		pkg: "./controller/liveness", test: "Lease",
 	},
 	{
 		name: "startup checks use stale metadata", file: "controller/controller.go",

@@ -1,0 +1,206 @@
+package api
+
+import (
+	"cmp"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/subtle"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/idp"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
+)
+
+// startLogin exchanges an identity provider's token for a Felix token and the first refresh token of a login.
+func (c *call) startLogin(req *apitypes.TokenRequest) (response, error) {
+	issuer, subject, err := c.verifyExternalToken()
+	if err != nil {
+		return response{}, err
+	}
+	t := c.image.Tenant(c.params["tenant"])
+	l := metadata.Login{
+		Tenant: t.Name, Principal: auth.ExternalPrincipal(issuer, subject.Name), ID: rand.Text(),
+		Issuer: issuer, Groups: subject.Groups,
+		// Refreshing does not extend a login, because the provider is not asked about the subject again.
+		Expires: c.server.opts.Now().Add(c.server.opts.RefreshTokenTTL).Unix(),
+	}
+	if l.Request, err = json.Marshal(req); err != nil {
+		return response{}, err
+	}
+	token, err := c.issueLoginTokens(&l, req)
+	if err != nil {
+		return response{}, err
+	}
+	cmd := metadata.CreateLogin{Login: l, Now: c.server.opts.Now().Unix(), Authenticated: subject.Issued}
+	actor := c.actor()
+	actor.Principal = l.Principal
+	_, err = c.propose(metadata.Guarded{Tenant: t.Name, Incarnation: t.Incarnation, Command: cmd})
+	if errcode.Of(err) == errcode.AuthenticationFailed {
+		c.server.recordFailure(actor, rejectInvalid, err.Error())
+		return response{}, newError(http.StatusUnauthorized, codeUnauthenticated, "%s", err)
+	} else if err != nil {
+		return response{}, err
+	}
+	c.server.opts.Audit.Changed(actor, "login", issuer, zap.String("subject", truncate(subject.Name)))
+	return ok(token), nil
+}
+
+// verifyExternalToken authenticates the request with an issuer that the tenant in the path trusts.
+func (c *call) verifyExternalToken() (url string, s idp.Subject, err error) {
+	rejected := newError(http.StatusUnauthorized, codeUnauthenticated,
+		"send a user's name and secret with basic authentication, or a valid bearer token of an identity provider")
+	token, reason := bearerToken(c.request.Header)
+	if url = idp.IssuerOf(token); url == "" {
+		c.server.recordFailure(c.actor(), cmp.Or(reason, rejectMalformed), "")
+		return "", s, rejected
+	}
+	if err := c.syncImage(); err != nil {
+		return "", s, err
+	}
+	issuer := c.image.Tenant(c.params["tenant"]).Issuer(url)
+	if issuer == nil {
+		c.server.recordFailure(c.actor(), rejectInvalid, "untrusted issuer "+url)
+		return "", s, newError(http.StatusForbidden, codeForbidden,
+			"the tenant does not exist or does not trust the token's issuer")
+	}
+	if s, err = c.server.providers.Verify(c.request.Context(), issuer, token); err == nil {
+		return url, s, nil
+	}
+	c.server.recordFailure(c.actor(), rejectInvalid, err.Error())
+	if errors.Is(err, idp.ErrUnreachable) {
+		return "", s, newError(http.StatusServiceUnavailable, codeUnavailable, "%s; see the server log", idp.ErrUnreachable)
+	}
+	return "", s, rejected
+}
+
+func (c *call) syncImage() error {
+	err := c.server.opts.Controller.Sync(c.ctx)
+	c.image = c.server.opts.Controller.Image()
+	return err
+}
+
+// issueLoginTokens mints an access token and a refresh token, and sets l's digest for the latter.
+func (c *call) issueLoginTokens(l *metadata.Login, req *apitypes.TokenRequest) (apitypes.Token, error) {
+	origin := auth.Origin{Issuer: l.Issuer, Login: l.RevocationName()}
+	for _, g := range l.Groups {
+		// A directory can report more groups than fit in a token.
+		if hasRules(c.image, l.Tenant, auth.GroupSubject(l.Issuer, g)) {
+			origin.Groups = append(origin.Groups, g)
+		}
+	}
+	id, err := c.server.opts.Access.Identify(l.Tenant, l.Principal, origin)
+	if err != nil {
+		return apitypes.Token{}, newError(http.StatusForbidden, codeForbidden, "the issuer is no longer trusted")
+	}
+	token, err := c.issueToken(id, req)
+	if err != nil {
+		return token, err
+	}
+	secret := rand.Text()
+	l.Digest = digestOf(secret)
+	token.RefreshToken, token.RefreshExpiresIn = l.Principal+"-"+l.ID+"."+secret, l.Expires-c.server.opts.Now().Unix()
+	return token, nil
+}
+
+func hasRules(m *metadata.Image, tenant, subject string) bool {
+	for range m.PoliciesOf(tenant, subject) {
+		return true
+	}
+	for range m.RolesOf(tenant, subject) {
+		return true
+	}
+	return false
+}
+
+func digestOf(secret string) []byte {
+	sum := sha256.Sum256([]byte(secret))
+	return sum[:]
+}
+
+func refreshToken(c *call) (response, error) {
+	var req apitypes.RefreshRequest
+	if err := c.readPublicBody(&req); err != nil {
+		return response{}, err
+	}
+	if err := required("refresh_token", req.RefreshToken); err != nil {
+		return response{}, err
+	}
+	if err := c.syncImage(); err != nil {
+		return response{}, err
+	}
+	name, secret, _ := strings.Cut(req.RefreshToken, ".")
+	principal, id, _ := strings.Cut(name, "-")
+	l := c.image.Login(c.params["tenant"], principal, id)
+	if l == nil || l.Expires <= c.server.opts.Now().Unix() {
+		return response{}, c.rejectRefresh("", "unknown or expired refresh token")
+	}
+	cmd := metadata.RefreshLogin{
+		Tenant: l.Tenant, Principal: principal, ID: id, Presented: digestOf(secret), Now: c.server.opts.Now().Unix(),
+	}
+	var token apitypes.Token
+	problem := "replayed refresh token"
+	if subtle.ConstantTimeCompare(l.Digest, cmd.Presented) == 1 {
+		next := *l
+		var err error
+		switch token, err = c.reissue(&next, req.Audience); {
+		case err == nil:
+			cmd.Next = next.Digest
+		case toAPIError(err).status == http.StatusForbidden:
+			problem = err.Error()
+		default:
+			return response{}, err
+		}
+	}
+	_, err := c.propose(cmd) // deletes the login unless Next is set and no concurrent request spent the token
+	if errcode.Of(err) == errcode.ResourceNotFound {
+		return response{}, c.rejectRefresh(principal, problem)
+	}
+	return ok(token), err
+}
+
+// reissue repeats the exchange that started l, under the current access rules.
+func (c *call) reissue(l *metadata.Login, audience string) (apitypes.Token, error) {
+	var req apitypes.TokenRequest
+	if err := json.Unmarshal(l.Request, &req); err != nil {
+		return apitypes.Token{}, err
+	}
+	if want := valueOr(req.Audience, auth.AudienceBroker); audience != "" && audience != want {
+		return apitypes.Token{}, badRequest("the refresh token is for audience %s", want)
+	}
+	return c.issueLoginTokens(l, &req)
+}
+
+// rejectRefresh returns the same error for every problem.
+func (c *call) rejectRefresh(principal, problem string) error {
+	actor := c.actor()
+	actor.Principal = principal
+	c.server.recordFailure(actor, rejectInvalid, problem)
+	return newError(http.StatusForbidden, codeForbidden, "the refresh token is not valid: log in again")
+}
+
+func revokePrincipal(c *call) (response, error) {
+	var req apitypes.RevokeRequest
+	if err := c.readBody(&req); err != nil {
+		return response{}, err
+	}
+	if err := c.authorizePrincipal(req.Principal); err != nil {
+		return response{}, err
+	}
+	r := metadata.Revocation{Tenant: c.params["tenant"], Principal: req.Principal, At: c.server.opts.Now().Unix()}
+	var out apitypes.Revoked
+	for l := range c.image.Logins(r.Tenant) {
+		if l.Principal == r.Principal && l.Expires > r.At {
+			out.Count++
+		}
+	}
+	_, err := c.propose(metadata.RevokePrincipal{Revocation: r})
+	return ok(out), err
+}

@@ -1,0 +1,275 @@
+package api
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	"github.com/golang-jwt/jwt/v5"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/metadata"
+)
+
+const (
+	issuersPath  = "/v1/tenants/acme/idp-issuers"
+	acmeExchange = "/v1/tenants/acme/token/exchange"
+	acmeRefresh  = "/v1/tenants/acme/token/refresh"
+)
+
+// providerFixture adds an identity provider that acme trusts. Its group "devs" has permNS.
+type providerFixture struct {
+	*fixture
+	provider *httptest.Server
+	key      atomic.Pointer[ecdsa.PrivateKey]
+	fetches  atomic.Int32
+	rule     metadata.Policy
+}
+
+func newProviderFixture(t *testing.T) *providerFixture {
+	r := &providerFixture{fixture: newFixture(t)}
+	r.rotateKey()
+	r.provider = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		switch self := "http://" + req.Host; req.URL.Path {
+		case "/redirect":
+			http.Redirect(w, req, "/keys", http.StatusFound)
+		case "/keys":
+			r.fetches.Add(1)
+			_ = json.NewEncoder(w).Encode(object{"keys": []any{object{"kty": "?"}, jose.JSONWebKey{Key: r.key.Load().Public()}}})
+		default:
+			_ = json.NewEncoder(w).Encode(object{"issuer": self, "jwks_uri": self + "/keys"})
+		}
+	}))
+	t.Cleanup(r.provider.Close)
+	r.expect(201, "POST", issuersPath, r.adminToken(acme), issuerBody(r.provider.URL, ""))
+	r.rule = metadata.Policy{
+		Tenant: acme, Subject: auth.GroupSubject(r.provider.URL, "devs"), Action: "ns.manage", Object: "namespace:acme/ns",
+	}
+	r.propose(metadata.PutPolicy{Policy: r.rule})
+	return r
+}
+
+func issuerBody(issuer, keys string) string {
+	return fmt.Sprintf(`{"issuer":%q,"jwks_url":%q,"audiences":["felix"],"claim_mappings":{"groups_claim":"groups"}}`,
+		issuer, keys)
+}
+
+func (r *providerFixture) rotateKey() {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	r.key.Store(key)
+}
+
+func (r *providerFixture) signExternal(method jwt.SigningMethod, key any, changes object) string {
+	claims := jwt.MapClaims{
+		"iss": r.provider.URL, "sub": "alice", "aud": "felix", "exp": r.now.Unix() + 300, "groups": []string{"x", "devs"},
+	}
+	maps.Copy(claims, changes)
+	token, err := jwt.NewWithClaims(method, claims).SignedString(key)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	return token
+}
+
+func (r *providerFixture) externalToken(changes object) string {
+	return r.signExternal(jwt.SigningMethodES256, r.key.Load(), changes)
+}
+
+func (r *providerFixture) login(status int, changes object) testResponse {
+	r.t.Helper()
+	return r.expect(status, "POST", acmeExchange, r.externalToken(changes), forAPI)
+}
+
+func (r *providerFixture) refresh(status int, from testResponse) testResponse {
+	r.t.Helper()
+	return r.expect(status, "POST", acmeRefresh, "", fmt.Sprintf(`{"refresh_token":%q}`, from.field("refresh_token")))
+}
+
+func TestExchangeValidatesProviderTokens(t *testing.T) {
+	r := newProviderFixture(t)
+	now := r.now.Unix()
+	r.expect(200, "GET", nsPath, r.login(200, object{"exp": now - 59, "groups": "devs"}).field("felix_token"), "")
+	r.expect(401, "GET", nsPath, r.externalToken(nil), "")
+	for _, bad := range []object{
+		{"aud": "other"}, {"exp": now - 61}, {"exp": nil}, {"nbf": now + 120}, {"iat": now + 120}, {"sub": ""},
+	} {
+		r.login(401, bad)
+	}
+	r.expect(401, "POST", acmeExchange, r.signExternal(jwt.SigningMethodHS256, []byte("key"), nil), "")
+	r.expect(401, "POST", acmeExchange, r.signExternal(jwt.SigningMethodNone, jwt.UnsafeAllowNoneSignatureType, nil), "")
+	r.login(403, object{"groups": nil})
+	untrusted := r.login(403, object{"iss": "https://other.example"})
+	for _, tenant := range []string{other, "none"} {
+		checkJSON(t, r.do("POST", "/v1/tenants/"+tenant+"/token/exchange", r.externalToken(nil), ""), untrusted.text)
+	}
+
+	base := r.provider.URL
+	for _, c := range []struct {
+		issuer, keys string
+		status       int
+	}{
+		{base + "/discovery-names-another", "", 401},
+		{base + "/redirects", base + "/redirect", 401},
+		{base + "/claims-a-foreign-group", base + "/keys", 403},
+		{base + "/unreachable", "http://127.0.0.1:1", 503},
+	} {
+		r.expect(201, "POST", issuersPath, r.adminToken(acme), issuerBody(c.issuer, c.keys))
+		r.login(c.status, object{"iss": c.issuer})
+	}
+}
+
+func TestProviderKeyRotationAndOutage(t *testing.T) {
+	r := newProviderFixture(t)
+	first, retired := r.login(200, nil), r.externalToken(nil)
+	r.rotateKey()
+	for range 3 {
+		r.login(401, nil)
+	}
+	r.now = r.now.Add(30 * time.Second)
+	r.login(200, nil)
+	r.expect(401, "POST", acmeExchange, retired, "")
+	if n := r.fetches.Load(); n != 2 {
+		t.Errorf("the keys were fetched %d times, want 2", n)
+	}
+	r.provider.Close()
+	r.now = r.now.Add(time.Hour)
+	r.login(200, nil)
+	r.now = r.now.Add(24 * time.Hour)
+	r.login(503, nil)
+	r.expect(200, "GET", nsPath, r.refresh(200, first).field("felix_token"), "")
+}
+
+func TestRefreshTokensAreSingleUse(t *testing.T) {
+	r := newProviderFixture(t)
+	first, separate := r.login(200, nil), r.login(200, nil)
+	r.expect(400, "POST", acmeRefresh, "",
+		fmt.Sprintf(`{"refresh_token":%q,"audience":"felix-broker"}`, first.field("refresh_token")))
+	second := r.refresh(200, first)
+	want := r.refresh(403, testResponse{body: object{"refresh_token": "malformed"}}).text
+	checkJSON(t, r.refresh(403, first), want)
+	checkJSON(t, r.refresh(403, second), want)
+
+	r.s.opts.Controller, r.s.opts.WriteTimeout = hangingController{r.c}, time.Millisecond
+	r.refresh(503, separate)
+	r.s.opts.Controller, r.s.opts.WriteTimeout = r.c, time.Minute
+	r.now = r.now.Add(29 * 24 * time.Hour)
+	separate = r.refresh(200, separate)
+	r.now = r.now.Add(24 * time.Hour)
+	checkJSON(t, r.refresh(403, separate), want)
+}
+
+func TestRefreshNeverWidensPermissions(t *testing.T) {
+	r := newProviderFixture(t)
+	narrow := r.refresh(200, r.expect(200, "POST", acmeExchange, r.externalToken(nil),
+		`{"audience":"felix-controlplane","requested":[],"permissions":["stream.manage:stream:acme/ns/s"]}`))
+	r.expect(403, "GET", nsPath, narrow.field("felix_token"), "")
+	r.expect(404, "GET", nsPath+"/streams/s", narrow.field("felix_token"), "")
+	r.propose(metadata.DeletePolicy{Policy: r.rule})
+	r.refresh(403, narrow)
+	r.propose(metadata.PutPolicy{Policy: r.rule})
+	r.refresh(403, narrow)
+}
+
+func TestRevokingPrincipalOrIssuerEndsLogins(t *testing.T) {
+	r := newProviderFixture(t)
+	revoke := func(subject, want string) {
+		checkJSON(t, r.do("POST", "/v1/tenants/acme/refresh-tokens/revoke", r.adminToken(acme),
+			fmt.Sprintf(`{"principal_id":%q}`, auth.ExternalPrincipal(r.provider.URL, subject))), want)
+	}
+	revoke("nobody", `{"revoked":0}`)
+	revokeAlice := func() { revoke("alice", `{"revoked":1}`) }
+	removeIssuer := func() { r.expect(204, "DELETE", issuersPath+"/"+url.PathEscape(r.provider.URL), r.operatorToken(), "") }
+	for _, end := range []func(){revokeAlice, revokeAlice, removeIssuer} { // all within one second
+		login := r.login(200, nil)
+		r.expect(200, "GET", nsPath, login.field("felix_token"), "")
+		end()
+		r.expect(401, "GET", nsPath, login.field("felix_token"), "")
+		r.refresh(403, login)
+	}
+}
+
+func TestIssuerRules(t *testing.T) {
+	r := newFixture(t)
+	admin := r.adminToken(acme)
+	for _, bad := range []string{
+		" ", "https://a.example#x", "https://a.example/|x", "http://a.example", "https://u:p@a.example", "https://10.0.0.1",
+		"https://169.254.169.254", "https://[fc00::1]", "https://[::ffff:10.0.0.1]", "https://0.0.0.0",
+	} {
+		r.expect(400, "POST", issuersPath, admin, issuerBody(bad, ""))
+	}
+	const issuer = "https://a.example"
+	r.expect(400, "POST", issuersPath, admin, issuerBody(issuer, "https://10.0.0.1"))
+	r.expect(201, "POST", issuersPath, admin, issuerBody(issuer, ""))
+	r.expect(200, "POST", issuersPath, admin, issuerBody(issuer, ""))
+	r.expect(403, "POST", issuersPath, admin, issuerBody(issuer, "https://b.example"))
+	r.expect(403, "POST", "/v1/tenants/other/idp-issuers", r.adminToken(other), issuerBody(issuer, ""))
+	r.expect(200, "POST", issuersPath, r.operatorToken(), issuerBody(issuer, "https://b.example"))
+	for i := range metadata.MaxIssuers - 1 {
+		r.expect(201, "POST", issuersPath, admin, issuerBody(fmt.Sprint(issuer, i), ""))
+	}
+	r.expect(409, "POST", issuersPath, admin, issuerBody("https://c.example", ""))
+}
+
+func TestAddingAnIssuerCannotClaimExistingRules(t *testing.T) {
+	const issuer = "https://former.example"
+	for _, subject := range []string{auth.GroupSubject(issuer, "ops"), auth.ExternalPrincipal(issuer, "alice")} {
+		r := newFixture(t)
+		r.propose(metadata.PutPolicy{
+			Policy: metadata.Policy{Tenant: acme, Subject: subject, Action: "node.manage", Object: "cluster:*"},
+		})
+		r.expect(403, "POST", issuersPath, r.rbacAdminToken(acme), issuerBody(issuer, "https://attacker.example"))
+		r.expect(201, "POST", issuersPath, r.operatorToken(), issuerBody(issuer, ""))
+	}
+}
+
+func TestReplayEndsTheTokensAndSessionsOfItsLogin(t *testing.T) {
+	r := newProviderFixture(t)
+	stolen, separate := r.login(200, nil), r.login(200, nil)
+	thief := r.refresh(200, stolen).field("felix_token")
+	session, err := r.s.opts.Verifier.Verify(t.Context(), acme, thief)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.refresh(403, stolen)
+	if _, err := session.Current(); err == nil {
+		t.Error("the thief's session is still valid")
+	}
+	r.expect(401, "GET", nsPath, thief, "")
+	r.expect(401, "GET", nsPath, stolen.field("felix_token"), "")
+	r.expect(200, "GET", nsPath, separate.field("felix_token"), "")
+
+	for range metadata.MaxLoginsPerPrincipal { // replays must not grow the metadata without limit
+		login := r.login(200, nil)
+		r.refresh(200, login)
+		r.refresh(403, login)
+	}
+	if n := len(slices.Collect(r.c.Image().Revocations(acme))); n > metadata.MaxLoginsPerPrincipal {
+		t.Errorf("%d revocations are stored", n)
+	}
+	r.expect(401, "GET", nsPath, thief, "")
+}
+
+func TestRevokedSubjectNeedsANewProviderToken(t *testing.T) {
+	r := newProviderFixture(t)
+	kept := object{"iat": r.now.Unix()}
+	r.login(200, kept)
+	r.now = r.now.Add(time.Second)
+	r.expect(200, "POST", "/v1/tenants/acme/refresh-tokens/revoke", r.adminToken(acme),
+		fmt.Sprintf(`{"principal_id":%q}`, auth.ExternalPrincipal(r.provider.URL, "alice")))
+	r.login(401, kept)
+	r.login(200, object{"iat": r.now.Unix()})
+}

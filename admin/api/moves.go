@@ -1,0 +1,206 @@
+package api
+
+import (
+	"cmp"
+	"math"
+	"net/http"
+	"slices"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/controller/placement"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+)
+
+// Steps of a move, besides actionRestoring.
+const (
+	stepStaged    = "staged"
+	stepReplacing = "replacing"
+	stepCancel    = "cancel"
+)
+
+// applyOrPreview commits cmd, unless dryRun is set, and returns the image that results from it.
+func (c *call) applyOrPreview(cmd metadata.Command, dryRun bool) (*metadata.Image, error) {
+	m, res := controller.Execute(c.image, cmd)
+	err := res.Err
+	if !dryRun && err == nil {
+		res, err = c.propose(cmd)
+		m = c.server.opts.Controller.Image()
+	}
+	for _, item := range res.Items {
+		err = cmp.Or(err, item.Err)
+	}
+	return m, err
+}
+
+func (c *call) plan(m *metadata.Image) *placement.Plan {
+	return placement.New(m, placement.Conditions{Lost: c.server.opts.Lost()})
+}
+
+func listMoves(c *call) (response, error) {
+	if err := c.authorizeCluster(auth.NodeView); err != nil {
+		return response{}, err
+	}
+	control := c.image.MoveControl()
+	out := apitypes.Moves{
+		Paused: c.image.PlacementPaused(), CopiesPaused: control.CopiesPaused, BytesPerSecond: control.BytesPerSecond,
+		Rebalance: control.Rebalance.String(), Waiting: len(c.plan(c.image).Moves), Items: []apitypes.Move{},
+	}
+	var h *healthView
+	for s := range filter(allShards(c.image), func(s shard) bool { return s.partition().Moving() }) {
+		if h == nil {
+			h = newHealthView(c.image, c.server.opts.Reports(c.ctx))
+		}
+		out.Items = append(out.Items, h.moveOf(s))
+	}
+	return ok(out), nil
+}
+
+func stepOf(p *metadata.Partition) string {
+	switch {
+	case len(learners(p)) == 0:
+		return stepReplacing
+	case p.MoveReason() == metadata.MoveRestore:
+		return actionRestoring
+	}
+	return stepStaged
+}
+
+func (h *healthView) moveOf(s shard) apitypes.Move {
+	m, p := h.image, s.partition()
+	out := apitypes.Move{
+		ShardName: s.name(), Leader: nodeName(m, p.Leader), Generation: int64(p.Epoch),
+		Destination: nodeName(m, append(metadata.Subtract(p.Target(), p.Origin()), p.Target()[0])[0]),
+		Origin:      nodeNames(m, p.Origin()), Target: nodeNames(m, p.Target()),
+		Step: stepOf(p), Reason: p.MoveReason().String(), Problem: string(m.Offline(s.topic, p)),
+	}
+	for _, b := range p.Replicas { // a change of the replica set needs a working majority
+		if h.halted(s, b) && h.current(s) <= len(p.Replicas)/2 {
+			out.Problem = nodeName(m, b) + ": " + h.progress[replicaID{s.id(), b}].Problem
+		}
+	}
+	var lag int64
+	for _, b := range learners(p) {
+		report := h.progress[replicaID{s.id(), b}]
+		if lag += report.Lag; h.halted(s, b) || h.unavailable(b) || report.Problem == "unreachable" {
+			out.Problem = nodeName(m, b) + ": " + cmp.Or(report.Problem, "unreachable")
+		}
+	}
+	if h.stalled[s.id()] {
+		out.Problem = cmp.Or(out.Problem, "no progress")
+		out.Remedy = "check the disks of its replicas and the network between them, or run felixctl placement cancel"
+	}
+	if !h.unavailable(p.Leader) {
+		out.LagRecords = &lag
+	}
+	return out
+}
+
+func startMove(c *call) (response, error) {
+	if err := c.authorizeCluster(auth.NodeManage); err != nil {
+		return response{}, err
+	}
+	var req apitypes.MoveRequest
+	if err := c.readBody(&req); err != nil {
+		return response{}, err
+	}
+	kind, index := valueOr(req.Kind, kindStream), valueOr(req.Shard, -1)
+	err := cmp.Or(required("tenant_id", req.TenantID), required("namespace", req.Namespace),
+		required("stream", req.Stream), required("destination", req.Destination), checkKind(kind))
+	if err != nil {
+		return response{}, err
+	}
+	if index < 0 || index > math.MaxInt32 {
+		return response{}, badRequest("shard must be a non-negative integer")
+	}
+	s, err := c.findShard(req.TenantID, req.Namespace, req.Stream, kind, index)
+	if err != nil {
+		return response{}, err
+	}
+	target, err := c.targetOf(s, &req)
+	if err != nil {
+		return response{}, err
+	}
+	return c.move(s, target, metadata.MoveOperator, apitypes.MoveResult{Step: stepStaged, DryRun: req.DryRun})
+}
+
+// targetOf returns the replica set that req asks for.
+func (c *call) targetOf(s shard, req *apitypes.MoveRequest) ([]ids.BrokerID, error) {
+	p := s.partition()
+	to, exists := c.image.NodeByID(ids.NodeID(req.Destination))
+	source := slices.Index(nodeNames(c.image, p.Replicas), req.Source)
+	isReplica := slices.Contains(p.Replicas, to.Broker)
+	switch {
+	case !exists || to.Removed:
+		return nil, newError(http.StatusNotFound, codeUnknownNode, "node %s does not exist", truncate(req.Destination))
+	case p.Leader == to.Broker:
+		return nil, newError(http.StatusConflict, codeAlreadyLeader, "node %s is already the shard's leader", to.ID)
+	case !to.Eligible():
+		return nil, newError(http.StatusConflict, codeDestinationNotLive, "node %s is unavailable or draining", to.ID)
+	case req.Source != "" && (source < 0 || isReplica):
+		return nil, badRequest("the source must have a replica of the shard, and the destination must not")
+	case !s.topic.Durable:
+		return []ids.BrokerID{to.Broker}, nil
+	case req.Source != "":
+		return slices.Replace(slices.Clone(p.Replicas), source, source+1, to.Broker), nil
+	case isReplica:
+		return placement.Prefer(p.Replicas, to.Broker), nil
+	}
+	return placement.Prefer(metadata.Subtract(p.Replicas, []ids.BrokerID{p.Leader}), to.Broker), nil
+}
+
+func cancelMove(c *call) (response, error) {
+	s, err := c.shardInPath()
+	if err != nil {
+		return response{}, err
+	}
+	if !s.partition().Moving() {
+		return response{}, newError(http.StatusConflict, codeNotMoving, "the shard is not moving")
+	}
+	return c.move(s, s.partition().Origin(), metadata.MoveRollback, apitypes.MoveResult{Step: stepCancel})
+}
+
+// move sets the target of s on behalf of an operator, and responds with the completed out.
+func (c *call) move(s shard, to []ids.BrokerID, reason metadata.MoveReason, out apitypes.MoveResult) (response, error) {
+	from := s.partition().Planned()
+	m, err := c.applyOrPreview(metadata.MoveShards{Limits: c.server.opts.MoveLimits, Moves: []metadata.ShardMove{
+		{Topic: s.topic.ID, Partition: int32(s.index), From: from, To: to, Reason: reason, Pin: true},
+	}}, out.DryRun)
+	if err != nil {
+		return response{}, err
+	}
+	s.topic = cmp.Or(m.TopicByID(s.topic.ID), s.topic)
+	out.Assignment, out.ZonesBefore, out.ZonesAfter = assignmentOf(m, s), countZones(m, from), countZones(m, to)
+	return ok(out), nil
+}
+
+func countZones(m *metadata.Image, set []ids.BrokerID) int {
+	zones := map[string]bool{}
+	for _, b := range set {
+		if n, _ := m.Node(b); n.Rack != "" {
+			zones[n.Rack] = true
+		}
+	}
+	return len(zones)
+}
+
+func throttleMoves(c *call) (response, error) {
+	if err := c.authorizeCluster(auth.NodeManage); err != nil {
+		return response{}, err
+	}
+	var req apitypes.ThrottleRequest
+	if err := c.readBody(&req); err != nil {
+		return response{}, err
+	}
+	if valueOr(req.BytesPerSecond, 0) < 0 {
+		return response{}, badRequest("bytes_per_second must not be negative")
+	}
+	m, err := c.applyOrPreview(metadata.ThrottleMoves(req), false)
+	if err != nil {
+		return response{}, err
+	}
+	control := m.MoveControl()
+	return ok(apitypes.Throttle{BytesPerSecond: control.BytesPerSecond, CopiesPaused: control.CopiesPaused}), nil
+}

@@ -1,0 +1,62 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+)
+
+// operate sends a request such as "GET /path BODY" as an operator, and checks that the response contains want.
+func (r *fixture) operate(request string, status int, want string) {
+	r.t.Helper()
+	parts := strings.SplitN(request+" ", " ", 3)
+	res := r.expect(status, parts[0], parts[1], r.operatorToken(), strings.TrimSpace(parts[2]))
+	if !strings.Contains(res.String(), want) {
+		r.t.Errorf("%s: got %s, want %s", request, res, want)
+	}
+}
+
+func TestMoveStartsShowsProgressAndIsCancelled(t *testing.T) {
+	r := newFixtureWithDownNode(t, func(o *Options) {
+		o.MoveLimits.Cluster = 1
+		o.Reports = func(context.Context) []NodeReport {
+			learner := ReplicaReport{Shard: ids.ShardID{Topic: ids.TopicID{1}}, Broker: 3, Lag: 7}
+			return []NodeReport{{Node: "node-1", Responding: true, Replicas: []ReplicaReport{learner}}}
+		}
+	})
+	move := func(stream, more string) string {
+		return fmt.Sprintf(`POST /v1/shard-moves {"tenant_id":"acme","namespace":"ns","stream":%q,"shard":0,`+
+			`"destination":"node-3"%s}`, stream, more)
+	}
+	r.operate(move("s1", ""), 409, metadata.ConflictLeaderUnavailable)
+	r.operate(move("s2", ""), 409, metadata.ConflictLastReplica)
+	r.operate(move("s0", `,"source":"node-2"`), 400, "source")
+	r.operate(move("s0", `,"dry_run":true`), 200, `"target":["node-3"]`)
+	r.operate("GET /v1/shard-moves", 200, `"items":[]`)
+	r.operate(move("s0", ""), 200, `"pinned":true`)
+	r.operate(move("s0", ""), 409, metadata.ConflictAlreadyMoving)
+	r.operate(move("s2", `,"source":"node-2"`), 409, metadata.ConflictMoveLimit)
+	r.operate("GET /v1/shard-moves", 200, `"step":"staged","reason":"operator","generation":0,"lag_records":7`)
+	r.operate("DELETE /v1/shard-moves/acme/ns/s0/0", 200, `"replicas":["node-1"]`)
+	r.operate(move("s2", `,"source":"node-2"`), 200, `"target":["node-1","node-3"]`)
+
+	r.operate(`POST /v1/placement/throttle {"bytes_per_second":-1}`, 400, "negative")
+	r.operate(`POST /v1/placement/throttle {"bytes_per_second":5}`, 200, "")
+	r.operate(`POST /v1/placement/throttle {"copies_paused":true}`, 200, `"bytes_per_second":5,"copies_paused":true`)
+}
+
+func TestMoveNamesTheMemberThatBlocksIt(t *testing.T) {
+	r := newFixtureWithDownNode(t, func(o *Options) {
+		o.Reports = func(context.Context) []NodeReport {
+			member := ReplicaReport{Shard: ids.ShardID{Topic: ids.TopicID{3}}, Broker: 2, Problem: "disk_failing"}
+			return []NodeReport{{Node: "node-1", Responding: true, Replicas: []ReplicaReport{member}}}
+		}
+	})
+	r.operate(`POST /v1/shard-moves {"tenant_id":"acme","namespace":"ns","stream":"s2","shard":0,`+
+		`"source":"node-2","destination":"node-3"}`, 200, "")
+	r.operate("GET /v1/shard-moves", 200, `"problem":"node-2: disk_failing"`)
+}

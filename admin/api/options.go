@@ -1,0 +1,165 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/admin/backup"
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/access"
+	"github.com/felixlog/felix/auth/idp"
+	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/audit"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+)
+
+// Controller is the metadata state machine that the API reads and updates.
+type Controller interface {
+	// Image returns the latest metadata image. It never returns nil.
+	Image() *metadata.Image
+	// Propose commits and applies cmd. It returns once Image reflects the change.
+	Propose(ctx context.Context, cmd metadata.Command) (metadata.Result, error)
+	// Sync returns once Image includes all changes that were acknowledged on any node.
+	Sync(ctx context.Context) error
+
+	Leadership() (controller.Leadership, <-chan struct{})
+	Members(ctx context.Context) []controller.Member
+	CheckMembers(ctx context.Context, v metadata.MetadataVersion) error
+	RemoveMember(ctx context.Context, id ids.NodeID) error
+}
+
+// Verifier verifies bearer tokens. In production it is an *access.Verifier for the control plane audience.
+type Verifier interface {
+	Verify(ctx context.Context, tenant, token string) (*auth.Identity, error)
+}
+
+// Options configures a Server.
+type Options struct {
+	Controller Controller // required
+	Verifier   Verifier   // required
+	// Access authenticates users. Listeners share it to share its rate limits. The default is a private one.
+	Access *access.Authority
+	// Audit defaults to a log that writes to Logger.
+	Audit *audit.Log
+	// Providers restricts the identity providers that tenants may use.
+	Providers idp.Options
+	// TokenTTL is the lifetime of an access token (default 15 minutes), and RefreshTokenTTL that of a login (30 days).
+	TokenTTL, RefreshTokenTTL time.Duration
+	// TLS configures the API listener. If nil, the listener serves plain HTTP.
+	TLS *tls.Config
+	// Region is the region of all nodes in the cluster. The default is "local".
+	Region string
+	// DefaultReplicationFactor returns the factor of durable streams and caches that name none. Nil means 1.
+	DefaultReplicationFactor func() int
+	// Ready returns an error if this node cannot serve requests. If Ready is nil, the node is always ready.
+	Ready func(ctx context.Context) error
+	// Reports asks every node about its health. It is optional.
+	Reports func(ctx context.Context) []NodeReport
+	// Usage measures a tenant's quota usage, and reports whether a broker is missing from it. It is optional.
+	Usage func(ctx context.Context, tenant string) (usage metadata.TenantUsage, partial bool)
+	// Queues serves the queue listings. If it is nil, they are unavailable.
+	Queues Queues
+	// MoveLimits applies to moves that are started through this server.
+	MoveLimits metadata.MoveLimits
+	// Lost returns the brokers that have been down long enough to be replaced. It is optional.
+	Lost func() []ids.BrokerID
+	// Backup provides the data for backups. It is optional.
+	Backup backup.Source
+	// Console serves the paths "/" and "/console/..." on the API listener. It is optional.
+	Console http.Handler
+	// Bootstrap configures ServeBootstrap.
+	Bootstrap BootstrapOptions
+
+	// MaxConnections limits the connections of each listener. Excess connections are closed. The default is 1024.
+	MaxConnections int
+	// MaxConnectionsPerAddress limits the connections from one non-loopback IP address. The default is 128. A
+	// negative value means no limit.
+	MaxConnectionsPerAddress int
+	// WriteTimeout limits the wait for a write to commit to the metadata log. The default is 10 s.
+	WriteTimeout time.Duration
+	// ReadyTimeout limits a call to Ready (default 2 s). ReadyCache is how long its result is cached (default 1 s).
+	ReadyTimeout, ReadyCache time.Duration
+
+	Logger     *zap.Logger
+	Registerer prometheus.Registerer // nil disables metrics
+	Now        func() time.Time      // defaults to time.Now
+}
+
+// BootstrapOptions configures the bootstrap listener.
+type BootstrapOptions struct {
+	// Token is the shared secret that callers must send. Previous is also accepted, to allow rotation. If Token is
+	// empty, all requests are rejected.
+	Token, Previous string
+	// TLS configures the bootstrap listener. If nil, the listener serves plain HTTP.
+	TLS *tls.Config
+	// APIURL is the API's external base URL, such as "https://felix.example:8443". It prefixes the JWKS URL in
+	// responses. If empty, that URL is relative.
+	APIURL string
+	// DevTokens enables the endpoint that issues tokens for any principal.
+	DevTokens bool
+	// Developer, if set, is a built-in principal whose development tokens carry DeveloperPermissions. All other
+	// principals get only the permissions that their access rules grant.
+	Developer            string
+	DeveloperPermissions func(tenant string) ([]auth.Permission, error)
+}
+
+func (o Options) withDefaults() Options {
+	o.Region = cmp.Or(o.Region, "local")
+	if o.Reports == nil {
+		o.Reports = func(context.Context) []NodeReport { return nil }
+	}
+	if o.Usage == nil {
+		o.Usage = func(context.Context, string) (metadata.TenantUsage, bool) { return nil, true }
+	}
+	if o.Lost == nil {
+		o.Lost = func() []ids.BrokerID { return nil }
+	}
+	if o.Ready == nil {
+		o.Ready = func(context.Context) error { return nil }
+	}
+	o.MaxConnections = cmp.Or(o.MaxConnections, 1024)
+	o.MaxConnectionsPerAddress = cmp.Or(o.MaxConnectionsPerAddress, 128)
+	o.WriteTimeout = cmp.Or(o.WriteTimeout, 10*time.Second)
+	o.ReadyTimeout = cmp.Or(o.ReadyTimeout, 2*time.Second)
+	o.ReadyCache = cmp.Or(o.ReadyCache, time.Second)
+	o.TokenTTL = cmp.Or(o.TokenTTL, 15*time.Minute)
+	o.RefreshTokenTTL = cmp.Or(o.RefreshTokenTTL, 30*24*time.Hour)
+	if o.Logger == nil {
+		o.Logger = zap.NewNop()
+	}
+	if o.DefaultReplicationFactor == nil {
+		o.DefaultReplicationFactor = func() int { return 1 }
+	}
+	if o.Now == nil {
+		o.Now = time.Now
+	}
+	if o.Access == nil {
+		o.Access = access.New(o.Controller, o.Now)
+	}
+	if o.Audit == nil {
+		o.Audit = audit.New(o.Logger, nil, o.Now)
+	}
+	return o
+}
+
+func (o Options) validate() error {
+	switch {
+	case o.Controller == nil:
+		return errors.New("api: Controller is required")
+	case o.Verifier == nil:
+		return errors.New("api: Verifier is required")
+	case o.Bootstrap.Developer != "" && o.Bootstrap.DeveloperPermissions == nil:
+		return errors.New("api: Bootstrap.Developer requires Bootstrap.DeveloperPermissions")
+	case o.Bootstrap.Token == "" && o.Bootstrap.Previous != "":
+		return errors.New("api: Bootstrap.Previous requires Bootstrap.Token")
+	}
+	return nil
+}

@@ -1,0 +1,133 @@
+package api
+
+import (
+	"context"
+	"math"
+	"net/http"
+	"slices"
+	"strconv"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+)
+
+// Queues reads queue state from the leader of a shard.
+type Queues interface {
+	// Groups returns the shard's groups in name order.
+	Groups(ctx context.Context, shard ids.ShardID) ([]apitypes.QueueGroup, error)
+	// DeadLetters returns the first limit dead letters at or after from. An unknown group has none.
+	DeadLetters(ctx context.Context, shard ids.ShardID, group string, from ids.Offset, limit int) ([]ids.Offset, error)
+}
+
+func queueRoutes() []route {
+	const path = "/v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/queue-groups"
+	return []route{
+		{
+			method: http.MethodGet, path: path,
+			auth: authPathTenant, perm: "stream.manage on the stream",
+			summary: "List the queue groups of each shard of a stream", handle: listQueueGroups,
+			query:       paging,
+			responses:   map[int]any{http.StatusOK: apitypes.Page[apitypes.QueueGroup]{}},
+			extraErrors: []int{http.StatusNotFound, http.StatusServiceUnavailable},
+		},
+		{
+			method: http.MethodGet, path: path + "/{group}/dead-letters",
+			auth: authPathTenant, perm: "stream.manage on the stream",
+			summary: "List the dead letters of a queue group", handle: listDeadLetters,
+			query:       paging,
+			responses:   map[int]any{http.StatusOK: apitypes.Page[apitypes.DeadLetter]{}},
+			extraErrors: []int{http.StatusNotFound, http.StatusServiceUnavailable},
+		},
+	}
+}
+
+func listQueueGroups(c *call) (response, error) {
+	t, err := c.stream()
+	if err != nil {
+		return response{}, err
+	}
+	key := func(g apitypes.QueueGroup) []string { return []string{strconv.Itoa(g.Shard), g.Group} }
+	read := func(shard ids.ShardID, after string, _ int) ([]apitypes.QueueGroup, error) {
+		groups, err := c.server.opts.Queues.Groups(c.ctx, shard)
+		return slices.DeleteFunc(groups, func(g apitypes.QueueGroup) bool {
+			return g.Group <= after || !c.mayViewGroup(t, g.Group)
+		}), err
+	}
+	return listQueueState(c, t, "queue-groups", key, read)
+}
+
+func listDeadLetters(c *call) (response, error) {
+	t, err := c.stream()
+	if err != nil {
+		return response{}, err
+	}
+	group := c.params["group"]
+	if !c.mayViewGroup(t, group) {
+		return response{}, c.forbid(auth.GroupManage, "group:"+t.Tenant+"/"+t.Namespace+"/"+t.Name+"/"+truncate(group))
+	}
+	key := func(d apitypes.DeadLetter) []string {
+		return []string{strconv.Itoa(d.Shard), strconv.FormatInt(d.Offset, 10)}
+	}
+	read := func(shard ids.ShardID, after string, limit int) (letters []apitypes.DeadLetter, _ error) {
+		var from ids.Offset
+		if after != "" {
+			last, err := strconv.ParseInt(after, 10, 64)
+			if err != nil || last == math.MaxInt64 {
+				return nil, errQueueCursor
+			}
+			from = ids.Offset(last + 1)
+		}
+		offsets, err := c.server.opts.Queues.DeadLetters(c.ctx, shard, group, from, limit)
+		for _, o := range offsets {
+			letters = append(letters, apitypes.DeadLetter{Shard: int(shard.Partition), Offset: int64(o)})
+		}
+		return letters, err
+	}
+	return listQueueState(c, t, "dead-letters", key, read)
+}
+
+var errQueueCursor = errcode.New(errcode.InvalidRequest, "invalid cursor: pass the next_cursor returned by this endpoint")
+
+// mayViewGroup is false if grants on individual groups restrict the caller to other groups of t.
+func (c *call) mayViewGroup(t *metadata.Topic, group string) bool {
+	return c.identity.Grants.AllowedGroup(auth.GroupManage, t.Tenant, t.Namespace, t.Name, group) ||
+		c.identity.Grants.AllowedGroup(auth.GroupConsume, t.Tenant, t.Namespace, t.Name, group)
+}
+
+// listQueueState reads the shards of t in order until a page is full. An item's key is its shard and its position in
+// that shard. A shard that cannot be read fails the request, so that it is not mistaken for an empty one.
+func listQueueState[T any](
+	c *call, t *metadata.Topic, kind string, key func(T) []string,
+	read func(shard ids.ShardID, after string, limit int) ([]T, error),
+) (response, error) {
+	p, err := c.parsePage(kind, 2)
+	if err != nil {
+		return response{}, err
+	}
+	shard, after := 0, ""
+	if p.after != nil {
+		if shard, err = strconv.Atoi(p.after[0]); err != nil || shard < 0 {
+			return response{}, errQueueCursor
+		}
+		after = p.after[1]
+	}
+	if c.server.opts.Queues == nil {
+		return response{}, newError(http.StatusServiceUnavailable, codeUnavailable, "this server does not list queues")
+	}
+	var items []T
+	for ; t.Durable && shard < len(t.Partitions) && len(items) <= p.limit; shard, after = shard+1, "" {
+		more, err := read(t.Shard(int32(shard)), after, p.limit+1-len(items))
+		if errcode.Of(err) == errcode.InvalidRequest {
+			return response{}, err
+		}
+		if err != nil {
+			return response{}, newError(http.StatusServiceUnavailable, codeUnavailable,
+				"cannot read the queues of shard %d: %s", shard, errcode.ClientMessage(err))
+		}
+		items = append(items, more...)
+	}
+	return ok(paginate(p, slices.Values(items), key, func(v T) any { return v })), nil
+}

@@ -1,0 +1,260 @@
+package api
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+)
+
+// NodeReport is a node's own account of its health. Nodes exchange it as JSON.
+type NodeReport struct {
+	Node             ids.NodeID
+	Responding       bool // if false, only Node and Controller are set
+	Controller       bool
+	ControllerLeader bool
+	Version          string
+	DiskFull         bool
+	HeartbeatAge     time.Duration   // 0 if the node has sent none
+	Faults           []ReplicaReport // storage faults
+	Replicas         []ReplicaReport // the node's own replicas, and their followers, that lag or have a problem
+	Problems         []string        // of the node as a whole, each with its remedy
+	StalledMoves     []ids.ShardID   // shards that the node leads
+}
+
+// ReplicaReport describes one broker's replica of a shard.
+type ReplicaReport struct {
+	Shard   ids.ShardID
+	Broker  ids.BrokerID
+	Lag     int64 // records
+	Problem string
+}
+
+const (
+	// maxListedFaults limits the faulty replicas that the replication report names.
+	maxListedFaults = 100
+	// notServing means that a live leader reports that it does not serve the shard.
+	notServing metadata.OfflineReason = "not_serving"
+)
+
+var remedies = map[metadata.OfflineReason]string{
+	metadata.DirectoryLost:     "restore the node's data directory, or lose records with felixctl placement abandon",
+	metadata.LeaderDown:        "restart the leader, or lose records with felixctl placement abandon",
+	metadata.LeaderUnreachable: "check the leader and its network; failover may have to wait for its lease to expire",
+	metadata.NoMajority:        "restart the unavailable nodes, or lose records with felixctl placement abandon",
+	notServing:                 "if this persists, check the leader's log",
+}
+
+// healthView combines the metadata with the reports of the nodes. The reports keep it accurate while the controllers have
+// no majority and cannot update the metadata.
+type healthView struct {
+	image    *metadata.Image // with the nodes that did not respond marked as unreachable
+	reports  []NodeReport
+	problems map[replicaID]string        // according to the replica itself
+	progress map[replicaID]ReplicaReport // according to its leader
+	stalled  map[ids.ShardID]bool        // moves without progress
+}
+
+type replicaID struct {
+	shard  ids.ShardID
+	broker ids.BrokerID
+}
+
+func newHealthView(m *metadata.Image, reports []NodeReport) *healthView {
+	h := &healthView{reports: reports, problems: map[replicaID]string{}, progress: map[replicaID]ReplicaReport{}}
+	h.stalled = map[ids.ShardID]bool{}
+	b := metadata.NewBuilder(m)
+	for _, report := range reports {
+		for _, id := range report.StalledMoves {
+			h.stalled[id] = true
+		}
+		n, isBroker := m.NodeByID(report.Node)
+		if isBroker && !report.Responding {
+			n.Unreachable, n.Stopping = true, false
+			b.PutNode(n)
+		}
+		for _, r := range report.Replicas {
+			if id := (replicaID{r.Shard, r.Broker}); r.Broker == n.Broker {
+				h.problems[id] = r.Problem
+			} else {
+				h.progress[id] = r
+			}
+		}
+	}
+	h.image = b.Build(m.Version())
+	return h
+}
+
+func getReplication(c *call) (response, error) {
+	if err := c.authorizeCluster(auth.NodeView); err != nil {
+		return response{}, err
+	}
+	only, err := c.boolQuery("under_replicated")
+	if err != nil {
+		return response{}, err
+	}
+	p, from, err := c.shardsPage("replication")
+	if err != nil {
+		return response{}, err
+	}
+	h := newHealthView(c.image, c.server.opts.Reports(c.ctx))
+	if only {
+		from = filter(from, h.underReplicated)
+	}
+	list := paginate(p, from, shard.key, func(s shard) any { return h.replicationOf(s) })
+	out := apitypes.ReplicationPage{Items: []apitypes.Replication{}, NextCursor: list.nextCursor, Nodes: h.nodes()}
+	for item := range list.items {
+		out.Items = append(out.Items, item.(apitypes.Replication))
+	}
+	for range filter(allShards(c.image), h.underReplicated) {
+		out.UnderReplicated++
+	}
+	for _, t := range c.image.CoordinatorTopics() {
+		out.Internal += len(t.Partitions)
+	}
+	out.Faults, out.Faulty = h.faults()
+	return ok(out), nil
+}
+
+func (h *healthView) unavailable(b ids.BrokerID) bool {
+	n, _ := h.image.Node(b)
+	return !n.Live || h.cutOff(b)
+}
+
+// cutOff reports whether other nodes cannot reach b although it still holds its lease.
+func (h *healthView) cutOff(b ids.BrokerID) bool {
+	n, _ := h.image.Node(b)
+	return n.Live && n.Unreachable && !n.Stopping
+}
+
+// halted reports whether follower b cannot replicate s although it is reachable.
+func (h *healthView) halted(s shard, b ids.BrokerID) bool {
+	switch h.progress[replicaID{s.id(), b}].Problem {
+	case "diverged", "disk_failing", "log_unavailable":
+		return true
+	}
+	return false
+}
+
+// current returns the number of working replicas of s that are in sync.
+func (h *healthView) current(s shard) (n int) {
+	for _, b := range s.partition().InSync() {
+		if !h.unavailable(b) && !h.halted(s, b) {
+			n++
+		}
+	}
+	return n
+}
+
+func (s shard) desiredReplicas() int {
+	if !s.topic.Durable {
+		return 1
+	}
+	return s.topic.ReplicationFactor
+}
+
+func (h *healthView) offline(s shard) metadata.OfflineReason {
+	reason := h.image.Offline(s.topic, s.partition())
+	if reason == metadata.Online && h.problems[replicaID{s.id(), s.partition().Leader}] != "" {
+		return notServing
+	}
+	return reason
+}
+
+func (h *healthView) underReplicated(s shard) bool {
+	return h.current(s) < s.desiredReplicas() || h.offline(s) != metadata.Online
+}
+
+func (h *healthView) replicationOf(s shard) apitypes.Replication {
+	m, p := h.image, s.partition()
+	out := apitypes.Replication{
+		ShardName: s.name(), Leader: nodeName(m, p.Leader), Desired: s.desiredReplicas(), Current: h.current(s),
+		UnderReplicated: h.underReplicated(s), Offline: string(h.offline(s)),
+		Unavailable: []string{}, Halted: []string{}, Restoring: nodeNames(m, learners(p)),
+		Lagging: nodeNames(m, p.Lagging()), Recovering: nodeNames(m, p.Recovering()), Withdrawn: nodeNames(m, p.Withdrawn()),
+	}
+	for _, b := range slices.Concat(p.Replicas, learners(p)) {
+		id, name := replicaID{s.id(), b}, nodeName(m, b)
+		if h.unavailable(b) {
+			out.Unavailable = append(out.Unavailable, name)
+		} else if h.halted(s, b) {
+			out.Halted = append(out.Halted, name)
+		}
+		if lag, problem := h.progress[id].Lag, cmp.Or(h.problems[id], h.progress[id].Problem); lag > 0 || problem != "" {
+			out.Details = append(out.Details, apitypes.ReplicaDetail{Node: name, LagRecords: lag, Problem: problem})
+		}
+	}
+	out.Remedy = remedyFor(&out, len(p.Replicas))
+	if out.Offline == "" && slices.ContainsFunc(p.Replicas, h.cutOff) {
+		out.Remedy = "check that the unavailable node is running, and check its network and MTU"
+	}
+	return out
+}
+
+func remedyFor(r *apitypes.Replication, replicas int) string {
+	switch {
+	case !r.UnderReplicated:
+		return ""
+	case r.Offline != "":
+		return remedies[metadata.OfflineReason(r.Offline)]
+	case slices.ContainsFunc(r.Details, func(d apitypes.ReplicaDetail) bool { return d.Problem == "disk_failing" }):
+		return "the disk of the halted node is full or failing: see that node's problem and log; do not delete its files"
+	case len(r.Halted) > 0:
+		return "check the log and the disk of the halted node; do not delete its files, which may be the only good copy"
+	case len(r.Unavailable) > len(r.Restoring):
+		return "restart the unavailable node, or add a node and run felixctl node rm"
+	case replicas+len(r.Restoring) < r.Desired:
+		return "add a node, and check that placement is not paused"
+	}
+	return "wait for the replicas to catch up"
+}
+
+func (h *healthView) nodes() (out []apitypes.NodeHealth) {
+	lag := map[ids.BrokerID]int64{}
+	for id, r := range h.progress {
+		lag[id.broker] += r.Lag
+	}
+	for _, r := range h.reports {
+		row := apitypes.NodeHealth{
+			NodeID: string(r.Node), Roles: []string{}, Responding: r.Responding, ControllerLeader: r.ControllerLeader,
+			Version: r.Version, Problems: r.Problems,
+		}
+		if r.HeartbeatAge > 0 {
+			row.HeartbeatAgeMillis = new(r.HeartbeatAge.Milliseconds())
+		}
+		if n, isBroker := h.image.NodeByID(r.Node); isBroker {
+			load := h.image.Load(n.Broker)
+			row.Roles, row.Zone = append(row.Roles, "broker"), n.Rack
+			row.Leaders, row.Replicas, row.LagRecords = load.Leaders, load.Replicas, lag[n.Broker]
+		}
+		if r.Controller {
+			row.Roles = append(row.Roles, "controller")
+		}
+		out = append(out, row)
+	}
+	return out
+}
+
+// faults returns the first maxListedFaults storage faults in the cluster, and their total number.
+func (h *healthView) faults() (listed []apitypes.ShardFault, total int) {
+	byShard := map[ids.ShardID][]ReplicaReport{}
+	for _, r := range h.reports {
+		for _, f := range r.Faults {
+			id := f.Shard.WithKind(ids.RecordLog)
+			byShard[id] = append(byShard[id], f)
+		}
+	}
+	for s := range allShards(h.image) {
+		for _, f := range byShard[s.id()] {
+			if total++; total <= maxListedFaults {
+				listed = append(listed,
+					apitypes.ShardFault{ShardName: s.name(), Node: nodeName(h.image, f.Broker), Fault: f.Problem})
+			}
+		}
+	}
+	return listed, total
+}

@@ -1,0 +1,97 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+)
+
+func TestReplicationUsesNodeReports(t *testing.T) {
+	r := newFixtureWithDownNode(t, func(o *Options) {
+		o.Reports = func(context.Context) []NodeReport {
+			lag := ReplicaReport{Shard: ids.ShardID{Topic: ids.TopicID{3}}, Broker: 2, Lag: 7}
+			return []NodeReport{
+				{Node: "node-1", Responding: true, Version: "v1", HeartbeatAge: time.Second, Replicas: []ReplicaReport{lag}},
+				{Node: "node-2"},
+			}
+		}
+	})
+	r.propose(metadata.RegisterNode{ID: "node-2"}) // live according to the metadata
+	res := r.expect(200, "GET", "/v1/placement/replication?under_replicated=true", r.operatorToken(), "")
+	items, nodes := res.body["items"].([]any), res.body["nodes"].([]any)
+	if len(items) != 2 || items[0].(map[string]any)["offline"] != "leader_unreachable" ||
+		nodes[1].(map[string]any)["lag_records"] != 7.0 {
+		t.Errorf("got %s", res)
+	}
+	up, down := nodes[0].(map[string]any), nodes[1].(map[string]any)
+	if up["version"] != "v1" || up["heartbeat_age_ms"] != 1000.0 || down["heartbeat_age_ms"] != nil {
+		t.Errorf("got nodes %v", nodes)
+	}
+}
+
+func TestStalledMoveAndSlowDiskAreReportedWithARemedy(t *testing.T) {
+	id := ids.ShardID{Topic: ids.TopicID{3}}
+	r := newFixtureWithDownNode(t, func(o *Options) {
+		o.Reports = func(context.Context) []NodeReport {
+			return []NodeReport{{
+				Node: "node-1", Responding: true, Problems: []string{"disk is slow"}, StalledMoves: []ids.ShardID{id},
+				Replicas: []ReplicaReport{{Shard: id, Broker: 3, Problem: "unreachable"}},
+			}}
+		}
+	})
+	r.propose(metadata.RegisterNode{ID: "node-2"})
+	r.propose(metadata.RegisterNode{ID: "node-3"})
+	r.propose(metadata.ReassignPartitions{Changes: []metadata.Reassignment{
+		{Topic: id.Topic, Replicas: []ids.BrokerID{3}},
+	}})
+	move := r.expect(200, "GET", "/v1/shard-moves", r.operatorToken(), "").body["items"].([]any)[0].(map[string]any)
+	if move["problem"] != "node-3: unreachable" || move["remedy"] == nil {
+		t.Errorf("got %v", move)
+	}
+	nodes := r.expect(200, "GET", "/v1/placement/replication", r.operatorToken(), "").body["nodes"].([]any)
+	if got := fmt.Sprint(nodes[0].(map[string]any)["problems"]); got != "[disk is slow]" {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestAbandonPreviewListsOnlyStrandedShards(t *testing.T) {
+	r := newFixtureWithDownNode(t)
+	preview := func() []any {
+		return r.expect(200, "GET", "/v1/placement/abandon", r.operatorToken(), "").body["items"].([]any)
+	}
+	items := preview()
+	if first := items[0].(map[string]any); fmt.Sprint(first["stream"], first["kept"], first["lost"]) != "s1[] [node-2]" {
+		t.Errorf("got %v", items)
+	}
+	r.expect(200, "POST", "/v1/placement/abandon/acme/ns/s1/0", r.operatorToken(), "")
+	if rest := preview(); len(rest) != len(items)-1 {
+		t.Errorf("got %v after abandoning one of %v", rest, items)
+	}
+}
+
+func TestRaisedFactorAndRemovedNodeAppearInPlan(t *testing.T) {
+	r := newFixtureWithDownNode(t)
+	admin, operator := r.adminToken(acme), r.operatorToken()
+	r.expect(201, "POST", nsPath+"/caches", admin, `{"cache":"z"}`)
+	r.propose(metadata.PlaceCache{Tenant: acme, Namespace: "ns", Name: "z"})
+	r.expect(409, "PATCH", nsPath+"/caches/z", admin, `{"replication_factor":4}`)
+	r.expect(200, "PATCH", nsPath+"/caches/z", admin, `{"replication_factor":2,"consistency":"Quorum"}`)
+	r.expect(200, "PATCH", nsPath+"/streams/s0", admin, `{"replication_factor":2}`)
+	r.expect(200, "POST", "/v1/placement/abandon/acme/ns/s1/0", operator, "")
+	r.expect(204, "DELETE", "/v1/nodes/node-2", operator, "")
+	r.expect(404, "GET", "/v1/nodes/node-2", operator, "")
+	var got []any
+	for query, more := "", true; more; {
+		res := r.expect(200, "GET", "/v1/placement/plan?limit=1"+query, operator, "")
+		item := res.body["items"].([]any)[0].(map[string]any)
+		got = append(got, item["kind"], item["stream"], item["action"])
+		query, more = fmt.Sprint("&cursor=", res.body["next_cursor"]), res.body["next_cursor"] != nil
+	}
+	if fmt.Sprint(got) != "[cache z restoring stream s0 restoring stream s2 waiting]" {
+		t.Errorf("got %v", got)
+	}
+}

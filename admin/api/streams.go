@@ -1,0 +1,306 @@
+package api
+
+import (
+	"cmp"
+	"iter"
+	"math"
+	"net/http"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
+)
+
+// streamOf returns the API representation of t.
+func streamOf(t *metadata.Topic) apitypes.Stream {
+	b := apitypes.Stream{
+		TenantID: t.Tenant, Namespace: t.Namespace, Stream: t.Name, Kind: t.Kind.String(), Shards: len(t.Partitions),
+		ReplicationFactor: t.ReplicationFactor, Retention: retentionOf(t.Retention()),
+		Consistency: consistencyName(t.Consistency),
+		Delivery:    t.Delivery.String(), Durable: t.Durable, Region: t.Region,
+	}
+	if t.Durable {
+		b.EffectiveRetention = effectiveRetention(t.Config)
+	} else { // earlier releases stored other values, which had no effect
+		b.ReplicationFactor, b.Consistency = 1, consistencyLeader
+	}
+	if t.Routing != metadata.RoutingModulo {
+		b.Routing = t.Routing.String()
+	}
+	return b
+}
+
+// retentionOf converts retention limits to their API form. Kafka clients can set values that the API cannot express:
+// fractions of a second are rounded up, and unlimited retention is omitted.
+func retentionOf(r metadata.Retention) apitypes.Retention {
+	var b apitypes.Retention
+	if r.Ms > 0 {
+		b.MaxAgeSeconds = new(ceilSeconds(r.Ms))
+	}
+	if r.Bytes > 0 {
+		b.MaxSizeBytes = &r.Bytes
+	}
+	return b
+}
+
+func effectiveRetention(c *kafkaconfig.TopicConfig) *apitypes.EffectiveRetention {
+	r := &apitypes.EffectiveRetention{MaxAgeSeconds: apitypes.Unlimited, MaxSizeBytes: apitypes.Unlimited}
+	if c.CleanupDelete && c.RetentionMs >= 0 {
+		r.MaxAgeSeconds = ceilSeconds(c.RetentionMs)
+	}
+	if c.CleanupDelete && c.RetentionBytes >= 0 {
+		r.MaxSizeBytes = c.RetentionBytes
+	}
+	return r
+}
+
+func ceilSeconds(ms int64) int64 { return ms/1000 + min(ms%1000, 1) }
+
+// API names of the consistency levels. Topic configs spell them differently.
+const (
+	consistencyLeader = "Leader"
+	consistencyQuorum = "Quorum"
+)
+
+func consistencyName(c metadata.Consistency) string {
+	if c == metadata.ConsistencyQuorum {
+		return consistencyQuorum
+	}
+	return consistencyLeader
+}
+
+// isUserStream reports whether t exists and is not an internal topic.
+func isUserStream(t *metadata.Topic) bool { return t != nil && !t.Internal }
+
+func listStreams(c *call) (response, error) {
+	tenant, namespace := c.params["tenant"], c.params["namespace"]
+	selects, err := c.parseSelection(auth.StreamManage, "stream", c.mayUseStream)
+	if err != nil {
+		return response{}, err
+	}
+	p, err := c.parsePage("streams", 1)
+	if err != nil {
+		return response{}, err
+	}
+	if c.image.Namespace(tenant, namespace) == nil {
+		return response{}, notFound("namespace %s does not exist", truncate(namespace))
+	}
+	allowed := filter(streamsAfter(c.image, tenant, namespace, p), func(t *metadata.Topic) bool {
+		return isUserStream(t) && selects(t.Name, c.identity.Grants.Allowed(auth.StreamManage, tenant, namespace, t.Name))
+	})
+	return ok(paginate(p, allowed, func(t *metadata.Topic) []string { return []string{t.Name} },
+		func(t *metadata.Topic) any { return streamOf(t) })), nil
+}
+
+// streamsAfter iterates, in name order, over a namespace's streams after p's cursor.
+func streamsAfter(m *metadata.Image, tenant, namespace string, p page) iter.Seq[*metadata.Topic] {
+	after := ""
+	if p.after != nil {
+		after = p.after[0]
+	}
+	return func(yield func(*metadata.Topic) bool) {
+		for t := range topicsAfter(m, tenant, namespace, after) {
+			if t.Tenant != tenant || t.Namespace != namespace || !yield(t) {
+				return
+			}
+		}
+	}
+}
+
+// topicsAfter iterates over the topics after the given key, ordered by tenant, namespace and name.
+func topicsAfter(m *metadata.Image, tenant, namespace, name string) iter.Seq[*metadata.Topic] {
+	return func(yield func(*metadata.Topic) bool) { m.TopicsAfter(tenant, namespace, name, yield) }
+}
+
+// stream authorizes the caller and returns the stream named in the path.
+func (c *call) stream() (*metadata.Topic, error) {
+	namespace, name := c.params["namespace"], c.params["stream"]
+	if err := c.authorizeStream(namespace, name); err != nil {
+		return nil, err
+	}
+	t := c.image.Topic(c.params["tenant"], namespace, name)
+	if !isUserStream(t) {
+		return nil, streamNotFound(namespace, name)
+	}
+	return t, nil
+}
+
+func streamNotFound(namespace, name string) error {
+	return notFound("stream %s does not exist in namespace %s", truncate(name), truncate(namespace))
+}
+
+func getStream(c *call) (response, error) {
+	namespace, name := c.params["namespace"], c.params["stream"]
+	if visible, err := c.boolQuery("visible"); err != nil {
+		return response{}, err
+	} else if visible && c.mayUseStream(name) {
+		if t := c.image.Topic(c.params["tenant"], namespace, name); isUserStream(t) {
+			return ok(streamOf(t)), nil
+		}
+		return response{}, streamNotFound(namespace, name)
+	}
+	t, err := c.stream()
+	if err != nil {
+		return response{}, err
+	}
+	return ok(streamOf(t)), nil
+}
+
+func createStream(c *call) (response, error) {
+	var req apitypes.StreamRequest
+	if err := c.readBody(&req); err != nil {
+		return response{}, err
+	}
+	return c.createOne(apitypes.ResourcesRequest{Streams: []apitypes.StreamRequest{req}})
+}
+
+// replicationFactor returns the requested replication factor or the default. In-memory data is not replicated.
+func (c *call) replicationFactor(requested *int64, durable bool) int16 {
+	if requested == nil && durable {
+		return int16(c.server.opts.DefaultReplicationFactor())
+	}
+	return int16(valueOr(requested, 1))
+}
+
+// newStream validates the fields of a create request and converts it to a command item. The state machine validates
+// combinations of fields.
+func (c *call) newStream(req *apitypes.StreamRequest) (metadata.NewStream, error) {
+	n := metadata.NewStream{
+		TopicRef:          c.newTopicRef(req.Stream),
+		Shards:            int32(valueOr(req.Shards, 1)),
+		ReplicationFactor: c.replicationFactor(req.ReplicationFactor, req.Durable),
+		Durable:           req.Durable,
+		Region:            valueOr(req.Region, ""),
+		AnyRouting:        req.Routing == nil,
+	}
+	err := cmp.Or(
+		metadata.ValidateStreamName(n.Namespace, n.Name),
+		checkRange("shards", req.Shards, metadata.MaxStreamShards),
+		checkRange("replication_factor", req.ReplicationFactor, metadata.MaxStreamReplicas),
+		parseEnum(&n.Consistency, req.Consistency, initialConsistency(n.ReplicationFactor)),
+		parseEnum(&n.Kind, req.Kind, metadata.ParseStreamKind),
+		parseEnum(&n.Delivery, req.Delivery, metadata.ParseDelivery),
+		parseEnum(&n.Routing, req.Routing, metadata.ParseRouting),
+		parseRetention(&n.Retention, req.Retention),
+		c.checkRegion(req.Region),
+	)
+	return n, err
+}
+
+// initialConsistency returns the parser for the level in a create request with the given number of replicas.
+func initialConsistency(replicas int16) func(string) (metadata.Consistency, error) {
+	return func(s string) (metadata.Consistency, error) {
+		if s == apitypes.ConsistencyAuto {
+			return metadata.ConsistencyDefault.Resolve(int(replicas)), nil
+		}
+		return parseConsistency(s)
+	}
+}
+
+func parseConsistency(s string) (metadata.Consistency, error) {
+	switch s {
+	case consistencyLeader:
+		return metadata.ConsistencyLeader, nil
+	case consistencyQuorum:
+		return metadata.ConsistencyQuorum, nil
+	default:
+		return 0, badRequest("unknown consistency %.64q: use %s or %s", s, consistencyLeader, consistencyQuorum)
+	}
+}
+
+// parseRetention validates r and stores it in dst, unless r is nil. An omitted limit means the broker's default.
+func parseRetention(dst *metadata.Retention, r *apitypes.Retention) error {
+	if r == nil {
+		return nil
+	}
+	*dst = metadata.Retention{Ms: valueOr(r.MaxAgeSeconds, 0) * 1000, Bytes: valueOr(r.MaxSizeBytes, 0)}
+	return cmp.Or(
+		checkRange("max_age_seconds", r.MaxAgeSeconds, math.MaxInt64/1000),
+		checkRange("max_size_bytes", r.MaxSizeBytes, math.MaxInt64),
+	)
+}
+
+// parseRetentionPatch validates p and stores the limits that it names in cmd.
+func parseRetentionPatch(cmd *metadata.UpdateStream, p *apitypes.RetentionPatch) error {
+	if p == nil {
+		return nil
+	}
+	var r metadata.Retention
+	if p.MaxAgeSeconds.Present {
+		cmd.RetentionMs = &r.Ms
+	}
+	if p.MaxSizeBytes.Present {
+		cmd.RetentionBytes = &r.Bytes
+	}
+	limits := apitypes.Retention{MaxAgeSeconds: p.MaxAgeSeconds.Value, MaxSizeBytes: p.MaxSizeBytes.Value}
+	return parseRetention(&r, &limits)
+}
+
+// checkRegion validates a stream's optional region. All nodes are in one region, so no other region is allowed.
+func (c *call) checkRegion(region *string) error {
+	switch {
+	case region == nil || *region == c.server.opts.Region:
+		return nil
+	case *region == "":
+		return badRequest("region must not be empty: omit it to allow any region")
+	default:
+		return newError(http.StatusConflict, codeRegionNotAllowed, "region %s has no nodes", truncate(*region))
+	}
+}
+
+func patchStream(c *call) (response, error) {
+	if err := c.authorizeStream(c.params["namespace"], c.params["stream"]); err != nil {
+		return response{}, err
+	}
+	var req struct {
+		apitypes.StreamPatch
+		Stream  any `json:"stream"`
+		Kind    any `json:"kind"`
+		Shards  any `json:"shards"`
+		Region  any `json:"region"`
+		Routing any `json:"routing"`
+	}
+	if err := c.readBody(&req); err != nil {
+		return response{}, err
+	}
+	ref := metadata.TopicRef{Tenant: c.params["tenant"], Namespace: c.params["namespace"], Name: c.params["stream"]}
+	cmd := metadata.UpdateStream{
+		Stream: ref, Durable: req.Durable, ReplicationFactor: int16(valueOr(req.ReplicationFactor, 0)),
+	}
+	if req.Delivery != nil {
+		cmd.Delivery = new(metadata.Delivery)
+	}
+	err := cmp.Or(
+		immutable("stream", req.Stream),
+		immutable("kind", req.Kind),
+		immutable("shards", req.Shards),
+		checkRange("replication_factor", req.ReplicationFactor, metadata.MaxStreamReplicas),
+		immutable("region", req.Region),
+		immutable("routing", req.Routing),
+		parseEnum(&cmd.Consistency, req.Consistency, parseConsistency),
+		parseRetentionPatch(&cmd, req.Retention),
+		parseEnum(cmd.Delivery, req.Delivery, metadata.ParseDelivery),
+	)
+	if err != nil {
+		return response{}, err
+	}
+	item, err := c.proposeItem(cmd)
+	if err != nil {
+		return response{}, err
+	}
+	return ok(streamOf(item.Topic)), nil
+}
+
+func deleteStream(c *call) (response, error) {
+	t, err := c.stream()
+	if err != nil {
+		return response{}, err
+	}
+	// Delete by ID, in case the stream is concurrently re-created under the same name.
+	_, err = c.proposeItem(metadata.DeleteTopics{Topics: []metadata.TopicRef{{ID: t.ID, Tenant: t.Tenant}}})
+	if err != nil {
+		return response{}, err
+	}
+	return noContent(), nil
+}

@@ -1,0 +1,160 @@
+package archive
+
+import (
+	"cmp"
+	"context"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/felixlog/felix/admin/backup"
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/broker/route/leader"
+	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/txn"
+)
+
+const backupChunkBytes = 4 << 20
+
+var readMethod = rpc.NewMethod[readRequest, []byte]("Backup.Read", rpc.Bulk, rpc.AnyNode)
+
+// readRequest has the arguments of Source.Read.
+type readRequest struct {
+	Log         ids.ShardID
+	From, Limit ids.Offset
+}
+
+// Source implements backup.Source. It sends each read to the shard's leader, which may be this node.
+type Source struct {
+	Controller *controller.Controller
+	RPC        *rpc.Endpoint
+	// HasSigningKeys reports that this node is a controller.
+	HasSigningKeys bool
+}
+
+// logServer serves the logs that this node leads.
+type logServer struct {
+	broker *broker.Broker
+	txns   *txn.Service
+	reads  *semaphore.Weighted // limits concurrent reads
+}
+
+// Serve lets the Source of every node read this node's logs.
+func Serve(e *rpc.Endpoint, b *broker.Broker, txns *txn.Service) (stop func()) {
+	s := &logServer{b, txns, semaphore.NewWeighted(backup.Workers)}
+	stopReads, stopCuts := readMethod.Handle(e, s.read), cutMethod.Handle(e, s.runCutStep)
+	return func() {
+		stopReads()
+		stopCuts()
+	}
+}
+
+// Metadata implements backup.Source.
+func (s *Source) Metadata(ctx context.Context) ([]byte, error) {
+	if !s.HasSigningKeys {
+		return nil, errcode.Newf(errcode.InvalidRequest,
+			"node %s does not have the signing keys: use the API of a controller", s.RPC.Self().ID)
+	}
+	if err := s.Controller.Sync(ctx); err != nil {
+		return nil, err
+	}
+	img := s.Controller.Image()
+	return backup.Seal(backupCatalog(img), controller.EncodeSnapshot(img))
+}
+
+func backupCatalog(img *metadata.Image) backup.Catalog {
+	catalog := backup.Catalog{ClusterID: img.ClusterID()}
+	for _, t := range img.SortedTopics() {
+		for i := range t.Partitions {
+			switch id := t.Shard(int32(i)); {
+			case !t.Durable:
+			case t.ID == metadata.TransactionsTopicID:
+				catalog.Transactions = append(catalog.Transactions, backup.LogID{ShardID: id})
+			case t.Internal:
+				catalog.State = append(catalog.State, backup.LogID{ShardID: id})
+			default:
+				catalog.State = append(catalog.State, backup.LogID{ShardID: id.WithKind(ids.QueueLog)})
+				catalog.Records = append(catalog.Records, backup.LogID{ShardID: id})
+			}
+		}
+	}
+	return catalog
+}
+
+// Read implements backup.Source.
+func (s *Source) Read(ctx context.Context, id backup.LogID, from, limit ids.Offset) ([]byte, error) {
+	switch b, deleted, err := callLeader(ctx, s, readMethod, id, readRequest{id.ShardID, from, limit}); {
+	case !deleted:
+		return b, err
+	case from == ids.NoOffset:
+		return backup.Seal(backup.Head{Deleted: true})
+	default:
+		return backup.Seal(backup.Range{OutOfRange: true})
+	}
+}
+
+// callLeader calls m on the leader of a log, unless the topic has been deleted.
+func callLeader[Req, Resp any](
+	ctx context.Context, s *Source, m *rpc.Method[Req, Resp], id backup.LogID, req Req,
+) (resp Resp, deleted bool, err error) {
+	c := s.Controller
+	t := c.Image().TopicByID(id.Topic)
+	if t == nil || int(id.Partition) >= len(t.Partitions) {
+		if err := c.Sync(ctx); err != nil {
+			return resp, false, err
+		}
+		t = c.Image().TopicByID(id.Topic)
+	}
+	switch {
+	case t == nil:
+		return resp, true, nil
+	case int(id.Partition) >= len(t.Partitions):
+		return resp, false, errcode.Newf(errcode.InvalidRequest, "log %s does not exist", id)
+	}
+	resp, err = leader.Call(ctx, leader.Client{RPC: s.RPC, Image: c.Image}, m, id.ShardID, req)
+	if err != nil && errcode.Of(err) != errcode.InvalidRequest {
+		err = errcode.Newf(errcode.LeadershipLost, "cannot read shard %d of %s/%s from its leader: %s",
+			id.Partition, t.Tenant, t.FullName(), errcode.ClientMessage(err))
+	}
+	return resp, false, err
+}
+
+// awaitMarkers waits for the markers of the decided transactions, if id is a coordinator's log.
+func (s *logServer) awaitMarkers(ctx context.Context, id ids.ShardID) error {
+	if id.Topic != metadata.TransactionsTopicID {
+		return nil
+	}
+	return s.txns.AwaitMarkers(ctx, id.Partition)
+}
+
+func (s *logServer) read(ctx context.Context, _ ids.NodeID, req readRequest) (sealed []byte, _ error) {
+	b, id, from := s.broker, req.Log, req.From
+	term, err := b.Term(id.WithKind(ids.RecordLog))
+	if err != nil {
+		return nil, err
+	}
+	if from == ids.NoOffset && id.Kind == ids.QueueLog && !b.HasLog(id) {
+		// Most shards have no queue state, and opening an empty log for each would waste memory.
+		sealed, err = backup.Seal(backup.Head{})
+		return sealed, cmp.Or(err, term.Barrier(ctx))
+	}
+	if term, err = b.Term(id); err == nil && from == ids.NoOffset {
+		err = cmp.Or(term.Barrier(ctx), s.awaitMarkers(ctx, id))
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := s.reads.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	defer s.reads.Release(1)
+	err = term.ReadLog(func(l *log.Log, committed func() ids.Offset) (err error) {
+		sealed, err = Export(l, term.ID(), committed, from, req.Limit, backupChunkBytes)
+		return err
+	})
+	return sealed, err
+}

@@ -1,0 +1,138 @@
+package backup_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/admin/backup"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/objectstore"
+)
+
+var (
+	records = backup.LogID{ShardID: ids.ShardID{Topic: ids.TopicID{1}}}
+	queue   = backup.LogID{ShardID: records.WithKind(ids.QueueLog)}
+)
+
+// fixture is a backup.Source whose two logs grow with every read.
+type fixture struct {
+	backup.Repository
+	t       *testing.T
+	cluster string
+	end     ids.Offset
+	now     time.Time
+	midway  func() // runs once, after the queue log was copied
+}
+
+func newFixture(t *testing.T) *fixture {
+	store, err := objectstore.Open(t.TempDir(), nil)
+	f := &fixture{Repository: backup.Repository{Store: store}, t: t, cluster: "a", now: time.Unix(1e9, 0)}
+	f.expect(err, "")
+	return f
+}
+
+func (f *fixture) Metadata(context.Context) ([]byte, error) {
+	return backup.Seal(backup.Catalog{ClusterID: f.cluster, State: []backup.LogID{queue}, Records: []backup.LogID{records}})
+}
+
+func (f *fixture) Read(_ context.Context, id backup.LogID, from, _ ids.Offset) ([]byte, error) {
+	if run := f.midway; id == records && run != nil {
+		f.midway = nil
+		run()
+	}
+	if f.end++; from == ids.NoOffset {
+		return backup.Seal(backup.Head{Committed: f.end, Bytes: 1 << 20})
+	}
+	tail := backup.Tail{Term: 1}
+	return backup.Seal(backup.Range{End: f.end, PreviousTail: tail, Tail: tail}, fmt.Append(nil, from, f.end))
+}
+
+func (f *fixture) Cut(context.Context) ([]byte, error) { return nil, errors.ErrUnsupported }
+
+// expect checks that err contains want, or that it is nil if want is empty.
+func (f *fixture) expect(err error, want string) {
+	f.t.Helper()
+	if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		f.t.Errorf("got error %v, want %q", err, want)
+	}
+}
+
+func (f *fixture) create(full bool, wantErr string) *backup.Manifest {
+	f.t.Helper()
+	f.now = f.now.Add(time.Second)
+	m, err := f.Create(f.t.Context(), f, f.now, full)
+	if f.expect(err, wantErr); err == nil {
+		f.expect(f.Verify(f.t.Context(), m), "")
+	}
+	return m
+}
+
+func TestStateIsNotAheadOfRecords(t *testing.T) {
+	if logs := newFixture(t).create(false, "").Logs; logs[0].ID != queue || logs[0].End > logs[1].End {
+		t.Errorf("the queue state was copied after the records: %+v", logs)
+	}
+}
+
+func TestPruneKeepsSharedObjectsAndRunningBackup(t *testing.T) {
+	f := newFixture(t)
+	first, second := f.create(false, ""), f.create(false, "")
+	f.midway = func() {
+		_, err := f.Prune(t.Context(), second.ID)
+		f.expect(err, "")
+	}
+	if third := f.create(false, ""); third.Logs[1].Chunks[0] != first.Logs[1].Chunks[0] {
+		t.Error("the backup is not incremental")
+	}
+	_, err := f.Load(t.Context(), first.ID)
+	f.expect(err, "does not exist")
+	f.expect(f.Verify(t.Context(), second), "")
+
+	_, err = f.Prune(t.Context(), f.create(true, "").ID)
+	f.expect(err, "")
+	if left, err := f.Store.List(t.Context(), "data/"); err != nil || len(left) != 3 {
+		t.Errorf("got objects %v, %v; want the metadata and one chunk per log", left, err)
+	}
+}
+
+func TestDamagedBackupIsReportedAndReplaced(t *testing.T) {
+	f, ctx := newFixture(t), t.Context()
+	m := f.create(false, "")
+	f.expect(f.Store.Delete(ctx, m.Logs[0].Chunks[0].Name), "")
+	f.expect(f.Verify(ctx, m), "incomplete")
+	_, err := f.Prune(ctx, m.ID)
+	f.expect(err, "nothing was deleted")
+
+	m = f.create(false, "")
+	chunk := m.Logs[0].Chunks[0]
+	f.expect(f.Store.Put(ctx, chunk.Name, make([]byte, chunk.Bytes)), "")
+	f.expect(f.Verify(ctx, m), "corrupt")
+	f.create(true, "")
+}
+
+func TestFailedBackupDeletesOnlyItsOwnObjects(t *testing.T) {
+	f := newFixture(t)
+	f.create(false, "")
+	before, err := f.Store.List(t.Context(), "data/")
+	f.expect(err, "")
+	f.midway = func() { f.cluster = "b" }
+	f.create(false, "different clusters")
+	if after, err := f.Store.List(t.Context(), "data/"); err != nil || !maps.Equal(after, before) {
+		t.Errorf("got objects %v, %v; want %v", after, err, before)
+	}
+}
+
+func TestCreateRejectsConflicts(t *testing.T) {
+	f := newFixture(t)
+	f.midway = func() { f.create(false, "") }
+	f.create(false, "in the meantime")
+	f.cluster = "b"
+	f.create(false, "is of cluster a")
+	f.create(true, "")
+	f.now = f.now.Add(-time.Hour)
+	f.create(false, "clock")
+}

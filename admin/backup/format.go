@@ -1,0 +1,195 @@
+package backup
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/objectstore"
+)
+
+const (
+	formatVersion = 1
+	manifestDir   = "backups/"
+	dataDir       = "data/"
+	idLayout      = "20060102T150405.000Z"
+	idPattern     = `\d{8}T\d{6}\.\d{3}Z`
+
+	// MaxObjectBytes limits an object or a message. The largest one is the metadata snapshot.
+	MaxObjectBytes = objectstore.MaxObjectBytes
+)
+
+var (
+	manifestName = regexp.MustCompile(`^` + manifestDir + idPattern + `$`)
+	objectName   = regexp.MustCompile(`^` + dataDir + idPattern + `/[0-9a-f]{64}$`)
+
+	errChecksum = errors.New("checksum does not match")
+)
+
+func checksum(b []byte) string {
+	sum := sha256.Sum256(b)
+	return hex.EncodeToString(sum[:])
+}
+
+// Seal encodes an envelope: a line with a checksum, a line with header as JSON, and the payload.
+func Seal(header any, payload ...[]byte) ([]byte, error) {
+	text, err := json.Marshal(header)
+	if err != nil {
+		return nil, err
+	}
+	const digits = 2 * sha256.Size
+	b := bytes.Join(append([][]byte{make([]byte, digits), {'\n'}, text, {'\n'}}, payload...), nil)
+	copy(b, checksum(b[digits+1:]))
+	return b, nil
+}
+
+// unseal verifies an envelope, decodes its header and returns its payload.
+func unseal(b []byte, header any) ([]byte, error) {
+	sum, rest, _ := bytes.Cut(b, []byte{'\n'})
+	if string(sum) != checksum(rest) {
+		return nil, errChecksum
+	}
+	text, payload, _ := bytes.Cut(rest, []byte{'\n'})
+	return payload, json.Unmarshal(text, header)
+}
+
+// LogID is an ids.ShardID that is encoded as text.
+type LogID struct{ ids.ShardID }
+
+// MarshalText implements encoding.TextMarshaler.
+func (id LogID) MarshalText() ([]byte, error) { return []byte(id.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (id *LogID) UnmarshalText(text []byte) error {
+	first, dir, _ := strings.Cut(string(text), "/")
+	topic, err := ids.ParseTopicID(first)
+	shard, ok := ids.ParseShardDir(topic, dir)
+	if err != nil || !ok {
+		return fmt.Errorf("invalid log ID %.64q", text)
+	}
+	id.ShardID = shard
+	return nil
+}
+
+// Manifest describes a complete backup. It names every object that a restore needs.
+type Manifest struct {
+	Version   int    `json:"version"`
+	ID        string `json:"id"`
+	ClusterID string `json:"cluster_id"`
+	Metadata  Object `json:"metadata"`
+	Logs      []Log  `json:"logs"` // without the logs that were never written
+}
+
+// Object refers to stored bytes. Its name ends with their SHA-256 checksum.
+type Object struct {
+	Name  string `json:"name"`
+	Bytes int64  `json:"bytes"`
+}
+
+// Log is the copy of one log.
+type Log struct {
+	ID LogID `json:"id"`
+	Origin
+	Producers Object          `json:"producers,omitzero"` // the producer state at Base, unless Base is 0
+	End       ids.Offset      `json:"end"`
+	Epoch     ids.LeaderEpoch `json:"epoch"` // of the last record
+	Tail      Tail            `json:"tail,omitzero"`
+	// PurgedEnd is the lowest purged end at which a chunk was read. No chunk holds a value that a tombstone below it
+	// has deleted.
+	PurgedEnd ids.Offset `json:"purged_end"`
+	Chunks    []Chunk    `json:"chunks"`
+}
+
+// Tail identifies the history of a log up to an offset. The offset and its leader epoch do not, because a node that
+// was rolled back repeats both. Releases before metadata version 3 leave it zero.
+type Tail struct {
+	Term uint64 `json:"term,string"` // random ID of the leader's term
+	// Checksum covers the last batches before the offset. It is empty if the last one was deleted.
+	Checksum string `json:"checksum"`
+}
+
+// matches reports whether two tails at the same offset certainly have the same history. A log is never truncated during
+// a term, so only a new term needs the checksum, which compaction and retention can change.
+func (t Tail) matches(o Tail) bool {
+	return t.Term == o.Term || t.Checksum != "" && t.Checksum == o.Checksum
+}
+
+// Origin is the beginning of a log.
+type Origin struct {
+	Start     ids.Offset      `json:"start"`      // log start offset
+	Base      ids.Offset      `json:"base"`       // Start, rounded down to the beginning of its batch
+	BaseEpoch ids.LeaderEpoch `json:"base_epoch"` // of the last deleted record
+}
+
+// Chunk holds the record batches from the end of the previous chunk to End.
+type Chunk struct {
+	Object
+	End ids.Offset `json:"end"`
+}
+
+// Bytes returns the size of the log's record batches.
+func (l *Log) Bytes() (n int64) {
+	for _, c := range l.Chunks {
+		n += c.Bytes
+	}
+	return n
+}
+
+func (m *Manifest) objects() iter.Seq[Object] {
+	return func(yield func(Object) bool) {
+		more := yield(m.Metadata)
+		for i := 0; more && i < len(m.Logs); i++ {
+			l := &m.Logs[i]
+			more = l.Base == 0 || yield(l.Producers)
+			for _, c := range l.Chunks {
+				more = more && yield(c.Object)
+			}
+		}
+	}
+}
+
+// Size returns the size of all of the backup's objects, and of those that it does not share with earlier backups.
+func (m *Manifest) Size() (total, added int64) {
+	for o := range m.objects() {
+		if total += o.Bytes; strings.HasPrefix(o.Name, dataDir+m.ID) {
+			added += o.Bytes
+		}
+	}
+	return total, added
+}
+
+func newID(now time.Time) string { return now.UTC().Format(idLayout) }
+
+func decodeManifest(b []byte) (*Manifest, error) {
+	m := new(Manifest)
+	if _, err := unseal(b, m); err != nil {
+		return nil, err
+	}
+	if m.Version != formatVersion {
+		return nil, fmt.Errorf("format version %d requires another release", m.Version)
+	}
+	for o := range m.objects() {
+		if !objectName.MatchString(o.Name) {
+			return nil, fmt.Errorf("invalid object name %.100q", o.Name)
+		}
+	}
+	seen := map[LogID]bool{}
+	for _, l := range m.Logs {
+		next, valid := l.Base, !seen[l.ID] && 0 <= l.Base && l.Base <= l.Start && l.Start <= l.End
+		for _, c := range l.Chunks {
+			next, valid = c.End, valid && next < c.End
+		}
+		if seen[l.ID] = true; !valid || next != l.End {
+			return nil, fmt.Errorf("invalid entry for log %s", l.ID)
+		}
+	}
+	return m, nil
+}

@@ -1,0 +1,126 @@
+package console
+
+import (
+	"cmp"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/client"
+)
+
+func cacheScreens() []screen {
+	const path = "/caches/{ns}/{cache}"
+	put := action{command: putCommand, run: putEntry}
+	return []screen{
+		{
+			path: "/caches", section: "caches", template: "caches", load: loadCaches,
+			actions: map[string]action{"create": {command: createCacheCommand, run: createCache}},
+		},
+		{
+			path: path, section: "caches", template: "cache", load: loadCacheKeys,
+			actions: map[string]action{"put": put, "delete": {
+				command: func(r *request) command { return r.cacheCommand("cache", "rm").on("yes", true) },
+				confirm: func(r *request) string { return r.path("cache") }, run: deleteCache,
+			}},
+		},
+		{
+			path: path + "/entry", section: "caches", template: "cache-entry", load: loadEntry,
+			actions: map[string]action{
+				"put": put,
+				"delete": {
+					command: func(r *request) command { return r.cacheCommand("cache", "del").arg(r.raw("key")) },
+					confirm: func(r *request) string { return r.value("key") }, run: deleteEntry,
+				},
+				"add": {
+					command: func(r *request) command {
+						return r.cacheCommand("counter", "add").arg(r.raw("key")).arg(cmp.Or(r.value("delta"), "1"))
+					},
+					run: addToCounter,
+				},
+			},
+		},
+		{path: path + "/download", section: "caches", serve: download(downloadEntry)},
+		{path: path + "/watch", section: "caches", template: "cache-watch", load: func(r *request) (any, error) {
+			return r.describeCache()
+		}},
+		{path: path + "/events", section: "caches", template: "cache-watch", serve: watchCache},
+	}
+}
+
+type cacheList struct {
+	apitypes.Page[apitypes.Cache]
+	MayCreate bool
+}
+
+func loadCaches(r *request) (any, error) {
+	page := cacheList{MayCreate: r.hasAny(auth.CacheManage)}
+	query := url.Values{"visible": {"true"}, "limit": {strconv.Itoa(pageSize)}, "search": {r.value("search")}}
+	err := r.getPage(r.namespacePath("caches"), query, &page.Page)
+	return page, err
+}
+
+func createCacheCommand(r *request) command {
+	return r.scoped(felixctl("cache", "create").arg(r.value("name")).flag("shards", r.value("shards")).
+		flag("replication", r.value("replication")).flag("consistency", strings.ToLower(r.value("consistency"))).
+		on("durable=false", r.value("memory") != ""))
+}
+
+func createCache(r *request) (outcome, error) {
+	shards, shardsErr := r.number("shards", 1)
+	factor, factorErr := r.number("replication", 0)
+	if err := cmp.Or(shardsErr, factorErr); err != nil {
+		return outcome{}, err
+	}
+	in := apitypes.CacheRequest{
+		Cache: r.value("name"), Shards: &shards, Durable: new(r.value("memory") == ""),
+		Consistency: new(cmp.Or(r.value("consistency"), apitypes.ConsistencyAuto)),
+	}
+	if r.value("replication") != "" {
+		in.ReplicationFactor = &factor
+	}
+	return outcome{message: "Created cache " + in.Cache + ".", next: link("caches", r.namespace(), in.Cache)},
+		r.rest(http.MethodPost, r.namespacePath("caches"), in, nil)
+}
+
+func deleteCache(r *request) (outcome, error) {
+	next := link("caches") + "?ns=" + url.QueryEscape(r.namespace())
+	return outcome{message: "Deleted cache " + r.path("cache") + ".", next: next},
+		r.rest(http.MethodDelete, r.namespacePath("caches", r.path("cache")), nil, nil)
+}
+
+// cacheInfo describes the cache of a page.
+type cacheInfo struct {
+	apitypes.Cache
+	MayWrite, MayManage bool
+	Example             string // a command that adds a key
+}
+
+// Name returns the cache's name.
+func (c cacheInfo) Name() string { return c.Cache.Cache }
+
+// Link returns the cache's page.
+func (c cacheInfo) Link() string { return link("caches", c.Namespace, c.Name()) }
+
+func (r *request) describeCache() (c cacheInfo, err error) {
+	err = r.get(r.namespacePath("caches", r.path("cache"))+"?visible=true", &c.Cache)
+	c.MayWrite = r.grants().AllowedAnyCacheKey(auth.CacheWrite, r.tenant(), c.Namespace, c.Name())
+	c.MayManage = r.grants().AllowedCache(auth.CacheManage, r.tenant(), c.Namespace, c.Name())
+	c.Example = r.cacheCommand("cache", "put").arg("KEY").arg("VALUE").String()
+	return c, err
+}
+
+func (r *request) cacheCommand(name ...string) command {
+	return r.scoped(felixctl(name...).arg(r.path("cache")))
+}
+
+func (r *request) cache() (*client.Cache, error) {
+	c, err := r.native()
+	if err != nil {
+		return nil, err
+	}
+	return c.CacheIn(r.namespace(), r.path("cache")), nil
+}

@@ -1,0 +1,68 @@
+package console
+
+import (
+	"io/fs"
+	"maps"
+	"net/http/httptest"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/internal/testutil"
+)
+
+func TestCommandIsQuotedForAShell(t *testing.T) {
+	got := felixctl("pub").arg("orders").arg("-it's $HOME").flag("key", "a b").flag("unset", "").on("whole", true).String()
+	if want := `felixctl pub --key 'a b' --whole -- orders '-it'\''s $HOME'`; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+// sampleForm has a value for each field and path parameter of any action. Each of sampleVariants replaces some.
+const sampleForm = "ns=shop&stream=orders&cache=sessions&group=billing&id=id-1&name=new&user=ann&subject=user:ann" +
+	"&shards=3&replicas=3&replication=3&consistency=Quorum&max_age=7d&max_size=1GiB&key=k&value=5&shard=1&headers=a=b" +
+	"&ttl=1m&delta=2&to=earliest&topic=orders&time=2026-01-31&offset=7&job=1:7&positions=0:5&destination=node-2" +
+	"&source=node-1&role=role:a&roles=role:a&member=user:ann&allow=stream.subscribe&object=cluster:*"
+
+var sampleVariants = []string{
+	"", "protocol=Kafka&ephemeral=on&memory=on&kind=cache&to=latest&start=oldest&q=text", "to=offset&start=offset",
+	"to=shift&start=time&topic=&shards=",
+}
+
+func sampleRequest(variant string) *request {
+	r := &request{
+		console: &Console{opts: Options{DefaultNamespace: "default", Now: time.Now}}, session: &session{tenant: "default"},
+		http: httptest.NewRequest("GET", "/?"+variant+"&"+sampleForm, nil),
+	}
+	for name, values := range r.http.URL.Query() {
+		r.http.SetPathValue(name, values[0])
+	}
+	return r
+}
+
+// TestConsoleCommandsAreValid in cmd/felixctl parses the file that this test checks.
+func TestShownCommandsAreListed(t *testing.T) {
+	commands := map[string]bool{}
+	for _, variant := range sampleVariants {
+		r := sampleRequest(variant)
+		for _, s := range allScreens() {
+			for _, a := range s.actions {
+				commands[a.command(r).String()] = true
+			}
+		}
+		stream := apitypes.Stream{Stream: "orders", Durable: true}
+		for _, page := range []*streamPage{{Stream: stream}, {Stream: stream, Topic: "orders"}, {Stream: stream, Tab: "tail"}} {
+			commands[readCommand(r, page).String()] = true
+		}
+	}
+	files, _ := fs.Glob(assets, "templates/*")
+	for _, file := range files {
+		for _, match := range regexp.MustCompile(`"(felixctl [^"]*)"}}`).FindAllStringSubmatch(testutil.ReadFile(t, file), -1) {
+			commands[match[1]] = true
+		}
+	}
+	testutil.Golden(t, "testdata/commands.txt", strings.Join(slices.Sorted(maps.Keys(commands)), "\n")+"\n")
+}

@@ -1,0 +1,196 @@
+package console
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/felixlog/felix/admin/kafka"
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+func groupScreens() []screen {
+	name := func(r *request) string { return r.path("group") }
+	return []screen{
+		{path: "/groups", section: "groups", template: "groups", load: loadGroups},
+		{
+			path: "/groups/{group}", section: "groups", template: "group", load: loadGroup,
+			actions: map[string]action{"delete": {
+				command: func(r *request) command { return felixctl("group", "delete").arg(name(r)).on("yes", true) },
+				confirm: name, run: deleteGroup,
+			}},
+		},
+		{
+			path: "/groups/{group}/reset", section: "groups", template: "seek", load: loadGroupReset,
+			actions: map[string]action{"apply": {command: resetCommand, confirm: name, run: resetGroup}},
+		},
+	}
+}
+
+// tryInParallel calls f for each index below n, and returns the first error.
+func tryInParallel(n int, f func(i int) error) error {
+	errs := make([]error, n)
+	inParallel(make([]struct{}, n), func(i int, _ struct{}) { errs[i] = f(i) })
+	return cmp.Or(errs...)
+}
+
+// groupAdmin is like kafka, for operations on groups and transactions.
+func (r *request) groupAdmin() (*kafka.Client, error) {
+	conn, err := r.kafka()
+	if err != nil {
+		return nil, err
+	}
+	return kafka.New(conn), nil
+}
+
+// topicLink returns the page of the stream that Kafka clients know as topic.
+func (r *request) topicLink(topic string) string {
+	if namespace, stream, ok := ids.CutNamespace(topic, r.console.opts.DefaultNamespace); ok {
+		return link("streams", namespace, stream)
+	}
+	return link("streams", r.console.opts.DefaultNamespace, topic)
+}
+
+// group is a Kafka group with its lag. A lag of -1 is unknown.
+type group struct {
+	kafka.Group
+	Topics []groupTopic
+	Lag    int64
+	Error  string // why the offsets are missing
+
+	MayDelete bool
+}
+
+type groupTopic struct {
+	Name, Link string
+	Offsets    []kafka.GroupOffset
+	Lag        int64
+}
+
+func (r *request) describeGroup(c *kafka.Client, described kafka.Group) group {
+	offsets, err := c.GroupOffsets(r.ctx, described)
+	if err != nil {
+		return group{Group: described, Lag: -1, Error: messageOf(err)}
+	}
+	g := group{Group: described, Lag: kafka.TotalLag(offsets)}
+	for len(offsets) > 0 {
+		name := offsets[0].Topic
+		end := slices.IndexFunc(offsets, func(o kafka.GroupOffset) bool { return o.Topic != name })
+		if end < 0 {
+			end = len(offsets)
+		}
+		g.Topics = append(g.Topics, groupTopic{name, r.topicLink(name), offsets[:end], kafka.TotalLag(offsets[:end])})
+		offsets = offsets[end:]
+	}
+	return g
+}
+
+// Sample returns the current point of the lag chart: one series for each topic, or only the total if there are many.
+func (g group) Sample() map[string]int64 {
+	const maxSeries = 6
+	sample := map[string]int64{}
+	for _, t := range g.Topics {
+		if t.Lag >= 0 && len(g.Topics) <= maxSeries {
+			sample[t.Name] = t.Lag
+		}
+	}
+	if g.Lag >= 0 && len(g.Topics) > maxSeries {
+		sample["total"] = g.Lag
+	}
+	return sample
+}
+
+// Tone returns the class of the state's badge.
+func (g group) Tone() string {
+	switch g.State {
+	case "Stable":
+		return "ok"
+	case kafka.StateEmpty:
+		return ""
+	default:
+		return "warn"
+	}
+}
+
+// ProtocolName returns the name of the rebalance protocol.
+func (g group) ProtocolName() string {
+	if g.Type == "consumer" {
+		return "KIP-848"
+	}
+	return g.Type
+}
+
+// Owner returns a short name for a member.
+func (g group) Owner(memberID string) string {
+	for _, m := range g.Members {
+		if m.MemberID == memberID {
+			return cmp.Or(m.InstanceID, m.ClientID, memberID)
+		}
+	}
+	return memberID
+}
+
+// Host returns the address of a member without the slash that Kafka puts before it.
+func (group) Host(m kafka.GroupMember) string { return strings.TrimPrefix(m.Host, "/") }
+
+// Ranges formats partition numbers.
+func (group) Ranges(partitions []int32) string { return kafka.FormatRanges(partitions) }
+
+type groupList struct {
+	Groups     []group
+	NextCursor string
+	Problem    string // why the list is incomplete
+}
+
+func loadGroups(r *request) (any, error) {
+	c, err := r.groupAdmin()
+	if err != nil {
+		return nil, err
+	}
+	listed, err := c.Admin.ListGroups(r.ctx)
+	if err = kafka.Wrap("list groups", err, ""); err != nil && len(listed) == 0 {
+		return nil, err
+	}
+	search := r.value("search")
+	names := slices.DeleteFunc(listed.Groups(), func(name string) bool { return !strings.Contains(name, search) })
+	list := groupList{Problem: messageOf(err)}
+	first, _ := slices.BinarySearch(names, r.raw("cursor"))
+	if names = names[first:]; len(names) > pageSize {
+		names, list.NextCursor = names[:pageSize], names[pageSize]
+	}
+	described, err := c.Groups(r.ctx, names)
+	if err != nil {
+		return nil, err
+	}
+	names = slices.Sorted(maps.Keys(described))
+	list.Groups = make([]group, len(names))
+	inParallel(names, func(i int, name string) { list.Groups[i] = r.describeGroup(c, described[name]) })
+	return list, nil
+}
+
+func loadGroup(r *request) (any, error) {
+	c, err := r.groupAdmin()
+	if err != nil {
+		return nil, err
+	}
+	described, err := c.Group(r.ctx, r.path("group"))
+	if err != nil {
+		return nil, err
+	}
+	g := r.describeGroup(c, described)
+	g.MayDelete = r.hasAny(auth.GroupManage, auth.StreamManage, auth.KafkaDelete, auth.KafkaAll)
+	return g, nil
+}
+
+func deleteGroup(r *request) (outcome, error) {
+	c, err := r.groupAdmin()
+	if err != nil {
+		return outcome{}, err
+	}
+	name := r.path("group")
+	_, err = c.Admin.DeleteGroup(r.ctx, name)
+	return outcome{message: "Deleted group " + name + ".", next: link("groups")},
+		kafka.Wrap("delete group "+name, err, "")
+}

@@ -1,0 +1,126 @@
+package console
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/client"
+)
+
+// In-memory streams have no offsets and no end marker, so the console subscribes from the oldest record and stops
+// when nothing more arrives.
+const (
+	replayFirstWait = time.Second
+	replayIdleWait  = 250 * time.Millisecond
+	replayTimeout   = 3 * time.Second
+	// replayRecords limits a replay per shard, because a busy stream never goes idle.
+	replayRecords = 2048
+)
+
+// digestOf identifies a record of an in-memory stream.
+func digestOf(value []byte) string { return fmt.Sprintf("%.12x", sha256.Sum256(value)) }
+
+func recordOf(e *client.Event) *record {
+	return &record{shard: int32(e.Shard), offset: client.NoOffset, value: nonNil(e.Value)} //nolint:gosec // small
+}
+
+func (l rowLayout) newMemoryRow(e *client.Event) row {
+	out := l.newRow(recordOf(e))
+	out.digest = digestOf(e.Value)
+	return out
+}
+
+// subscribe subscribes to one shard of an in-memory stream, or to all if shard is "".
+func (r *request) subscribe(stream apitypes.Stream, shard string, start client.Start) (*client.Subscription, error) {
+	opts := client.SubscribeOptions{Start: start, FollowLag: true, ReuseBuffers: true}
+	if shard != "" {
+		number, err := parseShard(shard, stream.Shards)
+		if err != nil {
+			return nil, err
+		}
+		opts.Shards = []uint32{uint32(number)} //nolint:gosec // not negative
+	}
+	native, err := r.native()
+	if err != nil {
+		return nil, err
+	}
+	return native.Subscribe(r.ctx, nativeName(stream), opts)
+}
+
+// nextEvents returns the events that arrive within wait, which may be none.
+func nextEvents(ctx context.Context, sub *client.Subscription, wait time.Duration) ([]client.Event, error) {
+	waiting, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	for {
+		events, err := sub.NextBatch(waiting)
+		_, lagged := errors.AsType[*client.LaggedError](err)
+		if _, gap := errors.AsType[*client.GapError](err); lagged || gap {
+			continue
+		}
+		if err != nil && waiting.Err() != nil {
+			return nil, ctx.Err()
+		}
+		return events, err
+	}
+}
+
+// replay calls visit for the records that the server still holds, until visit returns false.
+func (r *request) replay(stream apitypes.Stream, shard string, visit func(*client.Event) bool) error {
+	release, err := acquire(r.ctx, r.console.reads)
+	if err != nil {
+		return err
+	}
+	defer release()
+	sub, err := r.subscribe(stream, shard, client.Earliest())
+	if err != nil {
+		return err
+	}
+	defer func() { _ = sub.Close() }()
+	limit, deadline := replayRecords*len(sub.Shards()), time.Now().Add(replayTimeout)
+	for wait := replayFirstWait; limit > 0 && time.Now().Before(deadline); wait = replayIdleWait {
+		events, err := nextEvents(r.ctx, sub, wait)
+		if len(events) == 0 {
+			return err
+		}
+		for i := range events {
+			if limit--; !visit(&events[i]) {
+				return nil
+			}
+		}
+	}
+	return nil
+}
+
+// browseMemory fills list with the newest records of an in-memory stream that contain the search text.
+func (r *request) browseMemory(stream apitypes.Stream, list *recordList) error {
+	layout, text := r.rowLayout(previewBytes), []byte(r.raw("q"))
+	err := r.replay(stream, r.value("shard"), func(e *client.Event) bool {
+		if list.Scanned++; bytes.Contains(e.Value, text) {
+			list.Rows = append(list.Rows[max(0, len(list.Rows)+1-pageSize):], layout.newMemoryRow(e))
+		}
+		return true
+	})
+	slices.Reverse(list.Rows)
+	return err
+}
+
+func (r *request) findInMemory(stream apitypes.Stream, shard int32, digest string, use func(*record)) error {
+	missing := notFound("This record is no longer in the stream's memory.")
+	err := r.replay(stream, fmt.Sprint(shard), func(e *client.Event) bool {
+		if digestOf(e.Value) == digest {
+			use(recordOf(e))
+			missing = nil
+		}
+		return missing != nil
+	})
+	if err != nil {
+		return err
+	}
+	return missing
+}

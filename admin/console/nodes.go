@@ -1,0 +1,172 @@
+package console
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/auth"
+)
+
+func nodeScreens() []screen {
+	id := func(r *request) string { return r.path("id") }
+	nodeCommand := func(name string, yes bool) func(*request) command {
+		return func(r *request) command { return felixctl("node", name).arg(id(r)).on("yes", yes) }
+	}
+	return []screen{
+		{path: "/nodes", section: "nodes", template: "nodes", load: func(r *request) (any, error) { return r.listNodes() }},
+		{
+			path: "/nodes/{id}", section: "nodes", template: "node", load: loadNode,
+			actions: map[string]action{
+				"undrain": {command: nodeCommand("undrain", false), run: undrainNode},
+				"remove":  {command: nodeCommand("rm", true), confirm: id, run: removeNode},
+			},
+		},
+		{
+			path: "/nodes/{id}/drain", section: "nodes", template: "node-drain",
+			load:    func(r *request) (any, error) { return r.previewDrain() },
+			actions: map[string]action{"drain": {command: nodeCommand("drain", true), confirm: id, run: drainNode}},
+		},
+		{path: "/moves", section: "nodes", template: "moves", load: loadMoves, actions: moveActions()},
+	}
+}
+
+// member is a broker or a controller.
+type member struct {
+	apitypes.NodeHealth
+	apitypes.PlacedNode // zero unless it is a broker
+}
+
+// State returns the lifecycle, corrected by the node's own response. The metadata lags while a lease runs out, and
+// stands still without a controller majority.
+func (m member) State() string {
+	switch state := cmp.Or(m.Node.Status.Lifecycle, "live"); {
+	case !m.Responding && (state == "live" || state == "draining"):
+		return "not responding"
+	case state == "draining" && m.Remaining() == 0:
+		return "drained"
+	default:
+		return state
+	}
+}
+
+// Draining reports whether the node is being drained or has been.
+func (m member) Draining() bool { return m.Placement.Remaining != nil }
+
+// Remaining returns the number of shards that a drain has yet to move.
+func (m member) Remaining() int64 { return int64(*cmp.Or(m.Placement.Remaining, new(0))) }
+
+// Tone returns the class of the state's badge.
+func (m member) Tone() string {
+	return map[string]string{
+		"live": "ok", "draining": "warn", "drained": "info", "down": "bad", "not responding": "bad",
+	}[m.State()]
+}
+
+// Heartbeat describes the age of the latest heartbeat.
+func (m member) Heartbeat() string {
+	if m.HeartbeatAgeMillis == nil {
+		return "–"
+	}
+	return formatDuration(time.Duration(*m.HeartbeatAgeMillis)*time.Millisecond) + " ago"
+}
+
+func (r *request) listNodes() ([]member, error) {
+	brokers, err := getAll[apitypes.PlacedNode](r, apiPath("nodes"))
+	if err != nil {
+		return nil, err
+	}
+	var health apitypes.ReplicationPage
+	if err := r.get(apiPath("placement", "replication")+"?limit=1", &health); err != nil {
+		return nil, err
+	}
+	byID := map[string]member{}
+	for _, b := range brokers {
+		byID[b.Node.NodeID] = member{apitypes.NodeHealth{NodeID: b.Node.NodeID, Zone: b.Node.Spec.Zone}, b}
+	}
+	for _, h := range health.Nodes {
+		byID[h.NodeID] = member{h, byID[h.NodeID].PlacedNode}
+	}
+	return slices.SortedFunc(maps.Values(byID), func(a, b member) int { return strings.Compare(a.NodeID, b.NodeID) }), nil
+}
+
+type nodePage struct {
+	member
+	Moves apitypes.Moves // only those that involve the node
+	// The progress of a drain. The cluster does not store the initial number of shards, so the URL carries it.
+	Total, Done int64
+	MayManage   bool
+}
+
+func loadNode(r *request) (any, error) {
+	members, err := r.listNodes()
+	if err != nil {
+		return nil, err
+	}
+	id := r.path("id")
+	i := slices.IndexFunc(members, func(m member) bool { return m.NodeID == id })
+	if i < 0 {
+		return nil, notFound("Node %s does not exist.", id)
+	}
+	page := nodePage{member: members[i], MayManage: r.grants().AllowedNode(auth.NodeManage, id)}
+	total, _ := r.number("of", 0) // a malformed total only affects the progress bar
+	page.Total = max(total, page.Remaining())
+	page.Done = page.Total - page.Remaining()
+	err = r.get(apiPath("shard-moves"), &page.Moves)
+	page.Moves.Items = slices.DeleteFunc(page.Moves.Items, func(m apitypes.Move) bool {
+		return !slices.Contains(m.Origin, id) && !slices.Contains(m.Target, id)
+	})
+	return page, err
+}
+
+func (r *request) previewDrain() (change apitypes.NodeChange, err error) {
+	err = r.rest(http.MethodPost, apiPath("nodes", r.path("id"), "drain")+"?dry_run=true", nil, &change)
+	return change, err
+}
+
+func drainNode(r *request) (outcome, error) {
+	id := r.path("id")
+	change, err := r.previewDrain()
+	if err != nil {
+		return outcome{}, err
+	}
+	if change.Unplaceable > 0 {
+		return outcome{}, invalid("Without %s, there are too few brokers for the replicas of %s. Add a node first.",
+			id, plural(int64(change.Unplaceable), "shard"))
+	}
+	err = r.rest(http.MethodPost, apiPath("nodes", id, "drain"), nil, &change)
+	next := fmt.Sprintf("%s?of=%d", link("nodes", id), member{PlacedNode: change.PlacedNode}.Remaining())
+	return outcome{message: "Started to drain " + id + ".", next: next}, err
+}
+
+func undrainNode(r *request) (outcome, error) {
+	id := r.path("id")
+	if err := r.rest(http.MethodPatch, apiPath("nodes", id), apitypes.NodeUpdate{Lifecycle: "live"}, nil); err != nil {
+		return outcome{}, err
+	}
+	out := outcome{message: "Ended the drain of " + id + ".", next: link("nodes", id)}
+	if err := r.rest(http.MethodPost, apiPath("placement", "rebalance"), struct{}{}, nil); err != nil {
+		out.message += " The rebalance did not start: " + err.Error() + "."
+	}
+	return out, nil
+}
+
+// removeNode removes a broker that is drained or down.
+func removeNode(r *request) (outcome, error) {
+	id := r.path("id")
+	if err := r.rest(http.MethodDelete, apiPath("nodes", id), nil, nil); err != nil {
+		return outcome{}, err
+	}
+	out := outcome{message: "Removed " + id + ".", next: link("nodes")}
+	// A conflict means that the process is still running. The cluster removes its controller after it has exited.
+	err := r.rest(http.MethodDelete, apiPath("controllers", id), nil, nil)
+	if !slices.Contains([]int{http.StatusOK, http.StatusNotFound, http.StatusConflict}, statusOf(err)) {
+		out.message += " It may still be a controller: " + err.Error() + "."
+	}
+	return out, nil
+}

@@ -1,0 +1,86 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/felixlog/felix/admin/kafka"
+	"github.com/felixlog/felix/client"
+)
+
+// problem is an error with an HTTP status and a message for the user.
+type problem struct {
+	status  int
+	message string
+}
+
+func (p *problem) Error() string { return p.message }
+
+func invalid(format string, args ...any) error {
+	return &problem{http.StatusBadRequest, fmt.Sprintf(format, args...)}
+}
+
+func notFound(format string, args ...any) error {
+	return &problem{http.StatusNotFound, fmt.Sprintf(format, args...)}
+}
+
+func unavailable(format string, args ...any) error {
+	return &problem{http.StatusServiceUnavailable, fmt.Sprintf(format, args...)}
+}
+
+// statusOf returns the HTTP status for an error of the console or of any front end.
+func statusOf(err error) int {
+	if p, ok := errors.AsType[*problem](err); ok {
+		return p.status
+	}
+	kafkaErr, isKafka := errors.AsType[*kerr.Error](err)
+	switch {
+	case err == nil:
+		return http.StatusOK
+	case errors.Is(err, client.ErrForbidden), isKafka && strings.HasSuffix(kafkaErr.Message, "_AUTHORIZATION_FAILED"):
+		return http.StatusForbidden
+	case errors.Is(err, client.ErrNotFound), errors.Is(err, kerr.UnknownTopicOrPartition),
+		errors.Is(err, kerr.GroupIDNotFound), errors.Is(err, kerr.TransactionalIDNotFound),
+		errors.Is(err, kafka.ErrNotFound):
+		return http.StatusNotFound
+	case errors.Is(err, client.ErrInvalidRequest), errors.Is(err, kafka.ErrRejected), isKafka && !kafkaErr.Retriable:
+		return http.StatusBadRequest
+	default:
+		return http.StatusServiceUnavailable
+	}
+}
+
+// messageOf returns err as a sentence, or "" if err is nil.
+func messageOf(err error) string {
+	if err == nil {
+		return ""
+	}
+	text := err.Error()
+	if _, explained := errors.AsType[*problem](err); !explained && statusOf(err) == http.StatusForbidden {
+		text = "you do not have the permission for this operation"
+	} else if native, ok := errors.AsType[*client.Error](err); ok && native.Message != "" {
+		text = native.Message
+	} else if errors.Is(err, context.DeadlineExceeded) {
+		text = "the cluster did not respond in time. A node may be down, and a change may still take effect"
+	}
+	return sentence(text)
+}
+
+// sentence capitalizes text and ends it with a full stop.
+func sentence(text string) string {
+	if text == "" {
+		return ""
+	}
+	if first, _, _ := strings.Cut(text, " "); !strings.ContainsAny(first, "._:-") { // not an identifier
+		initial, size := utf8.DecodeRuneInString(text)
+		text = string(unicode.ToUpper(initial)) + text[size:]
+	}
+	return strings.TrimSuffix(text, ".") + "."
+}

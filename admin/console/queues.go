@@ -1,0 +1,218 @@
+package console
+
+import (
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/client"
+)
+
+// queueStreamsPerPage limits the streams that the list of queues queries. There is no index of queue groups.
+const queueStreamsPerPage = 100
+
+func queueScreens() []screen {
+	const path = "/queues/{ns}/{stream}/{group}"
+	name := func(r *request) string { return r.path("group") }
+	return []screen{
+		{path: "/queues", section: "queues", template: "queues", load: loadQueues},
+		{path: "/queues/open", section: "queues", serve: func(r *request) error {
+			r.redirect(link("queues", r.namespace(), r.value("stream"), r.value("group")))
+			return nil
+		}},
+		{
+			path: path, section: "queues", template: "queue",
+			load: func(r *request) (any, error) { return r.describeQueue() },
+			actions: map[string]action{"delete": {
+				command: func(r *request) command { return r.queueCommand("delete").on("yes", true) },
+				confirm: name, run: deleteQueue,
+			}},
+		},
+		{
+			path: path + "/seek", section: "queues", template: "seek", load: loadQueueSeek,
+			actions: map[string]action{"apply": {command: seekQueueCommand, confirm: name, run: seekQueue}},
+		},
+		{path: path + "/download", section: "queues", serve: download(downloadJob)},
+		{
+			path: path + "/dead-letters", section: "queues", template: "dead-letters", load: loadDeadLetters,
+			actions: map[string]action{
+				"redrive": deadLetterAction("redrive", "Returned job %s to the queue.", (*client.Queue).Redrive, nil),
+				"discard": deadLetterAction("discard", "Discarded job %s.", (*client.Queue).Discard,
+					func(r *request) string { return r.value("job") }),
+			},
+		},
+	}
+}
+
+// queue is a queue group with its state on each shard.
+type queue struct {
+	Namespace, Stream, Group string
+	Shards                   []apitypes.QueueGroup
+	MayManage                bool
+}
+
+// Link returns the queue's page.
+func (q queue) Link() string { return link("queues", q.Namespace, q.Stream, q.Group) }
+
+// Lag returns the number of records from the group's position to the end of a shard. It includes finished records
+// that follow an unfinished one. It is -1 if the group has not used the shard.
+func (queue) Lag(s apitypes.QueueGroup) int64 {
+	if s.Position == client.NoOffset {
+		return -1
+	}
+	return s.End - s.Position
+}
+
+type queueTotals struct {
+	Lag                            int64
+	InFlight, ToRetry, DeadLetters int
+}
+
+// Total adds up the shards that the group has used.
+func (q queue) Total() (t queueTotals) {
+	for _, s := range q.Shards {
+		if s.Position != client.NoOffset {
+			t = queueTotals{t.Lag + q.Lag(s), t.InFlight + s.InFlight, t.ToRetry + s.ToRetry, t.DeadLetters + s.DeadLetters}
+		}
+	}
+	return t
+}
+
+// Sample returns the current point of the chart.
+func (q queue) Sample() map[string]int64 {
+	t := q.Total()
+	return map[string]int64{"lag": t.Lag, "in flight": int64(t.InFlight), "dead letters": int64(t.DeadLetters)}
+}
+
+type queueList struct {
+	Queues     []queue
+	Streams    int      // the number that were queried
+	Denied     int      // the number of those that the user may not manage
+	Problems   []string // for the others that could not be queried
+	NextCursor string
+}
+
+func loadQueues(r *request) (any, error) {
+	query := url.Values{"visible": {"true"}, "limit": {strconv.Itoa(queueStreamsPerPage)}, "search": {r.value("stream")}}
+	var streams apitypes.Page[apitypes.Stream]
+	if err := r.getPage(r.namespacePath("streams"), query, &streams); err != nil {
+		return nil, err
+	}
+	list := queueList{Streams: len(streams.Items), NextCursor: streams.NextCursor}
+	found, errs := make([][]queue, len(streams.Items)), make([]error, len(streams.Items))
+	inParallel(streams.Items, func(i int, s apitypes.Stream) { found[i], errs[i] = r.queuesOf(s) })
+	for i, err := range errs {
+		if statusOf(err) == http.StatusForbidden {
+			list.Denied++
+		} else if err != nil {
+			list.Problems = append(list.Problems, streams.Items[i].Stream+": "+err.Error())
+		}
+	}
+	list.Queues = slices.Concat(found...)
+	return list, nil
+}
+
+// getPage gets the page of a REST list that starts at the request's cursor.
+func (r *request) getPage(path string, query url.Values, out any) error {
+	query.Set("cursor", r.value("cursor"))
+	maps.DeleteFunc(query, func(_ string, values []string) bool { return values[0] == "" })
+	return r.get(path+"?"+query.Encode(), out)
+}
+
+// getAll gets every item of a REST list.
+func getAll[T any](r *request, path string) (items []T, _ error) {
+	for query := "?limit=10000"; ; {
+		var page apitypes.Page[T]
+		err := r.get(path+query, &page)
+		if items = append(items, page.Items...); err != nil || page.NextCursor == "" {
+			return items, err
+		}
+		query = "?limit=10000&cursor=" + url.QueryEscape(page.NextCursor)
+	}
+}
+
+func (r *request) queuesOf(s apitypes.Stream) (queues []queue, _ error) {
+	shards, err := getAll[apitypes.QueueGroup](r,
+		r.tenantPath("namespaces", s.Namespace, "streams", s.Stream, "queue-groups"))
+	if err != nil {
+		return nil, err
+	}
+	slices.SortStableFunc(shards, func(a, b apitypes.QueueGroup) int { return strings.Compare(a.Group, b.Group) })
+	for i, shard := range shards {
+		if i == 0 || shards[i-1].Group != shard.Group {
+			queues = append(queues, queue{Namespace: s.Namespace, Stream: s.Stream, Group: shard.Group})
+		}
+		last := &queues[len(queues)-1]
+		last.Shards = append(last.Shards, shard)
+	}
+	return queues, nil
+}
+
+func (r *request) queueStream() client.Stream {
+	return client.Stream{Namespace: r.namespace(), Name: r.path("stream")}
+}
+
+func (r *request) queueLink() string {
+	return link("queues", r.namespace(), r.path("stream"), r.path("group"))
+}
+
+func (r *request) queueCommand(name string) command {
+	return r.scoped(felixctl("queue", name).arg(r.path("stream")).arg(r.path("group")))
+}
+
+func (r *request) queue() (*client.Queue, error) {
+	c, err := r.native()
+	if err != nil {
+		return nil, err
+	}
+	return c.Queue(r.queueStream(), r.path("group")), nil
+}
+
+// describeQueue uses the native protocol, which unlike the REST API does not require stream.manage.
+func (r *request) describeQueue() (queue, error) {
+	q := queue{Namespace: r.namespace(), Stream: r.path("stream"), Group: r.path("group")}
+	q.MayManage = r.grants().AllowedGroup(auth.GroupManage, r.tenant(), q.Namespace, q.Stream, q.Group)
+	var stream apitypes.Stream
+	if err := r.get(r.namespacePath("streams", q.Stream)+"?visible=true", &stream); err != nil {
+		return q, err
+	}
+	handle, err := r.queue()
+	if err != nil {
+		return q, err
+	}
+	q.Shards = make([]apitypes.QueueGroup, stream.Shards)
+	err = tryInParallel(stream.Shards, func(i int) error {
+		info, err := handle.Describe(r.ctx, uint32(i))
+		q.Shards[i] = apitypes.QueueGroup{
+			Shard: i, Position: info.Position, End: info.End,
+			InFlight: int(info.InFlight), ToRetry: int(info.Ready), DeadLetters: int(info.DeadLetters),
+		}
+		return err
+	})
+	if err == nil && !slices.ContainsFunc(q.Shards, func(s apitypes.QueueGroup) bool { return s.Position >= 0 }) {
+		err = notFound("Stream %s has no queue group %s. The first poll creates a group.", q.Stream, q.Group)
+	}
+	return q, err
+}
+
+func deleteQueue(r *request) (outcome, error) {
+	q, err := r.describeQueue()
+	if err != nil {
+		return outcome{}, err
+	}
+	handle, err := r.queue()
+	if err != nil {
+		return outcome{}, err
+	}
+	err = tryInParallel(len(q.Shards), func(i int) error {
+		_, err := handle.Delete(r.ctx, uint32(i))
+		return err
+	})
+	next := link("queues") + "?ns=" + url.QueryEscape(q.Namespace)
+	return outcome{message: "Deleted queue group " + q.Group + ".", next: next}, err
+}

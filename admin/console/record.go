@@ -1,0 +1,89 @@
+package console
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"strconv"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+)
+
+// detailBytes is how much of a value the page of a record shows.
+const detailBytes = 128 << 10
+
+// findRecord calls use with the record that the path names.
+func (r *request) findRecord(stream apitypes.Stream, use func(*record)) error {
+	shard, err := parseShard(r.path("shard"), stream.Shards)
+	if err != nil {
+		return err
+	}
+	if !stream.Durable {
+		return r.findInMemory(stream, shard, r.path("id"), use)
+	}
+	offset, err := strconv.ParseInt(r.path("id"), 10, 64)
+	if err != nil {
+		return invalid("The offset must be a whole number.")
+	}
+	src, err := r.source(stream)
+	if err != nil {
+		return err
+	}
+	shards, err := src.describe(r.ctx)
+	if err != nil {
+		return err
+	}
+	missing := notFound("Shard %d has no committed record at offset %d. Retention or compaction may have removed it.",
+		shard, offset)
+	if int(shard) >= len(shards) {
+		return missing
+	}
+	s := &shards[shard]
+	if s.Err != nil || offset < s.Start || offset >= s.End {
+		return cmp.Or(s.Err, missing)
+	}
+	_, _, err = r.console.read(r.ctx, src, s, offset, 1, func(rec *record) bool {
+		if rec.offset == offset {
+			use(rec)
+			missing = nil
+		}
+		return false
+	})
+	return cmp.Or(err, missing)
+}
+
+func loadRecord(r *request) (any, error) {
+	page, err := r.loadStream("record")
+	if err != nil {
+		return nil, err
+	}
+	return page, r.findRecord(page.Stream, func(rec *record) {
+		found := r.rowLayout(detailBytes).newRow(rec)
+		found.digest, page.Body = r.path("id"), &found
+	})
+}
+
+// downloadRecord sends the whole key or value of a record as a file.
+func downloadRecord(r *request) error {
+	defer r.limitTime()()
+	part := r.path("part")
+	if part != "key" && part != "value" {
+		return notFound("This page does not exist.")
+	}
+	page, err := r.loadStream("record")
+	if err != nil {
+		return err
+	}
+	var content []byte
+	err = r.findRecord(page.Stream, func(rec *record) {
+		if content = rec.value; part == "key" {
+			content = rec.key
+		}
+		content = bytes.Clone(content)
+	})
+	if err != nil {
+		return err
+	}
+	r.attach(fmt.Sprintf("%s-%s-%s.%s", streamName(r), r.path("shard"), r.path("id"), part), content)
+	return nil
+}

@@ -1,0 +1,120 @@
+package console
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"mime"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// request holds the state of one in-flight request.
+type request struct {
+	console *Console
+	screen  *screen
+	writer  http.ResponseWriter
+	http    *http.Request
+	ctx     context.Context //nolint:containedctx // request-scoped; also done when the session ends
+	stream  *eventStream    // set by events
+
+	// These fields are zero before sign-in.
+	session  *session
+	tokens   tokens
+	identity *auth.Identity
+}
+
+func (r *request) path(name string) string { return r.http.PathValue(name) }
+
+// raw returns a form field or query parameter.
+func (r *request) raw(name string) string {
+	_ = r.http.ParseForm() // submit reports a malformed form
+	return r.http.Form.Get(name)
+}
+
+// value is like raw, but trims white space.
+func (r *request) value(name string) string { return strings.TrimSpace(r.raw(name)) }
+
+// number parses a field, or returns fallback if it is empty.
+func (r *request) number(name string, fallback int64) (int64, error) {
+	if r.value(name) == "" {
+		return fallback, nil
+	}
+	n, err := strconv.ParseInt(r.value(name), 10, 64)
+	if err != nil {
+		return 0, invalid("The value of %s must be a whole number.", name)
+	}
+	return n, nil
+}
+
+func (r *request) tenant() string { return r.session.tenant }
+
+// grants returns the user's permissions. They only decide what to show; the front ends authorize each operation.
+func (r *request) grants() *auth.Grants { return r.identity.Grants }
+
+// hasAny reports whether the user may perform one of the actions on some object.
+func (r *request) hasAny(actions ...auth.Action) bool {
+	return slices.ContainsFunc(r.grants().Permissions(),
+		func(p auth.Permission) bool { return slices.Contains(actions, p.Action) })
+}
+
+func (r *request) namespace() string {
+	return cmp.Or(r.path("ns"), r.value("ns"), r.console.opts.DefaultNamespace)
+}
+
+// namespaces returns the namespaces in which the user has a permission.
+func (r *request) namespaces() (names []string, err error) {
+	var page apitypes.Page[apitypes.Namespace]
+	err = r.get(r.tenantPath("namespaces")+"?visible=true", &page)
+	for _, n := range page.Items {
+		names = append(names, n.Namespace)
+	}
+	return names, err
+}
+
+// topic returns the Kafka name of a stream, or "" if dots in the names would make it that of another stream.
+func (r *request) topic(namespace, stream string) string {
+	defaultNamespace := r.console.opts.DefaultNamespace
+	if _, _, prefixed := ids.CutNamespace(stream, defaultNamespace); namespace == defaultNamespace && !prefixed {
+		return stream
+	}
+	if namespace == defaultNamespace || strings.Contains(namespace, ".") {
+		return ""
+	}
+	return namespace + "." + stream
+}
+
+// isBackground reports whether a script sent the request.
+func (r *request) isBackground() bool {
+	return r.http.Header.Get("HX-Request") != "" || r.http.Header.Get("Accept") == eventStreamType
+}
+
+func (r *request) redirect(target string) {
+	http.Redirect(r.writer, r.http, target, http.StatusSeeOther) //nolint:gosec // callers pass localPath or their own
+}
+
+// download limits the concurrency of a handler that calls attach.
+func download(serve func(*request) error) func(*request) error {
+	return func(r *request) error {
+		release, err := r.acquireTransfer()
+		if err != nil {
+			return err
+		}
+		defer release()
+		return serve(r)
+	}
+}
+
+// attach responds with a file that the browser saves and never displays.
+func (r *request) attach(name string, content []byte) {
+	r.writer.Header().Set("Content-Type", "application/octet-stream")
+	r.writer.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": name}))
+	http.ServeContent(r.writer, r.http, "", time.Time{}, bytes.NewReader(content))
+}

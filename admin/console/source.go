@@ -1,0 +1,172 @@
+package console
+
+import (
+	"context"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/client"
+)
+
+const (
+	// maxReads limits a node's concurrent reads. Each holds at most one response and one decompressed batch.
+	maxReads = 8
+	// maxParallelShards is the number of shards that one request reads concurrently.
+	maxParallelShards = 4
+	// readTimeout limits one read, so that a shard whose leader is unresponsive does not block the others.
+	readTimeout = 4 * time.Second
+)
+
+// record is a record that a source has read. Its slices are valid only during the callback that receives it.
+type record struct {
+	shard      int32
+	offset     int64
+	time       time.Time // zero if unknown
+	key, value []byte
+	headers    []header
+}
+
+type header struct{ name, value []byte }
+
+// shardState describes one shard of a stream.
+type shardState struct {
+	Shard      int32
+	Start, End int64 // the readable offsets, unless Err is set
+	Err        error
+
+	Leader            string
+	Epoch             int64
+	Replicas, Lagging []string // empty if the source does not know them
+
+	broker int32 // the leader's Kafka ID
+}
+
+// recordSource reads a stream through one of the front ends.
+type recordSource interface {
+	// describe returns the state of every shard, by shard number.
+	describe(ctx context.Context) ([]shardState, error)
+	// offsetsAt returns each shard's first offset at or after t. It is negative if the shard has no such record, and
+	// nil if the shard is unavailable.
+	offsetsAt(ctx context.Context, t time.Time) []*int64
+	// read calls visit for the records in about maxBytes of a shard, starting at from, until visit returns false. It
+	// returns the offset at which to continue, and the number of bytes that it transferred.
+	read(ctx context.Context, s *shardState, from int64, maxBytes int32, visit func(*record) bool) (int64, int, error)
+}
+
+// hasTopic reports whether s is available through the Kafka protocol.
+func (r *request) hasTopic(s apitypes.Stream) bool {
+	return s.Durable && r.topic(s.Namespace, s.Stream) != "" && r.console.opts.HasKafka()
+}
+
+// source returns a reader for s. It prefers the Kafka protocol, which also delivers keys and headers.
+func (r *request) source(s apitypes.Stream) (recordSource, error) {
+	if r.hasTopic(s) {
+		kafka, err := r.kafka()
+		return &kafkaSource{
+			client: kafka, topic: r.topic(s.Namespace, s.Stream), nodeName: r.console.opts.NodeName,
+			large: r.console.largeBatch,
+		}, err
+	}
+	native, err := r.native()
+	return &nativeSource{client: native, stream: s}, err
+}
+
+// read is recordSource.read within the node's limits.
+func (c *Console) read(
+	ctx context.Context, src recordSource, s *shardState, from int64, maxBytes int32, visit func(*record) bool,
+) (next int64, size int, err error) {
+	release, err := acquire(ctx, c.reads)
+	if err != nil {
+		return from, 0, err
+	}
+	defer release()
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	next, size, err = src.read(ctx, s, from, maxBytes, visit)
+	c.metrics.readBytes.Add(float64(size))
+	return next, size, err
+}
+
+// inParallel calls f for each item, a few at a time.
+func inParallel[T any](items []T, f func(int, T)) {
+	var group errgroup.Group
+	group.SetLimit(maxParallelShards)
+	for i, item := range items {
+		group.Go(func() error { f(i, item); return nil })
+	}
+	_ = group.Wait() // f cannot fail
+}
+
+// nativeSource reads through the native protocol.
+type nativeSource struct {
+	client *client.Client
+	stream apitypes.Stream
+}
+
+func nativeName(s apitypes.Stream) client.Stream {
+	return client.Stream{Namespace: s.Namespace, Name: s.Stream}
+}
+
+func (n *nativeSource) describe(ctx context.Context) ([]shardState, error) {
+	owners, err := n.client.Owners(ctx, nativeName(n.stream))
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	shards := make([]shardState, len(owners))
+	inParallel(owners, func(i int, o client.Owner) {
+		s := &shards[i]
+		s.Shard, s.Leader, s.Epoch = int32(i), o.NodeID, int64(o.Generation) //nolint:gosec // both are small
+		if o.Unavailable != "" {
+			s.Err = unavailable("The shard is offline (%s).", o.Unavailable)
+		} else if n.stream.Durable {
+			var b client.Bounds
+			b, s.Err = n.client.Bounds(ctx, nativeName(n.stream), o.Shard)
+			s.Start, s.End = b.Start, b.End
+		}
+	})
+	return shards, nil
+}
+
+func (n *nativeSource) offsetsAt(ctx context.Context, t time.Time) []*int64 {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	found := make([]*int64, n.stream.Shards)
+	inParallel(make([]struct{}, len(found)), func(shard int, _ struct{}) {
+		offset, err := n.client.OffsetForTime(ctx, nativeName(n.stream), uint32(shard), t) //nolint:gosec // small
+		if err == nil {
+			found[shard] = &offset
+		}
+	})
+	return found
+}
+
+func (n *nativeSource) read(
+	ctx context.Context, s *shardState, from int64, maxBytes int32, visit func(*record) bool,
+) (next int64, size int, err error) {
+	page, err := n.client.Read(ctx, nativeName(n.stream), uint32(s.Shard), //nolint:gosec // not negative
+		client.ReadOptions{From: from, MaxBytes: int(maxBytes)})
+	if err != nil {
+		return from, 0, err
+	}
+	for _, stored := range page.Records {
+		size += len(stored.Value)
+	}
+	for _, stored := range page.Records {
+		if !visit(&record{shard: s.Shard, offset: stored.Offset, time: stored.Time, value: nonNil(stored.Value)}) {
+			return stored.Offset + 1, size, nil
+		}
+	}
+	return page.Next, size, nil
+}
+
+// nonNil converts a native payload, which cannot be null.
+func nonNil(b []byte) []byte {
+	if b == nil {
+		return []byte{}
+	}
+	return b
+}

@@ -1,0 +1,145 @@
+package kafka
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// GroupOffset is a group's position in a partition that has a committed offset or an assigned member. Unknown numbers
+// are -1.
+type GroupOffset struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Committed int64  `json:"committed_offset"`
+	Metadata  string `json:"metadata,omitempty"` // metadata committed with the offset
+	Start     int64  `json:"log_start_offset"`
+	End       int64  `json:"high_watermark"`
+	Lag       int64  `json:"lag"`   // End - Committed; -1 if no offset is committed
+	Owner     string `json:"owner"` // ID of the assigned member
+	Error     string `json:"error,omitempty"`
+
+	Instance string `json:"-"` // the owner's group.Instance.id; tables prefer it to the longer member ID
+}
+
+// CommittedOffset is the OffsetFetch result for one partition.
+type CommittedOffset struct {
+	Offset   int64
+	Metadata string
+	Err      error
+}
+
+// FetchCommitted returns all committed offsets of a group.
+func (c *Client) FetchCommitted(ctx context.Context, group string) (map[Partition]CommittedOffset, error) {
+	fetched, err := c.Admin.FetchOffsets(ctx, group)
+	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) { // a nonexistent group simply has no offsets
+		return nil, Wrap("read committed offsets of group "+group, err, "")
+	}
+	out := map[Partition]CommittedOffset{}
+	fetched.Each(func(o kadm.OffsetResponse) {
+		topic := o.Topic
+		if topic == "" {
+			topic = ids.TopicID(o.TopicID).String() // the topic was deleted, so only its ID is known
+		}
+		if o.Err != nil || o.At >= 0 {
+			out[Partition{topic, o.Partition}] = CommittedOffset{Offset: o.At, Metadata: o.Metadata, Err: o.Err}
+		}
+	})
+	return out, nil
+}
+
+// GroupOffsets combines the group's committed offsets, member assignments and log ranges into one sorted row per
+// partition.
+func (c *Client) GroupOffsets(ctx context.Context, v Group) ([]GroupOffset, error) {
+	commits, err := c.FetchCommitted(ctx, v.Name)
+	if err != nil {
+		return nil, err
+	}
+	rows := map[Partition]*GroupOffset{}
+	row := func(key Partition) *GroupOffset {
+		if rows[key] == nil {
+			rows[key] = &GroupOffset{
+				Topic: key.Topic, Partition: key.Index, Committed: -1, Start: -1, End: -1, Lag: -1,
+			}
+		}
+		return rows[key]
+	}
+	for key, committed := range commits {
+		r := row(key)
+		r.Committed, r.Metadata = committed.Offset, committed.Metadata
+		if committed.Err != nil {
+			r.Committed, r.Error = -1, committed.Err.Error()
+		}
+	}
+	for _, m := range v.Members {
+		for _, t := range m.Partitions {
+			for _, p := range t.Partitions {
+				r := row(Partition{t.Topic, p})
+				r.Owner, r.Instance = m.MemberID, m.InstanceID
+			}
+		}
+	}
+	ranges := map[Partition]LogRange{}
+	if topics := TopicsOf(rows); len(topics) > 0 { // an empty list would request every topic
+		if ranges, err = c.LogRanges(ctx, topics); err != nil {
+			return nil, err
+		}
+	}
+	out := make([]GroupOffset, 0, len(rows))
+	for _, key := range SortedPartitions(rows) {
+		r := rows[key]
+		r.setLogRange(LookupLogRange(ranges, key))
+		out = append(out, *r)
+	}
+	return out, nil
+}
+
+// setLogRange stores the log start offset and high watermark in r and computes the lag.
+func (r *GroupOffset) setLogRange(s LogRange) {
+	if s.Err != nil {
+		if r.Error == "" {
+			r.Error = s.Err.Error()
+		}
+		return
+	}
+	r.Start, r.End = s.Start, s.End
+	if r.Committed >= 0 {
+		r.Lag = max(s.End-r.Committed, 0)
+	}
+}
+
+// TotalLag returns the sum of the lags, or -1 if any partition has an error, because a partial sum would be misleading.
+func TotalLag(offsets []GroupOffset) int64 {
+	var total int64
+	for _, o := range offsets {
+		if o.Error != "" {
+			return -1
+		}
+		total += max(o.Lag, 0)
+	}
+	return total
+}
+
+// FormatRanges formats sorted numbers and collapses consecutive runs, as in "0-2,5".
+func FormatRanges(list []int32) string {
+	var parts []string
+	for i := 0; i < len(list); {
+		j := i
+		for j+1 < len(list) && list[j+1] == list[j]+1 {
+			j++
+		}
+		word := fmt.Sprint(list[i])
+		if j > i {
+			word += "-" + fmt.Sprint(list[j])
+		}
+		parts = append(parts, word)
+		i = j + 1
+	}
+	return strings.Join(parts, ",")
+}

@@ -1,5 +1,0 @@
-package fleet
-
-import "golang.org/x/sys/unix"
-
-const bootClock = unix.CLOCK_BOOTTIME

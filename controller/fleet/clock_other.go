@@ -1,8 +1,0 @@
-//go:build !linux
-
-package fleet
-
-import "golang.org/x/sys/unix"
-
-// On macOS, CLOCK_MONOTONIC continues while the machine sleeps.
-const bootClock = unix.CLOCK_MONOTONIC

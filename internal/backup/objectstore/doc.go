@@ -1,2 +1,0 @@
-// Package objectstore implements backup.Store for directories and S3-compatible services.
-package objectstore

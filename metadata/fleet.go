@@ -1,0 +1,66 @@
+package metadata
+
+import "github.com/felixlog/felix/internal/ids"
+
+// Available reports whether the node can be given new leadership.
+func (n Node) Available() bool { return n.Live && !n.Unreachable }
+
+// ReadsOnLease reports whether t stores a cache whose reads n confirms with its lease even at Quorum consistency. The
+// shards of such a cache do not fail over before that lease has expired.
+func (n Node) ReadsOnLease(t *Topic) bool { return n.LeaseReads && t.StoresCache() }
+
+// UpdateFleet records the liveness of nodes, replaces failed leaders and grows the groups topic.
+// It must commit in the controller term in which it was decided, because a later leader may have renewed the leases.
+type UpdateFleet struct{ Nodes []NodeState }
+
+// NodeState is the controller's view of a node. It is ignored unless Incarnation and LiveChanged match the Node.
+type NodeState struct {
+	Broker      ids.BrokerID
+	Incarnation uint64
+	LiveChanged uint64
+
+	Live        bool
+	Unreachable bool
+	Suspects    []ids.BrokerID // the nodes that this node cannot reach
+}
+
+// StopNode announces that a node is shutting down, so that it receives no new leadership.
+type StopNode struct {
+	Broker      ids.BrokerID
+	Incarnation uint64
+	// Surrender reports that the node has stopped using its lease, so its shards can fail over at once.
+	Surrender bool
+}
+
+// RemoveNode declares that a node that is down will not return, so that its replicas are copied to other nodes. It also
+// accepts a live node that has been drained, whose process then exits.
+type RemoveNode struct {
+	ID ids.NodeID
+	// Witnesses are the controllers that keep the majority. The command fails if one of them has been removed meanwhile.
+	Witnesses []ids.NodeID
+}
+
+// AbandonShard brings an offline shard back with the replicas that are live, or with an empty log if there are none.
+// Records that only the other replicas hold are lost.
+type AbandonShard struct {
+	Topic     ids.TopicID
+	Partition int32
+}
+
+// ReassignPartitions sets the target replica sets of partitions (KIP-455). Each change succeeds or fails independently.
+// A topic's replication factor becomes the size of its smallest set.
+type ReassignPartitions struct{ Changes []Reassignment }
+
+// Reassignment names the new replicas of a partition, preferred leader first. If Replicas is nil, it cancels a
+// reassignment and restores the original replicas.
+type Reassignment struct {
+	Topic     ids.TopicID
+	Partition int32
+	Replicas  []ids.BrokerID
+}
+
+func (ReassignPartitions) command() {}
+func (UpdateFleet) command()        {}
+func (StopNode) command()           {}
+func (RemoveNode) command()         {}
+func (AbandonShard) command()       {}

@@ -1,0 +1,182 @@
+package metadata
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"iter"
+	"slices"
+)
+
+// Limits on identity providers and logins. Logins and revocations also count toward MaxRuleBytes.
+const (
+	MaxIssuers            = 8 // per tenant
+	MaxIssuerBytes        = 2 << 10
+	MaxLoginBytes         = 32 << 10
+	MaxLoginsPerPrincipal = 64 // a further login replaces the one that expires first
+)
+
+// Issuer is an OpenID Connect provider that a tenant trusts.
+type Issuer struct {
+	URL          string // the iss claim
+	Audiences    []string
+	DiscoveryURL string // optional
+	KeysURL      string // optional
+	SubjectClaim string
+	GroupsClaim  string // optional
+}
+
+// Bytes returns the issuer's size.
+func (i *Issuer) Bytes() int {
+	return textBytes(i.Audiences...) + textBytes(i.URL, i.DiscoveryURL, i.KeysURL, i.SubjectClaim, i.GroupsClaim)
+}
+
+// textBytes returns the memory that strings use, including their headers.
+func textBytes(list ...string) (n int) {
+	for _, s := range list {
+		n += 16 + len(s)
+	}
+	return n
+}
+
+// Issuer returns the trusted issuer with the given URL, or nil. A nil tenant has none.
+func (t *Tenant) Issuer(url string) *Issuer {
+	if t == nil {
+		return nil
+	}
+	if i := slices.IndexFunc(t.Issuers, func(i Issuer) bool { return i.URL == url }); i >= 0 {
+		return &t.Issuers[i]
+	}
+	return nil
+}
+
+// Login is a chain of single-use refresh tokens that began with a token exchange. A stored Login is immutable.
+type Login struct {
+	Tenant    string
+	Principal string
+	ID        string
+	Issuer    string
+	Groups    []string // values of the groups claim
+	Request   []byte   // the exchange's audience and restrictions, as the JSON of the REST API
+	Digest    []byte   // SHA-256 of the only valid secret
+	Expires   int64    // Unix seconds
+}
+
+// Bytes returns the login's size, as counted toward MaxRuleBytes.
+func (l *Login) Bytes() int {
+	return textBytes(l.Tenant, l.Principal, l.ID, l.Issuer) + textBytes(l.Groups...) + len(l.Request) + len(l.Digest)
+}
+
+// RevocationName returns the principal of a Revocation that affects only this login. Access tokens contain it, so it
+// does not reveal the ID, which is enough to end the login.
+func (l *Login) RevocationName() string {
+	return fmt.Sprintf("%s%.12x", LoginRevocationPrefix(l.Principal), sha256.Sum256([]byte(l.ID)))
+}
+
+// LoginRevocationPrefix starts the RevocationName of each login of a principal.
+func LoginRevocationPrefix(principal string) string { return "login:" + principal + ":" }
+
+func (l *Login) compareKey(o *Login) int {
+	return compareNames(l.Tenant, o.Tenant, l.Principal, o.Principal, l.ID, o.ID)
+}
+
+// Login returns a login, or nil if it does not exist.
+func (m *Image) Login(tenant, principal, id string) *Login {
+	l, _ := m.logins.get(&Login{Tenant: tenant, Principal: principal, ID: id})
+	return l
+}
+
+// Logins iterates over a tenant's logins.
+func (m *Image) Logins(tenant string) iter.Seq[*Login] {
+	return takeWhile(m.logins.from(&Login{Tenant: tenant}, true), func(l *Login) bool { return l.Tenant == tenant })
+}
+
+// PutLogin adds or replaces a login.
+func (b *Builder) PutLogin(l *Login) { replaceRule(b, &b.m.logins, l) }
+
+// DeleteLogin removes a login if it exists.
+func (b *Builder) DeleteLogin(l *Login) { deleteRule(b, &b.m.logins, l) }
+
+// Revocation invalidates the tokens and sessions that a principal had at one time. A stored Revocation is immutable.
+type Revocation struct {
+	Tenant    string
+	Principal string
+	At        int64 // Unix seconds; increases with every revocation of the principal
+}
+
+// Bytes returns the revocation's size, as counted toward MaxRuleBytes.
+func (r *Revocation) Bytes() int { return textBytes(r.Tenant, r.Principal) }
+
+func (r *Revocation) compareKey(o *Revocation) int {
+	return compareNames(r.Tenant, o.Tenant, r.Principal, o.Principal)
+}
+
+// RevokedAt returns the time of a principal's latest revocation, or 0.
+func (m *Image) RevokedAt(tenant, principal string) int64 {
+	if r, ok := m.revocations.get(&Revocation{Tenant: tenant, Principal: principal}); ok {
+		return r.At
+	}
+	return 0
+}
+
+// Revocations iterates over a tenant's revocations.
+func (m *Image) Revocations(tenant string) iter.Seq[*Revocation] {
+	from := m.revocations.from(&Revocation{Tenant: tenant}, true)
+	return takeWhile(from, func(r *Revocation) bool { return r.Tenant == tenant })
+}
+
+// PutRevocation adds or replaces a revocation.
+func (b *Builder) PutRevocation(r *Revocation) { replaceRule(b, &b.m.revocations, r) }
+
+// DeleteRevocation removes a revocation if it exists.
+func (b *Builder) DeleteRevocation(r *Revocation) { deleteRule(b, &b.m.revocations, r) }
+
+// PutIssuer adds a trusted issuer. It fails if the issuer exists, unless Replace is set.
+type PutIssuer struct {
+	Tenant  string
+	Issuer  Issuer
+	Replace bool
+}
+
+// DeleteIssuer removes a trusted issuer and its logins.
+type DeleteIssuer struct{ Tenant, URL string }
+
+// CreateLogin stores a login and removes the tenant's logins that expired before Now.
+type CreateLogin struct {
+	Login Login
+	Now   int64
+	// Authenticated is when the provider issued its token, or 0 if that is unknown. The command fails with
+	// AuthenticationFailed if the principal was revoked later.
+	Authenticated int64
+}
+
+// RefreshLogin replaces a login's digest with Next. If Presented is not the current digest or Next is empty, it
+// deletes the login instead and fails with ResourceNotFound. A wrong digest also revokes the login's access tokens.
+type RefreshLogin struct {
+	Tenant, Principal, ID string
+	Presented, Next       []byte
+	Now                   int64
+}
+
+// RevokePrincipal stores a revocation and deletes the principal's logins.
+type RevokePrincipal struct{ Revocation Revocation }
+
+func (PutIssuer) command()       {}
+func (DeleteIssuer) command()    {}
+func (CreateLogin) command()     {}
+func (RefreshLogin) command()    {}
+func (RevokePrincipal) command() {}
+
+// RequiredVersion implements Versioned.
+func (PutIssuer) RequiredVersion() MetadataVersion { return MetadataV2 }
+
+// RequiredVersion implements Versioned.
+func (DeleteIssuer) RequiredVersion() MetadataVersion { return MetadataV2 }
+
+// RequiredVersion implements Versioned.
+func (CreateLogin) RequiredVersion() MetadataVersion { return MetadataV2 }
+
+// RequiredVersion implements Versioned.
+func (RefreshLogin) RequiredVersion() MetadataVersion { return MetadataV2 }
+
+// RequiredVersion implements Versioned.
+func (RevokePrincipal) RequiredVersion() MetadataVersion { return MetadataV2 }

@@ -1,0 +1,120 @@
+package metadata
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"testing"
+)
+
+// This test applies random changes and compares current and older versions with a sorted slice.
+func TestSortedSetAgainstModel(t *testing.T) {
+	rng := rand.New(rand.NewPCG(3, 9))
+	type version struct {
+		list  sortedSet[*Cache]
+		names []string
+	}
+	check := func(v version) {
+		t.Helper()
+		var got []string
+		for c := range v.list.each() {
+			got = append(got, c.Name)
+		}
+		if !slices.Equal(got, v.names) || v.list.len() != len(v.names) {
+			t.Fatalf("%d entries, sorted %t, counted %d; want %d",
+				len(got), slices.IsSorted(got), v.list.len(), len(v.names))
+		}
+		key := &Cache{Name: fmt.Sprintf("%05d", rng.IntN(3000))}
+		i, exists := slices.BinarySearch(v.names, key.Name)
+		if _, found := v.list.get(key); found != exists {
+			t.Fatalf("get(%s) found = %t, want %t", key.Name, found, exists)
+		}
+		for _, inclusive := range []bool{true, false} {
+			want := v.names[i:]
+			if exists && !inclusive {
+				want = want[1:]
+			}
+			got = nil
+			for c := range v.list.from(key, inclusive) {
+				got = append(got, c.Name)
+			}
+			if !slices.Equal(got, want) {
+				t.Fatalf("from %s: %d entries, want %d", key.Name, len(got), len(want))
+			}
+		}
+	}
+	var kept []version
+	var now version
+	for round := range 300 {
+		o := new(owner)
+		now.names = slices.Clone(now.names)
+		remove := round%40 > 25
+		for range 1 + rng.IntN(60) {
+			name := fmt.Sprintf("%05d", rng.IntN(3000))
+			if round < 20 {
+				name = fmt.Sprintf("%05d", now.list.len()) // ascending inserts
+			}
+			i, exists := slices.BinarySearch(now.names, name)
+			switch {
+			case remove && exists:
+				now.names = slices.Delete(now.names, i, i+1)
+			case !remove && !exists:
+				now.names = slices.Insert(now.names, i, name)
+			}
+			if remove {
+				now.list.remove(o, &Cache{Name: name})
+			} else {
+				now.list.put(o, &Cache{Name: name})
+			}
+		}
+		check(now)
+		if round%10 == 0 {
+			kept = append(kept, now)
+		}
+	}
+	for _, v := range kept {
+		check(v)
+	}
+	o := new(owner)
+	for _, name := range slices.Clone(now.names) {
+		now.list.remove(o, &Cache{Name: name})
+	}
+	if n := now.list.len(); n != 0 {
+		t.Errorf("%d entries remain after removing all", n)
+	}
+}
+
+func BenchmarkSortedSetPut(b *testing.B) {
+	var list sortedSet[*Cache]
+	for i := range 100_000 {
+		list.put(nil, &Cache{Name: fmt.Sprintf("%06d", i)})
+	}
+	b.ReportAllocs()
+	for i := 0; b.Loop(); i++ {
+		l := list
+		l.put(new(owner), &Cache{Name: fmt.Sprintf("%06dx", i%100_000)})
+	}
+}
+
+// Writing to a copy of a set must not modify the original, because dry runs copy the published image while other
+// goroutines read it.
+func TestSortedSetWriteLeavesSourceUntouched(t *testing.T) {
+	var base sortedSet[*Cache]
+	base.put(new(owner), &Cache{Name: "a"})
+	before := fmt.Sprintf("%+v", *base.tree) // includes the unexported isolation ID
+	var wg sync.WaitGroup
+	for range 4 {
+		wg.Go(func() {
+			next := base
+			next.put(new(owner), &Cache{Name: "b"})
+			if _, found := base.get(&Cache{Name: "b"}); found || next.len() != 2 {
+				t.Errorf("write visible in the source: %t; copy has %d entries, want 2", found, next.len())
+			}
+		})
+	}
+	wg.Wait()
+	if after := fmt.Sprintf("%+v", *base.tree); after != before {
+		t.Errorf("source tree changed from %s to %s", before, after)
+	}
+}

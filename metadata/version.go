@@ -1,0 +1,37 @@
+package metadata
+
+// MetadataVersion selects the commands, rules and stored fields that a cluster may use, like Kafka's metadata.version
+// (KIP-778). It is raised only when every node supports the new version, and is never lowered.
+type MetadataVersion uint32
+
+// Metadata versions. See controller/FORMAT.md before adding one.
+const (
+	MetadataLegacy MetadataVersion = 0 // in effect only while a log that predates MetadataV1 is replayed
+	MetadataV1     MetadataVersion = 1 // Protocol Buffers; cluster-wide topic defaults
+	MetadataV2     MetadataVersion = 2 // users, identity providers, quotas, listeners, drains and fleet features
+	MetadataV3     MetadataVersion = 3 // the dense_offsets feature, replica repair, node settings, cache version bases
+
+	MetadataLatest = MetadataV3
+)
+
+// MetadataVersion returns the cluster's finalized metadata version.
+func (m *Image) MetadataVersion() MetadataVersion { return m.metadataVersion }
+
+// SetMetadataVersion sets the finalized metadata version.
+func (b *Builder) SetMetadataVersion(v MetadataVersion) { b.m.metadataVersion = v }
+
+// Supports reports whether the node can run at version v. A registration that predates metadata versions has no limit:
+// that node is checked when it registers again.
+func (n Node) Supports(v MetadataVersion) bool {
+	return n.MaxMetadataVersion == MetadataLegacy || v <= n.MaxMetadataVersion
+}
+
+// FinalizeMetadataVersion raises the metadata version. It fails unless every registered node supports Version.
+type FinalizeMetadataVersion struct{ Version MetadataVersion }
+
+func (FinalizeMetadataVersion) command() {}
+
+// Versioned is implemented by commands that are rejected until a metadata version is finalized.
+type Versioned interface {
+	RequiredVersion() MetadataVersion
+}

@@ -1,0 +1,165 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	"github.com/felixlog/felix/server/internal/config"
+)
+
+// Process holds the operating system inputs and outputs of Main. Args excludes the program name. StartTime is used
+// for the startup duration metric.
+type Process struct {
+	Args      []string
+	Environ   []string
+	In        io.Reader
+	Out       io.Writer
+	Err       io.Writer
+	Signals   <-chan os.Signal // requests to stop
+	Reloads   <-chan os.Signal // requests to reload certificates and log levels
+	StartTime time.Time
+}
+
+// Server is the node that "felix serve" runs.
+type Server struct {
+	Version string
+	// Run serves until a signal arrives. l is the configuration that src yielded.
+	Run func(ctx context.Context, src config.Sources, l *config.Loaded, p Process) error
+	// Logged is an error of Run that must not be printed, because the node has logged it.
+	Logged error
+}
+
+// Exit statuses of the felix binary.
+const (
+	ExitOK      = 0
+	ExitFailure = 1
+	ExitUsage   = 2
+	ExitRepair  = 6 // felix log: startup would repair a log
+	ExitCorrupt = 7 // felix log: startup would reject a log, or records are damaged
+)
+
+// statusError is an error with an exit status. If quiet is set, the command has already reported the error.
+type statusError struct {
+	status int
+	err    error
+	quiet  bool
+}
+
+// Error returns the message of the underlying error.
+func (e *statusError) Error() string { return e.err.Error() }
+
+// Unwrap returns the underlying error.
+func (e *statusError) Unwrap() error { return e.err }
+
+func usageError(err error) error { return &statusError{status: ExitUsage, err: err} }
+
+// Main runs the felix command line and returns the exit status of the process.
+func Main(ctx context.Context, p Process, server Server) int {
+	// The data directory holds keys, records and passwords, so make all files private, including those created by
+	// libraries. The ready file and the exported CA certificate set their modes explicitly.
+	unix.Umask(0o077)
+	root := newRootCommand(p, server)
+	root.SetArgs(p.Args)
+	root.SetOut(p.Out)
+	root.SetErr(p.Err)
+	err := root.ExecuteContext(ctx)
+	if err == nil {
+		return ExitOK
+	}
+	var s *statusError
+	if !errors.As(err, &s) {
+		s = &statusError{status: ExitFailure, err: err}
+	}
+	if !s.quiet {
+		_, _ = fmt.Fprintln(p.Err, "felix:", err)
+	}
+	return s.status
+}
+
+func newRootCommand(p Process, server Server) *cobra.Command {
+	root := &cobra.Command{
+		Use: "felix", Short: "Felix is a log server that speaks the Kafka protocol", Version: server.Version,
+		SilenceUsage: true, SilenceErrors: true,
+		Args: noArgs, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	root.SetVersionTemplate("felix {{.Version}}\n")
+	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
+		return usageError(fmt.Errorf("%w (see %s --help)", err, cmd.CommandPath()))
+	})
+	root.AddCommand(newServeCommand(p, server), newClusterCommand(p), newInitCommand(p), newLogCommand(p))
+	root.AddCommand(newVersionCommand(p, server.Version), newRestoreCommand(p), newPostgresCommand(p))
+	return root
+}
+
+func newVersionCommand(p Process, version string) *cobra.Command {
+	return &cobra.Command{
+		Use: "version", Short: "Print the version", Args: noArgs,
+		RunE: func(*cobra.Command, []string) error {
+			_, err := fmt.Fprintln(p.Out, "felix", version)
+			return err
+		},
+	}
+}
+
+func newServeCommand(p Process, server Server) *cobra.Command {
+	var configFile string
+	var printConfig bool
+	serve := &cobra.Command{
+		Use: "serve", Short: "Run the server",
+		Long: `Run the server.
+
+With no settings, Felix runs in development mode and stores its data in ./data:
+
+  127.0.0.1:9092  Kafka, without TLS or authentication
+  127.0.0.1:5000  native protocol, with the token in ./data/dev/token
+  127.0.0.1:8443  control-plane API, with the token in ./data/dev/api-token
+  127.0.0.1:8080  metrics and health probes
+
+Flags override environment variables, which override the --config file. See
+docs/reference/configuration.md for all settings. SIGINT or SIGTERM starts a graceful shutdown.
+SIGHUP reloads certificates and log levels.`,
+		Args: noArgs,
+	}
+	serve.Flags().StringVar(&configFile, "config", "", "YAML configuration file; overrides "+config.FileEnv)
+	serve.Flags().BoolVar(&printConfig, "print-config", false, "print every setting with its origin and exit")
+	config.AddFlags(serve.Flags())
+	serve.RunE = func(cmd *cobra.Command, _ []string) error {
+		src := config.Sources{Flags: config.FlagValues(cmd.Flags()), ConfigFile: configFile, Environ: p.Environ}
+		l, err := config.Load(src)
+		if printConfig && l != nil { // print even if validation failed, to help find the conflict
+			for _, w := range l.Warnings {
+				_, _ = fmt.Fprintln(p.Err, "felix: warning:", w)
+			}
+			if err := l.Print(p.Out); err != nil {
+				return err
+			}
+		}
+		if err != nil {
+			return usageError(err)
+		}
+		if printConfig {
+			return nil
+		}
+		err = server.Run(cmd.Context(), src, l, p)
+		if errors.Is(err, server.Logged) {
+			return &statusError{status: ExitFailure, err: err, quiet: true}
+		}
+		return err
+	}
+	return serve
+}
+
+// noArgs is cobra.NoArgs with the exit status for usage errors.
+func noArgs(cmd *cobra.Command, args []string) error {
+	if err := cobra.NoArgs(cmd, args); err != nil {
+		return usageError(err)
+	}
+	return nil
+}

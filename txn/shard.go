@@ -1,0 +1,269 @@
+package txn
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/deadline"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/replica"
+	"github.com/felixlog/felix/replica/projection"
+)
+
+const (
+	// entryBytes and entryPartitionBytes estimate the memory of a transactional ID and of each of its partitions.
+	entryBytes, entryPartitionBytes = 384, 24
+
+	minMarkerBackoff, maxMarkerBackoff = 10 * time.Millisecond, 500 * time.Millisecond
+)
+
+// shard is the projection.Machine for one partition of the transactions topic. Its state runs ahead of the log.
+type shard struct {
+	c       *Coordinator
+	runtime *projection.Runtime[*shard]
+	epoch   int32           // the coordinator epoch: the leader epoch at the start of the term
+	ctx     context.Context //nolint:containedctx // ends when the machine stops
+	cancel  context.CancelFunc
+
+	entries   map[Key]*entry
+	deadlines deadline.Queue[entry]
+	undecided map[ids.Offset]*entry // by the offset of a Prepare record that is not committed yet
+
+	// Requests cannot end a transaction until pause is done; see Coordinator.Pause.
+	pause  context.Context //nolint:containedctx // a timer that can be cancelled and that ends with ctx
+	resume context.CancelFunc
+	// commitsEnd is after the last PrepareCommit record. It increases with each one, even from one term to the next.
+	commitsEnd ids.Offset
+}
+
+func (c *Coordinator) newShard(r *projection.Runtime[*shard], _ *metadata.Topic, term *replica.Term) (*shard, error) {
+	s := &shard{
+		c: c, runtime: r, epoch: int32(term.FirstEpoch()), entries: map[Key]*entry{}, undecided: map[ids.Offset]*entry{},
+	}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.pause, s.resume = context.WithCancel(s.ctx)
+	s.resume()
+	return s, nil
+}
+
+type entry struct {
+	key Key
+	Transaction
+	completed chan struct{} // not nil in the Prepare states; closed when they end
+	bytes     int64
+	deadline  deadline.Entry[entry] // of the timeout or the expiry
+}
+
+func memoryBytes(k Key, t *Transaction) int64 {
+	return int64(entryBytes + len(k.Tenant) + len(k.ID) + len(t.Partitions)*entryPartitionBytes)
+}
+
+// set changes the state of k in memory.
+func (s *shard) set(k Key, t Transaction) *entry {
+	e := s.entries[k]
+	if e == nil {
+		e = &entry{key: k}
+		s.entries[k] = e
+	}
+	bytes := memoryBytes(k, &t)
+	s.c.opts.Memory.Charge(bytes - e.bytes)
+	e.Transaction, e.bytes, e.completed = t, bytes, nil
+	switch {
+	case t.State.preparing():
+		e.completed = make(chan struct{})
+		s.deadlines.Remove(&e.deadline)
+	case t.State == Ongoing:
+		// The previous coordinator's clock may have been ahead.
+		started := min(t.StartedAt, s.c.opts.Now().UnixMilli())
+		s.deadlines.Set(e, &e.deadline, time.UnixMilli(started+int64(t.TimeoutMs)))
+	default:
+		s.deadlines.Set(e, &e.deadline, time.UnixMilli(t.UpdatedAt).Add(s.c.opts.IDExpiry))
+	}
+	return e
+}
+
+func (s *shard) remove(e *entry) {
+	delete(s.entries, e.key)
+	s.deadlines.Remove(&e.deadline)
+	s.c.opts.Memory.Release(e.bytes)
+}
+
+// put changes the state of k and queues its record.
+func (s *shard) put(tx *projection.Tx, k Key, t Transaction) {
+	t.UpdatedAt = tx.Now().UnixMilli()
+	e, offset := s.set(k, t), tx.Put(encodeKey(k), encodeValue(&t))
+	// If a Complete record is lost, the markers are only written again. The next transaction's record syncs it.
+	if t.State != CompleteCommit && t.State != CompleteAbort {
+		tx.MarkTransactionState()
+	}
+	if t.State.preparing() {
+		s.undecided[offset] = e
+	}
+	if t.State == PrepareCommit {
+		s.commitsEnd = offset + 1
+	}
+}
+
+// update applies a transition to a copy of k's state, and stores the copy if it has changed.
+func (s *shard) update(tx *projection.Tx, k Key, transition func(*Transaction) error) (Transaction, error) {
+	old, oldBytes := Transaction{Status: Status{Producer: NoProducer, Previous: NoProducer, Marker: NoProducer}}, int64(0)
+	if e := s.entries[k]; e != nil {
+		old, oldBytes = e.Transaction, e.bytes
+	}
+	t := old
+	err := transition(&t)
+	switch growth := memoryBytes(k, &t) - oldBytes; {
+	case t.Status == old.Status && len(t.Partitions) == len(old.Partitions):
+	case t.State.preparing() && s.pause.Err() == nil:
+		return old, ErrConcurrent
+	case tx.CheckCapacity() != nil:
+		return old, ErrNotAvailable
+	case !s.c.admit(tx, k, growth, oldBytes == 0):
+		return old, ErrMemoryFull
+	default:
+		s.put(tx, k, t)
+	}
+	return t, err
+}
+
+// admit reports whether there is memory for the state of k to grow. New IDs leave a quarter of the budget free, so
+// that an application that keeps creating IDs stops neither existing producers nor the groups, which share the budget.
+func (c *Coordinator) admit(tx *projection.Tx, k Key, growth int64, isNew bool) bool {
+	if isNew && c.opts.Memory != nil {
+		growth += c.opts.Memory.Limit() / 4
+	}
+	if c.opts.Memory.Admit(growth) {
+		return true
+	}
+	tx.Defer(func() {
+		c.memoryWarning.Do(func() {
+			c.logger.Warn("no memory for transaction state: lower kafka.transactional_id_expiration_ms, or raise "+
+				"memory_budget_bytes", k.logFields()...)
+		})
+	})
+	return false
+}
+
+// Apply implements projection.Machine. After the replay, it only starts the markers of committed decisions.
+func (s *shard) Apply(tx *projection.Tx, r *projection.Record) error {
+	if tx != nil {
+		if e := s.undecided[r.Offset]; e != nil {
+			delete(s.undecided, r.Offset)
+			s.startMarkers(e, r.Offset+1)
+		}
+		return nil
+	}
+	k, err := parseKey(r.Key)
+	if err != nil {
+		return err
+	}
+	if r.Value == nil {
+		if e := s.entries[k]; e != nil {
+			s.remove(e)
+		}
+		return nil
+	}
+	t, err := parseValue(r.Value)
+	if err == nil {
+		s.set(k, t)
+	}
+	return err
+}
+
+// Start implements projection.Machine. It completes the transactions that an earlier coordinator decided.
+func (s *shard) Start(tx *projection.Tx) error {
+	s.commitsEnd = tx.Applied()
+	for _, e := range s.entries {
+		if e.State.preparing() {
+			s.startMarkers(e, tx.Applied())
+		}
+	}
+	return nil
+}
+
+// Deadline implements projection.Machine.
+func (s *shard) Deadline() time.Time { return s.deadlines.Next() }
+
+// Tick implements projection.Machine. It aborts transactions that have timed out and deletes idle IDs.
+func (s *shard) Tick(tx *projection.Tx) {
+	for e := s.deadlines.PopExpired(tx.Now()); e != nil; e = s.deadlines.PopExpired(tx.Now()) {
+		if t := e.Transaction; t.State == Ongoing {
+			s.c.logger.Info("aborting a transaction that timed out", e.key.logFields()...)
+			s.c.metrics.timeouts.Inc()
+			t.fence(t.Producer)
+			s.put(tx, e.key, t)
+		} else {
+			s.remove(e)
+			tx.Put(encodeKey(e.key), nil)
+		}
+		tx.Split()
+	}
+}
+
+// Stop implements projection.Machine.
+func (s *shard) Stop(*projection.Tx, error) {
+	s.cancel()
+	for _, e := range s.entries {
+		if s.remove(e); e.completed != nil {
+			close(e.completed)
+		}
+	}
+}
+
+// startMarkers writes the markers of e in the background, and then completes it. serial exceeds that of the markers of
+// all its earlier transactions.
+func (s *shard) startMarkers(e *entry, serial ids.Offset) {
+	t := e.Transaction
+	marker := replica.EndTransaction{
+		ProducerID: t.Marker.ID, ProducerEpoch: t.Marker.Epoch, Bumped: t.Bumped, Commit: t.State == PrepareCommit,
+		CoordinatorEpoch: s.epoch, Serial: int64(serial),
+	}
+	s.c.wg.Go(func() {
+		done, epochLost := s.writeMarkers(e.key, marker, t.Partitions)
+		if !done {
+			return
+		}
+		// If this fails, the next machine writes the markers again.
+		_ = s.runtime.Do(func(current *shard, tx *projection.Tx) error {
+			if current == s {
+				close(e.completed)
+				t.complete()
+				if epochLost {
+					t.retire()
+				}
+				s.put(tx, e.key, t)
+				s.c.metrics.completed(marker.Commit)
+			}
+			return nil
+		})
+	})
+}
+
+// writeMarkers retries until all markers are committed. done is false if the machine stops first.
+func (s *shard) writeMarkers(k Key, marker replica.EndTransaction, partitions []ids.ShardID) (done, epochLost bool) {
+	for backoff := minMarkerBackoff; ; backoff = min(2*backoff, maxMarkerBackoff) {
+		var err error
+		partitions, err = s.c.opts.WriteMarkers(s.ctx, marker, partitions)
+		if epochLost = epochLost || errors.Is(err, errEpochLost); len(partitions) == 0 {
+			return true, epochLost
+		}
+		s.c.metrics.markerRetries.Inc()
+		if backoff < maxMarkerBackoff && 2*backoff >= maxMarkerBackoff {
+			s.c.logger.Warn("cannot write a transaction marker; retrying",
+				append(k.logFields(), zap.Stringer("shard", partitions[0]), zap.Error(err))...)
+		}
+		select {
+		case <-time.After(backoff):
+		case <-s.ctx.Done():
+			return false, false
+		}
+	}
+}
+
+func (k Key) logFields() []zap.Field {
+	return []zap.Field{zap.String("tenant", k.Tenant), zap.String("transactional_id", k.ID)}
+}
