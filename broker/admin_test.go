@@ -14,7 +14,7 @@ import (
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/metadata"
@@ -45,7 +45,7 @@ func newAdminFixture(t *testing.T, change func(*Options)) *adminFixture {
 	if err != nil || res.Err != nil {
 		t.Fatal(err, res.Err)
 	}
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	j, err := journal.Open(fs, "data/journal", journal.Options{})
 	if err != nil {
 		t.Fatal(err)

@@ -13,7 +13,7 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
@@ -438,7 +438,7 @@ func TestCloseDrainsQueueAndRejectsBlockedPublishes(t *testing.T) {
 				t.Errorf("publish %d: unexpected result %+v", i, r)
 			}
 		}
-		again := newTestBroker(t, tb.meta, tb.b.opts.Shared.FS.(*gateFS).FS.(*vfs.Mem).ProcessKillImage(),
+		again := newTestBroker(t, tb.meta, tb.b.opts.Shared.FS.(*gateFS).FS.(*vfstest.Mem).ProcessKillImage(),
 			log.SyncPeriodic)
 		if got := fmt.Sprint(readValues(t, again.shard(t, topic, 0), 0)); got != "[held queued accepted]" {
 			t.Errorf("written %s", got)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
 )
@@ -126,7 +126,7 @@ func TestNewInitializesSharedLogDefaults(t *testing.T) {
 }
 
 func TestStreamLookup(t *testing.T) {
-	tb := newTestBroker(t, newStubMetadata(), vfs.NewMem(), log.SyncPeriodic)
+	tb := newTestBroker(t, newStubMetadata(), vfstest.NewMem(), log.SyncPeriodic)
 	tb.meta.addStream(t, "t", "here", false, 1)
 	tests := []struct {
 		name, tenant, namespace, stream string

@@ -19,6 +19,7 @@ import (
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/peer/peertest"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
 )
@@ -40,8 +41,8 @@ type testCluster struct {
 type testNode struct {
 	*testBroker
 	stop     func()
-	mem      *vfs.Mem
-	disk     *vfs.Fault
+	mem      *vfstest.Mem
+	disk     *vfstest.Fault
 	full     atomic.Bool
 	released atomic.Int64 // free bytes while the disk is full
 	leaseAge atomic.Int64
@@ -73,8 +74,8 @@ func runCluster(t *testing.T, mode log.SyncMode, configure func(*metadata.Topic)
 		c.update(func(b *metadata.Builder) { b.SetClusterID("test") })
 		brokers := []ids.BrokerID{1, 2, 3}
 		for _, b := range brokers {
-			mem := vfs.NewMem()
-			c.nodes[b] = &testNode{mem: mem, disk: vfs.NewFault(mem)}
+			mem := vfstest.NewMem()
+			c.nodes[b] = &testNode{mem: mem, disk: vfstest.NewFault(mem)}
 			c.start(b)
 		}
 		c.id = c.addStream(t, "t", "s", true, 1, func(t *metadata.Topic) {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
 )
@@ -94,7 +94,7 @@ func TestEndOfEpochWithoutRecords(t *testing.T) {
 
 func TestFlushEveryMessageSurvivesPowerLoss(t *testing.T) {
 	for interval, wantLoss := range map[string]bool{"1": false, "1000": true} {
-		disk, meta := vfs.NewMem(), newStubMetadata()
+		disk, meta := vfstest.NewMem(), newStubMetadata()
 		topic := meta.addStream(t, "t", "orders", true, 1, withOverride("flush.messages", interval))
 		tb := newTestBroker(t, meta, disk, log.SyncNone)
 		var acknowledged []string

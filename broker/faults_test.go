@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 )
 
@@ -29,10 +29,10 @@ func TestUnreadableShardIsOfflineUntilItOpens(t *testing.T) {
 		syscall.EACCES: FaultOffline, syscall.EIO: FaultOffline, syscall.EMFILE: NoFault,
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			disk := vfs.NewFault(vfs.NewMem())
+			disk := vfstest.NewFault(vfstest.NewMem())
 			tb := newTestBroker(t, newStubMetadata(), disk, log.SyncNone)
 			topic := tb.meta.addStream(t, "t", "orders", true, 1)
-			disk.Add(vfs.Rule{Err: errno, Match: func(op vfs.Op) bool { return op.Kind == vfs.OpReadDir }})
+			disk.Add(vfstest.Rule{Err: errno, Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpReadDir }})
 			if _, err := tb.b.Shard(topic, 0); err == nil {
 				t.Fatalf("shard opened despite %v", errno)
 			}
@@ -47,21 +47,21 @@ func TestUnreadableShardIsOfflineUntilItOpens(t *testing.T) {
 
 func TestUnwritableShardIsReadOnly(t *testing.T) {
 	for name, tc := range map[string]struct {
-		ops           []vfs.OpKind
+		ops           []vfstest.OpKind
 		err           error
 		during, after Fault
 	}{
-		"failed write": {[]vfs.OpKind{vfs.OpWrite}, syscall.EROFS, FaultReadOnly, NoFault},
-		"full disk":    {[]vfs.OpKind{vfs.OpWrite}, syscall.ENOSPC, NoFault, NoFault},
-		"failed sync":  {[]vfs.OpKind{vfs.OpSync, vfs.OpDatasync}, syscall.EIO, FaultReadOnly, FaultReadOnly},
+		"failed write": {[]vfstest.OpKind{vfstest.OpWrite}, syscall.EROFS, FaultReadOnly, NoFault},
+		"full disk":    {[]vfstest.OpKind{vfstest.OpWrite}, syscall.ENOSPC, NoFault, NoFault},
+		"failed sync":  {[]vfstest.OpKind{vfstest.OpSync, vfstest.OpDatasync}, syscall.EIO, FaultReadOnly, FaultReadOnly},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				disk := vfs.NewFault(vfs.NewMem())
+				disk := vfstest.NewFault(vfstest.NewMem())
 				tb := newTestBroker(t, newStubMetadata(), disk, log.SyncOnCommit)
 				s := tb.shard(t, tb.meta.addStream(t, "t", "orders", true, 1), 0)
 				tb.mustPublish(t, s, "a")
-				disk.Add(vfs.Rule{Err: tc.err, Match: func(op vfs.Op) bool {
+				disk.Add(vfstest.Rule{Err: tc.err, Match: func(op vfstest.Op) bool {
 					return slices.Contains(tc.ops, op.Kind) && strings.HasSuffix(op.Path, ".log")
 				}})
 				<-tb.publish(t, s, OnCommit, "b")

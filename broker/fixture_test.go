@@ -19,6 +19,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -99,7 +100,7 @@ func (m *stubMetadata) addTopic(t *testing.T, name string, partitions int, overr
 // fixture is a running broker with an in-memory file system and a clock that tests set manually.
 type fixture struct {
 	meta   *stubMetadata
-	fs     *vfs.Mem
+	fs     *vfstest.Mem
 	shared *log.Shared
 	b      *Broker
 	now    time.Time
@@ -107,12 +108,12 @@ type fixture struct {
 
 func newFixture(t *testing.T, mode log.SyncMode) *fixture {
 	t.Helper()
-	f := &fixture{meta: newStubMetadata(), fs: vfs.NewMem(), now: time.UnixMilli(1_700_000_000_000)}
+	f := &fixture{meta: newStubMetadata(), fs: vfstest.NewMem(), now: time.UnixMilli(1_700_000_000_000)}
 	f.open(t, f.fs, mode)
 	return f
 }
 
-func (f *fixture) open(t *testing.T, fs *vfs.Mem, mode log.SyncMode) {
+func (f *fixture) open(t *testing.T, fs *vfstest.Mem, mode log.SyncMode) {
 	t.Helper()
 	f.fs = fs
 	j, err := journal.Open(fs, "data/journal", journal.Options{})
@@ -491,7 +492,7 @@ func withQueue(depth, workers int) func(*Options) {
 func runWithFakeTime(t *testing.T, mode log.SyncMode, run func(t *testing.T, tb *testBroker), change ...func(*Options)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		tb := newTestBroker(t, newStubMetadata(), &gateFS{FS: vfs.NewMem()}, mode, change...)
+		tb := newTestBroker(t, newStubMetadata(), &gateFS{FS: vfstest.NewMem()}, mode, change...)
 		run(t, tb)
 		tb.close()
 	})

@@ -15,7 +15,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
@@ -43,7 +43,7 @@ func (c *testCluster) awaitResignation() {
 	c.await("another leader", func() bool { return c.partition().Leader != 1 })
 }
 
-func isSync(op vfs.Op) bool { return op.Kind == vfs.OpSync || op.Kind == vfs.OpDatasync }
+func isSync(op vfstest.Op) bool { return op.Kind == vfstest.OpSync || op.Kind == vfstest.OpDatasync }
 
 func TestReplicaThatCannotBeOpenedIsRebuilt(t *testing.T) {
 	runClusters(t, func(t *testing.T, c *testCluster) {
@@ -95,11 +95,11 @@ func TestOnlyCompleteCopyIsNotDiscarded(t *testing.T) {
 }
 
 func TestLeaderWithFailedDiskResignsAndRecovers(t *testing.T) {
-	for _, fails := range []func(vfs.Op) bool{isSync, func(op vfs.Op) bool { return op.Kind == vfs.OpWrite }} {
+	for _, fails := range []func(vfstest.Op) bool{isSync, func(op vfstest.Op) bool { return op.Kind == vfstest.OpWrite }} {
 		runClusters(t, func(t *testing.T, c *testCluster) {
 			n, s := c.leader()
-			n.disk.Add(vfs.Rule{
-				Err: syscall.EIO, Match: func(op vfs.Op) bool { return fails(op) && strings.Contains(op.Path, "shards") },
+			n.disk.Add(vfstest.Rule{
+				Err: syscall.EIO, Match: func(op vfstest.Op) bool { return fails(op) && strings.Contains(op.Path, "shards") },
 			})
 			<-n.publish(t, s, OnCommit, "uncertain")
 			s.log.RequestSync()
@@ -170,7 +170,7 @@ func TestLeaderWithStalledSyncResignsAndRecovers(t *testing.T) {
 	runClusters(t, func(t *testing.T, c *testCluster) {
 		n, s := c.leader()
 		stall, resume := context.WithCancel(t.Context())
-		n.mem.SetHook(func(op vfs.Op) {
+		n.mem.SetHook(func(op vfstest.Op) {
 			if isSync(op) && strings.Contains(op.Path, "shards") {
 				<-stall.Done()
 			}
@@ -203,7 +203,7 @@ func TestFailbackToAStallingDiskBacksOff(t *testing.T) {
 		for range 2 {
 			n, s := c.leader()
 			stall, resume := context.WithCancel(t.Context())
-			n.mem.SetHook(func(op vfs.Op) {
+			n.mem.SetHook(func(op vfstest.Op) {
 				if isSync(op) && strings.Contains(op.Path, "shards") {
 					<-stall.Done()
 				}

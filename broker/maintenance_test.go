@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
 )
@@ -35,9 +35,9 @@ func TestRetentionRunsDuringSlowCompaction(t *testing.T) {
 
 func TestOpenAndRemovalResumeAfterDescriptorsReturn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk := vfs.NewFault(vfs.NewMem())
-		noDescriptors := vfs.Rule{Err: syscall.EMFILE, Match: func(op vfs.Op) bool {
-			return op.Kind == vfs.OpReadDir || op.Kind == vfs.OpRemoveAll
+		disk := vfstest.NewFault(vfstest.NewMem())
+		noDescriptors := vfstest.Rule{Err: syscall.EMFILE, Match: func(op vfstest.Op) bool {
+			return op.Kind == vfstest.OpReadDir || op.Kind == vfstest.OpRemoveAll
 		}}
 		tb := newTestBroker(t, newStubMetadata(), disk, log.SyncNone)
 		topic := tb.meta.addStream(t, "t", "orders", true, 1)

@@ -13,6 +13,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
@@ -21,9 +22,9 @@ import (
 // crashRecordingFS removes directory trees one file at a time and snapshots the file system after each step, to
 // simulate a crash at every point.
 type crashRecordingFS struct {
-	*vfs.Mem
+	*vfstest.Mem
 
-	images []*vfs.Mem
+	images []*vfstest.Mem
 	hidden string // ReadDir reports this directory as missing
 }
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
 )
@@ -40,7 +40,7 @@ func sequenceErrorText(err error) string {
 func TestIdempotentProducer(t *testing.T) {
 	for _, durable := range []bool{true, false} {
 		t.Run(fmt.Sprint("durable_", durable), func(t *testing.T) {
-			tb := newTestBroker(t, newStubMetadata(), vfs.NewMem(), log.SyncPeriodic)
+			tb := newTestBroker(t, newStubMetadata(), vfstest.NewMem(), log.SyncPeriodic)
 			s := tb.shard(t, tb.meta.addStream(t, "t", "s", durable, 1, func(t *metadata.Topic) {
 				t.Overrides = map[string]string{"compression.type": "zstd"} // stored bytes differ from sent bytes
 			}), 0)
@@ -101,7 +101,7 @@ func TestIdempotentProducer(t *testing.T) {
 func TestProducerStateSurvivesRestartOnlyIfDurable(t *testing.T) {
 	meta := newStubMetadata()
 	durable, ephemeral := meta.addStream(t, "t", "durable", true, 1), meta.addStream(t, "t", "ephemeral", false, 1)
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	id := producerID(testCaller, 7)
 	tb := newTestBroker(t, meta, fs, log.SyncPeriodic)
 	for seq := range uint64(3) {
@@ -141,7 +141,7 @@ func TestConcurrentRetriesAreWrittenOnce(t *testing.T) {
 	for _, mode := range []log.SyncMode{log.SyncPeriodic, log.SyncOnCommit} {
 		t.Run(mode.String(), func(t *testing.T) {
 			meta := newStubMetadata()
-			tb := newTestBroker(t, meta, vfs.NewMem(), mode)
+			tb := newTestBroker(t, meta, vfstest.NewMem(), mode)
 			s := tb.shard(t, meta.addStream(t, "t", "s", true, 1), 0)
 			id := producerID(testCaller, 1)
 			for seq := range uint64(50) {
@@ -202,7 +202,7 @@ func TestRetryWaitsForOriginalToCommit(t *testing.T) {
 
 // The original is no longer available for comparison, so the retry is assumed to match it.
 func TestRetryOfDeletedBatchIsDuplicate(t *testing.T) {
-	tb := newTestBroker(t, newStubMetadata(), vfs.NewMem(), log.SyncPeriodic)
+	tb := newTestBroker(t, newStubMetadata(), vfstest.NewMem(), log.SyncPeriodic)
 	s := tb.shard(t, tb.meta.addStream(t, "t", "s", true, 1), 0)
 	id := producerID(testCaller, 1)
 	for seq := range uint64(3) {
@@ -223,7 +223,7 @@ func TestRetryOfDeletedBatchIsDuplicate(t *testing.T) {
 
 func TestConditionalPublish(t *testing.T) {
 	meta := newStubMetadata()
-	tb := newTestBroker(t, meta, vfs.NewMem(), log.SyncPeriodic)
+	tb := newTestBroker(t, meta, vfstest.NewMem(), log.SyncPeriodic)
 	s := tb.shard(t, meta.addStream(t, "t", "s", true, 1), 0)
 	for round := range ids.Offset(20) {
 		expected := 3 * round

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
@@ -36,7 +36,7 @@ func producerID(caller *Caller, n uint64) uint64 {
 
 func TestProducerBelongsToItsPrincipal(t *testing.T) {
 	meta := newStubMetadata()
-	tb := newTestBroker(t, meta, vfs.NewMem(), log.SyncPeriodic, func(o *Options) {
+	tb := newTestBroker(t, meta, vfstest.NewMem(), log.SyncPeriodic, func(o *Options) {
 		o.Metadata = &producerIDMetadata{stubMetadata: meta}
 	})
 	s := tb.shard(t, meta.addStream(t, "t", "s", true, 1), 0)

@@ -11,7 +11,7 @@ import (
 	"github.com/felixlog/felix/cache"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
@@ -251,7 +251,7 @@ func TestCachePutIsInvisibleAfterAFailedSync(t *testing.T) {
 		s.cacheID = s.addStream(t, "t", "unreplicated", true, 1).Shard(0)
 		s.awaitCall(1, cache.Request{Op: cache.Put})
 		events := s.watch(1, ids.NoOffset, false)
-		s.nodes[1].disk.Add(vfs.Rule{Err: syscall.EIO, Match: isSync})
+		s.nodes[1].disk.Add(vfstest.Rule{Err: syscall.EIO, Match: isSync})
 		for range 2 {
 			if <-s.startCalls(cache.Request{Op: cache.Put}) == nil {
 				t.Error("a put succeeded")

@@ -21,7 +21,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
 )
@@ -216,7 +216,7 @@ func (s *projectionSim) injectFault() {
 	if fault == "kills" {
 		disk := n.mem.ProcessKillImage()
 		s.stopProcess(b)
-		n.mem, n.disk = disk, vfs.NewFault(disk)
+		n.mem, n.disk = disk, vfstest.NewFault(disk)
 	}
 	time.Sleep(s.upTo(300 * time.Millisecond))
 	s.setUnreachable(b)

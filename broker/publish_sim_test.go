@@ -15,7 +15,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -29,7 +29,7 @@ import (
 type simulation struct {
 	tb     *testBroker
 	rnd    *rand.Rand
-	disk   *vfs.Fault
+	disk   *vfstest.Fault
 	gate   *gateFS
 	shards []*Shard
 
@@ -59,8 +59,8 @@ func TestSimPublish(t *testing.T) {
 // simulate runs TestSimPublish for one seed.
 func simulate(t *testing.T, seed uint64) {
 	rnd := rand.New(rand.NewPCG(seed, 99))
-	mem := vfs.NewMem()
-	s := &simulation{rnd: rnd, disk: vfs.NewFault(mem)}
+	mem := vfstest.NewMem()
+	s := &simulation{rnd: rnd, disk: vfstest.NewFault(mem)}
 	s.gate = &gateFS{FS: s.disk}
 	mode := []log.SyncMode{log.SyncPeriodic, log.SyncOnCommit}[seed%2]
 	s.tb = newTestBroker(t, newStubMetadata(), s.gate, mode, func(o *Options) {
@@ -120,8 +120,8 @@ func (s *simulation) injectFaults(t *testing.T, rnd *rand.Rand, stop chan struct
 			close(gate)
 		case 2:
 			s.disk.Clear()
-			s.disk.Add(vfs.Rule{Nth: 1 + rnd.Int64N(3), Err: syscall.ENOSPC, ShortWrite: true, Match: func(op vfs.Op) bool {
-				return op.Kind == vfs.OpWrite && strings.HasSuffix(op.Path, ".log")
+			s.disk.Add(vfstest.Rule{Nth: 1 + rnd.Int64N(3), Err: syscall.ENOSPC, ShortWrite: true, Match: func(op vfstest.Op) bool {
+				return op.Kind == vfstest.OpWrite && strings.HasSuffix(op.Path, ".log")
 			}})
 		}
 	}
@@ -272,7 +272,7 @@ func (s *simulation) checkOne(t *testing.T, p *sentPublish, sh *Shard, written m
 
 // This runs the simulation's checks on the real clock, to give the race detector more interleavings.
 func TestConcurrentPublishersInRealTime(t *testing.T) {
-	tb := newTestBroker(t, newStubMetadata(), vfs.NewMem(), log.SyncPeriodic, withQueue(4, 2), func(o *Options) {
+	tb := newTestBroker(t, newStubMetadata(), vfstest.NewMem(), log.SyncPeriodic, withQueue(4, 2), func(o *Options) {
 		o.PublishQueueWait = time.Millisecond
 	})
 	s := &simulation{tb: tb}

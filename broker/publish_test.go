@@ -15,13 +15,13 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
 )
 
 func TestPublishResultByMode(t *testing.T) {
-	tb := newTestBroker(t, newStubMetadata(), vfs.NewMem(), log.SyncPeriodic)
+	tb := newTestBroker(t, newStubMetadata(), vfstest.NewMem(), log.SyncPeriodic)
 	durable := tb.shard(t, tb.meta.addStream(t, "t", "durable", true, 1), 0)
 	ephemeral := tb.shard(t, tb.meta.addStream(t, "t", "ephemeral", false, 1), 0)
 	quorum := tb.shard(t, tb.meta.addStream(t, "t", "quorum", true, 1, func(t *metadata.Topic) {
@@ -80,7 +80,7 @@ func TestPublishResultByMode(t *testing.T) {
 
 func TestMaxMessageBytesAppliesPerRecord(t *testing.T) {
 	const limit = 1000
-	tb := newTestBroker(t, newStubMetadata(), vfs.NewMem(), log.SyncPeriodic)
+	tb := newTestBroker(t, newStubMetadata(), vfstest.NewMem(), log.SyncPeriodic)
 	s := tb.shard(t, tb.meta.addStream(t, "t", "small", true, 1, func(t *metadata.Topic) {
 		t.Overrides = map[string]string{"max.message.bytes": strconv.Itoa(limit)}
 	}), 0)
@@ -105,7 +105,7 @@ func TestMaxMessageBytesAppliesPerRecord(t *testing.T) {
 }
 
 func TestInvalidPublishIsRejected(t *testing.T) {
-	tb := newTestBroker(t, newStubMetadata(), vfs.NewMem(), log.SyncPeriodic)
+	tb := newTestBroker(t, newStubMetadata(), vfstest.NewMem(), log.SyncPeriodic)
 	durable := tb.shard(t, tb.meta.addStream(t, "t", "durable", true, 1, func(t *metadata.Topic) {
 		t.Overrides = map[string]string{"max.message.bytes": "1000"}
 	}), 0)
@@ -164,15 +164,15 @@ func TestAcknowledgedPublishSurvivesCrash(t *testing.T) {
 	for _, tc := range []struct {
 		name  string
 		mode  log.SyncMode
-		image func(*vfs.Mem) *vfs.Mem
+		image func(*vfstest.Mem) *vfstest.Mem
 	}{
-		{"on_commit_power_loss", log.SyncOnCommit, func(m *vfs.Mem) *vfs.Mem {
+		{"on_commit_power_loss", log.SyncOnCommit, func(m *vfstest.Mem) *vfstest.Mem {
 			return m.CrashImage(rand.New(rand.NewPCG(1, 2)))
 		}},
-		{"periodic_process_kill", log.SyncPeriodic, (*vfs.Mem).ProcessKillImage},
+		{"periodic_process_kill", log.SyncPeriodic, (*vfstest.Mem).ProcessKillImage},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			fs := vfs.NewMem()
+			fs := vfstest.NewMem()
 			meta := newStubMetadata()
 			topic := meta.addStream(t, "t", "s", true, 1)
 			tb := newTestBroker(t, meta, fs, tc.mode)
@@ -191,13 +191,13 @@ func TestAcknowledgedPublishSurvivesCrash(t *testing.T) {
 }
 
 func TestFailedSyncFailsLaterPublishes(t *testing.T) {
-	disk := vfs.NewFault(vfs.NewMem())
+	disk := vfstest.NewFault(vfstest.NewMem())
 	meta := newStubMetadata()
 	tb := newTestBroker(t, meta, disk, log.SyncOnCommit)
 	s := tb.shard(t, meta.addStream(t, "t", "s", true, 1), 0)
 	tb.mustPublish(t, s, "good")
-	disk.Add(vfs.Rule{Err: syscall.EIO, Sticky: true, Nth: 1, Match: func(op vfs.Op) bool {
-		return (op.Kind == vfs.OpSync || op.Kind == vfs.OpDatasync) && strings.HasSuffix(op.Path, ".log")
+	disk.Add(vfstest.Rule{Err: syscall.EIO, Sticky: true, Nth: 1, Match: func(op vfstest.Op) bool {
+		return (op.Kind == vfstest.OpSync || op.Kind == vfstest.OpDatasync) && strings.HasSuffix(op.Path, ".log")
 	}})
 	if r := <-tb.publish(t, s, OnCommit, "bad"); errcode.Of(r.Err) != errcode.StorageFailed || r.Offset != ids.NoOffset {
 		t.Errorf("unexpected result %+v", r)
@@ -214,13 +214,13 @@ func TestFailedSyncFailsLaterPublishes(t *testing.T) {
 }
 
 func TestFullDiskErrorIsTransient(t *testing.T) {
-	disk := vfs.NewFault(vfs.NewMem())
+	disk := vfstest.NewFault(vfstest.NewMem())
 	meta := newStubMetadata()
 	tb := newTestBroker(t, meta, disk, log.SyncPeriodic)
 	s := tb.shard(t, meta.addStream(t, "t", "s", true, 1), 0)
 	tb.mustPublish(t, s, "a")
-	disk.Add(vfs.Rule{Err: syscall.ENOSPC, Nth: 1, ShortWrite: true, Match: func(op vfs.Op) bool {
-		return op.Kind == vfs.OpWrite
+	disk.Add(vfstest.Rule{Err: syscall.ENOSPC, Nth: 1, ShortWrite: true, Match: func(op vfstest.Op) bool {
+		return op.Kind == vfstest.OpWrite
 	}})
 	if r := <-tb.publish(t, s, OnCommit, "no"); errcode.Of(r.Err) != errcode.Overloaded || r.Offset != ids.NoOffset {
 		t.Errorf("unexpected result %+v", r)
@@ -238,7 +238,7 @@ func TestAllReadersSeeSameOrder(t *testing.T) {
 	for _, mode := range []log.SyncMode{log.SyncPeriodic, log.SyncOnCommit} {
 		t.Run(mode.String(), func(t *testing.T) {
 			meta := newStubMetadata()
-			tb := newTestBroker(t, meta, vfs.NewMem(), mode)
+			tb := newTestBroker(t, meta, vfstest.NewMem(), mode)
 			s := tb.shard(t, meta.addStream(t, "t", "s", true, 1), 0)
 			const publishers, each, readers = 8, 100, 4
 			var wg sync.WaitGroup
@@ -288,7 +288,7 @@ func TestAllReadersSeeSameOrder(t *testing.T) {
 // A reader that reads inside Notify sees every record, even if the ring holds only one batch.
 func TestEphemeralReadersMissNothing(t *testing.T) {
 	meta := newStubMetadata()
-	tb := newTestBroker(t, meta, vfs.NewMem(), log.SyncPeriodic, func(o *Options) { o.RingBatches = 1 })
+	tb := newTestBroker(t, meta, vfstest.NewMem(), log.SyncPeriodic, func(o *Options) { o.RingBatches = 1 })
 	s := tb.shard(t, meta.addStream(t, "t", "s", false, 1), 0)
 	const publishers, each = 4, 200
 	var mu sync.Mutex
@@ -339,7 +339,7 @@ func TestEphemeralReadersMissNothing(t *testing.T) {
 func TestEphemeralShardIsEmptyAfterRestart(t *testing.T) {
 	meta := newStubMetadata()
 	topic := meta.addStream(t, "t", "s", false, 1)
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	tb := newTestBroker(t, meta, fs, log.SyncPeriodic)
 	s := tb.shard(t, topic, 0)
 	tb.mustPublish(t, s, "a")
@@ -359,7 +359,7 @@ func TestEphemeralShardIsEmptyAfterRestart(t *testing.T) {
 func TestDeletingEphemeralShardFailsWaitersAndPublishes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		meta := newStubMetadata()
-		tb := newTestBroker(t, meta, vfs.NewMem(), log.SyncPeriodic)
+		tb := newTestBroker(t, meta, vfstest.NewMem(), log.SyncPeriodic)
 		topic := meta.addStream(t, "t", "s", false, 1)
 		s := tb.shard(t, topic, 0)
 		notified := make(chan error, 1)
@@ -385,7 +385,7 @@ func TestDeletingEphemeralShardFailsWaitersAndPublishes(t *testing.T) {
 func TestLeadershipLossFailsPublishes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		meta := newStubMetadata()
-		gate := &gateFS{FS: vfs.NewMem()}
+		gate := &gateFS{FS: vfstest.NewMem()}
 		tb := newTestBroker(t, meta, gate, log.SyncOnCommit)
 		durable := meta.addStream(t, "t", "durable", true, 1)
 		ephemeral := meta.addStream(t, "t", "ephemeral", false, 1)
@@ -527,7 +527,7 @@ func TestRoute(t *testing.T) {
 }
 
 func TestSameKeyRoutesToSameShard(t *testing.T) {
-	tb := newTestBroker(t, newStubMetadata(), vfs.NewMem(), log.SyncPeriodic)
+	tb := newTestBroker(t, newStubMetadata(), vfstest.NewMem(), log.SyncPeriodic)
 	topic := tb.meta.addStream(t, "t", "s", true, 8)
 	for i := range 100 {
 		tb.mustPublish(t, tb.shard(t, topic, Route(topic, []byte("customer-42"), true)), fmt.Sprint(i))

@@ -9,7 +9,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
 )
@@ -261,8 +261,8 @@ func TestOutdatedLeaderFetchesFromWithdrawnFollowers(t *testing.T) {
 		}
 		n := c.nodes[1]
 		n.stop()
-		n.mem = vfs.NewMem()
-		n.disk = vfs.NewFault(n.mem)
+		n.mem = vfstest.NewMem()
+		n.disk = vfstest.NewFault(n.mem)
 		c.execute(metadata.RegisterNode{ID: nodeID(1), PeerAddr: "old:1", Directory: "d", Rebooted: true})
 		c.start(1)
 		c.write()

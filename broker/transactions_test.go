@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
@@ -38,13 +38,13 @@ func (c *testCluster) losePower(rnd *rand.Rand, destroyed ids.BrokerID) {
 	for b := ids.BrokerID(1); b <= 3; b++ {
 		c.nodes[b].mem = c.nodes[b].mem.CrashImage(rnd)
 	}
-	c.nodes[destroyed].mem = vfs.NewMem()
+	c.nodes[destroyed].mem = vfstest.NewMem()
 	for b := ids.BrokerID(1); b <= 3; b++ {
 		c.nodes[b].stop()
 		c.execute(metadata.RegisterNode{ID: nodeID(b), PeerAddr: "old:1", Directory: "d", Rebooted: true})
 	}
 	for b := ids.BrokerID(1); b <= 3; b++ {
-		c.nodes[b].disk = vfs.NewFault(c.nodes[b].mem)
+		c.nodes[b].disk = vfstest.NewFault(c.nodes[b].mem)
 		c.start(b)
 	}
 }
@@ -84,7 +84,7 @@ func TestTransactionalWritesSurvivePowerFailureOfAllNodes(t *testing.T) {
 }
 
 func TestOnlyTransactionsWaitForASync(t *testing.T) {
-	disk, meta := vfs.NewMem(), newStubMetadata()
+	disk, meta := vfstest.NewMem(), newStubMetadata()
 	topic := meta.addStream(t, "t", "orders", true, 1)
 	tb := newTestBroker(t, meta, disk, log.SyncPeriodic, syncTransactions)
 	s := tb.shard(t, topic, 0)

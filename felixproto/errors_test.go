@@ -14,7 +14,7 @@ import (
 
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/errcode"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
 )
@@ -47,7 +47,7 @@ func TestDamageThatAwaitsRepairMakesTheShardUnavailable(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	j, err := journal.Open(disk, "journal", journal.Options{})
 	must(err)
 	l, err := log.Open(log.Options{

@@ -25,7 +25,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testcert"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/metadata"
@@ -128,7 +128,7 @@ type testServer struct {
 	t        testing.TB
 	meta     *fakeMetadata
 	verifier *fakeVerifier
-	fs       *vfs.Mem
+	fs       *vfstest.Mem
 	shared   *log.Shared
 	syncer   *log.Syncer
 	broker   *broker.Broker
@@ -154,7 +154,7 @@ type testOptions struct {
 func newTestServer(t testing.TB, o testOptions) *testServer {
 	t.Helper()
 	r := &testServer{
-		t: t, meta: newFakeMetadata(), fs: vfs.NewMem(), registry: prometheus.NewRegistry(), served: make(chan error, 1),
+		t: t, meta: newFakeMetadata(), fs: vfstest.NewMem(), registry: prometheus.NewRegistry(), served: make(chan error, 1),
 	}
 	r.verifier = &fakeVerifier{actor: o.actor, grants: map[string][]string{
 		"t1/admin":  {"tenant.manage:tenant:t1", "node.view:cluster:*"},

@@ -17,7 +17,7 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/storetest"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -94,7 +94,7 @@ func newPipeHarness(t *testing.T, quotas broker.PublishQuotas, change func(*Opti
 	if err != nil || res.Err != nil {
 		t.Fatal(err, res.Err)
 	}
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	j, err := journal.Open(fs, "data/journal", journal.Options{})
 	if err != nil {
 		t.Fatal(err)

@@ -11,12 +11,12 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
 func TestAppendSetsOnlyOffsetAndEpoch(t *testing.T) {
-	l := newEnv(t, vfs.NewMem()).open()
+	l := newEnv(t, vfstest.NewMem()).open()
 	mustAppend(t, l, batchSpec{records: 3, epoch: 2})
 	in := batchSpec{records: 2, epoch: 4, codec: recordbatch.CodecZstd}.input(t)
 	sent := bytes.Clone(in.Batch)
@@ -40,7 +40,7 @@ func TestAppendSetsOnlyOffsetAndEpoch(t *testing.T) {
 
 // A replicated batch is stored unchanged, must start at the log end offset, and skips sequence validation.
 func TestAppendFromReplica(t *testing.T) {
-	leader, follower := newEnv(t, vfs.NewMem()).open(), newEnv(t, vfs.NewMem()).open()
+	leader, follower := newEnv(t, vfstest.NewMem()).open(), newEnv(t, vfstest.NewMem()).open()
 	for i, seq := range []int32{0, 1, 2} {
 		mustAppend(t, leader, batchSpec{
 			epoch: ids.LeaderEpoch(i), producer: &recordbatch.Producer{ID: 5, BaseSequence: seq},
@@ -85,7 +85,7 @@ func TestAppendFromReplica(t *testing.T) {
 
 // The tail cache retains a large batch's buffer and copies a small batch.
 func TestAppendOwnership(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withShared(func(s *Shared) { s.Tail = NewTailCache(nil, 1<<20, s.Pool, nil) }))
+	e := newEnv(t, vfstest.NewMem(), withShared(func(s *Shared) { s.Tail = NewTailCache(nil, 1<<20, s.Pool, nil) }))
 	l := e.open()
 	for _, size := range []int{100, 30_000} {
 		for _, owned := range []bool{true, false} {
@@ -118,9 +118,9 @@ func TestAppendOwnership(t *testing.T) {
 func TestPreallocation(t *testing.T) {
 	type reserve struct{ off, n int64 }
 	var got []reserve
-	mem := vfs.NewMem()
-	disk := vfs.NewFault(mem, vfs.Rule{Match: func(op vfs.Op) bool {
-		if op.Kind == vfs.OpPreallocate {
+	mem := vfstest.NewMem()
+	disk := vfstest.NewFault(mem, vfstest.Rule{Match: func(op vfstest.Op) bool {
+		if op.Kind == vfstest.OpPreallocate {
 			got = append(got, reserve{op.Off, op.Len})
 		}
 		return false
@@ -146,8 +146,8 @@ func TestPreallocation(t *testing.T) {
 		}
 	}
 	// A preallocation error does not fail the append.
-	disk.Add(vfs.Rule{
-		Match: func(op vfs.Op) bool { return op.Kind == vfs.OpPreallocate }, Err: errors.New("no fallocate here"),
+	disk.Add(vfstest.Rule{
+		Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpPreallocate }, Err: errors.New("no fallocate here"),
 	})
 	l.active.preallocated = 0
 	mustAppend(t, l, batchSpec{size: 100 << 10})
@@ -158,19 +158,19 @@ func TestPreallocation(t *testing.T) {
 
 func TestFailedWriteIsRolledBack(t *testing.T) {
 	for _, cause := range []error{syscall.ENOSPC, syscall.EIO, syscall.EDQUOT} {
-		mem := vfs.NewMem()
-		disk := vfs.NewFault(mem)
+		mem := vfstest.NewMem()
+		disk := vfstest.NewFault(mem)
 		e := newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes = 700 }))
 		l := e.open()
 		want := appendMany(t, l, 2)
-		for _, kind := range []vfs.OpKind{vfs.OpWrite, vfs.OpOpen} {
-			disk.Add(vfs.Rule{
-				Match: func(op vfs.Op) bool { return op.Kind == kind && path.Ext(op.Path) == segmentSuffix },
+		for _, kind := range []vfstest.OpKind{vfstest.OpWrite, vfstest.OpOpen} {
+			disk.Add(vfstest.Rule{
+				Match: func(op vfstest.Op) bool { return op.Kind == kind && path.Ext(op.Path) == segmentSuffix },
 				Err:   cause, ShortWrite: true,
 			})
 			for range 3 { // the second append rolls, so segment creation fails too
 				_, err := l.Append(batchSpec{records: 2, size: 200}.input(t))
-				if kind == vfs.OpOpen && err == nil {
+				if kind == vfstest.OpOpen && err == nil {
 					want = mustReadAll(t, l, 0)
 					continue
 				}
@@ -191,12 +191,12 @@ func TestFailedWriteIsRolledBack(t *testing.T) {
 }
 
 func TestFailedRollbackFailsLog(t *testing.T) {
-	mem := vfs.NewMem()
-	disk := vfs.NewFault(mem)
+	mem := vfstest.NewMem()
+	disk := vfstest.NewFault(mem)
 	l := newEnv(t, disk).open()
 	want := appendMany(t, l, 2)
-	disk.Add(vfs.Rule{
-		Match: func(op vfs.Op) bool { return op.Kind == vfs.OpWrite || op.Kind == vfs.OpTruncate }, Err: syscall.EIO,
+	disk.Add(vfstest.Rule{
+		Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpWrite || op.Kind == vfstest.OpTruncate }, Err: syscall.EIO,
 		ShortWrite: true,
 	})
 	if _, err := l.Append(batchSpec{size: 200}.input(t)); errcode.Of(err) != errcode.StorageFailed {
@@ -212,16 +212,16 @@ func TestFailedRollbackFailsLog(t *testing.T) {
 // A crash must not restore a rolled-back partial batch, which after a roll would corrupt the middle of the log.
 func TestWriteRollbackIsSynced(t *testing.T) {
 	for seed := range uint64(40) {
-		mem := vfs.NewMem()
-		disk := vfs.NewFault(mem)
+		mem := vfstest.NewMem()
+		disk := vfstest.NewFault(mem)
 		e := newEnv(t, disk)
 		l := e.open()
 		want := appendMany(t, l, 2)
 		if err := l.Sync(); err != nil {
 			t.Fatal(err)
 		}
-		disk.Add(vfs.Rule{
-			Match: func(op vfs.Op) bool { return op.Kind == vfs.OpWrite }, Nth: 1, Err: syscall.ENOSPC, ShortWrite: true,
+		disk.Add(vfstest.Rule{
+			Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpWrite }, Nth: 1, Err: syscall.ENOSPC, ShortWrite: true,
 		})
 		if _, err := l.Append(batchSpec{size: 4000}.input(t)); errcode.Of(err) != errcode.Overloaded {
 			t.Fatal(err)
@@ -237,7 +237,7 @@ func TestWriteRollbackIsSynced(t *testing.T) {
 }
 
 func TestSegmentRollsOnSizeAndAge(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.SegmentBytes, c.SegmentAge = 1000, time.Minute }))
+	e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.SegmentBytes, c.SegmentAge = 1000, time.Minute }))
 	l := e.open()
 	segments := func() int { return len(l.view.Load().segments) }
 	mustAppend(t, l, batchSpec{timestamp: 1000})
@@ -264,7 +264,7 @@ func TestSegmentRollsOnSizeAndAge(t *testing.T) {
 
 // A conditional append succeeds only at the expected offset, and a rejected one consumes no offsets.
 func TestConditionalAppend(t *testing.T) {
-	e := newEnv(t, vfs.NewMem())
+	e := newEnv(t, vfstest.NewMem())
 	l := e.open()
 	for _, c := range []struct{ expected, tail ids.Offset }{{0, 2}, {0, 2}, {1, 2}, {2, 4}, {5, 4}, {4, 6}} {
 		in := batchSpec{records: 2}.input(t)
@@ -288,7 +288,7 @@ func TestConditionalAppend(t *testing.T) {
 
 // The index stores relative offsets in 32 bits.
 func TestSegmentRollsBeforeOffsetOverflow(t *testing.T) {
-	e := newEnv(t, vfs.NewMem())
+	e := newEnv(t, vfstest.NewMem())
 	l := e.open()
 	wide := func(span int32) AppendInput { // a compacted batch that spans many offsets
 		in := batchSpec{}.input(t)

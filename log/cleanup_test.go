@@ -6,12 +6,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
 func TestRetentionStopsAtThePermit(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.Delete, c.RetentionAge = true, time.Second }))
+	e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.Delete, c.RetentionAge = true, time.Second }))
 	l := fiveSegmentLog(t, e)
 	l.RequirePermits()
 	e.now = e.now.Add(time.Hour)
@@ -25,7 +25,7 @@ func TestRetentionStopsAtThePermit(t *testing.T) {
 }
 
 func TestCompactionStopsAtThePermit(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withConfig(enableCompaction))
+	e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction))
 	l := e.open()
 	l.RequirePermits()
 	for i, step := range []struct {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -133,7 +134,7 @@ func rollAndSeal(t testing.TB, l *Log) {
 }
 
 func TestCompactKeepsNewestAtItsOffset(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withConfig(enableCompaction))
+	e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction))
 	l := e.open()
 	for _, in := range []AppendInput{
 		keyedBatch(t, recordbatch.BuilderOptions{}, 100, "a", "1", "b", "1"),
@@ -180,7 +181,7 @@ func TestCompactKeepsNewestAtItsOffset(t *testing.T) {
 }
 
 func TestTombstonesExpireAfterDeleteRetention(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withConfig(enableCompaction))
+	e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction))
 	l := e.open()
 	if _, err := l.Append(keyedBatch(t, recordbatch.BuilderOptions{}, 100, "a", "1", "b", "1", "a", "")); err != nil {
 		t.Fatal(err)
@@ -236,7 +237,7 @@ func TestCompactionRespectsLagRatioAndHighWatermark(t *testing.T) {
 	}
 	for _, tc := range tests {
 		t.Run(tc.name, func(t *testing.T) {
-			e := newEnv(t, vfs.NewMem(), withConfig(enableCompaction), withConfig(func(c *Config) {
+			e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction), withConfig(func(c *Config) {
 				if tc.config != nil {
 					tc.config(c)
 				}
@@ -262,7 +263,7 @@ func TestCompactionRespectsLagRatioAndHighWatermark(t *testing.T) {
 
 // A producer's sequence number survives the compaction of all its records, even after a restart without snapshots.
 func TestCompactKeepsProducers(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	e := newEnv(t, disk, withConfig(enableCompaction))
 	l := e.open()
 	producer := func(seq int32) recordbatch.BuilderOptions {
@@ -397,7 +398,7 @@ func runCompactionWorkload(t testing.TB, fs vfs.FS, h *history, rnd *rand.Rand, 
 
 func TestCompactRandom(t *testing.T) {
 	for seed := range uint64(shortOr(8, 30)) {
-		disk := vfs.NewMem()
+		disk := vfstest.NewMem()
 		h := &history{}
 		if err := runCompactionWorkload(t, disk, h, rand.New(rand.NewPCG(seed, 0)), 1+int(seed)); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
@@ -411,14 +412,14 @@ func TestCompactRandom(t *testing.T) {
 
 // TestCompactFaults fails each file system call of the compaction workload in turn and checks for data loss.
 func TestCompactFaults(t *testing.T) {
-	probe := vfs.NewFault(vfs.NewMem())
+	probe := vfstest.NewFault(vfstest.NewMem())
 	if err := runCompactionWorkload(t, probe, &history{}, rand.New(rand.NewPCG(1, 1)), 7); err != nil {
 		t.Fatal(err)
 	}
 	for n := int64(1); n <= probe.Calls(); n += int64(shortOr(5, 1)) {
-		for _, rule := range []vfs.Rule{{Nth: n, Err: syscall.EIO}, {Nth: n, Err: syscall.ENOSPC, ShortWrite: true}} {
-			mem := vfs.NewMem()
-			faulty := vfs.NewFault(mem, rule)
+		for _, rule := range []vfstest.Rule{{Nth: n, Err: syscall.EIO}, {Nth: n, Err: syscall.ENOSPC, ShortWrite: true}} {
+			mem := vfstest.NewMem()
+			faulty := vfstest.NewFault(mem, rule)
 			h := &history{}
 			if err := runCompactionWorkload(t, faulty, h, rand.New(rand.NewPCG(1, 1)), 7); err != nil {
 				t.Fatalf("call %d %v: %v", n, faulty.Fired(), err)
@@ -436,15 +437,15 @@ func TestCompactFaults(t *testing.T) {
 
 // TestCompactCrash simulates a power loss and a process kill after each disk change of the compaction workload.
 func TestCompactCrash(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	h := &history{}
 	type image struct {
-		disk *vfs.Mem
-		op   vfs.Op
+		disk *vfstest.Mem
+		op   vfstest.Op
 	}
 	var images []image
 	n := uint64(0)
-	disk.SetHook(func(op vfs.Op) {
+	disk.SetHook(func(op vfstest.Op) {
 		n++
 		images = append(images, image{disk.CrashImage(rand.New(rand.NewPCG(4, n))), op},
 			image{disk.ProcessKillImage(), op})
@@ -469,7 +470,7 @@ func TestCompactCrash(t *testing.T) {
 }
 
 func TestCompactionStopsWhenPreemptedOrCanceled(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withConfig(enableCompaction))
+	e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction))
 	l := e.open()
 	for i := range 20 {
 		if _, err := l.Append(keyedBatch(t, recordbatch.BuilderOptions{}, 100, "a", strings.Repeat("x", 300+i))); err != nil {
@@ -501,7 +502,7 @@ func TestCompactionStopsWhenPreemptedOrCanceled(t *testing.T) {
 func TestCompactionIsRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const bytesPerSecond = 1000 // the limiter's burst is then smaller than a batch
-		e := newEnv(t, vfs.NewMem(), withConfig(enableCompaction))
+		e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction))
 		e.shared.CompactionBytesPerSecond = bytesPerSecond
 		l := e.open()
 		for range 10 {
@@ -529,7 +530,7 @@ func TestCompactionIsRateLimited(t *testing.T) {
 // Several passes with a small offset map give the same result as one pass with a large one.
 func TestCompactInMultiplePasses(t *testing.T) {
 	result := func(maxKeys int) []testRecord {
-		e := newEnv(t, vfs.NewMem(), withConfig(enableCompaction))
+		e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction))
 		l := e.open()
 		rnd := rand.New(rand.NewPCG(6, 6))
 		h := &history{}
@@ -575,7 +576,7 @@ func TestCompactInMultiplePasses(t *testing.T) {
 }
 
 func TestCompactMergesSegments(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	e := newEnv(t, disk, withConfig(enableCompaction))
 	l := e.open()
 	for i := range 30 {
@@ -616,7 +617,7 @@ func TestCompactMergesSegments(t *testing.T) {
 }
 
 func TestCompactDropsNullKeysAndKeepsControlBatches(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withConfig(enableCompaction))
+	e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction))
 	l := e.open()
 	if _, err := l.Append(batchWithTimestamps(t, recordbatch.BuilderOptions{}, 0, 1000, 1001)); err != nil {
 		t.Fatal(err)
@@ -640,7 +641,7 @@ func TestCompactDropsNullKeysAndKeepsControlBatches(t *testing.T) {
 }
 
 func TestCompactLeavesCorruptSegmentUnchanged(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	e := newEnv(t, disk, withConfig(enableCompaction))
 	l := e.open()
 	for range 4 {
@@ -674,7 +675,7 @@ func TestCompactLeavesCorruptSegmentUnchanged(t *testing.T) {
 }
 
 func TestCorruptHeaderInACompactedSegmentNeverMovesOrHidesRecords(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	e := newEnv(t, disk, withConfig(enableCompaction), withConfig(func(c *Config) { c.IndexIntervalBytes = 4096 }))
 	l := e.open()
 	for _, keys := range []string{"abc", "xyz", "def", "ghi", "xyz"} {

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -22,7 +22,7 @@ func switchToCompaction(t *testing.T, e *env, l *Log) {
 }
 
 func TestReaderReachesEndAfterLastBatchIsCompactedAway(t *testing.T) {
-	e := newEnv(t, vfs.NewMem())
+	e := newEnv(t, vfstest.NewMem())
 	l := e.open()
 	mustAppend(t, l, batchSpec{key: "k"})
 	mustAppend(t, l, batchSpec{timestamp: 2000})
@@ -36,7 +36,7 @@ func TestReaderReachesEndAfterLastBatchIsCompactedAway(t *testing.T) {
 }
 
 func TestCompactionKeepsCommitRecords(t *testing.T) {
-	e := newEnv(t, vfs.NewMem())
+	e := newEnv(t, vfstest.NewMem())
 	l := e.open()
 	b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{})
 	for _, header := range []string{"felix.commit", "other", "felix.commit"} {
@@ -57,7 +57,7 @@ func TestCompactionKeepsCommitRecords(t *testing.T) {
 }
 
 func TestMinCompactionLagProtectsRecordsWithoutTimestamps(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.MinCompactionLag = time.Hour }))
+	e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.MinCompactionLag = time.Hour }))
 	l := e.open()
 	mustAppend(t, l, batchSpec{key: "k", timestamp: -1})
 	mustAppend(t, l, batchSpec{key: "k", timestamp: -1})
@@ -89,7 +89,7 @@ func undecodableBatches(t *testing.T) map[string]AppendInput {
 func TestCompactionKeepsUndecodableBatchAndLaterTombstones(t *testing.T) {
 	for name, bad := range undecodableBatches(t) {
 		t.Run(name, func(t *testing.T) {
-			e := newEnv(t, vfs.NewMem(), withConfig(enableCompaction),
+			e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction),
 				withConfig(func(c *Config) { c.DeleteRetention, c.MinCleanableRatio = 0, 0.001 }))
 			l := e.open()
 			l.shared.MaxDecodedBytes = 1 << 10

@@ -10,14 +10,14 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
 // TestConcurrentReadsAndMaintenance runs readers concurrently with appends, syncs, retention and compaction.
 func TestConcurrentReadsAndMaintenance(t *testing.T) {
 	for _, compact := range []bool{false, true} {
-		e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) {
+		e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) {
 			c.SegmentBytes, c.RetentionBytes, c.Compact, c.Delete = 3000, 12000, compact, !compact
 		}), func(e *env) { e.shared.Syncer = NewSyncer(SyncPeriodic, time.Millisecond, 2) },
 			withShared(func(s *Shared) { s.Tail = NewTailCache(nil, 5000, s.Pool, nil) }))
@@ -111,7 +111,7 @@ func readSome(t *testing.T, l *Log, rnd *rand.Rand, gaps bool) {
 // A reader must not combine a segment size loaded before a roll with the last block's checksum loaded after it. That
 // would falsely report corruption.
 func TestConcurrentReadsAndRolls(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.SegmentBytes, c.IndexIntervalBytes = 1500, 256 }))
+	e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.SegmentBytes, c.IndexIntervalBytes = 1500, 256 }))
 	l := e.open()
 	mustAppend(t, l, batchSpec{size: 100})
 	var done atomic.Bool
@@ -142,7 +142,7 @@ func TestConcurrentReadsAndRolls(t *testing.T) {
 
 // Reads below the high watermark must succeed while the log is repeatedly extended and truncated back to it.
 func TestConcurrentReadsAndTruncation(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 1500 }), withShared(func(s *Shared) {
+	e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 1500 }), withShared(func(s *Shared) {
 		s.Tail = NewTailCache(nil, 3000, s.Pool, nil)
 	}))
 	l := e.open()

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
 
 // TestBitFlipIsDetected flips a bit in each byte of each segment. Open or Read must report the file and position, and
@@ -28,7 +28,7 @@ func TestBitFlipIsDetected(t *testing.T) {
 
 // checkCorruptionDetected checks that opening or reading the log reports corruption in file name, at or shortly
 // before byte position at. want holds the original batches.
-func checkCorruptionDetected(t *testing.T, disk *vfs.Mem, name string, at int64, want [][]byte) {
+func checkCorruptionDetected(t *testing.T, disk *vfstest.Mem, name string, at int64, want [][]byte) {
 	t.Helper()
 	e := newEnv(t, disk)
 	l, err := e.tryOpen()
@@ -136,7 +136,7 @@ func TestProducerStateSurvivesCorruptSnapshot(t *testing.T) {
 	}
 }
 
-func producersOf(t testing.TB, disk *vfs.Mem) []ProducerState {
+func producersOf(t testing.TB, disk *vfstest.Mem) []ProducerState {
 	t.Helper()
 	l := newEnv(t, disk).open()
 	var out []ProducerState

@@ -6,13 +6,13 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
 
 // crashPoint is the disk after a simulated crash, with the expected log contents.
 type crashPoint struct {
-	op     vfs.Op
-	disk   *vfs.Mem
+	op     vfstest.Op
+	disk   *vfstest.Mem
 	model  *model
 	minEnd ids.Offset // records below this offset must survive
 }
@@ -22,11 +22,11 @@ type crashPoint struct {
 func TestCrashAfterEveryCall(t *testing.T) {
 	for _, mode := range []SyncMode{SyncNone, SyncPeriodic, SyncOnCommit} {
 		t.Run(mode.String(), func(t *testing.T) {
-			disk := vfs.NewMem()
+			disk := vfstest.NewMem()
 			m := newModel()
 			var points []crashPoint
 			seed := uint64(0)
-			disk.SetHook(func(op vfs.Op) {
+			disk.SetHook(func(op vfstest.Op) {
 				at := m.clone()
 				points = append(points, crashPoint{op, disk.ProcessKillImage(), at, at.end})
 				for range 4 {
@@ -108,9 +108,9 @@ func recoverFrom(t *testing.T, at *crashPoint, mode SyncMode, again bool) error 
 func interruptRecovery(t *testing.T, at *crashPoint, mode SyncMode) error {
 	t.Helper()
 	work := at.disk.ProcessKillImage()
-	var inner []*vfs.Mem
+	var inner []*vfstest.Mem
 	seed := uint64(0)
-	work.SetHook(func(vfs.Op) {
+	work.SetHook(func(vfstest.Op) {
 		seed++
 		inner = append(inner, work.ProcessKillImage(), work.CrashImage(rand.New(rand.NewPCG(3, seed))))
 	})
@@ -143,7 +143,7 @@ func interruptRecovery(t *testing.T, at *crashPoint, mode SyncMode) error {
 }
 
 func TestPowerLossNeverSkipsFirstSegment(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	appendMany(t, newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes = 1000 })).open(), 10)
 	for seed := range uint64(200) {
 		if b := newEnv(t, disk.CrashImage(rand.New(rand.NewPCG(seed, 0)))).open().Bounds(); b.Start != 0 {

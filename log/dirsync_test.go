@@ -6,18 +6,18 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
 
 func TestDirSyncCache(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	if err := mem.MkdirAll("a", 0o755); err != nil {
 		t.Fatal(err)
 	}
-	disk := vfs.NewFault(mem)
+	disk := vfstest.NewFault(mem)
 	syncs := 0
-	mem.SetHook(func(op vfs.Op) {
-		if op.Kind == vfs.OpSyncDir {
+	mem.SetHook(func(op vfstest.Op) {
+		if op.Kind == vfstest.OpSyncDir {
 			syncs++
 		}
 	})
@@ -39,7 +39,7 @@ func TestDirSyncCache(t *testing.T) {
 	step(third, 2)
 	step(first, 2)
 	fourth := d.tick()
-	disk.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpSyncDir }, Nth: 1, Err: errors.New("no")})
+	disk.Add(vfstest.Rule{Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpSyncDir }, Nth: 1, Err: errors.New("no")})
 	if err := d.sync(disk, "a", fourth); err == nil {
 		t.Error("sync succeeded despite an injected error")
 	}
@@ -54,11 +54,11 @@ func TestDirSyncCache(t *testing.T) {
 }
 
 func TestSharedParentDirectoriesAreSyncedOnce(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	e := newEnv(t, mem)
 	dirs := map[string]int{}
-	mem.SetHook(func(op vfs.Op) {
-		if op.Kind == vfs.OpSyncDir {
+	mem.SetHook(func(op vfstest.Op) {
+		if op.Kind == vfstest.OpSyncDir {
 			dirs[op.Path]++
 		}
 	})

@@ -16,6 +16,7 @@ import (
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -291,16 +292,16 @@ func overwriteFile(t testing.TB, fs vfs.FS, name string, b []byte) {
 }
 
 // copyDisk returns an independent copy of an in-memory file system.
-func copyDisk(t testing.TB, from *vfs.Mem) *vfs.Mem {
+func copyDisk(t testing.TB, from *vfstest.Mem) *vfstest.Mem {
 	t.Helper()
 	return from.ProcessKillImage()
 }
 
 // multiSegmentLog returns a disk with a cleanly closed log of several segments and leader epochs, and the log's
 // batches.
-func multiSegmentLog(t testing.TB, compact bool) (*vfs.Mem, [][]byte) {
+func multiSegmentLog(t testing.TB, compact bool) (*vfstest.Mem, [][]byte) {
 	t.Helper()
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	e := newEnv(t, disk, withConfig(func(c *Config) {
 		c.SegmentBytes, c.Compact, c.DeleteRetention = 1200, compact, 1<<40
 	}))

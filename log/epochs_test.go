@@ -7,7 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
 
 func TestEpochTable(t *testing.T) {
@@ -63,7 +63,7 @@ func TestEpochTable(t *testing.T) {
 }
 
 func TestLogTracksLeaderEpochs(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 400 }))
+	e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 400 }))
 	l := e.open()
 	for i := range 12 {
 		mustAppend(t, l, batchSpec{epoch: ids.LeaderEpoch(i / 3 * 2)})
@@ -122,13 +122,13 @@ func TestStartEpochOverridesDeletedBatches(t *testing.T) {
 }
 
 func TestStartEpochIsCurrentDuringRetention(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	e := newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes, c.RetentionBytes = 400, 400 }))
 	l := e.open()
 	for i := range ids.LeaderEpoch(12) {
 		mustAppend(t, l, batchSpec{epoch: i})
 	}
-	disk.SetHook(func(vfs.Op) {
+	disk.SetHook(func(vfstest.Op) {
 		if start := l.Bounds().Start; l.StartEpoch() < ids.LeaderEpoch(start-1) {
 			t.Errorf("start offset %d with epoch %d", start, l.StartEpoch())
 		}

@@ -12,24 +12,25 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
 
 var (
-	noSpace  = vfs.Rule{Err: syscall.ENOSPC, ShortWrite: true, Match: opIn(vfs.OpWrite, vfs.OpMkdirAll, vfs.OpRename)}
-	noInodes = vfs.Rule{Err: syscall.ENOSPC, Match: opIn(vfs.OpOpen, vfs.OpMkdirAll)}
+	noSpace  = vfstest.Rule{Err: syscall.ENOSPC, ShortWrite: true, Match: opIn(vfstest.OpWrite, vfstest.OpMkdirAll, vfstest.OpRename)}
+	noInodes = vfstest.Rule{Err: syscall.ENOSPC, Match: opIn(vfstest.OpOpen, vfstest.OpMkdirAll)}
 
-	noDescriptors = vfs.Rule{Err: syscall.EMFILE, Match: opIn(vfs.OpOpen, vfs.OpReadDir, vfs.OpSyncDir)}
+	noDescriptors = vfstest.Rule{Err: syscall.EMFILE, Match: opIn(vfstest.OpOpen, vfstest.OpReadDir, vfstest.OpSyncDir)}
 )
 
 // opIn returns a predicate that matches file system operations of the given kinds.
-func opIn(kinds ...vfs.OpKind) func(vfs.Op) bool {
-	return func(op vfs.Op) bool { return slices.Contains(kinds, op.Kind) }
+func opIn(kinds ...vfstest.OpKind) func(vfstest.Op) bool {
+	return func(op vfstest.Op) bool { return slices.Contains(kinds, op.Kind) }
 }
 
 // A resource runs out at each call in turn during recovery, append, roll, sync and compaction. Once it is available
 // again, the same Log must work and have the latest accepted record of every key.
 func TestLogResumesAfterExhaustion(t *testing.T) {
-	for name, rule := range map[string]vfs.Rule{"space": noSpace, "inodes": noInodes, "descriptors": noDescriptors} {
+	for name, rule := range map[string]vfstest.Rule{"space": noSpace, "inodes": noInodes, "descriptors": noDescriptors} {
 		t.Run(name, func(t *testing.T) {
 			disk, _ := multiSegmentLog(t, false)
 			rule.Sticky = true
@@ -44,9 +45,9 @@ func TestLogResumesAfterExhaustion(t *testing.T) {
 }
 
 // exhaustOnce runs one case of TestLogResumesAfterExhaustion and reports whether the rule fired.
-func exhaustOnce(t *testing.T, mem *vfs.Mem, rule vfs.Rule) bool {
+func exhaustOnce(t *testing.T, mem *vfstest.Mem, rule vfstest.Rule) bool {
 	t.Helper()
-	disk := vfs.NewFault(mem)
+	disk := vfstest.NewFault(mem)
 	e := newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes, c.Compact = 700, true }))
 	disk.Add(rule)
 	l, err := e.tryOpen()
@@ -89,7 +90,7 @@ func exhaustOnce(t *testing.T, mem *vfs.Mem, rule vfs.Rule) bool {
 }
 
 func TestRetentionNeedsNoDiskSpace(t *testing.T) {
-	disk := vfs.NewFault(vfs.NewMem())
+	disk := vfstest.NewFault(vfstest.NewMem())
 	l := newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes, c.RetentionAge = 1200, time.Second })).open()
 	appendMany(t, l, 20)
 	if err := l.Sync(); err != nil {
@@ -107,7 +108,7 @@ func TestRetentionNeedsNoDiskSpace(t *testing.T) {
 
 func TestSyncIsRetriedAfterDescriptorsReturn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk := vfs.NewFault(vfs.NewMem())
+		disk := vfstest.NewFault(vfstest.NewMem())
 		e := newEnv(t, disk, withMode(SyncOnCommit))
 		l := e.open()
 		e.shared.Syncer.Start()
@@ -127,8 +128,8 @@ func TestSyncIsRetriedAfterDescriptorsReturn(t *testing.T) {
 
 func TestOpenDoesNotSkipSnapshotWithoutDescriptors(t *testing.T) {
 	mem, _ := multiSegmentLog(t, false)
-	disk := vfs.NewFault(mem, vfs.Rule{
-		Err: syscall.EMFILE, Match: func(op vfs.Op) bool { return strings.HasSuffix(op.Path, producersSuffix) },
+	disk := vfstest.NewFault(mem, vfstest.Rule{
+		Err: syscall.EMFILE, Match: func(op vfstest.Op) bool { return strings.HasSuffix(op.Path, producersSuffix) },
 	})
 	if _, err := newEnv(t, disk).tryOpen(); !vfs.IsOutOfDescriptors(err) {
 		t.Errorf("Open returned %v, want EMFILE", err)

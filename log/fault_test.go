@@ -10,6 +10,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -106,7 +107,7 @@ func exerciseLog(t testing.TB, e *env, l *Log, m *model) error {
 func TestEveryIOFaultOnce(t *testing.T) {
 	for _, mode := range []SyncMode{SyncNone, SyncPeriodic, SyncOnCommit} {
 		t.Run(mode.String(), func(t *testing.T) {
-			probe := vfs.NewFault(vfs.NewMem())
+			probe := vfstest.NewFault(vfstest.NewMem())
 			if err := runWorkload(t, probe, newModel(), mode); err != nil {
 				t.Fatal(err)
 			}
@@ -114,11 +115,11 @@ func TestEveryIOFaultOnce(t *testing.T) {
 			if calls < 100 {
 				t.Fatalf("the workload made only %d calls", calls)
 			}
-			rules := []vfs.Rule{{Err: syscall.EIO}}
+			rules := []vfstest.Rule{{Err: syscall.EIO}}
 			if mode == SyncPeriodic { // these faults behave the same in every mode
-				rules = append(rules, vfs.Rule{
+				rules = append(rules, vfstest.Rule{
 					Err: syscall.ENOSPC, ShortWrite: true, Match: needsDiskSpace,
-				}, vfs.Rule{Err: syscall.EIO, Sticky: true})
+				}, vfstest.Rule{Err: syscall.EIO, Sticky: true})
 			}
 			for _, rule := range rules {
 				for n := int64(1); n <= calls; n++ {
@@ -133,9 +134,9 @@ func TestEveryIOFaultOnce(t *testing.T) {
 }
 
 // needsDiskSpace reports whether op can fail on a full disk.
-func needsDiskSpace(op vfs.Op) bool {
+func needsDiskSpace(op vfstest.Op) bool {
 	switch op.Kind {
-	case vfs.OpOpen, vfs.OpMkdirAll, vfs.OpWrite, vfs.OpRename, vfs.OpPreallocate:
+	case vfstest.OpOpen, vfstest.OpMkdirAll, vfstest.OpWrite, vfstest.OpRename, vfstest.OpPreallocate:
 		return true
 	default:
 		return false
@@ -143,10 +144,10 @@ func needsDiskSpace(op vfs.Op) bool {
 }
 
 // failOnce runs the workload with one fault injection rule and checks recovery. It reports whether the rule fired.
-func failOnce(t *testing.T, mode SyncMode, rule vfs.Rule) bool {
+func failOnce(t *testing.T, mode SyncMode, rule vfstest.Rule) bool {
 	t.Helper()
-	mem := vfs.NewMem()
-	faulty := vfs.NewFault(mem, rule)
+	mem := vfstest.NewMem()
+	faulty := vfstest.NewFault(mem, rule)
 	m := newModel()
 	err := runWorkload(t, faulty, m, mode)
 	where := func() string {
@@ -173,15 +174,15 @@ func failOnce(t *testing.T, mode SyncMode, rule vfs.Rule) bool {
 }
 
 func TestFileOfAFailedRollDoesNotReturnAfterAPowerLoss(t *testing.T) {
-	disk := vfs.NewMem()
-	faulty := vfs.NewFault(disk)
+	disk := vfstest.NewMem()
+	faulty := vfstest.NewFault(disk)
 	e := newEnv(t, faulty, withConfig(func(c *Config) { c.SegmentBytes = 1000 }))
 	l := e.open()
 	mustAppend(t, l, batchSpec{size: 500})
 	if err := l.Sync(); err != nil {
 		t.Fatal(err)
 	}
-	faulty.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpWrite }, Nth: 1, Err: syscall.ENOSPC})
+	faulty.Add(vfstest.Rule{Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpWrite }, Nth: 1, Err: syscall.ENOSPC})
 	if _, err := l.Append(batchSpec{size: 500}.input(t)); !errors.Is(err, ErrNothingWritten) {
 		t.Fatalf("roll on a full disk: %v", err)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
 
 // countingFS wraps an FS and tracks the current and peak number of open files.
@@ -43,7 +44,7 @@ func (f countedFile) Close() error {
 
 func TestFileCacheLimitsOpenFiles(t *testing.T) {
 	const limit, logs = 20, 100
-	fs := &countingFS{FS: vfs.NewMem()}
+	fs := &countingFS{FS: vfstest.NewMem()}
 	e := newEnv(t, fs, withMode(SyncNone), withShared(func(s *Shared) { s.Files = NewFileCache(limit, nil) }))
 	var all []*Log
 	for i := range int32(logs) {
@@ -77,7 +78,7 @@ func TestFileCacheLimitsOpenFiles(t *testing.T) {
 
 // Files with unsynced data stay open, up to half the cache. Appends still succeed beyond that.
 func TestPinnedFiles(t *testing.T) {
-	fs := &countingFS{FS: vfs.NewMem()}
+	fs := &countingFS{FS: vfstest.NewMem()}
 	e := newEnv(t, fs, withShared(func(s *Shared) { s.Files = NewFileCache(minMaxFiles, nil) }))
 	var all []*Log
 	pinned := 0
@@ -104,7 +105,7 @@ func TestPinnedFiles(t *testing.T) {
 }
 
 func TestFileCacheRejectsOpenAtHardLimit(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	notified := 0
 	c := NewFileCache(minMaxFiles, nil)
 	c.onPressure = func() { notified++ }
@@ -127,7 +128,7 @@ func TestFileCacheRejectsOpenAtHardLimit(t *testing.T) {
 
 // TestFileCacheConcurrent checks that no file is used after it is closed, under concurrent acquisition and eviction.
 func TestFileCacheConcurrent(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	c := NewFileCache(minMaxFiles, nil)
 	const files = 64
 	var handles [files]fileHandle
@@ -169,14 +170,14 @@ func TestFileCacheConcurrent(t *testing.T) {
 }
 
 func TestEMFILEDoesNotFailLog(t *testing.T) {
-	disk := vfs.NewFault(vfs.NewMem())
+	disk := vfstest.NewFault(vfstest.NewMem())
 	e := newEnv(t, disk, withMode(SyncNone), withShared(func(s *Shared) { s.Files = NewFileCache(minMaxFiles, nil) }))
 	l := e.open()
 	want := appendMany(t, l, 3)
 	for i := range int32(4 * minMaxFiles) { // evict l's file
 		mustAppend(t, e.openAt(fmt.Sprint("data/shards/topic/", i+1), i+1), batchSpec{})
 	}
-	disk.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpOpen }, Err: syscall.EMFILE})
+	disk.Add(vfstest.Rule{Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpOpen }, Err: syscall.EMFILE})
 	if _, err := l.Append(batchSpec{}.input(t)); errcode.Of(err) != errcode.Overloaded {
 		t.Errorf("append: %v", err)
 	}

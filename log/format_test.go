@@ -13,6 +13,7 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -75,10 +76,10 @@ func TestFormats(t *testing.T) {
 // testFormat opens the data directory in goldenDir and checks its contents. If latest is set, the current code must
 // also write identical files.
 func testFormat(t *testing.T, goldenDir string, latest bool) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	writeGoldenData(t, disk)
 	now := goldenFiles(t, disk, testData)
-	kept := vfs.NewMem()
+	kept := vfstest.NewMem()
 	found := 0
 	err := filepath.WalkDir(goldenDir, func(file string, d os.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
@@ -148,7 +149,7 @@ func testFormat(t *testing.T, goldenDir string, latest bool) {
 
 // Open rejects a segment or journal with a newer version, and rebuilds such an index or snapshot.
 func TestNewerFormatVersions(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	writeGoldenData(t, disk)
 	for name, b := range goldenFiles(t, disk, testData) {
 		newer := bytes.Clone(b)

@@ -5,13 +5,13 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
 // TestInspect inspects a data directory with a valid log, a torn log, a corrupt log and unrelated directories.
 func TestInspect(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	e := newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes = 1000 }))
 	topic := ids.TopicID{9, 9}
 	dir := func(n int32) string { return "data/shards/" + ids.ShardID{Topic: topic, Partition: n}.String() }
@@ -106,7 +106,7 @@ func TestInspect(t *testing.T) {
 }
 
 func TestInspectJournal(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	e := newEnv(t, disk)
 	if err := errors.Join(e.journal.SetCommit(testShard, 7), e.journal.Close()); err != nil {
 		t.Fatal(err)
@@ -132,7 +132,7 @@ func TestInspectJournal(t *testing.T) {
 		r.Journal[0].File != name {
 		t.Errorf("a damaged journal: %+v, %v", r, err)
 	}
-	if r, err := Inspect(vfs.NewMem(), "nowhere", InspectOptions{}, nil); err != nil || r.Verdict() != Clean ||
+	if r, err := Inspect(vfstest.NewMem(), "nowhere", InspectOptions{}, nil); err != nil || r.Verdict() != Clean ||
 		len(r.Shards) != 0 {
 		t.Errorf("missing directory: %+v, %v", r, err)
 	}
@@ -143,8 +143,8 @@ func TestInspectJournal(t *testing.T) {
 
 // Each corrupt segment gets its own finding, and the log's offsets and size are still reported.
 func TestInspectCountsCorruptRegions(t *testing.T) {
-	build := func(t *testing.T) (disk *vfs.Mem, names []string, whole ShardReport) {
-		disk = vfs.NewMem()
+	build := func(t *testing.T) (disk *vfstest.Mem, names []string, whole ShardReport) {
+		disk = vfstest.NewMem()
 		e := newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes = 3500 }))
 		l := e.open()
 		appendMany(t, l, 60)

@@ -8,13 +8,13 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
 func TestAppendReadReopen(t *testing.T) {
 	for _, clean := range []bool{true, false} {
-		e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 4096 }))
+		e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 4096 }))
 		l := e.open()
 		if b := l.Bounds(); !b.NeverWritten || b.End != 0 || b.Epoch != -1 {
 			t.Fatalf("bounds of an empty log: %+v", b)
@@ -44,7 +44,7 @@ func TestAppendReadReopen(t *testing.T) {
 // An idle log uses at most 3 KiB of heap and no goroutine.
 func TestIdleLogMemory(t *testing.T) {
 	const logs = 2000
-	e := newEnv(t, vfs.NewMem(), withMode(SyncNone), withShared(func(s *Shared) { s.Files = NewFileCache(100, nil) }))
+	e := newEnv(t, vfstest.NewMem(), withMode(SyncNone), withShared(func(s *Shared) { s.Files = NewFileCache(100, nil) }))
 	dirs := make([]string, logs)
 	for i := range dirs {
 		dirs[i] = fmt.Sprint("data/shards/topic/", i)
@@ -87,7 +87,7 @@ func liveHeapBytes() int64 {
 
 // TestLogsShareNodeResources runs several logs on one journal, tail cache, file cache and syncer across restarts.
 func TestLogsShareNodeResources(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	const logs = 12
 	models := make([]*model, logs)
 	for i := range models {
@@ -134,7 +134,7 @@ func TestLogsShareNodeResources(t *testing.T) {
 }
 
 func TestDelete(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	e := newEnv(t, disk)
 	l := fiveSegmentLog(t, e)
 	if err := l.Delete(); err != nil {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -35,7 +35,7 @@ func gather(t *testing.T, reg *prometheus.Registry) map[string]float64 {
 func TestMetrics(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	m := NewMetrics(reg)
-	disk := vfs.NewFault(vfs.NewMem())
+	disk := vfstest.NewFault(vfstest.NewMem())
 	e := newEnv(t, disk, withShared(func(s *Shared) {
 		s.Metrics = m
 		s.Tail = NewTailCache(nil, 1<<20, s.Pool, m)
@@ -54,12 +54,12 @@ func TestMetrics(t *testing.T) {
 	if err := l.Sync(); err != nil {
 		t.Fatal(err)
 	}
-	disk.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpWrite }, Nth: 1, Err: syscall.ENOSPC})
+	disk.Add(vfstest.Rule{Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpWrite }, Nth: 1, Err: syscall.ENOSPC})
 	if _, err := l.Append(batchSpec{}.input(t)); err == nil {
 		t.Error("Append succeeded on a full disk")
 	}
 	mustAppend(t, l, batchSpec{})
-	disk.Add(vfs.Rule{Match: isSegmentSync, Nth: 1, Err: syscall.EIO})
+	disk.Add(vfstest.Rule{Match: isSegmentSync, Nth: 1, Err: syscall.EIO})
 	if err := l.Sync(); err == nil {
 		t.Error("sync succeeded despite an injected error")
 	}
@@ -94,7 +94,7 @@ func TestMetrics(t *testing.T) {
 
 // TestRecoveryMetrics checks the metrics for truncation, rebuilt state and corruption.
 func TestRecoveryMetrics(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	e := newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes = 1000 }))
 	l := e.open()
 	appendMany(t, l, 8)

@@ -6,14 +6,14 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
 
 func TestSharedRequiredFieldsAndDefaults(t *testing.T) {
 	if _, err := Open(Options{Shared: &Shared{}}); err == nil || !strings.Contains(err.Error(), "FS") {
 		t.Errorf("%v", err)
 	}
-	e := newEnv(t, vfs.NewMem())
+	e := newEnv(t, vfstest.NewMem())
 	s := &Shared{FS: e.fs, Pool: buf.NewPool(1), Syncer: NewSyncer(SyncNone, 0, 0), Journal: e.journal}
 	if err := s.Init(); err != nil {
 		t.Fatal(err)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -173,7 +173,7 @@ func TestProducerEvictionAndExpiry(t *testing.T) {
 
 // A retry returns the original offsets, even after rolls, retention and clean or unclean restarts.
 func TestProducerStateSurvivesRestarts(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 700 }))
+	e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 700 }))
 	l := e.open()
 	batch := func(seq int32) batchSpec {
 		return batchSpec{
@@ -331,7 +331,7 @@ func TestNativeIdempotence(t *testing.T) {
 }
 
 func TestNativeProducerStateSurvivesRestarts(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 700 }))
+	e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 700 }))
 	l := e.open()
 	const first = math.MaxInt32 - 6 // so that the low 31 bits wrap
 	input := func(seq uint64) AppendInput {

@@ -10,14 +10,14 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
 // TestReadLimits checks Read against the model for every combination of offset range and size limit.
 func TestReadLimits(t *testing.T) {
 	for _, interval := range []int{1, 300, 100_000} {
-		e := newEnv(t, vfs.NewMem(),
+		e := newEnv(t, vfstest.NewMem(),
 			withConfig(func(c *Config) { c.SegmentBytes, c.IndexIntervalBytes = 3000, interval }))
 		l := e.open()
 		m := newModel()
@@ -73,7 +73,7 @@ func compareRead(t *testing.T, l *Log, m *model, from, limit ids.Offset, maxByte
 func TestReadStopsBeforeCorruption(t *testing.T) {
 	for _, interval := range []int{1, 100_000} {
 		for _, where := range []int{60, 5} { // in the records, in the header
-			disk := vfs.NewMem()
+			disk := vfstest.NewMem()
 			e := newEnv(t, disk, withConfig(func(c *Config) { c.IndexIntervalBytes = interval }))
 			l := e.open()
 			want := appendMany(t, l, 10)
@@ -104,7 +104,7 @@ func TestReadStopsBeforeCorruption(t *testing.T) {
 }
 
 func TestReadReportsShortFileAsCorruption(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	l := newEnv(t, disk).open()
 	appendMany(t, l, 5)
 	name := segmentFiles(t, disk)[0]
@@ -116,10 +116,10 @@ func TestReadReportsShortFileAsCorruption(t *testing.T) {
 }
 
 func TestReadIOErrorIsTransient(t *testing.T) {
-	disk := vfs.NewFault(vfs.NewMem())
+	disk := vfstest.NewFault(vfstest.NewMem())
 	l := newEnv(t, disk).open()
 	want := appendMany(t, l, 5)
-	disk.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpRead }, Nth: 1, Err: syscall.EIO})
+	disk.Add(vfstest.Rule{Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpRead }, Nth: 1, Err: syscall.EIO})
 	dst := []Chunk{{Data: []byte("mine")}}
 	out, n, err := l.Read(0, 3, 1<<20, true, dst)
 	if errcode.Of(err) != errcode.StorageFailed || n != 0 || len(out) != 1 || string(out[0].Data) != "mine" {
@@ -130,7 +130,7 @@ func TestReadIOErrorIsTransient(t *testing.T) {
 
 // TestLargeBatches reads and recovers batches that are larger than the read and scan buffers.
 func TestLargeBatches(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 64 << 20 }))
+	e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 64 << 20 }))
 	l := e.open()
 	var want [][]byte
 	for i, size := range []int{100, maxReadBytes + 1000, 50, 3 * scanBytes, scanBytes - 200, 10} {
@@ -156,7 +156,7 @@ func TestLargeBatches(t *testing.T) {
 
 func TestAvailable(t *testing.T) {
 	for _, tail := range []int64{-1, 1 << 20} {
-		e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 2000 }), withShared(func(s *Shared) {
+		e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 2000 }), withShared(func(s *Shared) {
 			s.Tail = NewTailCache(nil, tail, s.Pool, nil)
 		}))
 		l := e.open()

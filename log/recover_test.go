@@ -9,6 +9,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -104,7 +105,7 @@ func TestRecoveryOfCorruptTail(t *testing.T) {
 }
 
 func (tc *tailCase) run(t *testing.T, markState string, want int) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	e := newEnv(t, disk)
 	l := e.open()
 	var batches [][]byte
@@ -186,10 +187,10 @@ type inspectResult struct {
 func (r *inspectResult) sizeBefore(testing.TB) int64 { return r.size }
 
 // inspect inspects the test log and fails the test if that writes to the disk.
-func inspect(t testing.TB, disk *vfs.Mem, opts InspectOptions) *inspectResult {
+func inspect(t testing.TB, disk *vfstest.Mem, opts InspectOptions) *inspectResult {
 	t.Helper()
-	disk.SetHook(func(op vfs.Op) {
-		if op.Kind != vfs.OpOpen {
+	disk.SetHook(func(op vfstest.Op) {
+		if op.Kind != vfstest.OpOpen {
 			t.Errorf("inspection modified the disk: %v %s", op.Kind, op.Path)
 		}
 	})
@@ -241,7 +242,7 @@ func TestRecoveryOfMissingOrCorruptSegments(t *testing.T) {
 	for _, tc := range tests {
 		for markState, want := range map[string]int{"synced": tc.synced, "nothing": tc.nothing, "unknown": tc.unknown} {
 			t.Run(tc.name+"/"+markState, func(t *testing.T) {
-				disk := vfs.NewMem()
+				disk := vfstest.NewMem()
 				e := newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes = 1000 }))
 				l := e.open()
 				batches := appendMany(t, l, 20)
@@ -312,7 +313,7 @@ func rechecksum(b []byte) []byte {
 
 func TestOpenRejectsOverlappingEmptySegment(t *testing.T) {
 	for _, content := range [][]byte{nil, make([]byte, 10), make([]byte, segmentHeaderBytes)} {
-		disk := vfs.NewMem()
+		disk := vfstest.NewMem()
 		e := newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes = 1000 }))
 		l := e.open()
 		batches := appendMany(t, l, 20)
@@ -336,7 +337,7 @@ func TestOpenRejectsOverlappingEmptySegment(t *testing.T) {
 }
 
 func TestOpenFailsIfSyncedLogIsMissing(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	e := newEnv(t, disk)
 	l := e.open()
 	appendMany(t, l, 3)
@@ -374,7 +375,7 @@ func TestVerifyAllOnOpen(t *testing.T) {
 }
 
 func TestRecoveryKeepsStartOffsetBeyondEnd(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	e := newEnv(t, disk)
 	l := e.open()
 	appendMany(t, l, 3)
@@ -416,7 +417,7 @@ func FuzzSegmentRecovery(f *testing.F) {
 		if b = bytes.Clone(b); len(b)%3 != 0 {
 			rechecksumAll(b) // so that inputs reach the parser
 		}
-		disk := vfs.NewMem()
+		disk := vfstest.NewMem()
 		e := newEnv(t, disk)
 		if !known {
 			if err := e.journal.Close(); err != nil {

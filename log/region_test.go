@@ -11,6 +11,7 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -69,7 +70,7 @@ func (f cachingFile) SendTo(_ int, off int64, n int) (int, error) {
 // regionFixture is a log on a cachingFS.
 type regionFixture struct {
 	*env
-	disk *vfs.Mem
+	disk *vfstest.Mem
 	fs   *cachingFS
 	log  *Log
 	m    *model
@@ -77,7 +78,7 @@ type regionFixture struct {
 
 // newRegionFixture appends 20 batches of one 50 KB record.
 func newRegionFixture(t *testing.T) *regionFixture {
-	f := &regionFixture{disk: vfs.NewMem(), m: newModel()}
+	f := &regionFixture{disk: vfstest.NewMem(), m: newModel()}
 	f.fs = &cachingFS{FS: f.disk}
 	f.env = newEnv(t, f.fs, withConfig(func(c *Config) { c.SegmentBytes, c.IndexIntervalBytes = 2<<20, 4096 }),
 		withShared(func(s *Shared) { s.Files = NewFileCache(minMaxFiles, testMetrics) }))

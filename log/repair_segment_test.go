@@ -11,7 +11,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -22,7 +22,7 @@ type testReplica struct {
 	reader IntactReader
 }
 
-func newTestReplica(t *testing.T, disk *vfs.Mem) *testReplica {
+func newTestReplica(t *testing.T, disk *vfstest.Mem) *testReplica {
 	return &testReplica{env: newEnv(t, copyDisk(t, disk), withShared(func(s *Shared) { s.Init() }))}
 }
 
@@ -147,7 +147,7 @@ func TestReplicasWithDifferentDamageRepairEachOther(t *testing.T) {
 }
 
 func TestReplicasWithDamageInOneCompactedBlockRepairEachOther(t *testing.T) {
-	source := &testReplica{env: newEnv(t, vfs.NewMem(), withConfig(func(c *Config) {
+	source := &testReplica{env: newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) {
 		c.SegmentBytes, c.IndexIntervalBytes, c.Compact = 1000, 4096, true
 	}))}
 	l := source.open()
@@ -168,7 +168,7 @@ func TestReplicasWithDamageInOneCompactedBlockRepairEachOther(t *testing.T) {
 	for _, first := range fields {
 		for _, second := range fields {
 			t.Run(fmt.Sprint(first, second), func(t *testing.T) {
-				a, b := newTestReplica(t, source.fs.(*vfs.Mem)), newTestReplica(t, source.fs.(*vfs.Mem))
+				a, b := newTestReplica(t, source.fs.(*vfstest.Mem)), newTestReplica(t, source.fs.(*vfstest.Mem))
 				a.flip(file, segmentHeaderBytes+size+first)
 				b.flip(file, segmentHeaderBytes+second)
 				a.wantRepaired(want, b)
@@ -245,7 +245,7 @@ func TestRepairDropsADeletedBatchWithACorruptEpoch(t *testing.T) {
 }
 
 func TestRepairedSegmentSurvivesACrashBeforeTheMarkIsWritten(t *testing.T) {
-	p := &testReplica{env: newEnv(t, vfs.NewMem())}
+	p := &testReplica{env: newEnv(t, vfstest.NewMem())}
 	p.l = p.open()
 	want := appendMany(t, p.l, 3)
 	second, _ := recordbatch.ParseHeader(want[1])
@@ -258,12 +258,12 @@ func TestRepairedSegmentSurvivesACrashBeforeTheMarkIsWritten(t *testing.T) {
 	if err := p.repairFrom(); err != nil {
 		t.Fatal(err)
 	}
-	l := newEnv(t, p.fs.(*vfs.Mem).ProcessKillImage()).open()
+	l := newEnv(t, p.fs.(*vfstest.Mem).ProcessKillImage()).open()
 	wantBatches(t, mustReadAll(t, l, l.Bounds().Start), want[1:])
 }
 
 func TestRepairWithoutADeletedMarkerDoesNotReopenItsTransaction(t *testing.T) {
-	p := &testReplica{env: newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.SegmentAge = math.MaxInt64 }))}
+	p := &testReplica{env: newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.SegmentAge = math.MaxInt64 }))}
 	l := p.open()
 	beginTransaction(t, l, 1, "k", "v")
 	endTransaction(t, l, 1, true)
@@ -291,7 +291,7 @@ func TestRepairWithoutADeletedMarkerDoesNotReopenItsTransaction(t *testing.T) {
 
 func TestRepairRejectsAnotherHistory(t *testing.T) {
 	write := func(epoch ids.LeaderEpoch, value string) *testReplica {
-		p := &testReplica{env: newEnv(t, vfs.NewMem())}
+		p := &testReplica{env: newEnv(t, vfstest.NewMem())}
 		l := p.open()
 		mustAppend(t, l, batchSpec{value: "shared"})
 		mustAppend(t, l, batchSpec{value: value, epoch: epoch})
@@ -314,7 +314,7 @@ func TestRepairRejectsAnotherHistory(t *testing.T) {
 
 func TestRepairDoesNotResurrectADeletedKey(t *testing.T) {
 	write := func() *testReplica {
-		p := &testReplica{env: newEnv(t, vfs.NewMem(), withConfig(func(c *Config) {
+		p := &testReplica{env: newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) {
 			c.SegmentBytes, c.Compact, c.DeleteRetention, c.MinCleanableRatio = 100, true, time.Second, 0.001
 		}))}
 		p.l = p.open()
@@ -345,7 +345,7 @@ func TestRepairDoesNotResurrectADeletedKey(t *testing.T) {
 func TestRepairFromAReplicaWithOtherSegments(t *testing.T) {
 	plain, all := multiSegmentLog(t, false)
 	compacted, kept := multiSegmentLog(t, true)
-	for i, disks := range [][2]*vfs.Mem{{plain, compacted}, {compacted, plain}} {
+	for i, disks := range [][2]*vfstest.Mem{{plain, compacted}, {compacted, plain}} {
 		p, peer := newTestReplica(t, disks[0]), newTestReplica(t, disks[1])
 		p.l, peer.l = p.open(), peer.open()
 		p.flip(segmentFiles(t, p.fs)[0], segmentHeaderBytes+30)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -44,8 +44,8 @@ func TestRecoveryRemovesOrphanedFiles(t *testing.T) {
 
 // Simulate a crash after compaction renamed the merged segment but before it deleted the old ones.
 func TestRecoveryRemovesSupersededSegments(t *testing.T) {
-	build := func() (*vfs.Mem, *env, *Log) {
-		disk := vfs.NewMem()
+	build := func() (*vfstest.Mem, *env, *Log) {
+		disk := vfstest.NewMem()
 		e := newEnv(t, disk, withConfig(enableCompaction))
 		l := e.open()
 		for i := range 12 {
@@ -145,8 +145,8 @@ func TestRecoveryRebuildsStaleIndex(t *testing.T) {
 }
 
 func TestFailedRepairIsRetriedOnNextOpen(t *testing.T) {
-	for _, kind := range []vfs.OpKind{vfs.OpTruncate, vfs.OpSync, vfs.OpRemove, vfs.OpSyncDir} {
-		mem := vfs.NewMem()
+	for _, kind := range []vfstest.OpKind{vfstest.OpTruncate, vfstest.OpSync, vfstest.OpRemove, vfstest.OpSyncDir} {
+		mem := vfstest.NewMem()
 		e := newEnv(t, mem, withConfig(func(c *Config) { c.SegmentBytes = 1000 }))
 		l := e.open()
 		want := appendMany(t, l, 3)
@@ -161,7 +161,7 @@ func TestFailedRepairIsRetriedOnNextOpen(t *testing.T) {
 		first := files[1] // an unsynced segment that is followed by intact ones
 		b := readFile(t, mem, first)
 		overwriteFile(t, mem, first, b[:len(b)-10])
-		disk := vfs.NewFault(mem, vfs.Rule{Match: func(op vfs.Op) bool {
+		disk := vfstest.NewFault(mem, vfstest.Rule{Match: func(op vfstest.Op) bool {
 			return op.Kind == kind && strings.HasPrefix(op.Path, testDir)
 		}, Nth: 1, Err: errors.New("injected error")})
 		e = newEnv(t, disk)

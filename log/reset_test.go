@@ -4,12 +4,12 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
 func TestResetKeepsProducersAcrossTruncationAndRestart(t *testing.T) {
-	leader := newEnv(t, vfs.NewMem()).open()
+	leader := newEnv(t, vfstest.NewMem()).open()
 	retried := []batchSpec{
 		{records: 3, epoch: 7, producer: &recordbatch.Producer{ID: 5}},
 		{records: 3, epoch: 7, producer: &recordbatch.Producer{ID: nativeID}},
@@ -21,7 +21,7 @@ func TestResetKeepsProducersAcrossTruncationAndRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	st, err := leader.StartState()
-	e := newEnv(t, vfs.NewMem())
+	e := newEnv(t, vfstest.NewMem())
 	l := e.open()
 	if err := errors.Join(err, l.Reset(st)); err != nil {
 		t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
 
 // fiveSegmentLog returns a synced log of five segments with four records each, timestamped a minute apart.
@@ -37,7 +38,7 @@ func fiveSegmentLog(t testing.TB, e *env) *Log {
 }
 
 func TestCompactedLogRollsOnFullDisk(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	reserve, err := diskreserve.Open(diskreserve.Options{
 		FS: disk, Dir: "reserve", Logger: zap.NewNop(), Space: func() (vfs.Space, error) { return vfs.Space{}, nil },
 	})
@@ -98,7 +99,7 @@ func TestRetention(t *testing.T) {
 	}
 	for _, tc := range tests {
 		t.Run(tc.name, func(t *testing.T) {
-			disk := vfs.NewMem()
+			disk := vfstest.NewMem()
 			e := newEnv(t, disk)
 			l := fiveSegmentLog(t, e)
 			if tc.config != nil {
@@ -142,7 +143,7 @@ func TestRetention(t *testing.T) {
 }
 
 func TestRetentionFallsBackToCreationTime(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.RetentionAge = time.Hour }))
+	e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.RetentionAge = time.Hour }))
 	l := e.open()
 	mustAppend(t, l, batchSpec{timestamp: -1})
 	rollAndSeal(t, l)
@@ -157,14 +158,14 @@ func TestRetentionFallsBackToCreationTime(t *testing.T) {
 }
 
 func TestRetentionRetriesFailedDeletion(t *testing.T) {
-	mem := vfs.NewMem()
-	disk := vfs.NewFault(mem)
+	mem := vfstest.NewMem()
+	disk := vfstest.NewFault(mem)
 	e := newEnv(t, disk)
 	l := fiveSegmentLog(t, e)
 	e.config.RetentionBytes = 1
 	l.SetConfig(e.config)
 	l.SetFloor(20)
-	disk.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpRemove }, Err: syscall.EIO})
+	disk.Add(vfstest.Rule{Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpRemove }, Err: syscall.EIO})
 	if _, err := l.Maintain(t.Context()); !errors.Is(err, syscall.EIO) {
 		t.Fatalf("%v", err)
 	}
@@ -185,7 +186,7 @@ func TestRetentionRetriesFailedDeletion(t *testing.T) {
 
 func TestRecordsWithoutTimestampsAgeFromLastWrite(t *testing.T) {
 	for _, restart := range []bool{false, true} {
-		e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.RetentionAge = time.Hour }))
+		e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.RetentionAge = time.Hour }))
 		l := e.open()
 		mustAppend(t, l, batchSpec{timestamp: -1})
 		e.now = e.now.Add(59 * time.Minute)

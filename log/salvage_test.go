@@ -10,12 +10,12 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
 // salvage repairs the log written by multiSegmentLog.
-func salvage(t *testing.T, disk *vfs.Mem, beforeApply func()) *Salvage {
+func salvage(t *testing.T, disk *vfstest.Mem, beforeApply func()) *Salvage {
 	t.Helper()
 	const lastEpoch = 3
 	s, err := PlanSalvage(disk, &inspect(t, disk, InspectOptions{VerifyAll: true}).Shards[0], lastEpoch)
@@ -35,7 +35,7 @@ func salvage(t *testing.T, disk *vfs.Mem, beforeApply func()) *Salvage {
 
 // checkSalvaged checks that the log is clean and holds exactly the original batches outside lost. It returns the
 // number of batches lost.
-func checkSalvaged(t *testing.T, disk *vfs.Mem, original [][]byte, lost []OffsetRange) int {
+func checkSalvaged(t *testing.T, disk *vfstest.Mem, original [][]byte, lost []OffsetRange) int {
 	t.Helper()
 	header := func(b []byte) recordbatch.Header { h, _ := recordbatch.ParseHeader(b); return h }
 	last := header(original[len(original)-1])
@@ -104,9 +104,9 @@ func TestInterruptedSalvageCanBeRepeated(t *testing.T) {
 	}
 	disk, rnd := copyDisk(t, intact), rand.New(rand.NewPCG(1, 1))
 	var mu sync.Mutex
-	var crashes []*vfs.Mem
+	var crashes []*vfstest.Mem
 	plan := salvage(t, disk, func() {
-		disk.SetHook(func(vfs.Op) {
+		disk.SetHook(func(vfstest.Op) {
 			mu.Lock()
 			defer mu.Unlock()
 			crashes = append(crashes, disk.CrashImage(rnd))

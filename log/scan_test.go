@@ -6,6 +6,7 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -45,8 +46,8 @@ func TestOrderChecker(t *testing.T) {
 
 // I/O and visitor errors stop a scan and are not reported as corruption.
 func TestScanErrors(t *testing.T) {
-	mem := vfs.NewMem()
-	disk := vfs.NewFault(mem)
+	mem := vfstest.NewMem()
+	disk := vfstest.NewFault(mem)
 	e := newEnv(t, disk)
 	l := e.open()
 	appendMany(t, l, 5)
@@ -72,7 +73,7 @@ func TestScanErrors(t *testing.T) {
 		t.Errorf("%d, %v, %v after %d", good, bad, err, n)
 	}
 	broken := errors.New("broken")
-	disk.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpRead }, Err: broken})
+	disk.Add(vfstest.Rule{Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpRead }, Err: broken})
 	if _, bad, err := scan(func(int64, *recordbatch.Header, []byte) error { return nil }); !errors.Is(err, broken) ||
 		bad != nil {
 		t.Errorf("%v, %v", bad, err)

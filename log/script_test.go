@@ -14,16 +14,16 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
 // TestScripts runs the scripts in testdata/scripts, each against a new log on an in-memory disk.
 func TestScripts(t *testing.T) {
 	testutil.RunScripts(t, "testdata/scripts", func(t *testing.T) func(testutil.Step) {
-		s := &scriptRunner{t: t, mem: vfs.NewMem(), mode: SyncPeriodic, now: time.UnixMilli(1_000_000)}
+		s := &scriptRunner{t: t, mem: vfstest.NewMem(), mode: SyncPeriodic, now: time.UnixMilli(1_000_000)}
 		s.config = Config{SegmentBytes: 1000, RetentionBytes: -1, RetentionAge: -1, Delete: true, IndexIntervalBytes: 200}
-		s.disk = vfs.NewFault(s.mem)
+		s.disk = vfstest.NewFault(s.mem)
 		return func(step testutil.Step) {
 			s.out = step
 			s.step(step.Command, step.Args)
@@ -34,8 +34,8 @@ func TestScripts(t *testing.T) {
 // scriptRunner executes test script commands against a log.
 type scriptRunner struct {
 	t      *testing.T
-	mem    *vfs.Mem
-	disk   *vfs.Fault
+	mem    *vfstest.Mem
+	disk   *vfstest.Fault
 	mode   SyncMode
 	config Config
 	now    time.Time
@@ -150,10 +150,10 @@ func (s *scriptRunner) environmentStep(verb string, args map[string]string) {
 		s.printError(s.e.journal.Close())
 	case "kill": // process kill
 		s.mem = s.mem.ProcessKillImage()
-		s.disk = vfs.NewFault(s.mem)
+		s.disk = vfstest.NewFault(s.mem)
 	case "crash": // power loss that drops unsynced data
 		s.mem = worstCaseCrash(s.mem)
-		s.disk = vfs.NewFault(s.mem)
+		s.disk = vfstest.NewFault(s.mem)
 	case "files":
 		entries, err := s.mem.ReadDir(testDir)
 		if err != nil {
@@ -194,8 +194,8 @@ func (s *scriptRunner) environmentStep(verb string, args map[string]string) {
 		}
 	case "fail": // call= err= [once]
 		_, once := args["once"]
-		rule := vfs.Rule{Err: map[string]error{"full": syscall.ENOSPC, "io": syscall.EIO}[args["err"]], ShortWrite: true}
-		rule.Match = func(op vfs.Op) bool {
+		rule := vfstest.Rule{Err: map[string]error{"full": syscall.ENOSPC, "io": syscall.EIO}[args["err"]], ShortWrite: true}
+		rule.Match = func(op vfstest.Op) bool {
 			return op.Kind.String() == args["call"] && (args["file"] == "" || path.Ext(op.Path) == "."+args["file"])
 		}
 		if once {
@@ -210,8 +210,8 @@ func (s *scriptRunner) environmentStep(verb string, args map[string]string) {
 }
 
 // worstCaseCrash simulates several power losses and returns the disk that kept the least data.
-func worstCaseCrash(m *vfs.Mem) *vfs.Mem {
-	var worst *vfs.Mem
+func worstCaseCrash(m *vfstest.Mem) *vfstest.Mem {
+	var worst *vfstest.Mem
 	least := int64(1 << 62)
 	for seed := range uint64(40) {
 		image := m.CrashImage(rand.New(rand.NewPCG(7, seed)))

@@ -7,14 +7,14 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
 // EIO is reported as corruption of one segment, and inspection continues.
 func TestInspectUnreadableBlocks(t *testing.T) {
 	topic := ids.TopicID{9, 9}
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	e := newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes = 1000 }))
 	for n := range int32(2) {
 		id := ids.ShardID{Topic: topic, Partition: n}
@@ -43,8 +43,8 @@ func TestInspectUnreadableBlocks(t *testing.T) {
 	}{"sealed": {segments[0].Base, Damaged}, "active": {segments[len(segments)-1].Base, WouldRefuse}} {
 		t.Run(name, func(t *testing.T) {
 			bad := offsetName(whole.Shards[0].Dir, tt.base, segmentSuffix)
-			faulty := vfs.NewFault(disk, vfs.Rule{Err: syscall.EIO, Match: func(op vfs.Op) bool {
-				return op.Kind == vfs.OpRead && op.Path == bad && op.Off > 0 // the header can be read
+			faulty := vfstest.NewFault(disk, vfstest.Rule{Err: syscall.EIO, Match: func(op vfstest.Op) bool {
+				return op.Kind == vfstest.OpRead && op.Path == bad && op.Off > 0 // the header can be read
 			}})
 			r, err := Inspect(faulty, "data", InspectOptions{VerifyAll: true, Workers: 1}, nil)
 			if err != nil {
@@ -65,7 +65,7 @@ func TestInspectUnreadableBlocks(t *testing.T) {
 // FuzzScrub checks that scrub terminates with consistent counts on any input, and that scanFile accepts every segment
 // that scrub finds valid.
 func FuzzScrub(f *testing.F) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	e := newEnv(f, disk)
 	l := e.open()
 	appendMany(f, l, 12)
@@ -89,7 +89,7 @@ func FuzzScrub(f *testing.F) {
 		if b = bytes.Clone(b); len(b)%3 != 0 {
 			rechecksumAll(b) // so that inputs reach the parser
 		}
-		disk := vfs.NewMem()
+		disk := vfstest.NewMem()
 		if err := disk.MkdirAll(testDir, 0o700); err != nil {
 			t.Fatal(err)
 		}

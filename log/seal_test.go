@@ -6,14 +6,14 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
 func TestSealRetriesAfterDiskFull(t *testing.T) {
-	mem := vfs.NewMem()
-	disk := vfs.NewFault(mem)
+	mem := vfstest.NewMem()
+	disk := vfstest.NewFault(mem)
 	e := newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes = 700 }))
 	l := e.open()
 	want := appendMany(t, l, 4)
@@ -21,8 +21,8 @@ func TestSealRetriesAfterDiskFull(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, suffix := range []string{producersSuffix, indexSuffix} {
-		disk.Add(vfs.Rule{Match: func(op vfs.Op) bool {
-			return op.Kind == vfs.OpWrite && len(op.Path) > len(suffix) && op.Path[len(op.Path)-len(suffix):] == suffix
+		disk.Add(vfstest.Rule{Match: func(op vfstest.Op) bool {
+			return op.Kind == vfstest.OpWrite && len(op.Path) > len(suffix) && op.Path[len(op.Path)-len(suffix):] == suffix
 		}, Err: syscall.ENOSPC})
 		if err := l.sealPending(); !errors.Is(err, syscall.ENOSPC) {
 			t.Fatalf("%s: %v", suffix, err)
@@ -52,15 +52,15 @@ func TestSealRetriesAfterDiskFull(t *testing.T) {
 }
 
 func TestSyncErrorDuringSealFailsLog(t *testing.T) {
-	for _, kind := range []vfs.OpKind{vfs.OpSync, vfs.OpSyncDir} {
-		disk := vfs.NewFault(vfs.NewMem())
+	for _, kind := range []vfstest.OpKind{vfstest.OpSync, vfstest.OpSyncDir} {
+		disk := vfstest.NewFault(vfstest.NewMem())
 		e := newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes = 700 }))
 		l := e.open()
 		appendMany(t, l, 4)
 		if err := l.Sync(); err != nil {
 			t.Fatal(err)
 		}
-		disk.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == kind }, Nth: 1, Err: syscall.EIO})
+		disk.Add(vfstest.Rule{Match: func(op vfstest.Op) bool { return op.Kind == kind }, Nth: 1, Err: syscall.EIO})
 		if err := l.sealPending(); !errors.Is(err, syscall.EIO) {
 			t.Errorf("%v: %v", kind, err)
 		}
@@ -74,7 +74,7 @@ func TestSyncErrorDuringSealFailsLog(t *testing.T) {
 }
 
 func TestBackgroundSyncDoesNotWaitForMaintenance(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 700 }))
+	e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 700 }))
 	l := e.open()
 	appendMany(t, l, 4)
 	l.maintenanceMu.Lock()
@@ -89,7 +89,7 @@ func TestBackgroundSyncDoesNotWaitForMaintenance(t *testing.T) {
 }
 
 func TestLatestTwoProducerSnapshotsAreKept(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	l := newEnv(t, disk).open()
 	for i := range 6 {
 		mustAppend(t, l, batchSpec{producer: &recordbatch.Producer{ID: 1, BaseSequence: int32(i)}})
@@ -128,7 +128,7 @@ func TestProducerOfDeletedBatchesIsRemembered(t *testing.T) {
 			return l
 		},
 	} {
-		e := newEnv(t, vfs.NewMem())
+		e := newEnv(t, vfstest.NewMem())
 		l := e.open()
 		retried := batchSpec{producer: &recordbatch.Producer{ID: 1}}
 		mustAppend(t, l, retried)

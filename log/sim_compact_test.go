@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -17,7 +17,7 @@ import (
 type compactionSim struct {
 	t    *testing.T
 	rnd  *rand.Rand
-	disk *vfs.Mem
+	disk *vfstest.Mem
 	e    *env
 	l    *Log
 	h    history
@@ -33,7 +33,7 @@ func TestSimCompacted(t *testing.T) {
 	steps := envInt("FELIX_SIM_STEPS", 1500)
 	for run := range uint64(4) {
 		s := &compactionSim{
-			t: t, rnd: rand.New(rand.NewPCG(seed, 100+run)), disk: vfs.NewMem(), now: time.UnixMilli(1_700_000_000_000),
+			t: t, rnd: rand.New(rand.NewPCG(seed, 100+run)), disk: vfstest.NewMem(), now: time.UnixMilli(1_700_000_000_000),
 		}
 		s.open()
 		for i := range steps / 4 {

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/errcode"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
 
 // faultSim runs random log operations with random I/O errors. It restarts the log whenever it fails and checks that
@@ -15,8 +15,8 @@ import (
 type faultSim struct {
 	t      *testing.T
 	rnd    *rand.Rand
-	mem    *vfs.Mem
-	disk   *vfs.Fault
+	mem    *vfstest.Mem
+	disk   *vfstest.Fault
 	mode   SyncMode
 	e      *env
 	l      *Log
@@ -30,7 +30,7 @@ func TestSimWithFaults(t *testing.T) {
 	steps := envInt("FELIX_SIM_STEPS", 3000)
 	stopped, full := 0, 0
 	for run := range uint64(6) {
-		s := &faultSim{t: t, rnd: rand.New(rand.NewPCG(seed, 200+run)), mem: vfs.NewMem(), m: newModel()}
+		s := &faultSim{t: t, rnd: rand.New(rand.NewPCG(seed, 200+run)), mem: vfstest.NewMem(), m: newModel()}
 		s.mode = SyncMode(run % 3)
 		s.start()
 		for i := range steps / 6 {
@@ -47,7 +47,7 @@ func TestSimWithFaults(t *testing.T) {
 
 // start opens the log with no faults injected.
 func (s *faultSim) start() {
-	s.disk = vfs.NewFault(s.mem)
+	s.disk = vfstest.NewFault(s.mem)
 	s.e = newEnv(s.t, s.disk, withMode(s.mode),
 		withConfig(func(c *Config) { c.SegmentBytes, c.RetentionBytes = 1500, 6000 }))
 	s.l = s.e.open()
@@ -55,15 +55,15 @@ func (s *faultSim) start() {
 
 // injectFault makes a random upcoming file system call fail.
 func (s *faultSim) injectFault() {
-	kinds := []vfs.OpKind{
-		vfs.OpWrite, vfs.OpWrite, vfs.OpOpen, vfs.OpDatasync, vfs.OpSync, vfs.OpSyncDir, vfs.OpRemove, vfs.OpTruncate,
-		vfs.OpRead, vfs.OpReadDir,
+	kinds := []vfstest.OpKind{
+		vfstest.OpWrite, vfstest.OpWrite, vfstest.OpOpen, vfstest.OpDatasync, vfstest.OpSync, vfstest.OpSyncDir, vfstest.OpRemove, vfstest.OpTruncate,
+		vfstest.OpRead, vfstest.OpReadDir,
 	}
 	kind := kinds[s.rnd.IntN(len(kinds))]
 	err := []error{syscall.EIO, syscall.ENOSPC}[s.rnd.IntN(2)]
 	s.disk.Clear()
-	s.disk.Add(vfs.Rule{
-		Match: func(op vfs.Op) bool { return op.Kind == kind }, Nth: 1 + s.rnd.Int64N(4), Err: err,
+	s.disk.Add(vfstest.Rule{
+		Match: func(op vfstest.Op) bool { return op.Kind == kind }, Nth: 1 + s.rnd.Int64N(4), Err: err,
 		ShortWrite: s.rnd.IntN(2) == 0,
 	})
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -41,7 +41,7 @@ const (
 // simNode is one replica in a followerSim, with its own disk.
 type simNode struct {
 	*Log
-	disk *vfs.Mem
+	disk *vfstest.Mem
 	e    *env
 }
 
@@ -61,8 +61,8 @@ func TestSimFollower(t *testing.T) {
 				Delete: seed%3 != 1, RetentionBytes: 1500, RetentionAge: 10 * time.Minute,
 			}
 			s.leader, s.follower = &simNode{}, &simNode{}
-			s.open(s.leader, vfs.NewMem())
-			s.open(s.follower, vfs.NewMem())
+			s.open(s.leader, vfstest.NewMem())
+			s.open(s.follower, vfstest.NewMem())
 			for range testutil.SimSteps(t, 400) {
 				s.step()
 				s.check(s.leader)
@@ -92,7 +92,7 @@ func (s *followerSim) require(ok bool, format string, args ...any) {
 	}
 }
 
-func (s *followerSim) open(n *simNode, disk *vfs.Mem) {
+func (s *followerSim) open(n *simNode, disk *vfstest.Mem) {
 	e := newEnv(s.t, disk, withMode(SyncMode(s.rnd.IntN(3))))
 	e.config, e.shared.Tail = s.config, NewTailCache(nil, 4000, e.shared.Pool, testMetrics)
 	if n.e != nil {
@@ -152,9 +152,9 @@ func (s *followerSim) step() {
 // runOrCrash runs op and returns true. At random, it instead restarts n from a disk image taken in the middle of op,
 // as after a crash, and returns false.
 func (s *followerSim) runOrCrash(n *simNode, op func() error) bool {
-	var image *vfs.Mem
+	var image *vfstest.Mem
 	countdown := s.rnd.IntN(80)
-	n.disk.SetHook(func(vfs.Op) {
+	n.disk.SetHook(func(vfstest.Op) {
 		if countdown--; countdown == 0 {
 			if image = n.disk.ProcessKillImage(); s.rnd.IntN(2) == 0 {
 				image = image.CrashImage(s.rnd)
@@ -172,7 +172,7 @@ func (s *followerSim) runOrCrash(n *simNode, op func() error) bool {
 	return image == nil
 }
 
-func (s *followerSim) restart(n *simNode, image *vfs.Mem) {
+func (s *followerSim) restart(n *simNode, image *vfstest.Mem) {
 	s.open(n, image)
 	s.link = min(s.link, linkDown)
 	if n == s.leader {

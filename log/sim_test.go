@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -25,7 +25,7 @@ func TestSimAgainstModel(t *testing.T) {
 	seed := uint64(envInt("FELIX_SIM_SEED", 1))
 	steps := envInt("FELIX_SIM_STEPS", 4000)
 	for run := range uint64(6) {
-		s := &sim{t: t, rnd: rand.New(rand.NewPCG(seed, run)), disk: vfs.NewMem(), m: newModel()}
+		s := &sim{t: t, rnd: rand.New(rand.NewPCG(seed, run)), disk: vfstest.NewMem(), m: newModel()}
 		s.mode = SyncMode(s.rnd.IntN(3))
 		s.tail = []int64{-1, 2000, 1 << 20}[s.rnd.IntN(3)]
 		s.start()
@@ -45,7 +45,7 @@ func TestSimAgainstModel(t *testing.T) {
 type sim struct {
 	t    *testing.T
 	rnd  *rand.Rand
-	disk *vfs.Mem
+	disk *vfstest.Mem
 	mode SyncMode
 	tail int64
 	e    *env

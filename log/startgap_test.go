@@ -6,12 +6,12 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
 func TestStartGapSurvivesRetentionRestartAndReset(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.RetentionAge = time.Hour }))
+	e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.RetentionAge = time.Hour }))
 	l := e.open()
 	mustAppend(t, l, batchSpec{records: 5})
 	for epoch := range ids.LeaderEpoch(3) {
@@ -22,7 +22,7 @@ func TestStartGapSurvivesRetentionRestartAndReset(t *testing.T) {
 		e.syncAndMaintain(l)
 		e, l = e.restart(l, true)
 
-		follower := newEnv(t, vfs.NewMem()).open()
+		follower := newEnv(t, vfstest.NewMem()).open()
 		state, stateErr := l.StartState()
 		if err := errors.Join(err, parseErr, appendErr, stateErr, follower.Reset(state)); err != nil {
 			t.Fatal(err)

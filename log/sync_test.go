@@ -10,16 +10,16 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/errcode"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
 
-func isSync(op vfs.Op) bool { return op.Kind == vfs.OpDatasync || op.Kind == vfs.OpSync }
+func isSync(op vfstest.Op) bool { return op.Kind == vfstest.OpDatasync || op.Kind == vfstest.OpSync }
 
 // isSegmentSync reports whether op syncs a segment file.
-func isSegmentSync(op vfs.Op) bool { return isSync(op) && path.Ext(op.Path) == segmentSuffix }
+func isSegmentSync(op vfstest.Op) bool { return isSync(op) && path.Ext(op.Path) == segmentSuffix }
 
 func TestSyncAdvancesDurableEnd(t *testing.T) {
-	e := newEnv(t, vfs.NewMem())
+	e := newEnv(t, vfstest.NewMem())
 	l := e.open()
 	mustAppend(t, l, batchSpec{records: 3})
 	if b := l.Bounds(); b.DurableEnd != 0 {
@@ -44,8 +44,8 @@ func TestSyncAdvancesDurableEnd(t *testing.T) {
 
 // After a failed sync, all changes are rejected, reads still work, and previously synced records survive a crash.
 func TestFailedSyncStopsTheLog(t *testing.T) {
-	mem := vfs.NewMem()
-	disk := vfs.NewFault(mem)
+	mem := vfstest.NewMem()
+	disk := vfstest.NewFault(mem)
 	e := newEnv(t, disk)
 	l := e.open()
 	first := batchSpec{}.input(t)
@@ -56,7 +56,7 @@ func TestFailedSyncStopsTheLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustAppend(t, l, batchSpec{})
-	disk.Add(vfs.Rule{Match: isSegmentSync, Nth: 1, Err: syscall.EIO})
+	disk.Add(vfstest.Rule{Match: isSegmentSync, Nth: 1, Err: syscall.EIO})
 	if _, err := l.SyncNow(); errcode.Of(err) != errcode.StorageFailed || !errors.Is(err, ErrFailed) ||
 		!errors.Is(err, syscall.EIO) {
 		t.Fatalf("the failing sync: %v", err)
@@ -101,10 +101,10 @@ func TestFailedSyncStopsTheLog(t *testing.T) {
 // TestGroupCommit checks that appends made during a sync share the next sync.
 func TestGroupCommit(t *testing.T) {
 	const producers = 16
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	var syncs atomic.Int64
 	gate := make(chan struct{})
-	mem.SetHook(func(op vfs.Op) {
+	mem.SetHook(func(op vfstest.Op) {
 		if isSegmentSync(op) && syncs.Add(1) == 1 {
 			<-gate // block the first sync until all producers have appended
 		}

@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
 
 // TestRequestSync checks that a requested sync runs in the background and calls OnDurable.
 func TestRequestSync(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withMode(SyncOnCommit))
+	e := newEnv(t, vfstest.NewMem(), withMode(SyncOnCommit))
 	reports := make(chan durableReport, 100)
 	l, err := Open(Options{
 		Shared: e.shared, Dir: testDir, Shard: testShard, Name: "n", Config: e.config,
@@ -44,9 +44,9 @@ func TestRequestSync(t *testing.T) {
 
 // TestPeriodicSync checks that the syncer syncs dirty logs and no others.
 func TestPeriodicSync(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	synced := make(chan string, 1000)
-	mem.SetHook(func(op vfs.Op) {
+	mem.SetHook(func(op vfstest.Op) {
 		if isSegmentSync(op) {
 			synced <- op.Path
 		}
@@ -104,7 +104,7 @@ func openDirtyLogs(t *testing.T, e *env) []*Log {
 }
 
 func TestManyDirtyLogsUseSyncfs(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	e := newEnv(t, mem)
 	all := openDirtyLogs(t, e)
 	// A log that is already being synced is skipped and rescheduled.
@@ -112,9 +112,9 @@ func TestManyDirtyLogsUseSyncfs(t *testing.T) {
 	mustAppend(t, busy, batchSpec{})
 	busy.sync.running = true
 	var syncfsCalls, files int
-	mem.SetHook(func(op vfs.Op) {
+	mem.SetHook(func(op vfstest.Op) {
 		switch {
-		case op.Kind == vfs.OpSyncfs:
+		case op.Kind == vfstest.OpSyncfs:
 			syncfsCalls++
 		case isSegmentSync(op):
 			files++
@@ -148,12 +148,12 @@ func TestManyDirtyLogsUseSyncfs(t *testing.T) {
 
 // After a syncfs error, each log is synced individually, and only those with errors fail.
 func TestSyncfsErrorFallsBackToFileSyncs(t *testing.T) {
-	disk := vfs.NewFault(vfs.NewMem())
+	disk := vfstest.NewFault(vfstest.NewMem())
 	e := newEnv(t, disk)
 	all := openDirtyLogs(t, e)
 	bad := "data/shards/topic/7/00000000000000000000.log"
-	disk.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpSyncfs }, Nth: 1, Err: syscall.EIO})
-	disk.Add(vfs.Rule{Match: func(op vfs.Op) bool { return isSegmentSync(op) && op.Path == bad }, Err: syscall.EIO})
+	disk.Add(vfstest.Rule{Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpSyncfs }, Nth: 1, Err: syscall.EIO})
+	disk.Add(vfstest.Rule{Match: func(op vfstest.Op) bool { return isSegmentSync(op) && op.Path == bad }, Err: syscall.EIO})
 	e.shared.Syncer.syncDirty()
 	for i, l := range all {
 		_, err := l.Append(batchSpec{}.input(t))
@@ -170,7 +170,7 @@ func TestSyncfsErrorFallsBackToFileSyncs(t *testing.T) {
 }
 
 func TestPeriodicSyncWithoutSyncfs(t *testing.T) {
-	e := newEnv(t, &countingFS{FS: vfs.NewMem()})
+	e := newEnv(t, &countingFS{FS: vfstest.NewMem()})
 	all := openDirtyLogs(t, e)
 	e.shared.Syncer.syncDirty()
 	for i, l := range all {
@@ -185,7 +185,7 @@ func TestPeriodicSyncWithoutSyncfs(t *testing.T) {
 
 // A log can still be closed cleanly if the syncer was closed before serving its request.
 func TestSyncerCloseWithQueuedSync(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withMode(SyncOnCommit))
+	e := newEnv(t, vfstest.NewMem(), withMode(SyncOnCommit))
 	l := e.open()
 	mustAppend(t, l, batchSpec{})
 	l.RequestSync() // stays queued, because the syncer is not started

@@ -11,7 +11,7 @@ import (
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -142,7 +142,7 @@ func TestTailCacheDrop(t *testing.T) {
 // Reads must match the model while another log's appends evict cached batches.
 func TestReadsDuringTailCacheEviction(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 9))
-	e := newEnv(t, vfs.NewMem(), withShared(func(s *Shared) { s.Tail = NewTailCache(nil, 20_000, s.Pool, nil) }))
+	e := newEnv(t, vfstest.NewMem(), withShared(func(s *Shared) { s.Tail = NewTailCache(nil, 20_000, s.Pool, nil) }))
 	a, b := e.open(), e.openAt("data/shards/topic/1", 1)
 	m := newModel()
 	for range 600 {
@@ -209,7 +209,7 @@ func TestIdleTailCacheShrinksWhenOtherComponentsNeedMemory(t *testing.T) {
 }
 
 func TestCompactionInvalidatesTailCache(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withConfig(enableCompaction),
+	e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction),
 		func(e *env) { e.shared.Tail = NewTailCache(nil, 0, e.shared.Pool, testMetrics) })
 	l := e.open()
 	for _, value := range []string{"1", "2", "3"} {

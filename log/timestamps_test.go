@@ -6,7 +6,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -34,7 +34,7 @@ func batchWithTimestamps(
 func TestTimestampLookup(t *testing.T) {
 	for seed := range uint64(8) {
 		rnd := rand.New(rand.NewPCG(seed, 11))
-		e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 1500 }))
+		e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 1500 }))
 		l := e.open()
 		var all []int64
 		for range 60 {
@@ -124,7 +124,7 @@ func checkMax(t *testing.T, l *Log, all []int64, start, limit ids.Offset) {
 }
 
 func TestTimestampLookupInEmptyLog(t *testing.T) {
-	l := newEnv(t, vfs.NewMem()).open()
+	l := newEnv(t, vfstest.NewMem()).open()
 	if _, ok, err := l.OffsetForTime(0, 10); ok || err != nil {
 		t.Error(ok, err)
 	}
@@ -143,7 +143,7 @@ func TestTimestampLookupInEmptyLog(t *testing.T) {
 }
 
 func TestTimestampLookupReportsCorruption(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	e := newEnv(t, disk)
 	l := e.open()
 	mustAppend(t, l, batchSpec{timestamp: 5000, size: 100})
@@ -161,7 +161,7 @@ func TestTimestampLookupReportsCorruption(t *testing.T) {
 
 func TestTimeLookupUsesHeaderOfUndecodableBatch(t *testing.T) {
 	for _, name := range []string{"oversized", "malformed"} {
-		l := newEnv(t, vfs.NewMem()).open()
+		l := newEnv(t, vfstest.NewMem()).open()
 		l.shared.MaxDecodedBytes = 1 << 10
 		if _, err := l.Append(undecodableBatches(t)[name]); err != nil {
 			t.Fatal(err)

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -47,7 +47,7 @@ func wantLastStable(t *testing.T, l *Log, highWatermark, want ids.Offset) {
 }
 
 func TestLastStableOffsetWaitsForCommittedMarkers(t *testing.T) {
-	e := newEnv(t, vfs.NewMem())
+	e := newEnv(t, vfstest.NewMem())
 	l := e.open()
 	beginTransaction(t, l, 1, "k", "v")
 	beginTransaction(t, l, 2, "k", "v")
@@ -69,7 +69,7 @@ func TestLastStableOffsetWaitsForCommittedMarkers(t *testing.T) {
 }
 
 func TestDelayedBatchesAndMarkersAreRejected(t *testing.T) {
-	l := newEnv(t, vfs.NewMem()).open()
+	l := newEnv(t, vfstest.NewMem()).open()
 	delayed := transactionalBatch(t, l, recordbatch.Producer{ID: 1}, "k", "v")
 	wantAppendError(t, l, AppendInput{Batch: delayed.Batch, Header: delayed.Header}, ErrUnverified)
 	wantAppendError(t, l, AppendInput{End: &EndTransaction{ProducerID: 1}}, nil)
@@ -93,7 +93,7 @@ func TestDelayedBatchesAndMarkersAreRejected(t *testing.T) {
 }
 
 func TestBumpedMarkerKeepsTheNextTransactionVerified(t *testing.T) {
-	l := newEnv(t, vfs.NewMem()).open()
+	l := newEnv(t, vfstest.NewMem()).open()
 	delayed := transactionalBatch(t, l, recordbatch.Producer{ID: 1}, "k", "v")
 	next := transactionalBatch(t, l, recordbatch.Producer{ID: 1, Epoch: 1}, "k", "v")
 	wantAppendError(t, l, AppendInput{End: &EndTransaction{ProducerID: 1, ProducerEpoch: 1, Bumped: true}}, nil)
@@ -102,7 +102,7 @@ func TestBumpedMarkerKeepsTheNextTransactionVerified(t *testing.T) {
 }
 
 func TestAbortedTransactionsSurviveTheLossOfDerivedFiles(t *testing.T) {
-	e := newEnv(t, vfs.NewMem())
+	e := newEnv(t, vfstest.NewMem())
 	l := e.open()
 	beginTransaction(t, l, 1, "k", "v")
 	beginTransaction(t, l, 2, "k", "v")
@@ -130,7 +130,7 @@ func TestAbortedTransactionsSurviveTheLossOfDerivedFiles(t *testing.T) {
 }
 
 func TestOpenTransactionOutlivesExpiryEvictionAndRetention(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withShared(func(s *Shared) { s.MaxProducers = 1 }),
+	e := newEnv(t, vfstest.NewMem(), withShared(func(s *Shared) { s.MaxProducers = 1 }),
 		withConfig(func(c *Config) { c.RetentionAge = time.Hour }))
 	l := e.open()
 	beginTransaction(t, l, 1, "k", "v")
@@ -146,7 +146,7 @@ func TestOpenTransactionOutlivesExpiryEvictionAndRetention(t *testing.T) {
 }
 
 func TestCompactionDropsAbortedRecordsAndThenTheirMarkers(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withConfig(enableCompaction), withConfig(func(c *Config) { c.MaxCompactionLag = time.Millisecond }))
+	e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction), withConfig(func(c *Config) { c.MaxCompactionLag = time.Millisecond }))
 	l := e.open()
 	beginTransaction(t, l, 1, "k", "committed")
 	endTransaction(t, l, 1, true)

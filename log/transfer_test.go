@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"testing"
 
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -21,7 +21,7 @@ func TestInvalidTransferChangesNothing(t *testing.T) {
 		"checksum":              {End: 4, Chunks: then(corrupt)},
 		"incomplete batch":      {End: 4, Chunks: then(corrupt[:40])},
 	} {
-		l := newEnv(t, vfs.NewMem()).open()
+		l := newEnv(t, vfstest.NewMem()).open()
 		if err := l.AppendTransfer(&transfer); err == nil || l.Bounds().End != 0 {
 			t.Errorf("%s: error %v, %+v", name, err, l.Bounds())
 		}
@@ -29,7 +29,7 @@ func TestInvalidTransferChangesNothing(t *testing.T) {
 }
 
 func TestTransferResumesInsideFilledGap(t *testing.T) {
-	l := newEnv(t, vfs.NewMem()).open()
+	l := newEnv(t, vfstest.NewMem()).open()
 	mustAppend(t, l, batchSpec{records: 2, epoch: 3})
 	if err := l.AppendTransfer(&Transfer{From: 2, End: 9, Chunks: []Chunk{{Data: recordbatch.Empty(0, 9, 3)}}}); err != nil {
 		t.Fatal(err)

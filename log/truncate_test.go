@@ -10,12 +10,12 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
 func TestAdvanceStart(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	e := newEnv(t, disk)
 	l := fiveSegmentLog(t, e)
 	var out *errcode.RangeError
@@ -67,7 +67,7 @@ func TestTruncate(t *testing.T) {
 	}
 	for _, tc := range tests {
 		t.Run(tc.name, func(t *testing.T) {
-			disk := vfs.NewMem()
+			disk := vfstest.NewMem()
 			e := newEnv(t, disk)
 			l := fiveSegmentLog(t, e)
 			want := mustReadAll(t, l, 0)[:tc.want/4]
@@ -95,7 +95,7 @@ func TestTruncate(t *testing.T) {
 			check(l, tc.want+2)
 		})
 	}
-	e := newEnv(t, vfs.NewMem())
+	e := newEnv(t, vfstest.NewMem())
 	l := fiveSegmentLog(t, e)
 	if err := l.AdvanceStart(9); err != nil {
 		t.Fatal(err)
@@ -108,7 +108,7 @@ func TestTruncate(t *testing.T) {
 
 // Concurrent DeleteRecords requests can reach the journal in either order.
 func TestLateLowerStartOffsetDoesNotRestoreRecords(t *testing.T) {
-	e := newEnv(t, vfs.NewMem())
+	e := newEnv(t, vfstest.NewMem())
 	l := e.open()
 	mustAppend(t, l, batchSpec{records: 100})
 	if err := l.AdvanceStart(90); err != nil {
@@ -133,7 +133,7 @@ func TestTruncateRejectsCompactedRecords(t *testing.T) {
 
 // Syncs that overlap a truncation must finish, and must not mark removed records as durable.
 func TestTruncateDuringSyncs(t *testing.T) {
-	e := newEnv(t, vfs.NewMem())
+	e := newEnv(t, vfstest.NewMem())
 	l := e.open()
 	for i := range ids.Offset(100) {
 		var wg sync.WaitGroup
@@ -157,7 +157,7 @@ func TestTruncateDuringSyncs(t *testing.T) {
 // A sync that finished after the truncation would vouch for new records at the removed offsets.
 func TestTruncateWaitsForARunningSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newEnv(t, vfs.NewMem()).open()
+		l := newEnv(t, vfstest.NewMem()).open()
 		mustAppend(t, l, batchSpec{})
 		mustAppend(t, l, batchSpec{})
 		l.beginSync()
@@ -173,7 +173,7 @@ func TestTruncateWaitsForARunningSync(t *testing.T) {
 }
 
 func TestFailedTruncationIsReportedBeforeTheFirstAppend(t *testing.T) {
-	disk := vfs.NewFault(vfs.NewMem())
+	disk := vfstest.NewFault(vfstest.NewMem())
 	e := newEnv(t, disk)
 	l := e.open()
 	appendMany(t, l, 4)
@@ -181,7 +181,7 @@ func TestFailedTruncationIsReportedBeforeTheFirstAppend(t *testing.T) {
 		t.Fatal(err)
 	}
 	l, e.durable = e.open(), nil
-	disk.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpTruncate }, Nth: 1, Err: syscall.EIO})
+	disk.Add(vfstest.Rule{Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpTruncate }, Nth: 1, Err: syscall.EIO})
 	err := l.TruncateTo(l.Bounds().End - 1)
 	if !errors.Is(err, ErrFailed) || len(e.durable) != 1 || !errors.Is(e.durable[0].err, ErrFailed) {
 		t.Errorf("TruncateTo returned %v and reported %v", err, e.durable)
@@ -189,7 +189,7 @@ func TestFailedTruncationIsReportedBeforeTheFirstAppend(t *testing.T) {
 }
 
 func TestCorruptEpochIsDetectedAfterATruncationAndACrash(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withMode(SyncOnCommit))
+	e := newEnv(t, vfstest.NewMem(), withMode(SyncOnCommit))
 	l := e.open()
 	batches := appendMany(t, l, 3)
 	last, _ := recordbatch.ParseHeader(batches[2])
@@ -197,12 +197,12 @@ func TestCorruptEpochIsDetectedAfterATruncationAndACrash(t *testing.T) {
 		t.Fatal(err)
 	}
 	// The journal has only the rewound mark, which lacks a checksum.
-	e = newEnv(t, e.fs.(*vfs.Mem).ProcessKillImage(), withMode(SyncOnCommit))
+	e = newEnv(t, e.fs.(*vfstest.Mem).ProcessKillImage(), withMode(SyncOnCommit))
 	e.open()
 	if err := e.journal.WriteMarks(); err != nil {
 		t.Fatal(err)
 	}
-	p := newTestReplica(t, e.fs.(*vfs.Mem))
+	p := newTestReplica(t, e.fs.(*vfstest.Mem))
 	p.flip(segmentFiles(t, p.fs)[0], segmentHeaderBytes+len(batches[0])+14)
 	if _, err := p.tryOpen(); !errors.As(err, new(*CorruptionError)) {
 		t.Errorf("got %v, want a CorruptionError", err)

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 )
 
@@ -44,7 +44,7 @@ func TestFollowerDeletesOnFullDisk(t *testing.T) {
 	s, m := newRetainedScenario(t)
 	follower := s.node(3).process
 	s.must(follower.logs[m.id].Sync())
-	follower.fs.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpWrite }, Err: syscall.ENOSPC})
+	follower.fs.Add(vfstest.Rule{Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpWrite }, Err: syscall.ENOSPC})
 	follower.manager.SetHealth(DiskFailing)
 	m.writeCommitted() // every later message carries records that the follower cannot store
 	before := follower.logs[m.id].Bounds().SizeBytes

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
 )
@@ -71,7 +71,7 @@ func TestLeaderWithAFailedSyncAcknowledgesNothing(t *testing.T) {
 
 func TestCommitNeedsOneFollowerThatCanWrite(t *testing.T) {
 	s, m := newManualScenario(t)
-	full := vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpWrite }, Err: syscall.ENOSPC}
+	full := vfstest.Rule{Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpWrite }, Err: syscall.ENOSPC}
 	s.node(2).process.fs.Add(full)
 	m.writeCommitted()
 	s.node(3).process.fs.Add(full)
@@ -87,7 +87,7 @@ func TestCommitNeedsOneFollowerThatCanWrite(t *testing.T) {
 func (s *simulation) exhaustDisks(brokers ...ids.BrokerID) {
 	for _, b := range brokers {
 		p := s.node(b).process
-		p.fs.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpWrite }, Err: syscall.ENOSPC})
+		p.fs.Add(vfstest.Rule{Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpWrite }, Err: syscall.ENOSPC})
 		p.manager.SetHealth(DiskFailing)
 	}
 }

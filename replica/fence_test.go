@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -133,7 +133,7 @@ func TestLeaderIgnoresTheStartOffsetOfADivergedFollower(t *testing.T) {
 	s.isolateOnly(1)
 	s.monitorPaused = true // a leader that is marked as unreachable would give way
 	n := s.node(1)
-	s.rollBack(n, func() { n.disk = vfs.NewMem() })
+	s.rollBack(n, func() { n.disk = vfstest.NewMem() })
 	s.runFor(10 * time.Second)
 	s.must(n.process.Open(m.id))
 	m.write()

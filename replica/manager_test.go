@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -134,7 +134,7 @@ func TestFollowerKeepsConflictingCommittedRecordsUnlessRecovering(t *testing.T) 
 	s.monitorPaused = true // a leader that is marked as unreachable would give way
 	s.isolateOnly(1)
 	s.node(1).process.kill()
-	s.node(1).disk = vfs.NewMem()
+	s.node(1).disk = vfstest.NewMem()
 	s.node(1).start(keepDisk)
 	s.runFor(10 * time.Second)
 	s.heal()

@@ -5,7 +5,7 @@ import (
 
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
 )
@@ -49,7 +49,7 @@ type dropCounter struct {
 }
 
 func (*dropCounter) LogOptions(ids.ShardID) log.Options {
-	return log.Options{Shared: &log.Shared{FS: vfs.NewMem()}}
+	return log.Options{Shared: &log.Shared{FS: vfstest.NewMem()}}
 }
 
 func (d *dropCounter) Drop(ids.ShardID) error {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
@@ -174,7 +174,7 @@ func (s *simulation) crashDuringIO(p *simProcess) {
 		return
 	}
 	countdown := 1 + s.rnd.IntN(200)
-	p.disk.SetHook(func(vfs.Op) {
+	p.disk.SetHook(func(vfstest.Op) {
 		if countdown--; countdown == 0 {
 			s.crash(p)
 		}
@@ -197,8 +197,8 @@ func (s *simulation) shutDown(p *simProcess) {
 
 // fillDisk makes writes to segments fail for a while. The node notices after a delay.
 func (s *simulation) fillDisk(p *simProcess) {
-	isWrite := func(op vfs.Op) bool { return op.Kind == vfs.OpWrite }
-	p.fs.Add(vfs.Rule{Match: isWrite, Err: syscall.ENOSPC, ShortWrite: true})
+	isWrite := func(op vfstest.Op) bool { return op.Kind == vfstest.OpWrite }
+	p.fs.Add(vfstest.Rule{Match: isWrite, Err: syscall.ENOSPC, ShortWrite: true})
 	s.after(s.upTo(time.Second), p, func() {
 		p.manager.SetHealth(DiskFailing)
 		s.after(s.upTo(3*time.Second), p, func() {

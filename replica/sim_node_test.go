@@ -9,7 +9,7 @@ import (
 	"github.com/felixlog/felix/controller/liveness"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/metadata"
@@ -22,7 +22,7 @@ type simNode struct {
 	broker      ids.BrokerID
 	incarnation uint64
 	directory   int // changes when the disk is wiped
-	disk        *vfs.Mem
+	disk        *vfstest.Mem
 	process     *simProcess // the latest, which may be dead
 	// unnoticedLoss exempts the node from the checks of the metadata, which does not know that it has lost records.
 	unnoticedLoss bool
@@ -32,7 +32,7 @@ type simNode struct {
 type simProcess struct {
 	*simNode
 	manager *Manager
-	fs      *vfs.Fault
+	fs      *vfstest.Fault
 	shared  *log.Shared
 	logs    map[ids.ShardID]*log.Log
 
@@ -88,10 +88,10 @@ func (n *simNode) start(fate diskFate) {
 	case loseUnsynced:
 		n.disk = n.disk.CrashImage(s.rnd)
 	case wipeDisk:
-		n.disk, n.directory = vfs.NewMem(), n.directory+1
+		n.disk, n.directory = vfstest.NewMem(), n.directory+1
 	}
 	p := &simProcess{
-		simNode: n, fs: vfs.NewFault(n.disk), logs: map[ids.ShardID]*log.Log{}, peers: map[ids.BrokerID]*simPeer{},
+		simNode: n, fs: vfstest.NewFault(n.disk), logs: map[ids.ShardID]*log.Log{}, peers: map[ids.BrokerID]*simPeer{},
 		clockRate: 0.8 + 0.45*s.rnd.Float64(),
 	}
 	s.must(errors.Join(p.fs.MkdirAll("data", 0o700), p.fs.SyncDir(".")))

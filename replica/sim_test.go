@@ -16,7 +16,7 @@ import (
 	"github.com/felixlog/felix/controller/liveness"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -134,7 +134,7 @@ func newSimulation(t testing.TB, seed uint64, nodes int, commitOnSync bool) *sim
 	s.electController()
 	s.repeat(2*liveness.TickInterval, math.MaxInt, s.stepMonitor)
 	for i := range nodes {
-		n := &simNode{sim: s, name: ids.NodeID(fmt.Sprint("node-", i+1)), disk: vfs.NewMem()}
+		n := &simNode{sim: s, name: ids.NodeID(fmt.Sprint("node-", i+1)), disk: vfstest.NewMem()}
 		n.start(keepDisk)
 		s.nodes = append(s.nodes, n)
 	}

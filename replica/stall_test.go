@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -121,8 +121,8 @@ func TestMoveOffFullDisksKeepsWhatTheQueueLogHasCommitted(t *testing.T) {
 	m.writeCommitted()
 	s.converge()
 	exhaust := func(b ids.BrokerID, kind ids.LogKind) {
-		s.node(b).process.fs.Add(vfs.Rule{Err: syscall.ENOSPC, Match: func(op vfs.Op) bool {
-			return op.Kind == vfs.OpWrite && strings.HasPrefix(op.Path, simDir(m.id.WithKind(kind))+"/")
+		s.node(b).process.fs.Add(vfstest.Rule{Err: syscall.ENOSPC, Match: func(op vfstest.Op) bool {
+			return op.Kind == vfstest.OpWrite && strings.HasPrefix(op.Path, simDir(m.id.WithKind(kind))+"/")
 		}})
 	}
 	exhaust(2, ids.RecordLog)

@@ -12,7 +12,7 @@ import (
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/metadata"
@@ -30,7 +30,7 @@ func (m fixedMetadata) Propose(context.Context, metadata.Command) (metadata.Resu
 var crashTopicID = ids.TopicID{1}
 
 // startGroups starts a broker on disk and a group coordinator on top of it.
-func startGroups(t *testing.T, disk *vfs.Mem, mode log.SyncMode) (*broker.Broker, *groups.Coordinator) {
+func startGroups(t *testing.T, disk *vfstest.Mem, mode log.SyncMode) (*broker.Broker, *groups.Coordinator) {
 	t.Helper()
 	const self = 1
 	b := metadata.NewBuilder(metadata.NewImage(nil))
@@ -115,7 +115,7 @@ func awaitCallback[T any](t *testing.T, call func(done func(T))) T {
 func TestGroupStateSurvivesPowerLoss(t *testing.T) {
 	for seed := range uint64(5) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			disk := vfs.NewMem()
+			disk := vfstest.NewMem()
 			_, c := startGroups(t, disk, log.SyncOnCommit)
 			k := groups.Key{Tenant: "t", Group: "g"}
 			joined := awaitCallback(t, func(done func(*groups.JoinResult)) {

@@ -12,7 +12,7 @@ import (
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
@@ -27,7 +27,7 @@ type crashNode struct {
 	txns   *txn.Service
 }
 
-func startCrashNode(t *testing.T, disk *vfs.Mem) *crashNode {
+func startCrashNode(t *testing.T, disk *vfstest.Mem) *crashNode {
 	n := &crashNode{t: t}
 	n.broker, n.groups = startGroups(t, disk, log.SyncPeriodic)
 	n.txns = txn.NewService(txn.ServiceOptions{
@@ -97,7 +97,7 @@ func TestTransactionSurvivesPowerFailureAfterEachStep(t *testing.T) {
 	}
 	for seed := range uint64(4) {
 		synctest.Test(t, func(t *testing.T) {
-			disk, rnd := vfs.NewMem(), rand.New(rand.NewPCG(seed, 0))
+			disk, rnd := vfstest.NewMem(), rand.New(rand.NewPCG(seed, 0))
 			for _, step := range steps {
 				step(t.Context(), startCrashNode(t, disk))
 				disk = disk.CrashImage(rnd)

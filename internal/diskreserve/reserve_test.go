@@ -7,11 +7,12 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
 
 // volume simulates a disk on which capacity units are available for ballast.
 type volume struct {
-	*vfs.Fault
+	*vfstest.Fault
 	capacity     int64
 	limitsInodes bool // instead of bytes
 }
@@ -39,7 +40,7 @@ func (v *volume) open(t *testing.T) *Reserve {
 
 func TestReserveFollowsFreeSpace(t *testing.T) {
 	for _, inodes := range []bool{false, true} {
-		v := &volume{Fault: vfs.NewFault(vfs.NewMem()), capacity: 100, limitsInodes: inodes}
+		v := &volume{Fault: vfstest.NewFault(vfstest.NewMem()), capacity: 100, limitsInodes: inodes}
 		r := v.open(t)
 		for _, step := range []struct {
 			name                      string
@@ -71,8 +72,8 @@ func TestReserveFollowsFreeSpace(t *testing.T) {
 // out of file descriptors does not make it full.
 func TestOnlyLackOfSpaceRejectsRecords(t *testing.T) {
 	for cause, want := range map[error]bool{syscall.EDQUOT: true, syscall.EMFILE: false} {
-		rule := vfs.Rule{Err: cause, Nth: 20, Sticky: true, Match: func(op vfs.Op) bool { return op.Kind == vfs.OpOpen }}
-		v := &volume{Fault: vfs.NewFault(vfs.NewMem(), rule), capacity: 100}
+		rule := vfstest.Rule{Err: cause, Nth: 20, Sticky: true, Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpOpen }}
+		v := &volume{Fault: vfstest.NewFault(vfstest.NewMem(), rule), capacity: 100}
 		r := v.open(t)
 		for range 2 {
 			if r.Check(); r.Full() != want {

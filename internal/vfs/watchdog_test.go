@@ -3,7 +3,7 @@ package vfs
 import "testing"
 
 func TestWatchdogDistinguishesBusyFromStalled(t *testing.T) {
-	w := NewWatchdog(NewMem())
+	w := NewWatchdog(OS{})
 	call := w.begin()
 	for range 5 {
 		if w.Stalled() {

@@ -5,13 +5,13 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/errcode"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
 
 func TestCheckpointResumesAfterDescriptorsReturn(t *testing.T) {
-	disk := vfs.NewFault(newDisk(t))
+	disk := vfstest.NewFault(newDisk(t))
 	j := open(t, disk, Options{CheckpointBytes: 1})
-	disk.Add(vfs.Rule{Err: syscall.EMFILE, Match: func(op vfs.Op) bool { return op.Kind == vfs.OpSyncDir }})
+	disk.Add(vfstest.Rule{Err: syscall.EMFILE, Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpSyncDir }})
 	if err := j.SetStart(shard(1), 1); err != nil { // durable before the checkpoint starts
 		t.Fatal(err)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -28,9 +29,9 @@ func shard(n int) ids.ShardID {
 	return ids.ShardID{Topic: ids.TopicID{byte(n % 3), 1}, Partition: int32(n)}
 }
 
-func newDisk(t testing.TB) *vfs.Mem {
+func newDisk(t testing.TB) *vfstest.Mem {
 	t.Helper()
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	if err := errors.Join(disk.MkdirAll("data", 0o755), disk.SyncDir(".")); err != nil {
 		t.Fatal(err)
 	}
@@ -172,8 +173,8 @@ func TestWriteMarksDoesNotSync(t *testing.T) {
 	disk := newDisk(t)
 	j := open(t, disk, Options{})
 	syncs := 0
-	disk.SetHook(func(op vfs.Op) {
-		if op.Kind == vfs.OpDatasync || op.Kind == vfs.OpSync {
+	disk.SetHook(func(op vfstest.Op) {
+		if op.Kind == vfstest.OpDatasync || op.Kind == vfstest.OpSync {
 			syncs++
 		}
 	})
@@ -239,8 +240,8 @@ func TestGroupCommit(t *testing.T) {
 	j := open(t, disk, Options{})
 	gate := make(chan struct{})
 	var once sync.Once
-	disk.SetHook(func(op vfs.Op) {
-		if op.Kind == vfs.OpDatasync {
+	disk.SetHook(func(op vfstest.Op) {
+		if op.Kind == vfstest.OpDatasync {
 			once.Do(func() { <-gate })
 		}
 	})
@@ -350,14 +351,14 @@ func checkCommitOffsets(fs vfs.FS, commits *[4]ids.Offset) error {
 }
 
 func TestCommittedUpdatesSurviveIOErrors(t *testing.T) {
-	probe := vfs.NewFault(newDisk(t))
+	probe := vfstest.NewFault(newDisk(t))
 	if err := runWorkload(probe, func(int, ids.Offset) {}); err != nil {
 		t.Fatal(err)
 	}
 	for n := int64(1); n <= probe.Calls(); n++ {
-		for _, rule := range []vfs.Rule{{Nth: n, Err: syscall.EIO}, {Nth: n, Err: syscall.ENOSPC, ShortWrite: true}, {Nth: n, Err: syscall.EIO, Sticky: true}} {
+		for _, rule := range []vfstest.Rule{{Nth: n, Err: syscall.EIO}, {Nth: n, Err: syscall.ENOSPC, ShortWrite: true}, {Nth: n, Err: syscall.EIO, Sticky: true}} {
 			disk := newDisk(t)
-			faulty := vfs.NewFault(disk, rule)
+			faulty := vfstest.NewFault(disk, rule)
 			var commits [4]ids.Offset
 			err := runWorkload(faulty, func(n int, commit ids.Offset) { commits[n] = commit })
 			if err == nil {
@@ -376,13 +377,13 @@ func TestCommittedUpdatesSurviveIOErrors(t *testing.T) {
 func TestCommittedUpdatesSurviveCrashes(t *testing.T) {
 	disk := newDisk(t)
 	type crashPoint struct {
-		disk    *vfs.Mem
+		disk    *vfstest.Mem
 		commits [4]ids.Offset
 	}
 	var points []crashPoint
 	var commits [4]ids.Offset
 	n := uint64(0)
-	disk.SetHook(func(vfs.Op) {
+	disk.SetHook(func(vfstest.Op) {
 		points = append(points, crashPoint{disk.ProcessKillImage(), commits})
 		for range 5 {
 			n++
@@ -399,8 +400,8 @@ func TestCommittedUpdatesSurviveCrashes(t *testing.T) {
 			t.Fatalf("crash point %d: %v", i, err)
 		}
 		if i%5 == 0 { // also crash during recovery
-			var inner []*vfs.Mem
-			again.SetHook(func(vfs.Op) { n++; inner = append(inner, again.CrashImage(rand.New(rand.NewPCG(3, n)))) })
+			var inner []*vfstest.Mem
+			again.SetHook(func(vfstest.Op) { n++; inner = append(inner, again.CrashImage(rand.New(rand.NewPCG(3, n)))) })
 			if _, err := Open(again, dir, Options{}); err != nil {
 				t.Fatal(err)
 			}
@@ -477,9 +478,9 @@ func TestCorruptionIsNeverSilent(t *testing.T) {
 }
 
 func TestFailedSyncIsPermanent(t *testing.T) {
-	disk := vfs.NewFault(newDisk(t))
+	disk := vfstest.NewFault(newDisk(t))
 	j := open(t, disk, Options{})
-	disk.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpDatasync }, Nth: 1, Err: syscall.EIO})
+	disk.Add(vfstest.Rule{Match: func(op vfstest.Op) bool { return op.Kind == vfstest.OpDatasync }, Nth: 1, Err: syscall.EIO})
 	if err := j.SetCommit(shard(1), 5); !errors.Is(err, ErrFailed) || !errors.Is(err, syscall.EIO) {
 		t.Fatalf("%v", err)
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -80,7 +80,7 @@ type simulation struct {
 const recordsPerBatch = 2
 
 func (s *simulation) openLog() (*log.Log, *log.Syncer) {
-	disk, syncer := vfs.NewMem(), log.NewSyncer(log.SyncNone, time.Hour, 1)
+	disk, syncer := vfstest.NewMem(), log.NewSyncer(log.SyncNone, time.Hour, 1)
 	j, err := journal.Open(disk, "/journal", journal.Options{})
 	must(s.t, err)
 	l, err := log.Open(log.Options{

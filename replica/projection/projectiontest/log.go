@@ -9,7 +9,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
@@ -76,7 +76,7 @@ func (noFiles) Drop(ids.ShardID) error   { return nil }
 func (noFiles) Reopen(ids.ShardID) error { return errors.ErrUnsupported }
 
 func (noFiles) LogOptions(ids.ShardID) log.Options {
-	return log.Options{Shared: &log.Shared{FS: vfs.NewMem()}}
+	return log.Options{Shared: &log.Shared{FS: vfstest.NewMem()}}
 }
 
 // Term returns the current term. Use it for NewHost.

@@ -1,4 +1,4 @@
-package vfs_test
+package vfstest_test
 
 import (
 	"errors"
@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
 
 // callEveryOp performs one file system call of each kind and returns the first error.
@@ -44,13 +45,13 @@ func callEveryOp(fsys vfs.FS) error {
 }
 
 func TestFaultCanFailEveryOperation(t *testing.T) {
-	healthy := vfs.NewFault(vfs.NewMem())
+	healthy := vfstest.NewFault(vfstest.NewMem())
 	if err := callEveryOp(healthy); err != nil {
 		t.Fatal(err)
 	}
-	kinds := map[vfs.OpKind]bool{}
+	kinds := map[vfstest.OpKind]bool{}
 	for n := int64(1); n <= healthy.Calls(); n++ {
-		faulty := vfs.NewFault(vfs.NewMem(), vfs.Rule{Nth: n, Err: syscall.EIO})
+		faulty := vfstest.NewFault(vfstest.NewMem(), vfstest.Rule{Nth: n, Err: syscall.EIO})
 		err := callEveryOp(faulty)
 		var pathErr *os.PathError
 		if !errors.Is(err, syscall.EIO) || !errors.As(err, &pathErr) {
@@ -68,20 +69,20 @@ func TestFaultCanFailEveryOperation(t *testing.T) {
 			t.Errorf("call %d: error %v for %v", n, pathErr, fired[0])
 		}
 	}
-	if want := int(vfs.OpPreallocate); len(kinds) != want {
+	if want := int(vfstest.OpPreallocate); len(kinds) != want {
 		t.Errorf("%d kinds of calls failed, want all %d: %v", len(kinds), want, kinds)
 	}
 }
 
 func TestFaultRules(t *testing.T) {
-	fsys := vfs.NewFault(vfs.NewMem())
+	fsys := vfstest.NewFault(vfstest.NewMem())
 	a := mustOpen(t, fsys, "a", os.O_RDWR|os.O_CREATE)
 	b := mustOpen(t, fsys, "b", os.O_RDWR|os.O_CREATE)
-	writes := func(path string) func(vfs.Op) bool {
-		return func(op vfs.Op) bool { return op.Kind == vfs.OpWrite && op.Path == path }
+	writes := func(path string) func(vfstest.Op) bool {
+		return func(op vfstest.Op) bool { return op.Kind == vfstest.OpWrite && op.Path == path }
 	}
-	fsys.Add(vfs.Rule{Match: writes("a"), Nth: 2, Sticky: true, Err: syscall.ENOSPC})
-	fsys.Add(vfs.Rule{Match: writes("b"), Nth: 2, Err: syscall.EIO})
+	fsys.Add(vfstest.Rule{Match: writes("a"), Nth: 2, Sticky: true, Err: syscall.ENOSPC})
+	fsys.Add(vfstest.Rule{Match: writes("b"), Nth: 2, Err: syscall.EIO})
 	write := func(f vfs.File) error { _, err := f.WriteAt([]byte("x"), 0); return err }
 	for i, want := range []struct{ a, b error }{
 		{nil, nil},
@@ -99,10 +100,10 @@ func TestFaultRules(t *testing.T) {
 	if err := write(a); err != nil {
 		t.Errorf("after Clear: %v", err)
 	}
-	want := []vfs.Op{
-		{Kind: vfs.OpWrite, Path: "a", Len: 1},
-		{Kind: vfs.OpWrite, Path: "b", Len: 1},
-		{Kind: vfs.OpWrite, Path: "a", Len: 1},
+	want := []vfstest.Op{
+		{Kind: vfstest.OpWrite, Path: "a", Len: 1},
+		{Kind: vfstest.OpWrite, Path: "b", Len: 1},
+		{Kind: vfstest.OpWrite, Path: "a", Len: 1},
 	}
 	if diff := cmp.Diff(want, fsys.Fired()); diff != "" {
 		t.Error(diff)
@@ -110,11 +111,11 @@ func TestFaultRules(t *testing.T) {
 }
 
 func TestFaultShortWrite(t *testing.T) {
-	mem := vfs.NewMem()
-	fsys := vfs.NewFault(mem)
+	mem := vfstest.NewMem()
+	fsys := vfstest.NewFault(mem)
 	f := mustOpen(t, fsys, "f", os.O_RDWR|os.O_CREATE)
-	isWrite := func(op vfs.Op) bool { return op.Kind == vfs.OpWrite }
-	fsys.Add(vfs.Rule{Match: isWrite, Err: syscall.ENOSPC, ShortWrite: true})
+	isWrite := func(op vfstest.Op) bool { return op.Kind == vfstest.OpWrite }
+	fsys.Add(vfstest.Rule{Match: isWrite, Err: syscall.ENOSPC, ShortWrite: true})
 	n, err := f.WriteAt([]byte("abcdef"), 0)
 	if n != 3 || !errors.Is(err, syscall.ENOSPC) {
 		t.Errorf("WriteAt = %d, %v", n, err)
@@ -125,16 +126,16 @@ func TestFaultShortWrite(t *testing.T) {
 }
 
 func TestFaultFailedSyncLosesWrites(t *testing.T) {
-	mem := vfs.NewMem()
-	fsys := vfs.NewFault(mem)
+	mem := vfstest.NewMem()
+	fsys := vfstest.NewFault(mem)
 	f := mustOpen(t, fsys, "f", os.O_RDWR|os.O_CREATE)
 	mustWrite(t, f, 0, "old")
 	if err := errors.Join(f.Sync(), fsys.SyncDir("/")); err != nil {
 		t.Fatal(err)
 	}
 	mustWrite(t, f, 0, "new!")
-	isSync := func(op vfs.Op) bool { return op.Kind == vfs.OpDatasync }
-	fsys.Add(vfs.Rule{Match: isSync, Nth: 1, Err: syscall.EIO})
+	isSync := func(op vfstest.Op) bool { return op.Kind == vfstest.OpDatasync }
+	fsys.Add(vfstest.Rule{Match: isSync, Nth: 1, Err: syscall.EIO})
 	if err := f.Datasync(); !errors.Is(err, syscall.EIO) {
 		t.Fatal(err)
 	}
@@ -150,9 +151,9 @@ func TestFaultFailedSyncLosesWrites(t *testing.T) {
 }
 
 func TestFaultCloseStillCloses(t *testing.T) {
-	fsys := vfs.NewFault(vfs.NewMem())
+	fsys := vfstest.NewFault(vfstest.NewMem())
 	f := mustOpen(t, fsys, "f", os.O_RDWR|os.O_CREATE)
-	fsys.Add(vfs.Rule{Nth: 1, Err: syscall.EIO})
+	fsys.Add(vfstest.Rule{Nth: 1, Err: syscall.EIO})
 	if err := f.Close(); !errors.Is(err, syscall.EIO) {
 		t.Errorf("Close = %v", err)
 	}

@@ -1,4 +1,4 @@
-package vfs_test
+package vfstest_test
 
 import (
 	"math/rand/v2"
@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
 
 // readTree maps each path in fsys to its contents, or to "dir" for a directory.
@@ -37,7 +38,7 @@ func readTree(t *testing.T, fsys vfs.FS) map[string]string {
 }
 
 // crashOutcomes simulates n power losses and returns the distinct resulting file trees.
-func crashOutcomes(t *testing.T, m *vfs.Mem, n int) []map[string]string {
+func crashOutcomes(t *testing.T, m *vfstest.Mem, n int) []map[string]string {
 	t.Helper()
 	var out []map[string]string
 	for seed := range uint64(n) {
@@ -50,7 +51,7 @@ func crashOutcomes(t *testing.T, m *vfs.Mem, n int) []map[string]string {
 }
 
 func TestCrashKeepsSyncedData(t *testing.T) {
-	m := vfs.NewMem()
+	m := vfstest.NewMem()
 	if err := m.MkdirAll("d", 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -85,7 +86,7 @@ func TestCrashKeepsSyncedData(t *testing.T) {
 }
 
 func TestCrashTearsUnsyncedWrites(t *testing.T) {
-	m := vfs.NewMem()
+	m := vfstest.NewMem()
 	f := mustOpen(t, m, "f", os.O_RDWR|os.O_CREATE)
 	mustWrite(t, f, 0, strings.Repeat("a", 1024))
 	if err := f.Sync(); err != nil {
@@ -135,7 +136,7 @@ func shorten(s string) string {
 }
 
 func TestCrashTruncation(t *testing.T) {
-	m := vfs.NewMem()
+	m := vfstest.NewMem()
 	f := mustOpen(t, m, "f", os.O_RDWR|os.O_CREATE)
 	mustWrite(t, f, 0, "0123456789")
 	if err := f.Sync(); err != nil {
@@ -163,7 +164,7 @@ func TestCrashTruncation(t *testing.T) {
 }
 
 func TestCrashRename(t *testing.T) {
-	m := vfs.NewMem()
+	m := vfstest.NewMem()
 	for _, name := range []string{"old", "new"} {
 		f := mustOpen(t, m, name, os.O_RDWR|os.O_CREATE)
 		mustWrite(t, f, 0, name)
@@ -197,7 +198,7 @@ func TestCrashRename(t *testing.T) {
 }
 
 func TestCrashRenameAcrossDirectories(t *testing.T) {
-	m := vfs.NewMem()
+	m := vfstest.NewMem()
 	for _, dir := range []string{"a", "b"} {
 		if err := m.MkdirAll(dir, 0o755); err != nil {
 			t.Fatal(err)
@@ -227,7 +228,7 @@ func TestCrashRenameAcrossDirectories(t *testing.T) {
 }
 
 func TestCrashRemove(t *testing.T) {
-	m := vfs.NewMem()
+	m := vfstest.NewMem()
 	if err := m.MkdirAll("d", 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -261,7 +262,7 @@ func TestCrashRemove(t *testing.T) {
 }
 
 func TestCrashImageIsDeterministic(t *testing.T) {
-	m := vfs.NewMem()
+	m := vfstest.NewMem()
 	for _, name := range []string{"a", "b", "c"} {
 		f := mustOpen(t, m, name, os.O_RDWR|os.O_CREATE)
 		mustWrite(t, f, 0, strings.Repeat(name, 5000))
@@ -276,7 +277,7 @@ func TestCrashImageIsDeterministic(t *testing.T) {
 }
 
 func TestProcessKillImageIsIndependent(t *testing.T) {
-	m := vfs.NewMem()
+	m := vfstest.NewMem()
 	f := mustOpen(t, m, "f", os.O_RDWR|os.O_CREATE)
 	mustWrite(t, f, 0, "before")
 	killed := m.ProcessKillImage()
@@ -292,7 +293,7 @@ func TestProcessKillImageIsIndependent(t *testing.T) {
 }
 
 func TestProcessKillKeepsWritesUnsynced(t *testing.T) {
-	m := vfs.NewMem()
+	m := vfstest.NewMem()
 	f := mustOpen(t, m, "f", os.O_RDWR|os.O_CREATE)
 	mustWrite(t, f, 0, "page cache")
 	killed := m.ProcessKillImage()
@@ -310,9 +311,9 @@ func TestProcessKillKeepsWritesUnsynced(t *testing.T) {
 }
 
 func TestHookSeesEveryChange(t *testing.T) {
-	m := vfs.NewMem()
+	m := vfstest.NewMem()
 	var got []string
-	m.SetHook(func(op vfs.Op) {
+	m.SetHook(func(op vfstest.Op) {
 		if !op.Kind.Mutates() {
 			t.Errorf("hook after %v", op)
 		}

@@ -1,4 +1,4 @@
-package vfs
+package vfstest
 
 import (
 	"errors"
@@ -6,10 +6,12 @@ import (
 	"os"
 	"syscall"
 	"testing"
+
+	"github.com/felixlog/felix/internal/vfs"
 )
 
 // writeUnsynced writes a file without syncing it.
-func writeUnsynced(t *testing.T, fs FS, name, content string) {
+func writeUnsynced(t *testing.T, fs vfs.FS, name, content string) {
 	t.Helper()
 	f, err := fs.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
@@ -21,7 +23,7 @@ func writeUnsynced(t *testing.T, fs FS, name, content string) {
 	}
 }
 
-func content(t *testing.T, fs FS, name string) string {
+func content(t *testing.T, fs vfs.FS, name string) string {
 	t.Helper()
 	f, err := fs.OpenFile(name, os.O_RDONLY, 0)
 	if err != nil {
@@ -78,19 +80,19 @@ func TestVolumeSyncMakesAllFilesDurable(t *testing.T) {
 
 func TestOSVolumeSync(t *testing.T) {
 	dir := t.TempDir()
-	w, err := OS{}.OpenVolume(dir)
-	if errors.Is(err, ErrNoSyncfs) {
+	w, err := vfs.OS{}.OpenVolume(dir)
+	if errors.Is(err, vfs.ErrNoSyncfs) {
 		t.Log("syncfs is not supported on this system")
 		return
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	writeUnsynced(t, OS{}, dir+"/x", "one")
+	writeUnsynced(t, vfs.OS{}, dir+"/x", "one")
 	if err := errors.Join(w.Sync(), w.Close()); err != nil {
 		t.Error(err)
 	}
-	if _, err := (OS{}).OpenVolume(dir + "/none"); !errors.Is(err, os.ErrNotExist) {
+	if _, err := (vfs.OS{}).OpenVolume(dir + "/none"); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("%v", err)
 	}
 }

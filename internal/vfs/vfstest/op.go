@@ -1,4 +1,4 @@
-package vfs
+package vfstest
 
 // OpKind names a method of FS or File.
 type OpKind uint8

@@ -1,10 +1,12 @@
-package vfs
+package vfstest
 
 import (
 	"io"
 	"os"
 	"sync/atomic"
 	"syscall"
+
+	"github.com/felixlog/felix/internal/vfs"
 )
 
 // memNode is a file or a directory. Everything is guarded by Mem.mu.
@@ -211,4 +213,4 @@ func (f *memFile) dropUnsynced() {
 }
 
 // PageCache implements File. It returns nil.
-func (*memFile) PageCache() PageCache { return nil }
+func (*memFile) PageCache() vfs.PageCache { return nil }

@@ -1,4 +1,4 @@
-package vfs_test
+package vfstest_test
 
 import (
 	"errors"
@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/internal/vfs/vfstest"
 )
 
 // forEachFS runs test against each FS implementation in a new directory.
@@ -24,8 +25,8 @@ func forEachFS(t *testing.T, test func(t *testing.T, fsys vfs.FS, dir string)) {
 		fs   func() vfs.FS
 	}{
 		{"os", func() vfs.FS { return vfs.OS{} }},
-		{"mem", func() vfs.FS { return vfs.NewMem() }},
-		{"fault", func() vfs.FS { return vfs.NewFault(vfs.NewMem()) }},
+		{"mem", func() vfs.FS { return vfstest.NewMem() }},
+		{"fault", func() vfs.FS { return vfstest.NewFault(vfstest.NewMem()) }},
 	} {
 		t.Run(impl.name, func(t *testing.T) {
 			dir, fsys := t.TempDir(), impl.fs()
@@ -288,7 +289,7 @@ func TestMemMatchesOS(t *testing.T) {
 	for seed := range uint64(20) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			dir := t.TempDir()
-			mem := vfs.NewMem()
+			mem := vfstest.NewMem()
 			if err := mem.MkdirAll(dir, 0o755); err != nil {
 				t.Fatal(err)
 			}

@@ -1,9 +1,11 @@
-package vfs
+package vfstest
 
 import (
 	"os"
 	"slices"
 	"sync"
+
+	"github.com/felixlog/felix/internal/vfs"
 )
 
 // Rule selects the calls that a Fault fails and the error they return.
@@ -24,7 +26,7 @@ type Rule struct {
 // except for short writes and Close. If the inner FS is a Mem, a failed Sync or Datasync also discards the pending
 // writes, as the kernel may.
 type Fault struct {
-	inner FS
+	inner vfs.FS
 
 	mu    sync.Mutex
 	calls int64
@@ -38,13 +40,13 @@ type ruleState struct {
 	matches int64
 }
 
-var _ FS = (*Fault)(nil)
+var _ vfs.FS = (*Fault)(nil)
 
 // unsyncedDropper is implemented by Mem's files and volumes to simulate the data loss caused by a failed sync.
 type unsyncedDropper interface{ dropUnsynced() }
 
 // NewFault returns a Fault over inner with the given rules.
-func NewFault(inner FS, rules ...Rule) *Fault {
+func NewFault(inner vfs.FS, rules ...Rule) *Fault {
 	f := &Fault{inner: inner}
 	for _, r := range rules {
 		f.Add(r)
@@ -116,7 +118,7 @@ func (r *Rule) wrap(op Op) error {
 }
 
 // OpenFile implements FS.
-func (f *Fault) OpenFile(name string, flag int, perm os.FileMode) (File, error) {
+func (f *Fault) OpenFile(name string, flag int, perm os.FileMode) (vfs.File, error) {
 	if err := f.injectedError(Op{Kind: OpOpen, Path: name}); err != nil {
 		return nil, err
 	}
@@ -160,7 +162,7 @@ func (f *Fault) MkdirAll(name string, perm os.FileMode) error {
 }
 
 // ReadDir implements FS.
-func (f *Fault) ReadDir(name string) ([]DirEntry, error) {
+func (f *Fault) ReadDir(name string) ([]vfs.DirEntry, error) {
 	if err := f.injectedError(Op{Kind: OpReadDir, Path: name}); err != nil {
 		return nil, err
 	}
@@ -168,9 +170,9 @@ func (f *Fault) ReadDir(name string) ([]DirEntry, error) {
 }
 
 // Stat implements FS.
-func (f *Fault) Stat(name string) (Info, error) {
+func (f *Fault) Stat(name string) (vfs.Info, error) {
 	if err := f.injectedError(Op{Kind: OpStat, Path: name}); err != nil {
-		return Info{}, err
+		return vfs.Info{}, err
 	}
 	return f.inner.Stat(name)
 }
@@ -186,7 +188,7 @@ func (f *Fault) SyncDir(name string) error {
 // faultFile is a File opened through a Fault.
 type faultFile struct {
 	fs    *Fault
-	inner File
+	inner vfs.File
 	name  string
 }
 
@@ -277,4 +279,4 @@ func (f *faultFile) Preallocate(off, n int64) error {
 }
 
 // PageCache implements File. It returns nil, so that every read can fail.
-func (*faultFile) PageCache() PageCache { return nil }
+func (*faultFile) PageCache() vfs.PageCache { return nil }

@@ -1,4 +1,4 @@
-package vfs
+package vfstest
 
 import (
 	"errors"
@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+
+	"github.com/felixlog/felix/internal/vfs"
 )
 
 // Mem is an in-memory FS for tests that tracks which changes have been synced. It stores up to three copies of each
@@ -21,7 +23,7 @@ type Mem struct {
 	hook     func(Op)
 }
 
-var _ FS = (*Mem)(nil)
+var _ vfs.FS = (*Mem)(nil)
 
 // entryOp is an unsynced directory change. A rename removes one entry and adds another atomically.
 type entryOp struct {
@@ -119,7 +121,7 @@ func (m *Mem) changeEntryLocked(op entryOp) {
 }
 
 // OpenFile implements FS.
-func (m *Mem) OpenFile(name string, flag int, _ os.FileMode) (File, error) {
+func (m *Mem) OpenFile(name string, flag int, _ os.FileMode) (vfs.File, error) {
 	f, changed, err := m.openFile(name, flag)
 	if err != nil {
 		return nil, &os.PathError{Op: "open", Path: name, Err: err}
@@ -293,7 +295,7 @@ func (m *Mem) mkdirAll(name string) error {
 }
 
 // ReadDir implements FS.
-func (m *Mem) ReadDir(name string) ([]DirEntry, error) {
+func (m *Mem) ReadDir(name string) ([]vfs.DirEntry, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	n, err := m.lookupLocked(splitName(name))
@@ -303,22 +305,22 @@ func (m *Mem) ReadDir(name string) ([]DirEntry, error) {
 	if err != nil {
 		return nil, &os.PathError{Op: "open", Path: name, Err: err}
 	}
-	entries := make([]DirEntry, 0, len(n.entries))
+	entries := make([]vfs.DirEntry, 0, len(n.entries))
 	for _, child := range sortedNames(n.entries) {
-		entries = append(entries, DirEntry{Name: child, IsDir: n.entries[child].dir})
+		entries = append(entries, vfs.DirEntry{Name: child, IsDir: n.entries[child].dir})
 	}
 	return entries, nil
 }
 
 // Stat implements FS.
-func (m *Mem) Stat(name string) (Info, error) {
+func (m *Mem) Stat(name string) (vfs.Info, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	n, err := m.lookupLocked(splitName(name))
 	if err != nil {
-		return Info{}, &os.PathError{Op: "stat", Path: name, Err: err}
+		return vfs.Info{}, &os.PathError{Op: "stat", Path: name, Err: err}
 	}
-	return Info{Size: int64(len(n.data)), IsDir: n.dir}, nil
+	return vfs.Info{Size: int64(len(n.data)), IsDir: n.dir}, nil
 }
 
 // SyncDir implements FS.
