@@ -36,7 +36,9 @@ func (t Table) StartBurst(calls []*Call, pending *sync.WaitGroup) {
 		}
 		return nil
 	})
-	t.store.reclaim()
+	if !t.durable {
+		t.store.reclaim()
+	}
 }
 
 // startCall executes c, or returns false to skip it.

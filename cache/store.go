@@ -35,8 +35,8 @@ type StoreOptions struct {
 	// UniqueVersions reports whether every node can read records that have a version base. Until then, a version is a
 	// plain offset, which a log that loses records reuses.
 	UniqueVersions func() bool
-	// Memory is charged for durable caches, watches and pending writes. One tenant's indexes can use four fifths of
-	// what is free in it, and values a quarter.
+	// Memory is charged for durable caches, watches and pending writes. One tenant's indexes can use half of what is
+	// free in it, and values a quarter.
 	Memory *budget.Budget
 	// EvictableMemory is charged for the entries of in-memory caches.
 	EvictableMemory *budget.Budget
@@ -130,7 +130,7 @@ func (s *Store) acquireIndex(tenant string) *budget.Budget {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.tenants[tenant] == nil {
-		s.tenants[tenant] = &tenantIndex{Budget: s.opts.Memory.Fraction(80)}
+		s.tenants[tenant] = &tenantIndex{Budget: s.opts.Memory.Fraction(50)}
 	}
 	s.tenants[tenant].machines++
 	return s.tenants[tenant].Budget

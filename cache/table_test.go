@@ -221,14 +221,14 @@ func TestMemoryPressure(t *testing.T) {
 				found++
 			}
 		}
-		if used := c.store.opts.Memory.Used(); used > limit*2/3 || found == 0 || (found == keys) != durable {
+		if used := c.store.opts.Memory.Used(); used > limit/2 || found == 0 || (found == keys) != durable {
 			t.Errorf("durable=%v: found %d of %d keys, using %d bytes", durable, found, keys, used)
 		}
 	}
 }
 
 func TestFullIndexRejectsOnlyNewKeys(t *testing.T) {
-	c := newTable(t, projectiontest.NewLog(), true, 2*itemOverhead) // one key
+	c := newTable(t, projectiontest.NewLog(), true, 4*itemOverhead) // one key
 	c.run(Request{Op: Put, Key: "a"})
 	if _, err := c.Do(t.Context(), Request{Op: Put, Key: "b"}); !errors.Is(err, errNoMemory) {
 		t.Errorf("got %v, want %v", err, errNoMemory)

@@ -125,6 +125,15 @@ func (c Component) minLimit(total int64) int64 {
 		// A publisher may send its whole buffer on many QUIC streams at once. Streams that wait for memory occupy their
 		// connection's receive window and can block the others. See docs/design/flow-control.md.
 		return min(total/4, 32<<20)
+	case KafkaConnections, KafkaResponses:
+		// Stalled native clients can overdraw these shares, which must not disconnect or starve Kafka clients.
+		return total / 100 * 4
+	case Producers, CommittedOffsets:
+		// Clients do not retry the errors of the following components, and producers expire early near their limit. A
+		// full cache or a burst of buffers must cause neither.
+		return total / 100 * 4
+	case GroupMembers, Queues:
+		return total / 100 * 2
 	default:
 		return 0
 	}

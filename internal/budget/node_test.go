@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// testTotal is large enough that no component's minLimit exceeds its reservation.
+// testTotal is large enough that the minimum limits in bytes do not matter.
 const (
 	testTotal   = 100 << 30
 	testPercent = testTotal / 100
@@ -42,6 +42,20 @@ func TestOverdrawnComponentDoesNotStarveOthers(t *testing.T) {
 			if c != full && !n.Share(c).TryAcquire(reservedPercent*testPercent) {
 				t.Errorf("%v took the reservation of %v", full, c)
 			}
+		}
+	}
+}
+
+func TestOverdrawnCachesAndSubscribersDoNotRejectKafkaClients(t *testing.T) {
+	n := NewNode(testTotal)
+	for _, c := range []Component{DurableCaches, SubscriberQueues, NativeConnections} {
+		n.Share(c).Charge(40 * testPercent)
+	}
+	for c, percent := range map[Component]int64{
+		KafkaConnections: 4, KafkaResponses: 4, Producers: 4, CommittedOffsets: 4, GroupMembers: 2, Queues: 2,
+	} {
+		if !n.Share(c).TryAcquire(percent * testPercent) {
+			t.Errorf("%v cannot use %d %% of the budget", c, percent)
 		}
 	}
 }

@@ -47,9 +47,9 @@ func (q *frameQueue) pop(dst []*frame, maxBytes int) []*frame {
 func dynamicQueueLimit(tenant *budget.Budget) int64 { return 4*tenant.Available() - tenant.Used() }
 
 // overdrawn reports whether subscriber queues are so far over their memory budget that even an empty queue must reject
-// f. That is the case if other frames exceed the limit by twice the guarantee and f's tenant holds more than an eighth
-// of the guarantee. It happens when many stalled subscribers each hold a different frame.
+// f. That is the case if other frames exceed the limit by the guarantee and f's tenant holds more than an eighth of
+// it. It happens when many stalled subscribers each hold a different frame.
 func overdrawn(f *frame) bool {
 	guarantee, own := f.memory.Guarantee(), f.memoryBytes()
-	return f.memory.Available()+own < -2*guarantee && f.memory.Used()-own > guarantee/8
+	return f.memory.Available()+own < -guarantee && f.memory.Used()-own > guarantee/8
 }
