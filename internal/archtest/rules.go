@@ -68,7 +68,7 @@ func peerCalls(s source) []string {
 			return true
 		}
 		receiver := strings.ToLower(types.ExprString(sel.X))
-		isRequest := slices.Contains([]string{"Handle", "HandleOrdered", "Call", "Send"}, sel.Sel.Name)
+		isRequest := sel.Sel.Name == "Handle" || sel.Sel.Name == "Call"
 		switch {
 		case s.pkg == "server" && receiver == "rpc" && sel.Sel.Name == "NewMethod":
 			out = append(out, s.position(sel.Pos())+": declare the call in the package that owns its state")

@@ -11,7 +11,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// sendQueueLength is how many requests may wait for a connection's writer before Send blocks.
+// sendQueueLength is how many requests may wait for a connection's writer before Call blocks.
 const sendQueueLength = 16
 
 type destination struct {
@@ -31,53 +31,25 @@ type client struct {
 	pending map[uint64]chan<- message
 }
 
-// Pending is a request that awaits its response.
-type Pending struct {
-	client   *client
-	id       uint64
-	response chan message
-}
-
-// Call sends a request to a service of node at addr and waits for the response. It never retries. The error wraps
-// ErrNotSent or ErrNoResponse. After ErrNoResponse, request may still be in use and must not be
-// modified.
+// Call sends a request to a service of node at addr and waits for the response. It connects if necessary, and never
+// retries. The handler inherits the deadline of ctx. The error wraps ErrNotSent or ErrNoResponse. After ErrNoResponse,
+// request may still be in use and must not be modified.
 func (t *Transport) Call(ctx context.Context, node ids.NodeID, addr, service string, request []byte) ([]byte, error) {
-	p, err := t.Send(ctx, node, addr, service, request)
-	if err != nil {
-		return nil, err
-	}
-	return p.Wait(ctx)
-}
-
-// Send is the first half of Call. It connects if necessary and queues the request. The handler inherits the deadline
-// of ctx. Requests to one destination arrive in the order of the Send calls, except that a request that ends with
-// ErrNoResponse may be lost or overtaken. Every error wraps ErrNotSent.
-func (t *Transport) Send(ctx context.Context, node ids.NodeID, addr, service string, request []byte) (*Pending, error) {
-	p, err := t.client(destination{node, addr, service}).send(ctx, request)
+	c, response := t.client(destination{node, addr, service}), make(chan message, 1)
+	id, err := c.send(ctx, request, response)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotSent, err)
 	}
-	return p, nil
-}
-
-// Wait returns the response. It must be called at most once.
-func (p *Pending) Wait(ctx context.Context) ([]byte, error) {
-	var m message
-	var cause error
 	select {
-	case m = <-p.response:
+	case m := <-response:
+		return m.body, nil
 	case <-ctx.Done():
-		cause = ctx.Err()
-	case <-p.client.ctx.Done():
-		cause = context.Cause(p.client.ctx)
+	case <-c.ctx.Done():
 	}
-	if cause != nil {
-		if p.client.remove(p.id) != nil {
-			return nil, fmt.Errorf("%w: %w", ErrNoResponse, cause)
-		}
-		m = <-p.response // it arrived in the meantime
+	if c.remove(id) != nil {
+		return nil, fmt.Errorf("%w: %w", ErrNoResponse, c.err(ctx))
 	}
-	return m.body, nil
+	return (<-response).body, nil // it arrived in the meantime
 }
 
 // client returns the current client for d. It connects in the background, so that callers with short deadlines do not
@@ -128,9 +100,10 @@ func (t *Transport) runClient(c *client, d destination) error {
 	}
 }
 
-func (c *client) send(ctx context.Context, body []byte) (*Pending, error) {
+// send queues a request, whose response will arrive on response.
+func (c *client) send(ctx context.Context, body []byte, response chan<- message) (id uint64, _ error) {
 	if err := checkSize(body); err != nil {
-		return nil, err
+		return 0, err
 	}
 	select {
 	case <-c.connected:
@@ -138,26 +111,25 @@ func (c *client) send(ctx context.Context, body []byte) (*Pending, error) {
 	case <-ctx.Done():
 	}
 	if err := c.err(ctx); err != nil {
-		return nil, err
+		return 0, err
 	}
-	p := &Pending{client: c, response: make(chan message, 1)}
 	c.mu.Lock()
 	c.lastID++
-	p.id = c.lastID
-	c.pending[p.id] = p.response
+	id = c.lastID
+	c.pending[id] = response
 	c.mu.Unlock()
-	m := message{id: p.id, body: body}
+	m := message{id: id, body: body}
 	if deadline, ok := ctx.Deadline(); ok {
 		m.timeoutMs = uint32(min(max(time.Until(deadline).Milliseconds()+1, 1), math.MaxUint32))
 	}
 	select {
 	case c.queue <- m:
-		return p, nil
+		return id, nil
 	case <-c.ctx.Done():
 	case <-ctx.Done():
 	}
-	c.remove(p.id)
-	return nil, c.err(ctx)
+	c.remove(id)
+	return 0, c.err(ctx)
 }
 
 // err returns the connection's failure, or else the error of ctx.

@@ -3,40 +3,33 @@ package peer_test
 import (
 	"context"
 	"errors"
-	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/peer/peertest"
 )
 
-func TestRequestsArriveInOrderAndCompleteInAnyOrder(t *testing.T) {
+func TestRequestsCompleteInAnyOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.NewNetwork(t)
 		a, b := network.Start("a"), network.Start("b")
-		var responders []func([]byte)
-		b.HandleOrdered("s", func(_ context.Context, _ *peer.Conn, _ []byte, respond func([]byte)) {
-			responders = append(responders, respond)
+		b.Handle("s", func(_ context.Context, _ *peer.Conn, request []byte) []byte {
+			time.Sleep(time.Duration(100-request[0]) * time.Millisecond)
+			return request
 		})
-		var pending []*peer.Pending
-		for range 100 {
-			p, err := a.Send(t.Context(), "b", b.Addr(), "s", nil)
-			if err != nil {
-				t.Fatal(err)
-			}
-			pending = append(pending, p)
+		var calls sync.WaitGroup
+		for i := range byte(100) {
+			calls.Go(func() {
+				if got, err := a.Call(t.Context(), "b", b.Addr(), "s", []byte{i}); err != nil || got[0] != i {
+					t.Errorf("request %d: got %v, %v", i, got, err)
+				}
+			})
 		}
-		synctest.Wait()
-		for i, respond := range slices.Backward(responders) {
-			respond([]byte{byte(i)})
-		}
-		for i, p := range pending {
-			if got, err := p.Wait(t.Context()); err != nil || int(got[0]) != i {
-				t.Fatalf("request %d: got %v, %v", i, got, err)
-			}
-		}
+		calls.Wait()
 	})
 }
 
@@ -50,7 +43,8 @@ func TestCallReportsWhetherTheHandlerMayHaveRun(t *testing.T) {
 				t.Fatalf("got %v, want %v", err, want)
 			}
 		}
-		stop := b.Handle("s", func(ctx context.Context, _ *peer.Conn, _ []byte) []byte {
+		expect("b", peer.ErrNoService)
+		b.Handle("s", func(ctx context.Context, _ *peer.Conn, _ []byte) []byte {
 			network.Isolate("b")
 			<-ctx.Done()
 			return nil
@@ -59,8 +53,6 @@ func TestCallReportsWhetherTheHandlerMayHaveRun(t *testing.T) {
 		expect("b", peer.ErrNoResponse)
 		expect("b", peer.ErrNotSent)
 		network.Heal("b")
-		stop()
-		expect("b", peer.ErrNoService)
 		b.Handle("s", echo)
 		expect("b", nil)
 	})

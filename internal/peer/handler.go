@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"sync"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -21,49 +20,11 @@ const (
 // closes. The response must not be modified afterward. It must not exceed MaxMessageBytes.
 type Handler func(ctx context.Context, from *Conn, request []byte) []byte
 
-// OrderedHandler is like Handler, but the next request of the connection waits until it returns. It must call respond
-// exactly once, at any time and from any goroutine. respond does not block.
-type OrderedHandler func(ctx context.Context, from *Conn, request []byte, respond func([]byte))
-
-// Handle serves each request for service in its own goroutine. stop removes the service, closes its connections and
-// waits for h to return. Close does the same for all services.
-func (t *Transport) Handle(service string, h Handler) (stop func()) {
-	var running sync.WaitGroup
-	stopReading := t.HandleOrdered(service,
-		func(ctx context.Context, from *Conn, request []byte, respond func([]byte)) {
-			running.Add(1)
-			t.wg.Go(func() {
-				defer running.Done()
-				respond(h(ctx, from, request))
-			})
-		})
-	return func() {
-		stopReading()
-		running.Wait()
-	}
-}
-
-// HandleOrdered is like Handle, but calls h in the order in which the requests of a connection were sent.
-func (t *Transport) HandleOrdered(service string, h OrderedHandler) (stop func()) {
-	ctx, cancel := context.WithCancel(t.ctx)
-	var conns sync.WaitGroup
+// Handle serves each request for service in its own goroutine, until the Transport is closed.
+func (t *Transport) Handle(service string, h Handler) {
 	t.setService(service, func(c *Conn) {
 		defer func() { _ = c.Close() }()
-		t.mu.Lock() // orders Add before Wait
-		open := ctx.Err() == nil
-		if open {
-			conns.Add(1)
-			defer conns.Done()
-		}
-		t.mu.Unlock()
-		if open {
-			t.serveRequests(ctx, c, h)
-		}
-	})
-	return sync.OnceFunc(func() {
-		cancel()
-		t.setService(service, nil)
-		conns.Wait()
+		t.serveRequests(c, h)
 	})
 }
 
@@ -79,8 +40,8 @@ func (r response) write(w io.Writer) error {
 	return r.message.write(w)
 }
 
-func (t *Transport) serveRequests(ctx context.Context, c *Conn, h OrderedHandler) {
-	ctx, cancel := context.WithCancel(ctx)
+func (t *Transport) serveRequests(c *Conn, h Handler) {
+	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 	responses := make(chan response, maxInFlight)
@@ -100,7 +61,8 @@ func (t *Transport) serveRequests(ctx context.Context, c *Conn, h OrderedHandler
 		}
 		reqCtx, finish := requestContext(ctx, req)
 		t.metrics.requests.Inc()
-		h(reqCtx, c, req.body, func(body []byte) {
+		t.wg.Go(func() {
+			body := h(reqCtx, c, req.body)
 			finish()
 			t.metrics.requests.Dec()
 			responses <- response{message{id: req.id, body: body}, inFlight, weight}

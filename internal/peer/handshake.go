@@ -177,6 +177,9 @@ func (c *Conn) CheckController() error {
 	return CheckController(secure.ConnectionState().PeerCertificates[0])
 }
 
+// ReportDenial logs and counts a request that was denied because of err.
+func (c *Conn) ReportDenial(err error) { c.transport.reportRejection(c, err) }
+
 // authorize checks that the authenticated client of c may use the service that it requested.
 func (t *Transport) authorize(c *Conn) error {
 	if slices.Contains(t.opts.ControllerServices, c.remote.Service) {

@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"strings"
 
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
@@ -70,10 +71,41 @@ func (c Codec[T]) append(b []byte, v T) []byte {
 
 func (c Codec[T]) decode(b []byte, opts proto.UnmarshalOptions) (v T, _ error) {
 	m := c.message.New()
+	// An element takes at least two bytes, so a short message cannot have too many.
+	if len(b) > 2*maxElements && countElements(b, m.Descriptor()) > maxElements {
+		return v, errTooLarge
+	}
 	if opts.Unmarshal(b, m.Interface()) != nil || !c.binding.load(m, reflect.ValueOf(&v).Elem()) {
 		return *new(T), errMalformed
 	}
 	return v, nil
+}
+
+// maxElements limits the elements of all lists and maps in a message. An empty element takes two bytes on the wire and
+// up to 250 in memory, so the limit on the size of a message does not suffice.
+const maxElements = 1 << 20
+
+// countElements returns the number of list and map elements in the encoded message b, up to the first malformed field.
+// A packed list counts as one. The schema has no recursive messages, which limits the depth.
+func countElements(b []byte, d protoreflect.MessageDescriptor) (n int) {
+	for len(b) > 0 && n <= maxElements {
+		number, wireType, size := protowire.ConsumeField(b)
+		if size < 0 {
+			break
+		}
+		if field := d.Fields().ByNumber(number); field != nil {
+			if field.Cardinality() == protoreflect.Repeated {
+				n++
+			}
+			if field.Message() != nil && wireType == protowire.BytesType {
+				_, _, tagSize := protowire.ConsumeTag(b)
+				nested, _ := protowire.ConsumeBytes(b[tagSize:])
+				n += countElements(nested, field.Message())
+			}
+		}
+		b = b[size:]
+	}
+	return n
 }
 
 // binding copies between an addressable Go value and a message, or one field of it. load reports whether the input is

@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"bytes"
 	"reflect"
 	"testing"
 
@@ -47,6 +48,15 @@ func TestValuesRoundTrip(t *testing.T) {
 	roundTrip(t, usageCodec, map[string]map[string]testUsage{"\xff": {"": {CacheBytes: 1}}, "idle": {}})
 	roundTrip(t, shardCodec, ids.ShardID{Topic: ids.TopicID{15: 1}, Partition: -1, Kind: ids.QueueLog})
 	roundTrip(t, NewCodec[[]error]("MarkerResults"), []error{nil, errcode.New(errcode.NotReady, "later")})
+}
+
+func TestMessageWithTooManyElementsIsRejectedBeforeDecoding(t *testing.T) {
+	flood := bytes.Repeat([]byte{0x0a, 0}, maxElements+1)
+	var err error
+	if allocs := testing.AllocsPerRun(1, func() { _, err = resultsCodec.Decode(flood) }); err == nil || allocs > 100 {
+		t.Errorf("got %v after %v allocations", err, allocs)
+	}
+	roundTrip(t, resultsCodec, []testResult{{Result: testValue{Value: flood}}})
 }
 
 func TestValuesThatDoNotFitAreRejected(t *testing.T) {

@@ -164,6 +164,8 @@ func (e *Endpoint) serve(ctx context.Context, from *peer.Conn, request []byte) (
 	})
 	switch {
 	case denied:
+		from.ReportDenial(fmt.Errorf("%w: node %s called %s without the controller role",
+			peer.ErrCertificate, from.Node(), request[1:end]))
 		return []byte{statusDenied}
 	case status == statusFailed:
 		return errorCodec.append([]byte{statusFailed}, err)
