@@ -236,6 +236,60 @@ func TestWriteRollbackIsSynced(t *testing.T) {
 	}
 }
 
+// The rolled segment has no unsynced records, so only its pending truncation can get it scanned or synced.
+func TestLogOpensAfterAFailedWriteAtTheDurableMarkAndARoll(t *testing.T) {
+	must := func(errs ...error) {
+		t.Helper()
+		if err := errors.Join(errs...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	roll := func(l *Log) error {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		return l.rollLocked()
+	}
+	// Each case rolls the log, and returns the disk as it is before the power loss.
+	for name, proceed := range map[string]func(*env, *Log, *vfstest.Mem) *vfstest.Mem{
+		"no sync": func(_ *env, l *Log, mem *vfstest.Mem) *vfstest.Mem {
+			must(roll(l))
+			return mem
+		},
+		"sync after a restart": func(_ *env, l *Log, mem *vfstest.Mem) *vfstest.Mem {
+			must(roll(l))
+			mem = mem.ProcessKillImage()
+			e := newEnv(t, mem)
+			must(e.open().forceSync(), e.journal.Close())
+			return mem
+		},
+		"roll during a sync that cannot open the file": func(e *env, l *Log, mem *vfstest.Mem) *vfstest.Mem {
+			var job syncJob
+			must(l.planSync(&job), roll(l))
+			_ = l.finishSync(&job, false, syscall.EMFILE)
+			must(l.forceSync(), e.journal.Close())
+			return mem
+		},
+	} {
+		mem := vfstest.NewMem()
+		disk := vfstest.NewFault(mem)
+		e := newEnv(t, disk)
+		l := e.open()
+		want := appendMany(t, l, 2)
+		must(l.Sync(), e.journal.WriteMarks())
+		disk.Add(vfstest.Rule{Match: opIn(vfstest.OpWrite), Nth: 1, Err: syscall.ENOSPC, ShortWrite: true})
+		if _, err := l.Append(batchSpec{size: 4000}.input(t)); errcode.Of(err) != errcode.Overloaded {
+			t.Fatal(err)
+		}
+		mem = proceed(e, l, mem)
+		t.Run(name, func(t *testing.T) {
+			for seed := range uint64(200) {
+				after := newEnv(t, mem.CrashImage(rand.New(rand.NewPCG(9, seed)))).open()
+				wantBatches(t, mustReadAll(t, after, 0), want)
+			}
+		})
+	}
+}
+
 func TestSegmentRollsOnSizeAndAge(t *testing.T) {
 	e := newEnv(t, vfstest.NewMem(), withConfig(func(c *Config) { c.SegmentBytes, c.SegmentAge = 1000, time.Minute }))
 	l := e.open()

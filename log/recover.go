@@ -251,8 +251,8 @@ func (r *recovery) finishEmpty() (*recoveredState, error) {
 	return r.finish()
 }
 
-// firstSegmentToScan returns the index of the segment that contains the durable mark, or of the last segment if the
-// mark is unknown. With verifyAll it returns 0.
+// firstSegmentToScan returns the index of the first segment that may have data past the durable mark, or of the last
+// segment if the mark is unknown. With verifyAll it returns 0.
 func (r *recovery) firstSegmentToScan() int {
 	last := len(r.files) - 1
 	if r.verifyAll {
@@ -264,6 +264,13 @@ func (r *recovery) firstSegmentToScan() int {
 	i := 0
 	for i < last && r.files[i+1].base <= r.entry.Mark {
 		i++
+	}
+	// A segment that was rolled right at the mark may end in a failed write whose rollback was never synced. An index
+	// that matches the file's size rules that out.
+	if i > 0 && r.files[i-1].base == r.entry.MarkSegment && r.files[i].base == r.entry.Mark {
+		if _, err := r.usableIndex(&r.files[i-1], r.entry.Mark); err != nil {
+			return i - 1
+		}
 	}
 	return i
 }

@@ -76,9 +76,11 @@ func (l *Log) applyRecovery(r *recoveredState, sync func() error) error {
 	}
 	if n := len(r.segments); n > 0 {
 		l.active = r.segments[n-1]
-		// The previous process may have rolled back a failed write and exited before syncing.
+		// The previous process may have rolled back a failed write and exited before syncing, in any segment that was
+		// active since the mark was taken.
 		l.active.unsyncedTruncate = true
 		for _, s := range r.segments[:n-1] {
+			s.unsyncedTruncate = s.unsyncedTruncate || entry.MarkKnown && s.base >= entry.MarkSegment
 			s.rolled.Store(true)
 			l.addUnsyncedSegmentLocked(s)
 		}

@@ -275,6 +275,10 @@ func (l *Log) finishSync(job *syncJob, failed bool, err error) error {
 		l.dirtyDir = l.dirtyDir || job.dir
 		for _, s := range job.segments {
 			s.unsyncedTruncate = true
+			// A roll during the sync may have taken the segment for synced.
+			if s != l.active && !slices.Contains(l.unsynced, s) && slices.Contains(l.view.Load().segments, s) {
+				l.unsynced = append(l.unsynced, s)
+			}
 		}
 		l.markDirtyLocked()
 		l.shared.Syncer.retryLater(l)
