@@ -288,9 +288,13 @@ func (r *SegmentRepair) copy(t *Transfer, count int, acceptEmpty bool) (lossy bo
 	err = t.EachBatch(func(h recordbatch.Header, batch []byte) error {
 		base, next, epoch := ids.Offset(h.BaseOffset), ids.Offset(h.NextOffset()), ids.LeaderEpoch(h.LeaderEpoch)
 		recorded := r.epochs.at(max(base, r.next))
+		if recorded == ids.NoEpoch && h.RecordCount > 0 {
+			recorded = r.epochs.at(next - 1) // only its first records may be deleted
+		}
 		otherEpoch := base < r.end && recorded != ids.NoEpoch && recorded != epoch
 		// The history omits deleted batches. One whose epoch is too high would make recovery reject the next segment.
-		tooHigh := recorded == ids.NoEpoch && len(r.epochs) > 0 && epoch > r.epochs[0].epoch
+		deleted := recorded == ids.NoEpoch && len(r.epochs) > 0
+		tooHigh := deleted && epoch > r.epochs[0].epoch
 		wrongEpoch := epoch < r.epoch || otherEpoch || tooHigh
 		contiguous := base <= max(gapEnd, r.next) && next > max(base, r.next)
 		intact := recordbatch.CheckCRC(batch) == nil
@@ -312,7 +316,8 @@ func (r *SegmentRepair) copy(t *Transfer, count int, acceptEmpty bool) (lossy bo
 		case !whole: // the replicas divide a gap differently
 			batch = recordbatch.Empty(int64(r.next), int32(min(next, stop)-r.next), h.LeaderEpoch)
 		}
-		r.mayDiffer = r.mayDiffer || h.RecordCount == 0
+		// A deleted batch may be the damaged one: nothing else verifies its epoch, and no replica need have a copy.
+		r.mayDiffer = r.mayDiffer || h.RecordCount == 0 || deleted
 		r.write(batch)
 		return nil
 	})

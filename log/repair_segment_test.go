@@ -244,6 +244,40 @@ func TestRepairDropsADeletedBatchWithACorruptEpoch(t *testing.T) {
 	wantBatches(t, got, want[len(want)-len(got):])
 }
 
+func TestRepairCompletesIfOnlyTheChecksumRevealsACorruptEpoch(t *testing.T) {
+	// The second batch has the offsets 1 and 2. It is deleted in part, in full, or with its whole segment.
+	for _, start := range []ids.Offset{2, 3, 4} {
+		t.Run(fmt.Sprint("start=", start), func(t *testing.T) {
+			source := newEnv(t, vfstest.NewMem())
+			l := source.open()
+			for _, spec := range []batchSpec{{epoch: 2}, {epoch: 5, records: 2}, {epoch: 5}} {
+				mustAppend(t, l, spec)
+			}
+			rollAndSeal(t, l)
+			mustAppend(t, l, batchSpec{epoch: 5})
+			want := mustReadAll(t, l, 0)
+			if err := errors.Join(l.AdvanceStart(start), l.Close(true), source.journal.Close()); err != nil {
+				t.Fatal(err)
+			}
+			p, peer := newTestReplica(t, source.fs.(*vfstest.Mem)), newTestReplica(t, source.fs.(*vfstest.Mem))
+			p.l = p.open()
+			file := segmentFiles(t, p.fs)[0]
+			data := readFile(t, p.fs, file)
+			data[segmentHeaderBytes+len(want[0])+15] = 4 // still between the epochs of its neighbors
+			overwriteFile(t, p.fs, file, data)
+			var peers []*testReplica
+			if start == 2 {
+				peers = append(peers, peer)
+			}
+			if err := p.repairFrom(peers...); err != nil {
+				t.Fatal(err)
+			}
+			_, l = p.restart(p.l, true, withShared(func(s *Shared) { s.VerifyAllOnOpen = true }))
+			wantBatches(t, mustReadAll(t, l, start), want[start-1:])
+		})
+	}
+}
+
 func TestRepairedSegmentSurvivesACrashBeforeTheMarkIsWritten(t *testing.T) {
 	p := &testReplica{env: newEnv(t, vfstest.NewMem())}
 	p.l = p.open()
