@@ -206,7 +206,9 @@ func (l *link) tick() (active bool) {
 	if !l.peer.up.Load() {
 		return false
 	}
-	active = l.acked < l.sent || !l.heard || l.fetching || l.paused || l.health != Healthy
+	// The follower announces the end of these conditions only once, and that message may be lost or outdated.
+	awaitsRecovery := l.health != Healthy || l.noFailback && l.broker == s.assignment.Replicas[0]
+	active = l.acked < l.sent || !l.heard || l.fetching || l.paused || awaitsRecovery
 	if s.phase > fencing {
 		for k, r := range s.logs {
 			p := &l.logs[k]

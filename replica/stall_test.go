@@ -35,6 +35,20 @@ func TestLeaderWhoseRecordsAreDroppedGivesWayAndBacksOff(t *testing.T) {
 	s.converge()
 }
 
+func TestLeadershipReturnsAlthoughTheEndOfTheFailbackDelayIsNotDelivered(t *testing.T) {
+	s, m, _ := newScenario(t, metadata.ConsistencyQuorum, true)
+	preferred := s.node(1).process.manager
+	preferred.SetHealth(DiskFailing)
+	preferred.DelayFailback()
+	s.runUntil("a successor", 5*time.Second, func() bool { return m.leader().broker != 1 })
+	preferred.SetHealth(Healthy)
+	s.runUntil("the last tick of the delay", time.Minute, func() bool { return preferred.FailbackDelay() == TickInterval })
+	s.network.cut[route{1, m.leader().broker}] = true
+	s.runFor(3 * TickInterval) // too short for the failure detector
+	clear(s.network.cut)
+	s.runUntil("the failback", 5*time.Second, func() bool { return m.leader().broker == 1 })
+}
+
 func TestLeaderStaysIfItsRecordsReachOneFollower(t *testing.T) {
 	s, m, term := newScenario(t, metadata.ConsistencyQuorum, true)
 	s.network.narrow[route{1, 2}] = true
