@@ -3,6 +3,7 @@ package broker
 import (
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/replica"
 )
 
 func TestDeadLeaderIsSuspectedAndReplaced(t *testing.T) {
@@ -328,4 +330,69 @@ func TestUncommittedRecordStaysHiddenAfterRestartAndFailover(t *testing.T) {
 			t.Error("the record is readable after its leader returned")
 		}
 	})
+}
+
+func TestShardThatWaitsForADiskDoesNotDelayOthers(t *testing.T) {
+	const tailBytes = 64 << 10
+	for _, tc := range []struct {
+		name    string
+		node    ids.BrokerID
+		op      vfstest.OpKind
+		written bool // the slow shard already has records
+	}{
+		{"the leader reads", 1, vfstest.OpRead, true},
+		{"the follower opens the log", 2, vfstest.OpReadDir, false},
+		{"the follower creates the log", 2, vfstest.OpMkdirAll, false},
+		{"the follower writes", 2, vfstest.OpWrite, true},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			runCluster(t, log.SyncNone, quorumStream, func(t *testing.T, c *testCluster) {
+				c.configureBroker = func(o *Options) { o.Shared.Tail = log.NewTailCache(nil, tailBytes, o.Shared.Pool, nil) }
+				c.nodes[1].stop()
+				c.start(1)
+				c.converge()
+				leader := c.nodes[1]
+				// With two replicas, each commit needs the same pair of nodes.
+				addShard := func(name string) (s *Shard) {
+					id := c.addStream(t, "t", name, true, 1, quorumStream, func(t *metadata.Topic) {
+						t.ReplicationFactor, t.Partitions[0].Replicas = 2, []ids.BrokerID{1, 2}
+					}).Shard(0)
+					c.await("a term", func() bool {
+						s, _ = leader.b.Leaders().AwaitShard(t.Context(), id, time.Time{})
+						return s != nil
+					})
+					return s
+				}
+				live, slow := addShard("live"), addShard("cold")
+				leader.mustPublish(t, live, "first")
+				value := "small"
+				if tc.written {
+					leader.mustPublish(t, slow, "first")
+					value = strings.Repeat("x", tailBytes) // not cached, like the records of a lagging follower
+				}
+				synctest.Wait()
+
+				disk, dir, gate := c.nodes[tc.node].disk, leader.b.shardDir(slow.id), make(chan struct{})
+				disk.Add(vfstest.Rule{Block: gate, Match: func(op vfstest.Op) bool {
+					return op.Kind == tc.op && strings.HasPrefix(op.Path, dir)
+				}})
+				blocked := leader.publishAsync(t, slow, OnCommit, value)
+				if len(disk.Fired()) != 1 || len(blocked) > 0 {
+					t.Errorf("the slow shard does not wait for the disk: blocked calls %v", disk.Fired())
+				}
+				for range 10 {
+					// No fake time passes, so the commit depends on no timeout or retry.
+					result := leader.publishAsync(t, live, OnCommit, "next")
+					if len(result) == 0 {
+						t.Error("the live shard waits for the other shard's disk")
+						break
+					}
+					c.must((<-result).Err)
+					time.Sleep(replica.TickInterval / 2)
+				}
+				close(gate)
+				c.must((<-blocked).Err)
+			})
+		})
+	}
 }

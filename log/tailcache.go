@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"sort"
 	"sync"
+	"sync/atomic"
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
@@ -44,6 +45,24 @@ type TailCache struct {
 type tailLog struct {
 	entries deque[tailEntry] // contiguous offsets, up to the log end
 	closed  bool
+	// startPlusOne is one more than the base offset of the first entry, or 0 if there is none. It is read without the lock.
+	startPlusOne atomic.Int64
+}
+
+// publishStart must follow every change of t's first entry.
+func (t *tailLog) publishStart() {
+	if t.entries.len() == 0 {
+		t.startPlusOne.Store(0)
+	} else {
+		t.startPlusOne.Store(int64(t.entries.at(0).base) + 1)
+	}
+}
+
+// Cached reports whether the tail cache has the records from the given offset to the log end offset, so that reading
+// them does no I/O. It does not lock, and they may be evicted at any time.
+func (l *Log) Cached(from ids.Offset) bool {
+	start := l.tail.startPlusOne.Load() - 1
+	return start >= 0 && int64(from) >= start
 }
 
 // tailEntry is a cached batch.
@@ -95,7 +114,9 @@ func (c *TailCache) insert(t *tailLog, base, next ids.Offset, pos int64, data []
 			c.last = owner
 		}
 	}
-	t.entries.push(e)
+	if t.entries.push(e); t.entries.len() == 1 {
+		t.publishStart()
+	}
 	c.order.push(t)
 	c.live++
 	c.budget.Charge(e.charge)
@@ -120,6 +141,7 @@ func (c *TailCache) evictAndUnlock(maxBytes int64) {
 			continue
 		}
 		old := victim.entries.pop()
+		victim.publishStart()
 		c.live--
 		c.budget.Release(old.charge)
 		excess -= old.charge
@@ -222,6 +244,7 @@ func (c *TailCache) drop(t *tailLog, end ids.Offset) {
 		}
 		e.ref.Release()
 	}
+	t.publishStart()
 	c.compactOrderLocked()
 }
 

@@ -14,7 +14,7 @@ type link struct {
 	broker  ids.BrokerID
 	peer    *peer
 	inPeer  list.Node[link] // guarded by peer.mu
-	sending queueEntry[link]
+	sending [Lanes]queueEntry[link]
 	removed bool // no longer in shard.links
 
 	// From the latest metadata.
@@ -47,6 +47,7 @@ type session struct {
 	paused   bool // a disk operation failed on either side; send no records until the next retry
 
 	sent, acked int64 // the highest Message.Seq in each direction
+	lane        Lane  // of the message numbered sent
 	waited      ticks // since the last retry or acknowledgement
 
 	// heard is set if the follower has accepted this epoch and described its logs on the current connection.

@@ -39,8 +39,10 @@ type Manager struct {
 type peer struct {
 	up     atomic.Bool
 	copies copyBucket
-	// Followers that are catching up have their own queue, so that they cannot starve those that commits wait for.
-	live, catchUp queue[link]
+	live   queue[link] // for the Live lane
+	// These share the CatchUp lane. Lagging followers have their own queue, so that they cannot starve those that commits
+	// wait for.
+	inSync, lagging queue[link]
 
 	mu    sync.Mutex
 	links list.List[link] // of all shards that have a replica on the peer
@@ -196,8 +198,8 @@ func (m *Manager) leaseValid() bool {
 	return false
 }
 
-// Receive processes a message and retains none of its memory. It writes to the page cache. Satisfied waiters are added
-// to done.
+// Receive processes a message and retains none of its memory. It writes to the page cache, and may open a log, so each
+// Lane needs its own calling goroutine. Satisfied waiters are added to done.
 func (m *Manager) Receive(from ids.BrokerID, msg *Message, done *Completions) {
 	s := m.shard(msg.Shard)
 	if s == nil {
@@ -262,8 +264,9 @@ func (m *Manager) peer(b ids.BrokerID) *peer {
 	if p = m.peers[b]; p == nil {
 		p = new(peer)
 		if m.opts.WakeSender != nil {
-			p.live.wake = func() { m.opts.WakeSender(b) }
-			p.catchUp.wake = p.live.wake
+			p.live.wake = func() { m.opts.WakeSender(b, Live) }
+			p.inSync.wake = func() { m.opts.WakeSender(b, CatchUp) }
+			p.lagging.wake = p.inSync.wake
 		}
 		m.peers[b] = p
 	}

@@ -92,10 +92,12 @@ func TestShardWithADeadFollowerBecomesIdle(t *testing.T) {
 
 func TestAppendsArePipelinedUpToTheWindow(t *testing.T) {
 	s, m, _ := newScenario(t, metadata.ConsistencyQuorum, true)
+	m.writeCommitted()
+	s.converge()
 	manager, sent := m.leader().manager, 0
 	for range 50 {
 		m.write()
-		for _, msg := range manager.Pull(2, nil) {
+		for _, msg := range manager.Pull(2, Live, nil) {
 			sent += msg.payloadBytes()
 			msg.Transfer.Release()
 		}
@@ -106,7 +108,7 @@ func TestAppendsArePipelinedUpToTheWindow(t *testing.T) {
 	s.converge() // the pulled messages were lost
 }
 
-func TestCatchUpDoesNotDelayLiveShards(t *testing.T) {
+func TestLaggingFollowersDoNotStarveOthersOnTheCatchUpLane(t *testing.T) {
 	s, live, _ := newScenario(t, metadata.ConsistencyQuorum, true)
 	manager := live.leader().manager
 	var behind []*logModel
@@ -120,8 +122,8 @@ func TestCatchUpDoesNotDelayLiveShards(t *testing.T) {
 			m.write()
 		}
 	}
-	live.write()
-	if msgs := manager.Pull(2, nil); len(msgs) != 2 || msgs[0].Shard != live.id {
+	live.write() // the follower must create the log
+	if msgs := manager.Pull(2, CatchUp, nil); len(msgs) != 2 || msgs[0].Shard != live.id {
 		t.Errorf("pulled %d messages, want that of the live shard and one other", len(msgs))
 	}
 }

@@ -70,7 +70,7 @@ func (e elections) elect(leader, voter ids.BrokerID) {
 func (e elections) exchange(follower ids.BrokerID) {
 	a, b := e.leader(), e.sim.node(follower).process
 	for range 2 {
-		for _, msg := range a.manager.Pull(b.broker, nil) {
+		for _, msg := range a.pull(b.broker) {
 			b.receive(a.broker, &msg)
 			msg.Transfer.Release()
 		}
@@ -156,7 +156,7 @@ func TestPrefixOfTheLeadersLogDoesNotOutrankALongerOne(t *testing.T) {
 	e.writeOne()
 	e.replicate(2) // commits the record without broker 3
 	e.elect(1, 2)
-	for _, msg := range e.leader().manager.Pull(3, nil) { // a probe, which carries the marker
+	for _, msg := range e.leader().pull(3) { // a probe, which carries the marker
 		e.sim.node(3).process.receive(1, &msg)
 	}
 	e.work(3)

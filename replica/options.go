@@ -39,7 +39,7 @@ const (
 	windowTransfers = 4
 	windowMessages  = 64
 
-	maxPullMessages = 256
+	maxPullMessages = 128 // from each queue
 	maxProposals    = 4096
 	// packetProposals is a number of proposals that fits into one network packet.
 	packetProposals = 12
@@ -91,7 +91,7 @@ type ManagerOptions struct {
 
 	// These functions signal work for Pull, Proposals and RunJob. They are called with locks held, so they must neither
 	// block nor call the Manager.
-	WakeSender   func(peer ids.BrokerID)
+	WakeSender   func(peer ids.BrokerID, lane Lane)
 	WakeProposer func()
 	WakeWorker   func()
 

@@ -298,7 +298,11 @@ func (r *Replica) publish() {
 	if needed := r.awaitsSync(); needed != r.needsSync.Load() {
 		r.needsSync.Store(needed)
 	}
-	r.store.SetFloor(r.highWatermark)
+	// SetFloor may wait for a write in progress, and everything that needs the shard's lock would then wait too. The
+	// floor is only delayed, because the write ends with another call.
+	if r.shard.disk.write == nil {
+		r.store.SetFloor(r.highWatermark)
+	}
 	t := r.Term()
 	v := t.view.load()
 	if v.ended != nil {

@@ -111,7 +111,7 @@ func (st *searchState) actions() (all []searchAction) {
 		}, "send a report from ", n.name)
 		for _, l := range sh.links {
 			to := s.node(l.broker)
-			add(l.wantsToSend(), func() { deliver(p, to.process) }, "replicate from ", n.name, " to ", to.name)
+			add(l.hasMessages(), func() { deliver(p, to.process) }, "replicate from ", n.name, " to ", to.name)
 		}
 	}
 	for i, report := range st.reports {
@@ -121,8 +121,10 @@ func (st *searchState) actions() (all []searchAction) {
 	return all
 }
 
+func (l *link) hasMessages() bool { return l.wantsToSend(Live) || l.wantsToSend(CatchUp) }
+
 func deliver(from, to *simProcess) {
-	for _, msg := range from.manager.Pull(to.broker, nil) {
+	for _, msg := range from.pull(to.broker) {
 		to.receive(from.broker, &msg)
 		msg.Transfer.Release()
 		for to.manager.RunJob() {
@@ -184,7 +186,7 @@ func (st *searchState) fingerprint() string {
 		s := st.shard(broker)
 		fmt.Fprintln(&b, s.epoch, s.phase, s.logs[0].state(), s.lead)
 		for _, l := range s.links {
-			if fmt.Fprintln(&b, l.wantsToSend()); s.phase != following {
+			if fmt.Fprintln(&b, l.hasMessages()); s.phase != following {
 				fmt.Fprintln(&b, s.assignment.Version == p.Version, l.recorded, l.pinned, l.heard,
 					l.logs[0].reported, l.logs[0].next, l.logs[0].match)
 			}
@@ -229,7 +231,7 @@ func (st *electionState) actions() (all []searchAction) {
 	for _, b := range st.sim.brokers() {
 		sh := st.on(b).shard
 		add(sh.nextJob() != nil, func() { st.work(b) }, "run a job on ", b)
-		add(sh != leader && (leader.link(b).wantsToSend() || sh.link(leader.self()).wantsToSend()),
+		add(sh != leader && (leader.link(b).hasMessages() || sh.link(leader.self()).hasMessages()),
 			func() { st.exchange(b) }, "exchange messages with ", b)
 		for _, voter := range sh.links {
 			add(st.electionsLeft > 0, func() { st.electionsLeft--; st.elect(b, voter.broker) },
@@ -257,7 +259,7 @@ func (st *electionState) fingerprint() string {
 		}
 		if l := leader.link(b); l != nil {
 			p := &l.logs[0]
-			part += fmt.Sprint(l.wantsToSend(), r.shard.link(leader.self()).wantsToSend(), l.heard, p.reported, p.next, p.match)
+			part += fmt.Sprint(l.hasMessages(), r.shard.link(leader.self()).hasMessages(), l.heard, p.reported, p.next, p.match)
 		}
 		parts = append(parts, part)
 	}

@@ -8,18 +8,22 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// Pull appends messages for a peer to dst: at most about 256, with a few TransferBytes in total. One goroutine per peer
-// calls it until it adds nothing, and releases each message's Transfer after sending. It may read from disk.
+// Pull appends the messages for one lane to a peer to dst: at most a few hundred, with a few TransferBytes in total.
+// One goroutine per peer and lane calls it until it adds nothing, and releases each message's Transfer after sending.
+// For the CatchUp lane, it may read from disk.
 //
 // Messages are built only when they are pulled, so a busy connection coalesces appends and acknowledgements. Shards
-// take turns, and those that are catching up get at most half of a saturated connection.
-func (m *Manager) Pull(peer ids.BrokerID, dst []Message) []Message {
+// take turns.
+func (m *Manager) Pull(peer ids.BrokerID, lane Lane, dst []Message) []Message {
 	p := m.peer(peer)
-	return m.pullQueue(&p.catchUp, m.pullQueue(&p.live, dst))
+	if lane == Live {
+		return m.pullQueue(&p.live, lane, dst)
+	}
+	return m.pullQueue(&p.lagging, lane, m.pullQueue(&p.inSync, lane, dst))
 }
 
-func (m *Manager) pullQueue(q *queue[link], dst []Message) []Message {
-	limit := len(dst) + maxPullMessages/2
+func (m *Manager) pullQueue(q *queue[link], lane Lane, dst []Message) []Message {
+	limit := len(dst) + maxPullMessages
 	for bytes := 0; bytes < m.opts.TransferBytes/2 && len(dst) < limit; {
 		l := q.pop()
 		if l == nil {
@@ -27,8 +31,8 @@ func (m *Manager) pullQueue(q *queue[link], dst []Message) []Message {
 		}
 		first := len(dst)
 		l.shard.mu.Lock()
-		dst = l.pull(dst)
-		l.sending.queued = false
+		dst = l.pull(lane, dst)
+		l.sending[lane].queued = false
 		l.schedule()
 		l.shard.mu.Unlock()
 		for i := first; i < len(dst); i++ {
@@ -38,31 +42,43 @@ func (m *Manager) pullQueue(q *queue[link], dst []Message) []Message {
 	return dst
 }
 
-// schedule queues the link if it has a message to send.
+// schedule queues the link for each lane on which it has a message to send.
 func (l *link) schedule() {
-	switch {
-	case l.sending.queued || !l.wantsToSend():
-	case l.shard.phase > fencing && l.heard && (l.lag.lagging || l.lag.behind >= retryTicks):
-		l.peer.catchUp.push(l, &l.sending)
-	default:
-		l.peer.live.push(l, &l.sending)
+	for lane := range Lanes {
+		switch e := &l.sending[lane]; {
+		case e.queued || !l.wantsToSend(lane):
+		case lane == Live:
+			l.peer.live.push(l, e)
+		case l.catchingUp():
+			l.peer.lagging.push(l, e)
+		default:
+			l.peer.inSync.push(l, e)
+		}
 	}
 }
 
-func (l *link) wantsToSend() bool {
+func (l *link) wantsToSend(lane Lane) bool {
 	switch s := l.shard; {
 	case l.removed || !l.peer.up.Load():
 		return false
-	case len(l.repair.outbox) > 0:
+	case lane == Live && len(l.repair.outbox) > 0:
 		return true
-	case s.phase == following:
+	case s.phase == following && lane == Live:
 		return l.report && s.mayReport()
+	case s.phase == following:
+		return s.follow.fetch != nil && l.broker == s.leader && s.mayReport()
 	case s.phase == fencing:
-		return l.wantsProbe() || s.wantsFetch(l)
+		return lane == Live && (l.wantsProbe() || s.wantsFetch(l))
 	case s.disk.files != loaded:
 		return false
+	}
+	switch next, draining := l.nextLane(); {
+	case lane != next:
+		return false
+	case draining:
+		return l.probe // only to detect a loss, because further messages could postpone the change of lanes forever
 	default:
-		return l.wantsProbe() || slices.ContainsFunc(s.logs[:], l.wantsChange)
+		return l.wantsProbe() || slices.ContainsFunc(l.shard.logs[:], l.wantsChange)
 	}
 }
 
@@ -80,32 +96,39 @@ func (l *link) wantsChange(r *Replica) bool {
 
 func (l *link) windowBytes() int { return windowTransfers * l.shard.m.opts.TransferBytes }
 
-// pull appends the link's next messages to dst. It releases the lock while it reads a log.
-func (l *link) pull(dst []Message) []Message {
+// pull appends the link's next messages for a lane to dst. It releases the lock while it reads a log.
+func (l *link) pull(lane Lane, dst []Message) []Message {
 	s := l.shard
 	switch {
-	case !l.wantsToSend():
+	case !l.wantsToSend(lane):
 		return dst
-	case len(l.repair.outbox) > 0:
+	case lane == Live && len(l.repair.outbox) > 0:
 		dst, l.repair.outbox = append(dst, l.repair.outbox...), nil
 		return dst
+	case s.phase == following && lane == Live:
+		l.report = false
+		return append(dst, s.stateMessage())
 	case s.phase == following:
-		return l.pullResponses(dst)
+		return l.pullFetched(dst)
 	case s.phase == fencing && s.wantsFetch(l):
 		_, kind := s.source()
 		msg := s.message(MsgFetch, kind)
-		msg.Seq, msg.Logs, l.fetching = l.nextSeq(), s.logStates(), true
+		msg.Seq, msg.Logs, l.fetching = l.nextSeq(lane), s.logStates(), true
 		s.m.count(&s.m.stats.Fetches)
 		return append(dst, msg)
 	}
 	for _, r := range s.logs {
-		if s.phase > fencing && l.wantsChange(r) {
-			dst = l.pullChange(r, dst)
+		if s.phase <= fencing || !l.wantsChange(r) {
+			continue
+		}
+		// The lane may have changed while the previous log was read.
+		if next, draining := l.nextLane(); next == lane && !draining {
+			dst = l.pullChange(lane, r, dst)
 		}
 	}
-	if s.phase != following && l.wantsProbe() {
+	if s.phase != following && l.wantsProbe() && l.wantsToSend(lane) {
 		msg := s.message(MsgProbe, ids.RecordLog)
-		msg.Seq = l.nextSeq()
+		msg.Seq = l.nextSeq(lane)
 		for k, r := range s.logs {
 			if l == r.followerWithLostHead() {
 				msg.Logs[k].LostHead = l.logs[k].reported.LostHead
@@ -116,21 +139,19 @@ func (l *link) pull(dst []Message) []Message {
 	return dst
 }
 
-// pullResponses appends a follower's messages to dst.
-func (l *link) pullResponses(dst []Message) []Message {
+// pullFetched appends a follower's response to a MsgFetch to dst.
+func (l *link) pullFetched(dst []Message) []Message {
 	s := l.shard
-	dst, l.report = append(dst, s.stateMessage()), false
-	if fetch := s.follow.fetch; fetch != nil && l.broker == s.leader {
-		s.follow.fetch = nil
-		if msg, ok := l.readChange(s.logs[fetch.Shard.Kind], fetch.Logs[fetch.Shard.Kind]); ok {
-			dst = append(dst, msg)
-		}
+	fetch := s.follow.fetch
+	s.follow.fetch = nil
+	if msg, ok := l.readChange(s.logs[fetch.Shard.Kind], fetch.Logs[fetch.Shard.Kind]); ok {
+		dst = append(dst, msg)
 	}
 	return dst
 }
 
 // pullChange appends the leader's next change for the follower's copy of r to dst.
-func (l *link) pullChange(r *Replica, dst []Message) []Message {
+func (l *link) pullChange(lane Lane, r *Replica, dst []Message) []Message {
 	p := &l.logs[r.kind]
 	p.update = false
 	msg, ok := l.readChange(r, p.next)
@@ -138,7 +159,7 @@ func (l *link) pullChange(r *Replica, dst []Message) []Message {
 		msg.Transfer.Release()
 		return dst
 	}
-	msg.Seq = l.nextSeq()
+	msg.Seq = l.nextSeq(lane)
 	// The result of a truncation or reset is unknown, so it occupies the whole window.
 	sent := inflight{seq: msg.Seq, bytes: l.windowBytes()}
 	if t := &msg.Transfer; msg.Type == MsgAppend {
@@ -177,10 +198,10 @@ func (l *link) readChange(r *Replica, dst LogState) (_ Message, ok bool) {
 }
 
 // nextSeq numbers a leader's message. Any message serves as a probe.
-func (l *link) nextSeq() int64 {
+func (l *link) nextSeq(lane Lane) int64 {
 	s := l.shard
 	s.seq++
-	l.sent, l.probe = s.seq, false
+	l.sent, l.lane, l.probe = s.seq, lane, false
 	s.m.ticking.push(s, &s.ticking) // to detect the message's loss
 	return s.seq
 }

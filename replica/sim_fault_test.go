@@ -23,8 +23,8 @@ type simNetwork struct {
 	narrow map[route]bool
 	// unreliability is the percentage of messages that are lost, duplicated and delayed. At 0, routes are FIFO.
 	unreliability int
-	arrival       map[route]time.Duration // of the last message
-	lastSend      time.Duration           // of a replication message
+	arrival       [Lanes]map[route]time.Duration // of the last message
+	lastSend      time.Duration                  // of a replication message
 }
 
 func (n *simNetwork) connects(a, b ids.BrokerID) bool {
@@ -40,6 +40,11 @@ func (s *simulation) latency() time.Duration {
 
 // transmit sends a message between two processes. Nil stands for the controller.
 func (s *simulation) transmit(from, to *simProcess, deliver func()) {
+	s.transmitOn(Live, from, to, deliver)
+}
+
+// transmitOn is like transmit. Even a reliable network keeps the order only within a lane.
+func (s *simulation) transmitOn(lane Lane, from, to *simProcess, deliver func()) {
 	net, r := &s.network, route{ids.NoBroker, ids.NoBroker}
 	if from != nil {
 		r.from = from.broker
@@ -52,8 +57,8 @@ func (s *simulation) transmit(from, to *simProcess, deliver func()) {
 	}
 	delay := s.latency()
 	if net.unreliability == 0 {
-		delay = max(delay, net.arrival[r]-s.now)
-		net.arrival[r] = s.now + delay
+		delay = max(delay, net.arrival[lane][r]-s.now)
+		net.arrival[lane][r] = s.now + delay
 	}
 	s.after(delay, to, deliver)
 	if s.chance(net.unreliability) {

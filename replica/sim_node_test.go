@@ -51,7 +51,7 @@ type simProcess struct {
 type simPeer struct {
 	connected *simProcess // nil while the peer is suspected
 	silence   int
-	sending   bool
+	sending   [Lanes]bool
 }
 
 // diskFate is the change to a node's disk while it is down.
@@ -109,8 +109,10 @@ func (n *simNode) start(fate diskFate) {
 	s.must(p.shared.Init())
 	p.manager = NewManager(ManagerOptions{
 		Self: n.broker, Storage: p, LeaseDuration: simTiming.Lease(), MaxLag: 2 * time.Second, TransferBytes: 300,
-		LeaseValid:   func() bool { return s.now < p.leaseEnd },
-		WakeSender:   func(b ids.BrokerID) { p.wake(&p.peer(b).sending, func() bool { return p.send(b) }) },
+		LeaseValid: func() bool { return s.now < p.leaseEnd },
+		WakeSender: func(b ids.BrokerID, lane Lane) {
+			p.wake(&p.peer(b).sending[lane], func() bool { return p.send(b, lane) })
+		},
 		WakeProposer: func() { p.wake(&p.proposing, p.propose) },
 		WakeWorker:   func() { p.wake(&p.working, p.manager.RunJob) },
 	})
@@ -254,9 +256,14 @@ func (p *simProcess) propose() bool {
 	return false
 }
 
-func (p *simProcess) send(to ids.BrokerID) (more bool) {
+// pull returns the next messages of all lanes.
+func (p *simProcess) pull(to ids.BrokerID) []Message {
+	return p.manager.Pull(to, CatchUp, p.manager.Pull(to, Live, nil))
+}
+
+func (p *simProcess) send(to ids.BrokerID, lane Lane) (more bool) {
 	s, receiver := p.sim, p.sim.node(to).process
-	for _, msg := range p.manager.Pull(to, nil) {
+	for _, msg := range p.manager.Pull(to, lane, nil) {
 		var data []byte
 		for _, c := range msg.Transfer.Chunks {
 			data = append(data, c.Data...)
@@ -267,10 +274,13 @@ func (p *simProcess) send(to ids.BrokerID) (more bool) {
 		if len(data) > 0 && s.network.narrow[route{p.broker, to}] {
 			continue
 		}
-		s.transmit(p, receiver, func() { receiver.receive(p.broker, &msg) })
+		s.transmitOn(lane, p, receiver, func() { receiver.receive(p.broker, &msg) })
 	}
 	queues := p.manager.peer(to)
-	return queues.live.len()+queues.catchUp.len() > 0
+	if lane == Live {
+		return queues.live.len() > 0
+	}
+	return queues.inSync.len()+queues.lagging.len() > 0
 }
 
 func (p *simProcess) receive(from ids.BrokerID, msg *Message) {

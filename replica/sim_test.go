@@ -127,7 +127,9 @@ func newSimulation(t testing.TB, seed uint64, nodes int, commitOnSync bool) *sim
 	s := &simulation{
 		t: t, rnd: rand.New(rand.NewPCG(seed, 0)), counts: map[string]int{}, commitOnSync: commitOnSync,
 		tracing: os.Getenv("FELIX_SIM_TRACE") != "", image: metadata.NewImage(nil),
-		network: simNetwork{cut: map[route]bool{}, narrow: map[route]bool{}, arrival: map[route]time.Duration{}},
+		network: simNetwork{
+			cut: map[route]bool{}, narrow: map[route]bool{}, arrival: [Lanes]map[route]time.Duration{{}, {}},
+		},
 	}
 	s.must(s.execute(metadata.Bootstrap{ClusterID: "sim", Tenant: "t", Namespace: "n"}).Err)
 	s.startWithFeatures(metadata.AllFeatures)

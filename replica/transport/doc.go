@@ -1,9 +1,9 @@
 // Package transport carries the messages of a replica.Manager between brokers and detects unreachable brokers.
 //
-// Each pair of brokers shares one data connection for all shards, with one sending and one receiving goroutine at each
-// end. There is no send queue: the sender pulls messages from the manager when the socket can take them. Pings have
-// separate connections, so a busy or blocked data connection does not look like a failure. FORMAT.md describes the
-// protocol.
+// Each pair of brokers shares one data connection for the Live lane of all shards, with one sending and one receiving
+// goroutine at each end. The CatchUp lane has a connection in each direction, but only while it is in use. There is no
+// send queue: a sender pulls messages from the manager when the socket can take them. Pings have separate connections,
+// so a busy or blocked data connection does not look like a failure. FORMAT.md describes the protocol.
 //
 // Transport.mu is a leaf lock. link.stateMu is held while calling Manager.SetPeer.
 package transport

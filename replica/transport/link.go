@@ -15,6 +15,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/replica"
 )
 
 const (
@@ -32,27 +33,52 @@ type link struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	pending chan struct{} // the manager has messages
+	pending [replica.Lanes]chan struct{} // the manager has messages
 	pingDue chan struct{}
 
-	latest  atomic.Pointer[peer.Conn] // the newest data connection
-	session chan struct{}             // semaphore held while a data connection is in use
+	inbound [replica.Lanes]slot // the connections from which messages are received
 
 	stateMu              sync.Mutex
 	connected, suspected bool
+	cancelCatchUp        context.CancelFunc // closes the outbound catch-up connection; may be nil
 
 	lostAt  atomic.Pointer[time.Time] // when contact was lost; nil if the peer is up or has never been
 	wasUp   atomic.Bool               // contact has been made at least once
 	refused atomic.Bool               // the latest attempt to connect found no process at the peer's address
 }
 
+// slot admits one connection at a time.
+type slot struct {
+	latest atomic.Pointer[peer.Conn]
+	inUse  chan struct{} // semaphore
+}
+
+// acquire closes the previous connection and waits until it is released. It returns false if ctx is done first.
+func (s *slot) acquire(ctx context.Context, c *peer.Conn) bool {
+	if previous := s.latest.Swap(c); previous != nil {
+		_ = previous.Close()
+	}
+	select {
+	case s.inUse <- struct{}{}:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+func (s *slot) release() { <-s.inUse }
+
 func (t *Transport) startLink(ctx context.Context, n metadata.Node) *link {
 	l := &link{
 		t: t, node: n, logger: t.opts.Logger.With(zap.String("node", string(n.ID))),
-		pending: make(chan struct{}, 1), pingDue: make(chan struct{}, 1), session: make(chan struct{}, 1),
+		pingDue: make(chan struct{}, 1),
+	}
+	for lane := range replica.Lanes {
+		l.pending[lane], l.inbound[lane].inUse = make(chan struct{}, 1), make(chan struct{}, 1)
 	}
 	l.ctx, l.cancel = context.WithCancel(ctx)
 	l.wg.Go(func() { l.redial(pingService, l.sendPings) })
+	l.wg.Go(l.sendCatchUp)
 	if l.dials() {
 		l.wg.Go(func() { l.redial(dataService, l.serveData) })
 	}
@@ -63,7 +89,9 @@ func (t *Transport) startLink(ctx context.Context, n metadata.Node) *link {
 func (l *link) stop() {
 	l.cancel()
 	l.wg.Wait()
-	l.session <- struct{}{}
+	for lane := range l.inbound {
+		l.inbound[lane].inUse <- struct{}{}
+	}
 }
 
 // dials reports whether this end opens the data connection.
@@ -108,6 +136,10 @@ func (l *link) setUpLocked(up bool) {
 		l.wasUp.Store(true)
 	} else {
 		l.lostAt.CompareAndSwap(nil, new(time.Now()))
+		// It has probably failed too. Finding that out after the peer is back would cost a round of retries.
+		if l.cancelCatchUp != nil {
+			l.cancelCatchUp()
+		}
 	}
 	l.t.opts.Manager.SetPeer(l.node.Broker, up)
 }
@@ -173,32 +205,27 @@ func (l *link) setSuspected(suspected bool) {
 // serveData replaces the link's data connection with c and uses it until it fails.
 func (l *link) serveData(c *peer.Conn) {
 	defer closeWhenDone(l.ctx, c)()
-	if err := l.handshake(c); err != nil {
+	if err := l.handshake(c, l.dials()); err != nil {
 		l.reportClosed(err)
 		return
 	}
-	if previous := l.latest.Swap(c); previous != nil {
-		_ = previous.Close()
-	}
-	select {
-	case l.session <- struct{}{}:
-		defer func() { <-l.session }()
-	case <-l.ctx.Done():
+	if !l.inbound[replica.Live].acquire(l.ctx, c) {
 		return
 	}
+	defer l.inbound[replica.Live].release()
 	l.setConnected(true)
 	defer l.setConnected(false)
-	l.reportClosed(l.exchange(c))
+	l.reportClosed(l.exchange(c, l.sendLive))
 }
 
 var errSuperseded = errors.New("another process has registered with the same node id")
 
 // handshake exchanges incarnations, so that a replaced process cannot acknowledge records for its successor.
-func (l *link) handshake(c *peer.Conn) error {
+func (l *link) handshake(c *peer.Conn, dialed bool) error {
 	var remote uint64
 	first := func() error { return binary.Write(c, binary.BigEndian, l.t.opts.Self.Incarnation) }
 	second := func() error { return binary.Read(c, binary.BigEndian, &remote) }
-	if !l.dials() {
+	if !dialed {
 		first, second = second, first
 	}
 	err := errors.Join(c.SetDeadline(time.Now().Add(handshakeTimeout)), first(), second(), c.SetDeadline(time.Time{}))

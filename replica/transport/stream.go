@@ -26,54 +26,80 @@ const (
 	messagesPerCompletion = 256
 )
 
-// exchange sends and receives messages until c fails. Waiters are notified on a third goroutine, because their
-// callbacks read logs and encode responses, which would delay every shard that shares the connection.
-func (l *link) exchange(c *peer.Conn) error {
-	l.t.opts.Memory.Charge(connectionBytes)
-	defer l.t.opts.Memory.Release(connectionBytes)
-	c.Buffer(socketBufferBytes)
+// exchange receives messages until c fails, and runs send meanwhile unless it is nil. Waiters are notified on a third
+// goroutine, because their callbacks read logs and encode responses, which would delay every shard that shares the
+// connection.
+func (l *link) exchange(c *peer.Conn, send func(context.Context, *peer.Conn) error) error {
+	defer l.buffer(c)()
 	g, ctx := errgroup.WithContext(l.ctx)
 	defer closeWhenDone(ctx, c)()
 	completions := make(chan replica.Completions, completionQueueLength)
 	r := &receiver{link: l, r: bufio.NewReaderSize(c, recordBytes), completions: completions}
 	g.Go(r.run)
-	g.Go(func() error { return l.send(ctx, c) })
+	if send != nil {
+		g.Go(func() error { return send(ctx, c) })
+	}
 	for done := range completions {
 		done.Notify()
 	}
 	return g.Wait()
 }
 
-// send writes the manager's messages to c, with one flush for each Pull.
-func (l *link) send(ctx context.Context, c *peer.Conn) error {
-	opts, w := &l.t.opts, bufio.NewWriterSize(c, recordBytes)
+// buffer prepares c for messages, and returns a function that releases the memory.
+func (l *link) buffer(c *peer.Conn) (release func()) {
+	l.t.opts.Memory.Charge(connectionBytes)
+	c.Buffer(socketBufferBytes)
+	return func() { l.t.opts.Memory.Release(connectionBytes) }
+}
+
+// sendLive writes the messages of the Live lane to c.
+func (l *link) sendLive(ctx context.Context, c *peer.Conn) error {
+	w := bufio.NewWriterSize(c, recordBytes)
 	var messages []replica.Message
 	for {
-		if messages = opts.Manager.Pull(l.node.Broker, messages[:0]); len(messages) == 0 {
-			select {
-			case <-l.pending:
-				continue
-			case <-ctx.Done():
-				return ctx.Err()
-			}
+		if messages = l.pull(ctx, replica.Live, messages[:0]); len(messages) == 0 {
+			return ctx.Err()
 		}
-		var size int64
-		for i := range messages {
-			size += int64(payloadBytes(&messages[i]))
-		}
-		opts.Memory.Charge(size)
-		for i := range messages {
-			writeMessage(w, &messages[i])
-			messages[i].Transfer.Release()
-		}
-		opts.Memory.Release(size)
-		clear(messages)
-		if err := errors.Join(w.Flush(), c.Flush()); err != nil {
+		if err := l.write(c, w, messages); err != nil {
 			return err
 		}
-		opts.Metrics.sentMessages.Add(float64(len(messages)))
-		opts.Metrics.sentBytes.Add(float64(size))
 	}
+}
+
+// pull appends a lane's next messages to the empty slice dst. It waits until there are any, or until ctx is done.
+func (l *link) pull(ctx context.Context, lane replica.Lane, dst []replica.Message) []replica.Message {
+	for {
+		if dst = l.t.opts.Manager.Pull(l.node.Broker, lane, dst); len(dst) > 0 {
+			return dst
+		}
+		select {
+		case <-l.pending[lane]:
+		case <-ctx.Done():
+			return dst
+		}
+	}
+}
+
+// write sends messages through w, the buffer of c, with one flush. It releases them.
+func (l *link) write(c *peer.Conn, w *bufio.Writer, messages []replica.Message) error {
+	opts := &l.t.opts
+	var size int64
+	for i := range messages {
+		size += int64(payloadBytes(&messages[i]))
+	}
+	opts.Memory.Charge(size)
+	for i := range messages {
+		writeMessage(w, &messages[i])
+		messages[i].Transfer.Release()
+	}
+	opts.Memory.Release(size)
+	clear(messages)
+	if err := errors.Join(w.Flush(), c.Flush()); err != nil {
+		return err
+	}
+	opts.Metrics.sentMessages.Add(float64(len(messages)))
+	opts.Metrics.sentBytes.Add(float64(size))
+	return nil
 }
 
 // writeMessage writes m to w. The next Flush reports any error.

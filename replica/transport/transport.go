@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"io"
-	"maps"
 	"net"
 	"slices"
 	"sync"
@@ -21,14 +20,15 @@ import (
 )
 
 const (
-	dataService = "replication/1"
-	pingService = "ping/1"
+	dataService    = "replication/1"
+	catchUpService = "catch-up/1"
+	pingService    = "ping/1"
 )
 
 // Manager is the part of *replica.Manager that a Transport drives.
 type Manager interface {
 	SetPeer(peer ids.BrokerID, up bool)
-	Pull(peer ids.BrokerID, dst []replica.Message) []replica.Message
+	Pull(peer ids.BrokerID, lane replica.Lane, dst []replica.Message) []replica.Message
 	Receive(from ids.BrokerID, msg *replica.Message, done *replica.Completions)
 }
 
@@ -83,11 +83,11 @@ func (t *Transport) SetNodes(nodes []metadata.Node) {
 }
 
 // Wake signals that the manager has messages for a broker. It does not block.
-func (t *Transport) Wake(to ids.BrokerID) {
+func (t *Transport) Wake(to ids.BrokerID, lane replica.Lane) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	if l := t.links[to]; l != nil {
-		wake(l.pending)
+		wake(l.pending[lane])
 	}
 }
 
@@ -104,6 +104,7 @@ func (t *Transport) Run(ctx context.Context) {
 	defer wg.Wait()
 	t.updateLinks(ctx)
 	wg.Go(func() { serve(ctx, t.opts.Peers.Listen(dataService), t.acceptData) })
+	wg.Go(func() { serve(ctx, t.opts.Peers.Listen(catchUpService), t.acceptCatchUp) })
 	wg.Go(func() { serve(ctx, t.opts.Peers.Listen(pingService), t.echoPings) })
 	ticker := time.NewTicker(t.opts.PingInterval)
 	defer ticker.Stop()
@@ -200,14 +201,27 @@ func closeWhenDone(ctx context.Context, c io.Closer) func() {
 	}
 }
 
-// acceptData serves a data connection. A broker that is not in the metadata yet is disconnected and tries again.
-func (t *Transport) acceptData(c *peer.Conn) {
+// linkOf returns the link to the broker at the other end of c. It returns nil if that broker is not in the metadata yet.
+// The broker is then disconnected and tries again.
+func (t *Transport) linkOf(c *peer.Conn) *link {
 	t.mu.RLock()
-	links := slices.Collect(maps.Values(t.links))
-	t.mu.RUnlock()
-	for _, l := range links {
-		if l.node.ID == c.Node() && !l.dials() {
-			l.serveData(c)
+	defer t.mu.RUnlock()
+	for _, l := range t.links {
+		if l.node.ID == c.Node() {
+			return l
 		}
+	}
+	return nil
+}
+
+func (t *Transport) acceptData(c *peer.Conn) {
+	if l := t.linkOf(c); l != nil && !l.dials() {
+		l.serveData(c)
+	}
+}
+
+func (t *Transport) acceptCatchUp(c *peer.Conn) {
+	if l := t.linkOf(c); l != nil {
+		l.receiveCatchUp(c)
 	}
 }

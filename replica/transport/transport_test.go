@@ -36,7 +36,9 @@ type endpoint struct {
 
 func (e *endpoint) SetPeer(_ ids.BrokerID, up bool) { e.up.Store(up) }
 
-func (*endpoint) Pull(_ ids.BrokerID, dst []replica.Message) []replica.Message { return dst }
+func (*endpoint) Pull(_ ids.BrokerID, _ replica.Lane, dst []replica.Message) []replica.Message {
+	return dst
+}
 
 func (e *endpoint) Receive(_ ids.BrokerID, m *replica.Message, _ *replica.Completions) {
 	e.received.Add(int64(payloadBytes(m)))

@@ -20,6 +20,8 @@ type Rule struct {
 	Err error
 	// ShortWrite lets a failing write write the first half of its bytes before it fails.
 	ShortWrite bool
+	// Block, if not nil, delays the call until the channel is closed, instead of failing it.
+	Block <-chan struct{}
 }
 
 // Fault is an FS wrapper that injects errors according to a list of rules. A failed call does not reach the inner FS,
@@ -76,7 +78,7 @@ func (f *Fault) Calls() int64 {
 	return f.calls
 }
 
-// Fired returns the calls that were failed, in order.
+// Fired returns the calls that were failed or blocked, in order.
 func (f *Fault) Fired() []Op {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -85,6 +87,15 @@ func (f *Fault) Fired() []Op {
 
 // matchRule counts op and returns the rule that fails it, or nil.
 func (f *Fault) matchRule(op Op) *Rule {
+	r := f.firstMatch(op)
+	if r != nil && r.Block != nil {
+		<-r.Block
+		return nil
+	}
+	return r
+}
+
+func (f *Fault) firstMatch(op Op) *Rule {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.calls++

@@ -1,0 +1,80 @@
+package replica
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/internal/vfs/vfstest"
+	"github.com/felixlog/felix/metadata"
+)
+
+func TestLinkChangesLanesOnlyAfterItsMessagesAreAcknowledged(t *testing.T) {
+	s, m, _ := newScenario(t, metadata.ConsistencyQuorum, true)
+	leader, follower := m.leader(), s.node(2).process
+	pull := func(lane Lane) []Message { return leader.manager.Pull(2, lane, nil) }
+	m.write()
+	s.require(len(pull(Live)) == 0, "the records for which the follower must create its log are on the live lane")
+	first := pull(CatchUp)
+	s.require(len(first) == 1, "the first records were not sent")
+	m.write()
+	s.require(len(leader.pull(2)) == 0, "a message may overtake the first one, or keeps the link on its lane")
+	follower.receive(1, &first[0])
+	first[0].Transfer.Release()
+	deliver(follower, leader)
+	second := pull(Live)
+	s.require(len(second) == 1 && second[0].Type == MsgAppend, "cached records are not on the live lane")
+	second[0].Transfer.Release()
+	s.converge()
+}
+
+func TestLiveLaneDoesNoIOWhileAFollowerCatchesUp(t *testing.T) {
+	s, m, _ := newScenario(t, metadata.ConsistencyQuorum, true)
+	m.writeCommitted()
+	s.isolate(1, 2)
+	for range 100 { // much more than the tail cache holds
+		m.writeCommitted()
+	}
+	s.runFor(2 * time.Second)
+	clear(s.network.cut)
+	leader, follower := m.leader(), s.node(2).process
+	leader.manager.SetPeer(2, true)
+	follower.manager.SetPeer(1, true)
+	leader.manager.shard(m.id).link(2).lag = lagTracker{} // leaves the decision to the tail cache
+	reads := make([]int64, Lanes)
+	for range 200 {
+		for lane := range Lanes {
+			before := leader.fs.Calls()
+			messages := leader.manager.Pull(2, lane, nil)
+			reads[lane] += leader.fs.Calls() - before
+			for i := range messages {
+				follower.receive(1, &messages[i])
+				messages[i].Transfer.Release()
+			}
+		}
+		follower.manager.RunJob() // retention may have made a reset necessary
+		deliver(follower, leader)
+	}
+	if reads[Live] > 0 || reads[CatchUp] == 0 || follower.replica(m.id).position.End != m.end() {
+		t.Errorf("file operations by lane: %v; the follower is at %v", reads, follower.replica(m.id).position)
+	}
+}
+
+// The log's lock is held during a write. This test deadlocks if the shard needs that lock meanwhile.
+func TestShardRespondsDuringAWriteWithAnOpenTransaction(t *testing.T) {
+	s, m, term := newScenario(t, metadata.ConsistencyQuorum, true)
+	follower := s.node(2).process
+	for follower.logs[m.id] == nil || len(follower.logs[m.id].OpenTransactions()) == 0 {
+		m.transact(m.leader(), term)
+		s.runFor(time.Second)
+	}
+	var during []vfstest.OpKind
+	follower.disk.SetHook(func(op vfstest.Op) {
+		if sh := follower.manager.shard(m.id); sh.disk.write != nil {
+			follower.manager.SetPeer(1, true)
+			during = append(during, op.Kind)
+		}
+	})
+	m.write()
+	s.runUntil("the write", time.Second, func() bool { return slices.Contains(during, vfstest.OpWrite) })
+}
