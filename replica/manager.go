@@ -32,7 +32,9 @@ type Manager struct {
 	mu     sync.RWMutex
 	shards map[ids.ShardID]*shard
 	peers  map[ids.BrokerID]*peer
-	stats  Stats
+
+	statsMu sync.Mutex // not mu, whose write lock would stop all senders and receivers
+	stats   Stats
 }
 
 // peer is another node and the links that have messages for it.
@@ -275,7 +277,7 @@ func (m *Manager) peer(b ids.BrokerID) *peer {
 
 // count increments a field of m.stats.
 func (m *Manager) count(counter *int64) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	m.statsMu.Lock()
+	defer m.statsMu.Unlock()
 	*counter++
 }

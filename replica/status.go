@@ -54,8 +54,8 @@ type Stats struct {
 
 // Stats returns the event counters.
 func (m *Manager) Stats() Stats {
-	m.mu.RLock()
-	defer m.mu.RUnlock()
+	m.statsMu.Lock()
+	defer m.statsMu.Unlock()
 	return m.stats
 }
 
