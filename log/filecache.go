@@ -1,6 +1,7 @@
 package log
 
 import (
+	"hash/crc32"
 	"os"
 	"runtime"
 	"sync"
@@ -66,7 +67,6 @@ type fileHandle struct {
 	refs    atomic.Int32 // refsClosing, refsClosed, refsIdle, or refsIdle + the number of users
 	used    atomic.Bool  // CLOCK reference bit
 	retired atomic.Bool  // close permanently once idle
-	stripe  uint8        // selects a lock in FileCache.openMu
 	file    vfs.File     // valid while refs >= refsIdle
 }
 
@@ -81,7 +81,8 @@ func (c *FileCache) acquire(h *fileHandle, fs vfs.FS, dir string, base ids.Offse
 	if h.tryAcquire() {
 		return h.file, nil
 	}
-	m := &c.openMu[int(h.stripe)%len(c.openMu)]
+	name := offsetName(dir, base, segmentSuffix)
+	m := &c.openMu[crc32.ChecksumIEEE([]byte(name))%uint32(len(c.openMu))]
 	m.Lock()
 	if h.tryAcquire() { // another goroutine opened it
 		m.Unlock()
@@ -95,7 +96,7 @@ func (c *FileCache) acquire(h *fileHandle, fs vfs.FS, dir string, base ids.Offse
 		m.Unlock()
 		return nil, err
 	}
-	f, err := fs.OpenFile(offsetName(dir, base, segmentSuffix), os.O_RDWR, 0)
+	f, err := fs.OpenFile(name, os.O_RDWR, 0)
 	if err != nil {
 		m.Unlock()
 		return nil, err

@@ -134,7 +134,6 @@ func TestFileCacheConcurrent(t *testing.T) {
 	var handles [files]fileHandle
 	for i := range handles {
 		overwriteFile(t, disk, offsetName("", ids.Offset(i), segmentSuffix), []byte{byte(i)})
-		handles[i].stripe = uint8(i)
 	}
 	var wg sync.WaitGroup
 	for g := range 8 {

@@ -208,6 +208,5 @@ func newSegment(base ids.Offset) *segment {
 	s.size.Store(segmentHeaderBytes)
 	s.setEnd(base)
 	s.maxTimestamp.Store(noTimestamp)
-	s.h.stripe = uint8(base)
 	return s
 }
