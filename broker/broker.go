@@ -157,9 +157,12 @@ func (b *Broker) Start(ctx context.Context) error {
 	b.wg.Go(func() { b.watchMetadata(loops) })
 	b.wg.Go(func() { b.removalsPending.serve(loops, b.removeDeleted) })
 	b.startReplication(loops)
-	// Retention and compaction have separate loops, because a compaction pass can take hours.
+	// The compaction of a topic can take hours, so retention and the internal logs have their own loops. An internal log
+	// that grew meanwhile would delay every failover, which replays it.
 	b.wg.Go(func() { every(loops, b.opts.MaintenanceInterval, func() { b.enforceRetention(loops) }) })
-	b.wg.Go(func() { every(loops, b.opts.MaintenanceInterval, func() { b.compact(loops) }) })
+	for _, internal := range []bool{true, false} {
+		b.wg.Go(func() { every(loops, b.opts.MaintenanceInterval, func() { b.compact(loops, internal) }) })
+	}
 	if err := b.openExisting(ctx); err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 )
 
@@ -13,7 +14,8 @@ import (
 // counted, and does not stop the pass.
 func (b *Broker) MaintainOnce(ctx context.Context) {
 	b.enforceRetention(ctx)
-	b.compact(ctx)
+	b.compact(ctx, true)
+	b.compact(ctx, false)
 }
 
 // enforceRetention deletes expired segments. It also retries failed opens and the removal of deleted topics.
@@ -62,10 +64,12 @@ func (b *Broker) issueCleanups(ctx context.Context) {
 	}
 }
 
-// compact compacts the shards of compacted topics and the queue state logs, one at a time.
-func (b *Broker) compact(ctx context.Context) {
+// compact compacts either the internal logs or all other compacted logs, one at a time. The internal logs hold the state
+// of groups, transactions and queues. A cache does not count as internal, because it can be as large as a topic.
+func (b *Broker) compact(ctx context.Context, internal bool) {
 	for _, s := range b.registry.all() {
-		if s.log != nil && s.logConfig().Compact && ctx.Err() == nil {
+		isInternal := s.id.Kind == ids.QueueLog || metadata.IsCoordinatorTopic(s.id.Topic)
+		if isInternal == internal && s.log != nil && s.logConfig().Compact && ctx.Err() == nil {
 			_, err := s.log.Maintain(ctx)
 			b.reportMaintenance(ctx, s, err)
 		}

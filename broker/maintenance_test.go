@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
@@ -31,6 +32,37 @@ func TestRetentionRunsDuringSlowCompaction(t *testing.T) {
 			t.Errorf("log has %d bytes, want two segments", size)
 		}
 	}, func(o *Options) { o.MaintenanceInterval, o.Shared.CompactionBytesPerSecond = time.Second, 1000 })
+}
+
+func TestInternalLogsAreCompactedWhileATopicsCompactionIsStuck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := vfstest.NewFault(vfstest.NewMem())
+		tb := newTestBroker(t, newStubMetadata(), disk, log.SyncNone, func(o *Options) { o.MaintenanceInterval = time.Second })
+		addShard := func(id ids.TopicID) *Shard {
+			return tb.shard(t, tb.meta.addStream(t, "t", id.String(), true, 1, func(t *metadata.Topic) {
+				t.ID, t.Overrides = id, map[string]string{"segment.bytes": "1048576", "cleanup.policy": "compact"}
+			}), 0)
+		}
+		fill := func(s *Shard) {
+			for range 6 {
+				if _, err := appendInternal(s, internalBatch(t, "key", strings.Repeat("x", 600_000))); err != nil {
+					t.Fatal(err)
+				}
+			}
+			time.Sleep(3 * time.Second)
+		}
+		topic, groups, gate := addShard(ids.TopicID{9}), addShard(metadata.GroupsTopicID), make(chan struct{})
+		defer close(gate)
+		disk.Add(vfstest.Rule{Block: gate, Match: func(op vfstest.Op) bool {
+			return op.Kind == vfstest.OpRead && strings.HasPrefix(op.Path, tb.b.shardDir(topic.id))
+		}})
+		if fill(topic); len(disk.Fired()) != 1 {
+			t.Fatalf("the compaction of the topic is not stuck: blocked calls %v", disk.Fired())
+		}
+		if fill(groups); groups.SizeBytes() > 1_300_000 {
+			t.Errorf("the internal log has %d bytes, want two batches", groups.SizeBytes())
+		}
+	})
 }
 
 func TestOpenAndRemovalResumeAfterDescriptorsReturn(t *testing.T) {
