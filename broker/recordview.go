@@ -116,7 +116,7 @@ func (v RecordView) read(
 	first := len(dst)
 	opts.TrustCache, opts.Regions = v.TrustCache, v.Regions
 	for {
-		all, _, err := v.term.ReadWith(opts, from, maxBytes, firstWhole, dst)
+		all, _, err := v.term.Reader(opts).Read(context.TODO(), from, maxBytes, firstWhole, dst)
 		kept, n, resume := cutAtGenerationStart(all[first:])
 		if dst = all[:first+len(kept)]; err != nil || n > 0 || resume == ids.NoOffset {
 			return dst, n, err

@@ -1,6 +1,8 @@
 package broker
 
 import (
+	"context"
+
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/replica"
@@ -19,9 +21,9 @@ func (v CommittedView) Bounds() Bounds {
 	return b
 }
 
-// Read is replica.Term.ReadCommitted.
+// Read is replica.Reader.ReadCommitted.
 func (v CommittedView) Read(from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk) ([]Chunk, int, error) {
-	return v.term.ReadCommitted(from, maxBytes, firstWhole, dst)
+	return v.term.Reader(replica.ReadOptions{}).ReadCommitted(context.TODO(), from, maxBytes, firstWhole, dst)
 }
 
 // Wait is like Shard.Wait, but waits for the last stable offset. It overwrites w.Level.
@@ -39,9 +41,9 @@ func (v StableView) Read(from ids.Offset, maxBytes int, firstWhole bool, dst []C
 	return v.read(replica.ReadOptions{Stable: true}, from, maxBytes, firstWhole, dst)
 }
 
-// Aborted is replica.Term.Aborted.
+// Aborted is replica.Reader.Aborted.
 func (v StableView) Aborted(from ids.Offset, chunks []Chunk) ([]AbortedTransaction, error) {
-	return v.term.Aborted(from, chunks)
+	return v.term.Reader(replica.ReadOptions{}).Aborted(from, chunks)
 }
 
 // Available is like RecordView.Available, but stops at the last stable offset.

@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 
@@ -75,7 +76,7 @@ func readPage(term *replica.Term, from, end ids.Offset, maxBytes int, yield func
 	if from < term.Bounds().Start {
 		return from, nil
 	}
-	chunks, _, err := term.Read(from, maxBytes, true, nil)
+	chunks, _, err := term.Reader(replica.ReadOptions{}).Read(context.TODO(), from, maxBytes, true, nil)
 	for _, c := range chunks {
 		for rest := c.Data; err == nil && len(rest) > 0 && from < end; {
 			from, rest, err = readBatch(rest, from, end, yield)

@@ -109,7 +109,7 @@ func (s *Server) liveOffset(shard *broker.Shard, b broker.Bounds) ids.Offset {
 // its last event before tail or -1 if there is none. It returns (tail, -1) if no such batch starts before tail.
 func (s *Server) lastEventAt(shard *broker.Shard, offset, tail ids.Offset) (from, last ids.Offset, err error) {
 	from, last = tail, -1
-	chunks, _, err := shard.Term().ReadCommitted(offset, 1, true, nil)
+	chunks, _, err := broker.CommittedView{Shard: shard}.Read(offset, 1, true, nil)
 	for _, c := range chunks {
 		var (
 			h     recordbatch.Header

@@ -93,7 +93,8 @@ func (st *stream) readPage(p *page, shard *broker.Shard) error {
 func (p *page) read(shard *broker.Shard) error {
 	for p.next < p.end && !p.full {
 		from := p.next
-		chunks, _, err := shard.Term().ReadCommitted(p.next, min(p.bytesLeft+pageOverhead, delivery.PageBytes), true, nil)
+		maxBytes := min(p.bytesLeft+pageOverhead, delivery.PageBytes)
+		chunks, _, err := broker.CommittedView{Shard: shard}.Read(p.next, maxBytes, true, nil)
 		for _, c := range chunks {
 			if err == nil {
 				err = p.addChunk(c.Data)

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"encoding/base64"
 	"encoding/binary"
 	"errors"
@@ -137,7 +138,7 @@ func (t *Term) hasMark(m mark, end ids.Offset) (bool, error) {
 // sumRecord returns the offset and checksum of the first committed record at or after from, or NoOffset if it finds
 // none. The checksum covers only fields that compaction preserves, which a batch's CRC does not.
 func (t *Term) sumRecord(from ids.Offset) (offset ids.Offset, sum uint32, err error) {
-	chunks, _, err := t.Read(from, markReadBytes, true, nil)
+	chunks, _, err := t.Reader(ReadOptions{}).Read(context.TODO(), from, markReadBytes, true, nil)
 	defer release(chunks)
 	offset = ids.NoOffset
 	if err != nil {

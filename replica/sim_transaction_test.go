@@ -57,7 +57,8 @@ func (m *logModel) readCommitted(p *simProcess, t *Term) {
 	}
 	m.require(b.HighWatermark < m.end() || b.LastStable >= oldest, p, "StableTruth: an ended transaction blocks readers")
 	from := b.Start + ids.Offset(m.sim.rnd.Int64N(int64(b.LastStable-b.Start)+1))
-	chunks, _, _ := t.ReadCommitted(from, 2000, true, nil) // a disk fault may have stopped the log
+	// A disk fault may have stopped the log.
+	chunks, _, _ := t.Reader(ReadOptions{}).ReadCommitted(m.sim.t.Context(), from, 2000, true, nil)
 	defer release(chunks)
 	_, err := yieldBatches(chunks, from, func(batch []byte) error {
 		h, err := recordbatch.ParseHeader(batch)

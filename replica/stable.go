@@ -2,6 +2,7 @@ package replica
 
 import (
 	"cmp"
+	"context"
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
@@ -31,8 +32,8 @@ func (r *Replica) lastStable() ids.Offset {
 
 // Aborted returns the aborted transactions that overlap chunks, which a stable read returned for offset from. Its errors
 // are those of Read.
-func (t *Term) Aborted(from ids.Offset, chunks []log.Chunk) ([]log.AbortedTransaction, error) {
-	end := from
+func (r Reader) Aborted(from ids.Offset, chunks []log.Chunk) ([]log.AbortedTransaction, error) {
+	t, end := r.term, from
 	for i := range chunks {
 		if region := chunks[i].Region; region != nil {
 			end = region.End
@@ -55,15 +56,18 @@ func (t *Term) Aborted(from ids.Offset, chunks []log.Chunk) ([]log.AbortedTransa
 }
 
 // ReadCommitted is like Read, but stops at the last stable offset and replaces each aborted batch with an empty batch
-// that has the same offsets.
-func (t *Term) ReadCommitted(from ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk) ([]log.Chunk, int, error) {
+// that has the same offsets. It ignores the Reader's options.
+func (r Reader) ReadCommitted(
+	ctx context.Context, from ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk,
+) ([]log.Chunk, int, error) {
+	r.opts = ReadOptions{Stable: true}
 	first := len(dst)
-	dst, n, err := t.ReadWith(ReadOptions{Stable: true}, from, maxBytes, firstWhole, dst)
+	dst, n, err := r.Read(ctx, from, maxBytes, firstWhole, dst)
 	if err != nil {
 		return dst, n, err
 	}
 	chunks := dst[first:]
-	list, err := t.Aborted(from, chunks)
+	list, err := r.Aborted(from, chunks)
 	if err != nil {
 		release(chunks)
 		return dst[:first], 0, err

@@ -2,13 +2,10 @@ package replica
 
 import (
 	"cmp"
-	"context"
 	"sync/atomic"
 
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
-	"github.com/felixlog/felix/log/recordbatch"
 )
 
 // Term is one uninterrupted period in which this node leads a shard. The log is never truncated during a term, so an
@@ -218,114 +215,4 @@ func (t *Term) bounds(v view) Bounds {
 		Start: b.Start, LastStable: max(v.lastStable, b.Start), HighWatermark: max(v.readLimit, b.Start), End: b.End,
 		Epoch: v.epoch,
 	}
-}
-
-// Read appends whole batches to dst, starting with the batch that contains or follows offset from and stopping at the
-// high watermark or maxBytes. If firstWhole is set, the first batch may exceed maxBytes. Read also returns the number
-// of bytes added, which is 0 at or above the high watermark.
-//
-// It returns an *errcode.RangeError if from is outside the log, and ErrStopped if a failed sync has hidden the committed
-// record at from. It may also fail with CorruptBatch, StorageFailed or the error from Ended. The caller must release
-// every chunk, even after an error.
-func (t *Term) Read(from ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk) ([]log.Chunk, int, error) {
-	return t.ReadWith(ReadOptions{}, from, maxBytes, firstWhole, dst)
-}
-
-// ReadOptions modifies a read.
-type ReadOptions struct {
-	// Stable stops at the last stable offset. The result includes aborted batches; see Term.Aborted.
-	Stable bool
-	// TrustCache skips the CRCs of recently verified data in the page cache; see log.Log.ReadRegions.
-	TrustCache bool
-	// Regions allows chunks that have a log.Region instead of data. It requires TrustCache.
-	Regions bool
-}
-
-// ReadWith is like Read, with options.
-func (t *Term) ReadWith(
-	opts ReadOptions, from ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk,
-) (_ []log.Chunk, n int, err error) {
-	v := t.view.load()
-	b := t.bounds(v)
-	limit := b.HighWatermark
-	if opts.Stable {
-		limit = b.LastStable
-	}
-	first := len(dst)
-	switch {
-	case from < b.Start || from > b.End:
-		err = &errcode.RangeError{Requested: int64(from), Start: int64(b.Start), End: int64(b.End)}
-	case from < limit:
-		if l, ok := t.r.store.(*log.Log); ok && opts.TrustCache {
-			regionLimit := limit
-			if !opts.Regions {
-				regionLimit = 0
-			} else if v.rule.replicated() {
-				regionLimit = l.Commit() // a truncation would change pages that a socket still refers to
-			}
-			dst, n, err = l.ReadRegions(from, limit, regionLimit, maxBytes, firstWhole, dst)
-		} else {
-			dst, n, err = t.r.store.Read(from, limit, maxBytes, firstWhole, dst)
-		}
-	case from < v.hiddenEnd:
-		err = ErrStopped // a caller with older bounds would take an empty result for a gap and skip the records
-	}
-	// Check last: if the term ended during the read, the result may come from another leader's log.
-	if cause := t.Ended(); cause != nil {
-		release(dst[first:])
-		return dst[:first], 0, cause
-	}
-	return dst, n, err
-}
-
-func release(chunks []log.Chunk) {
-	for i := range chunks {
-		chunks[i].Ref.Release()
-	}
-	clear(chunks)
-}
-
-// scanBytes is the read size used by Scan. A larger batch is read whole.
-const scanBytes = 1 << 20
-
-// Scan calls yield, in order, for every batch that is committed at the time of the call. The batch is valid only
-// until yield returns. Scan stops at the first error from ctx, yield or Read.
-func (t *Term) Scan(ctx context.Context, yield func(batch []byte) error) error {
-	b := t.Bounds()
-	var chunks []log.Chunk
-	for from := b.Start; from < b.HighWatermark; {
-		err := ctx.Err()
-		if err != nil {
-			return err
-		}
-		var n int
-		if chunks, n, err = t.Read(from, scanBytes, true, chunks[:0]); err == nil {
-			from, err = yieldBatches(chunks, from, yield)
-		}
-		release(chunks)
-		if err != nil || n == 0 { // n is 0 if compaction removed the remaining records
-			return err
-		}
-	}
-	return t.Ended()
-}
-
-// yieldBatches calls yield for each batch in chunks that ends after from, and returns the next offset to read.
-func yieldBatches(chunks []log.Chunk, from ids.Offset, yield func([]byte) error) (ids.Offset, error) {
-	for i := range chunks {
-		for rest := chunks[i].Data; len(rest) > 0; {
-			h, batch, tail, err := recordbatch.Next(rest)
-			if err != nil {
-				return from, err
-			}
-			rest = tail
-			if next := ids.Offset(h.NextOffset()); next > from {
-				if err := yield(batch); err != nil {
-					return from, err
-				}
-				from = next
-			}
-		}
-	}
-	return from, nil
 }

@@ -58,11 +58,12 @@ func TestReadOfRecordsHiddenByAFailedSyncFails(t *testing.T) {
 	s.require(term.ReadLimit() == end, "the records were not committed")
 	term.r.OnDurable(0, syscall.EIO)
 	s.require(term.ReadLimit() < end, "unsynced records are still visible")
-	_, _, err := term.Read(end-1, 1<<20, true, nil)
+	reader := term.Reader(ReadOptions{})
+	_, _, err := reader.Read(t.Context(), end-1, 1<<20, true, nil)
 	s.wantError(err, ErrStopped)
-	_, _, err = term.ReadCommitted(end-1, 1<<20, true, nil)
+	_, _, err = reader.ReadCommitted(t.Context(), end-1, 1<<20, true, nil)
 	s.wantError(err, ErrStopped)
-	_, _, err = term.Read(end, 1<<20, true, nil)
+	_, _, err = reader.Read(t.Context(), end, 1<<20, true, nil)
 	s.wantError(err, nil)
 }
 
@@ -164,7 +165,8 @@ func TestReadFailsIfTheTermEndsMeanwhile(t *testing.T) {
 	m.write()
 	s.converge()
 	term.r.store = interruptedStore{term.r.store, func() { m.leader().manager.SetHealth(Draining) }}
-	if chunks, n, err := term.Read(0, 1, true, nil); err == nil || n != 0 || len(chunks) != 0 {
+	chunks, n, err := term.Reader(ReadOptions{}).Read(t.Context(), 0, 1, true, nil)
+	if err == nil || n != 0 || len(chunks) != 0 {
 		t.Errorf("read %d bytes in %d chunks, %v", n, len(chunks), err)
 	}
 }
