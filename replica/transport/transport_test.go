@@ -32,11 +32,16 @@ var testNodes = []metadata.Node{
 type endpoint struct {
 	up, hung, suspicious atomic.Bool
 	received             atomic.Int64 // payload bytes
+	catchUp              chan replica.Message
+	transport            *Transport
 }
 
 func (e *endpoint) SetPeer(_ ids.BrokerID, up bool) { e.up.Store(up) }
 
-func (*endpoint) Pull(_ ids.BrokerID, _ replica.Lane, dst []replica.Message) []replica.Message {
+func (e *endpoint) Pull(_ ids.BrokerID, lane replica.Lane, dst []replica.Message) []replica.Message {
+	if lane == replica.CatchUp && len(e.catchUp) > 0 {
+		return append(dst, <-e.catchUp)
+	}
 	return dst
 }
 
@@ -48,12 +53,13 @@ func startEndpoint(
 	t *testing.T, network *peertest.Network, self metadata.Node, options ...func(*peer.Options),
 ) *endpoint {
 	t.Helper()
-	e, memory := &endpoint{}, budget.New(1<<20)
+	e, memory := &endpoint{catchUp: make(chan replica.Message, 1)}, budget.New(1<<20)
 	tr := New(Options{
 		Self: self, Peers: network.Start(self.ID, options...), Manager: e, Hung: e.hung.Load,
 		OnSuspects: func(s []ids.BrokerID) { e.suspicious.Store(len(s) > 0) },
 		Pool:       buf.NewPool(0), Memory: memory, Metrics: NewMetrics(nil), Logger: zap.NewNop(),
 	})
+	e.transport = tr
 	tr.SetNodes(testNodes)
 	var wg sync.WaitGroup
 	wg.Go(func() { tr.Run(t.Context()) })
@@ -85,6 +91,43 @@ func TestUnresponsivePeerIsDownUntilItRecovers(t *testing.T) {
 		expect(false)
 		network.Heal("b")
 		expect(true)
+	})
+}
+
+func TestCatchUpConnectionIsOpenOnlyWhileItIsNeeded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := peertest.NewNetwork(t)
+		a, b := startEndpoint(t, network, testNodes[0]), startEndpoint(t, network, testNodes[1])
+		wantConnections := func(want int64) {
+			t.Helper()
+			if got := b.transport.opts.Memory.Used() / connectionBytes; got != want {
+				t.Errorf("%d connections, want %d", got, want)
+			}
+		}
+		send := func() (delivered bool) {
+			m, before := fullMessage(), a.received.Load()
+			m.Transfer.Chunks = []log.Chunk{{Data: []byte("abc")}}
+			b.catchUp <- m
+			b.transport.Wake(testNodes[0].Broker, replica.CatchUp)
+			synctest.Wait()
+			return a.received.Load() > before
+		}
+		time.Sleep(time.Second)
+		for range 2 {
+			wantConnections(1)
+			if !send() {
+				t.Error("the message was not delivered")
+			}
+			wantConnections(2)
+			time.Sleep(catchUpIdleTime + time.Second)
+		}
+		send()
+		network.Isolate("a")
+		time.Sleep(time.Second)
+		network.Heal("a")
+		if time.Sleep(time.Second); !send() {
+			t.Error("a message was sent on the connection from before the partition")
+		}
 	})
 }
 
