@@ -64,8 +64,8 @@ func (b *Broker) issueCleanups(ctx context.Context) {
 	}
 }
 
-// compact compacts either the internal logs or all other compacted logs, one at a time. The internal logs hold the state
-// of groups, transactions and queues. A cache does not count as internal, because it can be as large as a topic.
+// compact compacts either the internal logs or all other compacted logs, one at a time. The internal logs hold the
+// state of groups, transactions and queues. A cache does not count as internal, because it can be as large as a topic.
 func (b *Broker) compact(ctx context.Context, internal bool) {
 	for _, s := range b.registry.all() {
 		isInternal := s.id.Kind == ids.QueueLog || metadata.IsCoordinatorTopic(s.id.Topic)

@@ -37,7 +37,9 @@ func TestRetentionRunsDuringSlowCompaction(t *testing.T) {
 func TestInternalLogsAreCompactedWhileATopicsCompactionIsStuck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := vfstest.NewFault(vfstest.NewMem())
-		tb := newTestBroker(t, newStubMetadata(), disk, log.SyncNone, func(o *Options) { o.MaintenanceInterval = time.Second })
+		tb := newTestBroker(t, newStubMetadata(), disk, log.SyncNone, func(o *Options) {
+			o.MaintenanceInterval = time.Second
+		})
 		addShard := func(id ids.TopicID) *Shard {
 			return tb.shard(t, tb.meta.addStream(t, "t", id.String(), true, 1, func(t *metadata.Topic) {
 				t.ID, t.Overrides = id, map[string]string{"segment.bytes": "1048576", "cleanup.policy": "compact"}

@@ -347,7 +347,9 @@ func TestShardThatWaitsForADiskDoesNotDelayOthers(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			runCluster(t, log.SyncNone, quorumStream, func(t *testing.T, c *testCluster) {
-				c.configureBroker = func(o *Options) { o.Shared.Tail = log.NewTailCache(nil, tailBytes, o.Shared.Pool, nil) }
+				c.configureBroker = func(o *Options) {
+					o.Shared.Tail = log.NewTailCache(nil, tailBytes, o.Shared.Pool, nil)
+				}
 				c.nodes[1].stop()
 				c.start(1)
 				c.converge()

@@ -45,7 +45,8 @@ type TailCache struct {
 type tailLog struct {
 	entries deque[tailEntry] // contiguous offsets, up to the log end
 	closed  bool
-	// startPlusOne is one more than the base offset of the first entry, or 0 if there is none. It is read without the lock.
+	// startPlusOne is one more than the base offset of the first entry, or 0 if there is none. Cached reads it
+	// without the lock.
 	startPlusOne atomic.Int64
 }
 

@@ -42,8 +42,8 @@ type peer struct {
 	up     atomic.Bool
 	copies copyBucket
 	live   queue[link] // for the Live lane
-	// These share the CatchUp lane. Lagging followers have their own queue, so that they cannot starve those that commits
-	// wait for.
+	// These share the CatchUp lane. Lagging followers have their own queue, so that they cannot starve those that
+	// commits wait for.
 	inSync, lagging queue[link]
 
 	mu    sync.Mutex

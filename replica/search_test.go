@@ -259,7 +259,8 @@ func (st *electionState) fingerprint() string {
 		}
 		if l := leader.link(b); l != nil {
 			p := &l.logs[0]
-			part += fmt.Sprint(l.hasMessages(), r.shard.link(leader.self()).hasMessages(), l.heard, p.reported, p.next, p.match)
+			part += fmt.Sprint(l.hasMessages(), r.shard.link(leader.self()).hasMessages(), l.heard,
+				p.reported, p.next, p.match)
 		}
 		parts = append(parts, part)
 	}

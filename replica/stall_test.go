@@ -42,7 +42,7 @@ func TestLeadershipReturnsAlthoughTheEndOfTheFailbackDelayIsNotDelivered(t *test
 	preferred.DelayFailback()
 	s.runUntil("a successor", 5*time.Second, func() bool { return m.leader().broker != 1 })
 	preferred.SetHealth(Healthy)
-	s.runUntil("the last tick of the delay", time.Minute, func() bool { return preferred.FailbackDelay() == TickInterval })
+	s.runUntil("the last tick", time.Minute, func() bool { return preferred.FailbackDelay() == TickInterval })
 	s.network.cut[route{1, m.leader().broker}] = true
 	s.runFor(3 * TickInterval) // too short for the failure detector
 	clear(s.network.cut)

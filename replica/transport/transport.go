@@ -201,8 +201,8 @@ func closeWhenDone(ctx context.Context, c io.Closer) func() {
 	}
 }
 
-// linkOf returns the link to the broker at the other end of c. It returns nil if that broker is not in the metadata yet.
-// The broker is then disconnected and tries again.
+// linkOf returns the link to the broker at the other end of c. It returns nil if that broker is not in the metadata
+// yet. The broker is then disconnected and tries again.
 func (t *Transport) linkOf(c *peer.Conn) *link {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
