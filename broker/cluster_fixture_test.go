@@ -41,6 +41,7 @@ type testCluster struct {
 type testNode struct {
 	*testBroker
 	stop     func()
+	rebooted bool // the next start reports that unsynced data may be lost
 	mem      *vfstest.Mem
 	disk     *vfstest.Fault
 	full     atomic.Bool
@@ -138,8 +139,9 @@ func (c *testCluster) start(b ids.BrokerID) {
 	})
 	c.execute(metadata.RegisterNode{
 		ID: id, PeerAddr: addr, Directory: "d", PreviousIncarnation: previous.Incarnation, LeaseReads: true,
-		Clean: previous.Stopping,
+		Clean: previous.Stopping, Rebooted: n.rebooted,
 	})
+	n.rebooted = false
 	logger, watchdog := zaptest.NewLogger(c.t, zaptest.Level(zap.InfoLevel)).Named(string(id)), vfs.NewWatchdog(n.disk)
 	reserve, err := diskreserve.Open(diskreserve.Options{FS: n.mem, Dir: "reserve", Space: n.space, Logger: logger})
 	c.must(err)

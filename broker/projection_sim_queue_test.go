@@ -17,6 +17,7 @@ import (
 const simMaxAttempts = 3
 
 type simJob struct {
+	published  bool // the publish was acknowledged
 	attempts   []uint32
 	ackedAt    int64 // when the first ack was confirmed, or 0
 	maybeAcked bool
@@ -56,7 +57,12 @@ func (h *jobHistory) update(offset ids.Offset, f func(*simJob)) {
 func (h *jobHistory) publish(p *simProcess, _ *rand.Rand) {
 	if shard, err := p.b.Leaders().AwaitShard(h.sim.t.Context(), h.sim.id, time.Time{}); err == nil {
 		if res := <-p.publish(h.sim.t, shard, OnCommit, "job"); res.Err == nil {
-			h.update(res.Offset, func(*simJob) {})
+			h.update(res.Offset, func(j *simJob) {
+				if j.published {
+					h.sim.t.Errorf("two jobs were acknowledged at offset %d", res.Offset)
+				}
+				j.published = true
+			})
 		}
 	}
 }
@@ -117,6 +123,9 @@ func (h *jobHistory) finish() {
 		if !j.maybeAcked && !slices.Contains(dead, offset) {
 			s.t.Errorf("job %d is neither acknowledged nor a dead letter: %+v", offset, j)
 		}
+	}
+	if len(h.jobs) == len(dead) {
+		s.t.Errorf("none of the %d jobs was completed", len(h.jobs))
 	}
 	s.counts["jobs"] += len(h.jobs)
 	s.counts["dead letters"] += len(dead)

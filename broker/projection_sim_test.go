@@ -1,10 +1,12 @@
 package broker
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,19 +17,23 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/cache"
+	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/txn"
 )
 
-// projectionSim runs a Quorum cache and a queue on three brokers in fake time. The seed selects the faults and the
-// requests. The Go scheduler orders simultaneous events, so reproducing a failure may take several runs.
+// projectionSim runs caches, queues, groups and transactions on the Quorum shards of three brokers in fake time. The
+// seed selects the faults and the requests. The Go scheduler orders simultaneous events, so reproducing a failure may
+// take several runs.
 type projectionSim struct {
 	*testCluster
 	rnd     *rand.Rand
@@ -35,11 +41,19 @@ type projectionSim struct {
 	hosts   map[ids.BrokerID]*simHost
 	clock   atomic.Int64 // orders calls and responses
 	counts  map[string]int
+	// If deciding is not nil, clients offer the broker that is about to decide a transaction, and faults wait for that.
+	deciding chan ids.BrokerID
+}
+
+// simCompaction makes a log compact several times during one fault.
+var simCompaction = map[string]string{
+	"cleanup.policy": "compact", "segment.ms": "300", "delete.retention.ms": "1", "min.cleanable.dirty.ratio": "0",
 }
 
 // The states of a host's network. Clients reach the host in all of them.
 const (
 	connected   int32 = iota
+	stalled           // traffic is delayed, except for the calls of the transaction service
 	paused            // traffic is delayed
 	partitioned       // connections fail
 )
@@ -48,7 +62,7 @@ const (
 type simHost struct {
 	*testCluster
 	state   atomic.Int32
-	skew    atomic.Int64 // how far the wall clock of the cache and the queues is behind
+	skew    atomic.Int64 // how far the wall clock of the services is behind
 	stale   atomic.Pointer[metadata.Image]
 	process atomic.Pointer[simProcess]
 }
@@ -57,6 +71,8 @@ type simProcess struct {
 	*testBroker
 	caches *cache.Store
 	queues *queue.Service
+	groups *groups.Coordinator
+	txns   *txn.Service
 }
 
 func (h *simHost) Image() *metadata.Image {
@@ -77,6 +93,7 @@ func (h *simHost) Propose(ctx context.Context, cmd metadata.Command) (metadata.R
 type simConn struct {
 	net.Conn
 	from, to *simHost
+	txnCalls *atomic.Bool // set by the handshake if the connection carries the calls of the transaction service
 }
 
 func (c simConn) transmit() error {
@@ -85,6 +102,10 @@ func (c simConn) transmit() error {
 		switch max(c.from.state.Load(), c.to.state.Load()) {
 		case connected:
 			return nil
+		case stalled:
+			if c.txnCalls.Load() {
+				return nil
+			}
 		case partitioned:
 			_ = c.Close()
 			return net.ErrClosed
@@ -93,6 +114,9 @@ func (c simConn) transmit() error {
 }
 
 func (c simConn) Write(p []byte) (int, error) {
+	if bytes.Contains(p, []byte(`"service":"`+rpc.Transactions+`"`)) {
+		c.txnCalls.Store(true)
+	}
 	if err := c.transmit(); err != nil {
 		return 0, err
 	}
@@ -113,14 +137,16 @@ func (c simConn) Read(p []byte) (int, error) {
 func newProjectionSim(c *testCluster, seed uint64, counts map[string]int) *projectionSim {
 	s := &projectionSim{testCluster: c, rnd: rand.New(rand.NewPCG(seed, 0)), counts: counts}
 	s.hosts = map[ids.BrokerID]*simHost{1: {testCluster: c}, 2: {testCluster: c}, 3: {testCluster: c}}
-	c.configureBroker = func(o *Options) { o.Metadata, o.Logger = s.hosts[o.Self], zap.NewNop() }
+	c.configureBroker = func(o *Options) {
+		o.Metadata, o.Logger, o.Shared.SyncTransactions = s.hosts[o.Self], zap.NewNop(), c.mode == log.SyncPeriodic
+	}
 	c.configurePeers = func(from ids.BrokerID, o *peer.Options) {
 		dial := o.DialContext
 		o.DialContext = func(ctx context.Context, addr string) (net.Conn, error) {
 			conn, err := dial(ctx, addr)
 			for b, to := range s.hosts {
 				if err == nil && strings.HasPrefix(addr, string(nodeID(b))) {
-					conn = simConn{conn, s.hosts[from], to}
+					conn = simConn{conn, s.hosts[from], to, new(atomic.Bool)}
 				}
 			}
 			return conn, err
@@ -133,21 +159,27 @@ func newProjectionSim(c *testCluster, seed uint64, counts map[string]int) *proje
 	}
 	s.cacheID = c.addStream(c.t, "t", "cache", true, 1, quorumStream, func(t *metadata.Topic) {
 		t.ReplicationFactor, t.Partitions[0].Replicas = len(brokers), brokers
-		t.Overrides = map[string]string{
-			"cleanup.policy": "compact", "segment.ms": "300", "delete.retention.ms": "1", "min.cleanable.dirty.ratio": "0",
-		}
+		t.Overrides = simCompaction
 	}).Shard(0)
 	return s
 }
 
-// startProcess starts a broker whose cache and queues have a wall clock that is up to three seconds slow.
+// startProcess starts a broker whose services have a wall clock that is up to three seconds slow.
 func (s *projectionSim) startProcess(id ids.BrokerID) {
 	s.start(id)
 	b, h := s.nodes[id].b, s.hosts[id]
 	h.skew.Store(int64(s.upTo(3 * time.Second)))
 	now := func() time.Time { return time.Now().Add(-time.Duration(h.skew.Load())) }
+	offsets, err := groups.New(groups.Options{Host: b.Projections(), Image: h.Image, Now: now})
+	s.must(err)
 	h.process.Store(&simProcess{
 		testBroker: s.nodes[id].testBroker,
+		groups:     offsets,
+		txns: txn.NewService(txn.ServiceOptions{
+			Options: txn.Options{Host: b.Projections(), NewProducerID: b.AllocateProducerID, Now: now},
+			Self:    id, Image: h.Image, Sync: context.Cause, EnsureTopic: context.Cause,
+			RPC: rpc.NewEndpoint(nodeID(id), b.opts.Cluster.Peers), Records: b, Offsets: offsets,
+		}),
 		caches: cache.NewStore(cache.StoreOptions{
 			Host: b.Projections(), Tenant: func(ids.TopicID) string { return "t" },
 			DiskFull: b.DiskFull, MaxValueBytes: 100, Memory: budget.New(1 << 28), EvictableMemory: budget.New(1 << 28),
@@ -159,6 +191,7 @@ func (s *projectionSim) startProcess(id ids.BrokerID) {
 			Stream: func(t *metadata.Topic, partition int32) (queue.Stream, error) { return b.Shard(t, partition) },
 		}),
 	})
+	b.Projections().MetadataChanged() // the broker started before the services were registered
 }
 
 func (s *projectionSim) stopProcess(b ids.BrokerID) {
@@ -166,6 +199,7 @@ func (s *projectionSim) stopProcess(b ids.BrokerID) {
 		crashed, cancel := context.WithCancel(s.t.Context())
 		cancel()
 		p.b.Projections().Close(crashed) // without waiting for pending writes
+		p.txns.Close(crashed)
 		s.nodes[b].stop()
 	}
 }
@@ -196,29 +230,76 @@ func (s *projectionSim) setUnreachable(b ids.BrokerID) {
 	s.execute(update)
 }
 
-// injectFault takes one node away, usually the leader, while the others compact their logs. The controller may react
-// before the node notices the fault.
+// injectFault injects a random fault and heals it.
 func (s *projectionSim) injectFault() {
-	b := ids.BrokerID(1 + s.rnd.IntN(3))
-	if leader := s.Image().TopicByID(s.cacheID.Topic).Partitions[0].Leader; s.rnd.IntN(2) == 0 && leader != ids.NoBroker {
-		b = leader
+	faults := []string{"stalls", "pauses", "partitions", "kills", "power failures", "blackouts"}
+	if s.mode == log.SyncNone {
+		// Without syncs, the records survive only if the other two replicas are complete.
+		faults = faults[:len(faults)-1]
+		s.await("the recovery of all replicas", s.recovered)
 	}
-	fault := []string{"pauses", "partitions", "kills"}[s.rnd.IntN(3)]
+	fault := faults[s.rnd.IntN(len(faults))]
 	s.counts[fault]++
-	h, n := s.hosts[b], s.nodes[b]
+	victim := s.awaitVictim(fault)
 	synctest.Wait()
-	h.stale.Store(s.Image())
-	if fault == "pauses" {
-		h.state.Store(paused)
+	if fault == "blackouts" {
+		s.failAllNodes()
 	} else {
+		s.failOneNode(victim, fault)
+	}
+	s.setUnreachable(ids.NoBroker)
+}
+
+// awaitVictim selects the node and the moment for a fault: a coordinator between a decision and its markers, or else
+// usually the leader of the cache.
+func (s *projectionSim) awaitVictim(fault string) ids.BrokerID {
+	if s.deciding != nil {
+		select {
+		case b := <-s.deciding:
+			if fault != "stalls" {
+				time.Sleep(s.upTo(25 * time.Millisecond)) // about two round trips
+			}
+			return b
+		case <-time.After(time.Second):
+		}
+	}
+	leader := s.Image().TopicByID(s.cacheID.Topic).Partitions[0].Leader
+	if s.rnd.IntN(2) == 0 && leader != ids.NoBroker {
+		return leader
+	}
+	return ids.BrokerID(1 + s.rnd.IntN(3))
+}
+
+func (s *projectionSim) recovered() bool {
+	for t := range s.Image().EachTopic {
+		if slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return len(p.Recovering()) > 0 }) {
+			return false
+		}
+	}
+	return true
+}
+
+// failOneNode takes b away while the others compact their logs. The controller may react before b notices the fault.
+func (s *projectionSim) failOneNode(b ids.BrokerID, fault string) {
+	h := s.hosts[b]
+	h.stale.Store(s.Image())
+	switch fault {
+	case "stalls":
+		h.state.Store(stalled) // a coordinator can send markers, but cannot commit and does not learn of its successor
+	case "pauses":
+		h.state.Store(paused)
+	default:
 		h.state.Store(partitioned)
 	}
-	if fault == "kills" {
-		disk := n.mem.ProcessKillImage()
+	crashed := fault == "kills" || fault == "power failures"
+	if crashed {
+		s.freezeDisk(b, fault == "power failures")
 		s.stopProcess(b)
-		n.mem, n.disk = disk, vfstest.NewFault(disk)
 	}
 	time.Sleep(s.upTo(300 * time.Millisecond))
+	if s.partition().Leader == b {
+		s.counts["failovers"]++
+	}
 	s.setUnreachable(b)
 	for range 3 {
 		time.Sleep(s.upTo(time.Second))
@@ -228,10 +309,39 @@ func (s *projectionSim) injectFault() {
 			}
 		}
 	}
-	if h.state.Store(connected); fault == "kills" {
+	h.state.Store(connected)
+	if crashed {
 		s.startProcess(b)
 	}
-	s.setUnreachable(ids.NoBroker)
+}
+
+// failAllNodes cuts the power of all nodes at the same instant, and restarts them in a random order.
+func (s *projectionSim) failAllNodes() {
+	for b := ids.BrokerID(1); b <= 3; b++ {
+		s.hosts[b].stale.Store(s.Image())
+		s.hosts[b].state.Store(partitioned)
+		s.freezeDisk(b, true)
+	}
+	for b := range s.hosts {
+		s.stopProcess(b)
+	}
+	for _, i := range s.rnd.Perm(3) {
+		b := ids.BrokerID(1 + i)
+		time.Sleep(s.upTo(300 * time.Millisecond))
+		s.hosts[b].state.Store(connected)
+		s.startProcess(b)
+	}
+}
+
+// freezeDisk selects what b's next process finds on its disk. The writes of the current process no longer reach it.
+func (s *projectionSim) freezeDisk(b ids.BrokerID, powerFailed bool) {
+	n := s.nodes[b]
+	if powerFailed {
+		n.mem, n.rebooted = n.mem.CrashImage(s.rnd), true
+	} else {
+		n.mem = n.mem.ProcessKillImage()
+	}
+	n.disk = vfstest.NewFault(n.mem)
 }
 
 // run injects faults while each node receives each kind of request from its own client.
