@@ -162,7 +162,7 @@ func (c *Coordinator) AwaitMarkers(ctx context.Context, partition int32) error {
 			return ErrConcurrent
 		}
 	}
-	if stopped() != nil {
+	if stopped() != nil { // shard.Stop also closes the channels
 		return ErrNotCoordinator
 	}
 	return nil
@@ -176,7 +176,10 @@ func (c *Coordinator) do(ctx context.Context, k Key, step func(t *Transaction, n
 		case err == nil:
 			return t, nil
 		case errors.Is(err, errNeedsID):
-			if newID, err = c.opts.NewProducerID(ctx); err == nil {
+			// The allocation may wait for the controller, so it cannot run under the shard's lock. The state may
+			// change meanwhile, which is why the whole transition runs again.
+			newID, err = c.opts.NewProducerID(ctx)
+			if err == nil {
 				continue
 			}
 			err = ErrNotAvailable
@@ -197,13 +200,19 @@ func (c *Coordinator) do(ctx context.Context, k Key, step func(t *Transaction, n
 func (c *Coordinator) attempt(k Key, step func(*Transaction) error) (t Transaction, completed <-chan struct{}, err error) {
 	committed := make(chan error, 1)
 	failure := c.shards.Do(shardID(ShardOf(k)), func(s *shard, tx *projection.Tx) error {
-		switch t, err = s.update(tx, k, step); {
+		t, err = s.update(tx, k, step)
+		switch {
 		case errors.Is(err, ErrConcurrent):
+			// The request waits for the markers of the previous transaction or, if there are none, for the end of a
+			// Pause. This error promises the client nothing, so it need not wait for a commit.
 			completed = cmp.Or[<-chan struct{}](s.entries[k].completed, s.pause.Done())
 			close(committed)
 		case errors.Is(err, errNeedsID):
 			close(committed)
 		default:
+			// The state runs ahead of the log, and this node may already have been replaced. Even a rejection, or a
+			// retry that changed nothing, may rest on a record that a failover would lose. Reply waits until all such
+			// records are committed and the leadership is confirmed.
 			tx.Reply(func(err error) { committed <- err })
 		}
 		return nil
@@ -211,6 +220,7 @@ func (c *Coordinator) attempt(k Key, step func(*Transaction) error) (t Transacti
 	if failure == nil {
 		failure = <-committed
 	}
+	// A failed commit takes precedence, because the transition's result may then be based on a lost state.
 	return t, completed, cmp.Or(clientError(failure), err)
 }
 

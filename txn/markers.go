@@ -31,9 +31,18 @@ type markerTarget struct {
 }
 
 // writeMarkers implements Options.WriteMarkers with one concurrent request per leader.
+//
+// A request that has failed here may still arrive, even during the producer's next transaction. With KIP-890, the
+// partition rejects it by its producer epoch. In the classic flow, the partition has meanwhile committed another
+// marker for the same transaction, and rejects the delayed one as follows:
+//
+//   - If a newer coordinator sent the other marker, by the coordinator epoch, which is stored in the log.
+//   - If this coordinator sent both to the same leader, by the serial, which that leader keeps in memory.
+//   - If the partition has a new leader, which does not know the serial, by the leader epoch in markerTarget.
 func (s *Service) writeMarkers(
 	ctx context.Context, marker replica.EndTransaction, partitions []ids.ShardID,
 ) (remaining []ids.ShardID, _ error) {
+	// Each attempt reads the metadata again, which is how a retry finds a partition's new leader.
 	byLeader, err := s.routeMarkers(ctx, partitions)
 	if err != nil {
 		return partitions, err
@@ -53,10 +62,19 @@ func (s *Service) writeMarkers(
 				err = results[i]
 			}
 			switch errcode.Of(err) {
-			case errcode.OK, errcode.InvalidTxnState, errcode.TransactionCoordinatorFenced:
+			case errcode.OK:
+				// The marker is committed, so every later leader of the partition has it.
+			case errcode.InvalidTxnState:
+				// By its serial, the partition already has this marker, and the open transaction is a later one.
+			case errcode.TransactionCoordinatorFenced:
+				// A newer coordinator has reached the partition. It is responsible for the transaction now, and this
+				// term can no longer commit a Complete record.
 			case errcode.InvalidProducerEpoch:
+				// A retry would be rejected too.
 				epochLost = errEpochLost
 			default:
+				// The partition has no leader or another one, or the outcome is unknown. A marker that was appended
+				// but not committed may be lost in a failover, so only an acknowledgement ends the retries.
 				remaining, failure = append(remaining, target.Shard), cmp.Or(failure, err)
 			}
 		}
@@ -80,9 +98,11 @@ func (s *Service) routeMarkers(ctx context.Context, partitions []ids.ShardID) (m
 		return t == nil || int(id.Partition) >= len(t.Partitions)
 	}
 	if slices.ContainsFunc(partitions, func(id ids.ShardID) bool { return absent(id) && !image.WasDeleted(id.Topic) }) {
+		// The partition may be newer than this node's image. Treating it as deleted would complete the transaction
+		// without its marker, so only the controller's latest metadata may show that it does not exist.
 		ctx, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
-		if err := s.node.Sync(ctx); err != nil { // the partition may be newer than the image
+		if err := s.node.Sync(ctx); err != nil {
 			return nil, err
 		}
 		image = s.node.Image()

@@ -56,7 +56,8 @@ func parseValue(b []byte) (t Transaction, _ error) {
 		return t, errBadRecord
 	}
 	n, err := binary.Decode(b[1:], binary.BigEndian, &t.Status)
-	if b = b[1+n:]; err != nil || t.State > CompleteAbort || len(b)%partitionBytes != 0 {
+	b = b[1+n:]
+	if err != nil || t.State > CompleteAbort || len(b)%partitionBytes != 0 {
 		return t, errBadRecord
 	}
 	for p := range slices.Chunk(b, partitionBytes) {

@@ -114,6 +114,7 @@ func (s *Service) Enlist(ctx context.Context, e *Enlistment) (Enlisted, error) {
 	case errcode.OK:
 		return res, nil
 	case errcode.InvalidTxnState:
+		// No transaction is ongoing. A batch that opened one in a partition would get no marker from the coordinator.
 		return Enlisted{Missing: e.Partitions}, nil
 	case errcode.ProducerFenced:
 		return Enlisted{}, ErrFenced
@@ -134,6 +135,8 @@ func (c *Coordinator) enlist(ctx context.Context, e *Enlistment) (out Enlisted, 
 		return out, err
 	}
 	err = c.shards.Do(shardID(ShardOf(e.Key)), func(s *shard, _ *projection.Tx) error {
+		// A shard of the groups topic stores no markers. It stores this epoch with the offsets instead, so that it can
+		// reject the markers of earlier coordinators after a failover.
 		out.CoordinatorEpoch = s.epoch
 		return nil
 	})

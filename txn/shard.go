@@ -46,7 +46,7 @@ func (c *Coordinator) newShard(r *projection.Runtime[*shard], _ *metadata.Topic,
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.pause, s.resume = context.WithCancel(s.ctx)
-	s.resume()
+	s.resume() // a term starts without a pause
 	return s, nil
 }
 
@@ -74,6 +74,7 @@ func (s *shard) set(k Key, t Transaction) *entry {
 	e.Transaction, e.bytes, e.completed = t, bytes, nil
 	switch {
 	case t.State.preparing():
+		// A decided transaction neither times out nor expires, however long its markers take.
 		e.completed = make(chan struct{})
 		s.deadlines.Remove(&e.deadline)
 	case t.State == Ongoing:
@@ -96,12 +97,13 @@ func (s *shard) remove(e *entry) {
 func (s *shard) put(tx *projection.Tx, k Key, t Transaction) {
 	t.UpdatedAt = tx.Now().UnixMilli()
 	e, offset := s.set(k, t), tx.Put(encodeKey(k), encodeValue(&t))
+	// The partitions sync their records and markers, so the state behind them must survive a power failure too.
 	// If a Complete record is lost, the markers are only written again. The next transaction's record syncs it.
 	if t.State != CompleteCommit && t.State != CompleteAbort {
 		tx.MarkTransactionState()
 	}
 	if t.State.preparing() {
-		s.undecided[offset] = e
+		s.undecided[offset] = e // Apply starts the markers
 	}
 	if t.State == PrepareCommit {
 		s.commitsEnd = offset + 1
@@ -118,13 +120,16 @@ func (s *shard) update(tx *projection.Tx, k Key, transition func(*Transaction) e
 	err := transition(&t)
 	switch growth := memoryBytes(k, &t) - oldBytes; {
 	case t.Status == old.Status && len(t.Partitions) == len(old.Partitions):
+		// Nothing has changed. A request only adds partitions, so comparing their number is enough.
 	case t.State.preparing() && s.pause.Err() == nil:
+		// A backup has paused the decisions.
 		return old, ErrConcurrent
 	case tx.CheckCapacity() != nil:
 		return old, ErrNotAvailable
 	case !s.c.admit(tx, k, growth, oldBytes == 0):
 		return old, ErrMemoryFull
 	default:
+		// The change is stored even if the transition failed: init aborts a transaction and returns ErrConcurrent.
 		s.put(tx, k, t)
 	}
 	return t, err
@@ -151,12 +156,15 @@ func (c *Coordinator) admit(tx *projection.Tx, k Key, growth int64, isNew bool) 
 // Apply implements projection.Machine. After the replay, it only starts the markers of committed decisions.
 func (s *shard) Apply(tx *projection.Tx, r *projection.Record) error {
 	if tx != nil {
+		// put has already changed the state in memory. The markers had to wait until now: if one partition had a commit
+		// marker and a failover then lost the Prepare record, the next coordinator could abort the other partitions.
 		if e := s.undecided[r.Offset]; e != nil {
 			delete(s.undecided, r.Offset)
 			s.startMarkers(e, r.Offset+1)
 		}
 		return nil
 	}
+	// The replay only restores the state. A later record may complete this one, so the markers wait for Start.
 	k, err := parseKey(r.Key)
 	if err != nil {
 		return err
@@ -179,6 +187,9 @@ func (s *shard) Start(tx *projection.Tx) error {
 	s.commitsEnd = tx.Applied()
 	for _, e := range s.entries {
 		if e.State.preparing() {
+			// The replay saw only committed records, so this decision is final. The log does not show which markers
+			// the earlier coordinator wrote, so all partitions get one. That cannot end a later transaction, because
+			// none starts before the Complete record.
 			s.startMarkers(e, tx.Applied())
 		}
 	}
@@ -194,6 +205,8 @@ func (s *shard) Tick(tx *projection.Tx) {
 		if t := e.Transaction; t.State == Ongoing {
 			s.c.logger.Info("aborting a transaction that timed out", e.key.logFields()...)
 			s.c.metrics.timeouts.Inc()
+			// The producer may still be running. The new epoch rejects its further batches and its commit, but lets it
+			// recover with Init. Like any other decision, the abort is committed before its markers are sent.
 			t.fence(t.Producer)
 			s.put(tx, e.key, t)
 		} else {
@@ -208,7 +221,8 @@ func (s *shard) Tick(tx *projection.Tx) {
 func (s *shard) Stop(*projection.Tx, error) {
 	s.cancel()
 	for _, e := range s.entries {
-		if s.remove(e); e.completed != nil {
+		s.remove(e)
+		if e.completed != nil {
 			close(e.completed)
 		}
 	}
@@ -227,32 +241,37 @@ func (s *shard) startMarkers(e *entry, serial ids.Offset) {
 		if !done {
 			return
 		}
-		// If this fails, the next machine writes the markers again.
+		// If this fails, or a failover loses the Complete record, the next machine writes the markers again.
 		_ = s.runtime.Do(func(current *shard, tx *projection.Tx) error {
-			if current == s {
-				close(e.completed)
-				t.complete()
-				if epochLost {
-					t.retire()
-				}
-				s.put(tx, e.key, t)
-				s.c.metrics.completed(marker.Commit)
+			if current != s {
+				return nil // the shard was reloaded, and the new machine has started its own markers
 			}
+			// t is still current, because no transition changes a Prepare state. The waiting requests need not wait for
+			// the commit of the Complete record: their own records follow it in the log.
+			close(e.completed)
+			t.complete()
+			if epochLost {
+				t.retire()
+			}
+			s.put(tx, e.key, t)
+			s.c.metrics.completed(marker.Commit)
 			return nil
 		})
 	})
 }
 
-// writeMarkers retries until all markers are committed. done is false if the machine stops first.
+// writeMarkers retries until all markers are committed. It has no deadline, because the outcome is final and a
+// partition without its marker blocks read_committed consumers. done is false if the machine stops first.
 func (s *shard) writeMarkers(k Key, marker replica.EndTransaction, partitions []ids.ShardID) (done, epochLost bool) {
 	for backoff := minMarkerBackoff; ; backoff = min(2*backoff, maxMarkerBackoff) {
 		var err error
 		partitions, err = s.c.opts.WriteMarkers(s.ctx, marker, partitions)
-		if epochLost = epochLost || errors.Is(err, errEpochLost); len(partitions) == 0 {
+		epochLost = epochLost || errors.Is(err, errEpochLost)
+		if len(partitions) == 0 {
 			return true, epochLost
 		}
 		s.c.metrics.markerRetries.Inc()
-		if backoff < maxMarkerBackoff && 2*backoff >= maxMarkerBackoff {
+		if backoff < maxMarkerBackoff && 2*backoff >= maxMarkerBackoff { // once, when the backoff reaches its limit
 			s.c.logger.Warn("cannot write a transaction marker; retrying",
 				append(k.logFields(), zap.Stringer("shard", partitions[0]), zap.Error(err))...)
 		}

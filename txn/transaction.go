@@ -117,16 +117,24 @@ func (t *Transaction) next(newID int64) (Producer, error) {
 
 // init handles InitProducerId. It aborts an ongoing transaction, and then returns ErrConcurrent.
 func (t *Transaction) init(p Producer, timeoutMs int32, newID int64) error {
+	// A new instance sends NoProducer and always wins. A recovering one must not take the ID back from its successor,
+	// but may continue if the ID has expired.
+	recovering := p != NoProducer
+	replaced := t.Producer != NoProducer && p != t.Producer && p != t.Previous
 	switch {
-	case p != NoProducer && t.Producer != NoProducer && p != t.Producer && p != t.Previous:
+	case recovering && replaced:
 		return ErrFenced
 	case t.State == Ongoing:
+		// The request is repeated after the abort markers, so the new epoch starts without an open transaction.
 		t.fence(p)
 		return ErrConcurrent
 	case t.State.preparing():
 		return ErrConcurrent
 	}
-	if retry := p != NoProducer && p == t.Previous; !retry || t.Producer.Epoch > maxClientEpoch {
+	// If p is the previous producer, a fence or a request whose response was lost has already raised the epoch for it.
+	// It gets that epoch, unless the epoch is too high for a client.
+	alreadyBumped := recovering && p == t.Previous
+	if !alreadyBumped || t.Producer.Epoch > maxClientEpoch {
 		next, err := t.next(newID)
 		if err != nil {
 			return err
@@ -137,7 +145,8 @@ func (t *Transaction) init(p Producer, timeoutMs int32, newID int64) error {
 	return nil
 }
 
-// fence aborts the ongoing transaction in a new epoch. Only mayRecover can obtain that epoch.
+// fence aborts the ongoing transaction in a new epoch. From then on, check rejects the old epoch at the coordinator,
+// and the markers make each partition reject it. Only mayRecover can obtain the new epoch.
 func (t *Transaction) fence(mayRecover Producer) {
 	t.Producer.Epoch++
 	t.State, t.Previous, t.Marker, t.Bumped = PrepareAbort, mayRecover, t.Producer, true
@@ -154,6 +163,7 @@ func (t *Transaction) add(p Producer, partitions []ids.ShardID, now int64) error
 		return err
 	}
 	if t.State.preparing() {
+		// A marker of the previous transaction is still in flight, and could end this one.
 		return ErrConcurrent
 	}
 	if t.State != Ongoing {
@@ -176,13 +186,18 @@ func (t *Transaction) end(p Producer, commit bool) error {
 		t.prepare(commit, p, false)
 	case !t.State.decided(commit):
 		return ErrInvalidState
+	default:
+		// The request is a retry, for example after a failover, and the outcome that it asks for is already decided.
 	}
 	return nil
 }
 
 // endWithBump handles EndTxn in the flow of KIP-890, in which each transaction has its own epoch.
 func (t *Transaction) endWithBump(p Producer, commit bool, newID int64) error {
-	if p == t.Previous && p != NoProducer && t.State != Empty && t.Producer.Epoch <= maxClientEpoch {
+	// The decision raises the epoch, so a retry carries the previous one. So does a request that arrives after the
+	// timeout, which has decided to abort. In the Empty state, it was init that raised the epoch.
+	alreadyEnded := p == t.Previous && p != NoProducer && t.State != Empty
+	if alreadyEnded && t.Producer.Epoch <= maxClientEpoch {
 		if !t.State.decided(commit) {
 			return ErrInvalidState
 		}
@@ -196,8 +211,11 @@ func (t *Transaction) endWithBump(p Producer, commit bool, newID int64) error {
 	case t.State != Ongoing && commit:
 		return ErrInvalidState
 	}
+	// An abort is valid without an ongoing transaction, because the producer cannot know whether a failed batch started
+	// one. The new epoch rejects that batch if it arrives later.
 	next, err := t.next(newID)
 	if err == nil {
+		// The partitions know the transaction by p.ID, so the markers use it even if next has a new ID.
 		t.prepare(commit, Producer{p.ID, p.Epoch + 1}, true)
 		t.Producer, t.Previous = next, p
 	}
@@ -213,7 +231,8 @@ func (t *Transaction) prepare(commit bool, marker Producer, bumped bool) {
 
 // complete records that all markers are committed.
 func (t *Transaction) complete() {
-	if t.Partitions = nil; t.State == PrepareCommit {
+	t.Partitions = nil
+	if t.State == PrepareCommit {
 		t.State = CompleteCommit
 	} else {
 		t.State = CompleteAbort
