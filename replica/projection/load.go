@@ -64,6 +64,8 @@ func (r *Runtime[M]) startLoadLocked() {
 
 // load builds a machine from the log and starts serving it. At most one load runs at a time.
 func (r *Runtime[M]) load() {
+	// The previous session may still be appending, possibly in the same term. Its batch must be in the log before
+	// build reads the end offset, or the new machine would miss it.
 	r.appending.Wait()
 	start := r.opts.Now()
 	s, err := r.build()
@@ -72,7 +74,8 @@ func (r *Runtime[M]) load() {
 		err = ErrClosed
 	}
 	if err == nil {
-		// No append is in progress, so this does not wait for I/O.
+		// This fails if the term ended during the replay, and otherwise reports its end, so no session outlives its
+		// term unnoticed. No append is in progress, so it does not wait for I/O.
 		_, err = s.term.Await(&s.ended)
 	}
 	if err == nil {
@@ -110,8 +113,9 @@ func (r *Runtime[M]) build() (*session[M], error) {
 	if err := awaitCommit(r.ctx, term, end); err != nil {
 		return nil, err
 	}
-	if s, err := r.resume(term, t.Partitions[r.id.Partition].TermStart, end); s != nil {
-		return s, err
+	resumed, err := r.resume(term, t.Partitions[r.id.Partition].TermStart, end)
+	if resumed != nil {
+		return resumed, err
 	}
 	r.discardSuspended(ErrNotLoaded)
 	m, err := r.opts.New(r, t, term)
@@ -183,8 +187,13 @@ func (r *Runtime[M]) newSession(m M, term *replica.Term, end ids.Offset) *sessio
 		if s.sent == 0 || !isNotLeader(err) {
 			r.unloadLocked(s, err)
 			r.writeInBackgroundLocked(s)
-		} else if s.resigned = err; !s.writing {
-			r.writeInBackgroundLocked(s)
+		} else {
+			// A handover commits the batches in flight before it ends the term. The write loop collects their results
+			// before it unloads s, so that their requests succeed instead of failing with an unknown outcome.
+			s.resigned = err
+			if !s.writing {
+				r.writeInBackgroundLocked(s)
+			}
 		}
 		r.mu.Unlock()
 	}
@@ -209,7 +218,8 @@ func (r *Runtime[M]) replay(s *session[M]) error {
 func awaitCommit(ctx context.Context, term *replica.Term, end ids.Offset) error {
 	result := make(chan error, 1)
 	w := &replica.Waiter{Until: end, Notify: func(err error) { result <- err }}
-	if waiting, err := term.Await(w); !waiting {
+	waiting, err := term.Await(w)
+	if !waiting {
 		return err
 	}
 	term.Commit(false)
@@ -258,6 +268,7 @@ func (r *Runtime[M]) loadFailedLocked(s *session[M], err error) {
 		r.opts.Logger.Error("failed to load state from the log", zap.Stringer("shard", r.id),
 			zap.Duration("retry_after", r.backOffLocked()), zap.Error(err))
 	case r.loadAgain:
+		// A term may have started after this load looked for one, and its notification will not be repeated.
 		r.startLoadLocked()
 	default:
 		r.failures = 0
@@ -287,7 +298,10 @@ func (r *Runtime[M]) unloadLocked(s *session[M], cause error) {
 		r.startLoadLocked() // a new term may already have begun
 	default:
 		r.opts.Logger.Warn("failed to write state to the log; reloading", zap.Stringer("shard", r.id), zap.Error(cause))
-		if r.failures++; r.failures > 1 {
+		// The first failure reloads at once. A successful load keeps the count, so a log that can be read but
+		// not written does not cause a busy loop.
+		r.failures++
+		if r.failures > 1 {
 			r.backOffLocked()
 		} else {
 			r.startLoadLocked()
@@ -295,12 +309,18 @@ func (r *Runtime[M]) unloadLocked(s *session[M], cause error) {
 	}
 }
 
+// ranAhead reports whether the machine's state may already reflect the records in batches.
+func (r *Runtime[M]) ranAhead(batches []*batch) bool {
+	return r.opts.Model == RunAhead || slices.ContainsFunc(batches, func(b *batch) bool { return b.reloadIfRejected })
+}
+
 // stopLocked fails s's pending requests, and suspends or stops its machine.
 func (r *Runtime[M]) stopLocked(s *session[M], cause error) {
 	m, resumable := any(s.machine).(Resumable)
 	// A machine that runs ahead may reflect requests that fail below without having been written.
-	suspend := resumable && r.opts.Model == ApplyAfterCommit && s.replayed && isNotLeader(cause) &&
-		r.state != stateClosed && !slices.ContainsFunc(s.batches, func(b *batch) bool { return b.reloadIfRejected })
+	matchesLog := s.replayed && !r.ranAhead(s.batches)
+	mayLeadAgain := isNotLeader(cause) && r.state != stateClosed
+	suspend := resumable && matchesLog && mayLeadAgain
 	if !isNotLeader(cause) && !isRejection(cause) {
 		cause = ErrUnavailable // the details may include file paths
 	}
@@ -308,6 +328,7 @@ func (r *Runtime[M]) stopLocked(s *session[M], cause error) {
 		s.memory.Release(int64(b.bytes))
 		b.hooks = nil
 		if i < s.sent && !b.isBarrier() {
+			// The batch was passed to the log, so this leader or the next may still commit it.
 			s.inFlight = append(s.inFlight, b.records...)
 			s.complete(b, unknownOutcome(cause))
 		} else {

@@ -89,7 +89,8 @@ func (r *Runtime[M]) Do(request func(m M, tx *Tx) error) error {
 // LoadAndDo is like Do, but first loads a machine if there is none, which creates the log if necessary. It returns
 // ErrLoading if ctx or Options.LoadTimeout ends first.
 func (r *Runtime[M]) LoadAndDo(ctx context.Context, request func(m M, tx *Tx) error) error {
-	if ran, err := r.try(request); ran {
+	ran, err := r.try(request)
+	if ran {
 		return err
 	}
 	if err := r.awaitLoad(ctx); err != nil {
@@ -102,6 +103,8 @@ func (r *Runtime[M]) try(request func(m M, tx *Tx) error) (ran bool, _ error) {
 	r.mu.Lock()
 	s, err := r.session, r.err
 	if err == nil {
+		// The term may have ended before the session was notified. Passing this check does not prove that the node
+		// still leads: only the commit or the confirmation that Tx.Reply waits for does.
 		err = cmp.Or(s.term.Ended(), s.resigned)
 	}
 	if err != nil {
@@ -199,7 +202,7 @@ func (r *Runtime[M]) resetTimerLocked() {
 			r.timer.Stop()
 		}
 	case !r.timerAt.IsZero() && !next.Before(r.timerAt):
-		return
+		return // firing early is harmless, and cheaper than resetting the timer after every request
 	case r.timer == nil:
 		r.timer = time.AfterFunc(max(next.Sub(r.opts.Now()), minTimerDelay), r.onTimer)
 	default:
@@ -210,10 +213,13 @@ func (r *Runtime[M]) resetTimerLocked() {
 
 // earlier returns the earlier of a and b, ignoring a zero time.
 func earlier(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
+	switch {
+	case a.IsZero():
 		return b
+	case b.IsZero(), a.Before(b):
+		return a
 	}
-	return a
+	return b
 }
 
 // onTimer handles load retries, reply timeouts and the machine's deadline.
@@ -229,10 +235,14 @@ func (r *Runtime[M]) onTimer() {
 		defer r.wg.Done()
 		for _, b := range s.batches {
 			if !s.Now().Before(b.deadline) {
+				// Only the replies fail. The batch stays queued, because it may still commit, and later batches depend
+				// on its offsets and its contents.
 				s.complete(b, ErrTimeout)
 			}
 		}
-		if at := s.machine.Deadline(); r.state == stateReady && !at.IsZero() && !s.Now().Before(at) {
+		at := s.machine.Deadline()
+		due := !at.IsZero() && !s.Now().Before(at)
+		if due && r.state == stateReady {
 			s.machine.Tick(&s.Tx)
 		}
 	}

@@ -94,7 +94,10 @@ func (tx *Tx) CheckCapacity() error {
 func (tx *Tx) Put(key, value []byte) ids.Offset {
 	b := tx.current
 	if b == nil {
-		if b = tx.lastUnsent(); b == nil || b.isBarrier() || b.bytes >= tx.batchBytes {
+		// Only a request's first record chooses a batch, so that all its records commit together. It does not join a
+		// barrier, whose reads would then wait for a write and fail with it.
+		b = tx.lastUnsent()
+		if b == nil || b.isBarrier() || b.bytes >= tx.batchBytes {
 			b = tx.addBatch()
 		}
 		tx.current = b
@@ -150,7 +153,7 @@ func (tx *Tx) PendingFrom(from ids.Offset) iter.Seq[*Record] {
 // other error they were not written.
 func (tx *Tx) Reply(done func(error)) {
 	if len(tx.batches) == 0 {
-		tx.Confirm(done)
+		tx.Confirm(done) // nothing is pending, so the request saw only applied state
 		return
 	}
 	b := tx.barrier()
@@ -164,6 +167,8 @@ func (tx *Tx) Confirm(done func(error)) {
 		tx.calls = append(tx.calls, call{reply: done})
 		return
 	}
+	// Another node may have become the leader and committed writes that this machine lacks. A batch that was sent
+	// before this request cannot rule that out, so the reply waits for one that is sent afterwards.
 	b := tx.barrier()
 	b.replies = append(b.replies, done)
 }

@@ -31,7 +31,10 @@ const (
 
 // flushAndUnlock runs the write loop unless it is already running, and releases the lock. s may be nil or unloaded.
 func (r *Runtime[M]) flushAndUnlock(s *session[M]) {
-	if s == nil || s != r.session || s.writing || len(s.batches) == 0 && r.state == stateReady {
+	loaded := s != nil && s == r.session
+	// A closed runtime needs the loop even without batches, to unload the machine.
+	hasWork := loaded && (len(s.batches) > 0 || r.state != stateReady)
+	if !hasWork || s.writing {
 		r.resetTimerLocked()
 		r.unlock(s)
 		return
@@ -69,6 +72,7 @@ func (r *Runtime[M]) stepLocked(s *session[M]) bool {
 		r.resetTimerLocked()
 		return false
 	case s.headState == headDone:
+		// Only the oldest batch is awaited, so batches are applied and completed in log order.
 		r.finishHeadLocked(s)
 	case s.headState == headIdle && s.sent > 0:
 		r.awaitHeadLocked(s)
@@ -107,6 +111,7 @@ func (r *Runtime[M]) sendLocked(s *session[M]) {
 	if b.isBarrier() {
 		return
 	}
+	// The append does I/O, so it runs without the lock. Appends stay in order because only one write loop runs.
 	r.appending.Add(1)
 	r.unlock(s)
 	err := s.append(b.records, b.transactionState)
@@ -118,16 +123,18 @@ func (r *Runtime[M]) sendLocked(s *session[M]) {
 	r.opts.OnWriteFailure()
 	s.sent--
 	dropped := slices.Clone(s.batches[s.sent:])
-	ranAhead := r.opts.Model == RunAhead ||
-		slices.ContainsFunc(dropped, func(b *batch) bool { return b.reloadIfRejected })
-	if !isRejection(err) || ranAhead {
+	if !isRejection(err) || r.ranAhead(dropped) {
+		// The machine cannot continue: either the log is unusable or in an unknown state, or the machine reflects
+		// records that will never be written.
 		if isNotLeader(err) {
-			s.resigned = err
+			s.resigned = err // the earlier batches may still commit, so their results come first
 		} else {
 			r.unloadLocked(s, err)
 		}
 		return
 	}
+	// The log and the machine are unchanged. The later batches fail too, because their requests may have read the
+	// rejected records through Tx.Pending, and their offsets are no longer right.
 	s.batches = slices.Delete(s.batches, s.sent, len(s.batches))
 	s.next, s.overlay, s.indexed = b.records[0].Offset, nil, 0
 	for _, b := range dropped {
@@ -199,9 +206,11 @@ func (r *Runtime[M]) finishHeadLocked(s *session[M]) {
 	if err == nil {
 		err = s.apply(b)
 	}
-	if b.isBarrier() && isNotLeader(err) && s.term.Ended() != nil {
+	termEnded := isNotLeader(err) && s.term.Ended() != nil
+	if b.isBarrier() && termEnded {
 		s.resigned = err // a handover does not wait for reads, so later batches may be committed
 	} else if err != nil {
+		// The batch has an unknown outcome or is only partly applied, so only a new load can establish the state.
 		r.unloadLocked(s, err)
 		return
 	}
@@ -223,6 +232,7 @@ func (s *session[M]) apply(b *batch) error {
 		rec := &b.records[i]
 		s.applied = rec.Offset + 1
 		if rec.Offset < s.indexed && s.overlay[string(rec.Key)].Offset == rec.Offset {
+			// No later record for this key is indexed, so readers now find the value in the machine.
 			delete(s.overlay, string(rec.Key))
 		}
 		if err := s.machine.Apply(&s.Tx, rec); err != nil {
