@@ -59,12 +59,16 @@ func setRebalance(b *metadata.Builder, state metadata.RebalanceState) {
 // scheduleRebalance is called when n joins or returns. A broker that still has replicas causes no rebalance.
 func scheduleRebalance(b *metadata.Builder, n metadata.Node) {
 	m := b.Current()
-	if m.MetadataVersion() >= metadata.MetadataV2 && n.Live && !n.Draining && n.PeerAddr != "" &&
-		m.PartitionCount() > 0 && m.Load(n.Broker).Replicas == 0 {
+	acceptsShards := n.Live && !n.Draining && n.PeerAddr != ""
+	lacksShards := m.PartitionCount() > 0 && m.Load(n.Broker).Replicas == 0
+	if m.MetadataVersion() >= metadata.MetadataV2 && acceptsShards && lacksShards {
+		// A rebalance that is already running does not return to the pending state.
 		setRebalance(b, max(m.MoveControl().Rebalance, metadata.RebalancePending))
 	}
 }
 
+// moveShards starts the moves that are valid. It only records each target: the shard's leader copies the records and
+// then proposes the changes to the replica set. See docs/design/moves.md.
 func moveShards(b *metadata.Builder, c metadata.MoveShards) []metadata.ItemResult {
 	e, slots := newPartitionEditor(b), placement.NewSlots(b.Current(), c.Limits)
 	items, resized := make([]metadata.ItemResult, len(c.Moves)), map[ids.TopicID]bool{}
@@ -73,11 +77,15 @@ func moveShards(b *metadata.Builder, c metadata.MoveShards) []metadata.ItemResul
 			if err := e.checkMove(t, p, move); err != nil {
 				return err
 			}
-			if !slots.Acquire(p, move.To) {
+			// The planner has checked the limits too, but against an older image, and without the moves of others.
+			admitted := slots.Acquire(p, move.To)
+			if !admitted {
 				return metadata.Conflictf(metadata.ConflictMoveLimit, "too many shards are moving: wait for some to finish")
 			}
+			// p still has the reason of the move that this one replaces. If that was a reassignment to another number
+			// of replicas, it changed the topic's replication factor, which must now follow the new target.
 			if p.MoveReason() == metadata.MoveOperator && t.Durable && len(move.To) != len(move.From) {
-				resized[t.ID] = true // undoes a reassignment that changed the factor
+				resized[t.ID] = true
 			}
 			if !t.Durable && move.To[0] == p.Leader {
 				p.Replicas = move.To // the other members of an in-memory shard hold nothing
@@ -93,6 +101,7 @@ func moveShards(b *metadata.Builder, c metadata.MoveShards) []metadata.ItemResul
 	return items
 }
 
+// checkMove validates a move against the current metadata, which may be newer than the image that it was planned from.
 func (e *partitionEditor) checkMove(t *metadata.Topic, p *metadata.Partition, move metadata.ShardMove) error {
 	m := e.b.Current()
 	switch {
@@ -100,20 +109,26 @@ func (e *partitionEditor) checkMove(t *metadata.Topic, p *metadata.Partition, mo
 		return errcode.New(errcode.InvalidRequest, "malformed move")
 	case move.Reason == metadata.MoveOperator && p.Moving():
 		return metadata.Conflictf(metadata.ConflictAlreadyMoving, "the shard is already moving: wait, or cancel that move")
-	case !slices.Equal(p.Planned(), move.From),
-		move.Reason == metadata.MoveRollback && !p.Moving(),
-		move.Reason == metadata.MoveBalance && p.Pinned(),
+	case !slices.Equal(p.Planned(), move.From), // another move was started or cancelled
+		move.Reason == metadata.MoveRollback && !p.Moving(), // the move to undo has finished
+		move.Reason == metadata.MoveBalance && p.Pinned(),   // an operator has chosen the replicas
 		move.Reason.Automatic() && m.PlacementPaused():
 		return metadata.Conflictf(metadata.ConflictStalePlan, "the shard's assignment has changed: try again")
 	case move.Reason != metadata.MoveRollback && m.Offline(t, p) != metadata.Online:
+		// A move needs a working leader to copy the records. Cancelling one must remain possible without it.
 		return metadata.Conflictf(metadata.ConflictLeaderUnavailable, "the shard is offline: %s", m.Offline(t, p))
 	}
 	for _, b := range move.To {
-		if n := e.node(b); !p.HasCopy(b) && (!n.Eligible() || !m.CanHost(n, t.ID)) {
+		// A broker that already has a copy may stay in the target even if it is down or draining.
+		n := e.node(b)
+		acceptsCopy := n.Eligible() && m.CanHost(n, t.ID)
+		if !p.HasCopy(b) && !acceptsCopy {
 			return metadata.Conflictf(metadata.ConflictDestinationNotLive,
 				"node %s is unavailable, is draining or lacks a listener that the shard needs", n.ID)
 		}
 	}
+	// Only an operator's move is pinned. Its target was chosen by hand, and may keep replicas that are down in place
+	// of one that works.
 	if move.Pin && !e.viable(p, move.To) {
 		return metadata.Conflictf(metadata.ConflictLastReplica, "%s", notViable)
 	}
@@ -125,7 +140,9 @@ const notViable = "the change would drop a live replica and leave the shard with
 
 // viable reports whether target keeps all live replicas of p, or else has a majority of live members.
 func (e *partitionEditor) viable(p *metadata.Partition, target []ids.BrokerID) bool {
-	return !slices.ContainsFunc(without(p.Replicas, target...), e.live) || len(filter(target, e.live)) > len(target)/2
+	dropsLiveReplica := slices.ContainsFunc(without(p.Replicas, target...), e.live)
+	hasLiveMajority := len(filter(target, e.live)) > len(target)/2
+	return !dropsLiveReplica || hasLiveMajority
 }
 
 // startMove applies a valid move.
@@ -142,6 +159,8 @@ func (e *partitionEditor) relocate(p *metadata.Partition, to ids.BrokerID) error
 	if !p.Moving() || p.Target()[0] != to || !e.available(to) {
 		return errcode.Newf(errcode.EligibleLeadersNotAvailable, "broker %d is not an available destination", to)
 	}
+	// The shard starts empty, so no state of the old replicas applies. The epoch and the version continue, so that
+	// requests for the old assignment are still rejected.
 	*p = metadata.Partition{Epoch: p.Epoch, Version: p.Version, Replicas: []ids.BrokerID{to}}
 	startTerm(p, to)
 	return nil
@@ -156,6 +175,7 @@ func drainNode(b *metadata.Builder, c metadata.DrainNode) error {
 	case n.Draining == c.Draining:
 		return nil
 	case !c.Draining:
+		// The rebalance moves shards back to the broker.
 		setRebalance(b, metadata.RebalanceRunning)
 	case !slices.ContainsFunc(b.Current().Nodes(), remains):
 		return errcode.Newf(errcode.EligibleLeadersNotAvailable, "no other broker can take the shards of %s: add one", c.ID)
@@ -165,7 +185,8 @@ func drainNode(b *metadata.Builder, c metadata.DrainNode) error {
 	return nil
 }
 
-// countDependents returns the number of durable shards that are offline and have a replica on broker b.
+// countDependents returns the number of durable shards that are offline and have a replica on broker b. That replica
+// may be the only one with all committed records.
 func countDependents(m *metadata.Image, b ids.BrokerID) (n int) {
 	for t := range m.EachTopic {
 		for i := range t.Partitions {

@@ -61,13 +61,19 @@ func PlanSalvage(fsys vfs.FS, report *ShardReport, maxEpoch ids.LeaderEpoch) (*S
 	}
 	r.dropSuperseded()
 	s := &Salvage{r: r, report: report, End: r.entry.Start, ProducerIDs: map[int64]struct{}{}}
+	// The log certainly reached knownEnd: the journal or the name of a segment proves it. Clients may have seen those
+	// offsets, so the repaired log must not end earlier, even if their records are gone.
 	knownEnd := max(r.entry.Mark, r.entry.Start)
 	if n := len(r.files); n > 0 {
 		s.End, knownEnd = r.files[0].base, max(knownEnd, r.files[n-1].base)
+		// Offsets between the log start offset and the first segment count as lost only if the journal is intact.
+		// Otherwise the start is unknown, and retention may have deleted them.
 		if r.entry.MarkKnown {
 			s.addLost(OffsetRange{r.entry.Start, s.End})
 		}
 	}
+	// A file that ends in its blank header has no records. Any offsets that it stood for become part of the gap before
+	// the next segment, or before knownEnd.
 	files := slices.DeleteFunc(r.files, func(f segmentFile) bool {
 		blank := errors.Is(f.headerErr, errBlankHeader) && f.size <= segmentHeaderBytes
 		if blank {
@@ -108,6 +114,7 @@ func (s *Salvage) addLost(lost OffsetRange) {
 // skipTo records the offsets from s.End up to end as lost, and plans empty batches for them at the end of seg.
 func (s *Salvage) skipTo(seg *salvagedSegment, end ids.Offset) {
 	for s.End < end {
+		// A batch stores its last offset as a 32-bit delta, so a longer range needs several.
 		lost := OffsetRange{s.End, min(end, s.End+math.MaxInt32)}
 		s.addLost(lost)
 		seg.runs, seg.rewrite, s.End = append(seg.runs, batchRun{OffsetRange: lost}), true, lost.End
@@ -134,11 +141,14 @@ func (s *Salvage) planSegment(f *segmentFile, next ids.Offset) error {
 	}
 	defer file.Close()
 	seg := &salvagedSegment{header: f.header, exists: true}
+	// Inspect also finds damage that leaves every batch usable here, such as a corrupt leader epoch.
 	seg.rewrite = slices.ContainsFunc(s.report.Findings, func(f Finding) bool { return f.File == name })
 	if f.headerErr != nil {
 		seg.header, seg.rewrite = segmentHeader{base: f.base}, true
 	}
 	s.segments = append(s.segments, seg)
+	// A batch that claims offsets at or after end has a corrupt base offset. Keeping it would overlap the next
+	// segment.
 	end := f.base + 1<<32 // indexes store relative offsets in 32 bits
 	if seg.header.compacted {
 		end = seg.header.end
@@ -147,13 +157,18 @@ func (s *Salvage) planSegment(f *segmentFile, next ids.Offset) error {
 	}
 	skipped, err := s.findBatches(file, f, seg, end)
 	if seg.header.compacted {
+		// Compaction may have removed the last offsets, so they count as lost only if there is evidence of damage.
 		if skipped || s.r.compactedTailMissing(f) {
 			s.skipTo(seg, end)
 		}
 		s.End = end
 	}
 	e := &s.r.entry
-	s.UnknownTail = skipped && (!e.MarkKnown || f.base > e.MarkSegment || f.base == e.MarkSegment && f.size > e.MarkBytes)
+	// Unusable bytes below the durable mark held offsets below Entry.Mark, which PlanSalvage reports as lost. Nothing
+	// records how many offsets the bytes after the mark held. The result for the last segment applies.
+	straddlesMark := f.base == e.MarkSegment && f.size > e.MarkBytes
+	mayPassMark := !e.MarkKnown || f.base > e.MarkSegment || straddlesMark
+	s.UnknownTail = skipped && mayPassMark
 	return err
 }
 
@@ -166,9 +181,15 @@ func (s *Salvage) findBatches(
 		if err != nil {
 			return false, err
 		}
-		// The CRC does not cover the base offset, so a gap is accepted only where something explains it.
-		base, gaps := ids.Offset(h.BaseOffset), skipped || seg.header.compacted || f.headerErr != nil
-		if ok && (base == s.End || gaps && base > s.End) && base < end && ids.Offset(h.NextOffset()) <= end {
+		// The CRC does not cover the base offset, so a gap is accepted only where something explains it: skipped bytes,
+		// compaction, or a damaged header, which may have been that of a compacted segment.
+		base := ids.Offset(h.BaseOffset)
+		gapExplained := skipped || seg.header.compacted || f.headerErr != nil
+		afterGap := gapExplained && base > s.End
+		inOrder := base == s.End || afterGap
+		inSegment := base < end && ids.Offset(h.NextOffset()) <= end
+		if ok && inOrder && inSegment {
+			// A gap that only compaction explains is not a loss.
 			if skipped || !seg.header.compacted {
 				s.skipTo(seg, base)
 			}
@@ -177,8 +198,10 @@ func (s *Salvage) findBatches(
 			continue
 		}
 		skipped, seg.rewrite = true, true
+		// The batch's length may be corrupt too, so the next intact batch must be searched for.
 		bad := &badBatch{pos: pos, complete: h.Length > 0, end: pos + int64(h.Size())}
-		if pos, err = findNextBatch(file, f.size, bad, &orderChecker{next: s.End}, end); err != nil {
+		pos, err = findNextBatch(file, f.size, bad, &orderChecker{next: s.End}, end)
+		if err != nil {
 			return false, err
 		}
 	}
@@ -188,7 +211,9 @@ func (s *Salvage) findBatches(
 // keep adds the batch at pos to seg.
 func (s *Salvage) keep(seg *salvagedSegment, pos int64, h *recordbatch.Header) {
 	epoch := ids.LeaderEpoch(h.LeaderEpoch)
-	if n := len(seg.runs); n == 0 || seg.runs[n-1].pos+seg.runs[n-1].size != pos || seg.runs[n-1].epoch != epoch {
+	n := len(seg.runs)
+	extendsRun := n > 0 && seg.runs[n-1].pos+seg.runs[n-1].size == pos && seg.runs[n-1].epoch == epoch
+	if !extendsRun {
 		seg.runs = append(seg.runs, batchRun{OffsetRange: OffsetRange{Start: s.End}, pos: pos, epoch: epoch})
 	}
 	s.End = ids.Offset(h.NextOffset())
@@ -203,6 +228,8 @@ func (s *Salvage) keep(seg *salvagedSegment, pos int64, h *recordbatch.Header) {
 // whose epoch exceeds that of a later batch, or maxEpoch, is taken to be corrupt. It inherits the preceding epoch, as
 // do lost offsets.
 func (s *Salvage) assignEpochs(maxEpoch ids.LeaderEpoch) {
+	// The backward pass discards epochs that are too high. Left in place, one would raise all later epochs in the
+	// forward pass. Several adjacent batches that agree are trusted, because damage is unlikely to repeat a value.
 	limit := maxEpoch
 	for _, seg := range slices.Backward(s.segments) {
 		for i, run := range slices.Backward(seg.runs) {
@@ -213,6 +240,7 @@ func (s *Salvage) assignEpochs(maxEpoch ids.LeaderEpoch) {
 			}
 		}
 	}
+	// The forward pass raises each epoch that is too low, unknown or discarded to that of its predecessor.
 	for _, seg := range s.segments {
 		for i := range seg.runs {
 			run := &seg.runs[i]
