@@ -39,7 +39,7 @@ func main() {
 	driver.MaybeServe()
 	var o campaign.Options
 	flag.StringVar(&o.Kind, "kind", "kill",
-		"kill, disk, cluster, moves, resize, upgrade, sim, cachesim, mutants, cluster-mutants, hostile, "+
+		"kill, disk, cluster, moves, resize, upgrade, sim, cachesim, txnsim, mutants, cluster-mutants, hostile, "+
 			"streams, streams-eos, flink, connect, connect-eos, groups, soak, native, client or fuzz")
 	flag.IntVar(&o.Rounds, "n", 10, "number of rounds; minutes for soak and native; minutes per target for fuzz")
 	flag.Uint64Var(&o.Seed, "seed", 1, "random seed")
@@ -84,6 +84,7 @@ func run(o campaign.Options) int {
 		"streams-eos": kafkastreams.Run, "flink": kafkastreams.Run, "connect-eos": kafkaconnect.Run,
 		"groups": groups.Run, "soak": soak.Run, "native": native.Run, "client": goclient.Run, "fuzz": fuzz.Run,
 		"upgrade": cluster.RunUpgrade, "cluster-mutants": simulation.RunClusterMutants,
+		"txnsim": simulation.RunTransactions,
 	}
 	runKind := kinds[o.Kind]
 	if runKind == nil || o.Rounds <= 0 || o.Phase <= 0 || o.SteadyRate <= 0 || o.TrafficRate <= 0 {

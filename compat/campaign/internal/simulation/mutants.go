@@ -347,7 +347,32 @@ var mutants = []mutant{
 	{
 		name: "cache skips the read barrier", file: "cache/table.go",
 		correct: "tx.Confirm(reply)", faulty: "reply(nil)",
-		pkg: cachePackage, test: cacheTest,
+		pkg: brokerPackage, test: cacheTest,
+	},
+	{
+		name: "queue responds before the commit", file: "groups/queue/service.go",
+		correct: "m.tx.Reply(func(err error) { result <- err })", faulty: "result <- nil",
+		pkg: brokerPackage, test: cacheTest,
+	},
+	{
+		name: "transaction: the coordinator responds before the commit", file: "txn/coordinator.go",
+		correct: "tx.Reply(func(err error) { committed <- err })", faulty: "close(committed)",
+		pkg: brokerPackage, test: transactionTest,
+	},
+	{
+		name: "transaction: markers do not wait for the commit of the decision", file: "txn/shard.go",
+		correct: "s.undecided[offset] = e", faulty: "s.startMarkers(e, offset+1)",
+		pkg: brokerPackage, test: transactionTest,
+	},
+	{
+		name: "transaction: a new coordinator writes no markers", file: "txn/shard.go",
+		correct: "s.startMarkers(e, tx.Applied())", faulty: "",
+		pkg: brokerPackage, test: transactionTest,
+	},
+	{
+		name: "transaction: the coordinator's state is not synced", file: "txn/shard.go",
+		correct: "tx.MarkTransactionState()", faulty: "",
+		pkg: brokerPackage, test: transactionTest,
 	},
 	{
 		name: "projection skips the read barrier", file: "replica/projection/tx.go",

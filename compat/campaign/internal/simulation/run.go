@@ -20,8 +20,9 @@ import (
 const (
 	simulationPackage = "./replica"
 	simulationTest    = "^TestSimReplication$"
-	cachePackage      = "./broker"
+	brokerPackage     = "./broker"
 	cacheTest         = "^TestSimCacheAndQueue$"
+	transactionTest   = "^TestSimTransactions$"
 )
 
 var (
@@ -47,7 +48,12 @@ func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 
 // RunCacheAndQueue simulates o.Rounds seeds of a replicated cache and queue.
 func RunCacheAndQueue(ctx context.Context, o campaign.Options) (campaign.Result, error) {
-	return simulate(ctx, o, cachePackage, cacheTest)
+	return simulate(ctx, o, brokerPackage, cacheTest)
+}
+
+// RunTransactions simulates o.Rounds seeds of transactions on replicated brokers.
+func RunTransactions(ctx context.Context, o campaign.Options) (campaign.Result, error) {
+	return simulate(ctx, o, brokerPackage, transactionTest)
 }
 
 func simulate(ctx context.Context, o campaign.Options, pkg, test string) (campaign.Result, error) {
