@@ -131,7 +131,7 @@ func (b *Broker) reportFaults() {
 		case f.Fault == FaultDamaged || errors.As(err, new(*log.CorruptionError)):
 			b.manager.RepairDamage(f.Shard)
 		case f.Fault != FaultOffline || err != nil: // otherwise the log has opened in the meantime
-			b.manager.ReportDamage(f.Shard)
+			b.manager.MarkDamaged(f.Shard)
 		}
 	}
 }

@@ -107,7 +107,7 @@ func (f *feed) findLeader() {
 	}
 }
 
-// probe asks m for the leader, and follows that leader if its term is at least the current one.
+// probe asks m for the leader, and follows that leader if its controller term is at least the current one.
 func (f *feed) probe(m Member) {
 	ctx, cancel := context.WithTimeout(f.c.lifetime, probeTimeout)
 	defer cancel()

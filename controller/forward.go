@@ -59,7 +59,7 @@ func (c *Controller) proposeTo(
 	ctx context.Context, l Leadership, req request, cmd metadata.Command,
 ) (metadata.Result, error) {
 	if l.Local {
-		return c.proposeLocally(ctx, &proposal{cmd: cmd, request: req, term: l.Term})
+		return c.proposeLocally(ctx, &proposal{cmd: cmd, request: req, controllerTerm: l.Term})
 	}
 	p, err := newForwardedProposal(req, cmd)
 	if err != nil {

@@ -22,8 +22,10 @@ type Member struct {
 type Leadership struct {
 	Leader ids.NodeID // empty if no leader is known
 	Addr   string
-	Term   uint64
-	// Local reports that this node leads and that its image includes the entries of all earlier terms.
+	// Term is the controller term: the Raft term, or its equivalent in another Store. It is unrelated to a shard's
+	// term.
+	Term uint64
+	// Local reports that this node leads and that its image includes the entries of all earlier controller terms.
 	Local bool
 }
 
@@ -31,8 +33,8 @@ type Leadership struct {
 type Group interface {
 	// Leadership returns the current leader and a channel that is closed when it changes.
 	Leadership() (Leadership, <-chan struct{})
-	// VerifyLeader returns nil only if this member still led in term at some time after the call began.
-	VerifyLeader(ctx context.Context, term uint64) error
+	// VerifyLeader returns nil only if this member still led in controllerTerm at some time after the call began.
+	VerifyLeader(ctx context.Context, controllerTerm uint64) error
 	// Members returns the latest membership known to this member.
 	Members() []Member
 	// RemoveMember removes a stopped member. It must be called on the leader.
@@ -90,10 +92,10 @@ func (soloGroup) RemoveMember(context.Context, ids.NodeID) error {
 // Leadership returns this node's view of the leader, and a channel that is closed when it changes.
 func (c *Controller) Leadership() (Leadership, <-chan struct{}) { return c.group.Leadership() }
 
-// VerifyLeader returns nil if a majority of the members confirms, after the call began, that this node leads in term.
-// Otherwise it returns ErrNotController.
-func (c *Controller) VerifyLeader(ctx context.Context, term uint64) error {
-	return c.group.VerifyLeader(ctx, term)
+// VerifyLeader returns nil if a majority of the members confirms, after the call began, that this node leads in
+// controllerTerm. Otherwise it returns ErrNotController.
+func (c *Controller) VerifyLeader(ctx context.Context, controllerTerm uint64) error {
+	return c.group.VerifyLeader(ctx, controllerTerm)
 }
 
 // Resign transfers the leadership of the metadata log to another member, if this node has it. Call it before a

@@ -115,7 +115,7 @@ func intersect(set, other []ids.BrokerID) []ids.BrokerID {
 	return filter(set, func(b ids.BrokerID) bool { return slices.Contains(other, b) })
 }
 
-// startTerm names the leader of a new epoch.
+// startTerm begins a shard's next term by naming the leader of a new epoch.
 func startTerm(p *metadata.Partition, leader ids.BrokerID) {
 	p.Epoch++
 	p.Leader, p.TermStart = leader, p.Epoch

@@ -22,7 +22,8 @@ const commitTimeout = 30 * time.Second
 type proposal struct {
 	cmd     metadata.Command
 	request request
-	term    uint64 // if not zero, the command is executed only while this node leads in this term
+	// If controllerTerm is not zero, the command is executed only while this node leads in it.
+	controllerTerm uint64
 
 	done   chan struct{} // closed once result and err are set
 	result metadata.Result
@@ -62,18 +63,20 @@ func (c *Controller) Propose(ctx context.Context, cmd metadata.Command) (metadat
 	return res, err
 }
 
-// ProposeAsLeader is like Propose, but returns ErrNotController unless this node leads in term. Use it for decisions
-// that depend on the leader's in-memory state, such as the expiry of a lease.
-func (c *Controller) ProposeAsLeader(ctx context.Context, term uint64, cmd metadata.Command) (metadata.Result, error) {
-	if !c.leads(term) {
+// ProposeAsLeader is like Propose, but returns ErrNotController unless this node leads in controllerTerm. Use it for
+// decisions that depend on the leader's in-memory state, such as the expiry of a lease.
+func (c *Controller) ProposeAsLeader(
+	ctx context.Context, controllerTerm uint64, cmd metadata.Command,
+) (metadata.Result, error) {
+	if !c.leads(controllerTerm) {
 		return metadata.Result{}, ErrNotController
 	}
-	return c.proposeLocally(ctx, &proposal{cmd: cmd, term: term})
+	return c.proposeLocally(ctx, &proposal{cmd: cmd, controllerTerm: controllerTerm})
 }
 
-func (c *Controller) leads(term uint64) bool {
+func (c *Controller) leads(controllerTerm uint64) bool {
 	l, _ := c.Leadership()
-	return l.Local && l.Term == term
+	return l.Local && l.Term == controllerTerm
 }
 
 // proposeLocally commits p through this node's store.
@@ -211,7 +214,7 @@ func (c *Controller) execute(scratch *state, batch []*proposal) (executed []*pro
 			c.metrics.deduplicated.Inc()
 			p.result, p.err = decodeResult(earlier.result, scratch.image)
 			p.result.Version = earlier.version
-		case p.term != 0 && !c.leads(p.term):
+		case p.controllerTerm != 0 && !c.leads(p.controllerTerm):
 			p.err = ErrNotController
 		case slices.ContainsFunc(receipts, func(r *metadatapb.Receipt) bool { return r.RequestId == p.request.id }):
 			p.err = ErrUnknownOutcome // the next attempt finds the receipt

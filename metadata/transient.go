@@ -20,7 +20,8 @@ type Transient struct {
 
 	// Lagging lists the replicas that are not in sync. Commits and promotions do not rely on it for safety.
 	Lagging []ids.BrokerID
-	// Withdrawn lists the followers of a Leader shard that may lack committed records and are therefore not promotable.
+	// Withdrawn lists the followers that may lack committed records and are therefore not promotable. It applies to
+	// ConsistencyLeader and ConsistencyReported.
 	Withdrawn []ids.BrokerID
 	// Recovering lists the replicas that may have lost records that they had acknowledged, for example in a power
 	// failure. They do not count toward a new leader's fence until they have caught up.

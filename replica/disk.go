@@ -24,18 +24,18 @@ type diskState struct {
 	files fileState
 	// write is the accepted change that has not finished yet. Other changes are dropped meanwhile.
 	write *Message
-	// backoff counts down from the last failure. It delays retries and makes the replica report DiskFailing.
+	// backoff counts down from the last failure. It delays retries and makes the replica's health DiskFailing.
 	backoff ticks
 
-	damaged     bool  // a log cannot be repaired in place, so the replica must be rebuilt
-	reportRetry ticks // counts down from the last report of the damage
-	setAside    bool  // the files from before the rebuild still exist; see log.SetAside
+	damaged      bool  // a log cannot be repaired in place, so the replica must be rebuilt
+	rebuildRetry ticks // counts down from the last request for a rebuild
+	setAside     bool  // the files from before the rebuild still exist; see log.SetAside
 	// unopened describes how far the logs went that a damaged replica cannot open. It is nil if that is unknown.
 	unopened *[LogsPerShard]LogState
 }
 
 func (d *diskState) writable() bool     { return d.files == loaded && d.write == nil }
-func (d *diskState) timerRunning() bool { return d.backoff > 0 || d.reportRetry > 0 }
+func (d *diskState) timerRunning() bool { return d.backoff > 0 || d.rebuildRetry > 0 }
 
 // RunJob runs one slow disk operation, or returns false if there is none. Several workers may call it.
 func (m *Manager) RunJob() bool {
@@ -47,7 +47,7 @@ func (m *Manager) RunJob() bool {
 	defer s.unlock()
 	if job := s.nextJob(); job != nil {
 		job(s)
-		s.reportState()
+		s.scheduleState()
 	}
 	s.working.queued = false // only now, so that the jobs of a shard never overlap
 	return true
@@ -183,9 +183,9 @@ func (s *shard) diskFailed(op string, err error) {
 
 func (s *shard) tickDisk() (active bool) {
 	active = s.disk.timerRunning()
-	s.disk.reportRetry.countDown()
+	s.disk.rebuildRetry.countDown()
 	if s.disk.backoff.countDown() {
-		s.reportState()
+		s.scheduleState()
 	}
 	return active
 }
@@ -204,20 +204,20 @@ func (s *shard) health() Health {
 	return h
 }
 
-// ReportDamage records that a log is unusable. If the shard is replicated, Proposals reports it as lost. A follower
+// MarkDamaged records that a log is unusable. If the shard is replicated, Proposals requests a rebuild. A follower
 // acknowledges nothing from then on, so the records that Discard removes were never counted in the new epoch.
-func (m *Manager) ReportDamage(id ids.ShardID) { m.update(id, (*shard).reportDamage) }
+func (m *Manager) MarkDamaged(id ids.ShardID) { m.update(id, (*shard).markDamaged) }
 
-func (s *shard) reportDamage() {
+func (s *shard) markDamaged() {
 	s.disk.damaged = true
-	s.reportState()
+	s.scheduleState()
 	if s.held && !slices.Contains(s.assignment.Replicas, s.self()) {
 		s.discard() // a learner needs no permission
 	}
 }
 
-func (s *shard) wantsToReportDamage() bool {
-	return s.disk.damaged && s.held && s.rule.replicated() && s.disk.files != dropping && s.disk.reportRetry == 0 &&
+func (s *shard) wantsToRequestRebuild() bool {
+	return s.disk.damaged && s.held && s.rule.replicated() && s.disk.files != dropping && s.disk.rebuildRetry == 0 &&
 		(s.phase == following || s.rule == commitMajority) // a leader with a lease hands over first
 }
 

@@ -12,7 +12,7 @@
 //   - Every possible next leader has or can fetch the records below the high watermark.
 //   - A record counts toward a commit once it is stored: synced in on_commit mode, and written in the other modes.
 //   - A shard's leader epoch never decreases. Messages from older epochs change nothing, and follower progress counts
-//     only in the epoch in which it was reported.
+//     only in the epoch in which it was acknowledged.
 //   - Retention and compaction remove only what a leader has permitted; see Cleanup.
 //   - A failed sync stops the replica. It no longer serves or acknowledges unsynced records.
 //   - Each waiter is either notified exactly once or removed by CancelWait.

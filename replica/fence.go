@@ -26,12 +26,13 @@ func (s *shard) fenced() (ok, lossy bool) {
 	if intact >= need {
 		return true, false
 	}
-	return s.countFollowers(func(l *link) bool { return l.isCandidate() && !l.heard && !l.superseded() }) == 0, true
+	return s.countFollowers(func(l *link) bool { return l.isCandidate() && !l.heard && !l.coveredByOthers() }) == 0, true
 }
 
-// superseded reports whether the follower awaits a rebuild and can add nothing to the logs in the fence. Waiting for it
-// would be a deadlock: the controller permits its rebuild only after another replica has recovered, which needs a term.
-func (l *link) superseded() bool {
+// coveredByOthers reports whether the follower awaits a rebuild and can add nothing to the logs in the fence. Waiting
+// for it would be a deadlock: the controller permits its rebuild only after another replica has recovered, which needs
+// a term.
+func (l *link) coveredByOthers() bool {
 	if l.lost == nil {
 		return false
 	}
@@ -43,7 +44,7 @@ func (l *link) superseded() bool {
 			// Records that are missing count too, because an operator may still be able to put their files back.
 			return (lost.Position == st.Position || !outranked) && st.End >= lost.Commit
 		}
-		elsewhere := func(o *link) bool { return o.informsFence() && covers(o.logs[k].reported) }
+		elsewhere := func(o *link) bool { return o.informsFence() && covers(o.logs[k].state) }
 		if (s.disk.damaged || !covers(r.state())) && s.countFollowers(elsewhere) == 0 {
 			return false
 		}
@@ -74,12 +75,12 @@ func (s *shard) source() (*link, ids.LogKind) {
 		var furthest *link
 		best := r.rank()
 		for _, l := range s.links {
-			st := &l.logs[k].reported
+			st := &l.logs[k].state
 			if p := rank(st.Position, st.Marker); l.informsFence() && p.after(best) {
 				furthest, best = l, p
 			}
 		}
-		if furthest != nil && furthest.logs[k].reported.Position != r.position {
+		if furthest != nil && furthest.logs[k].state.Position != r.position {
 			return furthest, r.kind
 		}
 	}
@@ -126,7 +127,7 @@ func (s *shard) handleFetched(l *link, msg *Message) bool {
 	l.fetching, l.waited = false, 0
 	// A withdrawn follower may extend the leader's log. It may replace records only with committed ones, which prove
 	// that this node has lost its own.
-	if msg.Type == MsgTruncate && !l.isCandidate() && l.logs[kind].reported.Commit <= msg.Keep.End {
+	if msg.Type == MsgTruncate && !l.isCandidate() && l.logs[kind].state.Commit <= msg.Keep.End {
 		l.stale = true
 		return false
 	}
@@ -148,7 +149,7 @@ func (s *shard) maybeFinishFence() {
 			}
 			// A withdrawn follower may have halted with another history, whose start offset means nothing in this log.
 			if l.informsFence() && (l.isCandidate() || l.logs[k].matches) {
-				r.wantStart = max(r.wantStart, min(l.logs[k].reported.Start, r.position.End))
+				r.wantStart = max(r.wantStart, min(l.logs[k].state.Start, r.position.End))
 			}
 		}
 	}

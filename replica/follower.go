@@ -24,13 +24,13 @@ func (s *shard) becomeFollower(epoch ids.LeaderEpoch, leader ids.BrokerID) {
 	s.enterEpoch(epoch, leader)
 	s.lead = leaderState{}
 	s.setPhase(following)
-	s.reportState() // the leader's probe is dropped if it arrives before the metadata
+	s.scheduleState() // the leader's probe is dropped if it arrives before the metadata
 }
 
-// reportState schedules a MsgState for the leader, if this node is a follower.
-func (s *shard) reportState() {
+// scheduleState schedules a MsgState for the leader, if this node is a follower.
+func (s *shard) scheduleState() {
 	if l := s.link(s.leader); l != nil {
-		l.report = true
+		l.stateDue = true
 	}
 }
 
@@ -43,19 +43,19 @@ func (s *shard) stepFollower(l *link, msg *Message) (mustAppend bool) {
 	s.learnMarkers(msg)
 	for k, r := range s.logs {
 		if msg.Type == MsgProbe && r.lostHead > 0 && msg.Logs[k].LostHead == r.lostHead {
-			s.reportLostHead()
+			s.markHeadLost()
 		}
 	}
 	mustAppend = s.acceptChange(msg)
 	s.follow.received = msg.Seq
 	if s.disk.write == nil {
-		s.follow.processed, l.report = msg.Seq, true
+		s.follow.processed, l.stateDue = msg.Seq, true
 	}
 	return mustAppend
 }
 
-// mayReport reports whether a MsgState can be sent. The message promises that no earlier leader will change the logs.
-func (s *shard) mayReport() bool { return s.disk.write == nil || s.disk.write.Epoch == s.epoch }
+// mayRespond reports whether a MsgState can be sent. The message promises that no earlier leader will change the logs.
+func (s *shard) mayRespond() bool { return s.disk.write == nil || s.disk.write.Epoch == s.epoch }
 
 func (s *shard) stateMessage() Message {
 	msg := s.message(MsgState, ids.RecordLog)
@@ -177,6 +177,6 @@ func (s *shard) changeLog(r *Replica, change func() error) (err error) {
 		r.loadOffsets()
 	}
 	s.disk.write, s.follow.processed = nil, s.follow.received
-	s.reportState()
+	s.scheduleState()
 	return err
 }

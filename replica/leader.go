@@ -98,8 +98,8 @@ func (s *shard) handleState(l *link, msg *Message) {
 		if s.phase > fencing {
 			p.compare(r)
 			l.paused = l.paused || l.health == DiskFailing && (lost || !p.matches)
-			if p.matches && r.lacksHeadOf(&p.reported) {
-				s.reportLostHead()
+			if p.matches && r.lacksHeadOf(&p.state) {
+				s.markHeadLost()
 			}
 		}
 	}
@@ -171,7 +171,7 @@ func (s *shard) blockedByFullDisks() bool {
 			if !l.heard || l.recorded.recovering && (!lossy || !s.recovering()) {
 				return Never
 			}
-			return l.logs[k].reported.End
+			return l.logs[k].state.End
 		}
 		if s.reachedBy(copies, r.position.End, mayHaveHad) > r.highWatermark {
 			return false

@@ -39,7 +39,7 @@ func standingOf(p *metadata.Partition, b ids.BrokerID) standing {
 
 // session is the part of a link that is valid for one leader epoch.
 type session struct {
-	report bool // this node is a follower and should send a MsgState
+	stateDue bool // this node is a follower and should send a MsgState
 
 	probe    bool // a message should be sent even if there are no records
 	fetching bool // a MsgFetch is in flight
@@ -62,14 +62,14 @@ type session struct {
 
 // progress is a leader's view of one log of a follower.
 type progress struct {
-	reported LogState
-	// matches is set if the reported log is a prefix of the leader's. Otherwise it must be truncated or reset.
+	state LogState // from the follower's latest MsgState
+	// matches is set if the follower's log is a prefix of the leader's. Otherwise it must be truncated or reset.
 	matches bool
 	// match is the end of the leader's records that the follower has stored. It decreases only if the follower
 	// turns out to have lost records, and owed then keeps its former value.
 	match, owed ids.Offset
 
-	// next is the follower's expected state after the messages in flight. It equals reported if there are none.
+	// next is the follower's expected state after the messages in flight. It equals state if there are none.
 	next          LogState
 	inflight      []inflight
 	inflightBytes int
@@ -94,24 +94,24 @@ func (p *progress) acknowledge(seq int64, st *LogState) (lost bool) {
 		lost = lost || st.End < p.inflight[n].end
 		p.inflightBytes -= p.inflight[n].bytes
 	}
-	p.reported, p.inflight = *st, slices.Delete(p.inflight, 0, n)
+	p.state, p.inflight = *st, slices.Delete(p.inflight, 0, n)
 	if lost || len(p.inflight) == 0 {
 		p.rewind()
 	}
 	return lost
 }
 
-func (p *progress) rewind() { p.next, p.inflight, p.inflightBytes = p.reported, p.inflight[:0], 0 }
+func (p *progress) rewind() { p.next, p.inflight, p.inflightBytes = p.state, p.inflight[:0], 0 }
 
-// compare updates matches and match from the reported state.
+// compare updates matches and match from state.
 func (p *progress) compare(r *Replica) {
 	// A volume can lose its unsynced writes without a reboot, which the controller cannot detect.
-	if p.reported.End < p.match {
+	if p.state.End < p.match {
 		p.match, p.owed = 0, max(p.owed, p.match)
 	}
-	keep, known := commonPrefix(r.log, p.reported.Position)
-	if p.matches = known && keep == p.reported.Position; p.matches {
-		p.match = max(p.match, r.countedEnd(min(p.reported.Stored, p.reported.End), p.reported.Marker))
+	keep, known := commonPrefix(r.log, p.state.Position)
+	if p.matches = known && keep == p.state.Position; p.matches {
+		p.match = max(p.match, r.countedEnd(min(p.state.Stored, p.state.End), p.state.Marker))
 	}
 }
 
@@ -160,7 +160,7 @@ func (l *link) reconnect() {
 			s.lead.fencing = 0
 		}
 	}
-	l.report = l.broker == l.shard.leader
+	l.stateDue = l.broker == l.shard.leader
 	l.probe, l.heard, l.fetching = true, false, false
 	for k := range l.logs {
 		l.logs[k].rewind()
@@ -199,7 +199,7 @@ func (l *link) stored(ends offsets) bool {
 func (l *link) mayReset() bool { return !l.member || l.recorded.recovering }
 
 // halted reports whether replication of a log has stopped at a conflict that an operator must resolve.
-func (l *link) halted(kind ids.LogKind) bool { return l.logs[kind].reported.Conflict && !l.mayReset() }
+func (l *link) halted(kind ids.LogKind) bool { return l.logs[kind].state.Conflict && !l.mayReset() }
 
 // tick retries lost messages, and sends the offsets that no append has carried. It returns false if the link is idle.
 func (l *link) tick() (active bool) {
@@ -213,7 +213,7 @@ func (l *link) tick() (active bool) {
 	if s.phase > fencing {
 		for k, r := range s.logs {
 			p := &l.logs[k]
-			stale := p.reported.Commit < r.highWatermark || p.reported.Start < r.wantStart ||
+			stale := p.state.Commit < r.highWatermark || p.state.Start < r.wantStart ||
 				p.purgeFloor < r.purgeFloor || p.compaction != r.compactionLimits()
 			p.update = p.update || stale && len(p.inflight) == 0
 			l.probe = l.probe || l == r.followerWithLostHead()

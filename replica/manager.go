@@ -163,7 +163,7 @@ func (m *Manager) SetPeer(peer ids.BrokerID, up bool) {
 // SetHealth sets the node's health. Unless it is Healthy, the node hands over its shards.
 func (m *Manager) SetHealth(h Health) {
 	if m.health.Swap(uint32(h)) != uint32(h) {
-		m.updateAll((*shard).reportState)
+		m.updateAll((*shard).scheduleState)
 	}
 }
 

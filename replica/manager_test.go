@@ -153,7 +153,7 @@ func TestDamagedLeaderIsRebuilt(t *testing.T) {
 	for _, level := range []metadata.Consistency{metadata.ConsistencyLeader, metadata.ConsistencyQuorum} {
 		s, m, _ := newScenario(t, level, true)
 		m.write()
-		m.leader().manager.ReportDamage(m.id)
+		m.leader().manager.MarkDamaged(m.id)
 		s.converge()
 		s.require(s.counts["discard"] > 0, "the damaged log was kept")
 	}

@@ -31,7 +31,7 @@ const (
 
 	stallTicks      ticks = 50  // without a delivery before a leader gives way
 	fetchStallTicks ticks = 20  // without a delivery before a new leader ignores a follower that it does not need
-	moveStallTicks  ticks = 100 // without progress before a move is reported as stalled
+	moveStallTicks  ticks = 100 // without progress before a move counts as stalled
 )
 
 const (

@@ -33,8 +33,8 @@ func (m *Manager) Proposals() (changes []metadata.PartitionChange, lost []ids.Sh
 		if s.wantsToPropose() {
 			changes = append(changes, s.propose())
 		}
-		if s.wantsToReportDamage() {
-			lost, s.disk.reportRetry = append(lost, s.id), backoffTicks
+		if s.wantsToRequestRebuild() {
+			lost, s.disk.rebuildRetry = append(lost, s.id), backoffTicks
 		}
 		s.unlock()
 	}
@@ -156,7 +156,7 @@ func (l *link) hasCommitted() bool {
 
 func (l *link) hasDeletions() bool {
 	for k, r := range l.shard.logs {
-		if l.logs[k].reported.Start < r.wantStart {
+		if l.logs[k].state.Start < r.wantStart {
 			return false
 		}
 	}

@@ -103,7 +103,7 @@ func (r *Replica) reached(level Level) ids.Offset {
 	case Local:
 		return max(r.storedEnd(), r.readLimit())
 	case Deleted:
-		return s.agreed(r.start, func(l *link) ids.Offset { return l.logs[r.kind].reported.Start })
+		return s.agreed(r.start, func(l *link) ids.Offset { return l.logs[r.kind].state.Start })
 	case levelConfirmed:
 		return s.confirmedSeq()
 	default:

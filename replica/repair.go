@@ -61,12 +61,12 @@ type repairExchange struct {
 }
 
 // RepairDamage starts the repair of a log that has corrupt or missing records, or that cannot be opened for that
-// reason. It has the effect of ReportDamage if the log cannot be repaired in place. It may be called repeatedly.
+// reason. It has the effect of MarkDamaged if the log cannot be repaired in place. It may be called repeatedly.
 func (m *Manager) RepairDamage(id ids.ShardID) {
 	m.update(id, func(s *shard) {
 		supported := m.image.Load().MetadataVersion() >= metadata.MetadataV3
 		if r := s.logs[id.Kind]; !supported || !s.rule.replicated() || !slices.Contains(s.assignment.Replicas, s.self()) {
-			s.reportDamage()
+			s.markDamaged()
 		} else if r.repair == nil && s.disk.files != dropping {
 			r.repair = &repairState{last: ids.NoOffset, repaired: ids.NoOffset, gaveUp: s.disk.damaged}
 		}
@@ -251,7 +251,7 @@ func (r *Replica) beginRepair() error {
 	}
 	if st.gaveUp && s.disk.files != dropping {
 		s.disk.damaged = false
-		s.reportState()
+		s.scheduleState()
 	}
 	return nil
 }
@@ -307,7 +307,7 @@ func (r *Replica) finishRepair() error {
 }
 
 // failRepair ends an attempt and schedules the next. Once every order of the sources has failed, it asks for a rebuild
-// if that can help, and otherwise reports the loss. The attempts continue in both cases.
+// if that can help, and otherwise logs the loss. The attempts continue in both cases.
 func (r *Replica) failRepair(err error) {
 	s, st := r.shard, r.repair
 	work, stuck := st.work, errors.Is(err, errNoSource)
@@ -338,7 +338,7 @@ func (r *Replica) failRepair(err error) {
 			s.measureLoss()
 		}
 		st.gaveUp = true
-		s.reportDamage()
+		s.markDamaged()
 	case exhausted && !st.round.silent && !mayResolve:
 		st.warn(s.logger().Error, "no replica has a usable copy of damaged records; to accept their loss, "+
 			"stop this node and run felix log repair --last-copy", fields)
@@ -420,7 +420,7 @@ func (r *Replica) mustWithholdHead(dst *link) bool {
 		if l.lost != nil {
 			return r.lacksHeadOf(&l.lost[r.kind])
 		}
-		return l != dst && (!l.heard || r.lacksHeadOf(&l.logs[r.kind].reported))
+		return l != dst && (!l.heard || r.lacksHeadOf(&l.logs[r.kind].state))
 	}
 	s := r.shard
 	return s.phase != following && r.lostHead > max(r.start, r.wantStart) && s.countFollowers(mayHaveHead) > 0
@@ -431,7 +431,7 @@ func (r *Replica) mustWithholdHead(dst *link) bool {
 func (r *Replica) followerWithLostHead() *link {
 	s := r.shard
 	i := slices.IndexFunc(s.links, func(l *link) bool {
-		st := &l.logs[r.kind].reported
+		st := &l.logs[r.kind].state
 		return st.LostHead > max(st.Start, r.start, r.wantStart, r.lostHead) && l.replicating()
 	})
 	unwell := func(l *link) bool { return !l.replicating() || l.recorded.recovering }
@@ -441,13 +441,13 @@ func (r *Replica) followerWithLostHead() *link {
 	return s.links[i]
 }
 
-// reportLostHead asks for a rebuild. A leader hands over first.
-func (s *shard) reportLostHead() {
+// markHeadLost asks for a rebuild. A leader hands over first.
+func (s *shard) markHeadLost() {
 	if s.disk.damaged {
 		return
 	}
 	s.logger().Warn("the oldest segments are missing, but another replica has them; asking to rebuild the replica")
-	s.reportDamage()
+	s.markDamaged()
 }
 
 // warn logs a message unless it repeats the previous one.

@@ -140,7 +140,7 @@ func TestRebuiltReplicaKeepsTheOnlyGoodCopy(t *testing.T) {
 	m.damage(1, 2) // unnoticed so far
 	m.damage(3, 2)
 	p := s.node(2).process
-	p.manager.ReportDamage(m.id)
+	p.manager.MarkDamaged(m.id)
 	s.runUntil("the discard", 10*time.Second, func() bool { return log.HasSetAside(p.LogOptions(m.id)) })
 	s.scrubUntilClean()
 	s.converge()
@@ -206,7 +206,7 @@ func TestOneIntactReplicaRestoresTwoLostLogs(t *testing.T) {
 
 func TestOneIntactReplicaRestoresAnUnusableAndAWipedOne(t *testing.T) {
 	for name, makeUnusable := range map[string]func(*logModel){
-		"open":                           func(m *logModel) { m.sim.node(1).process.manager.ReportDamage(m.id) },
+		"open":                           func(m *logModel) { m.sim.node(1).process.manager.MarkDamaged(m.id) },
 		"damaged below the start offset": func(m *logModel) { m.damageAndOutdate(1) },
 		"two segments missing": func(m *logModel) {
 			for range 30 {

@@ -107,7 +107,7 @@ func (r *Replica) OnDurable(end ids.Offset, err error) {
 		r.durableEnd = max(r.durableEnd, min(end, r.position.End))
 	}
 	if err != nil || r.storedEnd() != before {
-		r.shard.reportState()
+		r.shard.scheduleState()
 	}
 }
 

@@ -188,7 +188,7 @@ func (st *searchState) fingerprint() string {
 		for _, l := range s.links {
 			if fmt.Fprintln(&b, l.hasMessages()); s.phase != following {
 				fmt.Fprintln(&b, s.assignment.Version == p.Version, l.recorded, l.pinned, l.heard,
-					l.logs[0].reported, l.logs[0].next, l.logs[0].match)
+					l.logs[0].state, l.logs[0].next, l.logs[0].match)
 			}
 		}
 	}
@@ -260,7 +260,7 @@ func (st *electionState) fingerprint() string {
 		if l := leader.link(b); l != nil {
 			p := &l.logs[0]
 			part += fmt.Sprint(l.hasMessages(), r.shard.link(leader.self()).hasMessages(), l.heard,
-				p.reported, p.next, p.match)
+				p.state, p.next, p.match)
 		}
 		parts = append(parts, part)
 	}

@@ -64,9 +64,9 @@ func (l *link) wantsToSend(lane Lane) bool {
 	case lane == Live && len(l.repair.outbox) > 0:
 		return true
 	case s.phase == following && lane == Live:
-		return l.report && s.mayReport()
+		return l.stateDue && s.mayRespond()
 	case s.phase == following:
-		return s.follow.fetch != nil && l.broker == s.leader && s.mayReport()
+		return s.follow.fetch != nil && l.broker == s.leader && s.mayRespond()
 	case s.phase == fencing:
 		return lane == Live && (l.wantsProbe() || s.wantsFetch(l))
 	case s.disk.files != loaded:
@@ -106,7 +106,7 @@ func (l *link) pull(lane Lane, dst []Message) []Message {
 		dst, l.repair.outbox = append(dst, l.repair.outbox...), nil
 		return dst
 	case s.phase == following && lane == Live:
-		l.report = false
+		l.stateDue = false
 		return append(dst, s.stateMessage())
 	case s.phase == following:
 		return l.pullFetched(dst)
@@ -131,7 +131,7 @@ func (l *link) pull(lane Lane, dst []Message) []Message {
 		msg.Seq = l.nextSeq(lane)
 		for k, r := range s.logs {
 			if l == r.followerWithLostHead() {
-				msg.Logs[k].LostHead = l.logs[k].reported.LostHead
+				msg.Logs[k].LostHead = l.logs[k].state.LostHead
 			}
 		}
 		dst = append(dst, msg)
@@ -155,7 +155,7 @@ func (l *link) pullChange(lane Lane, r *Replica, dst []Message) []Message {
 	p := &l.logs[r.kind]
 	p.update = false
 	msg, ok := l.readChange(r, p.next)
-	if !ok || p.next.Position != msg.Expect { // the follower may have reported a loss during the read
+	if !ok || p.next.Position != msg.Expect { // a MsgState may have revealed a loss during the read
 		msg.Transfer.Release()
 		return dst
 	}

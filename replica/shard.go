@@ -109,7 +109,7 @@ func (s *shard) assign(t *metadata.Topic, p *metadata.Partition) {
 	}
 	wasHeld := s.held
 	// Another node may have led in metadata that this one has skipped. In memory, its records replace the earlier ones.
-	superseded := !t.Durable && p.TermStart > s.epoch
+	recordsReplaced := !t.Durable && p.TermStart > s.epoch
 	s.inMemory = !t.Durable
 	s.assignment, s.level, s.held = *p, t.ConsistencyOf(p), holds(t, p, s.self())
 	s.rule = commitRuleOf(t, p)
@@ -133,7 +133,7 @@ func (s *shard) assign(t *metadata.Topic, p *metadata.Partition) {
 		s.becomeLeader(p.Epoch)
 	}
 	s.publishRoles() // only now, so that a term that the assignment ends never shows the new epoch
-	if wasHeld && (!s.held || superseded) {
+	if wasHeld && (!s.held || recordsReplaced) {
 		s.dropLogs()
 	}
 }
@@ -216,7 +216,7 @@ func (s *shard) step(from ids.BrokerID, msg *Message) bool {
 	}
 	switch {
 	case msg.Epoch < s.epoch && msg.Leader == from:
-		l.report = true // inform the deposed leader
+		l.stateDue = true // inform the deposed leader
 	case msg.Epoch != s.epoch:
 	case from == s.leader:
 		return s.stepFollower(l, msg)
@@ -276,7 +276,7 @@ func (s *shard) schedule() {
 	for _, l := range s.links {
 		l.schedule()
 	}
-	if !s.proposing.queued && (s.wantsToPropose() || s.wantsToReportDamage()) {
+	if !s.proposing.queued && (s.wantsToPropose() || s.wantsToRequestRebuild()) {
 		s.m.proposing.push(s, &s.proposing)
 	}
 	if !s.working.queued && s.nextJob() != nil {

@@ -112,7 +112,7 @@ func (s *simulation) scrub() bool {
 				clean = false
 			} else if l != nil && errors.As(l.Sync(), new(*log.CorruptionError)) {
 				clean = false // a truncation has found damage, which stops the log
-				s.after(0, p, func() { p.manager.ReportDamage(m.id) })
+				s.after(0, p, func() { p.manager.MarkDamaged(m.id) })
 			} else if l != nil {
 				clean = l.Scrub(func(int) error { return nil }) == nil && !l.Damaged() && clean
 				if l.Damaged() {

@@ -111,7 +111,7 @@ func (s *simulation) injectFault() {
 	case fault < 74:
 		s.fillDisk(p)
 	case fault < 76:
-		s.after(0, p, func() { p.manager.ReportDamage(m.id) })
+		s.after(0, p, func() { p.manager.MarkDamaged(m.id) })
 	case fault < 79:
 		m.flipBits()
 	case fault < 81:

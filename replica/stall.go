@@ -52,12 +52,12 @@ func (l *link) tickDelivery() (changed bool) {
 	waiting, complete := l.fetching || !l.heard && l.acked < l.sent, l.heard && s.phase > fencing
 	for k, r := range s.logs {
 		p := &l.logs[k]
-		received += p.reported.End
+		received += p.state.End
 		if s.phase == fencing {
 			received += r.position.End // records travel toward the leader
 		}
 		waiting = waiting || len(p.inflight) > 0
-		complete = complete && p.reported.Position == r.position
+		complete = complete && p.state.Position == r.position
 	}
 	if complete || l.health >= DiskFailing {
 		changed, l.delivery = l.delivery.elapsed > 0, stallTimer{value: received}
@@ -75,8 +75,8 @@ func (s *shard) skipStalledSource() {
 	}
 	// The fence proves nothing if a replica has silently lost records. That is possible if this process has just
 	// started, and certain if the follower has committed records that all the others lack.
-	committed := l.logs[kind].reported.Commit
-	elsewhere := func(o *link) bool { return o != l && o.heard && o.logs[kind].reported.End >= committed }
+	committed := l.logs[kind].state.Commit
+	elsewhere := func(o *link) bool { return o != l && o.heard && o.logs[kind].state.End >= committed }
 	if !s.compared || committed > s.logs[kind].position.End && s.countFollowers(elsewhere) == 0 {
 		return
 	}
@@ -107,7 +107,7 @@ func (s *shard) tickMove() (changed bool) {
 func (s *shard) cutOff() bool {
 	if !s.rule.needsMajority() {
 		// The leader could withdraw its followers and commit alone, but no later record would have a second copy. It
-		// is to blame if most brokers have reported it as unreachable.
+		// is to blame if most brokers cannot reach it.
 		if s.countFollowers(func(l *link) bool { return l.peer.up.Load() }) > 0 {
 			return false
 		}
@@ -191,6 +191,6 @@ func (m *Manager) tickFailback() {
 	}
 	b.mu.Unlock()
 	if expired {
-		m.updateAll((*shard).reportState)
+		m.updateAll((*shard).scheduleState)
 	}
 }

@@ -135,7 +135,7 @@ func (t *Term) Confirm(w *Waiter) (waiting bool, err error) {
 	if err := cmp.Or(t.Ended(), t.CheckRead()); err != nil || s.leaseOnly() {
 		return false, err
 	}
-	// A report of damage or a proposed handover moves the leadership without waiting for the lease.
+	// A request for a rebuild or a proposed handover moves the leadership without waiting for the lease.
 	if s.readsOnLease && !s.disk.damaged && !s.lead.proposal.handover && s.m.leaseValid() {
 		return false, nil
 	}

@@ -5,6 +5,8 @@
 // Invariant: the metadata marks a node as down only after its lease has ended, provided that clock rates differ by
 // less than a quarter. A lease is measured from the sending of a heartbeat, and its expiry from the receipt.
 //
+// In this package, "term" always means the controller term; see controller.Leadership.
+//
 // Heartbeats are not stored. A new controller leader assumes that every lease has just been renewed.
 //
 // Monitor and Timing have no clock or goroutine, so simulations can drive them. No lock is held during a call to

@@ -1,6 +1,8 @@
 // Package pgstore keeps the metadata log in a PostgreSQL database that any number of controllers share. The design is
 // in docs/design/controller.md.
 //
+// In this package, "term" always means the controller term; see controller.Leadership.
+//
 // Invariants:
 //   - An append or a confirmation of leadership updates the head row, on the condition that its term is unchanged.
 //   - A leader whose write fails or is slow gives up its term. The next election fences that write.

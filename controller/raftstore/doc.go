@@ -1,6 +1,8 @@
 // Package raftstore implements controller.Store with hashicorp/raft, using raft-boltdb for the log and files for
 // snapshots. Membership, elections and recovery are described in docs/design/controller.md.
 //
+// In this package, "term" always means the Raft term, which package controller calls the controller term.
+//
 // # Durability
 //
 // Propose returns after the entry is synced, committed and applied. A process or machine crash loses no acknowledged

@@ -7,7 +7,7 @@ var mutants = []mutant{
 	},
 	{
 		name: "commit counts a follower's uncompared tail", file: "replica/link.go",
-		correct: "keep == p.reported.Position; p.matches {", faulty: "keep == p.reported.Position; true {",
+		correct: "keep == p.state.Position; p.matches {", faulty: "keep == p.state.Position; true {",
 	},
 	{
 		name: "commit counts inherited records without a generation start", file: "replica/fence.go",
@@ -21,7 +21,7 @@ var mutants = []mutant{
 	},
 	{
 		name: "marker: a follower counts without it", file: "replica/link.go",
-		correct: "p.reported.Marker))", faulty: "r.shard.epoch))",
+		correct: "p.state.Marker))", faulty: "r.shard.epoch))",
 	},
 	{
 		name: "marker: the leader counts without it", file: "replica/marker.go",
@@ -45,7 +45,7 @@ var mutants = []mutant{
 	},
 	{
 		name: "marker: a new leader keeps a longer log of lower rank", file: "replica/fence.go",
-		correct: "reported.Position != r.position", faulty: "reported.Position.after(r.position)",
+		correct: "state.Position != r.position", faulty: "state.Position.after(r.position)",
 		test: "SearchMarkers",
 	},
 	{
@@ -73,7 +73,7 @@ var mutants = []mutant{
 	},
 	{
 		name: "restart: a follower's lost records still count", file: "replica/link.go",
-		correct: "if p.reported.End < p.match {", faulty: "if false {",
+		correct: "if p.state.End < p.match {", faulty: "if false {",
 		test: "FollowerThatLostAcknowledgedRecords",
 	},
 	{
@@ -142,7 +142,7 @@ var mutants = []mutant{
 	},
 	{
 		name: "follower accepts a deposed leader", file: "replica/shard.go",
-		correct: "l.report = true // inform the deposed leader", faulty: "return s.stepFollower(l, msg)",
+		correct: "l.stateDue = true // inform the deposed leader", faulty: "return s.stepFollower(l, msg)",
 	},
 	{
 		name: "stale metadata undoes a fence", file: "replica/shard.go",
