@@ -98,7 +98,7 @@ func (r *recovery) run() (*recoveredState, error) {
 		return &r.recoveredState, nil // Open deletes the files
 	}
 	err := r.listFiles()
-	r.dropSuperseded()
+	r.dropSuperseded() // even after an error, because callers use r.files
 	if err != nil {
 		return nil, err
 	}
@@ -113,6 +113,7 @@ func (r *recovery) run() (*recoveredState, error) {
 		}
 	}
 	r.unscanned = len(r.segments)
+	// The scan applies each batch to the producer state, so that must first reflect the segments that were skipped.
 	if err := r.loadProducers(); err != nil {
 		return nil, err
 	}
@@ -221,6 +222,8 @@ func (r *recovery) dropSuperseded() {
 	kept := r.files[:0]
 	compactedEnd := ids.Offset(-1)
 	for _, f := range r.files {
+		// A compacted segment is synced before it is renamed into place, so it is complete. Any segment that starts
+		// within its range is one of its inputs.
 		if f.base < compactedEnd {
 			r.removeSegment(f.base, "superseded by a compacted segment", 0)
 			continue
@@ -245,6 +248,7 @@ func (r *recovery) removeSegment(base ids.Offset, reason string, lost int64) {
 // finishEmpty completes recovery of a log without segment files.
 func (r *recovery) finishEmpty() (*recoveredState, error) {
 	if r.entry.MarkKnown && r.entry.Mark > 0 {
+		// Opening an empty log would hide the loss, and assign the same offsets to other records.
 		return nil, r.corruptionAt(r.dir, 0, "no segments found, although records below offset %d were synced",
 			r.entry.Mark)
 	}
@@ -259,9 +263,10 @@ func (r *recovery) firstSegmentToScan() int {
 		return 0
 	}
 	if !r.entry.MarkKnown {
-		return last
+		return last // without a mark, only the last segment may be truncated; see repairable
 	}
 	i := 0
+	// A segment ends where the next one starts. If that is at or below the mark, all its records were synced.
 	for i < last && r.files[i+1].base <= r.entry.Mark {
 		i++
 	}
@@ -294,6 +299,7 @@ func (r *recovery) finish() (*recoveredState, error) {
 			return nil, err
 		}
 	} else {
+		// No segment is left, but offsets that were used before must not be used again.
 		r.recoveredState.end = max(r.recoveredState.end, r.entry.Start)
 		if len(r.files) > 0 {
 			r.recoveredState.end = max(r.files[0].base, r.entry.Start)
@@ -342,6 +348,8 @@ func (r *recovery) dropOrphans() {
 	for base := range r.indexes {
 		r.remove(r.path(base, indexSuffix), "index without a segment", 0)
 	}
+	// Such a snapshot describes truncated batches. Once the log has grown past it again, a later recovery would load
+	// it, and would reject the retries of those batches as duplicates.
 	for _, off := range r.snapshots {
 		if off > r.recoveredState.end {
 			r.remove(r.path(off, producersSuffix), "producer snapshot is beyond the log end offset", 0)

@@ -16,7 +16,7 @@ func (r *recovery) loadProducers() error {
 	for i := len(r.snapshots) - 1; i >= 0; i-- {
 		off := r.snapshots[i]
 		if off > at || off < from {
-			continue
+			continue // the scan would apply some batches twice, or the batches that follow the snapshot are gone
 		}
 		loaded, err := r.loadSnapshot(off)
 		if err != nil {

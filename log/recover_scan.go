@@ -14,8 +14,9 @@ import (
 func (r *recovery) loadSealed(i int) error {
 	f := &r.files[i]
 	name := r.path(f.base, segmentSuffix)
-	if blank := errors.Is(f.headerErr, errBlankHeader); blank && f.size <= segmentHeaderBytes &&
-		r.order.next == r.files[i+1].base && i > 0 {
+	empty := errors.Is(f.headerErr, errBlankHeader) && f.size <= segmentHeaderBytes
+	leavesNoGap := i > 0 && r.order.next == r.files[i+1].base
+	if empty && leavesNoGap {
 		r.removeSegment(f.base, "empty segment of an interrupted roll", 0)
 		return nil
 	}
@@ -27,7 +28,9 @@ func (r *recovery) loadSealed(i int) error {
 	}
 	s := segmentFromFile(f)
 	head, err := r.usableIndex(f, r.files[i+1].base)
-	if err != nil || len(head.epochs) > 0 && head.epochs[0].epoch < r.order.epoch {
+	epochDecreases := len(head.epochs) > 0 && head.epochs[0].epoch < r.order.epoch
+	if err != nil || epochDecreases {
+		// The index is derived data, so only the batches can show whether the segment itself is damaged.
 		return r.rebuildIndex(i, s)
 	}
 	// The index repeats the epoch in effect at the base offset. epochTable.with ignores the duplicate.
@@ -137,10 +140,6 @@ func (r *recovery) recoverSegments(first int) error {
 
 // recoverSegment scans segment i and plans a truncation if it has a torn write. done reports that the log ends in or
 // before it.
-//
-// Rolling does not wait for a sync, so a power loss can corrupt or lose any segment past the durable mark. Everything
-// after the first gap is discarded, even if valid, because it was never reported as synced and offsets must be
-// contiguous.
 func (r *recovery) recoverSegment(i int) (done bool, err error) {
 	f := &r.files[i]
 	name := r.path(f.base, segmentSuffix)
@@ -148,6 +147,8 @@ func (r *recovery) recoverSegment(i int) (done bool, err error) {
 		return r.handleBadHeader(i)
 	}
 	if f.base != r.order.next {
+		// Rolling does not wait for a sync, so a power failure can shorten or lose any segment past the durable mark.
+		// Everything after the gap is discarded, even if valid: it was never synced, and offsets must be contiguous.
 		if i > 0 && !r.mayBeDurable(r.order.next) {
 			r.removeSegmentsFrom(i, "follows a gap in the unsynced records")
 			return true, nil
@@ -173,6 +174,7 @@ func (r *recovery) recoverSegment(i int) (done bool, err error) {
 		if !ok {
 			return false, r.corruptionAt(name, bad.suspect, "%v", bad.reason)
 		}
+		// Remove the later segments first, so that a crash during the repair leaves no gap.
 		r.removeSegmentsFrom(i+1, "an earlier segment was truncated")
 		r.actions = append(r.actions, repairAction{
 			kind: repairTruncate, file: name, size: bad.pos, reason: reason, lost: f.size - bad.pos,
@@ -191,8 +193,7 @@ func (r *recovery) recoverSegment(i int) (done bool, err error) {
 	return false, r.reseal(f, s)
 }
 
-// reseal schedules a scanned, inactive segment for sealing unless it has a matching index. If the index has a
-// different prefix checksum and the segment was synced, it reports corruption.
+// reseal schedules a scanned, inactive segment for sealing unless it has a matching index.
 func (r *recovery) reseal(f *segmentFile, s *segment) error {
 	head, err := r.usableIndex(f, s.endOffset())
 	x := s.idx.Load()
@@ -205,6 +206,8 @@ func (r *recovery) reseal(f *segmentFile, s *segment) error {
 		_, err = r.loadSnapshot(s.endOffset())
 		return err
 	case err == nil && r.mayBeDurable(s.endOffset()-1):
+		// The batch CRCs are valid, so a byte that they do not cover, such as a leader epoch, has changed since the
+		// segment was sealed. A new index would make that damage undetectable.
 		return r.corruptionAt(r.path(f.base, segmentSuffix), r.firstMismatchedBlock(f, x), "%v", errPrefixCRC)
 	}
 	// A repair replaces deleted batches with empty ones, so the scan may have missed the marker of a transaction.

@@ -8,26 +8,29 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// handleBadHeader handles segment i, whose header is invalid. done reports that the log ends before it. The segment
-// is removed in the following cases, and anything else is corruption:
-//
-//   - It starts at or after the durable mark. All later segments are removed too.
-//   - It is empty, and its neighbors' offsets are contiguous without it.
-//   - It is the last segment, contains only zeros, and no offsets are missing without it.
+// handleBadHeader handles segment i, whose header is invalid. It removes the segment if a crash explains the header,
+// and otherwise reports corruption. done reports that the log ends before it.
 func (r *recovery) handleBadHeader(i int) (done bool, err error) {
 	f := &r.files[i]
 	name := r.path(f.base, segmentSuffix)
 	last := i == len(r.files)-1
-	meets := i > 0 && r.order.next == f.base
+	followsPrevious := i > 0 && r.order.next == f.base
+	noKnownSync := !r.entry.MarkKnown || r.entry.Mark == 0
+	startsLog := i == 0 && noKnownSync
+	leavesNoGap := followsPrevious || startsLog
 	switch {
 	case r.entry.MarkKnown && f.base >= r.entry.Mark && r.order.next >= r.entry.Mark:
+		// The earlier segments hold every synced record, so nothing from here on was promised to be durable.
 		r.removeSegmentsFrom(i, "segment header was never synced")
 		return true, nil
 	case !errors.Is(f.headerErr, errBlankHeader):
+		// The segment may have been synced, and an interrupted roll leaves only a blank header.
 	case f.size <= segmentHeaderBytes && !last && i > 0 && r.order.next == r.files[i+1].base:
+		// It has no space for a batch, and its neighbors' offsets are contiguous without it.
 		r.removeSegment(f.base, "empty segment of an interrupted roll", 0)
 		return false, nil
-	case last && (meets || i == 0 && (!r.entry.MarkKnown || r.entry.Mark == 0)):
+	case last && leavesNoGap:
+		// The file's size reached the disk, but its contents did not. Any other byte may belong to a synced record.
 		zero, err := r.zeroFrom(name, 0, f.size)
 		if err != nil {
 			return false, err
@@ -49,22 +52,21 @@ func (r *recovery) removeSegmentsFrom(i int, reason string) {
 }
 
 // repairable reports whether segment i may be truncated at the invalid batch, and why.
-//
-// Data at or after the durable mark may be truncated. A crash cannot corrupt data below the mark, so corruption there
-// is reported to the operator.
-//
-// Without a mark, only the two patterns that a crash leaves may be truncated: an incomplete last batch, or zeros from
-// a batch or sector boundary to the end of the file. Anything else may have been acknowledged.
 func (r *recovery) repairable(i int, bad *badBatch) (string, bool) {
 	f := &r.files[i]
 	last := i == len(r.files)-1
 	switch {
 	case !r.mayBeDurable(r.order.next):
+		// Unsynced pages reach the disk in any order, so a power failure can leave any kind of damage here.
 		return "past the durable mark", true
-	case !last || r.entry.MarkKnown:
+	case r.entry.MarkKnown:
+		// A crash cannot damage synced data. Truncating it would silently discard acknowledged records.
 		return "", false
+	case !last:
+		return "", false // without a mark, the later segments may have been synced
 	}
-	// The mark is unknown, so accept only recognizable torn writes.
+	// Without a mark, any record may have been acknowledged. Accept only the two patterns of a torn write: zeros from
+	// a batch or sector boundary to the end of the file, and an incomplete last batch.
 	name := r.path(f.base, segmentSuffix)
 	end := f.size
 	if bad.complete {

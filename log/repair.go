@@ -24,8 +24,7 @@ func (l *Log) recoveryInput() recoveryInput {
 // applyRecovery applies the planned repairs and replaces the log's in-memory state with r. Both Open and TruncateTo
 // use it.
 //
-// Records past the durable mark may exist only in the page cache, so they count as unsynced. In on_commit mode they
-// are synced by calling sync.
+// It calls sync if the records past the durable mark must be durable before they are served, as in on_commit mode.
 func (l *Log) applyRecovery(r *recoveredState, sync func() error) error {
 	if err := invariant.Check(r.start <= r.end, "recovered log start offset <= log end offset"); err != nil {
 		return err
@@ -44,11 +43,13 @@ func (l *Log) applyRecovery(r *recoveredState, sync func() error) error {
 		l.shared.Metrics.ProducersRebuilt.Inc()
 	}
 	l.start.Store(int64(r.start))
+	// Only the recorded start offset counts as a decision to delete. A higher one may be the result of lost files.
 	l.Grant(Permit{Start: min(entry.Start, r.start)})
 	l.end.Store(int64(r.end))
 	l.floor.Store(min(max(l.floor.Load(), int64(r.start)), int64(r.end)))
 	l.commit.Store(min(max(l.commit.Load(), int64(entry.Commit)), int64(r.end)))
-	// Without a mark, treat all records as unsynced.
+	// Reading a record back does not prove that it is on disk, because the page cache survives a process crash. Only
+	// the mark does, so without one all records count as unsynced.
 	durable := r.start
 	if entry.MarkKnown {
 		durable = max(min(entry.Mark, r.end), r.start)
@@ -59,8 +60,9 @@ func (l *Log) applyRecovery(r *recoveredState, sync func() error) error {
 	l.durable.Store(int64(durable))
 	for _, s := range r.segments {
 		l.noteOwnWrite(s) // no block is verified yet, so earlier modifications do not matter
+		belowMark := entry.MarkKnown && s.base < entry.MarkSegment
 		switch {
-		case s.sealed || entry.MarkKnown && s.base < entry.MarkSegment:
+		case s.sealed || belowMark:
 			s.synced = s.size.Load()
 		case entry.MarkKnown && s.base == entry.MarkSegment: // later segments are entirely unsynced
 			s.synced = min(entry.MarkBytes, s.size.Load())
@@ -69,6 +71,7 @@ func (l *Log) applyRecovery(r *recoveredState, sync func() error) error {
 	for _, old := range l.view.Load().segments { // non-empty only during TruncateTo
 		for _, s := range r.segments {
 			if s.base == old.base {
+				// The files do not show what this process knows about pending syncs and damage.
 				s.synced, s.unsyncedTruncate = min(s.synced, old.synced), old.unsyncedTruncate
 				s.damaged.Store(old.damaged.Load())
 			}
@@ -80,7 +83,9 @@ func (l *Log) applyRecovery(r *recoveredState, sync func() error) error {
 		// active since the mark was taken.
 		l.active.unsyncedTruncate = true
 		for _, s := range r.segments[:n-1] {
-			s.unsyncedTruncate = s.unsyncedTruncate || entry.MarkKnown && s.base >= entry.MarkSegment
+			if entry.MarkKnown && s.base >= entry.MarkSegment {
+				s.unsyncedTruncate = true
+			}
 			s.rolled.Store(true)
 			l.addUnsyncedSegmentLocked(s)
 		}
@@ -88,8 +93,9 @@ func (l *Log) applyRecovery(r *recoveredState, sync func() error) error {
 	l.seals = r.seals
 	l.publishLocked(r.segments, r.epochs)
 	rewrite := entry.SyncFailed && l.active != nil
-	dirty := rewrite || l.active != nil && (len(l.unsynced) > 0 || l.active.synced < l.active.size.Load())
+	dirty := rewrite
 	if l.active != nil {
+		dirty = dirty || len(l.unsynced) > 0 || l.active.synced < l.active.size.Load()
 		// The directory entries may be unsynced too, so include them in the next sync.
 		l.dirtyDir = true
 		l.dirCreatedAt = l.shared.dirs.tick()
@@ -102,7 +108,8 @@ func (l *Log) applyRecovery(r *recoveredState, sync func() error) error {
 		l.syncEnd.Store(int64(r.transactionsEnd))
 	}
 	transactionUnsynced := l.shared.SyncTransactions && r.transactionsEnd > durable
-	syncNow := dirty && (l.shared.Syncer.mode == SyncOnCommit || l.cfg.SyncOnOpen || transactionUnsynced)
+	mustBeDurable := l.shared.Syncer.mode == SyncOnCommit || l.cfg.SyncOnOpen || transactionUnsynced
+	syncNow := dirty && mustBeDurable
 	l.mu.Unlock()
 	l.writeRebuiltIndexes(r)
 	if rewrite {
