@@ -26,7 +26,8 @@ func (r *Replica) PlanCleanup(policy log.Config, now time.Time) (Cleanup, bool) 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// A fencing leader may need the space to start its term. If it is recovering, its records may yet be replaced.
-	mayDecide := s.phase > fencing || s.phase == fencing && !s.recovering()
+	fencingIntact := s.phase == fencing && !s.recovering()
+	mayDecide := s.phase > fencing || fencingIntact
 	if !mayDecide || r.log == nil || r.closeErr != nil {
 		return Cleanup{}, false
 	}
@@ -67,7 +68,8 @@ func (r *Replica) advanceStart() error {
 		return err
 	})
 	// A reset in the meantime has lowered wantStart.
-	if to = min(to, r.wantStart); err == nil {
+	to = min(to, r.wantStart)
+	if err == nil {
 		r.start, r.highWatermark = max(r.start, to), max(r.highWatermark, to)
 	}
 	return err
@@ -76,7 +78,8 @@ func (r *Replica) advanceStart() error {
 // startDue reports whether advanceStart should run. A new offset bypasses the backoff, because appends to a full disk
 // renew that continually.
 func (r *Replica) startDue() bool {
-	return r.start < r.wantStart && (r.shard.disk.backoff == 0 || r.triedStart < r.wantStart)
+	mayTry := r.shard.disk.backoff == 0 || r.triedStart < r.wantStart
+	return r.start < r.wantStart && mayTry
 }
 
 // CompactionLimits tells a follower how far it may compact; see log.Permit. It holds no time, so a follower drops a

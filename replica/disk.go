@@ -184,7 +184,8 @@ func (s *shard) diskFailed(op string, err error) {
 func (s *shard) tickDisk() (active bool) {
 	active = s.disk.timerRunning()
 	s.disk.rebuildRetry.countDown()
-	if s.disk.backoff.countDown() {
+	expired := s.disk.backoff.countDown()
+	if expired {
 		s.scheduleState()
 	}
 	return active
@@ -197,7 +198,8 @@ func (s *shard) health() Health {
 		if s.disk.damaged || r.closeErr != nil {
 			return Unavailable
 		}
-		if s.disk.backoff > 0 || r.stopped || r.log != nil && s.phase != following && r.log.WritesFailing() {
+		appendsFailing := r.log != nil && s.phase != following && r.log.WritesFailing()
+		if s.disk.backoff > 0 || r.stopped || appendsFailing {
 			h = max(h, DiskFailing)
 		}
 	}
@@ -217,8 +219,12 @@ func (s *shard) markDamaged() {
 }
 
 func (s *shard) wantsToRequestRebuild() bool {
-	return s.disk.damaged && s.held && s.rule.replicated() && s.disk.files != dropping && s.disk.rebuildRetry == 0 &&
-		(s.phase == following || s.rule == commitMajority) // a leader with a lease hands over first
+	if !s.disk.damaged || !s.held || !s.rule.replicated() || s.disk.files == dropping || s.disk.rebuildRetry != 0 {
+		return false
+	}
+	// The request moves the leadership at once. Only a fence could stop this leader then, so one with a lease hands
+	// over first.
+	return s.phase == following || s.rule == commitMajority
 }
 
 // Discard drops a damaged replica. Call it after its ReportLostReplicas item succeeded and that image was applied.

@@ -6,6 +6,25 @@
 // deterministically. Clients append and wait through a [Term] and read through its [Reader]. Both fail permanently
 // when this node stops leading.
 //
+// # Protocol
+//
+// Replicas do not vote. The controller names a leader and gives it a new leader epoch, as in Kafka. The leader then
+// fences its predecessor (shard.fenced), copies the best log that it finds (shard.source), marks that log with its
+// epoch (shard.markTermStart) and commits it, and only then serves (shard.mayServe). A commitRule decides which
+// replicas a commit waits for (Replica.maybeCommit), and thereby which of them may lead next.
+//
+// # Vocabulary
+//
+//   - A term is a period in which one node serves a shard. The counterpart of a Raft term is the leader epoch.
+//   - The assignment is the shard's metadata.Partition. A proposal is the leader's request to change it, like Kafka's
+//     AlterPartition. A report is the proposal that precedes each commit under commitReported.
+//   - The lease is the node's time-limited permission to serve. Heartbeats to the controller renew it, and the
+//     controller declares a node down only after its lease has expired.
+//   - Withdrawn, recovering and lagging are what the assignment records about a replica; see standing. A follower that
+//     is neither withdrawn nor recovering is promotable, like a member of Kafka's ISR.
+//   - A learner receives records but is not a member of the replica set yet.
+//   - A marker takes the place of a new Raft leader's empty entry; see marker.go.
+//
 // # Invariants
 //
 //   - log start offset <= high watermark <= log end offset. The high watermark decreases only if the log is reset.

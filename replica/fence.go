@@ -9,16 +9,25 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// fenced reports whether the replicas that have accepted this epoch are certain to include one with every committed
-// record. On a Quorum shard, this also means that no earlier leader can commit again.
+// This file takes a new leader through the fencing phase, which replaces Raft's election.
 //
-// A recovering replica may have forgotten records, so it does not count. If too few others exist, the best that the
-// leader can do is to wait for all candidates, and lossy is true.
+// The leader probes every replica with its epoch. A replica that accepts the epoch ignores earlier leaders from then
+// on (shard.step), and responds with its positions once they are final (shard.mayRespond). Raft's voters would reject
+// a candidate with an outdated log. Here the controller has already chosen, so the leader instead copies the best log
+// among the responses, as in Viewstamped Replication.
+
+// fenced reports whether the replicas that have accepted this epoch are certain to include one with every committed
+// record. If lossy is true, there is no such certainty, and ok only means that all candidates have responded.
 func (s *shard) fenced() (ok, lossy bool) {
+	// Under the rules with a lease, this node suffices: the controller chose it because it has every committed record.
+	// The old leader accepts no more writes, because its lease has expired, or it has handed over or restarted.
 	need := 1
 	if s.rule == commitMajority {
+		// A majority shares a replica with the majority of every earlier commit. It also leaves the old leader too few
+		// followers to commit or to confirm a read, so that leader may safely still be running.
 		need = s.majority()
 	}
+	// A recovering replica may be the shared one and have forgotten the record, so it does not count.
 	intact := s.countFollowers(func(l *link) bool { return l.isCandidate() && l.heard && !l.recorded.recovering })
 	if !s.recovering() {
 		intact++
@@ -26,7 +35,9 @@ func (s *shard) fenced() (ok, lossy bool) {
 	if intact >= need {
 		return true, false
 	}
-	return s.countFollowers(func(l *link) bool { return l.isCandidate() && !l.heard && !l.coveredByOthers() }) == 0, true
+	// Any candidate that has not responded may hold the last copy of a committed record, so wait for all of them.
+	missing := func(l *link) bool { return l.isCandidate() && !l.heard && !l.coveredByOthers() }
+	return s.countFollowers(missing) == 0, true
 }
 
 // coveredByOthers reports whether the follower awaits a rebuild and can add nothing to the logs in the fence. Waiting
@@ -41,11 +52,13 @@ func (l *link) coveredByOthers() bool {
 		lost := &l.lost[k]
 		covers := func(st LogState) bool {
 			outranked := rank(lost.Position, lost.Marker).after(rank(st.Position, st.Marker))
+			asRecent := lost.Position == st.Position || !outranked
 			// Records that are missing count too, because an operator may still be able to put their files back.
-			return (lost.Position == st.Position || !outranked) && st.End >= lost.Commit
+			return asRecent && st.End >= lost.Commit
 		}
 		elsewhere := func(o *link) bool { return o.informsFence() && covers(o.logs[k].state) }
-		if (s.disk.damaged || !covers(r.state())) && s.countFollowers(elsewhere) == 0 {
+		here := !s.disk.damaged && covers(r.state())
+		if !here && s.countFollowers(elsewhere) == 0 {
 			return false
 		}
 	}
@@ -64,14 +77,18 @@ func (l *link) awaited() bool {
 		return l.peer.up.Load() && s.lead.fencing < graceTicks
 	default:
 		// This process has just started, and may not be connected to its peers yet.
-		return (l.peer.up.Load() || l.nodeAvailable()) && s.lead.fencing < restartTicks
+		mayBeRunning := l.peer.up.Load() || l.nodeAvailable()
+		return mayBeRunning && s.lead.fencing < restartTicks
 	}
 }
 
-// source returns the first log in which a follower outranks this node and has different records, and the follower with
-// the highest rank. It returns a nil link if there is none. That follower's log may be the shorter one.
+// source returns the follower from which a fencing leader must copy next, and the log to copy. It returns a nil link
+// if this node already has the best version of each log.
 func (s *shard) source() (*link, ids.LogKind) {
 	for k, r := range s.logs {
+		// The highest rank wins, as in section 5.4.1 of the Raft paper. A complete fence includes a replica with the
+		// last commit. A log that ranks at least as high was written by the leader of that commit and is no shorter,
+		// or by a later leader, which started from such a log itself. So it has every committed record.
 		var furthest *link
 		best := r.rank()
 		for _, l := range s.links {
@@ -80,6 +97,9 @@ func (s *shard) source() (*link, ids.LogKind) {
 				furthest, best = l, p
 			}
 		}
+		// The winner may be shorter than this log, and with a marker it may even be a prefix of it. This node must
+		// truncate then too. Its extra records are older than that marker, so sending them would lower the rank of the
+		// replicas that have it. At the same position, only the markers differ and there is nothing to copy.
 		if furthest != nil && furthest.logs[k].state.Position != r.position {
 			return furthest, r.kind
 		}
@@ -87,20 +107,28 @@ func (s *shard) source() (*link, ids.LogKind) {
 	return nil, 0
 }
 
-// informsFence reports whether a new leader considers the follower's log. It gives up on a withdrawn follower whose
-// records conflict with its own committed ones, and that follower then halts.
+// informsFence reports whether a new leader considers the follower's log.
 func (l *link) informsFence() bool {
-	optional := !l.stale && !slices.ContainsFunc(l.shard.logs[:], func(r *Replica) bool { return r.conflict })
-	return l.member && l.heard && (l.isCandidate() || optional)
+	switch {
+	case !l.member || !l.heard:
+		return false
+	case l.isCandidate():
+		return true
+	default:
+		// A withdrawn follower matters only if this node has lost records unnoticed. The leader gives up on one whose
+		// records conflict with its own. That follower is later truncated, or halts if it has committed them.
+		return !l.stale && !slices.ContainsFunc(l.shard.logs[:], func(r *Replica) bool { return r.conflict })
+	}
 }
 
-// isCandidate reports whether the fence depends on the follower. It depends on a withdrawn one only if the leader is
-// known to have lost records. One that is down is ignored, because a Leader shard must work without it.
+// isCandidate reports whether the follower is among the replicas that the fence searches for committed records.
 func (l *link) isCandidate() bool {
 	s := l.shard
 	if s.rule == commitMajority || !l.recorded.withdrawn {
 		return true
 	}
+	// A withdrawn follower is needed only if this node is known to have lost records. Even then, one that is down is
+	// ignored, because a Leader shard must work without it.
 	node, _ := s.m.image.Load().Node(l.broker)
 	return s.recovering() && node.Live
 }
@@ -115,14 +143,15 @@ func (s *shard) mayCatchUp() bool {
 func (s *shard) wantsFetch(l *link) bool {
 	source, kind := s.source()
 	// The source responds to a conflict with a reset, which only a recovering replica may accept.
-	return source == l && !l.fetching && s.mayCatchUp() && (!s.logs[kind].conflict || s.recovering())
+	acceptsResponse := !s.logs[kind].conflict || s.recovering()
+	return source == l && !l.fetching && s.mayCatchUp() && acceptsResponse
 }
 
 // handleFetched processes the response to a MsgFetch. Its result is that of step.
 func (s *shard) handleFetched(l *link, msg *Message) bool {
 	source, kind := s.source()
 	if source != l || kind != msg.Shard.Kind || msg.Expect != s.logs[kind].position {
-		return false
+		return false // a better log has appeared since the request, or this is a duplicate
 	}
 	l.fetching, l.waited = false, 0
 	// A withdrawn follower may extend the leader's log. It may replace records only with committed ones, which prove
@@ -136,8 +165,19 @@ func (s *shard) handleFetched(l *link, msg *Message) bool {
 
 // maybeFinishFence starts to replicate once no fenced follower is ahead of this node.
 func (s *shard) maybeFinishFence() {
-	if s.disk.write != nil || s.rule.replicated() && !s.startGeneration() {
-		return
+	if s.disk.write != nil {
+		return // the log is still changing, so its end is not known
+	}
+	if s.rule.replicated() {
+		// From here on, the followers are truncated to match this log. It must therefore be the best of a complete
+		// fence.
+		if source, _ := s.source(); source != nil || !s.mayCatchUp() {
+			return
+		}
+		if err := s.markTermStart(); err != nil {
+			s.diskFailed("append generation start", err)
+			return
+		}
 	}
 	s.lead.epochStart = s.ends()
 	for k, r := range s.logs {
@@ -147,8 +187,10 @@ func (s *shard) maybeFinishFence() {
 				l.logs[k].compare(r)
 				l.probe = l.probe || s.lead.markerPending[k] // the probe carries the marker
 			}
-			// A withdrawn follower may have halted with another history, whose start offset means nothing in this log.
-			if l.informsFence() && (l.isCandidate() || l.logs[k].matches) {
+			// Adopt the highest start offset, so that records whose deletion was acknowledged do not reappear. But a
+			// withdrawn follower may have halted with another history, whose start offset means nothing in this log.
+			sameHistory := l.isCandidate() || l.logs[k].matches
+			if l.informsFence() && sameHistory {
 				r.wantStart = max(r.wantStart, min(l.logs[k].state.Start, r.position.End))
 			}
 		}
@@ -157,14 +199,14 @@ func (s *shard) maybeFinishFence() {
 	s.phase = establishing // clients see no difference
 }
 
-// startGeneration begins the term with a marker or a generation-start batch in each log that has records. It returns
-// false if the leader is not ready for that, or if it fails.
-func (s *shard) startGeneration() bool {
-	if source, _ := s.source(); source != nil || !s.mayCatchUp() {
-		return false
-	}
+// markTermStart follows the inherited records with an entry of this leader's epoch, as a new Raft leader does. The
+// inherited records commit together with that entry; see maybeCommit. It is a marker if s.dense is set, and otherwise
+// a control batch called the generation start.
+func (s *shard) markTermStart() error {
+	// Without this feature there is no such entry. Only the rules with a lease apply then; see advanceTerm.
 	s.lead.comparing = !s.hasFeature(metadata.GenerationStart)
 	for _, r := range s.logs {
+		// An empty log has nothing to commit. A log that ends in this epoch got its batch in an earlier attempt.
 		if r.position.End == 0 || r.position.Epoch == s.epoch || s.lead.comparing {
 			continue
 		}
@@ -172,8 +214,7 @@ func (s *shard) startGeneration() bool {
 			r.wantMarker = markerAt(r.position, s.epoch)
 			s.lead.marker[r.kind], s.lead.markerPending[r.kind] = s.epoch, true
 		} else if err := r.appendGenerationStart(); err != nil {
-			s.diskFailed("append generation start", err)
-			return false
+			return err
 		}
 	}
 	s.lead.termStart = s.ends()
@@ -181,7 +222,7 @@ func (s *shard) startGeneration() bool {
 		s.logger().Warn("too few replicas are known to be intact; continuing with the most complete log, " +
 			"which may lack acknowledged records that were not synced")
 	}
-	return true
+	return nil
 }
 
 func (r *Replica) appendGenerationStart() error {

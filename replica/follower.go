@@ -48,23 +48,32 @@ func (s *shard) stepFollower(l *link, msg *Message) (mustAppend bool) {
 	}
 	mustAppend = s.acceptChange(msg)
 	s.follow.received = msg.Seq
+	// While a change is pending, changeLog acknowledges instead. The leader would take an acknowledgement without the
+	// records for a lost message.
 	if s.disk.write == nil {
 		s.follow.processed, l.stateDue = msg.Seq, true
 	}
 	return mustAppend
 }
 
-// mayRespond reports whether a MsgState can be sent. The message promises that no earlier leader will change the logs.
-func (s *shard) mayRespond() bool { return s.disk.write == nil || s.disk.write.Epoch == s.epoch }
+// mayRespond reports whether a follower can send a MsgState or respond to a MsgFetch.
+func (s *shard) mayRespond() bool {
+	// A response promises that no earlier leader will change the logs, and the leader relies on that to pick a log and
+	// to count records. A change runs without the lock, so one that was accepted before the fence may still be adding
+	// or removing records. The response must wait for it. A change from the current leader needs no wait, because
+	// follow.processed does not acknowledge it yet.
+	return s.disk.write == nil || s.disk.write.Epoch == s.epoch
+}
 
 func (s *shard) stateMessage() Message {
 	msg := s.message(MsgState, ids.RecordLog)
 	msg.Seq, msg.Health = s.follow.processed, s.health()
 	if s.disk.files != loaded {
-		msg.Health = Unavailable
+		msg.Health = Unavailable // a log that is not open looks empty, and must not count toward a fence
 	}
 	msg.Logs, msg.NoFailback = s.logStates(), s.m.failback.active.Load()
-	extentKnown := s.disk.files == loaded || s.disk.files == unloaded && s.disk.unopened != nil
+	measured := s.disk.files == unloaded && s.disk.unopened != nil
+	extentKnown := s.disk.files == loaded || measured
 	if s.disk.damaged && extentKnown && s.m.image.Load().MetadataVersion() >= metadata.MetadataV3 {
 		msg.Health = Lost
 		for k, r := range s.logs {
@@ -86,6 +95,7 @@ func (s *shard) logStates() (states [LogsPerShard]LogState) {
 // acceptChange reserves the logs for a change that fits their position. It returns true for a MsgAppend, which the
 // caller performs. Truncations and resets are slow, so they become jobs.
 func (s *shard) acceptChange(msg *Message) bool {
+	// This is Raft's log matching check. It also makes a duplicated or reordered change harmless.
 	if !s.disk.writable() || msg.Expect != s.logs[msg.Shard.Kind].position {
 		return false
 	}
@@ -140,6 +150,8 @@ func (s *shard) repairLog() {
 		if msg.Type == MsgReset {
 			return r.log.Reset(msg.Reset)
 		}
+		// The log rejects a truncation below this offset. A correct leader has every committed record and never asks
+		// for that, so the request means that it has lost some. This replica may then hold their only copy.
 		r.log.SetCommit(committed)
 		return truncate(r.log, msg.Keep, dense)
 	})

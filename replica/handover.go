@@ -32,8 +32,11 @@ func (m *Manager) PendingHandovers() (n int) {
 func (s *shard) advanceHandover() {
 	h := &s.lead.handover
 	cutOff := s.cutOff()
-	if h.successor != nil && (h.forced != cutOff || !h.forced && !h.successor.mayLead()) {
-		s.cancelHandover()
+	if h.successor != nil {
+		successorUnfit := !h.forced && !h.successor.mayLead()
+		if h.forced != cutOff || successorUnfit {
+			s.cancelHandover()
+		}
 	}
 	if h.successor == nil && h.cooldown == 0 {
 		if cutOff {
@@ -80,8 +83,10 @@ func (s *shard) chooseSuccessor() *link {
 		return s.moveSuccessor()
 	}
 	l := s.link(p.Replicas[0])
-	if l == nil || l.lag.steady < steadyTicks || l.lag.behind > 0 || !l.mayLead() || l.noFailback ||
-		s.m.image.Load().PlacementPaused() && !p.Pinned() {
+	if l == nil || l.lag.steady < steadyTicks || l.lag.behind > 0 || !l.mayLead() || l.noFailback {
+		return nil
+	}
+	if s.m.image.Load().PlacementPaused() && !p.Pinned() {
 		return nil
 	}
 	return l
@@ -107,7 +112,10 @@ func (s *shard) movingOffFullDisks() bool {
 		return false
 	}
 	// Each step starts an epoch, in which the new member may respond before the full ones do.
-	mayBeFull := func(l *link) bool { return l.health == DiskFailing || !l.heard && l.peer.up.Load() }
+	mayBeFull := func(l *link) bool {
+		yetToRespond := !l.heard && l.peer.up.Load()
+		return l.health == DiskFailing || yetToRespond
+	}
 	full := 1 + s.countFollowers(mayBeFull)
 	return len(s.assignment.Replicas)-full < s.majority() && full > 1
 }
@@ -147,8 +155,8 @@ func (s *shard) bestFollower(candidates []ids.BrokerID, eligible func(*link) boo
 
 func (l *link) mayLead() bool {
 	// Lag is measured only after the fence, which a leader with a failing disk may never finish.
-	stuck := l.shard.phase == fencing && l.shard.health() >= DiskFailing
-	current := !l.lag.lagging || stuck && l.informsFence()
+	inStuckFence := l.shard.phase == fencing && l.shard.health() >= DiskFailing && l.informsFence()
+	current := !l.lag.lagging || inStuckFence
 	fit := l.health == Healthy && current && !l.recorded.recovering
 	return l.member && l.heard && l.nodeAvailable() && (fit || l.hasWhatLeaderCannotStore())
 }
@@ -207,6 +215,7 @@ func (s *shard) resign() {
 // readySuccessor returns the successor once it can be proposed. On a Quorum shard it fetches any records that it
 // lacks. On a Leader shard it must be promotable.
 func (s *shard) readySuccessor() *link {
+	// The term must end first, because the controller then appoints the successor without waiting for the lease.
 	if l := s.lead.handover.successor; l != nil && s.phase < serving && !l.standing().withdrawn {
 		return l
 	}
@@ -229,8 +238,8 @@ func (s *shard) tickHandover() {
 		return
 	}
 	h.elapsed++
-	healthy := s.health() == Healthy
-	if h.elapsed >= handoverTicks || h.elapsed >= drainTicks && s.phase == draining && healthy {
+	shouldResume := h.elapsed >= drainTicks && s.phase == draining && s.health() == Healthy
+	if h.elapsed >= handoverTicks || shouldResume {
 		h.successor.lag.steady = 0
 		s.cancelHandover()
 		h.cooldown = backoffTicks

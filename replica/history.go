@@ -128,7 +128,8 @@ func (t *Term) hasMark(m mark, end ids.Offset) (bool, error) {
 	}
 	offset, sum, err := t.sumRecord(m.offset)
 	_, deleted := errors.AsType[*errcode.RangeError](err)
-	if deleted || errcode.Of(err) == errcode.CorruptBatch || err == nil && offset != m.offset {
+	compacted := err == nil && offset != m.offset
+	if deleted || compacted || errcode.Of(err) == errcode.CorruptBatch {
 		// Retention and compaction remove records from an intact history too, so only the epoch remains as evidence.
 		return true, nil
 	}

@@ -8,7 +8,8 @@ import (
 
 // leaderState is the state of a shard's leader. It is zero on a follower.
 type leaderState struct {
-	// termStart holds the log end offsets after the markers or generation-start batches. Nothing commits below them.
+	// termStart holds the log end offsets at the end of the fence, including any generation-start batches. The records
+	// below them are inherited, and the high watermark advances only to these offsets or beyond.
 	termStart offsets
 	// marker holds the epoch of each log's marker, or 0 if the term began without one.
 	marker [LogsPerShard]ids.LeaderEpoch
@@ -18,7 +19,7 @@ type leaderState struct {
 	epochStart offsets
 	// confirmSeq is the lowest Message.Seq whose acknowledgement satisfies all calls to Term.Confirm.
 	confirmSeq int64
-	// reported holds the offsets up to which the controller knows the replicas that have the records.
+	// reported holds the ends of the records that the last resolved report covers; see report.go.
 	reported offsets
 	// comparing is set in a term without a generation start, until no promotable follower has diverging records.
 	comparing bool
@@ -46,7 +47,9 @@ func (s *shard) becomeLeader(epoch ids.LeaderEpoch) {
 	s.setPhase(fencing)
 }
 
-// continueTerm enters a new epoch in which no other node can have led.
+// continueTerm enters a new epoch in which no other node can have led, so it needs no fence. The controller issues one
+// when the replica set or the level changes, or when a follower may have lost records. In each case the followers must
+// acknowledge their logs again.
 func (s *shard) continueTerm(epoch ids.LeaderEpoch) {
 	forgetful := slices.DeleteFunc(slices.Clone(s.links), func(l *link) bool { return !l.forgetful() })
 	s.enterEpoch(epoch, s.self())
@@ -75,15 +78,21 @@ func (s *shard) highWatermarks() (marks offsets) {
 
 // handleState processes a follower's MsgState of the current epoch.
 func (s *shard) handleState(l *link, msg *Message) {
-	if msg.Seq < l.acked || msg.Seq > s.seq || !l.peer.up.Load() || s.phase > fencing && s.disk.files != loaded {
-		return
+	switch {
+	case msg.Seq < l.acked || msg.Seq > s.seq:
+		return // a later MsgState has overtaken it, or it acknowledges a message that this leader has not sent
+	case !l.peer.up.Load():
+		return // a follower that is disconnected must not count as heard
+	case s.phase > fencing && s.disk.files != loaded:
+		return // the leader's logs look empty until they are open, so the follower would seem to diverge
 	}
 	if msg.Seq > l.acked && !l.paused {
 		l.waited = 0
 	}
 	l.acked, l.health, l.heard = msg.Seq, msg.Health, msg.Health < Unavailable
 	l.noFailback = msg.NoFailback
-	if l.lost = nil; l.health == Lost {
+	l.lost = nil
+	if l.health == Lost {
 		l.lost = new(msg.Logs)
 	}
 	if !l.heard {
@@ -95,9 +104,13 @@ func (s *shard) handleState(l *link, msg *Message) {
 		if lost {
 			s.m.count(&s.m.stats.Retransmissions)
 		}
+		// During the fence, the leader's own log may still change. maybeFinishFence compares the logs afterwards.
 		if s.phase > fencing {
 			p.compare(r)
-			l.paused = l.paused || l.health == DiskFailing && (lost || !p.matches)
+			changeFailed := lost || !p.matches
+			if l.health == DiskFailing && changeFailed {
+				l.paused = true
+			}
 			if p.matches && r.lacksHeadOf(&p.state) {
 				s.markHeadLost()
 			}
@@ -118,12 +131,18 @@ func (s *shard) established() bool {
 // advanceTerm starts or ends the term.
 func (s *shard) advanceTerm() {
 	if s.lead.comparing && s.phase > fencing {
+		// No entry of this epoch outranks the diverging records of a follower, so they would return if it were
+		// promoted. Serve only after each promotable follower has removed them or has been withdrawn.
 		s.lead.comparing = s.countFollowers(func(l *link) bool { return l.required() && !l.replicating() }) > 0
 	}
 	leased := s.m.leased.Load()
 	isolated := s.rule.needsMajority() && s.lead.isolated > toTicks(s.m.opts.LeaseDuration)
-	// If only the readers need the lease, a term for the writers starts at once.
-	if s.phase >= serving && (isolated || !leased && (s.leaseOnly() || s.lead.leasedReaders)) {
+	// Without the lease, this node may have been replaced, and its readers would miss the successor's records. If only
+	// the readers need the lease, a term for the writers starts at once.
+	usesLease := s.leaseOnly() || s.lead.leasedReaders
+	leaseLost := usesLease && !leased
+	mustEnd := isolated || leaseLost
+	if s.phase >= serving && mustEnd {
 		s.setPhase(establishing)
 	}
 	if s.phase == establishing && s.mayServe() {
@@ -138,7 +157,13 @@ func (s *shard) advanceTerm() {
 
 // mayServe reports whether a term can start.
 func (s *shard) mayServe() bool {
-	if s.lead.handover.successor != nil || !s.established() && !s.blockedByFullDisks() {
+	if s.lead.handover.successor != nil {
+		return false
+	}
+	// Until the inherited records are committed, the high watermark may be below records that an earlier leader has
+	// acknowledged. The marker must commit even if they all are: another replica could otherwise win the next fence
+	// with older, unreplicated records, after readers have seen the log end without them.
+	if !s.established() && !s.blockedByFullDisks() {
 		return false
 	}
 	for _, r := range s.logs {
@@ -149,7 +174,8 @@ func (s *shard) mayServe() bool {
 	if s.rule.needsMajority() && !s.hasMajority() {
 		return false
 	}
-	// Unless a fence protects the shard, the leader must be certain that it has no successor.
+	// Unless a fence protects the shard, the leader must be certain that it has no successor. The controller appoints
+	// one only after the lease has expired, or if this leader has proposed it, and such a proposal cannot be recalled.
 	noSuccessor := s.m.leased.Load() && !s.lead.proposal.handover
 	return noSuccessor || !s.rule.needsLease()
 }
@@ -162,13 +188,15 @@ func (s *shard) blockedByFullDisks() bool {
 		return false
 	}
 	_, lossy := s.fenced()
+	onlyEvidence := lossy && s.recovering()
 	// After a change of the replica set, a committed record may be on only half of the members.
 	copies := (len(s.assignment.Replicas) + 1) / 2
 	for k, r := range s.logs {
 		// A silent follower may have any record, and a recovering one may have had it. If this node and most others are
 		// recovering, their logs are the only evidence that is left.
 		mayHaveHad := func(l *link) ids.Offset {
-			if !l.heard || l.recorded.recovering && (!lossy || !s.recovering()) {
+			mayHaveLost := l.recorded.recovering && !onlyEvidence
+			if !l.heard || mayHaveLost {
 				return Never
 			}
 			return l.logs[k].state.End
@@ -186,7 +214,10 @@ func (s *shard) blockedByFullDisks() bool {
 
 // lacksSpace reports whether full disks leave too few responding replicas to store a record on a majority.
 func (s *shard) lacksSpace() bool {
-	writable := func(l *link) bool { return l.heard && (!l.paused || l.health != DiskFailing) }
+	writable := func(l *link) bool {
+		full := l.paused && l.health == DiskFailing
+		return l.heard && !full
+	}
 	return s.hasMajority() && 1+s.countFollowers(writable) < s.majority()
 }
 
@@ -197,7 +228,8 @@ func (s *shard) hasMajority() bool {
 
 func (s *shard) setIsolated(t ticks) {
 	was := s.isolated()
-	if s.lead.isolated = t; s.isolated() != was {
+	s.lead.isolated = t
+	if s.isolated() != was {
 		s.publishRoles()
 	}
 }
@@ -220,7 +252,9 @@ func (s *shard) tickLeader() (active bool) {
 	}
 	for _, l := range s.links {
 		active = l.tick() || active
-		active = s.phase > fencing && l.tickLag() || active
+		if s.phase > fencing {
+			active = l.tickLag() || active
+		}
 	}
 	s.tickWithdrawal()
 	for _, r := range s.logs {

@@ -18,8 +18,8 @@ type link struct {
 	removed bool // no longer in shard.links
 
 	// From the latest metadata.
-	member   bool // in the replica set, and not a learner
-	recorded standing
+	member   bool     // in the replica set, and not a learner
+	recorded standing // as stored by the controller; link.standing returns what the leader wants it to be
 
 	// pinned is set while an unresolved proposal may make the follower promotable.
 	pinned bool
@@ -30,7 +30,15 @@ type link struct {
 
 // standing holds a replica's membership in the lists of metadata.Partition with the same names.
 type standing struct {
-	lagging, withdrawn, recovering bool
+	// lagging means not in sync. It affects min.insync.replicas and the choice among successors, but never safety.
+	lagging bool
+	// withdrawn means that commits need not wait for the replica, so the controller must not promote it. The leader
+	// reinstates it once it has caught up. commitMajority does not use this.
+	withdrawn bool
+	// recovering means that the replica may have lost records that it had acknowledged, as in a power failure. Its new
+	// acknowledgements count toward commits, but its log proves nothing in a fence. The leader clears this; see
+	// hasRecovered.
+	recovering bool
 }
 
 func standingOf(p *metadata.Partition, b ids.BrokerID) standing {
@@ -105,12 +113,15 @@ func (p *progress) rewind() { p.next, p.inflight, p.inflightBytes = p.state, p.i
 
 // compare updates matches and match from state.
 func (p *progress) compare(r *Replica) {
-	// A volume can lose its unsynced writes without a reboot, which the controller cannot detect.
+	// A volume can lose its unsynced writes without a reboot, which the controller cannot detect. The follower's
+	// earlier acknowledgements then stop counting, and the leader proposes it as recovering; see forgetful.
 	if p.state.End < p.match {
 		p.match, p.owed = 0, max(p.owed, p.match)
 	}
 	keep, known := commonPrefix(r.log, p.state.Position)
-	if p.matches = known && keep == p.state.Position; p.matches {
+	p.matches = known && keep == p.state.Position
+	// A diverging log may hold other records at the same offsets, so none of it counts until it has been truncated.
+	if p.matches {
 		p.match = max(p.match, r.countedEnd(min(p.state.Stored, p.state.End), p.state.Marker))
 	}
 }
@@ -123,7 +134,8 @@ func (l *link) forgetful() bool {
 // setLinks makes s.links correspond to brokers, which may contain duplicates and this node.
 func (s *shard) setLinks(brokers []ids.BrokerID) {
 	s.links = slices.DeleteFunc(s.links, func(l *link) bool {
-		if l.removed = !slices.Contains(brokers, l.broker); l.removed {
+		l.removed = !slices.Contains(brokers, l.broker)
+		if l.removed {
 			l.peer.remove(l)
 		}
 		return l.removed
@@ -208,24 +220,30 @@ func (l *link) tick() (active bool) {
 		return false
 	}
 	// The follower announces the end of these conditions only once, and that message may be lost or outdated.
-	awaitsRecovery := l.health != Healthy || l.noFailback && l.broker == s.assignment.Replicas[0]
+	declinesFailback := l.noFailback && l.broker == s.assignment.Replicas[0]
+	awaitsRecovery := l.health != Healthy || declinesFailback
 	active = l.acked < l.sent || !l.heard || l.fetching || l.paused || awaitsRecovery
 	if s.phase > fencing {
 		for k, r := range s.logs {
 			p := &l.logs[k]
-			stale := p.state.Commit < r.highWatermark || p.state.Start < r.wantStart ||
+			outdated := p.state.Commit < r.highWatermark || p.state.Start < r.wantStart ||
 				p.purgeFloor < r.purgeFloor || p.compaction != r.compactionLimits()
-			p.update = p.update || stale && len(p.inflight) == 0
+			if outdated && len(p.inflight) == 0 {
+				p.update = true
+			}
 			l.probe = l.probe || l == r.followerWithLostHead()
-			active = active || stale || p.match < r.position.End
+			active = active || outdated || p.match < r.position.End
 		}
 	}
 	if !active {
 		l.waited = 0
-	} else if l.waited++; l.waited >= retryTicks {
+		return false
+	}
+	l.waited++
+	if l.waited >= retryTicks {
 		l.waited, l.probe, l.fetching, l.paused = 0, true, false, false
 	}
-	return active
+	return true
 }
 
 // lagTracker decides whether a follower is in sync. Like Kafka's replica.lag.time.max.ms, it measures the time that

@@ -162,7 +162,8 @@ func (m *Manager) SetPeer(peer ids.BrokerID, up bool) {
 
 // SetHealth sets the node's health. Unless it is Healthy, the node hands over its shards.
 func (m *Manager) SetHealth(h Health) {
-	if m.health.Swap(uint32(h)) != uint32(h) {
+	was := Health(m.health.Swap(uint32(h)))
+	if was != h {
 		m.updateAll((*shard).scheduleState)
 	}
 }
@@ -174,21 +175,30 @@ func (m *Manager) Tick() {
 	m.tickFailback()
 	valid := m.leaseValid()
 	// Even a lapse between two ticks ends the terms, because the rejected callers are waiting for the next one.
-	if m.lapsed.Swap(false) && m.leased.Swap(false) {
-		m.advanceAll()
+	lapsed := m.lapsed.Swap(false)
+	if lapsed {
+		m.setLeased(false)
 	}
-	if valid && !m.leased.Swap(true) {
-		m.advanceAll()
+	if valid {
+		m.setLeased(true)
 	}
 	for range m.ticking.len() {
 		s := m.ticking.pop()
 		s.mu.Lock()
 		s.ticking.queued = false
-		if s.tick() {
+		active := s.tick()
+		if active {
 			s.unlock()
 		} else {
 			s.mu.Unlock()
 		}
+	}
+}
+
+func (m *Manager) setLeased(leased bool) {
+	was := m.leased.Swap(leased)
+	if was != leased {
+		m.advanceAll()
 	}
 }
 
@@ -208,7 +218,8 @@ func (m *Manager) Receive(from ids.BrokerID, msg *Message, done *Completions) {
 		return
 	}
 	s.mu.Lock()
-	if s.step(from, msg) {
+	mustAppend := s.step(from, msg)
+	if mustAppend {
 		s.appendTransfer(msg)
 	}
 	s.advance()
@@ -263,7 +274,8 @@ func (m *Manager) peer(b ids.BrokerID) *peer {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if p = m.peers[b]; p == nil {
+	p = m.peers[b]
+	if p == nil {
 		p = new(peer)
 		if m.opts.WakeSender != nil {
 			p.live.wake = func() { m.opts.WakeSender(b, Live) }

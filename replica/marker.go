@@ -6,10 +6,13 @@ import (
 )
 
 // A new leader may commit the records that it inherited only together with an entry of its own epoch. With dense
-// offsets that entry is a marker, which acts as a record of length zero. docs/design/replication.md has the argument.
+// offsets (metadata.DenseOffsets), that entry must not use an offset. It is then a marker, which is stored beside the
+// log and acts as a record of length zero, like currentEpoch in Zab. It is unrelated to Kafka's transaction markers.
+// docs/design/replication.md has the full proof.
 //
-// A marker names the position at which it applies, and has no effect at any other. A change of the log
-// therefore need not erase it.
+// A marker with epoch E at position P states that a log at P has all that E's leader inherited, and nothing else.
+// It has no effect at any other position: a shorter log would outrank one with committed records, and a longer one has
+// its last record's epoch. A change of the log therefore need not erase it.
 
 // markerEpoch returns the epoch of m if m applies to a log at position p, and otherwise 0. No marker has epoch 0,
 // because the first leader inherits nothing.
@@ -26,7 +29,8 @@ func markerAt(p Position, epoch ids.LeaderEpoch) log.Marker {
 	return log.Marker{Epoch: epoch, LastEpoch: p.Epoch, End: p.End}
 }
 
-// rank orders logs in an election. It is not the position of any record, so log matching must not use it.
+// rank orders logs in a fence. It is the log's position, with the epoch of its marker if one applies. It is not the
+// position of any record, so log matching must not use it.
 func rank(p Position, marker ids.LeaderEpoch) Position {
 	if marker > 0 {
 		p.Epoch = max(p.Epoch, marker)

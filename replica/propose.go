@@ -13,7 +13,7 @@ type proposalState struct {
 	pending  bool
 	handover bool    // one of the changes names another leader
 	retry    ticks   // counts down from the last proposal
-	reported offsets // the offsets that the first of the changes reports
+	reported offsets // the ends of the records that the first of the changes covers as a report
 }
 
 // Proposals returns the items for an AlterPartitions and a ReportLostReplicas command. Call it until both are empty.
@@ -43,10 +43,13 @@ func (m *Manager) Proposals() (changes []metadata.PartitionChange, lost []ids.Sh
 
 // resolveProposals is called when the assignment's version changes.
 func (s *shard) resolveProposals() {
-	// If another change won, the metadata is still accurate, because commits also wait for all promotable followers.
+	// The leader does not learn whether its report or another change produced this version. Either is safe: commits
+	// still wait for every follower that the new version leaves promotable.
 	if s.lead.proposal.pending {
 		s.lead.reported = s.lead.proposal.reported
 	}
+	// The controller accepts a proposal only for the current version, so none of the earlier ones can still take
+	// effect.
 	s.lead.proposal = proposalState{}
 	for _, l := range s.links {
 		l.pinned = false
@@ -92,10 +95,12 @@ func (s *shard) propose() metadata.PartitionChange {
 		if l := s.link(b); l != nil {
 			st = l.standing()
 			st.recovering = st.recovering || becomesPair
+			// The follower can become promotable before this leader learns of it, so commits wait for it from now on.
 			l.pinned = l.pinned || !st.withdrawn
 		}
 		st.addTo(&c, b)
 	}
+	// A retry does not extend the report, because the controller may store the first attempt instead.
 	if s.rule == commitReported && s.phase > fencing && !s.lead.proposal.pending {
 		s.lead.proposal.reported = s.majorityEnds()
 	}
@@ -119,7 +124,7 @@ func (st standing) addTo(c *metadata.PartitionChange, b ids.BrokerID) {
 // ownStanding returns the standing that the metadata should record for the leader.
 func (s *shard) ownStanding() standing {
 	if s.established() {
-		return standing{}
+		return standing{} // it has every committed record, even if it was recovering
 	}
 	return standingOf(&s.assignment, s.self())
 }
@@ -128,29 +133,45 @@ func (s *shard) ownStanding() standing {
 func (l *link) standing() standing {
 	s := l.shard
 	if s.phase == fencing {
-		return l.recorded
+		return l.recorded // the logs have not been compared yet
 	}
-	st := standing{
-		lagging:    l.lag.lagging || l.recorded.lagging && !l.replicating(),
-		recovering: l.forgetful() || l.recorded.recovering && (!s.established() || !l.has(s.lead.epochStart)),
+	st := standing{lagging: l.lag.lagging, recovering: l.forgetful()}
+	if l.recorded.lagging && !l.replicating() {
+		st.lagging = true
 	}
-	if s.level == metadata.ConsistencyLeader {
-		st.withdrawn = !l.member || l.forgetful() || l.shouldWithdraw() || l.recorded.withdrawn && !l.hasCommitted()
+	if l.recorded.recovering && !l.hasRecovered() {
+		st.recovering = true
 	}
-	if s.level == metadata.ConsistencyReported {
-		st.withdrawn = !l.member || l.forgetful() || l.omitFromReport()
+	// A learner joins as withdrawn, because no commit has waited for it.
+	mayLackCommits := !l.member || l.forgetful()
+	switch s.level {
+	case metadata.ConsistencyLeader:
+		// A follower is reinstated only with every committed record. It gets all later ones because propose pins it.
+		stillIncomplete := l.recorded.withdrawn && !l.hasCommitted()
+		st.withdrawn = mayLackCommits || l.shouldWithdraw() || stillIncomplete
+	case metadata.ConsistencyReported:
+		st.withdrawn = mayLackCommits || l.omitFromReport()
 	}
 	return st
 }
 
+// hasRecovered reports whether a recovering follower again has all that it can have acknowledged and lost. The
+// controller starts a new epoch when it learns of a loss, so those records are below epochStart. A loss that only the
+// leader has noticed is covered by forgetful.
+func (l *link) hasRecovered() bool { return l.shard.established() && l.has(l.shard.lead.epochStart) }
+
 // shouldWithdraw reports whether commits on a Leader shard should stop waiting for the follower.
 func (l *link) shouldWithdraw() bool {
 	lead := &l.shard.lead
-	return l != lead.handover.successor && (l.lag.lagging || lead.withdrawal.remaining > 0)
+	if l == lead.handover.successor {
+		return false // it must be promotable in order to take over
+	}
+	return l.lag.lagging || lead.withdrawal.remaining > 0
 }
 
 // hasCommitted reports whether the follower has all committed records and deletions.
 func (l *link) hasCommitted() bool {
+	// Only an established leader's high watermark is certain to cover the commits of earlier leaders.
 	return l.hasDeletions() && l.shard.established() && l.has(l.shard.highWatermarks())
 }
 
@@ -208,7 +229,8 @@ func (s *shard) nextReplicas() []ids.BrokerID {
 	for _, l := range s.links {
 		remaining := 1 + s.countFollowers(func(o *link) bool { return o != l && inSync(o) })
 		// A follower that cannot write adds nothing to the working replicas, so its removal need not wait for them.
-		expendable := remaining > (len(p.Replicas)-1)/2 || l.heard && l.health == DiskFailing
+		cannotWrite := l.heard && l.health == DiskFailing
+		expendable := remaining > (len(p.Replicas)-1)/2 || cannotWrite
 		if !slices.Contains(p.Target(), l.broker) && expendable {
 			return slices.DeleteFunc(slices.Clone(p.Replicas), func(b ids.BrokerID) bool { return b == l.broker })
 		}

@@ -31,16 +31,22 @@ func (s *shard) reachedBy(n int, own ids.Offset, value func(*link) ids.Offset) (
 	return min(best, own)
 }
 
-// agreed returns the highest value that survives any failover. On a Quorum shard, that is the value reached by a
-// majority. On a Leader shard, it is the value reached by every follower that the controller might promote. A shard
-// that reports requires both.
+// agreed returns the highest log end or start offset that survives any failover, given the leader's own value and that
+// of each follower. A follower's value counts only if it was acknowledged in this leader's epoch.
 func (s *shard) agreed(own ids.Offset, value func(*link) ids.Offset) ids.Offset {
 	if s.rule.needsMajority() {
 		own = s.reachedBy(s.majority(), own, value)
 	}
 	if s.rule == commitMajority {
+		// The controller may name any replica, even one without these records. But that successor must first fence a
+		// majority, which shares a replica with this one. The shared replica acknowledged before it accepted the new
+		// epoch, so the successor finds the records; see fenced and source.
 		return own
 	}
+	// Under the other rules, a successor need not hear from any replica, so it must have the records itself. The
+	// controller names only a promotable follower, and the commit waits for all of those. Even a replaced leader thus
+	// commits only records that its successor has, because the successor stops acknowledging when it takes over. If
+	// all followers are withdrawn, the leader commits alone and the shard has no successor.
 	for _, l := range s.links {
 		if l.required() {
 			own = min(own, value(l))
@@ -53,15 +59,22 @@ func (s *shard) agreed(own ids.Offset, value func(*link) ids.Offset) ids.Offset 
 func (l *link) required() bool {
 	switch {
 	case !l.member:
+		// The controller never promotes a learner.
 		return false
 	case !l.recorded.withdrawn:
-		return true // the controller may promote it, so it must have every committed record
+		// The controller may promote it, so it must have every committed record. Proposing its withdrawal is not
+		// enough: the leader keeps waiting until it sees the result in the metadata, as Kafka does to shrink the ISR.
+		return true
 	case l.pinned:
-		return true // a proposal that reinstates it may take effect at any moment
+		// The controller may already have stored a proposal that reinstates it, so it may be promotable (the maximal
+		// ISR of KIP-497).
+		return true
 	case l.shard.rule == commitReported:
-		return false // the next report reinstates it, if it has the records in that report
+		// It cannot be promoted. A later report reinstates it if it keeps up with the majority; see omitFromReport.
+		return false
 	default:
-		// It is about to be reinstated. That requires the high watermark, which it could never reach on a busy shard.
+		// It cannot be promoted, so this wait is not needed for safety. But it is reinstated only once it has reached
+		// the high watermark, which might never happen on a busy shard unless commits wait for it.
 		return !l.shouldWithdraw() && l.replicating()
 	}
 }
@@ -72,20 +85,25 @@ func (r *Replica) matchOf(l *link) ids.Offset { return l.logs[r.kind].match }
 func (r *Replica) maybeCommit() {
 	s := r.shard
 	if r.stopped {
-		return
+		return // a sync has failed, so the leader's own copy cannot be counted
 	}
 	mark := s.agreed(r.ownCountedEnd(), r.matchOf)
 	if s.rule == commitReported {
+		// Even if all followers have the records, this rule waits for the controller to store a report about them.
 		mark = min(mark, s.lead.reported[r.kind])
 	}
-	// An inherited record can be overwritten even if a majority has it, until a marker or record of this term follows
-	// it there. See figure 8 of the Raft paper.
-	if mark >= s.lead.termStart[r.kind] && (s.rule != commitReported || s.mayCommitReported()) {
+	// An inherited record can be overwritten even if a majority has it, because a replica with another record from a
+	// later epoch would outrank that majority (figure 8 of the Raft paper). It is safe once an entry of this leader
+	// follows it there. A replica reaches termStart only with such an entry; see countedEnd.
+	coversTermStart := mark >= s.lead.termStart[r.kind]
+	if coversTermStart && s.reportPermitsCommit() {
 		r.highWatermark, s.lead.markerPending[r.kind] = max(r.highWatermark, mark), false
 	}
 	if invariant.Check(r.highWatermark <= r.position.End, "high watermark <= log end offset") != nil {
 		r.stop()
 	}
+	// Compaction must keep a tombstone until every replica has it, even a withdrawn one or a learner. One that missed
+	// it would keep the deleted value.
 	floor := r.highWatermark
 	for _, l := range s.links {
 		floor = min(floor, r.matchOf(l))
@@ -115,6 +133,8 @@ func (r *Replica) reached(level Level) ids.Offset {
 func (s *shard) confirmedSeq() ids.Offset {
 	switch {
 	case !s.leaseOnly():
+		// A follower acknowledges only in the epoch that it has accepted. If a majority has acknowledged a message, no
+		// successor was serving when it was sent, because that needs a majority too (Raft's ReadIndex).
 		return s.reachedBy(s.majority(), Never, func(l *link) ids.Offset { return ids.Offset(l.acked) })
 	case s.m.leaseValid(): // the shard switched to the lease during a round
 		return Never

@@ -24,9 +24,13 @@ func commonPrefix(src *log.Log, p Position) (keep Position, known bool) {
 	epoch, end := src.EndOfEpoch(min(p.Epoch, latest))
 	known = true
 	// Read the start offset last, because retention may be running.
-	if start := src.Bounds().Start; end <= start && (epoch < latest || latest == ids.NoEpoch) {
+	start := src.Bounds().Start
+	epochEnded := epoch < latest || latest == ids.NoEpoch
+	if epochEnded && end <= start {
 		epoch, end = src.StartEpoch(), start
-		known = start == 0 || p.Epoch == epoch || p.Epoch > epoch && epoch != ids.NoEpoch
+		// Of the deleted records, src remembers at most the last epoch. It cannot tell where an earlier one ended.
+		laterEpoch := p.Epoch > epoch && epoch != ids.NoEpoch
+		known = start == 0 || p.Epoch == epoch || laterEpoch
 	}
 	return Position{epoch, min(end, p.End)}, known
 }
@@ -63,6 +67,8 @@ func (r *Replica) nextChange(src *log.Log, dst *LogState, msg *Message) error {
 	keep, known := commonPrefix(src, dst.Position)
 	switch {
 	case dst.Conflict, !known && dst.Commit <= keep.End:
+		// Truncation cannot make dst a prefix: it has rejected one, or the logs cannot be compared. A leader sends a
+		// conflicting follower nothing unless its records may be discarded; see link.halted.
 		return r.resetChange(src, msg)
 	case !known || keep != dst.Position:
 		msg.Type, msg.Keep = MsgTruncate, keep

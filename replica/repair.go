@@ -140,7 +140,8 @@ func (s *shard) answerRepairs() {
 				return err
 			})
 			msg.Logs, msg.Health = s.logStates(), s.health()
-			if s.disk.files != loaded || s.recovering() || s.repairing() || src != nil && src.Damaged() {
+			damaged := src != nil && src.Damaged()
+			if s.disk.files != loaded || s.recovering() || s.repairing() || damaged {
 				msg.Health = Unavailable
 			}
 			if err == nil { // silence keeps the other replica from concluding that the records are lost
@@ -273,9 +274,10 @@ func (r *Replica) useResponse() error {
 		return r.dropObsolete()
 	}
 	// A rebuild helps if an undamaged replica has passed the offset, or if nothing depends on the record there.
-	replaceable := msg.Health == Healthy && (msg.Logs[r.kind].End > st.from || !st.work.Committed())
-	helps := replaceable || deleted
-	st.rebuildable, st.round.answered = helps || st.rebuildable && st.round.answered, true
+	covered := msg.Logs[r.kind].End > st.from || !st.work.Committed()
+	replaceable := msg.Health == Healthy && covered
+	earlierInRound := st.rebuildable && st.round.answered
+	st.rebuildable, st.round.answered = replaceable || deleted || earlierInRound, true
 	var added, lossy bool
 	acceptLoss := st.round.turn > len(s.links)
 	err := s.unlocked(func() (err error) {
@@ -311,7 +313,8 @@ func (r *Replica) finishRepair() error {
 func (r *Replica) failRepair(err error) {
 	s, st := r.shard, r.repair
 	work, stuck := st.work, errors.Is(err, errNoSource)
-	counts := stuck && st.round.answered || errors.Is(err, log.ErrMismatch)
+	denied := stuck && st.round.answered
+	counts := denied || errors.Is(err, log.ErrMismatch)
 	st.work, st.wait = nil, retryTicks
 	if counts {
 		st.failures++
@@ -328,7 +331,8 @@ func (r *Replica) failRepair(err error) {
 	}
 	exhausted := counts && st.failures >= 2*len(s.links)
 	// A rebuild would also copy a loss that a replica has accepted, while a silent one may still have the records.
-	rebuild := errors.Is(err, log.ErrNotRepairable) || exhausted && st.rebuildable && !st.round.lossy
+	rebuildHelps := exhausted && st.rebuildable && !st.round.lossy
+	rebuild := errors.Is(err, log.ErrNotRepairable) || rebuildHelps
 	// After a mismatch, another replica does have the records. It can replace the log once it has repaired its own.
 	mayResolve := errors.Is(err, log.ErrMismatch) && st.failures < mismatchAttempts
 	switch {
@@ -379,7 +383,8 @@ func (s *shard) measureLoss() {
 			states[k], known = r.readExtent()
 		}
 	}
-	if s.disk.unopened = nil; known {
+	s.disk.unopened = nil
+	if known {
 		s.disk.unopened = states
 	}
 }

@@ -147,7 +147,8 @@ func (r *Replica) id() ids.ShardID { return r.shard.id.WithKind(r.kind) }
 
 func (r *Replica) attach(store Store, commitOnSync bool) {
 	r.store, r.commitOnSync = store, commitOnSync
-	if r.log, _ = store.(*log.Log); r.log != nil {
+	r.log, _ = store.(*log.Log)
+	if r.log != nil {
 		r.log.SetPurgeFloor(0)
 		r.log.RequirePermits()
 		r.marker = r.log.Marker()
@@ -182,7 +183,8 @@ func (r *Replica) loadOffsets() {
 		r.highWatermark = max(r.highWatermark, r.log.Commit())
 		r.start = min(r.start, r.log.Permit().Start) // other replicas must not adopt the loss of old segments
 	}
-	if r.lostHead = 0; r.start < b.Start {
+	r.lostHead = 0
+	if r.start < b.Start {
 		r.lostHead = b.Start
 	}
 }
@@ -226,6 +228,8 @@ func (r *Replica) storedEnd() ids.Offset {
 	case r.awaitsSync():
 		return max(r.durableEnd, r.highWatermark) // records that committed without a sync stay committed
 	default:
+		// The page cache counts, as in Kafka. If a power failure loses it, the controller marks the replica as
+		// recovering.
 		return r.position.End
 	}
 }

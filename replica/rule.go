@@ -3,7 +3,10 @@ package replica
 import "github.com/felixlog/felix/metadata"
 
 // commitRule determines which replicas must store a record before it commits, and what keeps a replaced leader from
-// committing. See docs/design/replication.md and docs/design/quorum-modes.md.
+// serving. Every rule ensures that the next leader has, or can fetch, each committed record. shard.agreed has the
+// arguments. See also docs/design/replication.md and docs/design/quorum-modes.md.
+//
+// The lease protects what a leader does without its followers: serving reads, and acknowledging at level Local.
 type commitRule uint8
 
 const (
@@ -15,8 +18,9 @@ const (
 	// commitAfterWithdrawal applies to other Leader shards. It is commitPromotable, except that the leader withdraws
 	// its followers so as not to wait for them; see withdrawal.
 	commitAfterWithdrawal
-	// commitReported applies to a Quorum shard under the lease. A commit waits for a majority, and for the controller to
-	// store which followers belong to it.
+	// commitReported applies to Quorum shards until the cluster enables commitMajority for them. Failover works as on
+	// a Leader shard, so a commit waits for every promotable follower and the lease stops a replaced leader. A commit
+	// also waits for a majority, and for the controller to store a report; see report.go.
 	commitReported
 	// commitMajority applies to other Quorum shards. A commit waits for a majority, as in Raft. It needs no lease,
 	// because the successor's fence takes that majority away from a replaced leader.

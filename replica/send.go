@@ -82,7 +82,10 @@ func (l *link) wantsToSend(lane Lane) bool {
 	}
 }
 
-func (l *link) wantsProbe() bool { return l.probe || l.member && l.sent < l.shard.lead.confirmSeq }
+func (l *link) wantsProbe() bool {
+	readAwaitsRound := l.member && l.sent < l.shard.lead.confirmSeq
+	return l.probe || readAwaitsRound
+}
 
 // wantsChange reports whether the leader has a change for the follower's copy of r, and the window permits it.
 func (l *link) wantsChange(r *Replica) bool {

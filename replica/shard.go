@@ -47,8 +47,9 @@ type shard struct {
 	// compared is set once this process has led the shard or heard from its leader; see link.awaited.
 	compared bool
 
-	// epoch is the highest leader epoch seen in the metadata or in a message. It need not be stored, because a
-	// restarted node reads the latest metadata before it receives messages.
+	// epoch is the highest leader epoch seen in the metadata or in a message. Unlike a Raft term it need not be
+	// stored: the controller stores every epoch before a leader uses it, and a restarted node reads the latest
+	// metadata before it receives messages.
 	epoch  ids.LeaderEpoch
 	leader ids.BrokerID // of epoch
 	phase  phase
@@ -96,13 +97,17 @@ func (s *shard) logger() *zap.Logger {
 
 // holds reports whether broker b keeps a copy of partition p. Ephemeral shards are not replicated.
 func holds(t *metadata.Topic, p *metadata.Partition, b ids.BrokerID) bool {
-	return p.Leader == b || t.Durable && p.HasCopy(b)
+	if p.Leader == b {
+		return true
+	}
+	return t.Durable && p.HasCopy(b)
 }
 
 // assign applies the shard's metadata.
 func (s *shard) assign(t *metadata.Topic, p *metadata.Partition) {
 	if p.Epoch < s.epoch {
-		return // a message has revealed that this assignment is obsolete
+		// A message has revealed that this assignment is obsolete. Returning to its epoch would undo a fence.
+		return
 	}
 	if p.Version != s.assignment.Version {
 		s.resolveProposals()
@@ -128,12 +133,16 @@ func (s *shard) assign(t *metadata.Topic, p *metadata.Partition) {
 	case p.Leader != s.self():
 		s.becomeFollower(p.Epoch, p.Leader)
 	case s.phase > fencing && p.TermStart <= s.epoch:
+		// The controller has named no leader since an epoch in which this node had completed its fence.
 		s.continueTerm(p.Epoch)
 	default:
+		// Even if this node was the last leader that it knows of, another may have led in metadata that it has
+		// skipped.
 		s.becomeLeader(p.Epoch)
 	}
 	s.publishRoles() // only now, so that a term that the assignment ends never shows the new epoch
-	if wasHeld && (!s.held || recordsReplaced) {
+	obsolete := !s.held || recordsReplaced
+	if wasHeld && obsolete {
 		s.dropLogs()
 	}
 }
@@ -211,16 +220,22 @@ func (s *shard) step(from ids.BrokerID, msg *Message) bool {
 		l.receiveRepair(msg)
 		return false
 	}
-	if msg.Epoch > s.epoch && msg.Leader != s.self() { // only the metadata makes this node the leader
+	// This is the receiving side of a fence. A newer epoch takes effect at once, without waiting for the metadata, and
+	// ends this node's term if it was leading. But only the metadata can make this node the leader.
+	if msg.Epoch > s.epoch && msg.Leader != s.self() {
 		s.becomeFollower(msg.Epoch, msg.Leader)
 	}
 	switch {
 	case msg.Epoch < s.epoch && msg.Leader == from:
-		l.stateDue = true // inform the deposed leader
+		// A deposed leader's message is neither applied nor acknowledged. The response carries the newer epoch, which
+		// makes that leader step down.
+		l.stateDue = true
 	case msg.Epoch != s.epoch:
+		// An acknowledgement from another epoch says nothing about the follower's log in this one.
 	case from == s.leader:
 		return s.stepFollower(l, msg)
 	case s.phase == following:
+		// Followers do not replicate from each other.
 	case msg.Type == MsgState:
 		s.handleState(l, msg)
 	case s.phase == fencing:
@@ -233,7 +248,10 @@ func (s *shard) step(from ids.BrokerID, msg *Message) bool {
 func (s *shard) tick() (active bool) {
 	active = s.tickRepairs()
 	active = s.tickDisk() || active
-	return s.phase != following && s.tickLeader() || active
+	if s.phase != following {
+		active = s.tickLeader() || active
+	}
+	return active
 }
 
 // unlock derives the consequences of the changes made under the lock, releases it and notifies waiters.
@@ -270,7 +288,8 @@ func (s *shard) advance() {
 
 // schedule queues the shard for the next tick and for any work that it has.
 func (s *shard) schedule() {
-	if s.phase != following && len(s.links) > 0 || s.disk.timerRunning() || s.repairing() {
+	leadsFollowers := s.phase != following && len(s.links) > 0
+	if leadsFollowers || s.disk.timerRunning() || s.repairing() {
 		s.m.ticking.push(s, &s.ticking)
 	}
 	for _, l := range s.links {

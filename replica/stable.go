@@ -43,7 +43,8 @@ func (r Reader) Aborted(from ids.Offset, chunks []log.Chunk) ([]log.AbortedTrans
 			if err != nil {
 				return nil, err
 			}
-			if rest = tail; h.IsTransactional() {
+			rest = tail
+			if h.IsTransactional() {
 				end = ids.Offset(h.NextOffset())
 			}
 		}

@@ -49,7 +49,8 @@ func (s *shard) tickStalls() (changed bool) {
 func (l *link) tickDelivery() (changed bool) {
 	s := l.shard
 	var received ids.Offset
-	waiting, complete := l.fetching || !l.heard && l.acked < l.sent, l.heard && s.phase > fencing
+	probing := !l.heard && l.acked < l.sent
+	waiting, complete := l.fetching || probing, l.heard && s.phase > fencing
 	for k, r := range s.logs {
 		p := &l.logs[k]
 		received += p.state.End
@@ -77,7 +78,8 @@ func (s *shard) skipStalledSource() {
 	// started, and certain if the follower has committed records that all the others lack.
 	committed := l.logs[kind].state.Commit
 	elsewhere := func(o *link) bool { return o != l && o.heard && o.logs[kind].state.End >= committed }
-	if !s.compared || committed > s.logs[kind].position.End && s.countFollowers(elsewhere) == 0 {
+	onlyCopy := committed > s.logs[kind].position.End && s.countFollowers(elsewhere) == 0
+	if !s.compared || onlyCopy {
 		return
 	}
 	l.heard = false

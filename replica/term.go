@@ -11,8 +11,9 @@ import (
 // Term is one uninterrupted period in which this node leads a shard. The log is never truncated during a term, so an
 // offset obtained from a Term identifies the same record in every later call on that Term.
 //
-// A term survives a new leader epoch if no other node can have led in between. Once it has ended, appends, waits and
-// reads fail with the error from Ended, even if this node leads the shard again. A Term is safe for concurrent use.
+// A term is not a Raft term. It survives a new leader epoch if no other node can have led in between, and it can end
+// within an epoch, as when the lease expires. Once it has ended, appends, waits and reads fail with the error from
+// Ended, even if this node leads the shard again. A Term is safe for concurrent use.
 type Term struct {
 	r          *Replica
 	firstEpoch ids.LeaderEpoch
@@ -62,6 +63,9 @@ func (t *Term) checkAppend() error {
 	case t.r.kind == ids.QueueLog && t.CheckRead() != nil: // queue consumers are readers of the stream
 		return ErrLeaseExpired
 	default:
+		// A leader without its lease may have been replaced, and a write that it acknowledged alone would be lost.
+		// This reads the clock, because the process may have been paused since the last tick. Under commitMajority, a
+		// replaced leader may still append, but it cannot commit once it has been fenced.
 		return s.checkLease(s.rule.needsLease())
 	}
 }

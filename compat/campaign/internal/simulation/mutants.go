@@ -7,7 +7,7 @@ var mutants = []mutant{
 	},
 	{
 		name: "commit counts a follower's uncompared tail", file: "replica/link.go",
-		correct: "keep == p.state.Position; p.matches {", faulty: "keep == p.state.Position; true {",
+		correct: "if p.matches {", faulty: "if true {",
 	},
 	{
 		name: "commit counts inherited records without a generation start", file: "replica/fence.go",
@@ -90,7 +90,7 @@ var mutants = []mutant{
 	},
 	{
 		name: "follower is reinstated without the committed records", file: "replica/propose.go",
-		correct: " || l.recorded.withdrawn && !l.hasCommitted()", faulty: "",
+		correct: "l.recorded.withdrawn && !l.hasCommitted()", faulty: "false",
 	},
 	{
 		name: "report: commit does not wait for it", file: "replica/quorum.go",
@@ -142,7 +142,7 @@ var mutants = []mutant{
 	},
 	{
 		name: "follower accepts a deposed leader", file: "replica/shard.go",
-		correct: "l.stateDue = true // inform the deposed leader", faulty: "return s.stepFollower(l, msg)",
+		correct: "l.stateDue = true", faulty: "return s.stepFollower(l, msg)",
 	},
 	{
 		name: "stale metadata undoes a fence", file: "replica/shard.go",
