@@ -83,7 +83,8 @@ func (e *partitionEditor) restartReplica(t *metadata.Topic, p *metadata.Partitio
 			restartFrom(p, b)
 		}
 	case loss == lostNothing || !t.Durable:
-		// Only a fence recovers the records that a successor lacks, so a Leader shard stays where it is.
+		// Only the fence of a majority is certain to find the records that a successor lacks, so a Leader shard stays
+		// where it is.
 		if p.Leader == b && (!t.UsesQuorum(p) || !e.promote(t, p, filter(p.InSync(), e.available))) {
 			startTerm(p, b)
 		}

@@ -11,7 +11,8 @@
 // Replicas do not vote. The controller names a leader and gives it a new leader epoch, as in Kafka. The leader then
 // fences its predecessor (shard.fenced), copies the best log that it finds (shard.source), marks that log with its
 // epoch (shard.markTermStart) and commits it, and only then serves (shard.mayServe). A commitRule decides which
-// replicas a commit waits for (Replica.maybeCommit), and thereby which of them may lead next.
+// replicas a commit waits for (Replica.maybeCommit), and thereby which of them may lead next. A leader that full disks
+// keep from committing may serve earlier; see shard.blockedByFullDisks.
 //
 // # Vocabulary
 //
@@ -21,14 +22,16 @@
 //   - The lease is the node's time-limited permission to serve. Heartbeats to the controller renew it, and the
 //     controller declares a node down only after its lease has expired.
 //   - Withdrawn, recovering and lagging are what the assignment records about a replica; see standing. A follower that
-//     is neither withdrawn nor recovering is promotable, like a member of Kafka's ISR.
+//     is neither withdrawn nor recovering is promotable. Under the rules with a lease, only such a follower may lead
+//     next. Under commitMajority any replica may. The ISR that clients see is another set: metadata.Partition.InSync.
 //   - A learner receives records but is not a member of the replica set yet.
 //   - A marker takes the place of a new Raft leader's empty entry; see marker.go.
 //
 // # Invariants
 //
 //   - log start offset <= high watermark <= log end offset. The high watermark decreases only if the log is reset.
-//   - Every possible next leader has or can fetch the records below the high watermark.
+//   - Every possible next leader has or can fetch the records below the high watermark, unless too many replicas have
+//     lost unsynced records; see shard.fenced.
 //   - A record counts toward a commit once it is stored: synced in on_commit mode, and written in the other modes.
 //   - A shard's leader epoch never decreases. Messages from older epochs change nothing, and follower progress counts
 //     only in the epoch in which it was acknowledged.

@@ -217,7 +217,7 @@ func (s *shard) markTermStart() error {
 			return err
 		}
 	}
-	s.lead.termStart = s.ends()
+	s.lead.inheritedEnd = s.ends()
 	if _, lossy := s.fenced(); lossy {
 		s.logger().Warn("too few replicas are known to be intact; continuing with the most complete log, " +
 			"which may lack acknowledged records that were not synced")

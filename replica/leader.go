@@ -8,9 +8,9 @@ import (
 
 // leaderState is the state of a shard's leader. It is zero on a follower.
 type leaderState struct {
-	// termStart holds the log end offsets at the end of the fence, including any generation-start batches. The records
-	// below them are inherited, and the high watermark advances only to these offsets or beyond.
-	termStart offsets
+	// inheritedEnd holds the log end offsets at the end of the fence, including any generation-start batches. The
+	// records below them are inherited, and the high watermark advances only to these offsets or beyond.
+	inheritedEnd offsets
 	// marker holds the epoch of each log's marker, or 0 if the term began without one.
 	marker [LogsPerShard]ids.LeaderEpoch
 	// markerPending is set for a log until its marker is committed.
@@ -121,7 +121,7 @@ func (s *shard) handleState(l *link, msg *Message) {
 // established reports whether the leader has committed everything that it inherited.
 func (s *shard) established() bool {
 	for k, r := range s.logs {
-		if r.highWatermark < s.lead.termStart[k] || s.lead.markerPending[k] {
+		if r.highWatermark < s.lead.inheritedEnd[k] || s.lead.markerPending[k] {
 			return false
 		}
 	}

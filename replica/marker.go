@@ -45,7 +45,7 @@ func (r *Replica) rank() Position { return rank(r.position, markerEpoch(r.marker
 func (r *Replica) countedEnd(stored ids.Offset, marker ids.LeaderEpoch) ids.Offset {
 	// A replica that has stored neither the marker nor a record of this term can be outranked by one that lacks the
 	// inherited records. It counts as one short, which fails every comparison with the start of the term.
-	if lead := &r.shard.lead; stored == lead.termStart[r.kind] && marker < lead.marker[r.kind] {
+	if lead := &r.shard.lead; stored == lead.inheritedEnd[r.kind] && marker < lead.marker[r.kind] {
 		return stored - 1
 	}
 	return stored

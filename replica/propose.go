@@ -248,7 +248,7 @@ func (s *shard) cannotEstablish() bool {
 // This leader does not know which inherited records are committed. But its fence is complete, so a replica that has all
 // of them, the term's marker and this term's commits protects every commit. Each majority must keep such a replica.
 func (s *shard) nextReplicasWithoutCommit() []ids.BrokerID {
-	p, ends, ownComplete := &s.assignment, s.lead.termStart, true
+	p, ends, ownComplete := &s.assignment, s.lead.inheritedEnd, true
 	for k, r := range s.logs {
 		ends[k] = max(ends[k], r.highWatermark) // one log can commit while the other is stuck
 		// Until it has stored them and its marker, this node may rank below the replica whose records it has copied.

@@ -94,8 +94,8 @@ func (r *Replica) maybeCommit() {
 	}
 	// An inherited record can be overwritten even if a majority has it, because a replica with another record from a
 	// later epoch would outrank that majority (figure 8 of the Raft paper). It is safe once an entry of this leader
-	// follows it there. A replica reaches termStart only with such an entry; see countedEnd.
-	coversTermStart := mark >= s.lead.termStart[r.kind]
+	// follows it there. A replica reaches inheritedEnd only with such an entry; see countedEnd.
+	coversTermStart := mark >= s.lead.inheritedEnd[r.kind]
 	if coversTermStart && s.reportPermitsCommit() {
 		r.highWatermark, s.lead.markerPending[r.kind] = max(r.highWatermark, mark), false
 	}

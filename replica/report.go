@@ -14,7 +14,7 @@ package replica
 func (s *shard) majorityEnds() (ends offsets) {
 	for k, r := range s.logs {
 		ends[k] = r.highWatermark
-		if end := s.reachedBy(s.majority(), r.storedEnd(), r.matchOf); end >= s.lead.termStart[k] {
+		if end := s.reachedBy(s.majority(), r.storedEnd(), r.matchOf); end >= s.lead.inheritedEnd[k] {
 			ends[k] = max(ends[k], end)
 		}
 	}
@@ -50,7 +50,7 @@ func (s *shard) reportPermitsCommit() bool {
 func (l *link) omitFromReport() bool {
 	s := l.shard
 	ends := s.majorityEnds()
-	if l.has(ends) && l.has(s.lead.termStart) && l.hasDeletions() {
+	if l.has(ends) && l.has(s.lead.inheritedEnd) && l.hasDeletions() {
 		// It has all that this or an earlier leader can have committed, so it may become or stay promotable.
 		return false
 	}

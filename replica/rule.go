@@ -6,7 +6,8 @@ import "github.com/felixlog/felix/metadata"
 // serving. Every rule ensures that the next leader has, or can fetch, each committed record. shard.agreed has the
 // arguments. See also docs/design/replication.md and docs/design/quorum-modes.md.
 //
-// The lease protects what a leader does without its followers: serving reads, and acknowledging at level Local.
+// Where a rule needs the lease, the lease protects what a leader does without its followers: serving reads, and
+// acknowledging at level Local (acks=1).
 type commitRule uint8
 
 const (
@@ -16,14 +17,16 @@ const (
 	// the controller may promote, like acks=all for the ISR. The lease stops a replaced leader.
 	commitPromotable
 	// commitAfterWithdrawal applies to other Leader shards. It is commitPromotable, except that the leader withdraws
-	// its followers so as not to wait for them; see withdrawal.
+	// its followers so as not to wait for them; see withdrawal. A busy shard therefore cannot fail over: it is offline
+	// until its leader returns.
 	commitAfterWithdrawal
 	// commitReported applies to Quorum shards until the cluster enables commitMajority for them. Failover works as on
 	// a Leader shard, so a commit waits for every promotable follower and the lease stops a replaced leader. A commit
 	// also waits for a majority, and for the controller to store a report; see report.go.
 	commitReported
 	// commitMajority applies to other Quorum shards. A commit waits for a majority, as in Raft. It needs no lease,
-	// because the successor's fence takes that majority away from a replaced leader.
+	// because the successor's fence takes that majority away from a replaced leader. As in Kafka, that leader may
+	// briefly still serve older committed records, and acknowledge writes at level Local that are then lost.
 	commitMajority
 )
 

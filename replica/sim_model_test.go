@@ -239,7 +239,7 @@ func (m *logModel) checkReplica(p *simProcess) {
 	}
 	m.require(cmp.Or(m.leaders[s.epoch], p) == p, p, "OneLeaderPerGeneration: two processes served one epoch")
 	m.leaders[s.epoch] = p
-	at := Position{s.lead.marker[m.id.Kind], s.lead.termStart[m.id.Kind]}
+	at := Position{s.lead.marker[m.id.Kind], s.lead.inheritedEnd[m.id.Kind]}
 	if at.Epoch > 0 && s.established() && at.after(m.minRank) { // on full disks, a term can start earlier
 		m.minRank = at
 		m.sim.counts["marker committed"]++

@@ -70,8 +70,9 @@ func (t *Term) checkAppend() error {
 	}
 }
 
-// CheckRead returns ErrLeaseExpired if the shard's readers require the lease and it has expired. Readers that passed the
-// check need not repeat it, because the expiry ends the term. It does not lock.
+// CheckRead returns ErrLeaseExpired if the shard's readers require the lease and it has expired. Readers that passed
+// the check need not repeat it, because the expiry ends the term at the next tick, long before the controller appoints
+// a successor. It does not lock.
 func (t *Term) CheckRead() error { return t.r.shard.checkLease(t.role().readsNeedLease) }
 
 // InSync returns the number of in-sync replicas, including the leader, without locking.

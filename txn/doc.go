@@ -29,6 +29,7 @@
 //   - A request returns only after the state that it changed or observed is committed.
 //   - Markers are sent only after the decision is committed, and again by each new coordinator until all are written.
 //   - Every state except Complete is marked to be synced before it commits, as are records, offsets and markers.
+//     The log honors that mark in periodic mode with storage.fsync_transactions. on_commit mode syncs everything.
 //   - A transactional ID starts no transaction until the markers of the previous one are committed.
 //
 // # Locking

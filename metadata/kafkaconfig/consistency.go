@@ -10,8 +10,11 @@ type Consistency uint8
 // Consistency levels. ConsistencyDefault depends on the replication factor; see Resolve.
 const (
 	ConsistencyDefault Consistency = iota
-	ConsistencyLeader              // committed once the leader has written it
-	ConsistencyQuorum              // committed once a majority of replicas have written it
+	// ConsistencyLeader commits a record once the leader and every promotable follower have stored it. The leader can
+	// make its followers non-promotable, and then commits alone.
+	ConsistencyLeader
+	// ConsistencyQuorum commits a record once a majority of the replicas have stored it.
+	ConsistencyQuorum
 	// ConsistencyReported is how Quorum is enforced while Topic.Reported is set. Clients cannot select it.
 	ConsistencyReported
 )

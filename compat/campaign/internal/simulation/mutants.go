@@ -16,7 +16,7 @@ var mutants = []mutant{
 	},
 	{
 		name: "commit does not wait for the generation start", file: "replica/quorum.go",
-		correct: "mark >= s.lead.termStart[r.kind]", faulty: "true",
+		correct: "mark >= s.lead.inheritedEnd[r.kind]", faulty: "true",
 		test: "InheritedRecordsCommitOnlyWithTheGenerationStart",
 	},
 	{
