@@ -14,6 +14,7 @@ import (
 
 	"github.com/felixlog/felix/broker/internal/admission"
 	"github.com/felixlog/felix/broker/internal/quota"
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -159,9 +160,9 @@ func (b *Broker) Start(ctx context.Context) error {
 	b.startReplication(loops)
 	// The compaction of a topic can take hours, so retention and the internal logs have their own loops. An internal log
 	// that grew meanwhile would delay every failover, which replays it.
-	b.wg.Go(func() { every(loops, b.opts.MaintenanceInterval, func() { b.enforceRetention(loops) }) })
+	b.wg.Go(func() { await.Every(loops, b.opts.MaintenanceInterval, func() { b.enforceRetention(loops) }) })
 	for _, internal := range []bool{true, false} {
-		b.wg.Go(func() { every(loops, b.opts.MaintenanceInterval, func() { b.compact(loops, internal) }) })
+		b.wg.Go(func() { await.Every(loops, b.opts.MaintenanceInterval, func() { b.compact(loops, internal) }) })
 	}
 	if err := b.openExisting(ctx); err != nil {
 		return err

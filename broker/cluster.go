@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/metadata"
@@ -88,10 +89,8 @@ func (c Cluster) TrackUsage(ctx context.Context, b *Broker) {
 		}
 		previous = reports
 		b.Accounts().SetUsage(total)
-		select {
-		case <-ctx.Done():
+		if await.Sleep(ctx, usageInterval) != nil {
 			return
-		case <-time.After(usageInterval):
 		}
 	}
 }

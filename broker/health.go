@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/replica"
 )
@@ -113,10 +114,8 @@ func (b *Broker) DiskStalled() bool { return b.health.stalled.Load() }
 // the node's lease.
 func (b *Broker) AwaitResponsive(ctx context.Context) {
 	for b.health.hung.Load() {
-		select {
-		case <-ctx.Done():
+		if await.Sleep(ctx, diskCheckInterval) != nil {
 			return
-		case <-time.After(diskCheckInterval):
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
@@ -17,13 +18,13 @@ import (
 // other brokers can be reached. Both front ends and package route use it. It is safe for concurrent use.
 type Leaders struct {
 	b       *Broker
-	changed signal
+	changed await.Signal
 	held    atomic.Int64 // requests in AwaitShard
 }
 
 // LeadershipChanged returns a channel that is closed when the broker next applies a metadata image, or a term starts
 // or ends on this node. Get the channel before checking a shard, so that no change is missed.
-func (l *Leaders) LeadershipChanged() <-chan struct{} { return l.changed.next() }
+func (l *Leaders) LeadershipChanged() <-chan struct{} { return l.changed.Next() }
 
 // Holdable reports whether err, from a lookup or a write, means that the shard's leadership is changing or has changed
 // and that nothing was written. The request can be repeated after AwaitShard.
@@ -58,7 +59,7 @@ func (l *Leaders) AwaitShard(ctx context.Context, id ids.ShardID, arrived time.T
 	timeout := time.NewTimer(limit)
 	defer timeout.Stop()
 	for {
-		changed := l.changed.next()
+		changed := l.changed.Next()
 		if s, err = l.latestShard(id); !errors.Is(err, ErrNotReady) {
 			return s, err
 		}
@@ -112,7 +113,7 @@ func (l *Leaders) AwaitFailover(ctx context.Context) {
 	}
 	const recheck = 50 * time.Millisecond // regaining contact is not signaled
 	for start := time.Now(); time.Since(start) < maxFailoverWait; {
-		changed, img := l.changed.next(), l.b.Image()
+		changed, img := l.changed.Next(), l.b.Image()
 		if !slices.ContainsFunc(img.Nodes(), func(n metadata.Node) bool {
 			return n.Available() && img.Load(n.Broker).Leaders > 0 && l.b.transport.LostWithin(n.Broker, maxFailoverWait)
 		}) {

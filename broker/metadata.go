@@ -83,7 +83,7 @@ func (b *Broker) applyImage() {
 	b.accounts.Refresh()
 	b.applied.Store(img)
 	b.host.MetadataChanged()
-	b.leaders.changed.broadcast()
+	b.leaders.changed.Broadcast()
 }
 
 // AppliedVersion returns the version of the latest metadata image that is in effect for this node's shards.

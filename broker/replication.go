@@ -7,6 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
@@ -59,7 +60,7 @@ func (b *Broker) initReplication() {
 		WakeProposer: b.proposalsPending.fire, WakeWorker: b.jobsPending.fire,
 		OnChange: func(id ids.ShardID) {
 			b.host.TermChanged(id)
-			b.leaders.changed.broadcast()
+			b.leaders.changed.Broadcast()
 		},
 	}
 	metrics, img := transport.NewMetrics(b.opts.Registerer), b.applied.Load()
@@ -89,11 +90,11 @@ func (b *Broker) startReplication(ctx context.Context) {
 	b.wg.Go(func() { b.proposalsPending.serve(ctx, func() bool { return b.propose(ctx) }) })
 	if b.transport != nil {
 		b.wg.Go(func() { b.transport.Run(ctx) })
-		b.wg.Go(func() { every(ctx, replica.TickInterval, b.tick) })
-		b.wg.Go(func() { every(ctx, diskCheckInterval, b.checkDisk) })
-		b.wg.Go(func() { every(ctx, repairInterval, b.reportFaults) })
+		b.wg.Go(func() { await.Every(ctx, replica.TickInterval, b.tick) })
+		b.wg.Go(func() { await.Every(ctx, diskCheckInterval, b.checkDisk) })
+		b.wg.Go(func() { await.Every(ctx, repairInterval, b.reportFaults) })
 		b.wg.Go(func() { b.damagePending.serve(ctx, func() bool { b.reportFaults(); return false }) })
-		b.wg.Go(func() { every(ctx, summaryInterval, b.summarize) })
+		b.wg.Go(func() { await.Every(ctx, summaryInterval, b.summarize) })
 	}
 }
 

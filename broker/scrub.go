@@ -11,6 +11,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	"go.uber.org/zap"
 	"golang.org/x/time/rate"
+
+	"github.com/felixlog/felix/internal/await"
 )
 
 const (
@@ -51,10 +53,8 @@ func (b *Broker) registerScrubMetrics(reg prometheus.Registerer) {
 // runScrub repeats scrubOnce until ctx is done.
 func (b *Broker) runScrub(ctx context.Context) {
 	for pause := scrubDelay; ; {
-		select {
-		case <-ctx.Done():
+		if await.Sleep(ctx, pause) != nil {
 			return
-		case <-time.After(pause):
 		}
 		start := time.Now()
 		b.scrubOnce(ctx)

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"math/rand/v2"
 	"time"
+
+	"github.com/felixlog/felix/internal/await"
 )
 
 // backoff implements exponential backoff with full jitter.
@@ -48,16 +50,5 @@ func (b *backoff) next(err error) time.Duration {
 
 // wait sleeps until the next attempt is due or ctx is done.
 func (b *backoff) wait(ctx context.Context, err error) error {
-	return sleep(ctx, b.next(err))
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
+	return await.Sleep(ctx, b.next(err))
 }

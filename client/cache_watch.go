@@ -12,6 +12,7 @@ import (
 
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/await"
 )
 
 // WatchOptions configures Cache.Watch.
@@ -132,7 +133,7 @@ func (w *shardWatch) run(ctx context.Context) error {
 		}
 		switch {
 		case err == nil:
-			err = sleep(ctx, rewatchDelay)
+			err = await.Sleep(ctx, rewatchDelay)
 		case shouldRetry(err, true) && !errors.Is(err, ErrNotFound): // a re-created cache has unrelated offsets
 			w.c.maybeFailOver(err)
 			err = b.wait(ctx, err)

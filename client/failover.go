@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/felixlog/felix/internal/await"
 )
 
 const (
@@ -52,7 +54,7 @@ func (c *Client) noteServer(node, addr string) {
 // watchCluster discovers new servers and leaves isolated ones until the client is closed. An isolated server is not
 // silent, and it keeps naming itself as a leader, so only asking it reveals the problem.
 func (c *Client) watchCluster() {
-	for wait := discoveryInterval; sleep(c.ctx, wait) == nil; {
+	for wait := discoveryInterval; await.Sleep(c.ctx, wait) == nil; {
 		wait = discoveryInterval
 		for _, cn := range c.newestConnections() {
 			if cn.silent.Load() || cn.draining.Load() {
@@ -199,7 +201,7 @@ func (c *Client) startDial(k slotKey, s *connSlot) *backgroundDial {
 // not blamed on the server.
 func (cn *conn) monitor() {
 	ctx := cn.q.Context()
-	for wait := silenceCheckInterval; sleep(ctx, wait) == nil && !cn.c.clustered.Load(); wait = probeInterval {
+	for wait := silenceCheckInterval; await.Sleep(ctx, wait) == nil && !cn.c.clustered.Load(); wait = probeInterval {
 		if !cn.q.Probe() {
 			return
 		}
@@ -208,7 +210,7 @@ func (cn *conn) monitor() {
 		received uint64
 		silence  time.Duration
 	)
-	for sleep(ctx, silenceCheckInterval) == nil {
+	for await.Sleep(ctx, silenceCheckInterval) == nil {
 		silence += silenceCheckInterval
 		if n := cn.q.Received(); n != received {
 			received, silence = n, 0

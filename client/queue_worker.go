@@ -8,6 +8,8 @@ import (
 	"runtime"
 	"sync"
 	"time"
+
+	"github.com/felixlog/felix/internal/await"
 )
 
 // ErrDeadLetter makes a job a dead letter immediately when a JobHandler returns it, or an error that wraps it.
@@ -73,7 +75,7 @@ func (q *Queue) Work(ctx context.Context, o WorkOptions, handle JobHandler) erro
 			w.wg.Go(func() { w.pollShard(ctx, pollCtx, jobCtx, uint32(shard), shards) })
 		}
 		started = max(started, shards)
-		_ = sleep(ctx, shardCheckInterval) // the loop checks ctx
+		_ = await.Sleep(ctx, shardCheckInterval) // the loop checks ctx
 	}
 	defer time.AfterFunc(cmp.Or(o.DrainTimeout, 30*time.Second), abort).Stop()
 	defer time.AfterFunc(3*workerPollWait, abortPolls).Stop() // the server may be unreachable
@@ -129,7 +131,7 @@ func (w *worker) handleRequestError(ctx context.Context, err error) {
 	case ctx.Err() != nil:
 	case temporary && !errors.Is(err, ErrNotFound) && !errors.Is(err, ErrClosed):
 		w.report(err)
-		_ = sleep(ctx, w.q.c.cfg.BackoffMax) // the caller checks ctx
+		_ = await.Sleep(ctx, w.q.c.cfg.BackoffMax) // the caller checks ctx
 	default:
 		w.failOnce.Do(func() { w.err = err })
 		w.stop()
@@ -219,7 +221,7 @@ func (w *worker) run(ctx context.Context, c *claim) {
 
 // keepClaimed extends a job's claim until ctx ends or the claim is lost, and returns the reason.
 func (w *worker) keepClaimed(ctx context.Context, job Job, interval time.Duration) error {
-	for wait := time.Duration(0); sleep(ctx, wait) == nil; wait = interval {
+	for wait := time.Duration(0); await.Sleep(ctx, wait) == nil; wait = interval {
 		switch granted, err := w.q.Extend(ctx, job, w.opts.Visibility); {
 		case err == nil:
 			interval = granted / 3

@@ -13,6 +13,7 @@ import (
 
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/await"
 )
 
 // subscribeResult is an immutable summary of a successful subscribe response.
@@ -113,7 +114,7 @@ func (r *shardReader) run(opened chan<- error) {
 		if err = r.handleStreamEnd(err); err != nil {
 			break
 		}
-		if sleep(ctx, wait.next(nil)) != nil {
+		if await.Sleep(ctx, wait.next(nil)) != nil {
 			return
 		}
 		src, err = r.subscribe(ctx)

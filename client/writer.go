@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/await"
 )
 
 // shardWriter delivers one publisher's records to one shard. It preserves order by using one queue, one writing
@@ -193,7 +194,7 @@ func (sw *shardWriter) sleepAndExpire(ctx context.Context, d time.Duration) erro
 		sw.expireLocked()
 		left := sw.timeLeftLocked()
 		sw.unlockAndNotify()
-		if err := sleep(ctx, min(d, left)); err != nil {
+		if err := await.Sleep(ctx, min(d, left)); err != nil {
 			return err
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
@@ -92,10 +93,11 @@ type Controller struct {
 	wg       sync.WaitGroup
 
 	mu         sync.Mutex
-	committing bool          // guarded by mu; the commit goroutine is running
-	syncing    bool          // guarded by mu; runSyncRounds is running
-	nextSync   *syncRound    // guarded by mu; nil unless a caller waits for a round that has not started
-	changed    chan struct{} // guarded by mu; closed and replaced when image changes
+	committing bool       // guarded by mu; the commit goroutine is running
+	syncing    bool       // guarded by mu; runSyncRounds is running
+	nextSync   *syncRound // guarded by mu; nil unless a caller waits for a round that has not started
+
+	changed await.Signal // broadcast when image changes
 }
 
 // Open opens the store and returns once the image includes every acknowledged command. A new store is bootstrapped
@@ -158,7 +160,7 @@ func (c *Controller) connect(ctx context.Context, clusterID string) error {
 		if err := c.Ready(); errors.Is(err, ErrStopped) || errors.Is(err, peer.ErrWrongCluster) {
 			return err
 		}
-		if !pause(ctx, retryPause) {
+		if await.Sleep(ctx, retryPause) != nil {
 			return fmt.Errorf("%w: %w", err, context.Cause(ctx))
 		}
 		c.logger.Warn("waiting for the metadata leader", zap.Error(err))
@@ -178,7 +180,6 @@ func newController(opts Options) *Controller {
 		defaults: opts.Defaults,
 		queue:    make(chan *proposal, maxBatchCommands),
 		memory:   opts.Memory,
-		changed:  make(chan struct{}),
 		group:    soloGroup{opts.Node},
 		node:     opts.Node,
 		peers:    opts.Peers,
@@ -220,11 +221,7 @@ func (c *Controller) Image() *metadata.Image { return c.image.Load() }
 
 // Changed returns a channel that is closed when the next image is published. Call it before Image to avoid missing an
 // update.
-func (c *Controller) Changed() <-chan struct{} {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.changed
-}
+func (c *Controller) Changed() <-chan struct{} { return c.changed.Next() }
 
 // Ready returns an error if this node knows that it cannot commit commands. It does not block.
 func (c *Controller) Ready() error { return c.store.Ready() }
@@ -249,10 +246,7 @@ func (c *Controller) publish(m *metadata.Image) {
 	}
 	c.memory.Charge(memoryBytes(m) - memoryBytes(c.image.Swap(m)))
 	c.metrics.observe(m)
-	c.mu.Lock()
-	close(c.changed)
-	c.changed = make(chan struct{})
-	c.mu.Unlock()
+	c.changed.Broadcast()
 }
 
 // machine adapts a Controller to the Machine interface.

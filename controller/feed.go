@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/rpc"
@@ -53,7 +54,7 @@ func (f *feed) follow() {
 			return err
 		})
 		if err != nil {
-			pause(ctx, probeInterval)
+			_ = await.Sleep(ctx, probeInterval)
 		} else if len(resp.Chunk) > 0 {
 			if _, err := (machine{f.c}).Apply(resp.Target, resp.Chunk); err != nil {
 				f.c.logger.Error("metadata feed stopped", zap.Error(err))
@@ -93,7 +94,7 @@ func (f *feed) fetch(ctx context.Context, leader rpc.Target) (feedResponse, erro
 // findLeader probes the controllers whenever the feed is silent. The probes are independent, so a frozen controller
 // delays no other.
 func (f *feed) findLeader() {
-	for ok := true; ok; ok = pause(f.c.lifetime, probeInterval) {
+	for ok := true; ok; ok = await.Sleep(f.c.lifetime, probeInterval) == nil {
 		f.mu.Lock()
 		if time.Since(f.heard) > feedSilence {
 			for _, m := range slices.Concat(f.seeds, f.members) {

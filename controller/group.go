@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
@@ -47,17 +48,14 @@ type Group interface {
 type LeaderSignal struct {
 	mu      sync.Mutex
 	current Leadership
-	changed chan struct{}
+	changed await.Signal
 }
 
 // Get returns the current leadership and a channel that is closed when it changes.
 func (s *LeaderSignal) Get() (Leadership, <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.changed == nil {
-		s.changed = make(chan struct{})
-	}
-	return s.current, s.changed
+	return s.current, s.changed.Next()
 }
 
 // Set replaces the leadership and reports whether it changed.
@@ -67,10 +65,8 @@ func (s *LeaderSignal) Set(l Leadership) bool {
 	if l == s.current {
 		return false
 	}
-	if s.changed != nil {
-		close(s.changed)
-	}
-	s.current, s.changed = l, nil
+	s.current = l
+	s.changed.Broadcast()
 	return true
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
@@ -31,7 +32,7 @@ func (c *Controller) serveHash(_ context.Context, _ ids.NodeID, version uint64) 
 // compareHashes detects members that applied the same log with different results. It runs until Close.
 func (c *Controller) compareHashes() {
 	var compared *metadata.Image
-	for pause(c.lifetime, hashInterval) {
+	for await.Sleep(c.lifetime, hashInterval) == nil {
 		if l, _ := c.Leadership(); l.Local {
 			continue
 		}
@@ -53,14 +54,4 @@ func (c *Controller) compareHash(ctx context.Context, m *metadata.Image) bool {
 			"and start it again", zap.Uint64("version", m.Version()))
 	}
 	return true
-}
-
-// pause waits for d. It returns false if ctx is done first.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

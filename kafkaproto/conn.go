@@ -12,6 +12,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/list"
 )
 
@@ -193,7 +194,7 @@ func (c *conn) handleBuffered(size int) error {
 func (c *conn) waitUntilReadable() error {
 	if !c.mutedUntil.IsZero() {
 		c.uncork() // send the response with the throttle time before sleeping
-		if d := time.Until(c.mutedUntil); d > 0 && !c.srv.sleep(d) {
+		if d := time.Until(c.mutedUntil); d > 0 && await.Sleep(c.srv.serving, d) != nil {
 			return ErrServerClosed
 		}
 		c.mutedUntil = time.Time{}

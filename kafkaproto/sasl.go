@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/errcode"
 )
 
@@ -118,7 +119,7 @@ func (c *conn) authenticate(message []byte) (challenge []byte, lifetime time.Dur
 	c.sasl.step = result.next
 	if err != nil {
 		c.recordSASLFailure(err)
-		c.srv.sleep(failedAuthDelay)
+		_ = await.Sleep(c.srv.serving, failedAuthDelay)
 		return nil, 0, err
 	}
 	return result.challenge, lifetime, nil

@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap/zapcore"
 	"golang.org/x/sync/singleflight"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/list"
@@ -144,7 +145,7 @@ func (s *Server) ServeListener(ln net.Listener, l Listener) error {
 			// The process is probably out of file descriptors. Retry with backoff.
 			pause = min(max(2*pause, 5*time.Millisecond), time.Second)
 			s.logger.Warn("accept failed; retrying", zap.Error(err), zap.Duration("pause", pause))
-			if !s.sleep(pause) {
+			if await.Sleep(s.serving, pause) != nil {
 				return ErrServerClosed
 			}
 		default:
@@ -156,18 +157,6 @@ func (s *Server) ServeListener(ln net.Listener, l Listener) error {
 func isTemporary(err error) bool {
 	var t interface{ Temporary() bool }
 	return errors.As(err, &t) && t.Temporary()
-}
-
-// sleep waits for d. It returns false if server shutdown interrupts it.
-func (s *Server) sleep(d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-s.serving.Done():
-		return false
-	}
 }
 
 // track registers ln so that Close closes it. It returns false if the server is already closing.

@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/metadata"
 )
@@ -55,7 +56,7 @@ func (p *produceOp) awaitQuota(c *call) error {
 	for ; debt > toleratedDebt; debt = p.quotaDebt(c) {
 		// Jitter wakes the waiting connections one at a time, in random order.
 		pause := min(debt, maxThrottle) - rand.N(toleratedDebt)
-		if p.acks != 0 && debt > time.Until(deadline) || !p.srv.sleep(pause) || c.conn.closed.Load() {
+		if p.acks != 0 && debt > time.Until(deadline) || await.Sleep(p.srv.serving, pause) != nil || c.conn.closed.Load() {
 			p.throttleMs = throttleMillis(debt)
 			return errOverQuota
 		}

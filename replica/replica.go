@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 )
@@ -51,9 +52,9 @@ type Replica struct {
 
 	repair *repairState // nil unless the log is damaged
 
-	waiters waitList      // at level Committed
-	others  []*waitList   // one for each other level that has been waited for
-	changed chan struct{} // created on demand by Changed
+	waiters waitList     // at level Committed
+	others  []*waitList  // one for each other level that has been waited for
+	changed await.Signal // see Changed
 }
 
 // Term returns the replica's latest term. If this node is not the established leader, that term has ended.
@@ -77,10 +78,7 @@ func (r *Replica) Serving() (*Term, error) {
 func (r *Replica) Changed() <-chan struct{} {
 	r.shard.mu.Lock()
 	defer r.shard.mu.Unlock()
-	if r.changed == nil {
-		r.changed = make(chan struct{})
-	}
-	return r.changed
+	return r.changed.Next()
 }
 
 // NeedsSync reports whether the latest records commit only after a sync.
@@ -268,10 +266,7 @@ func (r *Replica) updateTerm() {
 	default:
 		t.setRole(nil, s.servingError())
 	}
-	if r.changed != nil {
-		close(r.changed)
-		r.changed = nil
-	}
+	r.changed.Broadcast()
 	s.changed[r.kind] = true
 }
 

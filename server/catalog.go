@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/recovery"
 )
@@ -45,10 +46,8 @@ func (w *catalogWriter) run(ctx context.Context) {
 	for {
 		changed := w.Changed()
 		pause, ok := w.save()
-		select {
-		case <-ctx.Done():
+		if await.Sleep(ctx, pause) != nil {
 			return
-		case <-time.After(pause):
 		}
 		if !ok {
 			continue

@@ -13,6 +13,7 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/liveness"
 	"github.com/felixlog/felix/controller/raftstore"
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
@@ -57,10 +58,8 @@ func (n *Node) register(ctx context.Context) (ids.BrokerID, error) {
 func (n *Node) propose(ctx context.Context, cmd metadata.Command) (metadata.Result, error) {
 	res, err := n.controller.Propose(ctx, cmd)
 	for n.peers != nil && (errors.Is(err, controller.ErrNotController) || errors.Is(err, controller.ErrUnknownOutcome)) {
-		select {
-		case <-ctx.Done():
+		if await.Sleep(ctx, proposeRetryDelay) != nil {
 			return res, ctx.Err()
-		case <-time.After(proposeRetryDelay):
 		}
 		n.logger.Warn("waiting for a majority of the controllers", zap.Error(err))
 		res, err = n.controller.Propose(ctx, cmd)

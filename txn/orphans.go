@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/broker/route/leader"
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
@@ -41,10 +42,8 @@ func (s *Service) Run(ctx context.Context) {
 		if err := s.EndOrphans(ctx); err != nil && ctx.Err() == nil {
 			s.logger.Warn("cannot check the open transactions with their coordinators", zap.Error(err))
 		}
-		select {
-		case <-ctx.Done():
+		if await.Sleep(ctx, orphanCheckInterval) != nil {
 			return
-		case <-time.After(orphanCheckInterval):
 		}
 	}
 }

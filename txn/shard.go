@@ -7,6 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/deadline"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
@@ -275,9 +276,7 @@ func (s *shard) writeMarkers(k Key, marker replica.EndTransaction, partitions []
 			s.c.logger.Warn("cannot write a transaction marker; retrying",
 				append(k.logFields(), zap.Stringer("shard", partitions[0]), zap.Error(err))...)
 		}
-		select {
-		case <-time.After(backoff):
-		case <-s.ctx.Done():
+		if await.Sleep(s.ctx, backoff) != nil {
 			return false, false
 		}
 	}

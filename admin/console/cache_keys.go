@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/await"
 )
 
 const (
@@ -170,7 +171,7 @@ func watchCache(r *request) error {
 		return nil
 	})
 	g.Go(func() (err error) {
-		for sent := (watchStatus{}); err == nil && sleep(ctx, watchInterval) == nil; {
+		for sent := (watchStatus{}); err == nil && await.Sleep(ctx, watchInterval) == nil; {
 			if changes, status := buffer.take(); status != sent {
 				sent = status
 				err = errors.Join(s.send("prepend", "changes", "changes", changes), s.send("replace", "status", "status", status))

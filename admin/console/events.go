@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"github.com/felixlog/felix/internal/await"
 )
 
 const (
@@ -48,7 +50,7 @@ func (r *request) events() (*eventStream, error) {
 	r.writer.Header().Set("X-Accel-Buffering", "no") // for nginx
 	s.wg.Go(func() {
 		defer cancel()
-		for s.write(":\n\n") == nil && sleep(ctx, heartbeatInterval) == nil {
+		for s.write(":\n\n") == nil && await.Sleep(ctx, heartbeatInterval) == nil {
 			if _, err := r.session.current(); err != nil {
 				return
 			}
@@ -102,16 +104,4 @@ func (s *eventStream) close(err error) {
 	}
 	s.request.releaseEventStream()
 	s.request.console.metrics.streams.Dec()
-}
-
-// sleep waits for d, or until ctx is done.
-func sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/await"
 )
 
 // A live tail shows at most tailRecords per tailInterval and skips the rest without reading them. Its cost therefore
@@ -48,7 +49,7 @@ func tail(r *request) error {
 		return err
 	}
 	t := &tailer{request: r, source: src, ends: map[int32]int64{}}
-	for ; err == nil; err = sleep(r.ctx, tailInterval) {
+	for ; err == nil; err = await.Sleep(r.ctx, tailInterval) {
 		rows, status, err := t.poll()
 		if err == nil {
 			err = send(rows, status)
@@ -146,7 +147,7 @@ func (r *request) tailMemory(stream apitypes.Stream, send func([]row, tailStatus
 		}
 		if status.Sampled {
 			_ = sub.Close()
-			_ = sleep(r.ctx, time.Until(end)) // subscribe reports a cancellation
+			_ = await.Sleep(r.ctx, time.Until(end)) // subscribe reports a cancellation
 			next, err := r.subscribe(stream, r.value("shard"), client.Latest())
 			if err != nil {
 				return err

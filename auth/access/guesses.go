@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"sync"
 	"time"
+
+	"github.com/felixlog/felix/internal/await"
 )
 
 // An address may fail 10 times for one user and then once per second. For all users together, it may fail 100 times
@@ -31,9 +33,7 @@ func (a *Authority) LimitGuesses(ctx context.Context, at Attempt, check func() e
 		return ErrThrottled
 	}
 	if delay > 0 {
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
+		if await.Sleep(ctx, delay) != nil {
 			return ErrThrottled
 		}
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/errcode"
@@ -83,10 +84,7 @@ func New(opts Options) *Router {
 func (r *Router) Close(ctx context.Context) {
 	if r.serving.Acquire(ctx, math.MaxInt64) == nil && r.served.Load() {
 		// The outcome of a write is unknown if its connection closes first, so let the other nodes stop sending.
-		select {
-		case <-ctx.Done():
-		case <-time.After(closeLinger):
-		}
+		_ = await.Sleep(ctx, closeLinger)
 	}
 	for _, stop := range r.stops {
 		stop()

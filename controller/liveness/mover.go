@@ -11,6 +11,7 @@ import (
 
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/placement"
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
@@ -91,16 +92,12 @@ func (m *Mover) Run(ctx context.Context, group Membership, fullDisks func(contex
 			m.idleVersion = 0
 			m.opts.Metrics.moves.setBacklog(0, 0)
 		}
-		pause(ctx, rest, nil)
-		pause(ctx, maxPlanInterval-rest, changed)
-	}
-}
-
-func pause(ctx context.Context, d time.Duration, interrupt <-chan struct{}) {
-	select {
-	case <-time.After(d):
-	case <-interrupt:
-	case <-ctx.Done():
+		_ = await.Sleep(ctx, rest)
+		select {
+		case <-time.After(maxPlanInterval - rest):
+		case <-changed:
+		case <-ctx.Done():
+		}
 	}
 }
 

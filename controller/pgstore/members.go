@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
@@ -50,7 +51,7 @@ func (s *Store) RemoveMember(ctx context.Context, id ids.NodeID) error {
 // watchPeers keeps an instance from leading while it reaches the database but not most of the running instances. Such
 // a leader would receive no heartbeats, and would declare healthy brokers down.
 func (s *Store) watchPeers(ctx context.Context) {
-	for failures := 0; pause(ctx, pingInterval); {
+	for failures := 0; await.Sleep(ctx, pingInterval) == nil; {
 		others := s.head.Load().running(s.opts.Node)
 		reached := len(controller.Responders(ctx, s.opts.RPC, pingMethod, others))
 		if failures++; 2*(reached+1) >= len(others)+1 {

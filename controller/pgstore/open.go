@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/rpc"
@@ -84,7 +85,7 @@ func Open(ctx context.Context, opts Options, m controller.Machine, initial NewCl
 			return nil, err
 		}
 		opts.Logger.Warn("waiting for Postgres", zap.Error(err))
-		if !pause(ctx, retryDelay) {
+		if await.Sleep(ctx, retryDelay) != nil {
 			return nil, fmt.Errorf("%w: %w", err, context.Cause(ctx))
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/await"
 )
 
 const (
@@ -187,7 +188,7 @@ func (s *Store) Close() error {
 
 // listen makes a follower poll as soon as the head changes. Without notifications, it lags by at most pollInterval.
 func (s *Store) listen(ctx context.Context) {
-	for ok := true; ok; ok = pause(ctx, retryDelay) {
+	for ok := true; ok; ok = await.Sleep(ctx, retryDelay) == nil {
 		conn, err := s.opts.connect(ctx)
 		if err != nil {
 			continue // the run goroutine reports outages
@@ -202,13 +203,4 @@ func (s *Store) listen(ctx context.Context) {
 		}
 		_ = conn.Close(ctx) // it has already failed
 	}
-}
-
-// pause waits for d and reports whether ctx is still active.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err() == nil
 }

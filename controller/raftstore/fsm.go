@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/await"
 )
 
 // fsm adapts a controller.Machine to raft.FSM. Raft calls Apply, Snapshot and Restore from one goroutine.
@@ -17,13 +18,13 @@ type fsm struct {
 	onFailure func(error) // called once if the machine fails
 
 	mu      sync.Mutex
-	applied uint64        // position of the last command applied
-	err     error         // the fatal error, if any
-	changed chan struct{} // closed and replaced when applied or err changes
+	applied uint64       // position of the last command applied
+	err     error        // the fatal error, if any
+	changed await.Signal // broadcast when applied or err changes
 }
 
 func newFSM(m controller.Machine, onFailure func(error)) *fsm {
-	return &fsm{machine: m, onFailure: onFailure, changed: make(chan struct{})}
+	return &fsm{machine: m, onFailure: onFailure}
 }
 
 // applyError is the raft response that carries a fatal Apply error to the proposer.
@@ -58,8 +59,7 @@ func (f *fsm) advance(position uint64, err error) {
 	if err != nil {
 		f.err = err
 	}
-	close(f.changed)
-	f.changed = make(chan struct{})
+	f.changed.Broadcast()
 	f.mu.Unlock()
 }
 
@@ -67,7 +67,7 @@ func (f *fsm) advance(position uint64, err error) {
 func (f *fsm) waitFor(ctx context.Context, position uint64) error {
 	for {
 		f.mu.Lock()
-		applied, err, changed := f.applied, f.err, f.changed
+		applied, err, changed := f.applied, f.err, f.changed.Next()
 		f.mu.Unlock()
 		if err != nil || applied >= position {
 			return err

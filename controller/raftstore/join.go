@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
@@ -41,7 +42,7 @@ func (s *Store) retry(ctx context.Context, attempt func() error) error {
 			logged = time.Now()
 			s.logger.Warn("waiting for the other controllers", zap.Error(err))
 		}
-		if !pause(ctx, retryPause) {
+		if await.Sleep(ctx, retryPause) != nil {
 			return fmt.Errorf("join the controllers: %w: %w", context.Cause(ctx), err)
 		}
 	}
@@ -146,7 +147,7 @@ func (s *Store) catchUp(ctx context.Context) error {
 	wait, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
 	for s.raft.AppliedIndex() < resp.LastIndex {
-		if !pause(wait, catchUpPoll) {
+		if await.Sleep(wait, catchUpPoll) != nil {
 			return fmt.Errorf("received %d of %d metadata log entries", s.raft.AppliedIndex(), resp.LastIndex)
 		}
 	}

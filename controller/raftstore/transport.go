@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/await"
 )
 
 // retryPause separates attempts to reach another member.
@@ -244,7 +245,7 @@ func (t *transport) AppendEntries(
 			notice.LeaderCommitIndex = last.Index
 			t.s.wg.Go(func() { t.notifyCommit(id, target, &notice) })
 		}
-		if err == nil || isHeartbeat || !pause(t.s.lifetime, retryPause) {
+		if err == nil || isHeartbeat || await.Sleep(t.s.lifetime, retryPause) != nil {
 			return err
 		}
 		if member, _ := t.s.server(id); member.Address != addr || !t.s.leads(req.Term) {
@@ -260,15 +261,5 @@ func (t *transport) notifyCommit(id raft.ServerID, target raft.ServerAddress, no
 	// In a later term, the applied entry might not be the one that was sent.
 	if t.s.fsm.waitFor(ctx, notice.LeaderCommitIndex) == nil && t.s.leads(notice.Term) {
 		_ = t.network.AppendEntries(id, target, notice, new(raft.AppendEntriesResponse)) // raft repeats the index
-	}
-}
-
-// pause waits for d. It returns false if ctx is done first.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/connlimit"
 )
 
@@ -79,10 +80,7 @@ func (s *TCPServer) Serve(ctx context.Context, ln *net.TCPListener) {
 	for ctx.Err() == nil {
 		c, err := ln.AcceptTCP()
 		if err != nil {
-			select {
-			case <-ctx.Done():
-			case <-time.After(acceptRetryDelay):
-			}
+			_ = await.Sleep(ctx, acceptRetryDelay)
 			continue
 		}
 		lease, reason := s.limiter.acquire(connlimit.IP(c.RemoteAddr()))

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/deadline"
 	"github.com/felixlog/felix/internal/ids"
@@ -48,15 +49,7 @@ type group struct {
 	members     map[memberID]*member
 	idleMembers deadline.Queue[member]
 	readSlot    chan struct{} // semaphore that stops concurrent polls from reading the same records
-	changed     chan struct{} // closed by wake; nil if no poll is waiting
-}
-
-// wake makes the waiting polls check for records again.
-func (g *group) wake() {
-	if g.changed != nil {
-		close(g.changed)
-		g.changed = nil
-	}
+	changed     await.Signal  // makes the waiting polls check for records again
 }
 
 func (g *group) inFlight() int { return len(g.jobs) - len(g.ready) }
@@ -89,7 +82,7 @@ func (g *group) setState(j *job, to jobState) {
 	switch {
 	case to == ready && !listed:
 		g.ready = slices.Insert(g.ready, i, j.offset)
-		g.wake()
+		g.changed.Broadcast()
 	case to != ready && listed && i == 0:
 		g.ready = g.ready[1:]
 	case to != ready && listed:
@@ -102,7 +95,7 @@ func (g *group) setTimer(j *job, d time.Duration) { g.m.timers.Set(j, &j.timer, 
 
 func (g *group) removeJob(j *job) {
 	if g.inFlight() >= g.m.s.opts.MaxInFlight {
-		g.wake()
+		g.changed.Broadcast()
 	}
 	g.setState(j, claimed) // removes it from the ready list and the timers
 	delete(g.jobs, j.offset)
@@ -187,5 +180,5 @@ func (g *group) seek(to ids.Offset) {
 		g.m.tx.Split()
 	}
 	g.skipped = 0
-	g.wake()
+	g.changed.Broadcast()
 }

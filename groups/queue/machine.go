@@ -65,7 +65,7 @@ func (m *machine) ensureGroup(name string) (*group, error) {
 func (m *machine) removeGroup(g *group) {
 	delete(m.groups, g.name)
 	g.memory.Release(g.memory.Used())
-	g.wake()
+	g.changed.Broadcast()
 }
 
 // Start discards any state about records that the stream has lost, and makes the remaining jobs ready.

@@ -197,10 +197,7 @@ func (g *group) plan(req *PollRequest, p *plan) error {
 			return errMemoryFull
 		}
 	}
-	if g.changed == nil {
-		g.changed = make(chan struct{})
-	}
-	p.changed, p.until, p.capped = g.changed, g.next+1, capacity == 0
+	p.changed, p.until, p.capped = g.changed.Next(), g.next+1, capacity == 0
 	if p.capped {
 		p.until = replica.Never
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/felixlog/felix/internal/await"
 )
 
 // share is a group of components with a common guarantee.
@@ -252,9 +254,7 @@ func (n *Node) Reclaim(ctx context.Context) {
 		for _, evict := range evictors {
 			evict()
 		}
-		select {
-		case <-time.After(reclaimInterval):
-		case <-ctx.Done():
+		if await.Sleep(ctx, reclaimInterval) != nil {
 			return
 		}
 		n.checkPressure() // an owner may have been unable to evict

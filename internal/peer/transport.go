@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -226,12 +227,10 @@ func (t *Transport) acceptLoop() {
 	for {
 		raw, err := t.ln.Accept()
 		if err != nil {
-			select { // retry errors such as EMFILE
-			case <-t.ctx.Done():
+			if await.Sleep(t.ctx, acceptRetryDelay) != nil {
 				return
-			case <-time.After(acceptRetryDelay):
-				continue
 			}
+			continue // retry errors such as EMFILE
 		}
 		if err := t.limiter.Acquire(connlimit.IP(raw.RemoteAddr())); err != nil {
 			t.reportRejection(raw, err)

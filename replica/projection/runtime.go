@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica"
 )
@@ -36,12 +37,12 @@ type Runtime[M Machine] struct {
 
 	mu        sync.Mutex
 	state     state
-	err       error         // returned to requests; nil in stateReady
-	session   *session[M]   // nil unless a machine is loaded
-	suspended *session[M]   // holds a Resumable machine between terms, or nil
-	changed   chan struct{} // closed and replaced by setStateLocked
-	loadAgain bool          // the term may have changed during the current load
-	failures  int           // since the last successful write
+	err       error        // returned to requests; nil in stateReady
+	session   *session[M]  // nil unless a machine is loaded
+	suspended *session[M]  // holds a Resumable machine between terms, or nil
+	changed   await.Signal // broadcast by setStateLocked
+	loadAgain bool         // the term may have changed during the current load
+	failures  int          // since the last successful write
 	retryAt   time.Time
 	timer     *time.Timer // nil until first used
 	timerAt   time.Time   // zero if the timer is stopped
@@ -68,7 +69,7 @@ type session[M Machine] struct {
 }
 
 func newRuntime[M Machine](host *HostOptions, opts *Options[M], id ids.ShardID) *Runtime[M] {
-	r := &Runtime[M]{host: host, opts: opts, id: id, err: ErrNotLoaded, changed: make(chan struct{})}
+	r := &Runtime[M]{host: host, opts: opts, id: id, err: ErrNotLoaded}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	return r
 }
@@ -151,14 +152,13 @@ func (r *Runtime[M]) close(ctx context.Context) {
 // setStateLocked sets the state and the error that requests get in it, and wakes the callers of awaitChangeLocked.
 func (r *Runtime[M]) setStateLocked(to state, err error) {
 	r.state, r.err = to, err
-	close(r.changed)
-	r.changed = make(chan struct{})
+	r.changed.Broadcast()
 }
 
 // awaitChangeLocked waits for the next call to setStateLocked, or until ctx is done. It releases the lock while it
 // waits.
 func (r *Runtime[M]) awaitChangeLocked(ctx context.Context) {
-	changed := r.changed
+	changed := r.changed.Next()
 	r.mu.Unlock()
 	select {
 	case <-changed:

@@ -12,6 +12,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/metadata"
@@ -115,10 +116,8 @@ func (l *link) redial(service string, use func(*peer.Conn)) {
 		if time.Since(start) > maxRedialDelay {
 			delay = minRedialDelay
 		}
-		select {
-		case <-l.ctx.Done():
+		if await.Sleep(l.ctx, delay) != nil {
 			return
-		case <-time.After(delay):
 		}
 	}
 }

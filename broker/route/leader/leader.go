@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
@@ -53,10 +54,7 @@ func CallBroker[Req, Resp any](
 	defer time.AfterFunc(deposedGrace, func() {
 		for leading := true; leading && ctx.Err() == nil; {
 			leading = len(shards) == 0 || slices.ContainsFunc(shards, func(s ids.ShardID) bool { return c.leaderOf(s) == to })
-			select {
-			case <-ctx.Done():
-			case <-time.After(deposedGrace):
-			}
+			_ = await.Sleep(ctx, deposedGrace)
 		}
 		cancel()
 	}).Stop()

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/vfs"
 )
 
@@ -141,10 +142,8 @@ func WithLock(ctx context.Context, dir string, f func() error) error {
 		if !errors.Is(err, unix.EWOULDBLOCK) {
 			return fmt.Errorf("lock %s: %w", dir, err)
 		}
-		select {
-		case <-ctx.Done():
+		if await.Sleep(ctx, 10*time.Millisecond) != nil {
 			return ctx.Err()
-		case <-time.After(10 * time.Millisecond):
 		}
 	}
 }

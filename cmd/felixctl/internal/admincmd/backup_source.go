@@ -11,6 +11,7 @@ import (
 
 	"github.com/felixlog/felix/admin/backup"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -65,10 +66,7 @@ func (s *backupSource) get(ctx context.Context, path string) ([]byte, error) {
 		if attempt == 1 {
 			s.app.Infof("retrying for up to %s: %v", s.retry, err)
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(backupRetryDelay):
-		}
+		_ = await.Sleep(ctx, backupRetryDelay)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/await"
 )
 
 const (
@@ -74,12 +75,10 @@ func progressBar(done, total int) string {
 }
 
 func awaitNextPoll(ctx context.Context) error {
-	select {
-	case <-time.After(replicationPollInterval):
-		return nil
-	case <-ctx.Done():
+	if await.Sleep(ctx, replicationPollInterval) != nil {
 		return cli.InterruptedErrorf("stopped waiting; moves that were requested continue: see felixctl placement moves")
 	}
+	return nil
 }
 
 // followAllMoves waits until no shard is moving or about to move.

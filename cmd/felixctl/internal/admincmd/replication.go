@@ -13,6 +13,7 @@ import (
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/await"
 )
 
 const replicationPollInterval = 250 * time.Millisecond
@@ -61,9 +62,7 @@ func (a *app) followReplication(
 		if last = done; done == len(shards) {
 			break
 		}
-		select {
-		case <-time.After(replicationPollInterval):
-		case <-ctx.Done():
+		if await.Sleep(ctx, replicationPollInterval) != nil {
 			return cli.InterruptedErrorf("stopped waiting; replication continues: see felixctl cluster status")
 		}
 	}
