@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -10,8 +11,19 @@ import (
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
+// Admin authorizes the requests of clients that change the metadata, and proposes them to the controller. It is safe
+// for concurrent use.
+type Admin struct {
+	metadata Metadata
+	apply    func() // updates this node's shards to the latest image
+	// These hold Options.DefaultPartitions, DefaultReplicationFactor and AutoCreateNamespaces.
+	partitions        int32
+	replicationFactor func() int
+	createNamespaces  bool
+}
+
 // DefaultReplicationFactor is used when a topic is created with replication factor -1.
-func (b *Broker) DefaultReplicationFactor() int16 { return int16(b.opts.DefaultReplicationFactor()) }
+func (a *Admin) DefaultReplicationFactor() int16 { return int16(a.replicationFactor()) }
 
 // NewTopic describes a topic to create.
 type NewTopic struct {
@@ -54,11 +66,8 @@ type TopicResult struct {
 	Err   error // carries an errcode.Kind
 }
 
-// LogDir returns the directory that holds this node's shards.
-func (b *Broker) LogDir() string { return b.opts.Dir }
-
 // DefaultPartitions returns the partition count of topics created without an explicit count.
-func (b *Broker) DefaultPartitions() int32 { return b.opts.DefaultPartitions }
+func (a *Admin) DefaultPartitions() int32 { return a.partitions }
 
 // CreateTopics creates durable topics for Kafka clients. Each topic succeeds or fails independently, and is visible
 // in this node's metadata on return. With validateOnly, it returns the same results but creates nothing.
@@ -67,7 +76,7 @@ func (b *Broker) DefaultPartitions() int32 { return b.opts.DefaultPartitions }
 // InvalidPartitions, InvalidReplicationFactor, InvalidReplicaAssignment, InvalidConfig, NotController,
 // PolicyViolation (the namespace does not exist and the caller may not create it) and QuorumTimeout (the outcome is
 // unknown).
-func (b *Broker) CreateTopics(ctx context.Context, caller *Caller, topics []NewTopic, validateOnly bool) []TopicResult {
+func (a *Admin) CreateTopics(ctx context.Context, caller *Caller, topics []NewTopic, validateOnly bool) []TopicResult {
 	cmd := metadata.CreateTopics{Topics: make([]metadata.NewTopic, 0, len(topics)), ValidateOnly: validateOnly}
 	out := newTopicResults(len(topics))
 	for i := range topics {
@@ -77,32 +86,32 @@ func (b *Broker) CreateTopics(ctx context.Context, caller *Caller, topics []NewT
 			continue
 		}
 		out.include(i)
-		cmd.Topics = append(cmd.Topics, b.newTopic(caller, t))
+		cmd.Topics = append(cmd.Topics, a.newTopic(caller, t))
 	}
-	return out.propose(ctx, b, caller, cmd)
+	return out.propose(ctx, a, caller, cmd)
 }
 
 // newTopic converts a client's request to the controller's form, with a new topic ID and this broker's defaults.
-func (b *Broker) newTopic(caller *Caller, t *NewTopic) metadata.NewTopic {
+func (a *Admin) newTopic(caller *Caller, t *NewTopic) metadata.NewTopic {
 	n := metadata.NewTopic{
 		ID: ids.NewTopicID(), Tenant: caller.Tenant, Namespace: t.Namespace, Name: t.Stream,
-		CreateNamespace: b.opts.AutoCreateNamespaces || caller.Allowed(NamespaceManage, t.Namespace, ""),
+		CreateNamespace: a.createNamespaces || caller.Allowed(NamespaceManage, t.Namespace, ""),
 		Partitions:      t.Partitions, ReplicationFactor: t.ReplicationFactor, Assignment: t.Assignment,
 		Durable: true, CreatedByKafka: true, Overrides: t.Configs,
 	}
 	if n.Partitions == -1 {
-		n.Partitions = b.opts.DefaultPartitions
+		n.Partitions = a.partitions
 	}
 	if n.ReplicationFactor == -1 {
-		n.ReplicationFactor = b.DefaultReplicationFactor()
+		n.ReplicationFactor = a.DefaultReplicationFactor()
 	}
 	return n
 }
 
 // CreateTopic auto-creates a topic with the broker's defaults. It is like CreateTopics, but succeeds if the topic
 // already exists.
-func (b *Broker) CreateTopic(ctx context.Context, caller *Caller, namespace, stream string) error {
-	res := b.CreateTopics(ctx, caller, []NewTopic{
+func (a *Admin) CreateTopic(ctx context.Context, caller *Caller, namespace, stream string) error {
+	res := a.CreateTopics(ctx, caller, []NewTopic{
 		{Namespace: namespace, Stream: stream, Partitions: -1, ReplicationFactor: -1},
 	}, false)
 	if errcode.Of(res[0].Err) == errcode.TopicExists {
@@ -115,57 +124,57 @@ func (b *Broker) CreateTopic(ctx context.Context, caller *Caller, namespace, str
 //
 // The error kinds are UnauthorizedTopic, UnknownShard for an unknown name, and UnknownTopicID for an ID that is
 // unknown or that the caller may not describe.
-func (b *Broker) DeleteTopics(ctx context.Context, caller *Caller, topics []TopicName) []TopicResult {
+func (a *Admin) DeleteTopics(ctx context.Context, caller *Caller, topics []TopicName) []TopicResult {
 	cmd := metadata.DeleteTopics{Topics: make([]metadata.TopicRef, 0, len(topics))}
 	out := newTopicResults(len(topics))
 	for i := range topics {
-		if ref, ok := b.resolve(caller, TopicDelete, &topics[i], i, out); ok {
+		if ref, ok := a.resolve(caller, TopicDelete, &topics[i], i, out); ok {
 			cmd.Topics = append(cmd.Topics, ref)
 		}
 	}
-	return out.propose(ctx, b, caller, cmd)
+	return out.propose(ctx, a, caller, cmd)
 }
 
 // CreatePartitions adds partitions to topics. Besides the errors of DeleteTopics, it reports
 // InvalidReplicaAssignment, and InvalidPartitions if the count does not increase or the topic was not created through
 // the Kafka API.
-func (b *Broker) CreatePartitions(
+func (a *Admin) CreatePartitions(
 	ctx context.Context, caller *Caller, topics []NewPartitions, validateOnly bool,
 ) []TopicResult {
 	cmd := metadata.CreatePartitions{Topics: make([]metadata.NewPartitions, 0, len(topics)), ValidateOnly: validateOnly}
 	out := newTopicResults(len(topics))
 	for i := range topics {
-		if ref, ok := b.resolve(caller, TopicAlter, &topics[i].Topic, i, out); ok {
+		if ref, ok := a.resolve(caller, TopicAlter, &topics[i].Topic, i, out); ok {
 			cmd.Topics = append(cmd.Topics, metadata.NewPartitions{
 				Topic: ref, Count: topics[i].Count, Assignment: topics[i].Assignment,
 			})
 		}
 	}
-	return out.propose(ctx, b, caller, cmd)
+	return out.propose(ctx, a, caller, cmd)
 }
 
 // ReassignPartitions starts or cancels changes of replica sets. Besides the errors of DeleteTopics, it reports
 // InvalidReplicaAssignment and NoReassignmentInProgress.
-func (b *Broker) ReassignPartitions(ctx context.Context, caller *Caller, changes []metadata.Reassignment) []TopicResult {
+func (a *Admin) ReassignPartitions(ctx context.Context, caller *Caller, changes []metadata.Reassignment) []TopicResult {
 	var cmd metadata.ReassignPartitions
 	out := newTopicResults(len(changes))
 	for i, change := range changes {
-		if _, ok := b.resolve(caller, StreamManage, &TopicName{ID: change.Topic}, i, out); ok {
+		if _, ok := a.resolve(caller, StreamManage, &TopicName{ID: change.Topic}, i, out); ok {
 			cmd.Changes = append(cmd.Changes, change)
 		}
 	}
-	return out.propose(ctx, b, caller, cmd)
+	return out.propose(ctx, a, caller, cmd)
 }
 
 // AlterTopicConfigs changes topic configs. The changes are in effect on this node on return. Besides the errors of
 // DeleteTopics, it reports InvalidConfig for an unknown name or invalid value.
-func (b *Broker) AlterTopicConfigs(
+func (a *Admin) AlterTopicConfigs(
 	ctx context.Context, caller *Caller, topics []ConfigChanges, validateOnly bool,
 ) []TopicResult {
 	cmd := metadata.SetTopicConfigs{Topics: make([]metadata.TopicConfigChange, 0, len(topics)), ValidateOnly: validateOnly}
 	out := newTopicResults(len(topics))
 	for i := range topics {
-		ref, ok := b.resolve(caller, TopicAlterConfigs, &topics[i].Topic, i, out)
+		ref, ok := a.resolve(caller, TopicAlterConfigs, &topics[i].Topic, i, out)
 		if !ok {
 			continue
 		}
@@ -173,7 +182,7 @@ func (b *Broker) AlterTopicConfigs(
 			Topic: ref, Replace: topics[i].Replace, Changes: withoutUnknownDeletes(topics[i].Changes),
 		})
 	}
-	return out.propose(ctx, b, caller, cmd)
+	return out.propose(ctx, a, caller, cmd)
 }
 
 // withoutUnknownDeletes drops deletions of unknown configs, which succeed in Kafka. MirrorMaker deletes every config
@@ -186,16 +195,16 @@ func withoutUnknownDeletes(changes []kafkaconfig.ConfigChange) []kafkaconfig.Con
 
 // AlterTopicDefaults changes the cluster-wide defaults of topic configs. They are in effect on this node on return. It
 // fails with UnauthorizedCluster unless the caller manages the cluster.
-func (b *Broker) AlterTopicDefaults(ctx context.Context, caller *Caller, cmd metadata.SetTopicDefaults) error {
-	return b.alterCluster(ctx, caller, cmd, false) // the controller handles cmd.ValidateOnly
+func (a *Admin) AlterTopicDefaults(ctx context.Context, caller *Caller, cmd metadata.SetTopicDefaults) error {
+	return a.alterCluster(ctx, caller, cmd, false) // the controller handles cmd.ValidateOnly
 }
 
 // ThrottleNode changes a broker's replication throttles. It requires the same permission as AlterTopicDefaults.
-func (b *Broker) ThrottleNode(ctx context.Context, caller *Caller, cmd metadata.ThrottleNode, validateOnly bool) error {
-	return b.alterCluster(ctx, caller, cmd, validateOnly)
+func (a *Admin) ThrottleNode(ctx context.Context, caller *Caller, cmd metadata.ThrottleNode, validateOnly bool) error {
+	return a.alterCluster(ctx, caller, cmd, validateOnly)
 }
 
-func (b *Broker) alterCluster(ctx context.Context, caller *Caller, cmd metadata.Command, authorizeOnly bool) error {
+func (a *Admin) alterCluster(ctx context.Context, caller *Caller, cmd metadata.Command, authorizeOnly bool) error {
 	if !caller.Authenticated() || !caller.ManagesCluster {
 		return errcode.Newf(errcode.UnauthorizedCluster,
 			"node.manage permission is required on cluster:*; for anonymous clients, set FELIX_KAFKA_ANONYMOUS_CLUSTER_ADMIN")
@@ -203,18 +212,23 @@ func (b *Broker) alterCluster(ctx context.Context, caller *Caller, cmd metadata.
 	if authorizeOnly {
 		return nil
 	}
-	res, err := b.opts.Metadata.Propose(ctx, caller.guard(cmd))
+	return a.change(ctx, caller, cmd)
+}
+
+// change proposes cmd and puts it into effect on this node.
+func (a *Admin) change(ctx context.Context, caller *Caller, cmd metadata.Command) error {
+	res, err := a.metadata.Propose(ctx, caller.guard(cmd))
 	if err != nil {
 		return err
 	}
-	b.applyLatestImage()
+	a.apply()
 	return res.Err
 }
 
 // ChangeAccess applies a command that changes the users or access rules of the caller's tenant. The front end must have
 // authorized it.
-func (b *Broker) ChangeAccess(ctx context.Context, caller *Caller, cmd metadata.Command) error {
-	res, err := b.opts.Metadata.Propose(ctx, caller.guard(cmd))
+func (a *Admin) ChangeAccess(ctx context.Context, caller *Caller, cmd metadata.Command) error {
+	res, err := a.metadata.Propose(ctx, caller.guard(cmd))
 	if err != nil {
 		return err
 	}
@@ -223,12 +237,12 @@ func (b *Broker) ChangeAccess(ctx context.Context, caller *Caller, cmd metadata.
 
 // resolve looks up the topic of request item i, authorizes the action on it, and records the result in out.
 // A topic ID that the caller may not describe is reported as unknown.
-func (b *Broker) resolve(
+func (a *Admin) resolve(
 	caller *Caller, action Action, t *TopicName, i int, out *topicResults,
 ) (metadata.TopicRef, bool) {
 	namespace, stream := t.Namespace, t.Stream
 	if !t.ID.IsZero() {
-		have := b.Image().TopicByID(t.ID)
+		have := a.metadata.Image().TopicByID(t.ID)
 		if have == nil || !caller.Authenticated() || have.Tenant != caller.Tenant || have.Internal ||
 			!caller.Allowed(TopicDescribe, have.Namespace, have.Name) {
 			out.results[i].Err = errcode.Newf(errcode.UnknownTopicID, "there is no topic with id %s", t.ID.Base64())
@@ -264,11 +278,11 @@ func (o *topicResults) deny(i int, namespace, stream string) {
 
 // propose sends cmd to the controller, unless every item has already failed, and returns the merged results. It
 // applies the new metadata to the open shards first, so the caller immediately sees its own change.
-func (o *topicResults) propose(ctx context.Context, b *Broker, caller *Caller, cmd metadata.Command) []TopicResult {
+func (o *topicResults) propose(ctx context.Context, a *Admin, caller *Caller, cmd metadata.Command) []TopicResult {
 	if len(o.proposed) == 0 {
 		return o.results
 	}
-	res, err := b.opts.Metadata.Propose(ctx, caller.guard(cmd))
+	res, err := a.metadata.Propose(ctx, caller.guard(cmd))
 	if err == nil {
 		err = res.Err
 	}
@@ -282,6 +296,91 @@ func (o *topicResults) propose(ctx context.Context, b *Broker, caller *Caller, c
 		}
 		o.results[i] = TopicResult{Topic: res.Items[k].Topic, Err: res.Items[k].Err}
 	}
-	b.applyLatestImage()
+	a.apply()
 	return o.results
+}
+
+// AlterGroupConfig changes the configs of a Kafka consumer group in the caller's tenant. It requires GroupManage.
+func (a *Admin) AlterGroupConfig(
+	ctx context.Context, caller *Caller, cmd metadata.SetGroupConfig, validateOnly bool,
+) error {
+	if !caller.AllowedGroup(GroupManage, cmd.Group) {
+		return errcode.Newf(errcode.UnauthorizedGroup, "group.manage permission is required")
+	}
+	cmd.Tenant = caller.Tenant
+	if validateOnly {
+		_, err := cmd.Resolve(a.metadata.Image())
+		return err
+	}
+	return a.change(ctx, caller, cmd)
+}
+
+// ClientQuotas returns the client quotas of the caller's tenant, sorted by entity. It fails with UnauthorizedCluster
+// if the caller may not manage the tenant.
+func (a *Admin) ClientQuotas(caller *Caller) ([]*metadata.ClientQuota, error) {
+	if !caller.Allowed(TenantManage, "", "") {
+		return nil, errTenantManageRequired
+	}
+	return a.metadata.Image().Quotas(caller.Tenant).List(), nil
+}
+
+// AlterClientQuotas changes client quotas in the caller's tenant, ignoring any tenant named in changes. The changes
+// are in effect on this node on return.
+//
+// It returns one error per change. The kinds are UnauthorizedCluster, InvalidRequest, NotController, PolicyViolation
+// (too many quotas) and QuorumTimeout (the outcome is unknown).
+func (a *Admin) AlterClientQuotas(
+	ctx context.Context, caller *Caller, changes []metadata.QuotaChange, validateOnly bool,
+) []error {
+	out := make([]error, len(changes))
+	var err error
+	if !caller.Allowed(TenantManage, "", "") {
+		err = errTenantManageRequired
+	}
+	if err == nil && len(changes) > 0 {
+		for i := range changes {
+			changes[i].Entity.Tenant = caller.Tenant
+		}
+		var res metadata.Result
+		res, err = a.metadata.Propose(ctx,
+			caller.guard(metadata.SetClientQuotas{Changes: changes, ValidateOnly: validateOnly}))
+		if err == nil {
+			err = res.Err
+		}
+		if err == nil && len(res.Items) != len(changes) {
+			err = errcode.Newf(errcode.Internal, "broker: %d results for %d items", len(res.Items), len(changes))
+		}
+		for i := range res.Items {
+			if err == nil {
+				out[i] = res.Items[i].Err
+			}
+		}
+	}
+	if err != nil {
+		for i := range out {
+			out[i] = err
+		}
+	}
+	return out
+}
+
+var errTenantManageRequired = errcode.New(errcode.UnauthorizedCluster,
+	TenantManage.String()+" permission is required for client quotas")
+
+// CacheTopic returns the internal topic that stores c, and creates it on first use. The front end must authorize the
+// caller first.
+func (a *Admin) CacheTopic(ctx context.Context, caller *Caller, c *metadata.Cache) (*metadata.Topic, error) {
+	if t := a.metadata.Image().TopicByID(c.ID); t != nil {
+		return t, nil
+	}
+	res, err := a.metadata.Propose(ctx,
+		caller.guard(metadata.PlaceCache{Tenant: c.Tenant, Namespace: c.Namespace, Name: c.Name}))
+	image := a.metadata.Image()
+	if t := image.TopicByID(c.ID); t != nil {
+		return t, nil
+	}
+	if now := image.Cache(c.Tenant, c.Namespace, c.Name); now == nil || now.ID != c.ID {
+		return nil, ErrUnknownShard
+	}
+	return nil, cmp.Or[error](err, res.Err, ErrNoLeader)
 }

@@ -102,7 +102,7 @@ func TestCreateTopics(t *testing.T) {
 		{Namespace: "ns", Stream: "counted", Partitions: 2, ReplicationFactor: 1},
 	}
 	want := []errcode.Kind{errcode.OK, errcode.OK, errcode.OK, errcode.InvalidReplicationFactor, errcode.TopicExists}
-	dry := f.b.CreateTopics(t.Context(), f.admin, list, true)
+	dry := f.b.Admin().CreateTopics(t.Context(), f.admin, list, true)
 	wantKinds(t, "validate only", dry, want...)
 	if f.b.Image().TopicCount() != 0 || f.b.Image().Namespace("default", "ns") != nil {
 		t.Error("validateOnly created a topic or namespace")
@@ -110,7 +110,7 @@ func TestCreateTopics(t *testing.T) {
 	if len(dry[0].Topic.Partitions) != 4 {
 		t.Errorf("validated topic has %d partitions, want 4", len(dry[0].Topic.Partitions))
 	}
-	wantKinds(t, "create", f.b.CreateTopics(t.Context(), f.admin, list, false), want...)
+	wantKinds(t, "create", f.b.Admin().CreateTopics(t.Context(), f.admin, list, false), want...)
 	for name, partitions := range map[string]int{"counted": 2, "placed": 3} {
 		topic := f.b.Image().Topic("default", "ns", name)
 		if topic == nil || len(topic.Partitions) != partitions || !topic.CreatedByKafka || !topic.Durable {
@@ -119,12 +119,12 @@ func TestCreateTopics(t *testing.T) {
 			t.Errorf("%s has id %s, not a random UUID", name, topic.ID)
 		}
 	}
-	wantKinds(t, "again", f.b.CreateTopics(t.Context(), f.admin, list[:1], false), errcode.TopicExists)
+	wantKinds(t, "again", f.b.Admin().CreateTopics(t.Context(), f.admin, list[:1], false), errcode.TopicExists)
 }
 
 func TestAuthorizationPrecedesExistenceCheck(t *testing.T) {
 	f := newAdminFixture(t, func(o *Options) { o.AutoCreateNamespaces = false })
-	if err := f.b.CreateTopic(t.Context(), f.admin, "default", "have"); err != nil {
+	if err := f.b.Admin().CreateTopic(t.Context(), f.admin, "default", "have"); err != nil {
 		t.Fatal(err)
 	}
 	have := f.b.Image().Topic("default", "default", "have")
@@ -139,7 +139,7 @@ func TestAuthorizationPrecedesExistenceCheck(t *testing.T) {
 	otherTenant := &Caller{Tenant: "elsewhere"}
 	anonymous := &Caller{}
 	create := func(c *Caller, namespace, stream string) []TopicResult {
-		return f.b.CreateTopics(t.Context(), c, []NewTopic{
+		return f.b.Admin().CreateTopics(t.Context(), c, []NewTopic{
 			{Namespace: namespace, Stream: stream, Partitions: 1, ReplicationFactor: 1},
 		}, false)
 	}
@@ -150,7 +150,9 @@ func TestAuthorizationPrecedesExistenceCheck(t *testing.T) {
 	wantKinds(t, "namespace created with ns.manage", create(limited, "made", "mine"), errcode.OK)
 	wantKinds(t, "unknown", create(anonymous, "default", "x"), errcode.UnauthorizedTopic)
 	byName, byID := TopicName{Namespace: "default", Stream: "have"}, TopicName{ID: have.ID}
-	remove := func(c *Caller, names ...TopicName) []TopicResult { return f.b.DeleteTopics(t.Context(), c, names) }
+	remove := func(c *Caller, names ...TopicName) []TopicResult {
+		return f.b.Admin().DeleteTopics(t.Context(), c, names)
+	}
 	wantKinds(t, "delete, forbidden", remove(limited, byName, TopicName{Namespace: "default", Stream: "none"}),
 		errcode.UnauthorizedTopic, errcode.UnauthorizedTopic)
 	wantKinds(t, "delete by id, not visible", remove(limited, byID), errcode.UnknownTopicID)
@@ -170,7 +172,7 @@ func TestCreateTopicIsIdempotent(t *testing.T) {
 	var wg sync.WaitGroup
 	for range 20 {
 		wg.Go(func() {
-			if err := f.b.CreateTopic(t.Context(), f.admin, "auto", "made"); err != nil {
+			if err := f.b.Admin().CreateTopic(t.Context(), f.admin, "auto", "made"); err != nil {
 				t.Error(err)
 			}
 		})
@@ -179,27 +181,27 @@ func TestCreateTopicIsIdempotent(t *testing.T) {
 	if n := f.b.Image().TopicCount(); n != 1 {
 		t.Errorf("%d topics, want 1", n)
 	}
-	if err := f.b.CreateTopic(t.Context(), f.admin, "auto", "a b"); errcode.Of(err) != errcode.InvalidTopic {
+	if err := f.b.Admin().CreateTopic(t.Context(), f.admin, "auto", "a b"); errcode.Of(err) != errcode.InvalidTopic {
 		t.Errorf("bad name: %v", err)
 	}
 }
 
 func TestCreatePartitionsAndAlterConfigs(t *testing.T) {
 	f := newAdminFixture(t, nil)
-	if err := f.b.CreateTopic(t.Context(), f.admin, "default", "t"); err != nil {
+	if err := f.b.Admin().CreateTopic(t.Context(), f.admin, "default", "t"); err != nil {
 		t.Fatal(err)
 	}
 	name := TopicName{Namespace: "default", Stream: "t"}
-	wantKinds(t, "grow", f.b.CreatePartitions(t.Context(), f.admin, []NewPartitions{
+	wantKinds(t, "grow", f.b.Admin().CreatePartitions(t.Context(), f.admin, []NewPartitions{
 		{Topic: name, Count: 4}, {Topic: name, Count: 6}, {Topic: TopicName{Namespace: "default", Stream: "u"}, Count: 6},
 	}, false), errcode.InvalidPartitions, errcode.OK, errcode.UnknownShard)
-	wantKinds(t, "grow, validate", f.b.CreatePartitions(t.Context(), f.admin, []NewPartitions{{Topic: name, Count: 9}},
+	wantKinds(t, "grow, validate", f.b.Admin().CreatePartitions(t.Context(), f.admin, []NewPartitions{{Topic: name, Count: 9}},
 		true), errcode.OK)
 	if n := len(f.b.Image().Topic("default", "default", "t").Partitions); n != 6 {
 		t.Errorf("%d partitions, want 6", n)
 	}
 	set := func(replace, dry bool, changes ...kafkaconfig.ConfigChange) []TopicResult {
-		return f.b.AlterTopicConfigs(t.Context(), f.admin, []ConfigChanges{
+		return f.b.Admin().AlterTopicConfigs(t.Context(), f.admin, []ConfigChanges{
 			{Topic: name, Replace: replace, Changes: changes},
 		}, dry)
 	}
@@ -226,10 +228,10 @@ func TestCreatePartitionsAndAlterConfigs(t *testing.T) {
 // Deleting an unknown config succeeds, and a repeated element of a list value is stored once.
 func TestRedundantConfigChangesAreAccepted(t *testing.T) {
 	f := newAdminFixture(t, nil)
-	if err := f.b.CreateTopic(t.Context(), f.admin, "default", "t"); err != nil {
+	if err := f.b.Admin().CreateTopic(t.Context(), f.admin, "default", "t"); err != nil {
 		t.Fatal(err)
 	}
-	wantKinds(t, "change", f.b.AlterTopicConfigs(t.Context(), f.admin, []ConfigChanges{{
+	wantKinds(t, "change", f.b.Admin().AlterTopicConfigs(t.Context(), f.admin, []ConfigChanges{{
 		Topic: TopicName{Namespace: "default", Stream: "t"},
 		Changes: []kafkaconfig.ConfigChange{
 			{Name: "message.format.version", Op: kafkaconfig.ConfigDelete},
@@ -249,30 +251,30 @@ func TestCallerOfDeletedTenantCannotModifyRecreatedTenant(t *testing.T) {
 		}
 	}
 	now := &Caller{Tenant: "default", Incarnation: f.b.Image().Tenant("default").Incarnation}
-	if err := f.b.CreateTopic(t.Context(), now, "default", "t"); err != nil {
+	if err := f.b.Admin().CreateTopic(t.Context(), now, "default", "t"); err != nil {
 		t.Fatal(err)
 	}
 	gone := errcode.ResourceNotFound
 	name := TopicName{Namespace: "default", Stream: "t"}
 	for _, dry := range []bool{true, false} {
-		wantKinds(t, "create", f.b.CreateTopics(t.Context(), f.admin, []NewTopic{
+		wantKinds(t, "create", f.b.Admin().CreateTopics(t.Context(), f.admin, []NewTopic{
 			{Namespace: "default", Stream: "u", Partitions: 1, ReplicationFactor: 1},
 		}, dry), gone)
-		wantKinds(t, "grow", f.b.CreatePartitions(t.Context(), f.admin, []NewPartitions{{Topic: name, Count: 9}}, dry),
+		wantKinds(t, "grow", f.b.Admin().CreatePartitions(t.Context(), f.admin, []NewPartitions{{Topic: name, Count: 9}}, dry),
 			gone)
-		wantKinds(t, "configure", f.b.AlterTopicConfigs(t.Context(), f.admin, []ConfigChanges{
+		wantKinds(t, "configure", f.b.Admin().AlterTopicConfigs(t.Context(), f.admin, []ConfigChanges{
 			{Topic: name, Changes: []kafkaconfig.ConfigChange{{Name: "retention.ms", Value: "5"}}},
 		}, dry), gone)
 		change := metadata.QuotaChange{
 			Entity: metadata.QuotaEntity{User: metadata.QuotaName{Kind: metadata.QuotaDefault}},
 			Rates:  []metadata.RateChange{{Rate: metadata.ProducerByteRate, Value: 1}},
 		}
-		if errs := f.b.AlterClientQuotas(t.Context(), f.admin, []metadata.QuotaChange{change},
+		if errs := f.b.Admin().AlterClientQuotas(t.Context(), f.admin, []metadata.QuotaChange{change},
 			dry); errcode.Of(errs[0]) != gone {
 			t.Errorf("quota: %v", errs[0])
 		}
 	}
-	wantKinds(t, "delete", f.b.DeleteTopics(t.Context(), f.admin, []TopicName{name}), gone)
+	wantKinds(t, "delete", f.b.Admin().DeleteTopics(t.Context(), f.admin, []TopicName{name}), gone)
 	topic := f.b.Image().Topic("default", "default", "t")
 	if topic == nil || topic.Overrides != nil || len(topic.Partitions) != 4 || f.b.Image().TopicCount() != 1 ||
 		f.b.Image().QuotaCount() != 0 {
@@ -285,16 +287,16 @@ func TestControllerFailureReachesEveryItem(t *testing.T) {
 	f.store.Fail(controller.ErrUnknownOutcome)
 	some := &Caller{Tenant: "default", Permissions: permissionSet{"stream.manage default/b": true}}
 	list := []NewTopic{{Namespace: "default", Stream: "a"}, {Namespace: "default", Stream: "b"}}
-	wantKinds(t, "create", f.b.CreateTopics(t.Context(), some, list, false), errcode.UnauthorizedTopic,
+	wantKinds(t, "create", f.b.Admin().CreateTopics(t.Context(), some, list, false), errcode.UnauthorizedTopic,
 		errcode.QuorumTimeout)
-	if _, err := f.b.AllocateProducerID(t.Context()); !errors.Is(err, controller.ErrUnknownOutcome) {
+	if _, err := f.b.ProducerIDs().AllocateProducerID(t.Context()); !errors.Is(err, controller.ErrUnknownOutcome) {
 		t.Errorf("producer id: %v", err)
 	}
 	f.store.Fail(nil)
-	if _, err := f.b.AllocateProducerID(t.Context()); err != nil {
+	if _, err := f.b.ProducerIDs().AllocateProducerID(t.Context()); err != nil {
 		t.Errorf("producer id after the failure: %v", err)
 	}
-	if got := f.b.CreateTopics(t.Context(), some, nil, false); len(got) != 0 {
+	if got := f.b.Admin().CreateTopics(t.Context(), some, nil, false); len(got) != 0 {
 		t.Errorf("an empty request has results %v", got)
 	}
 }
@@ -309,7 +311,7 @@ func TestCreateTopicErrorMessages(t *testing.T) {
 			Configs: map[string]string{"foo": "1"},
 		},
 	} {
-		res := f.b.CreateTopics(t.Context(), f.admin, []NewTopic{n}, false)
+		res := f.b.Admin().CreateTopics(t.Context(), f.admin, []NewTopic{n}, false)
 		if res[0].Err == nil || !strings.Contains(res[0].Err.Error(), want) {
 			t.Errorf("error = %v, want it to contain %q", res[0].Err, want)
 		}

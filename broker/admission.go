@@ -1,10 +1,12 @@
 package broker
 
 import (
+	"context"
 	"sync"
 	"time"
 
 	"github.com/felixlog/felix/broker/internal/admission"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
@@ -13,18 +15,55 @@ import (
 // queueFullRetryAfter is the retry delay suggested to a publisher that finds the queue full.
 const queueFullRetryAfter = 100 * time.Millisecond
 
+// writePath holds what the writes to all shards share: their scheduler, timeouts and decompression limit.
+type writePath struct {
+	scheduler   *admission.Scheduler
+	produceJobs sync.Pool // of *produceJob
+	decompress  *decompressLimiter
+
+	leaderTimeouts, quorumTimeouts commitTimeouts // by stream consistency level
+}
+
+func newWritePath(opts *Options, closing chan struct{}, m *metrics) *writePath {
+	return &writePath{
+		scheduler: admission.New(admission.Options{
+			Workers: opts.PublishWorkers, TenantDepth: opts.PublishQueueDepth, TenantBytes: opts.TenantPublishBytes,
+			Memory:         opts.Memory.ShareOr(budget.PublishQueue, opts.PublishBytes),
+			MaxUncommitted: opts.CommitConcurrency,
+			BlockTimeout:   opts.PublishQueueWait, Now: opts.Now,
+		}),
+		produceJobs:    sync.Pool{New: func() any { return &produceJob{done: make(chan error, 1)} }},
+		quorumTimeouts: commitTimeouts{timeout: opts.QuorumTimeout, err: ErrQuorumTimeout, now: opts.Now},
+		leaderTimeouts: commitTimeouts{
+			timeout: max(opts.AckWait, opts.QuorumTimeout+500*time.Millisecond), err: ErrUnacknowledged, now: opts.Now,
+		},
+		decompress: newDecompressLimiter(opts.MaxDecompressions, closing, m),
+	}
+}
+
+// close drains the queues of shards, until ctx is done, and stops the timeouts.
+func (w *writePath) close(ctx context.Context, shards []*localShard) {
+	queues := make([]*admission.Queue, len(shards))
+	for i, s := range shards {
+		queues[i] = &s.queue
+	}
+	w.scheduler.Close(ctx, queues)
+	w.quorumTimeouts.stop()
+	w.leaderTimeouts.stop()
+}
+
 // admit charges p to its tenant's quota and then writes, queues or rejects it.
-func (b *Broker) admit(p *Publication) {
+func (w *writePath) admit(p *Publication) {
 	s, job := p.Shard, (*publishJob)(p)
 	switch throttle := job.ChargeQuota(); {
 	case throttle > 0 && p.queuePolicy() != admission.BlockForever:
 		s.countOverload(&s.tenant.quota, p.mode)
 		p.finish(&OverloadError{Reason: errcode.TenantQuota, RetryAfter: throttle})
-	case throttle == 0 && b.scheduler.TryBegin(&s.queue):
+	case throttle == 0 && w.scheduler.TryBegin(&s.queue):
 		job.Write()
-		b.scheduler.End(&s.queue)
+		w.scheduler.End(&s.queue)
 	case p.mode == OnAccept:
-		b.queueAndAcknowledge(p)
+		w.queueAndAcknowledge(p)
 	default:
 		s.submit(p.initRequest(), throttle)
 	}
@@ -35,14 +74,14 @@ var detachedPool = sync.Pool{New: func() any { return new(Publication) }}
 
 // queueAndAcknowledge queues an OnAccept publish and acknowledges it immediately. It queues a copy, because the front
 // end may reuse p as soon as it is acknowledged.
-func (b *Broker) queueAndAcknowledge(p *Publication) {
+func (w *writePath) queueAndAcknowledge(p *Publication) {
 	c := detachedPool.Get().(*Publication)
 	*c = Publication{
 		Shard: p.Shard, Batch: p.Batch, Records: p.Records, Bytes: p.Bytes, Expected: p.Expected,
 		mode: p.mode, charged: p.charged, detached: true,
 	}
 	c.Shard.term.DeferHandover()
-	if status := b.scheduler.Submit(c.initRequest(), 0); status != admission.Queued {
+	if status := w.scheduler.Submit(c.initRequest(), 0); status != admission.Queued {
 		releaseDetached(c)
 		(*publishJob)(p).Reject(status)
 		return
@@ -81,7 +120,7 @@ func (p *Publication) initRequest() *admission.Request {
 
 // submit passes r to the scheduler. It counts any delay, and rejects the job if the scheduler does not accept it.
 func (s *Shard) submit(r *admission.Request, throttle time.Duration) {
-	switch status := s.b.scheduler.Submit(r, throttle); status {
+	switch status := s.b.writes.scheduler.Submit(r, throttle); status {
 	case admission.Queued:
 	case admission.Blocked:
 		s.tenant.queueFull.delayed.Inc()
@@ -167,11 +206,11 @@ func (*produceJob) ChargeQuota() time.Duration { return 0 }
 // appendScheduled writes a validated Kafka batch through the scheduler and waits for the write. Besides the errors of
 // replica.Term.Append, it can return *OverloadError or ErrDraining, which mean that nothing was written.
 func (s *Shard) appendScheduled(in log.AppendInput) (log.AppendResult, error) {
-	if s.b.scheduler.TryBegin(&s.queue) {
-		defer s.b.scheduler.End(&s.queue)
+	if s.b.writes.scheduler.TryBegin(&s.queue) {
+		defer s.b.writes.scheduler.End(&s.queue)
 		return s.term.Append(in)
 	}
-	j := s.b.produceJobs.Get().(*produceJob)
+	j := s.b.writes.produceJobs.Get().(*produceJob)
 	j.shard, j.in = s, in
 	j.request = admission.Request{
 		Job: j, Queue: &s.queue, Bytes: int64(len(in.Batch)), WhenFull: admission.BlockWithTimeout,
@@ -180,6 +219,6 @@ func (s *Shard) appendScheduled(in log.AppendInput) (log.AppendResult, error) {
 	err := <-j.done
 	res := j.res
 	*j = produceJob{done: j.done}
-	s.b.produceJobs.Put(j)
+	s.b.writes.produceJobs.Put(j)
 	return res, err
 }

@@ -177,7 +177,7 @@ func (s *Shard) rewrite(
 	}
 	if codec != h.Codec() || checked.FixOffsets {
 		var rebuilt []byte
-		err := s.b.decompress.run(h.Codec(), batch, s.b.opts.MaxDecodedBytes, func(maxDecoded int) (err error) {
+		err := s.b.writes.decompress.run(h.Codec(), batch, s.b.opts.MaxDecodedBytes, func(maxDecoded int) (err error) {
 			rebuilt, err = recordbatch.Recompress(nil, batch, recordbatch.RecompressOptions{
 				Codec: codec, Level: cfg.CodecLevel(), MaxDecodedBytes: maxDecoded, Renumber: checked.FixOffsets,
 			})
@@ -219,7 +219,7 @@ func (s *Shard) validate(batch []byte, options recordbatch.ValidateOptions) (res
 	if !options.Decompress {
 		return recordbatch.Validate(batch, options)
 	}
-	err = s.b.decompress.run(h.Codec(), batch, options.MaxDecodedBytes, func(maxDecoded int) (err error) {
+	err = s.b.writes.decompress.run(h.Codec(), batch, options.MaxDecodedBytes, func(maxDecoded int) (err error) {
 		options.DecodeBytes = maxDecoded
 		res, err = recordbatch.Validate(batch, options)
 		return err

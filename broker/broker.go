@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,13 +11,9 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/felixlog/felix/broker/internal/admission"
-	"github.com/felixlog/felix/broker/internal/quota"
 	"github.com/felixlog/felix/internal/await"
-	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/log/ring"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
@@ -31,27 +26,18 @@ type Broker struct {
 	logger   *zap.Logger
 	metrics  *metrics
 	registry *registry
-	quotas   *quota.Tenants
-	accounts *quota.Accounts
+	files    Files
+	rings    rings
+	writes   *writePath
+	quotas   Quotas
 
-	leaderTimeouts, quorumTimeouts commitTimeouts // by stream consistency level
-
-	scheduler               *admission.Scheduler
-	produceJobs             sync.Pool // of *produceJob
-	streamRings, cacheRings *ringPool
-
-	clientQuotas *quota.Clients
-
-	producerIDs  producerIDAllocator
-	decompress   *decompressLimiter
-	openFailures openFailureCache
-	faults       *faultTable
-	closing      chan struct{} // closed when Close begins
-	closeOnce    sync.Once
-
-	leaders Leaders
-
-	pendingRemovals sync.Map // set of ids.TopicID: deleted topics whose files could not be removed
+	admin       Admin
+	producerIDs ProducerIDs
+	leaders     Leaders
+	faults      Faults
+	health      Health
+	status      Status
+	scrubber    scrubber
 
 	applyMu  sync.Mutex
 	applied  atomic.Pointer[metadata.Image] // written under applyMu
@@ -61,14 +47,13 @@ type Broker struct {
 	manager   *replica.Manager
 	host      *projection.Host
 	transport *transport.Transport // nil on a standalone node
-	health    nodeHealth
-	scrub     scrubState
-	summary   atomic.Pointer[ReplicationSummary]
 
-	jobsPending, proposalsPending, removalsPending, damagePending trigger
+	jobsPending, proposalsPending, removalsPending trigger
 
-	cancel context.CancelFunc
-	wg     sync.WaitGroup
+	closing   chan struct{} // closed when Close begins
+	closeOnce sync.Once
+	cancel    context.CancelFunc
+	wg        sync.WaitGroup
 }
 
 // New returns a Broker. It does no I/O and starts no goroutines.
@@ -80,52 +65,32 @@ func New(opts Options) (*Broker, error) {
 	if err := opts.Shared.Init(); err != nil { // in-memory shards also need its defaults
 		return nil, err
 	}
-	closing, m := make(chan struct{}), newMetrics(opts.Registerer)
-	rings := opts.Memory.ShareOr(budget.EphemeralStreams, cmp.Or(opts.RingBudget, ring.DefaultBudget))
+	closing, m, logger := make(chan struct{}), newMetrics(opts.Registerer), opts.Logger.Named("broker")
 	b := &Broker{
-		scheduler: admission.New(admission.Options{
-			Workers: opts.PublishWorkers, TenantDepth: opts.PublishQueueDepth, TenantBytes: opts.TenantPublishBytes,
-			Memory:         opts.Memory.ShareOr(budget.PublishQueue, opts.PublishBytes),
-			MaxUncommitted: opts.CommitConcurrency,
-			BlockTimeout:   opts.PublishQueueWait, Now: opts.Now,
-		}),
-		produceJobs:    sync.Pool{New: func() any { return &produceJob{done: make(chan error, 1)} }},
-		quorumTimeouts: commitTimeouts{timeout: opts.QuorumTimeout, err: ErrQuorumTimeout, now: opts.Now},
-		leaderTimeouts: commitTimeouts{
-			timeout: max(opts.AckWait, opts.QuorumTimeout+500*time.Millisecond), err: ErrUnacknowledged, now: opts.Now,
-		},
-		// An in-memory cache keeps its entries elsewhere, so its rings must not compete with them for idle memory.
-		cacheRings:  newRingPool(rings.Child(rings.Guarantee() / 2)),
-		streamRings: newRingPool(rings.Child(budget.Unlimited)),
-
-		opts:       opts,
-		decompress: newDecompressLimiter(opts.MaxDecompressions, closing, m),
-		closing:    closing,
-		logger:     opts.Logger.Named("broker"),
-		metrics:    m,
-		registry:   newRegistry(),
-		faults:     &faultTable{},
-		quotas:     quota.NewTenants(opts.Quotas, opts.Now),
-
-		clientQuotas: quota.NewClients(opts.Now, m.clientsThrottled),
-
-		removalsPending: make(trigger, 1),
-		damagePending:   make(trigger, 1),
-		cancel:          func() {},
+		opts: opts, logger: logger, metrics: m, registry: newRegistry(),
+		files: Files{dir: opts.Dir, shared: opts.Shared, orphans: m.orphans, logger: logger},
+		rings: newRings(&opts), writes: newWritePath(&opts, closing, m), quotas: newQuotas(&opts, m),
+		producerIDs:     ProducerIDs{metadata: opts.Metadata},
+		removalsPending: make(trigger, 1), closing: closing, cancel: func() {},
 	}
 	b.leaders.b = b
-	b.accounts = quota.NewAccounts(quota.Options{
-		Tenants: b.quotas, Image: b.Image, Metrics: m.forQuotas, Registerer: opts.Registerer,
-	})
+	b.admin = Admin{
+		metadata: opts.Metadata, apply: b.applyLatestImage, partitions: opts.DefaultPartitions,
+		replicationFactor: opts.DefaultReplicationFactor, createNamespaces: opts.AutoCreateNamespaces,
+	}
 	b.applied.Store(opts.Metadata.Image())
-	b.summary.Store(&ReplicationSummary{})
 	b.host = projection.NewHost(projection.HostOptions{
 		Self: opts.Self, Term: b.Term, Topic: func(id ids.TopicID) *metadata.Topic { return b.Image().TopicByID(id) },
 	})
 	b.initReplication()
-	b.registerReplicationMetrics(opts.Registerer)
-	b.registerFaultMetrics(opts.Registerer)
-	b.registerScrubMetrics(opts.Registerer)
+	b.faults = Faults{registry: b.registry, manager: b.manager, pending: make(trigger, 1)}
+	b.health = Health{manager: b.manager, reserve: opts.Shared.Reserve, cluster: opts.Cluster, logger: logger}
+	b.status = Status{manager: b.manager, registry: b.registry, logger: logger}
+	b.status.summary.Store(&ReplicationSummary{})
+	b.scrubber = scrubber{registry: b.registry, bytesPerSecond: opts.ScrubBytesPerSecond, now: opts.Now, logger: logger}
+	b.status.registerMetrics(opts.Registerer)
+	b.faults.registerMetrics(opts.Registerer)
+	b.scrubber.registerMetrics(opts.Registerer)
 	return b, nil
 }
 
@@ -137,6 +102,27 @@ func (b *Broker) Image() *metadata.Image { return b.opts.Metadata.Image() }
 
 // Leaders returns this node's view of the shards' leaders.
 func (b *Broker) Leaders() *Leaders { return &b.leaders }
+
+// Admin returns the handler of requests that change the metadata.
+func (b *Broker) Admin() *Admin { return &b.admin }
+
+// ProducerIDs returns the allocator of producer IDs.
+func (b *Broker) ProducerIDs() *ProducerIDs { return &b.producerIDs }
+
+// Quotas returns the rate limiters and usage accounts.
+func (b *Broker) Quotas() *Quotas { return &b.quotas }
+
+// Files returns the logs' directory.
+func (b *Broker) Files() *Files { return &b.files }
+
+// Faults returns the storage problems of the shards.
+func (b *Broker) Faults() *Faults { return &b.faults }
+
+// Health returns the monitor of the disk.
+func (b *Broker) Health() *Health { return &b.health }
+
+// Status returns the state of replication.
+func (b *Broker) Status() *Status { return &b.status }
 
 // Projections returns the host for services that keep state on this node's shards. Register them before Start.
 func (b *Broker) Projections() *projection.Host { return b.host }
@@ -168,9 +154,9 @@ func (b *Broker) Start(ctx context.Context) error {
 		return err
 	}
 	b.openMissing()
-	b.reportFaults()
+	b.faults.report()
 	if b.opts.ScrubBytesPerSecond > 0 {
-		b.wg.Go(func() { b.runScrub(loops) })
+		b.wg.Go(func() { b.scrubber.run(loops) })
 	}
 	return nil
 }
@@ -185,13 +171,7 @@ func (b *Broker) Close(ctx context.Context) error {
 	b.wg.Wait()
 	b.removeDeleted()
 	shards := b.registry.close()
-	queues := make([]*admission.Queue, len(shards))
-	for i, s := range shards {
-		queues[i] = &s.queue
-	}
-	b.scheduler.Close(ctx, queues)
-	b.quorumTimeouts.stop()
-	b.leaderTimeouts.stop()
+	b.writes.close(ctx, shards)
 	var g errgroup.Group
 	g.SetLimit(8) // each close syncs; keep the disk busy without blocking many threads
 	for _, s := range shards {

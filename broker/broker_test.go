@@ -53,7 +53,7 @@ func TestUnknownTopicDirectoriesAreKept(t *testing.T) {
 				g.meta.update(func(b *metadata.Builder) { b.RecordDeletions([]ids.TopicID{topic.ID}) })
 			}
 			g.open(t, image.ProcessKillImage(), log.SyncPeriodic)
-			_, err := g.fs.Stat(g.b.topicDir(topic.ID))
+			_, err := g.fs.Stat(g.b.files.topicDir(topic.ID))
 			if kept := err == nil; kept != tc.kept {
 				t.Errorf("kept = %v, want %v", kept, tc.kept)
 			}
@@ -70,7 +70,7 @@ func TestFailedShardOpenIsRetriedAfterBackoff(t *testing.T) {
 		t.Fatal(err)
 	}
 	image := f.fs.ProcessKillImage()
-	file := f.b.shardDir(topic.Shard(0)) + "/00000000000000000000.log"
+	file := f.b.files.shardDir(topic.Shard(0)) + "/00000000000000000000.log"
 	overwrite := func(b []byte, at int64) {
 		t.Helper()
 		h, err := image.OpenFile(file, os.O_RDWR, 0)

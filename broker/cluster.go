@@ -88,7 +88,7 @@ func (c Cluster) TrackUsage(ctx context.Context, b *Broker) {
 			total.Merge(reports[node])
 		}
 		previous = reports
-		b.Accounts().SetUsage(total)
+		b.Quotas().Accounts().SetUsage(total)
 		if await.Sleep(ctx, usageInterval) != nil {
 			return
 		}

@@ -217,9 +217,9 @@ func (c *testCluster) converge() {
 		behind := slices.ContainsFunc(p.Replicas, func(b ids.BrokerID) bool {
 			local := c.nodes[b].b.registry.get(c.id)
 			if len(p.Replicas) == 1 { // a sole replica does not store its commit offset
-				return s.Bounds().HighWatermark < s.Bounds().End || len(c.nodes[b].b.Faults()) > 0
+				return s.Bounds().HighWatermark < s.Bounds().End || len(c.nodes[b].b.Faults().List()) > 0
 			}
-			return local == nil || local.log.Commit() < s.Bounds().End || len(c.nodes[b].b.Faults()) > 0
+			return local == nil || local.log.Commit() < s.Bounds().End || len(c.nodes[b].b.Faults().List()) > 0
 		})
 		return !behind && p.Leader == p.Replicas[0] &&
 			len(slices.Concat(p.Lagging(), p.Withdrawn(), p.Recovering(), p.Target())) == 0

@@ -29,13 +29,13 @@ func (p *Publication) awaitCommit(until ids.Offset) {
 	s, w := p.Shard, &p.commit
 	p.Batch.Release() // already written
 	p.Batch = nil
-	s.b.scheduler.AddUncommitted(&s.queue, 1)
+	s.b.writes.scheduler.AddUncommitted(&s.queue, 1)
 	if w.owner != p {
 		w.owner, w.waiter.Notify = p, p.onCommit
 	}
-	w.waiter.Until, w.timeouts = until, &s.b.leaderTimeouts
+	w.waiter.Until, w.timeouts = until, &s.b.writes.leaderTimeouts
 	if s.topic.Load().Consistency == metadata.ConsistencyQuorum {
-		w.timeouts = &s.b.quorumTimeouts
+		w.timeouts = &s.b.writes.quorumTimeouts
 	}
 	w.timeouts.add(p)
 	if waiting, err := s.Wait(&w.waiter); !waiting {
@@ -60,7 +60,7 @@ func (p *Publication) finishCommit(err error) {
 		err = p.sequenceError()
 	}
 	p.finish(err)
-	s.b.scheduler.AddUncommitted(&s.queue, -1)
+	s.b.writes.scheduler.AddUncommitted(&s.queue, -1)
 }
 
 // commitTimeouts fails publishes that wait too long for their commit. All shards share one timer, which stops when no

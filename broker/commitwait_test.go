@@ -65,11 +65,11 @@ func TestCommitRacingTimeoutCompletesOnce(t *testing.T) {
 // A publish can stall between starting its timeout and registering its wait, for example on a replica's lock.
 func TestCommitTimeoutThatExpiresBeforeTheWaitStarts(t *testing.T) {
 	runWithFakeTime(t, log.SyncOnCommit, func(t *testing.T, tb *testBroker) {
-		s, timeouts := tb.shard(t, tb.meta.addStream(t, "t", "s", true, 1), 0), &tb.b.leaderTimeouts
+		s, timeouts := tb.shard(t, tb.meta.addStream(t, "t", "s", true, 1), 0), &tb.b.writes.leaderTimeouts
 		result := make(resultChan, 1)
 		p := &Publication{Shard: s, mode: OnCommit, Done: func(_ *Publication, r PublishResult) { result <- r }}
 		p.commit = commitWait{waiter: Waiter{Until: 1, Notify: p.onCommit}, timeouts: timeouts}
-		tb.b.scheduler.AddUncommitted(&s.queue, 1)
+		tb.b.writes.scheduler.AddUncommitted(&s.queue, 1)
 		timeouts.add(p)
 		time.Sleep(timeouts.timeout + time.Second)
 		if waiting, err := s.Wait(&p.commit.waiter); !waiting {

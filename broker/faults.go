@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
@@ -14,6 +16,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/replica"
 )
 
 // Fault is a storage problem of one shard that needs an operator, unless other replicas can repair it.
@@ -37,14 +40,22 @@ type ShardFault struct {
 	Fault Fault
 }
 
-// faultTable holds the most severe fault of each shard. The zero value is empty.
-type faultTable struct {
+// repairInterval is how often faulty replicas are reported. It also paces rebuilds on a disk that keeps failing.
+const repairInterval = 2 * time.Second
+
+// Faults tracks the most severe fault of each shard and has the manager repair it. It is safe for concurrent use.
+type Faults struct {
+	registry     *registry
+	manager      *replica.Manager
+	openFailures openFailureCache
+	pending      trigger // fired when report has work
+
 	mu     sync.RWMutex
 	shards map[ids.ShardID]Fault
 }
 
 // raise records f as the shard's fault, unless the shard already has a more severe one.
-func (t *faultTable) raise(id ids.ShardID, f Fault) {
+func (t *Faults) raise(id ids.ShardID, f Fault) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.shards == nil {
@@ -64,7 +75,7 @@ func checkLogEpoch(l *log.Log, epoch ids.LeaderEpoch) error {
 }
 
 // observeOpen records the result of an attempt to open a shard's log.
-func (t *faultTable) observeOpen(id ids.ShardID, err error) {
+func (t *Faults) observeOpen(id ids.ShardID, err error) {
 	if err != nil && !vfs.IsExhausted(err) {
 		t.raise(id, FaultOffline)
 		return
@@ -76,25 +87,25 @@ func (t *faultTable) observeOpen(id ids.ShardID, err error) {
 	}
 }
 
-func (t *faultTable) remove(id ids.ShardID) {
+func (t *Faults) remove(id ids.ShardID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.shards, id)
 }
 
-func (t *faultTable) removeTopic(topic ids.TopicID) {
+func (t *Faults) removeTopic(topic ids.TopicID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	maps.DeleteFunc(t.shards, func(id ids.ShardID, _ Fault) bool { return id.Topic == topic })
 }
 
-func (b *Broker) registerFaultMetrics(reg prometheus.Registerer) {
+func (t *Faults) registerMetrics(reg prometheus.Registerer) {
 	for fault := FaultDamaged; fault <= FaultOffline; fault++ {
 		promauto.With(reg).NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "felix_broker_shard_faults", ConstLabels: prometheus.Labels{"fault": fault.String()},
 			Help: "Shards that need an operator, by fault: damaged, read_only or offline.",
 		}, func() (n float64) {
-			for _, f := range b.Faults() {
+			for _, f := range t.List() {
 				if f.Fault == fault {
 					n++
 				}
@@ -105,19 +116,19 @@ func (b *Broker) registerFaultMetrics(reg prometheus.Registerer) {
 }
 
 // Offline reports whether this node's replica of a shard cannot be opened.
-func (b *Broker) Offline(id ids.ShardID) bool {
-	b.faults.mu.RLock()
-	defer b.faults.mu.RUnlock()
-	return b.faults.shards[id] == FaultOffline
+func (t *Faults) Offline(id ids.ShardID) bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.shards[id] == FaultOffline
 }
 
-// Faults returns the faults of this node's shards, sorted by shard.
-func (b *Broker) Faults() []ShardFault {
+// List returns the faults of this node's shards, sorted by shard.
+func (t *Faults) List() []ShardFault {
 	faults := map[ids.ShardID]Fault{}
-	b.faults.mu.RLock()
-	maps.Copy(faults, b.faults.shards)
-	b.faults.mu.RUnlock()
-	for _, s := range b.registry.all() {
+	t.mu.RLock()
+	maps.Copy(faults, t.shards)
+	t.mu.RUnlock()
+	for _, s := range t.registry.all() {
 		if s.log != nil && s.log.Damaged() {
 			faults[s.id] = max(faults[s.id], FaultDamaged)
 		}
@@ -135,24 +146,17 @@ func (b *Broker) Faults() []ShardFault {
 	return out
 }
 
-// openMissing tries to open the shards that have synced records but were not found on disk, so that their loss is
-// reported at startup instead of at the first request.
-func (b *Broker) openMissing() {
-	for t := range b.Image().EachTopic {
-		for p := range int32(len(t.Partitions)) {
-			for id := t.Shard(p); id.Kind.Valid(); id.Kind++ {
-				if b.opts.Shared.Journal.Get(id).Mark > 0 {
-					_, _ = b.localShard(id) // open logs and records the failure
-				}
-			}
+// report asks the manager to repair the damaged replicas, and to rebuild those that have other faults. It
+// discards one only after the controller has confirmed that other replicas have its records.
+func (t *Faults) report() {
+	for _, f := range t.List() {
+		err := t.openFailures.get(f.Shard, time.Time{})
+		switch {
+		case errors.Is(err, errMetadataOutdated) || errors.Is(err, os.ErrPermission): // these leave the log intact
+		case f.Fault == FaultDamaged || errors.As(err, new(*log.CorruptionError)):
+			t.manager.RepairDamage(f.Shard)
+		case f.Fault != FaultOffline || err != nil: // otherwise the log has opened in the meantime
+			t.manager.MarkDamaged(f.Shard)
 		}
-	}
-}
-
-// retryFailedOpens retries the shards that failed to open for a reason that can be fixed while the node runs, such as
-// wrong permissions. Kafka clients do not trigger a retry, because they send no requests to an offline shard.
-func (b *Broker) retryFailedOpens() {
-	for _, id := range b.openFailures.retriable() {
-		_, _ = b.localShard(id) // open records the result
 	}
 }

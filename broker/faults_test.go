@@ -16,7 +16,7 @@ import (
 func (tb *testBroker) wantFault(t *testing.T, want Fault) {
 	t.Helper()
 	got := NoFault
-	for _, f := range tb.b.Faults() {
+	for _, f := range tb.b.Faults().List() {
 		got = f.Fault
 	}
 	if got != want {

@@ -25,7 +25,7 @@ import (
 // corrupt overwrites the last byte of a broker's segment.
 func (c *testCluster) corrupt(b ids.BrokerID) {
 	n := c.nodes[b]
-	f, err := n.mem.OpenFile(path.Join(n.b.shardDir(c.id), "00000000000000000000.log"), os.O_RDWR, 0)
+	f, err := n.mem.OpenFile(path.Join(n.b.files.shardDir(c.id), "00000000000000000000.log"), os.O_RDWR, 0)
 	c.must(err)
 	size, err := f.Size()
 	c.must(err)
@@ -186,13 +186,13 @@ func TestLeaderWithStalledSyncResignsAndRecovers(t *testing.T) {
 
 func TestDiskThatIsMostlyFrozenIsSlow(t *testing.T) {
 	for period, want := range map[int]bool{1: false, 8: true} { // in checks; the disk responds once in each period
-		b, checks := &Broker{logger: zap.NewNop()}, 0
-		b.opts.Cluster = &ClusterOptions{DiskStalled: func() bool { return checks%period != 0 }}
+		h, checks := &Health{logger: zap.NewNop()}, 0
+		h.cluster = &ClusterOptions{DiskStalled: func() bool { return checks%period != 0 }}
 		for ; checks < slowChecks; checks++ {
-			b.checkDisk()
+			h.checkDisk()
 		}
-		if b.DiskSlow() != want || b.DiskStalled() {
-			t.Errorf("period %d: slow = %t, stalled = %t", period, b.DiskSlow(), b.DiskStalled())
+		if h.DiskSlow() != want || h.DiskStalled() {
+			t.Errorf("period %d: slow = %t, stalled = %t", period, h.DiskSlow(), h.DiskStalled())
 		}
 	}
 }
@@ -225,11 +225,11 @@ func TestFailbackToAStallingDiskBacksOff(t *testing.T) {
 func TestBlockedManagerStopsLeaseRenewal(t *testing.T) {
 	stalled := true
 	var hung atomic.Bool
-	b := &Broker{logger: zap.NewNop(), manager: replica.NewManager(replica.ManagerOptions{})}
-	b.opts.Cluster = &ClusterOptions{DiskStalled: func() bool { return stalled }, OnHung: hung.Store}
+	h := &Health{logger: zap.NewNop(), manager: replica.NewManager(replica.ManagerOptions{})}
+	h.cluster = &ClusterOptions{DiskStalled: func() bool { return stalled }, OnHung: hung.Store}
 	synctest.Test(t, func(t *testing.T) {
 		for range stallChecks {
-			b.checkDisk() // with no tick in between
+			h.checkDisk() // with no tick in between
 		}
 		if !hung.Load() {
 			t.Error("clients stay connected")
@@ -237,9 +237,9 @@ func TestBlockedManagerStopsLeaseRenewal(t *testing.T) {
 		start := time.Now()
 		time.AfterFunc(time.Minute, func() {
 			stalled = false
-			b.checkDisk()
+			h.checkDisk()
 		})
-		if b.AwaitResponsive(t.Context()); time.Since(start) < time.Minute {
+		if h.AwaitResponsive(t.Context()); time.Since(start) < time.Minute {
 			t.Error("a hung node may renew its lease")
 		}
 	})

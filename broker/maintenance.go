@@ -5,7 +5,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 )
@@ -21,11 +20,7 @@ func (b *Broker) MaintainOnce(ctx context.Context) {
 // enforceRetention deletes expired segments. It also retries failed opens and the removal of deleted topics.
 func (b *Broker) enforceRetention(ctx context.Context) {
 	b.retryFailedOpens()
-	for key := range b.pendingRemovals.Range {
-		if id, ok := key.(ids.TopicID); ok {
-			b.removeFiles(id)
-		}
-	}
+	b.files.retryRemovals()
 	b.issueCleanups(ctx)
 	for _, s := range b.registry.all() {
 		if s.ring != nil {

@@ -2,9 +2,7 @@ package broker
 
 import (
 	"context"
-	"errors"
 	"math"
-	"os"
 	"time"
 
 	"go.uber.org/zap"
@@ -80,7 +78,7 @@ func (b *Broker) applyImage() {
 		}
 	})
 	b.warnInapplicableDefaults(previous.Defaults(), img.Defaults())
-	b.accounts.Refresh()
+	b.quotas.accounts.Refresh()
 	b.applied.Store(img)
 	b.host.MetadataChanged()
 	b.leaders.changed.Broadcast()
@@ -145,26 +143,10 @@ func (b *Broker) deleteTopic(t *metadata.Topic) {
 				zap.Int32("shard", s.id.Partition), zap.Error(err))
 		}
 	}
-	b.metrics.shardsFailed.Sub(float64(b.openFailures.removeTopic(t.ID)))
+	b.metrics.shardsFailed.Sub(float64(b.faults.openFailures.removeTopic(t.ID)))
 	b.faults.removeTopic(t.ID)
 	if t.Durable {
-		b.removeFiles(t.ID)
-	}
-}
-
-// removeFiles removes a deleted topic's remaining files. After a failure, the next retention pass or the next start
-// retries it.
-func (b *Broker) removeFiles(id ids.TopicID) {
-	b.pendingRemovals.Delete(id)
-	fs := b.opts.Shared.FS
-	if err := log.RemoveDir(fs, b.topicDir(id)); err != nil && !errors.Is(err, os.ErrNotExist) {
-		b.pendingRemovals.Store(id, nil)
-		b.logger.Error("failed to remove files of deleted topic", zap.Stringer("topic_id", id), zap.Error(err))
-		return
-	}
-	if err := b.opts.Shared.Journal.DeleteTopic(id); err != nil {
-		b.pendingRemovals.Store(id, nil)
-		b.logger.Error("failed to remove deleted topic from journal", zap.Stringer("topic_id", id), zap.Error(err))
+		b.files.removeTopic(t.ID)
 	}
 }
 

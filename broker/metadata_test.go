@@ -90,7 +90,7 @@ func TestTopicDeletedDuringStartupScan(t *testing.T) {
 	f.shared.FS = fs
 	topic := f.meta.addTopic(t, "orders", 1, nil)
 	f.append(t, f.shard(t, topic, 0), "a")
-	fs.hidden = f.b.topicDir(topic.ID)
+	fs.hidden = f.b.files.topicDir(topic.ID)
 	if err := f.b.openExisting(t.Context()); err != nil {
 		t.Error(err)
 	}
@@ -110,7 +110,7 @@ func TestTopicDeletionFailsWaitersAndRemovesFiles(t *testing.T) {
 	if err := <-notified; errcode.Of(err) != errcode.UnknownShard {
 		t.Errorf("waiter got %v, want UnknownShard", err)
 	}
-	if _, err := f.fs.Stat(f.b.topicDir(topic.ID)); err == nil {
+	if _, err := f.fs.Stat(f.b.files.topicDir(topic.ID)); err == nil {
 		t.Error("the topic's directory is still there")
 	}
 	if _, err := s.Append(AppendInput{

@@ -63,13 +63,13 @@ func TestMoveWaitsForPublishesAcknowledgedOnEnqueue(t *testing.T) {
 		c.converge()
 		n, s := c.leader()
 		c.await("the shard's write slot", func() bool {
-			return !s.mayLoseLeadership() && n.b.scheduler.TryBegin(&s.queue)
+			return !s.mayLoseLeadership() && n.b.writes.scheduler.TryBegin(&s.queue)
 		})
 		c.must((<-n.publish(t, s, OnAccept, "queued")).Err)
 		c.acked = append(c.acked, "queued")
 		c.startMove(2)
 		time.Sleep(10 * time.Second) // of fake time
-		n.b.scheduler.End(&s.queue)
+		n.b.writes.scheduler.End(&s.queue)
 		c.converge()
 	})
 }

@@ -1,11 +1,11 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
-	"path"
 	"time"
 
 	"go.uber.org/zap"
@@ -51,10 +51,10 @@ func (b *Broker) open(id ids.ShardID) (*localShard, error) {
 	s := &localShard{id: id, b: b}
 	if !t.Internal { // internal topics do not count against any tenant
 		s.tenant = b.metrics.tenant(t.Tenant)
-		s.quota = b.quotas.Limiter(t.Tenant, s.tenant.quota.delayed)
-		s.account = b.accounts.Account(metadata.Scope{Tenant: t.Tenant, Namespace: t.Namespace})
+		s.quota = b.quotas.tenants.Limiter(t.Tenant, s.tenant.quota.delayed)
+		s.account = b.quotas.accounts.Account(metadata.Scope{Tenant: t.Tenant, Namespace: t.Namespace})
 	}
-	b.scheduler.InitQueue(&s.queue, t.Tenant, t.Durable)
+	b.writes.scheduler.InitQueue(&s.queue, t.Tenant, t.Durable)
 	s.topic.Store(t)
 	if err := s.attach(t); err != nil {
 		return nil, err
@@ -84,7 +84,7 @@ func (s *localShard) attach(t *metadata.Topic) (err error) {
 		}
 		s.store, store = s.log, s.log
 	} else {
-		s.ring = s.b.newRing(t)
+		s.ring = s.b.rings.newRing(t)
 		s.store, store = s.ring, s.ring
 	}
 	if s.replica, err = s.b.manager.Attach(s.id, store, t.Durable && s.b.opts.CommitOnSync); err != nil {
@@ -99,12 +99,12 @@ func (s *localShard) attach(t *metadata.Topic) (err error) {
 // openLog sets s.log and records the outcome. After an error, the caller must close s.log if it is set.
 func (s *localShard) openLog() (err error) {
 	b, id := s.b, s.id
-	if err := b.openFailures.get(id, b.opts.Now()); err != nil {
+	if err := b.faults.openFailures.get(id, b.opts.Now()); err != nil {
 		return err
 	}
 	s.log, err = log.Open(log.Options{
-		Shared: b.opts.Shared, Dir: b.shardDir(id), Shard: id, Name: s.label(), Config: s.logConfig(),
-		OnDurable: s.onDurable, OnCorruption: b.damagePending.fire,
+		Shared: b.opts.Shared, Dir: b.files.shardDir(id), Shard: id, Name: s.label(), Config: s.logConfig(),
+		OnDurable: s.onDurable, OnCorruption: b.faults.pending.fire,
 		Replicated: func() bool { return len(s.assignment().Replicas) > 1 },
 	})
 	if err == nil {
@@ -114,15 +114,15 @@ func (s *localShard) openLog() (err error) {
 	if err != nil {
 		b.metrics.openFailures.Inc()
 		openErr := errcode.Newf(errcode.StorageFailed, "open: %w", err)
-		if b.openFailures.add(id, openErr, b.opts.Now()) {
+		if b.faults.openFailures.add(id, openErr, b.opts.Now()) {
 			b.metrics.shardsFailed.Inc()
 			b.logger.Error("failed to open shard", zap.String("stream", s.streamName()), zap.Int32("shard", id.Partition),
 				zap.Duration("retry_after", openRetryDelay(err)), zap.Error(err))
 		}
-		b.damagePending.fire()
+		b.faults.pending.fire()
 		return openErr
 	}
-	if b.openFailures.remove(id) {
+	if b.faults.openFailures.remove(id) {
 		b.metrics.shardsFailed.Dec()
 		b.logger.Info("shard opened after failures", zap.String("stream", s.streamName()),
 			zap.Int32("shard", id.Partition))
@@ -153,16 +153,32 @@ func newRingPool(memory *budget.Budget) *ringPool {
 	return p
 }
 
+// rings creates the stores of ephemeral shards and holds their memory.
+type rings struct {
+	opts            *Options
+	streams, caches *ringPool
+}
+
+func newRings(opts *Options) rings {
+	memory := opts.Memory.ShareOr(budget.EphemeralStreams, cmp.Or(opts.RingBudget, ring.DefaultBudget))
+	return rings{
+		opts: opts,
+		// An in-memory cache keeps its entries elsewhere, so its rings must not compete with them for idle memory.
+		caches:  newRingPool(memory.Child(memory.Guarantee() / 2)),
+		streams: newRingPool(memory.Child(budget.Unlimited)),
+	}
+}
+
 // newRing returns the in-memory store for a shard of the ephemeral topic t.
-func (b *Broker) newRing(t *metadata.Topic) *ring.Ring {
-	pool := b.streamRings
+func (r *rings) newRing(t *metadata.Topic) *ring.Ring {
+	pool := r.streams
 	if t.StoresCache() {
-		pool = b.cacheRings
+		pool = r.caches
 	}
 	return ring.New(ring.Options{
-		Batches: b.opts.RingBatches, Bytes: b.opts.RingBytes, Pool: b.opts.Shared.Pool, Now: b.opts.Now,
-		Producers: b.opts.Shared.MaxProducers, ProducerBatches: b.opts.Shared.ProducerBatches,
-		ProducerExpiry: b.opts.Shared.ProducerExpiry, ProducerMemory: b.opts.Memory.Share(budget.Producers),
+		Batches: r.opts.RingBatches, Bytes: r.opts.RingBytes, Pool: r.opts.Shared.Pool, Now: r.opts.Now,
+		Producers: r.opts.Shared.MaxProducers, ProducerBatches: r.opts.Shared.ProducerBatches,
+		ProducerExpiry: r.opts.Shared.ProducerExpiry, ProducerMemory: r.opts.Memory.Share(budget.Producers),
 		Budget: pool.memory, Evictor: &pool.evictor,
 	})
 }
@@ -174,12 +190,6 @@ func (s *localShard) streamName() string {
 
 // label returns "tenant/namespace/stream/partition", for logs and errors.
 func (s *localShard) label() string { return s.streamName() + "/" + s.id.DirName() }
-
-func (b *Broker) topicDir(id ids.TopicID) string { return path.Join(b.opts.Dir, id.String()) }
-
-func (b *Broker) shardDir(id ids.ShardID) string {
-	return path.Join(b.topicDir(id.Topic), id.DirName())
-}
 
 // openExisting opens every shard that has a directory on disk, Options.OpenWorkers at a time.
 func (b *Broker) openExisting(ctx context.Context) error {
@@ -199,19 +209,19 @@ func (b *Broker) openExisting(ctx context.Context) error {
 	for _, entry := range topics {
 		id, err := ids.ParseTopicID(entry.Name)
 		if err != nil {
-			b.finishRemoval(entry.Name)
+			b.files.finishRemoval(entry.Name)
 			continue // not a topic directory
 		}
 		if img.TopicByID(id) == nil {
-			b.handleOrphan(img, id)
+			b.files.handleOrphan(img, id)
 			continue
 		}
-		parts, err := fs.ReadDir(b.topicDir(id))
+		parts, err := fs.ReadDir(b.files.topicDir(id))
 		if errors.Is(err, os.ErrNotExist) {
 			continue // the topic was deleted concurrently
 		}
 		if err != nil {
-			return fmt.Errorf("list %s: %w", b.topicDir(id), err)
+			return fmt.Errorf("list %s: %w", b.files.topicDir(id), err)
 		}
 		for _, entry := range parts {
 			shard, ok := ids.ParseShardDir(id, entry.Name)
@@ -238,24 +248,24 @@ func (b *Broker) openExisting(ctx context.Context) error {
 	return errors.Join(err, ctx.Err())
 }
 
-// finishRemoval deletes the directory name if it is left over from an interrupted topic deletion. A failure is
-// retried at the next start.
-func (b *Broker) finishRemoval(name string) {
-	if !log.IsRemoved(name) {
-		return
-	}
-	if err := b.opts.Shared.FS.RemoveAll(path.Join(b.opts.Dir, name)); err != nil {
-		b.logger.Error("failed to remove files of deleted topic", zap.String("directory", name), zap.Error(err))
+// openMissing tries to open the shards that have synced records but were not found on disk, so that their loss is
+// reported at startup instead of at the first request.
+func (b *Broker) openMissing() {
+	for t := range b.Image().EachTopic {
+		for p := range int32(len(t.Partitions)) {
+			for id := t.Shard(p); id.Kind.Valid(); id.Kind++ {
+				if b.opts.Shared.Journal.Get(id).Mark > 0 {
+					_, _ = b.localShard(id) // open logs and records the failure
+				}
+			}
+		}
 	}
 }
 
-// handleOrphan handles a topic directory that is not in the metadata. It removes the directory if the topic is known
-// to be deleted, and otherwise keeps it and logs a warning.
-func (b *Broker) handleOrphan(img *metadata.Image, id ids.TopicID) {
-	if img.WasDeleted(id) {
-		b.removeFiles(id)
-		return
+// retryFailedOpens retries the shards that failed to open for a reason that can be fixed while the node runs, such as
+// wrong permissions. Kafka clients do not trigger a retry, because they send no requests to an offline shard.
+func (b *Broker) retryFailedOpens() {
+	for _, id := range b.faults.openFailures.retriable() {
+		_, _ = b.localShard(id) // open records the result
 	}
-	b.metrics.orphans.Inc()
-	b.logger.Warn("keeping files of unknown topic", zap.Stringer("topic_id", id))
 }

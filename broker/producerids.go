@@ -22,9 +22,11 @@ const (
 // producerIDBlockSize is the number of producer IDs reserved from the controller at a time.
 const producerIDBlockSize = 1000
 
-// producerIDAllocator allocates IDs from a block reserved for this node. IDs still unused at shutdown are discarded,
-// so none is issued twice.
-type producerIDAllocator struct {
+// ProducerIDs allocates IDs from a block reserved for this node. IDs still unused at shutdown are discarded,
+// so none is issued twice. It is safe for concurrent use.
+type ProducerIDs struct {
+	metadata Metadata
+
 	mu         sync.Mutex
 	next       int64         // guarded by mu
 	end        int64         // guarded by mu; exclusive
@@ -33,8 +35,7 @@ type producerIDAllocator struct {
 
 // AllocateProducerID returns a producer ID that is unique in the cluster. It contacts the controller only when the
 // local block is used up, and then returns any error from Metadata.Propose or ctx.
-func (b *Broker) AllocateProducerID(ctx context.Context) (int64, error) {
-	p := &b.producerIDs
+func (p *ProducerIDs) AllocateProducerID(ctx context.Context) (int64, error) {
 	for {
 		p.mu.Lock()
 		if p.next < p.end {
@@ -49,7 +50,7 @@ func (b *Broker) AllocateProducerID(ctx context.Context) (int64, error) {
 		}
 		p.mu.Unlock()
 		if wait == nil {
-			if err := b.refillProducerIDs(ctx); err != nil {
+			if err := p.refill(ctx); err != nil {
 				return 0, err
 			}
 			continue
@@ -64,8 +65,8 @@ func (b *Broker) AllocateProducerID(ctx context.Context) (int64, error) {
 
 // AllocateNativeProducer is like AllocateProducerID, but returns a native producer ID that only the caller's
 // principal may use.
-func (b *Broker) AllocateNativeProducer(ctx context.Context, caller *Caller) (uint64, error) {
-	n, err := b.AllocateProducerID(ctx)
+func (p *ProducerIDs) AllocateNativeProducer(ctx context.Context, caller *Caller) (uint64, error) {
+	n, err := p.AllocateProducerID(ctx)
 	switch {
 	case err != nil:
 		return 0, err
@@ -94,10 +95,9 @@ func ownerHash(caller *Caller) uint64 {
 	return binary.BigEndian.Uint64(sum[:]) >> (64 - ownerHashBits)
 }
 
-// refillProducerIDs reserves a new block of IDs from the controller. The caller must have set refillDone.
-func (b *Broker) refillProducerIDs(ctx context.Context) error {
-	p := &b.producerIDs
-	res, err := b.opts.Metadata.Propose(ctx, metadata.AllocateProducerIDs{Count: producerIDBlockSize})
+// refill reserves a new block of IDs from the controller. The caller must have set refillDone.
+func (p *ProducerIDs) refill(ctx context.Context) error {
+	res, err := p.metadata.Propose(ctx, metadata.AllocateProducerIDs{Count: producerIDBlockSize})
 	if err == nil {
 		err = res.Err
 	}

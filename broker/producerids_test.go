@@ -44,7 +44,7 @@ func TestProducerBelongsToItsPrincipal(t *testing.T) {
 	seen := map[uint64]bool{}
 	for i, c := range callers {
 		for range 2 {
-			id, err := tb.b.AllocateNativeProducer(t.Context(), c)
+			id, err := tb.b.ProducerIDs().AllocateNativeProducer(t.Context(), c)
 			if err != nil || id>>62 != 1 || seen[id] {
 				t.Fatalf("%x, %v", id, err)
 			}
@@ -85,7 +85,7 @@ func TestProducerIDsAreNeverRepeated(t *testing.T) {
 	for range workers {
 		wg.Go(func() {
 			for range each {
-				id, err := f.b.AllocateProducerID(t.Context())
+				id, err := f.b.ProducerIDs().AllocateProducerID(t.Context())
 				if err != nil {
 					t.Error(err)
 					return
@@ -103,9 +103,8 @@ func TestProducerIDsAreNeverRepeated(t *testing.T) {
 	if next := f.b.Image().NextProducerID(); next != 6000 {
 		t.Errorf("reserved %d ids for %d allocations, want 6000", next, workers*each)
 	}
-	other := newAdminFixture(t, nil)
-	other.b.opts.Metadata = f.b.opts.Metadata // a second node of the cluster
-	if id, err := other.b.AllocateProducerID(t.Context()); err != nil || seen[id] {
+	other := &ProducerIDs{metadata: f.b.opts.Metadata} // a second node of the cluster
+	if id, err := other.AllocateProducerID(t.Context()); err != nil || seen[id] {
 		t.Errorf("second node allocated id %d, %v; want an unused id", id, err)
 	}
 }

@@ -182,7 +182,7 @@ func (s *projectionSim) startProcess(id ids.BrokerID) {
 		}),
 		caches: cache.NewStore(cache.StoreOptions{
 			Host: b.Projections(), Tenant: func(ids.TopicID) string { return "t" },
-			DiskFull: b.DiskFull, MaxValueBytes: 100, Memory: budget.New(1 << 28), EvictableMemory: budget.New(1 << 28),
+			DiskFull: b.Health().DiskFull, MaxValueBytes: 100, Memory: budget.New(1 << 28), EvictableMemory: budget.New(1 << 28),
 			Logger: zap.NewNop(), Now: now, UniqueVersions: func() bool { return true },
 		}),
 		queues: queue.New(queue.Options{

@@ -98,7 +98,7 @@ func (b *Broker) Publish(p *Publication) {
 		p.finish(err)
 		return
 	}
-	b.admit(p)
+	b.writes.admit(p)
 }
 
 // CountRejected adds a publish that the front end rejected for lack of capacity to the queue-full metrics.

@@ -305,7 +305,7 @@ func TestConcurrentPublishersInRealTime(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	tb.b.scheduler.Close(t.Context(), nil) // wait for queued OnAccept publishes
+	tb.b.writes.scheduler.Close(t.Context(), nil) // wait for queued OnAccept publishes
 	s.check(t)
 }
 

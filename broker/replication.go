@@ -3,6 +3,7 @@ package broker
 import (
 	"cmp"
 	"context"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -87,30 +88,45 @@ func (b *Broker) startReplication(ctx context.Context) {
 	for range diskWorkers {
 		b.wg.Go(func() { b.jobsPending.serve(ctx, b.manager.RunJob) })
 	}
-	b.wg.Go(func() { b.proposalsPending.serve(ctx, func() bool { return b.propose(ctx) }) })
+	p := &proposer{
+		self: b.opts.Self, manager: b.manager, metadata: b.opts.Metadata, applyImage: b.applyImage,
+		failed: &b.health.proposalFailed, metrics: b.metrics, logger: b.logger,
+	}
+	b.wg.Go(func() { b.proposalsPending.serve(ctx, func() bool { return p.propose(ctx) }) })
 	if b.transport != nil {
 		b.wg.Go(func() { b.transport.Run(ctx) })
-		b.wg.Go(func() { await.Every(ctx, replica.TickInterval, b.tick) })
-		b.wg.Go(func() { await.Every(ctx, diskCheckInterval, b.checkDisk) })
-		b.wg.Go(func() { await.Every(ctx, repairInterval, b.reportFaults) })
-		b.wg.Go(func() { b.damagePending.serve(ctx, func() bool { b.reportFaults(); return false }) })
-		b.wg.Go(func() { await.Every(ctx, summaryInterval, b.summarize) })
+		b.wg.Go(func() { await.Every(ctx, replica.TickInterval, b.health.tick) })
+		b.wg.Go(func() { await.Every(ctx, diskCheckInterval, b.health.checkDisk) })
+		b.wg.Go(func() { await.Every(ctx, repairInterval, b.faults.report) })
+		b.wg.Go(func() { b.faults.pending.serve(ctx, func() bool { b.faults.report(); return false }) })
+		b.wg.Go(func() { await.Every(ctx, summaryInterval, b.status.summarize) })
 	}
+}
+
+// proposer submits the manager's changes of shard assignments to the controller.
+type proposer struct {
+	self       ids.BrokerID
+	manager    *replica.Manager
+	metadata   Metadata
+	applyImage func()
+	failed     *atomic.Bool // Health.proposalFailed
+	metrics    *metrics
+	logger     *zap.Logger
 }
 
 // propose submits the manager's pending proposals and reports whether there were any. Those that arise in the meantime
 // form the next batch. The manager repeats a proposal that had no effect.
-func (b *Broker) propose(ctx context.Context) bool {
-	changes, lost := b.manager.Proposals()
+func (p *proposer) propose(ctx context.Context) bool {
+	changes, lost := p.manager.Proposals()
 	if len(changes) > 0 {
-		b.submit(ctx, metadata.AlterPartitions{Broker: b.opts.Self, Changes: changes})
+		p.submit(ctx, metadata.AlterPartitions{Broker: p.self, Changes: changes})
 	}
 	if len(lost) > 0 {
-		results := b.submit(ctx, metadata.ReportLostReplicas{Broker: b.opts.Self, Shards: lost})
+		results := p.submit(ctx, metadata.ReportLostReplicas{Broker: p.self, Shards: lost})
 		for i, id := range lost {
 			if i < len(results) && results[i].Err == nil {
-				b.metrics.rebuilds.Inc()
-				b.manager.Discard(id)
+				p.metrics.rebuilds.Inc()
+				p.manager.Discard(id)
 			}
 		}
 	}
@@ -118,42 +134,18 @@ func (b *Broker) propose(ctx context.Context) bool {
 }
 
 // submit proposes cmd and applies the resulting image. It returns nil if the outcome is unknown.
-func (b *Broker) submit(ctx context.Context, cmd metadata.Command) []metadata.ItemResult {
+func (p *proposer) submit(ctx context.Context, cmd metadata.Command) []metadata.ItemResult {
 	ctx, cancel := context.WithTimeout(ctx, proposalTimeout)
 	defer cancel()
-	res, err := b.opts.Metadata.Propose(ctx, cmd)
-	b.health.proposalFailed.Store(err != nil)
+	res, err := p.metadata.Propose(ctx, cmd)
+	p.failed.Store(err != nil)
 	if err = cmp.Or(err, res.Err); err != nil {
-		b.metrics.proposalFailures.Inc()
-		b.logger.Debug("cannot update shard assignments", zap.Error(err))
+		p.metrics.proposalFailures.Inc()
+		p.logger.Debug("cannot update shard assignments", zap.Error(err))
 		return nil
 	}
-	b.applyImage()
+	p.applyImage()
 	return res.Items
-}
-
-// handoverPatience is how long HandOver waits without progress, as happens when the controllers have no majority.
-const handoverPatience = 5 * time.Second
-
-// HandOver moves the leadership of this node's shards to other replicas, in preparation for Close. The node keeps
-// replicating. It returns the number of shards that have a successor but did not move in time.
-func (b *Broker) HandOver(ctx context.Context) (remaining int) {
-	b.health.draining.Store(true)
-	b.publishHealth()
-	poll := time.NewTicker(replica.TickInterval / 10)
-	defer poll.Stop()
-	fewest, progress := b.manager.PendingHandovers(), time.Now()
-	for remaining = fewest; remaining > 0 && time.Since(progress) < handoverPatience; {
-		select {
-		case <-ctx.Done():
-			return remaining
-		case <-poll.C:
-		}
-		if remaining = b.manager.PendingHandovers(); remaining < fewest {
-			fewest, progress = remaining, time.Now()
-		}
-	}
-	return remaining
 }
 
 // isReplicated reports whether a shard has, or is about to have, a copy on another node.

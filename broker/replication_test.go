@@ -88,12 +88,12 @@ func TestLeaderWithoutPeersReportsTheCause(t *testing.T) {
 		if !errors.Is(err, ErrNoMajority) || !n.b.Leaders().Isolated() {
 			t.Errorf("got %v, isolated = %t", err, n.b.Leaders().Isolated())
 		}
-		if time.Sleep(2 * summaryInterval); n.b.Replication().Stuck == 0 {
+		if time.Sleep(2 * summaryInterval); n.b.Status().Replication().Stuck == 0 {
 			t.Error("the summary omits the shard")
 		}
 		c.network.Heal(nodeID(1))
 		c.converge()
-		if time.Sleep(summaryInterval); n.b.Replication().Stuck != 0 {
+		if time.Sleep(summaryInterval); n.b.Status().Replication().Stuck != 0 {
 			t.Error("the summary still has the shard")
 		}
 	})
@@ -102,7 +102,7 @@ func TestLeaderWithoutPeersReportsTheCause(t *testing.T) {
 func TestHandOverFailsNoWrite(t *testing.T) {
 	runClusters(t, func(t *testing.T, c *testCluster) {
 		remaining := make(chan int)
-		go func() { remaining <- c.nodes[1].b.HandOver(t.Context()) }()
+		go func() { remaining <- c.nodes[1].b.Health().HandOver(t.Context()) }()
 		for range 20 {
 			c.write()
 		}
@@ -174,8 +174,8 @@ func TestIsolatedLeaderAcknowledgesNothing(t *testing.T) {
 		if err := (<-first).Err; errcode.Of(err) != errcode.QuorumTimeout {
 			t.Errorf("without a majority: %v", err)
 		}
-		if f := n.b.Replicas()[0].Followers[0]; f.Lag != 1 || f.Reason != "unreachable" || n.b.Replication().MaxLag != 1 {
-			t.Errorf("follower %+v, summary %+v", f, n.b.Replication())
+		if f := n.b.Status().Replicas()[0].Followers[0]; f.Lag != 1 || f.Reason != "unreachable" || n.b.Status().Replication().MaxLag != 1 {
+			t.Errorf("follower %+v, summary %+v", f, n.b.Status().Replication())
 		}
 		time.Sleep(time.Second)
 		if err := (<-n.publish(t, s, OnCommit, "uncertain")).Err; errcode.Of(err) != errcode.LeadershipLost {

@@ -26,63 +26,68 @@ const (
 	minScrubRead = 64 << 10
 )
 
-// scrubState is the progress of the background scrub.
-type scrubState struct {
+// scrubber verifies the logs in the background.
+type scrubber struct {
+	registry       *registry
+	bytesPerSecond int64
+	now            func() time.Time
+	logger         *zap.Logger
+
 	total, done atomic.Int64 // bytes of the current pass
 	completed   atomic.Int64 // when the last pass ended, or the broker was created; Unix nanoseconds
 	bytes       prometheus.Counter
 	passes      prometheus.Counter
 }
 
-func (b *Broker) registerScrubMetrics(reg prometheus.Registerer) {
+func (sc *scrubber) registerMetrics(reg prometheus.Registerer) {
 	const prefix = "felix_broker_scrub_"
-	f, st := promauto.With(reg), &b.scrub
-	st.completed.Store(b.opts.Now().UnixNano())
-	st.bytes = f.NewCounter(prometheus.CounterOpts{Name: prefix + "bytes_total", Help: "Bytes read by the scrub."})
-	st.passes = f.NewCounter(prometheus.CounterOpts{
+	f := promauto.With(reg)
+	sc.completed.Store(sc.now().UnixNano())
+	sc.bytes = f.NewCounter(prometheus.CounterOpts{Name: prefix + "bytes_total", Help: "Bytes read by the scrub."})
+	sc.passes = f.NewCounter(prometheus.CounterOpts{
 		Name: prefix + "passes_total", Help: "Scrub passes that have checked every replica of this node.",
 	})
 	f.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: prefix + "progress_ratio", Help: "Fraction of the latest scrub pass that is done, from 0 to 1.",
-	}, func() float64 { return min(1, float64(st.done.Load())/float64(max(1, st.total.Load()))) })
+	}, func() float64 { return min(1, float64(sc.done.Load())/float64(max(1, sc.total.Load()))) })
 	f.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: prefix + "age_seconds", Help: "Time since the last complete scrub pass, or since startup if there was none.",
-	}, func() float64 { return b.opts.Now().Sub(time.Unix(0, st.completed.Load())).Seconds() })
+	}, func() float64 { return sc.now().Sub(time.Unix(0, sc.completed.Load())).Seconds() })
 }
 
-// runScrub repeats scrubOnce until ctx is done.
-func (b *Broker) runScrub(ctx context.Context) {
+// run repeats scrubOnce until ctx is done.
+func (sc *scrubber) run(ctx context.Context) {
 	for pause := scrubDelay; ; {
 		if await.Sleep(ctx, pause) != nil {
 			return
 		}
 		start := time.Now()
-		b.scrubOnce(ctx)
+		sc.scrubOnce(ctx)
 		pause = min(max(scrubIdleFactor*time.Since(start), minScrubPause), maxScrubPause)
 	}
 }
 
 // scrubOnce verifies every log of this node at Options.ScrubBytesPerSecond. Every log that has files is either open
 // or already reported as a fault.
-func (b *Broker) scrubOnce(ctx context.Context) {
-	st, limiter := &b.scrub, rate.NewLimiter(rate.Limit(b.opts.ScrubBytesPerSecond), minScrubRead)
+func (sc *scrubber) scrubOnce(ctx context.Context) {
+	limiter := rate.NewLimiter(rate.Limit(sc.bytesPerSecond), minScrubRead)
 	pace := func(n int) (err error) {
 		for left := n; left > 0 && err == nil; left -= minScrubRead {
 			err = limiter.WaitN(ctx, minScrubRead)
 		}
-		st.bytes.Add(float64(n))
-		st.done.Add(int64(n))
+		sc.bytes.Add(float64(n))
+		sc.done.Add(int64(n))
 		return err
 	}
-	shards := slices.DeleteFunc(b.registry.all(), func(s *localShard) bool { return s.log == nil })
+	shards := slices.DeleteFunc(sc.registry.all(), func(s *localShard) bool { return s.log == nil })
 	// In a fixed order, a node that restarts often would never reach its last logs.
 	rand.Shuffle(len(shards), func(i, j int) { shards[i], shards[j] = shards[j], shards[i] })
 	var total int64
 	for _, s := range shards {
 		total += s.log.Bounds().SizeBytes
 	}
-	st.done.Store(0)
-	st.total.Store(max(1, total))
+	sc.done.Store(0)
+	sc.total.Store(max(1, total))
 	complete := true
 	for _, s := range shards {
 		err := s.log.Scrub(pace)
@@ -91,12 +96,12 @@ func (b *Broker) scrubOnce(ctx context.Context) {
 		}
 		if err != nil {
 			complete = false
-			b.logger.Warn("failed to scrub a log; the next pass tries again", zap.String("log", s.label()), zap.Error(err))
+			sc.logger.Warn("failed to scrub a log; the next pass tries again", zap.String("log", s.label()), zap.Error(err))
 		}
 	}
-	st.done.Store(st.total.Load())
+	sc.done.Store(sc.total.Load())
 	if complete {
-		st.completed.Store(b.opts.Now().UnixNano())
-		st.passes.Inc()
+		sc.completed.Store(sc.now().UnixNano())
+		sc.passes.Inc()
 	}
 }

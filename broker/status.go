@@ -3,6 +3,7 @@ package broker
 import (
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -12,6 +13,14 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica"
 )
+
+// Status reports the state of this node's replicas. It is safe for concurrent use.
+type Status struct {
+	manager  *replica.Manager
+	registry *registry
+	logger   *zap.Logger
+	summary  atomic.Pointer[ReplicationSummary]
+}
 
 // ReplicaStatus describes this node's replica of a shard.
 type ReplicaStatus struct {
@@ -35,9 +44,9 @@ type FollowerStatus struct {
 }
 
 // Replicas returns the status of the shards that this node leads and of its other open replicas, sorted by shard.
-func (b *Broker) Replicas() []ReplicaStatus {
+func (st *Status) Replicas() []ReplicaStatus {
 	replicas := map[ids.ShardID]ReplicaStatus{}
-	for _, led := range b.manager.Status() {
+	for _, led := range st.manager.Status() {
 		r := ReplicaStatus{
 			Shard: led.Shard, Epoch: led.Epoch, Leader: true, Serving: led.Reason == "", Reason: string(led.Reason),
 			End: led.End, HighWatermark: led.HighWatermark, MoveStalled: led.MoveStalled,
@@ -47,7 +56,7 @@ func (b *Broker) Replicas() []ReplicaStatus {
 		}
 		replicas[r.Shard] = r
 	}
-	for _, s := range b.registry.all() {
+	for _, s := range st.registry.all() {
 		if s.id.Kind != ids.RecordLog || !s.Durable() {
 			continue
 		}
@@ -78,12 +87,12 @@ type ReplicationSummary struct {
 const summaryInterval = 5 * time.Second
 
 // Replication returns a summary that is a few seconds old. It does not block, even if the disk is hung.
-func (b *Broker) Replication() ReplicationSummary { return *b.summary.Load() }
+func (st *Status) Replication() ReplicationSummary { return *st.summary.Load() }
 
 // summarize updates the result of Replication.
-func (b *Broker) summarize() {
-	sum, previous := ReplicationSummary{waiting: map[ids.ShardID]bool{}}, b.summary.Load()
-	for _, led := range b.manager.Status() {
+func (st *Status) summarize() {
+	sum, previous := ReplicationSummary{waiting: map[ids.ShardID]bool{}}, st.summary.Load()
+	for _, led := range st.manager.Status() {
 		if led.Reason != "" && led.Reason != replica.ReasonHandover {
 			sum.waiting[led.Shard] = true
 			if previous.waiting[led.Shard] {
@@ -106,15 +115,15 @@ func (b *Broker) summarize() {
 			}
 		}
 	}
-	b.summary.Store(&sum)
+	st.summary.Store(&sum)
 	if sum.StalledMoves > 0 && previous.StalledMoves == 0 {
-		b.logger.Warn("shard moves are stalled; see felixctl placement moves", zap.Int64("moves", sum.StalledMoves))
+		st.logger.Warn("shard moves are stalled; see felixctl placement moves", zap.Int64("moves", sum.StalledMoves))
 	}
 }
 
-func (b *Broker) registerReplicationMetrics(reg prometheus.Registerer) {
+func (st *Status) registerMetrics(reg prometheus.Registerer) {
 	const prefix = "felix_broker_replication_"
-	f, stats := promauto.With(reg), b.manager.Stats
+	f, stats := promauto.With(reg), st.manager.Stats
 	gauge := func(name, help string, value func() int64) {
 		f.NewGaugeFunc(prometheus.GaugeOpts{Name: prefix + name, Help: help}, func() float64 { return float64(value()) })
 	}
@@ -123,21 +132,21 @@ func (b *Broker) registerReplicationMetrics(reg prometheus.Registerer) {
 			func() float64 { return float64(value()) })
 	}
 	gauge("lag_records", "Largest lag of any follower of the shards that this node leads.",
-		func() int64 { return b.Replication().MaxLag })
+		func() int64 { return st.Replication().MaxLag })
 	gauge("halted", "Followers that stopped because their committed records differ from this leader's.",
-		func() int64 { return b.Replication().Halted })
+		func() int64 { return st.Replication().Halted })
 	gauge("rebuilding", "Followers that have lost records and are copying them from this leader.",
-		func() int64 { return b.Replication().Rebuilding })
+		func() int64 { return st.Replication().Rebuilding })
 	gauge("shards_not_serving", "Shards that this node leads but cannot serve.",
-		func() int64 { return b.Replication().NotServing })
+		func() int64 { return st.Replication().NotServing })
 	gauge("stalled_moves", "Moves of the shards that this node leads that have made no progress for ten seconds.",
-		func() int64 { return b.Replication().StalledMoves })
+		func() int64 { return st.Replication().StalledMoves })
 	gauge("failback_delay_seconds", "Time until leadership may return to this node after a stalled disk or network.",
-		func() int64 { return int64(b.manager.FailbackDelay().Seconds()) })
+		func() int64 { return int64(st.manager.FailbackDelay().Seconds()) })
 	counter("terms", "Terms of replicated shards that this node started.", func() int64 { return stats().Terms })
 	counter("handovers", "Leaderships that this node handed over.", func() int64 { return stats().Handovers })
 	counter("copied_bytes", "Bytes that this node sent to the new replicas of moving shards.",
-		b.manager.CopiedBytes)
+		st.manager.CopiedBytes)
 	counter("fetches", "Requests for records that this node lacked as a new leader.",
 		func() int64 { return stats().Fetches })
 	counter("truncations", "Times that a log was truncated to match its leader's.",

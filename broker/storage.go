@@ -2,7 +2,6 @@ package broker
 
 import (
 	"errors"
-	"os"
 
 	"go.uber.org/zap"
 
@@ -13,18 +12,8 @@ import (
 // storage adapts a Broker to replica.Storage without adding methods to the public type.
 type storage Broker
 
-// Exists reports whether a log has files, or had them according to the journal.
-func (st *storage) Exists(id ids.ShardID) bool {
-	b := (*Broker)(st)
-	if b.opts.Shared.Journal.Get(id).Mark > 0 {
-		return true
-	}
-	_, err := b.opts.Shared.FS.Stat(b.shardDir(id))
-	return !errors.Is(err, os.ErrNotExist)
-}
-
-// HasLog reports whether this node has ever written to its copy of a log. It does not open the log.
-func (b *Broker) HasLog(id ids.ShardID) bool { return (*storage)(b).Exists(id) }
+// Exists reports whether a log has files, or had them.
+func (st *storage) Exists(id ids.ShardID) bool { return st.files.HasLog(id) }
 
 // Open opens a log and attaches it to the manager.
 func (st *storage) Open(id ids.ShardID) error {
@@ -34,14 +23,14 @@ func (st *storage) Open(id ids.ShardID) error {
 
 // Reopen opens a log that has been repaired.
 func (st *storage) Reopen(id ids.ShardID) error {
-	st.openFailures.expire(id)
+	st.faults.openFailures.expire(id)
 	return st.Open(id)
 }
 
 // LogOptions describes a log, which need not be open.
 func (st *storage) LogOptions(id ids.ShardID) log.Options {
 	b := (*Broker)(st)
-	opts := log.Options{Shared: b.opts.Shared, Dir: b.shardDir(id), Shard: id, Name: id.String()}
+	opts := log.Options{Shared: b.opts.Shared, Dir: b.files.shardDir(id), Shard: id, Name: id.String()}
 	if t := b.Image().TopicByID(id.Topic); t != nil {
 		opts.Config = LogConfig(t, id.Kind)
 	}
@@ -66,15 +55,15 @@ func (b *Broker) drop(id ids.ShardID) error {
 		err = s.log.Drop()
 	case s != nil:
 		err = s.ring.Delete()
-	case (*storage)(b).Exists(id):
+	case b.files.HasLog(id):
 		if err = b.opts.Shared.Journal.Drop(id); err == nil {
-			err = b.opts.Shared.FS.RemoveAll(b.shardDir(id))
+			err = b.opts.Shared.FS.RemoveAll(b.files.shardDir(id))
 		}
 	}
 	if err != nil {
 		return err
 	}
-	if b.openFailures.remove(id) {
+	if b.faults.openFailures.remove(id) {
 		b.metrics.shardsFailed.Dec()
 	}
 	b.faults.remove(id)

@@ -2,8 +2,6 @@ package broker
 
 import (
 	"context"
-	"sync"
-	"time"
 )
 
 // trigger wakes as many worker goroutines as its capacity.

@@ -14,13 +14,10 @@ const maxTombstoneBytes = 1 << 10
 // Account enforces the quotas of a namespace and its tenant.
 type Account = quota.Account
 
-// Accounts returns the enforcer of the tenant and namespace quotas.
-func (b *Broker) Accounts() *quota.Accounts { return b.accounts }
-
 // MeasureUsage adds this node's subscriptions, and the size of the stream shards that it leads, to the tenants in
 // report.
 func (b *Broker) MeasureUsage(report metadata.UsageReport) {
-	b.accounts.CountSubscriptions(report)
+	b.quotas.accounts.CountSubscriptions(report)
 	for _, s := range b.registry.all() {
 		t := s.Topic()
 		usage := report[t.Tenant]
@@ -62,5 +59,5 @@ func (s *Shard) checkStorage(h recordbatch.Header, batch []byte) error {
 	if h.Codec() == recordbatch.CodecNone {
 		return check(len(batch))
 	}
-	return s.b.decompress.run(h.Codec(), batch, s.b.opts.MaxDecodedBytes, check)
+	return s.b.writes.decompress.run(h.Codec(), batch, s.b.opts.MaxDecodedBytes, check)
 }

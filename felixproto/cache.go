@@ -150,7 +150,7 @@ func (sess *session) discoverCacheTopic(ctx context.Context, scope wire.CacheSco
 	}
 	b, allowed := sess.c.s.opts.Broker, sess.identity.Grants.AllowedAnyCacheKey
 	if allowed(auth.CacheRead, c.Tenant, c.Namespace, c.Name) || allowed(auth.CacheWrite, c.Tenant, c.Namespace, c.Name) {
-		return b.CacheTopic(ctx, sess.caller, c)
+		return b.Admin().CacheTopic(ctx, sess.caller, c)
 	}
 	if topic := b.Image().TopicByID(c.ID); topic != nil {
 		return topic, nil
@@ -169,5 +169,5 @@ func (sess *session) cacheTopic(ctx context.Context, scope wire.CacheScope) (*me
 	if c == nil {
 		return nil, errNoCache
 	}
-	return sess.c.s.opts.Broker.CacheTopic(ctx, sess.caller, c)
+	return sess.c.s.opts.Broker.Admin().CacheTopic(ctx, sess.caller, c)
 }

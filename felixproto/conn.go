@@ -316,7 +316,7 @@ func (c *conn) reserveSubscription(
 	case !c.s.connMemory.TryAcquire(subscriptionMemoryBytes):
 		return 0, limitExceeded("no memory for more subscriptions: close some or raise memory_budget_bytes")
 	}
-	account := c.s.opts.Broker.Accounts().Account(scope)
+	account := c.s.opts.Broker.Quotas().Accounts().Account(scope)
 	if err := account.AcquireSubscription(); err != nil {
 		c.s.connMemory.Release(subscriptionMemoryBytes)
 		return 0, err

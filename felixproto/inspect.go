@@ -63,7 +63,7 @@ func (sess *session) handleShardInspect(m *wire.ShardInspect) (wire.Message, err
 			view.Phase, view.Reason, view.Detail = "failed", "failed", errcode.ClientMessage(err)
 		}
 	}
-	for _, r := range s.opts.Broker.Replicas() {
+	for _, r := range s.opts.Broker.Status().Replicas() {
 		if r.Shard == topic.Shard(int32(m.Shard)) {
 			s.describeReplica(&view, &r, &p)
 		}

@@ -434,7 +434,7 @@ func (sess *session) handleProducerInit(ctx context.Context, m *wire.ProducerIni
 			return nil, err
 		}
 	}
-	id, err := sess.c.s.opts.Broker.AllocateNativeProducer(ctx, sess.caller)
+	id, err := sess.c.s.opts.Broker.ProducerIDs().AllocateNativeProducer(ctx, sess.caller)
 	if err != nil {
 		return nil, err
 	}

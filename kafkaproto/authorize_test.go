@@ -230,7 +230,7 @@ func TestTopicAPIsRequirePermission(t *testing.T) {
 		}
 	})
 	oneRecord = makeBatch(t, 1, []byte("x"))
-	if res := h.b.CreateTopics(t.Context(), &Caller{Tenant: "default"}, []broker.NewTopic{
+	if res := h.b.Admin().CreateTopics(t.Context(), &Caller{Tenant: "default"}, []broker.NewTopic{
 		{Namespace: "default", Stream: "existing", Partitions: 1, ReplicationFactor: 1},
 	}, false); res[0].Err != nil {
 		t.Fatal(res[0].Err)

@@ -109,10 +109,20 @@ type groupAdmin interface {
 	Delete(k groups.Key, done func(error))
 }
 
-// brokerAdapter adapts *broker.Broker to the backend and adminBackend interfaces.
+// brokerAdapter adapts a broker and its parts to the backend and adminBackend interfaces.
 type brokerAdapter struct {
 	*broker.Broker
 	*broker.Leaders
+	*broker.Admin
+	*broker.ProducerIDs
+	*broker.Quotas
+	*broker.Files
+	*broker.Faults
+	*broker.Status
+}
+
+func adaptBroker(b *broker.Broker) brokerAdapter {
+	return brokerAdapter{b, b.Leaders(), b.Admin(), b.ProducerIDs(), b.Quotas(), b.Files(), b.Faults(), b.Status()}
 }
 
 var (

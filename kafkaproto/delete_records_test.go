@@ -13,7 +13,7 @@ import (
 func TestDeleteRecords(t *testing.T) {
 	h := newBrokerHarness(t, nil)
 	h.createTopics(2, "t", "compacted")
-	h.b.AlterTopicConfigs(t.Context(), &Caller{Tenant: "default"}, []broker.ConfigChanges{{
+	h.b.Admin().AlterTopicConfigs(t.Context(), &Caller{Tenant: "default"}, []broker.ConfigChanges{{
 		Topic:   broker.TopicName{Namespace: "default", Stream: "compacted"},
 		Changes: []kafkaconfig.ConfigChange{{Name: "cleanup.policy", Value: "compact"}},
 	}}, false)

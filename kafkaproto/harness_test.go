@@ -42,7 +42,7 @@ func (h *brokerHarness) createTopics(partitions int32, streams ...string) {
 		if err != nil {
 			h.harness.t.Fatal(err)
 		}
-		res := h.b.CreateTopics(h.harness.t.Context(), &Caller{Tenant: "default"},
+		res := h.b.Admin().CreateTopics(h.harness.t.Context(), &Caller{Tenant: "default"},
 			[]broker.NewTopic{
 				{Namespace: namespace, Stream: stream, Partitions: partitions, ReplicationFactor: 1},
 			}, false)

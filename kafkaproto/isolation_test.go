@@ -294,7 +294,7 @@ func TestTenantIsolation(t *testing.T) {
 		}
 	}
 	create := func(tenant, stream string, partitions int32, configs map[string]string) [16]byte {
-		res := h.b.CreateTopics(t.Context(), &Caller{Tenant: tenant}, []broker.NewTopic{
+		res := h.b.Admin().CreateTopics(t.Context(), &Caller{Tenant: tenant}, []broker.NewTopic{
 			{Namespace: "default", Stream: stream, Partitions: partitions, ReplicationFactor: 1, Configs: configs},
 		}, false)
 		if res[0].Err != nil {

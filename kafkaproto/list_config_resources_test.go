@@ -33,7 +33,7 @@ func TestListConfigResources(t *testing.T) {
 		}
 	}
 	other := newBrokerHarness(t, withPermissions("stream.subscribe ns/b"))
-	other.b.CreateTopics(t.Context(), &Caller{Tenant: "default"}, nil, false)
+	other.b.Admin().CreateTopics(t.Context(), &Caller{Tenant: "default"}, nil, false)
 	h.client = other.client
 	if got := list(1, 2); got != "0" || strings.Contains(got, "2:a") {
 		t.Errorf("got %s", got)

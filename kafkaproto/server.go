@@ -74,7 +74,7 @@ func New(opts Options) (*Server, error) {
 	if opts.Broker == nil {
 		return nil, errors.New("kafkaproto: Options.Broker is required")
 	}
-	return newServer(opts, brokerAdapter{opts.Broker, opts.Broker.Leaders()})
+	return newServer(opts, adaptBroker(opts.Broker))
 }
 
 // newServer is like New but accepts any backend, so that tests can pass a fake.

@@ -27,7 +27,7 @@ func wantNoDamage(t *testing.T, dir string) {
 			t.Errorf("verify: got status %d\n%s", status, out)
 		}
 		n := startFixtureNode(t, dir)
-		if faults := n.broker.Faults(); len(faults) > 0 {
+		if faults := n.broker.Faults().List(); len(faults) > 0 {
 			t.Errorf("got faults %v", faults)
 		}
 		n.stop(t)

@@ -174,7 +174,7 @@ func (f *damageFixture) observe(t *testing.T, dir string) damageOutcome {
 			}
 		}
 	}
-	faults := n.broker.Faults()
+	faults := n.broker.Faults().List()
 	status, body, err := httpGet(t.Context(), n.Addrs().Metrics, "/health")
 	if err != nil || (status == http.StatusOK) != (len(faults) == 0) {
 		t.Errorf("health: got %d %q, %v with faults %v", status, body, err, faults)
@@ -331,7 +331,7 @@ func (f *damageFixture) testOfflineIsVisible(t *testing.T) {
 		return err == nil && slices.Equal(listed.Groups(), []string{"others"})
 	})
 	_, err = n.kadm.DeleteTopic(t.Context(), activeTopic)
-	if faults := n.broker.Faults(); err != nil || len(faults) != 1 {
+	if faults := n.broker.Faults().List(); err != nil || len(faults) != 1 {
 		t.Errorf("after deleting the topic: got faults %v, %v", faults, err)
 	}
 }
@@ -394,7 +394,7 @@ func (f *damageFixture) testOlderMetadataWithoutCatalog(t *testing.T) {
 		if how == "removed" && active.Partitions[0].Epoch <= f.topic(activeTopic).Partitions[0].Epoch {
 			t.Errorf("got leader epoch %d, want an unused one", active.Partitions[0].Epoch)
 		}
-		if got := n.broker.Offline(active.Shard(0)); got != (how == "older") {
+		if got := n.broker.Faults().Offline(active.Shard(0)); got != (how == "older") {
 			t.Errorf("catalog %s: got offline %t", how, got)
 		}
 		n.stop(t)

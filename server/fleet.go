@@ -51,7 +51,7 @@ func (n *Node) startHeartbeats(ctx context.Context) {
 	}
 	n.runFleetTask(ctx, func(ctx context.Context) {
 		appliedVersion := func() uint64 {
-			n.broker.AwaitResponsive(ctx) // a hung broker must lose its lease
+			n.broker.Health().AwaitResponsive(ctx) // a hung broker must lose its lease
 			return n.broker.AppliedVersion()
 		}
 		if err := n.agent.Run(ctx, appliedVersion); err != nil {

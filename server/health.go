@@ -10,18 +10,18 @@ func (n *Node) countFaults() int {
 	if n.broker == nil {
 		return 0
 	}
-	return len(n.broker.Faults())
+	return len(n.broker.Faults().List())
 }
 
 // diskProblem describes a broker's stalled, full or slow disk and the remedy, or returns "".
 func (n *Node) diskProblem() string {
 	const remedy = "; check it, or move the node's shards away with felixctl node drain"
 	switch {
-	case n.broker.DiskStalled():
+	case n.broker.Health().DiskStalled():
 		return "disk is not responding" + remedy
 	case n.reserve.Full():
 		return "disk is full; enlarge it, delete a topic, lower a retention limit, or add two nodes"
-	case n.broker.DiskSlow():
+	case n.broker.Health().DiskSlow():
 		return "disk is slow" + remedy
 	default:
 		return ""
@@ -37,11 +37,11 @@ func (n *Node) replicationProblem() string {
 		return n.diskProblem()
 	case !n.agent.Valid():
 		return "no lease; check the connection to the controllers"
-	case n.broker.Replication().Stuck > 0:
+	case n.broker.Status().Replication().Stuck > 0:
 		return "a shard that this node leads is offline; see felixctl cluster status"
-	case n.broker.Replication().Halted > 0:
+	case n.broker.Status().Replication().Halted > 0:
 		return "a follower has diverged and is halted; see felixctl cluster status"
-	case n.broker.Replication().StalledMoves > 0:
+	case n.broker.Status().Replication().StalledMoves > 0:
 		return "a shard move is stalled; see felixctl placement moves"
 	default:
 		return n.disagreement()

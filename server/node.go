@@ -222,7 +222,7 @@ func (n *Node) serveCalls(ctx context.Context) {
 	n.fleet.stops = append(n.fleet.stops, n.brokers().ServeWatermarks(n.broker), archive.Serve(n.rpc, n.broker, n.txns),
 		console.ServeBroker(n.rpc, n.registry, n.nativeCertificate))
 	if n.queues != nil {
-		n.fleet.stops = append(n.fleet.stops, n.queueLister().Serve(n.queues, n.broker))
+		n.fleet.stops = append(n.fleet.stops, n.queueLister().Serve(n.queues, n.broker.Files().HasLog, n.broker.Term))
 	}
 }
 
@@ -391,7 +391,7 @@ func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOpti
 		return fmt.Errorf("open shards: %w", err)
 	}
 	n.recovered = ctx.Err() == nil || n.recovered
-	if faults := n.broker.Faults(); len(faults) > 0 {
+	if faults := n.broker.Faults().List(); len(faults) > 0 {
 		remedy := "fix any I/O errors above, or stop the node and run felix log repair"
 		if n.config.Cluster.Enabled() {
 			remedy = "replicated shards are repaired from other nodes; check the rest with felixctl cluster status"

@@ -82,7 +82,7 @@ func TestQueueLagIsReportedAfterARestartWithoutWorkers(t *testing.T) {
 
 	n = startFixtureNode(t, dir)
 	testutil.Eventually(t, "the lag is 100", func() bool { return n.gauge("felix_group_lag") == 100 })
-	if n.broker.HasLog(n.broker.Image().Topic("default", "default", "plain").Shard(0).WithKind(ids.QueueLog)) {
+	if n.broker.Files().HasLog(n.broker.Image().Topic("default", "default", "plain").Shard(0).WithKind(ids.QueueLog)) {
 		t.Error("a stream without queue groups has a state log")
 	}
 }

@@ -60,7 +60,7 @@ func (n *Node) handOver(ctx context.Context, interrupt <-chan struct{}) {
 		}
 	})
 	n.logger.Info("handing over leadership", zap.Duration("timeout", timeout))
-	if remaining := n.broker.HandOver(ctx); remaining > 0 {
+	if remaining := n.broker.Health().HandOver(ctx); remaining > 0 {
 		n.logger.Warn("some shards were not handed over and will fail over", zap.Int("shards", remaining))
 	}
 }

@@ -28,10 +28,10 @@ func (n *Node) ownReport() api.NodeReport {
 		r.Problems = append(r.Problems, problem)
 	}
 	self, _ := n.controller.Image().NodeByID(r.Node)
-	for _, f := range n.broker.Faults() {
+	for _, f := range n.broker.Faults().List() {
 		r.Faults = append(r.Faults, api.ReplicaReport{Shard: f.Shard, Broker: self.Broker, Problem: f.Fault.String()})
 	}
-	for _, s := range n.broker.Replicas() {
+	for _, s := range n.broker.Status().Replicas() {
 		if s.Reason != "" {
 			r.Replicas = append(r.Replicas, api.ReplicaReport{Shard: s.Shard, Broker: self.Broker, Problem: s.Reason})
 		}

@@ -14,7 +14,7 @@ import (
 func (n *Node) openTransactions(ctx context.Context) {
 	opts := txn.ServiceOptions{
 		Options: txn.Options{
-			Host: n.broker.Projections(), NewProducerID: n.broker.AllocateProducerID,
+			Host: n.broker.Projections(), NewProducerID: n.broker.ProducerIDs().AllocateProducerID,
 			MaxTimeout: n.config.Groups.TransactionMaxTimeout, IDExpiry: n.config.Groups.TransactionalIDExpiry,
 			Memory: n.memory.Share(budget.CommittedOffsets), Logger: n.rootLogger, Registerer: n.registry,
 			// Timeouts are stored as wall-clock times, so a step of this node's clock would delay or hasten them.

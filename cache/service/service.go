@@ -26,7 +26,7 @@ type Caches struct {
 // New returns the service, and registers it with b's projection host and with r. It takes the fields Host, Tenant,
 // DiskFull, Quotas and UniqueVersions of opts from b.
 func New(b *broker.Broker, r *route.Router, opts cache.StoreOptions) *Caches {
-	opts.Host, opts.DiskFull, opts.Quotas = b.Projections(), b.DiskFull, b.Accounts()
+	opts.Host, opts.DiskFull, opts.Quotas = b.Projections(), b.Health().DiskFull, b.Quotas().Accounts()
 	opts.Tenant = func(id ids.TopicID) string { return b.Image().CacheTenant(id) }
 	opts.UniqueVersions = func() bool { return b.Image().MetadataVersion() >= metadata.MetadataV3 }
 	s := &Caches{Store: cache.NewStore(opts), broker: b, router: r}
@@ -38,7 +38,7 @@ func New(b *broker.Broker, r *route.Router, opts cache.StoreOptions) *Caches {
 type Call struct {
 	cache.Call
 	Namespace, Name string
-	Topic           *metadata.Topic // stores the cache; see broker.Broker.CacheTopic
+	Topic           *metadata.Topic // stores the cache; see broker.Broker.Admin().CacheTopic
 }
 
 // Action returns the permission that op requires on its key.

@@ -28,25 +28,21 @@ type deadLetterQuery struct {
 	Limit int
 }
 
-// Shards describes the logs of this node.
-type Shards interface {
-	HasLog(ids.ShardID) bool
-	Term(ids.ShardID) (*replica.Term, error)
-}
-
 // Lister lists the queues of a shard on its leader, which may be this node. The caller must authorize the request.
 type Lister struct{ leader.Client }
 
-// Serve lets every node list the queues that s hosts.
-func (l Lister) Serve(s *Service, shards Shards) (stop func()) {
+// Serve lets every node list the queues that s hosts. hasLog and term describe the logs of this node.
+func (l Lister) Serve(
+	s *Service, hasLog func(ids.ShardID) bool, term func(ids.ShardID) (*replica.Term, error),
+) (stop func()) {
 	stopGroups := groupsMethod.Handle(l.RPC,
 		func(ctx context.Context, _ ids.NodeID, shard ids.ShardID) (map[string]Info, error) {
 			if err := l.checkShard(shard); err != nil {
 				return nil, err
 			}
-			if !shards.HasLog(shard.WithKind(ids.QueueLog)) {
+			if !hasLog(shard.WithKind(ids.QueueLog)) {
 				// Most shards have no queue state, and opening an empty log for each would waste memory.
-				_, err := shards.Term(shard)
+				_, err := term(shard)
 				return nil, err
 			}
 			return s.Groups(ctx, shard)

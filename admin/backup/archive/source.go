@@ -137,7 +137,7 @@ func (s *logServer) read(ctx context.Context, _ ids.NodeID, req readRequest) (se
 	if err != nil {
 		return nil, err
 	}
-	if from == ids.NoOffset && id.Kind == ids.QueueLog && !b.HasLog(id) {
+	if from == ids.NoOffset && id.Kind == ids.QueueLog && !b.Files().HasLog(id) {
 		// Most shards have no queue state, and opening an empty log for each would waste memory.
 		sealed, err = backup.Seal(backup.Head{})
 		return sealed, cmp.Or(err, term.Barrier(ctx))

@@ -1,0 +1,101 @@
+package broker
+
+import (
+	"errors"
+	"os"
+	"path"
+	"sync"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/metadata"
+)
+
+// Files locates this node's logs on disk and removes those of deleted topics. It is safe for concurrent use.
+type Files struct {
+	dir     string
+	shared  *log.Shared
+	orphans prometheus.Gauge
+	logger  *zap.Logger
+
+	pendingRemovals sync.Map // set of ids.TopicID: deleted topics whose files could not be removed
+}
+
+func (f *Files) topicDir(id ids.TopicID) string { return path.Join(f.dir, id.String()) }
+
+func (f *Files) shardDir(id ids.ShardID) string {
+	return path.Join(f.topicDir(id.Topic), id.DirName())
+}
+
+// LogDir returns the directory that holds this node's shards.
+func (f *Files) LogDir() string { return f.dir }
+
+// DiskSpace returns the total and usable bytes of the volume that holds the shards. It returns -1, -1 if they are
+// unknown, for example before the first shard has created the directory.
+func (f *Files) DiskSpace() (total, usable int64) {
+	space, err := vfs.VolumeSpace(f.dir)
+	if err != nil {
+		return -1, -1
+	}
+	return space.TotalBytes, space.FreeBytes
+}
+
+// HasLog reports whether a log has files, or had them according to the journal. It does not open the log.
+func (f *Files) HasLog(id ids.ShardID) bool {
+	if f.shared.Journal.Get(id).Mark > 0 {
+		return true
+	}
+	_, err := f.shared.FS.Stat(f.shardDir(id))
+	return !errors.Is(err, os.ErrNotExist)
+}
+
+// removeTopic removes a deleted topic's remaining files. After a failure, the next retention pass or the next start
+// retries it.
+func (f *Files) removeTopic(id ids.TopicID) {
+	f.pendingRemovals.Delete(id)
+	fs := f.shared.FS
+	if err := log.RemoveDir(fs, f.topicDir(id)); err != nil && !errors.Is(err, os.ErrNotExist) {
+		f.pendingRemovals.Store(id, nil)
+		f.logger.Error("failed to remove files of deleted topic", zap.Stringer("topic_id", id), zap.Error(err))
+		return
+	}
+	if err := f.shared.Journal.DeleteTopic(id); err != nil {
+		f.pendingRemovals.Store(id, nil)
+		f.logger.Error("failed to remove deleted topic from journal", zap.Stringer("topic_id", id), zap.Error(err))
+	}
+}
+
+// retryRemovals repeats the calls to removeTopic that failed.
+func (f *Files) retryRemovals() {
+	for key := range f.pendingRemovals.Range {
+		if id, ok := key.(ids.TopicID); ok {
+			f.removeTopic(id)
+		}
+	}
+}
+
+// finishRemoval deletes the directory name if it is left over from an interrupted topic deletion. A failure is
+// retried at the next start.
+func (f *Files) finishRemoval(name string) {
+	if !log.IsRemoved(name) {
+		return
+	}
+	if err := f.shared.FS.RemoveAll(path.Join(f.dir, name)); err != nil {
+		f.logger.Error("failed to remove files of deleted topic", zap.String("directory", name), zap.Error(err))
+	}
+}
+
+// handleOrphan handles a topic directory that is not in the metadata. It removes the directory if the topic is known
+// to be deleted, and otherwise keeps it and logs a warning.
+func (f *Files) handleOrphan(img *metadata.Image, id ids.TopicID) {
+	if img.WasDeleted(id) {
+		f.removeTopic(id)
+		return
+	}
+	f.orphans.Inc()
+	f.logger.Warn("keeping files of unknown topic", zap.Stringer("topic_id", id))
+}
