@@ -1,6 +1,9 @@
 package broker
 
-import "github.com/felixlog/felix/metadata"
+import (
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/metadata"
+)
 
 // Action is an operation that requires a permission.
 type Action uint8
@@ -100,4 +103,42 @@ func (c *Caller) AllowedGroup(action Action, group string) bool { return c.Allow
 // caller authenticated.
 func (c *Caller) guard(cmd metadata.Command) metadata.Command {
 	return metadata.Guarded{Tenant: c.Tenant, Incarnation: c.Incarnation, Command: cmd}
+}
+
+// CallerOf converts a verified identity to a Caller.
+func CallerOf(id *auth.Identity) *Caller {
+	return &Caller{
+		Tenant: id.Tenant, Incarnation: id.Incarnation, Principal: id.Principal,
+		Permissions:    tokenPermissions{tenant: id.Tenant, grants: id.Grants},
+		ManagesCluster: id.Grants.AllowedCluster(auth.NodeManage),
+	}
+}
+
+// tokenPermissions adapts a token's grants to the broker's authorization interface.
+type tokenPermissions struct {
+	tenant string
+	grants *auth.Grants
+}
+
+// tokenActions maps each broker action to the corresponding token action.
+var tokenActions = [...]auth.Action{
+	StreamPublish: auth.StreamPublish, StreamSubscribe: auth.StreamSubscribe,
+	StreamManage:    auth.StreamManage,
+	NamespaceManage: auth.NamespaceManage, TenantManage: auth.TenantManage,
+	GroupConsume: auth.GroupConsume, GroupManage: auth.GroupManage,
+}
+
+// Allowed reports whether the token permits action on a resource in its own tenant.
+func (r tokenPermissions) Allowed(action Action, namespace, stream string) bool {
+	if action == TransactionWrite {
+		return r.grants.AllowedTransactions(r.tenant)
+	}
+	if int(action) >= len(tokenActions) {
+		return false
+	}
+	a := tokenActions[action]
+	if namespace == "" && (action == GroupConsume || action == GroupManage) {
+		return r.grants.AllowedKafkaGroup(a, r.tenant, stream)
+	}
+	return r.grants.Allowed(a, r.tenant, namespace, stream)
 }

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"net/http/pprof"
@@ -33,8 +34,8 @@ func (r readiness) String() string { return [...]string{"starting", "ready", "dr
 type adminServer struct {
 	state    atomic.Int32 // readiness
 	metrics  *metrics
-	faults   func() int // called only while serving
-	diskFull func() bool
+	faults   func() int    // called only while serving
+	diskFull func() bool   // called only while serving
 	problem  func() string // any other reason to be unhealthy; called only while serving
 	server   *http.Server
 	addr     string
@@ -124,4 +125,20 @@ func (a *adminServer) close() error {
 	err := a.server.Close()
 	a.wg.Wait()
 	return err
+}
+
+// serveHealth is like the readiness probe, but also fails on storage and replication problems. The listener is
+// unauthenticated, so the response names no topics.
+func (a *adminServer) serveHealth(w http.ResponseWriter, _ *http.Request) {
+	if state := readiness(a.state.Load()); state != serving {
+		writeText(w, http.StatusServiceUnavailable, state.String())
+	} else if n := a.faults(); n > 0 {
+		writeText(w, http.StatusServiceUnavailable, fmt.Sprintf("faulty shards: %d; see felixctl cluster status", n))
+	} else if a.diskFull() {
+		writeText(w, http.StatusServiceUnavailable, "disk is full")
+	} else if problem := a.problem(); problem != "" {
+		writeText(w, http.StatusServiceUnavailable, problem)
+	} else {
+		writeText(w, http.StatusOK, "healthy")
+	}
 }

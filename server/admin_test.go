@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -74,5 +75,14 @@ func TestAdminProbes(t *testing.T) {
 	}()
 	if status, _, err := httpGet(t.Context(), b.addr, "/debug/pprof/goroutine?debug=1"); err != nil || status != 200 {
 		t.Errorf("profiles on loopback: got %d, %v", status, err)
+	}
+}
+
+func TestHealthReportsFullDisk(t *testing.T) {
+	a := &adminServer{faults: func() int { return 0 }, diskFull: func() bool { return true }}
+	a.state.Store(int32(serving))
+	w := httptest.NewRecorder()
+	if a.serveHealth(w, nil); w.Code != http.StatusServiceUnavailable {
+		t.Errorf("got %d %q, want 503", w.Code, w.Body)
 	}
 }

@@ -184,7 +184,7 @@ func TestDisabledAPIBindsNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n.Addrs().API != "" || n.Addrs().Bootstrap != "" || n.api != nil {
+	if n.Addrs().API != "" || n.Addrs().Bootstrap != "" || n.services.api != nil {
 		t.Errorf("addresses %+v", n.Addrs())
 	}
 	if err := n.Close(t.Context()); err != nil {

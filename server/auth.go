@@ -2,15 +2,15 @@ package server
 
 import (
 	"crypto/sha256"
-	"crypto/subtle"
+	"slices"
 	"time"
+
+	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/auth/access"
-	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/kafkaproto"
-	"github.com/felixlog/felix/server/internal/config"
 )
 
 // verifiers holds one token verifier per audience.
@@ -30,67 +30,32 @@ func (n *Node) openAccess(now func() time.Time) (err error) {
 	return err
 }
 
-// callerOf converts a verified identity to a broker.Caller.
-func callerOf(id *auth.Identity) *broker.Caller {
-	return &broker.Caller{
-		Tenant: id.Tenant, Incarnation: id.Incarnation, Principal: id.Principal,
-		Permissions:    tokenPermissions{tenant: id.Tenant, grants: id.Grants},
-		ManagesCluster: id.Grants.AllowedCluster(auth.NodeManage),
+func (n *Node) kafkaAuthenticator() *kafkaproto.Authenticator {
+	k, static := &n.config.Kafka, kafkaproto.StaticPasswords{}
+	for _, u := range k.PlainUsers {
+		static[u.Tenant] = sha256.Sum256([]byte(u.Password))
+	}
+	return &kafkaproto.Authenticator{
+		Image: n.controller.Image, Users: n.access, Tokens: n.verifiers.broker, Static: static,
+		DefaultTenant: k.DefaultTenant, DistinguishedName: k.CertificateUser == "dn",
 	}
 }
 
-// tokenPermissions adapts a token's grants to the broker's authorization interface.
-type tokenPermissions struct {
-	tenant string
-	grants *auth.Grants
-}
-
-var _ broker.Permissions = tokenPermissions{}
-
-// tokenActions maps each broker action to the corresponding token action.
-var tokenActions = [...]auth.Action{
-	broker.StreamPublish: auth.StreamPublish, broker.StreamSubscribe: auth.StreamSubscribe,
-	broker.StreamManage:    auth.StreamManage,
-	broker.NamespaceManage: auth.NamespaceManage, broker.TenantManage: auth.TenantManage,
-	broker.GroupConsume: auth.GroupConsume, broker.GroupManage: auth.GroupManage,
-}
-
-// Allowed reports whether the token permits action on a resource in its own tenant.
-func (r tokenPermissions) Allowed(action broker.Action, namespace, stream string) bool {
-	if action == broker.TransactionWrite {
-		return r.grants.AllowedTransactions(r.tenant)
+// warnIfNoSigningKeys logs how to create the first signing key if clients need tokens but no tenant can issue one.
+// Otherwise the operator would see only authentication failures.
+func (n *Node) warnIfNoSigningKeys() {
+	k := &n.config.Kafka
+	byToken := n.services.native != nil || n.services.api != nil || n.services.kafka != nil && k.AnonymousTenant == "" && len(k.PlainUsers) == 0
+	initialized := func(t *metadata.Tenant) bool { return len(t.Keys) > 0 || t.AdminCreated }
+	if !byToken || slices.ContainsFunc(n.controller.Image().Tenants(), initialized) {
+		return
 	}
-	if int(action) >= len(tokenActions) {
-		return false
+	if n.config.API.Bootstrap {
+		n.logger.Info("no tenant has a signing key yet; initialize a tenant to issue tokens", zap.String("method", "POST"),
+			zap.String("path", "/internal/bootstrap/tenants/{tenant}/initialize"),
+			zap.String("bootstrap", n.listeners.addrs.Bootstrap))
+		return
 	}
-	a := tokenActions[action]
-	if namespace == "" && (action == broker.GroupConsume || action == broker.GroupManage) {
-		return r.grants.AllowedKafkaGroup(a, r.tenant, stream)
-	}
-	return r.grants.Allowed(a, r.tenant, namespace, stream)
-}
-
-// staticVerifier verifies SASL PLAIN credentials against the configured users. It stores only digests and compares
-// them in constant time, also for unknown users. It is safe for concurrent use.
-type staticVerifier struct {
-	digests map[string][sha256.Size]byte
-}
-
-func newStaticVerifier(users []config.Credential) *staticVerifier {
-	v := &staticVerifier{digests: make(map[string][sha256.Size]byte, len(users))}
-	for _, u := range users {
-		v.digests[u.Tenant] = sha256.Sum256([]byte(u.Password))
-	}
-	return v
-}
-
-// verify checks the password and returns an identity with full access to the tenant named by user.
-func (v *staticVerifier) verify(user, password string) (kafkaproto.Identity, error) {
-	want, known := v.digests[user]
-	got := sha256.Sum256([]byte(password))
-	same := subtle.ConstantTimeCompare(got[:], want[:]) == 1
-	if !known || !same {
-		return kafkaproto.Identity{}, access.ErrBadCredentials
-	}
-	return kafkaproto.Identity{Caller: kafkaproto.Caller{Tenant: user, Principal: user}}, nil
+	n.logger.Warn("no tenant has a signing key, so token authentication will fail: " +
+		"set admin.secret_file, as felix init does, or initialize a tenant with FELIX_BOOTSTRAP_ENABLED")
 }

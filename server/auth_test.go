@@ -21,11 +21,9 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/testcert"
 	"github.com/felixlog/felix/metadata"
-	"github.com/felixlog/felix/server/internal/config"
 )
 
 // createTenant creates a tenant with a signing key and returns a signer for its tokens.
@@ -35,7 +33,7 @@ func createTenant(t *testing.T, n *Node, tenant string, seed byte) *auth.Signer 
 	for _, cmd := range []metadata.Command{
 		metadata.CreateTenant{Name: tenant, Key: key}, metadata.CreateNamespace{Tenant: tenant, Name: "default"},
 	} {
-		if _, err := n.propose(t.Context(), cmd); err != nil {
+		if _, err := n.seeder.Propose(t.Context(), cmd); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -70,52 +68,6 @@ func mintToken(t *testing.T, by *auth.Signer, c auth.Claims, permissions ...stri
 		t.Fatal(err)
 	}
 	return token
-}
-
-// Every broker action maps to the token action of the same name, and grants are applied to it.
-func TestTokenPermissions(t *testing.T) {
-	for a := range broker.Action(len(tokenActions)) {
-		if a.String() != tokenActions[a].String() {
-			t.Errorf("broker action %s maps to token action %s", a, tokenActions[a])
-		}
-	}
-	list, err := auth.ParsePermissions([]string{
-		"stream.subscribe:stream:t1/default/orders", "stream.publish:stream:t1/default/*", "ns.manage:namespace:t1/default",
-		"group.manage:group:t1/default/orders/billing", "stream.manage:stream:t2/*/*",
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	caller := callerOf(&auth.Identity{Tenant: "t1", Principal: "p:alice", Grants: auth.NewGrants("t1", list)})
-	tests := []struct {
-		name              string
-		action            broker.Action
-		namespace, stream string
-		want              bool
-	}{
-		{"subscribe", broker.StreamSubscribe, "default", "orders", true},
-		{"subscribe_another", broker.StreamSubscribe, "default", "bills", false},
-		{"publish", broker.StreamPublish, "default", "bills", true},
-		{"publish_another_namespace", broker.StreamPublish, "other", "bills", false},
-		{"manage_by_another_tenants_grant", broker.StreamManage, "default", "orders", false},
-		{"namespace", broker.NamespaceManage, "default", "", true},
-		{"another_namespace", broker.NamespaceManage, "other", "", false},
-		{"tenant", broker.TenantManage, "", "", false},
-		{"group_by_the_stream", broker.GroupConsume, "", "any", false},
-		{"group_by_its_grant", broker.GroupManage, "", "billing", true},
-		{"group_of_another_name", broker.GroupManage, "", "workers", false},
-		{"no_action", broker.Action(200), "default", "orders", false},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			if got := caller.Allowed(tt.action, tt.namespace, tt.stream); got != tt.want {
-				t.Errorf("got %v, want %v", got, tt.want)
-			}
-		})
-	}
-	if caller.Tenant != "t1" || caller.Principal != "p:alice" {
-		t.Errorf("got %+v", caller)
-	}
 }
 
 // A token works as the SASL PLAIN password, and its permissions are enforced.
@@ -166,7 +118,7 @@ func TestKafkaTokenAuthentication(t *testing.T) {
 		{"wrong_static_password", "static", "secret2", "none"},
 		{"token_for_a_static_user", "static", writer, "signature"},
 	}
-	v := n.newKafkaVerifier()
+	v := n.kafkaAuthenticator()
 	for _, tt := range rejected {
 		t.Run(tt.name, func(t *testing.T) {
 			if err := connect(tt.tenant, tt.password).Ping(t.Context()); !errors.Is(err, kerr.SaslAuthenticationFailed) {
@@ -197,7 +149,7 @@ func TestKafkaTokenWithCertificate(t *testing.T) {
 		"FELIX_TLS_CERT="+certFile, "FELIX_TLS_KEY="+keyFile)
 	acme := createTenant(t, n, "acme", 1)
 	roots := ca.Pool()
-	conf, err := n.clientTLS(time.Now)
+	conf, err := n.certs.Clients(n.listeners.clientAddrs()...)
 	if err != nil || conf.ClientAuth != tls.RequireAndVerifyClientCert {
 		t.Fatal("client certificates are not required", err)
 	}
@@ -239,38 +191,6 @@ func TestStaticUserMustMatchClientCertificate(t *testing.T) {
 		if err := c.Ping(t.Context()); !errors.Is(err, want) {
 			t.Errorf("certificate of %s: got %v, want %v", name, err, want)
 		}
-	}
-}
-
-func TestStaticVerifier(t *testing.T) {
-	v := newStaticVerifier([]config.Credential{{Tenant: "acme", Password: "secret"}, {Tenant: "other", Password: "word"}})
-	tests := []struct {
-		name, user, password string
-		want                 bool
-	}{
-		{"right", "acme", "secret", true},
-		{"second", "other", "word", true},
-		{"wrong", "acme", "word", false},
-		{"empty", "acme", "", false},
-		{"unknown", "nobody", "secret", false},
-		{"unknown_empty", "", "", false},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			id, err := v.verify(tt.user, tt.password)
-			if (err == nil) != tt.want {
-				t.Fatalf("got %v, want success %v", err, tt.want)
-			}
-			if !tt.want {
-				if errcode.Of(err) != errcode.AuthenticationFailed {
-					t.Errorf("got kind %v, want AuthenticationFailed", errcode.Of(err))
-				}
-				return
-			}
-			if id.Caller.Tenant != tt.user || !id.Expires.IsZero() {
-				t.Errorf("got %+v, want tenant %s and no expiry", id, tt.user)
-			}
-		})
 	}
 }
 

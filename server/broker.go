@@ -2,10 +2,7 @@ package server
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"io"
-	"os"
 	"time"
 
 	"github.com/felixlog/felix/broker"
@@ -14,42 +11,9 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
-	"github.com/felixlog/felix/log/journal"
 )
 
 var _ broker.Metadata = (*controller.Controller)(nil)
-
-// openJournal opens the journal and consumes the clean-shutdown marker, so that a later crash is detected.
-func (n *Node) openJournal() error {
-	found, err := hasEntries(n.path("shards"))
-	if err != nil {
-		return err
-	}
-	n.journal, err = journal.Open(vfs.OS{}, n.path("journal"),
-		journal.Options{MarksUnknown: found, Logger: n.rootLogger.Named("journal")})
-	if err != nil {
-		return fmt.Errorf("open journal: %w", err)
-	}
-	n.clean = n.journal.ConsumeCleanShutdown()
-	n.recovered = n.clean && n.journal.ExactStarts()
-	return nil
-}
-
-// hasEntries reports whether dir exists and is not empty.
-func hasEntries(dir string) (bool, error) {
-	d, err := os.Open(dir)
-	if errors.Is(err, os.ErrNotExist) {
-		return false, nil
-	}
-	if err != nil {
-		return false, err
-	}
-	names, err := d.Readdirnames(1)
-	if errors.Is(err, io.EOF) {
-		err = nil // the directory is empty
-	}
-	return len(names) > 0, errors.Join(err, d.Close())
-}
 
 // openBroker creates the broker and its shared storage resources. It does not open any shards.
 func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
@@ -58,7 +22,7 @@ func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
 	var err error
 	n.broker, err = broker.New(broker.Options{
 		Memory:   n.memory,
-		Metadata: n.catalog, Self: self, Shared: n.shared, Dir: n.path("shards"),
+		Metadata: n.catalog, Self: self, Shared: n.shared, Dir: n.data.path("shards"),
 		Cluster: n.setUpReplication(), HoldTime: n.config.Cluster.MoveHold, MaxHeld: n.config.Cluster.MoveHoldMax,
 		CommitOnSync:             n.config.Storage.SyncMode == "on_commit",
 		MaxDecodedBytes:          int(n.config.MaxBatchDecodedBytes),
@@ -67,7 +31,7 @@ func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
 		OpenWorkers:              n.config.Storage.OpenParallel,
 		AutoCreateNamespaces:     true,
 		DefaultPartitions:        int32(n.config.Kafka.DefaultPartitions),
-		DefaultReplicationFactor: n.defaultReplicationFactor,
+		DefaultReplicationFactor: n.seeder.DefaultReplicationFactor,
 		Quotas:                   n.config.Quotas,
 		PublishQueueDepth:        n.config.Native.QueueDepth,
 		PublishWorkers:           n.config.Native.Workers,
@@ -94,9 +58,9 @@ func (n *Node) newLogResources(now func() time.Time) *log.Shared {
 	metrics := log.NewMetrics(n.registry)
 	tail := log.NewTailCache(n.memory.Share(budget.TailCache), cmp.Or(s.HotTailBytes, -1), n.pool, metrics)
 	return &log.Shared{
-		FS: vfs.OS{}, Pool: n.pool, Journal: n.journal, Reserve: n.reserve, Logger: n.rootLogger, Now: now,
+		FS: vfs.OS{}, Pool: n.pool, Journal: n.data.journal, Reserve: n.data.reserve, Logger: n.rootLogger, Now: now,
 		ClusterNow:      n.clock.Now,
-		VerifyAllOnOpen: s.VerifyAllOnOpen, AfterCleanShutdown: n.recovered,
+		VerifyAllOnOpen: s.VerifyAllOnOpen, AfterCleanShutdown: n.data.recovered,
 		MaxDecodedBytes:          int(n.config.MaxBatchDecodedBytes),
 		SyncTransactions:         mode == log.SyncPeriodic && s.SyncTransactions,
 		MaxProducers:             s.ProducersPerShard,
@@ -109,4 +73,27 @@ func (n *Node) newLogResources(now func() time.Time) *log.Shared {
 		MaxCompactionKeys:        int(n.config.MemoryBudgetBytes / budgetBytesPerCompactionKey),
 		Syncer:                   log.NewSyncer(mode, s.SyncInterval, s.SyncWorkers),
 	}
+}
+
+// setUpReplication returns the broker's cluster options and makes the logs use a disk watchdog. On a standalone node
+// it returns nil.
+func (n *Node) setUpReplication() *broker.ClusterOptions {
+	c := &n.config.Cluster
+	if !c.Enabled() {
+		return nil
+	}
+	watchdog := vfs.NewWatchdog(vfs.OS{})
+	n.shared.FS = watchdog
+	opts := &broker.ClusterOptions{
+		Peers: n.peers, Lease: n.liveness.agent, LeaseDuration: n.liveness.options.Timing.Lease(), OnSuspects: n.liveness.agent.SetSuspects,
+		PingInterval: c.PingInterval, SuspectAfter: c.SuspectAfter, MaxLag: c.ReplicaLagTime,
+		MoveBytesPerSecond: int64(c.MoveBytesPerSecond),
+		MaxBatchBytes:      int(max(n.config.Kafka.MaxRequestBytes, n.config.MaxBatchDecodedBytes)),
+		DiskStalled:        watchdog.Stalled, OnHung: n.services.suspendClients,
+		ConfirmCleanup: n.agreement.ConfirmCleanup,
+	}
+	if c.SuspectAfter == 0 { // leaders must still notice dead followers
+		opts.OnSuspects, opts.SuspectAfter = func([]ids.BrokerID) {}, c.ExpiryTimeout
+	}
+	return opts
 }

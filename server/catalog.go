@@ -36,7 +36,7 @@ func (n *Node) startCatalog(ctx context.Context) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	w := &catalogWriter{Controller: n.controller, node: n, cancel: cancel}
 	n.catalog = w
-	if !n.journal.Fresh() {
+	if !n.data.journal.Fresh() {
 		w.save() // record the new leader epochs before they are used
 	}
 	w.wg.Go(func() { w.run(ctx) })
@@ -66,7 +66,7 @@ func (w *catalogWriter) save() (pause time.Duration, ok bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	n := w.node
-	c := recovery.Catalog{Image: w.Image(), Journal: n.journal.Synced()}
+	c := recovery.Catalog{Image: w.Image(), Journal: n.data.journal.Synced()}
 	if c == w.saved {
 		return 0, true
 	}

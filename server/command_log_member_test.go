@@ -17,7 +17,7 @@ func TestRepairSalvagesReplicaOnlyOnRequest(t *testing.T) {
 		metadata.RegisterNode{ID: "other", PeerAddr: "other:1"},
 		metadata.UpdateStream{Stream: metadata.TopicRef{ID: img.Topic("default", "default", "checked").ID}, ReplicationFactor: 2},
 	} {
-		_, err := n.propose(t.Context(), cmd)
+		_, err := n.seeder.Propose(t.Context(), cmd)
 		noError(t, err)
 	}
 	noError(t, n.Close(t.Context()), os.Truncate(segment, 100),

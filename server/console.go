@@ -1,7 +1,6 @@
 package server
 
 import (
-	"context"
 	"errors"
 	"net/http"
 	"os"
@@ -9,20 +8,50 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/admin/console"
+	"github.com/felixlog/felix/admin/console/brokers"
+	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
 	"github.com/felixlog/felix/server/internal/devmode"
 )
 
+// connectConsoles lets the console of every node use this node's Kafka server. It returns the connection to the brokers
+// for this node's console.
+func (n *Node) connectConsoles() *brokers.Client {
+	b := &brokers.Client{RPC: n.rpc, Peers: n.peers, Image: n.controller.Image, Targets: n.brokers().Targets}
+	if n.services.native != nil {
+		b.NativeAddr = config.Dialable(n.listeners.addrs.Native)
+	}
+	if n.services.kafka == nil {
+		return b
+	}
+	v := n.kafkaAuthenticator()
+	security := kafkaproto.Listener{Name: n.listeners.kafka[0].Name, Verifier: v, VerifyToken: v.VerifyToken}
+	local, remote := b.ListenKafka()
+	n.acceptKafka(local, security)
+	if remote != nil {
+		n.tasks.wg.Go(func() { _ = n.services.kafka.ServeListener(remote, security) }) // ends with the peer listener
+	}
+	return b
+}
+
+// nativeCertificate returns the current certificate of the native listener.
+func (n *Node) nativeCertificate() ([]byte, error) {
+	if n.services.native == nil {
+		return nil, errors.New("the native listener is disabled")
+	}
+	return n.certs.Current()
+}
+
 // openConsole creates the web console and returns its handler, or nil if it is disabled.
-func (n *Node) openConsole(now func() time.Time) (_ http.Handler, err error) {
+func (n *Node) openConsole(b *brokers.Client, now func() time.Time) (_ http.Handler, err error) {
 	c := &n.config.Console
-	if !c.Enabled || n.addrs.API == "" {
+	if !c.Enabled || n.listeners.addrs.API == "" {
 		return nil, nil
 	}
-	n.console, err = console.New(console.Options{
-		API:    http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.api.ServeHTTP(w, r) }),
-		Verify: n.verifiers.api.Verify, DialKafka: n.dialKafka, NativeConfig: n.nativeClientConfig,
-		HasKafka: n.hasKafkaBroker, NodeName: n.brokerName, Activity: n.collectActivity,
+	n.services.console, err = console.New(console.Options{
+		API:    http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.services.api.ServeHTTP(w, r) }),
+		Verify: n.verifiers.api.Verify, DialKafka: b.DialKafka, NativeConfig: b.NativeConfig,
+		HasKafka: b.HasKafka, NodeName: b.NodeName, Activity: b.Activity,
 		URL: c.URL, Developer: n.consoleDeveloper(),
 		OIDC: console.OIDCOptions{
 			Issuer: c.OIDCIssuer, ClientID: c.OIDCClientID, ClientSecret: c.OIDCClientSecret,
@@ -32,7 +61,7 @@ func (n *Node) openConsole(now func() time.Time) (_ http.Handler, err error) {
 		DefaultTenant: n.config.Kafka.DefaultTenant, DefaultNamespace: n.config.Kafka.DefaultNamespace,
 		Logger: n.rootLogger.Named("console"), Registerer: n.registry, Now: now,
 	})
-	return n.console, err
+	return n.services.console, err
 }
 
 // consoleDeveloper returns the settings for sign-in by link, or nil outside development mode.
@@ -49,18 +78,7 @@ func (n *Node) consoleDeveloper() *console.Developer {
 			return strings.TrimSpace(string(api)), strings.TrimSpace(string(broker)), errors.Join(apiErr, brokerErr)
 		},
 		PublishLink: func(path string) error {
-			return datadir.WriteFileNoSync(linkFile, []byte(n.apiURL()+path+"\n"), 0o600)
+			return datadir.WriteFileNoSync(linkFile, []byte(n.listeners.apiURL()+path+"\n"), 0o600)
 		},
-	}
-}
-
-func (n *Node) collectActivity(ctx context.Context) map[string]console.Activity {
-	return console.CollectActivity(ctx, n.rpc, n.brokers().Targets())
-}
-
-// closeConsole ends the console's sessions. Their event streams would otherwise keep the API from draining.
-func (n *Node) closeConsole() {
-	if n.console != nil {
-		n.console.Close()
 	}
 }

@@ -11,9 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
-	"github.com/felixlog/felix/server/internal/config"
 )
 
 // A tenant recreated under the same name inherits no connections, tokens, groups or committed offsets, even after a
@@ -40,7 +38,7 @@ func TestRecreatedTenantInheritsNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if _, err := n.propose(t.Context(), metadata.DeleteTenant{Name: "acme"}); err != nil {
+	if _, err := n.seeder.Propose(t.Context(), metadata.DeleteTenant{Name: "acme"}); err != nil {
 		t.Fatal(err)
 	}
 	fresh := createTenant(t, n, "acme", 2)
@@ -70,31 +68,5 @@ func TestRecreatedTenantInheritsNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		n = startTestNode(t, dir, settings...)
-	}
-}
-
-func TestDefaultReplicationFactorCountsBrokers(t *testing.T) {
-	for _, tc := range []struct {
-		controllers, brokers string // one letter for each node
-		configured, want     int
-	}{
-		{"", "a", 0, 1},
-		{"a", "xyz", 0, 3},
-		{"a", "axy", 0, 3},
-		{"a", "xy", 0, 1},
-		{"abc", "a", 0, 3},
-		{"abc", "x", 0, 1},
-		{"abc", "abc", 2, 2},
-	} {
-		c, b := config.ClusterConfig{DefaultReplicationFactor: tc.configured}, metadata.NewBuilder(metadata.NewImage(nil))
-		for _, id := range tc.controllers {
-			c.Controllers = append(c.Controllers, config.Controller{ID: string(id), Addr: "host:1"})
-		}
-		for i, id := range tc.brokers {
-			b.PutNode(metadata.Node{ID: ids.NodeID(id), Broker: ids.BrokerID(i + 1)})
-		}
-		if got := defaultReplicas(&c, b.Build(1)); got != tc.want {
-			t.Errorf("%+v: got %d", tc, got)
-		}
 	}
 }

@@ -21,9 +21,9 @@ func TestMemberReplacesJournalOnlyIfPeersHaveItsRecords(t *testing.T) {
 	produce(t, newKafkaClient(t, first.Addrs().Kafka), "orders", 10)
 	check(first.Close(t.Context()))
 	aside := filepath.Join(t.TempDir(), "journal")
-	check(os.Rename(first.path("journal"), aside))
+	check(os.Rename(first.data.path("journal"), aside))
 	expectStartError(t, plan[0], "the journal is missing")
-	check(os.Rename(aside, first.path("journal")))
+	check(os.Rename(aside, first.data.path("journal")))
 
 	startMember(t, plan[0])
 	startMember(t, plan[1])

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/server/internal/config"
 )
 
 const (
@@ -47,22 +48,21 @@ func divideDescriptors(total, segmentFiles, kafkaConnections int, nativeTCP bool
 	return d
 }
 
-// limitDescriptors sets n.descriptors and warns if that lowers a setting.
-func (n *Node) limitDescriptors() error {
+// limitDescriptors divides the open file limit, and warns if that lowers a setting.
+func limitDescriptors(c *config.Config, logger *zap.Logger) (d descriptorLimits, _ error) {
 	var limit unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
-		return fmt.Errorf("read the open file limit: %w", err)
+		return d, fmt.Errorf("read the open file limit: %w", err)
 	}
 	total := int(min(limit.Cur, math.MaxInt32))
 	if total < minDescriptors {
-		return fmt.Errorf("the open file limit is %d: raise it to at least %d with ulimit -n", total, minDescriptors)
+		return d, fmt.Errorf("the open file limit is %d: raise it to at least %d with ulimit -n", total, minDescriptors)
 	}
-	files, connections := n.config.Storage.MaxOpenFiles, n.config.Kafka.MaxConnections
-	d := divideDescriptors(total, files, connections, n.config.NativeListen != "" && n.config.Native.TCP)
+	files, connections := c.Storage.MaxOpenFiles, c.Kafka.MaxConnections
+	d = divideDescriptors(total, files, connections, c.NativeListen != "" && c.Native.TCP)
 	if d.segmentFiles < files || d.kafkaConnections < connections {
-		n.logger.Warn("settings lowered to fit the open file limit; raise it with ulimit -n", zap.Int("limit", total),
+		logger.Warn("settings lowered to fit the open file limit; raise it with ulimit -n", zap.Int("limit", total),
 			zap.Int("max_open_files", d.segmentFiles), zap.Int("kafka_max_connections", d.kafkaConnections))
 	}
-	n.descriptors = d
-	return nil
+	return d, nil
 }

@@ -127,7 +127,7 @@ func TestRetiredDevelopmentKey(t *testing.T) {
 			metadata.ActivateSigningKey{Tenant: "default", ID: next.ID},
 			metadata.RetireSigningKey{Tenant: "default", ID: previous.ID},
 		} {
-			if _, err := n.propose(t.Context(), cmd); err != nil {
+			if _, err := n.seeder.Propose(t.Context(), cmd); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -150,7 +150,7 @@ func TestRetiredDevelopmentKey(t *testing.T) {
 	token = readToken(t, files.Token())
 	for _, k := range n.controller.Image().Tenant("default").Keys {
 		if k.State != metadata.KeyCurrent && strings.HasPrefix(k.ID, auth.DevelopmentKeyPrefix) {
-			if _, err := n.propose(t.Context(), metadata.RetireSigningKey{Tenant: "default", ID: k.ID}); err != nil {
+			if _, err := n.seeder.Propose(t.Context(), metadata.RetireSigningKey{Tenant: "default", ID: k.ID}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -185,7 +185,7 @@ func TestLeavingDevModeRevokesTokens(t *testing.T) {
 				metadata.ActivateSigningKey{Tenant: "default", ID: plain.ID},
 				metadata.RetireSigningKey{Tenant: "default", ID: auth.DevelopmentKeyPrefix + plain.ID},
 			} {
-				if _, err := n.propose(t.Context(), cmd); err != nil {
+				if _, err := n.seeder.Propose(t.Context(), cmd); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -195,7 +195,7 @@ func TestLeavingDevModeRevokesTokens(t *testing.T) {
 			signs, _ := n.controller.Image().Tenant("default").CurrentKey()
 			fillKeys(t, n)
 			for _, k := range append(slices.Clone(n.controller.Image().Tenant("default").Keys[1:]), signs) {
-				if _, err := n.propose(t.Context(), metadata.ActivateSigningKey{Tenant: "default", ID: k.ID}); err != nil {
+				if _, err := n.seeder.Propose(t.Context(), metadata.ActivateSigningKey{Tenant: "default", ID: k.ID}); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -246,7 +246,7 @@ func fillKeys(t *testing.T, n *Node) {
 	t.Helper()
 	for len(n.controller.Image().Tenant("default").Keys) < metadata.MaxSigningKeys {
 		next := metadata.KeyFromSeed(devmode.NewSeed())
-		if _, err := n.propose(t.Context(), metadata.PutSigningKey{Tenant: "default", Key: next}); err != nil {
+		if _, err := n.seeder.Propose(t.Context(), metadata.PutSigningKey{Tenant: "default", Key: next}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -321,7 +321,7 @@ func TestDevelopmentBootstrap(t *testing.T) {
 		t.Fatal(err)
 	}
 	key := metadata.KeyFromSeed(devmode.NewSeed())
-	if _, err := n.propose(t.Context(), metadata.CreateTenant{Name: "acme", Key: key}); err != nil {
+	if _, err := n.seeder.Propose(t.Context(), metadata.CreateTenant{Name: "acme", Key: key}); err != nil {
 		t.Fatal(err)
 	}
 	url := at.URL + "/internal/bootstrap/tenants/acme/dev-token"

@@ -43,7 +43,7 @@ func TestFirstAdminIsCreatedOnceAndCanBeReset(t *testing.T) {
 	initial, err := readAdminSecret(filepath.Join(dir, "admin.secret"))
 	check(err)
 	n := start("false", initial, true)
-	_, err = n.propose(t.Context(), metadata.DeleteUser{Tenant: "default", Name: "admin"})
+	_, err = n.seeder.Propose(t.Context(), metadata.DeleteUser{Tenant: "default", Name: "admin"})
 	check(err)
 	check(n.Close(t.Context()))
 	check(start("false", initial, false).Close(t.Context()))

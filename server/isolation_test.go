@@ -71,8 +71,8 @@ func TestReadersSeeOnlyCommittedTransactions(t *testing.T) {
 		appendInternal(t, term, b.Build)
 	}
 	c, err := client.Connect(ctx, client.Config{
-		Addrs: []string{n.Addrs().Native}, CAFile: n.path("dev/ca.pem"), Tenant: "default",
-		Token: client.TokenFile(n.path("dev/token")),
+		Addrs: []string{n.Addrs().Native}, CAFile: n.data.path("dev/ca.pem"), Tenant: "default",
+		Token: client.TokenFile(n.data.path("dev/token")),
 	})
 	noError(t, err)
 	defer c.Close()

@@ -4,20 +4,23 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/felixlog/felix/kafkaproto"
+	"github.com/felixlog/felix/server/internal/certs"
+	"github.com/felixlog/felix/server/internal/config"
 )
 
 // serveKafka starts the Kafka protocol server on the bound listeners.
 func (n *Node) serveKafka(now func() time.Time) (err error) {
 	k := &n.config.Kafka
 	opts := kafkaproto.Options{
-		Memory: n.memory, Audit: n.audit, CallerOf: callerOf, MaxSessionLifetime: k.MaxSessionLifetime,
-		Broker: n.broker, Pool: n.pool, Logger: n.rootLogger, Registerer: n.registry, Groups: n.groups,
-		DefaultNamespace: k.DefaultNamespace, AutoCreate: k.AutoCreateTopics, Transactions: n.txns,
+		Memory: n.memory, Audit: n.audit, CallerOf: broker.CallerOf, MaxSessionLifetime: k.MaxSessionLifetime,
+		Broker: n.broker, Pool: n.pool, Logger: n.rootLogger, Registerer: n.registry, Groups: n.services.groups,
+		DefaultNamespace: k.DefaultNamespace, AutoCreate: k.AutoCreateTopics, Transactions: n.services.txns,
 		MaxConnections:           n.descriptors.kafkaConnections,
 		MaxConnectionsPerAddress: cmp.Or(k.MaxConnectionsPerIP, -1),
 		AuthTimeout:              k.AuthTimeout,
@@ -26,20 +29,25 @@ func (n *Node) serveKafka(now func() time.Time) (err error) {
 		Now:                      now,
 	}
 	n.addClusterOptions(&opts)
-	security := make([]kafkaproto.Listener, len(n.kafkaListeners))
-	for i, l := range n.kafkaListeners {
-		if security[i], err = n.kafkaSecurity(l.KafkaListener, now); err != nil {
+	security := make([]kafkaproto.Listener, len(n.listeners.kafka))
+	for i, l := range n.listeners.kafka {
+		if security[i], err = n.kafkaSecurity(l.KafkaListener); err != nil {
 			return err
 		}
 	}
 	opts.Listener = security[0]
-	if n.kafka, err = kafkaproto.New(opts); err != nil {
+	if n.services.kafka, err = kafkaproto.New(opts); err != nil {
 		return fmt.Errorf("create Kafka listener: %w", err)
 	}
-	for i, l := range n.kafkaListeners {
-		n.wg.Go(func() { n.acceptKafka(l.socket, security[i]) })
+	for i, l := range n.listeners.kafka {
+		n.acceptKafka(l.socket, security[i])
 	}
 	return nil
+}
+
+// acceptKafka serves one listener in the background until the Kafka server closes.
+func (n *Node) acceptKafka(socket net.Listener, l kafkaproto.Listener) {
+	n.tasks.serve("Kafka clients", kafkaproto.ErrServerClosed, func() error { return n.services.kafka.ServeListener(socket, l) })
 }
 
 // addClusterOptions connects the Kafka listener to the other nodes, if there are any.
@@ -65,4 +73,31 @@ func (n *Node) describeQuorum(ctx context.Context) (kafkaproto.Quorum, error) {
 		}
 	}
 	return q, err
+}
+
+// kafkaSecurity returns the protocol server's settings for l.
+func (n *Node) kafkaSecurity(l config.KafkaListener) (out kafkaproto.Listener, err error) {
+	k := &n.config.Kafka
+	out = kafkaproto.Listener{Name: l.Name, BindCertificates: l.TLS && n.config.TLS.BindSubject}
+	v := n.kafkaAuthenticator()
+	if l.SASL {
+		out.Verifier, out.SCRAM, out.VerifyToken = v, v, v.VerifyToken
+	}
+	if l.Anonymous {
+		out.Anonymous = &kafkaproto.Caller{
+			Tenant: k.AnonymousTenant, Principal: "anonymous", ManagesCluster: k.AnonymousAdmin,
+		}
+	}
+	if l.TLS {
+		if out.TLSConfig, err = n.certs.Clients(n.listeners.clientAddrs()...); err != nil {
+			return out, err
+		}
+	}
+	if l.Certificates {
+		out.VerifyCertificate = v.VerifyCertificate
+		if err := certs.RequireClientCA(out.TLSConfig, k.ClientCAFile); err != nil {
+			return out, fmt.Errorf("kafka.client_ca: %w", err)
+		}
+	}
+	return out, nil
 }

@@ -56,7 +56,7 @@ func (s *securedNode) check(err error) {
 
 func (s *securedNode) apply(cmd metadata.Command) {
 	s.t.Helper()
-	_, err := s.propose(s.t.Context(), cmd)
+	_, err := s.seeder.Propose(s.t.Context(), cmd)
 	s.check(err)
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/certs"
+	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
 	"github.com/felixlog/felix/server/internal/provision"
 )
@@ -102,7 +103,7 @@ func TestStandaloneNodeGrowsToThree(t *testing.T) {
 	second := startMember(t, plan[1])
 	startMember(t, plan[2])
 	ref := metadata.TopicRef{Tenant: "default", Namespace: "default", Name: "orders"}
-	if _, err := second.propose(t.Context(), metadata.UpdateStream{Stream: ref, ReplicationFactor: 3}); err != nil {
+	if _, err := second.seeder.Propose(t.Context(), metadata.UpdateStream{Stream: ref, ReplicationFactor: 3}); err != nil {
 		t.Fatal(err)
 	}
 	awaitReplicas(t, second, 3)
@@ -188,21 +189,20 @@ func TestRegistrationReportsOnlyUncleanReboots(t *testing.T) {
 		{boot: "earlier", want: true},
 		{want: true},
 	} {
-		next := Node{config: n.config, peers: n.peers, membership: stored, clean: tc.clean}
-		next.membership.BootID, next.membership.Synced = tc.boot, tc.synced
+		next := datadir.Member{Config: &n.config, Membership: stored}
+		next.BootID, next.Synced = tc.boot, tc.synced
 		var got metadata.RegisterNode
-		next.describeMembership(&got)
+		next.Describe(&got, tc.clean)
 		if got.Rebooted != tc.want || got.PreviousIncarnation != 1 || got.Directory == "" {
 			t.Errorf("%+v: got %+v", tc, got)
 		}
 	}
-	restored := Node{peers: n.peers, membership: stored}
-	restored.config.DataDir = t.TempDir()
-	if err := datadir.Claim(restored.config.DataDir, n.config.NodeID, "", stored); err != nil {
+	restored := datadir.Member{Config: &config.Config{DataDir: t.TempDir()}, Membership: stored}
+	if err := datadir.Claim(restored.Config.DataDir, n.config.NodeID, "", stored); err != nil {
 		t.Fatal(err)
 	}
 	var got metadata.RegisterNode
-	if restored.describeMembership(&got); stored.Origin != "" && !got.Rebooted {
+	if restored.Describe(&got, false); stored.Origin != "" && !got.Rebooted {
 		t.Error("a copy of a running node's directory was not reported")
 	}
 }

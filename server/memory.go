@@ -23,8 +23,7 @@ func (n *Node) initMemory(ctx context.Context) {
 	n.memory = budget.NewNode(n.config.MemoryBudgetBytes)
 	n.pool = buf.NewPool(min(n.memory.IdleBufferBytes(), maxIdleBufferBytes))
 	n.registry.MustRegister(memoryCollector{n.memory, n.pool})
-	ctx, n.stopReclaim = context.WithCancel(context.WithoutCancel(ctx))
-	n.wg.Go(func() { n.memory.Reclaim(ctx) })
+	n.stopReclaim = n.tasks.start(ctx, n.memory.Reclaim)
 }
 
 var (

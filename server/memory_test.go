@@ -219,7 +219,7 @@ func TestEvictableMemoryFillsIdleNodeAndYieldsToOtherLoad(t *testing.T) {
 	const total, valueBytes, shards = 16 << 20, 60_000, 4
 	dir, ctx := t.TempDir(), t.Context()
 	n := startFixtureNode(t, dir, fmt.Sprint("FELIX_MEMORY_BUDGET_BYTES=", total))
-	_, err := n.propose(ctx, metadata.CreateResources{
+	_, err := n.seeder.Propose(ctx, metadata.CreateResources{
 		Caches: []metadata.NewCache{{
 			TopicRef: metadata.TopicRef{ID: ids.TopicID{7}, Tenant: "default", Namespace: "default", Name: "c"},
 			Shards:   shards, ReplicationFactor: 1, Ephemeral: true,

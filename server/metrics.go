@@ -6,8 +6,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promauto"
-
-	"github.com/felixlog/felix/server/internal/certs"
 )
 
 //go:generate go test -count=1 -run ^TestMetricsDocument$ . -rewrite
@@ -15,14 +13,13 @@ import (
 // Version is the release version. The Makefile sets it at link time.
 var Version = "unknown"
 
-// metrics holds the node's lifecycle and certificate metrics.
+// metrics holds the node's lifecycle metrics.
 type metrics struct {
 	catalogFailures prometheus.Counter
 	ready           prometheus.Gauge
 	drainMillis     prometheus.Gauge
 	drainForced     *prometheus.CounterVec
 	startSeconds    prometheus.Gauge
-	certificate     *certs.Metrics
 }
 
 // Values of the subsystem label of felix_drain_forced_total.
@@ -40,7 +37,6 @@ func newMetrics(r prometheus.Registerer) *metrics {
 			Name: "felix_storage_catalog_failures_total",
 			Help: "Failed attempts to save the copy of the metadata that recovery uses.",
 		}),
-		certificate: certs.NewMetrics(r),
 		ready: f.NewGauge(prometheus.GaugeOpts{
 			Name: "felix_ready_state", Help: "1 while the node is ready for clients, 0 during startup and shutdown.",
 		}),
@@ -80,4 +76,18 @@ func newRegistry() *prometheus.Registry {
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 	)
 	return r
+}
+
+// gauge returns the value of a registered gauge, or -1 if it does not exist.
+func gauge(registry prometheus.Gatherer, name string) float64 {
+	families, err := registry.Gather()
+	if err != nil {
+		return -1
+	}
+	for _, f := range families {
+		if f.GetName() == name && len(f.GetMetric()) == 1 {
+			return f.GetMetric()[0].GetGauge().GetValue()
+		}
+	}
+	return -1
 }

@@ -2,13 +2,10 @@ package server
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
-	"path/filepath"
-	"slices"
 	"sync"
 	"time"
 
@@ -17,35 +14,26 @@ import (
 	"golang.org/x/net/netutil"
 	"golang.org/x/sys/unix"
 
-	"github.com/felixlog/felix/admin/api"
 	"github.com/felixlog/felix/admin/backup/archive"
-	"github.com/felixlog/felix/admin/console"
+	"github.com/felixlog/felix/admin/console/brokers"
+	"github.com/felixlog/felix/admin/health"
 	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/broker/route"
-	"github.com/felixlog/felix/cache/service"
 	"github.com/felixlog/felix/controller"
-	"github.com/felixlog/felix/controller/liveness"
-	"github.com/felixlog/felix/felixproto"
-	"github.com/felixlog/felix/groups"
-	"github.com/felixlog/felix/groups/queue"
+	"github.com/felixlog/felix/controller/agreement"
 	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/diskreserve"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/rpc"
-	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/log"
-	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
 	"github.com/felixlog/felix/server/internal/devmode"
-	"github.com/felixlog/felix/server/internal/recovery"
-	"github.com/felixlog/felix/txn"
+	"github.com/felixlog/felix/server/internal/seed"
 )
 
 // Node is a running Felix server. Its methods are safe for concurrent use.
@@ -55,58 +43,35 @@ type Node struct {
 	rootLogger *zap.Logger // parent of the components' loggers
 	registry   *prometheus.Registry
 	metrics    *metrics
-	admin      *adminServer // nil if the metrics listener is disabled
+	tasks      tasks
 
-	lock       *datadir.Lock
-	peers      *peer.Transport // nil on a standalone node
-	rpc        *rpc.Endpoint
-	journal    *journal.Journal
-	controller *controller.Controller
-	catalog    *catalogWriter
-	fleet      fleetState
-	clock      clusterClock
-	agent      *liveness.Agent // nil on a standalone node and without the broker role
-	shared     *log.Shared
-	pool       *buf.Pool
-	memory     *budget.Node
-	broker     *broker.Broker      // nil without the broker role
-	kafka      *kafkaproto.Server  // nil if disabled
-	router     *route.Router       // nil if the native listener is disabled
-	caches     *service.Caches     // nil if the native listener is disabled
-	queues     *queue.Service      // nil if the native listener is disabled
-	native     *felixproto.Server  // nil if disabled
-	groups     *groups.Coordinator // nil if the Kafka listener is disabled
-	api        *api.Server         // nil if the API and bootstrap listeners are disabled
-	console    *console.Console    // nil if it or the API listener is disabled
-	txns       *txn.Service        // nil without the broker role
-	stopTxns   func()              // stops the orphan check
-	verifiers  verifiers
-	access     *access.Authority
-	audit      *audit.Log
-	// stopMetadataWatch stops watchMetadata. It is nil until the watch starts.
-	stopMetadataWatch context.CancelFunc
-	tls               *tls.Config        // cached by clientTLS
-	certReloads       []func()           // one per certificate in use; appended to only during startup
-	stopTokenRenewal  context.CancelFunc // nil outside development mode
+	// The components, in the order of their startup.
+	memory      *budget.Node
+	pool        *buf.Pool
+	certs       certs.Store
+	descriptors descriptorLimits
+	data        dataDir
+	admin       *adminServer // nil if the metrics listener is disabled
+	listeners   listeners
+	peers       *peer.Transport // nil on a standalone node
+	rpc         *rpc.Endpoint
+	controller  *controller.Controller
+	seeder      *seed.Seeder
+	liveness    livenessState
+	clock       agreement.Clock
+	agreement   *agreement.Checker
+	catalog     *catalogWriter
+	audit       *audit.Log
+	access      *access.Authority
+	verifiers   verifiers
+	shared      *log.Shared
+	broker      *broker.Broker // nil without the broker role
+	services    services
 
-	descriptors   descriptorLimits
-	reserve       *diskreserve.Reserve
-	stopDiskWatch func() // nil until watchDiskSpace is called
-	stopReclaim   func() // stops evicting borrowed memory
-
-	clean          bool               // the previous shutdown was clean
-	recovered      bool               // no log awaits crash recovery, so a shutdown may be recorded as clean
-	membership     datadir.Membership // zero on a standalone node
-	addrs          Addresses
-	kafkaListeners []kafkaListener
-	consoleKafka   *pipeListener // nil if the Kafka listener is disabled
-
-	// failed receives the error of each listener that stops unexpectedly. It has one slot per listener.
-	failed chan error
-	wg     sync.WaitGroup
-
-	closeOnce sync.Once
-	closeErr  error
+	controllerUsers []func() // stop the tasks and handlers that run until just before the controller closes
+	stopReclaim     func()   // stops evicting borrowed memory
+	closeOnce       sync.Once
+	closeErr        error
 }
 
 // nodeOptions holds the dependencies of a node.
@@ -132,9 +97,13 @@ func openNode(ctx context.Context, c config.Config, opts nodeOptions) (*Node, er
 	}
 	n := &Node{
 		config: c, logger: opts.Logger.Named("node"), rootLogger: opts.Logger, registry: newRegistry(),
-		failed: make(chan error, 4),
+		tasks: tasks{failed: make(chan error, 4)},
 	}
-	n.metrics, n.clock.wall = newMetrics(n.registry), opts.Now
+	n.metrics, n.clock.Wall = newMetrics(n.registry), opts.Now
+	n.certs = certs.Store{Config: &n.config, Metrics: certs.NewMetrics(n.registry), Logger: n.logger, Now: opts.Now}
+	n.data = dataDir{config: &n.config, logger: n.logger, member: datadir.Member{Config: &n.config, Logger: n.logger}}
+	n.services = services{config: &n.config, logger: n.logger, registry: n.registry, metrics: n.metrics}
+	n.listeners.config, n.liveness.logger = &n.config, n.logger
 	n.initMemory(ctx)
 	if err := n.open(ctx, opts); err != nil {
 		return nil, errors.Join(err, n.abortStartup(ctx))
@@ -145,15 +114,15 @@ func openNode(ctx context.Context, c config.Config, opts nodeOptions) (*Node, er
 	return n, nil
 }
 
-func (n *Node) open(ctx context.Context, opts nodeOptions) error {
+func (n *Node) open(ctx context.Context, opts nodeOptions) (err error) {
 	// A wrong certificate path or key is a common mistake. Report it before creating files or binding ports.
 	if err := certs.Check(&n.config); err != nil {
 		return err
 	}
-	if err := n.limitDescriptors(); err != nil {
+	if n.descriptors, err = limitDescriptors(&n.config, n.logger); err != nil {
 		return err
 	}
-	fresh, err := n.openDataDir(opts.Now())
+	fresh, err := n.data.open(n.registry, opts.Now())
 	if err != nil {
 		return err
 	}
@@ -163,128 +132,92 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) error {
 	if err := n.openAdmin(ctx); err != nil {
 		return err
 	}
-	if err := n.bindKafka(ctx); err != nil {
+	if err := n.listeners.bind(ctx); err != nil {
 		return err
 	}
-	native, err := n.bindNative(ctx)
-	if err != nil {
-		return errors.Join(err, n.unbindKafka())
-	}
-	apis, err := n.bindAPI(ctx)
-	if err != nil {
-		native.Close()
-		return errors.Join(err, n.unbindKafka())
-	}
-	if err := n.openData(ctx, opts, native); err != nil {
-		native.Close()
-		return errors.Join(err, n.unbindKafka(), apis.close())
+	if err := n.openData(ctx, opts); err != nil {
+		return errors.Join(err, n.listeners.closeClients(), n.listeners.closeAPI())
 	}
 	n.serveCalls(ctx)
-	n.serveConsolePeers()
-	if fresh && n.peers == nil { // a member has claimed the directory in recordCluster
-		err := datadir.Claim(n.config.DataDir, n.config.NodeID, n.config.Kafka.DefaultNamespace, n.membership)
-		if err != nil {
-			return errors.Join(err, apis.close())
-		}
-	}
-	if n.config.Development {
-		if err := n.startDevMode(ctx, opts.Now); err != nil {
-			return errors.Join(err, apis.close())
-		}
-	}
-	// Serve the API only after the development key is published, so that it never rejects a development token.
-	if err := n.serveAPI(apis, opts.Now); err != nil {
-		return errors.Join(err, apis.close())
+	if err := n.openAPI(ctx, fresh, opts.Now); err != nil {
+		return errors.Join(err, n.listeners.closeAPI())
 	}
 	n.warnIfNoSigningKeys()
 	if n.admin != nil {
 		n.admin.setState(serving)
 	}
 	if n.config.ReadyFile != "" {
-		if err := writeReady(n.config.ReadyFile, n.addrs); err != nil {
+		if err := writeReady(n.config.ReadyFile, n.listeners.addrs); err != nil {
 			return err
 		}
 	}
-	n.logger.Info("serving", zap.String("node_id", n.config.NodeID), zap.String("kafka", n.addrs.Kafka),
-		zap.String("native", n.addrs.Native),
-		zap.String("api", n.addrs.API), zap.String("metrics", n.addrs.Metrics),
-		zap.String("data_dir", n.config.DataDir), zap.String("start", n.startKind(fresh)))
+	n.logger.Info("serving", zap.String("node_id", n.config.NodeID), zap.String("kafka", n.listeners.addrs.Kafka),
+		zap.String("native", n.listeners.addrs.Native),
+		zap.String("api", n.listeners.addrs.API), zap.String("metrics", n.listeners.addrs.Metrics),
+		zap.String("data_dir", n.config.DataDir), zap.String("start", n.data.startKind(fresh)))
 	return nil
 }
 
-// serveCalls lets the components respond to the API and the console of every node, including this one.
+// openAPI completes what the API depends on, and serves it.
+func (n *Node) openAPI(ctx context.Context, fresh bool, now func() time.Time) error {
+	consoleBrokers := n.connectConsoles()
+	if fresh && n.peers == nil { // a member has claimed the directory in RecordCluster
+		err := datadir.Claim(n.config.DataDir, n.config.NodeID, n.config.Kafka.DefaultNamespace, datadir.Membership{})
+		if err != nil {
+			return err
+		}
+	}
+	if n.config.Development {
+		if err := n.startDevMode(ctx, now); err != nil {
+			return err
+		}
+	}
+	// Serve the API only after the development key is published, so that it never rejects a development token.
+	return n.serveAPI(consoleBrokers, now)
+}
+
+// serveCalls lets the components respond to the probes, and to the API and the console of every node.
 func (n *Node) serveCalls(ctx context.Context) {
-	n.fleet.stops = append(n.fleet.stops, api.ServeReport(n.rpc, n.ownReport), n.brokers().ServeUsage(n.measureUsage))
+	h := &health.Node{
+		ID: n.rpc.Self().ID, Version: Version, IsController: n.config.HasRole(config.RoleController),
+		Controller: n.controller, Agreement: n.agreement, Heartbeats: n.liveness.options.Metrics,
+		Broker: n.broker, Agent: n.liveness.agent,
+	}
+	if n.admin != nil {
+		n.admin.faults, n.admin.diskFull, n.admin.problem = h.Faults, n.data.reserve.Full, h.Problem
+	}
+	n.stopWithController(h.Serve(n.rpc), n.brokers().ServeUsage(n.measureUsage))
 	if n.broker == nil {
 		return
 	}
-	n.runFleetTask(ctx, func(ctx context.Context) { n.brokers().TrackUsage(ctx, n.broker) })
-	n.fleet.stops = append(n.fleet.stops, n.brokers().ServeWatermarks(n.broker), archive.Serve(n.rpc, n.broker, n.txns),
-		console.ServeBroker(n.rpc, n.registry, n.nativeCertificate))
-	if n.queues != nil {
-		n.fleet.stops = append(n.fleet.stops, n.queueLister().Serve(n.queues, n.broker.Files().HasLog, n.broker.Term))
+	n.stopWithController(n.tasks.start(ctx, func(ctx context.Context) { n.brokers().TrackUsage(ctx, n.broker) }))
+	n.stopWithController(n.brokers().ServeWatermarks(n.broker), archive.Serve(n.rpc, n.broker, n.services.txns),
+		brokers.Serve(n.rpc, n.registry, n.nativeCertificate))
+	if n.services.queues != nil {
+		n.stopWithController(n.queueLister().Serve(n.services.queues, n.broker.Files().HasLog, n.broker.Term))
 	}
+}
+
+// measureUsage adds this node's quota usage to report.
+func (n *Node) measureUsage(report metadata.UsageReport) {
+	if n.broker != nil {
+		n.broker.MeasureUsage(report)
+	}
+	if n.services.caches != nil {
+		n.services.caches.MeasureUsage(report)
+	}
+}
+
+// stopWithController has closeData call each of stops after the broker has closed and before the controller closes.
+func (n *Node) stopWithController(stops ...func()) {
+	n.controllerUsers = append(n.controllerUsers, stops...)
+}
+
+func (n *Node) clusterHealth() health.Cluster {
+	return health.Cluster{RPC: n.rpc, Image: n.controller.Image, Seeds: controllerSeeds(&n.config)}
 }
 
 func (n *Node) brokers() broker.Cluster { return broker.Cluster{RPC: n.rpc, Image: n.controller.Image} }
-
-// openDataDir locks and checks the data directory. fresh reports that it has no owner yet.
-func (n *Node) openDataDir(now time.Time) (fresh bool, err error) {
-	if n.lock, err = datadir.Acquire(n.config.DataDir); err != nil {
-		return false, err
-	}
-	if err := n.openReserve(); err != nil {
-		return false, err
-	}
-	if err := recovery.Prepare(n.config.DataDir, n.config.NodeID, now, n.logger); err != nil {
-		return false, err
-	}
-	if err := n.loadMembership(); err != nil {
-		return false, err
-	}
-	return datadir.CheckOwner(n.config.DataDir, n.config.NodeID, n.config.Kafka.DefaultNamespace)
-}
-
-// warnIfNoSigningKeys logs how to create the first signing key if clients need tokens but no tenant can issue one.
-// Otherwise the operator would see only authentication failures.
-func (n *Node) warnIfNoSigningKeys() {
-	k := &n.config.Kafka
-	byToken := n.native != nil || n.api != nil || n.kafka != nil && k.AnonymousTenant == "" && len(k.PlainUsers) == 0
-	initialized := func(t *metadata.Tenant) bool { return len(t.Keys) > 0 || t.AdminCreated }
-	if !byToken || slices.ContainsFunc(n.controller.Image().Tenants(), initialized) {
-		return
-	}
-	if n.config.API.Bootstrap {
-		n.logger.Info("no tenant has a signing key yet; initialize a tenant to issue tokens", zap.String("method", "POST"),
-			zap.String("path", "/internal/bootstrap/tenants/{tenant}/initialize"),
-			zap.String("bootstrap", n.addrs.Bootstrap))
-		return
-	}
-	n.logger.Warn("no tenant has a signing key, so token authentication will fail: " +
-		"set admin.secret_file, as felix init does, or initialize a tenant with FELIX_BOOTSTRAP_ENABLED")
-}
-
-// startKind describes how the previous run ended, for the startup log entry.
-func (n *Node) startKind(fresh bool) string {
-	switch {
-	case fresh:
-		return "first"
-	case n.clean:
-		return "after a clean stop"
-	default:
-		return "after a crash"
-	}
-}
-
-func closeListener(ln net.Listener) error {
-	if ln == nil {
-		return nil
-	}
-	if err := ln.Close(); err != nil && !errors.Is(err, net.ErrClosed) {
-		return err
-	}
-	return nil
-}
 
 // openAdmin starts the metrics listener. It runs early so that probes work during startup.
 func (n *Node) openAdmin(ctx context.Context) error {
@@ -296,10 +229,8 @@ func (n *Node) openAdmin(ctx context.Context) error {
 		return listenError("metrics", "metrics-listen", err)
 	}
 	n.admin = newAdminServer(n.registry, n.metrics, n.logger, config.IsLoopback(ln.Addr().String()))
-	n.admin.faults, n.admin.diskFull = n.countFaults, n.reserve.Full
-	n.admin.problem = n.replicationProblem
 	n.admin.serve(context.WithoutCancel(ctx), netutil.LimitListener(ln, n.descriptors.httpConnections), n.logger)
-	n.addrs.Metrics = ln.Addr().String()
+	n.listeners.addrs.Metrics = ln.Addr().String()
 	return nil
 }
 
@@ -321,18 +252,15 @@ func listen(ctx context.Context, addr string) (net.Listener, error) {
 	return lc.Listen(ctx, network, addr)
 }
 
-// openData opens the journal, controller and broker, and starts serving clients. native is the native listener, or nil.
-func (n *Node) openData(ctx context.Context, opts nodeOptions, native *felixproto.Listener) error {
-	if err := n.openPeers(ctx, opts.Now); err != nil {
+// openData opens the journal, controller and broker, and starts serving clients.
+func (n *Node) openData(ctx context.Context, opts nodeOptions) error {
+	if err := n.openPeers(ctx); err != nil {
 		return err
 	}
 	n.rpc = rpc.NewEndpoint(ids.NodeID(n.config.NodeID), n.peers)
-	n.fleet.stops = append(n.fleet.stops, liveness.ServeWallClock(n.rpc, n.clock.wall))
-	if err := n.openJournal(); err != nil {
+	n.stopWithController(agreement.ServeWallClock(n.rpc, opts.Now))
+	if err := n.data.openJournal(n.rootLogger.Named("journal")); err != nil {
 		return err
-	}
-	if n.clean { // the marker is consumed, and the wait for the controllers may be interrupted
-		n.recordIncarnation(n.membership.Incarnation)
 	}
 	if err := n.openController(ctx); err != nil {
 		return err
@@ -349,48 +277,48 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions, native *felixprot
 			return err
 		}
 	}
-	if err := n.ensureFirstAdmin(ctx, opts.Now()); err != nil {
+	if err := n.seeder.EnsureFirstAdmin(ctx, opts.Now()); err != nil {
 		return fmt.Errorf("create the administrator from admin.secret_file: %w", err)
 	}
 	n.startCatalog(ctx)
 	if err := n.openAccess(opts.Now); err != nil {
 		return err
 	}
-	n.watchDiskSpace(ctx) // before any record is accepted
+	n.data.watchSpace(ctx, &n.tasks) // before any record is accepted
 	if !n.config.HasRole(config.RoleBroker) {
 		return nil
 	}
-	return n.startBroker(ctx, self, opts, native)
+	return n.startBroker(ctx, self, opts)
 }
 
 // startBroker opens the shards and serves the client protocols.
-func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOptions, native *felixproto.Listener) error {
+func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOptions) error {
 	if err := n.openBroker(self, opts.Now); err != nil {
 		return err
 	}
 	n.startHeartbeats(ctx)
-	if len(n.kafkaListeners) > 0 {
+	if len(n.listeners.kafka) > 0 {
 		if err := n.openGroups(ctx, opts.Now); err != nil {
 			return err
 		}
 	}
 	n.openTransactions(ctx)
-	if len(n.kafkaListeners) > 0 {
+	if len(n.listeners.kafka) > 0 {
 		if err := n.serveKafka(opts.Now); err != nil {
 			return err
 		}
 	}
-	if native != nil {
-		if err := n.serveNative(ctx, native, opts.Now); err != nil {
+	if n.listeners.native != nil {
+		if err := n.serveNative(ctx, opts.Now); err != nil {
 			return err
 		}
 	}
-	n.watchMetadata(ctx)
+	n.services.stopMetadataWatch = n.tasks.start(ctx, func(ctx context.Context) { n.services.watchMetadata(ctx, n.broker) })
 	// Shards open while the listeners are already serving. A shard that a client requests is opened on demand.
 	if err := n.broker.Start(ctx); err != nil {
 		return fmt.Errorf("open shards: %w", err)
 	}
-	n.recovered = ctx.Err() == nil || n.recovered
+	n.data.recovered = ctx.Err() == nil || n.data.recovered
 	if faults := n.broker.Faults().List(); len(faults) > 0 {
 		remedy := "fix any I/O errors above, or stop the node and run felix log repair"
 		if n.config.Cluster.Enabled() {
@@ -401,13 +329,9 @@ func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOpti
 	return nil
 }
 
-func (n *Node) path(parts ...string) string {
-	return filepath.Join(append([]string{n.config.DataDir}, parts...)...)
-}
-
 // Addrs returns the bound addresses.
-func (n *Node) Addrs() Addresses { return n.addrs }
+func (n *Node) Addrs() Addresses { return n.listeners.addrs }
 
 // Failed returns a channel that receives an error if a listener stops unexpectedly. The caller should then close the
 // node.
-func (n *Node) Failed() <-chan error { return n.failed }
+func (n *Node) Failed() <-chan error { return n.tasks.failed }

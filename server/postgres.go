@@ -9,6 +9,7 @@ import (
 	"github.com/felixlog/felix/controller/pgstore"
 	"github.com/felixlog/felix/controller/raftstore"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/server/internal/datadir"
 	"github.com/felixlog/felix/server/internal/provision"
 	"github.com/felixlog/felix/server/internal/recovery"
 )
@@ -24,7 +25,7 @@ func (n *Node) postgresOpener(seeds []controller.Member) controller.OpenStore {
 		if err != nil {
 			return nil, err
 		}
-		if hasRaft, err := hasEntries(n.path("raft")); err != nil || hasRaft && n.membership.ClusterID == "" {
+		if hasRaft, err := datadir.HasEntries(n.data.path("raft")); err != nil || hasRaft && n.data.member.ClusterID == "" {
 			return nil, cmp.Or(err, recovery.ErrStandalone)
 		}
 		if others := raftstore.Running(ctx, n.rpc, seeds); len(others) > 0 {
@@ -33,7 +34,7 @@ func (n *Node) postgresOpener(seeds []controller.Member) controller.OpenStore {
 		}
 		return pgstore.Opener(pgstore.Options{
 			Database: db, Node: ids.NodeID(n.config.NodeID), Peers: n.peers, RPC: n.rpc, Seeds: seeds,
-			ClusterID: n.membership.ClusterID, Seen: seen, LeaderTimeout: n.config.Postgres.LeaderTimeout,
+			ClusterID: n.data.member.ClusterID, Seen: seen, LeaderTimeout: n.config.Postgres.LeaderTimeout,
 			Logger: n.rootLogger, Registerer: n.registry,
 		})(ctx, m, first)
 	}

@@ -22,7 +22,7 @@ import (
 func (n *fixtureNode) connectQueue(t *testing.T, tenant string, token client.TokenSource, group string) *client.Queue {
 	t.Helper()
 	c, err := client.Connect(t.Context(), client.Config{
-		Addrs: []string{n.Addrs().Native}, CAFile: n.path("dev/ca.pem"), Tenant: tenant, Token: token,
+		Addrs: []string{n.Addrs().Native}, CAFile: n.data.path("dev/ca.pem"), Tenant: tenant, Token: token,
 	})
 	noError(t, err)
 	t.Cleanup(func() { noError(t, c.Close()) })
@@ -32,7 +32,7 @@ func (n *fixtureNode) connectQueue(t *testing.T, tenant string, token client.Tok
 func TestQueueOfKafkaRecords(t *testing.T) {
 	dir, ctx := t.TempDir(), t.Context()
 	n := startFixtureNode(t, dir)
-	token, value := client.TokenFile(n.path("dev/token")), strings.Repeat("compressible", 4)
+	token, value := client.TokenFile(n.data.path("dev/token")), strings.Repeat("compressible", 4)
 	records := make([]*kgo.Record, 1100)
 	for i := range records {
 		records[i] = &kgo.Record{Topic: "jobs", Value: []byte(value)}
@@ -59,11 +59,11 @@ func TestQueueOfKafkaRecords(t *testing.T) {
 	}
 
 	state := n.broker.Image().Topic("default", "default", "jobs").Shard(0).WithKind(ids.QueueLog)
-	_, statErr := os.Stat(n.path("shards/" + state.String()))
+	_, statErr := os.Stat(n.data.path("shards/" + state.String()))
 	_, err = n.kadm.DeleteTopic(ctx, "jobs")
 	noError(t, statErr, err)
 	testutil.Eventually(t, "the state is deleted with the stream", func() bool {
-		_, err := os.Stat(n.path("shards/" + state.String()))
+		_, err := os.Stat(n.data.path("shards/" + state.String()))
 		return errors.Is(err, os.ErrNotExist) && n.memory.Share(budget.Queues).Used() == 0
 	})
 }
@@ -76,12 +76,12 @@ func TestQueueLagIsReportedAfterARestartWithoutWorkers(t *testing.T) {
 		records = append(records, &kgo.Record{Topic: "jobs"})
 	}
 	noError(t, n.client.ProduceSync(ctx, records...).FirstErr())
-	_, err := n.connectQueue(t, "default", client.TokenFile(n.path("dev/token")), "g").Poll(ctx, 0, client.PollOptions{})
+	_, err := n.connectQueue(t, "default", client.TokenFile(n.data.path("dev/token")), "g").Poll(ctx, 0, client.PollOptions{})
 	noError(t, err)
 	n.stop(t)
 
 	n = startFixtureNode(t, dir)
-	testutil.Eventually(t, "the lag is 100", func() bool { return n.gauge("felix_group_lag") == 100 })
+	testutil.Eventually(t, "the lag is 100", func() bool { return gauge(n.registry, "felix_group_lag") == 100 })
 	if n.broker.Files().HasLog(n.broker.Image().Topic("default", "default", "plain").Shard(0).WithKind(ids.QueueLog)) {
 		t.Error("a stream without queue groups has a state log")
 	}
@@ -94,7 +94,7 @@ func TestQueueStateLogIsCompacted(t *testing.T) {
 		records[i] = &kgo.Record{Topic: "jobs"}
 	}
 	noError(t, n.client.ProduceSync(ctx, records...).FirstErr())
-	q := n.connectQueue(t, "default", client.TokenFile(n.path("dev/token")), strings.Repeat("g", 255))
+	q := n.connectQueue(t, "default", client.TokenFile(n.data.path("dev/token")), strings.Repeat("g", 255))
 	for range 17 { // enough to fill one segment
 		_, pollErr := q.Poll(ctx, 0, client.PollOptions{MaxJobs: len(records)})
 		_, seekErr := q.Seek(ctx, 0, client.Earliest())
@@ -116,7 +116,7 @@ func TestQueueStateLogIsCompacted(t *testing.T) {
 func TestQueuePermissions(t *testing.T) {
 	n := startFixtureNode(t, t.TempDir())
 	signer := createTenant(t, n.Node, "acme", 1)
-	_, err := n.propose(t.Context(), metadata.CreateTopics{Topics: []metadata.NewTopic{{
+	_, err := n.seeder.Propose(t.Context(), metadata.CreateTopics{Topics: []metadata.NewTopic{{
 		ID: ids.TopicID{7, 7}, Tenant: "acme", Namespace: "default", Name: "jobs", Partitions: 1, ReplicationFactor: 1,
 		Durable: true,
 	}}})

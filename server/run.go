@@ -91,9 +91,7 @@ func (n *Node) waitForStop(ctx context.Context, reloads <-chan os.Signal, reload
 
 // reload rereads the certificates and the log levels. started is the configuration that src yielded at startup.
 func (n *Node) reload(src config.Sources, started *config.Loaded, levels *config.LogFilter) {
-	for _, reload := range n.certReloads {
-		reload()
-	}
+	n.certs.Reload()
 	l, err := config.Load(src)
 	if err == nil {
 		err = levels.Set(l.Config.LogLevels)

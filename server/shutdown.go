@@ -13,9 +13,6 @@ import (
 // not lost.
 var ErrForced = errors.New("forced shutdown: some requests were aborted")
 
-// progressInterval is the time between log messages while the Kafka drain is waiting.
-const progressInterval = 2 * time.Second
-
 // closeTimeDivisor reserves one fifth of the shutdown timeout for closing logs after clients have drained.
 const closeTimeDivisor = 5
 
@@ -35,26 +32,19 @@ func (n *Node) close(ctx context.Context, interrupt <-chan struct{}) error {
 	if n.admin != nil {
 		n.admin.setState(draining)
 	}
-	if n.api != nil {
-		n.api.Drain()
+	if n.services.api != nil {
+		n.services.api.Drain()
 	}
 	n.removeReadyFile()
 	n.resignController(ctx)
-	n.announceStop(ctx)
+	n.liveness.announceStop(ctx)
 	n.predrain(ctx, interrupt)
 	n.handOver(ctx, interrupt)
 
 	timeout := n.config.ShutdownDrain
 	deadline := time.Now().Add(timeout)
 	n.logger.Info("draining", zap.Duration("budget", timeout))
-	n.stopDevMode()
-	n.closeGroups(ctx)
-	// API requests are short, and the controller that serves them closes last.
-	apiForced := n.drainAPI(ctx, timeout/closeTimeDivisor)
-	forced := n.drainKafka(ctx, interrupt, timeout-timeout/closeTimeDivisor)
-	forced = errors.Join(forced, n.drainNative(ctx, max(time.Until(deadline)-timeout/closeTimeDivisor, minCloseTime)))
-
-	forced = errors.Join(apiForced, forced)
+	forced := n.services.drain(ctx, interrupt, deadline)
 
 	rest, cancel := context.WithTimeout(ctx, max(time.Until(deadline), minCloseTime))
 	defer cancel()
@@ -99,69 +89,32 @@ func (n *Node) predrain(ctx context.Context, interrupt <-chan struct{}) {
 	}
 }
 
-// drainKafka closes the Kafka listener, waiting up to timeout for requests in flight and logging progress.
-func (n *Node) drainKafka(ctx context.Context, interrupt <-chan struct{}, timeout time.Duration) error {
-	if n.kafka == nil {
-		return nil
+// handOver moves this node's leaderships to other nodes while its listeners still serve and redirect clients. A value
+// from interrupt ends the wait.
+func (n *Node) handOver(ctx context.Context, interrupt <-chan struct{}) {
+	timeout := n.config.Cluster.HandoffTimeout
+	if n.liveness.agent == nil || timeout == 0 {
+		return
 	}
-	n.logger.Info("draining Kafka requests", zap.Duration("timeout", timeout))
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	done := make(chan error, 1)
-	n.wg.Go(func() { done <- n.kafka.Close(ctx) })
-	t := time.NewTimer(timeout)
-	defer t.Stop()
-	progress := time.NewTicker(progressInterval)
-	defer progress.Stop()
-	start := time.Now()
-	var err error
-wait:
-	for {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	n.tasks.wg.Go(func() {
 		select {
-		case err = <-done:
-			break wait
-		case <-t.C:
-			cancel(errDrainDeadline)
 		case <-interrupt:
-			cancel(errInterrupted)
-		case <-progress.C:
-			n.logger.Info("still draining Kafka requests", zap.Float64("connections", n.gauge("felix_kafka_connections")),
-				zap.Duration("waited", time.Since(start).Round(time.Second)))
+			cancel()
+		case <-ctx.Done():
 		}
+	})
+	n.logger.Info("handing over leadership", zap.Duration("timeout", timeout))
+	if remaining := n.broker.Health().HandOver(ctx); remaining > 0 {
+		n.logger.Warn("some shards were not handed over and will fail over", zap.Int("shards", remaining))
 	}
-	if err == nil {
-		return nil
-	}
-	n.metrics.drainForced.WithLabelValues(subsystemKafka).Inc()
-	n.logger.Warn("Kafka connections aborted", zap.Error(err))
-	return errors.Join(ErrForced, err)
 }
-
-// gauge returns the value of a registered gauge, or -1 if it does not exist.
-func (n *Node) gauge(name string) float64 {
-	families, err := n.registry.Gather()
-	if err != nil {
-		return -1
-	}
-	for _, f := range families {
-		if f.GetName() == name && len(f.GetMetric()) == 1 {
-			return f.GetMetric()[0].GetGauge().GetValue()
-		}
-	}
-	return -1
-}
-
-var (
-	errDrainDeadline = errors.New("drain deadline expired")
-	errInterrupted   = errors.New("drain interrupted by a second signal")
-)
 
 // closeData closes the logs, the controller and the journal, in that order. It writes the clean-shutdown marker only
 // if there was no error.
 func (n *Node) closeData(ctx context.Context) error {
-	if n.stopDiskWatch != nil {
-		n.stopDiskWatch()
-	}
+	n.data.stopWatchingSpace()
 	var failed error
 	if n.broker != nil {
 		n.logger.Info("syncing and closing logs")
@@ -173,18 +126,21 @@ func (n *Node) closeData(ctx context.Context) error {
 	if n.shared != nil {
 		n.shared.Syncer.Close()
 	}
-	n.stopFleet(ctx)
+	n.liveness.surrender(ctx)
+	for _, stop := range n.controllerUsers {
+		stop()
+	}
 	if n.controller != nil {
 		if err := n.controller.Close(); err != nil {
 			n.metrics.drainForced.WithLabelValues(subsystemController).Inc()
 			failed = errors.Join(failed, err)
 		}
 	}
-	if n.journal != nil {
-		if failed == nil && n.broker != nil && n.recovered {
-			failed = n.journal.MarkCleanShutdown()
+	if n.data.journal != nil {
+		if failed == nil && n.broker != nil && n.data.recovered {
+			failed = n.data.journal.MarkCleanShutdown()
 		}
-		failed = errors.Join(failed, n.journal.Close())
+		failed = errors.Join(failed, n.data.journal.Close())
 	}
 	if n.catalog != nil {
 		n.catalog.stop()
@@ -197,7 +153,7 @@ func (n *Node) closeData(ctx context.Context) error {
 func (n *Node) abortStartup(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), minCloseTime)
 	defer cancel()
-	return errors.Join(n.closeFrontEnds(ctx), n.closeData(ctx), n.finishClose())
+	return errors.Join(n.services.close(ctx), n.closeData(ctx), n.finishClose())
 }
 
 // Abort stops the node as a crash would, for failure tests. It disconnects other nodes and clients without handing
@@ -206,28 +162,11 @@ func (n *Node) Abort() {
 	n.closeOnce.Do(func() {
 		expired, cancel := context.WithCancel(context.Background())
 		cancel()
-		n.recovered = false
+		n.data.recovered = false
 		n.removeReadyFile()
-		err := errors.Join(n.closePeers(), n.closeFrontEnds(expired), n.closeData(context.Background()), n.finishClose())
+		err := errors.Join(n.closePeers(), n.services.close(expired), n.closeData(context.Background()), n.finishClose())
 		n.logger.Info("aborted", zap.Error(err))
 	})
-}
-
-// closeFrontEnds closes the client listeners. Requests in flight are aborted when ctx is done.
-func (n *Node) closeFrontEnds(ctx context.Context) (failed error) {
-	n.stopDevMode()
-	n.closeGroups(ctx)
-	n.closeConsole()
-	if n.api != nil {
-		failed = n.api.Close(ctx)
-	}
-	if n.kafka != nil {
-		failed = errors.Join(failed, n.kafka.Close(ctx))
-	}
-	if n.native != nil {
-		failed = errors.Join(failed, n.closeNative(ctx))
-	}
-	return failed
 }
 
 // finishClose closes the peer and metrics listeners, unlocks the data directory and waits for the node's goroutines.
@@ -236,10 +175,10 @@ func (n *Node) finishClose() error {
 	if n.admin != nil {
 		err = errors.Join(err, n.admin.close())
 	}
-	if n.lock != nil {
-		err = errors.Join(err, n.lock.Release())
+	if n.data.lock != nil {
+		err = errors.Join(err, n.data.lock.Release())
 	}
 	n.stopReclaim()
-	n.wg.Wait()
+	n.tasks.wg.Wait()
 	return err
 }

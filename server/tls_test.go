@@ -7,15 +7,17 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/testcert"
+	"github.com/felixlog/felix/server/internal/certs"
+	"github.com/felixlog/felix/server/internal/config"
 )
 
 func TestAPITLS(t *testing.T) {
-	n := &Node{logger: zap.NewNop(), metrics: newMetrics(newRegistry())}
-	if conf, err := n.apiTLS(time.Now); conf != nil || err != nil {
+	s := certs.Store{Config: new(config.Config), Metrics: certs.NewMetrics(nil), Logger: zap.NewNop(), Now: time.Now}
+	if conf, err := s.API(); conf != nil || err != nil {
 		t.Errorf("got %v, %v without a certificate, want plain HTTP", conf, err)
 	}
-	n.config.TLS.APICertFile, n.config.TLS.APIKeyFile = writeCertificate(t, testcert.NewCA().Server())
-	conf, err := n.apiTLS(time.Now)
+	s.Config.TLS.APICertFile, s.Config.TLS.APIKeyFile = writeCertificate(t, testcert.NewCA().Server())
+	conf, err := s.API()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/controller/agreement"
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
@@ -76,7 +77,7 @@ func TestOrphanedTransactionsAreAborted(t *testing.T) {
 	c := s.login("default")
 	fetch := s.request(kmsg.OffsetFetch, 7, "RequireStable", true)
 	c.want(fetch, 0)
-	_, err := s.groups.CommitInTransaction(&groups.TxnCommitRequest{
+	_, err := s.services.groups.CommitInTransaction(&groups.TxnCommitRequest{
 		CommitRequest: groups.CommitRequest{
 			Key: groups.Key{Tenant: "default", Group: "billing"}, Generation: -1,
 			Offsets: []groups.OffsetCommit{{Topic: s.orders, Offset: 1}},
@@ -97,7 +98,7 @@ func TestOrphanedTransactionsAreAborted(t *testing.T) {
 	s.check(err)
 
 	testutil.Eventually(t, "the orphans end", func() bool {
-		return s.txns.EndOrphans(t.Context()) == nil && shard.Bounds().LastStable == 2 && s.groups.OpenTransactions() == nil
+		return s.services.txns.EndOrphans(t.Context()) == nil && shard.Bounds().LastStable == 2 && s.services.groups.OpenTransactions() == nil
 	})
 	if got := c.want(fetch, 0).(*kmsg.OffsetFetchResponse).Topics[0].Partitions[0].Offset; got != -1 {
 		t.Errorf("the orphan committed offset %d", got)
@@ -107,7 +108,7 @@ func TestOrphanedTransactionsAreAborted(t *testing.T) {
 func TestTransactionTimeoutsFollowTheClustersTime(t *testing.T) {
 	ctx, n, _ := startJobs(t)
 	agreed := time.Now().Add(time.Hour) // this node's clock has stepped back
-	n.clock.anchor.Store(&clockReading{agreed, time.Now()})
+	n.clock.Update(slices.Repeat([]agreement.Reading{{Wall: agreed, At: time.Now()}}, 2))
 	producer, err := kgo.NewClient(kgo.SeedBrokers(n.Addrs().Kafka), kgo.TransactionalID("pay-1"))
 	noError(t, err)
 	defer producer.Close()

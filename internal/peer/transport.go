@@ -3,6 +3,7 @@ package peer
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -269,4 +270,23 @@ func (t *Transport) setService(name string, serve func(*Conn)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.services[name] = serve
+}
+
+// CheckAdvertisedAddr fails if the advertised address leads to another process with this node's ID, as it does when a
+// configuration was copied to a second host. The controller would mistake this process for that node with a new disk.
+func (t *Transport) CheckAdvertisedAddr(ctx context.Context) error {
+	const timeout = 2 * time.Second
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	service := "self-" + rand.Text() // no other process has it
+	ln := t.Listen(service)
+	defer func() { _ = ln.Close() }()
+	conn, err := t.Dial(ctx, t.Node(), t.Addr(), service)
+	if errors.Is(err, ErrNoService) {
+		return fmt.Errorf("duplicate node id %s: another process is running at its address %s", t.Node(), t.Addr())
+	}
+	if err == nil { // other errors prove nothing, because a node behind NAT may be unable to reach itself
+		_ = conn.Close()
+	}
+	return nil
 }

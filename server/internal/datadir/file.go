@@ -2,6 +2,7 @@ package datadir
 
 import (
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 
@@ -41,4 +42,20 @@ func replace(path string, data []byte, perm os.FileMode, commit func(*renameio.P
 		return err
 	}
 	return commit(f)
+}
+
+// HasEntries reports whether dir exists and is not empty.
+func HasEntries(dir string) (bool, error) {
+	d, err := os.Open(dir)
+	if errors.Is(err, os.ErrNotExist) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	names, err := d.Readdirnames(1)
+	if errors.Is(err, io.EOF) {
+		err = nil // the directory is empty
+	}
+	return len(names) > 0, errors.Join(err, d.Close())
 }

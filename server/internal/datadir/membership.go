@@ -1,8 +1,17 @@
 package datadir
 
 import (
+	"crypto/rand"
+	"fmt"
+	mathrand "math/rand/v2"
 	"os"
+	"path/filepath"
 	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/server/internal/config"
 )
 
 // Membership is the part of meta/node.json that only members of a cluster have. The controller compares it with the
@@ -44,4 +53,80 @@ func ForgetIncarnation(dataDir string) error {
 	}
 	id.Incarnation = 0
 	return Claim(dataDir, id.NodeID, id.DefaultNamespace, id.Membership)
+}
+
+// Member keeps the Membership of a node's data directory up to date. It is used only during startup.
+type Member struct {
+	Membership // zero on a standalone node
+	Config     *config.Config
+	Logger     *zap.Logger
+}
+
+// Load reads the cluster identity of the data directory, and rejects settings that contradict it.
+func (d *Member) Load() (err error) {
+	c := d.Config
+	if d.Membership, err = ReadMembership(c.DataDir); err != nil {
+		return err
+	}
+	joined := d.Membership.ClusterID != ""
+	if joined && !c.Cluster.Enabled() {
+		return fmt.Errorf("data directory %s belongs to a member of cluster %s: set controllers", c.DataDir,
+			d.Membership.ClusterID)
+	}
+	if joined || c.HasRole(config.RoleController) {
+		return nil
+	}
+	// Nothing else ties these logs to a cluster, and a broker deletes the logs of topics that it does not know.
+	standalone, err := HasEntries(filepath.Join(c.DataDir, "raft"))
+	if standalone {
+		return fmt.Errorf("data directory %s holds a standalone node's metadata: "+
+			"give the node the controller role, or use an empty directory", c.DataDir)
+	}
+	return err
+}
+
+// save durably replaces the cluster identity.
+func (d *Member) save(m Membership) error {
+	if m == d.Membership {
+		return nil
+	}
+	if err := Claim(d.Config.DataDir, d.Config.NodeID, d.Config.Kafka.DefaultNamespace, m); err != nil {
+		return fmt.Errorf("record cluster membership: %w", err)
+	}
+	d.Membership = m
+	return nil
+}
+
+// RecordCluster ties the data directory to the cluster. It must precede the first registration.
+func (d *Member) RecordCluster(id string) error {
+	if !d.Config.Cluster.Enabled() || d.Membership.ClusterID != "" {
+		return nil
+	}
+	return d.save(Membership{ClusterID: id, DirectoryID: rand.Text()})
+}
+
+// RecordIncarnation records that the controller knows of any data that was lost before the current boot. A failure,
+// such as a full disk, only makes the next start look like one after a power failure.
+func (d *Member) RecordIncarnation(incarnation uint64, clean bool) {
+	m := d.Membership
+	if m.ClusterID == "" {
+		return
+	}
+	// A killed predecessor that did not sync its records may have left some in the page cache.
+	inheritsUnsynced := !clean && !m.Synced && m.BootID != "" && m.BootID == BootID()
+	m.Synced = d.Config.Storage.SyncMode == "on_commit" && !inheritsUnsynced
+	m.Incarnation, m.BootID, m.Origin = incarnation, BootID(), Origin(d.Config.DataDir)
+	if err := d.save(m); err != nil {
+		d.Logger.Warn("the next start will verify all replicas", zap.Error(err))
+	}
+}
+
+// Describe adds the state of the directory to a registration. clean reports that the previous shutdown was clean.
+func (d *Member) Describe(r *metadata.RegisterNode, clean bool) {
+	m := d.Membership
+	r.Directory, r.PreviousIncarnation = m.DirectoryID, m.Incarnation
+	r.Process = mathrand.Uint64() | 1
+	copied := m.Origin != "" && m.Origin != Origin(d.Config.DataDir)
+	rebooted := m.BootID == "" || m.BootID != BootID()
+	r.Rebooted = !clean && (rebooted && !m.Synced || copied)
 }

@@ -1,4 +1,4 @@
-package server
+package agreement
 
 import (
 	"context"
@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/felixlog/felix/controller/liveness"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/metadata"
@@ -26,22 +25,22 @@ const (
 
 var errClockUnchecked = errors.New("no other node has confirmed this node's clock; check the peer network")
 
-// clusterClock is the time by which data expires: the median of the nodes' wall clocks, advanced with the monotonic
+// Clock is the time by which data expires: the median of the nodes' wall clocks, advanced with the monotonic
 // clock between comparisons. One wall clock that is wrong or steps therefore deletes nothing. It is safe for concurrent
-// use, except that calls to update must not overlap.
-type clusterClock struct {
-	wall   func() time.Time
-	anchor atomic.Pointer[clockReading] // nil until the first update, and on a standalone node
+// use, except that calls to Update must not overlap.
+type Clock struct {
+	Wall   func() time.Time
+	anchor atomic.Pointer[Reading] // nil until the first Update, and on a standalone node
 }
 
-// clockReading is the value of some wall clock at the monotonic time at.
-type clockReading struct{ wall, at time.Time }
+// Reading is the value of some wall clock at the monotonic time at.
+type Reading struct{ Wall, At time.Time }
 
-func (r clockReading) now() time.Time { return r.wall.Round(0).Add(time.Since(r.at)) }
+func (r Reading) now() time.Time { return r.Wall.Round(0).Add(time.Since(r.At)) }
 
 // Now returns the wall clock's time, or the cluster's if they differ by more than clockTolerance.
-func (c *clusterClock) Now() time.Time {
-	now := c.wall()
+func (c *Clock) Now() time.Time {
+	now := c.Wall()
 	if a := c.anchor.Load(); a != nil {
 		if agreed := a.now(); now.Sub(agreed).Abs() > clockTolerance {
 			return agreed
@@ -51,16 +50,16 @@ func (c *clusterClock) Now() time.Time {
 }
 
 // offset returns how far the wall clock is ahead of the cluster's time.
-func (c *clusterClock) offset() time.Duration {
+func (c *Clock) offset() time.Duration {
 	if a := c.anchor.Load(); a != nil {
-		return c.wall().Sub(a.now())
+		return c.Wall().Sub(a.now())
 	}
 	return 0
 }
 
-// update sets the cluster's time from the wall clock and those of other nodes.
-func (c *clusterClock) update(others []clockReading) {
-	times := []time.Time{c.wall().Round(0)}
+// Update sets the cluster's time from the wall clock and those of other nodes.
+func (c *Clock) Update(others []Reading) {
+	times := []time.Time{c.Wall().Round(0)}
 	for _, r := range others {
 		times = append(times, r.now())
 	}
@@ -69,11 +68,11 @@ func (c *clusterClock) update(others []clockReading) {
 		times = append(times, a.now())
 	}
 	slices.SortFunc(times, time.Time.Compare)
-	c.anchor.Store(&clockReading{times[(len(times)-1)/2], time.Now()})
+	c.anchor.Store(&Reading{times[(len(times)-1)/2], time.Now()})
 }
 
 // problem describes a wrong wall clock, or returns "".
-func (c *clusterClock) problem() string {
+func (c *Clock) problem() string {
 	offset := c.offset()
 	if offset.Abs() <= clockTolerance {
 		return ""
@@ -83,39 +82,42 @@ func (c *clusterClock) problem() string {
 }
 
 // clockWitnesses returns the addresses of the other nodes that should be running.
-func (n *Node) clockWitnesses(m *metadata.Image) map[ids.NodeID]string {
+func (c *Checker) clockWitnesses(m *metadata.Image) map[ids.NodeID]string {
 	addrs := map[ids.NodeID]string{}
-	for _, c := range n.config.Cluster.Controllers {
-		addrs[ids.NodeID(c.ID)] = c.Addr
+	for _, seed := range c.Seeds {
+		addrs[seed.ID] = seed.Addr
 	}
 	for _, node := range m.Nodes() {
 		if addrs[node.ID] = node.PeerAddr; !node.Live {
 			delete(addrs, node.ID)
 		}
 	}
-	delete(addrs, ids.NodeID(n.config.NodeID))
+	delete(addrs, c.RPC.Self().ID)
 	return addrs
 }
 
 // compareClocks updates the cluster's time. It returns early once a majority agrees with this node, so that a frozen
 // node does not delay the startup.
-func (n *Node) compareClocks(ctx context.Context) {
+func (c *Checker) compareClocks(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, clockTimeout)
 	defer cancel()
-	addrs := n.clockWitnesses(n.controller.Image())
+	addrs := c.clockWitnesses(c.Controller.Image())
 	var witnesses []rpc.Target
 	for _, id := range slices.Sorted(maps.Keys(addrs))[:min(len(addrs), maxClockWitnesses)] {
 		witnesses = append(witnesses, rpc.Target{ID: id, Addr: addrs[id]})
 	}
-	var readings []clockReading
+	var readings []Reading
 	sent, agreeing := time.Now(), 1
-	for wall := range liveness.ReadWallClocks(ctx, n.rpc, witnesses) {
+	for response := range clockMethod.Broadcast(ctx, c.RPC, witnesses, rpc.Empty{}) {
+		if response.Err != nil {
+			continue
+		}
 		if time.Since(sent) > clockTimeout {
 			break // this process was paused during the call, so the reading is outdated
 		}
-		r := clockReading{wall, sent}
+		r := Reading{time.UnixMilli(response.Value), sent}
 		readings = append(readings, r)
-		if n.clock.wall().Sub(r.now()).Abs() <= clockTolerance {
+		if c.Clock.Wall().Sub(r.now()).Abs() <= clockTolerance {
 			agreeing++
 		}
 		if 2*agreeing > 1+len(witnesses) {
@@ -124,6 +126,15 @@ func (n *Node) compareClocks(ctx context.Context) {
 	}
 	// An isolated node keeps the previous result.
 	if len(readings) > 0 || len(witnesses) == 0 {
-		n.clock.update(readings)
+		c.Clock.Update(readings)
 	}
+}
+
+var clockMethod = rpc.NewMethod[rpc.Empty, int64]("Fleet.Clock", rpc.Control, rpc.AnyNode)
+
+// ServeWallClock lets other nodes read this node's wall clock.
+func ServeWallClock(e *rpc.Endpoint, now func() time.Time) (stop func()) {
+	return clockMethod.Handle(e, func(context.Context, ids.NodeID, rpc.Empty) (int64, error) {
+		return now().UnixMilli(), nil
+	})
 }

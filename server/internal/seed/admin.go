@@ -1,4 +1,4 @@
-package server
+package seed
 
 import (
 	"context"
@@ -16,9 +16,9 @@ import (
 
 const minAdminSecretLength = 16
 
-// ensureFirstAdmin creates the configured administrator of a new cluster, or restores it with --reset-admin.
-func (n *Node) ensureFirstAdmin(ctx context.Context, now time.Time) error {
-	c, m := n.config.Admin, n.controller.Image()
+// EnsureFirstAdmin creates the configured administrator of a new cluster, or restores it with --reset-admin.
+func (s *Seeder) EnsureFirstAdmin(ctx context.Context, now time.Time) error {
+	c, m := s.Config.Admin, s.Image()
 	if c.SecretFile == "" || !c.Reset && hadAdmin(m, c.Tenant) {
 		return nil
 	}
@@ -28,26 +28,26 @@ func (n *Node) ensureFirstAdmin(ctx context.Context, now time.Time) error {
 	}
 	if m.MetadataVersion() < metadata.MetadataV2 {
 		if !c.Reset {
-			n.logger.Warn("the first administrator requires metadata_v2: when every node is upgraded, " +
+			s.Logger.Warn("the first administrator requires metadata_v2: when every node is upgraded, " +
 				"start one controller with --reset-admin, which finalizes that version irreversibly")
 			return nil
 		}
-		if err := n.controller.CheckMembers(ctx, metadata.MetadataV2); err != nil {
+		if err := s.Controller.CheckMembers(ctx, metadata.MetadataV2); err != nil {
 			return err
 		}
-		if _, err := n.propose(ctx, metadata.FinalizeMetadataVersion{Version: metadata.MetadataV2}); err != nil {
+		if _, err := s.Propose(ctx, metadata.FinalizeMetadataVersion{Version: metadata.MetadataV2}); err != nil {
 			return err
 		}
 	}
-	if err := n.ensureTenant(ctx, c.Tenant); err != nil {
+	if err := s.ensureTenant(ctx, c.Tenant); err != nil {
 		return err
 	}
 	admin := access.Admin{Tenant: c.Tenant, Name: c.User, Secret: secret, Reset: c.Reset}
-	changed, err := access.EnsureAdmin(ctx, startupProposer{n}, admin, now)
+	changed, err := access.EnsureAdmin(ctx, s, admin, now)
 	if err != nil || !changed {
 		return err
 	}
-	logger := n.logger.With(zap.String("tenant", c.Tenant), zap.String("user", c.User))
+	logger := s.Logger.With(zap.String("tenant", c.Tenant), zap.String("user", c.User))
 	if c.Reset {
 		logger.Warn("administrator reset; remove --reset-admin before the next start")
 	} else {
@@ -73,13 +73,4 @@ func readAdminSecret(path string) (string, error) {
 			path, minAdminSecretLength)
 	}
 	return secret, err
-}
-
-// startupProposer is an access.Proposer that waits for the controllers to have a leader.
-type startupProposer struct{ n *Node }
-
-func (p startupProposer) Image() *metadata.Image { return p.n.controller.Image() }
-
-func (p startupProposer) Propose(ctx context.Context, cmd metadata.Command) (metadata.Result, error) {
-	return p.n.propose(ctx, cmd)
 }

@@ -1,4 +1,4 @@
-package server
+package datadir
 
 import (
 	"os"
@@ -20,7 +20,7 @@ func TestHasEntries(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got, err := hasEntries(path); err != nil || got != want {
+		if got, err := HasEntries(path); err != nil || got != want {
 			t.Errorf("%s: got %v, %v, want %v", name, got, err, want)
 		}
 	}

@@ -1,0 +1,5 @@
+// Package brokers connects a node's console to the brokers of its cluster.
+//
+// A console reaches the Kafka front end through a pipe or the peer listener, and always authenticates with its user's
+// token. It therefore works whatever the Kafka listeners' addresses, certificates and authentication methods are.
+package brokers

@@ -1,0 +1,3 @@
+// Package health describes the problems of a node for its /health probe, and collects those of all nodes for the REST
+// API and the mover. It only reads the state of other components.
+package health

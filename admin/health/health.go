@@ -1,0 +1,180 @@
+package health
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/felixlog/felix/admin/api"
+	"github.com/felixlog/felix/controller/agreement"
+	"github.com/felixlog/felix/controller/liveness"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/rpc"
+)
+
+const reportTimeout = 2 * time.Second
+
+var reportMethod = rpc.NewMethod[rpc.Empty, api.NodeReport]("Health.Report", rpc.Control, rpc.AnyNode)
+
+// Node holds the components whose state makes up a node's health.
+type Node struct {
+	ID           ids.NodeID
+	Version      string
+	IsController bool
+	Controller   *controller.Controller
+	Agreement    *agreement.Checker
+	Heartbeats   *liveness.Metrics
+	Broker       *broker.Broker  // nil without the broker role
+	Agent        *liveness.Agent // nil on a standalone node and without the broker role
+}
+
+// Serve lets every node ask about this node's health.
+func (n *Node) Serve(e *rpc.Endpoint) (stop func()) {
+	return reportMethod.Handle(e, func(context.Context, ids.NodeID, rpc.Empty) (api.NodeReport, error) {
+		return n.report(), nil
+	})
+}
+
+// Faults returns the number of this node's logs that have a storage fault.
+func (n *Node) Faults() int {
+	if n.Broker == nil {
+		return 0
+	}
+	return len(n.Broker.Faults().List())
+}
+
+// diskProblem describes a broker's stalled, full or slow disk and the remedy, or returns "".
+func (n *Node) diskProblem() string {
+	const remedy = "; check it, or move the node's shards away with felixctl node drain"
+	switch {
+	case n.Broker.Health().DiskStalled():
+		return "disk is not responding" + remedy
+	case n.Broker.Health().DiskFull():
+		return "disk is full; enlarge it, delete a topic, lower a retention limit, or add two nodes"
+	case n.Broker.Health().DiskSlow():
+		return "disk is slow" + remedy
+	default:
+		return ""
+	}
+}
+
+// Problem describes what keeps this broker from serving or replicating, or returns "".
+func (n *Node) Problem() string {
+	switch {
+	case n.Agent == nil:
+		return n.Agreement.Problem()
+	case n.diskProblem() != "":
+		return n.diskProblem()
+	case !n.Agent.Valid():
+		return "no lease; check the connection to the controllers"
+	case n.Broker.Status().Replication().Stuck > 0:
+		return "a shard that this node leads is offline; see felixctl cluster status"
+	case n.Broker.Status().Replication().Halted > 0:
+		return "a follower has diverged and is halted; see felixctl cluster status"
+	case n.Broker.Status().Replication().StalledMoves > 0:
+		return "a shard move is stalled; see felixctl placement moves"
+	default:
+		return n.Agreement.Problem()
+	}
+}
+
+func (n *Node) report() api.NodeReport {
+	leadership, _ := n.Controller.Leadership()
+	r := api.NodeReport{
+		Node: n.ID, Responding: true, Version: n.Version,
+		Controller: n.IsController, ControllerLeader: leadership.Local,
+	}
+	if problem := n.Agreement.Problem(); problem != "" {
+		r.Problems = append(r.Problems, problem)
+	}
+	if n.Broker == nil {
+		return r
+	}
+	r.HeartbeatAge = n.Heartbeats.HeartbeatAge()
+	r.DiskFull = n.Broker.Health().DiskFull()
+	if problem := n.diskProblem(); problem != "" {
+		r.Problems = append(r.Problems, problem)
+	}
+	self, _ := n.Controller.Image().NodeByID(r.Node)
+	for _, f := range n.Broker.Faults().List() {
+		r.Faults = append(r.Faults, api.ReplicaReport{Shard: f.Shard, Broker: self.Broker, Problem: f.Fault.String()})
+	}
+	for _, s := range n.Broker.Status().Replicas() {
+		if s.Reason != "" {
+			r.Replicas = append(r.Replicas, api.ReplicaReport{Shard: s.Shard, Broker: self.Broker, Problem: s.Reason})
+		}
+		if s.MoveStalled {
+			r.StalledMoves = append(r.StalledMoves, s.Shard)
+		}
+		for _, f := range s.Followers {
+			if f.Lag > 0 || f.Reason != "" {
+				r.Replicas = append(r.Replicas,
+					api.ReplicaReport{Shard: s.Shard, Broker: f.Broker, Lag: f.Lag, Problem: f.Reason})
+			}
+		}
+	}
+	return r
+}
+
+// Cluster collects the reports of all nodes, including this one.
+type Cluster struct {
+	RPC   *rpc.Endpoint
+	Image func() *metadata.Image
+	Seeds []controller.Member // the configured controllers
+}
+
+// FullDisks returns the brokers that report a full disk.
+func (c Cluster) FullDisks(ctx context.Context) (full []ids.BrokerID) {
+	image := c.Image()
+	var nodes []rpc.Target
+	for _, node := range image.Nodes() {
+		if node.Available() { // waiting for another one would delay the moves that replace it
+			nodes = append(nodes, rpc.Target{ID: node.ID, Addr: node.PeerAddr})
+		}
+	}
+	for _, r := range c.collect(ctx, nodes) {
+		if node, _ := image.NodeByID(r.Node); r.DiskFull {
+			full = append(full, node.Broker)
+		}
+	}
+	return full
+}
+
+// Reports asks all brokers and configured controllers about their health. It does not need a controller majority.
+func (c Cluster) Reports(ctx context.Context) []api.NodeReport {
+	addrs, controllers := map[ids.NodeID]string{c.RPC.Self().ID: ""}, map[ids.NodeID]bool{}
+	for _, seed := range c.Seeds {
+		addrs[seed.ID], controllers[seed.ID] = seed.Addr, true
+	}
+	for _, node := range c.Image().Nodes() {
+		if addrs[node.ID] = node.PeerAddr; node.Removed {
+			delete(addrs, node.ID)
+		}
+	}
+	var nodes []rpc.Target
+	for id, addr := range addrs {
+		nodes = append(nodes, rpc.Target{ID: id, Addr: addr})
+	}
+	reports := c.collect(ctx, nodes)
+	for i, r := range reports {
+		if !r.Responding {
+			reports[i].Controller = controllers[r.Node]
+		}
+	}
+	return reports
+}
+
+// collect returns one report for each node, ordered by ID. That of a node that does not respond has only its ID.
+func (c Cluster) collect(ctx context.Context, nodes []rpc.Target) (reports []api.NodeReport) {
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	for r := range reportMethod.Broadcast(ctx, c.RPC, nodes, rpc.Empty{}) {
+		if r.Err != nil || r.Value.Node != r.From.ID {
+			r.Value = api.NodeReport{Node: r.From.ID}
+		}
+		reports = append(reports, r.Value)
+	}
+	slices.SortFunc(reports, func(a, b api.NodeReport) int { return cmp.Compare(a.Node, b.Node) })
+	return reports
+}

@@ -1,0 +1,117 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/diskreserve"
+	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log/journal"
+	"github.com/felixlog/felix/server/internal/config"
+	"github.com/felixlog/felix/server/internal/datadir"
+	"github.com/felixlog/felix/server/internal/recovery"
+)
+
+// dataDir is the node's data directory, with what is known about how the previous run left it.
+type dataDir struct {
+	config *config.Config
+	logger *zap.Logger
+
+	lock      *datadir.Lock
+	reserve   *diskreserve.Reserve
+	member    datadir.Member
+	journal   *journal.Journal
+	stopWatch context.CancelFunc // nil until watchSpace is called
+	clean     bool               // the previous shutdown was clean
+	recovered bool               // no log awaits crash recovery, so a shutdown may be recorded as clean
+}
+
+// open locks and checks the data directory. fresh reports that it has no owner yet.
+func (d *dataDir) open(reg prometheus.Registerer, now time.Time) (fresh bool, err error) {
+	if d.lock, err = datadir.Acquire(d.config.DataDir); err != nil {
+		return false, err
+	}
+	if err := d.openReserve(reg); err != nil {
+		return false, err
+	}
+	if err := recovery.Prepare(d.config.DataDir, d.config.NodeID, now, d.logger); err != nil {
+		return false, err
+	}
+	if err := d.member.Load(); err != nil {
+		return false, err
+	}
+	return datadir.CheckOwner(d.config.DataDir, d.config.NodeID, d.config.Kafka.DefaultNamespace)
+}
+
+// openReserve opens the disk reserve. It must precede the first write, because on a full volume it frees the space that
+// startup needs.
+func (d *dataDir) openReserve(reg prometheus.Registerer) (err error) {
+	d.reserve, err = diskreserve.Open(diskreserve.Options{
+		FS: vfs.OS{}, Dir: d.path("reserve"), Logger: d.logger,
+		Space: func() (vfs.Space, error) { return vfs.VolumeSpace(d.config.DataDir) },
+	})
+	if err != nil {
+		return fmt.Errorf("open disk reserve: %w", err)
+	}
+	return reg.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "felix_storage_disk_full", Help: "1 while records are rejected for lack of disk space or inodes.",
+	}, func() float64 {
+		if d.reserve.Full() {
+			return 1
+		}
+		return 0
+	}))
+}
+
+// openJournal opens the journal and consumes the clean-shutdown marker, so that a later crash is detected.
+func (d *dataDir) openJournal(logger *zap.Logger) error {
+	found, err := datadir.HasEntries(d.path("shards"))
+	if err != nil {
+		return err
+	}
+	d.journal, err = journal.Open(vfs.OS{}, d.path("journal"),
+		journal.Options{MarksUnknown: found, Logger: logger})
+	if err != nil {
+		return fmt.Errorf("open journal: %w", err)
+	}
+	d.clean = d.journal.ConsumeCleanShutdown()
+	d.recovered = d.clean && d.journal.ExactStarts()
+	if d.clean { // the marker is consumed, and the wait for the controllers may be interrupted
+		d.member.RecordIncarnation(d.member.Incarnation, d.clean)
+	}
+	return nil
+}
+
+// startKind describes how the previous run ended, for the startup log entry.
+func (d *dataDir) startKind(fresh bool) string {
+	switch {
+	case fresh:
+		return "first"
+	case d.clean:
+		return "after a clean stop"
+	default:
+		return "after a crash"
+	}
+}
+
+func (d *dataDir) path(parts ...string) string {
+	return filepath.Join(append([]string{d.config.DataDir}, parts...)...)
+}
+
+// watchSpace allocates the disk reserve and maintains it until stopWatchingSpace is called.
+func (d *dataDir) watchSpace(ctx context.Context, t *tasks) {
+	d.reserve.Check()
+	d.stopWatch = t.start(ctx, d.reserve.Run)
+}
+
+func (d *dataDir) stopWatchingSpace() {
+	if d.stopWatch != nil {
+		d.stopWatch()
+		d.reserve.Check() // shutdown needs space too
+	}
+}

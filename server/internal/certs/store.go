@@ -1,0 +1,92 @@
+package certs
+
+import (
+	"crypto/tls"
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/server/internal/config"
+)
+
+// Store holds the certificates that a node uses, and reloads them when their files change. The methods that return a
+// configuration may be called only during startup.
+type Store struct {
+	Config  *config.Config
+	Metrics *Metrics
+	Logger  *zap.Logger
+	Now     func() time.Time
+
+	clients *tls.Config // cached by Clients
+	reloads []func()    // one per certificate in use
+}
+
+// Clients returns a copy of the configuration that the Kafka and native listeners share. The first call creates it, if
+// necessary with a new certificate for addrs.
+func (s *Store) Clients(addrs ...string) (*tls.Config, error) {
+	if s.clients == nil {
+		conf, err := ServerConfig(s.Config, Hosts(addrs...), s.Now())
+		if err != nil {
+			return nil, err
+		}
+		certFile, keyFile := Paths(s.Config)
+		s.watch(conf, certFile, keyFile, s.Metrics)
+		s.clients = conf
+	}
+	return s.clients.Clone(), nil
+}
+
+// Current returns the DER certificate that clients see now. Clients must have succeeded.
+func (s *Store) Current() ([]byte, error) {
+	cert, err := s.clients.GetCertificate(new(tls.ClientHelloInfo))
+	if err != nil {
+		return nil, err
+	}
+	return cert.Certificate[0], nil
+}
+
+// API returns the API's configuration, or nil for plain HTTP if no API certificate is configured.
+func (s *Store) API() (*tls.Config, error) {
+	c := &s.Config.TLS
+	if c.APICertFile == "" {
+		return nil, nil
+	}
+	conf, err := Load(c.APICertFile, c.APIKeyFile, "")
+	if err != nil {
+		return nil, fmt.Errorf("api_tls_cert and api_tls_key: %w", err)
+	}
+	s.watch(conf, c.APICertFile, c.APIKeyFile, s.Metrics.WithoutExpiry())
+	return conf, nil
+}
+
+// Bootstrap returns the result of BootstrapConfig.
+func (s *Store) Bootstrap() (*tls.Config, error) {
+	c := &s.Config.API
+	conf, err := BootstrapConfig(c)
+	if err == nil && conf != nil {
+		s.watch(conf, c.BootstrapCertFile, c.BootstrapKeyFile, s.Metrics.WithoutExpiry())
+	}
+	return conf, err
+}
+
+// Peer returns the result of PeerCredentials.
+func (s *Store) Peer() (*peer.Credentials, error) {
+	creds, reload, err := PeerCredentials(s.Config, s.Metrics, s.Logger, s.Now)
+	if err == nil {
+		s.reloads = append(s.reloads, reload)
+	}
+	return creds, err
+}
+
+func (s *Store) watch(conf *tls.Config, certFile, keyFile string, m *Metrics) {
+	s.reloads = append(s.reloads, Watch(conf, certFile, keyFile, m, s.Logger, s.Now))
+}
+
+// Reload rereads every certificate.
+func (s *Store) Reload() {
+	for _, reload := range s.reloads {
+		reload()
+	}
+}

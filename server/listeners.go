@@ -1,0 +1,170 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"strings"
+
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/server/internal/config"
+)
+
+// listeners holds the client and API sockets, which are bound before the servers exist. A disabled listener is nil.
+type listeners struct {
+	config *config.Config
+	addrs  Addresses
+
+	kafka          []kafkaListener
+	native         *felixproto.Listener
+	api, bootstrap net.Listener
+}
+
+// bind binds every listener, or none if one fails.
+func (ls *listeners) bind(ctx context.Context) error {
+	for _, bind := range []func(context.Context) error{ls.bindKafka, ls.bindNative, ls.bindAPI} {
+		if err := bind(ctx); err != nil {
+			return errors.Join(err, ls.closeClients(), ls.closeAPI())
+		}
+	}
+	return nil
+}
+
+// closeClients and closeAPI release the ports after a failed startup.
+func (ls *listeners) closeClients() (err error) {
+	ls.native.Close()
+	for _, l := range ls.kafka {
+		err = errors.Join(err, closeListener(l.socket))
+	}
+	return err
+}
+
+func (ls *listeners) closeAPI() error {
+	return errors.Join(closeListener(ls.api), closeListener(ls.bootstrap))
+}
+
+// kafkaListener is a bound Kafka listener. Its Advertise is never empty.
+type kafkaListener struct {
+	config.KafkaListener
+	socket net.Listener
+}
+
+// bindKafka binds the Kafka listeners.
+func (ls *listeners) bindKafka(ctx context.Context) error {
+	var named metadata.Listeners
+	for _, l := range ls.config.Kafka.Listeners() {
+		ln, err := listen(ctx, l.Listen)
+		switch {
+		case err != nil && l.Name == metadata.DefaultListener:
+			return listenError("Kafka clients", "kafka-listen", err)
+		case err != nil:
+			return fmt.Errorf("kafka.listeners: %s: %w", l.Name, err)
+		case l.Name != metadata.DefaultListener:
+			named = named.With(l.Name, ln.Addr().String())
+		}
+		l.Advertise = cmp.Or(l.Advertise, ln.Addr().String())
+		ls.addrs.Kafka = cmp.Or(ls.addrs.Kafka, ln.Addr().String())
+		ls.kafka = append(ls.kafka, kafkaListener{l, ln})
+	}
+	ls.addrs.KafkaListeners = string(named)
+	return nil
+}
+
+// advertiseKafka adds the addresses of the Kafka listeners to a registration.
+func (ls *listeners) advertiseKafka(r *metadata.RegisterNode, m *metadata.Image) error {
+	if len(ls.kafka) == 0 {
+		return nil
+	}
+	var all metadata.Listeners
+	for _, l := range ls.kafka {
+		all = all.With(l.Name, l.Advertise)
+	}
+	r.KafkaHost, r.KafkaPort = all.Addr(ls.kafka[0].Name)
+	if len(ls.config.Kafka.NamedListen) == 0 {
+		return nil
+	}
+	if m.MetadataVersion() < metadata.MetadataV2 {
+		return errors.New("kafka.listeners requires metadata version 2: start without it and finish the upgrade first")
+	}
+	r.KafkaListeners = all
+	return nil
+}
+
+// bindNative binds the native listener's sockets, if it is enabled.
+func (ls *listeners) bindNative(ctx context.Context) error {
+	if ls.config.NativeListen == "" {
+		return nil
+	}
+	c := &ls.config.Native
+	ln, err := felixproto.Listen(ctx, ls.config.NativeListen, c.TCP, int(c.UDPReceiveBuffer), int(c.UDPSendBuffer))
+	if op, ok := errors.AsType[*net.OpError](err); ok && strings.HasPrefix(op.Net, "tcp") {
+		return fmt.Errorf("%w. If another service needs this TCP port, set native_tcp to false to use only UDP",
+			listenError("native clients", "native-listen", err))
+	} else if err != nil {
+		return listenError("native clients", "native-listen", err)
+	}
+	ls.native, ls.addrs.Native = ln, ln.Addr().String()
+	return nil
+}
+
+// nativeAddress returns the IP:port advertised to native clients, or "" if only a wildcard address is known.
+func (ls *listeners) nativeAddress() string {
+	if a := ls.config.Native.Advertise; a != "" {
+		return a
+	}
+	at, err := netip.ParseAddrPort(ls.addrs.Native)
+	if err != nil || at.Addr().IsUnspecified() {
+		return ""
+	}
+	return ls.addrs.Native
+}
+
+// bindAPI binds the API and bootstrap listeners, if enabled.
+func (ls *listeners) bindAPI(ctx context.Context) (err error) {
+	if ls.config.APIListen != "" {
+		if ls.api, err = listen(ctx, ls.config.APIListen); err != nil {
+			return listenError("the API", "api-listen", err)
+		}
+		ls.addrs.API = ls.api.Addr().String()
+	}
+	if b := &ls.config.API; b.Bootstrap {
+		if ls.bootstrap, err = listen(ctx, b.BootstrapListen); err != nil {
+			return fmt.Errorf("listen for bootstrap (FELIX_BOOTSTRAP_BIND_ADDR): %w", err)
+		}
+		ls.addrs.Bootstrap = ls.bootstrap.Addr().String()
+	}
+	return nil
+}
+
+// apiURL returns the API's base URL, with a wildcard host replaced by loopback, or "" if the API is disabled.
+func (ls *listeners) apiURL() string {
+	switch {
+	case ls.addrs.API == "":
+		return ""
+	case ls.config.TLS.APICertFile != "":
+		return "https://" + config.Dialable(ls.addrs.API)
+	default:
+		return "http://" + config.Dialable(ls.addrs.API)
+	}
+}
+
+// clientAddrs returns the addresses for which the certificate of the Kafka and native listeners must be valid.
+func (ls *listeners) clientAddrs() (addrs []string) {
+	for _, l := range ls.kafka {
+		addrs = append(addrs, l.Advertise)
+	}
+	return append(addrs, ls.addrs.Native, ls.config.Native.Advertise)
+}
+
+func closeListener(ln net.Listener) error {
+	if ln == nil {
+		return nil
+	}
+	if err := ln.Close(); err != nil && !errors.Is(err, net.ErrClosed) {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,79 @@
+package server
+
+import (
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/controller/liveness"
+)
+
+// stopNoticeTimeout limits each notice to the controller during shutdown. It is short because the last nodes of a
+// cluster stop without a controller majority.
+const stopNoticeTimeout = time.Second
+
+// livenessState holds the node's part in tracking which brokers are alive.
+type livenessState struct {
+	logger   *zap.Logger
+	options  liveness.Options
+	mover    *liveness.Mover
+	agent    *liveness.Agent // nil on a standalone node and without the broker role
+	graceful bool            // announceStop was called
+}
+
+// startLiveness monitors the brokers whenever this node leads the controllers.
+func (n *Node) startLiveness(ctx context.Context) {
+	c := &n.config.Cluster
+	n.liveness.options = liveness.Options{
+		Controller: n.controller, RPC: n.rpc,
+		Timing:  liveness.Timing{Heartbeat: c.HeartbeatInterval, Expiry: c.ExpiryTimeout, Margin: c.RegrantMargin},
+		Metrics: liveness.NewMetrics(n.registry, n.controller.Image), Logger: n.rootLogger.Named("fleet"),
+	}
+	n.liveness.mover = liveness.NewMover(n.liveness.options,
+		liveness.MovePolicy{Limits: c.MoveLimits, RestoreAfter: c.RestoreAfter, RebalanceAfter: c.RebalanceAfter})
+	if c.Enabled() {
+		n.stopWithController(n.tasks.start(ctx, func(ctx context.Context) { n.liveness.mover.Run(ctx, n.controller, n.clusterHealth().FullDisks) }))
+		n.stopWithController(n.tasks.start(ctx, func(ctx context.Context) { liveness.Serve(ctx, n.liveness.options) }))
+	}
+}
+
+// startHeartbeats acquires and renews the broker's lease.
+func (n *Node) startHeartbeats(ctx context.Context) {
+	if n.liveness.agent == nil {
+		return
+	}
+	n.stopWithController(n.tasks.start(ctx, func(ctx context.Context) {
+		appliedVersion := func() uint64 {
+			n.broker.Health().AwaitResponsive(ctx) // a hung broker must lose its lease
+			return n.broker.AppliedVersion()
+		}
+		if err := n.liveness.agent.Run(ctx, appliedVersion); err != nil {
+			n.tasks.fail(err)
+		}
+	}))
+}
+
+// announceStop keeps the cluster from giving this node new leadership.
+func (l *livenessState) announceStop(ctx context.Context) {
+	l.graceful = true
+	l.sendStopNotice(ctx, (*liveness.Agent).AnnounceStop)
+}
+
+// surrender gives up the lease, if the shutdown is graceful.
+func (l *livenessState) surrender(ctx context.Context) {
+	if l.graceful {
+		l.sendStopNotice(ctx, (*liveness.Agent).Surrender)
+	}
+}
+
+func (l *livenessState) sendStopNotice(ctx context.Context, send func(*liveness.Agent, context.Context) error) {
+	if l.agent == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, stopNoticeTimeout)
+	defer cancel()
+	if err := send(l.agent, ctx); err != nil {
+		l.logger.Info("cannot notify the controller of the shutdown", zap.Error(err))
+	}
+}

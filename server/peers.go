@@ -1,0 +1,45 @@
+package server
+
+import (
+	"context"
+	"errors"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/controller/raftstore"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/peer"
+)
+
+// openPeers starts the peer listener, unless the node is standalone.
+func (n *Node) openPeers(ctx context.Context) error {
+	c := &n.config.Cluster
+	if !c.Enabled() {
+		return nil
+	}
+	creds, err := n.certs.Peer()
+	if err != nil {
+		return err
+	}
+	ln, err := listen(ctx, c.Listen)
+	if err != nil {
+		return listenError("other nodes", "peer-listen", err)
+	}
+	n.peers, err = peer.Serve(ln, peer.Options{
+		Node: ids.NodeID(n.config.NodeID), ClusterID: n.data.member.ClusterID, Advertise: c.Advertise,
+		Credentials: creds, AllowUnauthenticated: c.AllowUnauthenticated, ControllerServices: raftstore.PrivilegedServices(),
+		Logger: n.rootLogger, Registerer: n.registry,
+	})
+	if err != nil {
+		return errors.Join(err, ln.Close())
+	}
+	n.logger.Info("joining the cluster", zap.String("peer", c.Advertise), zap.Stringers("controllers", c.Controllers))
+	return n.peers.CheckAdvertisedAddr(ctx)
+}
+
+func (n *Node) closePeers() error {
+	if n.peers == nil {
+		return nil
+	}
+	return n.peers.Close()
+}
