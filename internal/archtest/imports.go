@@ -17,9 +17,9 @@ var allowedImports = map[string][]string{
 	"client":       {"felixproto/wire", "felixproto/transport"},
 
 	"server": {
-		"admin/api", "admin/api/apitypes", "admin/backup", "admin/backup/archive", "admin/console", "kafkaproto",
-		"felixproto", "groups", "txn", "cache", "cache/service", "broker", "broker/route/leader", "log",
-		"log/recordbatch", "controller", "metadata", "auth",
+		"admin/api", "admin/api/apitypes", "admin/backup", "admin/backup/archive", "admin/console",
+		"admin/console/brokers", "admin/health", "kafkaproto", "felixproto", "groups", "txn", "cache", "cache/service",
+		"broker", "broker/route/leader", "log", "log/recordbatch", "controller", "metadata", "auth",
 		"client", // server/servertest returns a client configuration
 	},
 
@@ -27,6 +27,8 @@ var allowedImports = map[string][]string{
 	"admin/backup/archive": {
 		"admin/backup", "txn", "broker", "broker/route/leader", "log", "log/recordbatch", "controller", "metadata",
 	},
+	"admin/health":          {"admin/api", "broker", "controller", "metadata"},
+	"admin/console/brokers": {"admin/console", "client", "metadata"},
 	// The console is a client of the front ends, so it cannot bypass their authorization.
 	"admin/console": {"admin/api/apitypes", "admin/kafka", "client", "auth", "log/recordbatch"},
 
@@ -75,16 +77,16 @@ var restrictedModules = map[string][]string{
 	"github.com/spf13/cobra":            {"cmd", "server"},
 }
 
-// peerUsers are the packages that may import internal/peer, to set it up or to use its byte streams. All others, and
-// the front ends in particular, reach other nodes through internal/rpc.
+// peerUsers are the packages that may import internal/peer or its subpackages, to set it up or to use its byte streams.
+// All others, and the front ends in particular, reach other nodes through internal/rpc.
 var peerUsers = []string{
-	"internal/rpc", "internal/peer/peertest", "replica/transport", "broker", "controller", "controller/raftstore",
-	"controller/pgstore", "server", "server/internal/certs", "server/internal/provision",
+	"internal/rpc", "replica/transport", "broker", "controller", "controller/raftstore",
+	"controller/pgstore", "admin/console/brokers", "server", "server/internal/certs", "server/internal/provision",
 }
 
 // checkImport returns the reason that package from may not import path, or "" if the import is allowed.
 func checkImport(from, path string) string {
-	if path == Module+"/internal/peer" && !slices.Contains(peerUsers, from) {
+	if isWithin(path, Module+"/internal/peer") && !isWithin(from, "internal/peer") && !slices.Contains(peerUsers, from) {
 		return "use internal/rpc"
 	}
 	if to, ok := strings.CutPrefix(path, Module+"/"); ok {

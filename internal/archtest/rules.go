@@ -55,8 +55,9 @@ func bareGo(s source) []string {
 	return out
 }
 
-// peerCalls returns a violation for each call between nodes that package server declares, because it only wires
-// components together, and for each use of the untyped requests of a peer.Transport outside internal/rpc.
+// peerCalls returns a violation for each call or byte stream between nodes that server or one of its subpackages
+// declares or handles, because they only wire components together, and for each use of the untyped requests of a
+// peer.Transport outside internal/rpc.
 func peerCalls(s source) []string {
 	if s.isTest() || isWithin(s.pkg, "internal/rpc") || isWithin(s.pkg, "internal/peer") {
 		return nil
@@ -69,9 +70,11 @@ func peerCalls(s source) []string {
 		}
 		receiver := strings.ToLower(types.ExprString(sel.X))
 		isRequest := sel.Sel.Name == "Handle" || sel.Sel.Name == "Call"
+		isStream := strings.HasSuffix(receiver, "peers") && (sel.Sel.Name == "Listen" || sel.Sel.Name == "Dial")
+		isMethod := receiver == "rpc" && strings.HasSuffix(sel.Sel.Name, "Method")
 		switch {
-		case s.pkg == "server" && receiver == "rpc" && sel.Sel.Name == "NewMethod":
-			out = append(out, s.position(sel.Pos())+": declare the call in the package that owns its state")
+		case isWithin(s.pkg, "server") && (isMethod || isStream):
+			out = append(out, s.position(sel.Pos())+": handle this in the package that owns its state")
 		case isRequest && strings.HasSuffix(receiver, "peers"):
 			out = append(out, s.position(sel.Pos())+": untyped peer request: use an rpc.Method")
 		}

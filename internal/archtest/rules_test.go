@@ -1,6 +1,8 @@
 package archtest
 
 import (
+	"slices"
+	"strings"
 	"testing"
 )
 
@@ -24,12 +26,16 @@ func TestRulesDetectViolations(t *testing.T) {
 		{"kmsg_in_kafkaproto", "imports", "kafkaproto", "a.go", "package p\nimport \"github.com/twmb/franz-go/pkg/kmsg\"", 0},
 		{"test_skips_a_layer", "imports", "kafkaproto", "a_test.go", "package p\n" + own + `log"`, 0},
 		{"front_end_to_peer", "imports", "felixproto", "a.go", "package p\n" + own + `internal/peer"`, 1},
+		{"front_end_to_peertest", "imports", "kafkaproto", "a.go", "package p\n" + own + `internal/peer/peertest"`, 1},
+		{"front_end_part_to_peer", "imports", "felixproto/transport", "a.go", "package p\n" + own + `internal/peer"`, 1},
 		{"front_end_to_rpc", "imports", "felixproto", "a.go", "package p\n" + own + `internal/rpc"`, 0},
 
 		{"call_in_server", "peer_calls", "server", "a.go", "package p\nvar m = rpc.NewMethod[A, B]()", 1},
 		{"call_in_owner", "peer_calls", "broker", "a.go", "package p\nvar m = rpc.NewMethod[A, B]()", 0},
 		{"untyped_handler", "peer_calls", "server", "a.go", "package p\nfunc f() { n.peers.Handle() }", 1},
-		{"byte_stream", "peer_calls", "server", "a.go", "package p\nfunc f() { n.peers.Listen() }", 0},
+		{"call_below_server", "peer_calls", "server/internal/seed", "a.go", "package p\nvar m = rpc.NewMethod[A, B]()", 1},
+		{"stream_in_server", "peer_calls", "server", "a.go", "package p\nfunc f() { n.peers.Listen(); n.peers.Dial() }", 2},
+		{"stream_in_owner", "peer_calls", "controller", "a.go", "package p\nfunc f() { c.peers.Listen() }", 0},
 
 		{"bare_go", "bare_go", "log", "a.go", "package p\nfunc f() { go f() }", 1},
 		{"wait_group_go", "bare_go", "log", "a.go", "package p\nfunc f(wg *WG) { wg.Go(f2) }", 0},
@@ -93,5 +99,28 @@ func TestPackageDocs(t *testing.T) {
 				t.Errorf("got %q, want %d findings", got, tt.want)
 			}
 		})
+	}
+}
+
+func TestMethodsAreCountedAcrossFiles(t *testing.T) {
+	methods := func(pkg, name, receiver string, n int) source {
+		s, err := parse(pkg, name, "package p\n"+strings.Repeat("func ("+receiver+") f() {}\n", n))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return s
+	}
+	below := []source{
+		methods("log", "a.go", "t *T[K]", methodLimit-1), methods("log", "a_test.go", "T", 1), methods("cache", "a.go", "T", 1),
+	}
+	at, exempt := append(slices.Clone(below), methods("log", "b.go", "T[K]", 1)), []string{"log.T"}
+	for name, tt := range map[string]struct {
+		in     []source
+		exempt []string
+		want   int
+	}{"below": {below, nil, 0}, "at": {at, nil, 1}, "exempt": {at, exempt, 0}, "needlessly_exempt": {below, exempt, 1}} {
+		if got := methodCounts(tt.in, tt.exempt); len(got) != tt.want {
+			t.Errorf("%s: got %q, want %d findings", name, got, tt.want)
+		}
 	}
 }
