@@ -195,8 +195,9 @@ func TestCreatePartitionsAndAlterConfigs(t *testing.T) {
 	wantKinds(t, "grow", f.b.Admin().CreatePartitions(t.Context(), f.admin, []NewPartitions{
 		{Topic: name, Count: 4}, {Topic: name, Count: 6}, {Topic: TopicName{Namespace: "default", Stream: "u"}, Count: 6},
 	}, false), errcode.InvalidPartitions, errcode.OK, errcode.UnknownShard)
-	wantKinds(t, "grow, validate", f.b.Admin().CreatePartitions(t.Context(), f.admin, []NewPartitions{{Topic: name, Count: 9}},
-		true), errcode.OK)
+	wantKinds(t, "grow, validate",
+		f.b.Admin().CreatePartitions(t.Context(), f.admin, []NewPartitions{{Topic: name, Count: 9}},
+			true), errcode.OK)
 	if n := len(f.b.Image().Topic("default", "default", "t").Partitions); n != 6 {
 		t.Errorf("%d partitions, want 6", n)
 	}
@@ -260,7 +261,8 @@ func TestCallerOfDeletedTenantCannotModifyRecreatedTenant(t *testing.T) {
 		wantKinds(t, "create", f.b.Admin().CreateTopics(t.Context(), f.admin, []NewTopic{
 			{Namespace: "default", Stream: "u", Partitions: 1, ReplicationFactor: 1},
 		}, dry), gone)
-		wantKinds(t, "grow", f.b.Admin().CreatePartitions(t.Context(), f.admin, []NewPartitions{{Topic: name, Count: 9}}, dry),
+		wantKinds(t, "grow",
+			f.b.Admin().CreatePartitions(t.Context(), f.admin, []NewPartitions{{Topic: name, Count: 9}}, dry),
 			gone)
 		wantKinds(t, "configure", f.b.Admin().AlterTopicConfigs(t.Context(), f.admin, []ConfigChanges{
 			{Topic: name, Changes: []kafkaconfig.ConfigChange{{Name: "retention.ms", Value: "5"}}},

@@ -20,7 +20,8 @@ import (
 // free.
 func TestAppendChargesStoredBytes(t *testing.T) {
 	f := newFixture(t, log.SyncNone)
-	f.b.quotas.tenants = quota.NewTenants(PublishQuotas{Default: PublishRate{Bytes: 1000}}, func() time.Time { return f.now })
+	f.b.quotas.tenants = quota.NewTenants(PublishQuotas{Default: PublishRate{Bytes: 1000}},
+		func() time.Time { return f.now })
 	topic := f.meta.addTopic(t, "a", 2, map[string]string{"compression.type": "uncompressed"})
 	s := f.shard(t, topic, 0)
 	res, err := s.Append(AppendInput{Records: f.batch(t, recordbatch.CodecGzip, string(make([]byte, 1000)))})
@@ -59,7 +60,8 @@ func TestAppendChargesStoredBytes(t *testing.T) {
 
 func TestDuplicateIsNotCharged(t *testing.T) {
 	f := newFixture(t, log.SyncNone)
-	f.b.quotas.tenants = quota.NewTenants(PublishQuotas{Default: PublishRate{Messages: 1}}, func() time.Time { return f.now })
+	f.b.quotas.tenants = quota.NewTenants(PublishQuotas{Default: PublishRate{Messages: 1}},
+		func() time.Time { return f.now })
 	s := f.shard(t, f.meta.addTopic(t, "a", 1, nil), 0)
 	send := func() AppendResult {
 		t.Helper()

@@ -174,7 +174,8 @@ func TestIsolatedLeaderAcknowledgesNothing(t *testing.T) {
 		if err := (<-first).Err; errcode.Of(err) != errcode.QuorumTimeout {
 			t.Errorf("without a majority: %v", err)
 		}
-		if f := n.b.Status().Replicas()[0].Followers[0]; f.Lag != 1 || f.Reason != "unreachable" || n.b.Status().Replication().MaxLag != 1 {
+		status := n.b.Status()
+		if f := status.Replicas()[0].Followers[0]; f.Lag != 1 || f.Reason != "unreachable" || status.Replication().MaxLag != 1 {
 			t.Errorf("follower %+v, summary %+v", f, n.b.Status().Replication())
 		}
 		time.Sleep(time.Second)

@@ -41,7 +41,7 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 		developer = auth.DeveloperPrincipal
 	}
 	server, err := api.New(api.Options{
-		Controller: n.controller, Verifier: n.verifiers.api, TLS: conf, Region: c.Region,
+		Controller: n.controller, Verifier: n.auth.api, TLS: conf, Region: c.Region,
 		DefaultReplicationFactor: n.seeder.DefaultReplicationFactor,
 		MaxConnections:           n.descriptors.httpConnections,
 		Ready:                    func(context.Context) error { return n.controller.Ready() },
@@ -54,7 +54,7 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 
 		Queues: n.queueLister(), Console: web,
 		ReadyTimeout: c.ReadyTimeout, ReadyCache: c.ReadyCache,
-		Access: n.access, Audit: n.audit,
+		Access: n.auth.access, Audit: n.auth.audit,
 		Providers: idp.Options{
 			Algorithms: idp.SplitAlgorithms(c.OIDCAlgorithms), AllowPrivate: c.OIDCAllowPrivate, AllowHTTP: c.OIDCAllowHTTP,
 		},

@@ -11,32 +11,33 @@ import (
 	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/kafkaproto"
+	"github.com/felixlog/felix/server/internal/config"
 )
 
-// verifiers holds one token verifier per audience.
-type verifiers struct {
-	broker *access.Verifier // Kafka and native listeners
+// authenticators holds the components that authenticate clients and audit their requests.
+type authenticators struct {
+	audit  *audit.Log
+	access *access.Authority
+	broker *access.Verifier // for the Kafka and native listeners
 	api    *access.Verifier
 }
 
-// openAccess creates the components that authenticate clients and audit their requests.
-func (n *Node) openAccess(now func() time.Time) (err error) {
-	n.audit = audit.New(n.rootLogger, n.registry, now)
-	n.access = access.New(n.controller, now)
-	if n.verifiers.broker, err = n.access.NewVerifier(auth.AudienceBroker); err != nil {
+func (a *authenticators) open(c *controller.Controller, log *audit.Log, now func() time.Time) (err error) {
+	a.audit, a.access = log, access.New(c, now)
+	if a.broker, err = a.access.NewVerifier(auth.AudienceBroker); err != nil {
 		return err
 	}
-	n.verifiers.api, err = n.access.NewVerifier(auth.AudienceControlPlane)
+	a.api, err = a.access.NewVerifier(auth.AudienceControlPlane)
 	return err
 }
 
-func (n *Node) kafkaAuthenticator() *kafkaproto.Authenticator {
-	k, static := &n.config.Kafka, kafkaproto.StaticPasswords{}
+func (a *authenticators) kafka(k *config.KafkaConfig, image func() *metadata.Image) *kafkaproto.Authenticator {
+	static := kafkaproto.StaticPasswords{}
 	for _, u := range k.PlainUsers {
 		static[u.Tenant] = sha256.Sum256([]byte(u.Password))
 	}
 	return &kafkaproto.Authenticator{
-		Image: n.controller.Image, Users: n.access, Tokens: n.verifiers.broker, Static: static,
+		Image: image, Users: a.access, Tokens: a.broker, Static: static,
 		DefaultTenant: k.DefaultTenant, DistinguishedName: k.CertificateUser == "dn",
 	}
 }
@@ -44,8 +45,8 @@ func (n *Node) kafkaAuthenticator() *kafkaproto.Authenticator {
 // warnIfNoSigningKeys logs how to create the first signing key if clients need tokens but no tenant can issue one.
 // Otherwise the operator would see only authentication failures.
 func (n *Node) warnIfNoSigningKeys() {
-	k := &n.config.Kafka
-	byToken := n.services.native != nil || n.services.api != nil || n.services.kafka != nil && k.AnonymousTenant == "" && len(k.PlainUsers) == 0
+	k, s := &n.config.Kafka, &n.services
+	byToken := s.native != nil || s.api != nil || s.kafka != nil && k.AnonymousTenant == "" && len(k.PlainUsers) == 0
 	initialized := func(t *metadata.Tenant) bool { return len(t.Keys) > 0 || t.AdminCreated }
 	if !byToken || slices.ContainsFunc(n.controller.Image().Tenants(), initialized) {
 		return

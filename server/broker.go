@@ -84,8 +84,9 @@ func (n *Node) setUpReplication() *broker.ClusterOptions {
 	}
 	watchdog := vfs.NewWatchdog(vfs.OS{})
 	n.shared.FS = watchdog
+	l := &n.liveness
 	opts := &broker.ClusterOptions{
-		Peers: n.peers, Lease: n.liveness.agent, LeaseDuration: n.liveness.options.Timing.Lease(), OnSuspects: n.liveness.agent.SetSuspects,
+		Peers: n.peers, Lease: l.agent, LeaseDuration: l.options.Timing.Lease(), OnSuspects: l.agent.SetSuspects,
 		PingInterval: c.PingInterval, SuspectAfter: c.SuspectAfter, MaxLag: c.ReplicaLagTime,
 		MoveBytesPerSecond: int64(c.MoveBytesPerSecond),
 		MaxBatchBytes:      int(max(n.config.Kafka.MaxRequestBytes, n.config.MaxBatchDecodedBytes)),

@@ -24,10 +24,10 @@ func (n *Node) connectConsoles() *brokers.Client {
 	if n.services.kafka == nil {
 		return b
 	}
-	v := n.kafkaAuthenticator()
+	v := n.auth.kafka(&n.config.Kafka, n.controller.Image)
 	security := kafkaproto.Listener{Name: n.listeners.kafka[0].Name, Verifier: v, VerifyToken: v.VerifyToken}
 	local, remote := b.ListenKafka()
-	n.acceptKafka(local, security)
+	n.services.acceptKafka(&n.tasks, local, security)
 	if remote != nil {
 		n.tasks.wg.Go(func() { _ = n.services.kafka.ServeListener(remote, security) }) // ends with the peer listener
 	}
@@ -50,7 +50,7 @@ func (n *Node) openConsole(b *brokers.Client, now func() time.Time) (_ http.Hand
 	}
 	n.services.console, err = console.New(console.Options{
 		API:    http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.services.api.ServeHTTP(w, r) }),
-		Verify: n.verifiers.api.Verify, DialKafka: b.DialKafka, NativeConfig: b.NativeConfig,
+		Verify: n.auth.api.Verify, DialKafka: b.DialKafka, NativeConfig: b.NativeConfig,
 		HasKafka: b.HasKafka, NodeName: b.NodeName, Activity: b.Activity,
 		URL: c.URL, Developer: n.consoleDeveloper(),
 		OIDC: console.OIDCOptions{

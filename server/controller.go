@@ -104,7 +104,7 @@ func (n *Node) startAgreement(ctx context.Context) error {
 	if err := n.agreement.Init(ctx, n.registry, n.seeder.Propose); err != nil {
 		return err
 	}
-	n.stopWithController(n.tasks.start(ctx, n.agreement.Run))
+	n.tasks.run(ctx, n.agreement.Run)
 	return nil
 }
 

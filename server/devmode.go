@@ -11,7 +11,7 @@ import (
 
 // startDevMode writes the development credentials and starts renewing them. The listeners must already be bound.
 func (n *Node) startDevMode(ctx context.Context, now func() time.Time) error {
-	issuer := devmode.NewIssuer(&n.config, n.devKeyring(), now)
+	issuer := devmode.NewIssuer(&n.config, n.seeder.DevKeyring(), now)
 	if err := issuer.WriteFiles(ctx, devmode.Addresses(n.listeners.addrs), n.config.API.BootstrapToken); err != nil {
 		return fmt.Errorf("write development credentials: %w", err)
 	}
@@ -21,19 +21,15 @@ func (n *Node) startDevMode(ctx context.Context, now func() time.Time) error {
 
 // announceDevMode makes a standalone development node known to felixctl until unlink is called, and prints the banner.
 func (n *Node) announceDevMode(p Process) (unlink func()) {
-	c := &n.config
+	c, addrs := &n.config, n.Addrs()
 	standalone := c.Development && c.SharedDevDir == ""
-	linked := standalone && devlink.Create(p.Environ, n.listeners.addrs.API, devmode.Files{Dir: c.DevDir()}.FelixctlConfig())
+	linked := standalone && devlink.Create(p.Environ, addrs.API, devmode.Files{Dir: c.DevDir()}.FelixctlConfig())
 	if standalone && c.LogFormat == "text" {
-		devmode.PrintBanner(p.Out, Version, devmode.Addresses(n.listeners.addrs), c, linked)
+		devmode.PrintBanner(p.Out, Version, devmode.Addresses(addrs), c, linked)
 	}
 	return func() {
 		if linked {
 			devlink.Remove(p.Environ)
 		}
 	}
-}
-
-func (n *Node) devKeyring() devmode.Keyring {
-	return devmode.Keyring{Image: n.controller.Image, Propose: n.seeder.Propose, Sync: n.controller.Sync, Logger: n.logger}
 }

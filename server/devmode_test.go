@@ -47,7 +47,7 @@ func TestDevelopmentTokens(t *testing.T) {
 		return id
 	}
 	token, apiToken := readToken(t, files.Token()), readToken(t, files.APIToken())
-	id := check(n, n.verifiers.broker, token)
+	id := check(n, n.auth.broker, token)
 	if left := time.Until(id.Expires); left < devmode.TokenLifetime-time.Minute || left > devmode.TokenLifetime ||
 		id.Principal != "p:developer" {
 		t.Errorf("got %v with %v left", id, left)
@@ -71,11 +71,11 @@ func TestDevelopmentTokens(t *testing.T) {
 	if g.Allowed(auth.StreamPublish, "other", "any", "thing") {
 		t.Error("the development token has excess permissions")
 	}
-	check(n, n.verifiers.api, apiToken)
-	if _, err := n.verifiers.broker.Verify(t.Context(), "default", apiToken); auth.ReasonOf(err) != auth.ReasonAudience {
+	check(n, n.auth.api, apiToken)
+	if _, err := n.auth.broker.Verify(t.Context(), "default", apiToken); auth.ReasonOf(err) != auth.ReasonAudience {
 		t.Errorf("the API's token on a client listener: got %v", auth.DetailOf(err))
 	}
-	if _, err := n.verifiers.api.Verify(t.Context(), "default", token); auth.ReasonOf(err) != auth.ReasonAudience {
+	if _, err := n.auth.api.Verify(t.Context(), "default", token); auth.ReasonOf(err) != auth.ReasonAudience {
 		t.Errorf("the client listeners' token on the API: got %v", auth.DetailOf(err))
 	}
 	key := readToken(t, files.SigningKey())
@@ -134,15 +134,15 @@ func TestRetiredDevelopmentKey(t *testing.T) {
 	}
 	check := func(n *Node) {
 		t.Helper()
-		if _, err := n.verifiers.broker.Verify(t.Context(), "default", token); auth.ReasonOf(err) != auth.ReasonSignature {
+		if _, err := n.auth.broker.Verify(t.Context(), "default", token); auth.ReasonOf(err) != auth.ReasonSignature {
 			t.Errorf("a token of a retired key: %v", auth.DetailOf(err))
 		}
-		if _, err := n.verifiers.broker.Verify(t.Context(), "default", readToken(t, files.Token())); err != nil {
+		if _, err := n.auth.broker.Verify(t.Context(), "default", readToken(t, files.Token())); err != nil {
 			t.Errorf("the current token: %v", auth.DetailOf(err))
 		}
 	}
 	retire(n)
-	d := devmode.NewIssuer(&n.config, n.devKeyring(), time.Now)
+	d := devmode.NewIssuer(&n.config, n.seeder.DevKeyring(), time.Now)
 	if err := d.Mint(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -211,11 +211,11 @@ func TestLeavingDevModeRevokesTokens(t *testing.T) {
 				t.Fatal(err)
 			}
 			n = startTestNode(t, dir, "FELIX_KAFKA_SASL_PLAIN_USERS=acme:secret", "FELIX_KAFKA_TLS=false")
-			if _, err := n.verifiers.broker.Verify(t.Context(), "default",
+			if _, err := n.auth.broker.Verify(t.Context(), "default",
 				token); auth.ReasonOf(err) != auth.ReasonSignature {
 				t.Errorf("development token: %v", auth.DetailOf(err))
 			}
-			if _, err := n.verifiers.api.Verify(t.Context(), "default",
+			if _, err := n.auth.api.Verify(t.Context(), "default",
 				apiToken); auth.ReasonOf(err) != auth.ReasonSignature {
 				t.Errorf("development API token: %v", auth.DetailOf(err))
 			}
@@ -231,10 +231,10 @@ func TestLeavingDevModeRevokesTokens(t *testing.T) {
 			}
 			// Returning to development mode creates a new key.
 			n = startTestNode(t, dir)
-			if _, err := n.verifiers.broker.Verify(t.Context(), "default", readToken(t, files.Token())); err != nil {
+			if _, err := n.auth.broker.Verify(t.Context(), "default", readToken(t, files.Token())); err != nil {
 				t.Errorf("after returning to development mode: %v", auth.DetailOf(err))
 			}
-			if _, err := n.verifiers.broker.Verify(t.Context(), "default", token); err == nil {
+			if _, err := n.auth.broker.Verify(t.Context(), "default", token); err == nil {
 				t.Error("the old token is accepted after returning to development mode")
 			}
 		})
@@ -266,10 +266,10 @@ func TestDevModeAtKeyLimit(t *testing.T) {
 		t.Fatal(err)
 	}
 	n = startTestNode(t, dir)
-	if _, err := n.verifiers.broker.Verify(t.Context(), "default", readToken(t, files.Token())); err != nil {
+	if _, err := n.auth.broker.Verify(t.Context(), "default", readToken(t, files.Token())); err != nil {
 		t.Errorf("a token of the new key: %v", auth.DetailOf(err))
 	}
-	if _, err := n.verifiers.broker.Verify(t.Context(), "default", token); err == nil {
+	if _, err := n.auth.broker.Verify(t.Context(), "default", token); err == nil {
 		t.Error("a token signed by the lost key is accepted")
 	}
 }
@@ -340,7 +340,7 @@ func TestDevelopmentBootstrap(t *testing.T) {
 	if status != http.StatusOK || !ok {
 		t.Fatalf("got %d %v", status, out)
 	}
-	id, err := n.verifiers.broker.Verify(t.Context(), "acme", token)
+	id, err := n.auth.broker.Verify(t.Context(), "acme", token)
 	if err != nil {
 		t.Fatal(auth.DetailOf(err))
 	}

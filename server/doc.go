@@ -3,7 +3,8 @@
 //
 // The package only wires the components together and manages their lifecycle. Startup locks the data directory, binds
 // the listeners, and opens the journal, controller, broker and protocol servers, in that order. Shutdown reverses it.
-// Node.open, Node.openData and Node.startBroker list the steps; Node.close, services.drain and Node.closeData undo them.
+// Node.open, Node.openData and Node.startBroker list the steps, and Node.close, services.drain and Node.closeData undo
+// them.
 //
 // Killing the process is safe at any point; a graceful shutdown also completes requests in flight and tells the next
 // startup that no data was lost.

@@ -34,7 +34,7 @@ func TestFirstAdminIsCreatedOnceAndCanBeReset(t *testing.T) {
 		n, err := openNode(t.Context(), l.Config, nodeOptions{Logger: zap.NewNop()})
 		check(err)
 		t.Cleanup(n.Abort)
-		_, err = n.access.VerifyPassword(t.Context(), access.Attempt{Tenant: "default", User: "admin"}, secret)
+		_, err = n.auth.access.VerifyPassword(t.Context(), access.Attempt{Tenant: "default", User: "admin"}, secret)
 		if (err == nil) != valid || len(l.Warnings) > 0 {
 			t.Fatalf("got %v and warnings %q, want a valid secret: %v", err, l.Warnings, valid)
 		}

@@ -39,8 +39,8 @@ func (n *Node) openGroups(ctx context.Context, now func() time.Time) error {
 	return nil
 }
 
-// openTransactions starts the transaction service. A broker without a Kafka listener needs it too, because it can become
-// the leader of a partition with an open transaction.
+// openTransactions starts the transaction service. A broker without a Kafka listener needs it too, because it can
+// become the leader of a partition with an open transaction.
 func (n *Node) openTransactions(ctx context.Context) {
 	opts := txn.ServiceOptions{
 		Options: txn.Options{

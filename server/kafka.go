@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net"
 	"strconv"
 	"strings"
 	"time"
@@ -18,7 +17,7 @@ import (
 func (n *Node) serveKafka(now func() time.Time) (err error) {
 	k := &n.config.Kafka
 	opts := kafkaproto.Options{
-		Memory: n.memory, Audit: n.audit, CallerOf: broker.CallerOf, MaxSessionLifetime: k.MaxSessionLifetime,
+		Memory: n.memory, Audit: n.auth.audit, CallerOf: broker.CallerOf, MaxSessionLifetime: k.MaxSessionLifetime,
 		Broker: n.broker, Pool: n.pool, Logger: n.rootLogger, Registerer: n.registry, Groups: n.services.groups,
 		DefaultNamespace: k.DefaultNamespace, AutoCreate: k.AutoCreateTopics, Transactions: n.services.txns,
 		MaxConnections:           n.descriptors.kafkaConnections,
@@ -40,14 +39,9 @@ func (n *Node) serveKafka(now func() time.Time) (err error) {
 		return fmt.Errorf("create Kafka listener: %w", err)
 	}
 	for i, l := range n.listeners.kafka {
-		n.acceptKafka(l.socket, security[i])
+		n.services.acceptKafka(&n.tasks, l.socket, security[i])
 	}
 	return nil
-}
-
-// acceptKafka serves one listener in the background until the Kafka server closes.
-func (n *Node) acceptKafka(socket net.Listener, l kafkaproto.Listener) {
-	n.tasks.serve("Kafka clients", kafkaproto.ErrServerClosed, func() error { return n.services.kafka.ServeListener(socket, l) })
 }
 
 // addClusterOptions connects the Kafka listener to the other nodes, if there are any.
@@ -79,7 +73,7 @@ func (n *Node) describeQuorum(ctx context.Context) (kafkaproto.Quorum, error) {
 func (n *Node) kafkaSecurity(l config.KafkaListener) (out kafkaproto.Listener, err error) {
 	k := &n.config.Kafka
 	out = kafkaproto.Listener{Name: l.Name, BindCertificates: l.TLS && n.config.TLS.BindSubject}
-	v := n.kafkaAuthenticator()
+	v := n.auth.kafka(&n.config.Kafka, n.controller.Image)
 	if l.SASL {
 		out.Verifier, out.SCRAM, out.VerifyToken = v, v, v.VerifyToken
 	}

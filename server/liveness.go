@@ -24,34 +24,34 @@ type livenessState struct {
 
 // startLiveness monitors the brokers whenever this node leads the controllers.
 func (n *Node) startLiveness(ctx context.Context) {
-	c := &n.config.Cluster
-	n.liveness.options = liveness.Options{
+	c, l := &n.config.Cluster, &n.liveness
+	l.options = liveness.Options{
 		Controller: n.controller, RPC: n.rpc,
 		Timing:  liveness.Timing{Heartbeat: c.HeartbeatInterval, Expiry: c.ExpiryTimeout, Margin: c.RegrantMargin},
 		Metrics: liveness.NewMetrics(n.registry, n.controller.Image), Logger: n.rootLogger.Named("fleet"),
 	}
-	n.liveness.mover = liveness.NewMover(n.liveness.options,
+	l.mover = liveness.NewMover(l.options,
 		liveness.MovePolicy{Limits: c.MoveLimits, RestoreAfter: c.RestoreAfter, RebalanceAfter: c.RebalanceAfter})
 	if c.Enabled() {
-		n.stopWithController(n.tasks.start(ctx, func(ctx context.Context) { n.liveness.mover.Run(ctx, n.controller, n.clusterHealth().FullDisks) }))
-		n.stopWithController(n.tasks.start(ctx, func(ctx context.Context) { liveness.Serve(ctx, n.liveness.options) }))
+		n.tasks.run(ctx, func(ctx context.Context) { l.mover.Run(ctx, n.controller, n.clusterHealth().FullDisks) })
+		n.tasks.run(ctx, func(ctx context.Context) { liveness.Serve(ctx, l.options) })
 	}
 }
 
 // startHeartbeats acquires and renews the broker's lease.
-func (n *Node) startHeartbeats(ctx context.Context) {
-	if n.liveness.agent == nil {
+func (l *livenessState) startHeartbeats(ctx context.Context, t *tasks, b *broker.Broker) {
+	if l.agent == nil {
 		return
 	}
-	n.stopWithController(n.tasks.start(ctx, func(ctx context.Context) {
+	t.run(ctx, func(ctx context.Context) {
 		appliedVersion := func() uint64 {
-			n.broker.Health().AwaitResponsive(ctx) // a hung broker must lose its lease
-			return n.broker.AppliedVersion()
+			b.Health().AwaitResponsive(ctx) // a hung broker must lose its lease
+			return b.AppliedVersion()
 		}
-		if err := n.liveness.agent.Run(ctx, appliedVersion); err != nil {
-			n.tasks.fail(err)
+		if err := l.agent.Run(ctx, appliedVersion); err != nil {
+			t.fail(err)
 		}
-	}))
+	})
 }
 
 // announceStop keeps the cluster from giving this node new leadership.

@@ -31,7 +31,7 @@ func (n *Node) serveNative(ctx context.Context, now func() time.Time) error {
 	n.services.queues = n.newQueueService(now)
 	commitTimeout := max(c.AckWait, n.config.QuorumTimeout+500*time.Millisecond)
 	routing := route.Options{
-		Broker: n.broker, Sync: n.controller.Sync, Verify: n.verifiers.broker.Verify, Caller: broker.CallerOf,
+		Broker: n.broker, Sync: n.controller.Sync, Verify: n.auth.broker.Verify, Caller: broker.CallerOf,
 		CommitTimeout: commitTimeout, Pool: n.pool, Memory: n.memory.Share(budget.PublishQueue).Child(budget.Unlimited),
 		Registerer: n.registry, Now: now,
 	}
@@ -47,7 +47,8 @@ func (n *Node) serveNative(ctx context.Context, now func() time.Time) error {
 	server, err := felixproto.New(felixproto.Options{
 		Memory:   n.memory,
 		ResetKey: resetKey,
-		Broker:   n.broker, Router: n.services.router, Caches: n.services.caches, Caller: broker.CallerOf, Pool: n.pool, TLS: conf,
+		Broker:   n.broker, Router: n.services.router, Caches: n.services.caches,
+		Caller: broker.CallerOf, Pool: n.pool, TLS: conf,
 		RequireALPN: n.config.TLS.RequireALPN, BindCertificates: n.config.TLS.BindSubject,
 		Queues: n.services.queues, NodeID: n.config.NodeID, Advertise: n.listeners.nativeAddress(),
 		MaxConnections:           cmp.Or(c.MaxConnections, math.MaxInt32),
@@ -63,7 +64,7 @@ func (n *Node) serveNative(ctx context.Context, now func() time.Time) error {
 		WriteBytes: int(c.WriteBytes), EventsPerFrame: c.EventsPerFrame, BytesPerFrame: int(c.BytesPerFrame),
 		MaxDecodedBytes: int(n.config.MaxBatchDecodedBytes), RecordsPerRead: c.RecordsPerRead,
 		MaxIdentitySubscriptions: c.SubscriptionsPerIdentity, MaxConnSubscriptions: c.SubscriptionsPerConn,
-		Audit: n.audit, Logger: n.rootLogger, Registerer: n.registry, Now: now,
+		Audit: n.auth.audit, Logger: n.rootLogger, Registerer: n.registry, Now: now,
 	})
 	if err != nil {
 		return fmt.Errorf("create native listener: %w", err)

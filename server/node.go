@@ -17,7 +17,6 @@ import (
 	"github.com/felixlog/felix/admin/backup/archive"
 	"github.com/felixlog/felix/admin/console/brokers"
 	"github.com/felixlog/felix/admin/health"
-	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/agreement"
@@ -61,17 +60,14 @@ type Node struct {
 	clock       agreement.Clock
 	agreement   *agreement.Checker
 	catalog     *catalogWriter
-	audit       *audit.Log
-	access      *access.Authority
-	verifiers   verifiers
+	auth        authenticators
 	shared      *log.Shared
 	broker      *broker.Broker // nil without the broker role
 	services    services
 
-	controllerUsers []func() // stop the tasks and handlers that run until just before the controller closes
-	stopReclaim     func()   // stops evicting borrowed memory
-	closeOnce       sync.Once
-	closeErr        error
+	stopReclaim func() // stops evicting borrowed memory
+	closeOnce   sync.Once
+	closeErr    error
 }
 
 // nodeOptions holds the dependencies of a node.
@@ -146,14 +142,14 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) (err error) {
 	if n.admin != nil {
 		n.admin.setState(serving)
 	}
+	addrs := n.Addrs()
 	if n.config.ReadyFile != "" {
-		if err := writeReady(n.config.ReadyFile, n.listeners.addrs); err != nil {
+		if err := writeReady(n.config.ReadyFile, addrs); err != nil {
 			return err
 		}
 	}
-	n.logger.Info("serving", zap.String("node_id", n.config.NodeID), zap.String("kafka", n.listeners.addrs.Kafka),
-		zap.String("native", n.listeners.addrs.Native),
-		zap.String("api", n.listeners.addrs.API), zap.String("metrics", n.listeners.addrs.Metrics),
+	n.logger.Info("serving", zap.String("node_id", n.config.NodeID), zap.String("kafka", addrs.Kafka),
+		zap.String("native", addrs.Native), zap.String("api", addrs.API), zap.String("metrics", addrs.Metrics),
 		zap.String("data_dir", n.config.DataDir), zap.String("start", n.data.startKind(fresh)))
 	return nil
 }
@@ -186,15 +182,15 @@ func (n *Node) serveCalls(ctx context.Context) {
 	if n.admin != nil {
 		n.admin.faults, n.admin.diskFull, n.admin.problem = h.Faults, n.data.reserve.Full, h.Problem
 	}
-	n.stopWithController(h.Serve(n.rpc), n.brokers().ServeUsage(n.measureUsage))
+	n.tasks.onStop(h.Serve(n.rpc), n.brokers().ServeUsage(n.measureUsage))
 	if n.broker == nil {
 		return
 	}
-	n.stopWithController(n.tasks.start(ctx, func(ctx context.Context) { n.brokers().TrackUsage(ctx, n.broker) }))
-	n.stopWithController(n.brokers().ServeWatermarks(n.broker), archive.Serve(n.rpc, n.broker, n.services.txns),
+	n.tasks.run(ctx, func(ctx context.Context) { n.brokers().TrackUsage(ctx, n.broker) })
+	n.tasks.onStop(n.brokers().ServeWatermarks(n.broker), archive.Serve(n.rpc, n.broker, n.services.txns),
 		brokers.Serve(n.rpc, n.registry, n.nativeCertificate))
 	if n.services.queues != nil {
-		n.stopWithController(n.queueLister().Serve(n.services.queues, n.broker.Files().HasLog, n.broker.Term))
+		n.tasks.onStop(n.queueLister().Serve(n.services.queues, n.broker.Files().HasLog, n.broker.Term))
 	}
 }
 
@@ -206,11 +202,6 @@ func (n *Node) measureUsage(report metadata.UsageReport) {
 	if n.services.caches != nil {
 		n.services.caches.MeasureUsage(report)
 	}
-}
-
-// stopWithController has closeData call each of stops after the broker has closed and before the controller closes.
-func (n *Node) stopWithController(stops ...func()) {
-	n.controllerUsers = append(n.controllerUsers, stops...)
 }
 
 func (n *Node) clusterHealth() health.Cluster {
@@ -258,7 +249,7 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions) error {
 		return err
 	}
 	n.rpc = rpc.NewEndpoint(ids.NodeID(n.config.NodeID), n.peers)
-	n.stopWithController(agreement.ServeWallClock(n.rpc, opts.Now))
+	n.tasks.onStop(agreement.ServeWallClock(n.rpc, opts.Now))
 	if err := n.data.openJournal(n.rootLogger.Named("journal")); err != nil {
 		return err
 	}
@@ -273,7 +264,7 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions) error {
 		return fmt.Errorf("store the node's settings: %w", err)
 	}
 	if !n.config.Development {
-		if err := n.devKeyring().Revoke(ctx, devmode.Files{Dir: n.config.DevDir()}); err != nil {
+		if err := n.seeder.DevKeyring().Revoke(ctx, devmode.Files{Dir: n.config.DevDir()}); err != nil {
 			return err
 		}
 	}
@@ -281,7 +272,7 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions) error {
 		return fmt.Errorf("create the administrator from admin.secret_file: %w", err)
 	}
 	n.startCatalog(ctx)
-	if err := n.openAccess(opts.Now); err != nil {
+	if err := n.auth.open(n.controller, audit.New(n.rootLogger, n.registry, opts.Now), opts.Now); err != nil {
 		return err
 	}
 	n.data.watchSpace(ctx, &n.tasks) // before any record is accepted
@@ -296,7 +287,7 @@ func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOpti
 	if err := n.openBroker(self, opts.Now); err != nil {
 		return err
 	}
-	n.startHeartbeats(ctx)
+	n.liveness.startHeartbeats(ctx, &n.tasks, n.broker)
 	if len(n.listeners.kafka) > 0 {
 		if err := n.openGroups(ctx, opts.Now); err != nil {
 			return err
@@ -313,7 +304,8 @@ func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOpti
 			return err
 		}
 	}
-	n.services.stopMetadataWatch = n.tasks.start(ctx, func(ctx context.Context) { n.services.watchMetadata(ctx, n.broker) })
+	s := &n.services
+	s.stopMetadataWatch = n.tasks.start(ctx, func(ctx context.Context) { s.watchMetadata(ctx, n.broker) })
 	// Shards open while the listeners are already serving. A shard that a client requests is opened on demand.
 	if err := n.broker.Start(ctx); err != nil {
 		return fmt.Errorf("open shards: %w", err)

@@ -2,7 +2,11 @@ package server
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"os"
+
+	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/server/internal/datadir"
 )
@@ -30,4 +34,14 @@ func writeReady(path string, a Addresses) error {
 		return fmt.Errorf("ready file: %w", err)
 	}
 	return nil
+}
+
+// removeReadyFile deletes the ready file, which must exist only while the node is serving.
+func (ls *listeners) removeReadyFile(logger *zap.Logger) {
+	if ls.config.ReadyFile == "" {
+		return
+	}
+	if err := os.Remove(ls.config.ReadyFile); err != nil && !errors.Is(err, os.ErrNotExist) {
+		logger.Warn("cannot remove ready file", zap.Error(err))
+	}
 }

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"errors"
+	"net"
 	"sync"
 	"time"
 
@@ -46,6 +47,11 @@ type services struct {
 	stopTxns          func() // stops the orphan check
 	stopMetadataWatch func() // nil until the watch starts
 	stopTokenRenewal  func() // nil outside development mode
+}
+
+// acceptKafka serves one listener in the background until the Kafka server closes.
+func (s *services) acceptKafka(t *tasks, socket net.Listener, l kafkaproto.Listener) {
+	t.serve("Kafka clients", kafkaproto.ErrServerClosed, func() error { return s.kafka.ServeListener(socket, l) })
 }
 
 // watchMetadata passes each new metadata image to the group coordinator and then to the Kafka server, until

@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"errors"
-	"os"
 	"time"
 
 	"go.uber.org/zap"
@@ -35,7 +34,7 @@ func (n *Node) close(ctx context.Context, interrupt <-chan struct{}) error {
 	if n.services.api != nil {
 		n.services.api.Drain()
 	}
-	n.removeReadyFile()
+	n.listeners.removeReadyFile(n.logger)
 	n.resignController(ctx)
 	n.liveness.announceStop(ctx)
 	n.predrain(ctx, interrupt)
@@ -61,16 +60,6 @@ func (n *Node) close(ctx context.Context, interrupt <-chan struct{}) error {
 		n.logger.Info("drain complete", zap.Duration("took", elapsed))
 	}
 	return errors.Join(forced, failed, n.finishClose())
-}
-
-// removeReadyFile deletes the ready file, which must exist only while the node is serving.
-func (n *Node) removeReadyFile() {
-	if n.config.ReadyFile == "" {
-		return
-	}
-	if err := os.Remove(n.config.ReadyFile); err != nil && !errors.Is(err, os.ErrNotExist) {
-		n.logger.Warn("cannot remove ready file", zap.Error(err))
-	}
 }
 
 // predrain keeps serving for the configured delay, so that load balancers can notice the failing readiness probe.
@@ -127,9 +116,7 @@ func (n *Node) closeData(ctx context.Context) error {
 		n.shared.Syncer.Close()
 	}
 	n.liveness.surrender(ctx)
-	for _, stop := range n.controllerUsers {
-		stop()
-	}
+	n.tasks.stop()
 	if n.controller != nil {
 		if err := n.controller.Close(); err != nil {
 			n.metrics.drainForced.WithLabelValues(subsystemController).Inc()
@@ -163,7 +150,7 @@ func (n *Node) Abort() {
 		expired, cancel := context.WithCancel(context.Background())
 		cancel()
 		n.data.recovered = false
-		n.removeReadyFile()
+		n.listeners.removeReadyFile(n.logger)
 		err := errors.Join(n.closePeers(), n.services.close(expired), n.closeData(context.Background()), n.finishClose())
 		n.logger.Info("aborted", zap.Error(err))
 	})

@@ -7,10 +7,11 @@ import (
 	"sync"
 )
 
-// tasks tracks the node's background goroutines.
+// tasks tracks the node's background goroutines and its handlers of calls from other nodes.
 type tasks struct {
 	wg     sync.WaitGroup
 	failed chan error // see Node.Failed
+	stops  []func()   // called by stop
 }
 
 // start runs task until stop is called, even if ctx ends before. stop does not wait for the task.
@@ -18,6 +19,18 @@ func (t *tasks) start(ctx context.Context, task func(context.Context)) (stop con
 	ctx, stop = context.WithCancel(context.WithoutCancel(ctx))
 	t.wg.Go(func() { task(ctx) })
 	return stop
+}
+
+// run is like start for a task that ends at tasks.stop.
+func (t *tasks) run(ctx context.Context, task func(context.Context)) { t.onStop(t.start(ctx, task)) }
+
+func (t *tasks) onStop(stops ...func()) { t.stops = append(t.stops, stops...) }
+
+// stop ends the tasks and handlers that must run until the broker has closed, and that use the controller.
+func (t *tasks) stop() {
+	for _, stop := range t.stops {
+		stop()
+	}
 }
 
 // serve runs the accept loop of a listener. The node fails if the loop ends with any error other than closed.

@@ -98,7 +98,8 @@ func TestOrphanedTransactionsAreAborted(t *testing.T) {
 	s.check(err)
 
 	testutil.Eventually(t, "the orphans end", func() bool {
-		return s.services.txns.EndOrphans(t.Context()) == nil && shard.Bounds().LastStable == 2 && s.services.groups.OpenTransactions() == nil
+		return s.services.txns.EndOrphans(t.Context()) == nil && shard.Bounds().LastStable == 2 &&
+			s.services.groups.OpenTransactions() == nil
 	})
 	if got := c.want(fetch, 0).(*kmsg.OffsetFetchResponse).Topics[0].Partitions[0].Offset; got != -1 {
 		t.Errorf("the orphan committed offset %d", got)

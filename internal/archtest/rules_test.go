@@ -111,7 +111,8 @@ func TestMethodsAreCountedAcrossFiles(t *testing.T) {
 		return s
 	}
 	below := []source{
-		methods("log", "a.go", "t *T[K]", methodLimit-1), methods("log", "a_test.go", "T", 1), methods("cache", "a.go", "T", 1),
+		methods("log", "a.go", "t *T[K]", methodLimit-1), methods("log", "a_test.go", "T", 1),
+		methods("cache", "a.go", "T", 1),
 	}
 	at, exempt := append(slices.Clone(below), methods("log", "b.go", "T[K]", 1)), []string{"log.T"}
 	for name, tt := range map[string]struct {

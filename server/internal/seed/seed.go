@@ -14,6 +14,7 @@ import (
 	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
+	"github.com/felixlog/felix/server/internal/devmode"
 	"github.com/felixlog/felix/txn"
 )
 
@@ -124,8 +125,8 @@ func (s *Seeder) awaitFoundingBrokers(ctx context.Context) int {
 	}
 }
 
-// EnsureTransactionsTopic creates the internal topic for transaction state if it does not exist. The controller adds any
-// missing replicas later.
+// EnsureTransactionsTopic creates the internal topic for transaction state if it does not exist. The controller
+// adds any missing replicas later.
 func (s *Seeder) EnsureTransactionsTopic(ctx context.Context) error {
 	image := s.Image()
 	switch {
@@ -167,4 +168,9 @@ func defaultReplicas(c *config.ClusterConfig, m *metadata.Image) int {
 		return cmp.Or(c.DefaultReplicationFactor, 3)
 	}
 	return cmp.Or(c.DefaultReplicationFactor, 1)
+}
+
+// DevKeyring returns the manager of the development signing key.
+func (s *Seeder) DevKeyring() devmode.Keyring {
+	return devmode.Keyring{Image: s.Image, Propose: s.Propose, Sync: s.Controller.Sync, Logger: s.Logger}
 }
