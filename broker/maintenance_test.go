@@ -56,7 +56,7 @@ func TestInternalLogsAreCompactedWhileATopicsCompactionIsStuck(t *testing.T) {
 		topic, groups, gate := addShard(ids.TopicID{9}), addShard(metadata.GroupsTopicID), make(chan struct{})
 		defer close(gate)
 		disk.Add(vfstest.Rule{Block: gate, Match: func(op vfstest.Op) bool {
-			return op.Kind == vfstest.OpRead && strings.HasPrefix(op.Path, tb.b.shardDir(topic.id))
+			return op.Kind == vfstest.OpRead && strings.HasPrefix(op.Path, tb.b.files.shardDir(topic.id))
 		}})
 		if fill(topic); len(disk.Fired()) != 1 {
 			t.Fatalf("the compaction of the topic is not stuck: blocked calls %v", disk.Fired())

@@ -375,7 +375,7 @@ func TestShardThatWaitsForADiskDoesNotDelayOthers(t *testing.T) {
 				}
 				synctest.Wait()
 
-				disk, dir, gate := c.nodes[tc.node].disk, leader.b.shardDir(slow.id), make(chan struct{})
+				disk, dir, gate := c.nodes[tc.node].disk, leader.b.files.shardDir(slow.id), make(chan struct{})
 				disk.Add(vfstest.Rule{Block: gate, Match: func(op vfstest.Op) bool {
 					return op.Kind == tc.op && strings.HasPrefix(op.Path, dir)
 				}})
