@@ -175,7 +175,8 @@ func TestIsolatedLeaderAcknowledgesNothing(t *testing.T) {
 			t.Errorf("without a majority: %v", err)
 		}
 		status := n.b.Status()
-		if f := status.Replicas()[0].Followers[0]; f.Lag != 1 || f.Reason != "unreachable" || status.Replication().MaxLag != 1 {
+		if f := status.Replicas()[0].Followers[0]; f.Lag != 1 || f.Reason != "unreachable" ||
+			status.Replication().MaxLag != 1 {
 			t.Errorf("follower %+v, summary %+v", f, n.b.Status().Replication())
 		}
 		time.Sleep(time.Second)

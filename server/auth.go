@@ -9,8 +9,10 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/auth/access"
+	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/kafkaproto"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
 )
 

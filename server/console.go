@@ -9,6 +9,7 @@ import (
 
 	"github.com/felixlog/felix/admin/console"
 	"github.com/felixlog/felix/admin/console/brokers"
+	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
 	"github.com/felixlog/felix/server/internal/devmode"

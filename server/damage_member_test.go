@@ -29,16 +29,16 @@ func TestMemberReplacesJournalOnlyIfPeersHaveItsRecords(t *testing.T) {
 	startMember(t, plan[1])
 	third := startMember(t, plan[2])
 	ref := metadata.TopicRef{Tenant: "default", Namespace: "default", Name: "orders"}
-	_, err := third.propose(t.Context(), metadata.UpdateStream{Stream: ref, ReplicationFactor: 3})
+	_, err := third.seeder.Propose(t.Context(), metadata.UpdateStream{Stream: ref, ReplicationFactor: 3})
 	check(err)
 	awaitReplicas(t, third, 3)
 	check(third.Close(t.Context()))
-	files, err := filepath.Glob(third.path("journal/*.journal"))
+	files, err := filepath.Glob(third.data.path("journal/*.journal"))
 	check(err)
 	check(os.WriteFile(files[0], make([]byte, 100), 0o600))
 	third = startMember(t, plan[2])
 	awaitReplicas(t, third, 3)
-	if kept, _ := filepath.Glob(third.path("quarantine/*/journal")); len(kept) != 1 {
+	if kept, _ := filepath.Glob(third.data.path("quarantine/*/journal")); len(kept) != 1 {
 		t.Errorf("the quarantine has journals %v, want one", kept)
 	}
 }

@@ -85,8 +85,8 @@ func TestDevelopmentTokens(t *testing.T) {
 
 	// The key survives a restart, so both the old and the newly written token are valid.
 	again := startTestNode(t, dir)
-	check(again, again.verifiers.broker, token)
-	check(again, again.verifiers.broker, readToken(t, files.Token()))
+	check(again, again.auth.broker, token)
+	check(again, again.auth.broker, readToken(t, files.Token()))
 	if readToken(t, files.SigningKey()) != key {
 		t.Error("the signing key changed after a restart")
 	}
@@ -102,10 +102,10 @@ func TestDevelopmentTokens(t *testing.T) {
 		t.Fatal(err)
 	}
 	third := startTestNode(t, dir)
-	if _, err := third.verifiers.broker.Verify(t.Context(), "default", token); auth.ReasonOf(err) != auth.ReasonSignature {
+	if _, err := third.auth.broker.Verify(t.Context(), "default", token); auth.ReasonOf(err) != auth.ReasonSignature {
 		t.Errorf("a token of the key that was removed: %v", auth.DetailOf(err))
 	}
-	check(third, third.verifiers.broker, readToken(t, files.Token()))
+	check(third, third.auth.broker, readToken(t, files.Token()))
 	if keys := third.controller.Image().Tenant("default").Keys; len(keys) != 1 ||
 		!strings.HasPrefix(keys[0].ID, auth.DevelopmentKeyPrefix) {
 		t.Errorf("published keys %v, want only the new one", keys)

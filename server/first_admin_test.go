@@ -4,6 +4,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"go.uber.org/zap"
@@ -40,8 +41,9 @@ func TestFirstAdminIsCreatedOnceAndCanBeReset(t *testing.T) {
 		}
 		return n
 	}
-	initial, err := readAdminSecret(filepath.Join(dir, "admin.secret"))
+	text, err := os.ReadFile(filepath.Join(dir, "admin.secret"))
 	check(err)
+	initial := strings.TrimSpace(string(text))
 	n := start("false", initial, true)
 	_, err = n.seeder.Propose(t.Context(), metadata.DeleteUser{Tenant: "default", Name: "admin"})
 	check(err)

@@ -10,6 +10,7 @@ import (
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/kafkaproto"
+	"github.com/felixlog/felix/txn"
 )
 
 var _ kafkaproto.Groups = (*groups.Coordinator)(nil)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/config"

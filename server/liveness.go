@@ -6,6 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/controller/liveness"
 )
 

@@ -10,6 +10,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/cache"
 	"github.com/felixlog/felix/cache/service"

@@ -76,7 +76,8 @@ func TestQueueLagIsReportedAfterARestartWithoutWorkers(t *testing.T) {
 		records = append(records, &kgo.Record{Topic: "jobs"})
 	}
 	noError(t, n.client.ProduceSync(ctx, records...).FirstErr())
-	_, err := n.connectQueue(t, "default", client.TokenFile(n.data.path("dev/token")), "g").Poll(ctx, 0, client.PollOptions{})
+	_, err := n.connectQueue(t, "default", client.TokenFile(n.data.path("dev/token")), "g").
+		Poll(ctx, 0, client.PollOptions{})
 	noError(t, err)
 	n.stop(t)
 

@@ -19,7 +19,7 @@ func TestHandoverAndLeaseAffectLeadershipAndHealth(t *testing.T) {
 		ID: ids.NewTopicID(), Tenant: "default", Namespace: "default", Name: "orders", Durable: true, CreatedByKafka: true,
 		Assignment: [][]ids.BrokerID{{leaves.broker.Self(), stays.broker.Self()}},
 	}
-	res, err := stays.propose(t.Context(), metadata.CreateTopics{Topics: []metadata.NewTopic{topic}})
+	res, err := stays.seeder.Propose(t.Context(), metadata.CreateTopics{Topics: []metadata.NewTopic{topic}})
 	if err != nil || res.Items[0].Err != nil {
 		t.Fatalf("create topic: %+v, %v", res, err)
 	}
@@ -35,7 +35,7 @@ func TestHandoverAndLeaseAffectLeadershipAndHealth(t *testing.T) {
 		_, err := stays.broker.Term(ids.ShardID{Topic: topic.ID})
 		return err == nil
 	})
-	_ = leaves.agent.Surrender(t.Context()) // the lease ends even if the controller is not informed
+	_ = leaves.liveness.agent.Surrender(t.Context()) // the lease ends even if the controller is not informed
 	if got := health(); got != http.StatusServiceUnavailable {
 		t.Errorf("without a lease, /health returned %d", got)
 	}

@@ -12,10 +12,15 @@ import (
 
 	"github.com/felixlog/felix/admin/api"
 	"github.com/felixlog/felix/admin/console"
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/cache/service"
+	"github.com/felixlog/felix/felixproto"
+	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/groups/queue"
+	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/server/internal/config"
+	"github.com/felixlog/felix/txn"
 )
 
 // progressInterval is the time between log messages while the Kafka drain is waiting.

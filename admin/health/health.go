@@ -7,10 +7,13 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/admin/api"
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/agreement"
 	"github.com/felixlog/felix/controller/liveness"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
 )
 
 const reportTimeout = 2 * time.Second
