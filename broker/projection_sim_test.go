@@ -176,7 +176,7 @@ func (s *projectionSim) startProcess(id ids.BrokerID) {
 		testBroker: s.nodes[id].testBroker,
 		groups:     offsets,
 		txns: txn.NewService(txn.ServiceOptions{
-			Options: txn.Options{Host: b.Projections(), NewProducerID: b.AllocateProducerID, Now: now},
+			Options: txn.Options{Host: b.Projections(), NewProducerID: b.ProducerIDs().AllocateProducerID, Now: now},
 			Self:    id, Image: h.Image, Sync: context.Cause, EnsureTopic: context.Cause,
 			RPC: rpc.NewEndpoint(nodeID(id), b.opts.Cluster.Peers), Records: b, Offsets: offsets,
 		}),
