@@ -27,7 +27,7 @@ import (
 // Each of these amounts exceeds its limit on a full node with a 16 MiB budget.
 const (
 	excessPartitions = 900
-	excessProducers  = 1000
+	excessProducers  = 1400
 	excessOffsets    = 200
 )
 
