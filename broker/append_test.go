@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -65,7 +66,7 @@ func TestTopicSettingsAreHonoured(t *testing.T) {
 	if res.AppendTime != f.now.UnixMilli() {
 		t.Errorf("append time %d, want %d", res.AppendTime, f.now.UnixMilli())
 	}
-	chunks, _, err := s.Read(0, 1<<20, true, nil)
+	chunks, _, err := s.Read(context.Background(), 0, 1<<20, true, nil)
 	if err != nil || len(chunks) != 1 {
 		t.Fatalf("read: %d chunks, %v", len(chunks), err)
 	}

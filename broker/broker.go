@@ -118,7 +118,7 @@ func (b *Broker) Files() *Files { return &b.files }
 // Faults returns the storage problems of the shards.
 func (b *Broker) Faults() *Faults { return &b.faults }
 
-// Health returns the monitor of the disk.
+// Health returns the monitor of this node's ability to lead, which hands its shards over when it cannot.
 func (b *Broker) Health() *Health { return &b.health }
 
 // Status returns the state of replication.

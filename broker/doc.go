@@ -5,8 +5,8 @@
 // produce or publish request into an append: validation, timestamps, recompression, quotas and admission control. Its
 // API has no Kafka or QUIC types.
 //
-// Broker itself only looks up, opens and closes shards. Each other responsibility has its own type: Admin, Leaders,
-// Quotas, ProducerIDs, Files, Faults, Health and Status.
+// Broker itself looks up, opens, writes to and maintains shards. Each other responsibility has its own type: Admin,
+// Leaders, Quotas, ProducerIDs, Files, Faults, Health and Status.
 //
 // It also runs the goroutines that drive the replica.Manager: the transport, the proposer, the disk workers and the
 // health checks. See docs/design/self-healing.md.

@@ -181,7 +181,7 @@ func (f *fixture) append(t *testing.T, s *Shard, values ...string) AppendResult 
 // readValues returns the record values from an offset up to the high watermark.
 func readValues(t *testing.T, s *Shard, from ids.Offset) []string {
 	t.Helper()
-	chunks, _, err := s.Read(from, 1<<20, true, nil)
+	chunks, _, err := s.Read(context.Background(), from, 1<<20, true, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -67,7 +67,7 @@ func TestCorruptionFoundByAReadIsRepaired(t *testing.T) {
 	runClusters(t, func(t *testing.T, c *testCluster) {
 		c.corrupt(1)
 		_, s := c.leader()
-		if _, _, err := s.Read(0, 1<<20, true, nil); err == nil {
+		if _, _, err := s.Read(context.Background(), 0, 1<<20, true, nil); err == nil {
 			t.Fatal("read a corrupt batch")
 		}
 		c.awaitResignation()
@@ -83,7 +83,7 @@ func TestOnlyCompleteCopyIsNotDiscarded(t *testing.T) {
 		c.write()
 		c.corrupt(1)
 		_, s := c.leader()
-		if _, _, err := s.Read(1, 1<<20, true, nil); err == nil {
+		if _, _, err := s.Read(context.Background(), 1, 1<<20, true, nil); err == nil {
 			t.Fatal("read a corrupt batch")
 		}
 		time.Sleep(5 * repairInterval)
@@ -144,7 +144,7 @@ func TestShardIsReadableAfterAllDisksFill(t *testing.T) {
 		c.awaitResignation()
 		fill(2)
 		_, s := c.leader()
-		chunks, _, err := s.Read(0, 1<<20, true, nil)
+		chunks, _, err := s.Read(context.Background(), 0, 1<<20, true, nil)
 		c.must(err)
 		if got := chunkValues(t, chunks, 0); !slices.Contains(got, c.acked[0]) {
 			t.Errorf("read %q, want %q", got, c.acked)

@@ -81,7 +81,7 @@ func (s *projectionSim) watch(b ids.BrokerID, from ids.Offset, retained bool) fu
 			if _, err := w.Wait(ctx); err != nil {
 				return events
 			}
-			s.must(w.Read(func(e cache.Event) { e.Value = e.Value[:0]; events = append(events, e) }))
+			s.must(w.Read(context.Background(), func(e cache.Event) { e.Value = e.Value[:0]; events = append(events, e) }))
 		}
 	}
 }

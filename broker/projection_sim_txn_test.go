@@ -2,6 +2,7 @@ package broker
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -364,7 +365,7 @@ func (h *txnHistory) readShard(n *simProcess, partition int32) (writes []int64, 
 		return nil, false
 	}
 	bounds := shard.Bounds()
-	chunks, _, err := CommittedView{shard}.Read(0, 1<<20, true, nil)
+	chunks, _, err := CommittedView{shard}.Read(context.Background(), 0, 1<<20, true, nil)
 	if err != nil {
 		return nil, false
 	}

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -28,7 +29,7 @@ func TestAppendChargesStoredBytes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	chunks, stored, err := s.Read(0, 1<<20, true, nil)
+	chunks, stored, err := s.Read(context.Background(), 0, 1<<20, true, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

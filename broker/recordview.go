@@ -62,7 +62,7 @@ func (v RecordView) recordsEnd(b Bounds, hw ids.Offset) ids.Offset {
 	run := &generationRun{from: hw, end: hw, epoch: v.EpochAt(hw - 1)}
 	// Only the first batch of an epoch can be a generation start.
 	for run.from > b.Start && (run.from-1 == b.Start || v.EpochAt(run.from-1) != v.EpochAt(run.from-2)) {
-		chunks, _, err := v.Shard.Read(run.from-1, 1, true, nil)
+		chunks, _, err := v.Shard.Read(context.Background(), run.from-1, 1, true, nil) // all clients share the result
 		kept, n, resume := cutAtGenerationStart(chunks)
 		releaseChunks(kept)
 		if err != nil {
@@ -98,12 +98,14 @@ func (v RecordView) Available(from ids.Offset, limit int) int {
 
 // Read is like Shard.Read, but skips leading generation-start batches and stops at a later one. In a deleted gap it
 // returns an empty batch that ends at the log start offset, because a consumer advances only when it receives a batch.
-func (v RecordView) Read(from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk) ([]Chunk, int, error) {
-	return v.read(replica.ReadOptions{}, from, maxBytes, firstWhole, dst)
+func (v RecordView) Read(
+	ctx context.Context, from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk,
+) ([]Chunk, int, error) {
+	return v.read(ctx, replica.ReadOptions{}, from, maxBytes, firstWhole, dst)
 }
 
 func (v RecordView) read(
-	opts replica.ReadOptions, from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk,
+	ctx context.Context, opts replica.ReadOptions, from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk,
 ) ([]Chunk, int, error) {
 	if err := v.term.CheckRead(); err != nil {
 		return dst, 0, err
@@ -116,7 +118,7 @@ func (v RecordView) read(
 	first := len(dst)
 	opts.TrustCache, opts.Regions = v.TrustCache, v.Regions
 	for {
-		all, _, err := v.term.Reader(opts).Read(context.TODO(), from, maxBytes, firstWhole, dst)
+		all, _, err := v.term.Reader(opts).Read(ctx, from, maxBytes, firstWhole, dst)
 		kept, n, resume := cutAtGenerationStart(all[first:])
 		if dst = all[:first+len(kept)]; err != nil || n > 0 || resume == ids.NoOffset {
 			return dst, n, err

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 
@@ -38,7 +39,7 @@ func TestRecordViewHidesGenerationStarts(t *testing.T) {
 			t.Fatalf("after a record: %v, bounds %+v", err, v.Bounds())
 		}
 		for from, want := range []int64{0, 0, 4, 4, 4} {
-			chunks, n, err := v.Read(ids.Offset(from), 1<<20, true, nil)
+			chunks, n, err := v.Read(context.Background(), ids.Offset(from), 1<<20, true, nil)
 			if err != nil || len(chunks) != 1 {
 				t.Fatalf("read from %d: %d chunks, %v", from, len(chunks), err)
 			}

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -57,11 +58,11 @@ func TestLeaderRepairsWhatAReadFindsAndKeepsServing(t *testing.T) {
 	runRepairCluster(t, func(t *testing.T, c *testCluster) {
 		c.corrupt(1)
 		_, s := c.leader()
-		if _, _, err := s.Read(0, 1<<20, true, nil); errcode.Of(err) != errcode.StorageFailed {
+		if _, _, err := s.Read(context.Background(), 0, 1<<20, true, nil); errcode.Of(err) != errcode.StorageFailed {
 			t.Fatalf("got %v, want a retriable error", err)
 		}
 		c.awaitRepair(1)
-		if _, _, err := s.Read(0, 1<<20, true, nil); err != nil {
+		if _, _, err := s.Read(context.Background(), 0, 1<<20, true, nil); err != nil {
 			t.Fatalf("read in the same term: %v", err)
 		}
 		c.write()

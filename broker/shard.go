@@ -173,8 +173,10 @@ func (s *Shard) CancelWait(w *Waiter) bool { return s.term.CancelWait(w) }
 func (s *Shard) Bounds() Bounds { return s.term.Bounds() }
 
 // Read appends committed batches to dst. See replica.Reader.Read.
-func (s *Shard) Read(from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk) ([]Chunk, int, error) {
-	return s.term.Reader(replica.ReadOptions{}).Read(context.TODO(), from, maxBytes, firstWhole, dst)
+func (s *Shard) Read(
+	ctx context.Context, from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk,
+) ([]Chunk, int, error) {
+	return s.term.Reader(replica.ReadOptions{}).Read(ctx, from, maxBytes, firstWhole, dst)
 }
 
 // Available estimates how many bytes Read would return, up to limit, without reading from disk.

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strconv"
@@ -29,7 +30,7 @@ func TestDeleteRecords(t *testing.T) {
 	if start, err := s.DeleteRecords(t.Context(), 1); err != nil || start != 2 {
 		t.Errorf("DeleteRecords(1) = %d, %v, want the start unmoved", start, err)
 	}
-	if _, _, err := s.Read(1, 1<<20, true, nil); !errors.As(err, &outOfRange) || !outOfRange.TooOld() {
+	if _, _, err := s.Read(context.Background(), 1, 1<<20, true, nil); !errors.As(err, &outOfRange) || !outOfRange.TooOld() {
 		t.Errorf("read below the start: %v", err)
 	}
 	if start, err := s.DeleteRecords(t.Context(), ids.NoOffset); err != nil || start != 3 {
@@ -68,7 +69,7 @@ func TestShardOfAnEndedTermStaysUnusable(t *testing.T) {
 		tb.mustPublish(t, tb.shard(t, topic, 0), "b")
 
 		_, errs["wait"] = old.Wait(&Waiter{Until: 1})
-		_, _, errs["read"] = old.Read(0, 1<<20, true, nil)
+		_, _, errs["read"] = old.Read(context.Background(), 0, 1<<20, true, nil)
 		_, _, errs["offset for time"] = old.OffsetForTime(t.Context(), 0)
 		_, errs["delete records"] = old.DeleteRecords(t.Context(), 1)
 		errs["check of the new epoch"] = old.CheckEpoch(2)

@@ -22,8 +22,10 @@ func (v CommittedView) Bounds() Bounds {
 }
 
 // Read is replica.Reader.ReadCommitted.
-func (v CommittedView) Read(from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk) ([]Chunk, int, error) {
-	return v.term.Reader(replica.ReadOptions{}).ReadCommitted(context.TODO(), from, maxBytes, firstWhole, dst)
+func (v CommittedView) Read(
+	ctx context.Context, from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk,
+) ([]Chunk, int, error) {
+	return v.term.Reader(replica.ReadOptions{}).ReadCommitted(ctx, from, maxBytes, firstWhole, dst)
 }
 
 // Wait is like Shard.Wait, but waits for the last stable offset. It overwrites w.Level.
@@ -37,8 +39,10 @@ func (v CommittedView) Wait(w *Waiter) (waiting bool, err error) {
 type StableView struct{ RecordView }
 
 // Read is like RecordView.Read, but stops at the last stable offset.
-func (v StableView) Read(from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk) ([]Chunk, int, error) {
-	return v.read(replica.ReadOptions{Stable: true}, from, maxBytes, firstWhole, dst)
+func (v StableView) Read(
+	ctx context.Context, from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk,
+) ([]Chunk, int, error) {
+	return v.read(ctx, replica.ReadOptions{Stable: true}, from, maxBytes, firstWhole, dst)
 }
 
 // Aborted is replica.Reader.Aborted.

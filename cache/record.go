@@ -72,11 +72,13 @@ func decodeRecord(r *projection.Record) (record, error) {
 
 // readPage reads about maxBytes of the log and calls yield for consecutive records in [from, end). It returns the next
 // offset to read, which equals from only if compaction has removed that record. Records are valid only during yield.
-func readPage(term *replica.Term, from, end ids.Offset, maxBytes int, yield func(record)) (ids.Offset, error) {
+func readPage(
+	ctx context.Context, term *replica.Term, from, end ids.Offset, maxBytes int, yield func(record),
+) (ids.Offset, error) {
 	if from < term.Bounds().Start {
 		return from, nil
 	}
-	chunks, _, err := term.Reader(replica.ReadOptions{}).Read(context.TODO(), from, maxBytes, true, nil)
+	chunks, _, err := term.Reader(replica.ReadOptions{}).Read(ctx, from, maxBytes, true, nil)
 	for _, c := range chunks {
 		for rest := c.Data; err == nil && len(rest) > 0 && from < end; {
 			from, rest, err = readBatch(rest, from, end, yield)

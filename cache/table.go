@@ -132,7 +132,8 @@ func (t Table) do(ctx context.Context, r *Request) (res Result, err error) {
 		}
 		t.store.metrics.logReads.Inc()
 		at := loaded.item.offset
-		if _, err = readPage(loaded.term, at, at+1, 1, func(r record) { loaded.value = bytes.Clone(r.value) }); err != nil {
+		_, err = readPage(ctx, loaded.term, at, at+1, 1, func(r record) { loaded.value = bytes.Clone(r.value) })
+		if err != nil {
 			return res, err
 		}
 	}

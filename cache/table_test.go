@@ -75,7 +75,7 @@ func (c testTable) drain(w *Watch) (events []Event) {
 		if next, end, _ := w.unread(); next == end && len(w.snapshot) == 0 {
 			return events
 		}
-		if err := w.Read(func(e Event) { e.Value = e.Value[:0]; events = append(events, e) }); err != nil {
+		if err := w.Read(context.Background(), func(e Event) { e.Value = e.Value[:0]; events = append(events, e) }); err != nil {
 			c.t.Fatal(err)
 		}
 	}
@@ -87,7 +87,7 @@ func (c testTable) checkOvertakenWatchLags() {
 	w := c.watch(WatchRequest{Prefix: true, From: ids.NoOffset})
 	var err error
 	for w.next = 0; err == nil && w.next < w.end; {
-		err = w.Read(func(Event) {})
+		err = w.Read(context.Background(), func(Event) {})
 	}
 	if lagged, ok := errors.AsType[*LaggedError](err); !ok || lagged.ResumeFrom != w.next {
 		c.t.Errorf("got %v, want a LaggedError at offset %d", err, w.next)

@@ -130,7 +130,7 @@ func (w *Watch) isCompacted(ctx context.Context, from ids.Offset) (bool, error) 
 		case <-ctx.Done():
 			return false, context.Cause(ctx)
 		}
-		next, err := readPage(w.term, from, w.ResumeOffset, pageBytes, func(record) {})
+		next, err := readPage(ctx, w.term, from, w.ResumeOffset, pageBytes, func(record) {})
 		<-slots
 		if err != nil || next == from {
 			return true, err
@@ -219,7 +219,7 @@ func (w *Watch) Wait(ctx context.Context) (int64, error) {
 
 // Read calls yield for the events in the next page of the log, which may have none. An event's value is valid only
 // during the call. Any error, such as a *LaggedError, ends the watch.
-func (w *Watch) Read(yield func(Event)) error {
+func (w *Watch) Read(ctx context.Context, yield func(Event)) error {
 	emit := func(it record) {
 		if w.matches(it.key) {
 			e := Event{Key: string(it.key[len(valueSpace):]), Value: it.value, Offset: it.offset, Expires: it.expires}
@@ -230,13 +230,13 @@ func (w *Watch) Read(yield func(Event)) error {
 		}
 	}
 	if len(w.snapshot) > 0 {
-		return w.readSnapshot(emit)
+		return w.readSnapshot(ctx, emit)
 	}
 	from, end, err := w.unread()
 	if err != nil || from == end {
 		return err
 	}
-	next, err := readPage(w.term, from, end, pageBytes, emit)
+	next, err := readPage(ctx, w.term, from, end, pageBytes, emit)
 	if err == nil && next == from {
 		return w.lagged(from)
 	}
@@ -246,9 +246,9 @@ func (w *Watch) Read(yield func(Event)) error {
 	return err
 }
 
-func (w *Watch) readSnapshot(emit func(record)) error {
+func (w *Watch) readSnapshot(ctx context.Context, emit func(record)) error {
 	from := w.snapshot[0]
-	next, err := readPage(w.term, from, w.snapshot[len(w.snapshot)-1]+1, pageBytes, func(it record) {
+	next, err := readPage(ctx, w.term, from, w.snapshot[len(w.snapshot)-1]+1, pageBytes, func(it record) {
 		if it.offset == w.snapshot[0] {
 			emit(it)
 			w.snapshot = w.snapshot[1:]

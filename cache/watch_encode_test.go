@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"context"
 	"slices"
 	"strconv"
 	"testing"
@@ -14,7 +15,7 @@ func TestWatchesShareOneEncodingPerChange(t *testing.T) {
 	c, encodes := newTable(t, projectiontest.NewLog(), true, 1<<20), 0
 	encode := func(e Event) []byte { encodes++; return slices.Clone(e.Value) }
 	read := func(w *Watch) (frame []byte) {
-		if err := w.Read(func(e Event) { frame = w.Encode(e, encode) }); err != nil {
+		if err := w.Read(context.Background(), func(e Event) { frame = w.Encode(e, encode) }); err != nil {
 			t.Fatal(err)
 		}
 		return frame

@@ -160,7 +160,7 @@ func (c *conn) deliverWatchPage(
 		return err
 	}
 	var frames []byte
-	err = w.Read(func(e cache.Event) {
+	err = w.Read(out.Context(), func(e cache.Event) {
 		if frame := w.Encode(e, encodeCacheEvent); frames == nil {
 			frames = slices.Clip(frame) // shared, so an append must copy it
 		} else {

@@ -94,7 +94,7 @@ func (s stateShard) Committed() (start, highWatermark ids.Offset) {
 
 // Batches implements cache.Shard.
 func (s stateShard) Batches(from ids.Offset, yield func(batch []byte) error) error {
-	chunks, _, err := s.Read(from, delivery.PageBytes, true, nil)
+	chunks, _, err := s.Read(context.Background(), from, delivery.PageBytes, true, nil) // all clients share the state
 	for _, c := range chunks {
 		for data := c.Data; err == nil && len(data) > 0; {
 			var batch []byte

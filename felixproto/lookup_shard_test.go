@@ -1,6 +1,7 @@
 package felixproto
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -42,7 +43,7 @@ func (r *testServer) records(topic *metadata.Topic, shard uint32) []storedRecord
 // readAll yields every record of a shard.
 func readAll(shard *broker.Shard, yield func(*recordbatch.Record)) error {
 	for at := ids.Offset(0); at < shard.Bounds().HighWatermark; {
-		chunks, _, err := shard.Read(at, delivery.PageBytes, true, nil)
+		chunks, _, err := shard.Read(context.Background(), at, delivery.PageBytes, true, nil)
 		for _, c := range chunks {
 			for data := c.Data; err == nil && len(data) > 0; {
 				var (

@@ -1,6 +1,7 @@
 package felixproto
 
 import (
+	"context"
 	"errors"
 	"math"
 	"sort"
@@ -81,13 +82,13 @@ const maxLookback = 1024
 
 // liveOffset returns the offset after the last committed event. A subscriber that reaches it is caught up. It is
 // below the high watermark if the log ends with control records, a compacted range, or aborted or open transactions.
-func (s *Server) liveOffset(shard *broker.Shard, b broker.Bounds) ids.Offset {
+func (s *Server) liveOffset(ctx context.Context, shard *broker.Shard, b broker.Bounds) ids.Offset {
 	tail := b.LastStable
 	for range maxLookback {
 		if tail <= b.Start {
 			return tail
 		}
-		from, last, err := s.lastEventAt(shard, tail-1, tail)
+		from, last, err := s.lastEventAt(ctx, shard, tail-1, tail)
 		switch {
 		case err != nil:
 			return tail // the subscription reports the read error later
@@ -97,7 +98,7 @@ func (s *Server) liveOffset(shard *broker.Shard, b broker.Bounds) ids.Offset {
 			tail = from
 		default: // binary search for the start of the compacted gap
 			tail = b.Start + ids.Offset(sort.Search(int(tail-b.Start), func(i int) bool {
-				from, _, err := s.lastEventAt(shard, b.Start+ids.Offset(i), tail)
+				from, _, err := s.lastEventAt(ctx, shard, b.Start+ids.Offset(i), tail)
 				return err == nil && from >= tail
 			}))
 		}
@@ -107,9 +108,11 @@ func (s *Server) liveOffset(shard *broker.Shard, b broker.Bounds) ids.Offset {
 
 // lastEventAt reads the batch that contains or follows offset. It returns the batch's base offset, and the offset of
 // its last event before tail or -1 if there is none. It returns (tail, -1) if no such batch starts before tail.
-func (s *Server) lastEventAt(shard *broker.Shard, offset, tail ids.Offset) (from, last ids.Offset, err error) {
+func (s *Server) lastEventAt(
+	ctx context.Context, shard *broker.Shard, offset, tail ids.Offset,
+) (from, last ids.Offset, err error) {
 	from, last = tail, -1
-	chunks, _, err := broker.CommittedView{Shard: shard}.Read(offset, 1, true, nil)
+	chunks, _, err := broker.CommittedView{Shard: shard}.Read(ctx, offset, 1, true, nil)
 	for _, c := range chunks {
 		var (
 			h     recordbatch.Header

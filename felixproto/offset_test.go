@@ -1,6 +1,7 @@
 package felixproto
 
 import (
+	"context"
 	"path"
 	"testing"
 	"time"
@@ -172,7 +173,7 @@ func TestReadersSkipFullyCompactedLog(t *testing.T) {
 	if ev := events.next(); ev.Offset != n || string(ev.Payload) != "x" {
 		t.Errorf("event %d %q", ev.Offset, ev.Payload)
 	}
-	if live := r.server.liveOffset(shard, empty); live != 0 {
+	if live := r.server.liveOffset(context.Background(), shard, empty); live != 0 {
 		t.Errorf("live offset for the earlier bounds = %d, want 0", live)
 	}
 }

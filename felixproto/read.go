@@ -83,18 +83,18 @@ func (st *stream) readPage(p *page, shard *broker.Shard) error {
 	select {
 	case p.s.readSlots <- struct{}{}:
 		defer func() { <-p.s.readSlots }()
-		return p.read(shard)
+		return p.read(st.c.q.Context(), shard)
 	case <-st.c.q.Context().Done():
 		return delivery.ErrClosed
 	}
 }
 
 // read adds records from shard until the page is full or reaches its end offset.
-func (p *page) read(shard *broker.Shard) error {
+func (p *page) read(ctx context.Context, shard *broker.Shard) error {
 	for p.next < p.end && !p.full {
 		from := p.next
 		maxBytes := min(p.bytesLeft+pageOverhead, delivery.PageBytes)
-		chunks, _, err := broker.CommittedView{Shard: shard}.Read(p.next, maxBytes, true, nil)
+		chunks, _, err := broker.CommittedView{Shard: shard}.Read(ctx, p.next, maxBytes, true, nil)
 		for _, c := range chunks {
 			if err == nil {
 				err = p.addChunk(c.Data)

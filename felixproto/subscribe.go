@@ -78,7 +78,7 @@ func (st *stream) handleSubscribe(m *wire.Subscribe) error {
 	sub.TryJoin() // join before responding, so that the hub delivers everything published after the response
 	resp.StreamID = topic.ID.String()
 	if sub.Flags.Has(wire.FlagOffsets) {
-		live := max(start, st.c.s.liveOffset(shard, bounds))
+		live := max(start, st.c.s.liveOffset(st.c.q.Context(), shard, bounds))
 		resp.StartOffset, resp.LiveOffset = wire.Some(uint64(start)), wire.Some(uint64(live))
 	}
 	if m.QueueCapacity.Set {

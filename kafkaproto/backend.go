@@ -35,7 +35,9 @@ type shardWaiter interface {
 // shardReader reads a shard's records and offsets.
 type shardReader interface {
 	Bounds() broker.Bounds
-	Read(from ids.Offset, maxBytes int, firstWhole bool, dst []broker.Chunk) ([]broker.Chunk, int, error)
+	Read(
+		ctx context.Context, from ids.Offset, maxBytes int, firstWhole bool, dst []broker.Chunk,
+	) ([]broker.Chunk, int, error)
 	Available(from ids.Offset, limit int) int
 	EndOfEpoch(e ids.LeaderEpoch) (ids.LeaderEpoch, ids.Offset)
 }

@@ -1,6 +1,7 @@
 package kafkaproto
 
 import (
+	"context"
 	"io"
 	"net"
 	"sync"
@@ -30,7 +31,7 @@ func (s *stubShard) Bounds() broker.Bounds {
 
 func (s *stubShard) Wait(w *broker.Waiter) (bool, error) { return w.Until > 6, nil }
 
-func (s *stubShard) Read(_ ids.Offset, _ int, _ bool, dst []broker.Chunk) ([]broker.Chunk, int, error) {
+func (s *stubShard) Read(_ context.Context, _ ids.Offset, _ int, _ bool, dst []broker.Chunk) ([]broker.Chunk, int, error) {
 	return append(dst, broker.Chunk{Data: s.chunk.Data, Ref: s.chunk.Ref.Retain()}), len(s.chunk.Data), nil
 }
 

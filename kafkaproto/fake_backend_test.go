@@ -373,7 +373,7 @@ func (s *fakeShard) Bounds() broker.Bounds {
 }
 
 func (s *fakeShard) Read(
-	from ids.Offset, maxBytes int, firstWhole bool, dst []broker.Chunk,
+	_ context.Context, from ids.Offset, maxBytes int, firstWhole bool, dst []broker.Chunk,
 ) ([]broker.Chunk, int, error) {
 	s.reads.Add(1)
 	s.mu.Lock()

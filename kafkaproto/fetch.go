@@ -285,13 +285,13 @@ func (f *fetchOp) read() int {
 		var n int
 		if got := prefetched.find(p.shard, p.offset); got != nil && got.bytes <= min(left, p.maxBytes) &&
 			p.offset >= p.bounds.Start {
-			f.chunks, n = prefetched.take(got, min(left, p.maxBytes), f.chunks)
+			f.chunks, n = prefetched.take(f.srv.ctx, got, min(left, p.maxBytes), f.chunks)
 			p.endChunk, p.bytes, f.usedPrefetch = len(f.chunks), n, true
 			left -= n
 			total += n
 			continue
 		}
-		f.chunks, n, p.err = p.shard.Read(p.offset, min(left, max(p.maxBytes, 0)), total == 0, f.chunks)
+		f.chunks, n, p.err = p.shard.Read(f.srv.ctx, p.offset, min(left, max(p.maxBytes, 0)), total == 0, f.chunks)
 		if p.err != nil {
 			for j := p.firstChunk; j < len(f.chunks); j++ {
 				f.chunks[j].Ref.Release()

@@ -1,6 +1,7 @@
 package kafkaproto
 
 import (
+	"context"
 	"math"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -47,9 +48,9 @@ func (f *fetchOp) openOffsetsView(c *call, p *fetchPart) (shard, error) {
 // Read implements shardReader. It returns at most one batch. The batch spans all the stored batches that were read,
 // even if it has no records, so the consumer always advances.
 func (v *offsetsView) Read(
-	from ids.Offset, maxBytes int, firstWhole bool, dst []broker.Chunk,
+	ctx context.Context, from ids.Offset, maxBytes int, firstWhole bool, dst []broker.Chunk,
 ) ([]broker.Chunk, int, error) {
-	chunks, _, err := v.shard.Read(from, min(maxBytes, maxOffsetsReadBytes), firstWhole, nil)
+	chunks, _, err := v.shard.Read(ctx, from, min(maxBytes, maxOffsetsReadBytes), firstWhole, nil)
 	var stored []byte
 	for _, c := range chunks {
 		stored = append(stored, c.Data...)

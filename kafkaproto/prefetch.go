@@ -1,6 +1,7 @@
 package kafkaproto
 
 import (
+	"context"
 	"time"
 
 	"github.com/felixlog/felix/broker"
@@ -66,13 +67,13 @@ func (a *prefetch) find(sh shard, from ids.Offset) *prefetchPart {
 
 // take moves p's chunks to dst and returns dst and the bytes added. It also reads any later batches that now fit
 // within limit.
-func (a *prefetch) take(p *prefetchPart, limit int, dst []broker.Chunk) ([]broker.Chunk, int) {
+func (a *prefetch) take(ctx context.Context, p *prefetchPart, limit int, dst []broker.Chunk) ([]broker.Chunk, int) {
 	chunks := a.chunks[p.firstChunk:p.endChunk]
 	dst = append(dst, chunks...)
 	clear(chunks)
 	n := p.bytes
 	if (p.atEnd || p.limit < limit) && p.shard.Bounds().HighWatermark > p.next {
-		more, m, err := p.shard.Read(p.next, limit-n, false, dst)
+		more, m, err := p.shard.Read(ctx, p.next, limit-n, false, dst)
 		if err == nil { // the next fetch reports a read error
 			dst, n = more, n+m
 		}
@@ -152,7 +153,7 @@ func (f *fetchOp) maybePrefetch() {
 		charge: acquireUpTo(f.srv.responseMemory, int64(min(available, f.maxBytes, maxPrefetchBytes)),
 			minPrefetchBytes),
 	}
-	a.fill(f.parts)
+	a.fill(f.srv.ctx, f.parts)
 	total = 0
 	for i := range a.parts {
 		total += a.parts[i].bytes
@@ -176,7 +177,7 @@ func (f *fetchOp) maybePrefetch() {
 }
 
 // fill reads the batches that follow each partition's response, up to a.charge bytes in total.
-func (a *prefetch) fill(parts []fetchPart) {
+func (a *prefetch) fill(ctx context.Context, parts []fetchPart) {
 	left := int(a.charge)
 	for i := range parts {
 		p := &parts[i]
@@ -185,7 +186,7 @@ func (a *prefetch) fill(parts []fetchPart) {
 		}
 		from, n := len(a.chunks), 0
 		var err error
-		if a.chunks, n, err = p.shard.Read(p.next, min(left, p.maxBytes), false, a.chunks); err != nil || n == 0 {
+		if a.chunks, n, err = p.shard.Read(ctx, p.next, min(left, p.maxBytes), false, a.chunks); err != nil || n == 0 {
 			continue // the next fetch reports a read error
 		}
 		if hasRegion(a.chunks[from:]) { // the next fetch is cheap, and must not find an old region

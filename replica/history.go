@@ -139,7 +139,8 @@ func (t *Term) hasMark(m mark, end ids.Offset) (bool, error) {
 // sumRecord returns the offset and checksum of the first committed record at or after from, or NoOffset if it finds
 // none. The checksum covers only fields that compaction preserves, which a batch's CRC does not.
 func (t *Term) sumRecord(from ids.Offset) (offset ids.Offset, sum uint32, err error) {
-	chunks, _, err := t.Reader(ReadOptions{}).Read(context.TODO(), from, markReadBytes, true, nil)
+	// All clients share the History, so one that disconnects must not interrupt the read and weaken it.
+	chunks, _, err := t.Reader(ReadOptions{}).Read(context.Background(), from, markReadBytes, true, nil)
 	defer release(chunks)
 	offset = ids.NoOffset
 	if err != nil {

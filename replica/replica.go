@@ -5,7 +5,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 )
@@ -52,9 +51,8 @@ type Replica struct {
 
 	repair *repairState // nil unless the log is damaged
 
-	waiters waitList     // at level Committed
-	others  []*waitList  // one for each other level that has been waited for
-	changed await.Signal // see Changed
+	waiters waitList    // at level Committed
+	others  []*waitList // one for each other level that has been waited for
 }
 
 // Term returns the replica's latest term. If this node is not the established leader, that term has ended.
@@ -72,13 +70,6 @@ func (r *Replica) Serving() (*Term, error) {
 		return nil, err
 	}
 	return t, nil
-}
-
-// Changed returns a channel that is closed when the result of Serving next changes. Call it before Serving.
-func (r *Replica) Changed() <-chan struct{} {
-	r.shard.mu.Lock()
-	defer r.shard.mu.Unlock()
-	return r.changed.Next()
 }
 
 // NeedsSync reports whether the latest records commit only after a sync.
@@ -266,7 +257,6 @@ func (r *Replica) updateTerm() {
 	default:
 		t.setRole(nil, s.servingError())
 	}
-	r.changed.Broadcast()
 	s.changed[r.kind] = true
 }
 

@@ -94,7 +94,7 @@ func TestTermSurvivesAReplicaSetChange(t *testing.T) {
 
 func TestLeaseLapseBetweenTicksStartsANewTerm(t *testing.T) {
 	s, m, term := newScenario(t, metadata.ConsistencyLeader, true)
-	p, changed := m.leader(), term.r.Changed()
+	p := m.leader()
 	p.leaseEnd = s.now
 	_, err := term.Append(log.AppendInput{})
 	s.wantError(err, ErrLeaseExpired)
@@ -102,7 +102,6 @@ func TestLeaseLapseBetweenTicksStartsANewTerm(t *testing.T) {
 	p.leaseEnd = s.now + time.Second
 	p.manager.Tick()
 	s.require(term.Ended() != nil && m.term(p) != nil, "no new term started")
-	<-changed
 }
 
 func TestHandoverAcknowledgesWritesInFlight(t *testing.T) {

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -168,7 +169,7 @@ func (f *damageFixture) observe(t *testing.T, dir string) damageOutcome {
 	defer n.stop(t)
 	if s := n.broker.ShardIfOpen(f.topic(rolledTopic), 0); s != nil {
 		for at := range ids.Offset(fixtureRecords) {
-			chunks, _, _ := s.Read(at, 1, true, nil) // a failure becomes a fault
+			chunks, _, _ := s.Read(context.Background(), at, 1, true, nil) // a failure becomes a fault
 			for _, c := range chunks {
 				c.Ref.Release()
 			}

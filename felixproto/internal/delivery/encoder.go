@@ -2,6 +2,7 @@ package delivery
 
 import (
 	"cmp"
+	"context"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -59,11 +60,11 @@ func (e *frameEncoder) stopped() bool {
 
 // readPage reads and encodes up to PageBytes of shard, but at least one batch. It returns no frames at the high
 // watermark.
-func (e *frameEncoder) readPage(shard Shard) ([]*frame, error) {
+func (e *frameEncoder) readPage(ctx context.Context, shard Shard) ([]*frame, error) {
 	e.pageBytes = 0
 	for highWatermark := e.next; ; {
 		from := e.next
-		chunks, _, err := shard.Read(from, PageBytes, true, nil)
+		chunks, _, err := shard.Read(ctx, from, PageBytes, true, nil)
 		var frames []*frame
 		for _, chunk := range chunks {
 			if err == nil {

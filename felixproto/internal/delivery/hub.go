@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"context"
 	"slices"
 	"sync"
 
@@ -189,7 +190,7 @@ func (h *hub) readPage() ([]*frame, error) {
 	h.mu.Lock()
 	h.hasTimestamps, h.encoder.timestamps = h.wantTimestamps, h.wantTimestamps
 	h.mu.Unlock()
-	frames, err := h.encoder.readPage(h.shard)
+	frames, err := h.encoder.readPage(context.Background(), h.shard) // no single subscriber may cancel it
 	if start, ok := logStartOf(err); ok && !h.topic.Durable {
 		h.m.metrics.overrun.Inc()
 		h.encoder.next = start

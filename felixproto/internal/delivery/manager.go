@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"context"
 	"errors"
 	"runtime"
 	"sync"
@@ -26,7 +27,9 @@ var ErrClosed = errcode.New(errcode.NotLeader, "felixproto: the subscription is 
 // hub never spans two leadership terms.
 type Shard interface {
 	Bounds() broker.Bounds
-	Read(from ids.Offset, maxBytes int, minOneBatch bool, dst []broker.Chunk) ([]broker.Chunk, int, error)
+	Read(
+		ctx context.Context, from ids.Offset, maxBytes int, minOneBatch bool, dst []broker.Chunk,
+	) ([]broker.Chunk, int, error)
 	Wait(w *broker.Waiter) (waiting bool, err error)
 	CancelWait(w *broker.Waiter) bool
 }

@@ -2,6 +2,7 @@ package delivery
 
 import (
 	"bytes"
+	"context"
 	"crypto/tls"
 	"fmt"
 	"io"
@@ -37,7 +38,9 @@ func (s *fakeShard) Bounds() broker.Bounds {
 	return broker.Bounds{HighWatermark: ids.Offset(len(s.batches))}
 }
 
-func (s *fakeShard) Read(from ids.Offset, maxBytes int, _ bool, dst []broker.Chunk) ([]broker.Chunk, int, error) {
+func (s *fakeShard) Read(
+	_ context.Context, from ids.Offset, maxBytes int, _ bool, dst []broker.Chunk,
+) ([]broker.Chunk, int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var data []byte

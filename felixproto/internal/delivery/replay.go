@@ -2,6 +2,7 @@ package delivery
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"runtime"
 	"time"
@@ -100,6 +101,8 @@ func (r *replayer) trySendPage() error {
 		s.m.metrics.overrun.Inc()
 		r.encoder.seek(start)
 		return nil
+	case errors.Is(err, context.Canceled):
+		return errors.Join(ErrClosed, err)
 	case err != nil:
 		return err
 	case r.partial != nil && !r.matchesPartial(frames):
@@ -168,7 +171,7 @@ func (r *replayer) readPage() ([]*frame, error) {
 		return nil, ErrClosed
 	}
 	r.encoder.neededBytes, r.usedBytes = 0, 0
-	frames, err := r.encoder.readPage(s.Shard)
+	frames, err := r.encoder.readPage(s.w.out.Context(), s.Shard)
 	<-s.m.opts.ReadSlots
 	var size int64
 	for _, f := range frames {
