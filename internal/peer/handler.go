@@ -61,6 +61,7 @@ func (t *Transport) serveRequests(c *Conn, h Handler) {
 		}
 		reqCtx, finish := requestContext(ctx, req)
 		t.metrics.requests.Inc()
+		t.metrics.received.Inc()
 		t.wg.Go(func() {
 			body := h(reqCtx, c, req.body)
 			finish()

@@ -7,6 +7,7 @@ import (
 
 type metrics struct {
 	connections, requests    prometheus.Gauge
+	received                 prometheus.Counter
 	rejections, dialFailures *prometheus.CounterVec
 }
 
@@ -18,6 +19,9 @@ func newMetrics(r prometheus.Registerer) *metrics {
 		}),
 		requests: f.NewGauge(prometheus.GaugeOpts{
 			Name: "felix_peer_requests_in_flight", Help: "Requests from other nodes that are being handled.",
+		}),
+		received: f.NewCounter(prometheus.CounterOpts{
+			Name: "felix_peer_requests_total", Help: "Requests received from other nodes, except replication and pings.",
 		}),
 		rejections: f.NewCounterVec(prometheus.CounterOpts{
 			Name: "felix_peer_rejected_connections_total", Help: "Connections to the peer listener that were rejected.",
