@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -24,10 +25,21 @@ const orphanCheckInterval = 5 * time.Second
 type verdict uint8
 
 const (
-	verdictAbort  verdict = iota // unknown or aborted
-	verdictCommit                // committed, but the partition has lost the marker
-	verdictActive                // the coordinator will write a marker
+	verdictUnknown verdict = iota // no transactional ID has the producer ID
+	verdictAbort                  // aborted, or not open in this partition
+	verdictCommit                 // committed, but the partition has lost the marker
+	verdictActive                 // the coordinator will write a marker
 )
+
+// anyCoordinator stands for a coordinator shard that is not known yet.
+const anyCoordinator = -1
+
+// suspect is a transaction that may be an orphan.
+type suspect struct {
+	replica.OpenTransaction
+	since       time.Time // when a check first found it open
+	coordinator int32     // the shard that has its producer ID, or anyCoordinator
+}
 
 type resolveRequest struct {
 	Shard int32
@@ -49,40 +61,42 @@ func (s *Service) Run(ctx context.Context) {
 }
 
 // oldTransactions returns the transactions that were also open at the previous call, and updates the metrics.
-func (s *Service) oldTransactions() (old []replica.OpenTransaction) {
+func (s *Service) oldTransactions() (old []*suspect) {
 	open := s.node.Records.OpenTransactions()
 	if s.node.Offsets != nil {
 		open = append(open, s.node.Offsets.OpenTransactions()...)
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	now, longest := s.opts.Now(), time.Duration(0)
-	seen, blocked := map[replica.OpenTransaction]time.Time{}, map[ids.ShardID]bool{}
+	seen, blocked := map[replica.OpenTransaction]*suspect{}, map[ids.ShardID]bool{}
 	for _, o := range open {
-		seen[o] = now
-		if since, ok := s.firstSeen[o]; ok {
-			old, longest = append(old, o), max(longest, now.Sub(since))
-			seen[o], blocked[o.Shard] = since, true
+		if known := s.suspects[o]; known != nil {
+			old, longest = append(old, known), max(longest, now.Sub(known.since))
+			seen[o], blocked[o.Shard] = known, true
+		} else {
+			seen[o] = &suspect{o, now, anyCoordinator}
 		}
 	}
-	s.firstSeen = seen
+	s.suspects = seen
 	s.metrics.blocked.Set(float64(len(blocked)))
 	s.metrics.blockedSeconds.Set(longest.Seconds())
 	return old
 }
 
-// EndOrphans runs one check of the transactions that were also open at the previous check.
+// EndOrphans runs one check of the transactions that were also open at the previous check. An error concerns only
+// some of them, and the others have been checked.
 func (s *Service) EndOrphans(ctx context.Context) error {
+	s.checkMu.Lock()
+	defer s.checkMu.Unlock()
 	old := s.oldTransactions()
 	if len(old) == 0 {
 		return nil
 	}
 	verdicts, failure := s.askCoordinators(ctx, old, false)
 	for i, v := range verdicts {
-		if v == verdictActive {
+		if v == verdictActive || v == verdictUnknown {
 			continue
 		}
-		switch err := s.endOpen(ctx, old[i], v == verdictCommit); errcode.Of(err) {
+		switch err := s.endOpen(ctx, old[i].OpenTransaction, v == verdictCommit); errcode.Of(err) {
 		case errcode.OK:
 			s.metrics.orphans.Inc()
 			s.logger.Warn("ended a transaction that no coordinator has open", zap.Stringer("shard", old[i].Shard),
@@ -115,7 +129,8 @@ func (s *Service) Abort(ctx context.Context, id ids.ShardID, p Producer) error {
 	case open[0].ProducerEpoch != p.Epoch:
 		return ErrFenced
 	}
-	switch verdicts, err := s.askCoordinators(ctx, open, true); {
+	target := &suspect{OpenTransaction: open[0], coordinator: anyCoordinator}
+	switch verdicts, err := s.askCoordinators(ctx, []*suspect{target}, true); {
 	case err != nil:
 		return ErrNotAvailable
 	case verdicts[0] != verdictAbort:
@@ -127,23 +142,61 @@ func (s *Service) Abort(ctx context.Context, id ids.ShardID, p Producer) error {
 	return nil // the coordinator's marker arrived first
 }
 
-// askCoordinators returns a verdict for each transaction. A partition does not know the transactional ID, so every
-// coordinator shard must respond.
-func (s *Service) askCoordinators(ctx context.Context, open []replica.OpenTransaction, abort bool) ([]verdict, error) {
+// askCoordinators returns a verdict for each transaction, and records its coordinator. A partition does not know the
+// transactional ID, so the first request goes to every shard. verdictUnknown means that the transaction must stay open.
+// The error is that of a shard whose response could have decided such a transaction.
+func (s *Service) askCoordinators(ctx context.Context, open []*suspect, abort bool) (_ []verdict, failure error) {
 	if err := s.EnsureTopic(ctx); err != nil {
 		return nil, err
 	}
-	verdicts := make([]verdict, len(open))
-	for p := range int32(metadata.TransactionsPartitions) {
-		res, err := leader.Call(ctx, s.leaders, resolveMethod, shardID(p), &resolveRequest{p, open, abort})
-		if err != nil || len(res) != len(open) {
-			return nil, cmp.Or(err, errBadMessage)
+	var calls [metadata.TransactionsPartitions]resolveCall
+	var wg sync.WaitGroup
+	for p := range int32(len(calls)) {
+		call, req := &calls[p], &resolveRequest{Shard: p, Abort: abort}
+		for i, o := range open {
+			if o.coordinator == anyCoordinator || o.coordinator == p {
+				call.indexes, req.Open = append(call.indexes, i), append(req.Open, o.OpenTransaction)
+			}
 		}
-		for i, v := range res {
-			verdicts[i] = max(verdicts[i], v)
+		if len(req.Open) > 0 {
+			wg.Go(func() { call.verdicts, call.err = leader.Call(ctx, s.leaders, resolveMethod, shardID(p), req) })
 		}
 	}
-	return verdicts, nil
+	wg.Wait()
+
+	verdicts, denials, errs := make([]verdict, len(open)), make([]int, len(open)), make([]error, len(open))
+	for p, call := range calls {
+		for j, i := range call.indexes {
+			switch {
+			case call.err != nil || len(call.verdicts) != len(call.indexes):
+				errs[i] = cmp.Or(call.err, errBadMessage)
+			case call.verdicts[j] == verdictUnknown:
+				denials[i]++
+			case call.verdicts[j] > verdicts[i]:
+				// A producer ID belongs to one transactional ID, so the shards that did not respond cannot have it.
+				verdicts[i], open[i].coordinator = call.verdicts[j], int32(p)
+			}
+		}
+	}
+	for i, o := range open {
+		switch {
+		case verdicts[i] != verdictUnknown:
+		case denials[i] == len(calls):
+			verdicts[i] = verdictAbort
+		case errs[i] != nil:
+			failure = errs[i] // that shard may have the transaction open, or may have committed it
+		default:
+			o.coordinator = anyCoordinator // it no longer has the producer ID, so the next check asks every shard
+		}
+	}
+	return verdicts, failure
+}
+
+// resolveCall is the part of askCoordinators that concerns one shard.
+type resolveCall struct {
+	indexes  []int // of the transactions in the request
+	verdicts []verdict
+	err      error
 }
 
 // resolve returns one shard's verdicts once its state is committed and its leadership is confirmed.
@@ -161,6 +214,10 @@ func (c *Coordinator) resolve(req *resolveRequest) ([]verdict, error) {
 			writer := e.Marker.ID // Producer may already have a new ID
 			if e.State == Ongoing {
 				writer = e.Producer.ID
+			}
+			// Even without a transaction, the entry shows that no other shard can have one with its producer ID.
+			for _, i := range byProducer[e.Producer.ID] {
+				verdicts[i] = max(verdicts[i], verdictAbort)
 			}
 			for _, i := range byProducer[writer] {
 				verdicts[i] = max(verdicts[i], s.resolve(tx, e, &req.Open[i], req.Abort))

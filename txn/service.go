@@ -47,8 +47,8 @@ type Service struct {
 	leaders leader.Client
 	stops   []func() // each stops a handler
 
-	mu        sync.Mutex
-	firstSeen map[replica.OpenTransaction]time.Time // guarded by mu
+	checkMu  sync.Mutex                           // serializes EndOrphans
+	suspects map[replica.OpenTransaction]*suspect // guarded by checkMu
 }
 
 // NewService returns a Service and registers its handlers. It does no I/O and starts no goroutines.

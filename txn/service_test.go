@@ -126,13 +126,58 @@ func TestMetricsShowAnOpenTransaction(t *testing.T) {
 	})
 }
 
-func TestOrphanCheckNeedsEveryCoordinator(t *testing.T) {
+func TestTransactionStaysOpenWhileItsCoordinatorIsUnavailable(t *testing.T) {
 	runService(t, func(ctx context.Context, s *serviceFixture, f *fixture) {
 		s.logs[ShardOf(key)].Resign()
 		synctest.Wait()
 		if err := s.EndOrphans(ctx); errcode.Of(err) != errcode.NotCoordinator {
 			f.t.Errorf("got %v, want %v", err, ErrNotCoordinator)
 		}
+	})
+}
+
+// resignAnotherShard makes a coordinator shard unavailable that does not have the fixture's transactional ID.
+func (s *serviceFixture) resignAnotherShard() {
+	s.logs[(ShardOf(key)+1)%metadata.TransactionsPartitions].Resign()
+	synctest.Wait()
+}
+
+func TestUnavailableCoordinatorDelaysOnlyOrphansThatItMayOwn(t *testing.T) {
+	runService(t, func(ctx context.Context, s *serviceFixture, f *fixture) {
+		s.resignAnotherShard()
+		s.open = append(s.open, replica.OpenTransaction{Shard: partitions[0], ProducerID: 99})
+		f.want(s.EndOrphans(ctx), nil)
+		f.wantMarker(f.must(s.End(ctx, key, f.producer, true, true)), true)
+		f.want(s.AwaitMarkers(ctx, ShardOf(key)), nil)
+		if err := s.EndOrphans(ctx); errcode.Of(err) != errcode.NotCoordinator {
+			f.t.Errorf("got %v for the unknown producer, want %v", err, ErrNotCoordinator)
+		}
+		f.wantMarker(f.producer, true)
+	})
+}
+
+func TestOrphanOfAnUnknownProducerIsAborted(t *testing.T) {
+	runService(t, func(ctx context.Context, s *serviceFixture, f *fixture) {
+		s.open[0].ProducerID = 99
+		f.want(s.EndOrphans(ctx), nil)
+		f.want(s.EndOrphans(ctx), nil)
+		f.wantMarker(Producer{ID: 99}, false)
+	})
+}
+
+func TestLongTransactionIsCheckedOnlyWithItsCoordinator(t *testing.T) {
+	runService(t, func(ctx context.Context, s *serviceFixture, f *fixture) {
+		f.want(s.EndOrphans(ctx), nil)
+		var calls atomic.Int32
+		defer resolveMethod.Handle(s.node.RPC, func(context.Context, ids.NodeID, *resolveRequest) ([]verdict, error) {
+			calls.Add(1)
+			return []verdict{verdictUnknown}, nil
+		})()
+		if f.want(s.EndOrphans(ctx), nil); calls.Load() != 1 || len(f.markers) > 0 {
+			f.t.Fatalf("got %d calls and %d markers, want one call and no marker", calls.Load(), len(f.markers))
+		}
+		f.want(s.EndOrphans(ctx), nil) // the coordinator has lost the producer ID, so all shards are asked
+		f.wantMarker(f.producer, false)
 	})
 }
 
