@@ -137,12 +137,17 @@ func updateFleet(b *metadata.Builder, c metadata.UpdateFleet, position uint64) {
 			s[state.Broker] = intersect(state.Suspects, current)
 		}
 	}
-	e.editAll(func(t *metadata.Topic, p *metadata.Partition) {
-		e.replaceDownLeader(t, p)
-		if b.Current().Features().Has(metadata.LeaseFreeReads) {
-			e.replaceIsolatedLeader(t, p, s)
-		}
-	})
+	// The monitor tries this command after every metadata change. A leader is one of its shard's replicas, so there is
+	// nothing to find unless a broker with replicas is down or suspected.
+	downWithReplicas := func(n metadata.Node) bool { return !n.Live && b.Current().Load(n.Broker).Replicas > 0 }
+	if len(s) > 0 || slices.ContainsFunc(b.Current().Nodes(), downWithReplicas) {
+		e.editAll(func(t *metadata.Topic, p *metadata.Partition) {
+			e.replaceDownLeader(t, p)
+			if b.Current().Features().Has(metadata.LeaseFreeReads) {
+				e.replaceIsolatedLeader(t, p, s)
+			}
+		})
+	}
 	for _, t := range b.Current().CoordinatorTopics() {
 		growCoordinatorTopic(b, t)
 	}

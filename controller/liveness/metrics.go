@@ -30,7 +30,7 @@ type Metrics struct {
 	moves             moveMetrics
 }
 
-// NewMetrics registers the metrics with reg. The cluster's health is computed from image at each scrape.
+// NewMetrics registers the metrics with reg. The cluster's health is computed from image, once per version.
 func NewMetrics(reg prometheus.Registerer, image func() *metadata.Image) *Metrics {
 	f := promauto.With(reg)
 	m := &Metrics{
@@ -63,7 +63,17 @@ func NewMetrics(reg prometheus.Registerer, image func() *metadata.Image) *Metric
 		Name: "felix_broker_heartbeat_age_seconds",
 		Help: "Time since this node sent its last accepted heartbeat, or 0 if there was none.",
 	}, func() float64 { return m.HeartbeatAge().Seconds() })
-	reg.MustRegister(prometheus.CollectorFunc(func(ch chan<- prometheus.Metric) { collectHealth(image(), ch) }))
+	var latest atomic.Pointer[health]
+	reg.MustRegister(prometheus.CollectorFunc(func(ch chan<- prometheus.Metric) {
+		h, current := latest.Load(), image()
+		if h == nil || h.version != current.Version() {
+			h = measureHealth(current)
+			latest.Store(h)
+		}
+		for _, metric := range h.metrics {
+			ch <- metric
+		}
+	}))
 	return m
 }
 
@@ -88,7 +98,15 @@ var (
 		"Shards in the cluster whose replica set is changing.", nil, nil)
 )
 
-func collectHealth(image *metadata.Image, ch chan<- prometheus.Metric) {
+// health holds the metrics of one version of the metadata.
+type health struct {
+	version uint64
+	metrics []prometheus.Metric
+}
+
+// measureHealth scans all shards of the cluster.
+func measureHealth(image *metadata.Image) *health {
+	h := &health{version: image.Version()}
 	nodes := map[string]int{
 		metadata.LifecycleLive: 0, metadata.LifecycleDraining: 0, metadata.LifecycleDown: 0, metadata.LifecycleLeft: 0,
 		stateUnreachable: 0,
@@ -99,7 +117,7 @@ func collectHealth(image *metadata.Image, ch chan<- prometheus.Metric) {
 		}
 	}
 	for state, count := range nodes {
-		ch <- prometheus.MustNewConstMetric(nodesDesc, prometheus.GaugeValue, float64(count), state)
+		h.metrics = append(h.metrics, prometheus.MustNewConstMetric(nodesDesc, prometheus.GaugeValue, float64(count), state))
 	}
 	shards := map[*prometheus.Desc]int{offlineDesc: 0, underReplicatedDesc: 0, movingDesc: 0}
 	for t := range image.EachTopic {
@@ -117,8 +135,9 @@ func collectHealth(image *metadata.Image, ch chan<- prometheus.Metric) {
 		}
 	}
 	for desc, count := range shards {
-		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(count))
+		h.metrics = append(h.metrics, prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(count)))
 	}
+	return h
 }
 
 // moveMetrics describes the work of a Mover.

@@ -51,7 +51,7 @@ type Mover struct {
 	nodes        []metadata.Node
 	nodesChanged time.Time
 	downSince    map[outage]time.Time
-	idleVersion  uint64 // an image version that needs no command
+	idle         *metadata.Image // an image that needs no command, or nil
 
 	moving       bool // the latest plan had moves, or found some in flight
 	fullSince    map[ids.BrokerID]time.Time
@@ -89,7 +89,7 @@ func (m *Mover) Run(ctx context.Context, group Membership, fullDisks func(contex
 			m.commit(ctx, l.Term, cmd)
 			m.removeControllers(ctx, group)
 		} else {
-			m.idleVersion = 0
+			m.idle = nil
 			m.opts.Metrics.moves.setBacklog(0, 0)
 		}
 		_ = await.Sleep(ctx, rest)
@@ -122,7 +122,7 @@ func (m *Mover) observe(now time.Time, image *metadata.Image) {
 		}
 	}
 	if m.downSince = downSince; !slices.Equal(lost, m.Lost()) {
-		m.idleVersion = 0
+		m.idle = nil
 		m.lost.Store(&lost)
 	}
 }
@@ -138,7 +138,7 @@ func (m *Mover) checkDisks(now func() time.Time, image *metadata.Image, fullDisk
 		for _, b := range full {
 			since[b] = cmp.Or(m.fullSince[b], m.disksChecked)
 		}
-		m.fullSince, m.idleVersion = since, 0
+		m.fullSince, m.idle = since, nil
 		m.filled = append(m.filled, metadata.Subtract(full, m.filled)...)
 	}
 }
@@ -150,9 +150,11 @@ func (m *Mover) next(now time.Time, image *metadata.Image) metadata.Command {
 	if image.MoveControl().Rebalance == metadata.RebalancePending && due(now.Sub(m.nodesChanged), m.policy.RebalanceAfter) {
 		return metadata.StartRebalance{}
 	}
-	if image.Version() == m.idleVersion {
+	if m.idle != nil && placement.SameInputs(m.idle, image) {
+		m.idle = image // keeps the next comparison small
 		return nil
 	}
+	m.idle = nil
 	c := placement.Conditions{Lost: m.Lost(), Filled: m.filled}
 	for b, since := range m.fullSince {
 		if m.disksChecked.Sub(since) >= fullDiskGrace {
@@ -170,7 +172,7 @@ func (m *Mover) next(now time.Time, image *metadata.Image) metadata.Command {
 		// Only now does the plan account for every full disk: they were checked, and none is in its grace period.
 		return metadata.FinishRebalance{Nodes: image.Nodes()}
 	}
-	m.idleVersion = image.Version()
+	m.idle = image
 	return nil
 }
 

@@ -92,3 +92,47 @@ func TestMoverWaitsBeforeItRebalancesOrRestores(t *testing.T) {
 	expectAfter(1, metadata.MoveShards{})
 	expectAfter(time.Hour, nil)
 }
+
+type watchedGauge struct {
+	prometheus.Gauge
+	set bool
+}
+
+func (g *watchedGauge) Set(float64) { g.set = true }
+
+func TestMoverPlansOnlyAfterChangesThatAffectPlacement(t *testing.T) {
+	s, topic := &script{image: metadata.NewImage(nil)}, ids.TopicID{1}
+	s.commit(metadata.FinalizeMetadataVersion{Version: metadata.MetadataLatest})
+	s.commit(metadata.Bootstrap{ClusterID: "c", Tenant: "t", Namespace: "n"})
+	for _, id := range []ids.NodeID{"a", "b", "c"} {
+		s.commit(metadata.RegisterNode{ID: id, PeerAddr: string(id), MaxMetadataVersion: metadata.MetadataLatest})
+	}
+	m := NewMover(Options{Metrics: NewMetrics(prometheus.NewRegistry(), func() *metadata.Image { return s.image })},
+		MovePolicy{})
+	expect := func(cmd metadata.Command, wantPlan bool) {
+		t.Helper()
+		m.next(s.clock, s.image)
+		before := s.image
+		s.commit(cmd)
+		if put, _ := metadata.DiffResources(before, s.image); len(put.Topics)+len(put.Nodes)+len(put.Tenants) == 0 {
+			t.Fatalf("%T had no effect", cmd)
+		}
+		waiting := &watchedGauge{}
+		m.opts.Metrics.moves.waiting = waiting // every plan sets it
+		if m.next(s.clock, s.image); waiting.set != wantPlan {
+			t.Errorf("after %T: want a plan: %t", cmd, wantPlan)
+		}
+	}
+	expect(metadata.CreateTopics{Topics: []metadata.NewTopic{{
+		ID: topic, Tenant: "t", Namespace: "n", Name: "s", Durable: true, Assignment: [][]ids.BrokerID{{1, 2}},
+		Partitions: -1, ReplicationFactor: -1,
+	}}}, true)
+	expect(metadata.SetQuota{Scope: metadata.Scope{Tenant: "t"}, StorageBytes: new(int64(1))}, false)
+	expect(metadata.AlterPartitions{Broker: 1, Changes: []metadata.PartitionChange{{
+		Topic: topic, Version: s.image.TopicByID(topic).Partitions[0].Version, Leader: 1, Replicas: []ids.BrokerID{1, 2},
+		Lagging: []ids.BrokerID{2},
+	}}}, false)
+	move := metadata.Reassignment{Topic: topic, Replicas: []ids.BrokerID{1, 3}}
+	expect(metadata.ReassignPartitions{Changes: []metadata.Reassignment{move}}, true)
+	expect(metadata.DrainNode{ID: "b", Draining: true}, true)
+}

@@ -77,6 +77,29 @@ func New(m *metadata.Image, c Conditions) *Plan {
 	return &pl.Plan
 }
 
+// SameInputs reports whether two images lead to the same plan and admit the same moves. Most metadata changes, such as
+// logins, blocks of producer IDs and the progress of followers, do not affect placement.
+func SameInputs(a, b *metadata.Image) bool {
+	same := a.MoveControl() == b.MoveControl() && a.PlacementPaused() == b.PlacementPaused() &&
+		slices.Equal(a.Nodes(), b.Nodes())
+	metadata.Diff(a, b, func(from, to *metadata.Topic) {
+		same = same && from != nil && to != nil && from.ReplicationFactor == to.ReplicationFactor &&
+			from.CommitRule() == to.CommitRule() && slices.EqualFunc(from.Partitions, to.Partitions, samePlacement)
+	})
+	return same
+}
+
+// samePlacement compares two assignments without the fields that planning never reads.
+func samePlacement(a, b metadata.Partition) bool {
+	if a.Equal(&b) {
+		return true
+	}
+	b.Version = a.Version
+	b.SetLagging(a.Lagging())
+	b.SetWithdrawn(a.Withdrawn())
+	return a.Equal(&b)
+}
+
 // topics iterates over all topics in a deterministic order.
 func (pl *planner) topics(yield func(*metadata.Topic) bool) { pl.image.TopicsAfter("", "", "", yield) }
 
