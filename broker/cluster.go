@@ -2,7 +2,9 @@ package broker
 
 import (
 	"context"
+	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/felixlog/felix/internal/await"
@@ -12,14 +14,17 @@ import (
 )
 
 const (
-	usageInterval    = time.Second
-	usageTimeout     = 2 * time.Second
+	usageInterval = time.Second
+	usageTimeout  = 2 * time.Second
+	// usageSilence exceeds the time between two totals of a collector that waits for an unreachable broker.
+	usageSilence     = usageInterval + usageTimeout + time.Second/2
 	watermarkTimeout = time.Second
 )
 
 var (
 	usageMethod     = rpc.NewMethod[[]string, metadata.UsageReport]("Broker.Usage", rpc.Control, rpc.AnyNode)
-	watermarkMethod = rpc.NewMethod[rpc.Empty, []watermark]("Broker.Watermarks", rpc.Control, rpc.AnyNode)
+	totalMethod     = rpc.NewMethod[usageTotal, rpc.Empty]("Broker.SetUsage", rpc.Control, rpc.AnyNode)
+	watermarkMethod = rpc.NewMethod[[]ids.TopicID, []watermark]("Broker.Watermarks", rpc.Control, rpc.AnyNode)
 )
 
 // Cluster collects state from all live brokers. It also works on a standalone node, and on one that is not a broker.
@@ -75,24 +80,107 @@ func (c Cluster) TenantUsage(ctx context.Context, tenant string) (_ metadata.Ten
 	return total[tenant], partial
 }
 
-// TrackUsage keeps b's view of the cluster-wide usage current until ctx is done. The last report of an unreachable
-// broker counts until that broker is declared down, which is when others take over its shards.
-func (c Cluster) TrackUsage(ctx context.Context, b *Broker) {
-	var previous map[ids.NodeID]metadata.UsageReport
+// usageTotal is the usage of the whole cluster.
+type usageTotal struct {
+	Usage metadata.UsageReport
+	// Partial reports that the collector has no report of a live broker, so Usage is only a lower limit.
+	Partial bool
+}
+
+// usageTracker is one broker's part in sharing the cluster-wide usage. See Cluster.TrackUsage.
+type usageTracker struct {
+	Cluster
+	set     func(metadata.UsageReport)
+	reports map[ids.NodeID]metadata.UsageReport // the latest of each broker, while this one collects
+
+	mu      sync.Mutex
+	current metadata.UsageReport
+	heard   time.Time // when a broker with a lower ID last sent a total
+}
+
+// TrackUsage passes the cluster-wide usage to set, about once a second, until ctx is done. set must not modify it.
+//
+// The available broker with the lowest ID collects the usage and sends the total to the others. If it falls silent, the
+// others take over in the order of their IDs, so quotas do not depend on the controllers. Two collectors only cause
+// extra messages.
+func (c Cluster) TrackUsage(ctx context.Context, set func(metadata.UsageReport)) {
+	t := &usageTracker{Cluster: c, set: set, heard: time.Now()}
+	defer totalMethod.Handle(c.RPC, t.receive)()
 	for {
-		reports, total := c.collectUsage(ctx, sizeLimitedTenants(c.Image())), metadata.UsageReport{}
-		for node, report := range reports {
-			if report == nil {
-				reports[node] = previous[node]
-			}
-			total.Merge(reports[node])
+		switch tenants := sizeLimitedTenants(c.Image()); {
+		case len(tenants) == 0:
+			t.reports = nil
+			t.apply(usageTotal{}, true) // silence is expected, so it does not count toward a takeover
+		case t.shouldCollect():
+			t.collect(ctx, tenants)
+		default:
+			t.reports = nil
 		}
-		previous = reports
-		b.Quotas().Accounts().SetUsage(total)
 		if await.Sleep(ctx, usageInterval) != nil {
 			return
 		}
 	}
+}
+
+func (t *usageTracker) shouldCollect() bool {
+	rank := 0
+	for _, n := range t.Image().Nodes() {
+		if n.ID == t.RPC.Self().ID {
+			break
+		}
+		if n.Available() {
+			rank++
+		}
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	// Each rank waits for a whole round longer, so that its predecessor's first total arrives before it starts.
+	return time.Since(t.heard) >= time.Duration(rank)*usageSilence
+}
+
+// collect runs one round. The last report of an unreachable broker counts until that broker is declared down, which is
+// when others take over its shards.
+func (t *usageTracker) collect(ctx context.Context, tenants []string) {
+	reports, total := t.collectUsage(ctx, tenants), usageTotal{Usage: metadata.UsageReport{}}
+	// Waiting for a broker that has just failed to respond would delay the next round.
+	others := slices.DeleteFunc(t.Targets()[1:], func(to rpc.Target) bool { return reports[to.ID] == nil })
+	for node, report := range reports {
+		if report == nil {
+			reports[node] = t.reports[node]
+		}
+		total.Usage.Merge(reports[node])
+		total.Partial = total.Partial || reports[node] == nil
+	}
+	t.reports = reports
+	t.apply(total, false)
+	ctx, cancel := context.WithTimeout(ctx, usageInterval/2)
+	defer cancel()
+	for range totalMethod.Broadcast(ctx, t.RPC, others, total) { //nolint:revive // the next round replaces a lost total
+	}
+}
+
+func (t *usageTracker) receive(_ context.Context, from ids.NodeID, total usageTotal) (rpc.Empty, error) {
+	image := t.Image()
+	self, _ := image.NodeByID(t.RPC.Self().ID)
+	if sender, ok := image.NodeByID(from); ok && sender.Broker < self.Broker {
+		t.apply(total, true)
+	}
+	return rpc.Empty{}, nil
+}
+
+// apply puts total into effect. If heard is set, it also postpones this broker's takeover.
+func (t *usageTracker) apply(total usageTotal, heard bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if heard {
+		t.heard = time.Now()
+	}
+	if total.Partial {
+		// The missing report is not zero. The previous total includes it, so no usage may fall below that.
+		total.Usage = total.Usage.AtLeast(t.current)
+	}
+	t.current = total.Usage
+	t.set(t.current)
 }
 
 func sizeLimitedTenants(image *metadata.Image) (names []string) {
@@ -114,10 +202,15 @@ type watermark struct {
 
 // ServeWatermarks lets every node read the high watermarks of the open shards that b leads.
 func (c Cluster) ServeWatermarks(b *Broker) (stop func()) {
-	return watermarkMethod.Handle(c.RPC, func(context.Context, ids.NodeID, rpc.Empty) (marks []watermark, _ error) {
-		for t := range b.Image().EachTopic {
+	return watermarkMethod.Handle(c.RPC, func(_ context.Context, _ ids.NodeID, topics []ids.TopicID) ([]watermark, error) {
+		var marks []watermark
+		for _, id := range topics {
+			t := b.Image().TopicByID(id)
+			if t == nil || !t.Durable {
+				continue
+			}
 			for p := range int32(len(t.Partitions)) {
-				if s := b.ShardIfOpen(t, p); s != nil && t.Durable && s.Term().Ended() == nil {
+				if s := b.ShardIfOpen(t, p); s != nil && s.Term().Ended() == nil {
 					marks = append(marks, watermark{t.ID, p, RecordView{Shard: s}.Bounds().HighWatermark})
 				}
 			}
@@ -126,12 +219,24 @@ func (c Cluster) ServeWatermarks(b *Broker) (stop func()) {
 	})
 }
 
-// HighWatermarks returns the high watermarks of the open shards on the brokers that respond within a second.
-func (c Cluster) HighWatermarks() map[ids.ShardID]ids.Offset {
+// HighWatermarks returns the high watermarks of the topics' open shards whose leaders respond within a second.
+func (c Cluster) HighWatermarks(topics []ids.TopicID) map[ids.ShardID]ids.Offset {
 	ctx, cancel := context.WithTimeout(context.Background(), watermarkTimeout)
 	defer cancel()
+	image, leaders := c.Image(), map[ids.BrokerID]rpc.Target{}
+	for _, id := range topics {
+		t := image.TopicByID(id)
+		if t == nil {
+			continue
+		}
+		for i := range t.Partitions {
+			if n, _ := image.Node(t.Partitions[i].Leader); n.Live || n.ID == c.RPC.Self().ID {
+				leaders[n.Broker] = rpc.Target{ID: n.ID, Addr: n.PeerAddr}
+			}
+		}
+	}
 	all := map[ids.ShardID]ids.Offset{}
-	for r := range watermarkMethod.Broadcast(ctx, c.RPC, c.Targets(), rpc.Empty{}) {
+	for r := range watermarkMethod.Broadcast(ctx, c.RPC, slices.Collect(maps.Values(leaders)), topics) {
 		for _, m := range r.Value {
 			id := ids.ShardID{Topic: m.Topic, Partition: m.Partition}
 			all[id] = max(all[id], m.Offset) // a deposed leader may report the shard too

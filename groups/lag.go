@@ -54,7 +54,13 @@ func (m *collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	offsets := 0
 	var all []*groupEntry // groups with committed offsets
+	var topics []ids.TopicID
 	m.c.eachShard(func(s *shard) {
+		for i, id := range s.topics.list {
+			if s.topics.counts[i] > 0 {
+				topics = append(topics, id)
+			}
+		}
 		for _, e := range s.groups {
 			states[e.listing().State]++
 			offsets += len(e.offsets)
@@ -68,13 +74,14 @@ func (m *collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	ch <- prometheus.MustNewConstMetric(m.offsets, prometheus.GaugeValue, float64(offsets))
 	if m.c.opts.HighWatermarks != nil {
-		m.collectLag(ch, all)
+		slices.SortFunc(topics, ids.TopicID.Compare)
+		m.collectLag(ch, all, slices.Compact(topics))
 	}
 }
 
 // collectLag emits up to Options.MaxLagSeries lag series. It sorts by tenant, group and topic, so every scrape
 // reports the same ones. A partly reported group counts as hidden.
-func (m *collector) collectLag(ch chan<- prometheus.Metric, all []*groupEntry) {
+func (m *collector) collectLag(ch chan<- prometheus.Metric, all []*groupEntry, topics []ids.TopicID) {
 	slices.SortFunc(all, func(a, b *groupEntry) int {
 		return cmp.Or(cmp.Compare(a.key.Tenant, b.key.Tenant), cmp.Compare(a.key.Group, b.key.Group))
 	})
@@ -82,7 +89,7 @@ func (m *collector) collectLag(ch chan<- prometheus.Metric, all []*groupEntry) {
 	left, hidden := max(m.c.opts.MaxLagSeries, 0), 0
 	var marks map[ids.ShardID]ids.Offset
 	if left > 0 && len(all) > 0 {
-		marks = m.c.opts.HighWatermarks()
+		marks = m.c.opts.HighWatermarks(topics)
 	}
 	for _, e := range all {
 		if !img.HasTenant(e.key.Tenant, e.key.Incarnation) {

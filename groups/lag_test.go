@@ -20,11 +20,11 @@ func lagHarness(t *testing.T, marks map[string]int64, change ...func(*Options)) 
 	reg := prometheus.NewRegistry()
 	h := newHarness(t, append([]func(*Options){func(o *Options) {
 		o.Registerer = reg
-		o.HighWatermarks = func() map[ids.ShardID]ids.Offset {
+		o.HighWatermarks = func(topics []ids.TopicID) map[ids.ShardID]ids.Offset {
 			all := map[ids.ShardID]ids.Offset{}
 			for topic := range o.Image().EachTopic {
 				for p := range int32(len(topic.Partitions)) {
-					if hw, ok := marks[fmt.Sprintf("%s/%d", topic.Name, p)]; ok {
+					if hw, ok := marks[fmt.Sprintf("%s/%d", topic.Name, p)]; ok && slices.Contains(topics, topic.ID) {
 						all[topic.Shard(p)] = ids.Offset(hw)
 					}
 				}

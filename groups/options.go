@@ -19,9 +19,9 @@ type Options struct {
 	Host *projection.Host // runs the shards of the groups topic
 	// Image returns this node's latest metadata. It never returns nil.
 	Image func() *metadata.Image
-	// HighWatermarks returns the known high watermarks of the cluster's shards. It is called at most once per scrape,
+	// HighWatermarks returns the known high watermarks of the topics' shards. It is called at most once per scrape,
 	// without locks held. If it is nil, lag is not reported.
-	HighWatermarks func() map[ids.ShardID]ids.Offset
+	HighWatermarks func([]ids.TopicID) map[ids.ShardID]ids.Offset
 	// DefaultNamespace is the namespace whose topics have no prefix in subscriptions. Default
 	// metadata.DefaultNamespace.
 	DefaultNamespace string

@@ -36,7 +36,7 @@ func (m *Image) QuotaOf(s Scope) (Quota, bool) {
 	return Quota{}, false
 }
 
-// Usage is the consumption that counts against a Quota. Nodes exchange it as JSON.
+// Usage is the consumption that counts against a Quota.
 type Usage struct{ Subscriptions, CacheBytes, StorageBytes int64 }
 
 // TenantUsage holds the usage of a tenant by namespace. The key "" holds the tenant's total.
@@ -66,6 +66,20 @@ func (r UsageReport) Merge(other UsageReport) {
 			}
 		}
 	}
+}
+
+// AtLeast returns a copy of r in which the sizes of its tenants are at least those in floor.
+func (r UsageReport) AtLeast(floor UsageReport) UsageReport {
+	out := UsageReport{}
+	out.Merge(r)
+	for tenant, namespaces := range out {
+		for name, least := range floor[tenant] {
+			u := namespaces[name]
+			u.CacheBytes, u.StorageBytes = max(u.CacheBytes, least.CacheBytes), max(u.StorageBytes, least.StorageBytes)
+			namespaces[name] = u
+		}
+	}
+	return out
 }
 
 // SetQuota changes the limits that are not nil. If Clear is set, it removes the others.

@@ -186,7 +186,7 @@ func (n *Node) serveCalls(ctx context.Context) {
 	if n.broker == nil {
 		return
 	}
-	n.tasks.run(ctx, func(ctx context.Context) { n.brokers().TrackUsage(ctx, n.broker) })
+	n.tasks.run(ctx, func(ctx context.Context) { n.brokers().TrackUsage(ctx, n.broker.Quotas().Accounts().SetUsage) })
 	n.tasks.onStop(n.brokers().ServeWatermarks(n.broker), archive.Serve(n.rpc, n.broker, n.services.txns),
 		brokers.Serve(n.rpc, n.registry, n.nativeCertificate))
 	if n.services.queues != nil {
