@@ -1,9 +1,11 @@
 package agreement
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"maps"
 	"slices"
 	"sync/atomic"
@@ -96,16 +98,25 @@ func (c *Checker) clockWitnesses(m *metadata.Image) map[ids.NodeID]string {
 	return addrs
 }
 
+// chooseWitnesses returns the nodes that follow self on a hash ring, so each node also serves only maxClockWitnesses
+// others. Without the hash, they would have similar names and probably share a rack and a time server.
+func chooseWitnesses(self ids.NodeID, addrs map[ids.NodeID]string) (witnesses []rpc.Target) {
+	position := func(id ids.NodeID) uint32 { return crc32.ChecksumIEEE([]byte(id)) }
+	ring := slices.SortedFunc(maps.Keys(addrs), func(a, b ids.NodeID) int {
+		return cmp.Or(cmp.Compare(position(a)-position(self), position(b)-position(self)), cmp.Compare(a, b))
+	})
+	for _, id := range ring[:min(len(ring), maxClockWitnesses)] {
+		witnesses = append(witnesses, rpc.Target{ID: id, Addr: addrs[id]})
+	}
+	return witnesses
+}
+
 // compareClocks updates the cluster's time. It returns early once a majority agrees with this node, so that a frozen
 // node does not delay the startup.
 func (c *Checker) compareClocks(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, clockTimeout)
 	defer cancel()
-	addrs := c.clockWitnesses(c.Controller.Image())
-	var witnesses []rpc.Target
-	for _, id := range slices.Sorted(maps.Keys(addrs))[:min(len(addrs), maxClockWitnesses)] {
-		witnesses = append(witnesses, rpc.Target{ID: id, Addr: addrs[id]})
-	}
+	witnesses := chooseWitnesses(c.RPC.Self().ID, c.clockWitnesses(c.Controller.Image()))
 	var readings []Reading
 	sent, agreeing := time.Now(), 1
 	for response := range clockMethod.Broadcast(ctx, c.RPC, witnesses, rpc.Empty{}) {

@@ -1,9 +1,13 @@
 package agreement
 
 import (
+	"fmt"
+	"maps"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/felixlog/felix/internal/ids"
 )
 
 func TestClusterClockIgnoresOneWrongClock(t *testing.T) {
@@ -36,5 +40,24 @@ func TestClusterClockIgnoresOneWrongClock(t *testing.T) {
 				t.Error("a step of all clocks was not accepted")
 			}
 		})
+	}
+}
+
+func TestEveryNodeServesTheSameNumberOfClockReadings(t *testing.T) {
+	all, readers := map[ids.NodeID]string{}, map[ids.NodeID]int{}
+	for i := range 100 {
+		all[ids.NodeID(fmt.Sprint("node-", i))] = ""
+	}
+	for self := range all {
+		others := maps.Clone(all)
+		delete(others, self)
+		for _, witness := range chooseWitnesses(self, others) {
+			readers[witness.ID]++
+		}
+	}
+	for id := range all {
+		if readers[id] != maxClockWitnesses {
+			t.Errorf("%d nodes read the clock of %s, want %d", readers[id], id, maxClockWitnesses)
+		}
 	}
 }
