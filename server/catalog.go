@@ -9,7 +9,9 @@ import (
 
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/recovery"
 )
 
@@ -27,11 +29,12 @@ type catalogWriter struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	mu    sync.Mutex // serializes saves
-	saved recovery.Catalog
+	mu      sync.Mutex // serializes saves
+	saved   recovery.Catalog
+	checked *metadata.Image // the latest image for which saved suffices
 }
 
-// startCatalog starts saving the catalog after every metadata change.
+// startCatalog starts saving the catalog after every metadata change that affects it.
 func (n *Node) startCatalog(ctx context.Context) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	w := &catalogWriter{Controller: n.controller, node: n, cancel: cancel}
@@ -45,7 +48,10 @@ func (n *Node) startCatalog(ctx context.Context) {
 func (w *catalogWriter) run(ctx context.Context) {
 	for {
 		changed := w.Changed()
-		pause, ok := w.save()
+		pause, ok := catalogPause, true
+		if w.affected() {
+			pause, ok = w.save()
+		}
 		if await.Sleep(ctx, pause) != nil {
 			return
 		}
@@ -58,6 +64,20 @@ func (w *catalogWriter) run(ctx context.Context) {
 		case <-changed:
 		}
 	}
+}
+
+// affected reports whether the latest metadata requires a new catalog. On a controller every change does, because its
+// catalog replaces a lost metadata log, and its version reveals one that was rolled back.
+func (w *catalogWriter) affected() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	c, image := &w.node.config, w.Image()
+	if w.checked == nil || c.HasRole(config.RoleController) ||
+		recovery.AffectsBroker(ids.NodeID(c.NodeID), w.checked, image) {
+		return true
+	}
+	w.checked = image
+	return false
 }
 
 // save writes the catalog if it is out of date, and returns how long to wait before the next background save. A
@@ -76,7 +96,7 @@ func (w *catalogWriter) save() (pause time.Duration, ok bool) {
 		n.logger.Warn("failed to save the catalog", zap.Error(err))
 		return catalogRetry, false
 	}
-	w.saved = c
+	w.saved, w.checked = c, c.Image
 	return max(catalogPause, time.Duration(size)*catalogPausePerByte), true
 }
 

@@ -9,8 +9,10 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"reflect"
 
 	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/metadata"
@@ -65,6 +67,37 @@ func decodeCatalog(b []byte) (Catalog, error) {
 func (c Catalog) Save(dataDir string) (size int, err error) {
 	b := c.encode()
 	return len(b), writeFile(filepath.Join(dataDir, catalogName), bytes.NewReader(b))
+}
+
+// AffectsBroker reports whether a node without the controller role must save its catalog after the metadata has changed
+// from one image to another. Such a node never supplies the cluster's metadata. The checks of its directory read only
+// the cluster ID, its own registration, the shards of which it has a copy, and the deleted topics.
+func AffectsBroker(node ids.NodeID, from, to *metadata.Image) bool {
+	before, _ := from.NodeByID(node)
+	self, _ := to.NodeByID(node)
+	affected := self != before || from.ClusterID() != to.ClusterID()
+	metadata.Diff(from, to, func(old, now *metadata.Topic) {
+		affected = affected || now == nil || !reflect.DeepEqual(localPart(old, self.Broker), localPart(now, self.Broker))
+	})
+	return affected
+}
+
+// localPart returns t without the assignments of the shards that b does not store, or nil if it stores none.
+func localPart(t *metadata.Topic, b ids.BrokerID) (part *metadata.Topic) {
+	if t == nil {
+		return nil
+	}
+	for i := range t.Partitions {
+		if !t.Partitions[i].HasCopy(b) {
+			continue
+		}
+		if part == nil {
+			part = new(*t)
+			part.Partitions = make([]metadata.Partition, len(t.Partitions))
+		}
+		part.Partitions[i] = t.Partitions[i]
+	}
+	return part
 }
 
 // writeFile atomically and durably replaces a file. The temporary name is fixed, so crashes leave at most one.
