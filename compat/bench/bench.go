@@ -67,6 +67,7 @@ var benchmarks = []benchmark{
 	{"cluster", (*bench).replicatedCluster, false},
 	{"cluster-moves", (*bench).shardMoves, false},
 	{"cluster-idle", (*bench).idleCluster, false},
+	{"cluster-scale", (*bench).clusterScale, false},
 	{"cluster-saturated", (*bench).saturatedCluster, false},
 	{"transactions", (*bench).transactions, false},
 	{"native-latency", (*bench).nativeLatency, false},

@@ -54,7 +54,9 @@ func (b *bench) replicatedCluster(ctx context.Context) {
 	b.replicatedThroughput(ctx, all)
 	b.pausedFollower(ctx, all)
 	b.replicatedLatency(ctx, all)
+	b.coldCatchUp(ctx, all)
 	b.failover(ctx, all)
+	b.reconnectStorm(ctx, all)
 }
 
 // newClusters returns clusters that last until the end of the current scope.

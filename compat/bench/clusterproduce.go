@@ -3,9 +3,12 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"time"
 
+	"github.com/felixlog/felix/compat/bench/internal/disk"
+	"github.com/felixlog/felix/compat/bench/internal/hist"
 	"github.com/felixlog/felix/compat/bench/internal/load"
 	"github.com/felixlog/felix/compat/bench/internal/report"
 	"github.com/felixlog/felix/compat/harness"
@@ -117,4 +120,59 @@ func (b *bench) pausedFollowerTrial(ctx context.Context, c *cluster, topic strin
 		return err
 	})
 	return err
+}
+
+// coldCatchUp measures how much a follower that catches up from disk delays the other shards of the same nodes.
+func (b *bench) coldCatchUp(ctx context.Context, all clusters) {
+	const during, alone = "p99 ms", "p99 alone ms"
+	backlog := pick[int64](b, 256<<20, 2<<30)
+	s := b.newScenario("cluster", "cold-catch-up", fmt.Sprintf("Produce latency of 1,000 records/s on 6 partitions, "+
+		"alone and while a follower copies %d MiB of 6 other partitions that are not in the page cache. The other two "+
+		"nodes lead all of them.", backlog>>20), during, alone, "catch-up MB/s")
+	run := func(ctx context.Context, c *cluster, window time.Duration) (report.Figures, error) {
+		f := report.Figures{}
+		return f, c.withTopic(ctx, replicatedPartitions, clusterNodes-1, func(live string) error {
+			p99 := func(column string, wait func() error) error {
+				p := pacedProducer{topic: live, partitions: replicatedPartitions, recordsPerTick: 10, latencies: &hist.Hist{}}
+				_, err := p.runDuring(ctx, c, wait)
+				f[column] = p.latencies.Quantile(0.99).Seconds() * 1000
+				return err
+			}
+			if err := p99(alone, func() error { return harness.Sleep(ctx, window) }); err != nil {
+				return err
+			}
+			return c.withTopic(ctx, replicatedPartitions, clusterNodes-1, func(cold string) error {
+				if err := b.writeColdBacklog(ctx, c, cold, backlog); err != nil {
+					return err
+				}
+				return p99(during, func() error {
+					start := time.Now()
+					// The resumed node briefly serves its old metadata, in which it is still in sync.
+					err := errors.Join(harness.Sleep(ctx, time.Second), c.awaitInSync(ctx, cold, clusterNodes))
+					f["catch-up MB/s"] = float64(backlog) / 1e6 / time.Since(start).Seconds()
+					return err
+				})
+			})
+		})
+	}
+	c := b.clusterComparison(all, "", clusterTrials(run))
+	c.variants = []variant{felixVariant}
+	b.compare(ctx, s, c)
+	if s != nil && s.Has("felix", during) {
+		s.AtMost("p99 relative to no catch-up", s.Median("felix", during)/s.Median("felix", alone), 2)
+	}
+}
+
+// writeColdBacklog writes n bytes while the last node is paused, and evicts them from the page cache before it resumes.
+func (b *bench) writeColdBacklog(ctx context.Context, c *cluster, topic string, n int64) error {
+	return c.whilePaused(c.Nodes[clusterNodes-1], func() error {
+		_, loadErr := b.loadCluster(ctx, c, replicatedSpec(topic, n))
+		err := errors.Join(loadErr, c.awaitInSync(ctx, topic, clusterNodes-1))
+		files, _, listErr := disk.List(c.DataDir(), 1<<20)
+		resident, evictErr := disk.Evict(files)
+		if resident > 0.5 {
+			err = errors.Join(err, fmt.Errorf("%.0f%% of the logs stay in the page cache: put -work on a disk", 100*resident))
+		}
+		return errors.Join(err, listErr, evictErr)
+	})
 }

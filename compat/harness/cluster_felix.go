@@ -5,7 +5,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync"
 )
@@ -66,6 +68,44 @@ func (c *Cluster) startFelix(ctx context.Context) (err error) {
 			return err
 		}
 		c.Nodes = append(c.Nodes, n)
+	}
+	return nil
+}
+
+// AddBrokers adds count nodes without the controller role to a Felix cluster, and waits until they are ready.
+func (c *Cluster) AddBrokers(ctx context.Context, count int) error {
+	first, certs := c.Nodes[0], filepath.Join(c.DataDir(), "certs")
+	bin := first.command.Argv[0]
+	for range count {
+		number := strconv.Itoa(len(c.Nodes) + 1)
+		id := "node-" + number
+		// felix init signs with the CA that it finds in the directory. It requires a separate host for each node, and
+		// two nodes in its first run. Only the peer certificate is used.
+		issue := exec.CommandContext(ctx, bin, "init", "--dir", certs, "unused@127.0.1.1", id+"@127.0.0."+number)
+		if out, err := issue.CombinedOutput(); err != nil {
+			return fmt.Errorf("felix init: %w: %s", err, out)
+		}
+		listeners := []string{"kafka", "native", "api", "metrics", "peer"}
+		ports, err := FreePorts(len(listeners))
+		if err != nil {
+			return err
+		}
+		n := &Node{
+			ID: id, Config: first.Config, command: first.command, addrs: map[string]string{},
+			readyFile: filepath.Join(c.dir, id+".ready.json"),
+		}
+		for i, name := range listeners {
+			n.addrs[name] = "127.0.0.1:" + strconv.Itoa(ports[i])
+		}
+		n.command.LogPath = filepath.Join(c.dir, id+".log")
+		n.command.Argv = append(FelixArgv(bin, filepath.Join(c.DataDir(), id), n.readyFile, n.addrs),
+			"--config", n.Config, "--node-id", id, "--roles", "broker")
+		n.command.Env = append(slices.Clone(c.o.FelixEnv), "FELIX_INTERNAL_TLS_CERT="+filepath.Join(certs, id, "peer.pem"),
+			"FELIX_INTERNAL_TLS_KEY="+filepath.Join(certs, id, "peer.key"))
+		c.Nodes = append(c.Nodes, n)
+		if err := n.Restart(ctx); err != nil {
+			return err
+		}
 	}
 	return nil
 }
