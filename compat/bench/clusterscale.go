@@ -22,9 +22,10 @@ const scrapeInterval = 5 * time.Second
 // clusterScale measures what an idle node costs as the cluster grows.
 func (b *bench) clusterScale(ctx context.Context) {
 	for _, nodes := range []int{3, 9, 24} {
-		s := b.newScenario("cluster-scale", fmt.Sprint("nodes-", nodes), "Three controllers; all nodes are brokers. Each has "+
-			"300 idle replicas and is scraped every 5 s. There is a storage quota, and one consumer group per node. Figures "+
-			"are those of the median node. Requests exclude pings and Raft.",
+		s := b.newScenario("cluster-scale", fmt.Sprint("nodes-", nodes), "All nodes are brokers, and three are "+
+			"controllers. Each has 300 idle replicas and is scraped every 5 s. There is a storage quota, and one consumer "+
+			"group per node. Figures are those of the median node. Sockets are peer connections, and requests exclude "+
+			"pings and Raft.",
 			"core %", "RSS MiB", "sockets", "requests/s", "max core %", "max sockets", "max requests/s")
 		// A cluster that waits for its turn would compete for the CPUs, so each trial starts its own.
 		trials := b.coldTrials(func(ctx context.Context, v variant) (report.Figures, error) {

@@ -27,7 +27,7 @@ const (
 	// connectTimeout is short, because a new attempt finds a healed network sooner than TCP's exponential backoff.
 	connectTimeout   = 2 * time.Second
 	acceptRetryDelay = 50 * time.Millisecond
-	// defaultMaxConnections suffices for over 250 nodes, each of which opens at most seven, besides those of Raft.
+	// defaultMaxConnections suffices for 250 nodes, each of which opens at most eight, besides those of Raft.
 	defaultMaxConnections = 2048
 	// rejectionLogInterval limits the log rate, because a misconfigured node reconnects continuously.
 	rejectionLogInterval = 10 * time.Second
