@@ -47,7 +47,7 @@ func (s *state) rollbackOnError(b *metadata.Builder, items []metadata.ItemResult
 // createCache creates one cache. Like the control API, it checks values, then existence, then state.
 func createCache(b *metadata.Builder, n *metadata.NewCache) metadata.ItemResult {
 	m := b.Current()
-	if err := cmp.Or(checkInMemory(m, !n.Ephemeral, n.ReplicationFactor, n.Consistency), checkNewCache(n)); err != nil {
+	if err := cmp.Or(checkInMemory(!n.Ephemeral, n.ReplicationFactor, n.Consistency), checkNewCache(n)); err != nil {
 		return metadata.ItemResult{Err: err}
 	}
 	if m.Namespace(n.Tenant, n.Namespace) == nil {
@@ -137,7 +137,7 @@ func updateCache(b *metadata.Builder, c metadata.UpdateCache) metadata.ItemResul
 	if c.Consistency > metadata.ConsistencyQuorum {
 		return metadata.ItemResult{Err: errcode.New(errcode.Internal, "invalid consistency level")}
 	}
-	err = cmp.Or(checkCacheDisplayName(next.DisplayName), checkInMemory(b.Current(), !next.Ephemeral, 1, c.Consistency),
+	err = cmp.Or(checkCacheDisplayName(next.DisplayName), checkInMemory(!next.Ephemeral, 1, c.Consistency),
 		checkFactorChange(b.Current(), !next.Ephemeral, int(existing.ReplicationFactor), int(next.ReplicationFactor)))
 	if err == nil && cacheTopic(b.Current(), existing) != nil {
 		err = updateStream(b, &metadata.UpdateStream{

@@ -19,10 +19,6 @@ const (
 	entryFormat    = 2
 	snapshotFormat = 5
 	snapshotMagic  = "FLXMETA\n"
-
-	// The formats of metadata.MetadataLegacy are read only to migrate a data directory.
-	legacyEntryFormat    = 1
-	legacySnapshotFormat = 4
 )
 
 // ErrCorrupt is returned for a command or snapshot with a bad checksum or invalid contents.
@@ -41,9 +37,8 @@ const maxSnapshotBytes = 2 << 30
 // encodeEntry encodes a log entry that turns from into to.
 func encodeEntry(from, to *metadata.Image, receipts ...*metadatapb.Receipt) []byte {
 	base := from
-	if from.MetadataVersion() == metadata.MetadataLegacy {
-		// Legacy entries are executed again on replay. Log the whole image, so that it no longer depends on them.
-		base = nil
+	if from.MetadataVersion() == metadata.MetadataNone {
+		base = nil // the first entry holds the whole image
 	}
 	d := newDelta(base, to)
 	d.ImageVersion, d.Receipts = from.Version(), receipts
@@ -82,6 +77,15 @@ func unframe(b []byte, magic string) (format byte, body []byte, err error) {
 	return b[len(magic)], b[len(magic)+1 : n], nil
 }
 
+// formatError explains an intact entry or snapshot in a format that this release cannot read.
+func formatError(kind string, got, want byte) error {
+	remedy := "upgrade this server"
+	if got < want {
+		remedy = "convert the data as described under Older data in docs/guides/upgrade.md"
+	}
+	return fmt.Errorf("%w metadata %s format %d; this server supports %d: %s", ErrUnsupported, kind, got, want, remedy)
+}
+
 func unmarshalDelta(body []byte) (*metadatapb.Delta, error) {
 	d := new(metadatapb.Delta)
 	if err := (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(body, d); err != nil {
@@ -107,15 +111,8 @@ func (s *state) applyEntry(position uint64, entry []byte) error {
 	if err != nil {
 		return err
 	}
-	if format == legacyEntryFormat && s.image.MetadataVersion() == metadata.MetadataLegacy {
-		cmd, err := decodeLegacyCommand(body)
-		if err == nil {
-			s.apply(position, cmd)
-		}
-		return err
-	}
 	if format != entryFormat {
-		return fmt.Errorf("%w log entry format %d; this server supports %d", ErrUnsupported, format, entryFormat)
+		return formatError("log entry", format, entryFormat)
 	}
 	d, err := unmarshalDelta(body)
 	switch {
@@ -137,11 +134,8 @@ func DecodeSnapshot(b []byte, defaults *kafkaconfig.TopicConfig) (*metadata.Imag
 	switch {
 	case err != nil:
 		return nil, err
-	case format == legacySnapshotFormat:
-		return decodeLegacySnapshot(body, defaults)
 	case format != snapshotFormat:
-		return nil, fmt.Errorf("%w metadata snapshot format %d; this server supports %d and %d",
-			ErrUnsupported, format, legacySnapshotFormat, snapshotFormat)
+		return nil, formatError("snapshot", format, snapshotFormat)
 	}
 	d, err := unmarshalDelta(body)
 	if err != nil {

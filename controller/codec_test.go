@@ -2,10 +2,9 @@ package controller
 
 import (
 	"bytes"
-	"encoding/binary"
+	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"reflect"
 	"strings"
 	"testing"
@@ -171,37 +170,25 @@ func randomCommand(rng *rand.Rand, i int) metadata.Command {
 	}
 }
 
-// legacyEntries returns the log entries in the legacy command format from testdata. Never regenerate that file.
-func legacyEntries(tb testing.TB) (entries [][]byte) {
-	b, err := os.ReadFile("testdata/commands-v1.bin")
-	if err != nil {
-		tb.Fatal(err)
-	}
-	for len(b) > 0 {
-		n, size := binary.Uvarint(b)
-		entries, b = append(entries, b[size:size+int(n)]), b[size+int(n):]
-	}
-	return entries
-}
-
-func TestDecodeLegacyCommands(t *testing.T) {
-	for i, entry := range legacyEntries(t) {
-		cmd, err := decodeLegacyCommand(entry[1 : len(entry)-4])
-		if diff := cmp.Diff(sampleCommands()[i], cmd); err != nil || diff != "" {
-			t.Errorf("command %d: %v %s", i, err, diff)
+func TestOtherFormatsAreRejectedWithARemedy(t *testing.T) {
+	for step, remedy := range map[int]string{-1: "docs/guides/upgrade.md", 1: "upgrade this server"} {
+		entryErr := newTestState(t).applyEntry(99, appendChecksum([]byte{byte(entryFormat + step)}))
+		_, snapshotErr := DecodeSnapshot(appendChecksum(append([]byte(snapshotMagic), byte(snapshotFormat+step))), nil)
+		for _, err := range []error{entryErr, snapshotErr} {
+			if !errors.Is(err, ErrUnsupported) || !strings.Contains(err.Error(), remedy) {
+				t.Errorf("got %v, want ErrUnsupported and %q", err, remedy)
+			}
 		}
 	}
 }
 
 // FuzzEntry checks that any entry that applies leaves an image that survives a snapshot.
 func FuzzEntry(f *testing.F) {
-	empty, entries := metadata.NewImage(nil), legacyEntries(f)
+	empty := metadata.NewImage(nil)
 	s := newState(empty)
 	for _, cmd := range sampleCommands() {
 		s.applyNext(cmd)
-		entries = append(entries, encodeEntry(empty, s.image))
-	}
-	for _, b := range entries {
+		b := encodeEntry(empty, s.image)
 		f.Add(b[:len(b)-4])
 	}
 	for _, cmd := range sampleCommands() {

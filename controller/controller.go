@@ -133,9 +133,6 @@ func Open(ctx context.Context, opts Options) (*Controller, error) {
 			return nil, errors.Join(err, c.Close())
 		}
 	}
-	if err := c.migrate(ctx); err != nil {
-		return nil, errors.Join(err, c.Close())
-	}
 	m := c.Image()
 	c.logger.Debug("metadata loaded", zap.String("cluster_id", m.ClusterID()), zap.Uint64("version", m.Version()),
 		zap.Int("topics", m.TopicCount()), zap.Int("partitions", m.PartitionCount()))

@@ -35,7 +35,7 @@ func sampleStreamCommands() []metadata.Command {
 			},
 		}},
 		metadata.UpdateStream{
-			Stream: ref, Retention: &metadata.Retention{Ms: 1000}, Consistency: metadata.ConsistencyQuorum,
+			Stream: ref, RetentionMs: new(int64(1000)), Consistency: metadata.ConsistencyQuorum,
 			Delivery: &delivery, Durable: &ephemeral,
 		},
 		metadata.UpdateStream{Stream: ref, Durable: &durable},
@@ -99,8 +99,8 @@ func randomStreamCommand(rng *rand.Rand, i int) metadata.Command {
 		}
 	case 13, 14:
 		return metadata.UpdateStream{
-			Stream:    metadata.TopicRef{Tenant: tenant, Namespace: ns, Name: fmt.Sprint("s", rng.IntN(10))},
-			Retention: &metadata.Retention{Bytes: int64(rng.IntN(3))}, Consistency: metadata.Consistency(rng.IntN(3)),
+			Stream:         metadata.TopicRef{Tenant: tenant, Namespace: ns, Name: fmt.Sprint("s", rng.IntN(10))},
+			RetentionBytes: new(int64(rng.IntN(3))), Consistency: metadata.Consistency(rng.IntN(3)),
 		}
 	case 15:
 		return metadata.CreateStreams{Streams: []metadata.NewStream{stream(10_000 + 2*i), stream(10_001 + 2*i)}}

@@ -19,15 +19,6 @@ const maxRequestIDLength = 64
 func (c *Controller) forward(ctx context.Context, cmd metadata.Command) (res metadata.Result, err error) {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
-	// A leader of an earlier release cannot decode a new command, so it could not explain the rejection.
-	if checkVersion(c.Image(), cmd) != nil {
-		if err := c.Sync(ctx); err != nil {
-			return res, err
-		}
-		if res.Err = checkVersion(c.Image(), cmd); res.Err != nil {
-			return res, nil
-		}
-	}
 	req := request{id: rand.Text()}
 	uncertain := false // an attempt may have been committed
 	var last error

@@ -63,9 +63,8 @@ func applyRegisterNode(b *metadata.Builder, c metadata.RegisterNode) metadata.Re
 	e := newPartitionEditor(b)
 	e.editAll(func(t *metadata.Topic, p *metadata.Partition) {
 		// Even after a clean shutdown, the directory may be an older copy. Its new records must not extend an epoch
-		// that clients know with other records. Legacy entries replay with their original rule.
-		legacyClean := m.MetadataVersion() == metadata.MetadataLegacy && c.Clean && loss == lostNothing
-		if p.HasCopy(n.Broker) && !legacyClean {
+		// that clients know with other records.
+		if p.HasCopy(n.Broker) {
 			e.restartReplica(t, p, old, loss)
 		}
 		e.replaceDownLeader(t, p)

@@ -3,7 +3,6 @@ package controller
 import (
 	"bytes"
 	"errors"
-	"os"
 	"testing"
 
 	"github.com/felixlog/felix/metadata"
@@ -26,10 +25,6 @@ func TestCorruptSnapshotIsRejected(t *testing.T) {
 			t.Errorf("snapshot truncated to %d bytes was accepted", i)
 		}
 	}
-	newer := append([]byte(snapshotMagic), snapshotFormat+1)
-	if _, err := DecodeSnapshot(appendChecksum(newer), nil); err == nil {
-		t.Error("a snapshot of a newer version is accepted")
-	}
 }
 
 // FuzzSnapshot adds a valid checksum to its input and checks that any snapshot that decodes survives a round trip.
@@ -40,11 +35,6 @@ func FuzzSnapshot(f *testing.F) {
 		b := EncodeSnapshot(s.image)
 		f.Add(b[:len(b)-4])
 	}
-	old, err := os.ReadFile("testdata/snapshot-v4.bin")
-	if err != nil {
-		f.Fatal(err)
-	}
-	f.Add(old[:len(old)-4])
 	f.Fuzz(func(t *testing.T, body []byte) {
 		m, err := DecodeSnapshot(appendChecksum(bytes.Clone(body)), nil)
 		if err != nil {

@@ -28,7 +28,7 @@ var errNotAttempted = errcode.New(errcode.OperationNotAttempted,
 // createStream creates one stream. Like the control API, it checks values, then existence, then state.
 func (s *state) createStream(b *metadata.Builder, n *metadata.NewStream) metadata.ItemResult {
 	m := b.Current()
-	if err := cmp.Or(checkNewStream(n), checkInMemory(m, n.Durable, n.ReplicationFactor, n.Consistency)); err != nil {
+	if err := cmp.Or(checkNewStream(n), checkInMemory(n.Durable, n.ReplicationFactor, n.Consistency)); err != nil {
 		return metadata.ItemResult{Err: err}
 	}
 	if m.Namespace(n.Tenant, n.Namespace) == nil {
@@ -71,11 +71,7 @@ func (s *state) placeStream(m *metadata.Image, n *metadata.NewStream) ([]metadat
 	if err := checkPartitionLimits(m, 0, int(n.Shards)); err != nil {
 		return nil, err
 	}
-	brokers, factor := candidates(m, n.ID, nil), int(n.ReplicationFactor)
-	if !n.Durable && factor <= len(brokers) {
-		factor = 1 // only in a legacy entry; see checkInMemory
-	}
-	return s.place(m, brokers, int(n.Shards), factor)
+	return s.place(m, candidates(m, n.ID, nil), int(n.Shards), int(n.ReplicationFactor))
 }
 
 // streamConsistency defaults a native stream's consistency to Leader. The result is stored as an override, so unlike
@@ -107,26 +103,23 @@ func checkNewStream(n *metadata.NewStream) error {
 		n.Consistency > metadata.ConsistencyQuorum:
 		return errcode.Newf(errcode.Internal, "stream %.64q has an invalid kind, delivery, routing or consistency",
 			n.Name)
+	case n.Retention.Ms < 0 || n.Retention.Bytes < 0:
+		return errNegativeRetention
 	}
-	return checkRetention(n.Retention)
+	return nil
 }
 
 // checkInMemory rejects the guarantees that an in-memory stream or cache cannot give, because it has one copy.
-func checkInMemory(m *metadata.Image, durable bool, factor int16, level metadata.Consistency) error {
+func checkInMemory(durable bool, factor int16, level metadata.Consistency) error {
 	replicated := factor > 1 || level == metadata.ConsistencyQuorum
-	if durable || !replicated || m.MetadataVersion() == metadata.MetadataLegacy {
+	if durable || !replicated {
 		return nil
 	}
 	return errcode.New(errcode.InvalidRequest, "in-memory streams and caches are not replicated: "+
 		"create it with durable set to true, or use one replica and Leader consistency")
 }
 
-func checkRetention(r metadata.Retention) error {
-	if r.Ms < 0 || r.Bytes < 0 {
-		return errcode.Newf(errcode.InvalidRequest, "retention limits must be positive")
-	}
-	return nil
-}
+var errNegativeRetention = errcode.New(errcode.InvalidRequest, "retention limits must be positive")
 
 // matchesRequest reports whether the existing stream t has the settings in n. Routing is compared only if n specifies
 // it.
@@ -150,7 +143,7 @@ func updateStream(b *metadata.Builder, c *metadata.UpdateStream) metadata.ItemRe
 	if c.Consistency > metadata.ConsistencyQuorum || c.Delivery != nil && *c.Delivery > metadata.AtMostOnce {
 		return metadata.ItemResult{Err: errcode.Newf(errcode.Internal, "invalid consistency or delivery")}
 	}
-	if err := checkInMemory(b.Current(), t.Durable, 1, c.Consistency); err != nil {
+	if err := checkInMemory(t.Durable, 1, c.Consistency); err != nil {
 		return metadata.ItemResult{Err: err}
 	}
 	next := *t
@@ -158,10 +151,8 @@ func updateStream(b *metadata.Builder, c *metadata.UpdateStream) metadata.ItemRe
 	if next.Overrides == nil {
 		next.Overrides = map[string]string{}
 	}
-	if c.Retention != nil {
-		if err := checkRetention(*c.Retention); err != nil {
-			return metadata.ItemResult{Err: err}
-		}
+	if c.RetentionMs != nil && *c.RetentionMs < 0 || c.RetentionBytes != nil && *c.RetentionBytes < 0 {
+		return metadata.ItemResult{Err: errNegativeRetention}
 	}
 	c.ApplyRetention(next.Overrides)
 	if c.Consistency != metadata.ConsistencyDefault {

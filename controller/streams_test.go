@@ -250,7 +250,7 @@ func TestUpdateStream(t *testing.T) {
 		},
 		{
 			"negative",
-			metadata.UpdateStream{Stream: ref, Retention: &metadata.Retention{Ms: -1}, Delivery: &once},
+			metadata.UpdateStream{Stream: ref, RetentionMs: new(int64(-1)), Delivery: &once},
 			errcode.InvalidRequest, "", "5000/10 leader AtLeastOnce",
 		},
 		{
@@ -267,13 +267,13 @@ func TestUpdateStream(t *testing.T) {
 			"5000/10 quorum AtMostOnce",
 		},
 		{
-			"replaces_both_limits",
-			metadata.UpdateStream{Stream: ref, Retention: &metadata.Retention{Ms: 6000}},
-			errcode.OK, "", "6000/0 quorum AtMostOnce",
+			"one_limit",
+			metadata.UpdateStream{Stream: ref, RetentionMs: new(int64(6000))},
+			errcode.OK, "", "6000/10 quorum AtMostOnce",
 		},
 		{
 			"defaults",
-			metadata.UpdateStream{Stream: ref, Retention: &metadata.Retention{}},
+			metadata.UpdateStream{Stream: ref, RetentionMs: new(int64), RetentionBytes: new(int64)},
 			errcode.OK, "",
 			"0/0 quorum AtMostOnce",
 		},

@@ -65,7 +65,7 @@ func checkNewName(m *metadata.Image, n *metadata.NewTopic) error {
 		return err
 	}
 	err := metadata.ValidateStreamName(n.Namespace, n.Name)
-	if n.CreatedByKafka && m.MetadataVersion() >= metadata.MetadataV1 {
+	if n.CreatedByKafka {
 		// The front end has checked the full length. Only it knows which namespace needs no prefix.
 		err = metadata.ValidateTopicName(n.Name)
 	}
@@ -125,11 +125,6 @@ func putTopic(b *metadata.Builder, t *metadata.Topic) (*metadata.Topic, error) {
 	level, err := kafkaconfig.ParseConsistency(t.Overrides[metadata.ConfigConsistency])
 	if err != nil {
 		return nil, errcode.Newf(errcode.InvalidConfig, "%w", err)
-	}
-	if b.Current().MetadataVersion() < metadata.MetadataV1 &&
-		(t.Overrides["remote.log.copy.disable"] == "true" || t.Overrides["remote.log.delete.on.disable"] == "true") {
-		// The previous release rejected these, and its log must replay with the same results.
-		return nil, errcode.New(errcode.InvalidConfig, "this cluster has no tiered storage")
 	}
 	var existing map[string]string
 	if old := b.Current().TopicByID(t.ID); old != nil {
@@ -253,8 +248,7 @@ func setTopicConfig(b *metadata.Builder, c *metadata.TopicConfigChange) (*metada
 	overrides := map[string]string{}
 	if !c.Replace {
 		maps.Copy(overrides, t.Overrides)
-	} else if level, set := t.Overrides[metadata.ConfigConsistency]; set &&
-		b.Current().MetadataVersion() >= metadata.MetadataV1 {
+	} else if level, set := t.Overrides[metadata.ConfigConsistency]; set {
 		// Kafka tools do not know this config, so omitting it must not weaken the stream's guarantees.
 		overrides[metadata.ConfigConsistency] = level
 	}

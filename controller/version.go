@@ -1,12 +1,8 @@
 package controller
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"time"
-
-	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/rpc"
@@ -19,14 +15,12 @@ const versionTimeout = 3 * time.Second
 // requiredVersion returns the metadata version that must be finalized before cmd is accepted.
 func requiredVersion(cmd metadata.Command) metadata.MetadataVersion {
 	switch c := cmd.(type) {
-	case metadata.SetTopicDefaults:
-		return metadata.MetadataV1
 	case metadata.Guarded:
 		return requiredVersion(c.Command)
 	case metadata.Versioned:
 		return c.RequiredVersion()
 	}
-	return metadata.MetadataLegacy
+	return metadata.MetadataNone
 }
 
 // checkVersion returns an error if cmd requires a later metadata version than that of m.
@@ -67,19 +61,4 @@ func (c *Controller) CheckMembers(ctx context.Context, v metadata.MetadataVersio
 		}
 	}
 	return err
-}
-
-// migrate raises a cluster at the legacy metadata version to MetadataV1, and otherwise does nothing. A legacy cluster
-// has one node, so no other member needs the old format.
-func (c *Controller) migrate(ctx context.Context) error {
-	if c.Image().MetadataVersion() != metadata.MetadataLegacy {
-		return nil
-	}
-	res, err := c.Propose(ctx, metadata.FinalizeMetadataVersion{Version: metadata.MetadataV1})
-	if err := cmp.Or(err, res.Err); err != nil {
-		return fmt.Errorf("migrate metadata: %w", err)
-	}
-	c.logger.Info("metadata migrated; earlier releases can no longer open this data directory",
-		zap.Uint32("metadata_version", uint32(metadata.MetadataV1)))
-	return nil
 }

@@ -13,11 +13,11 @@ func TestMetadataVersionGatesCommands(t *testing.T) {
 		cmd  metadata.Command
 		want errcode.Kind
 	}{
-		{metadata.SetTopicDefaults{}, errcode.PolicyViolation},
+		{metadata.ThrottleMoves{}, errcode.PolicyViolation},
 		{metadata.FinalizeMetadataVersion{Version: metadata.MetadataLatest + 1}, errcode.InvalidRequest},
-		{metadata.FinalizeMetadataVersion{Version: metadata.MetadataV1}, errcode.OK},
-		{metadata.FinalizeMetadataVersion{Version: metadata.MetadataLegacy}, errcode.InvalidRequest},
-		{metadata.SetTopicDefaults{}, errcode.OK},
+		{metadata.FinalizeMetadataVersion{Version: metadata.MetadataV2}, errcode.OK},
+		{metadata.FinalizeMetadataVersion{Version: metadata.MetadataV1}, errcode.InvalidRequest},
+		{metadata.ThrottleMoves{}, errcode.OK},
 	} {
 		if err := s.applyNext(step.cmd).Err; errcode.Of(err) != step.want {
 			t.Errorf("%#v: got %v, want %v", step.cmd, err, step.want)

@@ -2,6 +2,7 @@ package log
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"os"
 	"path"
@@ -18,7 +19,7 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// writeGoldenData writes the data directory stored in testdata/v2b, which has every kind of file.
+// writeGoldenData writes the data directory stored in testdata/v2, which has every kind of file.
 func writeGoldenData(t testing.TB, fs vfs.FS) {
 	t.Helper()
 	e := newEnv(t, fs, withConfig(func(c *Config) { c.SegmentBytes, c.Compact, c.IndexIntervalBytes = 700, true, 200 }))
@@ -64,18 +65,10 @@ func goldenFiles(t testing.TB, fs vfs.FS, dir string) map[string][]byte {
 	return out
 }
 
-// TestFormats opens the files of every released format, and checks that the current code writes the same bytes as in
-// the latest. Never regenerate them: a format change needs a new version, as described in FORMAT.md.
+// TestFormats opens the files that commit c0167e0 writes, and checks that the current code writes the same bytes.
+// Never regenerate them: a format change needs a new version, as described in FORMAT.md.
 func TestFormats(t *testing.T) {
-	t.Run("v1", func(t *testing.T) { testFormat(t, "testdata/v1", false) })
-	t.Run("v2", func(t *testing.T) { testFormat(t, "testdata/v2", false) })
-	// The same format, without the obsolete promise record.
-	t.Run("v2b", func(t *testing.T) { testFormat(t, "testdata/v2b", true) })
-}
-
-// testFormat opens the data directory in goldenDir and checks its contents. If latest is set, the current code must
-// also write identical files.
-func testFormat(t *testing.T, goldenDir string, latest bool) {
+	const goldenDir = "testdata/v2"
 	disk := vfstest.NewMem()
 	writeGoldenData(t, disk)
 	now := goldenFiles(t, disk, testData)
@@ -95,7 +88,7 @@ func testFormat(t *testing.T, goldenDir string, latest bool) {
 			return err
 		}
 		found++
-		if latest && !bytes.Equal(now[name], b) {
+		if !bytes.Equal(now[name], b) {
 			t.Errorf("%s is written differently now: %d bytes, were %d", name, len(now[name]), len(b))
 		}
 		if err := kept.MkdirAll(path.Dir(name), 0o755); err != nil {
@@ -117,11 +110,6 @@ func testFormat(t *testing.T, goldenDir string, latest bool) {
 	entry := e.journal.Get(testShard)
 	if entry.Start != 1 || entry.Commit != 6 || entry.Mark != 18 {
 		t.Errorf("%+v", entry)
-	}
-	for name, b := range goldenFiles(t, kept, testData+"/journal") {
-		if b[9] != 2 {
-			t.Errorf("%s still has version %d after Open", name, b[9])
-		}
 	}
 	l := e.open()
 	if r, err := recoverLog(l.recoveryInput()); err != nil || r.producersRebuilt || r.producers.len() != 1 {
@@ -175,6 +163,39 @@ func TestNewerFormatVersions(t *testing.T) {
 			if _, err := journal.Open(corrupted, testData+"/journal", journal.Options{}); err == nil ||
 				!strings.Contains(err.Error(), "version") {
 				t.Errorf("%s: %v", name, err)
+			}
+		}
+	}
+}
+
+func TestOlderFormatsAreRejectedUnchanged(t *testing.T) {
+	disk := vfstest.NewMem()
+	writeGoldenData(t, disk)
+	for _, suffix := range []string{producersSuffix, ".journal"} {
+		old := copyDisk(t, disk)
+		for name, b := range goldenFiles(t, old, testData) {
+			if path.Ext(name) == suffix {
+				b[9]--
+				if suffix == producersSuffix {
+					binary.BigEndian.PutUint32(b[24:], snapshotCRC(b))
+				}
+				overwriteFile(t, old, name, b)
+			}
+		}
+		var err error
+		before := goldenFiles(t, old, testData)
+		if suffix == producersSuffix {
+			_, err = newEnv(t, old).tryOpen()
+		} else {
+			_, err = journal.Open(old, testData+"/journal", journal.Options{})
+		}
+		if err == nil || !strings.Contains(err.Error(), "docs/guides/upgrade.md") {
+			t.Errorf("%s: got %v, want an error that names the remedy", suffix, err)
+		}
+		after := goldenFiles(t, old, testData)
+		for name, b := range before {
+			if !bytes.Equal(after[name], b) {
+				t.Errorf("%s: %s has changed", suffix, name)
 			}
 		}
 	}

@@ -142,7 +142,7 @@ func (in *inspection) inspectShard(i int) error {
 		return fmt.Errorf("%s: %w", s.dir, err)
 	default:
 		x.reportRecoverable(got)
-		if input.entry.MarkKnown && in.view.ExactStarts && got.start > input.entry.Start { // see Log.checkStart
+		if input.entry.MarkKnown && in.view.Clean && got.start > input.entry.Start { // see Log.checkStart
 			r.Verdict = Damaged
 			r.Findings = append(r.Findings,
 				Finding{Verdict: Damaged, File: s.dir, Reason: missingHeadReason(input.entry.Start, got.start)})

@@ -23,8 +23,8 @@ func missingHeadReason(recorded, found ids.Offset) string {
 	return fmt.Sprintf("the segments for offsets %d to %d are missing", recorded, found-1)
 }
 
-// checkStart handles a first segment that begins after the log start offset in the journal. On a full disk, and
-// in earlier releases, retention deletes segments before the journal is synced, so this can be normal after a crash.
+// checkStart handles a first segment that begins after the log start offset in the journal. On a full disk,
+// retention deletes segments before the journal is synced, so this can be normal after a crash.
 // After a clean shutdown it means that files were lost. The remaining records are served in both cases.
 func (l *Log) checkStart(found ids.Offset, replicated bool) {
 	e := l.shared.Journal.Get(l.shard)

@@ -1,6 +1,8 @@
 package log
 
 import (
+	"errors"
+	"fmt"
 	"os"
 
 	"github.com/felixlog/felix/internal/ids"
@@ -49,11 +51,15 @@ func (r *recovery) loadSnapshot(off ids.Offset) (loaded bool, err error) {
 		return false, err // the snapshot may be the only record of some producers
 	}
 	t := newProducerTable(r.recoveryInput.producers, r.batches)
-	if stored, err := t.loadSnapshot(b); err == nil && stored == off {
-		r.recoveredState.producers = t
-		return true, nil
+	stored, err := t.loadSnapshot(b)
+	if errors.Is(err, errOldSnapshot) {
+		return false, fmt.Errorf("%s: %w", r.path(off, producersSuffix), err) // a rebuild could forget producers
 	}
-	return false, nil
+	if err != nil || stored != off {
+		return false, nil
+	}
+	r.recoveredState.producers = t
+	return true, nil
 }
 
 // replayProducers applies a sealed segment's batches at or after from to the producer state. It is needed only if a

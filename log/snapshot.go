@@ -14,13 +14,16 @@ const (
 	snapshotVersion      = 2
 	snapshotHeaderBytes  = 32
 	snapshotProducer     = 36
-	snapshotProducerV1   = 28
 	snapshotBatch        = 24
 	maxSnapshotBytes     = 1 << 30
 	maxSnapshotProducers = 1 << 24
 )
 
-var errSnapshot = errors.New("producer snapshot is damaged")
+var (
+	errSnapshot    = errors.New("producer snapshot is damaged")
+	errOldSnapshot = errors.New("unsupported producer snapshot format: " +
+		"convert the data as described under Older data in docs/guides/upgrade.md")
+)
 
 // appendSnapshot appends an encoded snapshot of t to dst. off is the log end offset that the state corresponds to.
 func (t *producerTable) appendSnapshot(dst []byte, off ids.Offset) []byte {
@@ -66,9 +69,8 @@ func (t *producerTable) loadSnapshot(b []byte) (ids.Offset, error) {
 		binary.BigEndian.Uint16(b[10:]) != 0 || snapshotCRC(b) != binary.BigEndian.Uint32(b[24:]) {
 		return 0, errSnapshot
 	}
-	size := snapshotProducer
-	if version := binary.BigEndian.Uint16(b[8:]); version == 1 {
-		size = snapshotProducerV1
+	if version := binary.BigEndian.Uint16(b[8:]); version < snapshotVersion {
+		return 0, errOldSnapshot
 	} else if version != snapshotVersion {
 		return 0, errSnapshot
 	}
@@ -76,11 +78,11 @@ func (t *producerTable) loadSnapshot(b []byte) (ids.Offset, error) {
 	count := int(binary.BigEndian.Uint32(b[20:]))
 	t.generationStarts = binary.BigEndian.Uint32(b[28:])
 	b = b[snapshotHeaderBytes:]
-	if off < 0 || count > maxSnapshotProducers || count > len(b)/size {
+	if off < 0 || count > maxSnapshotProducers || count > len(b)/snapshotProducer {
 		return 0, errSnapshot
 	}
 	for range count {
-		n, err := t.loadProducer(b, size)
+		n, err := t.loadProducer(b)
 		if err != nil {
 			return 0, err
 		}
@@ -93,13 +95,13 @@ func (t *producerTable) loadSnapshot(b []byte) (ids.Offset, error) {
 	return off, nil
 }
 
-// loadProducer decodes one producer whose fixed fields occupy size bytes, and returns its total length.
-func (t *producerTable) loadProducer(b []byte, size int) (int, error) {
-	if len(b) < size {
+// loadProducer decodes one producer and returns its length.
+func (t *producerTable) loadProducer(b []byte) (int, error) {
+	if len(b) < snapshotProducer {
 		return 0, errSnapshot
 	}
 	sent := int(binary.BigEndian.Uint16(b[18:]))
-	n := size + sent*snapshotBatch
+	n := snapshotProducer + sent*snapshotBatch
 	id := int64(binary.BigEndian.Uint64(b))
 	if len(b) < n || id < 0 || t.byID[id] != nil {
 		return 0, errSnapshot
@@ -107,11 +109,9 @@ func (t *producerTable) loadProducer(b []byte, size int) (int, error) {
 	p := t.insert(id, int16(binary.BigEndian.Uint16(b[16:])))
 	p.lastWrite = int64(binary.BigEndian.Uint64(b[8:]))
 	p.lastSeq = int32(binary.BigEndian.Uint32(b[20:]))
-	if size == snapshotProducer {
-		p.coordinatorEpoch = int32(binary.BigEndian.Uint32(b[24:]))
-		p.txnStart = ids.Offset(binary.BigEndian.Uint64(b[28:]))
-	}
-	for at := size; at < n; at += snapshotBatch {
+	p.coordinatorEpoch = int32(binary.BigEndian.Uint32(b[24:]))
+	p.txnStart = ids.Offset(binary.BigEndian.Uint64(b[28:]))
+	for at := snapshotProducer; at < n; at += snapshotBatch {
 		p.addBatch(batchMetadata{
 			first: int32(binary.BigEndian.Uint32(b[at:])), last: int32(binary.BigEndian.Uint32(b[at+4:])),
 			base: ids.Offset(binary.BigEndian.Uint64(b[at+8:])), timestamp: int64(binary.BigEndian.Uint64(b[at+16:])),

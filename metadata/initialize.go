@@ -19,5 +19,5 @@ func (c InitializeTenant) RequiredVersion() MetadataVersion {
 	if len(c.Issuers) > 0 {
 		return MetadataV2
 	}
-	return MetadataLegacy
+	return MetadataNone
 }

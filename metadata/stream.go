@@ -163,7 +163,6 @@ type CreateStreams struct {
 // ConflictError, because offsets into an in-memory stream would not be valid in a disk log.
 type UpdateStream struct {
 	Stream      TopicRef
-	Retention   *Retention // replaces both limits; only earlier releases set it
 	Consistency Consistency
 	Delivery    *Delivery
 	Durable     *bool
@@ -175,9 +174,6 @@ type UpdateStream struct {
 
 // ApplyRetention writes the limits that c names to overrides.
 func (c *UpdateStream) ApplyRetention(overrides map[string]string) {
-	if c.Retention != nil {
-		c.Retention.Apply(overrides)
-	}
 	if c.RetentionMs != nil {
 		setIntOverride(overrides, configRetentionMs, *c.RetentionMs)
 	}

@@ -6,10 +6,10 @@ type MetadataVersion uint32
 
 // Metadata versions. See controller/FORMAT.md before adding one.
 const (
-	MetadataLegacy MetadataVersion = 0 // in effect only while a log that predates MetadataV1 is replayed
-	MetadataV1     MetadataVersion = 1 // Protocol Buffers; cluster-wide topic defaults
-	MetadataV2     MetadataVersion = 2 // users, identity providers, quotas, listeners, drains and fleet features
-	MetadataV3     MetadataVersion = 3 // the dense_offsets feature, replica repair, node settings, cache version bases
+	MetadataNone MetadataVersion = 0 // an empty image
+	MetadataV1   MetadataVersion = 1 // topics, streams, caches, tenants and their rules
+	MetadataV2   MetadataVersion = 2 // users, identity providers, quotas, listeners, drains and fleet features
+	MetadataV3   MetadataVersion = 3 // the dense_offsets feature, replica repair, node settings, cache version bases
 
 	MetadataLatest = MetadataV3
 )
@@ -20,10 +20,10 @@ func (m *Image) MetadataVersion() MetadataVersion { return m.metadataVersion }
 // SetMetadataVersion sets the finalized metadata version.
 func (b *Builder) SetMetadataVersion(v MetadataVersion) { b.m.metadataVersion = v }
 
-// Supports reports whether the node can run at version v. A registration that predates metadata versions has no limit:
-// that node is checked when it registers again.
+// Supports reports whether the node can run at version v. A node that has registered no limit is checked when it
+// registers again.
 func (n Node) Supports(v MetadataVersion) bool {
-	return n.MaxMetadataVersion == MetadataLegacy || v <= n.MaxMetadataVersion
+	return n.MaxMetadataVersion == MetadataNone || v <= n.MaxMetadataVersion
 }
 
 // FinalizeMetadataVersion raises the metadata version. It fails unless every registered node supports Version.

@@ -80,7 +80,7 @@ func (d *dataDir) openJournal(logger *zap.Logger) error {
 		return fmt.Errorf("open journal: %w", err)
 	}
 	d.clean = d.journal.ConsumeCleanShutdown()
-	d.recovered = d.clean && d.journal.ExactStarts()
+	d.recovered = d.clean
 	if d.clean { // the marker is consumed, and the wait for the controllers may be interrupted
 		d.member.RecordIncarnation(d.member.Incarnation, d.clean)
 	}

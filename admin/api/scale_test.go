@@ -73,7 +73,7 @@ func TestRequestCostIsIndependentOfResourceCount(t *testing.T) {
 			for range 3 {
 				r.propose(metadata.UpdateStream{
 					Stream:    metadata.TopicRef{Tenant: acme, Namespace: "ns", Name: "s00001"},
-					Retention: &metadata.Retention{Ms: int64(1 + r.c.Image().Version())},
+					RetentionMs: new(int64(1 + r.c.Image().Version())),
 				})
 				req, w := newRequest("GET", c[0], c[1], ""), httptest.NewRecorder()
 				var before, after runtime.MemStats

@@ -120,7 +120,6 @@ func (s *state) apply(r record) {
 		sl.PurgedEnd = max(sl.PurgedEnd, r.offset)
 	case kindMarker:
 		s.shard(r.shard).Marker = r.marker
-	case kindPromise:
 	case kindDrop:
 		sl, e := s.shard(r.shard), emptyEntry(true)
 		e.Dropped = true

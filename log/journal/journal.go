@@ -45,8 +45,7 @@ type Journal struct {
 	logger *zap.Logger
 	fresh  bool
 
-	exactStarts bool
-	clean       bool // the last shutdown was clean and the flag has not been consumed
+	clean bool // the last shutdown was clean and the flag has not been consumed
 
 	mu                 sync.Mutex
 	idle               sync.Cond     // signaled when writing becomes false
@@ -88,7 +87,6 @@ func Open(fsys vfs.FS, dir string, opts Options) (*Journal, error) {
 	}
 	j := &Journal{
 		fs: fsys, dir: dir, opts: opts, logger: opts.Logger.Named("journal"), st: l.state, seq: l.seq, fresh: !l.found,
-		exactStarts: l.exactStarts(),
 	}
 	j.idle.L = &j.mu
 	j.clean = l.state.clean
@@ -117,9 +115,9 @@ func Open(fsys vfs.FS, dir string, opts Options) (*Journal, error) {
 			return nil, errors.Join(err, j.file.Close())
 		}
 	}
-	if l.outdated || !j.clean && j.size > headerBytes {
+	if !j.clean && j.size > headerBytes {
 		// The previous process may have exited after a failed sync, leaving pages that are marked clean but are not
-		// on disk. Appending after them would leave a hole, so start a new file. This also upgrades the format.
+		// on disk. Appending after them would leave a hole, so start a new file.
 		if err := j.checkpoint(); err != nil {
 			return nil, errors.Join(err, j.file.Close())
 		}
@@ -154,10 +152,6 @@ func (j *Journal) create() error {
 
 // Fresh reports whether Open created the journal.
 func (j *Journal) Fresh() bool { return j.fresh }
-
-// ExactStarts reports whether the log start offsets were up to date when the journal was opened. They can lag behind
-// retention after a crash. In a version 1 journal they can keep lagging after later clean shutdowns.
-func (j *Journal) ExactStarts() bool { return j.exactStarts }
 
 // Get returns a shard's entry, including buffered updates.
 func (j *Journal) Get(shard ids.ShardID) Entry {

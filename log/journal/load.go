@@ -33,12 +33,9 @@ type loadResult struct {
 	seq        uint64 // number of the newest file
 	validBytes int64  // length of its valid records
 	fileBytes  int64  // its total size, including any torn tail
-	outdated   bool   // it has an older format version
 	old        []string
 	temps      []string
 }
-
-func (l *loadResult) exactStarts() bool { return l.state.clean && !l.outdated }
 
 // View is a read-only snapshot of a journal, for offline tools.
 type View struct {
@@ -49,8 +46,6 @@ type View struct {
 	TornBytes int64
 	// Clean reports whether the last shutdown was clean.
 	Clean bool
-	// ExactStarts is the value that Journal.ExactStarts would return.
-	ExactStarts bool
 	// End is the position after the last valid record.
 	End Position
 }
@@ -64,7 +59,7 @@ func Load(fsys vfs.FS, dir string) (*View, error) {
 	}
 	return &View{
 		st: l.state, Found: l.found, TornBytes: l.fileBytes - l.validBytes, Clean: l.state.clean,
-		End: Position{File: l.seq, Bytes: l.validBytes}, ExactStarts: l.exactStarts(),
+		End: Position{File: l.seq, Bytes: l.validBytes},
 	}, err
 }
 
@@ -112,7 +107,6 @@ func load(fsys vfs.FS, dir string) (*loadResult, error) {
 	l.fileBytes = int64(len(b))
 	l.state = newState(true)
 	l.validBytes, err = replay(name, b, l.seq, l.state)
-	l.outdated = err == nil && headerVersion(b) < formatVersion
 	return l, err
 }
 
@@ -155,7 +149,7 @@ func replay(name string, b []byte, seq uint64, st *state) (int64, error) {
 		if err == nil && r.synced > pos {
 			err = errCorrupt // the synced length cannot exceed the record's position
 		}
-		if errors.Is(err, errUnknown) {
+		if errors.Is(err, ErrVersion) {
 			return 0, &CorruptionError{File: name, Position: pos, Reason: err}
 		}
 		if err != nil {

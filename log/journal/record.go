@@ -15,7 +15,7 @@ const (
 	formatVersion     = 2
 	headerBytes       = 40
 	recordHeaderBytes = 16
-	// maxPayload limits a record's payload. The largest payload, that of kindPromise, is 280 bytes.
+	// maxPayload limits a record's payload. It leaves room for the kinds of later releases.
 	maxPayload = 512
 )
 
@@ -25,8 +25,7 @@ const (
 	kindMark         kind = 1
 	kindStart        kind = 2
 	kindCommit       kind = 3
-	kindPromise      kind = 4 // obsolete: accepted in old files and ignored
-	kindForget       kind = 5
+	kindForget       kind = 5  // 4 is reserved
 	kindClean        kind = 6  // clean shutdown; applies only if nothing but sync markers follows
 	kindOpened       kind = 7  // clears the clean shutdown flag
 	kindSynced       kind = 8  // sync marker; has no payload
@@ -55,7 +54,6 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 var (
 	errShort   = errors.New("record is truncated")
 	errCorrupt = errors.New("record checksum mismatch")
-	errUnknown = errors.New("unknown record kind")
 )
 
 // appendRecord appends r to dst.
@@ -85,7 +83,7 @@ func appendRecord(dst []byte, r record) []byte {
 		dst = appendShard(dst, r.shard)
 	case kindForget:
 		dst = append(dst, r.shard.Topic[:]...)
-	case kindClean, kindOpened, kindSynced, kindUnknownMarks, kindPromise:
+	case kindClean, kindOpened, kindSynced, kindUnknownMarks:
 	}
 	b := dst[at:]
 	binary.BigEndian.PutUint16(b[4:], uint16(len(b)-recordHeaderBytes))
@@ -118,7 +116,7 @@ func parseRecord(b []byte) (r record, n int, err error) {
 	}
 	r.kind, r.shard.Kind = kind(b[6]), ids.LogKind(b[7])
 	if !r.shard.Kind.Valid() {
-		return r, 0, errUnknown
+		return r, 0, fmt.Errorf("log kind %d: %w", r.shard.Kind, ErrVersion)
 	}
 	r.synced = int64(binary.BigEndian.Uint64(b[8:]))
 	if err := r.parsePayload(b[recordHeaderBytes:n]); err != nil {
@@ -127,9 +125,9 @@ func parseRecord(b []byte) (r record, n int, err error) {
 	return r, n, nil
 }
 
-// payloadBytes is the payload size for each record kind. For kindPromise it excludes the variable-length node ID.
+// payloadBytes is the payload size for each record kind.
 var payloadBytes = map[kind]int{
-	kindMark: 48, kindStart: 28, kindCommit: 28, kindPromise: 25, kindForget: 16,
+	kindMark: 48, kindStart: 28, kindCommit: 28, kindForget: 16,
 	kindClean: 0, kindOpened: 0, kindSynced: 0, kindUnknownMarks: 0, kindSyncFailed: 20,
 	kindStartEpoch: 32, kindPurged: 28, kindDrop: 20, kindMarker: 36,
 }
@@ -137,10 +135,7 @@ var payloadBytes = map[kind]int{
 func (r *record) parsePayload(p []byte) error {
 	want, known := payloadBytes[r.kind]
 	if !known {
-		return fmt.Errorf("%w: %d", errUnknown, r.kind)
-	}
-	if r.kind == kindPromise && len(p) >= want {
-		want += int(p[24])
+		return fmt.Errorf("record kind %d: %w", r.kind, ErrVersion)
 	}
 	if len(p) != want || r.synced < 0 {
 		return errCorrupt
@@ -170,7 +165,7 @@ func (r *record) parsePayload(p []byte) error {
 		}
 	case kindStart, kindCommit, kindPurged:
 		r.offset = ids.Offset(binary.BigEndian.Uint64(p[20:]))
-	case kindForget, kindClean, kindOpened, kindSynced, kindUnknownMarks, kindSyncFailed, kindDrop, kindPromise:
+	case kindForget, kindClean, kindOpened, kindSynced, kindUnknownMarks, kindSyncFailed, kindDrop:
 	}
 	return nil
 }
@@ -195,25 +190,23 @@ func appendHeader(dst []byte, h fileHeader) []byte {
 // Errors of a file header.
 var (
 	errHeader = errors.New("file header is damaged")
-	// ErrVersion reports a journal that a newer release may have written.
-	ErrVersion = errors.New("format version is unknown")
+	// ErrVersion reports a journal in the format of another release, which must not be treated as damage.
+	ErrVersion = errors.New("unsupported format: run the release that wrote it (see docs/guides/upgrade.md)")
 )
-
-func headerVersion(b []byte) uint16 { return binary.BigEndian.Uint16(b[8:]) }
 
 func parseHeader(b []byte) (h fileHeader, err error) {
 	if len(b) < headerBytes || string(b[:8]) != magic {
 		return h, errHeader
 	}
 	// Check the version before the checksum, because a newer version may have a different header layout.
-	if v := headerVersion(b); v < 1 || v > formatVersion {
-		return h, fmt.Errorf("%w: %d", ErrVersion, v)
+	if v := binary.BigEndian.Uint16(b[8:]); v != formatVersion {
+		return h, fmt.Errorf("version %d: %w", v, ErrVersion)
 	}
 	if crc32.Checksum(b[:headerBytes-4], castagnoli) != binary.BigEndian.Uint32(b[headerBytes-4:]) {
 		return h, errHeader
 	}
 	if flags := binary.BigEndian.Uint16(b[10:]); flags != 0 {
-		return h, fmt.Errorf("%w: flags %#x", ErrVersion, flags)
+		return h, fmt.Errorf("flags %#x: %w", flags, ErrVersion)
 	}
 	h.seq = binary.BigEndian.Uint64(b[12:])
 	h.checkpoint = int64(binary.BigEndian.Uint64(b[20:]))

@@ -78,8 +78,8 @@ func TestParseRejectsMalformedRecords(t *testing.T) {
 		mutate func(b []byte) []byte
 		want   error
 	}{
-		{"unknown_kind", func(b []byte) []byte { b[6] = 99; return b }, errUnknown},
-		{"unknown_log_kind", func(b []byte) []byte { b[7] = 99; return b }, errUnknown},
+		{"unknown_kind", func(b []byte) []byte { b[6] = 99; return b }, ErrVersion},
+		{"unknown_log_kind", func(b []byte) []byte { b[7] = 99; return b }, ErrVersion},
 		{
 			"too_long", func(b []byte) []byte { b[4], b[5] = 0xff, 0xff; return append(b, make([]byte, 1<<16)...) },
 			errCorrupt,
@@ -97,13 +97,6 @@ func TestParseRejectsMalformedRecords(t *testing.T) {
 				t.Errorf("%s of kind %d: %v, want %v", tc.name, r.kind, err, tc.want)
 			}
 		}
-	}
-	long := appendRecord(nil, record{kind: kindStart})
-	long[6] = byte(kindPromise)
-	long[recordHeaderBytes+24] = 200 // a node id longer than the payload
-	rechecksumRecord(long)
-	if _, _, err := parseRecord(long); !errors.Is(err, errCorrupt) {
-		t.Errorf("a node id longer than its record: %v", err)
 	}
 }
 

@@ -16,7 +16,7 @@ const identityVersion = 1
 type identity struct {
 	Version int    `json:"version"`
 	NodeID  string `json:"node_id"`
-	// DefaultNamespace is the kafka.default_namespace setting. Older releases did not record it.
+	// DefaultNamespace is the kafka.default_namespace setting. It is empty after a restore or repair.
 	DefaultNamespace string `json:"default_namespace,omitempty"`
 	Membership
 }

@@ -32,7 +32,7 @@ func TestCheckOwner(t *testing.T) {
 
 func TestDefaultNamespaceCannotChange(t *testing.T) {
 	dir := t.TempDir()
-	if err := Claim(dir, "a", "", Membership{}); err != nil { // as an older release wrote it
+	if err := Claim(dir, "a", "", Membership{}); err != nil { // as a restore writes it
 		t.Fatal(err)
 	}
 	for _, namespace := range []string{"shop", "default", "shop"} {

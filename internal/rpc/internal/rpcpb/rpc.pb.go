@@ -6722,7 +6722,6 @@ func (x *UpdateCache) GetConsistency() uint32 {
 type UpdateStream struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	Stream            *TopicRef              `protobuf:"bytes,1,opt,name=stream" json:"stream,omitempty"`
-	Retention         *Retention             `protobuf:"bytes,2,opt,name=retention" json:"retention,omitempty"`
 	Consistency       *uint32                `protobuf:"varint,3,opt,name=consistency" json:"consistency,omitempty"`
 	Delivery          *uint32                `protobuf:"varint,4,opt,name=delivery" json:"delivery,omitempty"`
 	Durable           *bool                  `protobuf:"varint,5,opt,name=durable" json:"durable,omitempty"`
@@ -6766,13 +6765,6 @@ func (*UpdateStream) Descriptor() ([]byte, []int) {
 func (x *UpdateStream) GetStream() *TopicRef {
 	if x != nil {
 		return x.Stream
-	}
-	return nil
-}
-
-func (x *UpdateStream) GetRetention() *Retention {
-	if x != nil {
-		return x.Retention
 	}
 	return nil
 }
@@ -10912,10 +10904,9 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12!\n" +
 	"\fdisplay_name\x18\x04 \x01(\tR\vdisplayName\x12-\n" +
 	"\x12replication_factor\x18\x05 \x01(\x05R\x11replicationFactor\x12 \n" +
-	"\vconsistency\x18\x06 \x01(\rR\vconsistency\"\xc2\x02\n" +
+	"\vconsistency\x18\x06 \x01(\rR\vconsistency\"\x8e\x02\n" +
 	"\fUpdateStream\x12+\n" +
-	"\x06stream\x18\x01 \x01(\v2\x13.felix.rpc.TopicRefR\x06stream\x122\n" +
-	"\tretention\x18\x02 \x01(\v2\x14.felix.rpc.RetentionR\tretention\x12 \n" +
+	"\x06stream\x18\x01 \x01(\v2\x13.felix.rpc.TopicRefR\x06stream\x12 \n" +
 	"\vconsistency\x18\x03 \x01(\rR\vconsistency\x12\x1a\n" +
 	"\bdelivery\x18\x04 \x01(\rR\bdelivery\x12\x18\n" +
 	"\adurable\x18\x05 \x01(\bR\adurable\x12-\n" +
@@ -11514,103 +11505,102 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	125, // 115: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
 	122, // 116: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
 	115, // 117: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
-	126, // 118: felix.rpc.UpdateStream.retention:type_name -> felix.rpc.Retention
-	115, // 119: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
-	8,   // 120: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
-	115, // 121: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
-	126, // 122: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
-	115, // 123: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
-	8,   // 124: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	154, // 125: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
-	104, // 126: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
-	8,   // 127: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
-	128, // 128: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
-	129, // 129: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
-	115, // 130: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
-	122, // 131: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
-	130, // 132: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
-	131, // 133: felix.rpc.Result.node:type_name -> felix.rpc.Node
-	10,  // 134: felix.rpc.Result.err:type_name -> felix.rpc.Error
-	132, // 135: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
-	132, // 136: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
-	10,  // 137: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
-	133, // 138: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
-	134, // 139: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
-	123, // 140: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	155, // 141: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
-	135, // 142: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
-	136, // 143: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
-	26,  // 144: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
-	26,  // 145: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
-	27,  // 146: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
-	10,  // 147: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	142, // 148: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.Call
-	10,  // 149: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	144, // 150: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	9,   // 151: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	9,   // 152: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	41,  // 153: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	18,  // 154: felix.rpc.Fleet.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 155: felix.rpc.Fleet.Clock:input_type -> felix.rpc.Empty
-	0,   // 156: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	20,  // 157: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 158: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	0,   // 159: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	6,   // 160: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	24,  // 161: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 162: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	31,  // 163: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	33,  // 164: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	35,  // 165: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	37,  // 166: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	39,  // 167: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	9,   // 168: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	42,  // 169: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	43,  // 170: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	44,  // 171: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 172: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 173: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	51,  // 174: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 175: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	46,  // 176: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 177: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 178: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 179: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 180: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 181: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 182: felix.rpc.Fleet.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 183: felix.rpc.Fleet.Clock:output_type -> felix.rpc.Int64
-	19,  // 184: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	21,  // 185: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 186: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	22,  // 187: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	25,  // 188: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 189: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	28,  // 190: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	32,  // 191: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	34,  // 192: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	36,  // 193: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	38,  // 194: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 195: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	40,  // 196: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	7,   // 197: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.Offsets
-	4,   // 198: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 199: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 200: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	45,  // 201: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	127, // 202: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 203: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	47,  // 204: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 205: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	48,  // 206: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 207: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	50,  // 208: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 209: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	182, // [182:210] is the sub-list for method output_type
-	154, // [154:182] is the sub-list for method input_type
-	154, // [154:154] is the sub-list for extension type_name
-	154, // [154:154] is the sub-list for extension extendee
-	0,   // [0:154] is the sub-list for field type_name
+	115, // 118: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
+	8,   // 119: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
+	115, // 120: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
+	126, // 121: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
+	115, // 122: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
+	8,   // 123: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
+	154, // 124: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	104, // 125: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
+	8,   // 126: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
+	128, // 127: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
+	129, // 128: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
+	115, // 129: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
+	122, // 130: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
+	130, // 131: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
+	131, // 132: felix.rpc.Result.node:type_name -> felix.rpc.Node
+	10,  // 133: felix.rpc.Result.err:type_name -> felix.rpc.Error
+	132, // 134: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
+	132, // 135: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
+	10,  // 136: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
+	133, // 137: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
+	134, // 138: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
+	123, // 139: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
+	155, // 140: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	135, // 141: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
+	136, // 142: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
+	26,  // 143: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
+	26,  // 144: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
+	27,  // 145: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
+	10,  // 146: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
+	142, // 147: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.Call
+	10,  // 148: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	144, // 149: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	9,   // 150: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	9,   // 151: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	41,  // 152: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	18,  // 153: felix.rpc.Fleet.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 154: felix.rpc.Fleet.Clock:input_type -> felix.rpc.Empty
+	0,   // 155: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	20,  // 156: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 157: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	0,   // 158: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	6,   // 159: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	24,  // 160: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 161: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	31,  // 162: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	33,  // 163: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	35,  // 164: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	37,  // 165: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	39,  // 166: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	9,   // 167: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	42,  // 168: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	43,  // 169: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	44,  // 170: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 171: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 172: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	51,  // 173: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 174: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	46,  // 175: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 176: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 177: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 178: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 179: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 180: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 181: felix.rpc.Fleet.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 182: felix.rpc.Fleet.Clock:output_type -> felix.rpc.Int64
+	19,  // 183: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	21,  // 184: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 185: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	22,  // 186: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	25,  // 187: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 188: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	28,  // 189: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	32,  // 190: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	34,  // 191: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	36,  // 192: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	38,  // 193: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 194: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	40,  // 195: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	7,   // 196: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.Offsets
+	4,   // 197: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 198: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 199: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	45,  // 200: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	127, // 201: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 202: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	47,  // 203: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 204: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	48,  // 205: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 206: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	50,  // 207: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 208: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	181, // [181:209] is the sub-list for method output_type
+	153, // [153:181] is the sub-list for method input_type
+	153, // [153:153] is the sub-list for extension type_name
+	153, // [153:153] is the sub-list for extension extendee
+	0,   // [0:153] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
