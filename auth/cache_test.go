@@ -12,10 +12,8 @@ func TestCachedTokenIsRevalidated(t *testing.T) {
 	token := mint(t, validClaims(t), signer)
 	now := start
 	keys := &fixedKeys{keys: map[string][]Key{"t1": {signer.Key()}}}
-	var revoked string
 	v, err := NewVerifier(VerifierOptions{
 		Audience: AudienceBroker, Keys: keys, Now: func() time.Time { return now },
-		Revoked: func(_, principal string, _ time.Time) bool { return principal == revoked },
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -34,9 +32,6 @@ func TestCachedTokenIsRevalidated(t *testing.T) {
 	check("the key is retired", ReasonSignature)
 	keys.keys["t1"] = []Key{signer.Key()}
 	check("the key is restored", ReasonNone)
-	revoked = "p:alice"
-	check("the principal is revoked", ReasonRevoked)
-	revoked = ""
 	if _, err := v.Verify(t.Context(), "t2", token); ReasonOf(err) != ReasonUnknownTenant {
 		t.Errorf("another tenant: got %v", DetailOf(err))
 	}

@@ -69,9 +69,6 @@ type VerifierOptions struct {
 	Audience string
 	// Keys provides the tenants' public keys. Required.
 	Keys KeySource
-	// Revoked reports whether a principal's token issued at the given time is revoked. Every Verify calls it for the
-	// principal and the actor. If it is nil, no tokens are revoked.
-	Revoked func(tenant, principal string, issued time.Time) bool
 	// CacheBytes limits the cache of verified tokens. The default is 16 MiB, and a negative value disables the cache.
 	CacheBytes int
 	// Now defaults to time.Now.
@@ -138,9 +135,6 @@ func (v *Verifier) Verify(ctx context.Context, tenant, token string) (*Identity,
 		if slices.ContainsFunc(keys, func(k Key) bool {
 			return k.Incarnation == e.identity.Incarnation && e.key.Equal(k.Public)
 		}) {
-			if err := v.checkRevoked(e.identity); err != nil {
-				return nil, err
-			}
 			return e.identity, nil
 		}
 		v.cache.remove(id)
@@ -162,9 +156,6 @@ func (v *Verifier) Verify(ctx context.Context, tenant, token string) (*Identity,
 		return nil, credErr
 	}
 	identity.Incarnation, identity.Key = key.Incarnation, key.Public
-	if err := v.checkRevoked(identity); err != nil {
-		return nil, err
-	}
 	v.cache.put(id, cacheEntry{identity: identity, key: key.Public})
 	return identity, nil
 }
@@ -222,13 +213,4 @@ func (v *Verifier) validateClaims(p *parsedToken, tenant, token string, now time
 		id.Actor = c.Act.Principal
 	}
 	return id, nil
-}
-
-func (v *Verifier) checkRevoked(id *Identity) error {
-	revoked := v.opts.Revoked
-	if revoked == nil || !revoked(id.Tenant, id.Principal, id.Issued) &&
-		(id.Actor == "" || !revoked(id.Tenant, id.Actor, id.Issued)) {
-		return nil
-	}
-	return reject(ReasonRevoked, nil)
 }

@@ -210,29 +210,6 @@ func TestKeysUnavailable(t *testing.T) {
 	}
 }
 
-func TestRevokedActor(t *testing.T) {
-	signer := newSigner(t, "k1", 1)
-	c := validClaims(t)
-	c.Actor = "p:gateway"
-	v, err := NewVerifier(VerifierOptions{
-		Audience: AudienceBroker, Keys: &fixedKeys{keys: map[string][]Key{"t1": {signer.Key()}}},
-		Now: func() time.Time { return start },
-		Revoked: func(_, principal string, issued time.Time) bool {
-			return principal == "p:gateway" && !issued.After(start)
-		},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := v.Verify(t.Context(), "t1", mint(t, c, signer)); ReasonOf(err) != ReasonRevoked {
-		t.Errorf("got %v, want revoked", DetailOf(err))
-	}
-	c.Issued = start.Add(time.Second)
-	if _, err := v.Verify(t.Context(), "t1", mint(t, c, signer)); err != nil {
-		t.Errorf("issued later: got %v", DetailOf(err))
-	}
-}
-
 func TestVerifierOptions(t *testing.T) {
 	for _, o := range []VerifierOptions{{Audience: AudienceBroker}, {Audience: "felix", Keys: &fixedKeys{}}} {
 		if _, err := NewVerifier(o); err == nil {

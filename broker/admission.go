@@ -28,7 +28,7 @@ func newWritePath(opts *Options, closing chan struct{}, m *metrics) *writePath {
 	return &writePath{
 		scheduler: admission.New(admission.Options{
 			Workers: opts.PublishWorkers, TenantDepth: opts.PublishQueueDepth, TenantBytes: opts.TenantPublishBytes,
-			Memory:         opts.Memory.ShareOr(budget.PublishQueue, opts.PublishBytes),
+			Memory:         opts.Memory.ShareOr(budget.PublishQueue, opts.publishBytes),
 			MaxUncommitted: opts.CommitConcurrency,
 			BlockTimeout:   opts.PublishQueueWait, Now: opts.Now,
 		}),

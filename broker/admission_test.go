@@ -217,7 +217,7 @@ func TestPublishWaitsForQueueCapacity(t *testing.T) {
 			if !waits.pending() {
 				t.Errorf("unexpected result %+v", <-waits)
 			}
-		}, withQueue(100, 1), func(o *Options) { o.TenantPublishBytes, o.PublishBytes = 1<<10, 1<<10 })
+		}, withQueue(100, 1), func(o *Options) { o.TenantPublishBytes, o.publishBytes = 1<<10, 1<<10 })
 	})
 }
 
@@ -317,7 +317,7 @@ func TestTenantsGetEqualWriteBandwidth(t *testing.T) {
 					t.Errorf("tenants' written bytes differ by %d, want at most %d", worst, tc.slack)
 				}
 			}, func(o *Options) {
-				o.PublishQueueDepth, o.PublishWorkers, o.PublishBytes, o.TenantPublishBytes = 1<<14, 1, 1<<30, 1<<30
+				o.PublishQueueDepth, o.PublishWorkers, o.publishBytes, o.TenantPublishBytes = 1<<14, 1, 1<<30, 1<<30
 			})
 		})
 	}
@@ -371,7 +371,7 @@ func TestQueuedBytesAreLimited(t *testing.T) {
 		if n := count(b, strings.Repeat("x", 10_000)); n != 1 {
 			t.Errorf("queued %d oversized batches, want 1", n)
 		}
-	}, func(o *Options) { o.PublishWorkers, o.PublishBytes, o.TenantPublishBytes = 1, 4<<10, 2<<10 })
+	}, func(o *Options) { o.PublishWorkers, o.publishBytes, o.TenantPublishBytes = 1, 4<<10, 2<<10 })
 }
 
 func TestEphemeralWritesDoNotWaitForDiskWorkers(t *testing.T) {

@@ -58,7 +58,7 @@ type Broker struct {
 
 // New returns a Broker. It does no I/O and starts no goroutines.
 func New(opts Options) (*Broker, error) {
-	opts = opts.withDefaults()
+	opts = opts.WithDefaults()
 	if err := opts.validate(); err != nil {
 		return nil, err
 	}

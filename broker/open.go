@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -160,7 +159,7 @@ type rings struct {
 }
 
 func newRings(opts *Options) rings {
-	memory := opts.Memory.ShareOr(budget.EphemeralStreams, cmp.Or(opts.RingBudget, ring.DefaultBudget))
+	memory := opts.Memory.ShareOr(budget.EphemeralStreams, ring.DefaultBudget)
 	return rings{
 		opts: opts,
 		// An in-memory cache keeps its entries elsewhere, so its rings must not compete with them for idle memory.
@@ -176,7 +175,7 @@ func (r *rings) newRing(t *metadata.Topic) *ring.Ring {
 		pool = r.caches
 	}
 	return ring.New(ring.Options{
-		Batches: r.opts.RingBatches, Bytes: r.opts.RingBytes, Pool: r.opts.Shared.Pool, Now: r.opts.Now,
+		Batches: r.opts.ringBatches, Pool: r.opts.Shared.Pool, Now: r.opts.Now,
 		Producers: r.opts.Shared.MaxProducers, ProducerBatches: r.opts.Shared.ProducerBatches,
 		ProducerExpiry: r.opts.Shared.ProducerExpiry, ProducerMemory: r.opts.Memory.Share(budget.Producers),
 		Budget: pool.memory, Evictor: &pool.evictor,

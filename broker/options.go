@@ -12,6 +12,7 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -34,20 +35,20 @@ type Options struct {
 	Dir      string      // directory that holds the shards
 	// CommitOnSync is set in the on_commit sync mode, where records commit only after they are synced.
 	CommitOnSync bool
-	// MaxDecodedBytes limits the decompressed size of a batch. Default 16 MiB.
+	// MaxDecodedBytes limits the decompressed size of a batch.
 	MaxDecodedBytes int
 	// MaxDecompressions limits the batches that are decompressed concurrently. By default only the CPU count does.
 	MaxDecompressions int
-	// MaintenanceInterval is the time between retention and compaction passes. Default 1 minute.
+	// MaintenanceInterval is the time between retention and compaction passes.
 	MaintenanceInterval time.Duration
 	// ScrubBytesPerSecond limits the background verification of the logs. Zero disables it.
 	ScrubBytesPerSecond int64
-	// OpenWorkers is the number of shards opened concurrently at startup. Default 2.
+	// OpenWorkers is the number of shards opened concurrently at startup.
 	OpenWorkers int
 	// AutoCreateNamespaces lets any caller that may create a topic also create its namespace, as in single-node mode.
 	// Otherwise that requires the ns.manage permission.
 	AutoCreateNamespaces bool
-	// DefaultPartitions is used when a topic is created with -1 partitions. Default 1.
+	// DefaultPartitions is used when a topic is created with -1 partitions.
 	DefaultPartitions int32
 	// DefaultReplicationFactor returns the factor of topics that are created without one. Nil means 1.
 	DefaultReplicationFactor func() int
@@ -55,32 +56,22 @@ type Options struct {
 	Quotas PublishQuotas
 
 	// PublishQueueDepth is the number of queued publishes guaranteed to each tenant. A tenant can borrow unused
-	// capacity beyond that. Default 512 (FELIX_BROKER_PUB_QUEUE_DEPTH).
+	// capacity beyond that.
 	PublishQueueDepth int
 	// PublishWorkers limits concurrent writes, separately for durable and ephemeral shards. The shared queue capacity
-	// is PublishWorkers times PublishQueueDepth. Default 4 (FELIX_BROKER_PUB_WORKERS_PER_CONN, which is per process
-	// despite its name).
+	// is PublishWorkers times PublishQueueDepth.
 	PublishWorkers int
-	// PublishBytes is the total of queued bytes up to which tenants can borrow if Memory is nil. Default
-	// 64 MiB. TenantPublishBytes is guaranteed to each tenant. Default 16 MiB.
-	PublishBytes       int64
+	// TenantPublishBytes is the number of queued bytes guaranteed to each tenant.
 	TenantPublishBytes int64
-	// PublishQueueWait is how long an OnCommit publish or Kafka batch waits when the queue is full. Default 2 s
-	// (FELIX_PUBLISH_QUEUE_WAIT_MS).
+	// PublishQueueWait is how long an OnCommit publish or Kafka batch waits when the queue is full.
 	PublishQueueWait time.Duration
 	// AckWait and QuorumTimeout limit how long a publish waits for its commit. Quorum streams use QuorumTimeout.
-	// Other streams use the larger of AckWait and QuorumTimeout + 500 ms. Defaults 2 s (FELIX_ACK_WAIT_TIMEOUT_MS)
-	// and 5 s (FELIX_PUBLISH_QUORUM_TIMEOUT_MS).
+	// Other streams use the larger of AckWait and QuorumTimeout + 500 ms.
 	AckWait       time.Duration
 	QuorumTimeout time.Duration
 	// CommitConcurrency limits the publishes per shard that are written but not yet committed. These share a sync
-	// (group commit), so a low limit causes more syncs. Default 1024 (FELIX_BROKER_PUB_FLUSH_CONCURRENCY).
+	// (group commit), so a low limit causes more syncs.
 	CommitConcurrency int
-	// RingBatches and RingBytes limit the in-memory buffer of each ephemeral shard. RingBudget limits the bytes in
-	// all of them if Memory is nil. Defaults 1024, 4 MiB and 256 MiB.
-	RingBatches int
-	RingBytes   int64
-	RingBudget  int64
 
 	// Cluster is nil on a standalone node.
 	Cluster *ClusterOptions
@@ -97,20 +88,31 @@ type Options struct {
 	Now        func() time.Time      // defaults to time.Now
 	// ClusterNow is the clock for record timestamps and retention. Default Now.
 	ClusterNow func() time.Time
+
+	// Tests lower these to reach the limits quickly.
+	publishBytes int64 // the limit of the publish queue if Memory is nil
+	ringBatches  int   // the limit of each ephemeral shard
 }
 
-func (o Options) withDefaults() Options {
-	o.MaxDecodedBytes = cmp.Or(o.MaxDecodedBytes, 16<<20)
+// Defaults that the front ends share.
+const (
+	DefaultPublishQueueWait = 2 * time.Second
+	DefaultQuorumTimeout    = 5 * time.Second
+)
+
+// WithDefaults returns o with a default in each option that is zero and has one.
+func (o Options) WithDefaults() Options {
+	o.MaxDecodedBytes = cmp.Or(o.MaxDecodedBytes, recordbatch.DefaultMaxDecodedBytes)
 	o.MaintenanceInterval = cmp.Or(o.MaintenanceInterval, time.Minute)
-	o.OpenWorkers = cmp.Or(o.OpenWorkers, 2)
+	o.OpenWorkers = cmp.Or(o.OpenWorkers, 4)
 	o.DefaultPartitions = cmp.Or(o.DefaultPartitions, 1)
 	o.PublishQueueDepth = cmp.Or(o.PublishQueueDepth, 512)
 	o.PublishWorkers = cmp.Or(o.PublishWorkers, 4)
-	o.PublishBytes = cmp.Or(o.PublishBytes, 64<<20)
+	o.publishBytes = cmp.Or(o.publishBytes, 64<<20)
 	o.TenantPublishBytes = cmp.Or(o.TenantPublishBytes, 16<<20)
-	o.PublishQueueWait = cmp.Or(o.PublishQueueWait, 2*time.Second)
+	o.PublishQueueWait = cmp.Or(o.PublishQueueWait, DefaultPublishQueueWait)
 	o.AckWait = cmp.Or(o.AckWait, 2*time.Second)
-	o.QuorumTimeout = cmp.Or(o.QuorumTimeout, 5*time.Second)
+	o.QuorumTimeout = cmp.Or(o.QuorumTimeout, DefaultQuorumTimeout)
 	o.CommitConcurrency = cmp.Or(o.CommitConcurrency, 1024)
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
@@ -137,10 +139,8 @@ func (o Options) validate() error {
 		return errors.New("broker: Options.Dir is required")
 	case o.MaxDecodedBytes < 0 || o.MaintenanceInterval < 0 || o.OpenWorkers < 0 || o.DefaultPartitions < 0:
 		return errors.New("broker: options must not be negative")
-	case o.PublishQueueDepth < 0 || o.PublishWorkers < 0 || o.PublishBytes < 0 || o.TenantPublishBytes < 0 ||
-		o.CommitConcurrency < 0 ||
-		o.PublishQueueWait < 0 || o.AckWait < 0 || o.QuorumTimeout < 0 || o.RingBatches < 0 || o.RingBytes < 0 ||
-		o.RingBudget < 0:
+	case o.PublishQueueDepth < 0 || o.PublishWorkers < 0 || o.TenantPublishBytes < 0 ||
+		o.CommitConcurrency < 0 || o.PublishQueueWait < 0 || o.AckWait < 0 || o.QuorumTimeout < 0:
 		return errors.New("broker: publish options must not be negative")
 	}
 	return o.Quotas.Validate()

@@ -275,7 +275,7 @@ func TestInMemoryShardsKeepTheirDataThroughALeaseExpiry(t *testing.T) {
 		s.must(err)
 		first, err := table.Do(ctx, cache.Request{Op: cache.Put, Key: "first"})
 		s.must(err)
-		for range n.b.opts.RingBatches + 1024 { // removes the first put from the ring
+		for range 1024 { // removes the first put from the ring
 			_, err = table.Do(ctx, cache.Request{Op: cache.Put})
 			s.must(err)
 		}

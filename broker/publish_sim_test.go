@@ -66,7 +66,7 @@ func simulate(t *testing.T, seed uint64) {
 	s.tb = newTestBroker(t, newStubMetadata(), s.gate, mode, func(o *Options) {
 		o.PublishQueueDepth, o.PublishWorkers = 2+rnd.IntN(8), 1+rnd.IntN(4)
 		o.CommitConcurrency = 1 + rnd.IntN(6)
-		o.TenantPublishBytes, o.PublishBytes = int64(500+rnd.IntN(5000)), int64(2000+rnd.IntN(10_000))
+		o.TenantPublishBytes, o.publishBytes = int64(500+rnd.IntN(5000)), int64(2000+rnd.IntN(10_000))
 		if rnd.IntN(2) == 0 {
 			o.Quotas = PublishQuotas{Default: PublishRate{Messages: 50, Bytes: 50_000}, Burst: time.Second}
 		}

@@ -288,7 +288,7 @@ func TestAllReadersSeeSameOrder(t *testing.T) {
 // A reader that reads inside Notify sees every record, even if the ring holds only one batch.
 func TestEphemeralReadersMissNothing(t *testing.T) {
 	meta := newStubMetadata()
-	tb := newTestBroker(t, meta, vfstest.NewMem(), log.SyncPeriodic, func(o *Options) { o.RingBatches = 1 })
+	tb := newTestBroker(t, meta, vfstest.NewMem(), log.SyncPeriodic, func(o *Options) { o.ringBatches = 1 })
 	s := tb.shard(t, meta.addStream(t, "t", "s", false, 1), 0)
 	const publishers, each = 4, 200
 	var mu sync.Mutex

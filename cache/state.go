@@ -12,6 +12,7 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/replica/projection"
 )
 
@@ -38,10 +39,7 @@ type Options struct {
 	Host *projection.Host
 	// Memory limits the total size of all views. The default is 256 MiB.
 	Memory *budget.Budget
-	// TenantBytes limits the total size of one tenant's views, so that a view that is too large does not evict all
-	// others before it fails. The default is half of the current limit of Memory.
-	TenantBytes int64
-	// MaxDecodedBytes limits the size of a decompressed batch. The default is 16 MiB.
+	// MaxDecodedBytes limits the size of a decompressed batch.
 	MaxDecodedBytes int
 }
 
@@ -102,7 +100,7 @@ const tooLargeBackoff = 10 * time.Second
 
 // NewStates returns an empty set of views.
 func NewStates(opts Options) *States {
-	opts.MaxDecodedBytes = cmp.Or(opts.MaxDecodedBytes, 16<<20)
+	opts.MaxDecodedBytes = cmp.Or(opts.MaxDecodedBytes, recordbatch.DefaultMaxDecodedBytes)
 	s := &States{
 		opts: opts, memory: cmp.Or(opts.Memory, budget.New(256<<20)), closing: make(chan struct{}),
 		scans: make(chan struct{}, 2), views: projection.RegisterViews[*view](opts.Host),
@@ -296,10 +294,11 @@ func (s *States) chargeLocked(v *view, n int64) (fits bool) {
 	return n <= 0 || s.memory.Available() >= 0 && !s.overLimitLocked(v.tenant)
 }
 
-// overLimitLocked reports whether a tenant's views exceed Options.TenantBytes. The caller holds s.mu.
+// overLimitLocked reports whether a tenant's views exceed half of the memory, so that a view that is too large
+// does not evict all others before it fails. The caller holds s.mu.
 func (s *States) overLimitLocked(tenant string) bool {
 	b := s.tenants[tenant]
-	return b != nil && b.Used() > cmp.Or(s.opts.TenantBytes, s.memory.Limit()/2)
+	return b != nil && b.Used() > s.memory.Limit()/2
 }
 
 // evictLocked resets other idle views until v fits, and reports whether it does. Because the caller holds v.mu, it

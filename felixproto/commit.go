@@ -31,7 +31,7 @@ func (pub *publisher) handleCommit(m *wire.Commit) error {
 		changes[i] = cache.Change{Key: c.Key, Value: c.Value, Delete: c.Op == wire.ChangeDelete}
 	}
 	value := cache.AppendCommit(nil, changes)
-	if len(value)+len(m.Event) > pub.c.s.opts.MaxRecord {
+	if len(value)+len(m.Event) > MaxRecordBytes {
 		return pub.rejectPublish(&r, invalidRequest("the event and its changes exceed the maximum record size"))
 	}
 	r.header = recordbatch.RecordHeader{Key: []byte(cache.CommitHeader), Value: value}

@@ -309,7 +309,7 @@ func (c *conn) reserveSubscription(
 		return 0, delivery.ErrClosed
 	case u.subscriptions >= c.s.opts.MaxIdentitySubscriptions:
 		return 0, limitExceeded("too many subscriptions on this connection")
-	case len(c.subscriptionIDs) >= c.s.opts.MaxConnSubscriptions:
+	case len(c.subscriptionIDs) >= connLimitFactor*c.s.opts.MaxIdentitySubscriptions:
 		return 0, limitExceeded("too many subscriptions on this connection across identities")
 	case requested.Set && taken:
 		return 0, invalidRequest("the subscription id is in use on this connection")
@@ -378,7 +378,7 @@ func (c *conn) acquirePublishBytes(u *principalUsage, n int, timeout time.Durati
 
 func (c *conn) exceedsPublishLimitLocked(u *principalUsage, n int) bool {
 	return u.publishBytes > 0 && u.publishBytes+n > c.s.opts.ConnBytes ||
-		c.publishBytes > 0 && c.publishBytes+n > connBytesFactor*c.s.opts.ConnBytes
+		c.publishBytes > 0 && c.publishBytes+n > connLimitFactor*c.s.opts.ConnBytes
 }
 
 // releasePublishBytes undoes acquirePublishBytes and wakes waiting publishers.

@@ -198,7 +198,7 @@ func TestUnauthenticatedStreamsWait(t *testing.T) {
 }
 
 func TestSubscriptionLimits(t *testing.T) {
-	r := newTestServer(t, testOptions{server: func(o *Options) { o.MaxIdentitySubscriptions, o.MaxConnSubscriptions = 2, 3 }})
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.MaxIdentitySubscriptions = 1 }})
 	r.createStream("demo", 1, true)
 	c := r.connect()
 	try := func(token string) error {
@@ -217,12 +217,13 @@ func TestSubscriptionLimits(t *testing.T) {
 		}
 	}
 	must(t, try("admin"))
-	must(t, try("admin"))
 	if err := try("admin"); err == nil {
 		t.Error("subscription over the per-identity limit was accepted")
 	}
-	must(t, try("reader"))
-	if err := try("reader"); err == nil || !strings.Contains(err.Error(), "across identities") {
+	for _, token := range []string{"reader", "reader2", "reader3"} {
+		must(t, try(token))
+	}
+	if err := try("reader4"); err == nil || !strings.Contains(err.Error(), "across identities") {
 		t.Errorf("subscription over the per-connection limit: %v", err)
 	}
 }

@@ -17,7 +17,7 @@ import (
 // Clients that stall in the middle of maximum-size frames must not block other clients' large frames.
 func TestIncompleteFramesReserveOnlyReceivedBytes(t *testing.T) {
 	r := newTestServer(t, testOptions{server: func(o *Options) {
-		o.MemoryBudget, o.MaxFrame, o.MaxStreamWindow = 64<<20, 4<<20, 4<<20
+		o.memoryBytes, o.MaxFrame = 64<<20, 4<<20
 	}})
 	r.createStream("demo", 1, true)
 	for range 4 {
@@ -40,7 +40,7 @@ func TestIncompleteFramesReserveOnlyReceivedBytes(t *testing.T) {
 
 // Frames that do not fit in memory together are read one after another.
 func TestConcurrentLargeFramesExceedingBudget(t *testing.T) {
-	r := newTestServer(t, testOptions{server: func(o *Options) { o.MemoryBudget, o.MaxStreamWindow = 16<<20, 256<<10 }})
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.memoryBytes = 16 << 20 }})
 	r.createStream("demo", 1, true)
 	const n = 16
 	var all []*testStream

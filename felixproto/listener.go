@@ -118,7 +118,7 @@ func (s *Server) newTCPServer() *transport.TCPServer {
 	}
 	return transport.NewTCPServer(transport.ServerOptions{
 		TCPOptions: transport.TCPOptions{
-			TLS: s.tlsConfig(), IdleTimeout: o.IdleTimeout, KeepAlive: o.KeepAlive, MaxStreams: o.MaxStreams,
+			TLS: s.tlsConfig(), IdleTimeout: o.IdleTimeout, KeepAlive: o.KeepAlive, MaxStreams: maxStreams,
 			HandshakeTimeout: max(o.AuthTimeout, minHandshakeTimeout),
 		},
 		MaxSockets: o.MaxSockets, MaxUnauthenticatedPerIP: perIP, Memory: s.connMemory,
@@ -181,13 +181,13 @@ func (s *Server) quicConfig() *quic.Config {
 		DisablePathMTUDiscovery:        !o.MTUDiscovery,
 		EnableDatagrams:                true, // for clients' restart probes, which are never read
 		KeepAlivePeriod:                o.KeepAlive,
-		InitialStreamReceiveWindow:     uint64(o.StreamWindow),
-		MaxStreamReceiveWindow:         uint64(o.MaxStreamWindow),
-		InitialConnectionReceiveWindow: uint64(o.ConnectionWindow),
+		InitialStreamReceiveWindow:     initialStreamWindowBytes,
+		MaxStreamReceiveWindow:         maxWindowBytes,
+		InitialConnectionReceiveWindow: initialConnWindowBytes,
 		MaxConnectionReceiveWindow:     maxWindowBytes,
 		AllowConnectionWindowIncrease:  s.allowWindowIncrease,
-		MaxIncomingStreams:             int64(o.MaxStreams),
-		MaxIncomingUniStreams:          int64(o.MaxStreams),
+		MaxIncomingStreams:             maxStreams,
+		MaxIncomingUniStreams:          maxStreams,
 	}
 }
 

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"crypto/tls"
 	"errors"
-	"fmt"
+	"math"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -19,9 +19,10 @@ import (
 	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
+	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// Options configures a Server. Broker, Router, Caches, Caller, Pool and TLS are required.
+// Options configures a Server. Broker, Router, Caches, Caller, Pool, TLS, Limits and AckTimeout are required.
 type Options struct {
 	Broker *broker.Broker
 	Router *route.Router // also verifies tokens
@@ -51,98 +52,82 @@ type Options struct {
 	// Advertise is the IP:port that this node reports to clients. If empty, no address is reported.
 	Advertise string
 
-	MaxConnections           int // default 8,192
-	MaxConnectionsPerAddress int // default 512; negative means no limit
-	MaxSockets               int // TCP sockets, one per connection and one per stream; 0 means no limit
-	// AuthTimeout is the time a new connection or stream has to authenticate. The default is 10 s; a negative value
-	// disables it.
-	AuthTimeout      time.Duration
-	PreAuthFrame     int // maximum frame payload before authentication; default 64 KiB, at most MaxFrame
-	PreAuthStreams   int // unauthenticated streams read concurrently per connection; default 16
-	MaxFrame         int // maximum frame payload; default 16 MiB
-	MaxStreams       int // open QUIC streams of each type per connection; default 1,024
-	IdleTimeout      time.Duration
-	KeepAlive        time.Duration
-	StreamWindow     int // initial receive window of a stream; default 256 KiB
-	ConnectionWindow int // initial receive window of a connection; default 1 MiB
-	MaxStreamWindow  int // default 16 MiB
+	Limits              // start from DefaultLimits
+	MaxSockets      int // TCP sockets, one per connection and one per stream; 0 means no limit
+	MaxDecodedBytes int // maximum size of a decompressed batch
+	// AckTimeout is the maximum wait for a publish to commit.
+	AckTimeout time.Duration
 	// Memory is the node's memory budget. It may be nil.
 	Memory *budget.Node
-	// MemoryBudget applies if Memory is nil. Entity state gets half of it, and each other component a quarter. The
-	// default is 256 MiB.
-	MemoryBudget int64
-
-	// PublishWindow is the maximum number of unacknowledged publishes on a stream that negotiated pipelining (ordered
-	// acks). The default is 256; a negative value disables pipelining.
-	PublishWindow            int
-	AckOnCommit              bool          // acknowledge durable publishes when written instead of when queued
-	IngressWait              bool          // fire-and-forget publishes wait for capacity instead of being dropped
-	ConnBytes                int           // in-flight publish bytes per identity and connection; default 16 MiB
-	AckTimeout               time.Duration // maximum wait for a publish to commit; default 5.5 s
-	EnqueueTimeout           time.Duration // maximum wait for publish capacity; default 2 s
-	QueueCapacity            int           // batches queued per subscription; default 512
-	MaxQueueCapacity         int           // largest queue capacity a client may request; default 4,096
-	QueueBytes               int           // payload bytes queued per subscription; default 128 MiB
-	WriteBytes               int           // maximum size of one write to a QUIC stream; default 64 KiB
-	EventsPerFrame           int           // default 64
-	BytesPerFrame            int           // default 256 KiB
-	MaxRecord                int           // maximum record size in bytes; default 12,000,000
-	MaxDecodedBytes          int           // maximum size of a decompressed batch; default 16 MiB
-	RecordsPerRead           int           // maximum records in a stream_read response; default 10,000
-	MaxIdentitySubscriptions int           // limit per identity and connection; default 4,096
-	MaxConnSubscriptions     int           // limit per connection; default 4 × the per-identity limit
 
 	Audit      *audit.Log // optional
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer
 	Now        func() time.Time
 
-	// frameStallWindow is how long a large frame may stall while others wait for its memory. Tests shorten it.
-	frameStallWindow time.Duration
+	// Tests lower these to reach the limits quickly.
+	frameStallWindow time.Duration // how long a large frame may stall while others wait for its memory
+	memoryBytes      int64         // applies if Memory is nil; entity state gets half, each other component a quarter
+}
+
+// Limits holds the options that operators set. docs/reference/configuration.md describes them.
+type Limits struct {
+	MaxConnections           int           // 0 means no limit
+	MaxConnectionsPerAddress int           // 0 means no limit
+	AuthTimeout              time.Duration // for a new connection or stream; 0 disables it
+	PreAuthFrame             int           // maximum frame payload before authentication; capped at MaxFrame
+	PreAuthStreams           int           // unauthenticated streams read concurrently per connection
+	MaxFrame                 int           // maximum frame payload
+	IdleTimeout, KeepAlive   time.Duration
+
+	PublishWindow  int           // unacknowledged publishes on a stream with ordered acks; 0 disables ordered acks
+	AckOnCommit    bool          // acknowledge durable publishes when written instead of when queued
+	IngressWait    bool          // fire-and-forget publishes wait for capacity instead of being dropped
+	ConnBytes      int           // in-flight publish bytes per identity and connection
+	EnqueueTimeout time.Duration // maximum wait for publish capacity
+
+	QueueCapacity, QueueBytes     int // batches and payload bytes queued per subscription
+	WriteBytes                    int // maximum size of one write to a stream
+	EventsPerFrame, BytesPerFrame int
+	RecordsPerRead                int // maximum records in a stream_read response
+	MaxIdentitySubscriptions      int // per identity and connection
+}
+
+// DefaultLimits returns the limits of a node that sets none.
+func DefaultLimits() Limits {
+	return Limits{
+		MaxConnections: 8192, MaxConnectionsPerAddress: 512, AuthTimeout: 10 * time.Second,
+		PreAuthFrame: wire.PreAuthMaxFrameBytes, PreAuthStreams: 16, MaxFrame: wire.DefaultMaxFrameBytes,
+		IdleTimeout: 6 * time.Second, KeepAlive: 2 * time.Second,
+		PublishWindow: 256, AckOnCommit: true, ConnBytes: 16 << 20, EnqueueTimeout: broker.DefaultPublishQueueWait,
+		QueueCapacity: 512, QueueBytes: 128 << 20, WriteBytes: 64 << 10, EventsPerFrame: 64, BytesPerFrame: 256 << 10,
+		RecordsPerRead: 10_000, MaxIdentitySubscriptions: 4096,
+	}
 }
 
 const (
 	// maxReadBytes limits the payload of a stream_read response. The first record may exceed it.
 	maxReadBytes = 4 << 20
-	// maxWindowBytes is the size to which a connection's receive window grows if the memory budget allows.
-	maxWindowBytes = 16 << 20
-	// connBytesFactor times Options.ConnBytes limits the in-flight publish bytes of all identities on a connection.
-	connBytesFactor = 4
+	// The receive windows of a stream and of a connection grow to maxWindowBytes if the memory budget allows.
+	initialStreamWindowBytes = 256 << 10
+	initialConnWindowBytes   = 1 << 20
+	maxWindowBytes           = 16 << 20
+	// maxStreams limits the open streams of each type on a connection.
+	maxStreams = 1024
+	// maxQueueCapacity is the largest queue that a subscriber may request, unless Limits.QueueCapacity is larger.
+	maxQueueCapacity = 4096
+	// connLimitFactor times a limit for one identity is the limit for all identities on a connection.
+	connLimitFactor = 4
 )
 
-// DefaultMaxRecord is the default of Options.MaxRecord.
-const DefaultMaxRecord = 12_000_000
+// MaxRecordBytes is the maximum size of a record.
+const MaxRecordBytes = 12_000_000
 
 func (o Options) withDefaults() Options {
-	o.MaxConnections = cmp.Or(o.MaxConnections, 8192)
-	o.MaxConnectionsPerAddress = cmp.Or(o.MaxConnectionsPerAddress, 512)
-	o.MaxFrame = cmp.Or(o.MaxFrame, wire.DefaultMaxFrameBytes)
-	o.PreAuthFrame = cmp.Or(o.PreAuthFrame, wire.PreAuthMaxFrameBytes)
+	o.MaxConnections = cmp.Or(o.MaxConnections, math.MaxInt)
 	o.PreAuthFrame = min(o.PreAuthFrame, o.MaxFrame)
-	o.PreAuthStreams = cmp.Or(o.PreAuthStreams, 16)
-	o.MaxStreams = cmp.Or(o.MaxStreams, 1024)
-	o.StreamWindow = cmp.Or(o.StreamWindow, 256<<10)
-	o.ConnectionWindow = cmp.Or(o.ConnectionWindow, 1<<20)
-	o.MaxStreamWindow = cmp.Or(o.MaxStreamWindow, maxWindowBytes)
-	o.PublishWindow = cmp.Or(o.PublishWindow, 256)
-	o.ConnBytes = cmp.Or(o.ConnBytes, 16<<20)
-	o.QueueCapacity = cmp.Or(o.QueueCapacity, 512)
-	o.MaxQueueCapacity = cmp.Or(o.MaxQueueCapacity, 4096)
-	o.QueueBytes = cmp.Or(o.QueueBytes, 128<<20)
-	o.WriteBytes = cmp.Or(o.WriteBytes, 64<<10)
-	o.EventsPerFrame = cmp.Or(o.EventsPerFrame, 64)
-	o.BytesPerFrame = cmp.Or(o.BytesPerFrame, 256<<10)
-	o.MaxRecord = cmp.Or(o.MaxRecord, DefaultMaxRecord)
-	o.MaxDecodedBytes = cmp.Or(o.MaxDecodedBytes, 16<<20)
-	o.RecordsPerRead = cmp.Or(o.RecordsPerRead, 10_000)
-	o.MaxIdentitySubscriptions = cmp.Or(o.MaxIdentitySubscriptions, 4096)
-	o.MaxConnSubscriptions = cmp.Or(o.MaxConnSubscriptions, 4*o.MaxIdentitySubscriptions)
-	o.AuthTimeout = cmp.Or(o.AuthTimeout, 10*time.Second)
-	o.IdleTimeout = cmp.Or(o.IdleTimeout, 6*time.Second)
-	o.KeepAlive = cmp.Or(o.KeepAlive, 2*time.Second)
-	o.AckTimeout = cmp.Or(o.AckTimeout, 5500*time.Millisecond)
-	o.EnqueueTimeout = cmp.Or(o.EnqueueTimeout, 2*time.Second)
-	o.MemoryBudget = cmp.Or(o.MemoryBudget, 256<<20)
+	o.MaxDecodedBytes = cmp.Or(o.MaxDecodedBytes, recordbatch.DefaultMaxDecodedBytes)
+	o.memoryBytes = cmp.Or(o.memoryBytes, 256<<20)
 	o.frameStallWindow = cmp.Or(o.frameStallWindow, 5*time.Second)
 	o.Logger = cmp.Or(o.Logger, zap.NewNop())
 	if o.Now == nil {
@@ -155,14 +140,8 @@ func (o *Options) validate() error {
 	switch {
 	case o.Broker == nil, o.Router == nil, o.Caches == nil, o.Caller == nil, o.Pool == nil, o.TLS == nil:
 		return errors.New("felixproto: broker, router, caches, caller, pool and TLS are required")
-	case o.BytesPerFrame > o.MaxFrame:
-		return fmt.Errorf("felixproto: event frame size %d exceeds the maximum frame size %d", o.BytesPerFrame,
-			o.MaxFrame)
-	case o.MaxConnSubscriptions < o.MaxIdentitySubscriptions:
-		return fmt.Errorf("felixproto: subscription limit per connection (%d) is below the limit per identity (%d)",
-			o.MaxConnSubscriptions, o.MaxIdentitySubscriptions)
-	case o.QueueCapacity < 1 || o.MaxQueueCapacity < 1 || o.WriteBytes < 1 || o.EventsPerFrame < 1 || o.MaxRecord < 1:
-		return errors.New("felixproto: queue, write, frame and record limits must be positive")
+	case o.MaxFrame <= 0, o.AckTimeout <= 0:
+		return errors.New("felixproto: Limits and AckTimeout are required")
 	}
 	return nil
 }

@@ -157,7 +157,7 @@ func (sess *session) publishTarget(r *publishRequest) (*metadata.Topic, int32, e
 	if (r.format == ackConditional || r.format == ackCommit) && !topic.Durable {
 		return nil, 0, invalidRequest("the stream is in memory only; conditional publishes and commits require a durable stream")
 	}
-	if n := maxPayloadSize(r.payloads); n > sess.c.s.opts.MaxRecord {
+	if n := maxPayloadSize(r.payloads); n > MaxRecordBytes {
 		return nil, 0, invalidRequest("a record exceeds the maximum record size")
 	}
 	partition, err := choosePartition(topic, r.shard, r.key)

@@ -91,7 +91,7 @@ func (r *queueReader) readSpan(p *page, span *queue.Span) error {
 	for i, rec := range p.out[first:] {
 		span.Records[i] = queue.Record{
 			Offset: ids.Offset(rec.Offset), Payload: rec.Payload, TimestampMicros: rec.TimestampMicros,
-			Undeliverable: len(rec.Payload) > p.s.opts.MaxRecord,
+			Undeliverable: len(rec.Payload) > MaxRecordBytes,
 		}
 	}
 	for ; p.next < min(p.undecodableEnd, p.end) && p.recordsLeft > 0; p.next++ {

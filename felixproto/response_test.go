@@ -17,7 +17,7 @@ import (
 func TestUnreadResponsesStayWithinBudget(t *testing.T) {
 	const streams, size = 20, 1 << 20
 	r := newTestServer(t, testOptions{server: func(o *Options) {
-		o.MemoryBudget = 32 << 20 // 8 MiB for frames
+		o.memoryBytes = 32 << 20 // 8 MiB for frames
 		o.frameStallWindow = 50 * time.Millisecond
 	}})
 	r.createStream("demo", 1, true)
@@ -38,7 +38,7 @@ func TestUnreadResponsesStayWithinBudget(t *testing.T) {
 		}
 		peak = max(peak, r.pendingResponseBytes())
 	}
-	if limit := int(r.server.opts.MemoryBudget/4) + 6*size; peak > limit { // the oldest reservation may exceed the limit
+	if limit := int(r.server.opts.memoryBytes/4) + 6*size; peak > limit { // the oldest reservation may exceed the limit
 		t.Errorf("%d response bytes were pending, want at most %d", peak, limit)
 	}
 	must(t, c.q.CloseWithError(0, ""))
@@ -116,7 +116,7 @@ func TestResponseBufferIsLimitedUnderPacketLoss(t *testing.T) {
 // The request's memory must be released before the response's is reserved, or the response waits for its own request.
 func TestLargeRequestWithLargeResponseDoesNotDeadlock(t *testing.T) {
 	const size = 1 << 20
-	r := newTestServer(t, testOptions{server: func(o *Options) { o.MemoryBudget = 32 << 20 }}) // 2 MiB of frame memory per connection
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.memoryBytes = 32 << 20 }}) // 2 MiB of frame memory per connection
 	r.createStream("demo", 1, true)
 	at := scope("demo")
 	entity := bytes.Repeat([]byte("e"), smallFrameBytes-100) // exceeds smallFrameBytes in base64

@@ -74,7 +74,7 @@ func New(opts Options) (*Server, error) {
 		return nil, err
 	}
 	logger := opts.Logger.Named("felixproto")
-	share := opts.MemoryBudget / 4
+	share := opts.memoryBytes / 4
 	s := &Server{
 		opts: opts, logger: logger,
 		peerLog: logger.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
@@ -104,7 +104,7 @@ func New(opts Options) (*Server, error) {
 		ReadSlots:    s.readSlots, Go: s.tasks.start,
 		QueueBytes: opts.QueueBytes, WriteBytes: opts.WriteBytes,
 		EventsPerFrame: opts.EventsPerFrame, BytesPerFrame: opts.BytesPerFrame,
-		MaxRecordBytes: opts.MaxRecord, MaxDecodedBytes: opts.MaxDecodedBytes,
+		MaxRecordBytes: MaxRecordBytes, MaxDecodedBytes: opts.MaxDecodedBytes,
 		Logger: logger, PeerLogger: s.peerLog, Registerer: opts.Registerer,
 	})
 	s.tcp = s.newTCPServer()

@@ -53,8 +53,8 @@ func TestChurn(t *testing.T) {
 		must(t, err)
 	}
 	r := newTestServer(t, testOptions{server: func(o *Options) {
-		o.MemoryBudget, o.MaxFrame, o.QueueCapacity, o.EnqueueTimeout = 16<<20, 2<<20, 32, 10*time.Second
-		o.MaxConnectionsPerAddress = -1
+		o.memoryBytes, o.MaxFrame, o.QueueCapacity, o.EnqueueTimeout = 16<<20, 2<<20, 32, 10*time.Second
+		o.MaxConnectionsPerAddress = 0
 		o.frameStallWindow = 100 * time.Millisecond
 	}, broker: func(o *broker.Options) {
 		o.PublishQueueDepth = 1 << 20 // in-memory publishes are acknowledged once queued, so they can outrun the writer

@@ -110,7 +110,7 @@ func (st *stream) deliveryParams(
 		p.NotifyLag = p.Flags.Has(wire.FlagOffsets) && st.features.Has(wire.FeatureSubscriptionLagged)
 	}
 	if m.QueueCapacity.Set {
-		p.Capacity = min(max(int(m.QueueCapacity.Value), 1), c.s.opts.MaxQueueCapacity)
+		p.Capacity = min(max(int(m.QueueCapacity.Value), 1), max(maxQueueCapacity, c.s.opts.QueueCapacity))
 	}
 	return p
 }

@@ -105,7 +105,7 @@ func TestCancelledReplayIsCleanedUp(t *testing.T) {
 // Stalled replays must not starve a healthy subscriber, and must receive every record when they resume.
 func TestStalledReplaysStayWithinBudget(t *testing.T) {
 	const n, size, connections, each = 4, 1 << 20, 4, 4 // the stream windows fit in the connection window
-	r := newTestServer(t, testOptions{server: func(o *Options) { o.MemoryBudget = 32 << 20 }})
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.memoryBytes = 32 << 20 }})
 	r.createStream("demo", 1, true)
 	publishRecords(r.connect(), "demo", 0, n, size)
 	var stalled []*eventReader
@@ -118,7 +118,7 @@ func TestStalledReplaysStayWithinBudget(t *testing.T) {
 			stalled = append(stalled, e)
 		}
 	}
-	limit := r.server.opts.MemoryBudget / 4
+	limit := r.server.opts.memoryBytes / 4
 	var peak atomic.Int64
 	stop := make(chan struct{})
 	watched := make(chan struct{})

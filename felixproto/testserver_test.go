@@ -1,6 +1,7 @@
 package felixproto
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/tls"
@@ -162,6 +163,9 @@ func newTestServer(t testing.TB, o testOptions) *testServer {
 		"t1/writer": {"stream.publish:stream:t1/default/*"},
 		"t2/admin":  {"tenant.manage:tenant:t2"},
 	}}
+	for _, name := range []string{"reader2", "reader3", "reader4"} {
+		r.verifier.grants["t1/"+name] = r.verifier.grants["t1/reader"]
+	}
 	j, err := journal.Open(r.fs, "data/journal", journal.Options{})
 	must(t, err)
 	r.syncer = log.NewSyncer(o.sync, time.Millisecond, 1)
@@ -188,9 +192,9 @@ func newTestServer(t testing.TB, o testOptions) *testServer {
 	ca := testcert.NewCA()
 	r.roots = ca.Pool()
 	so := Options{
-		Broker: r.broker, Pool: r.shared.Pool, NodeID: "n1", AckOnCommit: true,
-		Registerer:  r.registry,
-		IdleTimeout: time.Minute, AckTimeout: bo.AckWait, // allow for a slow machine
+		Broker: r.broker, Pool: r.shared.Pool, NodeID: "n1", Limits: DefaultLimits(),
+		Registerer: r.registry,
+		AckTimeout: cmp.Or(bo.AckWait, 5500*time.Millisecond),
 		Caller: func(id *auth.Identity) *broker.Caller {
 			return &broker.Caller{
 				Tenant: id.Tenant, Principal: id.Principal, Permissions: grantAuthorizer{id.Tenant, id.Grants},
@@ -198,21 +202,22 @@ func newTestServer(t testing.TB, o testOptions) *testServer {
 		},
 		TLS: &tls.Config{Certificates: []tls.Certificate{ca.Server().TLS}},
 	}
+	so.IdleTimeout = time.Minute // allow for a slow machine
 	if o.server != nil {
 		o.server(&so)
 	}
 	so = so.withDefaults()
 	ro := route.Options{
 		Broker: r.broker, Verify: r.verifier.Verify, Caller: so.Caller, CommitTimeout: so.AckTimeout, Pool: so.Pool,
-		Memory: budget.New(so.MemoryBudget / 4), Registerer: r.registry, Now: so.Now,
+		Memory: budget.New(so.memoryBytes / 4), Registerer: r.registry, Now: so.Now,
 	}
 	if o.router != nil {
 		o.router(&ro)
 	}
 	r.router = route.New(ro)
 	so.Router, so.Caches = r.router, service.New(r.broker, r.router, cache.StoreOptions{
-		Memory: budget.New(so.MemoryBudget), EvictableMemory: budget.New(so.MemoryBudget / 4),
-		MaxValueBytes: so.MaxRecord, CommitTimeout: so.AckTimeout, Logger: so.Logger, Registerer: r.registry, Now: so.Now,
+		Memory: budget.New(so.memoryBytes), EvictableMemory: budget.New(so.memoryBytes / 4),
+		MaxValueBytes: MaxRecordBytes, CommitTimeout: so.AckTimeout, Logger: so.Logger, Registerer: r.registry, Now: so.Now,
 	})
 	r.server, err = New(so)
 	must(t, err)
@@ -343,6 +348,6 @@ func (r *testServer) pendingResponseBytes() (n int) {
 // exhaustFrameMemory reserves all memory for large frames until the test ends.
 func (r *testServer) exhaustFrameMemory() {
 	res := &budget.Reservation{Tenant: "t2"}
-	r.server.frameMemory.Resize(res, r.server.opts.MemoryBudget/4)
+	r.server.frameMemory.Resize(res, r.server.opts.memoryBytes/4)
 	r.t.Cleanup(func() { r.server.frameMemory.Release(res) })
 }

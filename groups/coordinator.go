@@ -50,13 +50,13 @@ type Coordinator struct {
 
 // New returns a Coordinator that is registered with Options.Host. It does no I/O and starts no goroutines.
 func New(opts Options) (*Coordinator, error) {
-	opts = opts.withDefaults()
+	opts = opts.WithDefaults()
 	if err := opts.validate(); err != nil {
 		return nil, err
 	}
 	c := &Coordinator{
 		opts: opts, limits: opts.limits(), logger: opts.Logger.Named("groups"),
-		memory: opts.Memory.Child(int64(opts.MaxTotalMemberBytes)),
+		memory: opts.Memory.Child(maxNodeMemberBytes),
 		cancel: func() {}, closed: make(chan struct{}),
 	}
 	c.shards = projection.Register(opts.Host, projection.Options[*shard]{

@@ -4,6 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/felixlog/felix/internal/budget"
 )
 
 // A member that stops heartbeating is removed, and the empty group leaves no timer running.
@@ -55,7 +57,7 @@ func TestLeaveOfUnknownGroup(t *testing.T) {
 }
 
 func TestMemoryLimitRejectsNewMembers(t *testing.T) {
-	h := newHarness(t, func(o *Options) { o.MaxTotalMemberBytes = 100 })
+	h := newHarness(t, func(o *Options) { o.Memory = budget.New(100) })
 	r := h.newStableGroup(testKey)
 	if h.c.memory.Used() <= 100 {
 		t.Fatalf("%d bytes charged, want more than 100", h.c.memory.Used())

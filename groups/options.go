@@ -14,6 +14,12 @@ import (
 	"github.com/felixlog/felix/replica/projection"
 )
 
+// Limits on member state. New members are rejected above them.
+const (
+	maxGroupMemberBytes = 256 << 20
+	maxNodeMemberBytes  = 1 << 30
+)
+
 // Options configures a Coordinator. Zero numeric fields take their defaults.
 type Options struct {
 	Host *projection.Host // runs the shards of the groups topic
@@ -26,22 +32,19 @@ type Options struct {
 	// metadata.DefaultNamespace.
 	DefaultNamespace string
 
-	MinSessionTimeout time.Duration // group.min.session.timeout.ms; default 6 s
-	MaxSessionTimeout time.Duration // group.max.session.timeout.ms; default 30 min
+	MinSessionTimeout time.Duration // group.min.session.timeout.ms
+	MaxSessionTimeout time.Duration // group.max.session.timeout.ms
 	// InitialRebalanceDelay is how long an empty group waits for more members after the first joins
-	// (group.initial.rebalance.delay.ms). Default 3 s. A negative value disables the delay.
+	// (group.initial.rebalance.delay.ms). A negative value disables the delay.
 	InitialRebalanceDelay time.Duration
 	MaxGroupSize          int // members per group (group.max.size); default unlimited
-	MaxGroups             int // groups on this node; default 100,000
-	MaxMemberBytes        int // member state per group; default 256 MiB
-	MaxTotalMemberBytes   int // member state on this node above which new members are rejected; default 1 GiB
+	MaxGroups             int // groups on this node
 	// OffsetRetention is how long offsets are kept after their group becomes empty (offsets.retention.minutes).
-	// Default 7 days.
 	OffsetRetention   time.Duration
-	OffsetMetadataMax int           // offset.metadata.max.bytes; default 4096
-	CommitTimeout     time.Duration // offsets.commit.timeout.ms; default 5 s
-	ExpiryInterval    time.Duration // offsets.retention.check.interval.ms; default 10 min
-	MaxLagSeries      int           // series in the lag metric; default 1000, negative for none
+	OffsetMetadataMax int           // offset.metadata.max.bytes
+	CommitTimeout     time.Duration // offsets.commit.timeout.ms
+	ExpiryInterval    time.Duration // offsets.retention.check.interval.ms
+	MaxLagSeries      int           // series in the lag metric; negative for none
 
 	// Memory limits member state, and OffsetMemory limits groups and their committed offsets. Either may be nil.
 	Memory, OffsetMemory *budget.Budget
@@ -53,14 +56,13 @@ type Options struct {
 	ClusterNow func() time.Time
 }
 
-func (o Options) withDefaults() Options {
+// WithDefaults returns o with a default in each option that is zero and has one.
+func (o Options) WithDefaults() Options {
 	o.DefaultNamespace = cmp.Or(o.DefaultNamespace, metadata.DefaultNamespace)
 	o.MinSessionTimeout = cmp.Or(o.MinSessionTimeout, 6*time.Second)
 	o.MaxSessionTimeout = cmp.Or(o.MaxSessionTimeout, 30*time.Minute)
 	o.InitialRebalanceDelay = cmp.Or(o.InitialRebalanceDelay, 3*time.Second)
 	o.MaxGroups = cmp.Or(o.MaxGroups, 100_000)
-	o.MaxMemberBytes = cmp.Or(o.MaxMemberBytes, 256<<20)
-	o.MaxTotalMemberBytes = cmp.Or(o.MaxTotalMemberBytes, 1<<30)
 	o.OffsetRetention = cmp.Or(o.OffsetRetention, 7*24*time.Hour)
 	o.OffsetMetadataMax = cmp.Or(o.OffsetMetadataMax, 4096)
 	o.CommitTimeout = cmp.Or(o.CommitTimeout, 5*time.Second)
@@ -86,8 +88,7 @@ func (o Options) validate() error {
 		return errors.New("groups: Options.Image is required")
 	case o.MinSessionTimeout < 0 || o.MaxSessionTimeout < o.MinSessionTimeout:
 		return errors.New("groups: the minimum session timeout must be between 0 and the maximum")
-	case o.MaxGroupSize < 0 || o.MaxGroups < 0 || o.MaxMemberBytes < 0 || o.MaxTotalMemberBytes < 0 ||
-		o.OffsetMetadataMax < 0:
+	case o.MaxGroupSize < 0 || o.MaxGroups < 0 || o.OffsetMetadataMax < 0:
 		return errors.New("groups: limits must not be negative")
 	case o.OffsetRetention < 0 || o.CommitTimeout < 0 || o.ExpiryInterval < 0:
 		return errors.New("groups: durations must not be negative")
@@ -99,6 +100,6 @@ func (o *Options) limits() limits {
 	return limits{
 		minSession: o.MinSessionTimeout, maxSession: o.MaxSessionTimeout,
 		initialRebalanceDelay: max(o.InitialRebalanceDelay, 0),
-		maxSize:               o.MaxGroupSize, maxBytes: o.MaxMemberBytes, memory: o.Memory,
+		maxSize:               o.MaxGroupSize, maxBytes: maxGroupMemberBytes, memory: o.Memory,
 	}
 }

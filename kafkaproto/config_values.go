@@ -71,12 +71,12 @@ func (c *call) brokerConfigValues(image *metadata.Image) map[string]string {
 		"node.id":                    self,
 		"num.partitions":             strconv.Itoa(int(c.admin().DefaultPartitions())),
 		"default.replication.factor": strconv.Itoa(int(c.admin().DefaultReplicationFactor())),
-		"connections.max.idle.ms":    strconv.FormatInt(o.IdleTimeout.Milliseconds(), 10),
-		"fetch.max.bytes":            strconv.Itoa(o.FetchMaxBytes),
+		"connections.max.idle.ms":    strconv.FormatInt(o.idleTimeout.Milliseconds(), 10),
+		"fetch.max.bytes":            strconv.Itoa(maxFetchBytes),
 		"log.dirs":                   c.admin().LogDir(),
 		"max.connections":            strconv.Itoa(o.MaxConnections),
 		"max.connections.per.ip":     strconv.Itoa(o.MaxConnectionsPerAddress),
-		"max.incremental.fetch.session.cache.slots": strconv.Itoa(o.MaxFetchSessions),
+		"max.incremental.fetch.session.cache.slots": strconv.Itoa(maxFetchSessions),
 		"socket.request.max.bytes":                  strconv.Itoa(o.MaxRequestBytes),
 	}
 	maps.Copy(values, o.BrokerConfigs)

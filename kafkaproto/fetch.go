@@ -120,7 +120,7 @@ func handleFetch(c *call) {
 		c.abortMalformed()
 		return
 	}
-	f.minBytes, f.maxBytes = req.minBytes, c.srv.opts.FetchMaxBytes
+	f.minBytes, f.maxBytes = req.minBytes, maxFetchBytes
 	if req.maxBytes > 0 {
 		f.maxBytes = min(f.maxBytes, req.maxBytes)
 	}
@@ -132,7 +132,7 @@ func handleFetch(c *call) {
 		f.prepare(c, req.replica)
 	}
 	f.started = time.Now()
-	f.deadline = f.started.Add(min(req.maxWait, c.srv.opts.FetchMaxWait))
+	f.deadline = f.started.Add(min(req.maxWait, maxFetchWait))
 	if f.image.Quotas(c.caller().Tenant) != nil {
 		f.quota = &fetchQuota{caller: *c.caller(), client: string(c.clientID)}
 		f.maxBytes = f.quota.limitBytes(f.image, f.maxBytes)

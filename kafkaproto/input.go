@@ -319,7 +319,7 @@ func (c *conn) readFrame(size int) (*buf.Ref, error) {
 func (c *conn) checkSize(size int) error {
 	limit, reason := c.srv.opts.MaxRequestBytes, rejectFrameSize
 	if !c.authenticated {
-		limit, reason = c.srv.opts.MaxUnauthenticatedBytes, rejectUnauthenticatedFrameSize
+		limit, reason = maxUnauthenticatedBytes, rejectUnauthenticatedFrameSize
 	}
 	if size >= minRequestBytes && size <= limit || c.sasl.expectsRawToken() && size >= 0 && size <= limit {
 		return nil

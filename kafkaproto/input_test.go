@@ -27,7 +27,7 @@ func TestRequestSplitAcrossWrites(t *testing.T) {
 }
 
 func TestIdleConnectionIsClosed(t *testing.T) {
-	h := newHarness(t, func(o *Options) { o.IdleTimeout = 30 * time.Millisecond })
+	h := newHarness(t, func(o *Options) { o.idleTimeout = 30 * time.Millisecond })
 	c := h.dial()
 	c.roundTrip(kmsg.NewPtrMetadataRequest())
 	h.srv.mu.Lock()

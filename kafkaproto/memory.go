@@ -15,7 +15,7 @@ const defaultStallWindow = 5 * time.Second
 // Connections never report progress to the pool. While another request is waiting for memory, a request must therefore
 // arrive completely within one stall window, and a client cannot keep its reservation by trickling bytes.
 func newRequestPool(opts *Options) *budget.Pool {
-	return budget.NewPool(opts.Memory.ShareOr(budget.KafkaRequests, opts.MemoryBudgetBytes/2), budget.PoolOptions{
+	return budget.NewPool(opts.Memory.ShareOr(budget.KafkaRequests, opts.memoryBytes/2), budget.PoolOptions{
 		Stall: stall.Policy{Window: opts.stallWindow, MinBytes: 1},
 	})
 }

@@ -37,7 +37,7 @@ func TestAcquireUpToLeavesMemoryForOthers(t *testing.T) {
 
 // Connections that declare a large request but send little data reserve little memory and do not block other clients.
 func TestDeclaredSizeDoesNotReserveMemory(t *testing.T) {
-	h := newHarness(t, func(o *Options) { o.MemoryBudgetBytes = 32 << 20 })
+	h := newHarness(t, func(o *Options) { o.memoryBytes = 32 << 20 })
 	h.backend.addTopic("default", "a", 1)
 	for range 50 {
 		c := h.dial()
@@ -58,7 +58,7 @@ func TestDeclaredSizeDoesNotReserveMemory(t *testing.T) {
 
 // Concurrent requests that together exceed the budget all complete.
 func TestLargeRequestsShareTheBudget(t *testing.T) {
-	h := newHarness(t, func(o *Options) { o.MemoryBudgetBytes = 4 << 20 })
+	h := newHarness(t, func(o *Options) { o.memoryBytes = 4 << 20 })
 	topic := h.backend.addTopic("default", "a", 1)
 	batch := makeBatch(t, 1, make([]byte, 1500_000))
 	var wg sync.WaitGroup
@@ -86,7 +86,7 @@ func TestTricklingClientDoesNotStarveOthers(t *testing.T) {
 	for name, clientID := range map[string]string{"streamed": "c", "buffered": strings.Repeat("c", 2048)} {
 		t.Run(name, func(t *testing.T) {
 			h := newHarness(t, func(o *Options) {
-				o.MemoryBudgetBytes, o.stallWindow = 2*initialBufferBytes, 50*time.Millisecond
+				o.memoryBytes, o.stallWindow = 2*initialBufferBytes, 50*time.Millisecond
 			})
 			h.backend.addTopic("default", "a", 1)
 			frame := encodeWithClientID(newProduceRequest("a", 0, make([]byte, 4<<20)), 1, clientID)
@@ -110,7 +110,7 @@ func TestTricklingClientDoesNotStarveOthers(t *testing.T) {
 // The reservation for a fetch's partitions must not wait for the reservation of its own request buffer.
 func TestFetchLargerThanBudgetDoesNotDeadlock(t *testing.T) {
 	const partitions = 1000
-	h := newHarness(t, func(o *Options) { o.MemoryBudgetBytes = partitions * fetchPartBytes })
+	h := newHarness(t, func(o *Options) { o.memoryBytes = partitions * fetchPartBytes })
 	h.backend.addTopic("default", "a", 1)
 	resp := h.dial().roundTrip(repeatedPartitionFetch(partitions)).(*kmsg.FetchResponse)
 	if got := len(resp.Topics[0].Partitions); got != partitions {
@@ -131,7 +131,7 @@ func TestRequestMemoryIsChargedToParentBudget(t *testing.T) {
 // A waiting fetch must not stay the pool's oldest reservation, because only that one may exceed the limit.
 func TestWaitingFetchDoesNotBlockLargeRequests(t *testing.T) {
 	const partitions = 1000
-	h := newHarness(t, func(o *Options) { o.MemoryBudgetBytes = 1 << 20 })
+	h := newHarness(t, func(o *Options) { o.memoryBytes = 1 << 20 })
 	sh := h.backend.shard(h.backend.addTopic("default", "a", 1), 0)
 	h.backend.addTopic("default", "b", 1)
 	req := repeatedPartitionFetch(partitions)

@@ -14,6 +14,14 @@ import (
 	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
+	"github.com/felixlog/felix/metadata"
+)
+
+const (
+	maxUnauthenticatedBytes = 64 << 10         // request size before authentication
+	maxFetchBytes           = 55 << 20         // record bytes in a Fetch response (Kafka: fetch.max.bytes)
+	maxFetchWait            = 30 * time.Second // caps the max_wait_ms of a Fetch request
+	maxFetchSessions        = 1_000            // Kafka: max.incremental.fetch.session.cache.slots
 )
 
 // Options configures a Server. Zero values select the documented defaults.
@@ -44,62 +52,45 @@ type Options struct {
 	// Audit may be nil.
 	Audit *audit.Log
 
-	// DefaultNamespace holds the topics whose names have no namespace prefix. Default "default".
+	// DefaultNamespace holds the topics whose names have no namespace prefix.
 	DefaultNamespace string
 	// AutoCreate lets Metadata requests from authorized callers create missing topics (Kafka:
 	// auto.create.topics.enable).
 	AutoCreate bool
 
-	// MaxConnections limits open connections. Excess connections are closed immediately. Default 10,000 (Kafka:
-	// max.connections).
+	// MaxConnections limits open connections. Excess connections are closed immediately.
 	MaxConnections int
-	// MaxConnectionsPerAddress limits open connections from one non-loopback IP address. Default 1,024. A negative
-	// value means no limit.
+	// MaxConnectionsPerAddress limits open connections from one non-loopback IP address. If negative, there
+	// is no limit.
 	MaxConnectionsPerAddress int
-	// AuthTimeout is how long a connection may take to authenticate, TLS handshake included. Default 10 s.
+	// AuthTimeout is how long a connection may take to authenticate, TLS handshake included.
 	AuthTimeout time.Duration
-	// IdleTimeout is how long a connection may stay open with no new or pending requests. Default 10 min (Kafka:
-	// connections.max.idle.ms).
-	IdleTimeout time.Duration
-	stallWindow time.Duration // overrides defaultStallWindow in tests
-	// MaxRequestBytes is the maximum request size after authentication. Default 100 MiB (Kafka:
-	// socket.request.max.bytes).
+	// MaxRequestBytes is the maximum request size after authentication (Kafka: socket.request.max.bytes).
 	MaxRequestBytes int
-	// MaxUnauthenticatedBytes is the maximum request size before authentication. Default 64 KiB.
-	MaxUnauthenticatedBytes int
 	// Memory is the node's memory budget. It may be nil.
 	Memory *budget.Node
-	// MemoryBudgetBytes applies if Memory is nil. In-flight requests and responses each get half. Default 256 MiB.
-	MemoryBudgetBytes int64
-
-	// FetchMaxBytes limits the record bytes in a Fetch response. Default 55 MiB (Kafka: fetch.max.bytes).
-	FetchMaxBytes int
-	// FetchMaxWait caps the max_wait_ms of a Fetch request. Default 30 s.
-	FetchMaxWait time.Duration
-	// MaxFetchSessions is the capacity of the fetch session cache. Default 1,000 (Kafka:
-	// max.incremental.fetch.session.cache.slots).
-	MaxFetchSessions int
-	// CommitTimeout caps the timeout_ms of a Produce request with acks=all. Default 5 s
-	// (FELIX_PUBLISH_QUORUM_TIMEOUT_MS).
+	// CommitTimeout caps the timeout_ms of a Produce request with acks=all.
 	CommitTimeout time.Duration
 
 	Now func() time.Time // defaults to time.Now
+
+	// Tests lower these to reach the limits quickly.
+	idleTimeout time.Duration // for a connection with no new or pending requests (Kafka: connections.max.idle.ms)
+	stallWindow time.Duration
+	memoryBytes int64 // applies if Memory is nil; in-flight requests and responses each get half
 }
 
-func (o Options) withDefaults() Options {
-	o.DefaultNamespace = cmp.Or(o.DefaultNamespace, "default")
+// WithDefaults returns o with a default in each option that is zero and has one.
+func (o Options) WithDefaults() Options {
+	o.DefaultNamespace = cmp.Or(o.DefaultNamespace, metadata.DefaultNamespace)
 	o.MaxConnections = cmp.Or(o.MaxConnections, 10_000)
 	o.MaxConnectionsPerAddress = cmp.Or(o.MaxConnectionsPerAddress, 1_024)
 	o.AuthTimeout = cmp.Or(o.AuthTimeout, 10*time.Second)
-	o.IdleTimeout = cmp.Or(o.IdleTimeout, 10*time.Minute)
+	o.idleTimeout = cmp.Or(o.idleTimeout, 10*time.Minute)
 	o.stallWindow = cmp.Or(o.stallWindow, defaultStallWindow)
 	o.MaxRequestBytes = cmp.Or(o.MaxRequestBytes, 100<<20)
-	o.MaxUnauthenticatedBytes = cmp.Or(o.MaxUnauthenticatedBytes, 64<<10)
-	o.MemoryBudgetBytes = cmp.Or(o.MemoryBudgetBytes, 256<<20)
-	o.FetchMaxBytes = cmp.Or(o.FetchMaxBytes, 55<<20)
-	o.FetchMaxWait = cmp.Or(o.FetchMaxWait, 30*time.Second)
-	o.MaxFetchSessions = cmp.Or(o.MaxFetchSessions, 1_000)
-	o.CommitTimeout = cmp.Or(o.CommitTimeout, 5*time.Second)
+	o.memoryBytes = cmp.Or(o.memoryBytes, 256<<20)
+	o.CommitTimeout = cmp.Or(o.CommitTimeout, broker.DefaultQuorumTimeout)
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
 	}
@@ -113,15 +104,10 @@ func (o *Options) validate() error {
 	switch {
 	case o.Pool == nil:
 		return errors.New("kafkaproto: Options.Pool is required")
-	case o.MaxConnections < 0, o.AuthTimeout < 0, o.IdleTimeout < 0, o.FetchMaxWait < 0, o.CommitTimeout < 0,
-		o.FetchMaxBytes < 0, o.MaxFetchSessions < 0:
+	case o.MaxConnections < 0, o.AuthTimeout < 0, o.CommitTimeout < 0:
 		return errors.New("kafkaproto: limits and timeouts must not be negative")
-	case o.MaxRequestBytes < minRequestBytes || o.MaxUnauthenticatedBytes < minRequestBytes:
-		return errors.New("kafkaproto: request limit below the size of a request header")
-	case o.MaxUnauthenticatedBytes > o.MaxRequestBytes:
+	case o.MaxRequestBytes < maxUnauthenticatedBytes:
 		return errors.New("kafkaproto: request limit before authentication exceeds the limit after it")
-	case o.MemoryBudgetBytes/2 < int64(o.MaxUnauthenticatedBytes):
-		return errors.New("kafkaproto: memory budget below the smallest request limit")
 	}
 	return o.Listener.validate()
 }

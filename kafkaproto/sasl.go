@@ -111,7 +111,7 @@ func (c *conn) handleRawToken(token []byte) {
 // the session's lifetime, or 0 if it never expires.
 func (c *conn) authenticate(message []byte) (challenge []byte, lifetime time.Duration, err error) {
 	var result saslResult
-	if len(message) > c.srv.opts.MaxUnauthenticatedBytes {
+	if len(message) > maxUnauthenticatedBytes {
 		err = errcode.New(errcode.AuthenticationFailed, "the SASL message is too large")
 	} else if result, err = c.sasl.step(message); err == nil && result.next == nil {
 		lifetime, err = c.startSession(result.identity)

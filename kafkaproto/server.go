@@ -79,7 +79,7 @@ func New(opts Options) (*Server, error) {
 
 // newServer is like New but accepts any backend, so that tests can pass a fake.
 func newServer(opts Options, n backend) (*Server, error) {
-	opts = opts.withDefaults()
+	opts = opts.WithDefaults()
 	if err := opts.validate(); err != nil {
 		return nil, err
 	}
@@ -92,10 +92,10 @@ func newServer(opts Options, n backend) (*Server, error) {
 		names:          topicNamer{defaultNamespace: opts.DefaultNamespace},
 		apis:           newAPITable(servedAPIs(opts.Groups != nil)...),
 		requestMemory:  newRequestPool(&opts),
-		responseMemory: opts.Memory.ShareOr(budget.KafkaResponses, opts.MemoryBudgetBytes/2),
+		responseMemory: opts.Memory.ShareOr(budget.KafkaResponses, opts.memoryBytes/2),
 		delayedMemory:  opts.Memory.Share(budget.DelayedRequests),
 		connMemory:     opts.Memory.Share(budget.KafkaConnections),
-		sessions:       newFetchSessionCache(opts.MaxFetchSessions, opts.Memory.Share(budget.FetchSessions), opts.Now),
+		sessions:       newFetchSessionCache(maxFetchSessions, opts.Memory.Share(budget.FetchSessions), opts.Now),
 		listeners:      map[net.Listener]struct{}{},
 		connLimit: connlimit.New(connlimit.Options{
 			Max: opts.MaxConnections, MaxPerIP: opts.MaxConnectionsPerAddress, ExemptLoopback: true,

@@ -26,9 +26,9 @@ func (c *conn) armReadDeadline() error {
 func (c *conn) nextCheck(now time.Time) time.Time {
 	next := now.Add(shrinkStackAfter)
 	if c.stackShrunk {
-		next = c.lastRequest.Add(c.srv.opts.IdleTimeout)
+		next = c.lastRequest.Add(c.srv.opts.idleTimeout)
 		if !next.After(now) {
-			next = now.Add(c.srv.opts.IdleTimeout) // responses are pending, so the connection is not idle
+			next = now.Add(c.srv.opts.idleTimeout) // responses are pending, so the connection is not idle
 		}
 	}
 	if !c.authenticated {
@@ -55,14 +55,14 @@ func (c *conn) checkTimeouts() error {
 		}
 		return nil
 	case c.in.w > 0: // a partial length prefix does not count as activity
-		if now.Sub(c.lastRequest) >= c.srv.opts.IdleTimeout {
+		if now.Sub(c.lastRequest) >= c.srv.opts.idleTimeout {
 			return errIdle
 		}
 		return nil
 	}
 	quiet := now.Sub(c.lastRequest)
 	switch {
-	case quiet >= c.srv.opts.IdleTimeout && c.idle():
+	case quiet >= c.srv.opts.idleTimeout && c.idle():
 		return errIdle
 	case quiet >= shrinkStackAfter && !c.stackShrunk:
 		c.stackShrunk = true

@@ -166,7 +166,7 @@ func TestBindCertificatesRequiresClientAuth(t *testing.T) {
 	for name, conf := range map[string]*tls.Config{"plaintext": nil, "no client CA": serverTLSConfig()} {
 		opts := Options{
 			Listener: Listener{BindCertificates: true, TLSConfig: conf, Anonymous: &Caller{}}, Pool: buf.NewPool(1 << 20),
-		}.withDefaults()
+		}.WithDefaults()
 		if err := opts.validate(); err == nil || !strings.Contains(err.Error(), "client certificates") {
 			t.Errorf("%s: got %v", name, err)
 		}

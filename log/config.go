@@ -72,24 +72,25 @@ type Config struct {
 	ReserveUse ReserveUse
 }
 
+// Defaults of Config.
 const (
-	defaultSegmentBytes       = 256 << 20
+	DefaultSegmentBytes       = 256 << 20
 	defaultSegmentAge         = 7 * 24 * time.Hour
-	defaultIndexIntervalBytes = 4096
+	DefaultIndexIntervalBytes = 4096
 	// maxSegmentBytes keeps positions in 32 bits.
 	maxSegmentBytes = 1<<31 - 1
 )
 
 func (c Config) withDefaults() Config {
 	if c.SegmentBytes <= 0 {
-		c.SegmentBytes = defaultSegmentBytes
+		c.SegmentBytes = DefaultSegmentBytes
 	}
 	c.SegmentBytes = min(c.SegmentBytes, maxSegmentBytes)
 	if c.SegmentAge <= 0 {
 		c.SegmentAge = defaultSegmentAge
 	}
 	if c.IndexIntervalBytes <= 0 {
-		c.IndexIntervalBytes = defaultIndexIntervalBytes
+		c.IndexIntervalBytes = DefaultIndexIntervalBytes
 	}
 	if c.RetentionBytes <= 0 {
 		c.RetentionBytes = -1

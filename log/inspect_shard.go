@@ -116,7 +116,7 @@ func (in *inspection) inspectShard(i int) error {
 	s := in.shards[i]
 	input := recoveryInput{
 		fs: in.fs, dir: s.dir, name: s.shard.String(),
-		interval: defaultIndexIntervalBytes, producers: DefaultMaxProducers, batches: DefaultProducerBatches,
+		interval: DefaultIndexIntervalBytes, producers: DefaultMaxProducers, batches: DefaultProducerBatches,
 	}
 	if in.view != nil {
 		input.entry = in.view.Get(s.shard)

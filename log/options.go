@@ -13,6 +13,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/journal"
+	"github.com/felixlog/felix/log/recordbatch"
 )
 
 // Shared holds the resources and settings used by all logs of a node. Its fields must not change after the first
@@ -76,10 +77,8 @@ type Shared struct {
 	syncWaiters sync.Pool
 }
 
-const (
-	defaultProducerExpiry  = 24 * time.Hour
-	defaultMaxDecodedBytes = 16 << 20
-)
+// DefaultProducerExpiry is the default of Shared.ProducerExpiry.
+const DefaultProducerExpiry = 24 * time.Hour
 
 // Init checks the required fields and fills in defaults. It is idempotent, and Open calls it. Call it explicitly
 // before reading fields concurrently with Open.
@@ -112,10 +111,10 @@ func (s *Shared) Init() error {
 			s.ProducerBatches = DefaultProducerBatches
 		}
 		if s.ProducerExpiry <= 0 {
-			s.ProducerExpiry = defaultProducerExpiry
+			s.ProducerExpiry = DefaultProducerExpiry
 		}
 		if s.MaxDecodedBytes <= 0 {
-			s.MaxDecodedBytes = defaultMaxDecodedBytes
+			s.MaxDecodedBytes = recordbatch.DefaultMaxDecodedBytes
 		}
 		s.producerMemory, s.indexes.memory = s.Memory.Share(budget.Producers), s.Memory.Share(budget.SegmentIndexes)
 		s.indexes.memory.OnPressure(s.indexes.reclaim)

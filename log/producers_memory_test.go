@@ -15,18 +15,18 @@ func TestFullProducerMemoryRejectsNewProducersUntilOthersAreIdle(t *testing.T) {
 	for id := range int64(capacity) {
 		table.append(producerHeader(id, 0, 0, 1), 0, 0)
 	}
-	table.expireIdle(lowMemoryProducerExpiry.Milliseconds(), defaultProducerExpiry)
+	table.expireIdle(lowMemoryProducerExpiry.Milliseconds(), DefaultProducerExpiry)
 	if _, err := table.check(producerHeader(capacity, 0, 0, 1), false); !errors.Is(err, ErrProducerMemoryFull) {
 		t.Errorf("new producer: %v", err)
 	}
 	if dup, err := table.check(producerHeader(0, 0, 0, 1), false); dup == nil || err != nil {
 		t.Errorf("retry of a known producer: %v, %v", dup, err)
 	}
-	table.expireIdle(lowMemoryProducerExpiry.Milliseconds()+1, defaultProducerExpiry)
+	table.expireIdle(lowMemoryProducerExpiry.Milliseconds()+1, DefaultProducerExpiry)
 	if _, err := table.check(producerHeader(capacity, 0, 0, 1), false); err != nil || table.len() != 1 {
 		t.Errorf("after expiry: %v, %d producers, want only the one that retried", err, table.len())
 	}
-	table.expireIdle(2*defaultProducerExpiry.Milliseconds(), defaultProducerExpiry)
+	table.expireIdle(2*DefaultProducerExpiry.Milliseconds(), DefaultProducerExpiry)
 	if memory.Used() != 0 {
 		t.Errorf("%d bytes charged after all producers expired", memory.Used())
 	}
@@ -39,13 +39,13 @@ func TestLowMemoryKeepsProducersThatMayRetry(t *testing.T) {
 	table.append(producerHeader(1, 0, 0, 1), 0, 0)
 	table.loadedAt = idle // the node was down since the append
 	for _, now := range []int64{idle, 2 * idle, 3 * idle} {
-		table.expireIdle(now, defaultProducerExpiry)
+		table.expireIdle(now, DefaultProducerExpiry)
 		if dup, err := table.check(producerHeader(1, 0, 0, 1), false); dup == nil {
 			t.Fatalf("the retry at %d ms is not recognized: %v", now, err)
 		}
 	}
-	table.expireIdle(4*idle, defaultProducerExpiry)
-	if n := table.expireIdle(5*idle, defaultProducerExpiry); n != 1 {
+	table.expireIdle(4*idle, DefaultProducerExpiry)
+	if n := table.expireIdle(5*idle, DefaultProducerExpiry); n != 1 {
 		t.Errorf("%d producers expired after the retries stopped, want 1", n)
 	}
 }

@@ -96,7 +96,7 @@ func FuzzScrub(f *testing.F) {
 		name := offsetName(testDir, 0, segmentSuffix)
 		overwriteFile(t, disk, name, b)
 		r := newRecovery(recoveryInput{
-			fs: disk, dir: testDir, name: "x", interval: defaultIndexIntervalBytes, producers: 10, batches: 5,
+			fs: disk, dir: testDir, name: "x", interval: DefaultIndexIntervalBytes, producers: 10, batches: 5,
 		})
 		out, err := r.scrub(0, ids.Offset(max(next, -1)))
 		if err != nil {

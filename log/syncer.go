@@ -12,12 +12,12 @@ import (
 )
 
 const (
-	// defaultSyncInterval is the default interval for periodic syncs and, in every mode, for journal writes.
-	defaultSyncInterval = 250 * time.Millisecond
+	// DefaultSyncInterval is the default interval for periodic syncs and, in every mode, for journal writes.
+	DefaultSyncInterval = 250 * time.Millisecond
 	// syncfsThreshold is the number of dirty logs at which one syncfs is cheaper than syncing each log.
 	syncfsThreshold = 64
-	// defaultSyncWorkers is how many logs are synced at the same time.
-	defaultSyncWorkers = 4
+	// DefaultSyncWorkers is how many logs are synced at the same time.
+	DefaultSyncWorkers = 4
 )
 
 // Syncer runs the background syncs for all logs of a node on a small worker pool. It handles periodic syncs,
@@ -50,10 +50,10 @@ type Syncer struct {
 // NewSyncer returns a syncer that is not yet started. A zero interval means 250 ms, and zero workers means 4.
 func NewSyncer(mode SyncMode, interval time.Duration, workers int) *Syncer {
 	if interval <= 0 {
-		interval = defaultSyncInterval
+		interval = DefaultSyncInterval
 	}
 	if workers <= 0 {
-		workers = defaultSyncWorkers
+		workers = DefaultSyncWorkers
 	}
 	s := &Syncer{
 		mode: mode, interval: interval, workers: workers,

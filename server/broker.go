@@ -37,7 +37,7 @@ func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
 		PublishWorkers:           n.config.Native.Workers,
 		TenantPublishBytes:       min(n.memory.Share(budget.PublishQueue).Guarantee()/5, 16<<20),
 		MaxDecompressions:        max(1, int(n.config.MemoryBudgetBytes/budgetBytesPerDecompression)),
-		PublishQueueWait:         n.config.Native.QueueWait,
+		PublishQueueWait:         n.config.Native.EnqueueTimeout,
 		AckWait:                  n.config.Native.AckWait,
 		QuorumTimeout:            n.config.QuorumTimeout,
 		CommitConcurrency:        n.config.Native.CommitConcurrency,

@@ -1,12 +1,10 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"math"
 	"os"
 	"time"
 
@@ -42,7 +40,7 @@ func (n *Node) serveNative(ctx context.Context, now func() time.Time) error {
 	n.services.router = route.New(routing)
 	n.services.caches = service.New(n.broker, n.services.router, cache.StoreOptions{
 		Memory: n.memory.Share(budget.DurableCaches), EvictableMemory: n.memory.Share(budget.MemoryCaches),
-		MaxValueBytes: felixproto.DefaultMaxRecord, CommitTimeout: commitTimeout,
+		MaxValueBytes: felixproto.MaxRecordBytes, CommitTimeout: commitTimeout,
 		Logger: n.rootLogger.Named("cache"), Registerer: n.registry, Now: n.clock.Now,
 	})
 	server, err := felixproto.New(felixproto.Options{
@@ -52,19 +50,8 @@ func (n *Node) serveNative(ctx context.Context, now func() time.Time) error {
 		Caller: broker.CallerOf, Pool: n.pool, TLS: conf,
 		RequireALPN: n.config.TLS.RequireALPN, BindCertificates: n.config.TLS.BindSubject,
 		Queues: n.services.queues, NodeID: n.config.NodeID, Advertise: n.listeners.nativeAddress(),
-		MaxConnections:           cmp.Or(c.MaxConnections, math.MaxInt32),
-		MaxSockets:               n.descriptors.nativeSockets,
-		MaxConnectionsPerAddress: cmp.Or(c.MaxConnectionsPerIP, -1),
-		AuthTimeout:              cmp.Or(c.AuthTimeout, -1), PreAuthFrame: int(c.PreAuthFrame), PreAuthStreams: c.PreAuthStreams,
-		MaxFrame:    int(c.MaxFrame),
-		IdleTimeout: c.IdleTimeout, KeepAlive: c.KeepAlive, MTUDiscovery: c.MTUDiscovery,
-		PublishWindow: cmp.Or(c.Window, -1), AckOnCommit: c.AckOnCommit, IngressWait: c.IngressWait,
-		ConnBytes:  int(c.ConnInflightBytes),
-		AckTimeout: commitTimeout, EnqueueTimeout: c.QueueWait,
-		QueueCapacity: c.SubQueueCapacity, MaxQueueCapacity: c.SubQueueMaxCapacity, QueueBytes: int(c.SubQueueBytes),
-		WriteBytes: int(c.WriteBytes), EventsPerFrame: c.EventsPerFrame, BytesPerFrame: int(c.BytesPerFrame),
-		MaxDecodedBytes: int(n.config.MaxBatchDecodedBytes), RecordsPerRead: c.RecordsPerRead,
-		MaxIdentitySubscriptions: c.SubscriptionsPerIdentity, MaxConnSubscriptions: c.SubscriptionsPerConn,
+		Limits: c.Limits, MaxSockets: n.descriptors.nativeSockets, MTUDiscovery: c.MTUDiscovery,
+		AckTimeout: commitTimeout, MaxDecodedBytes: int(n.config.MaxBatchDecodedBytes),
 		Audit: n.auth.audit, Logger: n.rootLogger, Registerer: n.registry, Now: now,
 	})
 	if err != nil {

@@ -22,6 +22,12 @@ import (
 // Waiting saves the client a backoff after every transaction.
 const completionWait = time.Second
 
+// Defaults of Options, as in Kafka.
+const (
+	DefaultMaxTimeout = 15 * time.Minute
+	DefaultIDExpiry   = 7 * 24 * time.Hour
+)
+
 // Options configures a Coordinator. Host and the two functions are required.
 type Options struct {
 	Host *projection.Host // runs the shards of the transactions topic
@@ -31,8 +37,8 @@ type Options struct {
 	// still need it, with one of their errors, and must not modify its argument. It is called concurrently.
 	WriteMarkers func(context.Context, replica.EndTransaction, []ids.ShardID) (remaining []ids.ShardID, _ error)
 
-	MaxTimeout time.Duration  // transaction.max.timeout.ms; default 15 min
-	IDExpiry   time.Duration  // transactional.id.expiration.ms; default 7 days
+	MaxTimeout time.Duration  // transaction.max.timeout.ms
+	IDExpiry   time.Duration  // transactional.id.expiration.ms
 	Memory     *budget.Budget // may be nil
 
 	Logger     *zap.Logger
@@ -54,7 +60,7 @@ type Coordinator struct {
 
 // New returns a Coordinator that is registered with Options.Host. It does no I/O and starts no goroutines.
 func New(opts Options) *Coordinator {
-	opts.MaxTimeout, opts.IDExpiry = cmp.Or(opts.MaxTimeout, 15*time.Minute), cmp.Or(opts.IDExpiry, 7*24*time.Hour)
+	opts.MaxTimeout, opts.IDExpiry = cmp.Or(opts.MaxTimeout, DefaultMaxTimeout), cmp.Or(opts.IDExpiry, DefaultIDExpiry)
 	if opts.Now == nil {
 		opts.Now = time.Now
 	}

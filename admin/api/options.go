@@ -41,6 +41,18 @@ type Verifier interface {
 	Verify(ctx context.Context, tenant, token string) (*auth.Identity, error)
 }
 
+// Defaults of Options.
+const (
+	DefaultRegion          = "local"
+	DefaultReadyTimeout    = 2 * time.Second
+	DefaultReadyCache      = time.Second
+	DefaultTokenTTL        = 15 * time.Minute
+	DefaultRefreshTokenTTL = 30 * 24 * time.Hour
+)
+
+// maxConnectionsPerAddress limits the connections from one non-loopback IP address.
+const maxConnectionsPerAddress = 128
+
 // Options configures a Server.
 type Options struct {
 	Controller Controller // required
@@ -51,11 +63,11 @@ type Options struct {
 	Audit *audit.Log
 	// Providers restricts the identity providers that tenants may use.
 	Providers idp.Options
-	// TokenTTL is the lifetime of an access token (default 15 minutes), and RefreshTokenTTL that of a login (30 days).
+	// TokenTTL is the lifetime of an access token, and RefreshTokenTTL that of a login.
 	TokenTTL, RefreshTokenTTL time.Duration
 	// TLS configures the API listener. If nil, the listener serves plain HTTP.
 	TLS *tls.Config
-	// Region is the region of all nodes in the cluster. The default is "local".
+	// Region is the region of all nodes in the cluster.
 	Region string
 	// DefaultReplicationFactor returns the factor of durable streams and caches that name none. Nil means 1.
 	DefaultReplicationFactor func() int
@@ -80,12 +92,9 @@ type Options struct {
 
 	// MaxConnections limits the connections of each listener. Excess connections are closed. The default is 1024.
 	MaxConnections int
-	// MaxConnectionsPerAddress limits the connections from one non-loopback IP address. The default is 128. A
-	// negative value means no limit.
-	MaxConnectionsPerAddress int
 	// WriteTimeout limits the wait for a write to commit to the metadata log. The default is 10 s.
 	WriteTimeout time.Duration
-	// ReadyTimeout limits a call to Ready (default 2 s). ReadyCache is how long its result is cached (default 1 s).
+	// ReadyTimeout limits a call to Ready. ReadyCache is how long its result is cached.
 	ReadyTimeout, ReadyCache time.Duration
 
 	Logger     *zap.Logger
@@ -112,7 +121,7 @@ type BootstrapOptions struct {
 }
 
 func (o Options) withDefaults() Options {
-	o.Region = cmp.Or(o.Region, "local")
+	o.Region = cmp.Or(o.Region, DefaultRegion)
 	if o.Reports == nil {
 		o.Reports = func(context.Context) []NodeReport { return nil }
 	}
@@ -126,12 +135,11 @@ func (o Options) withDefaults() Options {
 		o.Ready = func(context.Context) error { return nil }
 	}
 	o.MaxConnections = cmp.Or(o.MaxConnections, 1024)
-	o.MaxConnectionsPerAddress = cmp.Or(o.MaxConnectionsPerAddress, 128)
 	o.WriteTimeout = cmp.Or(o.WriteTimeout, 10*time.Second)
-	o.ReadyTimeout = cmp.Or(o.ReadyTimeout, 2*time.Second)
-	o.ReadyCache = cmp.Or(o.ReadyCache, time.Second)
-	o.TokenTTL = cmp.Or(o.TokenTTL, 15*time.Minute)
-	o.RefreshTokenTTL = cmp.Or(o.RefreshTokenTTL, 30*24*time.Hour)
+	o.ReadyTimeout = cmp.Or(o.ReadyTimeout, DefaultReadyTimeout)
+	o.ReadyCache = cmp.Or(o.ReadyCache, DefaultReadyCache)
+	o.TokenTTL = cmp.Or(o.TokenTTL, DefaultTokenTTL)
+	o.RefreshTokenTTL = cmp.Or(o.RefreshTokenTTL, DefaultRefreshTokenTTL)
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
 	}

@@ -123,7 +123,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // Serve serves the API on ln, using TLS if configured. It returns ErrServerClosed after Close.
 func (s *Server) Serve(ln net.Listener) error {
-	ln = limitListener(ln, s.opts.MaxConnections, s.opts.MaxConnectionsPerAddress)
+	ln = limitListener(ln, s.opts.MaxConnections, maxConnectionsPerAddress)
 	if s.httpAPI.TLSConfig != nil {
 		return closedError(s.httpAPI.ServeTLS(ln, "", ""))
 	}
@@ -132,7 +132,7 @@ func (s *Server) Serve(ln net.Listener) error {
 
 // ServeBootstrap serves the bootstrap routes on ln, which must not be reachable by untrusted hosts.
 func (s *Server) ServeBootstrap(ln net.Listener) error {
-	ln = limitListener(ln, s.opts.MaxConnections, s.opts.MaxConnectionsPerAddress)
+	ln = limitListener(ln, s.opts.MaxConnections, maxConnectionsPerAddress)
 	if s.httpBootstrap.TLSConfig != nil {
 		return closedError(s.httpBootstrap.ServeTLS(ln, "", ""))
 	}

@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	defaultTimeout = 5 * time.Second
+	// DefaultTimeout is the default of Database.Timeout.
+	DefaultTimeout = 5 * time.Second
 	// bulkTimeout limits a migration, and the transfer of a snapshot or of many entries.
 	bulkTimeout = time.Minute
 	// schemaLock is the key of the advisory lock that serializes migrations and the creation of a cluster.
@@ -70,7 +71,7 @@ type Database struct {
 	Timeout time.Duration
 }
 
-func (d Database) timeout() time.Duration { return cmp.Or(d.Timeout, defaultTimeout) }
+func (d Database) timeout() time.Duration { return cmp.Or(d.Timeout, DefaultTimeout) }
 
 // connect opens a session on the primary. Its commits wait for the disk and for any synchronous standby, regardless of
 // the server's default.

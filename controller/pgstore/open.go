@@ -19,6 +19,9 @@ import (
 	"github.com/felixlog/felix/internal/rpc"
 )
 
+// DefaultLeaderTimeout is the default of Options.LeaderTimeout.
+const DefaultLeaderTimeout = time.Second
+
 // Options configures a Store.
 type Options struct {
 	Database
@@ -69,7 +72,7 @@ func Opener(opts Options) controller.OpenStore {
 // Open migrates the schema and applies the log to m. It waits while the database is unreachable. The caller must call
 // Close.
 func Open(ctx context.Context, opts Options, m controller.Machine, initial NewCluster) (*Store, error) {
-	opts.LeaderTimeout = cmp.Or(opts.LeaderTimeout, time.Second)
+	opts.LeaderTimeout = cmp.Or(opts.LeaderTimeout, DefaultLeaderTimeout)
 	opts.SnapshotEntries = cmp.Or(opts.SnapshotEntries, 500)
 	opts.Logger = cmp.Or(opts.Logger, zap.NewNop()).Named("postgres")
 	s := &Store{

@@ -37,16 +37,26 @@ type Options struct {
 	// Stream returns a shard that this node leads, and opens it if necessary.
 	Stream func(t *metadata.Topic, partition int32) (Stream, error)
 
-	Visibility    time.Duration // default duration of a claim; default 30 s
-	MaxVisibility time.Duration // limit for claims and delays, at least Visibility; default 12 h
-	MaxWait       time.Duration // limit for a poll's wait; default 30 s
-	MaxAttempts   int           // deliveries before a record becomes a dead letter; default 5
-	MaxInFlight   int           // claimed and delayed records per group and shard; default 10,000
+	Visibility    time.Duration // default duration of a claim
+	MaxVisibility time.Duration // limit for claims and delays, at least Visibility
+	MaxWait       time.Duration // limit for a poll's wait
+	MaxAttempts   int           // deliveries before a record becomes a dead letter
+	MaxInFlight   int           // claimed and delayed records per group and shard
 
 	Memory     *budget.Budget
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer
 	Now        func() time.Time
+}
+
+// WithDefaults returns o with a default in each limit that is zero.
+func (o Options) WithDefaults() Options {
+	o.Visibility = cmp.Or(o.Visibility, 30*time.Second)
+	o.MaxVisibility = max(cmp.Or(o.MaxVisibility, 12*time.Hour), o.Visibility)
+	o.MaxWait = cmp.Or(o.MaxWait, 30*time.Second)
+	o.MaxAttempts = cmp.Or(o.MaxAttempts, 5)
+	o.MaxInFlight = cmp.Or(o.MaxInFlight, 10_000)
+	return o
 }
 
 // Service serves the queue groups of this node's shards. A shard's state log is created by its first request. The
@@ -59,11 +69,7 @@ type Service struct {
 
 // New returns a Service that is registered with Options.Host. It does no I/O and starts no goroutines.
 func New(opts Options) *Service {
-	opts.Visibility = cmp.Or(opts.Visibility, 30*time.Second)
-	opts.MaxVisibility = max(cmp.Or(opts.MaxVisibility, 12*time.Hour), opts.Visibility)
-	opts.MaxWait = cmp.Or(opts.MaxWait, 30*time.Second)
-	opts.MaxAttempts = cmp.Or(opts.MaxAttempts, 5)
-	opts.MaxInFlight = cmp.Or(opts.MaxInFlight, 10_000)
+	opts = opts.WithDefaults()
 	opts.Memory = cmp.Or(opts.Memory, budget.New(budget.Unlimited))
 	opts.Logger = cmp.Or(opts.Logger, zap.NewNop()).Named("queue")
 	s := &Service{opts: opts}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -133,9 +132,6 @@ func (s setting) resolve(src Sources, env, file map[string]string, path string, 
 func (l *Loaded) deriveDefaults() {
 	l.deriveClusterDefaults()
 	l.Config.Postgres.deriveBackend()
-	if n := &l.Config.Native; l.Origins["max_subscriptions_per_conn_total"] == "default" {
-		n.SubscriptionsPerConn = 4 * min(n.SubscriptionsPerIdentity, math.MaxInt32/4)
-	}
 }
 
 // clientAddressKeys lists the settings that hold client-facing addresses.

@@ -364,41 +364,15 @@ func TestAllowInsecurePermitsPublicListener(t *testing.T) {
 	}
 }
 
-// The total subscription limit defaults to a multiple of the per-identity limit, and a frame size of 0 selects the
-// default.
-func TestDerivedDefaults(t *testing.T) {
-	for _, c := range []struct {
-		name    string
-		environ []string
-		total   int
-		frame   int64
-	}{
-		{"nothing_set", nil, 16384, 16 << 20},
-		{"fewer", []string{"FELIX_MAX_SUBSCRIPTIONS_PER_CONN=100"}, 400, 16 << 20},
-		{"more", []string{"FELIX_MAX_SUBSCRIPTIONS_PER_CONN=100000"}, 400_000, 16 << 20},
-		{"maximum", []string{
-			"FELIX_MAX_SUBSCRIPTIONS_PER_CONN=2147483647",
-			"FELIX_MAX_SUBSCRIPTIONS_PER_CONN_TOTAL=2147483647",
-		}, 2147483647, 16 << 20},
-		{
-			"both",
-			[]string{"FELIX_MAX_SUBSCRIPTIONS_PER_CONN=100", "FELIX_MAX_SUBSCRIPTIONS_PER_CONN_TOTAL=101"},
-			101,
-			16 << 20,
-		},
-		{"frame_of_zero", []string{"FELIX_MAX_FRAME_BYTES=0"}, 16384, 16 << 20},
-		{"frame", []string{"FELIX_MAX_FRAME_BYTES=1MiB"}, 16384, 1 << 20},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			l, err := Load(Sources{ReadFile: noFile, Environ: c.environ})
-			if err != nil {
-				t.Fatal(err)
-			}
-			if n := l.Config.Native; n.SubscriptionsPerConn != c.total || n.MaxFrame != c.frame {
-				t.Errorf("%d subscriptions in all and frames of %d bytes, want %d and %d", n.SubscriptionsPerConn,
-					n.MaxFrame, c.total, c.frame)
-			}
-		})
+func TestFrameSizeOfZeroSelectsTheDefault(t *testing.T) {
+	for text, want := range map[string]int{"": 16 << 20, "0": 16 << 20, "1MiB": 1 << 20} {
+		l, err := Load(Sources{ReadFile: noFile, Environ: []string{"FELIX_MAX_FRAME_BYTES=" + text}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := l.Config.Native.MaxFrame; got != want {
+			t.Errorf("%q: got frames of %d bytes, want %d", text, got, want)
+		}
 	}
 	if _, err := Load(Sources{ReadFile: noFile, Environ: []string{"FELIX_MAX_FRAME_BYTES=1"}}); err == nil {
 		t.Error("a frame limit of one byte was accepted")

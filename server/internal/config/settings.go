@@ -4,9 +4,25 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/felixproto"
+	"github.com/felixlog/felix/groups"
+	"github.com/felixlog/felix/groups/queue"
+	"github.com/felixlog/felix/kafkaproto"
+	"github.com/felixlog/felix/log/recordbatch"
 )
 
 //go:generate go test -count=1 -run ^TestConfigurationDocument$ . -rewrite
+
+// A package that has a default for an option owns it, and the table reads it from there.
+var (
+	brokerDefaults = broker.Options{}.WithDefaults()
+	groupDefaults  = groups.Options{}.WithDefaults()
+	kafkaDefaults  = kafkaproto.Options{}.WithDefaults()
+	nativeDefaults = felixproto.DefaultLimits()
+	queueDefaults  = queue.Options{}.WithDefaults()
+)
 
 // setting describes one configuration setting. Doc is written for operators, because help and
 // docs/reference/configuration.md are generated from it.
@@ -112,13 +128,15 @@ func processSettings() []setting {
 			bind: bindMemoryBudget,
 		},
 		{
-			Key: "max_batch_decoded_bytes", Env: "FELIX_MAX_BATCH_DECODED_BYTES", Kind: "bytes", Default: "16MiB",
+			Key: "max_batch_decoded_bytes", Env: "FELIX_MAX_BATCH_DECODED_BYTES", Kind: "bytes",
+			Default: formatBytes(recordbatch.DefaultMaxDecodedBytes),
 			Doc: "Maximum decompressed size of one record batch. Producers get MESSAGE_TOO_LARGE for a larger one. " +
 				"A larger stored batch is not compacted, and native clients cannot read it until the limit is raised.",
 			bind: func(c *Config) binding { return bindBytes(&c.MaxBatchDecodedBytes, mib, gib) },
 		},
 		{
-			Key: "publish_quorum_timeout_ms", Env: "FELIX_PUBLISH_QUORUM_TIMEOUT_MS", Kind: "ms", Default: "5000",
+			Key: "publish_quorum_timeout_ms", Env: "FELIX_PUBLISH_QUORUM_TIMEOUT_MS", Kind: "ms",
+			Default: millis(brokerDefaults.QuorumTimeout),
 			Doc: "Maximum time an acks=all produce request waits for replication. The request's own timeout " +
 				"applies if it is shorter.",
 			bind: func(c *Config) binding {

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/felixlog/felix/admin/api"
 	"github.com/felixlog/felix/auth/idp"
 )
 
@@ -30,33 +31,38 @@ type APIConfig struct {
 func apiSettings() []setting {
 	return []setting{
 		{
-			Key: "region_id", Env: "FELIX_REGION_ID", Kind: "text", Default: "local", DisablesDevMode: true,
+			Key: "region_id", Env: "FELIX_REGION_ID", Kind: "text",
+			Default: api.DefaultRegion, DisablesDevMode: true,
 			Doc:  "Region of this node. Streams that require another region cannot be placed on it.",
 			bind: func(c *Config) binding { return bindString(&c.API.Region) },
 		},
 		{
-			Key: "readiness_timeout_ms", Env: "FELIX_READINESS_TIMEOUT_MS", Kind: "ms", Default: "2000",
-			Doc: "Time limit for the control-plane API's readiness check.",
+			Key: "readiness_timeout_ms", Env: "FELIX_READINESS_TIMEOUT_MS", Kind: "ms",
+			Default: millis(api.DefaultReadyTimeout),
+			Doc:     "Time limit for the control-plane API's readiness check.",
 			bind: func(c *Config) binding {
 				return bindDuration(&c.API.ReadyTimeout, time.Millisecond, 10*time.Millisecond, time.Minute)
 			},
 		},
 		{
-			Key: "readiness_cache_ttl_ms", Env: "FELIX_READINESS_CACHE_TTL_MS", Kind: "ms", Default: "1000",
-			Doc: "How long the control-plane API caches the result of its readiness check.",
+			Key: "readiness_cache_ttl_ms", Env: "FELIX_READINESS_CACHE_TTL_MS", Kind: "ms",
+			Default: millis(api.DefaultReadyCache),
+			Doc:     "How long the control-plane API caches the result of its readiness check.",
 			bind: func(c *Config) binding {
 				return bindDuration(&c.API.ReadyCache, time.Millisecond, time.Millisecond, time.Minute)
 			},
 		},
 		{
-			Key: "exchange_token_ttl_seconds", Env: "FELIX_EXCHANGE_TOKEN_TTL_SECONDS", Kind: "s", Default: "900",
+			Key: "exchange_token_ttl_seconds", Env: "FELIX_EXCHANGE_TOKEN_TTL_SECONDS", Kind: "s",
+			Default:    seconds(api.DefaultTokenTTL),
 			DevDefault: "3600",
 			Doc:        "Lifetime of access tokens issued by the control-plane API.",
 			bind:       func(c *Config) binding { return bindDuration(&c.API.TokenTTL, time.Second, time.Second, day) },
 		},
 		{
-			Key: "refresh_token_ttl_seconds", Env: "FELIX_REFRESH_TOKEN_TTL_SECONDS", Kind: "s", Default: "2592000",
-			Doc: "How long a login through an identity provider can be refreshed without contacting the provider.",
+			Key: "refresh_token_ttl_seconds", Env: "FELIX_REFRESH_TOKEN_TTL_SECONDS", Kind: "s",
+			Default: seconds(api.DefaultRefreshTokenTTL),
+			Doc:     "How long a login through an identity provider can be refreshed without contacting the provider.",
 			bind: func(c *Config) binding {
 				return bindDuration(&c.API.RefreshTokenTTL, time.Second, time.Second, 365*day)
 			},

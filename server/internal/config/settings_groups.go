@@ -2,7 +2,10 @@ package config
 
 import (
 	"math"
+	"strconv"
 	"time"
+
+	"github.com/felixlog/felix/txn"
 )
 
 // GroupsConfig configures the Kafka group and transaction coordinators.
@@ -24,7 +27,7 @@ func groupSettings() []setting {
 	return []setting{
 		{
 			Key: "kafka.group_min_session_timeout_ms", Env: "FELIX_KAFKA_GROUP_MIN_SESSION_TIMEOUT_MS", Kind: "ms",
-			Default: "6000",
+			Default: millis(groupDefaults.MinSessionTimeout),
 			Doc:     "Minimum session timeout that a consumer group member may request.",
 			bind: func(c *Config) binding {
 				return bindDuration(&c.Groups.MinSessionTimeout, time.Millisecond, time.Millisecond, day)
@@ -32,7 +35,7 @@ func groupSettings() []setting {
 		},
 		{
 			Key: "kafka.group_max_session_timeout_ms", Env: "FELIX_KAFKA_GROUP_MAX_SESSION_TIMEOUT_MS", Kind: "ms",
-			Default: "1800000",
+			Default: millis(groupDefaults.MaxSessionTimeout),
 			Doc:     "Maximum session timeout that a consumer group member may request.",
 			bind: func(c *Config) binding {
 				return bindDuration(&c.Groups.MaxSessionTimeout, time.Millisecond, time.Millisecond, day)
@@ -40,7 +43,7 @@ func groupSettings() []setting {
 		},
 		{
 			Key: "kafka.group_initial_rebalance_delay_ms", Env: "FELIX_KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS",
-			Kind: "ms", Default: "3000", DevDefault: "0",
+			Kind: "ms", Default: millis(groupDefaults.InitialRebalanceDelay), DevDefault: "0",
 			Doc: "How long an empty group waits for more members to join before its first rebalance. 0 disables the delay.",
 			bind: func(c *Config) binding {
 				return bindDuration(&c.Groups.InitialRebalanceDelay, time.Millisecond, 0, time.Hour)
@@ -52,19 +55,21 @@ func groupSettings() []setting {
 			bind: func(c *Config) binding { return bindInt(&c.Groups.MaxSize, 0, math.MaxInt32) },
 		},
 		{
-			Key: "kafka.groups_max", Env: "FELIX_KAFKA_GROUPS_MAX", Kind: "n", Default: "100000",
-			Doc:  "Maximum number of consumer groups on this node, including groups that only have committed offsets.",
-			bind: func(c *Config) binding { return bindInt(&c.Groups.MaxGroups, 1, math.MaxInt32) },
+			Key: "kafka.groups_max", Env: "FELIX_KAFKA_GROUPS_MAX", Kind: "n",
+			Default: strconv.Itoa(groupDefaults.MaxGroups),
+			Doc:     "Maximum number of consumer groups on this node, including groups that only have committed offsets.",
+			bind:    func(c *Config) binding { return bindInt(&c.Groups.MaxGroups, 1, math.MaxInt32) },
 		},
 		{
-			Key: "kafka.group_lag_series_max", Env: "FELIX_KAFKA_GROUP_LAG_SERIES_MAX", Kind: "n", Default: "1000",
+			Key: "kafka.group_lag_series_max", Env: "FELIX_KAFKA_GROUP_LAG_SERIES_MAX", Kind: "n",
+			Default: strconv.Itoa(groupDefaults.MaxLagSeries),
 			Doc: "Maximum number of `felix_kafka_group_lag` series, one per group and stream. Groups are reported " +
 				"in name order up to the limit. 0 disables the metric.",
 			bind: func(c *Config) binding { return bindInt(&c.Groups.MaxLagSeries, 0, 1_000_000) },
 		},
 		{
 			Key: "kafka.offsets_retention_minutes", Env: "FELIX_KAFKA_OFFSETS_RETENTION_MINUTES", Kind: "min",
-			Default: "10080",
+			Default: formatDuration(groupDefaults.OffsetRetention, time.Minute),
 			Doc: "How long committed offsets are kept after their group becomes empty or, for standalone " +
 				"consumers, after the last commit.",
 			bind: func(c *Config) binding {
@@ -73,7 +78,7 @@ func groupSettings() []setting {
 		},
 		{
 			Key: "kafka.offsets_retention_check_interval_ms", Env: "FELIX_KAFKA_OFFSETS_RETENTION_CHECK_INTERVAL_MS",
-			Kind: "ms", Default: "600000",
+			Kind: "ms", Default: millis(groupDefaults.ExpiryInterval),
 			Doc: "Interval between scans for expired committed offsets.",
 			bind: func(c *Config) binding {
 				return bindDuration(&c.Groups.OffsetsRetentionCheck, time.Millisecond, time.Second, day)
@@ -81,7 +86,7 @@ func groupSettings() []setting {
 		},
 		{
 			Key: "kafka.offsets_commit_timeout_ms", Env: "FELIX_KAFKA_OFFSETS_COMMIT_TIMEOUT_MS", Kind: "ms",
-			Default: "5000",
+			Default: millis(groupDefaults.CommitTimeout),
 			Doc:     "Maximum time an offset commit waits to be written before it fails with a retriable error.",
 			bind: func(c *Config) binding {
 				return bindDuration(&c.Groups.OffsetsCommitTimeout, time.Millisecond, 100*time.Millisecond, time.Hour)
@@ -89,13 +94,13 @@ func groupSettings() []setting {
 		},
 		{
 			Key: "kafka.offset_metadata_max_bytes", Env: "FELIX_KAFKA_OFFSET_METADATA_MAX_BYTES", Kind: "n",
-			Default: "4096",
+			Default: strconv.Itoa(groupDefaults.OffsetMetadataMax),
 			Doc:     "Maximum size in bytes of the metadata string attached to a committed offset.",
 			bind:    func(c *Config) binding { return bindInt(&c.Groups.OffsetMetadataMax, 1, 32*kib) },
 		},
 		{
 			Key: "kafka.transaction_max_timeout_ms", Env: "FELIX_KAFKA_TRANSACTION_MAX_TIMEOUT_MS", Kind: "ms",
-			Default: "900000",
+			Default: millis(txn.DefaultMaxTimeout),
 			Doc: "Maximum `transaction.timeout.ms` that a producer may request. An open transaction can block " +
 				"`read_committed` consumers and native readers for this long.",
 			bind: func(c *Config) binding {
@@ -104,7 +109,7 @@ func groupSettings() []setting {
 		},
 		{
 			Key: "kafka.transactional_id_expiration_ms", Env: "FELIX_KAFKA_TRANSACTIONAL_ID_EXPIRATION_MS", Kind: "ms",
-			Default: "604800000",
+			Default: millis(txn.DefaultIDExpiry),
 			Doc:     "How long an unused transactional ID is kept.",
 			bind: func(c *Config) binding {
 				return bindDuration(&c.Groups.TransactionalIDExpiry, time.Millisecond, time.Second, century)

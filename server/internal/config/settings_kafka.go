@@ -2,7 +2,10 @@ package config
 
 import (
 	"math"
+	"strconv"
 	"time"
+
+	"github.com/felixlog/felix/metadata"
 )
 
 func kafkaSettings() []setting {
@@ -49,9 +52,10 @@ func kafkaSettings() []setting {
 			bind: func(c *Config) binding { return bindCredentials(&c.Kafka.PlainUsers) },
 		},
 		{
-			Key: "kafka.default_namespace", Env: "FELIX_KAFKA_DEFAULT_NAMESPACE", Kind: "text", Default: "default",
-			Doc:  "Namespace for Kafka topics whose name has no namespace prefix. It cannot change after the first start.",
-			bind: func(c *Config) binding { return bindString(&c.Kafka.DefaultNamespace) },
+			Key: "kafka.default_namespace", Env: "FELIX_KAFKA_DEFAULT_NAMESPACE", Kind: "text",
+			Default: metadata.DefaultNamespace,
+			Doc:     "Namespace for Kafka topics whose name has no namespace prefix. It cannot change after the first start.",
+			bind:    func(c *Config) binding { return bindString(&c.Kafka.DefaultNamespace) },
 		},
 		{
 			Key: "kafka.auto_create_topics", Env: "FELIX_KAFKA_AUTO_CREATE_TOPICS", Flag: "kafka-auto-create-topics",
@@ -60,30 +64,35 @@ func kafkaSettings() []setting {
 			bind: func(c *Config) binding { return bindBool(&c.Kafka.AutoCreateTopics) },
 		},
 		{
-			Key: "kafka.default_partitions", Env: "FELIX_KAFKA_DEFAULT_PARTITIONS", Kind: "n", Default: "1",
-			Doc:  "Number of partitions for auto-created topics and topics created without a partition count.",
-			bind: func(c *Config) binding { return bindInt(&c.Kafka.DefaultPartitions, 1, 10000) },
+			Key: "kafka.default_partitions", Env: "FELIX_KAFKA_DEFAULT_PARTITIONS", Kind: "n",
+			Default: strconv.Itoa(int(brokerDefaults.DefaultPartitions)),
+			Doc:     "Number of partitions for auto-created topics and topics created without a partition count.",
+			bind:    func(c *Config) binding { return bindInt(&c.Kafka.DefaultPartitions, 1, 10000) },
 		},
 		{
-			Key: "kafka.max_connections", Env: "FELIX_KAFKA_MAX_CONNECTIONS", Kind: "n", Default: "10000",
+			Key: "kafka.max_connections", Env: "FELIX_KAFKA_MAX_CONNECTIONS", Kind: "n",
+			Default: strconv.Itoa(kafkaDefaults.MaxConnections),
 			Doc: "Maximum number of Kafka connections. Further connections are closed immediately. It is lowered " +
 				"to fit the process's open file limit, and 0 allows as many as fit.",
 			bind: func(c *Config) binding { return bindInt(&c.Kafka.MaxConnections, 0, math.MaxInt32) },
 		},
 		{
-			Key: "kafka.max_connections_per_ip", Env: "FELIX_KAFKA_MAX_CONNECTIONS_PER_IP", Kind: "n", Default: "1024",
-			Doc:  "Maximum number of Kafka connections from one IP address. Loopback is exempt. 0 means unlimited.",
-			bind: func(c *Config) binding { return bindInt(&c.Kafka.MaxConnectionsPerIP, 0, math.MaxInt32) },
+			Key: "kafka.max_connections_per_ip", Env: "FELIX_KAFKA_MAX_CONNECTIONS_PER_IP", Kind: "n",
+			Default: strconv.Itoa(kafkaDefaults.MaxConnectionsPerAddress),
+			Doc:     "Maximum number of Kafka connections from one IP address. Loopback is exempt. 0 means unlimited.",
+			bind:    func(c *Config) binding { return bindInt(&c.Kafka.MaxConnectionsPerIP, 0, math.MaxInt32) },
 		},
 		{
-			Key: "kafka.auth_timeout_ms", Env: "FELIX_KAFKA_AUTH_TIMEOUT_MS", Kind: "ms", Default: "10000",
-			Doc: "Time limit for a Kafka connection's TLS handshake, and separately for its SASL authentication.",
+			Key: "kafka.auth_timeout_ms", Env: "FELIX_KAFKA_AUTH_TIMEOUT_MS", Kind: "ms",
+			Default: millis(kafkaDefaults.AuthTimeout),
+			Doc:     "Time limit for a Kafka connection's TLS handshake, and separately for its SASL authentication.",
 			bind: func(c *Config) binding {
 				return bindDuration(&c.Kafka.AuthTimeout, time.Millisecond, 100*time.Millisecond, time.Hour)
 			},
 		},
 		{
-			Key: "kafka.max_request_bytes", Env: "FELIX_KAFKA_MAX_REQUEST_BYTES", Kind: "bytes", Default: "100MiB",
+			Key: "kafka.max_request_bytes", Env: "FELIX_KAFKA_MAX_REQUEST_BYTES", Kind: "bytes",
+			Default: formatBytes(kafkaDefaults.MaxRequestBytes),
 			Doc: "Maximum size of a Kafka request. Before authentication the limit is 64 KiB. The default is at " +
 				"most an eighth of `memory_budget_bytes`.",
 			bind: func(c *Config) binding { return bindBytes(&c.Kafka.MaxRequestBytes, 64*kib, math.MaxInt32) },

@@ -2,40 +2,26 @@ package config
 
 import (
 	"errors"
-	"fmt"
 	"math"
+	"strconv"
 	"time"
+
+	"github.com/felixlog/felix/felixproto"
 )
 
 // NativeConfig configures the native listener and its publish and subscribe limits.
 type NativeConfig struct {
+	felixproto.Limits
+
 	Advertise                       string // "" means the bound listen address, unless that is a wildcard
-	MaxConnections                  int    // 0 is unlimited
-	MaxConnectionsPerIP             int    // 0 is unlimited
-	AuthTimeout                     time.Duration
-	PreAuthFrame                    int64
-	PreAuthStreams                  int
-	MaxFrame                        int64
-	IdleTimeout, KeepAlive          time.Duration
 	UDPSendBuffer, UDPReceiveBuffer int64
 	TCP                             bool
 	MTUDiscovery                    bool
 
-	AckOnCommit, IngressWait bool
-	QueueDepth, Workers      int
-	CommitConcurrency        int
-	QueueWait, AckWait       time.Duration
-	ConnInflightBytes        int64
-	Window                   int // 0 disables ordered acknowledgements
-
-	SubQueueCapacity, SubQueueMaxCapacity          int
-	SubQueueBytes                                  int64
-	SubQueuePolicy                                 string
-	SubscriptionsPerIdentity, SubscriptionsPerConn int
-	WriteBytes                                     int64
-	EventsPerFrame                                 int
-	BytesPerFrame                                  int64
-	RecordsPerRead                                 int
+	QueueDepth, Workers int
+	CommitConcurrency   int
+	AckWait             time.Duration
+	SubQueuePolicy      string
 }
 
 func nativeSettings() []setting {
@@ -51,47 +37,55 @@ func nativeConnectionSettings() []setting {
 			bind: func(c *Config) binding { return bindAddr(&c.Native.Advertise) },
 		},
 		{
-			Key: "max_client_connections", Env: "FELIX_MAX_CLIENT_CONNECTIONS", Kind: "n", Default: "8192",
+			Key: "max_client_connections", Env: "FELIX_MAX_CLIENT_CONNECTIONS", Kind: "n",
+			Default: strconv.Itoa(nativeDefaults.MaxConnections),
 			Doc: "Maximum number of native connections. Further connections are rejected before the handshake. 0 " +
 				"means unlimited.",
 			bind: func(c *Config) binding { return bindInt(&c.Native.MaxConnections, 0, math.MaxInt32) },
 		},
 		{
-			Key: "max_connections_per_ip", Env: "FELIX_MAX_CONNECTIONS_PER_IP", Kind: "n", Default: "512",
-			Doc:  "Maximum number of native connections from one IP address. 0 means unlimited.",
-			bind: func(c *Config) binding { return bindInt(&c.Native.MaxConnectionsPerIP, 0, math.MaxInt32) },
+			Key: "max_connections_per_ip", Env: "FELIX_MAX_CONNECTIONS_PER_IP", Kind: "n",
+			Default: strconv.Itoa(nativeDefaults.MaxConnectionsPerAddress),
+			Doc:     "Maximum number of native connections from one IP address. 0 means unlimited.",
+			bind:    func(c *Config) binding { return bindInt(&c.Native.MaxConnectionsPerAddress, 0, math.MaxInt32) },
 		},
 		{
-			Key: "auth_timeout_ms", Env: "FELIX_AUTH_TIMEOUT_MS", Kind: "ms", Default: "10000",
+			Key: "auth_timeout_ms", Env: "FELIX_AUTH_TIMEOUT_MS", Kind: "ms",
+			Default: millis(nativeDefaults.AuthTimeout),
 			Doc: "Time after which a native connection is closed if none of its QUIC streams has authenticated. 0 " +
 				"disables the timeout.",
 			bind: func(c *Config) binding { return bindDuration(&c.Native.AuthTimeout, time.Millisecond, 0, time.Hour) },
 		},
 		{
-			Key: "preauth_max_frame_bytes", Env: "FELIX_PREAUTH_MAX_FRAME_BYTES", Kind: "bytes", Default: "64KiB",
-			Doc:  "Maximum native frame size before authentication, capped at `max_frame_bytes`.",
-			bind: func(c *Config) binding { return bindBytes(&c.Native.PreAuthFrame, 1*kib, gib) },
+			Key: "preauth_max_frame_bytes", Env: "FELIX_PREAUTH_MAX_FRAME_BYTES", Kind: "bytes",
+			Default: formatBytes(nativeDefaults.PreAuthFrame),
+			Doc:     "Maximum native frame size before authentication, capped at `max_frame_bytes`.",
+			bind:    func(c *Config) binding { return bindBytes(&c.Native.PreAuthFrame, 1*kib, gib) },
 		},
 		{
-			Key: "preauth_max_streams_per_conn", Env: "FELIX_PREAUTH_MAX_STREAMS_PER_CONN", Kind: "n", Default: "16",
+			Key: "preauth_max_streams_per_conn", Env: "FELIX_PREAUTH_MAX_STREAMS_PER_CONN", Kind: "n",
+			Default: strconv.Itoa(nativeDefaults.PreAuthStreams),
 			Doc: "Maximum number of unauthenticated QUIC streams read concurrently on one native connection. " +
 				"Further streams wait.",
 			bind: func(c *Config) binding { return bindInt(&c.Native.PreAuthStreams, 1, 1024) },
 		},
 		{
-			Key: "max_frame_bytes", Env: "FELIX_MAX_FRAME_BYTES", Kind: "bytes", Default: "16MiB",
-			Doc:  "Maximum size of a frame from a native client. 0 selects the default.",
-			bind: func(c *Config) binding { return zeroMeansDefault(bindBytes(&c.Native.MaxFrame, 64*kib, gib), "16MiB") },
+			Key: "max_frame_bytes", Env: "FELIX_MAX_FRAME_BYTES", Kind: "bytes",
+			Default: formatBytes(nativeDefaults.MaxFrame),
+			Doc:     "Maximum size of a frame from a native client. 0 selects the default.",
+			bind: func(c *Config) binding {
+				return zeroMeansDefault(bindBytes(&c.Native.MaxFrame, 64*kib, gib), formatBytes(nativeDefaults.MaxFrame))
+			},
 		},
 		{
-			Env: "FELIX_MAX_IDLE_TIMEOUT_MS", Kind: "ms", Default: "6000",
+			Env: "FELIX_MAX_IDLE_TIMEOUT_MS", Kind: "ms", Default: millis(nativeDefaults.IdleTimeout),
 			Doc: "Time without any packets after which a native connection is closed.",
 			bind: func(c *Config) binding {
 				return bindDuration(&c.Native.IdleTimeout, time.Millisecond, time.Second, time.Hour)
 			},
 		},
 		{
-			Env: "FELIX_KEEPALIVE_MS", Kind: "ms", Default: "2000",
+			Env: "FELIX_KEEPALIVE_MS", Kind: "ms", Default: millis(nativeDefaults.KeepAlive),
 			Doc: "Interval between keep-alive packets on an idle native connection, capped at half the idle timeout.",
 			bind: func(c *Config) binding {
 				return bindDuration(&c.Native.KeepAlive, time.Millisecond, 100*time.Millisecond, time.Hour)
@@ -124,7 +118,8 @@ func nativeConnectionSettings() []setting {
 func publishSettings() []setting {
 	return []setting{
 		{
-			Key: "ack_on_commit", Env: "FELIX_ACK_ON_COMMIT", Kind: "bool", Default: "true",
+			Key: "ack_on_commit", Env: "FELIX_ACK_ON_COMMIT", Kind: "bool",
+			Default: strconv.FormatBool(nativeDefaults.AckOnCommit),
 			Doc: "Acknowledge native publishes to durable streams only after they are written. If `false`, they " +
 				"are acknowledged once queued, and a crash can lose them. Quorum streams, idempotent and " +
 				"conditional publishes, commits, and clients that request it always wait for the write.",
@@ -137,31 +132,36 @@ func publishSettings() []setting {
 			bind: func(c *Config) binding { return bindBool(&c.Native.IngressWait) },
 		},
 		{
-			Key: "pub_queue_depth", Env: "FELIX_BROKER_PUB_QUEUE_DEPTH", Kind: "n", Default: "512",
-			Doc:  "Publish queue slots guaranteed to each tenant, regardless of other tenants' load.",
-			bind: func(c *Config) binding { return bindInt(&c.Native.QueueDepth, 1, 1_000_000) },
+			Key: "pub_queue_depth", Env: "FELIX_BROKER_PUB_QUEUE_DEPTH", Kind: "n",
+			Default: strconv.Itoa(brokerDefaults.PublishQueueDepth),
+			Doc:     "Publish queue slots guaranteed to each tenant, regardless of other tenants' load.",
+			bind:    func(c *Config) binding { return bindInt(&c.Native.QueueDepth, 1, 1_000_000) },
 		},
 		{
-			Key: "pub_workers_per_conn", Env: "FELIX_BROKER_PUB_WORKERS_PER_CONN", Kind: "n", Default: "4",
+			Key: "pub_workers_per_conn", Env: "FELIX_BROKER_PUB_WORKERS_PER_CONN", Kind: "n",
+			Default: strconv.Itoa(brokerDefaults.PublishWorkers),
 			Doc: "Number of workers that write native publishes, per process despite the name. The total queue " +
 				"capacity is this value times `pub_queue_depth`.",
 			bind: func(c *Config) binding { return bindInt(&c.Native.Workers, 1, 1024) },
 		},
 		{
-			Key: "pub_flush_concurrency", Env: "FELIX_BROKER_PUB_FLUSH_CONCURRENCY", Kind: "n", Default: "1024",
-			Doc:  "Maximum number of native publishes per shard that are written but not yet committed.",
-			bind: func(c *Config) binding { return bindInt(&c.Native.CommitConcurrency, 1, 100_000) },
+			Key: "pub_flush_concurrency", Env: "FELIX_BROKER_PUB_FLUSH_CONCURRENCY", Kind: "n",
+			Default: strconv.Itoa(brokerDefaults.CommitConcurrency),
+			Doc:     "Maximum number of native publishes per shard that are written but not yet committed.",
+			bind:    func(c *Config) binding { return bindInt(&c.Native.CommitConcurrency, 1, 100_000) },
 		},
 		{
-			Key: "publish_queue_wait_timeout_ms", Env: "FELIX_PUBLISH_QUEUE_WAIT_MS", Kind: "ms", Default: "2000",
+			Key: "publish_queue_wait_timeout_ms", Env: "FELIX_PUBLISH_QUEUE_WAIT_MS", Kind: "ms",
+			Default: millis(brokerDefaults.PublishQueueWait),
 			Doc: "How long a native publish waits for space in a full queue before it is rejected. Applies to " +
 				"publishes that are acknowledged after the write.",
 			bind: func(c *Config) binding {
-				return bindDuration(&c.Native.QueueWait, time.Millisecond, time.Millisecond, time.Hour)
+				return bindDuration(&c.Native.EnqueueTimeout, time.Millisecond, time.Millisecond, time.Hour)
 			},
 		},
 		{
-			Key: "ack_wait_timeout_ms", Env: "FELIX_ACK_WAIT_TIMEOUT_MS", Kind: "ms", Default: "2000",
+			Key: "ack_wait_timeout_ms", Env: "FELIX_ACK_WAIT_TIMEOUT_MS", Kind: "ms",
+			Default: millis(brokerDefaults.AckWait),
 			Doc: "How long a native publish waits for its commit. The effective value is at least " +
 				"`publish_quorum_timeout_ms` plus 500.",
 			bind: func(c *Config) binding {
@@ -170,16 +170,17 @@ func publishSettings() []setting {
 		},
 		{
 			Key: "pub_conn_inflight_bytes", Env: "FELIX_BROKER_PUBLISH_CONN_INFLIGHT_BYTES", Kind: "bytes",
-			Default: "16MiB",
+			Default: formatBytes(nativeDefaults.ConnBytes),
 			Doc: "Maximum bytes of native publishes in flight for one authenticated identity on one connection. " +
 				"All identities on the connection together may have four times as much.",
-			bind: func(c *Config) binding { return bindBytes(&c.Native.ConnInflightBytes, 64*kib, maxBytes) },
+			bind: func(c *Config) binding { return bindBytes(&c.Native.ConnBytes, 64*kib, maxBytes) },
 		},
 		{
-			Key: "publish_window", Env: "FELIX_BROKER_PUBLISH_WINDOW", Kind: "n", Default: "256",
+			Key: "publish_window", Env: "FELIX_BROKER_PUBLISH_WINDOW", Kind: "n",
+			Default: strconv.Itoa(nativeDefaults.PublishWindow),
 			Doc: "Maximum number of unacknowledged publishes on a QUIC stream that uses ordered acknowledgements. " +
 				"At the limit the server stops reading the stream. 0 disables ordered acknowledgements.",
-			bind: func(c *Config) binding { return bindInt(&c.Native.Window, 0, 1024) },
+			bind: func(c *Config) binding { return bindInt(&c.Native.PublishWindow, 0, 1024) },
 		},
 	}
 }
@@ -187,21 +188,19 @@ func publishSettings() []setting {
 func subscribeSettings() []setting {
 	return []setting{
 		{
-			Key: "subscriber_queue_capacity", Env: "FELIX_SUBSCRIBER_QUEUE_CAPACITY", Kind: "n", Default: "512",
+			Key: "subscriber_queue_capacity", Env: "FELIX_SUBSCRIBER_QUEUE_CAPACITY", Kind: "n",
+			Default: strconv.Itoa(nativeDefaults.QueueCapacity),
 			Doc: "Default number of batches queued for a live subscriber. When the queue is full, an ephemeral stream " +
 				"drops new batches for that subscriber. A durable stream sends them from the log instead, and ends " +
-				"the subscription with a resume offset only if the client reads nothing for about three seconds.",
-			bind: func(c *Config) binding { return bindInt(&c.Native.SubQueueCapacity, 1, 1_000_000) },
+				"the subscription with a resume offset only if the client reads nothing for about three seconds. A " +
+				"subscriber may request up to 4,096 batches, or this many if that is more.",
+			bind: func(c *Config) binding { return bindInt(&c.Native.QueueCapacity, 1, 1_000_000) },
 		},
 		{
-			Key: "subscriber_queue_capacity_max", Env: "FELIX_SUBSCRIBER_QUEUE_CAPACITY_MAX", Kind: "n", Default: "4096",
-			Doc:  "Maximum queue capacity, in batches, that a subscriber may request.",
-			bind: func(c *Config) binding { return bindInt(&c.Native.SubQueueMaxCapacity, 1, 1_000_000) },
-		},
-		{
-			Key: "subscriber_queue_max_bytes", Env: "FELIX_SUB_QUEUE_MAX_BYTES", Kind: "bytes", Default: "128MiB",
-			Doc:  "Maximum payload bytes queued for a live subscriber.",
-			bind: func(c *Config) binding { return bindBytes(&c.Native.SubQueueBytes, 64*kib, maxBytes) },
+			Key: "subscriber_queue_max_bytes", Env: "FELIX_SUB_QUEUE_MAX_BYTES", Kind: "bytes",
+			Default: formatBytes(nativeDefaults.QueueBytes),
+			Doc:     "Maximum payload bytes queued for a live subscriber.",
+			bind:    func(c *Config) binding { return bindBytes(&c.Native.QueueBytes, 64*kib, maxBytes) },
 		},
 		{
 			Key: "subscriber_queue_policy", Env: "FELIX_SUB_QUEUE_POLICY", Kind: "enum", Default: "drop_new",
@@ -210,55 +209,48 @@ func subscribeSettings() []setting {
 			bind: func(c *Config) binding { return bindEnum(&c.Native.SubQueuePolicy, "drop_new", "drop_old", "block") },
 		},
 		{
-			Key: "max_subscriptions_per_conn", Env: "FELIX_MAX_SUBSCRIPTIONS_PER_CONN", Kind: "n", Default: "4096",
-			Doc:  "Maximum number of subscriptions for one authenticated identity on one native connection.",
-			bind: func(c *Config) binding { return bindInt(&c.Native.SubscriptionsPerIdentity, 1, math.MaxInt32) },
+			Key: "max_subscriptions_per_conn", Env: "FELIX_MAX_SUBSCRIPTIONS_PER_CONN", Kind: "n",
+			Default: strconv.Itoa(nativeDefaults.MaxIdentitySubscriptions),
+			Doc: "Maximum number of subscriptions for one authenticated identity on one native connection. All " +
+				"identities on the connection together may have four times as many.",
+			bind: func(c *Config) binding { return bindInt(&c.Native.MaxIdentitySubscriptions, 1, math.MaxInt32) },
 		},
 		{
-			Key: "max_subscriptions_per_conn_total", Env: "FELIX_MAX_SUBSCRIPTIONS_PER_CONN_TOTAL", Kind: "n",
-			Default: "16384",
-			Doc: "Maximum number of subscriptions on one native connection, across all its identities. Defaults " +
-				"to four times `max_subscriptions_per_conn`.",
-			bind: func(c *Config) binding { return bindInt(&c.Native.SubscriptionsPerConn, 1, math.MaxInt32) },
+			Key: "subscriber_max_bytes_per_write", Env: "FELIX_SUB_MAX_BYTES_PER_WRITE", Kind: "bytes",
+			Default: formatBytes(nativeDefaults.WriteBytes),
+			Doc:     "Maximum bytes sent to a subscriber in one write.",
+			bind:    func(c *Config) binding { return bindBytes(&c.Native.WriteBytes, 4*kib, 16*mib) },
 		},
 		{
-			Key: "subscriber_max_bytes_per_write", Env: "FELIX_SUB_MAX_BYTES_PER_WRITE", Kind: "bytes", Default: "64KiB",
-			Doc:  "Maximum bytes sent to a subscriber in one write.",
-			bind: func(c *Config) binding { return bindBytes(&c.Native.WriteBytes, 4*kib, 16*mib) },
+			Key: "event_batch_max_events", Env: "FELIX_EVENT_BATCH_MAX_EVENTS", Kind: "n",
+			Default: strconv.Itoa(nativeDefaults.EventsPerFrame),
+			Doc:     "Maximum number of events in one frame sent to a subscriber.",
+			bind:    func(c *Config) binding { return bindInt(&c.Native.EventsPerFrame, 1, 65536) },
 		},
 		{
-			Key: "event_batch_max_events", Env: "FELIX_EVENT_BATCH_MAX_EVENTS", Kind: "n", Default: "64",
-			Doc:  "Maximum number of events in one frame sent to a subscriber.",
-			bind: func(c *Config) binding { return bindInt(&c.Native.EventsPerFrame, 1, 65536) },
+			Key: "event_batch_max_bytes", Env: "FELIX_EVENT_BATCH_MAX_BYTES", Kind: "bytes",
+			Default: formatBytes(nativeDefaults.BytesPerFrame),
+			Doc:     "Maximum size of one frame sent to a subscriber. A larger event gets a frame of its own.",
+			bind:    func(c *Config) binding { return bindBytes(&c.Native.BytesPerFrame, 4*kib, gib) },
 		},
 		{
-			Key: "event_batch_max_bytes", Env: "FELIX_EVENT_BATCH_MAX_BYTES", Kind: "bytes", Default: "256KiB",
-			Doc:  "Maximum size of one frame sent to a subscriber. A larger event gets a frame of its own.",
-			bind: func(c *Config) binding { return bindBytes(&c.Native.BytesPerFrame, 4*kib, gib) },
-		},
-		{
-			Env: "FELIX_DURABLE_MAX_RECORDS_PER_READ", Kind: "n", Default: "10000",
-			Doc:  "Maximum number of records returned by one native read request.",
-			bind: func(c *Config) binding { return bindInt(&c.Native.RecordsPerRead, 1, 1_000_000) },
+			Env: "FELIX_DURABLE_MAX_RECORDS_PER_READ", Kind: "n",
+			Default: strconv.Itoa(nativeDefaults.RecordsPerRead),
+			Doc:     "Maximum number of records returned by one native read request.",
+			bind:    func(c *Config) binding { return bindInt(&c.Native.RecordsPerRead, 1, 1_000_000) },
 		},
 	}
 }
 
 // validate rejects conflicting native limits and the unsupported queue policy.
 func (n *NativeConfig) validate() error {
-	checkAtMost := func(name string, a int64, limitName string, b int64) error {
-		if a <= b {
-			return nil
-		}
-		return fmt.Errorf("%s (%d) must not exceed %s (%d)", name, a, limitName, b)
-	}
-	var block error
+	var errs errorList
 	if n.SubQueuePolicy == "block" {
-		block = errors.New("subscriber_queue_policy: block is not supported, because a slow subscriber would stall " +
+		errs.addf("subscriber_queue_policy: block is not supported, because a slow subscriber would stall " +
 			"all publishers: use a durable stream, on which subscribers resume without loss")
 	}
-	return errors.Join(block,
-		checkAtMost("event_batch_max_bytes", n.BytesPerFrame, "max_frame_bytes", n.MaxFrame),
-		checkAtMost("max_subscriptions_per_conn", int64(n.SubscriptionsPerIdentity), "max_subscriptions_per_conn_total",
-			int64(n.SubscriptionsPerConn)))
+	if n.BytesPerFrame > n.MaxFrame {
+		errs.addf("event_batch_max_bytes (%d) must not exceed max_frame_bytes (%d)", n.BytesPerFrame, n.MaxFrame)
+	}
+	return errors.Join(errs...)
 }

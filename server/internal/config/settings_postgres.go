@@ -1,6 +1,10 @@
 package config
 
-import "time"
+import (
+	"time"
+
+	"github.com/felixlog/felix/controller/pgstore"
+)
 
 // BackendPostgres is the value of PostgresConfig.Backend that selects Postgres.
 const BackendPostgres = "postgres"
@@ -47,13 +51,14 @@ func postgresSettings() []setting {
 			bind: func(c *Config) binding { return bindString(&c.Postgres.URLPath) },
 		},
 		{
-			Key: "postgres.timeout_ms", Env: "FELIX_CONTROLPLANE_POSTGRES_CONNECT_TIMEOUT_MS", Kind: "ms", Default: "5000",
-			Doc:  "Time limit for connecting to Postgres, and for each statement.",
-			bind: func(c *Config) binding { return bindMillis(&c.Postgres.Timeout, shortest) },
+			Key: "postgres.timeout_ms", Env: "FELIX_CONTROLPLANE_POSTGRES_CONNECT_TIMEOUT_MS", Kind: "ms",
+			Default: millis(pgstore.DefaultTimeout),
+			Doc:     "Time limit for connecting to Postgres, and for each statement.",
+			bind:    func(c *Config) binding { return bindMillis(&c.Postgres.Timeout, shortest) },
 		},
 		{
 			Key: "postgres.leader_timeout_ms", Env: "FELIX_CONTROLPLANE_POSTGRES_LEADER_TIMEOUT_MS", Kind: "ms",
-			Default: "1000",
+			Default: millis(pgstore.DefaultLeaderTimeout),
 			Doc: "Time without a write to Postgres after which the leading controller is replaced. It must exceed the " +
 				"database's commit latency.",
 			bind: func(c *Config) binding { return bindMillis(&c.Postgres.LeaderTimeout, shortest) },

@@ -2,6 +2,7 @@ package config
 
 import (
 	"math"
+	"strconv"
 	"time"
 )
 
@@ -13,33 +14,38 @@ type QueuesConfig struct {
 }
 
 func queueSettings() []setting {
-	millis := func(d *time.Duration) binding { return bindDuration(d, time.Millisecond, time.Millisecond, century) }
+	bindMillis := func(d *time.Duration) binding { return bindDuration(d, time.Millisecond, time.Millisecond, century) }
 	return []setting{
 		{
-			Key: "group_visibility_timeout_ms", Env: "FELIX_GROUP_VISIBILITY_TIMEOUT_MS", Kind: "ms", Default: "30000",
-			Doc:  "How long a queue consumer may hold a record before it is redelivered, unless the poll sets a timeout.",
-			bind: func(c *Config) binding { return millis(&c.Queues.Visibility) },
+			Key: "group_visibility_timeout_ms", Env: "FELIX_GROUP_VISIBILITY_TIMEOUT_MS", Kind: "ms",
+			Default: millis(queueDefaults.Visibility),
+			Doc:     "How long a queue consumer may hold a record before it is redelivered, unless the poll sets a timeout.",
+			bind:    func(c *Config) binding { return bindMillis(&c.Queues.Visibility) },
 		},
 		{
-			Key: "group_max_visibility_ms", Env: "FELIX_GROUP_MAX_VISIBILITY_MS", Kind: "ms", Default: "43200000",
+			Key: "group_max_visibility_ms", Env: "FELIX_GROUP_MAX_VISIBILITY_MS", Kind: "ms",
+			Default: millis(queueDefaults.MaxVisibility),
 			Doc: "Maximum visibility timeout, extension or nack delay that a queue consumer may request. The " +
 				"effective value is at least `group_visibility_timeout_ms`.",
-			bind: func(c *Config) binding { return millis(&c.Queues.MaxVisibility) },
+			bind: func(c *Config) binding { return bindMillis(&c.Queues.MaxVisibility) },
 		},
 		{
-			Key: "group_max_wait_ms", Env: "FELIX_GROUP_MAX_WAIT_MS", Kind: "ms", Default: "30000",
-			Doc:  "Maximum time that a queue poll waits for a record.",
-			bind: func(c *Config) binding { return millis(&c.Queues.MaxWait) },
+			Key: "group_max_wait_ms", Env: "FELIX_GROUP_MAX_WAIT_MS", Kind: "ms",
+			Default: millis(queueDefaults.MaxWait),
+			Doc:     "Maximum time that a queue poll waits for a record.",
+			bind:    func(c *Config) binding { return bindMillis(&c.Queues.MaxWait) },
 		},
 		{
-			Key: "group_max_attempts", Env: "FELIX_GROUP_MAX_ATTEMPTS", Kind: "n", Default: "5",
-			Doc:  "Number of unacknowledged deliveries after which a queue record becomes a dead letter.",
-			bind: func(c *Config) binding { return bindInt(&c.Queues.MaxAttempts, 1, math.MaxInt32) },
+			Key: "group_max_attempts", Env: "FELIX_GROUP_MAX_ATTEMPTS", Kind: "n",
+			Default: strconv.Itoa(queueDefaults.MaxAttempts),
+			Doc:     "Number of unacknowledged deliveries after which a queue record becomes a dead letter.",
+			bind:    func(c *Config) binding { return bindInt(&c.Queues.MaxAttempts, 1, math.MaxInt32) },
 		},
 		{
-			Key: "group_max_in_flight", Env: "FELIX_GROUP_MAX_IN_FLIGHT", Kind: "n", Default: "10000",
-			Doc:  "Maximum number of claimed or delayed records per queue group and shard.",
-			bind: func(c *Config) binding { return bindInt(&c.Queues.MaxInFlight, 1, 1_000_000) },
+			Key: "group_max_in_flight", Env: "FELIX_GROUP_MAX_IN_FLIGHT", Kind: "n",
+			Default: strconv.Itoa(queueDefaults.MaxInFlight),
+			Doc:     "Maximum number of claimed or delayed records per queue group and shard.",
+			bind:    func(c *Config) binding { return bindInt(&c.Queues.MaxInFlight, 1, 1_000_000) },
 		},
 	}
 }

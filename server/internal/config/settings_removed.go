@@ -14,4 +14,12 @@ var removedSettings = []removedSetting{
 		"pub_conn_total_inflight_bytes", "FELIX_BROKER_PUBLISH_CONN_TOTAL_INFLIGHT_BYTES",
 		"the limit is four times pub_conn_inflight_bytes",
 	},
+	{
+		"max_subscriptions_per_conn_total", "FELIX_MAX_SUBSCRIPTIONS_PER_CONN_TOTAL",
+		"the limit is four times max_subscriptions_per_conn",
+	},
+	{
+		"subscriber_queue_capacity_max", "FELIX_SUBSCRIBER_QUEUE_CAPACITY_MAX",
+		"subscriber_queue_max_bytes and memory_budget_bytes limit the queues",
+	},
 }

@@ -2,8 +2,10 @@ package config
 
 import (
 	"math"
+	"strconv"
 	"time"
 
+	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
@@ -16,7 +18,8 @@ func storageSettings() []setting {
 			bind: func(c *Config) binding { return bindEnum(&c.Storage.SyncMode, "none", "periodic", "on_commit") },
 		},
 		{
-			Key: "storage.fsync_interval_ms", Env: "FELIX_DURABLE_FSYNC_INTERVAL_MS", Kind: "ms", Default: "250",
+			Key: "storage.fsync_interval_ms", Env: "FELIX_DURABLE_FSYNC_INTERVAL_MS", Kind: "ms",
+			Default: millis(log.DefaultSyncInterval),
 			Doc: "Interval between fsyncs in `periodic` mode. A machine crash can lose the records written since " +
 				"the last fsync. Must be positive.",
 			bind: func(c *Config) binding {
@@ -30,9 +33,10 @@ func storageSettings() []setting {
 			bind: func(c *Config) binding { return bindBool(&c.Storage.SyncTransactions) },
 		},
 		{
-			Key: "storage.segment_bytes", Env: "FELIX_DURABLE_SEGMENT_BYTES", Kind: "bytes", Default: "256MiB",
-			Doc:  "Size at which a log rolls to a new segment. The topic config `segment.bytes` overrides it.",
-			bind: func(c *Config) binding { return bindBytes(&c.Storage.SegmentBytes, mib, math.MaxInt32) },
+			Key: "storage.segment_bytes", Env: "FELIX_DURABLE_SEGMENT_BYTES", Kind: "bytes",
+			Default: formatBytes(log.DefaultSegmentBytes),
+			Doc:     "Size at which a log rolls to a new segment. The topic config `segment.bytes` overrides it.",
+			bind:    func(c *Config) binding { return bindBytes(&c.Storage.SegmentBytes, mib, math.MaxInt32) },
 		},
 		{
 			Key: "storage.retention_bytes", Env: "FELIX_DURABLE_RETENTION_BYTES", Kind: "bytes", Default: "-1",
@@ -49,16 +53,17 @@ func storageSettings() []setting {
 		},
 		{
 			Key: "storage.retention_interval_seconds", Env: "FELIX_DURABLE_RETENTION_INTERVAL_SECONDS", Kind: "s",
-			Default: "60",
+			Default: seconds(brokerDefaults.MaintenanceInterval),
 			Doc:     "Interval between retention and compaction checks.",
 			bind: func(c *Config) binding {
 				return bindDuration(&c.Storage.RetentionInterval, time.Second, time.Second, day)
 			},
 		},
 		{
-			Key: "storage.index_spacing_bytes", Env: "FELIX_DURABLE_INDEX_SPACING_BYTES", Kind: "bytes", Default: "4096",
-			Doc:  "Bytes of log data between entries in the offset and time indexes.",
-			bind: func(c *Config) binding { return bindBytes(&c.Storage.IndexSpacingBytes, 512, 16*mib) },
+			Key: "storage.index_spacing_bytes", Env: "FELIX_DURABLE_INDEX_SPACING_BYTES", Kind: "bytes",
+			Default: strconv.Itoa(log.DefaultIndexIntervalBytes),
+			Doc:     "Bytes of log data between entries in the offset and time indexes.",
+			bind:    func(c *Config) binding { return bindBytes(&c.Storage.IndexSpacingBytes, 512, 16*mib) },
 		},
 		{
 			Key: "storage.preallocate", Env: "FELIX_DURABLE_PREALLOCATE", Kind: "bool", Default: "true",
@@ -82,20 +87,23 @@ func storageSettings() []setting {
 			bind: func(c *Config) binding { return bindBytes(&c.Storage.ScrubBytesPerSec, 0, maxBytes) },
 		},
 		{
-			Key: "storage.producers_per_shard", Env: "FELIX_PRODUCERS_PER_SHARD", Kind: "n", Default: "100000",
+			Key: "storage.producers_per_shard", Env: "FELIX_PRODUCERS_PER_SHARD", Kind: "n",
+			Default: strconv.Itoa(log.DefaultMaxProducers),
 			Doc: "Maximum number of idempotent producers tracked per partition. At the limit, the least recently " +
 				"active one is evicted.",
 			bind: func(c *Config) binding { return bindInt(&c.Storage.ProducersPerShard, 1, math.MaxInt32) },
 		},
 		{
-			Key: "storage.producer_expiry_seconds", Env: "FELIX_PRODUCER_EXPIRY_SECONDS", Kind: "s", Default: "86400",
-			Doc: "How long the state of an idle idempotent producer is kept.",
+			Key: "storage.producer_expiry_seconds", Env: "FELIX_PRODUCER_EXPIRY_SECONDS", Kind: "s",
+			Default: seconds(log.DefaultProducerExpiry),
+			Doc:     "How long the state of an idle idempotent producer is kept.",
 			bind: func(c *Config) binding {
 				return bindDuration(&c.Storage.ProducerExpiry, time.Second, time.Second, century)
 			},
 		},
 		{
-			Key: "storage.hot_tail_bytes", Env: "FELIX_HOT_TAIL_BYTES", Kind: "bytes", Default: "16MiB",
+			Key: "storage.hot_tail_bytes", Env: "FELIX_HOT_TAIL_BYTES", Kind: "bytes",
+			Default: formatBytes(log.DefaultTailBytes),
 			Doc: "Size of the in-memory cache of recently written batches, shared by all logs. It shrinks when " +
 				"other components need the memory. The default is doubled in a cluster. 0 disables it.",
 			bind: func(c *Config) binding { return bindBytes(&c.Storage.HotTailBytes, 0, 64*gib) },
@@ -107,14 +115,16 @@ func storageSettings() []setting {
 			bind: func(c *Config) binding { return bindInt(&c.Storage.MaxOpenFiles, 0, 1<<20) },
 		},
 		{
-			Key: "storage.sync_workers", Env: "FELIX_SYNC_WORKERS", Kind: "n", Default: "4",
-			Doc:  "Maximum number of concurrent fsyncs.",
-			bind: func(c *Config) binding { return bindInt(&c.Storage.SyncWorkers, 1, 256) },
+			Key: "storage.sync_workers", Env: "FELIX_SYNC_WORKERS", Kind: "n",
+			Default: strconv.Itoa(log.DefaultSyncWorkers),
+			Doc:     "Maximum number of concurrent fsyncs.",
+			bind:    func(c *Config) binding { return bindInt(&c.Storage.SyncWorkers, 1, 256) },
 		},
 		{
-			Key: "storage.open_parallel", Env: "FELIX_OPEN_PARALLEL", Kind: "n", Default: "4",
-			Doc:  "Number of logs recovered in parallel at startup.",
-			bind: func(c *Config) binding { return bindInt(&c.Storage.OpenParallel, 1, 256) },
+			Key: "storage.open_parallel", Env: "FELIX_OPEN_PARALLEL", Kind: "n",
+			Default: strconv.Itoa(brokerDefaults.OpenWorkers),
+			Doc:     "Number of logs recovered in parallel at startup.",
+			bind:    func(c *Config) binding { return bindInt(&c.Storage.OpenParallel, 1, 256) },
 		},
 	}
 }

@@ -114,7 +114,7 @@ func zeroMeansDefault(b binding, def string) binding {
 }
 
 // bindBytes binds a size from low to high bytes, with an optional unit.
-func bindBytes(p *int64, low, high int64) binding {
+func bindBytes[T int | int64](p *T, low, high int64) binding {
 	return binding{
 		set: func(s string) error {
 			n, err := parseBytes(s)
@@ -124,7 +124,7 @@ func bindBytes(p *int64, low, high int64) binding {
 			if n < low || n > high {
 				return fmt.Errorf("%d bytes is outside the range %d to %d", n, low, high)
 			}
-			*p = n
+			*p = T(n)
 			return nil
 		},
 		get: func() string { return formatBytes(*p) },
@@ -151,7 +151,8 @@ func parseBytes(s string) (int64, error) {
 	return n * unit, nil
 }
 
-func formatBytes(n int64) string {
+func formatBytes[T int | int64](size T) string {
+	n := int64(size)
 	for _, u := range byteUnits {
 		if n >= u.bytes && n%u.bytes == 0 {
 			return strconv.FormatInt(n/u.bytes, 10) + u.name
@@ -175,9 +176,15 @@ func bindDuration(p *time.Duration, unit, low, high time.Duration) binding {
 			*p = time.Duration(n) * unit
 			return nil
 		},
-		get: func() string { return strconv.FormatInt(int64(*p/unit), 10) },
+		get: func() string { return formatDuration(*p, unit) },
 	}
 }
+
+func formatDuration(d, unit time.Duration) string { return strconv.FormatInt(int64(d/unit), 10) }
+
+func millis(d time.Duration) string { return formatDuration(d, time.Millisecond) }
+
+func seconds(d time.Duration) string { return formatDuration(d, time.Second) }
 
 func bindList(p *[]string) binding {
 	return binding{
