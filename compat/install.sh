@@ -28,8 +28,14 @@ fi
 apt gcc gcc
 [ -e /usr/include/stdio.h ] || apt libc6-dev /usr/include/stdio.h
 apt default-jdk-headless javac
-build_rdkafka() { # build_rdkafka NAME: builds a Go agent with cgo
-  CGO_ENABLED=1 go -C "clients/$1" build -o "$PWD/bin/$1" .
+build_rdkafka() { # build_rdkafka NAME: builds NAME's files and the other files of rdkafka2 with cgo
+  local source=.cache/$1
+  rm -rf "$source" && mkdir "$source"
+  cp clients/rdkafka2/*.go "$source"
+  cp "clients/$1"/* "$source"
+  if [ "$1" = rdkafka1 ]; then sed -i.orig 's#confluent-kafka-go/v2/#confluent-kafka-go/#' "$source"/*.go; fi
+  go -C "$source" mod edit -replace github.com/felixlog/felix/compat/clients/agent=../../clients/agent
+  CGO_ENABLED=1 go -C "$source" build -o "$PWD/bin/$1" .
 }
 build_go() { # build_go NAME: builds a Go agent without cgo
   CGO_ENABLED=0 go -C "clients/$1" build -o "$PWD/bin/$1" .

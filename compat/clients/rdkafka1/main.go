@@ -1,8 +1,8 @@
 // Command rdkafka1 is the test agent for librdkafka 1.9.2, which is bundled with confluent-kafka-go v1.9.2 and still
 // widely deployed. See package agent for the protocol.
 //
-// Two versions of librdkafka cannot be linked into one binary, so rdkafka2 is a separate program. `go generate`
-// copies the shared source files there.
+// Two versions of librdkafka cannot be linked into one binary, so rdkafka2 is a separate program. This directory
+// holds only the files that differ: compat/install.sh builds it together with the other files of rdkafka2.
 package main
 
 import (
@@ -11,8 +11,6 @@ import (
 
 	"github.com/felixlog/felix/compat/clients/agent"
 )
-
-//go:generate sh ../generate.sh
 
 func main() {
 	if err := agent.Serve(os.Stdin, os.Stdout, library{}); err != nil {

@@ -1,5 +1,3 @@
-// Code generated from ../rdkafka1 by generate.sh. DO NOT EDIT.
-
 package main
 
 import (

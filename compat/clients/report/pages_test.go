@@ -10,6 +10,8 @@ import (
 	"github.com/felixlog/felix/internal/testutil"
 )
 
+//go:generate go test -count=1 -run ^TestDocuments$ . -rewrite
+
 const (
 	tableBegin = "<!-- generated from compat/clients/results by make generate: begin -->\n"
 	tableEnd   = "<!-- generated: end -->\n"
