@@ -79,7 +79,8 @@ func (f *dataFlow) check(path string, files ...*ast.File) *types.Package {
 	f.packages[path], _ = conf.Check(path, f.fset, files, &f.info)
 	for _, file := range files {
 		name := filepath.Base(f.fset.File(file.Pos()).Name())
-		if file.Name.Name == "config" && name != "logging.go" && name != "listeners.go" || name == "configtable.go" {
+		usesSettings := name == "logging.go" || name == "listeners.go" || name == "topic_defaults.go"
+		if file.Name.Name == "config" && !usesSettings || name == "configtable.go" {
 			continue // these files define the settings
 		}
 		ast.PreorderStack(file, nil, func(n ast.Node, stack []ast.Node) bool {

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/log"
-	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 func storageSettings() []setting {
@@ -127,16 +126,4 @@ func storageSettings() []setting {
 			bind:    func(c *Config) binding { return bindInt(&c.Storage.OpenParallel, 1, 256) },
 		},
 	}
-}
-
-// TopicDefaults returns Kafka's default topic config with the node's storage settings applied.
-func (c *Config) TopicDefaults() *kafkaconfig.TopicConfig {
-	s := &c.Storage
-	t := kafkaconfig.DefaultTopicConfig()
-	t.SegmentBytes = s.SegmentBytes
-	t.RetentionBytes = s.RetentionBytes
-	t.RetentionMs = max(s.Retention.Milliseconds(), -1)
-	t.IndexIntervalBytes = int32(s.IndexSpacingBytes)
-	t.Preallocate = s.Preallocate
-	return t
 }

@@ -1,0 +1,15 @@
+package config
+
+import "github.com/felixlog/felix/metadata/kafkaconfig"
+
+// TopicDefaults returns Kafka's default topic config with the node's storage settings applied.
+func (c *Config) TopicDefaults() *kafkaconfig.TopicConfig {
+	s := &c.Storage
+	t := kafkaconfig.DefaultTopicConfig()
+	t.SegmentBytes = s.SegmentBytes
+	t.RetentionBytes = s.RetentionBytes
+	t.RetentionMs = max(s.Retention.Milliseconds(), -1)
+	t.IndexIntervalBytes = int32(s.IndexSpacingBytes)
+	t.Preallocate = s.Preallocate
+	return t
+}
