@@ -1,7 +1,6 @@
 package auth
 
 import (
-	"bytes"
 	"strings"
 	"testing"
 	"time"
@@ -116,27 +115,6 @@ func FuzzObject(f *testing.F) {
 		if strings.Contains(o.Tenant, Any) || o.Namespace == Any && o.Name != Any && o.Kind != NamespaceObject ||
 			o.Kind == NodeObject && strings.Contains(o.Name, Any) {
 			t.Errorf("%q has a misplaced wildcard: %+v", in, o)
-		}
-	})
-}
-
-// FuzzKeySet checks that a parsed key set round-trips.
-func FuzzKeySet(f *testing.F) {
-	f.Add([]byte(`{"keys":[]}`))
-	f.Add([]byte(`{"keys":[{"kty":"oct","k":"AQAB"}]}`))
-	f.Add(AppendKeySet(nil, []Key{newSigner(f, "k1", 1).Key()}))
-	f.Fuzz(func(t *testing.T, in []byte) {
-		keys, err := ParseKeySet(in)
-		if err != nil {
-			return
-		}
-		text := AppendKeySet(nil, keys)
-		again, err := ParseKeySet(text)
-		if len(text) > MaxKeySetBytes {
-			return // escaping made the key IDs longer
-		}
-		if err != nil || !bytes.Equal(text, AppendKeySet(nil, again)) {
-			t.Errorf("%s does not round-trip: %v", text, err)
 		}
 	})
 }

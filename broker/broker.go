@@ -186,23 +186,6 @@ func (b *Broker) Close(ctx context.Context) error {
 	return g.Wait()
 }
 
-// Stream looks up a stream in the caller's tenant. It returns ErrUnknownTenant, ErrUnknownNamespace or
-// ErrUnknownStream if there is none. The front end must authorize the caller first.
-func (b *Broker) Stream(caller *Caller, namespace, stream string) (*metadata.Topic, error) {
-	img := b.Image()
-	if t := img.Topic(caller.Tenant, namespace, stream); t != nil && !t.Internal {
-		return t, nil
-	}
-	switch {
-	case img.Tenant(caller.Tenant) == nil:
-		return nil, ErrUnknownTenant
-	case img.Namespace(caller.Tenant, namespace) == nil:
-		return nil, ErrUnknownNamespace
-	default:
-		return nil, ErrUnknownStream
-	}
-}
-
 // Shard returns a shard of t, opening it if necessary. t must come from this broker's Image. The possible errors are
 // ErrUnknownShard, ErrNoLeader, *errcode.NotLeaderError, ErrClosed, a NotReady error while the leadership changes (see
 // Leaders.AwaitShard), and a StorageFailed error if the log cannot be opened.

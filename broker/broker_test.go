@@ -10,7 +10,6 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
 )
@@ -122,27 +121,5 @@ func TestNewInitializesSharedLogDefaults(t *testing.T) {
 	if f.shared.MaxProducers == 0 || f.shared.ProducerBatches == 0 || f.shared.ProducerExpiry == 0 {
 		t.Errorf("%d producers of %d batches for %v", f.shared.MaxProducers, f.shared.ProducerBatches,
 			f.shared.ProducerExpiry)
-	}
-}
-
-func TestStreamLookup(t *testing.T) {
-	tb := newTestBroker(t, newStubMetadata(), vfstest.NewMem(), log.SyncPeriodic)
-	tb.meta.addStream(t, "t", "here", false, 1)
-	tests := []struct {
-		name, tenant, namespace, stream string
-		want                            error
-	}{
-		{"exists", "t", "ns", "here", nil},
-		{"unknown_stream", "t", "ns", "gone", ErrUnknownStream},
-		{"unknown_namespace", "t", "nowhere", "here", ErrUnknownNamespace},
-		{"unknown_tenant", "unknown", "ns", "here", ErrUnknownTenant},
-	}
-	for _, tc := range tests {
-		t.Run(tc.name, func(t *testing.T) {
-			topic, err := tb.b.Stream(&Caller{Tenant: tc.tenant}, tc.namespace, tc.stream)
-			if !errors.Is(err, tc.want) || (topic != nil) != (tc.want == nil) {
-				t.Errorf("%v, %v", topic, err)
-			}
-		})
 	}
 }

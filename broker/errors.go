@@ -35,12 +35,6 @@ var (
 	ErrEphemeral = errcode.New(errcode.InvalidRequest, "broker: the stream is ephemeral and has no log")
 	// ErrEmptyBatch is returned for a publish with no records.
 	ErrEmptyBatch = errcode.New(errcode.InvalidRequest, "broker: the batch is empty")
-	// ErrUnknownTenant is returned for a tenant that is not in this node's metadata.
-	ErrUnknownTenant = errcode.New(errcode.UnknownShard, "broker: no such tenant")
-	// ErrUnknownNamespace is returned for a namespace that does not exist in the tenant.
-	ErrUnknownNamespace = errcode.New(errcode.UnknownShard, "broker: no such namespace")
-	// ErrUnknownStream is returned for a stream that does not exist in the namespace.
-	ErrUnknownStream = errcode.New(errcode.UnknownShard, "broker: no such stream")
 	// ErrUnacknowledged is returned when a publish was written but timed out waiting for its commit.
 	ErrUnacknowledged = errcode.New(errcode.Unacknowledged, "broker: written, but not committed in time")
 	// ErrQuorumTimeout is returned when a publish was written but timed out waiting for a majority of replicas.

@@ -374,9 +374,6 @@ func TestDeletingEphemeralShardFailsWaitersAndPublishes(t *testing.T) {
 		if r := <-tb.publish(t, s, OnAccept, "a"); errcode.Of(r.Err) != errcode.UnknownShard {
 			t.Errorf("publish got %+v, want UnknownShard", r)
 		}
-		if _, err := tb.b.Stream(testCaller, "ns", "s"); !errors.Is(err, ErrUnknownStream) {
-			t.Error(err)
-		}
 	})
 }
 

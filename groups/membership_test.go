@@ -57,7 +57,8 @@ func TestLeaveOfUnknownGroup(t *testing.T) {
 }
 
 func TestMemoryLimitRejectsNewMembers(t *testing.T) {
-	h := newHarness(t, func(o *Options) { o.Memory = budget.New(100) })
+	h := newHarness(t)
+	h.c.memory = budget.New(100)
 	r := h.newStableGroup(testKey)
 	if h.c.memory.Used() <= 100 {
 		t.Fatalf("%d bytes charged, want more than 100", h.c.memory.Used())

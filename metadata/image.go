@@ -75,17 +75,6 @@ func (m *Image) ClusterID() string { return m.clusterID }
 // Defaults returns the config of a topic without overrides: TopicDefaults applied to StaticDefaults.
 func (m *Image) Defaults() *kafkaconfig.TopicConfig { return m.defaults }
 
-// Controller returns the broker to which clients should send admin requests: the live broker with the lowest ID, or
-// NoBroker if none is live.
-func (m *Image) Controller() ids.BrokerID {
-	for i := range m.nodes {
-		if m.nodes[i].Live {
-			return m.nodes[i].Broker
-		}
-	}
-	return ids.NoBroker
-}
-
 // Nodes returns all registered nodes, sorted by broker ID. The caller must not modify the slice.
 func (m *Image) Nodes() []Node { return m.nodes }
 

@@ -149,9 +149,6 @@ func TestNodeTenantAndNamespaceLookups(t *testing.T) {
 	b.PutNamespace(Namespace{Tenant: "t", Name: "a"})
 	b.PutNamespace(Namespace{Tenant: "s", Name: "z"})
 	m := b.Build(1)
-	if got := m.Controller(); got != 2 {
-		t.Errorf("Controller() = %d, want the live broker 2", got)
-	}
 	if n, ok := m.NodeByID("n1"); !ok || n.Broker != 1 {
 		t.Errorf("NodeByID(n1) = %v, %t", n, ok)
 	}

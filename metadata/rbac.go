@@ -108,14 +108,8 @@ func (m *Image) SubjectsOf(tenant, principal string, groups ...string) []string 
 // RuleBytes returns the total size of all access rules, users, logins, revocations and group configs.
 func (m *Image) RuleBytes() int { return m.ruleBytes }
 
-// Policies iterates over all policies in sorted order.
-func (m *Image) Policies() iter.Seq[*Policy] { return m.policies.each() }
-
 // PolicyCount returns the number of policies in the cluster.
 func (m *Image) PolicyCount() int { return m.policies.len() }
-
-// Groupings iterates over all groupings in sorted order.
-func (m *Image) Groupings() iter.Seq[*Grouping] { return m.groupings.each() }
 
 // GroupingCount returns the number of groupings in the cluster.
 func (m *Image) GroupingCount() int { return m.groupings.len() }

@@ -51,10 +51,7 @@ func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
 
 func (n *Node) newLogResources(now func() time.Time) *log.Shared {
 	s := &n.config.Storage
-	mode := map[string]log.SyncMode{
-		"none": log.SyncNone, "periodic": log.SyncPeriodic,
-		"on_commit": log.SyncOnCommit,
-	}[s.SyncMode]
+	mode, _ := log.ParseSyncMode(s.SyncMode) // the configuration has been validated
 	metrics := log.NewMetrics(n.registry)
 	tail := log.NewTailCache(n.memory.Share(budget.TailCache), cmp.Or(s.HotTailBytes, -1), n.pool, metrics)
 	return &log.Shared{

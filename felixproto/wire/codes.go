@@ -1,7 +1,5 @@
 package wire
 
-import "github.com/felixlog/felix/internal/errcode"
-
 // Retry is a retry class, which tells a client whether and how to retry a failed request. The values are those used
 // in binary acks; 0 means unspecified.
 type Retry uint8
@@ -162,10 +160,3 @@ type Failure struct {
 
 // Class returns the retry class: 0 if none was sent, and RetryFatal if it is unknown.
 func (f *Failure) Class() Retry { return ParseRetry(f.Retry) }
-
-// NewFailure returns a Failure with the code, retry class and reason for error kind k. The message is sent to the
-// client, so it must not contain server internals.
-func NewFailure(k errcode.Kind, message string) Failure {
-	row := k.Felix()
-	return Failure{Message: message, Code: Code(row.Code).String(), Retry: Retry(row.Retry).String(), Reason: row.Reason}
-}

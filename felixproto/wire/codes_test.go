@@ -22,8 +22,8 @@ func TestCodes(t *testing.T) {
 		t.Error("an unknown code was recognized or is not fatal")
 	}
 	for _, k := range errcode.Kinds() {
-		f := NewFailure(k, "m")
-		if c, known := ParseCode(f.Code); !known || f.Class() == 0 || f.Message != "m" {
+		f := Failure{Code: Code(k.Felix().Code).String(), Retry: Retry(k.Felix().Retry).String()}
+		if c, known := ParseCode(f.Code); !known || f.Class() == 0 {
 			t.Errorf("kind %v maps to %+v (%v)", k, f, c)
 		}
 	}

@@ -20,16 +20,7 @@ type Payloads struct {
 	encoded []byte
 }
 
-// ParsePayloads parses a u32 count followed by exactly that many payloads. The result aliases b. Errors are
-// DecodeErrors with the action EndStream.
-func ParsePayloads(b []byte) (Payloads, error) {
-	p, fault := parsePayloads(b)
-	if fault != FaultNone {
-		return Payloads{}, &DecodeError{Fault: fault, Action: EndStream}
-	}
-	return p, nil
-}
-
+// parsePayloads parses a u32 count followed by exactly that many payloads. The result aliases b.
 func parsePayloads(b []byte) (Payloads, Fault) {
 	if len(b) < 4 {
 		return Payloads{}, FaultTruncated
@@ -67,8 +58,8 @@ func validatePayloads(b []byte, count, extra int) Fault {
 	return FaultNone
 }
 
-// NewPayloads validates and wraps count payloads written by AppendPayload. The result aliases encoded. Errors are as
-// for ParsePayloads.
+// NewPayloads validates and wraps count payloads written by AppendPayload. The result aliases encoded. Errors are
+// DecodeErrors with the action EndStream.
 func NewPayloads(count int, encoded []byte) (Payloads, error) {
 	fault := FaultTruncated
 	switch {

@@ -59,11 +59,12 @@ func TestPayloads(t *testing.T) {
 func TestBadPayloads(t *testing.T) {
 	over := binary.BigEndian.AppendUint32(nil, MaxPayloads+1)
 	over = append(over, make([]byte, payloadPrefix*(MaxPayloads+1))...)
-	if _, err := ParsePayloads(over); mustDecodeError(t, err).Fault != FaultTooMany {
-		t.Errorf("one payload too many: %v", err)
+	if _, fault := parsePayloads(over); fault != FaultTooMany {
+		t.Errorf("one payload too many: %v", fault)
 	}
-	if _, err := ParsePayloads(append(binary.BigEndian.AppendUint32(nil, MaxPayloads), over[8:]...)); err != nil {
-		t.Errorf("exactly MaxPayloads: %v", err)
+	full := append(binary.BigEndian.AppendUint32(nil, MaxPayloads), over[8:]...)
+	if _, fault := parsePayloads(full); fault != FaultNone {
+		t.Errorf("exactly MaxPayloads: %v", fault)
 	}
 	for count, want := range map[int]Fault{
 		-1: FaultTruncated, 0: FaultTrailing, 2: FaultTruncated, MaxPayloads + 1: FaultTooMany,

@@ -32,6 +32,3 @@ func ShardOf(key []byte, n uint32, m Mapping) uint32 {
 	}
 	return routing.Modulo(key, n)
 }
-
-// KeyHash returns the routing hash of key: 64-bit FNV-1a followed by a mixing step.
-func KeyHash(key []byte) uint64 { return routing.Hash(key) }

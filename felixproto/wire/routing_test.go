@@ -2,6 +2,8 @@ package wire
 
 import (
 	"testing"
+
+	"github.com/felixlog/felix/internal/routing"
 )
 
 func TestRoutingVectors(t *testing.T) {
@@ -30,7 +32,7 @@ func TestRoutingVectors(t *testing.T) {
 		{"\x00\xff", 0xa70bee94c6c8447b, 1, 1, 3, 3, 7, 11, 0, 0, 10, 14},
 	} {
 		key := []byte(tc.key)
-		if got := KeyHash(key); got != tc.hash {
+		if got := routing.Hash(key); got != tc.hash {
 			t.Errorf("%q: hash %x, want %x", tc.key, got, tc.hash)
 		}
 		for n, want := range map[uint32]uint32{

@@ -4,6 +4,6 @@
 // [*Violation] instead. The caller must then fail the affected shard or request, and the rest of the node keeps
 // running.
 //
-// Check does not allocate when the invariant holds. [Checkf] may, so avoid it on hot paths. Guard expensive checks
+// Check does not allocate when the invariant holds. Guard expensive checks
 // with the constant [Enabled]. All functions are safe for concurrent use.
 package invariant

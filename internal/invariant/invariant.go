@@ -1,7 +1,5 @@
 package invariant
 
-import "fmt"
-
 // Violation is the error for a failed assertion. Clients see it as an internal error.
 type Violation struct {
 	// Condition describes the condition that should have been true.
@@ -18,14 +16,6 @@ func Check(ok bool, condition string) error {
 		return nil
 	}
 	return fail(condition)
-}
-
-// Checkf is like Check with a formatted description.
-func Checkf(ok bool, format string, args ...any) error {
-	if ok {
-		return nil
-	}
-	return fail(fmt.Sprintf(format, args...))
 }
 
 // fail panics with a Violation if Enabled is set, and otherwise returns it.

@@ -38,8 +38,6 @@ func TestCheck(t *testing.T) {
 	}{
 		{"holds", func() error { return Check(true, "start is at most end") }, ""},
 		{"broken", func() error { return Check(false, "start is at most end") }, "start is at most end"},
-		{"formatted_holds", func() error { return Checkf(true, "start %d is at most end %d", 1, 2) }, ""},
-		{"formatted_broken", func() error { return Checkf(false, "start %d is at most end %d", 3, 2) }, "start 3 is at most end 2"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -91,9 +91,6 @@ func (b *Builder) Reset(dst []byte, o BuilderOptions) {
 	}
 }
 
-// Count returns the number of records appended.
-func (b *Builder) Count() int { return int(b.header.RecordCount) }
-
 // Size returns the current uncompressed size of the batch, including its header.
 func (b *Builder) Size() int {
 	if b.scratch != nil {

@@ -112,12 +112,12 @@ func TestBuilderRejectsInvalidBatches(t *testing.T) {
 func TestBuilderSize(t *testing.T) {
 	for _, codec := range []Codec{CodecNone, CodecZstd} {
 		b := NewBuilder([]byte("abc"), BuilderOptions{Codec: codec})
-		if b.Size() != HeaderSize || b.Count() != 0 {
-			t.Errorf("empty: size %d, count %d", b.Size(), b.Count())
+		if b.Size() != HeaderSize || b.header.RecordCount != 0 {
+			t.Errorf("empty: size %d, count %d", b.Size(), b.header.RecordCount)
 		}
 		b.Append(1, nil, []byte("v"))
-		if b.Size() != HeaderSize+8 || b.Count() != 1 {
-			t.Errorf("one record: size %d, count %d", b.Size(), b.Count())
+		if b.Size() != HeaderSize+8 || b.header.RecordCount != 1 {
+			t.Errorf("one record: size %d, count %d", b.Size(), b.header.RecordCount)
 		}
 	}
 }

@@ -33,15 +33,6 @@ func (c Codec) String() string {
 	return codecNames[c]
 }
 
-// ParseCodec returns the codec for a compression.type value. "uncompressed" is an alias for "none".
-func ParseCodec(name string) (c Codec, ok bool) {
-	if name == "uncompressed" {
-		return CodecNone, true
-	}
-	i := slices.Index(codecNames[:], name)
-	return Codec(max(i, 0)), i >= 0
-}
-
 const (
 	// maxMembers limits the gzip members, LZ4 or zstd frames, and xerial streams in a batch. Producers write one;
 	// many empty ones would use CPU time without reaching the size limit.

@@ -423,17 +423,6 @@ func TestUnknownCodec(t *testing.T) {
 }
 
 func TestCodecNames(t *testing.T) {
-	for _, c := range allCodecs {
-		if got, ok := ParseCodec(c.String()); !ok || got != c {
-			t.Errorf("%v: parsed as %v, %t", c, got, ok)
-		}
-	}
-	if c, ok := ParseCodec("uncompressed"); !ok || c != CodecNone {
-		t.Errorf("uncompressed: %v, %t", c, ok)
-	}
-	if _, ok := ParseCodec("producer"); ok {
-		t.Error("ParseCodec accepted producer")
-	}
 	if Codec(5).String() != "unknown" || Codec(-1).Known() {
 		t.Error("codec 5 is known")
 	}

@@ -20,8 +20,6 @@ const (
 	NoSequence int32 = -1
 	// NoProducerEpoch is the producer epoch of a batch whose producer is not idempotent.
 	NoProducerEpoch int16 = -1
-	// NoLeaderEpoch is the leader epoch of a batch that has not been appended yet.
-	NoLeaderEpoch int32 = -1
 
 	// minLength is the smallest legal value of the length field: a header without records.
 	minLength = HeaderSize - LengthEnd

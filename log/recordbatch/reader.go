@@ -111,9 +111,6 @@ func DecodedSize(codec Codec, src []byte, maxBytes int, pause func()) (int, erro
 	}
 }
 
-// Header returns the batch's header.
-func (r *RecordReader) Header() Header { return r.h }
-
 // Next advances to the next record. It returns false at the end or on error; see Err.
 func (r *RecordReader) Next() bool {
 	if r.err != nil {

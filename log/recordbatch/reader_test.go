@@ -189,7 +189,7 @@ func TestRecordReaderClose(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !r.Next() || r.Record.Offset != 3 || r.Header().RecordCount != 5 {
+		if !r.Next() || r.Record.Offset != 3 || r.h.RecordCount != 5 {
 			t.Errorf("%v: %+v, %v", codec, r.Record, r.Err())
 		}
 		r.Close()
