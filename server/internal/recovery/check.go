@@ -129,7 +129,7 @@ func (s *State) checkRaft() error {
 	s.member = identity.ClusterID != "" || isClustered(saved) || isClustered(img) ||
 		err == nil && (stored.Incomplete || len(stored.Voters) > 1)
 	switch {
-	case isEnvironmental(err):
+	case isEnvironmental(err), errors.Is(err, controller.ErrUnsupported): // the log is intact, so never repair it
 		return fmt.Errorf("read the metadata log: %w", err)
 	case s.member:
 		s.checkMemberRaft(img, stored, err)

@@ -11,7 +11,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/raftstore"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
@@ -34,8 +33,6 @@ func (s *State) checkMemberRaft(img *metadata.Image, stored raftstore.Stored, er
 		if left, _ := os.ReadDir(s.path(raftName)); len(left) > 0 {
 			s.report(log.WouldRepair, raftName, "the metadata log is missing"+remedy)
 		}
-	case errors.Is(err, controller.ErrUnsupported):
-		s.report(log.WouldRefuse, raftName, "%v", err)
 	case err != nil:
 		s.report(log.WouldRepair, raftName, "%v"+remedy, err)
 	case stored.Incomplete:
