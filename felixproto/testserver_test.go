@@ -217,7 +217,8 @@ func newTestServer(t testing.TB, o testOptions) *testServer {
 	r.router = route.New(ro)
 	so.Router, so.Caches = r.router, service.New(r.broker, r.router, cache.StoreOptions{
 		Memory: budget.New(so.memoryBytes), EvictableMemory: budget.New(so.memoryBytes / 4),
-		MaxValueBytes: MaxRecordBytes, CommitTimeout: so.AckTimeout, Logger: so.Logger, Registerer: r.registry, Now: so.Now,
+		MaxValueBytes: MaxRecordBytes, CommitTimeout: so.AckTimeout,
+		Logger: so.Logger, Registerer: r.registry, Now: so.Now,
 	})
 	r.server, err = New(so)
 	must(t, err)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"hash/crc32"
 	"os"
 	"path"
 	"path/filepath"
@@ -178,6 +179,8 @@ func TestOlderFormatsAreRejectedUnchanged(t *testing.T) {
 				b[9]--
 				if suffix == producersSuffix {
 					binary.BigEndian.PutUint32(b[24:], snapshotCRC(b))
+				} else {
+					binary.BigEndian.PutUint32(b[36:], crc32.Checksum(b[:36], castagnoli))
 				}
 				overwriteFile(t, old, name, b)
 			}

@@ -14,6 +14,7 @@ import (
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/server/command"
+	"github.com/felixlog/felix/server/internal/recovery"
 )
 
 // oldestSegment is removed to imitate a crash after retention deleted it but before the journal recorded that.
@@ -53,10 +54,9 @@ func (f *damageFixture) testAbortedRecovery(t *testing.T) {
 	wantNoDamage(t, dir)
 }
 
-// testUpgradeWithStaleStart checks that a lagging log start offset in a version 1 journal is not reported as damage.
-func (f *damageFixture) testUpgradeWithStaleStart(t *testing.T) {
+// testOlderJournal checks that a version 1 journal fails the check that precedes both startup and repair.
+func (f *damageFixture) testOlderJournal(t *testing.T) {
 	dir := copyDir(t, f.dir)
-	f.damage(t, dir, oldestSegment, "removed")
 	name := f.find(t, dir, "journal/*.journal")
 	b, err := os.ReadFile(name)
 	noError(t, err)
@@ -64,7 +64,8 @@ func (f *damageFixture) testUpgradeWithStaleStart(t *testing.T) {
 	binary.BigEndian.PutUint16(b[versionAt:], 1)
 	binary.BigEndian.PutUint32(b[checksumAt:], crc32.Checksum(b[:checksumAt], crc32.MakeTable(crc32.Castagnoli)))
 	noError(t, os.WriteFile(name, b, 0o600))
-	wantNoDamage(t, dir)
+	_, err = recovery.Check(dir)
+	wantErrorIs(t, err, journal.ErrOldFormat)
 }
 
 // testRepairSavesSpace checks that a repair releases the disk reserve and does not copy the damaged segment.

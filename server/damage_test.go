@@ -224,7 +224,7 @@ func TestDamage(t *testing.T) {
 		"topics are recovered from logs alone": f.testOnlyLogsRemain,
 		"older metadata without a catalog":     f.testOlderMetadataWithoutCatalog,
 		"aborted recovery is not a clean stop": f.testAbortedRecovery,
-		"upgrade with a stale start offset":    f.testUpgradeWithStaleStart,
+		"an older journal is not damage":       f.testOlderJournal,
 		"repair saves space":                   f.testRepairSavesSpace,
 		"commit beyond the log end":            f.testCommitBeyondEnd,
 	} {

@@ -72,7 +72,7 @@ func TestRequestCostIsIndependentOfResourceCount(t *testing.T) {
 			out[name] = ^uint64(0)
 			for range 3 {
 				r.propose(metadata.UpdateStream{
-					Stream:    metadata.TopicRef{Tenant: acme, Namespace: "ns", Name: "s00001"},
+					Stream:      metadata.TopicRef{Tenant: acme, Namespace: "ns", Name: "s00001"},
 					RetentionMs: new(int64(1 + r.c.Image().Version())),
 				})
 				req, w := newRequest("GET", c[0], c[1], ""), httptest.NewRecorder()

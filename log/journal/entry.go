@@ -120,6 +120,7 @@ func (s *state) apply(r record) {
 		sl.PurgedEnd = max(sl.PurgedEnd, r.offset)
 	case kindMarker:
 		s.shard(r.shard).Marker = r.marker
+	case kindObsolete: // rejected by parsePayload
 	case kindDrop:
 		sl, e := s.shard(r.shard), emptyEntry(true)
 		e.Dropped = true

@@ -2,6 +2,7 @@ package journal
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -107,6 +108,9 @@ func load(fsys vfs.FS, dir string) (*loadResult, error) {
 	l.fileBytes = int64(len(b))
 	l.state = newState(true)
 	l.validBytes, err = replay(name, b, l.seq, l.state)
+	if errors.Is(err, ErrOldFormat) {
+		return nil, fmt.Errorf("%s: %w", name, ErrOldFormat) // not a CorruptionError
+	}
 	return l, err
 }
 
@@ -149,7 +153,7 @@ func replay(name string, b []byte, seq uint64, st *state) (int64, error) {
 		if err == nil && r.synced > pos {
 			err = errCorrupt // the synced length cannot exceed the record's position
 		}
-		if errors.Is(err, ErrVersion) {
+		if errors.Is(err, errUnknown) || errors.Is(err, ErrOldFormat) {
 			return 0, &CorruptionError{File: name, Position: pos, Reason: err}
 		}
 		if err != nil {

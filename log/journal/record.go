@@ -25,7 +25,8 @@ const (
 	kindMark         kind = 1
 	kindStart        kind = 2
 	kindCommit       kind = 3
-	kindForget       kind = 5  // 4 is reserved
+	kindObsolete     kind = 4 // written only by builds whose format is no longer read
+	kindForget       kind = 5
 	kindClean        kind = 6  // clean shutdown; applies only if nothing but sync markers follows
 	kindOpened       kind = 7  // clears the clean shutdown flag
 	kindSynced       kind = 8  // sync marker; has no payload
@@ -54,6 +55,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 var (
 	errShort   = errors.New("record is truncated")
 	errCorrupt = errors.New("record checksum mismatch")
+	errUnknown = errors.New("unknown record kind")
 )
 
 // appendRecord appends r to dst.
@@ -83,7 +85,7 @@ func appendRecord(dst []byte, r record) []byte {
 		dst = appendShard(dst, r.shard)
 	case kindForget:
 		dst = append(dst, r.shard.Topic[:]...)
-	case kindClean, kindOpened, kindSynced, kindUnknownMarks:
+	case kindClean, kindOpened, kindSynced, kindUnknownMarks, kindObsolete:
 	}
 	b := dst[at:]
 	binary.BigEndian.PutUint16(b[4:], uint16(len(b)-recordHeaderBytes))
@@ -116,7 +118,7 @@ func parseRecord(b []byte) (r record, n int, err error) {
 	}
 	r.kind, r.shard.Kind = kind(b[6]), ids.LogKind(b[7])
 	if !r.shard.Kind.Valid() {
-		return r, 0, fmt.Errorf("log kind %d: %w", r.shard.Kind, ErrVersion)
+		return r, 0, errUnknown
 	}
 	r.synced = int64(binary.BigEndian.Uint64(b[8:]))
 	if err := r.parsePayload(b[recordHeaderBytes:n]); err != nil {
@@ -133,9 +135,12 @@ var payloadBytes = map[kind]int{
 }
 
 func (r *record) parsePayload(p []byte) error {
+	if r.kind == kindObsolete {
+		return ErrOldFormat
+	}
 	want, known := payloadBytes[r.kind]
 	if !known {
-		return fmt.Errorf("record kind %d: %w", r.kind, ErrVersion)
+		return fmt.Errorf("%w: %d", errUnknown, r.kind)
 	}
 	if len(p) != want || r.synced < 0 {
 		return errCorrupt
@@ -165,7 +170,7 @@ func (r *record) parsePayload(p []byte) error {
 		}
 	case kindStart, kindCommit, kindPurged:
 		r.offset = ids.Offset(binary.BigEndian.Uint64(p[20:]))
-	case kindForget, kindClean, kindOpened, kindSynced, kindUnknownMarks, kindSyncFailed, kindDrop:
+	case kindForget, kindClean, kindOpened, kindSynced, kindUnknownMarks, kindSyncFailed, kindDrop, kindObsolete:
 	}
 	return nil
 }
@@ -190,8 +195,11 @@ func appendHeader(dst []byte, h fileHeader) []byte {
 // Errors of a file header.
 var (
 	errHeader = errors.New("file header is damaged")
-	// ErrVersion reports a journal in the format of another release, which must not be treated as damage.
-	ErrVersion = errors.New("unsupported format: run the release that wrote it (see docs/guides/upgrade.md)")
+	// ErrVersion reports a journal that a newer release may have written.
+	ErrVersion = errors.New("format version is unknown")
+	// ErrOldFormat reports an intact journal that this release no longer reads.
+	ErrOldFormat = errors.New("unsupported journal format: " +
+		"convert the data as described under Older data in docs/guides/upgrade.md")
 )
 
 func parseHeader(b []byte) (h fileHeader, err error) {
@@ -199,14 +207,18 @@ func parseHeader(b []byte) (h fileHeader, err error) {
 		return h, errHeader
 	}
 	// Check the version before the checksum, because a newer version may have a different header layout.
-	if v := binary.BigEndian.Uint16(b[8:]); v != formatVersion {
-		return h, fmt.Errorf("version %d: %w", v, ErrVersion)
+	version := binary.BigEndian.Uint16(b[8:])
+	if version > formatVersion {
+		return h, fmt.Errorf("%w: %d", ErrVersion, version)
 	}
 	if crc32.Checksum(b[:headerBytes-4], castagnoli) != binary.BigEndian.Uint32(b[headerBytes-4:]) {
 		return h, errHeader
 	}
+	if version < formatVersion {
+		return h, ErrOldFormat
+	}
 	if flags := binary.BigEndian.Uint16(b[10:]); flags != 0 {
-		return h, fmt.Errorf("flags %#x: %w", flags, ErrVersion)
+		return h, fmt.Errorf("%w: flags %#x", ErrVersion, flags)
 	}
 	h.seq = binary.BigEndian.Uint64(b[12:])
 	h.checkpoint = int64(binary.BigEndian.Uint64(b[20:]))

@@ -78,8 +78,9 @@ func TestParseRejectsMalformedRecords(t *testing.T) {
 		mutate func(b []byte) []byte
 		want   error
 	}{
-		{"unknown_kind", func(b []byte) []byte { b[6] = 99; return b }, ErrVersion},
-		{"unknown_log_kind", func(b []byte) []byte { b[7] = 99; return b }, ErrVersion},
+		{"unknown_kind", func(b []byte) []byte { b[6] = 99; return b }, errUnknown},
+		{"obsolete_kind", func(b []byte) []byte { b[6] = byte(kindObsolete); return b }, ErrOldFormat},
+		{"unknown_log_kind", func(b []byte) []byte { b[7] = 99; return b }, errUnknown},
 		{
 			"too_long", func(b []byte) []byte { b[4], b[5] = 0xff, 0xff; return append(b, make([]byte, 1<<16)...) },
 			errCorrupt,

@@ -157,7 +157,7 @@ func (s *State) checkRaft() error {
 func (s *State) checkJournal() (err error) {
 	s.journal, err = journal.Load(vfs.OS{}, s.path(journalName))
 	switch {
-	case isEnvironmental(err):
+	case isEnvironmental(err), errors.Is(err, journal.ErrOldFormat):
 		return fmt.Errorf("read the journal: %w", err)
 	case err != nil:
 		s.report(s.journalVerdict(err), journalName, "%v", err)
