@@ -409,7 +409,7 @@ type Node struct {
 	Process            uint64                 `protobuf:"varint,16,opt,name=process" json:"process,omitempty"`
 	ExpiryNanos        int64                  `protobuf:"varint,17,opt,name=expiry_nanos,json=expiryNanos" json:"expiry_nanos,omitempty"`
 	LeaseReads         bool                   `protobuf:"varint,18,opt,name=lease_reads,json=leaseReads" json:"lease_reads,omitempty"`
-	// The node's metadata.NodeSettings, or all 0. They require metadata version 3.
+	// The node's cluster.NodeSettings, or all 0. They require metadata version 3.
 	RetentionMs       int64 `protobuf:"zigzag64,30,opt,name=retention_ms,json=retentionMs" json:"retention_ms,omitempty"`
 	RetentionBytes    int64 `protobuf:"zigzag64,31,opt,name=retention_bytes,json=retentionBytes" json:"retention_bytes,omitempty"`
 	OffsetRetentionMs int64 `protobuf:"varint,32,opt,name=offset_retention_ms,json=offsetRetentionMs" json:"offset_retention_ms,omitempty"`

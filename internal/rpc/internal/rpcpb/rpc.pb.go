@@ -11171,8 +11171,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"recovering\x18\a \x03(\x05R\n" +
 	"recovering\x12\x16\n" +
 	"\x06former\x18\b \x01(\rR\x06former\x12%\n" +
-	"\x0elost_directory\x18\t \x01(\tR\rlostDirectory2p\n" +
-	"\x05Fleet\x12:\n" +
+	"\x0elost_directory\x18\t \x01(\tR\rlostDirectory2s\n" +
+	"\bLiveness\x12:\n" +
 	"\tHeartbeat\x12\x1b.felix.rpc.HeartbeatRequest\x1a\x10.felix.rpc.Empty\x12+\n" +
 	"\x05Clock\x12\x10.felix.rpc.Empty\x1a\x10.felix.rpc.Int642r\n" +
 	"\x04Raft\x121\n" +
@@ -11540,8 +11540,8 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	9,   // 150: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
 	9,   // 151: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
 	41,  // 152: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	18,  // 153: felix.rpc.Fleet.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 154: felix.rpc.Fleet.Clock:input_type -> felix.rpc.Empty
+	18,  // 153: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 154: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
 	0,   // 155: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
 	20,  // 156: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
 	0,   // 157: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
@@ -11568,8 +11568,8 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	3,   // 178: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
 	0,   // 179: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
 	0,   // 180: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 181: felix.rpc.Fleet.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 182: felix.rpc.Fleet.Clock:output_type -> felix.rpc.Int64
+	0,   // 181: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 182: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
 	19,  // 183: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
 	21,  // 184: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
 	0,   // 185: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
