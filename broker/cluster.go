@@ -155,7 +155,8 @@ func (t *usageTracker) collect(ctx context.Context, tenants []string) {
 	t.apply(total, false)
 	ctx, cancel := context.WithTimeout(ctx, usageInterval/2)
 	defer cancel()
-	for range totalMethod.Broadcast(ctx, t.RPC, others, total) { //nolint:revive // the next round replaces a lost total
+	for range totalMethod.Broadcast(ctx, t.RPC, others, total) {
+		// The next round replaces a total that is lost.
 	}
 }
 

@@ -55,11 +55,11 @@ func (r *recovery) loadSnapshot(off ids.Offset) (loaded bool, err error) {
 	if errors.Is(err, errOldSnapshot) {
 		return false, fmt.Errorf("%s: %w", r.path(off, producersSuffix), err) // a rebuild could forget producers
 	}
-	if err != nil || stored != off {
-		return false, nil
+	usable := err == nil && stored == off // a damaged snapshot is rebuilt from the batches
+	if usable {
+		r.recoveredState.producers = t
 	}
-	r.recoveredState.producers = t
-	return true, nil
+	return usable, nil
 }
 
 // replayProducers applies a sealed segment's batches at or after from to the producer state. It is needed only if a

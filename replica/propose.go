@@ -151,6 +151,7 @@ func (l *link) standing() standing {
 		st.withdrawn = mayLackCommits || l.shouldWithdraw() || stillIncomplete
 	case metadata.ConsistencyReported:
 		st.withdrawn = mayLackCommits || l.omitFromReport()
+	default: // any replica may lead
 	}
 	return st
 }
