@@ -10,6 +10,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/felixlog/felix/felixproto/transport"
+	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/internal/udp"
 )
 
@@ -43,6 +44,7 @@ type link struct {
 
 // openLink connects to addr with the configured transport. ctx must have a deadline.
 func (c *Client) openLink(ctx context.Context, addr string) (link, error) {
+	ctx = network.With(ctx, network.From(c.ctx))
 	remotes, err := resolveAddrs(ctx, addr)
 	if err != nil {
 		if ctx.Err() != nil {
@@ -173,7 +175,7 @@ func (c *Client) dialTCP(ctx context.Context, remote *net.UDPAddr) (link, error)
 
 // dialQUIC gives each connection its own UDP socket, so that connections receive in parallel.
 func (c *Client) dialQUIC(ctx context.Context, remote *net.UDPAddr) (link, error) {
-	socket, err := net.ListenUDP("udp", nil)
+	socket, err := network.BinderOr(ctx, &net.ListenConfig{}).ListenPacket(ctx, "udp", ":0")
 	if err != nil {
 		return link{}, err
 	}

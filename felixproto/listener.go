@@ -22,8 +22,8 @@ import (
 
 // Listener is a UDP socket and an optional TCP listener with the same address.
 type Listener struct {
-	udp *net.UDPConn
-	tcp *net.TCPListener // nil if disabled
+	udp net.PacketConn
+	tcp net.Listener // nil if disabled
 }
 
 // Listen binds addr and requests the given kernel buffer sizes, in bytes, for the UDP socket.
@@ -32,8 +32,10 @@ func Listen(ctx context.Context, addr string, withTCP bool, receiveBuffer, sendB
 	if err != nil {
 		return nil, err
 	}
-	// Best effort: smaller buffers only increase packet loss under load.
-	_, _ = socket.SetReadBuffer(receiveBuffer), socket.SetWriteBuffer(sendBuffer)
+	if c, ok := socket.(*net.UDPConn); ok {
+		// Best effort: smaller buffers only increase packet loss under load.
+		_, _ = c.SetReadBuffer(receiveBuffer), c.SetWriteBuffer(sendBuffer)
+	}
 	return &Listener{socket, tcp}, nil
 }
 

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"net"
+
+	"github.com/felixlog/felix/internal/network"
 )
 
 // maxHandshakes limits the TLS connections that a client sets up concurrently for one session.
@@ -49,12 +51,11 @@ func (c *clientSession) connect(ctx context.Context, hello message) (*tcpStream,
 	dialing, abort := context.WithCancel(context.WithoutCancel(ctx))
 	defer abort()
 	defer context.AfterFunc(ctx, abort)()
-	nc, err := dialer.DialContext(dialing, "tcp", c.addr)
+	nc, err := network.DialerOr(c.ctx, &dialer).DialContext(dialing, "tcp", c.addr)
 	if err != nil {
 		return nil, message{}, cmp.Or(context.Cause(ctx), err)
 	}
-	tcp, _ := nc.(*net.TCPConn)
-	sock := newSocket(tcp)
+	sock := newSocket(nc)
 	conn := tls.Client(sock, c.opts.TLS)
 	stop := context.AfterFunc(ctx, sock.reset)
 	response, err := exchangeHello(conn, hello)

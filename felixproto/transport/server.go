@@ -70,7 +70,7 @@ func NewTCPServer(opts ServerOptions) *TCPServer {
 func (s *TCPServer) Sockets() int { return s.limiter.all.Open() }
 
 // Serve accepts sockets until ctx ends. It then closes ln and the connections, and waits for its goroutines.
-func (s *TCPServer) Serve(ctx context.Context, ln *net.TCPListener) {
+func (s *TCPServer) Serve(ctx context.Context, ln net.Listener) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() {
@@ -78,7 +78,7 @@ func (s *TCPServer) Serve(ctx context.Context, ln *net.TCPListener) {
 		_ = ln.Close()
 	})
 	for ctx.Err() == nil {
-		c, err := ln.AcceptTCP()
+		c, err := ln.Accept()
 		if err != nil {
 			_ = await.Sleep(ctx, acceptRetryDelay)
 			continue
@@ -118,8 +118,8 @@ func (s *TCPServer) serveSocket(ctx context.Context, sock *socket, lease *socket
 		// Best effort. The socket's send buffer is empty unless the client has ignored the handshake.
 		_, _ = conn.Write(message{msgReject, uint64(rejected.Code), rejected.Reason}.encode())
 		if b := sock.takeOutput(); b != nil {
-			_ = sock.TCPConn.SetWriteDeadline(time.Now().Add(time.Second))
-			_, _ = sock.TCPConn.Write(*b)
+			_ = sock.Conn.SetWriteDeadline(time.Now().Add(time.Second))
+			_, _ = sock.Conn.Write(*b)
 		}
 	}
 	if err != nil || rejected != nil {

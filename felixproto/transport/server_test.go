@@ -13,6 +13,8 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/felixlog/felix/internal/network"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testcert"
 	"github.com/felixlog/felix/internal/testutil"
 )
@@ -44,7 +46,7 @@ func clientTLS() *tls.Config { return &tls.Config{RootCAs: testCA.Pool(), Server
 
 func startServer(t testing.TB, change ...func(*ServerOptions)) *testServer {
 	t.Helper()
-	udp, ln, err := Listen(t.Context(), "127.0.0.1:0", true)
+	udp, ln, err := Listen(memnet.Context(t), "127.0.0.1:0", true)
 	must(t, err)
 	if udp.LocalAddr().String() != ln.Addr().String() {
 		t.Errorf("UDP is on %v and TCP on %v", udp.LocalAddr(), ln.Addr())
@@ -81,7 +83,7 @@ func (s *testServer) connect(change ...func(*TCPOptions)) (client, server Conn) 
 	for _, f := range change {
 		f(&opts)
 	}
-	client, err := DialTCP(s.t.Context(), s.addr, opts)
+	client, err := DialTCP(memnet.Context(s.t), s.addr, opts)
 	must(s.t, err)
 	s.t.Cleanup(func() { _ = client.CloseWithError(0, "") })
 	return client, <-s.conns
@@ -107,7 +109,7 @@ func (s *testServer) dialRaw(conf *tls.Config) *tls.Conn {
 
 func (s *testServer) dialSocket() net.Conn {
 	s.t.Helper()
-	c, err := new(net.Dialer).DialContext(s.t.Context(), "tcp", s.addr)
+	c, err := network.DialerOr(memnet.Context(s.t), &net.Dialer{}).DialContext(s.t.Context(), "tcp", s.addr)
 	must(s.t, err)
 	s.t.Cleanup(func() { _ = c.Close() })
 	return c
@@ -196,26 +198,38 @@ func TestUnauthenticatedSocketsLeaveCapacityForSessions(t *testing.T) {
 }
 
 func TestSilentSocketIsClosedAfterHandshakeTimeout(t *testing.T) {
-	s := startServer(t, func(o *ServerOptions) { o.HandshakeTimeout = 10 * time.Millisecond })
-	if c, err := new(net.Dialer).DialContext(t.Context(), "tcp", s.addr); err == nil { // the reset may come first
-		defer func() { _ = c.Close() }()
-		if _, err := c.Read(make([]byte, 1)); err == nil {
+	memnet.Test(t, func(t *testing.T) {
+		s, start := startServer(t, func(o *ServerOptions) { o.HandshakeTimeout = 0 }), time.Now()
+		if _, err := s.dialSocket().Read(make([]byte, 1)); err == nil {
 			t.Error("the server sent data")
 		}
-	}
-	s.expectSockets(0)
+		testutil.ExpectElapsed(t, start, s.opts.HandshakeTimeout)
+		s.expectSockets(0)
+	})
 }
 
 // The kernel of a paused process keeps its sockets open, so only the keep-alives reveal it.
 func TestSilentPeerTimesOut(t *testing.T) {
-	s := startServer(t, func(o *ServerOptions) { o.IdleTimeout = 60 * time.Millisecond })
-	conn := s.dialRaw(clientTLS())
-	_, err := exchangeHello(conn, message{kind: msgSession})
-	must(t, err)
-	ctx := (<-s.conns).Context()
-	if <-ctx.Done(); !errors.As(context.Cause(ctx), new(*IdleTimeoutError)) {
-		t.Errorf("closed with %v", context.Cause(ctx))
-	}
+	memnet.Test(t, func(t *testing.T) {
+		s, start := startServer(t, func(o *ServerOptions) { o.IdleTimeout = 0 }), time.Now()
+		conn := s.dialRaw(clientTLS())
+		_, err := exchangeHello(conn, message{kind: msgSession})
+		must(t, err)
+		ctx := (<-s.conns).Context()
+		if <-ctx.Done(); !errors.As(context.Cause(ctx), new(*IdleTimeoutError)) {
+			t.Errorf("closed with %v", context.Cause(ctx))
+		}
+		testutil.ExpectElapsed(t, start, s.opts.IdleTimeout)
+	})
+}
+
+func TestKeepAlivesPreserveAnIdleSession(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		s := startServer(t, func(o *ServerOptions) { o.IdleTimeout = 0 })
+		client, server := s.connect()
+		time.Sleep(10 * s.opts.IdleTimeout)
+		openStream(t, client, server)
+	})
 }
 
 func TestUnreadControlMessagesEndSession(t *testing.T) {

@@ -33,8 +33,8 @@ func getBuffer() *[]byte {
 // socket is the buffer between a tls.Conn and a TCP connection. Without it, crypto/tls makes at least one system call
 // for each record.
 type socket struct {
-	*net.TCPConn
-	sys sysSocket
+	net.Conn
+	sys socketIO
 
 	in      *[]byte // received bytes; nil if all are consumed
 	inStart int
@@ -44,15 +44,25 @@ type socket struct {
 	out      *[]byte    // nil if empty
 }
 
-func newSocket(c *net.TCPConn) *socket {
-	s := &socket{TCPConn: c}
-	s.sys.init(c)
+// socketIO transfers a socket's bytes after the handshake.
+type socketIO interface {
+	// receive waits for data and returns it in a pooled buffer.
+	receive() (*[]byte, error)
+	// trySend sends as much of b as possible without blocking and returns the rest.
+	trySend(b []byte) ([]byte, error)
+}
+
+func newSocket(nc net.Conn) *socket {
+	c, ok := nc.(*net.TCPConn)
+	if !ok {
+		return &socket{Conn: nc, sys: portableSocket{nc}}
+	}
 	// The session detects a dead peer. These probes keep an idle stream in the tables of NATs and load balancers, and
 	// detect its removal. The stream works without them.
 	_ = c.SetKeepAliveConfig(net.KeepAliveConfig{
 		Enable: true, Idle: 15 * time.Second, Interval: 3 * time.Second, Count: 5,
 	})
-	return s
+	return &socket{Conn: c, sys: newSysSocket(c)}
 }
 
 // Read never returns io.EOF, which crypto/tls would not distinguish from a close_notify alert.
@@ -77,7 +87,7 @@ func (s *socket) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	if !s.buffered {
 		s.mu.Unlock()
-		return s.TCPConn.Write(p)
+		return s.Conn.Write(p)
 	}
 	defer s.mu.Unlock()
 	if s.out == nil {
@@ -109,5 +119,39 @@ func (s *socket) SetWriteDeadline(time.Time) error { return nil }
 
 // reset closes the socket and discards the data that the kernel has not sent.
 func (s *socket) reset() {
-	_, _ = s.SetLinger(0), s.Close() // they fail only if the socket is already closed
+	if c, ok := s.Conn.(*net.TCPConn); ok {
+		_ = c.SetLinger(0) // like Close, it fails only if the socket is already closed
+	}
+	_ = s.Close()
+}
+
+// CloseWrite shuts down the sending side.
+func (s *socket) CloseWrite() error {
+	if c, ok := s.Conn.(interface{ CloseWrite() error }); ok {
+		return c.CloseWrite()
+	}
+	return errors.ErrUnsupported
+}
+
+// portableSocket makes no system calls of its own. A waiting reader holds a buffer.
+type portableSocket struct{ conn net.Conn }
+
+func (s portableSocket) receive() (*[]byte, error) {
+	b := getBuffer()
+	n, err := s.conn.Read((*b)[:cap(*b)])
+	if n == 0 {
+		buffers.Put(b)
+		return nil, err
+	}
+	*b = (*b)[:n]
+	return b, nil
+}
+
+// trySend sends nothing on a connection from package net, which has no non-blocking write.
+func (s portableSocket) trySend(b []byte) ([]byte, error) {
+	if c, ok := s.conn.(interface{ TryWrite(p []byte) (int, error) }); ok {
+		n, err := c.TryWrite(b)
+		return b[n:], err
+	}
+	return b, nil
 }

@@ -28,15 +28,17 @@ type sysSocket struct {
 	sendErr    error
 }
 
-func (s *sysSocket) init(c *net.TCPConn) {
+func newSysSocket(c *net.TCPConn) socketIO {
+	s := &sysSocket{}
 	s.raw, _ = c.SyscallConn() // fails only for a nil connection
 	s.onReadable, s.onWritable = s.read, s.write
 	_ = s.raw.Control(func(fd uintptr) { // best effort
 		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, notSentBytes)
 	})
+	return s
 }
 
-// receive waits for data and returns it in a pooled buffer. It holds no buffer while it waits.
+// receive holds no buffer while it waits.
 func (s *sysSocket) receive() (*[]byte, error) {
 	if err := s.raw.Read(s.onReadable); err != nil {
 		return nil, err
@@ -64,7 +66,6 @@ func (s *sysSocket) read(fd uintptr) (done bool) {
 	return errno != unix.EAGAIN
 }
 
-// trySend sends as much of b as possible without blocking and returns the rest.
 func (s *sysSocket) trySend(b []byte) ([]byte, error) {
 	s.unsent = b
 	if err := s.raw.Write(s.onWritable); err != nil {

@@ -203,7 +203,7 @@ func (st *tcpStream) flushLocked() {
 
 // flush sends rest, which is the end of b, and then the bytes that were buffered meanwhile.
 func (st *tcpStream) flush(b *[]byte, rest []byte) {
-	_, err := st.sock.TCPConn.Write(rest)
+	_, err := st.sock.Conn.Write(rest)
 	buffers.Put(b)
 	st.mu.Lock()
 	defer st.mu.Unlock()

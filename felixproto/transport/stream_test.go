@@ -9,6 +9,9 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 func expectStreamError(t *testing.T, err error) {
@@ -67,25 +70,30 @@ func TestResponseSurvivesUnreadRequest(t *testing.T) {
 }
 
 func TestStreamIsUsableAfterTimeouts(t *testing.T) {
-	client, server := startServer(t).connect()
-	near, far := openStream(t, client, server)
-	must(t, far.SetReadDeadline(time.Now()))
-	if _, err := far.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("read: %v", err)
-	}
-	data := make([]byte, 16<<20)
-	_, _ = rand.Read(data)
-	must(t, near.SetWriteDeadline(time.Now().Add(20*time.Millisecond)))
-	n, err := near.Write(data)
-	if !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Fatalf("wrote %d bytes: %v", n, err)
-	}
-	must(t, errors.Join(far.SetReadDeadline(time.Time{}), near.SetWriteDeadline(time.Time{})))
-	go func() {
-		_, _ = near.Write(data[n:])
-		_ = near.Close()
-	}()
-	expectData(t, far, data)
+	memnet.Test(t, func(t *testing.T) {
+		client, server := startServer(t).connect()
+		near, far := openStream(t, client, server)
+		start := time.Now()
+		must(t, far.SetReadDeadline(start.Add(time.Second)))
+		if _, err := far.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Errorf("read: %v", err)
+		}
+		testutil.ExpectElapsed(t, start, time.Second)
+		data := make([]byte, 2<<20)
+		_, _ = rand.Read(data)
+		must(t, near.SetWriteDeadline(start.Add(2*time.Second)))
+		n, err := near.Write(data)
+		if !errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Fatalf("wrote %d bytes: %v", n, err)
+		}
+		testutil.ExpectElapsed(t, start, 2*time.Second)
+		must(t, errors.Join(far.SetReadDeadline(time.Time{}), near.SetWriteDeadline(time.Time{})))
+		go func() {
+			_, _ = near.Write(data[n:])
+			_ = near.Close()
+		}()
+		expectData(t, far, data)
+	})
 }
 
 func TestResetIsNotEndOfStream(t *testing.T) {

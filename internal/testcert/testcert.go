@@ -65,7 +65,8 @@ func (c *Cert) WriteFiles(dir, name string) (certFile, keyFile string, err error
 func sign(issuer *Cert, template *x509.Certificate) *Cert {
 	template.BasicConstraintsValid = true
 	if template.NotAfter.IsZero() {
-		template.NotBefore, template.NotAfter = time.Now().Add(-time.Hour), time.Now().Add(48*time.Hour)
+		// The fake clock of testing/synctest starts in 2000.
+		template.NotBefore, template.NotAfter = time.Unix(0, 0), time.Now().Add(48*time.Hour)
 	}
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	parent, signer := template, any(key)

@@ -30,8 +30,12 @@ type packetConn struct {
 }
 
 // New enables UDP_GRO on socket, if the kernel supports it, and returns a connection for quic-go. Closing the
-// connection closes socket. New fails if socket is already closed.
-func New(socket *net.UDPConn) (net.PacketConn, error) {
+// connection closes socket. New fails if socket is already closed. A socket that is not the kernel's is returned as is.
+func New(conn net.PacketConn) (net.PacketConn, error) {
+	socket, ok := conn.(*net.UDPConn)
+	if !ok {
+		return conn, nil
+	}
 	raw, err := socket.SyscallConn()
 	if err != nil {
 		return nil, err

@@ -5,4 +5,4 @@ package udp
 import "net"
 
 // New returns socket unchanged, because UDP_GRO exists only on Linux.
-func New(socket *net.UDPConn) (net.PacketConn, error) { return socket, nil }
+func New(socket net.PacketConn) (net.PacketConn, error) { return socket, nil }

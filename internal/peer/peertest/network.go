@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/peer"
 )
 
@@ -18,14 +19,16 @@ type Network struct {
 	tb testing.TB
 
 	mu        sync.Mutex
-	listeners map[string]*listener // all maps are keyed by address
+	listeners map[string]*memnet.Listener // all maps are keyed by address
 	isolated  map[string]bool
 	conns     map[string][]net.Conn
 }
 
 // NewNetwork returns an empty network. Its transports are closed when the test ends.
 func NewNetwork(tb testing.TB) *Network {
-	return &Network{tb: tb, listeners: map[string]*listener{}, isolated: map[string]bool{}, conns: map[string][]net.Conn{}}
+	return &Network{
+		tb: tb, listeners: map[string]*memnet.Listener{}, isolated: map[string]bool{}, conns: map[string][]net.Conn{},
+	}
 }
 
 // Addr returns the address that node has in every Network.
@@ -40,7 +43,7 @@ func (n *Network) Start(node ids.NodeID, options ...func(*peer.Options)) *peer.T
 	for _, option := range options {
 		option(&opts)
 	}
-	ln := &listener{conns: make(chan net.Conn), closed: make(chan struct{})}
+	ln := memnet.NewListener(&net.TCPAddr{}, 0)
 	t, err := peer.Serve(ln, opts)
 	if err != nil {
 		n.tb.Fatal(err)
@@ -111,34 +114,8 @@ func (n *Network) dial(ctx context.Context, from, to string) (net.Conn, error) {
 	n.conns[from] = append(n.conns[from], client)
 	n.conns[to] = append(n.conns[to], server)
 	n.mu.Unlock()
-	select {
-	case ln.conns <- server:
-		return client, nil
-	case <-ln.closed:
-		return nil, syscall.ECONNREFUSED
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	if err := ln.Offer(ctx, server); err != nil {
+		return nil, err
 	}
+	return client, nil
 }
-
-type listener struct {
-	conns     chan net.Conn
-	closed    chan struct{}
-	closeOnce sync.Once
-}
-
-func (l *listener) Accept() (net.Conn, error) {
-	select {
-	case c := <-l.conns:
-		return c, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (l *listener) Close() error {
-	l.closeOnce.Do(func() { close(l.closed) })
-	return nil
-}
-
-func (l *listener) Addr() net.Addr { return &net.TCPAddr{} }
