@@ -1,4 +1,4 @@
-// Package memnet is an in-memory network with TCP and UDP sockets, for tests that run on fake time. It has no latency.
+// Package memnet is an in-memory network with TCP and UDP sockets, for tests that run on fake time.
 //
 // [Test] runs a test in a testing/synctest bubble with its own network. Fixtures pass [Context] to the code that
 // listens or dials, so the same fixture uses real sockets in other tests.

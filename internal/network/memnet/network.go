@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/felixlog/felix/internal/network"
 )
@@ -53,6 +54,7 @@ type Network struct {
 	mu       sync.Mutex
 	bound    map[endpoint]any // *Listener or *packetConn
 	lastPort uint16
+	latency  time.Duration
 	drop     func(from string, size int) bool
 }
 
@@ -66,6 +68,14 @@ func (n *Network) DropPackets(drop func(from string, size int) bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.drop = drop
+}
+
+// SetLatency delays the data for the sockets that are opened afterwards. With a latency, calls take fake time, so a
+// fault can interrupt them, and a loop of calls does not stop the clock.
+func (n *Network) SetLatency(oneWay time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.latency = oneWay
 }
 
 // resolveLocked parses addr, and chooses a port if it has none.
@@ -119,7 +129,7 @@ func (n *Network) Listen(_ context.Context, _, addr string) (net.Listener, error
 // ListenPacket opens a UDP socket.
 func (n *Network) ListenPacket(_ context.Context, _, addr string) (net.PacketConn, error) {
 	return bind(n, true, addr, func(at netip.AddrPort, unbind func()) net.PacketConn {
-		return &packetConn{network: n, addr: net.UDPAddrFromAddrPort(at), unbind: unbind, in: newQueue()}
+		return &packetConn{network: n, addr: net.UDPAddrFromAddrPort(at), unbind: unbind, in: newQueue(n.latency)}
 	})
 }
 
@@ -129,12 +139,13 @@ func (n *Network) DialContext(ctx context.Context, _, addr string) (net.Conn, er
 	local, _ := n.resolveLocked(":0")
 	remote, err := n.resolveLocked(addr)
 	l, _ := n.bound[endpoint{addr: remote}].(*Listener)
+	latency := n.latency
 	n.mu.Unlock()
 	if err == nil && l == nil {
 		err = syscall.ECONNREFUSED
 	}
 	near := &conn{local: net.TCPAddrFromAddrPort(local), remote: net.TCPAddrFromAddrPort(remote)}
-	near.in, near.out = newQueue(), newQueue()
+	near.in, near.out = newQueue(latency), newQueue(latency)
 	if err == nil {
 		err = l.Offer(ctx, &conn{local: near.remote, remote: near.local, in: near.out, out: near.in})
 	}

@@ -22,6 +22,7 @@ const (
 type queue struct {
 	mu      sync.Mutex
 	changed sync.Cond
+	latency time.Duration
 
 	chunks                      []chunk
 	size                        int
@@ -30,12 +31,13 @@ type queue struct {
 }
 
 type chunk struct {
-	data []byte
-	from net.Addr // only for datagrams
+	data    []byte
+	arrival time.Time
+	from    net.Addr // only for datagrams
 }
 
-func newQueue() *queue {
-	q := &queue{}
+func newQueue(latency time.Duration) *queue {
+	q := &queue{latency: latency}
 	q.changed.L = &q.mu
 	return q
 }
@@ -60,7 +62,7 @@ func (q *queue) waitLocked(deadline time.Time) {
 }
 
 func (q *queue) pushLocked(p []byte, from net.Addr) {
-	q.chunks, q.size = append(q.chunks, chunk{slices.Clone(p), from}), q.size+len(p)
+	q.chunks, q.size = append(q.chunks, chunk{slices.Clone(p), time.Now().Add(q.latency), from}), q.size+len(p)
 	q.changed.Broadcast()
 }
 
@@ -68,12 +70,17 @@ func (q *queue) pushLocked(p []byte, from net.Addr) {
 func (q *queue) read(p []byte) (int, net.Addr, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for ; ; q.waitLocked(q.readDeadline) {
+	for {
+		wake := q.readDeadline
 		switch {
 		case q.readClosed:
 			return 0, nil, net.ErrClosed
 		case expired(q.readDeadline):
 			return 0, nil, os.ErrDeadlineExceeded
+		case len(q.chunks) > 0 && !expired(q.chunks[0].arrival):
+			if arrival := q.chunks[0].arrival; wake.IsZero() || arrival.Before(wake) {
+				wake = arrival
+			}
 		case len(q.chunks) > 0:
 			first := q.chunks[0]
 			n := copy(p, first.data)
@@ -87,6 +94,7 @@ func (q *queue) read(p []byte) (int, net.Addr, error) {
 		case q.writeClosed:
 			return 0, nil, io.EOF
 		}
+		q.waitLocked(wake)
 	}
 }
 
