@@ -16,7 +16,9 @@ import (
 
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testcert"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // TestClientCertificates checks mutual TLS. With BindCertificates, the certificate must also name the token's
@@ -86,39 +88,35 @@ func TestClientCertificates(t *testing.T) {
 }
 
 func TestAuthDeadline(t *testing.T) {
-	timeout := func(d time.Duration) testOptions { return testOptions{server: func(o *Options) { o.AuthTimeout = d }} }
-	closed := func(t *testing.T, c *testConn) {
-		t.Helper()
-		select {
-		case <-c.q.Context().Done():
-		case <-time.After(time.Minute):
-			t.Fatal("the connection was not closed")
-		}
-		var app *transport.CloseError
-		if err := context.Cause(c.q.Context()); !errors.As(err, &app) || app.ErrorCode != 1 ||
-			app.ErrorMessage != "authentication timeout" {
-			t.Errorf("closed with %v", err)
-		}
+	for name, streams := range map[string]int{"no stream": 0, "streams that never authenticate": 3} {
+		memnet.Run(t, name, func(t *testing.T) {
+			r, start := newTestServer(t, testOptions{}), time.Now()
+			c := r.connect()
+			for range streams {
+				time.Sleep(time.Second) // a new stream must not extend the deadline
+				c.openUnauthenticated().write([]byte("FLX1"))
+			}
+			select {
+			case <-c.q.Context().Done():
+			case <-time.After(time.Minute):
+			}
+			testutil.ExpectElapsed(t, start, r.server.opts.AuthTimeout)
+			var app *transport.CloseError
+			if err := context.Cause(c.q.Context()); !errors.As(err, &app) || app.ErrorCode != 1 ||
+				app.ErrorMessage != "authentication timeout" {
+				t.Errorf("closed with %v", err)
+			}
+		})
 	}
-	t.Run("no stream", func(t *testing.T) {
-		t.Parallel()
-		closed(t, newTestServer(t, timeout(time.Second)).connect())
-	})
-	t.Run("streams that never authenticate", func(t *testing.T) {
-		t.Parallel()
-		c := newTestServer(t, timeout(4*time.Second)).connect() // over TCP, three handshakes must finish in this time
-		for range 3 {
-			c.openUnauthenticated().write([]byte("FLX1"))
-		}
-		closed(t, c)
-	})
-	t.Run("stalled stream on an authenticated connection", func(t *testing.T) {
-		t.Parallel()
-		c := newTestServer(t, timeout(5*time.Second)).connect()
+	memnet.Run(t, "stalled stream on an authenticated connection", func(t *testing.T) {
+		r, start := newTestServer(t, testOptions{}), time.Now()
+		c := r.connect()
 		stalled := c.openUnauthenticated()
 		stalled.write(wire.AppendHeader(nil, wire.Header{Length: 60000}))
 		good := c.open("admin")
 		stalled.expectEnd()
+		testutil.ExpectElapsed(t, start, r.server.opts.AuthTimeout)
+		time.Sleep(r.server.opts.AuthTimeout)
 		good.send(&wire.Topology{})
 		expect[*wire.TopologyView](good)
 	})

@@ -8,6 +8,8 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
 )
@@ -87,19 +89,21 @@ func TestCacheWatchSelectsOneShard(t *testing.T) {
 }
 
 func TestUncommittedQuorumCacheWritesTimeOut(t *testing.T) {
-	r := newTestServer(t, testOptions{
-		sync: log.SyncOnCommit, pauseSync: true, server: func(o *Options) { o.AckTimeout = 20 * time.Millisecond },
-	})
-	defer r.syncer.Start()
-	r.createCache(kvScope, 1)
-	s := r.connect().openAs("t1", "admin", defaultFlags, allFeatures)
-	put := wire.AppendMessage(nil, &wire.CachePut{CacheScope: kvScope})
-	for i, frames := range [][]byte{put, wire.AppendMessage(put, &wire.CounterAdd{CacheScope: kvScope})} {
-		s.write(frames)
-		for range i + 1 {
-			if got := expect[*wire.Error](s); got.Code != "quorum_timeout" || got.Retry != "outcome_unknown" {
-				t.Errorf("got %+v, want quorum_timeout", got)
+	memnet.Test(t, func(t *testing.T) {
+		r := newTestServer(t, testOptions{sync: log.SyncOnCommit, pauseSync: true})
+		defer r.syncer.Start()
+		r.createCache(kvScope, 1)
+		s := r.connect().openAs("t1", "admin", defaultFlags, allFeatures)
+		put := wire.AppendMessage(nil, &wire.CachePut{CacheScope: kvScope})
+		for i, frames := range [][]byte{put, wire.AppendMessage(put, &wire.CounterAdd{CacheScope: kvScope})} {
+			start := time.Now()
+			s.write(frames)
+			for range i + 1 {
+				if got := expect[*wire.Error](s); got.Code != "quorum_timeout" || got.Retry != "outcome_unknown" {
+					t.Errorf("got %+v, want quorum_timeout", got)
+				}
+				testutil.ExpectElapsed(t, start, r.server.opts.AckTimeout)
 			}
 		}
-	}
+	})
 }

@@ -194,9 +194,9 @@ func (c *conn) cleanup() {
 		zap.Error(context.Cause(c.q.Context())))
 }
 
-// defaultCloseLinger is how long shutdown waits for the client to disconnect if a stream ended recently. Closing a
+// closeLinger is how long shutdown waits for the client to disconnect if a stream ended recently. Closing a
 // QUIC connection discards responses that are still in flight.
-const defaultCloseLinger = 250 * time.Millisecond
+const closeLinger = 250 * time.Millisecond
 
 // shutdown stops reading requests, waits for pending responses and closes the connection. It returns false if ctx
 // ended before all responses were written.
@@ -221,7 +221,7 @@ func (c *conn) shutdown(ctx context.Context) bool {
 		drained = false
 	}
 	if drained && c.streamEndedRecently() {
-		linger(ctx, c.s.closeLinger, c.q.Context().Done())
+		linger(ctx, closeLinger, c.q.Context().Done())
 	}
 	_ = c.q.CloseWithError(closeShutdown, "shutting down")
 	return drained
@@ -244,7 +244,7 @@ func linger(ctx context.Context, d time.Duration, closed <-chan struct{}) {
 func (c *conn) streamEndedRecently() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return !c.lastStreamEnd.IsZero() && time.Since(c.lastStreamEnd) < c.s.closeLinger
+	return !c.lastStreamEnd.IsZero() && time.Since(c.lastStreamEnd) < closeLinger
 }
 
 // abortOverdueStreams resets each stream whose oldest pending publish ack has timed out.

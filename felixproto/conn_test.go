@@ -1,6 +1,7 @@
 package felixproto
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -8,7 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
@@ -44,36 +47,52 @@ func TestSubscriptionIDsAreUnique(t *testing.T) {
 	}
 }
 
-func TestShutdownLingersAfterRecentStream(t *testing.T) {
-	r := newTestServer(t, testOptions{})
-	s := r.connect().open("admin")
-	c := r.server.connList()[0]
-	must(t, s.q.Close())
-	s.expectEnd()
-	testutil.Eventually(t, "the stream ends", func() bool {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		return !c.lastStreamEnd.IsZero()
+func TestShutdownLingersOnlyAfterRecentStream(t *testing.T) {
+	for age, want := range map[time.Duration]time.Duration{
+		closeLinger - time.Millisecond: closeLinger, closeLinger: 0,
+	} {
+		memnet.Run(t, age.String(), func(t *testing.T) {
+			r := newTestServer(t, testOptions{})
+			s := r.connect().open("admin")
+			must(t, s.q.Close())
+			s.expectEnd()
+			time.Sleep(age)
+			start := time.Now()
+			if !r.server.connList()[0].shutdown(t.Context()) {
+				t.Error("shutdown reported pending responses")
+			}
+			testutil.ExpectElapsed(t, start, want)
+		})
+	}
+}
+
+func TestSilentQUICClientTimesOut(t *testing.T) {
+	testutil.RequireQUIC(t) // package transport tests the timeout of TCP
+	memnet.Test(t, func(t *testing.T) {
+		r := newTestServer(t, testOptions{server: func(o *Options) { o.IdleTimeout = 0 }})
+		r.connect().open("admin")
+		c, timeout := r.server.connList()[0], r.server.opts.IdleTimeout
+		time.Sleep(2 * timeout) // keep-alives preserve the connection
+		memnet.Of(t).DropPackets(func(string, int) bool { return true })
+		start := time.Now()
+		<-c.q.Context().Done()
+		// The timer started with the client's last keep-alive, and restarted with the server's first unacknowledged one.
+		if got := time.Since(start); got < timeout-time.Second || got > timeout+r.server.opts.KeepAlive {
+			t.Errorf("closed after %v, want about %v", got, timeout)
+		}
+		if err := context.Cause(c.q.Context()); !errors.As(err, new(*transport.IdleTimeoutError)) {
+			t.Errorf("closed with %v", err)
+		}
 	})
-	c.mu.Lock()
-	c.lastStreamEnd = time.Now().Add(time.Hour) // stays recent however slow the machine is
-	c.mu.Unlock()
-	startTime := time.Now()
-	if !c.shutdown(t.Context()) {
-		t.Error("shutdown reported pending responses")
-	}
-	if took := time.Since(startTime); took < defaultCloseLinger {
-		t.Errorf("closed after %v", took)
-	}
 }
 
 // At an identity's byte limit, an ack-on-accept publish is rejected, an ack-on-commit publish waits and a
 // fire-and-forget publish is dropped.
 func TestInFlightByteLimit(t *testing.T) {
 	const size = 10_000
-	setup := func(t *testing.T, wait time.Duration) (r *testServer, onCommit, plain *testStream) {
+	setup := func(t *testing.T) (r *testServer, onCommit, plain *testStream) {
 		r = newTestServer(t, testOptions{sync: log.SyncOnCommit, pauseSync: true, server: func(o *Options) {
-			o.AckOnCommit, o.ConnBytes, o.EnqueueTimeout = false, 3*size, wait
+			o.AckOnCommit, o.ConnBytes = false, 3*size
 		}})
 		r.createStream("demo", 1, true)
 		c := r.connect()
@@ -92,16 +111,19 @@ func TestInFlightByteLimit(t *testing.T) {
 			t.Errorf("got %+v, want publish_queue_full", a)
 		}
 	}
-	t.Run("rejected", func(t *testing.T) {
-		r, onCommit, plain := setup(t, 50*time.Millisecond)
+	memnet.Run(t, "rejected", func(t *testing.T) {
+		r, onCommit, plain := setup(t)
 		plain.publish(10, "demo", paddedPayload(10, size))
 		full(t, plain.ack())
 		plain.publishAs(&wire.BinaryPublish{Stream: []byte("demo")}, paddedPayload(11, size))
 		plain.send(&wire.Topology{})
 		expect[*wire.TopologyView](plain)
+		start := time.Now()
 		onCommit.publish(2, "demo", paddedPayload(2, size)) // times out waiting for capacity
+		time.Sleep(r.server.opts.EnqueueTimeout - time.Millisecond)
 		testutil.Eventually(t, "both rejections are counted",
 			func() bool { return metricValue(t, r, "felix_tenant_publish_queue_full_total", "t1", "refused") == 2 })
+		testutil.ExpectElapsed(t, start, r.server.opts.EnqueueTimeout)
 		if shed := metricValue(t, r, "felix_tenant_publish_queue_full_total", "t1", "shed"); shed != 1 {
 			t.Errorf("%v publishes were shed", shed)
 		}
@@ -120,9 +142,10 @@ func TestInFlightByteLimit(t *testing.T) {
 			t.Errorf("retry: %+v", a)
 		}
 	})
-	t.Run("waits", func(t *testing.T) {
-		r, onCommit, _ := setup(t, time.Minute)
+	memnet.Run(t, "waits", func(t *testing.T) {
+		r, onCommit, _ := setup(t)
 		onCommit.publish(2, "demo", paddedPayload(2, size))
+		time.Sleep(r.server.opts.EnqueueTimeout - 50*time.Millisecond)
 		r.syncer.Start()
 		for i := range 3 {
 			if a := onCommit.ack(); a.Failed || a.Offset != wire.Some(uint64(i)) {
@@ -132,7 +155,7 @@ func TestInFlightByteLimit(t *testing.T) {
 	})
 }
 
-// Very short timeouts must not cause a lost wakeup.
+// Very short timeouts must not cause a lost wakeup. The race needs real time, in which a timer can fire at any point.
 func TestAcquirePublishBytesTimesOut(t *testing.T) {
 	r := newTestServer(t, testOptions{server: func(o *Options) { o.ConnBytes = 10 }})
 	r.connect().open("admin")
@@ -174,27 +197,31 @@ func TestMaxSubscriptionsOnOneConnection(t *testing.T) {
 }
 
 func TestUnauthenticatedStreamsWait(t *testing.T) {
-	r := newTestServer(t, testOptions{server: func(o *Options) { o.PreAuthStreams = 2 }})
-	c := r.connect()
-	var held []*testStream
-	for range 2 {
-		s := c.openUnauthenticated()
-		s.write([]byte("FLX"))
-		held = append(held, s)
-	}
-	testutil.Eventually(t, "two streams are read", func() bool {
-		conns := r.server.connList()
-		return len(conns) == 1 && len(conns[0].preAuthSlots) == 2
+	memnet.Test(t, func(t *testing.T) {
+		r := newTestServer(t, testOptions{server: func(o *Options) { o.PreAuthStreams = 2 }})
+		c := r.connect()
+		var held []*testStream
+		for range 2 {
+			s := c.openUnauthenticated()
+			s.write([]byte("FLX"))
+			held = append(held, s)
+		}
+		testutil.Eventually(t, "two streams are read", func() bool {
+			conns := r.server.connList()
+			return len(conns) == 1 && len(conns[0].preAuthSlots) == 2
+		})
+		third := c.openUnauthenticated()
+		a := &wire.Auth{TenantID: "t1", Token: "admin", ClientFlags: wire.Some(defaultFlags)}
+		third.send(a)
+		_ = third.q.SetReadDeadline(time.Now().Add(r.server.opts.AuthTimeout / 2))
+		if _, err := third.q.Read(make([]byte, 1)); err == nil {
+			t.Fatal("a third unauthenticated stream was read")
+		}
+		start := time.Now()
+		held[0].q.CancelWrite(0)
+		expect[*wire.AuthOK](third)
+		testutil.ExpectElapsed(t, start, 0)
 	})
-	third := c.openUnauthenticated()
-	a := &wire.Auth{TenantID: "t1", Token: "admin", ClientFlags: wire.Some(defaultFlags)}
-	third.send(a)
-	_ = third.q.SetReadDeadline(time.Now().Add(150 * time.Millisecond))
-	if _, err := third.q.Read(make([]byte, 1)); err == nil {
-		t.Fatal("a third unauthenticated stream was read")
-	}
-	held[0].q.CancelWrite(0)
-	expect[*wire.AuthOK](third)
 }
 
 func TestSubscriptionLimits(t *testing.T) {

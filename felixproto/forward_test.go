@@ -12,6 +12,7 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/peer/peertest"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/internal/testutil"
@@ -200,39 +201,41 @@ func (p *testPair) replaceOwner() *rpc.Endpoint {
 }
 
 func TestForwardedWriteIsNotRepeatedAfterLostResponse(t *testing.T) {
-	p := newTestPair(t, time.Minute)
-	var calls atomic.Int32
-	hang := func(ctx context.Context) error {
-		calls.Add(1)
-		<-ctx.Done()
-		return ctx.Err()
-	}
-	owner := p.replaceOwner()
-	publishMethod.Handle(owner, func(ctx context.Context, _ ids.NodeID, _ forwardedPublishes) ([]publishOutcome, error) {
-		return nil, hang(ctx)
+	memnet.Test(t, func(t *testing.T) {
+		p := newTestPair(t, time.Minute)
+		var calls atomic.Int32
+		hang := func(ctx context.Context) error {
+			calls.Add(1)
+			<-ctx.Done()
+			return ctx.Err()
+		}
+		owner := p.replaceOwner()
+		publishMethod.Handle(owner, func(ctx context.Context, _ ids.NodeID, _ forwardedPublishes) ([]publishOutcome, error) {
+			return nil, hang(ctx)
+		})
+		cacheMethod.Handle(owner, func(ctx context.Context, _ ids.NodeID, _ forwardedCacheCalls) ([]cacheOutcome, error) {
+			return nil, hang(ctx)
+		})
+		c := p.entry.connect()
+		publisher, counter := c.open("admin"), c.open("admin")
+		publisher.publish(1, "demo", "v")
+		counter.pipeline(&wire.CounterGet{CacheScope: kvScope, Key: "k"},
+			&wire.CounterAdd{CacheScope: kvScope, Key: "k", Delta: 1}, &wire.CounterGet{CacheScope: kvScope, Key: "k"})
+		testutil.Eventually(t, "both writes arrive", func() bool { return calls.Load() == 2 })
+		p.entry.setLeader(1, 3) // a repeated write would now succeed
+		if a := publisher.ack(); a.Code != wire.CodeUnacknowledged || a.Retry != wire.RetryOutcomeUnknown {
+			t.Errorf("publish: %+v", a)
+		}
+		if e := expect[*wire.Error](counter); e.Reason != wire.ReasonOwnerUnavailable {
+			t.Errorf("a read that the write may have overtaken: %+v", e)
+		}
+		if e := expect[*wire.Error](counter); e.Retry != "outcome_unknown" {
+			t.Errorf("counter: %+v", e)
+		}
+		if v := expect[*wire.CounterValue](counter); v.Value.Set {
+			t.Errorf("the repeated read found %+v", v)
+		}
 	})
-	cacheMethod.Handle(owner, func(ctx context.Context, _ ids.NodeID, _ forwardedCacheCalls) ([]cacheOutcome, error) {
-		return nil, hang(ctx)
-	})
-	c := p.entry.connect()
-	publisher, counter := c.open("admin"), c.open("admin")
-	publisher.publish(1, "demo", "v")
-	counter.pipeline(&wire.CounterGet{CacheScope: kvScope, Key: "k"},
-		&wire.CounterAdd{CacheScope: kvScope, Key: "k", Delta: 1}, &wire.CounterGet{CacheScope: kvScope, Key: "k"})
-	testutil.Eventually(t, "both writes arrive", func() bool { return calls.Load() == 2 })
-	p.entry.setLeader(1, 3) // a repeated write would now succeed
-	if a := publisher.ack(); a.Code != wire.CodeUnacknowledged || a.Retry != wire.RetryOutcomeUnknown {
-		t.Errorf("publish: %+v", a)
-	}
-	if e := expect[*wire.Error](counter); e.Reason != wire.ReasonOwnerUnavailable {
-		t.Errorf("a read that the write may have overtaken: %+v", e)
-	}
-	if e := expect[*wire.Error](counter); e.Retry != "outcome_unknown" {
-		t.Errorf("counter: %+v", e)
-	}
-	if v := expect[*wire.CounterValue](counter); v.Value.Set {
-		t.Errorf("the repeated read found %+v", v)
-	}
 }
 
 func TestShutdownCompletesForwardedWrites(t *testing.T) {

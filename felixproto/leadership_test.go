@@ -1,6 +1,7 @@
 package felixproto
 
 import (
+	"fmt"
 	"runtime"
 	"testing"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/peer/peertest"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/internal/testutil"
@@ -44,50 +46,61 @@ func soleReplica(leader ids.BrokerID, epoch ids.LeaderEpoch) metadata.Partition 
 func withQuorum(t *metadata.Topic) { t.Consistency = metadata.ConsistencyQuorum }
 
 func TestPublishWithoutMajorityHasUnknownOutcome(t *testing.T) {
-	for want, timeout := range map[wire.Code]time.Duration{
-		wire.CodeQuorumTimeout: time.Millisecond, wire.CodeLeadershipLost: time.Minute,
+	const quorumTimeout = 5 * time.Second // the broker's default
+	for want, after := range map[wire.Code]time.Duration{
+		wire.CodeQuorumTimeout: quorumTimeout, wire.CodeLeadershipLost: quorumTimeout - 50*time.Millisecond,
 	} {
-		r := newClusterMember(t, func(o *broker.Options) { o.QuorumTimeout = timeout })
-		topic := r.createStream("demo", 1, true, withQuorum)
-		shard, err := r.broker.Shard(topic, 0)
-		must(t, err)
-		s := r.connect().open("admin")
-		replicas := []ids.BrokerID{testBrokerID, 2}
-		r.assign(topic, metadata.Partition{Leader: testBrokerID, Epoch: 1, Replicas: replicas})
-		s.publish(1, "demo", "v")
-		testutil.Eventually(t, "the record is appended", func() bool { return shard.Bounds().End == 1 })
-		if want == wire.CodeLeadershipLost {
-			r.assign(topic, metadata.Partition{Leader: 2, Epoch: 2, TermStart: 2, Replicas: replicas})
-		}
-		if a := s.ack(); a.Code != want || a.Retry != wire.RetryOutcomeUnknown {
-			t.Errorf("got %+v, want %v", a, want)
-		}
+		memnet.Run(t, fmt.Sprint(want), func(t *testing.T) {
+			r := newClusterMember(t, nil)
+			topic := r.createStream("demo", 1, true, withQuorum)
+			shard, err := r.broker.Shard(topic, 0)
+			must(t, err)
+			s := r.connect().open("admin")
+			replicas := []ids.BrokerID{testBrokerID, 2}
+			r.assign(topic, metadata.Partition{Leader: testBrokerID, Epoch: 1, Replicas: replicas})
+			start := time.Now()
+			s.publish(1, "demo", "v")
+			testutil.Eventually(t, "the record is appended", func() bool { return shard.Bounds().End == 1 })
+			if want == wire.CodeLeadershipLost {
+				time.Sleep(after)
+				r.assign(topic, metadata.Partition{Leader: 2, Epoch: 2, TermStart: 2, Replicas: replicas})
+			}
+			if a := s.ack(); a.Code != want || a.Retry != wire.RetryOutcomeUnknown {
+				t.Errorf("got %+v, want %v", a, want)
+			}
+			testutil.ExpectElapsed(t, start, after)
+		})
 	}
 }
 
 func TestPublishIsRejectedUnwrittenBeyondTheHoldLimits(t *testing.T) {
-	for name, limit := range map[string]func(*broker.Options){
-		"time":  func(o *broker.Options) { o.HoldTime, o.MaxHeld = 20*time.Millisecond, 100 },
-		"count": func(o *broker.Options) { o.HoldTime, o.MaxHeld = time.Hour, 0 },
-	} {
-		r := newClusterMember(t, limit)
-		topic := r.createStream("demo", 1, true, withQuorum, func(t *metadata.Topic) {
-			t.Partitions[0].Replicas = []ids.BrokerID{testBrokerID, 2, 3} // the fence never completes
+	const holdTime = 2 * time.Second
+	for name, limit := range map[string]struct {
+		maxHeld int
+		after   time.Duration
+	}{"time": {100, holdTime}, "count": {0, 0}} {
+		memnet.Run(t, name, func(t *testing.T) {
+			r := newClusterMember(t, func(o *broker.Options) { o.HoldTime, o.MaxHeld = holdTime, limit.maxHeld })
+			topic := r.createStream("demo", 1, true, withQuorum, func(t *metadata.Topic) {
+				t.Partitions[0].Replicas = []ids.BrokerID{testBrokerID, 2, 3} // the fence never completes
+			})
+			s := r.connect().open("admin")
+			start := time.Now()
+			s.publish(1, "demo", "rejected")
+			if a := s.ack(); a.Code != wire.CodeShardUnavailable || a.Reason != wire.ReasonMoving || a.RetryAfterMillis == 0 {
+				t.Errorf("got %+v", a)
+			}
+			testutil.ExpectElapsed(t, start, limit.after)
+			r.assign(topic, soleReplica(testBrokerID, 1))
+			// The term may start in the background, and the hold limits do not let a publish wait for it.
+			testutil.Eventually(t, "the shard accepts writes", func() bool {
+				_, err := r.broker.Leaders().AwaitShard(t.Context(), topic.Shard(0), time.Time{})
+				return err == nil
+			})
+			if s.publish(2, "demo", "accepted"); s.ack().Offset != wire.Some[uint64](0) {
+				t.Error("the next record is not at offset 0")
+			}
 		})
-		s := r.connect().open("admin")
-		s.publish(1, "demo", "rejected")
-		if a := s.ack(); a.Code != wire.CodeShardUnavailable || a.Reason != wire.ReasonMoving || a.RetryAfterMillis == 0 {
-			t.Errorf("%s: got %+v", name, a)
-		}
-		r.assign(topic, soleReplica(testBrokerID, 1))
-		// The term may start in the background, and the hold limits do not let a publish wait for it.
-		testutil.Eventually(t, "the shard accepts writes", func() bool {
-			_, err := r.broker.Leaders().AwaitShard(t.Context(), topic.Shard(0), time.Time{})
-			return err == nil
-		})
-		if s.publish(2, "demo", "accepted"); s.ack().Offset != wire.Some[uint64](0) {
-			t.Errorf("%s: the next record is not at offset 0", name)
-		}
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log"
 )
@@ -253,32 +254,34 @@ func TestPublishOrderIsPreserved(t *testing.T) {
 }
 
 func TestPublishOverQuotaIsRejected(t *testing.T) {
-	r := newTestServer(t, testOptions{broker: func(o *broker.Options) {
-		o.Quotas = broker.PublishQuotas{Default: broker.PublishRate{Messages: 1}, Burst: 10 * time.Second}
-	}})
-	r.createStream("demo", 1, true)
-	s := r.connect().open("admin")
-	const n = 50
-	for i := range n {
-		s.publish(uint64(i), "demo", "x")
-	}
-	refused := 0
-	for i := range n {
-		a := s.ack()
-		if a.RequestID != uint64(i) {
-			t.Fatalf("ack %d: %+v", i, a)
+	memnet.Test(t, func(t *testing.T) {
+		r := newTestServer(t, testOptions{broker: func(o *broker.Options) {
+			o.Quotas = broker.PublishQuotas{Default: broker.PublishRate{Messages: 1}, Burst: 10 * time.Second}
+		}})
+		r.createStream("demo", 1, true)
+		s := r.connect().open("admin")
+		const n = 50
+		for i := range n {
+			s.publish(uint64(i), "demo", "x")
 		}
-		if a.Failed {
-			refused++
-			if a.Code != wire.CodeOverloaded || a.Retry != wire.RetryAfter || a.Reason != wire.ReasonTenantQuota ||
-				a.RetryAfterMillis == 0 {
-				t.Errorf("unexpected rejection %+v", a)
+		refused := 0
+		for i := range n {
+			a := s.ack()
+			if a.RequestID != uint64(i) {
+				t.Fatalf("ack %d: %+v", i, a)
+			}
+			if a.Failed {
+				refused++
+				if a.Code != wire.CodeOverloaded || a.Retry != wire.RetryAfter || a.Reason != wire.ReasonTenantQuota ||
+					a.RetryAfterMillis == 0 {
+					t.Errorf("unexpected rejection %+v", a)
+				}
 			}
 		}
-	}
-	if refused == 0 || refused == n {
-		t.Errorf("%d of %d publishes rejected, want some but not all", refused, n)
-	}
+		if refused == 0 || refused == n {
+			t.Errorf("%d of %d publishes rejected, want some but not all", refused, n)
+		}
+	})
 }
 
 func TestUnknownProducerIsRejected(t *testing.T) {

@@ -2,115 +2,79 @@ package felixproto
 
 import (
 	"bytes"
-	"errors"
-	"net"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
 // A client that does not read its large responses must not exhaust memory or starve other clients.
 func TestUnreadResponsesStayWithinBudget(t *testing.T) {
-	const streams, size = 20, 1 << 20
-	r := newTestServer(t, testOptions{server: func(o *Options) {
-		o.memoryBytes = 32 << 20 // 8 MiB for frames
-		o.frameStallWindow = 50 * time.Millisecond
-	}})
-	r.createStream("demo", 1, true)
-	c := r.connect()
-	publishRecords(c, "demo", 0, 4, size)
-	read := &wire.StreamRead{StreamScope: scope("demo"), RequestID: 1}
-	peak := 0
-	for range streams {
-		c.open("admin").send(read)
-		peak = max(peak, r.pendingResponseBytes())
-	}
-	healthy := r.connect().open("admin")
-	for range 3 {
-		healthy.send(read)
-		if page := expect[*wire.StreamRecords](healthy); len(page.Records) == 0 ||
-			page.NextOffset != uint64(len(page.Records)) {
-			t.Errorf("got %d records and next offset %d", len(page.Records), page.NextOffset)
+	memnet.Test(t, func(t *testing.T) {
+		const streams, size = 20, 1 << 20
+		r := newTestServer(t, testOptions{server: func(o *Options) {
+			o.memoryBytes = 32 << 20 // 8 MiB for frames
+		}})
+		r.createStream("demo", 1, true)
+		c := r.connect()
+		publishRecords(c, "demo", 0, 4, size)
+		read := &wire.StreamRead{StreamScope: scope("demo"), RequestID: 1}
+		peak := 0
+		for range streams {
+			c.open("admin").send(read)
+			peak = max(peak, r.pendingResponseBytes())
 		}
-		peak = max(peak, r.pendingResponseBytes())
-	}
-	if limit := int(r.server.opts.memoryBytes/4) + 6*size; peak > limit { // the oldest reservation may exceed the limit
-		t.Errorf("%d response bytes were pending, want at most %d", peak, limit)
-	}
-	must(t, c.q.CloseWithError(0, ""))
-	testutil.Eventually(t, "frame memory is released", func() bool { return r.server.frameMemory.Used() == 0 })
-}
-
-// startLossyProxy routes new connections through a UDP proxy. Setting the returned flag drops all packets from the
-// server.
-func (r *testServer) startLossyProxy() (dropResponses *atomic.Bool) {
-	r.t.Helper()
-	dropResponses = new(atomic.Bool)
-	front, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	must(r.t, err)
-	back, err := net.DialUDP("udp4", nil, r.addr)
-	must(r.t, err)
-	var client atomic.Pointer[net.UDPAddr]
-	var both sync.WaitGroup
-	both.Go(func() {
-		for b := make([]byte, 1<<16); ; {
-			n, from, err := front.ReadFromUDP(b)
-			if err != nil {
-				return
+		healthy, start := r.connect().open("admin"), time.Now()
+		for range 3 {
+			healthy.send(read)
+			if page := expect[*wire.StreamRecords](healthy); len(page.Records) == 0 ||
+				page.NextOffset != uint64(len(page.Records)) {
+				t.Errorf("got %d records and next offset %d", len(page.Records), page.NextOffset)
 			}
-			client.Store(from)
-			_, _ = back.Write(b[:n])
+			peak = max(peak, r.pendingResponseBytes())
 		}
-	})
-	both.Go(func() {
-		for b := make([]byte, 1<<16); ; {
-			n, err := back.Read(b)
-			if errors.Is(err, net.ErrClosed) {
-				return
-			}
-			if err == nil && !dropResponses.Load() {
-				_, _ = front.WriteToUDP(b[:n], client.Load())
-			}
+		// Requests get memory in arrival order, so the healthy client may wait for each stalled stream to be reset.
+		window := r.server.opts.frameStallWindow
+		if got := time.Since(start); got < window || got > streams*2*window {
+			t.Errorf("the healthy client waited for %v", got)
 		}
+		if limit := int(r.server.opts.memoryBytes/4) + 6*size; peak > limit { // the oldest reservation may exceed the limit
+			t.Errorf("%d response bytes were pending, want at most %d", peak, limit)
+		}
+		must(t, c.q.CloseWithError(0, ""))
+		testutil.Eventually(t, "frame memory is released", func() bool { return r.server.frameMemory.Used() == 0 })
 	})
-	r.t.Cleanup(func() {
-		_, _ = front.Close(), back.Close()
-		both.Wait()
-	})
-	r.addr, _ = front.LocalAddr().(*net.UDPAddr)
-	return dropResponses
 }
 
 // Small responses must not accumulate without limit when flow control allows them but the client acknowledges no
 // packets.
 func TestResponseBufferIsLimitedUnderPacketLoss(t *testing.T) {
-	testutil.RequireQUIC(t)
-	r := newTestServer(t, testOptions{})
-	r.createStream("demo", 30, true) // many shards make the response much larger than the request
-	dropResponses := r.startLossyProxy()
-	s := r.connect().open("admin")
-	dropResponses.Store(true)
-	go func() {
-		ask := wire.AppendMessage(nil, &wire.ShardOwners{
-			Kind: wire.KindStream, TenantID: "t1", Namespace: "default", Name: "demo", RequestID: 1,
-		})
-		for { // until the connection closes
-			if _, err := s.q.Write(ask); err != nil {
-				return
+	memnet.Test(t, func(t *testing.T) {
+		testutil.RequireQUIC(t)
+		r := newTestServer(t, testOptions{})
+		r.createStream("demo", 30, true) // many shards make the response much larger than the request
+		s := r.connect().open("admin")
+		memnet.Of(t).DropPackets(func(from string, _ int) bool { return from == r.addr.String() })
+		go func() {
+			ask := wire.AppendMessage(nil, &wire.ShardOwners{
+				Kind: wire.KindStream, TenantID: "t1", Namespace: "default", Name: "demo", RequestID: 1,
+			})
+			for { // until the connection closes
+				if _, err := s.q.Write(ask); err != nil {
+					return
+				}
 			}
+		}()
+		testutil.Eventually(t, "the response buffer fills",
+			func() bool { return r.pendingResponseBytes() >= maxPendingBytes })
+		if n := r.pendingResponseBytes(); n > maxPendingBytes+smallResponseBytes {
+			t.Errorf("%d bytes are held", n)
 		}
-	}()
-	testutil.Eventually(t, "the response buffer fills",
-		func() bool { return r.pendingResponseBytes() >= maxPendingBytes })
-	if n := r.pendingResponseBytes(); n > maxPendingBytes+smallResponseBytes {
-		t.Errorf("%d bytes are held", n)
-	}
-	must(t, s.c.q.CloseWithError(0, ""))
-	testutil.Eventually(t, "pending responses are discarded", func() bool { return r.pendingResponseBytes() == 0 })
+		must(t, s.c.q.CloseWithError(0, ""))
+		testutil.Eventually(t, "pending responses are discarded", func() bool { return r.pendingResponseBytes() == 0 })
+	})
 }
 
 // The request's memory must be released before the response's is reserved, or the response waits for its own request.

@@ -54,10 +54,9 @@ type Server struct {
 	subscriptionIDs atomic.Uint64
 	connectionIDs   atomic.Uint64
 
-	closeLinger time.Duration // see defaultCloseLinger
-	draining    atomic.Bool   // set by Close; new connections and streams are rejected
-	suspended   atomic.Bool   // see SetSuspended
-	tasks       taskGroup
+	draining  atomic.Bool // set by Close; new connections and streams are rejected
+	suspended atomic.Bool // see SetSuspended
+	tasks     taskGroup
 
 	mu         sync.Mutex // guards the fields below
 	listeners  map[*quic.Listener]struct{}
@@ -91,12 +90,11 @@ func New(opts Options) (*Server, error) {
 			TenantPercent: 75, ConnPercent: 50,
 			Stall: stall.Policy{Window: opts.frameStallWindow, MinBytes: 64 << 10},
 		}),
-		listeners:   map[*quic.Listener]struct{}{},
-		conns:       map[*conn]struct{}{},
-		stopSweeps:  make(chan struct{}),
-		closed:      make(chan struct{}),
-		readSlots:   make(chan struct{}, maxConcurrentReads),
-		closeLinger: defaultCloseLinger,
+		listeners:  map[*quic.Listener]struct{}{},
+		conns:      map[*conn]struct{}{},
+		stopSweeps: make(chan struct{}),
+		closed:     make(chan struct{}),
+		readSlots:  make(chan struct{}, maxConcurrentReads),
 	}
 	s.delivery = delivery.NewManager(delivery.Options{
 		Pool: opts.Pool, QueueMemory: opts.Memory.ShareOr(budget.SubscriberQueues, share),

@@ -14,6 +14,7 @@ import (
 
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log"
 )
@@ -108,96 +109,99 @@ func TestConnectionLimits(t *testing.T) {
 
 // Close finishes a response that is being written and rejects a request that is waiting for memory.
 func TestCloseDuringLargeResponses(t *testing.T) {
-	const n, size = 4, 1 << 20
-	r := newTestServer(t, testOptions{})
-	r.createStream("demo", 1, true)
-	c := r.connect()
-	publishRecords(c, "demo", 0, n, size)
-	read := &wire.StreamRead{StreamScope: scope("demo"), RequestID: 1}
-	taking, waiting := c.open("admin"), c.open("admin")
-	taking.send(read)
-	testutil.Eventually(t, "a response is pending", func() bool { return r.pendingResponseBytes() > 0 })
-	r.exhaustFrameMemory()
-	waiting.send(read)
-	testutil.Eventually(t, "a request waits for memory", func() bool {
-		return r.server.frameMemory.Waiting() > 0
+	memnet.Test(t, func(t *testing.T) {
+		const n, size = 4, 1 << 20
+		r := newTestServer(t, testOptions{})
+		r.createStream("demo", 1, true)
+		c := r.connect()
+		publishRecords(c, "demo", 0, n, size)
+		read := &wire.StreamRead{StreamScope: scope("demo"), RequestID: 1}
+		taking, waiting := c.open("admin"), c.open("admin")
+		taking.send(read)
+		testutil.Eventually(t, "a response is pending", func() bool { return r.pendingResponseBytes() > 0 })
+		r.exhaustFrameMemory()
+		waiting.send(read)
+		testutil.Eventually(t, "a request waits for memory", func() bool {
+			return r.server.frameMemory.Waiting() > 0
+		})
+		closed := make(chan error, 1)
+		go func() { closed <- r.server.Close(t.Context()) }()
+		if e := expect[*wire.Error](waiting); e.Code != "draining" {
+			t.Errorf("waiting request got %+v, want draining", e)
+		}
+		if page := expect[*wire.StreamRecords](taking); page.NextOffset == 0 || uint64(len(page.Records)) != page.NextOffset {
+			t.Errorf("got %d records and next offset %d", len(page.Records), page.NextOffset)
+		}
+		must(t, c.q.CloseWithError(0, ""))
+		must(t, <-closed)
 	})
-	r.server.closeLinger = time.Minute // allow for a slow machine
-	closed := make(chan error, 1)
-	go func() { closed <- r.server.Close(t.Context()) }()
-	if e := expect[*wire.Error](waiting); e.Code != "draining" {
-		t.Errorf("waiting request got %+v, want draining", e)
-	}
-	if page := expect[*wire.StreamRecords](taking); page.NextOffset == 0 || uint64(len(page.Records)) != page.NextOffset {
-		t.Errorf("got %d records and next offset %d", len(page.Records), page.NextOffset)
-	}
-	must(t, c.q.CloseWithError(0, ""))
-	must(t, <-closed)
 }
 
 func TestCloseAcksAcceptedPublishes(t *testing.T) {
-	r := newTestServer(t, testOptions{sync: log.SyncOnCommit})
-	r.createStream("demo", 1, true)
-	c := r.connect()
-	s := c.open("admin")
-	const n = 200
-	for i := range n {
-		s.publish(uint64(i), "demo", "x")
-	}
-	s.ack()
-	r.server.closeLinger = time.Minute // allow for a slow machine
-	closed := make(chan error, 1)
-	go func() { closed <- r.server.Close(t.Context()) }()
-	acked := 1
-	for {
-		_, payload, err := s.frame()
-		if err != nil {
-			break
+	memnet.Test(t, func(t *testing.T) {
+		r := newTestServer(t, testOptions{sync: log.SyncOnCommit})
+		r.createStream("demo", 1, true)
+		c := r.connect()
+		s := c.open("admin")
+		const n = 200
+		for i := range n {
+			s.publish(uint64(i), "demo", "x")
 		}
-		if payload[0] == 0 {
-			acked++
+		s.ack()
+		closed := make(chan error, 1)
+		go func() { closed <- r.server.Close(t.Context()) }()
+		acked := 1
+		for {
+			_, payload, err := s.frame()
+			if err != nil {
+				break
+			}
+			if payload[0] == 0 {
+				acked++
+			}
 		}
-	}
-	must(t, c.q.CloseWithError(0, ""))
-	must(t, <-closed)
-	topic := r.meta.Image().Topic("t1", "default", "demo")
-	shard, err := r.broker.Shard(topic, 0)
-	must(t, err)
-	if written := int(shard.Bounds().End); written != acked {
-		t.Errorf("%d records written, %d acknowledged", written, acked)
-	}
+		must(t, c.q.CloseWithError(0, ""))
+		must(t, <-closed)
+		topic := r.meta.Image().Topic("t1", "default", "demo")
+		shard, err := r.broker.Shard(topic, 0)
+		must(t, err)
+		if written := int(shard.Bounds().End); written != acked {
+			t.Errorf("%d records written, %d acknowledged", written, acked)
+		}
+	})
 }
 
 // A response written just before Close must arrive even though its stream has already ended.
 func TestCloseDeliversRecentResponses(t *testing.T) {
-	const n = 32
-	r := newTestServer(t, testOptions{})
-	var all []*testStream
-	for range n {
-		s := r.connect().open("admin")
-		s.send(&wire.Topology{})
-		must(t, s.q.Close())
-		all = append(all, s)
-	}
-	testutil.Eventually(t, "all streams end", func() bool {
-		for _, c := range r.server.connList() {
-			c.mu.Lock()
-			open := len(c.openStreams)
-			c.mu.Unlock()
-			if open > 0 {
-				return false
-			}
+	memnet.Test(t, func(t *testing.T) {
+		const n = 32
+		r := newTestServer(t, testOptions{})
+		var all []*testStream
+		for range n {
+			s := r.connect().open("admin")
+			s.send(&wire.Topology{})
+			must(t, s.q.Close())
+			all = append(all, s)
 		}
-		return true
+		testutil.Eventually(t, "all streams end", func() bool {
+			for _, c := range r.server.connList() {
+				c.mu.Lock()
+				open := len(c.openStreams)
+				c.mu.Unlock()
+				if open > 0 {
+					return false
+				}
+			}
+			return true
+		})
+		closed := make(chan error, 1)
+		go func() { closed <- r.server.Close(t.Context()) }()
+		for _, s := range all {
+			expect[*wire.TopologyView](s)
+			must(t, s.c.q.CloseWithError(0, ""))
+		}
+		must(t, <-closed)
 	})
-	r.server.closeLinger = time.Minute // allow for a slow machine
-	closed := make(chan error, 1)
-	go func() { closed <- r.server.Close(t.Context()) }()
-	for _, s := range all {
-		expect[*wire.TopologyView](s)
-		must(t, s.c.q.CloseWithError(0, ""))
-	}
-	must(t, <-closed)
 }
 
 func TestNoGoroutineStartsAfterClose(t *testing.T) {

@@ -8,12 +8,14 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/groups/queue"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
@@ -177,20 +179,24 @@ func (v *revocableVerifier) Verify(ctx context.Context, tenant, token string) (*
 }
 
 func TestIdleSubscriberIsNotifiedOfRevocation(t *testing.T) {
-	v := new(revocableVerifier)
-	r := newTestServer(t, testOptions{router: func(o *route.Options) { v.verify, o.Verify = o.Verify, v.Verify }})
-	r.createStream("demo", 1, true)
-	c := r.connect()
-	s := c.open("reader")
-	s.send(&wire.Subscribe{StreamScope: scope("demo")})
-	events := c.eventStream(expect[*wire.Subscribed](s).SubscriptionID)
-	v.revoked.Store(true)
-	r.meta.change(func(b *metadata.Builder) { b.PutRevocation(&metadata.Revocation{Tenant: "t1", Principal: "reader"}) })
-	if got := outcomeOf(s.message()); got != "revoked" {
-		t.Errorf("the control stream ended with %s", got)
-	}
-	s.expectEnd()
-	if _, _, err := events.batch(); !errors.As(err, new(*transport.StreamError)) {
-		t.Errorf("the event stream ended with %v, want a reset", err)
-	}
+	memnet.Test(t, func(t *testing.T) {
+		v := new(revocableVerifier)
+		r := newTestServer(t, testOptions{router: func(o *route.Options) { v.verify, o.Verify = o.Verify, v.Verify }})
+		start := time.Now()
+		r.createStream("demo", 1, true)
+		c := r.connect()
+		s := c.open("reader")
+		s.send(&wire.Subscribe{StreamScope: scope("demo")})
+		events := c.eventStream(expect[*wire.Subscribed](s).SubscriptionID)
+		v.revoked.Store(true)
+		r.meta.change(func(b *metadata.Builder) { b.PutRevocation(&metadata.Revocation{Tenant: "t1", Principal: "reader"}) })
+		if got := outcomeOf(s.message()); got != "revoked" {
+			t.Errorf("the control stream ended with %s", got)
+		}
+		testutil.ExpectElapsed(t, start, sweepInterval)
+		s.expectEnd()
+		if _, _, err := events.batch(); !errors.As(err, new(*transport.StreamError)) {
+			t.Errorf("the event stream ended with %v, want a reset", err)
+		}
+	})
 }

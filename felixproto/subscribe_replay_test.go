@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
@@ -104,55 +105,57 @@ func TestCancelledReplayIsCleanedUp(t *testing.T) {
 
 // Stalled replays must not starve a healthy subscriber, and must receive every record when they resume.
 func TestStalledReplaysStayWithinBudget(t *testing.T) {
-	const n, size, connections, each = 4, 1 << 20, 4, 4 // the stream windows fit in the connection window
-	r := newTestServer(t, testOptions{server: func(o *Options) { o.memoryBytes = 32 << 20 }})
-	r.createStream("demo", 1, true)
-	publishRecords(r.connect(), "demo", 0, n, size)
-	var stalled []*eventReader
-	for range connections {
-		c := r.connect()
-		for range each {
-			_, e := c.subscribe("admin", &wire.Subscribe{
-				StreamScope: scope("demo"), Start: wire.Start{Kind: wire.StartEarliest},
-			})
-			stalled = append(stalled, e)
-		}
-	}
-	limit := r.server.opts.memoryBytes / 4
-	var peak atomic.Int64
-	stop := make(chan struct{})
-	watched := make(chan struct{})
-	go func() {
-		defer close(watched)
-		for {
-			peak.Store(max(peak.Load(), r.server.delivery.Stats().ReplayBytes))
-			select {
-			case <-stop:
-				return
-			case <-time.After(time.Millisecond):
+	memnet.Test(t, func(t *testing.T) {
+		const n, size, connections, each = 4, 1 << 20, 4, 4 // the stream windows fit in the connection window
+		r := newTestServer(t, testOptions{server: func(o *Options) { o.memoryBytes = 32 << 20 }})
+		r.createStream("demo", 1, true)
+		publishRecords(r.connect(), "demo", 0, n, size)
+		var stalled []*eventReader
+		for range connections {
+			c := r.connect()
+			for range each {
+				_, e := c.subscribe("admin", &wire.Subscribe{
+					StreamScope: scope("demo"), Start: wire.Start{Kind: wire.StartEarliest},
+				})
+				stalled = append(stalled, e)
 			}
 		}
-	}()
-	testutil.Eventually(t, "a replay reserves memory", func() bool { return peak.Load() > 0 })
-	all := func(e *eventReader) {
-		t.Helper()
-		for i := range n {
-			if ev := e.next(); ev.Offset != uint64(i) || string(ev.Payload) != paddedPayload(i, size) {
-				t.Fatalf("event %d of %d bytes, want %d", ev.Offset, len(ev.Payload), i)
+		limit := r.server.opts.memoryBytes / 4
+		var peak atomic.Int64
+		stop := make(chan struct{})
+		watched := make(chan struct{})
+		go func() {
+			defer close(watched)
+			for {
+				peak.Store(max(peak.Load(), r.server.delivery.Stats().ReplayBytes))
+				select {
+				case <-stop:
+					return
+				case <-time.After(time.Millisecond):
+				}
+			}
+		}()
+		testutil.Eventually(t, "a replay reserves memory", func() bool { return peak.Load() > 0 })
+		all := func(e *eventReader) {
+			t.Helper()
+			for i := range n {
+				if ev := e.next(); ev.Offset != uint64(i) || string(ev.Payload) != paddedPayload(i, size) {
+					t.Fatalf("event %d of %d bytes, want %d", ev.Offset, len(ev.Payload), i)
+				}
 			}
 		}
-	}
-	_, healthy := r.connect().subscribe("admin",
-		&wire.Subscribe{StreamScope: scope("demo"), Start: wire.Start{Kind: wire.StartEarliest}})
-	all(healthy)
-	for _, e := range stalled {
-		all(e)
-	}
-	close(stop)
-	<-watched
-	// A pooled buffer can be twice the size that was reserved for it.
-	if got := peak.Load(); got > 2*limit {
-		t.Errorf("up to %d bytes were held, want at most %d", got, 2*limit)
-	}
-	testutil.Eventually(t, "replay memory is released", func() bool { return r.server.delivery.Stats().ReplayBytes == 0 })
+		_, healthy := r.connect().subscribe("admin",
+			&wire.Subscribe{StreamScope: scope("demo"), Start: wire.Start{Kind: wire.StartEarliest}})
+		all(healthy)
+		for _, e := range stalled {
+			all(e)
+		}
+		close(stop)
+		<-watched
+		// A pooled buffer can be twice the size that was reserved for it.
+		if got := peak.Load(); got > 2*limit {
+			t.Errorf("up to %d bytes were held, want at most %d", got, 2*limit)
+		}
+		testutil.Eventually(t, "replay memory is released", func() bool { return r.server.delivery.Stats().ReplayBytes == 0 })
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"strings"
 	"sync"
 	"testing"
@@ -15,6 +16,8 @@ import (
 
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/network"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
@@ -39,7 +42,7 @@ func (r *testServer) dial(change ...func(*tls.Config)) (*testConn, error) {
 
 // dialWith connects over the transport under test, with the given receive windows and limit on event streams.
 func (r *testServer) dialWith(conf *tls.Config, streamWindow, connWindow, eventStreams int) (*testConn, error) {
-	ctx, cancel := context.WithTimeout(r.t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(memnet.Context(r.t), time.Minute)
 	defer cancel()
 	var q transport.Conn
 	var err error
@@ -50,7 +53,7 @@ func (r *testServer) dialWith(conf *tls.Config, streamWindow, connWindow, eventS
 		})
 	} else {
 		var raw *quic.Conn
-		raw, err = quic.DialAddr(ctx, r.addr.String(), conf, &quic.Config{
+		raw, err = r.newEndpoint().Dial(ctx, r.addr, conf, &quic.Config{
 			HandshakeIdleTimeout: time.Minute, MaxIdleTimeout: time.Minute, KeepAlivePeriod: time.Second,
 			MaxIncomingUniStreams:      int64(eventStreams),
 			InitialStreamReceiveWindow: uint64(streamWindow), MaxStreamReceiveWindow: uint64(streamWindow),
@@ -64,6 +67,16 @@ func (r *testServer) dialWith(conf *tls.Config, streamWindow, connWindow, eventS
 	c := &testConn{t: r.t, q: q, events: map[uint64]*eventReader{}}
 	r.t.Cleanup(func() { _ = q.CloseWithError(0, "") })
 	return c, nil
+}
+
+// newEndpoint returns a client's QUIC endpoint, which is closed when the test ends.
+func (r *testServer) newEndpoint() *quic.Transport {
+	ctx := memnet.Context(r.t)
+	socket, err := network.BinderOr(ctx, &net.ListenConfig{}).ListenPacket(ctx, "udp4", "127.0.0.1:0")
+	must(r.t, err)
+	endpoint := &quic.Transport{Conn: socket}
+	r.t.Cleanup(func() { _, _ = endpoint.Close(), socket.Close() })
+	return endpoint
 }
 
 func (r *testServer) connect() *testConn {
@@ -119,7 +132,7 @@ func (s *testStream) write(b []byte) {
 
 // frame reads the next frame.
 func (s *testStream) frame() (wire.Header, []byte, error) {
-	_ = s.q.SetReadDeadline(time.Now().Add(time.Minute))
+	_ = s.q.SetReadDeadline(time.Now().Add(5 * time.Minute)) // longer than any wait on fake time
 	return wire.ReadFrame(s.q, nil, wire.DefaultMaxFrameBytes)
 }
 

@@ -25,6 +25,7 @@ import (
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testcert"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
@@ -124,7 +125,8 @@ func (r grantAuthorizer) Allowed(a broker.Action, namespace, stream string) bool
 	return r.grants.Allowed(action, r.tenant, namespace, stream)
 }
 
-// testServer is a Server backed by a real broker on an in-memory file system.
+// testServer is a Server backed by a real broker on an in-memory file system. It uses real sockets unless the test runs
+// under memnet.Test.
 type testServer struct {
 	t        testing.TB
 	meta     *fakeMetadata
@@ -178,7 +180,7 @@ func newTestServer(t testing.TB, o testOptions) *testServer {
 		Metadata: r.meta, Self: testBrokerID, Shared: r.shared, Dir: "data/shards",
 		CommitOnSync: o.sync == log.SyncOnCommit, Registerer: r.registry,
 	}
-	if o.pauseSync {
+	if o.pauseSync && memnet.Of(t) == nil {
 		bo.AckWait = time.Minute // the test decides when publishes commit
 	}
 	if o.broker != nil {
@@ -222,7 +224,7 @@ func newTestServer(t testing.TB, o testOptions) *testServer {
 	})
 	r.server, err = New(so)
 	must(t, err)
-	ln, err := Listen(t.Context(), "127.0.0.1:0", true, 1<<20, 1<<20)
+	ln, err := Listen(memnet.Context(t), "127.0.0.1:0", true, 1<<20, 1<<20)
 	must(t, err)
 	r.addr, _ = ln.Addr().(*net.UDPAddr)
 	ctx := context.WithoutCancel(t.Context())
