@@ -3,12 +3,15 @@ package server
 import (
 	"context"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
 
 	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/network"
 )
 
 // httpGet fetches a path from the HTTP server at addr.
@@ -17,7 +20,9 @@ func httpGet(ctx context.Context, addr, path string) (status int, body string, e
 	if err != nil {
 		return 0, "", err
 	}
-	res, err := http.DefaultClient.Do(req)
+	dialer := network.DialerOr(ctx, &net.Dialer{})
+	client := http.Client{Transport: &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}}
+	res, err := client.Do(req)
 	if err != nil {
 		return 0, "", err
 	}

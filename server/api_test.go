@@ -6,16 +6,20 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/network"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testcert"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/internal/config"
@@ -34,7 +38,8 @@ func apiCall(t *testing.T, method, url, body string, header ...string) (int, map
 	for i := 0; i < len(header); i += 2 {
 		req.Header.Set(header[i], header[i+1])
 	}
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	dialer := network.DialerOr(memnet.Context(t), &net.Dialer{})
+	client := &http.Client{Transport: &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}}
 	res, err := client.Do(req)
 	if err != nil {
 		t.Fatal(err)
@@ -193,18 +198,30 @@ func TestDisabledAPIBindsNothing(t *testing.T) {
 }
 
 func TestAPINotReadyAfterControllerCloses(t *testing.T) {
-	n := startTestNode(t, t.TempDir(), "FELIX_READINESS_CACHE_TTL_MS=1")
-	url := "http://" + n.Addrs().API + "/v1/system/"
-	if err := n.controller.Close(); err != nil {
-		t.Fatal(err)
-	}
-	testutil.Eventually(t, "the API is not ready", func() bool {
+	memnet.Test(t, func(t *testing.T) {
+		n := startTestNode(t, t.TempDir())
+		url := "http://" + n.Addrs().API + "/v1/system/"
+		expectReady := func() {
+			t.Helper()
+			if status, _ := apiCall(t, http.MethodGet, url+"ready", ""); status != http.StatusOK {
+				t.Errorf("ready: %d", status)
+			}
+		}
+		expectReady()
+		if err := n.controller.Close(); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second - time.Millisecond) // the result is cached for a second
+		expectReady()
+		time.Sleep(time.Millisecond)
 		status, out := apiCall(t, http.MethodGet, url+"ready", "")
-		return status == http.StatusServiceUnavailable && out["code"] == "unavailable"
+		if status != http.StatusServiceUnavailable || out["code"] != "unavailable" {
+			t.Errorf("ready: %d %v", status, out)
+		}
+		if status, _ := apiCall(t, http.MethodGet, url+"live", ""); status != http.StatusOK {
+			t.Errorf("live: %d", status)
+		}
 	})
-	if status, _ := apiCall(t, http.MethodGet, url+"live", ""); status != http.StatusOK {
-		t.Errorf("live: %d", status)
-	}
 }
 
 // The development signing key persists, so tokens stay valid after a restart.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
@@ -21,7 +22,7 @@ const cachesPath = "/v1/tenants/default/namespaces/default/caches"
 func openCache(t *testing.T, s *servertest.Server, name string, durable bool) *client.Cache {
 	t.Helper()
 	s.CallAPI(http.MethodPost, cachesPath, map[string]any{"cache": name, "shards": 2, "durable": durable})
-	c, err := client.Connect(t.Context(), s.ClientConfig())
+	c, err := client.Connect(memnet.Context(t), s.ClientConfig())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,37 +40,43 @@ func putKey(t *testing.T, c *client.Cache, key string, value []byte, ttl time.Du
 }
 
 func TestCacheAcrossRestart(t *testing.T) {
-	s, ctx := servertest.Start(t), t.Context()
-	disk, memory := openCache(t, s, "disk", true), openCache(t, s, "memory", false)
-	large := bytes.Repeat([]byte("x"), 200_000)
-	version, stale := putKey(t, disk, "large", large, 0), putKey(t, memory, "large", large, 0)
-	next, stop := iter.Pull2(disk.Watch(ctx, "w", client.WatchOptions{Prefix: true}))
-	defer stop()
-	wantEvent := func(kind client.CacheEventKind, key string) {
-		t.Helper()
-		if e, err, _ := next(); e.Kind != kind || e.Key != key {
-			t.Fatalf("got event %+v, %v; want %s %q", e, err, kind, key)
+	memnet.Test(t, func(t *testing.T) {
+		s, ctx := servertest.Start(t), t.Context()
+		disk, memory := openCache(t, s, "disk", true), openCache(t, s, "memory", false)
+		large := bytes.Repeat([]byte("x"), 200_000)
+		version, stale := putKey(t, disk, "large", large, 0), putKey(t, memory, "large", large, 0)
+		next, stop := iter.Pull2(disk.Watch(ctx, "w", client.WatchOptions{Prefix: true}))
+		defer stop()
+		wantEvent := func(kind client.CacheEventKind, key string) {
+			t.Helper()
+			if e, err, _ := next(); e.Kind != kind || e.Key != key {
+				t.Fatalf("got event %+v, %v; want %s %q", e, err, kind, key)
+			}
 		}
-	}
-	wantEvent(client.CacheReady, "")
-	putKey(t, disk, "w1", nil, 0)
-	wantEvent(client.CachePut, "w1")
+		wantEvent(client.CacheReady, "")
+		putKey(t, disk, "w1", nil, 0)
+		wantEvent(client.CachePut, "w1")
 
-	s.Restart()
-	disk, memory = openCache(t, s, "disk", true), openCache(t, s, "memory", false)
-	putKey(t, disk, "w2", nil, time.Millisecond)
-	wantEvent(client.CachePut, "w2")
-	wantEvent(client.CacheDelete, "w2")
-	if got, v, err := disk.GetVersioned(ctx, "large"); !bytes.Equal(got, large) || v != version {
-		t.Errorf("got %d bytes at version %d, %v; want %d at %d", len(got), v, err, len(large), version)
-	}
-	if got, err := disk.Delete(ctx, "large"); !bytes.Equal(got, large) {
-		t.Errorf("Delete returned %d bytes, %v", len(got), err)
-	}
-	putKey(t, memory, "large", nil, 0)
-	if applied, err := memory.DeleteIf(ctx, "large", stale); applied || err != nil {
-		t.Errorf("DeleteIf with a version from before the restart = %v, %v", applied, err)
-	}
+		s.Restart()
+		disk, memory = openCache(t, s, "disk", true), openCache(t, s, "memory", false)
+		start := time.Now().Truncate(time.Millisecond) // the precision of expiry times
+		putKey(t, disk, "w2", nil, time.Minute)
+		wantEvent(client.CachePut, "w2")
+		wantEvent(client.CacheDelete, "w2")
+		if got := time.Since(start); got < time.Minute || got > time.Minute+time.Second {
+			t.Errorf("the key expired after %v, want a minute", got)
+		}
+		if got, v, err := disk.GetVersioned(ctx, "large"); !bytes.Equal(got, large) || v != version {
+			t.Errorf("got %d bytes at version %d, %v; want %d at %d", len(got), v, err, len(large), version)
+		}
+		if got, err := disk.Delete(ctx, "large"); !bytes.Equal(got, large) {
+			t.Errorf("Delete returned %d bytes, %v", len(got), err)
+		}
+		putKey(t, memory, "large", nil, 0)
+		if applied, err := memory.DeleteIf(ctx, "large", stale); applied || err != nil {
+			t.Errorf("DeleteIf with a version from before the restart = %v, %v", applied, err)
+		}
+	})
 }
 
 func TestCachePipelinedResponsesReachTheirCallers(t *testing.T) {
@@ -129,18 +136,20 @@ func TestDeletedCacheLeavesNoData(t *testing.T) {
 
 // The client must not resume at its old offset, which would mix the contents of two caches.
 func TestCacheWatchEndsWhenCacheIsRecreated(t *testing.T) {
-	s := servertest.Start(t)
-	c := openCache(t, s, "c", true)
-	putKey(t, c, "k", nil, 0)
-	next, stop := iter.Pull2(c.Watch(t.Context(), "k", client.WatchOptions{Current: true}))
-	defer stop()
-	next() // the current value; the watch now blocks on delivering CacheReady
-	s.CallAPI(http.MethodDelete, cachesPath+"/c", nil)
-	putKey(t, openCache(t, s, "c", true), "k", nil, time.Millisecond)
-	next()
-	if e, err, _ := next(); !errors.Is(err, client.ErrNotFound) {
-		t.Errorf("got %+v, %v; want ErrNotFound", e, err)
-	}
+	memnet.Test(t, func(t *testing.T) {
+		s := servertest.Start(t)
+		c := openCache(t, s, "c", true)
+		putKey(t, c, "k", nil, 0)
+		next, stop := iter.Pull2(c.Watch(t.Context(), "k", client.WatchOptions{Current: true}))
+		defer stop()
+		next() // the current value; the watch now blocks on delivering CacheReady
+		s.CallAPI(http.MethodDelete, cachesPath+"/c", nil)
+		putKey(t, openCache(t, s, "c", true), "k", nil, time.Millisecond)
+		next()
+		if e, err, _ := next(); !errors.Is(err, client.ErrNotFound) {
+			t.Errorf("got %+v, %v; want ErrNotFound", e, err)
+		}
+	})
 }
 
 func TestRecreatedCacheIsEmpty(t *testing.T) {

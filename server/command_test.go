@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/command"
 )
 
@@ -38,7 +40,7 @@ func startMain(t *testing.T, args ...string) *process {
 		"--native-listen", "127.0.0.1:0", "--api-listen", "127.0.0.1:0", "--ready-file", p.ready, "--log-format", "json",
 	}, args...)
 	go func() {
-		p.status <- Main(t.Context(), Process{
+		p.status <- Main(memnet.Context(t), Process{
 			Args: args, Out: in, Err: in, Signals: p.signals, Reloads: p.reloads, StartTime: time.Now(),
 		})
 		_ = in.Close()
@@ -101,51 +103,70 @@ func TestMainServesUntilASignal(t *testing.T) {
 	}
 }
 
+func TestPredrainDelaysTheDrain(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		file := filepath.Join(t.TempDir(), "node.yaml")
+		noError(t, os.WriteFile(file, []byte("shutdown_predrain_ms: 20000\n"), 0o600))
+		p := startMain(t, "--config", file, "--kafka-tls=false", "--kafka-anonymous-tenant", "default")
+		p.waitLine(t, `"msg":"serving"`)
+		start := time.Now()
+		p.signal(t)
+		p.waitLine(t, "draining Kafka requests")
+		testutil.ExpectElapsed(t, start, 20*time.Second)
+		if status := p.wait(t); status != command.ExitOK {
+			t.Errorf("got exit status %d, want 0", status)
+		}
+	})
+}
+
 func TestSecondSignalEndsThePredrain(t *testing.T) {
-	dir := t.TempDir()
-	file := filepath.Join(dir, "node.yaml")
-	if err := os.WriteFile(file, []byte("shutdown_predrain_ms: 3600000\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	p := startMain(t, "--config", file, "--kafka-tls=false", "--kafka-anonymous-tenant", "default")
-	p.waitLine(t, `"msg":"serving"`)
-	p.signal(t)
-	p.waitLine(t, "delaying drain")
-	p.signal(t)
-	p.waitLine(t, "predrain interrupted")
-	if status := p.wait(t); status != command.ExitOK {
-		t.Errorf("got exit status %d, want 0", status)
-	}
+	memnet.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		file := filepath.Join(dir, "node.yaml")
+		if err := os.WriteFile(file, []byte("shutdown_predrain_ms: 3600000\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		p := startMain(t, "--config", file, "--kafka-tls=false", "--kafka-anonymous-tenant", "default")
+		p.waitLine(t, `"msg":"serving"`)
+		p.signal(t)
+		p.waitLine(t, "delaying drain")
+		p.signal(t)
+		p.waitLine(t, "predrain interrupted")
+		if status := p.wait(t); status != command.ExitOK {
+			t.Errorf("got exit status %d, want 0", status)
+		}
+	})
 }
 
 func TestSecondSignalForcesTheDrain(t *testing.T) {
-	p := startMain(t)
-	p.waitLine(t, `"msg":"serving"`)
-	text, err := os.ReadFile(p.ready)
-	if err != nil {
-		t.Fatal(err)
-	}
-	addr := func(of string) string {
-		_, rest, _ := strings.Cut(string(text), `"`+of+`":"`)
-		a, _, _ := strings.Cut(rest, `"`)
-		return a
-	}
-	var d net.Dialer
-	conn, err := d.DialContext(t.Context(), "tcp", addr("kafka"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	// This client never reads its responses, so the drain cannot finish.
-	fillSendBuffer(t, conn, addr("metrics"))
-	p.signal(t)
-	p.waitLine(t, "draining Kafka requests")
-	p.waitLine(t, `still draining Kafka requests","connections":1`)
-	p.signal(t)
-	p.waitLine(t, "shutdown forced")
-	if status := p.wait(t); status != command.ExitFailure {
-		t.Errorf("got exit status %d, want %d", status, command.ExitFailure)
-	}
+	memnet.Test(t, func(t *testing.T) {
+		p := startMain(t)
+		p.waitLine(t, `"msg":"serving"`)
+		text, err := os.ReadFile(p.ready)
+		if err != nil {
+			t.Fatal(err)
+		}
+		addr := func(of string) string {
+			_, rest, _ := strings.Cut(string(text), `"`+of+`":"`)
+			a, _, _ := strings.Cut(rest, `"`)
+			return a
+		}
+		conn, err := memnet.Of(t).DialContext(t.Context(), "tcp", addr("kafka"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		// This client never reads its responses, so the drain cannot finish.
+		fillSendBuffer(t, conn, addr("metrics"))
+		p.signal(t)
+		p.waitLine(t, "draining Kafka requests")
+		p.waitLine(t, `still draining Kafka requests","connections":1`)
+		p.signal(t)
+		p.waitLine(t, "shutdown forced")
+		if status := p.wait(t); status != command.ExitFailure {
+			t.Errorf("got exit status %d, want %d", status, command.ExitFailure)
+		}
+	})
 }
 
 // fillSendBuffer sends ApiVersions requests without reading, until the server is blocked writing responses.
@@ -160,7 +181,7 @@ func fillSendBuffer(t *testing.T, conn net.Conn, metrics string) {
 		n, err := conn.Write(left)
 		switch {
 		case errors.Is(err, os.ErrDeadlineExceeded) && n == 0:
-			_, body, err := httpGet(t.Context(), metrics, "/metrics")
+			_, body, err := httpGet(memnet.Context(t), metrics, "/metrics")
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest"
 
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/internal/testutil"
@@ -44,7 +45,7 @@ func planMembers(t *testing.T, nodes, controllers int) []provision.Settings {
 }
 
 func tryStartMember(t *testing.T, s provision.Settings) (*Node, error) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(memnet.Context(t), time.Minute)
 	defer cancel()
 	n, err := Start(ctx, Options{Settings: s})
 	if err == nil {
@@ -91,150 +92,160 @@ func awaitReplicas(t *testing.T, n *Node, want int) {
 
 func TestStandaloneNodeGrowsToThree(t *testing.T) {
 	t.Parallel()
-	plan := planMembers(t, 3, 3)
-	standalone := standaloneSettings(plan[0]["data_dir"])
-	first := startMember(t, standalone)
-	produce(t, newKafkaClient(t, first.Addrs().Kafka), "orders", 10)
-	if err := first.Close(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-
-	first = startMember(t, plan[0])
-	second := startMember(t, plan[1])
-	startMember(t, plan[2])
-	ref := metadata.TopicRef{Tenant: "default", Namespace: "default", Name: "orders"}
-	if _, err := second.seeder.Propose(t.Context(), metadata.UpdateStream{Stream: ref, ReplicationFactor: 3}); err != nil {
-		t.Fatal(err)
-	}
-	awaitReplicas(t, second, 3)
-	first.Abort()
-
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	consumer := newKafkaClient(t, second.Addrs().Kafka, kgo.ConsumeTopics("orders"), kgo.MetadataMinAge(50*time.Millisecond))
-	for count := 0; count != 10; count += consumer.PollFetches(ctx).NumRecords() {
-		if ctx.Err() != nil {
-			t.Fatalf("read %d records, want 10", count)
+	memnet.Test(t, func(t *testing.T) {
+		plan := planMembers(t, 3, 3)
+		standalone := standaloneSettings(plan[0]["data_dir"])
+		first := startMember(t, standalone)
+		produce(t, newKafkaClient(t, first.Addrs().Kafka), "orders", 10)
+		if err := first.Close(t.Context()); err != nil {
+			t.Fatal(err)
 		}
-	}
-	expectStartError(t, standalone, "belongs to a member of cluster")
+
+		first = startMember(t, plan[0])
+		second := startMember(t, plan[1])
+		startMember(t, plan[2])
+		ref := metadata.TopicRef{Tenant: "default", Namespace: "default", Name: "orders"}
+		if _, err := second.seeder.Propose(t.Context(), metadata.UpdateStream{Stream: ref, ReplicationFactor: 3}); err != nil {
+			t.Fatal(err)
+		}
+		awaitReplicas(t, second, 3)
+		first.Abort()
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		consumer := newKafkaClient(t, second.Addrs().Kafka, kgo.ConsumeTopics("orders"))
+		for count := 0; count != 10; count += consumer.PollFetches(ctx).NumRecords() {
+			if ctx.Err() != nil {
+				t.Fatalf("read %d records, want 10", count)
+			}
+		}
+		expectStartError(t, standalone, "belongs to a member of cluster")
+	})
 }
 
 func TestSeparateRolesAndRejectedBrokers(t *testing.T) {
 	t.Parallel()
-	plan := planMembers(t, 3, 1)
-	maps.Copy(plan[0], provision.Settings{"roles": "controller", "kafka.listen": "", "quic_bind": ""})
-	control := startMember(t, plan[0])
-	key := control.controller.Image().Tenant("default").Keys[0].ID
-	broker := startMember(t, plan[1])
-	produce(t, newKafkaClient(t, broker.Addrs().Kafka), "orders", 1)
-	if _, ok := control.controller.Image().Tenant("default").Key(key); !ok {
-		t.Error("the broker replaced the development key")
-	}
+	memnet.Test(t, func(t *testing.T) {
+		plan := planMembers(t, 3, 1)
+		maps.Copy(plan[0], provision.Settings{"roles": "controller", "kafka.listen": "", "quic_bind": ""})
+		control := startMember(t, plan[0])
+		key := control.controller.Image().Tenant("default").Keys[0].ID
+		broker := startMember(t, plan[1])
+		produce(t, newKafkaClient(t, broker.Addrs().Kafka), "orders", 1)
+		if _, ok := control.controller.Image().Tenant("default").Key(key); !ok {
+			t.Error("the broker replaced the development key")
+		}
 
-	twin := maps.Clone(plan[2])
-	for _, name := range []string{"node_id", "peer_tls.cert", "peer_tls.key"} {
-		twin[name] = plan[1][name]
-	}
-	twin["data_dir"] = t.TempDir()
-	expectStartError(t, twin, "in use by a live node")
-	twin["peer_advertise_addr"], twin["data_dir"] = plan[1]["peer_bind"], t.TempDir()
-	expectStartError(t, twin, "duplicate node id")
+		twin := maps.Clone(plan[2])
+		for _, name := range []string{"node_id", "peer_tls.cert", "peer_tls.key"} {
+			twin[name] = plan[1][name]
+		}
+		twin["data_dir"] = t.TempDir()
+		expectStartError(t, twin, "in use by a live node")
+		twin["peer_advertise_addr"], twin["data_dir"] = plan[1]["peer_bind"], t.TempDir()
+		expectStartError(t, twin, "duplicate node id")
 
-	elsewhere := planMembers(t, 3, 1)
-	startMember(t, elsewhere[0])
-	startMember(t, elsewhere[2]).Abort()
-	plan[2]["data_dir"] = elsewhere[2]["data_dir"]
-	expectStartError(t, plan[2], "wrong cluster id")
+		elsewhere := planMembers(t, 3, 1)
+		startMember(t, elsewhere[0])
+		startMember(t, elsewhere[2]).Abort()
+		plan[2]["data_dir"] = elsewhere[2]["data_dir"]
+		expectStartError(t, plan[2], "wrong cluster id")
 
-	if nodes := control.controller.Image().Nodes(); len(nodes) != 1 || nodes[0].Incarnation != 1 {
-		t.Errorf("got %+v, want only the first registration of node-2", nodes)
-	}
-	broker.Abort()
-	broker = startMember(t, plan[1])
-	if err := errors.Join(broker.Close(t.Context()), control.Close(t.Context())); err != nil {
-		t.Error(err)
-	}
+		if nodes := control.controller.Image().Nodes(); len(nodes) != 1 || nodes[0].Incarnation != 1 {
+			t.Errorf("got %+v, want only the first registration of node-2", nodes)
+		}
+		broker.Abort()
+		broker = startMember(t, plan[1])
+		if err := errors.Join(broker.Close(t.Context()), control.Close(t.Context())); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 func TestWaitForQuorumIsLoggedAndCancelable(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	logger := zaptest.NewLogger(t).WithOptions(zap.Hooks(func(e zapcore.Entry) error {
-		if strings.HasPrefix(e.Message, "waiting") {
-			cancel()
+	memnet.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(memnet.Context(t), time.Minute)
+		defer cancel()
+		logger := zaptest.NewLogger(t).WithOptions(zap.Hooks(func(e zapcore.Entry) error {
+			if strings.HasPrefix(e.Message, "waiting") {
+				cancel()
+			}
+			return nil
+		}))
+		if _, err := Start(ctx, Options{Settings: planMembers(t, 3, 3)[0], Logger: logger}); !errors.Is(err, context.Canceled) {
+			t.Errorf("got %v, want context.Canceled", err)
 		}
-		return nil
-	}))
-	if _, err := Start(ctx, Options{Settings: planMembers(t, 3, 3)[0], Logger: logger}); !errors.Is(err, context.Canceled) {
-		t.Errorf("got %v, want context.Canceled", err)
-	}
+	})
 }
 
 func TestRegistrationReportsOnlyUncleanReboots(t *testing.T) {
 	t.Parallel()
-	n := startMember(t, planMembers(t, 1, 1)[0])
-	stored, err := datadir.ReadMembership(n.config.DataDir)
-	if err != nil || stored.ClusterID != n.controller.Image().ClusterID() {
-		t.Fatalf("got %+v, %v", stored, err)
-	}
-	for _, tc := range []struct {
-		boot                string
-		clean, synced, want bool
-	}{
-		{boot: stored.BootID, want: datadir.BootID() == ""},
-		{boot: "earlier", clean: true},
-		{boot: "earlier", synced: true},
-		{boot: "earlier", want: true},
-		{want: true},
-	} {
-		next := datadir.Member{Config: &n.config, Membership: stored}
-		next.BootID, next.Synced = tc.boot, tc.synced
-		var got metadata.RegisterNode
-		next.Describe(&got, tc.clean)
-		if got.Rebooted != tc.want || got.PreviousIncarnation != 1 || got.Directory == "" {
-			t.Errorf("%+v: got %+v", tc, got)
+	memnet.Test(t, func(t *testing.T) {
+		n := startMember(t, planMembers(t, 1, 1)[0])
+		stored, err := datadir.ReadMembership(n.config.DataDir)
+		if err != nil || stored.ClusterID != n.controller.Image().ClusterID() {
+			t.Fatalf("got %+v, %v", stored, err)
 		}
-	}
-	restored := datadir.Member{Config: &config.Config{DataDir: t.TempDir()}, Membership: stored}
-	if err := datadir.Claim(restored.Config.DataDir, n.config.NodeID, "", stored); err != nil {
-		t.Fatal(err)
-	}
-	var got metadata.RegisterNode
-	if restored.Describe(&got, false); stored.Origin != "" && !got.Rebooted {
-		t.Error("a copy of a running node's directory was not reported")
-	}
+		for _, tc := range []struct {
+			boot                string
+			clean, synced, want bool
+		}{
+			{boot: stored.BootID, want: datadir.BootID() == ""},
+			{boot: "earlier", clean: true},
+			{boot: "earlier", synced: true},
+			{boot: "earlier", want: true},
+			{want: true},
+		} {
+			next := datadir.Member{Config: &n.config, Membership: stored}
+			next.BootID, next.Synced = tc.boot, tc.synced
+			var got metadata.RegisterNode
+			next.Describe(&got, tc.clean)
+			if got.Rebooted != tc.want || got.PreviousIncarnation != 1 || got.Directory == "" {
+				t.Errorf("%+v: got %+v", tc, got)
+			}
+		}
+		restored := datadir.Member{Config: &config.Config{DataDir: t.TempDir()}, Membership: stored}
+		if err := datadir.Claim(restored.Config.DataDir, n.config.NodeID, "", stored); err != nil {
+			t.Fatal(err)
+		}
+		var got metadata.RegisterNode
+		if restored.Describe(&got, false); stored.Origin != "" && !got.Rebooted {
+			t.Error("a copy of a running node's directory was not reported")
+		}
+	})
 }
 
 func TestBrokerCertificateCannotReachTheMetadataLog(t *testing.T) {
-	all := planMembers(t, 2, 1)
-	s := all[1]
-	ca, err := certs.OpenAuthority(filepath.Join(s["peer_tls.ca"], "../../peer-ca"), "", time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
-	cert, key, err := ca.IssuePeer(s["node_id"], time.Now(), peer.BrokerOnlyUnit)
-	err = errors.Join(err, os.WriteFile(s["peer_tls.cert"], cert, 0o600), os.WriteFile(s["peer_tls.key"], key, 0o600))
-	if err != nil {
-		t.Fatal(err)
-	}
-	controller, broker := startMember(t, all[0]).peers, startMember(t, s)
-	_, err = broker.peers.Dial(t.Context(), controller.Node(), controller.Addr(), "raft")
-	if !errors.Is(err, peer.ErrCertificate) {
-		t.Errorf("raft: got %v, want a rejected certificate", err)
-	}
-	type joinRequest struct {
-		Addr     string
-		CaughtUp bool
-	}
-	type joinResponse struct {
-		ClusterID       string
-		Term, LastIndex uint64
-	}
-	join := rpc.NewMethod[joinRequest, joinResponse]("Raft.Join", rpc.Bulk, rpc.AnyNode)
-	_, err = join.Call(t.Context(), broker.rpc, rpc.Target{ID: controller.Node(), Addr: controller.Addr()}, joinRequest{})
-	if !errors.Is(err, peer.ErrCertificate) {
-		t.Errorf("join: got %v, want a rejected certificate", err)
-	}
+	memnet.Test(t, func(t *testing.T) {
+		all := planMembers(t, 2, 1)
+		s := all[1]
+		ca, err := certs.OpenAuthority(filepath.Join(s["peer_tls.ca"], "../../peer-ca"), "", time.Now())
+		if err != nil {
+			t.Fatal(err)
+		}
+		cert, key, err := ca.IssuePeer(s["node_id"], time.Now(), peer.BrokerOnlyUnit)
+		err = errors.Join(err, os.WriteFile(s["peer_tls.cert"], cert, 0o600), os.WriteFile(s["peer_tls.key"], key, 0o600))
+		if err != nil {
+			t.Fatal(err)
+		}
+		controller, broker := startMember(t, all[0]).peers, startMember(t, s)
+		_, err = broker.peers.Dial(t.Context(), controller.Node(), controller.Addr(), "raft")
+		if !errors.Is(err, peer.ErrCertificate) {
+			t.Errorf("raft: got %v, want a rejected certificate", err)
+		}
+		type joinRequest struct {
+			Addr     string
+			CaughtUp bool
+		}
+		type joinResponse struct {
+			ClusterID       string
+			Term, LastIndex uint64
+		}
+		join := rpc.NewMethod[joinRequest, joinResponse]("Raft.Join", rpc.Bulk, rpc.AnyNode)
+		_, err = join.Call(t.Context(), broker.rpc, rpc.Target{ID: controller.Node(), Addr: controller.Addr()}, joinRequest{})
+		if !errors.Is(err, peer.ErrCertificate) {
+			t.Errorf("join: got %v, want a rejected certificate", err)
+		}
+	})
 }

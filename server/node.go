@@ -24,6 +24,7 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/log"
@@ -235,12 +236,11 @@ func listenError(name, flag string, err error) error {
 
 // listen binds a TCP address. Unlike net.Listen, it treats 0.0.0.0 as IPv4 only.
 func listen(ctx context.Context, addr string) (net.Listener, error) {
-	network := "tcp"
+	family := "tcp"
 	if at, err := netip.ParseAddrPort(addr); err == nil && at.Addr().Is4() {
-		network = "tcp4"
+		family = "tcp4"
 	}
-	var lc net.ListenConfig
-	return lc.Listen(ctx, network, addr)
+	return network.BinderOr(ctx, &net.ListenConfig{}).Listen(ctx, family, addr)
 }
 
 // openData opens the journal, controller and broker, and starts serving clients.

@@ -20,6 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/server/internal/config"
 )
 
@@ -45,7 +46,7 @@ func loadTestConfig(t testing.TB, dir string, environ ...string) *config.Loaded 
 // startTestNode starts a node with the given NAME=value settings and closes it when the test ends.
 func startTestNode(t *testing.T, dir string, environ ...string) *Node {
 	t.Helper()
-	n, err := openNode(t.Context(), loadTestConfig(t, dir, environ...).Config,
+	n, err := openNode(memnet.Context(t), loadTestConfig(t, dir, environ...).Config,
 		nodeOptions{Logger: zap.NewNop(), StartTime: time.Now()})
 	if err != nil {
 		t.Fatal(err)
@@ -60,6 +61,9 @@ func startTestNode(t *testing.T, dir string, environ ...string) *Node {
 
 func newKafkaClient(t *testing.T, addr string, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
+	if n := memnet.Of(t); n != nil {
+		opts = append(opts, kgo.Dialer(n.DialContext))
+	}
 	c, err := kgo.NewClient(append([]kgo.Opt{
 		kgo.SeedBrokers(addr), kgo.AllowAutoTopicCreation(),
 		kgo.ProducerLinger(0),

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/server"
 	"github.com/felixlog/felix/server/internal/provision"
 )
@@ -62,7 +63,7 @@ func NewCluster(t testing.TB, nodes int, options ...Option) *Cluster {
 func (c *Cluster) Start() {
 	first := c.Nodes[0]
 	first.t.Helper()
-	group, ctx := errgroup.WithContext(first.t.Context())
+	group, ctx := errgroup.WithContext(memnet.Context(first.t))
 	for _, s := range c.Nodes {
 		if s.node == nil {
 			group.Go(func() error { return s.start(ctx) })

@@ -5,31 +5,34 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
 func TestCredentialsAndMetadataSurviveCrashAndWipe(t *testing.T) {
-	c := StartCluster(t, 3)
-	first := c.Node("node-1")
-	first.CreateStream("orders", 1)
-	credentials := func() string {
-		return testutil.ReadFile(t, first.CAFile()) + testutil.ReadFile(t, first.files().SigningKey())
-	}
-	before := credentials()
-
-	for _, s := range c.Nodes {
-		s.Kill()
-	}
-	first.Wipe()
-	c.Start()
-
-	if credentials() != before {
-		t.Error("the CA or the signing key changed")
-	}
-	for _, s := range c.Nodes {
-		got := s.CallAPI(http.MethodGet, "/v1/tenants/default/namespaces/default/streams/orders", nil)
-		if !strings.Contains(string(got), `"replication_factor":3`) || !strings.Contains(string(got), `"Quorum"`) {
-			t.Errorf("%s: got %s, want three replicas", s.ID(), got)
+	memnet.Test(t, func(t *testing.T) {
+		c := StartCluster(t, 3)
+		first := c.Node("node-1")
+		first.CreateStream("orders", 1)
+		credentials := func() string {
+			return testutil.ReadFile(t, first.CAFile()) + testutil.ReadFile(t, first.files().SigningKey())
 		}
-	}
+		before := credentials()
+
+		for _, s := range c.Nodes {
+			s.Kill()
+		}
+		first.Wipe()
+		c.Start()
+
+		if credentials() != before {
+			t.Error("the CA or the signing key changed")
+		}
+		for _, s := range c.Nodes {
+			got := s.CallAPI(http.MethodGet, "/v1/tenants/default/namespaces/default/streams/orders", nil)
+			if !strings.Contains(string(got), `"replication_factor":3`) || !strings.Contains(string(got), `"Quorum"`) {
+				t.Errorf("%s: got %s, want three replicas", s.ID(), got)
+			}
+		}
+	})
 }

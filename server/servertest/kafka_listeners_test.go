@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
@@ -26,7 +27,8 @@ const listenerSecret = "a-long-enough-secret"
 func dialOutside(t *testing.T, s *servertest.Server) *kgo.Client {
 	t.Helper()
 	c, err := kgo.NewClient(kgo.SeedBrokers(s.Addrs().KafkaListeners[len("SASL_PLAINTEXT://"):]),
-		kgo.SASL(scram.Auth{User: "admin", Pass: listenerSecret}.AsSha256Mechanism()), kgo.ConnIdleTimeout(10*time.Minute))
+		kgo.SASL(scram.Auth{User: "admin", Pass: listenerSecret}.AsSha256Mechanism()), kgo.ConnIdleTimeout(10*time.Minute),
+		kgo.Dialer(memnet.Of(t).DialContext))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,44 +37,46 @@ func dialOutside(t *testing.T, s *servertest.Server) *kgo.Client {
 }
 
 func TestNamedListenerAndRevocationSpanTheCluster(t *testing.T) {
-	secret := filepath.Join(t.TempDir(), "secret")
-	if err := os.WriteFile(secret, []byte(listenerSecret), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	c := servertest.StartCluster(t, 3, servertest.WithSetting("admin.secret_file", secret),
-		servertest.WithSetting("kafka.listeners", "SASL_PLAINTEXT://127.0.0.1:0"))
-	ctx, admin := t.Context(), kadm.NewClient(dialOutside(t, c.Nodes[0]))
-	testutil.EventuallyWithin(t, time.Minute, "the topic exists", func() bool {
-		_, err := admin.CreateTopic(ctx, 1, 1, nil, "orders")
-		return err == nil || errors.Is(err, kerr.TopicAlreadyExists)
-	})
-	outside := map[string]bool{}
-	var brokers []*kgo.Broker
-	for _, s := range c.Nodes {
-		outside[s.Addrs().KafkaListeners] = true
-		brokers = append(brokers, dialOutside(t, s).SeedBrokers()[0])
-	}
-	seen := map[string]bool{}
-	testutil.EventuallyWithin(t, time.Minute, "every API has returned an address", func() bool {
+	memnet.Test(t, func(t *testing.T) {
+		secret := filepath.Join(t.TempDir(), "secret")
+		if err := os.WriteFile(secret, []byte(listenerSecret), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		c := servertest.StartCluster(t, 3, servertest.WithSetting("admin.secret_file", secret),
+			servertest.WithSetting("kafka.listeners", "SASL_PLAINTEXT://127.0.0.1:0"))
+		ctx, admin := t.Context(), kadm.NewClient(dialOutside(t, c.Nodes[0]))
+		testutil.EventuallyWithin(t, time.Minute, "the topic exists", func() bool {
+			_, err := admin.CreateTopic(ctx, 1, 1, nil, "orders")
+			return err == nil || errors.Is(err, kerr.TopicAlreadyExists)
+		})
+		outside := map[string]bool{}
+		var brokers []*kgo.Broker
+		for _, s := range c.Nodes {
+			outside[s.Addrs().KafkaListeners] = true
+			brokers = append(brokers, dialOutside(t, s).SeedBrokers()[0])
+		}
+		seen := map[string]bool{}
+		testutil.EventuallyWithin(t, time.Minute, "every API has returned an address", func() bool {
+			for _, b := range brokers {
+				visitBrokerAddrs(ctx, b, func(api, host string, port int32) {
+					seen[api] = true
+					if addr := net.JoinHostPort(host, fmt.Sprint(port)); !outside["SASL_PLAINTEXT://"+addr] {
+						t.Errorf("%s returned %s, want one of %v", api, addr, outside)
+					}
+				})
+			}
+			return len(seen) == 4
+		})
+
 		for _, b := range brokers {
-			visitBrokerAddrs(ctx, b, func(api, host string, port int32) {
-				seen[api] = true
-				if addr := net.JoinHostPort(host, fmt.Sprint(port)); !outside["SASL_PLAINTEXT://"+addr] {
-					t.Errorf("%s returned %s, want one of %v", api, addr, outside)
-				}
+			testutil.EventuallyWithin(t, time.Minute, "the open connection is revoked", func() bool {
+				// This fails once it has taken effect.
+				_, _ = admin.AlterUserSCRAMs(ctx, []kadm.DeleteSCRAM{{User: "admin", Mechanism: kadm.ScramSha256}}, nil)
+				_, err := b.Request(ctx, kmsg.NewPtrMetadataRequest())
+				return errors.Is(err, kerr.SaslAuthenticationFailed)
 			})
 		}
-		return len(seen) == 4
 	})
-
-	for _, b := range brokers {
-		testutil.EventuallyWithin(t, time.Minute, "the open connection is revoked", func() bool {
-			// This fails once it has taken effect.
-			_, _ = admin.AlterUserSCRAMs(ctx, []kadm.DeleteSCRAM{{User: "admin", Mechanism: kadm.ScramSha256}}, nil)
-			_, err := b.Request(ctx, kmsg.NewPtrMetadataRequest())
-			return errors.Is(err, kerr.SaslAuthenticationFailed)
-		})
-	}
 }
 
 // visitBrokerAddrs calls visit for each broker address that b returns.

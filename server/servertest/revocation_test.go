@@ -15,6 +15,7 @@ import (
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
@@ -43,7 +44,8 @@ func startApplication(ctx context.Context, t *testing.T, s *Server, cfg client.C
 	var err error
 	cfg.Token, err = client.NewRenewingToken(client.Credentials{
 		URLs: []string{"http://127.0.0.1:1", "http://" + s.Addrs().API}, User: name,
-		Secret: client.TokenFunc(func(context.Context) (string, error) { return a.secret.Load().(string), nil }),
+		HTTPClient: httpClient(t),
+		Secret:     client.TokenFunc(func(context.Context) (string, error) { return a.secret.Load().(string), nil }),
 	})
 	s.check(err)
 	c, err := client.Connect(ctx, cfg)
@@ -120,29 +122,31 @@ func (a *application) expectEnd(ctx context.Context, t *testing.T, want error, r
 }
 
 func TestRevocationReachesOpenConnections(t *testing.T) {
-	core, logs := observer.New(zap.InfoLevel)
-	c := StartCluster(t, 3, WithLogger(zap.New(core)))
-	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Second)
-	defer cancel()
-	s := c.Nodes[2]
-	s.CallAPI("POST", tenantPath+"/rbac/policies",
-		apitypes.Policy{Subject: "role:app", Action: "ns.manage", Object: "namespace:default/default"})
-	rotated := startApplication(ctx, t, s, c.ClientConfig(), "rotated")
-	demoted := startApplication(ctx, t, s, c.ClientConfig(), "demoted")
+	memnet.Test(t, func(t *testing.T) {
+		core, logs := observer.New(zap.InfoLevel)
+		c := StartCluster(t, 3, WithLogger(zap.New(core)))
+		ctx, cancel := context.WithTimeout(memnet.Context(t), 100*time.Second)
+		defer cancel()
+		s := c.Nodes[2]
+		s.CallAPI("POST", tenantPath+"/rbac/policies",
+			apitypes.Policy{Subject: "role:app", Action: "ns.manage", Object: "namespace:default/default"})
+		rotated := startApplication(ctx, t, s, c.ClientConfig(), "rotated")
+		demoted := startApplication(ctx, t, s, c.ClientConfig(), "demoted")
 
-	rotated.newSecret("/users/rotated/secrets", nil)
-	s.CallAPI("DELETE", tenantPath+"/users/rotated/secrets/previous", nil)
-	rotated.step(ctx, t)
-	demoted.expectEnd(ctx, t, client.ErrForbidden, func() {
-		s.CallAPI("DELETE", tenantPath+"/rbac/groupings", apitypes.Grouping{User: "user:demoted", Role: "role:app"})
-	})
-	rotated.step(ctx, t)
-	rotated.expectEnd(ctx, t, client.ErrUnauthenticated, func() { s.CallAPI("DELETE", tenantPath+"/users/rotated", nil) })
+		rotated.newSecret("/users/rotated/secrets", nil)
+		s.CallAPI("DELETE", tenantPath+"/users/rotated/secrets/previous", nil)
+		rotated.step(ctx, t)
+		demoted.expectEnd(ctx, t, client.ErrForbidden, func() {
+			s.CallAPI("DELETE", tenantPath+"/rbac/groupings", apitypes.Grouping{User: "user:demoted", Role: "role:app"})
+		})
+		rotated.step(ctx, t)
+		rotated.expectEnd(ctx, t, client.ErrUnauthenticated, func() { s.CallAPI("DELETE", tenantPath+"/users/rotated", nil) })
 
-	native := logs.FilterField(zap.String("protocol", "native"))
-	for message, user := range map[string]string{"permission denied": "demoted", "authentication failed": "rotated"} {
-		if native.FilterMessage(message).FilterField(zap.String("principal", "user:"+user)).Len() == 0 {
-			t.Errorf("the audit log has no %q for %s", message, user)
+		native := logs.FilterField(zap.String("protocol", "native"))
+		for message, user := range map[string]string{"permission denied": "demoted", "authentication failed": "rotated"} {
+			if native.FilterMessage(message).FilterField(zap.String("principal", "user:"+user)).Len() == 0 {
+				t.Errorf("the audit log has no %q for %s", message, user)
+			}
 		}
-	}
+	})
 }

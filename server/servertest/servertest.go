@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -15,6 +16,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/network"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/server"
 	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/devmode"
@@ -79,7 +82,7 @@ func (s *Server) Stop() {
 func (s *Server) Restart() {
 	s.t.Helper()
 	s.Stop()
-	s.check(s.start(s.t.Context()))
+	s.check(s.start(memnet.Context(s.t)))
 }
 
 // Kill stops the node as a crash would; see [server.Node.Abort]. It does nothing if the node is already stopped.
@@ -152,8 +155,7 @@ func (s *Server) CallAPI(method, path string, body any) []byte {
 	req, err := http.NewRequestWithContext(s.t.Context(), method, "http://"+s.addrs.API+path, &payload)
 	s.check(err)
 	req.Header = http.Header{"Authorization": {"Bearer " + s.APIToken()}, "Content-Type": {"application/json"}}
-	req.Close = true // An idle connection would show up in the caller's goroutine leak check.
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := httpClient(s.t).Do(req)
 	s.check(err)
 	defer func() { _ = resp.Body.Close() }()
 	data, err := io.ReadAll(resp.Body)
@@ -162,6 +164,12 @@ func (s *Server) CallAPI(method, path string, body any) []byte {
 		s.t.Fatalf("servertest: %s %s: %s: %s", method, path, resp.Status, data)
 	}
 	return data
+}
+
+// httpClient returns a client that keeps no idle connection, which would show up in a goroutine leak check.
+func httpClient(t testing.TB) *http.Client {
+	dialer := network.DialerOr(memnet.Context(t), &net.Dialer{})
+	return &http.Client{Transport: &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}}
 }
 
 func (s *Server) files() devmode.Files {
