@@ -130,12 +130,12 @@ type responseWaiter struct {
 	timeout  *time.Timer
 }
 
-var responseWaiters = sync.Pool{New: func() any {
-	return &responseWaiter{make(chan wire.Message, 1), time.NewTimer(time.Hour)}
-}}
-
 func (p *pipeline) roundTrip(ctx context.Context, call *cacheCall) (wire.Message, error) {
-	w, _ := responseWaiters.Get().(*responseWaiter)
+	pool := &p.rs.cn.c.responseWaiters
+	w, ok := pool.Get().(*responseWaiter)
+	if !ok {
+		w = &responseWaiter{make(chan wire.Message, 1), time.NewTimer(time.Hour)}
+	}
 	w.timeout.Reset(time.Until(call.deadline))
 	if err := p.enqueue(ctx, call.frame, w); err != nil {
 		w.timeout.Stop()
@@ -145,7 +145,7 @@ func (p *pipeline) roundTrip(ctx context.Context, call *cacheCall) (wire.Message
 	select {
 	case m := <-w.response:
 		w.timeout.Stop()
-		responseWaiters.Put(w)
+		pool.Put(w)
 		return m, nil
 	case <-w.timeout.C:
 		err = context.DeadlineExceeded

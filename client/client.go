@@ -57,6 +57,11 @@ type Client struct {
 
 	preferTCPUntil atomic.Pointer[time.Time] // set when TransportAuto falls back
 
+	// These pools hold channels and timers. They are not global, because using one outside the testing/synctest bubble
+	// that created it is a fatal error.
+	publishWaiters  sync.Pool // of *waiter
+	responseWaiters sync.Pool // of *responseWaiter
+
 	clustered atomic.Bool    // responses have named more than one node
 	wg        sync.WaitGroup // cache pipelines, background dials and discovery; incremented under mu
 

@@ -109,7 +109,7 @@ func (c *Client) NewPublisher(s Stream, o PublisherOptions) (*Publisher, error) 
 // cause ErrInvalidRequest or ErrUnsupported. If ctx ends after the record was enqueued, the record may still be sent,
 // and the error also matches ErrOutcomeUnknown.
 func (p *Publisher) Publish(ctx context.Context, r Record) (Ack, error) {
-	w := newWaiter()
+	w := p.c.newWaiter()
 	if err := p.enqueue(ctx, &r, false, promise{w: w}); err != nil {
 		w.recycle()
 		return Ack{}, err
@@ -130,7 +130,7 @@ func (p *Publisher) PublishBatchTo(ctx context.Context, shard uint32, key []byte
 }
 
 func (p *Publisher) publishBatch(ctx context.Context, shard *uint32, key []byte, values [][]byte) (Ack, error) {
-	w := newWaiter()
+	w := p.c.newWaiter()
 	if err := p.enqueueBatch(ctx, shard, key, values, promise{w: w}); err != nil {
 		w.recycle()
 		return Ack{}, err
@@ -430,16 +430,19 @@ type publishResult struct {
 }
 
 // waiter is a pooled channel on which a synchronous publish receives its result.
-type waiter struct{ ch chan publishResult }
-
-var waiterPool = sync.Pool{New: func() any { return &waiter{ch: make(chan publishResult, 1)} }}
-
-func newWaiter() *waiter {
-	w, _ := waiterPool.Get().(*waiter)
-	return w
+type waiter struct {
+	ch   chan publishResult
+	pool *sync.Pool
 }
 
-func (w *waiter) recycle() { waiterPool.Put(w) }
+func (c *Client) newWaiter() *waiter {
+	if w, ok := c.publishWaiters.Get().(*waiter); ok {
+		return w
+	}
+	return &waiter{ch: make(chan publishResult, 1), pool: &c.publishWaiters}
+}
+
+func (w *waiter) recycle() { w.pool.Put(w) }
 
 func (w *waiter) wait(ctx context.Context) (Ack, error) {
 	select {
