@@ -8,96 +8,103 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/network/memnet"
 )
 
 // The first QUIC stream fails every request, and later streams succeed.
 func TestCounterAddMovesToNewStreamOnlyIfNotApplied(t *testing.T) {
-	for failure, want := range map[wire.Failure]error{
-		{Code: "draining", Retry: "retry"}:                                    nil,
-		{Code: "forbidden", Retry: "fatal", Reason: wire.ReasonTokenRejected}: nil,
-		{Code: "forbidden", Retry: "fatal"}:                                   client.ErrForbidden,
-		{Code: "leadership_lost", Retry: "outcome_unknown"}:                   client.ErrOutcomeUnknown,
-	} {
-		f := newFakeServer(t, "n1")
-		var (
-			first  atomic.Pointer[fakeStream]
-			failed atomic.Int32
-		)
-		f.withLock(func() {
-			f.onRequest = func(st *fakeStream, m wire.Message) bool {
-				if _, ok := m.(*wire.CounterAdd); !ok {
-					return false
+	memnet.Test(t, func(t *testing.T) {
+		for failure, want := range map[wire.Failure]error{
+			{Code: "draining", Retry: "retry"}:                                    nil,
+			{Code: "forbidden", Retry: "fatal", Reason: wire.ReasonTokenRejected}: nil,
+			{Code: "forbidden", Retry: "fatal"}:                                   client.ErrForbidden,
+			{Code: "leadership_lost", Retry: "outcome_unknown"}:                   client.ErrOutcomeUnknown,
+		} {
+			f := newFakeServer(t, "n1")
+			var (
+				first  atomic.Pointer[fakeStream]
+				failed atomic.Int32
+			)
+			f.withLock(func() {
+				f.onRequest = func(st *fakeStream, m wire.Message) bool {
+					if _, ok := m.(*wire.CounterAdd); !ok {
+						return false
+					}
+					if first.CompareAndSwap(nil, st); first.Load() == st {
+						failed.Add(1)
+						st.send(&wire.Error{Failure: failure})
+					} else {
+						st.send(&wire.CounterValue{Value: wire.Some[int64](1)})
+					}
+					return true
 				}
-				if first.CompareAndSwap(nil, st); first.Load() == st {
-					failed.Add(1)
-					st.send(&wire.Error{Failure: failure})
-				} else {
-					st.send(&wire.CounterValue{Value: wire.Some[int64](1)})
-				}
-				return true
+			})
+			if _, err := f.connect().Cache("kv").Add(testContext(t), "k", 1); !errors.Is(err, want) || failed.Load() != 1 {
+				t.Errorf("%+v: got %v after %d failures, want %v after 1", failure, err, failed.Load(), want)
 			}
-		})
-		if _, err := f.connect().Cache("kv").Add(testContext(t), "k", 1); !errors.Is(err, want) || failed.Load() != 1 {
-			t.Errorf("%+v: got %v after %d failures, want %v after 1", failure, err, failed.Load(), want)
 		}
-	}
+	})
 }
 
 func TestStalledCacheDoesNotDelayAnother(t *testing.T) {
-	f, ctx := newFakeServer(t, "n1"), testContext(t)
-	stalled, release, result := make(chan struct{}), make(chan struct{}), make(chan error)
-	f.withLock(func() {
-		f.onRequest = func(st *fakeStream, m wire.Message) bool {
-			add, ok := m.(*wire.CounterAdd)
-			if !ok {
-				return false
+	memnet.Test(t, func(t *testing.T) {
+		f, ctx := newFakeServer(t, "n1"), testContext(t)
+		stalled, release, result := make(chan struct{}), make(chan struct{}), make(chan error)
+		f.withLock(func() {
+			f.onRequest = func(st *fakeStream, m wire.Message) bool {
+				add, ok := m.(*wire.CounterAdd)
+				if !ok {
+					return false
+				}
+				if add.Cache == "slow" {
+					close(stalled)
+					<-release
+				}
+				st.send(&wire.CounterValue{Value: wire.Some[int64](1)})
+				return true
 			}
-			if add.Cache == "slow" {
-				close(stalled)
-				<-release
-			}
-			st.send(&wire.CounterValue{Value: wire.Some[int64](1)})
-			return true
+		})
+		c := f.connect()
+		go func() {
+			_, err := c.Cache("slow").Add(ctx, "k", 1)
+			result <- err
+		}()
+		<-stalled
+		_, err := c.Cache("fast").Add(ctx, "k", 1)
+		close(release)
+		if err = errors.Join(err, <-result); err != nil {
+			t.Error(err)
 		}
 	})
-	c := f.connect()
-	go func() {
-		_, err := c.Cache("slow").Add(ctx, "k", 1)
-		result <- err
-	}()
-	<-stalled
-	_, err := c.Cache("fast").Add(ctx, "k", 1)
-	close(release)
-	if err = errors.Join(err, <-result); err != nil {
-		t.Error(err)
-	}
 }
 
 func TestAbandonedCacheCallDoesNotAffectNext(t *testing.T) {
-	f, ctx := newFakeServer(t, "n1"), testContext(t)
-	abandoned, abandon := context.WithCancel(ctx)
-	release := make(chan struct{})
-	f.withLock(func() {
-		f.onRequest = func(st *fakeStream, m wire.Message) bool {
-			add, ok := m.(*wire.CounterAdd)
-			if ok && add.Delta == 2 {
-				abandon()
-				<-release
+	memnet.Test(t, func(t *testing.T) {
+		f, ctx := newFakeServer(t, "n1"), testContext(t)
+		abandoned, abandon := context.WithCancel(ctx)
+		release := make(chan struct{})
+		f.withLock(func() {
+			f.onRequest = func(st *fakeStream, m wire.Message) bool {
+				add, ok := m.(*wire.CounterAdd)
+				if ok && add.Delta == 2 {
+					abandon()
+					<-release
+				}
+				if ok {
+					st.send(&wire.CounterValue{Value: wire.Some(add.Delta)})
+				}
+				return ok
 			}
-			if ok {
-				st.send(&wire.CounterValue{Value: wire.Some(add.Delta)})
-			}
-			return ok
+		})
+		kv := f.connect().Cache("kv")
+		_, err := kv.Add(ctx, "k", 1)
+		must(t, err)
+		if _, err := kv.Add(abandoned, "k", 2); !errors.Is(err, client.ErrOutcomeUnknown) || !errors.Is(err, context.Canceled) {
+			t.Errorf("canceled call: %v", err)
+		}
+		close(release)
+		if got, err := kv.Add(ctx, "k", 3); got != 3 || err != nil {
+			t.Errorf("next call: %d, %v", got, err)
 		}
 	})
-	kv := f.connect().Cache("kv")
-	_, err := kv.Add(ctx, "k", 1)
-	must(t, err)
-	if _, err := kv.Add(abandoned, "k", 2); !errors.Is(err, client.ErrOutcomeUnknown) || !errors.Is(err, context.Canceled) {
-		t.Errorf("canceled call: %v", err)
-	}
-	close(release)
-	if got, err := kv.Add(ctx, "k", 3); got != 3 || err != nil {
-		t.Errorf("next call: %d, %v", got, err)
-	}
 }

@@ -4,13 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/network/memnet"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 func TestPublishSubscribe(t *testing.T) {
@@ -53,89 +55,113 @@ func TestPublishSubscribe(t *testing.T) {
 
 // Connect reaches the last address even if the dead ones together take longer than RequestTimeout.
 func TestConnectSkipsDeadAddresses(t *testing.T) {
-	f := newFakeServer(t, "n1")
-	cfg := f.config()
-	cfg.Addrs = []string{"127.0.0.2:9", "127.0.0.3:9", "127.0.0.4:9", f.addr}
-	cfg.DialTimeout, cfg.RequestTimeout = 5*time.Second, 2*time.Second
-	c, err := client.Connect(testContext(t), cfg)
-	must(t, err)
-	must(t, c.Close())
+	memnet.Test(t, func(t *testing.T) {
+		f := newFakeServer(t, "n1")
+		cfg, start := f.config(), time.Now()
+		cfg.Addrs = []string{"127.0.0.2:9", "127.0.0.3:9", "127.0.0.4:9", f.addr}
+		cfg.RequestTimeout = 2 * time.Second
+		c, err := client.Connect(testContext(t), cfg)
+		must(t, err)
+		if !testutil.OverTCP() { // a TCP dial is rejected at once
+			testutil.ExpectElapsed(t, start, 3*nextAddressDelay)
+		}
+		must(t, c.Close())
+	})
 }
 
 // Concurrent Close calls both wait for a dial in progress.
 func TestConcurrentClientClose(t *testing.T) {
-	f := newFakeServer(t, "n1")
-	release, connecting := make(chan struct{}), make(chan struct{}, 1)
-	connections := 0
-	c := f.connect(func(cfg *client.Config) {
-		cfg.OnConnection = func(_ string, err error) {
-			if err != nil {
-				return
+	memnet.Test(t, func(t *testing.T) {
+		f := newFakeServer(t, "n1")
+		release, connecting := make(chan struct{}), make(chan struct{}, 1)
+		connections := 0
+		c := f.connect(func(cfg *client.Config) {
+			cfg.OnConnection = func(_ string, err error) {
+				if err != nil {
+					return
+				}
+				if connections++; connections == 2 {
+					connecting <- struct{}{}
+					<-release
+				}
 			}
-			if connections++; connections == 2 {
-				connecting <- struct{}{}
-				<-release
-			}
-		}
+		})
+		f.disconnect()
+		asked := make(chan error, 1)
+		go func() {
+			_, err := c.Shards(context.WithoutCancel(t.Context()), testStream)
+			asked <- err
+		}()
+		<-connecting
+		closeTwice(t, c.Close, release)
+		<-asked
 	})
-	f.disconnect()
-	asked := make(chan error, 1)
-	go func() {
-		_, err := c.Shards(context.WithoutCancel(t.Context()), testStream)
-		asked <- err
-	}()
-	<-connecting
-	closeTwice(t, c.Close, release)
-	<-asked
+}
+
+// silentAddress returns an address that accepts TCP connections and datagrams, and never responds.
+func silentAddress(t *testing.T) string {
+	t.Helper()
+	udp, tcp, err := transport.Listen(memnet.Context(t), "127.0.0.1:0", true)
+	must(t, err)
+	t.Cleanup(func() { _, _ = udp.Close(), tcp.Close() })
+	return tcp.Addr().String()
 }
 
 // Connect times out if the server is unreachable or unresponsive.
 func TestConnectTimeout(t *testing.T) {
 	t.Parallel()
-	f := newFakeServer(t, "n1")
-	cfg := f.config()
-	cfg.Addrs, cfg.DialTimeout = []string{"127.0.0.1:9"}, 200*time.Millisecond
-	var connErr *client.ConnectionError
-	if _, err := client.Connect(testContext(t), cfg); !errors.As(err, &connErr) || connErr.Addr != "127.0.0.1:9" {
-		t.Errorf("got %v", err)
-	}
-	f.withLock(func() {
-		f.onRequest = func(st *fakeStream, _ wire.Message) bool {
-			<-st.conn.Context().Done()
-			return true
+	memnet.Test(t, func(t *testing.T) {
+		f := newFakeServer(t, "n1")
+		cfg := f.config()
+		cfg.Addrs = []string{silentAddress(t)}
+		start := time.Now()
+		var connErr *client.ConnectionError
+		if _, err := client.Connect(testContext(t), cfg); !errors.As(err, &connErr) || connErr.Addr != cfg.Addrs[0] {
+			t.Errorf("got %v", err)
+		}
+		testutil.ExpectElapsed(t, start, dialTimeout)
+		f.withLock(func() {
+			f.onRequest = func(st *fakeStream, _ wire.Message) bool {
+				<-st.conn.Context().Done()
+				return true
+			}
+		})
+		start = time.Now()
+		short, cancel := context.WithTimeout(testContext(t), time.Second)
+		defer cancel()
+		if _, err := client.Connect(short, f.config()); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %v", err)
+		}
+		testutil.ExpectElapsed(t, start, time.Second)
+		// Only the second address is reachable, and Connect does not wait for the first to time out.
+		f.withLock(func() { f.onRequest = nil })
+		cfg.Addrs, start = append(cfg.Addrs, f.addr), time.Now()
+		c, err := client.Connect(testContext(t), cfg)
+		must(t, err)
+		testutil.ExpectElapsed(t, start, nextAddressDelay)
+		must(t, c.Close())
+		must(t, c.Close())
+		if _, err := c.Shards(testContext(t), testStream); !errors.Is(err, client.ErrClosed) {
+			t.Errorf("after close: %v", err)
+		}
+		if _, err := c.NewPublisher(testStream, client.PublisherOptions{}); !errors.Is(err, client.ErrClosed) {
+			t.Errorf("after close: %v", err)
+		}
+		if _, err := c.Subscribe(testContext(t), testStream, client.SubscribeOptions{}); !errors.Is(err, client.ErrClosed) {
+			t.Errorf("after close: %v", err)
 		}
 	})
-	short, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-	defer cancel()
-	if _, err := client.Connect(short, f.config()); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("got %v", err)
-	}
-	// Only the second address is reachable, and Connect does not wait for the first to time out.
-	f.withLock(func() { f.onRequest = nil })
-	cfg.Addrs, cfg.DialTimeout = append(cfg.Addrs, f.addr), time.Hour
-	c, err := client.Connect(testContext(t), cfg)
-	must(t, err)
-	must(t, c.Close())
-	must(t, c.Close())
-	if _, err := c.Shards(testContext(t), testStream); !errors.Is(err, client.ErrClosed) {
-		t.Errorf("after close: %v", err)
-	}
-	if _, err := c.NewPublisher(testStream, client.PublisherOptions{}); !errors.Is(err, client.ErrClosed) {
-		t.Errorf("after close: %v", err)
-	}
-	if _, err := c.Subscribe(testContext(t), testStream, client.SubscribeOptions{}); !errors.Is(err, client.ErrClosed) {
-		t.Errorf("after close: %v", err)
-	}
 }
 
 // The client fails over if its bootstrap server hangs, either before or after Connect.
 func TestFailoverFromHungServer(t *testing.T) {
 	t.Parallel()
 	for _, connected := range []bool{false, true} {
-		t.Run(fmt.Sprint(connected), func(t *testing.T) {
+		memnet.Run(t, fmt.Sprint(connected), func(t *testing.T) {
 			first, second := newFakeServer(t, "n1"), newFakeServer(t, "n2")
 			cfg := first.config()
-			cfg.Addrs, cfg.DialTimeout = []string{first.addr, second.addr}, 5*time.Second
+			cfg.Addrs = []string{first.addr, second.addr}
+			start := time.Now()
 			if !connected {
 				hangServer(t, first)
 			}
@@ -147,135 +173,145 @@ func TestFailoverFromHungServer(t *testing.T) {
 			}
 			_, err = c.Shards(testContext(t), client.Stream{Name: "other"})
 			must(t, err)
+			expectRetryAfter(t, start, dialTimeout)
 		})
 	}
 }
 
 func TestFailoverFromServerThatHangsAfterAuth(t *testing.T) {
 	t.Parallel()
-	first, second := newFakeServer(t, "n1"), newFakeServer(t, "n2")
-	first.onRequest = func(st *fakeStream, _ wire.Message) bool {
-		<-st.conn.Context().Done()
-		return true
-	}
-	c := first.connect(func(cfg *client.Config) { cfg.Addrs, cfg.DialTimeout = append(cfg.Addrs, second.addr), 5*time.Second })
-	_, err := c.Shards(testContext(t), testStream)
-	must(t, err)
+	memnet.Test(t, func(t *testing.T) {
+		first, second := newFakeServer(t, "n1"), newFakeServer(t, "n2")
+		first.onRequest = func(st *fakeStream, _ wire.Message) bool {
+			<-st.conn.Context().Done()
+			return true
+		}
+		start := time.Now()
+		c := first.connect(func(cfg *client.Config) { cfg.Addrs = append(cfg.Addrs, second.addr) })
+		_, err := c.Shards(testContext(t), testStream)
+		must(t, err)
+		expectRetryAfter(t, start, dialTimeout)
+	})
 }
 
 // A publisher finds the only live server even if one attempt is too short to try them all.
 func TestFailoverToLastLiveServer(t *testing.T) {
 	t.Parallel()
-	fakes := make([]*fakeServer, 5)
-	var addrs []string
-	for i := range fakes {
-		fakes[i] = newFakeServer(t, fmt.Sprint("n", i))
-		addrs = append(addrs, fakes[i].addr)
-	}
-	c := fakes[0].connect(func(cfg *client.Config) { cfg.Addrs, cfg.DialTimeout = addrs, 6*time.Second })
-	ctx := testContext(t)
-	// The fake servers do not share producer state.
-	p, err := c.NewPublisher(testStream, client.PublisherOptions{Guarantee: client.AtLeastOnce})
-	must(t, err)
-	_, err = p.Publish(ctx, client.Record{Value: []byte("a")})
-	must(t, err)
-	for _, f := range fakes[:4] {
-		f.disconnect()
-		f.stopTCP()
-		_ = f.tr.Close()
-	}
-	_, err = p.Publish(ctx, client.Record{Value: []byte("b")})
-	must(t, err)
-	if got := fakes[4].stored(); fmt.Sprint(got) != "[b]" {
-		t.Errorf("stored %v", got)
-	}
-	must(t, p.Close(ctx))
+	memnet.Test(t, func(t *testing.T) {
+		fakes := make([]*fakeServer, 5)
+		var addrs []string
+		for i := range fakes {
+			fakes[i] = newFakeServer(t, fmt.Sprint("n", i))
+			addrs = append(addrs, fakes[i].addr)
+		}
+		c := fakes[0].connect(func(cfg *client.Config) { cfg.Addrs = addrs })
+		ctx := testContext(t)
+		// The fake servers do not share producer state.
+		p, err := c.NewPublisher(testStream, client.PublisherOptions{Guarantee: client.AtLeastOnce})
+		must(t, err)
+		_, err = p.Publish(ctx, client.Record{Value: []byte("a")})
+		must(t, err)
+		for _, f := range fakes[:4] {
+			f.disconnect()
+			f.stopTCP()
+			_ = f.tr.Close()
+		}
+		_, err = p.Publish(ctx, client.Record{Value: []byte("b")})
+		must(t, err)
+		if got := fakes[4].stored(); fmt.Sprint(got) != "[b]" {
+			t.Errorf("stored %v", got)
+		}
+		must(t, p.Close(ctx))
+	})
 }
 
 // Shard writers waiting for the same dead leader share one dial timeout.
 func TestWritersShareDialFailure(t *testing.T) {
-	dead, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	must(t, err)
-	defer func() { _ = dead.Close() }()
-	const shards = 100 // sequential dial timeouts would exceed testTimeout
-	f := newFakeServer(t, "n1")
-	f.shards = shards
-	for i := range uint32(shards) {
-		f.owners = append(f.owners, wire.ShardOwner{Shard: i, NodeID: "n2", Addr: dead.LocalAddr().String()})
-	}
-	c := f.connect(func(cfg *client.Config) { cfg.DialTimeout = 3 * time.Second })
-	ctx := testContext(t)
-	p, err := c.NewPublisher(testStream, client.PublisherOptions{})
-	must(t, err)
-	for i := range 1000 {
-		must(t, p.PublishAsync(ctx, client.Record{Key: fmt.Append(nil, i)}, nil))
-	}
-	must(t, p.Close(ctx))
-	if got := len(f.stored()); got != 1000 {
-		t.Errorf("%d stored", got)
-	}
+	memnet.Test(t, func(t *testing.T) {
+		const shards = 100
+		f, dead := newFakeServer(t, "n1"), silentAddress(t)
+		f.shards = shards
+		for i := range uint32(shards) {
+			f.owners = append(f.owners, wire.ShardOwner{Shard: i, NodeID: "n2", Addr: dead})
+		}
+		c, start := f.connect(), time.Now()
+		ctx := testContext(t)
+		p, err := c.NewPublisher(testStream, client.PublisherOptions{})
+		must(t, err)
+		for i := range 1000 {
+			must(t, p.PublishAsync(ctx, client.Record{Key: fmt.Append(nil, i)}, nil))
+		}
+		must(t, p.Close(ctx))
+		expectRetryAfter(t, start, dialTimeout)
+		if got := len(f.stored()); got != 1000 {
+			t.Errorf("%d stored", got)
+		}
+	})
 }
 
 // Each record is stored and delivered exactly once, in order, while the server restarts.
 func TestExactlyOnceAcrossRestarts(t *testing.T) {
-	s := startServer(t)
-	c := s.connect()
-	ctx := testContext(t)
-	stream := s.createStream("restarts", 2, true)
-	sub, err := c.Subscribe(ctx, stream, client.SubscribeOptions{Start: client.Earliest()})
-	must(t, err)
-	p, err := c.NewPublisher(stream, client.PublisherOptions{MaxBufferedBytes: 2000})
-	must(t, err)
-	const n, restarts = 600, 3
-	var publishing sync.WaitGroup
-	publishing.Go(func() {
-		for i := range n {
-			err := p.PublishAsync(ctx, client.Record{Key: fmt.Appendf(nil, "k%d", i%7), Value: fmt.Append(nil, i)},
-				func(_ client.Ack, err error) {
-					if err != nil {
-						t.Errorf("record %d: %v", i, err)
-					}
-				})
-			if err != nil {
-				t.Errorf("record %d: %v", i, err)
-				return
+	memnet.Test(t, func(t *testing.T) {
+		memnet.Of(t).SetLatency(time.Millisecond) // records must be in flight at each restart
+		s := startServer(t)
+		c := s.connect()
+		ctx := testContext(t)
+		stream := s.createStream("restarts", 2, true)
+		sub, err := c.Subscribe(ctx, stream, client.SubscribeOptions{Start: client.Earliest()})
+		must(t, err)
+		p, err := c.NewPublisher(stream, client.PublisherOptions{MaxBufferedBytes: 2000})
+		must(t, err)
+		const n, restarts = 600, 3
+		var publishing sync.WaitGroup
+		publishing.Go(func() {
+			for i := range n {
+				err := p.PublishAsync(ctx, client.Record{Key: fmt.Appendf(nil, "k%d", i%7), Value: fmt.Append(nil, i)},
+					func(_ client.Ack, err error) {
+						if err != nil {
+							t.Errorf("record %d: %v", i, err)
+						}
+					})
+				if err != nil {
+					t.Errorf("record %d: %v", i, err)
+					return
+				}
 			}
+		})
+		last := map[uint32]int{}
+		next := map[uint32]int64{}
+		for got := range n {
+			if got%(n/(restarts+1)) == n/(restarts+1)-1 && got < n-1 {
+				s.Restart()
+			}
+			e, err := sub.Next(ctx)
+			must(t, err)
+			var i int
+			_, err = fmt.Sscan(string(e.Value), &i)
+			must(t, err)
+			if before, seen := last[e.Shard]; seen && i <= before || e.Offset != next[e.Shard] {
+				t.Fatalf("shard %d: record %d at offset %d after %d, want offset %d", e.Shard, i, e.Offset, before,
+					next[e.Shard])
+			}
+			last[e.Shard], next[e.Shard] = i, e.Offset+1
 		}
-	})
-	last := map[uint32]int{}
-	next := map[uint32]int64{}
-	for got := range n {
-		if got%(n/(restarts+1)) == n/(restarts+1)-1 && got < n-1 {
-			s.Restart()
-		}
-		e, err := sub.Next(ctx)
-		must(t, err)
-		var i int
-		_, err = fmt.Sscan(string(e.Value), &i)
-		must(t, err)
-		if before, seen := last[e.Shard]; seen && i <= before || e.Offset != next[e.Shard] {
-			t.Fatalf("shard %d: record %d at offset %d after %d, want offset %d", e.Shard, i, e.Offset, before,
-				next[e.Shard])
-		}
-		last[e.Shard], next[e.Shard] = i, e.Offset+1
-	}
-	publishing.Wait()
-	must(t, p.Close(ctx))
-	positions := sub.Positions()
-	must(t, sub.Close())
+		publishing.Wait()
+		must(t, p.Close(ctx))
+		positions := sub.Positions()
+		must(t, sub.Close())
 
-	// A new subscription resumes from the saved positions.
-	p, err = c.NewPublisher(stream, client.PublisherOptions{})
-	must(t, err)
-	ack, err := p.Publish(ctx, client.Record{Key: []byte("k1"), Value: []byte("more")})
-	must(t, err)
-	sub, err = c.Subscribe(ctx, stream, client.SubscribeOptions{Offsets: positions})
-	must(t, err)
-	if e, err := sub.Next(ctx); err != nil || string(e.Value) != "more" || e.Offset != ack.Offset || e.Shard != ack.Shard {
-		t.Errorf("got %+v, %v; published at %+v", e, err, ack)
-	}
-	must(t, sub.Close())
-	must(t, p.Close(ctx))
+		// A new subscription resumes from the saved positions.
+		p, err = c.NewPublisher(stream, client.PublisherOptions{})
+		must(t, err)
+		ack, err := p.Publish(ctx, client.Record{Key: []byte("k1"), Value: []byte("more")})
+		must(t, err)
+		sub, err = c.Subscribe(ctx, stream, client.SubscribeOptions{Offsets: positions})
+		must(t, err)
+		if e, err := sub.Next(ctx); err != nil || string(e.Value) != "more" || e.Offset != ack.Offset || e.Shard != ack.Shard {
+			t.Errorf("got %+v, %v; published at %+v", e, err, ack)
+		}
+		must(t, sub.Close())
+		must(t, p.Close(ctx))
+	})
 }
 
 func TestOversizedRecordsAndInvalidOptionsAreRejected(t *testing.T) {

@@ -8,27 +8,30 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/network/memnet"
 )
 
 // Conditional publishes and commits that exceed the frame limit fail before they are sent.
 func TestTooLargeWrites(t *testing.T) {
-	c := newFakeServer(t, "n1").connect()
-	ctx := testContext(t)
-	large := make([]byte, 13<<20) // as JSON it is above 16 MiB
-	for name, write := range map[string]func() error{
-		"value": func() error { _, err := c.PublishIf(ctx, testStream, 0, nil, large); return err },
-		"many":  func() error { _, err := c.PublishIf(ctx, testStream, 0, nil, make([][]byte, 3_000_000)...); return err },
-		"key":   func() error { _, err := c.PublishIf(ctx, testStream, 0, make([]byte, 1<<16), nil); return err },
-		"event": func() error { _, err := c.Commit(ctx, testStream, client.Commit{Event: large}); return err },
-		"change": func() error {
-			_, err := c.Commit(ctx, testStream, client.Commit{Changes: []client.Change{{Key: "k", Value: large}}})
-			return err
-		},
-	} {
-		if err := write(); !errors.Is(err, client.ErrTooLarge) {
-			t.Errorf("%s: %v", name, err)
+	memnet.Test(t, func(t *testing.T) {
+		c := newFakeServer(t, "n1").connect()
+		ctx := testContext(t)
+		large := make([]byte, 13<<20) // as JSON it is above 16 MiB
+		for name, write := range map[string]func() error{
+			"value": func() error { _, err := c.PublishIf(ctx, testStream, 0, nil, large); return err },
+			"many":  func() error { _, err := c.PublishIf(ctx, testStream, 0, nil, make([][]byte, 3_000_000)...); return err },
+			"key":   func() error { _, err := c.PublishIf(ctx, testStream, 0, make([]byte, 1<<16), nil); return err },
+			"event": func() error { _, err := c.Commit(ctx, testStream, client.Commit{Event: large}); return err },
+			"change": func() error {
+				_, err := c.Commit(ctx, testStream, client.Commit{Changes: []client.Change{{Key: "k", Value: large}}})
+				return err
+			},
+		} {
+			if err := write(); !errors.Is(err, client.ErrTooLarge) {
+				t.Errorf("%s: %v", name, err)
+			}
 		}
-	}
+	})
 }
 
 // PublishIfTo, Commit and StateIn use the given shard.
@@ -81,25 +84,27 @@ func TestExplicitShardRequests(t *testing.T) {
 
 // A request with an explicit shard is never sent to a server that would ignore the shard.
 func TestExplicitShardRequestUnsupported(t *testing.T) {
-	f := newFakeServer(t, "n1")
-	f.onRequest = func(_ *fakeStream, m wire.Message) bool {
-		switch m.(type) {
-		case *wire.PublishIf, *wire.Commit, *wire.StateGet:
-			t.Errorf("got %+v", m)
+	memnet.Test(t, func(t *testing.T) {
+		f := newFakeServer(t, "n1")
+		f.onRequest = func(_ *fakeStream, m wire.Message) bool {
+			switch m.(type) {
+			case *wire.PublishIf, *wire.Commit, *wire.StateGet:
+				t.Errorf("got %+v", m)
+			}
+			return false
 		}
-		return false
-	}
-	c := f.connect()
-	ctx := testContext(t)
-	shard := uint32(0)
-	_, err1 := c.PublishIfTo(ctx, testStream, shard, 0, nil, []byte("a"))
-	_, err2 := c.Commit(ctx, testStream, client.Commit{Shard: &shard})
-	_, err3 := c.StateIn(ctx, testStream, shard, nil, "k")
-	for i, err := range []error{err1, err2, err3} {
-		if !errors.Is(err, client.ErrUnsupported) || errors.Is(err, client.ErrOutcomeUnknown) {
-			t.Errorf("request %d: %v", i, err)
+		c := f.connect()
+		ctx := testContext(t)
+		shard := uint32(0)
+		_, err1 := c.PublishIfTo(ctx, testStream, shard, 0, nil, []byte("a"))
+		_, err2 := c.Commit(ctx, testStream, client.Commit{Shard: &shard})
+		_, err3 := c.StateIn(ctx, testStream, shard, nil, "k")
+		for i, err := range []error{err1, err2, err3} {
+			if !errors.Is(err, client.ErrUnsupported) || errors.Is(err, client.ErrOutcomeUnknown) {
+				t.Errorf("request %d: %v", i, err)
+			}
 		}
-	}
+	})
 }
 
 // TestConditionalWrites covers PublishIf, Commit and State.

@@ -1,9 +1,6 @@
 package client
 
-import (
-	"context"
-	"time"
-)
+import "context"
 
 // Dial opens the first request connection to addr. Without it, a slow handshake makes the client try another server.
 func (c *Client) Dial(ctx context.Context, addr string) error {
@@ -11,19 +8,15 @@ func (c *Client) Dial(ctx context.Context, addr string) error {
 	return err
 }
 
-// SetRouteTTL sets how often the publisher refreshes its route.
-func (p *Publisher) SetRouteTTL(d time.Duration) { p.routeTTL = d }
-
-// ExpireRoutes marks all cached routes as stale.
-func (c *Client) ExpireRoutes() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for s, r := range c.routes {
-		old := *r
-		old.fetchedAt = time.Time{}
-		c.routes[s] = &old
-	}
-}
+// Constants that tests on fake time wait for.
+const (
+	RouteTTL        = routeTTL
+	AckNoneRouteTTL = ackNoneRouteTTL
+	FallbackDelay   = fallbackDelay
+	FirstExtension  = firstExtension
+	NotFoundGrace   = notFoundGrace
+	ProbeInterval   = probeInterval
+)
 
 // HasWaiters reports whether any call is blocked waiting for buffer space.
 func (p *Publisher) HasWaiters() bool { return !p.budget.sem.TryAcquire(0) }

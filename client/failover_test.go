@@ -13,6 +13,7 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
@@ -32,14 +33,9 @@ type clusterLoad struct {
 
 const cachesPath = "/v1/tenants/default/namespaces/default/caches"
 
-// patientTimings keeps a slow machine from causing failovers or timeouts.
-var patientTimings = []servertest.Option{
-	servertest.WithSetting("leader_suspect_after_ms", "0"), servertest.WithSetting("node_expiry_timeout_ms", "120000"),
-	servertest.WithSetting("shard_move_hold_ms", "60000"),
-}
-
 func newClusterLoad(t *testing.T, options ...servertest.Option) *clusterLoad {
 	t.Helper()
+	memnet.Of(t).SetLatency(time.Millisecond) // calls must be in flight when a node stops
 	l := &clusterLoad{t: t, cluster: servertest.StartCluster(t, 3, options...), stream: client.Stream{Name: "orders"}}
 	connect := func(s *servertest.Server) *client.Client {
 		return (&testServer{Server: s, t: t}).connect(func(c *client.Config) { c.RequestTimeout = testTimeout })
@@ -175,18 +171,19 @@ func (l *clusterLoad) useCache(ctx context.Context) error {
 
 func TestClientFollowsFailoverWhenSeedDies(t *testing.T) {
 	t.Parallel()
-	l := newClusterLoad(t)
-	l.crashes = true
-	l.start()
-	l.seed.Kill()
-	l.awaitProgress()
+	memnet.Test(t, func(t *testing.T) {
+		l := newClusterLoad(t)
+		l.crashes = true
+		l.start()
+		l.seed.Kill()
+		l.awaitProgress()
+	})
 }
 
 func TestClientLeavesAnIsolatedServer(t *testing.T) {
 	t.Parallel()
 	for name, atConnect := range map[string]bool{"before connecting": true, "during a publish": false} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		memnet.Run(t, name, func(t *testing.T) {
 			a, b := newFakeServer(t, "a"), newFakeServer(t, "b")
 			brokers := []wire.Broker{{NodeID: "a", Addr: a.addr}, {NodeID: "b", Addr: b.addr}}
 			var isolated atomic.Bool
@@ -217,37 +214,41 @@ func TestClientLeavesAnIsolatedServer(t *testing.T) {
 
 func TestClientFollowsRollingRestart(t *testing.T) {
 	t.Parallel()
-	l := newClusterLoad(t, patientTimings...)
-	l.start()
-	for _, node := range l.cluster.Nodes {
-		node.Restart()
-		l.awaitProgress()
-	}
+	memnet.Test(t, func(t *testing.T) {
+		l := newClusterLoad(t)
+		l.start()
+		for _, node := range l.cluster.Nodes {
+			node.Restart()
+			l.awaitProgress()
+		}
+	})
 }
 
 // A change of leader uses no offset, so a conditional publish at the old end succeeds.
 func TestNewLeaderServesInheritedRecords(t *testing.T) {
 	t.Parallel()
-	l, ctx := newClusterLoad(t), testContext(t)
-	p, err := l.c.NewPublisher(l.stream, client.PublisherOptions{})
-	must(t, err)
-	before, err := p.Publish(ctx, client.Record{Value: []byte("before")})
-	must(t, err)
-	l.leader().Stop()
-	sub, err := l.c.Subscribe(ctx, l.stream, client.SubscribeOptions{Start: client.Earliest()})
-	must(t, err)
-	if got, live := readValues(t, sub, 1)[0], sub.Shards()[0].Live; got != "before" || live != before.Offset+1 {
-		t.Errorf("got %q with live offset %d after a publish at %d", got, live, before.Offset)
-	}
-	testutil.EventuallyWithin(t, testTimeout, "a conditional publish has a known outcome", func() bool {
-		_, err = l.c.PublishIf(ctx, l.stream, before.Offset+1, nil, []byte("after"))
-		return !errors.Is(err, client.ErrOutcomeUnknown)
-	})
-	if !errors.As(err, new(*client.OffsetMismatchError)) { // an attempt with an unknown outcome may have succeeded
+	memnet.Test(t, func(t *testing.T) {
+		l, ctx := newClusterLoad(t), testContext(t)
+		p, err := l.c.NewPublisher(l.stream, client.PublisherOptions{})
 		must(t, err)
-	}
-	e, err := sub.Next(ctx)
-	if err != nil || string(e.Value) != "after" || e.Offset != before.Offset+1 || e.SkippedBefore != 0 {
-		t.Errorf("got %+v, %v after a publish at %d", e, err, before.Offset)
-	}
+		before, err := p.Publish(ctx, client.Record{Value: []byte("before")})
+		must(t, err)
+		l.leader().Stop()
+		sub, err := l.c.Subscribe(ctx, l.stream, client.SubscribeOptions{Start: client.Earliest()})
+		must(t, err)
+		if got, live := readValues(t, sub, 1)[0], sub.Shards()[0].Live; got != "before" || live != before.Offset+1 {
+			t.Errorf("got %q with live offset %d after a publish at %d", got, live, before.Offset)
+		}
+		testutil.EventuallyWithin(t, testTimeout, "a conditional publish has a known outcome", func() bool {
+			_, err = l.c.PublishIf(ctx, l.stream, before.Offset+1, nil, []byte("after"))
+			return !errors.Is(err, client.ErrOutcomeUnknown)
+		})
+		if !errors.As(err, new(*client.OffsetMismatchError)) { // an attempt with an unknown outcome may have succeeded
+			must(t, err)
+		}
+		e, err := sub.Next(ctx)
+		if err != nil || string(e.Value) != "after" || e.Offset != before.Offset+1 || e.SkippedBefore != 0 {
+			t.Errorf("got %+v, %v after a publish at %d", e, err, before.Offset)
+		}
+	})
 }

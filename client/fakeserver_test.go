@@ -14,10 +14,12 @@ import (
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testcert"
 )
 
-// fakeServer is a native protocol server for tests. It behaves correctly unless a hook injects a fault.
+// fakeServer is a native protocol server for tests. It behaves correctly unless a hook injects a fault. It must run
+// under memnet.Test.
 type fakeServer struct {
 	t     testing.TB
 	node  string
@@ -28,7 +30,7 @@ type fakeServer struct {
 
 	stopTCP func()
 
-	mu     sync.Mutex
+	mu     mutex
 	tokens map[string]bool // accepted tokens; nil accepts all
 	// supportsExplicitShard enables publishes to an explicit shard. Set it before connecting.
 	supportsExplicitShard bool
@@ -49,6 +51,12 @@ type fakeServer struct {
 	gate          chan struct{} // hooks can block on it until the test closes it
 }
 
+// mutex replaces sync.Mutex where a hook blocks with the lock held. Waiting for a sync.Mutex would stop fake time.
+type mutex chan struct{}
+
+func (m mutex) Lock()   { m <- struct{}{} }
+func (m mutex) Unlock() { <-m }
+
 // publishFault tells a fakeServer how to mishandle a publish. The zero value stores and acknowledges it.
 type publishFault struct {
 	reject     wire.Message // send this response without storing
@@ -63,11 +71,11 @@ func newFakeServer(t testing.TB, node string) *fakeServer {
 	f := &fakeServer{
 		t: t, node: node, shards: 1, conns: map[transport.Conn]struct{}{}, nextSequence: map[uint64]uint64{},
 		offsets: map[uint64]map[uint64]uint64{},
-		gate:    make(chan struct{}),
+		gate:    make(chan struct{}), mu: make(mutex, 1),
 	}
 	cert := fakeCA.Server().TLS
 	f.roots = fakeCA.Pool()
-	udp, tcp, err := transport.Listen(t.Context(), "127.0.0.1:0", true)
+	udp, tcp, err := transport.Listen(memnet.Context(t), "127.0.0.1:0", true)
 	must(t, err)
 	f.addr = udp.LocalAddr().String()
 	f.tr = &quic.Transport{Conn: udp}
@@ -121,15 +129,6 @@ func (f *fakeServer) disconnect() {
 	clear(f.conns)
 }
 
-// hookBarrier creates a happens-before edge from a test setting its hooks to the server goroutines reading them.
-var hookBarrier sync.Mutex
-
-// crossHookBarrier locks and unlocks hookBarrier, so that the race detector sees a happens-before edge between callers.
-func crossHookBarrier() {
-	hookBarrier.Lock()
-	defer hookBarrier.Unlock()
-}
-
 func (f *fakeServer) serve(q transport.Conn) {
 	f.mu.Lock()
 	f.conns[q] = struct{}{}
@@ -139,7 +138,7 @@ func (f *fakeServer) serve(q transport.Conn) {
 		if err != nil {
 			return
 		}
-		f.wg.Go(func() { (&fakeStream{f: f, conn: q, q: s}).serve() })
+		f.wg.Go(func() { (&fakeStream{f: f, conn: q, q: s, mu: make(mutex, 1)}).serve() })
 	}
 }
 
@@ -148,7 +147,7 @@ type fakeStream struct {
 	f    *fakeServer
 	conn transport.Conn
 	q    transport.Stream
-	mu   sync.Mutex
+	mu   mutex
 }
 
 func (st *fakeStream) send(m wire.Message) { st.write(wire.AppendMessage(nil, m)) }
@@ -160,7 +159,6 @@ func (st *fakeStream) write(b []byte) {
 }
 
 func (st *fakeStream) serve() {
-	crossHookBarrier()
 	defer func() { _ = st.q.Close() }()
 	for first := true; ; first = false {
 		h, payload, err := wire.ReadFrame(st.q, nil, wire.DefaultMaxFrameBytes)
@@ -368,10 +366,8 @@ func (f *fakeServer) withLock(change func()) {
 }
 
 func (f *fakeServer) config() client.Config {
-	crossHookBarrier()
 	return client.Config{
-		Addrs: []string{f.addr}, RootCAs: f.roots, Token: client.StaticToken("t"), BackoffMin: time.Millisecond,
-		BackoffMax: 20 * time.Millisecond, Transport: testTransport(),
+		Addrs: []string{f.addr}, RootCAs: f.roots, Token: client.StaticToken("t"), Transport: testTransport(),
 	}
 }
 

@@ -10,12 +10,24 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
 
 // testTimeout limits every wait in a test. It expires only if something hangs.
 const testTimeout = 90 * time.Second
+
+// The documented defaults of the client's timeouts.
+const (
+	idleTimeout     = 6 * time.Second
+	dialTimeout     = 5 * time.Second
+	requestTimeout  = 30 * time.Second
+	ackTimeout      = 30 * time.Second
+	deliveryTimeout = 2 * time.Minute
+	// nextAddressDelay is the time after which Connect also tries the next address.
+	nextAddressDelay = 500 * time.Millisecond
+)
 
 func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
@@ -53,7 +65,7 @@ func (s *testServer) connect(change ...func(*client.Config)) *client.Client {
 	for _, f := range change {
 		f(&cfg)
 	}
-	ctx, cancel := context.WithTimeout(s.t.Context(), testTimeout)
+	ctx, cancel := context.WithTimeout(memnet.Context(s.t), testTimeout)
 	defer cancel()
 	c, err := client.Connect(ctx, cfg)
 	must(s.t, err)
@@ -83,12 +95,24 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// testContext returns the test's context with testTimeout applied.
+// testContext returns the test's context with its network and a timeout.
 func testContext(t testing.TB) context.Context {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+	timeout := testTimeout
+	if memnet.Of(t) != nil {
+		timeout = 20 * time.Minute // fake time must reach the client's own timeouts first
+	}
+	ctx, cancel := context.WithTimeout(memnet.Context(t), timeout)
 	t.Cleanup(cancel)
 	return ctx
+}
+
+// expectRetryAfter is like testutil.ExpectElapsed for a call that succeeds after a timeout and a short random backoff.
+func expectRetryAfter(t *testing.T, start time.Time, timeout time.Duration) {
+	t.Helper()
+	if got := time.Since(start); got < timeout || got > timeout+time.Second {
+		t.Errorf("succeeded after %v, want %v and a backoff", got, timeout)
+	}
 }
 
 func recordValue(i int) string { return fmt.Sprintf("record %d", i) }

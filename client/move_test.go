@@ -17,6 +17,12 @@ import (
 	"github.com/felixlog/felix/server/servertest"
 )
 
+// patientTimings keeps a slow machine from causing failovers or timeouts.
+var patientTimings = []servertest.Option{
+	servertest.WithSetting("leader_suspect_after_ms", "0"), servertest.WithSetting("node_expiry_timeout_ms", "120000"),
+	servertest.WithSetting("shard_move_hold_ms", "60000"),
+}
+
 // assignments returns the shards of the load's stream and cache.
 func (l *clusterLoad) assignments() []apitypes.Assignment {
 	var page struct{ Items []apitypes.Assignment }

@@ -7,9 +7,12 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
@@ -193,30 +196,32 @@ func TestExplicitShards(t *testing.T) {
 
 // The frame limit accounts for the larger JSON encoding of explicit shard publishes.
 func TestExplicitShardSizeLimit(t *testing.T) {
-	f := newFakeServer(t, "n1")
-	f.supportsExplicitShard = true
-	ctx := testContext(t)
-	p, err := f.connect().NewPublisher(testStream, client.PublisherOptions{Partitioner: client.Murmur2})
-	must(t, err)
-	key := make([]byte, 60_000)
-	if _, err := p.Publish(ctx, client.Record{Key: key, Value: make([]byte, 12_600_000)}); !errors.Is(err,
-		client.ErrTooLarge) {
-		t.Errorf("got %v", err)
-	}
-	if _, err := p.PublishBatch(ctx, key, make([]byte, 7_000_000), make([]byte, 7_000_000)); !errors.Is(err,
-		client.ErrTooLarge) {
-		t.Errorf("got %v", err)
-	}
-	if _, err := p.PublishBatch(ctx, key, make([]byte, 1_000_000), nil, []byte("a")); err != nil {
-		t.Error(err)
-	}
-	must(t, p.Close(ctx))
+	memnet.Test(t, func(t *testing.T) {
+		f := newFakeServer(t, "n1")
+		f.supportsExplicitShard = true
+		ctx := testContext(t)
+		p, err := f.connect().NewPublisher(testStream, client.PublisherOptions{Partitioner: client.Murmur2})
+		must(t, err)
+		key := make([]byte, 60_000)
+		if _, err := p.Publish(ctx, client.Record{Key: key, Value: make([]byte, 12_600_000)}); !errors.Is(err,
+			client.ErrTooLarge) {
+			t.Errorf("got %v", err)
+		}
+		if _, err := p.PublishBatch(ctx, key, make([]byte, 7_000_000), make([]byte, 7_000_000)); !errors.Is(err,
+			client.ErrTooLarge) {
+			t.Errorf("got %v", err)
+		}
+		if _, err := p.PublishBatch(ctx, key, make([]byte, 1_000_000), nil, []byte("a")); err != nil {
+			t.Error(err)
+		}
+		must(t, p.Close(ctx))
+	})
 }
 
 // If the server does not support explicit shards, only the records that use one fail.
 func TestExplicitShardPublishUnsupported(t *testing.T) {
 	for _, g := range []client.Guarantee{client.Idempotent, client.AtLeastOnce, client.AtMostOnce} {
-		t.Run(fmt.Sprint(g), func(t *testing.T) {
+		memnet.Run(t, fmt.Sprint(g), func(t *testing.T) {
 			f := newFakeServer(t, "n1")
 			c := f.connect()
 			ctx := testContext(t)
@@ -269,13 +274,12 @@ func TestPublisherDiscoversAddedShards(t *testing.T) {
 		"murmur2": {client.PublisherOptions{Partitioner: client.Murmur2}, client.KafkaShardOf(key, shards)},
 		"native":  {client.PublisherOptions{Guarantee: client.AtLeastOnce}, wire.ShardOf(key, shards, wire.MappingModulo)},
 	} {
-		t.Run(name, func(t *testing.T) {
+		memnet.Run(t, name, func(t *testing.T) {
 			f := newFakeServer(t, "n1")
 			f.supportsExplicitShard = true
 			ctx := testContext(t)
 			p, err := f.connect().NewPublisher(testStream, tc.o)
 			must(t, err)
-			p.SetRouteTTL(0)
 			publish := func() uint32 {
 				t.Helper()
 				ack, err := p.Publish(ctx, client.Record{Key: key})
@@ -286,10 +290,20 @@ func TestPublisherDiscoversAddedShards(t *testing.T) {
 				t.Errorf("got shard %d, want 0", got)
 			}
 			f.withLock(func() { f.shards = shards })
-			testutil.Eventually(t, "the route is refreshed", func() bool { return publish() == tc.want })
+			time.Sleep(client.RouteTTL - time.Second)
+			for range 2 { // a refresh would run in the background
+				if got := publish(); got != 0 {
+					t.Errorf("got shard %d before the route expired", got)
+				}
+				synctest.Wait()
+			}
+			time.Sleep(time.Second)
+			testutil.EventuallyWithin(t, time.Second, "the route is refreshed", func() bool { return publish() == tc.want })
 			// A failing refresh does not block publishing or change the route.
 			f.withLock(func() { f.shards = 0 })
+			time.Sleep(client.RouteTTL)
 			for range 10 {
+				time.Sleep(time.Second)
 				if got := publish(); got != tc.want {
 					t.Errorf("shard %d", got)
 				}
@@ -302,19 +316,21 @@ func TestPublisherDiscoversAddedShards(t *testing.T) {
 // If shards are added while an idempotent publisher has a stale route, the Ack reports the shard that the server
 // chose.
 func TestAckShardAfterShardsAdded(t *testing.T) {
-	const shards = 10
-	key, ctx := []byte("foobar"), testContext(t)
-	f := newFakeServer(t, "n1")
-	c := f.connect()
-	p, err := c.NewPublisher(testStream, client.PublisherOptions{})
-	must(t, err)
-	_, err = p.Publish(ctx, client.Record{Key: key})
-	must(t, err)
-	f.withLock(func() { f.shards = shards })
-	f.forgetProducers() // the key's new shard has no producer state
-	want := wire.ShardOf(key, shards, wire.MappingModulo)
-	if ack, err := p.Publish(ctx, client.Record{Key: key}); err != nil || ack.Shard != want {
-		t.Errorf("got %+v, %v, want shard %d", ack, err, want)
-	}
-	must(t, p.Close(ctx))
+	memnet.Test(t, func(t *testing.T) {
+		const shards = 10
+		key, ctx := []byte("foobar"), testContext(t)
+		f := newFakeServer(t, "n1")
+		c := f.connect()
+		p, err := c.NewPublisher(testStream, client.PublisherOptions{})
+		must(t, err)
+		_, err = p.Publish(ctx, client.Record{Key: key})
+		must(t, err)
+		f.withLock(func() { f.shards = shards })
+		f.forgetProducers() // the key's new shard has no producer state
+		want := wire.ShardOf(key, shards, wire.MappingModulo)
+		if ack, err := p.Publish(ctx, client.Record{Key: key}); err != nil || ack.Shard != want {
+			t.Errorf("got %+v, %v, want shard %d", ack, err, want)
+		}
+		must(t, p.Close(ctx))
+	})
 }

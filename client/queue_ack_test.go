@@ -9,6 +9,7 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
@@ -44,29 +45,31 @@ func TestInvalidAckDoesNotFailConcurrentAcks(t *testing.T) {
 
 func TestAcksReuseStreamsAndWorkWithoutBatchSupport(t *testing.T) {
 	t.Parallel()
-	f := newFakeServer(t, "a")
-	var acks, batches, reused atomic.Int64
-	var streams sync.Map
-	f.onRequest = func(st *fakeStream, m wire.Message) bool {
-		switch m := m.(type) {
-		case *wire.GroupAckBatch:
-			batches.Add(1)
-		case *wire.GroupAck:
-			if _, seen := streams.LoadOrStore(st, true); seen {
-				reused.Add(1)
+	memnet.Test(t, func(t *testing.T) {
+		f := newFakeServer(t, "a")
+		var acks, batches, reused atomic.Int64
+		var streams sync.Map
+		f.onRequest = func(st *fakeStream, m wire.Message) bool {
+			switch m := m.(type) {
+			case *wire.GroupAckBatch:
+				batches.Add(1)
+			case *wire.GroupAck:
+				if _, seen := streams.LoadOrStore(st, true); seen {
+					reused.Add(1)
+				}
+				acks.Add(1)
+				st.send(&wire.CacheOK{RequestID: m.RequestID})
+				return true
 			}
-			acks.Add(1)
-			st.send(&wire.CacheOK{RequestID: m.RequestID})
-			return true
+			return false
 		}
-		return false
-	}
-	q := f.connect().Queue(client.Stream{Name: "jobs"}, "g")
-	testutil.Eventually(t, "a batch is sent and a stream is reused", func() bool {
-		must(t, errors.Join(ackConcurrently(t, q, 20)...))
-		if n := acks.Swap(0); n != 20 {
-			t.Fatalf("the server received %d acks, want 20", n)
-		}
-		return batches.Load() > 0 && reused.Load() > 0
+		q := f.connect().Queue(client.Stream{Name: "jobs"}, "g")
+		testutil.Eventually(t, "a batch is sent and a stream is reused", func() bool {
+			must(t, errors.Join(ackConcurrently(t, q, 20)...))
+			if n := acks.Swap(0); n != 20 {
+				t.Fatalf("the server received %d acks, want 20", n)
+			}
+			return batches.Load() > 0 && reused.Load() > 0
+		})
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
@@ -73,61 +74,67 @@ func TestQueuePollLimitsResponseSize(t *testing.T) {
 
 func TestWorkersShareAllShardsAndDrain(t *testing.T) {
 	t.Parallel()
-	const shards, jobs, concurrency = 3, 60, 2
-	s := startServer(t)
-	c, stream := s.connect(), s.CreateStream("jobs", shards)
-	q := c.Queue(stream, "g")
-	ctx, stop := context.WithCancel(testContext(t))
-	defer stop()
-	var handled atomic.Int64
-	var workers sync.WaitGroup
-	for range 2 {
-		workers.Go(func() {
-			var running atomic.Int64
-			err := q.Work(ctx, client.WorkOptions{Concurrency: concurrency}, func(ctx context.Context, j client.Job) error {
-				defer running.Add(-1)
-				if n := running.Add(1); n > concurrency || j.Attempts != 1 {
-					t.Errorf("got %d handlers and attempt %d", n, j.Attempts)
+	memnet.Test(t, func(t *testing.T) {
+		const shards, jobs, concurrency = 3, 60, 2
+		s := startServer(t)
+		c, stream := s.connect(), s.CreateStream("jobs", shards)
+		q := c.Queue(stream, "g")
+		ctx, stop := context.WithCancel(testContext(t))
+		defer stop()
+		var handled atomic.Int64
+		var workers sync.WaitGroup
+		for range 2 {
+			workers.Go(func() {
+				var running atomic.Int64
+				err := q.Work(ctx, client.WorkOptions{Concurrency: concurrency}, func(ctx context.Context, j client.Job) error {
+					defer running.Add(-1)
+					if n := running.Add(1); n > concurrency || j.Attempts != 1 {
+						t.Errorf("got %d handlers and attempt %d", n, j.Attempts)
+					}
+					if handled.Add(1) == jobs {
+						stop()
+					}
+					return ctx.Err()
+				})
+				if err != nil {
+					t.Error(err)
 				}
-				if handled.Add(1) == jobs {
-					stop()
-				}
-				return ctx.Err()
 			})
-			if err != nil {
-				t.Error(err)
-			}
-		})
-	}
-	publishJobs(t, c, stream, jobs, 1)
-	workers.Wait()
-	for shard := range uint32(shards) {
-		if info, err := q.Describe(testContext(t), shard); err != nil || info.End == 0 || info.Position != info.End {
-			t.Errorf("shard %d: got %+v, %v, want all jobs finished", shard, info, err)
 		}
-	}
+		publishJobs(t, c, stream, jobs, 1)
+		workers.Wait()
+		for shard := range uint32(shards) {
+			if info, err := q.Describe(testContext(t), shard); err != nil || info.End == 0 || info.Position != info.End {
+				t.Errorf("shard %d: got %+v, %v, want all jobs finished", shard, info, err)
+			}
+		}
+	})
 }
 
 // The worker can notice the loss only by extending the claim.
 func TestWorkerCancelsHandlerWhenClaimIsLost(t *testing.T) {
 	t.Parallel()
-	s := startServer(t)
-	c, stream := s.connect(), s.CreateStream("jobs", 1)
-	publishJobs(t, c, stream, 1, 1)
-	q := c.Queue(stream, "g")
-	ctx, stop := context.WithCancel(testContext(t))
-	defer stop()
-	var cause error
-	must(t, q.Work(ctx, client.WorkOptions{}, func(ctx context.Context, _ client.Job) error {
+	memnet.Test(t, func(t *testing.T) {
+		s := startServer(t)
+		c, stream := s.connect(), s.CreateStream("jobs", 1)
+		publishJobs(t, c, stream, 1, 1)
+		q := c.Queue(stream, "g")
+		ctx, stop := context.WithCancel(testContext(t))
 		defer stop()
-		_, err := q.Seek(ctx, 0, client.Latest())
-		<-ctx.Done()
-		cause = context.Cause(ctx)
-		return err
-	}))
-	if !errors.Is(cause, client.ErrStaleClaim) {
-		t.Errorf("got cause %v, want ErrStaleClaim", cause)
-	}
+		var cause error
+		must(t, q.Work(ctx, client.WorkOptions{}, func(ctx context.Context, _ client.Job) error {
+			defer stop()
+			start := time.Now()
+			_, err := q.Seek(ctx, 0, client.Latest())
+			<-ctx.Done()
+			testutil.ExpectElapsed(t, start, client.FirstExtension)
+			cause = context.Cause(ctx)
+			return err
+		}))
+		if !errors.Is(cause, client.ErrStaleClaim) {
+			t.Errorf("got cause %v, want ErrStaleClaim", cause)
+		}
+	})
 }
 
 func TestWorkerFinishesPrefetchedJobsInOrder(t *testing.T) {
@@ -195,26 +202,28 @@ func TestRecreatedStreamHasNoQueueState(t *testing.T) {
 }
 
 func TestQueueSkipsGenerationStart(t *testing.T) {
-	l := newClusterLoad(t, servertest.WithSetting("cluster_initial_features",
-		"generation_start,majority_ack,lease_free_reads,fenced_caches"))
-	ctx := testContext(t)
-	publishJobs(t, l.c, l.stream, 1, 1)
-	l.leader().Stop()
-	publishJobs(t, l.c, l.stream, 1, 1)
-	var q *client.Queue
-	var jobs []client.Job
-	groups := 0
-	testutil.Eventually(t, "a new group's first poll is not interrupted", func() bool {
-		groups++
-		q = l.c.Queue(l.stream, recordValue(groups))
-		jobs, _ = q.Poll(ctx, 0, client.PollOptions{MaxJobs: 2, Visibility: time.Hour})
-		return len(jobs) == 2 && jobs[1].Attempts == 1
+	memnet.Test(t, func(t *testing.T) {
+		l := newClusterLoad(t, servertest.WithSetting("cluster_initial_features",
+			"generation_start,majority_ack,lease_free_reads,fenced_caches"))
+		ctx := testContext(t)
+		publishJobs(t, l.c, l.stream, 1, 1)
+		l.leader().Stop()
+		publishJobs(t, l.c, l.stream, 1, 1)
+		var q *client.Queue
+		var jobs []client.Job
+		groups := 0
+		testutil.Eventually(t, "a new group's first poll is not interrupted", func() bool {
+			groups++
+			q = l.c.Queue(l.stream, recordValue(groups))
+			jobs, _ = q.Poll(ctx, 0, client.PollOptions{MaxJobs: 2, Visibility: time.Hour})
+			return len(jobs) == 2 && jobs[1].Attempts == 1
+		})
+		if gap := jobs[1].Offset - jobs[0].Offset - 1; gap == 0 || jobs[1].SkippedBefore != gap {
+			t.Errorf("got %+v, want a reported gap", jobs)
+		}
+		must(t, errors.Join(q.Ack(ctx, jobs[0]), q.Ack(ctx, jobs[1])))
+		if info, err := q.Describe(ctx, 0); err != nil || info.Position <= jobs[1].Offset {
+			t.Errorf("got %+v, %v, want a position after %d", info, err, jobs[1].Offset)
+		}
 	})
-	if gap := jobs[1].Offset - jobs[0].Offset - 1; gap == 0 || jobs[1].SkippedBefore != gap {
-		t.Errorf("got %+v, want a reported gap", jobs)
-	}
-	must(t, errors.Join(q.Ack(ctx, jobs[0]), q.Ack(ctx, jobs[1])))
-	if info, err := q.Describe(ctx, 0); err != nil || info.Position <= jobs[1].Offset {
-		t.Errorf("got %+v, %v, want a position after %d", info, err, jobs[1].Offset)
-	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/network/memnet"
 )
 
 func TestReadRejectsOutOfOrderOffsets(t *testing.T) {
@@ -15,7 +16,7 @@ func TestReadRejectsOutOfOrderOffsets(t *testing.T) {
 		"twice":  {Records: []wire.StreamRecord{{Offset: 5}, {Offset: 5}}, NextOffset: 6},
 		"back":   {Records: []wire.StreamRecord{{Offset: 5}, {Offset: 6}}, NextOffset: 6},
 	} {
-		t.Run(name, func(t *testing.T) {
+		memnet.Run(t, name, func(t *testing.T) {
 			f := newFakeServer(t, "n1")
 			f.onRequest = func(st *fakeStream, m wire.Message) bool {
 				r, ok := m.(*wire.StreamRead)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
@@ -119,7 +120,7 @@ func TestSubscriptionTerminalErrors(t *testing.T) {
 			_ = e.q.Close()
 		}}, false, func(err error) bool { return errors.Is(err, io.EOF) }},
 	} {
-		t.Run(tc.name, func(t *testing.T) {
+		memnet.Run(t, tc.name, func(t *testing.T) {
 			f := newFakeServer(t, "n1")
 			f.scriptSubscribes(tc.steps...)
 			c := f.connect()
@@ -143,88 +144,95 @@ func TestSubscriptionTerminalErrors(t *testing.T) {
 
 // Subscribe fails if any one shard cannot be subscribed.
 func TestSubscribeAllOrNothing(t *testing.T) {
-	f := newFakeServer(t, "n1")
-	f.shards = 4
-	f.onRequest = func(st *fakeStream, m wire.Message) bool {
-		s, ok := m.(*wire.Subscribe)
-		switch {
-		case !ok:
-			return false
-		case s.Shard == 2:
-			st.send(&wire.Error{Failure: wire.Failure{Message: "no", Code: "forbidden", Retry: "fatal"}})
-		default:
-			acceptDurable(st, s)
+	memnet.Test(t, func(t *testing.T) {
+		f := newFakeServer(t, "n1")
+		f.shards = 4
+		f.onRequest = func(st *fakeStream, m wire.Message) bool {
+			s, ok := m.(*wire.Subscribe)
+			switch {
+			case !ok:
+				return false
+			case s.Shard == 2:
+				st.send(&wire.Error{Failure: wire.Failure{Message: "no", Code: "forbidden", Retry: "fatal"}})
+			default:
+				acceptDurable(st, s)
+			}
+			return true
 		}
-		return true
-	}
-	c := f.connect()
-	if _, err := c.Subscribe(testContext(t), testStream, client.SubscribeOptions{}); !errors.Is(err, client.ErrForbidden) {
-		t.Errorf("got %v", err)
-	}
-	s, err := c.Subscribe(testContext(t), testStream, client.SubscribeOptions{Shards: []uint32{0, 1, 3}})
-	must(t, err)
-	if got := s.Shards(); len(got) != 3 || got[2].Shard != 3 {
-		t.Errorf("shards %v", got)
-	}
-	short, cancel := context.WithCancel(t.Context())
-	cancel()
-	if _, err := s.Next(short); !errors.Is(err, context.Canceled) {
-		t.Errorf("got %v", err)
-	}
-	must(t, s.Close())
-	must(t, s.Close())
-	if _, err := s.Next(testContext(t)); !errors.Is(err, client.ErrClosed) {
-		t.Errorf("after close: %v", err)
-	}
+		c := f.connect()
+		if _, err := c.Subscribe(testContext(t), testStream, client.SubscribeOptions{}); !errors.Is(err, client.ErrForbidden) {
+			t.Errorf("got %v", err)
+		}
+		s, err := c.Subscribe(testContext(t), testStream, client.SubscribeOptions{Shards: []uint32{0, 1, 3}})
+		must(t, err)
+		if got := s.Shards(); len(got) != 3 || got[2].Shard != 3 {
+			t.Errorf("shards %v", got)
+		}
+		short, cancel := context.WithCancel(t.Context())
+		cancel()
+		if _, err := s.Next(short); !errors.Is(err, context.Canceled) {
+			t.Errorf("got %v", err)
+		}
+		must(t, s.Close())
+		must(t, s.Close())
+		if _, err := s.Next(testContext(t)); !errors.Is(err, client.ErrClosed) {
+			t.Errorf("after close: %v", err)
+		}
+	})
 }
 
 func TestRequestTimeoutEndsUnansweredSubscribe(t *testing.T) {
-	f := newFakeServer(t, "n1")
-	f.scriptSubscribes(func(*fakeStream, *wire.Subscribe) { <-t.Context().Done() })
-	c := f.connect(func(cfg *client.Config) { cfg.RequestTimeout = 500 * time.Millisecond })
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second) // shorter than the default RequestTimeout
-	defer cancel()
-	_, err := c.Subscribe(ctx, testStream, client.SubscribeOptions{Shards: []uint32{0}})
-	if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
-		t.Errorf("got %v; the caller's context: %v", err, ctx.Err())
-	}
+	memnet.Test(t, func(t *testing.T) {
+		f := newFakeServer(t, "n1")
+		f.scriptSubscribes(func(*fakeStream, *wire.Subscribe) { <-t.Context().Done() })
+		c, ctx, start := f.connect(), testContext(t), time.Now()
+		_, err := c.Subscribe(ctx, testStream, client.SubscribeOptions{Shards: []uint32{0}})
+		testutil.ExpectElapsed(t, start, requestTimeout)
+		if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
+			t.Errorf("got %v; the caller's context: %v", err, ctx.Err())
+		}
+	})
 }
 
 func TestSubscribeTimeoutWrapsLastError(t *testing.T) {
-	f := newFakeServer(t, "n1")
-	ctx, expire := context.WithCancelCause(testContext(t))
-	defer expire(nil)
-	f.scriptSubscribes(func(st *fakeStream, _ *wire.Subscribe) {
-		st.send(&wire.Error{Failure: wire.Failure{Message: "full", Code: "overloaded", Retry: "retry_after"}})
-	}, func(*fakeStream, *wire.Subscribe) {
-		expire(context.DeadlineExceeded)
-		<-t.Context().Done() // the retry gets no response
+	memnet.Test(t, func(t *testing.T) {
+		f := newFakeServer(t, "n1")
+		ctx, expire := context.WithCancelCause(testContext(t))
+		defer expire(nil)
+		f.scriptSubscribes(func(st *fakeStream, _ *wire.Subscribe) {
+			st.send(&wire.Error{Failure: wire.Failure{Message: "full", Code: "overloaded", Retry: "retry_after"}})
+		}, func(*fakeStream, *wire.Subscribe) {
+			expire(context.DeadlineExceeded)
+			<-t.Context().Done() // the retry gets no response
+		})
+		_, err := f.connect().Subscribe(ctx, testStream, client.SubscribeOptions{Shards: []uint32{0}})
+		if !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, client.ErrOverloaded) {
+			t.Errorf("got %v", err)
+		}
 	})
-	_, err := f.connect().Subscribe(ctx, testStream, client.SubscribeOptions{Shards: []uint32{0}})
-	if !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, client.ErrOverloaded) {
-		t.Errorf("got %v", err)
-	}
 }
 
 // A subscription to a deleted stream fails with ErrNotFound after one five-second grace period.
 func TestDeletedStream(t *testing.T) {
 	t.Parallel()
-	f := newFakeServer(t, "n1")
-	f.scriptSubscribes(func(st *fakeStream, m *wire.Subscribe) {
-		e, at := acceptDurable(st, m)
-		e.send(at, 0, "0")
-		f.withLock(func() { f.shards = 0 })
-		e.sendAndClose(&wire.ShardMoved{SubscriptionID: e.id, NodeID: "n2"})
+	memnet.Test(t, func(t *testing.T) {
+		f := newFakeServer(t, "n1")
+		f.scriptSubscribes(func(st *fakeStream, m *wire.Subscribe) {
+			e, at := acceptDurable(st, m)
+			e.send(at, 0, "0")
+			f.withLock(func() { f.shards = 0 })
+			e.sendAndClose(&wire.ShardMoved{SubscriptionID: e.id, NodeID: "n2"})
+		})
+		s, err := f.connect().Subscribe(testContext(t), testStream, client.SubscribeOptions{Start: client.Earliest()})
+		must(t, err)
+		defer func() { must(t, s.Close()) }()
+		start := time.Now()
+		events, err := readUntilError(t, s)
+		if elapsed := time.Since(start); len(events) != 1 || !errors.Is(err, client.ErrNotFound) ||
+			elapsed < client.NotFoundGrace || elapsed > client.NotFoundGrace+2*time.Second { // plus at most one backoff
+			t.Errorf("%d events, then %v after %v", len(events), err, elapsed)
+		}
 	})
-	s, err := f.connect().Subscribe(testContext(t), testStream, client.SubscribeOptions{Start: client.Earliest()})
-	must(t, err)
-	defer func() { must(t, s.Close()) }()
-	start := time.Now()
-	events, err := readUntilError(t, s)
-	if elapsed := time.Since(start); len(events) != 1 || !errors.Is(err, client.ErrNotFound) ||
-		elapsed < 4*time.Second || elapsed > 9*time.Second {
-		t.Errorf("%d events, then %v after %v", len(events), err, elapsed)
-	}
 }
 
 // waitForDrops reports whether the server drops events for a subscriber of the stream within 10 seconds.
@@ -242,77 +250,77 @@ func waitForDrops(t *testing.T, c *client.Client, name string) bool {
 }
 
 func TestStartPositions(t *testing.T) {
-	s := startServer(t)
-	c := s.connect()
-	ctx := testContext(t)
-	stream := s.createStream("starts", 1, true)
-	p, err := c.NewPublisher(stream, client.PublisherOptions{})
-	must(t, err)
-	publish := func(from, n int) {
-		for i := from; i < from+n; i++ {
-			_, err := p.Publish(ctx, client.Record{Value: []byte(recordValue(i))})
-			must(t, err)
-		}
-	}
-	publish(0, 5)
-	// Timestamps have millisecond precision, so write the next records in a later millisecond.
-	page, err := c.Read(ctx, stream, 0, client.ReadOptions{From: 4})
-	must(t, err)
-	middle := page.Records[0].Time.Add(time.Millisecond)
-	testutil.Eventually(t, "the clock has advanced", func() bool { return time.Now().After(middle.Add(time.Millisecond)) })
-	publish(5, 5)
-	open := map[string]*client.Subscription{}
-	first := map[string]int{
-		"earliest": 0, "offset": 3, "end": 10, "latest": 10, "since": 5, "since_the_beginning": 0,
-		"since_tomorrow": 10,
-	}
-	for name, start := range map[string]client.Start{
-		"earliest": client.Earliest(), "offset": client.FromOffset(3), "end": client.FromOffset(10),
-		"latest": client.Latest(),
-		"since":  client.Since(middle), "since_the_beginning": client.Since(time.Unix(0, 0)),
-		"since_tomorrow": client.Since(time.Now().Add(24 * time.Hour)),
-	} {
-		sub, err := c.Subscribe(ctx, stream, client.SubscribeOptions{
-			Start: start, Timestamps: name == "since",
-			QueueCapacity: 100,
-		})
+	memnet.Test(t, func(t *testing.T) {
+		s := startServer(t)
+		c := s.connect()
+		ctx := testContext(t)
+		stream := s.createStream("starts", 1, true)
+		p, err := c.NewPublisher(stream, client.PublisherOptions{})
 		must(t, err)
-		state := sub.Shards()[0]
-		if !state.Durable || state.Start != int64(first[name]) || state.Live != 10 || state.Next != state.Start ||
-			state.QueueCapacity != 100 {
-			t.Errorf("%s: %+v", name, state)
+		publish := func(from, n int) {
+			for i := from; i < from+n; i++ {
+				_, err := p.Publish(ctx, client.Record{Value: []byte(recordValue(i))})
+				must(t, err)
+			}
 		}
-		open[name] = sub
-	}
-	publish(10, 3)
-	for name, sub := range open {
-		t.Run(name, func(t *testing.T) {
+		publish(0, 5)
+		// Timestamps have millisecond precision, so write the next records in a later millisecond.
+		page, err := c.Read(ctx, stream, 0, client.ReadOptions{From: 4})
+		must(t, err)
+		middle := page.Records[0].Time.Add(time.Millisecond)
+		time.Sleep(time.Second)
+		publish(5, 5)
+		open := map[string]*client.Subscription{}
+		first := map[string]int{
+			"earliest": 0, "offset": 3, "end": 10, "latest": 10, "since": 5, "since_the_beginning": 0,
+			"since_tomorrow": 10,
+		}
+		for name, start := range map[string]client.Start{
+			"earliest": client.Earliest(), "offset": client.FromOffset(3), "end": client.FromOffset(10),
+			"latest": client.Latest(),
+			"since":  client.Since(middle), "since_the_beginning": client.Since(time.Unix(0, 0)),
+			"since_tomorrow": client.Since(time.Now().Add(24 * time.Hour)),
+		} {
+			sub, err := c.Subscribe(ctx, stream, client.SubscribeOptions{
+				Start: start, Timestamps: name == "since",
+				QueueCapacity: 100,
+			})
+			must(t, err)
+			state := sub.Shards()[0]
+			if !state.Durable || state.Start != int64(first[name]) || state.Live != 10 || state.Next != state.Start ||
+				state.QueueCapacity != 100 {
+				t.Errorf("%s: %+v", name, state)
+			}
+			open[name] = sub
+		}
+		publish(10, 3)
+		for name, sub := range open {
 			for i := first[name]; i < 13; i++ {
 				e, err := sub.Next(ctx)
 				must(t, err)
 				if e.Offset != int64(i) || string(e.Value) != recordValue(i) {
-					t.Errorf("got %+v, want record %d", e, i)
+					t.Errorf("%s: got %+v, want record %d", name, e, i)
 				}
 				if name == "since" && (e.Time.Before(middle) || e.Time.After(time.Now())) {
 					t.Errorf("written at %v", e.Time)
 				}
 			}
 			must(t, sub.Close())
-		})
-	}
-	must(t, p.Close(ctx))
-	var cursor *client.CursorError
-	_, err = c.Subscribe(ctx, stream, client.SubscribeOptions{Start: client.FromOffset(14)})
-	if !errors.As(err, &cursor) || cursor.Reason != client.InFuture || cursor.Available != 13 {
-		t.Errorf("past the end: %v", err)
-	}
+		}
+		must(t, p.Close(ctx))
+		var cursor *client.CursorError
+		_, err = c.Subscribe(ctx, stream, client.SubscribeOptions{Start: client.FromOffset(14)})
+		if !errors.As(err, &cursor) || cursor.Reason != client.InFuture || cursor.Available != 13 {
+			t.Errorf("past the end: %v", err)
+		}
+	})
 }
 
 // A slow subscriber gets a LaggedError, unless FollowLag is set, and still receives every record once.
 func TestSlowSubscriber(t *testing.T) {
 	t.Parallel()
 	for _, follow := range []bool{false, true} {
-		t.Run(fmt.Sprint(follow), func(t *testing.T) {
+		memnet.Run(t, fmt.Sprint(follow), func(t *testing.T) {
 			s := startServer(t)
 			c := s.connect(func(cfg *client.Config) { cfg.StreamWindowBytes = 1 << 14 })
 			ctx := testContext(t)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
@@ -120,7 +121,7 @@ func TestPublishFaults(t *testing.T) {
 				"native":  client.NativeHash,
 				"murmur2": client.Murmur2,
 			} {
-				t.Run(fmt.Sprintf("%s_%d_%s", fault.name, g, name), func(t *testing.T) {
+				memnet.Run(t, fmt.Sprintf("%s_%d_%s", fault.name, g, name), func(t *testing.T) {
 					f := newFakeServer(t, "n1")
 					f.onPublish, f.supportsExplicitShard = fault.do, true
 					out := publishAll(t, f.connect(), n,
@@ -185,7 +186,7 @@ func checkGuarantee(t *testing.T, f *fakeServer, out *publishResults, n int, g c
 // After a batch fails permanently, later batches reuse its sequence number and are stored in order.
 func TestPublishFatal(t *testing.T) {
 	for _, g := range []client.Guarantee{client.Idempotent, client.AtLeastOnce, client.AtMostOnce} {
-		t.Run(fmt.Sprint(g), func(t *testing.T) {
+		memnet.Run(t, fmt.Sprint(g), func(t *testing.T) {
 			f := newFakeServer(t, "n1")
 			f.onPublish = func(_ int, p *wire.BinaryPublish) publishFault {
 				for v := range p.Payloads.All() {
@@ -224,136 +225,150 @@ func TestPublishFatal(t *testing.T) {
 // If the server loses producer state, the publisher gets a new producer ID. Only records that may have been written
 // fail.
 func TestServerLosesProducerState(t *testing.T) {
-	f := newFakeServer(t, "n1")
-	c := f.connect()
-	ctx := testContext(t)
-	p, err := c.NewPublisher(testStream, client.PublisherOptions{})
-	must(t, err)
-	for round := range 3 {
-		for i := range 5 {
-			_, err := p.Publish(ctx, client.Record{Value: fmt.Append(nil, round*5+i)})
-			must(t, err)
+	memnet.Test(t, func(t *testing.T) {
+		f := newFakeServer(t, "n1")
+		c := f.connect()
+		ctx := testContext(t)
+		p, err := c.NewPublisher(testStream, client.PublisherOptions{})
+		must(t, err)
+		for round := range 3 {
+			for i := range 5 {
+				_, err := p.Publish(ctx, client.Record{Value: fmt.Append(nil, round*5+i)})
+				must(t, err)
+			}
+			f.forgetProducers()
 		}
-		f.forgetProducers()
-	}
-	if got := f.stored(); !slices.Equal(got, numberStrings(0, 15)) {
-		t.Errorf("stored %v", got)
-	}
-	// The connection and the producer state are both lost while a record is in flight.
-	f.withLock(func() {
-		f.onPublish = func(int, *wire.BinaryPublish) publishFault {
-			f.onPublish = nil
-			clear(f.nextSequence)
-			clear(f.offsets)
-			return publishFault{disconnect: true}
+		if got := f.stored(); !slices.Equal(got, numberStrings(0, 15)) {
+			t.Errorf("stored %v", got)
 		}
+		// The connection and the producer state are both lost while a record is in flight.
+		f.withLock(func() {
+			f.onPublish = func(int, *wire.BinaryPublish) publishFault {
+				f.onPublish = nil
+				clear(f.nextSequence)
+				clear(f.offsets)
+				return publishFault{disconnect: true}
+			}
+		})
+		_, err = p.Publish(ctx, client.Record{Value: []byte("lost")})
+		if !errors.Is(err, client.ErrOutcomeUnknown) {
+			t.Errorf("got %v, want an unknown outcome", err)
+		}
+		_, err = p.Publish(ctx, client.Record{Value: []byte("after")})
+		must(t, err)
+		must(t, p.Close(ctx))
 	})
-	_, err = p.Publish(ctx, client.Record{Value: []byte("lost")})
-	if !errors.Is(err, client.ErrOutcomeUnknown) {
-		t.Errorf("got %v, want an unknown outcome", err)
-	}
-	_, err = p.Publish(ctx, client.Record{Value: []byte("after")})
-	must(t, err)
-	must(t, p.Close(ctx))
 }
 
 // An idempotent publisher follows a redirect to the new leader without loss or duplicates.
 func TestRedirectedPublish(t *testing.T) {
-	first, second := newFakeServer(t, "n1"), newFakeServer(t, "n2")
-	moved := false
-	first.onPublish = func(n int, p *wire.BinaryPublish) publishFault {
-		if moved = moved || n == 5; moved {
-			return publishFault{reject: &wire.PublishRefused{
-				RequestID: p.RequestID, Reason: wire.RefusedNotLeader,
-				NodeID: "n2", Addr: second.addr,
-			}}
+	memnet.Test(t, func(t *testing.T) {
+		first, second := newFakeServer(t, "n1"), newFakeServer(t, "n2")
+		moved := false
+		first.onPublish = func(n int, p *wire.BinaryPublish) publishFault {
+			if moved = moved || n == 5; moved {
+				return publishFault{reject: &wire.PublishRefused{
+					RequestID: p.RequestID, Reason: wire.RefusedNotLeader,
+					NodeID: "n2", Addr: second.addr,
+				}}
+			}
+			return publishFault{}
 		}
-		return publishFault{}
-	}
-	// The new leader has the old leader's log and producer state.
-	second.onPublish = func(n int, _ *wire.BinaryPublish) publishFault {
-		if n == 0 {
-			first.mu.Lock()
-			second.log, second.nextSequence, second.offsets = first.log, first.nextSequence, first.offsets
-			first.mu.Unlock()
+		// The new leader has the old leader's log and producer state.
+		second.onPublish = func(n int, _ *wire.BinaryPublish) publishFault {
+			if n == 0 {
+				first.mu.Lock()
+				second.log, second.nextSequence, second.offsets = first.log, first.nextSequence, first.offsets
+				first.mu.Unlock()
+			}
+			return publishFault{}
 		}
-		return publishFault{}
-	}
-	out := publishAll(t, first.connect(), 100, client.PublisherOptions{MaxBatchRecords: 1})
-	if len(out.errs) != 0 {
-		t.Fatalf("failed: %v", out.errs)
-	}
-	if got := second.stored(); !slices.Equal(got, numberStrings(0, 100)) {
-		t.Errorf("stored %v", got)
-	}
+		out := publishAll(t, first.connect(), 100, client.PublisherOptions{MaxBatchRecords: 1})
+		if len(out.errs) != 0 {
+			t.Fatalf("failed: %v", out.errs)
+		}
+		if got := second.stored(); !slices.Equal(got, numberStrings(0, 100)) {
+			t.Errorf("stored %v", got)
+		}
+	})
 }
 
 // If an acknowledgement never arrives, the batch is resent on a new stream.
 func TestAckTimeoutResendsBatch(t *testing.T) {
 	t.Parallel()
-	f := newFakeServer(t, "n1")
-	f.onPublish = func(n int, _ *wire.BinaryPublish) publishFault { return publishFault{noAck: n == 0} }
-	out := publishAll(t, f.connect(), 20, client.PublisherOptions{AckTimeout: 2 * time.Second})
-	if len(out.errs) != 0 || !slices.Equal(f.stored(), numberStrings(0, 20)) {
-		t.Errorf("%v failed, %v stored", out.errs, f.stored())
-	}
+	memnet.Test(t, func(t *testing.T) {
+		f := newFakeServer(t, "n1")
+		f.onPublish = func(n int, _ *wire.BinaryPublish) publishFault { return publishFault{noAck: n == 0} }
+		start := time.Now()
+		out := publishAll(t, f.connect(), 20, client.PublisherOptions{})
+		expectRetryAfter(t, start, ackTimeout)
+		if len(out.errs) != 0 || !slices.Equal(f.stored(), numberStrings(0, 20)) {
+			t.Errorf("%v failed, %v stored", out.errs, f.stored())
+		}
+	})
 }
 
 // A record that is always rejected times out with the server's error and is safe to retry.
 func TestDeliveryTimeout(t *testing.T) {
-	f := newFakeServer(t, "n1")
-	const timeout = 1500 * time.Millisecond
-	reject := true
-	f.onPublish = func(n int, p *wire.BinaryPublish) publishFault {
-		switch {
-		case !reject:
-			return publishFault{}
-		case n == 0:
-			return publishFault{reject: overloadedResponse(p.RequestID)}
+	memnet.Test(t, func(t *testing.T) {
+		f := newFakeServer(t, "n1")
+		reject := true
+		f.onPublish = func(n int, p *wire.BinaryPublish) publishFault {
+			switch {
+			case !reject:
+				return publishFault{}
+			case n == 0:
+				return publishFault{reject: overloadedResponse(p.RequestID)}
+			}
+			// A retry in flight at the deadline would have an unknown outcome. This delay ends after the first record's
+			// deadline, and well before the second record's.
+			return publishFault{reject: overloadedResponseAfter(p.RequestID, deliveryTimeout)}
 		}
-		// A retry in flight at the deadline would have an unknown outcome. This delay ends after the first record's
-		// deadline, and well before the second record's.
-		return publishFault{reject: overloadedResponseAfter(p.RequestID, timeout)}
-	}
-	c := f.connect()
-	ctx := testContext(t)
-	p, err := c.NewPublisher(testStream, client.PublisherOptions{DeliveryTimeout: timeout})
-	must(t, err)
-	_, err = p.Publish(ctx, client.Record{Value: []byte("0")})
-	if !errors.Is(err, client.ErrOverloaded) || errors.Is(err, client.ErrOutcomeUnknown) || !client.Retryable(err) {
-		t.Errorf("got %v", err)
-	}
-	f.withLock(func() { reject = false })
-	_, err = p.Publish(ctx, client.Record{Value: []byte("1")})
-	must(t, err)
-	must(t, p.Close(ctx))
+		c := f.connect()
+		ctx := testContext(t)
+		p, err := c.NewPublisher(testStream, client.PublisherOptions{})
+		must(t, err)
+		start := time.Now()
+		_, err = p.Publish(ctx, client.Record{Value: []byte("0")})
+		if !errors.Is(err, client.ErrOverloaded) || errors.Is(err, client.ErrOutcomeUnknown) || !client.Retryable(err) {
+			t.Errorf("got %v", err)
+		}
+		testutil.ExpectElapsed(t, start, deliveryTimeout)
+		f.withLock(func() { reject = false })
+		_, err = p.Publish(ctx, client.Record{Value: []byte("1")})
+		must(t, err)
+		must(t, p.Close(ctx))
+	})
 }
 
 func TestRecordsTimeOutWhenServerStopsReading(t *testing.T) {
-	f := newFakeServer(t, "n1")
-	hang := make(chan struct{})
-	defer close(hang)
-	f.onPublish = func(int, *wire.BinaryPublish) publishFault {
-		<-hang
-		return publishFault{}
-	}
-	p, err := f.connect().NewPublisher(testStream, client.PublisherOptions{
-		Ack: client.AckMessage, AckTimeout: 500 * time.Millisecond, DeliveryTimeout: time.Second,
+	memnet.Test(t, func(t *testing.T) {
+		f := newFakeServer(t, "n1")
+		hang := make(chan struct{})
+		defer close(hang)
+		f.onPublish = func(int, *wire.BinaryPublish) publishFault {
+			<-hang
+			return publishFault{}
+		}
+		p, err := f.connect().NewPublisher(testStream, client.PublisherOptions{Ack: client.AckMessage})
+		must(t, err)
+		ctx := testContext(t)
+		var notified atomic.Int32
+		start := time.Now()
+		for range 8 {
+			must(t, p.PublishAsync(ctx, client.Record{Value: make([]byte, 250<<10)}, func(_ client.Ack, err error) {
+				if err != nil {
+					testutil.ExpectElapsed(t, start, deliveryTimeout)
+					notified.Add(1)
+				}
+			}))
+		}
+		time.Sleep(deliveryTimeout)
+		testutil.Eventually(t, "all records have failed", func() bool { return notified.Load() == 8 })
+		canceled, cancel := context.WithCancel(ctx)
+		cancel()
+		if err := p.Close(canceled); err != nil && !errors.Is(err, context.Canceled) {
+			t.Error(err)
+		}
 	})
-	must(t, err)
-	ctx := testContext(t)
-	var notified atomic.Int32
-	for range 8 {
-		must(t, p.PublishAsync(ctx, client.Record{Value: make([]byte, 250<<10)}, func(_ client.Ack, err error) {
-			if err != nil {
-				notified.Add(1)
-			}
-		}))
-	}
-	testutil.Eventually(t, "all records have failed", func() bool { return notified.Load() == 8 })
-	canceled, cancel := context.WithCancel(ctx)
-	cancel()
-	if err := p.Close(canceled); err != nil && !errors.Is(err, context.Canceled) {
-		t.Error(err)
-	}
 }
