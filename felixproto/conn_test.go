@@ -157,6 +157,7 @@ func TestInFlightByteLimit(t *testing.T) {
 
 // Very short timeouts must not cause a lost wakeup. The race needs real time, in which a timer can fire at any point.
 func TestAcquirePublishBytesTimesOut(t *testing.T) {
+	t.Parallel()
 	r := newTestServer(t, testOptions{server: func(o *Options) { o.ConnBytes = 10 }})
 	r.connect().open("admin")
 	c, a := r.server.connList()[0], &principalUsage{publishBytes: 10}

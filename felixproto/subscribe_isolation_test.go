@@ -9,6 +9,7 @@ import (
 
 	"github.com/felixlog/felix/felixproto/internal/delivery"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
@@ -16,7 +17,7 @@ import (
 // subscriber's losses.
 func TestStalledSubscriberDoesNotAffectOthers(t *testing.T) {
 	for _, durable := range []bool{true, false} {
-		t.Run(durabilityName(durable), func(t *testing.T) {
+		memnet.Run(t, durabilityName(durable), func(t *testing.T) {
 			newFanoutFixture(t, durable).p99WithStalledSubscriber(durable, 0)
 		})
 	}

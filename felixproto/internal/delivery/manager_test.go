@@ -19,6 +19,7 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testcert"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -79,7 +80,7 @@ func payloadAt(offset, size int) []byte {
 // clientWindow is the test client's flow-control window for one stream.
 const clientWindow = 1 << 20
 
-// fixture is one subscription to a fakeShard, delivered over a loopback QUIC connection.
+// fixture is one subscription to a fakeShard, delivered over a QUIC connection. It must run under memnet.Test.
 type fixture struct {
 	t      *testing.T
 	shard  fakeShard
@@ -105,9 +106,16 @@ func newFixture(t *testing.T, durable bool, queueCapacity int) *fixture {
 		InitialStreamReceiveWindow: clientWindow, MaxStreamReceiveWindow: clientWindow,
 	}
 	serverTLS := &tls.Config{Certificates: []tls.Certificate{ca.Server().TLS}, NextProtos: alpn}
-	listener, err := quic.ListenAddr("127.0.0.1:0", serverTLS, conf)
+	newEndpoint := func() *quic.Transport {
+		socket, err := memnet.Of(t).ListenPacket(t.Context(), "udp", ":0")
+		must(t, err)
+		endpoint := &quic.Transport{Conn: socket}
+		t.Cleanup(func() { _, _ = endpoint.Close(), socket.Close() })
+		return endpoint
+	}
+	listener, err := newEndpoint().Listen(serverTLS, conf)
 	must(t, err)
-	client, err := quic.DialAddr(t.Context(), listener.Addr().String(),
+	client, err := newEndpoint().Dial(t.Context(), listener.Addr(),
 		&tls.Config{RootCAs: ca.Pool(), NextProtos: alpn}, conf)
 	must(t, err)
 	server, err := listener.Accept(t.Context())

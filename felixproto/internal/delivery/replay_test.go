@@ -5,11 +5,12 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/network/memnet"
 )
 
 func TestReplayResumesAfterRevocation(t *testing.T) {
 	for _, size := range []int{20, 700, 100 << 10, 2 * clientWindow} {
-		t.Run(fmt.Sprintf("%d-byte records", size), func(t *testing.T) {
+		memnet.Run(t, fmt.Sprintf("%d-byte records", size), func(t *testing.T) {
 			n := 2 * clientWindow / size
 			f := newFixture(t, true, 1)
 			f.publish(n, size)
