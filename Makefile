@@ -22,6 +22,8 @@ SHUFFLE     ?= 1
 # `make lint` runs vet.
 TESTFLAGS   ?= -shuffle=$(SHUFFLE) -tags invariants -vet=off -timeout 20m
 QUICK        = -short -skip TestAllOverTCP
+# Tests with real nodes spend time waiting for disks and timers, so `make test` runs two per core.
+JOBS        ?= $(shell echo $$((2 * $$(getconf _NPROCESSORS_ONLN))))
 # The race detector would otherwise wait for a second at the end of each package.
 RACETEST     = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GO) test $(TESTFLAGS) -race
 RUN         ?= .
@@ -77,7 +79,7 @@ demo-consistency: build ## Apply the same fault to a Leader and a Quorum stream,
 
 .PHONY: test
 test: ## Run the quick test suite and the fuzz corpora, with fixed seeds. It needs only Go.
-	$(GO) test $(TESTFLAGS) $(QUICK) -run '$(RUN)' ./...
+	$(GO) test $(TESTFLAGS) $(QUICK) -p $(JOBS) -parallel $(JOBS) -run '$(RUN)' ./...
 
 .PHONY: test-race
 test-race: ## Run the quick test suite with the race detector. It needs a C compiler.

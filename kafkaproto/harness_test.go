@@ -17,6 +17,8 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/storetest"
 	"github.com/felixlog/felix/internal/buf"
+	"github.com/felixlog/felix/internal/network"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
@@ -184,7 +186,7 @@ type harness struct {
 // listen serves on a free port. Wait for serving only after the server has been closed.
 func (h *harness) listen(serving *sync.WaitGroup) {
 	h.t.Helper()
-	ln, err := new(net.ListenConfig).Listen(h.t.Context(), "tcp", "127.0.0.1:0")
+	ln, err := network.BinderOr(memnet.Context(h.t), &net.ListenConfig{}).Listen(h.t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		h.t.Fatal(err)
 	}
@@ -198,7 +200,7 @@ func (h *harness) listen(serving *sync.WaitGroup) {
 
 func (h *harness) dial() *client {
 	h.t.Helper()
-	nc, err := new(net.Dialer).DialContext(h.t.Context(), "tcp", h.addr)
+	nc, err := network.DialerOr(memnet.Context(h.t), &net.Dialer{}).DialContext(h.t.Context(), "tcp", h.addr)
 	if err != nil {
 		h.t.Fatal(err)
 	}

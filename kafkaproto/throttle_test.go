@@ -11,6 +11,7 @@ import (
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
@@ -46,7 +47,7 @@ func TestProduceThrottled(t *testing.T) {
 	for _, size := range []int{10, minStreamedBytes} {
 		for _, version := range []int16{3, 5, 6, 12} {
 			for _, acks := range []int16{-1, 0, 1} {
-				t.Run(fmt.Sprintf("%d_bytes_v%d_acks_%d", size, version, acks), func(t *testing.T) {
+				memnet.Run(t, fmt.Sprintf("%d_bytes_v%d_acks_%d", size, version, acks), func(t *testing.T) {
 					h, shards := newThrottledHarness(t, throttle)
 					c := h.dial()
 					req := produceToBoth(t, version, acks, size)

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/internal/buf"
+	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testcert"
 	"github.com/felixlog/felix/internal/testutil"
 )
@@ -83,12 +84,14 @@ func TestProduceAndFetchOverTLS(t *testing.T) {
 }
 
 func TestTLSHandshakeTimesOut(t *testing.T) {
-	h := newHarness(t, func(o *Options) { o.TLSConfig, o.AuthTimeout = serverTLSConfig(), 2*time.Second })
-	c := h.dial()
-	c.nc = tls.Client(c.nc, &tls.Config{InsecureSkipVerify: true}) //nolint:gosec // test certificate
-	c.roundTrip(kmsg.NewPtrMetadataRequest())
-	h.dial().wantClosed() // by now the first connection's handshake deadline has passed too
-	c.roundTrip(kmsg.NewPtrMetadataRequest())
+	memnet.Test(t, func(t *testing.T) {
+		h := newHarness(t, func(o *Options) { o.TLSConfig, o.AuthTimeout = serverTLSConfig(), 2*time.Second })
+		c := h.dial()
+		c.nc = tls.Client(c.nc, &tls.Config{InsecureSkipVerify: true}) //nolint:gosec // test certificate
+		c.roundTrip(kmsg.NewPtrMetadataRequest())
+		h.dial().wantClosed() // by now the first connection's handshake deadline has passed too
+		c.roundTrip(kmsg.NewPtrMetadataRequest())
+	})
 }
 
 func TestPlaintextListenerRejectsTLS(t *testing.T) {

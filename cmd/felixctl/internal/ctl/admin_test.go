@@ -222,6 +222,7 @@ func TestCaches(t *testing.T) {
 
 // TestDottedNames checks the hints for stream names that Kafka clients would interpret as NAMESPACE.STREAM.
 func TestDottedNames(t *testing.T) {
+	t.Parallel()
 	c, _ := startDevNode(t)
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "shop.orders", c}, "not visible to Kafka clients",
 		"(orders -n shop)")

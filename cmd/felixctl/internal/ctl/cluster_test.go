@@ -104,6 +104,7 @@ func TestUnhealthyCluster(t *testing.T) {
 }
 
 func TestOperateCluster(t *testing.T) {
+	t.Parallel()
 	nodes := servertest.StartCluster(t, 3).Nodes
 	// await repeats a command until it succeeds and prints all parts.
 	await := func(command string, parts ...string) {

@@ -23,6 +23,7 @@ func (g *blockingWriter) Write(p []byte) (int, error) {
 }
 
 func TestConsumeExitFailsOnOutage(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	expectRun(t, cli.ExitOK, strings.Repeat(strings.Repeat("x", 900_000)+"\n", 8),
 		[]string{"produce", "big", s.brokersFlag()})
@@ -50,6 +51,7 @@ func TestConsumeExitFailsOnOutage(t *testing.T) {
 }
 
 func TestConsumeExitWaitsForASlowReader(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	expectRun(t, cli.ExitOK, strings.Repeat(strings.Repeat("x", 900_000)+"\n", 8),
 		[]string{"produce", "big", s.brokersFlag()})

@@ -12,6 +12,7 @@ import (
 )
 
 func TestTopologyInspectAndBench(t *testing.T) {
+	t.Parallel()
 	c, _ := startDevNode(t)
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "scratch", "--shards", "2", c})
 	expectRun(t, cli.ExitOK, "", []string{"topology", "scratch", c}, "SHARD  LEADER", "REPLICAS", "active",
@@ -51,6 +52,7 @@ func TestTopologyInspectAndBench(t *testing.T) {
 
 // TestNativeConnectionErrors checks the exit status and message for invalid tokens and connection settings.
 func TestNativeConnectionErrors(t *testing.T) {
+	t.Parallel()
 	c, dev := startDevNode(t)
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "orders", c})
 	api, err := os.ReadFile(filepath.Join(dev, "api-token"))
@@ -156,6 +158,7 @@ func TestNativeUsageErrors(t *testing.T) {
 // TestWrongListenerHint checks the hints for connecting to the wrong listener and for producing to an in-memory stream
 // over Kafka.
 func TestWrongListenerHint(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	c := s.configFlag()
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "positions", "--durable=false", c})

@@ -21,6 +21,7 @@ func feed(t *testing.T, w io.Writer, lines string) {
 }
 
 func TestProduceTimesOutDuringOutage(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	in, feeder := io.Pipe()
 	defer feeder.Close()
@@ -44,6 +45,7 @@ func (c *backgroundCommand) waitForRecord(topic string, s *testServer) {
 }
 
 func TestProduceResumesAfterRestart(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	in, feeder := io.Pipe()
 	c := startCommand(t, in, "produce", "orders", s.brokersFlag())
@@ -100,6 +102,7 @@ func removeSegment(t *testing.T, dir string) {
 }
 
 func TestFailedPartitionIsShown(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	expectRun(t, cli.ExitOK, "",
 		[]string{"topic", "create", "orders", "-p", "1", "-c", "segment.bytes=1048576", s.brokersFlag()})

@@ -40,6 +40,7 @@ func TestSubPrintsWaitingNotice(t *testing.T) {
 }
 
 func TestPubAndSub(t *testing.T) {
+	t.Parallel()
 	c, dev := startDevNode(t)
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "orders", "--shards", "3", c})
 	expectRun(t, cli.ExitOK, "", []string{"pub", "orders", "hello", c}, "1 record to orders", "shard 0: offset 0")
@@ -164,6 +165,7 @@ func listSubscriptions(t *testing.T, c string) []nativecmd.SubRow {
 // TestSubFollows checks that sub prints new records, appears in "inspect subs", and stops on --count, --until, an
 // interrupt or a closed pipe.
 func TestSubFollows(t *testing.T) {
+	t.Parallel()
 	c, _ := startDevNode(t)
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "live", c})
 	expectRun(t, cli.ExitOK, "", []string{"pub", "live", "old", c})
@@ -240,6 +242,7 @@ func TestSubResumesAfterRestart(t *testing.T) {
 
 // TestPubReportsOutage checks that pub warns when the server stops and fails after --timeout.
 func TestPubReportsOutage(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	config := s.configFlag()
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "orders", config})

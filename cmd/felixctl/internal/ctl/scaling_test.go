@@ -15,6 +15,7 @@ import (
 )
 
 func TestScaleCluster(t *testing.T) {
+	t.Parallel()
 	nodes := servertest.StartCluster(t, 4).Nodes
 	// await repeats a command, which an election may interrupt, until its output contains one of the texts.
 	await := func(command string, anyOf ...string) {
