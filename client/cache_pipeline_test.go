@@ -99,7 +99,8 @@ func TestAbandonedCacheCallDoesNotAffectNext(t *testing.T) {
 		kv := f.connect().Cache("kv")
 		_, err := kv.Add(ctx, "k", 1)
 		must(t, err)
-		if _, err := kv.Add(abandoned, "k", 2); !errors.Is(err, client.ErrOutcomeUnknown) || !errors.Is(err, context.Canceled) {
+		if _, err := kv.Add(abandoned, "k", 2); !errors.Is(err, client.ErrOutcomeUnknown) ||
+			!errors.Is(err, context.Canceled) {
 			t.Errorf("canceled call: %v", err)
 		}
 		close(release)

@@ -306,7 +306,8 @@ func TestExactlyOnceAcrossRestarts(t *testing.T) {
 		must(t, err)
 		sub, err = c.Subscribe(ctx, stream, client.SubscribeOptions{Offsets: positions})
 		must(t, err)
-		if e, err := sub.Next(ctx); err != nil || string(e.Value) != "more" || e.Offset != ack.Offset || e.Shard != ack.Shard {
+		if e, err := sub.Next(ctx); err != nil || string(e.Value) != "more" || e.Offset != ack.Offset ||
+			e.Shard != ack.Shard {
 			t.Errorf("got %+v, %v; published at %+v", e, err, ack)
 		}
 		must(t, sub.Close())

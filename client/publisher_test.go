@@ -30,7 +30,8 @@ func TestKeysCountTowardBufferLimit(t *testing.T) {
 		}
 		short, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		if err := p.PublishAsync(short, client.Record{Key: append(key, '3')}, nil); !errors.Is(err, context.DeadlineExceeded) {
+		if err := p.PublishAsync(short, client.Record{Key: append(key, '3')}, nil); !errors.Is(err,
+			context.DeadlineExceeded) {
 			t.Errorf("a fourth key of 60,000 bytes: %v", err)
 		}
 		if err := p.Close(short); !errors.Is(err, context.DeadlineExceeded) {

@@ -160,7 +160,8 @@ func TestSubscribeAllOrNothing(t *testing.T) {
 			return true
 		}
 		c := f.connect()
-		if _, err := c.Subscribe(testContext(t), testStream, client.SubscribeOptions{}); !errors.Is(err, client.ErrForbidden) {
+		if _, err := c.Subscribe(testContext(t), testStream, client.SubscribeOptions{}); !errors.Is(err,
+			client.ErrForbidden) {
 			t.Errorf("got %v", err)
 		}
 		s, err := c.Subscribe(testContext(t), testStream, client.SubscribeOptions{Shards: []uint32{0, 1, 3}})

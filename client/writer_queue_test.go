@@ -185,7 +185,8 @@ func TestRedirectToHostNameIsIgnored(t *testing.T) {
 			}
 			return publishFault{}
 		}
-		if out := publishAll(t, first.connect(), 3, client.PublisherOptions{}); len(out.errs) != 0 || len(first.stored()) != 3 {
+		if out := publishAll(t, first.connect(), 3, client.PublisherOptions{}); len(out.errs) != 0 ||
+			len(first.stored()) != 3 {
 			t.Errorf("%v failed, %d and %d stored", out.errs, len(first.stored()), len(second.stored()))
 		}
 	})

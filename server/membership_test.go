@@ -173,7 +173,8 @@ func TestWaitForQuorumIsLoggedAndCancelable(t *testing.T) {
 			}
 			return nil
 		}))
-		if _, err := Start(ctx, Options{Settings: planMembers(t, 3, 3)[0], Logger: logger}); !errors.Is(err, context.Canceled) {
+		if _, err := Start(ctx, Options{Settings: planMembers(t, 3, 3)[0], Logger: logger}); !errors.Is(err,
+			context.Canceled) {
 			t.Errorf("got %v, want context.Canceled", err)
 		}
 	})
