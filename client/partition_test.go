@@ -299,6 +299,7 @@ func TestPublisherDiscoversAddedShards(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 			testutil.EventuallyWithin(t, time.Second, "the route is refreshed", func() bool { return publish() == tc.want })
+			publish() // opens the stream of the new shard, if the last record was queued before the refresh
 			// A failing refresh does not block publishing or change the route.
 			f.withLock(func() { f.shards = 0 })
 			time.Sleep(client.RouteTTL)
