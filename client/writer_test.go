@@ -358,7 +358,10 @@ func TestRecordsTimeOutWhenServerStopsReading(t *testing.T) {
 		for range 8 {
 			must(t, p.PublishAsync(ctx, client.Record{Value: make([]byte, 250<<10)}, func(_ client.Ack, err error) {
 				if err != nil {
-					testutil.ExpectElapsed(t, start, deliveryTimeout)
+					// An attempt to reconnect gets at least a second, even just before the deadline.
+					if got := time.Since(start); got < deliveryTimeout || got > deliveryTimeout+time.Second {
+						t.Errorf("failed after %v, want %v", got, deliveryTimeout)
+					}
 					notified.Add(1)
 				}
 			}))
