@@ -105,7 +105,8 @@ func TestStandaloneNodeGrowsToThree(t *testing.T) {
 		second := startMember(t, plan[1])
 		startMember(t, plan[2])
 		ref := metadata.TopicRef{Tenant: "default", Namespace: "default", Name: "orders"}
-		if _, err := second.seeder.Propose(t.Context(), metadata.UpdateStream{Stream: ref, ReplicationFactor: 3}); err != nil {
+		grow := metadata.UpdateStream{Stream: ref, ReplicationFactor: 3}
+		if _, err := second.seeder.Propose(t.Context(), grow); err != nil {
 			t.Fatal(err)
 		}
 		awaitReplicas(t, second, 3)
