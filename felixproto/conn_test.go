@@ -69,7 +69,7 @@ func TestShutdownLingersOnlyAfterRecentStream(t *testing.T) {
 func TestSilentQUICClientTimesOut(t *testing.T) {
 	testutil.RequireQUIC(t) // package transport tests the timeout of TCP
 	memnet.Test(t, func(t *testing.T) {
-		r := newTestServer(t, testOptions{server: func(o *Options) { o.IdleTimeout = 0 }})
+		r := newTestServer(t, testOptions{server: func(o *Options) { o.Limits = DefaultLimits() }})
 		r.connect().open("admin")
 		c, timeout := r.server.connList()[0], r.server.opts.IdleTimeout
 		time.Sleep(2 * timeout) // keep-alives preserve the connection
