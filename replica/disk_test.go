@@ -109,7 +109,9 @@ func TestCommittedRecordsAreServedIfNoReplicaCanStoreTheUncommittedTail(t *testi
 			s.exhaustDisks(1)
 			s.runFor(time.Second)
 			for _, n := range s.nodes {
-				s.must(errors.Join(n.process.logs[m.id].Sync(), n.process.shared.Journal.WriteMarks()))
+				// The commit offset must be durable. Without it, any of the records may have been committed.
+				j := n.process.shared.Journal
+				s.must(errors.Join(n.process.logs[m.id].Sync(), j.WriteMarks(), j.SetCommit(m.id, committed)))
 				n.process.kill()
 			}
 			for _, n := range s.nodes {

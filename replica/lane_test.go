@@ -28,6 +28,22 @@ func TestLinkChangesLanesOnlyAfterItsMessagesAreAcknowledged(t *testing.T) {
 	s.converge()
 }
 
+func TestDroppedProbeDoesNotDelayTheChangeOfLanes(t *testing.T) {
+	s, m, _ := newScenario(t, metadata.ConsistencyQuorum, true)
+	leader, follower := m.leader(), s.node(2).process
+	for _, up := range []bool{false, true} {
+		leader.manager.SetPeer(2, up)
+		follower.manager.SetPeer(1, up)
+	}
+	s.require(len(leader.pull(2)) == 1, "no probe was sent") // and dropped, as by a follower without the metadata
+	end := m.write()
+	for range 3 { // without a tick, so nothing is retried
+		deliver(follower, leader)
+		deliver(leader, follower)
+	}
+	s.require(follower.replica(m.id).position.End == end, "the first records wait for a retry")
+}
+
 func TestLiveLaneDoesNoIOWhileAFollowerCatchesUp(t *testing.T) {
 	s, m, _ := newScenario(t, metadata.ConsistencyQuorum, true)
 	m.writeCommitted()

@@ -89,6 +89,11 @@ func (s *shard) handleState(l *link, msg *Message) {
 	if msg.Seq > l.acked && !l.paused {
 		l.waited = 0
 	}
+	if !l.heard && msg.Seq < l.sent {
+		// A follower that lacked the shard's metadata has dropped the probe. It would block a change of lanes until the
+		// next retry.
+		l.probe = true
+	}
 	l.acked, l.health, l.heard = msg.Seq, msg.Health, msg.Health < Unavailable
 	l.noFailback = msg.NoFailback
 	l.lost = nil
