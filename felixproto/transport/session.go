@@ -15,6 +15,9 @@ import (
 	"time"
 )
 
+// closeFlushTimeout limits how long a close waits for a peer that does not read.
+const closeFlushTimeout = 100 * time.Millisecond
+
 // TCPOptions configures either side of a TCP connection. TLS is required.
 type TCPOptions struct {
 	TLS *tls.Config
@@ -111,6 +114,8 @@ func (s *session) offer(st *tcpStream) {
 func (s *session) CloseWithError(code CloseCode, reason string) error {
 	s.cancel(&CloseError{ErrorCode: code, ErrorMessage: reason}) // before the peer can react
 	s.send(message{kind: msgClose, value: uint64(code), data: reason})
+	// Only Linux sends without a goroutine. Elsewhere, closing the socket at once would discard the message.
+	s.control.awaitFlush(closeFlushTimeout)
 	s.close(nil)
 	return nil
 }

@@ -135,6 +135,14 @@ func (st *tcpStream) enqueue(p []byte) error {
 	return st.sendLocked(p)
 }
 
+// awaitFlush waits up to timeout until the socket has accepted all writes. It replaces the write deadline.
+func (st *tcpStream) awaitFlush(timeout time.Duration) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	st.writeDeadline = time.Now().Add(timeout)
+	_ = st.waitWritableLocked() // the caller closes the socket in any case
+}
+
 // waitWritableLocked waits until the socket has accepted all earlier writes.
 func (st *tcpStream) waitWritableLocked() error {
 	for st.writeErr == nil {

@@ -6,10 +6,12 @@ import (
 	"crypto/rand"
 	"errors"
 	"io"
+	"net"
 	"os"
 	"testing"
 	"time"
 
+	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 )
@@ -145,6 +147,26 @@ func TestResetAfterLocalCloseReportsTheClose(t *testing.T) {
 	far.CancelWrite(0)
 	if _, err := io.ReadAll(near); !errors.As(err, new(*CloseError)) {
 		t.Errorf("got %v, want the close error", err)
+	}
+}
+
+// portableNetwork dials connections that have no non-blocking write, as on systems other than Linux.
+type portableNetwork struct{ net.ListenConfig }
+
+func (*portableNetwork) DialContext(ctx context.Context, family, addr string) (net.Conn, error) {
+	c, err := new(net.Dialer).DialContext(ctx, family, addr)
+	return struct{ net.Conn }{c}, err
+}
+
+func TestCloseCodeReachesPeerWithoutNonBlockingWrites(t *testing.T) {
+	s := startServer(t)
+	client, err := DialTCP(network.With(t.Context(), &portableNetwork{}), s.addr, patientOptions(clientTLS()))
+	must(t, err)
+	server := <-s.conns
+	must(t, client.CloseWithError(7, "reason"))
+	<-server.Context().Done()
+	if closed, ok := errors.AsType[*CloseError](context.Cause(server.Context())); !ok || closed.ErrorCode != 7 {
+		t.Errorf("closed with %v", context.Cause(server.Context()))
 	}
 }
 
