@@ -35,9 +35,9 @@ func TestUnreadResponsesStayWithinBudget(t *testing.T) {
 			}
 			peak = max(peak, r.pendingResponseBytes())
 		}
-		// Requests get memory in arrival order, so the healthy client may wait for each stalled stream to be reset.
+		// Each of the three reads may wait for one stalled stream to be reset, but not for all of them.
 		window := r.server.opts.frameStallWindow
-		if got := time.Since(start); got < window || got > streams*2*window {
+		if got := time.Since(start); got < window || got > 3*2*window {
 			t.Errorf("the healthy client waited for %v", got)
 		}
 		if limit := int(r.server.opts.memoryBytes/4) + 6*size; peak > limit { // the oldest reservation may exceed the limit

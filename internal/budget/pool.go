@@ -2,6 +2,7 @@ package budget
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,7 +28,7 @@ type PoolOptions struct {
 // limit. Each limit can therefore be exceeded by one reservation.
 //
 // Among waiters, the tenant that holds the least memory goes first, and within it the connection that holds the least.
-// Ties are served in arrival order.
+// Ties are served in arrival order, except that a connection that stalls loses its place.
 type Pool struct {
 	budget *Budget
 	opts   PoolOptions
@@ -249,7 +250,18 @@ func (p *Pool) checkStalls() {
 		} else if !r.revoked && r.detector.Stalled(p.opts.Stall, now, r.Progress.Load()) {
 			r.revoked = true
 			r.OnStall()
+			p.requeueLocked(r.Conn)
 		}
 	}
 	p.scheduleCheckLocked()
+}
+
+// requeueLocked moves a stalled connection's new reservations to the back. They will probably stall too, and the other
+// connections would otherwise wait for each of them in turn.
+func (p *Pool) requeueLocked(conn uint64) {
+	for _, r := range slices.Collect(p.waiters.All()) {
+		if r.Conn == conn && r.held == 0 {
+			p.waiters.MoveToBack(&r.waiterNode)
+		}
+	}
 }

@@ -90,6 +90,25 @@ func TestSmallRequestWaitsForLargerOneUntilItIsCanceled(t *testing.T) {
 	})
 }
 
+func TestStalledConnectionDoesNotDelayOthersOncePerRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newTestPool()
+		revoked := make(chan struct{})
+		holder := &Reservation{Conn: 1, OnStall: func() { close(revoked) }}
+		holder.Transferring.Store(true)
+		p.Resize(holder, 100)
+		earlier := startAcquire(t.Context(), p, &Reservation{Conn: 1}, 100)
+		other := startAcquire(t.Context(), p, &Reservation{Conn: 2}, 100)
+		<-revoked
+		p.Release(holder)
+		select {
+		case <-other:
+		case <-earlier:
+			t.Error("the stalled connection got the memory again")
+		}
+	})
+}
+
 func TestStalledReservationIsRevokedOnlyUnderPressure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newTestPool()
