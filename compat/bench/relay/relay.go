@@ -41,7 +41,7 @@ const (
 // Server forwards publishes to subscribers over QUIC and TCP.
 type Server struct {
 	endpoint *quic.Transport
-	tcp      *net.TCPListener
+	tcp      net.Listener
 	tls      *tls.Config
 	listener *quic.Listener
 	wg       sync.WaitGroup
@@ -66,8 +66,10 @@ func Listen(addr string, cert tls.Certificate, opts Options) (*Server, error) {
 		return nil, err
 	}
 	buffers := cmp.Or(opts.SocketBytes, socketBytes)
-	_, _ = socket.SetReadBuffer(buffers), socket.SetWriteBuffer(buffers)
-	var pc net.PacketConn = socket
+	if c, ok := socket.(*net.UDPConn); ok {
+		_, _ = c.SetReadBuffer(buffers), c.SetWriteBuffer(buffers)
+	}
+	pc := socket
 	if !opts.PlainSocket {
 		if pc, err = udp.New(socket); err != nil {
 			return nil, errors.Join(err, socket.Close(), tcp.Close())
