@@ -23,6 +23,13 @@ type Lease interface {
 	Remaining() time.Duration
 }
 
+// Defaults of ClusterOptions.
+const (
+	DefaultPingInterval = transport.DefaultPingInterval
+	DefaultSuspectAfter = transport.DefaultSuspectAfter
+	DefaultMaxLag       = replica.DefaultMaxLag
+)
+
 // ClusterOptions connects a Broker to other brokers. Zero numeric fields take the defaults of packages replica and
 // transport. The other fields are required.
 type ClusterOptions struct {

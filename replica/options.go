@@ -72,6 +72,9 @@ type Storage interface {
 	Reopen(id ids.ShardID) error
 }
 
+// DefaultMaxLag is the default of ManagerOptions.MaxLag.
+const DefaultMaxLag = 30 * time.Second
+
 // ManagerOptions configures a Manager. All functions are optional.
 type ManagerOptions struct {
 	Self    ids.BrokerID
@@ -82,7 +85,7 @@ type ManagerOptions struct {
 	LeaseValid func() bool
 	// LeaseDuration is how long a Quorum shard's term outlasts the loss of its majority. Default 10 s.
 	LeaseDuration time.Duration
-	// MaxLag is how long a reachable follower may trail the leader and remain in sync. Default 10 s.
+	// MaxLag is how long a reachable follower may trail the leader and remain in sync.
 	MaxLag time.Duration
 	// MoveBytesPerSecond limits the copying to learners, unless the metadata has a limit. 0 means no limit.
 	MoveBytesPerSecond int64
@@ -104,7 +107,7 @@ type ManagerOptions struct {
 func (o ManagerOptions) withDefaults() ManagerOptions {
 	o.Logger = cmp.Or(o.Logger, zap.NewNop()).Named("replica")
 	o.LeaseDuration = cmp.Or(o.LeaseDuration, 10*time.Second)
-	o.MaxLag = cmp.Or(o.MaxLag, 10*time.Second)
+	o.MaxLag = cmp.Or(o.MaxLag, DefaultMaxLag)
 	o.TransferBytes = cmp.Or(o.TransferBytes, 1<<20)
 	return o
 }

@@ -25,6 +25,12 @@ const (
 	pingService    = "ping/1"
 )
 
+// Defaults of Options.
+const (
+	DefaultPingInterval = 100 * time.Millisecond
+	DefaultSuspectAfter = 750 * time.Millisecond
+)
+
 // Manager is the part of *replica.Manager that a Transport drives.
 type Manager interface {
 	SetPeer(peer ids.BrokerID, up bool)
@@ -38,8 +44,8 @@ type Options struct {
 	Peers   *peer.Transport
 	Manager Manager
 
-	PingInterval time.Duration // default 100 ms
-	SuspectAfter time.Duration // default 750 ms
+	PingInterval time.Duration
+	SuspectAfter time.Duration
 	// OnSuspects receives the sorted list of unreachable brokers whenever it changes. It must not block.
 	OnSuspects func([]ids.BrokerID)
 	// Hung reports that the node cannot make progress. It then ignores pings, so that its peers replace it.
@@ -65,8 +71,8 @@ type Transport struct {
 
 // New returns a Transport that does nothing until Run is called.
 func New(opts Options) *Transport {
-	opts.PingInterval = cmp.Or(opts.PingInterval, 100*time.Millisecond)
-	opts.SuspectAfter = cmp.Or(opts.SuspectAfter, 750*time.Millisecond)
+	opts.PingInterval = cmp.Or(opts.PingInterval, DefaultPingInterval)
+	opts.SuspectAfter = cmp.Or(opts.SuspectAfter, DefaultSuspectAfter)
 	opts.MaxPayloadBytes = max(opts.MaxPayloadBytes, peer.MaxMessageBytes)
 	return &Transport{
 		opts: opts, changed: make(chan struct{}, 1), links: map[ids.BrokerID]*link{},

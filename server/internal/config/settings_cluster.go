@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -112,21 +113,24 @@ func failureDetectionSettings() []setting {
 			bind: func(c *Config) binding { return bindMillis(&c.Cluster.RegrantMargin, 0) },
 		},
 		{
-			Key: "peer_ping_interval_ms", Env: "FELIX_PEER_PING_INTERVAL_MS", Kind: "ms", Default: "100",
-			Doc:  "How often a broker checks that the other brokers respond.",
-			bind: func(c *Config) binding { return bindMillis(&c.Cluster.PingInterval, shortest) },
+			Key: "peer_ping_interval_ms", Env: "FELIX_PEER_PING_INTERVAL_MS", Kind: "ms",
+			Default: millis(broker.DefaultPingInterval),
+			Doc:     "How often a broker checks that the other brokers respond.",
+			bind:    func(c *Config) binding { return bindMillis(&c.Cluster.PingInterval, shortest) },
 		},
 		{
-			Key: "leader_suspect_after_ms", Env: "FELIX_LEADER_SUSPECT_AFTER_MS", Kind: "ms", Default: "750",
+			Key: "leader_suspect_after_ms", Env: "FELIX_LEADER_SUSPECT_AFTER_MS", Kind: "ms",
+			Default: millis(broker.DefaultSuspectAfter),
 			Doc: "Time without a response to pings after which a broker reports another as unreachable. A Quorum shard " +
 				"fails over when most of its replicas report the leader. 0 disables the reports, so failover waits for " +
 				"`node_expiry_timeout_ms`.",
 			bind: func(c *Config) binding { return bindMillis(&c.Cluster.SuspectAfter, 0) },
 		},
 		{
-			Key: "replica_lag_time_ms", Env: "FELIX_REPLICA_LAG_TIME_MS", Kind: "ms", Default: "30000",
-			Doc:  "How long a reachable follower may lag behind its leader before it no longer counts as in sync.",
-			bind: func(c *Config) binding { return bindMillis(&c.Cluster.ReplicaLagTime, shortest) },
+			Key: "replica_lag_time_ms", Env: "FELIX_REPLICA_LAG_TIME_MS", Kind: "ms",
+			Default: millis(broker.DefaultMaxLag),
+			Doc:     "How long a reachable follower may lag behind its leader before it no longer counts as in sync.",
+			bind:    func(c *Config) binding { return bindMillis(&c.Cluster.ReplicaLagTime, shortest) },
 		},
 	}
 }
