@@ -29,7 +29,6 @@
 //
 // The lock order is Broker.removeMu, Broker.applyMu, registry.mu. Only the first is held while files are deleted.
 //
-// registry.mu is never held while opening a shard or acquiring a
-// replica's lock. The admission scheduler's lock and commitTimeouts.mu are leaf locks. None of the last three is held
-// across I/O or a completion callback.
+// registry.mu is never held while opening a shard or acquiring a replica's lock. The admission scheduler's lock and
+// commitTimeouts.mu are leaf locks. None of the last three is held across I/O or a completion callback.
 package broker

@@ -111,7 +111,7 @@ func TestGroupCommit(t *testing.T) {
 	})
 	e := newEnv(t, mem, withMode(SyncOnCommit))
 	l := e.open()
-	var replica sync.Mutex // serializes appends, like Replica.mu
+	var replica sync.Mutex // serializes appends, like the lock of a replica
 	var appended atomic.Int64
 	var wg sync.WaitGroup
 	for range producers {

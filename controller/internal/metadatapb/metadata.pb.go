@@ -40,8 +40,8 @@ type Delta struct {
 	MoveBytesPerSecond int64             `protobuf:"varint,81,opt,name=move_bytes_per_second,json=moveBytesPerSecond" json:"move_bytes_per_second,omitempty"`
 	CopiesPaused       bool              `protobuf:"varint,82,opt,name=copies_paused,json=copiesPaused" json:"copies_paused,omitempty"`
 	TopicDefaults      map[string]string `protobuf:"bytes,9,rep,name=topic_defaults,json=topicDefaults" json:"topic_defaults,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	PendingFeatures    uint32            `protobuf:"varint,105,opt,name=pending_features,json=pendingFeatures" json:"pending_features,omitempty"`       // the bits of cluster.OriginalFeatures that are not finalized
-	FinalizedFeatures  uint32            `protobuf:"varint,120,opt,name=finalized_features,json=finalizedFeatures" json:"finalized_features,omitempty"` // the other bits of cluster.Features that are finalized
+	PendingFeatures    uint32            `protobuf:"varint,105,opt,name=pending_features,json=pendingFeatures" json:"pending_features,omitempty"`       // the bits of metadata.OriginalFeatures that are not finalized
+	FinalizedFeatures  uint32            `protobuf:"varint,120,opt,name=finalized_features,json=finalizedFeatures" json:"finalized_features,omitempty"` // the other bits of metadata.Features that are finalized
 	// The results of the entry's commands that may be retried. They are not part of the image.
 	Receipts   []*Receipt   `protobuf:"bytes,40,rep,name=receipts" json:"receipts,omitempty"`
 	Nodes      []*Node      `protobuf:"bytes,10,rep,name=nodes" json:"nodes,omitempty"`
@@ -409,7 +409,7 @@ type Node struct {
 	Process            uint64                 `protobuf:"varint,16,opt,name=process" json:"process,omitempty"`
 	ExpiryNanos        int64                  `protobuf:"varint,17,opt,name=expiry_nanos,json=expiryNanos" json:"expiry_nanos,omitempty"`
 	LeaseReads         bool                   `protobuf:"varint,18,opt,name=lease_reads,json=leaseReads" json:"lease_reads,omitempty"`
-	// The node's cluster.NodeSettings, or all 0. They require metadata version 3.
+	// The node's metadata.NodeSettings, or all 0. They require metadata version 3.
 	RetentionMs       int64 `protobuf:"zigzag64,30,opt,name=retention_ms,json=retentionMs" json:"retention_ms,omitempty"`
 	RetentionBytes    int64 `protobuf:"zigzag64,31,opt,name=retention_bytes,json=retentionBytes" json:"retention_bytes,omitempty"`
 	OffsetRetentionMs int64 `protobuf:"varint,32,opt,name=offset_retention_ms,json=offsetRetentionMs" json:"offset_retention_ms,omitempty"`
