@@ -71,7 +71,7 @@ func (f Features) RequireReports(t *Topic) bool {
 
 // StoresCache reports whether t is the internal topic of a cache.
 func (t *Topic) StoresCache() bool {
-	return t.Internal && !IsCoordinatorTopic(t.ID)
+	return t.Internal && !hasFixedID(t)
 }
 
 // Features returns the finalized features.

@@ -2,6 +2,8 @@ package metadata
 
 import (
 	"testing"
+
+	"github.com/felixlog/felix/internal/ids"
 )
 
 func TestStreamEnumsRoundTrip(t *testing.T) {
@@ -27,5 +29,15 @@ func TestStreamEnumsRoundTrip(t *testing.T) {
 	}
 	if got := StreamKind(9).String(); got != "unknown" {
 		t.Errorf("kind 9 is %q", got)
+	}
+}
+
+func TestOnlyInternalTopicsWithoutAFixedIDStoreCaches(t *testing.T) {
+	another := TransactionsTopicID
+	another[len(another)-1]++
+	for id, want := range map[ids.TopicID]bool{GroupsTopicID: false, TransactionsTopicID: false, another: false, {1}: true} {
+		if got := (&Topic{ID: id, Internal: true}).StoresCache(); got != want {
+			t.Errorf("topic %v: got %v, want %v", id, got, want)
+		}
 	}
 }

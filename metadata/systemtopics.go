@@ -55,6 +55,13 @@ func TransactionsTopic() NewTopic {
 	return t
 }
 
+// hasFixedID reports whether t is the topic of a built-in service. Their IDs share a prefix that is too long for a
+// random ID to have.
+func hasFixedID(t *Topic) bool {
+	const prefixBytes = 10
+	return [prefixBytes]byte(t.ID[:]) == [prefixBytes]byte(TransactionsTopicID[:])
+}
+
 // IsCoordinatorTopic reports whether id is the groups topic or the transactions topic.
 func IsCoordinatorTopic(id ids.TopicID) bool { return id == GroupsTopicID || id == TransactionsTopicID }
 
