@@ -83,6 +83,8 @@ func (c Cluster) TenantUsage(ctx context.Context, tenant string) (_ metadata.Ten
 // usageTotal is the usage of the whole cluster.
 type usageTotal struct {
 	Usage metadata.UsageReport
+	// Own is the collector's part of Usage. Its successor counts that part until the collector is declared down.
+	Own metadata.UsageReport
 	// Partial reports that the collector has no report of a live broker, so Usage is only a lower limit.
 	Partial bool
 }
@@ -90,10 +92,10 @@ type usageTotal struct {
 // usageTracker is one broker's part in sharing the cluster-wide usage. See Cluster.TrackUsage.
 type usageTracker struct {
 	Cluster
-	set     func(metadata.UsageReport)
-	reports map[ids.NodeID]metadata.UsageReport // the latest of each broker, while this one collects
+	set func(metadata.UsageReport)
 
 	mu      sync.Mutex
+	reports map[ids.NodeID]metadata.UsageReport // the latest of each broker, or only that of the collector
 	current metadata.UsageReport
 	heard   time.Time // when a broker with a lower ID last sent a total
 }
@@ -106,15 +108,12 @@ type usageTracker struct {
 func (c Cluster) TrackUsage(ctx context.Context, set func(metadata.UsageReport)) {
 	t := &usageTracker{Cluster: c, set: set, heard: time.Now()}
 	defer totalMethod.Handle(c.RPC, t.receive)()
-	for {
+	for first := true; ; first = false {
 		switch tenants := sizeLimitedTenants(c.Image()); {
 		case len(tenants) == 0:
-			t.reports = nil
-			t.apply(usageTotal{}, true) // silence is expected, so it does not count toward a takeover
-		case t.shouldCollect():
+			t.apply(usageTotal{}, nil, true) // silence is expected, so it does not count toward a takeover
+		case first || t.shouldCollect(): // a broker that waited for its first total would enforce no quota meanwhile
 			t.collect(ctx, tenants)
-		default:
-			t.reports = nil
 		}
 		if await.Sleep(ctx, usageInterval) != nil {
 			return
@@ -144,15 +143,18 @@ func (t *usageTracker) collect(ctx context.Context, tenants []string) {
 	reports, total := t.collectUsage(ctx, tenants), usageTotal{Usage: metadata.UsageReport{}}
 	// Waiting for a broker that has just failed to respond would delay the next round.
 	others := slices.DeleteFunc(t.Targets()[1:], func(to rpc.Target) bool { return reports[to.ID] == nil })
+	t.mu.Lock()
+	previous := t.reports
+	t.mu.Unlock()
 	for node, report := range reports {
 		if report == nil {
-			reports[node] = t.reports[node]
+			reports[node] = previous[node]
 		}
 		total.Usage.Merge(reports[node])
 		total.Partial = total.Partial || reports[node] == nil
 	}
-	t.reports = reports
-	t.apply(total, false)
+	total.Own = reports[t.RPC.Self().ID]
+	t.apply(total, reports, false)
 	ctx, cancel := context.WithTimeout(ctx, usageInterval/2)
 	defer cancel()
 	for range totalMethod.Broadcast(ctx, t.RPC, others, total) {
@@ -164,15 +166,16 @@ func (t *usageTracker) receive(_ context.Context, from ids.NodeID, total usageTo
 	image := t.Image()
 	self, _ := image.NodeByID(t.RPC.Self().ID)
 	if sender, ok := image.NodeByID(from); ok && sender.Broker < self.Broker {
-		t.apply(total, true)
+		t.apply(total, map[ids.NodeID]metadata.UsageReport{from: total.Own}, true)
 	}
 	return rpc.Empty{}, nil
 }
 
-// apply puts total into effect. If heard is set, it also postpones this broker's takeover.
-func (t *usageTracker) apply(total usageTotal, heard bool) {
+// apply puts total into effect and keeps reports. If heard is set, it also postpones this broker's takeover.
+func (t *usageTracker) apply(total usageTotal, reports map[ids.NodeID]metadata.UsageReport, heard bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.reports = reports
 	if heard {
 		t.heard = time.Now()
 	}

@@ -97,10 +97,33 @@ func TestUsageOfAFailedCollectorCountsUntilItIsDown(t *testing.T) {
 		c.network.Isolate("n0")
 		c.expectTotal(time.Minute, 1, 50)
 		c.nodes[4].stored.Store(100) // another node has taken over, although the metadata has not changed
-		c.expectTotal(usageSilence, 1, 130)
-		c.nodes[4].stored.Store(10)
+		c.expectTotal(usageSilence, 1, 140)
+		c.nodes[4].stored.Store(10) // deleted data stops counting
+		c.expectTotal(usageSilence, 1, 50)
 		c.change(func(b *metadata.Builder) { b.PutNode(metadata.Node{ID: "n0", Broker: 1}) })
 		c.expectTotal(2*usageSilence, 1, 40)
+	})
+}
+
+func TestUsageDoesNotFallWhileAReportIsMissing(t *testing.T) {
+	runPollingCluster(t, func(c *pollingCluster) {
+		c.expectTotal(usageInterval, 0, 50)
+		c.network.Isolate("n0")
+		c.network.Isolate("n1")
+		c.expectTotal(time.Minute, 2, 50)
+	})
+}
+
+func TestRestartedBrokerLearnsTheUsageAtOnce(t *testing.T) {
+	runPollingCluster(t, func(c *pollingCluster) {
+		ctx, cancel := context.WithCancel(c.t.Context())
+		start := time.Now()
+		c.nodes[4].TrackUsage(ctx, func(r metadata.UsageReport) {
+			if got := r["t"][""].StorageBytes; got != 50 || time.Since(start) > 0 {
+				c.t.Errorf("got a total of %d after %v", got, time.Since(start))
+			}
+			cancel()
+		})
 	})
 }
 

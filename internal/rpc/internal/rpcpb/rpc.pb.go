@@ -1353,6 +1353,7 @@ type UsageTotal struct {
 	state         protoimpl.MessageState  `protogen:"open.v1"`
 	Usage         map[string]*TenantUsage `protobuf:"bytes,1,rep,name=usage" json:"usage,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Partial       *bool                   `protobuf:"varint,2,opt,name=partial" json:"partial,omitempty"`
+	Own           map[string]*TenantUsage `protobuf:"bytes,3,rep,name=own" json:"own,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1399,6 +1400,13 @@ func (x *UsageTotal) GetPartial() bool {
 		return *x.Partial
 	}
 	return false
+}
+
+func (x *UsageTotal) GetOwn() map[string]*TenantUsage {
+	if x != nil {
+		return x.Own
+	}
+	return nil
 }
 
 type UsageReport struct {
@@ -9513,7 +9521,7 @@ type PublishRequest_Body struct {
 
 func (x *PublishRequest_Body) Reset() {
 	*x = PublishRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9525,7 +9533,7 @@ func (x *PublishRequest_Body) String() string {
 func (*PublishRequest_Body) ProtoMessage() {}
 
 func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9565,7 +9573,7 @@ type PublishResults_Result struct {
 
 func (x *PublishResults_Result) Reset() {
 	*x = PublishResults_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9577,7 +9585,7 @@ func (x *PublishResults_Result) String() string {
 func (*PublishResults_Result) ProtoMessage() {}
 
 func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9622,7 +9630,7 @@ type CacheRequest_Call struct {
 
 func (x *CacheRequest_Call) Reset() {
 	*x = CacheRequest_Call{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9634,7 +9642,7 @@ func (x *CacheRequest_Call) String() string {
 func (*CacheRequest_Call) ProtoMessage() {}
 
 func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9710,7 +9718,7 @@ type CacheRequest_Body struct {
 
 func (x *CacheRequest_Body) Reset() {
 	*x = CacheRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9722,7 +9730,7 @@ func (x *CacheRequest_Body) String() string {
 func (*CacheRequest_Body) ProtoMessage() {}
 
 func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9773,7 +9781,7 @@ type CacheOutcomes_Result struct {
 
 func (x *CacheOutcomes_Result) Reset() {
 	*x = CacheOutcomes_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9785,7 +9793,7 @@ func (x *CacheOutcomes_Result) String() string {
 func (*CacheOutcomes_Result) ProtoMessage() {}
 
 func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9854,7 +9862,7 @@ type CacheOutcomes_Outcome struct {
 
 func (x *CacheOutcomes_Outcome) Reset() {
 	*x = CacheOutcomes_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9866,7 +9874,7 @@ func (x *CacheOutcomes_Outcome) String() string {
 func (*CacheOutcomes_Outcome) ProtoMessage() {}
 
 func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9914,7 +9922,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9926,7 +9934,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9973,7 +9981,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9985,7 +9993,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10030,7 +10038,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10042,7 +10050,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10117,7 +10125,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10129,7 +10137,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10173,7 +10181,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10185,7 +10193,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10253,7 +10261,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10265,7 +10273,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10305,7 +10313,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10317,7 +10325,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10445,13 +10453,17 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x16\n" +
 	"\x06broker\x18\x02 \x01(\x05R\x06broker\x12\x10\n" +
 	"\x03lag\x18\x03 \x01(\x03R\x03lag\x12\x18\n" +
-	"\aproblem\x18\x04 \x01(\tR\aproblem\"\xb0\x01\n" +
+	"\aproblem\x18\x04 \x01(\tR\aproblem\"\xb2\x02\n" +
 	"\n" +
 	"UsageTotal\x126\n" +
 	"\x05usage\x18\x01 \x03(\v2 .felix.rpc.UsageTotal.UsageEntryR\x05usage\x12\x18\n" +
-	"\apartial\x18\x02 \x01(\bR\apartial\x1aP\n" +
+	"\apartial\x18\x02 \x01(\bR\apartial\x120\n" +
+	"\x03own\x18\x03 \x03(\v2\x1e.felix.rpc.UsageTotal.OwnEntryR\x03own\x1aP\n" +
 	"\n" +
 	"UsageEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12,\n" +
+	"\x05value\x18\x02 \x01(\v2\x16.felix.rpc.TenantUsageR\x05value:\x028\x01\x1aN\n" +
+	"\bOwnEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12,\n" +
 	"\x05value\x18\x02 \x01(\v2\x16.felix.rpc.TenantUsageR\x05value:\x028\x01\"\xa0\x01\n" +
 	"\vUsageReport\x12=\n" +
@@ -11227,7 +11239,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 156)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 157)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -11367,24 +11379,25 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Partition)(nil),                  // 135: felix.rpc.Partition
 	(*Transient)(nil),                  // 136: felix.rpc.Transient
 	nil,                                // 137: felix.rpc.UsageTotal.UsageEntry
-	nil,                                // 138: felix.rpc.UsageReport.TenantsEntry
-	nil,                                // 139: felix.rpc.TenantUsage.NamespacesEntry
-	(*PublishRequest_Body)(nil),        // 140: felix.rpc.PublishRequest.Body
-	(*PublishResults_Result)(nil),      // 141: felix.rpc.PublishResults.Result
-	(*CacheRequest_Call)(nil),          // 142: felix.rpc.CacheRequest.Call
-	(*CacheRequest_Body)(nil),          // 143: felix.rpc.CacheRequest.Body
-	(*CacheOutcomes_Result)(nil),       // 144: felix.rpc.CacheOutcomes.Result
-	(*CacheOutcomes_Outcome)(nil),      // 145: felix.rpc.CacheOutcomes.Outcome
-	(*Enlistment_Key)(nil),             // 146: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 147: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 148: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 149: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 150: felix.rpc.ResolveRequest.Transaction
-	nil,                                // 151: felix.rpc.QueueGroups.GroupsEntry
-	(*NodeActivity_Bucket)(nil),        // 152: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 153: felix.rpc.Proposal.Guard
-	nil,                                // 154: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 155: felix.rpc.Topic.OverridesEntry
+	nil,                                // 138: felix.rpc.UsageTotal.OwnEntry
+	nil,                                // 139: felix.rpc.UsageReport.TenantsEntry
+	nil,                                // 140: felix.rpc.TenantUsage.NamespacesEntry
+	(*PublishRequest_Body)(nil),        // 141: felix.rpc.PublishRequest.Body
+	(*PublishResults_Result)(nil),      // 142: felix.rpc.PublishResults.Result
+	(*CacheRequest_Call)(nil),          // 143: felix.rpc.CacheRequest.Call
+	(*CacheRequest_Body)(nil),          // 144: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 145: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 146: felix.rpc.CacheOutcomes.Outcome
+	(*Enlistment_Key)(nil),             // 147: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 148: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 149: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 150: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 151: felix.rpc.ResolveRequest.Transaction
+	nil,                                // 152: felix.rpc.QueueGroups.GroupsEntry
+	(*NodeActivity_Bucket)(nil),        // 153: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 154: felix.rpc.Proposal.Guard
+	nil,                                // 155: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 156: felix.rpc.Topic.OverridesEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	11,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
@@ -11393,214 +11406,216 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	9,   // 3: felix.rpc.NodeReport.stalled_moves:type_name -> felix.rpc.ShardID
 	9,   // 4: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
 	137, // 5: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
-	138, // 6: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
-	139, // 7: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
-	29,  // 8: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
-	30,  // 9: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
-	140, // 10: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
-	141, // 11: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
-	30,  // 12: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
-	143, // 13: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
-	145, // 14: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
-	146, // 15: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	147, // 16: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
-	9,   // 17: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
-	9,   // 18: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	148, // 19: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	149, // 20: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
-	10,  // 21: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	150, // 22: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
-	151, // 23: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
-	9,   // 24: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
-	9,   // 25: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
-	9,   // 26: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	152, // 27: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
-	49,  // 28: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
-	49,  // 29: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
-	52,  // 30: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	153, // 31: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
-	53,  // 32: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
-	54,  // 33: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
-	55,  // 34: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
-	56,  // 35: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
-	57,  // 36: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
-	58,  // 37: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
-	59,  // 38: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
-	60,  // 39: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
-	61,  // 40: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
-	62,  // 41: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
-	63,  // 42: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
-	64,  // 43: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
-	65,  // 44: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
-	66,  // 45: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
-	67,  // 46: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
-	68,  // 47: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
-	69,  // 48: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
-	70,  // 49: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
-	71,  // 50: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
-	72,  // 51: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
-	73,  // 52: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
-	74,  // 53: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
-	75,  // 54: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
-	76,  // 55: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
-	77,  // 56: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
-	78,  // 57: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
-	79,  // 58: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
-	80,  // 59: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
-	81,  // 60: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
-	82,  // 61: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
-	83,  // 62: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
-	84,  // 63: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
-	85,  // 64: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
-	86,  // 65: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
-	87,  // 66: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
-	88,  // 67: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
-	89,  // 68: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
-	90,  // 69: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
-	91,  // 70: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
-	92,  // 71: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
-	93,  // 72: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
-	94,  // 73: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
-	95,  // 74: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
-	96,  // 75: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
-	97,  // 76: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
-	98,  // 77: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
-	99,  // 78: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
-	100, // 79: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
-	101, // 80: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
-	102, // 81: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
-	103, // 82: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
-	104, // 83: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
-	104, // 84: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
-	105, // 85: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
-	106, // 86: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
-	107, // 87: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
-	108, // 88: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
-	109, // 89: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
-	108, // 90: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
-	110, // 91: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
-	111, // 92: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
-	112, // 93: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
-	113, // 94: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
-	114, // 95: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
-	113, // 96: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
-	115, // 97: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
-	110, // 98: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
-	113, // 99: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
-	114, // 100: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
-	116, // 101: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
-	117, // 102: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
-	118, // 103: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
-	114, // 104: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
-	116, // 105: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
-	113, // 106: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
-	110, // 107: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
-	119, // 108: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
-	9,   // 109: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
-	120, // 110: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
-	121, // 111: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
-	122, // 112: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
-	123, // 113: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
-	124, // 114: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
-	125, // 115: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
-	122, // 116: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
-	115, // 117: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
-	115, // 118: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
-	8,   // 119: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
-	115, // 120: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
-	126, // 121: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
-	115, // 122: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
-	8,   // 123: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	154, // 124: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
-	104, // 125: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
-	8,   // 126: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
-	128, // 127: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
-	129, // 128: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
-	115, // 129: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
-	122, // 130: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
-	130, // 131: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
-	131, // 132: felix.rpc.Result.node:type_name -> felix.rpc.Node
-	10,  // 133: felix.rpc.Result.err:type_name -> felix.rpc.Error
-	132, // 134: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
-	132, // 135: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
-	10,  // 136: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
-	133, // 137: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
-	134, // 138: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
-	123, // 139: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	155, // 140: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
-	135, // 141: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
-	136, // 142: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
-	26,  // 143: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
-	26,  // 144: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
-	27,  // 145: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
-	10,  // 146: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	142, // 147: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.Call
-	10,  // 148: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	144, // 149: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	9,   // 150: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	9,   // 151: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	41,  // 152: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	18,  // 153: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 154: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
-	0,   // 155: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	20,  // 156: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 157: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	0,   // 158: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	6,   // 159: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	24,  // 160: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 161: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	31,  // 162: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	33,  // 163: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	35,  // 164: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	37,  // 165: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	39,  // 166: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	9,   // 167: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	42,  // 168: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	43,  // 169: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	44,  // 170: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 171: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 172: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	51,  // 173: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 174: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	46,  // 175: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 176: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 177: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 178: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 179: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 180: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 181: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 182: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	19,  // 183: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	21,  // 184: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 185: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	22,  // 186: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	25,  // 187: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 188: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	28,  // 189: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	32,  // 190: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	34,  // 191: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	36,  // 192: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	38,  // 193: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 194: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	40,  // 195: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	7,   // 196: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.Offsets
-	4,   // 197: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 198: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 199: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	45,  // 200: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	127, // 201: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 202: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	47,  // 203: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 204: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	48,  // 205: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 206: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	50,  // 207: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 208: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	181, // [181:209] is the sub-list for method output_type
-	153, // [153:181] is the sub-list for method input_type
-	153, // [153:153] is the sub-list for extension type_name
-	153, // [153:153] is the sub-list for extension extendee
-	0,   // [0:153] is the sub-list for field type_name
+	138, // 6: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
+	139, // 7: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
+	140, // 8: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
+	29,  // 9: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
+	30,  // 10: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
+	141, // 11: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
+	142, // 12: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
+	30,  // 13: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
+	144, // 14: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	146, // 15: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	147, // 16: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	148, // 17: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	9,   // 18: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
+	9,   // 19: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
+	149, // 20: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	150, // 21: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	10,  // 22: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
+	151, // 23: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	152, // 24: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	9,   // 25: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
+	9,   // 26: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
+	9,   // 27: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
+	153, // 28: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	49,  // 29: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
+	49,  // 30: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
+	52,  // 31: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
+	154, // 32: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	53,  // 33: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
+	54,  // 34: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
+	55,  // 35: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
+	56,  // 36: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
+	57,  // 37: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
+	58,  // 38: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
+	59,  // 39: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
+	60,  // 40: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
+	61,  // 41: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
+	62,  // 42: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
+	63,  // 43: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
+	64,  // 44: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
+	65,  // 45: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
+	66,  // 46: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
+	67,  // 47: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
+	68,  // 48: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
+	69,  // 49: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
+	70,  // 50: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
+	71,  // 51: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
+	72,  // 52: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
+	73,  // 53: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
+	74,  // 54: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
+	75,  // 55: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
+	76,  // 56: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
+	77,  // 57: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
+	78,  // 58: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
+	79,  // 59: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
+	80,  // 60: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
+	81,  // 61: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
+	82,  // 62: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
+	83,  // 63: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
+	84,  // 64: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
+	85,  // 65: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
+	86,  // 66: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
+	87,  // 67: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
+	88,  // 68: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
+	89,  // 69: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
+	90,  // 70: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
+	91,  // 71: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
+	92,  // 72: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
+	93,  // 73: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
+	94,  // 74: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
+	95,  // 75: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
+	96,  // 76: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
+	97,  // 77: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
+	98,  // 78: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
+	99,  // 79: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
+	100, // 80: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
+	101, // 81: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
+	102, // 82: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
+	103, // 83: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
+	104, // 84: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
+	104, // 85: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
+	105, // 86: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
+	106, // 87: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
+	107, // 88: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
+	108, // 89: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
+	109, // 90: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
+	108, // 91: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
+	110, // 92: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
+	111, // 93: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
+	112, // 94: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
+	113, // 95: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
+	114, // 96: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
+	113, // 97: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
+	115, // 98: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
+	110, // 99: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
+	113, // 100: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
+	114, // 101: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
+	116, // 102: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
+	117, // 103: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
+	118, // 104: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
+	114, // 105: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
+	116, // 106: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
+	113, // 107: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
+	110, // 108: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
+	119, // 109: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
+	9,   // 110: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
+	120, // 111: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
+	121, // 112: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
+	122, // 113: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
+	123, // 114: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
+	124, // 115: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
+	125, // 116: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
+	122, // 117: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
+	115, // 118: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
+	115, // 119: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
+	8,   // 120: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
+	115, // 121: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
+	126, // 122: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
+	115, // 123: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
+	8,   // 124: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
+	155, // 125: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	104, // 126: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
+	8,   // 127: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
+	128, // 128: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
+	129, // 129: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
+	115, // 130: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
+	122, // 131: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
+	130, // 132: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
+	131, // 133: felix.rpc.Result.node:type_name -> felix.rpc.Node
+	10,  // 134: felix.rpc.Result.err:type_name -> felix.rpc.Error
+	132, // 135: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
+	132, // 136: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
+	10,  // 137: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
+	133, // 138: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
+	134, // 139: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
+	123, // 140: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
+	156, // 141: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	135, // 142: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
+	136, // 143: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
+	26,  // 144: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
+	26,  // 145: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
+	26,  // 146: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
+	27,  // 147: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
+	10,  // 148: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
+	143, // 149: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.Call
+	10,  // 150: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	145, // 151: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	9,   // 152: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	9,   // 153: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	41,  // 154: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	18,  // 155: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 156: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
+	0,   // 157: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	20,  // 158: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 159: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	0,   // 160: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	6,   // 161: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	24,  // 162: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 163: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	31,  // 164: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	33,  // 165: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	35,  // 166: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	37,  // 167: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	39,  // 168: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	9,   // 169: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	42,  // 170: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	43,  // 171: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	44,  // 172: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 173: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 174: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	51,  // 175: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 176: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	46,  // 177: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 178: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 179: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 180: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 181: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 182: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 183: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 184: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	19,  // 185: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	21,  // 186: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 187: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	22,  // 188: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	25,  // 189: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 190: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	28,  // 191: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	32,  // 192: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	34,  // 193: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	36,  // 194: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	38,  // 195: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 196: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	40,  // 197: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	7,   // 198: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.Offsets
+	4,   // 199: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 200: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 201: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	45,  // 202: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	127, // 203: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 204: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	47,  // 205: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 206: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	48,  // 207: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 208: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	50,  // 209: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 210: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	183, // [183:211] is the sub-list for method output_type
+	155, // [155:183] is the sub-list for method input_type
+	155, // [155:155] is the sub-list for extension type_name
+	155, // [155:155] is the sub-list for extension extendee
+	0,   // [0:155] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
@@ -11667,7 +11682,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   156,
+			NumMessages:   157,
 			NumExtensions: 0,
 			NumServices:   12,
 		},
