@@ -94,3 +94,13 @@ func TestShardRespondsDuringAWriteWithAnOpenTransaction(t *testing.T) {
 	m.write()
 	s.runUntil("the write", time.Second, func() bool { return slices.Contains(during, vfstest.OpWrite) })
 }
+
+func deliver(from, to *simProcess) {
+	for _, msg := range from.pull(to.broker) {
+		to.receive(from.broker, &msg)
+		msg.Transfer.Release()
+		for to.manager.RunJob() {
+			continue
+		}
+	}
+}

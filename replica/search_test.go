@@ -123,16 +123,6 @@ func (st *searchState) actions() (all []searchAction) {
 
 func (l *link) hasMessages() bool { return l.wantsToSend(Live) || l.wantsToSend(CatchUp) }
 
-func deliver(from, to *simProcess) {
-	for _, msg := range from.pull(to.broker) {
-		to.receive(from.broker, &msg)
-		msg.Transfer.Release()
-		for to.manager.RunJob() {
-			continue
-		}
-	}
-}
-
 func (st *searchState) write(p *simProcess) {
 	st.writes++
 	t := st.term(p)
