@@ -73,6 +73,20 @@ func TestInheritedRecordsCommitOnlyWithTheGenerationStart(t *testing.T) {
 	s.converge()
 }
 
+func TestFencePrefersALaterEpochToALongerLog(t *testing.T) {
+	s, m := newManualScenario(t)
+	s.isolateOnly(1)
+	for range 10 {
+		m.write()
+	}
+	m.failOver(2)
+	m.writeCommitted()
+	s.isolateOnly(2)
+	m.failOver(1)
+	s.require(m.leader().replica(m.id).position.End <= m.end()+1, "the new leader kept its uncommitted records")
+	m.writeCommitted()
+}
+
 func TestLeaderThatMissedATermFencesAgain(t *testing.T) {
 	s, m := newManualScenario(t)
 	s.isolate(1, 2, 3, ids.NoBroker)

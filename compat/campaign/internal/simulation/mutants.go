@@ -130,6 +130,7 @@ var mutants = []mutant{
 	{
 		name: "fence orders logs by length", file: "replica/message.go",
 		correct: "cmp.Compare(p.Epoch, o.Epoch), ", faulty: "",
+		test: "FencePrefersALaterEpoch",
 	},
 	{
 		name: "fence counts recovering replicas", file: "replica/fence.go",
