@@ -297,11 +297,11 @@ func (s *Syncer) runWorker() {
 // RunQueued performs the requested syncs on the calling goroutine. Simulations call it instead of Start.
 func (s *Syncer) RunQueued() {
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	for s.queue.len() > 0 {
 		l := s.queue.pop()
 		s.mu.Unlock()
 		l.syncInBackground()
 		s.mu.Lock()
 	}
+	s.mu.Unlock() // not deferred, because a failing simulation exits the goroutine during a sync
 }

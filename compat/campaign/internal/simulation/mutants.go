@@ -189,6 +189,7 @@ var mutants = []mutant{
 	{
 		name: "replica set changes again before it has settled", file: "replica/propose.go",
 		correct: " || !s.mayReconfigure() {", faulty: " {",
+		test: "NewLeaderMovesOffFullDisks",
 	},
 	{
 		name: "leader without a commit removes a member that it depends on", file: "replica/propose.go",
@@ -262,12 +263,12 @@ var mutants = []mutant{
 	},
 	{
 		name: "only the planner checks the move limits", file: "controller/moves.go",
-		correct: "c.Limits)", faulty: "cluster.MoveLimits{})",
+		correct: "c.Limits)", faulty: "metadata.MoveLimits{})",
 		pkg: "./controller", test: "MovesOfTwoPlanners",
 	},
 	{
 		name: "replacement of a lost replica needs no slot", file: "controller/placement/slots.go",
-		correct: "p.Moving() && m.Offline", faulty: "p.MoveReason() != cluster.MoveRestore && m.Offline",
+		correct: "p.Moving() && m.Offline", faulty: "p.MoveReason() != metadata.MoveRestore && m.Offline",
 		pkg: "./controller", test: "MovesOfTwoPlanners",
 	},
 	{
