@@ -170,6 +170,7 @@ func TestClientRequests(t *testing.T) {
 			step.request["client"], step.request["stream"] = "c", stream
 			a.call(t, step.op, step.request)
 			var seen []capturedFrame
+			start := pos
 			testutil.EventuallyWithin(t, callTimeout, "the relay sees the last request", func() bool {
 				seen, _ = r.since(pos)
 				return len(requestKinds(seen)) >= len(step.want)
@@ -184,11 +185,13 @@ func TestClientRequests(t *testing.T) {
 			if step.keys != nil && !slices.Equal(last.keys, step.keys) {
 				t.Errorf("keys %q, want %q", last.keys, step.keys)
 			}
-			if opened := step.op == "subscribe"; opened {
-				after := seen[slices.IndexFunc(seen, func(x capturedFrame) bool { return x.kind == "subscribe" })+1]
-				if after.kind != "fin" || after.stream != last.stream {
-					t.Errorf("subscribe was followed by %v, want FIN on the same stream", after)
-				}
+			if step.op == "subscribe" { // the server may respond before the FIN arrives
+				testutil.EventuallyWithin(t, callTimeout, "the client ends the stream", func() bool {
+					frames, _ := r.since(start)
+					return slices.ContainsFunc(frames, func(x capturedFrame) bool {
+						return x.from == fromClient && x.kind == "fin" && x.stream == last.stream
+					})
+				})
 			}
 		})
 	}
