@@ -89,6 +89,9 @@ func (c *conn) run(a *api, h wire.RequestHeader, body []byte, frame *buf.Ref) {
 		k.skipResponse()
 		c.close(errTenantDeleted)
 	default:
+		if k.namesBrokers() {
+			c.awaitTurn(k.slot)
+		}
 		if k.readsLatestMetadata() {
 			k.syncMetadata()
 		}

@@ -44,6 +44,18 @@ func (c *call) syncMetadata() bool {
 	return true
 }
 
+// namesBrokers reports whether the response tells the client where to send requests. Such a response is built only when
+// it can be sent. Otherwise it could wait behind a fetch during a failover, and reach the client after a newer one from
+// another broker. librdkafka before 2.1 does not compare leader epochs, and would return to the dead leader.
+func (c *call) namesBrokers() bool {
+	switch kmsg.Key(c.api.key) {
+	case kmsg.Metadata, kmsg.FindCoordinator, kmsg.DescribeCluster, kmsg.DescribeTopicPartitions:
+		return true
+	default:
+		return false
+	}
+}
+
 // readsLatestMetadata reports whether c must see the changes that any node completed before the request arrived. The
 // other APIs contact the controller only after a lookup has failed.
 func (c *call) readsLatestMetadata() bool {

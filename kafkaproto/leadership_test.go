@@ -195,3 +195,32 @@ func TestPreferredElectionWaitsForTheHandover(t *testing.T) {
 		}
 	})
 }
+
+func TestLeaderIsLookedUpAfterEarlierResponsesAreSent(t *testing.T) {
+	describe := kmsg.NewPtrDescribeTopicPartitionsRequest()
+	for name, tc := range map[string]struct {
+		req    kmsg.Request
+		leader func(kmsg.Response) int32
+	}{
+		"Metadata": {newMetadataRequest(9, "a"), func(r kmsg.Response) int32 {
+			return r.(*kmsg.MetadataResponse).Topics[0].Partitions[0].Leader
+		}},
+		"DescribeTopicPartitions": {describe, func(r kmsg.Response) int32 {
+			return r.(*kmsg.DescribeTopicPartitionsResponse).Topics[0].Partitions[0].LeaderID
+		}},
+	} {
+		runAsClusterNode(t, upToDate, func(t *testing.T, n *fakeBackend, c *client) {
+			topic := n.addRemoteTopic("a")
+			n.addTopic("default", "idle", 1)
+			fetch := newFetchRequest("idle", 0)
+			fetch.MaxWaitMillis, fetch.MinBytes = 500, 1
+			fetchID, id := c.send(fetch), c.send(tc.req)
+			synctest.Wait()
+			n.assign(topic, ledBy(1, 8))
+			c.receive(fetch, fetchID)
+			if got := tc.leader(c.receive(tc.req, id)); got != 1 {
+				t.Errorf("%s names broker %d, which was replaced while the fetch waited", name, got)
+			}
+		})
+	}
+}

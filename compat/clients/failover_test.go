@@ -44,6 +44,7 @@ func TestFailover(t *testing.T) {
 	after := produceRound(t, busy, "after", failoverPartitions)
 	forAllClientsAtOnce(t, "failover", func(t *testing.T, c *driver.Client) {
 		m := members[c]
+		defer m.leave(t) // also after a failure, because a running member would take the responses to later calls
 		waitForValues(t, after, false, m)
 		awaitNoLag(t, groups[c], busy)
 		m.leave(t)
