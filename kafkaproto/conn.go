@@ -336,15 +336,6 @@ func (c *conn) newSlot() *slot {
 	return s
 }
 
-// awaitTurn waits until all responses that precede s have been written. Only the reader or its handler may call it.
-func (c *conn) awaitTurn(s *slot) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for (c.slots.Front() != s || c.writing) && !c.closed.Load() {
-		c.progress.Wait()
-	}
-}
-
 // hasSingleRequest reports whether the current request is the only one in flight or buffered. Only the reader may
 // call it.
 func (c *conn) hasSingleRequest() bool {

@@ -90,7 +90,7 @@ func (c *conn) run(a *api, h wire.RequestHeader, body []byte, frame *buf.Ref) {
 		c.close(errTenantDeleted)
 	default:
 		if k.namesBrokers() {
-			c.awaitTurn(k.slot)
+			defer c.srv.delayedMemory.Release(c.awaitTurn(k.slot))
 		}
 		if k.readsLatestMetadata() {
 			k.syncMetadata()

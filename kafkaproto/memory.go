@@ -75,3 +75,20 @@ func (f *fetchOp) reserveDelayMemory(pipelined bool) bool {
 	f.srv.requestMemory.Release(&f.memory)
 	return true
 }
+
+// awaitTurn waits until all responses that precede s have been written. Like a waiting fetch, the request is charged to
+// the budget for delayed requests instead of the request pool, and does not wait if that budget is full. The caller
+// must release the returned number of bytes from it. Only the reader or its handler may call awaitTurn.
+func (c *conn) awaitTurn(s *slot) (charged int64) {
+	charged = c.in.memory.Bytes()
+	if c.hasSingleRequest() || !c.srv.delayedMemory.TryAcquire(charged) {
+		return 0
+	}
+	c.srv.requestMemory.Release(&c.in.memory)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for (c.slots.Front() != s || c.writing) && !c.closed.Load() {
+		c.progress.Wait()
+	}
+	return charged
+}

@@ -2,6 +2,7 @@ package kafkaproto
 
 import (
 	"encoding/binary"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -145,4 +146,21 @@ func TestWaitingFetchDoesNotBlockLargeRequests(t *testing.T) {
 	}
 	consumer.nc.Close()
 	testutil.Eventually(t, "the fetch is released", func() bool { return h.srv.delayedMemory.Used() == 0 })
+}
+
+func TestMetadataBehindAWaitingFetchHoldsNoRequestMemory(t *testing.T) {
+	h := newHarness(t, nil)
+	h.backend.addTopic("default", "a", 1)
+	c, fetch := h.dial(), newFetchRequest("a", 0)
+	fetch.MaxWaitMillis, fetch.MinBytes = 30_000, 1
+	metadata := newMetadataRequest(9, slices.Repeat([]string{strings.Repeat("x", 200)}, 1000)...)
+	metadata.AllowAutoTopicCreation = false
+	fetchID, id := c.send(fetch), c.send(metadata)
+	testutil.Eventually(t, "the request is charged as delayed", func() bool {
+		return h.srv.delayedMemory.Used() > 200_000 && h.srv.requestMemory.Used() == 0
+	})
+	h.dial().roundTrip(newProduceRequest("a", 0, makeBatch(t, 1, nil)))
+	c.receive(fetch, fetchID)
+	c.receive(metadata, id)
+	testutil.Eventually(t, "the memory is released", func() bool { return h.srv.delayedMemory.Used() == 0 })
 }

@@ -44,6 +44,20 @@ func TestDroppedProbeDoesNotDelayTheChangeOfLanes(t *testing.T) {
 	s.require(follower.replica(m.id).position.End == end, "the first records wait for a retry")
 }
 
+func TestUnavailableFollowerIsProbedOnlyByRetries(t *testing.T) {
+	s, m, _ := newScenario(t, metadata.ConsistencyQuorum, true)
+	leader, follower := m.leader(), s.node(2).process
+	for _, up := range []bool{false, true} {
+		leader.manager.SetPeer(2, up)
+		follower.manager.SetPeer(1, up)
+	}
+	s.require(len(leader.pull(2)) == 1, "no probe was sent")
+	state := follower.pull(1)[0] // crosses the probe
+	state.Health = Unavailable
+	leader.receive(2, &state)
+	s.require(len(leader.pull(2)) == 0, "a second probe is in flight")
+}
+
 func TestLiveLaneDoesNoIOWhileAFollowerCatchesUp(t *testing.T) {
 	s, m, _ := newScenario(t, metadata.ConsistencyQuorum, true)
 	m.writeCommitted()

@@ -89,9 +89,9 @@ func (s *shard) handleState(l *link, msg *Message) {
 	if msg.Seq > l.acked && !l.paused {
 		l.waited = 0
 	}
-	if !l.heard && msg.Seq < l.sent {
+	if !l.heard && msg.Health < Unavailable && msg.Seq < l.sent {
 		// A follower that lacked the shard's metadata has dropped the probe. It would block a change of lanes until the
-		// next retry.
+		// next retry. An unavailable follower is not probed again, or each response would cause another probe.
 		l.probe = true
 	}
 	l.acked, l.health, l.heard = msg.Seq, msg.Health, msg.Health < Unavailable

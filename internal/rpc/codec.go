@@ -86,7 +86,8 @@ func (c Codec[T]) decode(b []byte, opts proto.UnmarshalOptions) (v T, _ error) {
 const maxElements = 1 << 20
 
 // countElements returns the number of list and map elements in the encoded message b, up to the first malformed field.
-// A packed list counts as one. The schema has no recursive messages, which limits the depth.
+// The numbers of a packed list are small, so 16 bytes of it count as one. The schema has no recursive messages,
+// which limits the depth.
 func countElements(b []byte, d protoreflect.MessageDescriptor) (n int) {
 	for len(b) > 0 && n <= maxElements {
 		number, wireType, size := protowire.ConsumeField(b)
@@ -96,6 +97,9 @@ func countElements(b []byte, d protoreflect.MessageDescriptor) (n int) {
 		if field := d.Fields().ByNumber(number); field != nil {
 			if field.Cardinality() == protoreflect.Repeated {
 				n++
+			}
+			if field.IsPacked() {
+				n += size / 16
 			}
 			if field.Message() != nil && wireType == protowire.BytesType {
 				_, _, tagSize := protowire.ConsumeTag(b)

@@ -5,6 +5,8 @@ import (
 	"reflect"
 	"testing"
 
+	"google.golang.org/protobuf/encoding/protowire"
+
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -57,6 +59,13 @@ func TestMessageWithTooManyElementsIsRejectedBeforeDecoding(t *testing.T) {
 		t.Errorf("got %v after %v allocations", err, allocs)
 	}
 	roundTrip(t, resultsCodec, []testResult{{Result: testValue{Value: flood}}})
+}
+
+func TestLongPackedListIsRejected(t *testing.T) {
+	flood := protowire.AppendBytes([]byte{0x0a}, make([]byte, 17*maxElements))
+	if _, err := NewCodec[[]int64]("Offsets").Decode(flood); err == nil {
+		t.Error("the list was decoded")
+	}
 }
 
 func TestValuesThatDoNotFitAreRejected(t *testing.T) {
