@@ -1,8 +1,11 @@
 package rpc
 
 import (
+	"encoding/binary"
 	"fmt"
+	"math"
 	"reflect"
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -20,8 +23,9 @@ var ignoreUnknown = proto.UnmarshalOptions{DiscardUnknown: true}
 
 func schema() protoreflect.FileDescriptor { return rpcpb.File_internal_rpc_internal_rpcpb_rpc_proto }
 
-// Codec encodes values of type T as a message of rpc.proto. It copies them to and from the generated type by
-// reflection, so that no package needs conversion code.
+// Codec encodes values of type T as a message of rpc.proto. It uses reflection, so that no package needs conversion
+// code. The protobuf library parses the input into the generated type, from which Codec copies it. Output is written
+// directly, which is several times faster than filling that type.
 type Codec[T any] struct {
 	message protoreflect.MessageType
 	binding binding
@@ -60,13 +64,7 @@ func (c Codec[T]) Encode(v T) []byte { return c.append(nil, v) }
 func (c Codec[T]) Decode(b []byte) (T, error) { return c.decode(b, proto.UnmarshalOptions{}) }
 
 func (c Codec[T]) append(b []byte, v T) []byte {
-	m := c.message.New()
-	c.binding.store(reflect.ValueOf(&v).Elem(), m)
-	b, err := proto.MarshalOptions{}.MarshalAppend(b, m.Interface())
-	if err != nil {
-		panic(err) // unreachable: the schema has no required fields or UTF-8 validation
-	}
-	return b
+	return c.binding.append(b, reflect.ValueOf(&v).Elem())
 }
 
 func (c Codec[T]) decode(b []byte, opts proto.UnmarshalOptions) (v T, _ error) {
@@ -112,11 +110,10 @@ func countElements(b []byte, d protoreflect.MessageDescriptor) (n int) {
 	return n
 }
 
-// binding copies between an addressable Go value and a message, or one field of it. load reports whether the input is
-// valid.
+// binding ties an addressable Go value to a message, or to one field of it. load reports whether the input is valid.
 type binding struct {
-	store func(reflect.Value, protoreflect.Message)
-	load  func(protoreflect.Message, reflect.Value) bool
+	append func([]byte, reflect.Value) []byte
+	load   func(protoreflect.Message, reflect.Value) bool
 }
 
 func mismatch(t reflect.Type, d protoreflect.Descriptor) string {
@@ -131,7 +128,7 @@ func bindMessage(t reflect.Type, d protoreflect.MessageDescriptor) binding {
 	case t.Kind() == reflect.Pointer:
 		elem := bindMessage(t.Elem(), d)
 		return binding{
-			func(v reflect.Value, m protoreflect.Message) { elem.store(v.Elem(), m) },
+			func(b []byte, v reflect.Value) []byte { return elem.append(b, v.Elem()) },
 			func(m protoreflect.Message, v reflect.Value) bool { return elem.load(m, allocate(v)) },
 		}
 	case t.Kind() == reflect.Struct:
@@ -141,7 +138,7 @@ func bindMessage(t reflect.Type, d protoreflect.MessageDescriptor) binding {
 	default:
 		panic(mismatch(t, d))
 	}
-	return binding{b.store, func(m protoreflect.Message, v reflect.Value) bool {
+	return binding{b.append, func(m protoreflect.Message, v reflect.Value) bool {
 		return len(m.GetUnknown()) == 0 && b.load(m, v)
 	}}
 }
@@ -155,9 +152,9 @@ func allocate(pointer reflect.Value) reflect.Value {
 func bindError(d protoreflect.MessageDescriptor) binding {
 	wire := bindMessage(reflect.TypeFor[wireError](), d)
 	return binding{
-		func(v reflect.Value, m protoreflect.Message) {
+		func(b []byte, v reflect.Value) []byte {
 			err, _ := reflect.TypeAssert[error](v)
-			wire.store(reflect.ValueOf(new(toWire(err))).Elem(), m)
+			return wire.append(b, reflect.ValueOf(new(toWire(err))).Elem())
 		},
 		func(m protoreflect.Message, v reflect.Value) bool {
 			var w wireError
@@ -196,13 +193,14 @@ func bindStruct(t reflect.Type, d protoreflect.MessageDescriptor) binding {
 		panic(mismatch(t, fd))
 	}
 	return binding{
-		func(v reflect.Value, m protoreflect.Message) {
+		func(b []byte, v reflect.Value) []byte {
 			for _, f := range fields {
 				// Zero values are omitted, so an older node rejects a new field only when it is used.
 				if value := v.Field(f.index); !value.IsZero() {
-					f.store(value, m)
+					b = f.append(b, value)
 				}
 			}
+			return b
 		},
 		func(m protoreflect.Message, v reflect.Value) bool {
 			for _, f := range fields {
@@ -226,22 +224,20 @@ func bindField(t reflect.Type, fd protoreflect.FieldDescriptor) binding {
 	}
 	c := newConverter(t, fd)
 	return binding{
-		func(v reflect.Value, m protoreflect.Message) {
-			m.Set(fd, c.encode(v, func() value { return m.NewField(fd) }))
-		},
+		c.appendField,
 		func(m protoreflect.Message, v reflect.Value) bool { return c.decode(m.Get(fd), v) },
 	}
 }
 
 func bindList(t reflect.Type, fd protoreflect.FieldDescriptor) binding {
-	c := newConverter(t.Elem(), fd)
+	c, number, packed := newConverter(t.Elem(), fd), fd.Number(), fd.IsPacked()
 	return binding{
-		func(v reflect.Value, m protoreflect.Message) {
-			list := m.Mutable(fd).List()
-			newElement := list.NewElement
-			for i := range v.Len() {
-				list.Append(c.encode(v.Index(i), newElement))
+		func(b []byte, v reflect.Value) []byte {
+			if !packed {
+				return appendAll(b, v, c.appendField)
 			}
+			b = protowire.AppendTag(b, number, protowire.BytesType)
+			return appendDelimited(b, func(b []byte) []byte { return appendAll(b, v, c.encode) })
 		},
 		func(m protoreflect.Message, v reflect.Value) bool {
 			list := m.Get(fd).List()
@@ -256,15 +252,32 @@ func bindList(t reflect.Type, fd protoreflect.FieldDescriptor) binding {
 	}
 }
 
+func appendAll(b []byte, list reflect.Value, appendOne func([]byte, reflect.Value) []byte) []byte {
+	for i := range list.Len() {
+		b = appendOne(b, list.Index(i))
+	}
+	return b
+}
+
+// appendDelimited appends the output of appendBody, prefixed with its length.
+func appendDelimited(b []byte, appendBody func([]byte) []byte) []byte {
+	start := len(b)
+	b = appendBody(append(b, 0)) // most lengths take one byte
+	var size [binary.MaxVarintLen64]byte
+	return slices.Replace(b, start, start+1, protowire.AppendVarint(size[:0], uint64(len(b)-start-1))...)
+}
+
 func bindMap(t reflect.Type, fd protoreflect.FieldDescriptor) binding {
-	c := newConverter(t.Elem(), fd.MapValue())
+	keys, c := newConverter(t.Key(), fd.MapKey()), newConverter(t.Elem(), fd.MapValue())
 	return binding{
-		func(v reflect.Value, m protoreflect.Message) {
-			entries, elem := m.Mutable(fd).Map(), reflect.New(t.Elem()).Elem()
+		func(b []byte, v reflect.Value) []byte {
+			elem := reflect.New(t.Elem()).Elem()
 			for it := v.MapRange(); it.Next(); {
 				elem.SetIterValue(it)
-				entries.Set(protoreflect.ValueOfString(it.Key().String()).MapKey(), c.encode(elem, entries.NewValue))
+				b = protowire.AppendTag(b, fd.Number(), protowire.BytesType)
+				b = appendDelimited(b, func(b []byte) []byte { return c.appendField(keys.appendField(b, it.Key()), elem) })
 			}
+			return b
 		},
 		func(m protoreflect.Message, v reflect.Value) bool {
 			ok := true
@@ -282,35 +295,47 @@ func bindMap(t reflect.Type, fd protoreflect.FieldDescriptor) binding {
 
 type value = protoreflect.Value
 
-// converter converts a singular field, or one element of a list or map. newMessage allocates one of a message type.
+// converter converts a singular field, or one element of a list or map.
 type converter struct {
-	encode func(v reflect.Value, newMessage func() value) value
+	tag    uint64
+	encode func([]byte, reflect.Value) []byte // without the tag
 	decode func(value, reflect.Value) bool
+}
+
+func (c converter) appendField(b []byte, v reflect.Value) []byte {
+	return c.encode(protowire.AppendVarint(b, c.tag), v)
 }
 
 func newConverter(t reflect.Type, fd protoreflect.FieldDescriptor) converter {
 	switch {
 	case fd.Kind() == protoreflect.MessageKind:
-		b := bindMessage(t, fd.Message())
+		message := bindMessage(t, fd.Message())
 		return converter{
-			func(v reflect.Value, newMessage func() value) value {
-				m := newMessage()
-				b.store(v, m.Message())
-				return m
+			protowire.EncodeTag(fd.Number(), protowire.BytesType),
+			func(b []byte, v reflect.Value) []byte {
+				return appendDelimited(b, func(b []byte) []byte { return message.append(b, v) })
 			},
-			func(m value, v reflect.Value) bool { return b.load(m.Message(), v) },
+			func(m value, v reflect.Value) bool { return message.load(m.Message(), v) },
 		}
 	case t.Kind() == reflect.Pointer:
 		elem := newConverter(t.Elem(), fd)
 		return converter{
-			func(v reflect.Value, _ func() value) value { return elem.encode(v.Elem(), nil) },
+			elem.tag,
+			func(b []byte, v reflect.Value) []byte { return elem.encode(b, v.Elem()) },
 			func(scalar value, v reflect.Value) bool { return elem.decode(scalar, allocate(v)) },
 		}
 	case !holds(fd.Kind(), t):
 		panic(mismatch(t, fd))
 	}
-	kind := fd.Kind()
-	return converter{func(v reflect.Value, _ func() value) value { return encodeScalar(v, kind) }, decodeScalar}
+	wireType := protowire.VarintType
+	switch fd.Kind() {
+	case protoreflect.DoubleKind:
+		wireType = protowire.Fixed64Type
+	case protoreflect.StringKind, protoreflect.BytesKind:
+		wireType = protowire.BytesType
+	default:
+	}
+	return converter{protowire.EncodeTag(fd.Number(), wireType), encodeScalar, decodeScalar}
 }
 
 // holds reports whether a field of the given kind can hold every value of t.
@@ -329,24 +354,20 @@ func holds(kind protoreflect.Kind, t reflect.Type) bool {
 	}
 }
 
-func encodeScalar(v reflect.Value, kind protoreflect.Kind) value {
-	switch kind {
-	case protoreflect.Int32Kind:
-		return protoreflect.ValueOfInt32(int32(v.Int()))
-	case protoreflect.Int64Kind:
-		return protoreflect.ValueOfInt64(v.Int())
-	case protoreflect.Uint32Kind:
-		return protoreflect.ValueOfUint32(uint32(v.Uint()))
-	case protoreflect.Uint64Kind:
-		return protoreflect.ValueOfUint64(v.Uint())
-	case protoreflect.DoubleKind:
-		return protoreflect.ValueOfFloat64(v.Float())
-	case protoreflect.BoolKind:
-		return protoreflect.ValueOfBool(v.Bool())
-	case protoreflect.StringKind:
-		return protoreflect.ValueOfString(v.String())
+func encodeScalar(b []byte, v reflect.Value) []byte {
+	switch {
+	case v.CanInt():
+		return protowire.AppendVarint(b, uint64(v.Int()))
+	case v.CanUint():
+		return protowire.AppendVarint(b, v.Uint())
+	case v.CanFloat():
+		return protowire.AppendFixed64(b, math.Float64bits(v.Float()))
+	case v.Kind() == reflect.Bool:
+		return protowire.AppendVarint(b, protowire.EncodeBool(v.Bool()))
+	case v.Kind() == reflect.String:
+		return protowire.AppendString(b, v.String())
 	default:
-		return protoreflect.ValueOfBytes(v.Bytes())
+		return protowire.AppendBytes(b, v.Bytes())
 	}
 }
 

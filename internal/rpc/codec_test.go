@@ -48,6 +48,10 @@ func TestValuesRoundTrip(t *testing.T) {
 		{Err: &errcode.RangeError{End: 3}, Result: testValue{Counter: -1, Value: []byte("v")}},
 	})
 	roundTrip(t, usageCodec, map[string]map[string]testUsage{"\xff": {"": {CacheBytes: 1}}, "idle": {}})
+	for _, size := range []int{120, 127, 128, 1 << 14} { // the length of a nested message takes one to three bytes
+		roundTrip(t, resultsCodec, []testResult{{Result: testValue{Value: make([]byte, size)}}, {}})
+		roundTrip(t, NewCodec[[]int32]("Brokers"), append(make([]int32, size), -1))
+	}
 	roundTrip(t, shardCodec, ids.ShardID{Topic: ids.TopicID{15: 1}, Partition: -1, Kind: ids.QueueLog})
 	roundTrip(t, NewCodec[[]error]("MarkerResults"), []error{nil, errcode.New(errcode.NotReady, "later")})
 }
