@@ -209,18 +209,20 @@ func TestLeaderIsLookedUpAfterEarlierResponsesAreSent(t *testing.T) {
 			return r.(*kmsg.DescribeTopicPartitionsResponse).Topics[0].Partitions[0].LeaderID
 		}},
 	} {
-		runAsClusterNode(t, upToDate, func(t *testing.T, n *fakeBackend, c *client) {
-			topic := n.addRemoteTopic("a")
-			n.addTopic("default", "idle", 1)
-			fetch := newFetchRequest("idle", 0)
-			fetch.MaxWaitMillis, fetch.MinBytes = 500, 1
-			fetchID, id := c.send(fetch), c.send(tc.req)
-			synctest.Wait()
-			n.assign(topic, ledBy(1, 8))
-			c.receive(fetch, fetchID)
-			if got := tc.leader(c.receive(tc.req, id)); got != 1 {
-				t.Errorf("%s names broker %d, which was replaced while the fetch waited", name, got)
-			}
-		})
+		for _, maxWait := range []int32{500, 0} { // the fetch waits for records, or its response for the client
+			runAsClusterNode(t, upToDate, func(t *testing.T, n *fakeBackend, c *client) {
+				topic := n.addRemoteTopic("a")
+				n.addTopic("default", "idle", 1)
+				fetch := newFetchRequest("idle", 0)
+				fetch.MaxWaitMillis, fetch.MinBytes = maxWait, 1
+				fetchID, id := c.send(fetch), c.send(tc.req)
+				synctest.Wait()
+				n.assign(topic, ledBy(1, 8))
+				c.receive(fetch, fetchID)
+				if got := tc.leader(c.receive(tc.req, id)); got != 1 {
+					t.Errorf("%s names broker %d, which was replaced behind a fetch of %d ms", name, got, maxWait)
+				}
+			})
+		}
 	}
 }

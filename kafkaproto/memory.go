@@ -80,14 +80,17 @@ func (f *fetchOp) reserveDelayMemory(pipelined bool) bool {
 // the budget for delayed requests instead of the request pool, and does not wait if that budget is full. The caller
 // must release the returned number of bytes from it. Only the reader or its handler may call awaitTurn.
 func (c *conn) awaitTurn(s *slot) (charged int64) {
-	charged = c.in.memory.Bytes()
-	if c.hasSingleRequest() || !c.srv.delayedMemory.TryAcquire(charged) {
+	mustWaitLocked := func() bool { return (c.slots.Front() != s || c.writing) && !c.closed.Load() }
+	c.mu.Lock()
+	mustWait := mustWaitLocked()
+	c.mu.Unlock()
+	if charged = c.in.memory.Bytes(); !mustWait || !c.srv.delayedMemory.TryAcquire(charged) {
 		return 0
 	}
 	c.srv.requestMemory.Release(&c.in.memory)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for (c.slots.Front() != s || c.writing) && !c.closed.Load() {
+	for mustWaitLocked() {
 		c.progress.Wait()
 	}
 	return charged
