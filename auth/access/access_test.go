@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -157,6 +159,31 @@ func TestGuessingDelaysOnlyItsSource(t *testing.T) {
 		}
 		if guessing != time.Minute || spraying < time.Minute || delayed > 1 {
 			t.Errorf("guessing took %s, spraying %s, and %d other clients were delayed", guessing, spraying, delayed)
+		}
+	})
+}
+
+func TestBurstOfAttemptsIsLimitedOnlyIfTheyFail(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, at := New(nil, time.Now), Attempt{User: "shop", From: netip.MustParseAddr("192.0.2.1")}
+		burst := func(n int, result error) int32 {
+			var checked atomic.Int32
+			var wg sync.WaitGroup
+			for range n {
+				wg.Go(func() {
+					_ = a.LimitGuesses(t.Context(), at, func() error {
+						checked.Add(1)
+						time.Sleep(10 * time.Millisecond)
+						return result
+					})
+				})
+			}
+			wg.Wait()
+			return checked.Load()
+		}
+		if right, wrong, after := burst(120, nil), burst(120, ErrBadCredentials), burst(1, nil); right != 120 ||
+			wrong != 15 || after != 1 {
+			t.Errorf("checked %d right passwords, %d wrong ones and then %d right; want 120, 15 and 1", right, wrong, after)
 		}
 	})
 }

@@ -21,29 +21,36 @@ const (
 	maxDelay = 5 * time.Second
 	// guessBuckets fixes the limiter's memory. Keys that collide share a limit.
 	guessBuckets = 1 << 14
+	// checksPerAddress limits concurrent checks. Each counts as a failure until it succeeds, so more of them would use up
+	// the allowance of clients that have the right password.
+	checksPerAddress = 4
+	// checkQueues is the number of queues that the addresses share.
+	checkQueues = 256
 )
 
 // LimitGuesses calls check and counts an error as a failed guess. After many failures from an address, it delays check
 // or returns ErrThrottled. Delaying lets a valid client succeed while a misconfigured one retries from the same host.
 func (a *Authority) LimitGuesses(ctx context.Context, at Attempt, check func() error) error {
 	l := a.guesses
-	user, address := l.bucketsOf(at)
-	delay := l.reserve(user, address)
-	if delay > maxDelay {
+	user, address, queue := l.bucketsOf(at)
+	select {
+	case queue <- struct{}{}:
+	case <-ctx.Done():
 		return ErrThrottled
 	}
-	if delay > 0 {
-		if await.Sleep(ctx, delay) != nil {
+	delay := l.reserve(user, address)
+	if delay <= 0 {
+		defer func() { <-queue }()
+	} else {
+		<-queue // the delays space out these attempts, and other users at the address must not wait for them
+		if delay > maxDelay || await.Sleep(ctx, delay) != nil {
 			return ErrThrottled
 		}
 	}
 	err := check()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	switch failed := err != nil && !errors.Is(err, ErrThrottled); {
-	case failed && delay <= 0:
-		l.chargeLocked(user, address)
-	case !failed && delay > 0:
+	if err == nil || errors.Is(err, ErrThrottled) {
+		l.mu.Lock()
+		defer l.mu.Unlock()
 		*user, *address = *user-userFailureCost, *address-addressFailureCost
 	}
 	return err
@@ -51,37 +58,40 @@ func (a *Authority) LimitGuesses(ctx context.Context, at Attempt, check func() e
 
 // guessLimiter is a table of leaky buckets (GCRA). Each holds the time since start at which it will be empty.
 type guessLimiter struct {
-	seed  maphash.Seed
-	start time.Time
+	seed   maphash.Seed
+	start  time.Time
+	queues [checkQueues]chan struct{} // semaphores
 
 	mu               sync.Mutex
 	users, addresses [guessBuckets]time.Duration
 }
 
 func newGuessLimiter() *guessLimiter {
-	return &guessLimiter{seed: maphash.MakeSeed(), start: time.Now()}
+	l := &guessLimiter{seed: maphash.MakeSeed(), start: time.Now()}
+	for i := range l.queues {
+		l.queues[i] = make(chan struct{}, checksPerAddress)
+	}
+	return l
 }
 
-func (l *guessLimiter) bucketsOf(at Attempt) (user, address *time.Duration) {
+func (l *guessLimiter) bucketsOf(at Attempt) (user, address *time.Duration, queue chan struct{}) {
 	if at.From = at.From.Unmap(); at.From.Is6() { // one host usually controls a whole /64
 		at.From = netip.PrefixFrom(at.From, 64).Masked().Addr()
 	}
-	return &l.users[maphash.Comparable(l.seed, at)%guessBuckets],
-		&l.addresses[maphash.Comparable(l.seed, at.From)%guessBuckets]
+	from := maphash.Comparable(l.seed, at.From)
+	user = &l.users[maphash.Comparable(l.seed, at)%guessBuckets]
+	return user, &l.addresses[from%guessBuckets], l.queues[from%checkQueues]
 }
 
-// reserve returns how long an attempt must wait. One that will wait is charged in advance, to space out the waiters.
+// reserve returns how long an attempt must wait. Unless it is too long, the attempt is charged in advance, so that
+// concurrent guesses cannot all pass before the first has failed.
 func (l *guessLimiter) reserve(user, address *time.Duration) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delay := max(*user+userFailureCost, *address+addressFailureCost) - time.Since(l.start) - failureAllowance
-	if delay > 0 && delay <= maxDelay {
-		l.chargeLocked(user, address)
+	if delay <= maxDelay {
+		now := time.Since(l.start)
+		*user, *address = max(*user, now)+userFailureCost, max(*address, now)+addressFailureCost
 	}
 	return delay
-}
-
-func (l *guessLimiter) chargeLocked(user, address *time.Duration) {
-	now := time.Since(l.start)
-	*user, *address = max(*user, now)+userFailureCost, max(*address, now)+addressFailureCost
 }
