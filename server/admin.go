@@ -7,6 +7,9 @@ import (
 	"net"
 	"net/http"
 	"net/http/pprof"
+	"net/netip"
+	"net/url"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -52,7 +55,7 @@ const (
 	adminConcurrentScrapes = 4
 )
 
-func newAdminServer(reg *prometheus.Registry, m *metrics, logger *zap.Logger, profiles bool) *adminServer {
+func newAdminServer(reg *prometheus.Registry, m *metrics, logger *zap.Logger, loopback bool) *adminServer {
 	a := &adminServer{metrics: m}
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(reg, promhttp.HandlerOpts{
@@ -69,7 +72,9 @@ func newAdminServer(reg *prometheus.Registry, m *metrics, logger *zap.Logger, pr
 		writeText(w, status, state.String())
 	})
 	mux.HandleFunc("GET /health", a.serveHealth)
-	if profiles {
+	handler := http.Handler(mux)
+	if loopback {
+		handler = requireLocalHost(mux)
 		// Enabled only on loopback, because profiles expose internals and cost CPU time.
 		mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 		mux.HandleFunc("GET /debug/pprof/cmdline", pprof.Cmdline)
@@ -79,11 +84,24 @@ func newAdminServer(reg *prometheus.Registry, m *metrics, logger *zap.Logger, pr
 		mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
 	}
 	a.server = &http.Server{
-		Handler: mux, ReadHeaderTimeout: adminHeaderTimeout, IdleTimeout: adminIdleTimeout,
+		Handler: handler, ReadHeaderTimeout: adminHeaderTimeout, IdleTimeout: adminIdleTimeout,
 		MaxHeaderBytes: adminMaxHeaderBytes,
 		ErrorLog:       zap.NewStdLog(logger.WithOptions(zap.IncreaseLevel(zap.ErrorLevel))),
 	}
 	return a
+}
+
+// requireLocalHost rejects requests for a host name other than localhost. A web page could otherwise read a loopback
+// listener through its visitor's browser, by pointing its own name at 127.0.0.1 (DNS rebinding).
+func requireLocalHost(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		host := (&url.URL{Host: r.Host}).Hostname()
+		if _, err := netip.ParseAddr(host); err != nil && host != "" && !strings.EqualFold(host, "localhost") {
+			writeText(w, http.StatusMisdirectedRequest, "use localhost or an IP address as the host name")
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
 }
 
 // scrapeLog adapts the node's logger to promhttp.Logger.

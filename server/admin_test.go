@@ -83,6 +83,19 @@ func TestAdminProbes(t *testing.T) {
 	}
 }
 
+func TestLoopbackMetricsListenerRejectsForeignHosts(t *testing.T) {
+	reg := newRegistry()
+	handler := newAdminServer(reg, newMetrics(reg), zap.NewNop(), true).server.Handler
+	for host, want := range map[string]int{"attacker.example:8080": 421, "localhost:8080": 200, "[::1]:8080": 200} {
+		for _, path := range []string{"/metrics", "/debug/pprof/cmdline"} {
+			w, req := httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), "GET", "http://"+host+path, nil)
+			if handler.ServeHTTP(w, req); w.Code != want {
+				t.Errorf("%s%s: got %d, want %d", host, path, w.Code, want)
+			}
+		}
+	}
+}
+
 func TestHealthReportsFullDisk(t *testing.T) {
 	a := &adminServer{faults: func() int { return 0 }, diskFull: func() bool { return true }}
 	a.state.Store(int32(serving))
