@@ -78,7 +78,7 @@ func (c *call) initialize() (response, error) {
 		return response{}, err
 	}
 	for _, i := range req.Issuers {
-		issuer, err := c.server.parseIssuer(i)
+		issuer, err := c.server.parseIssuer(i, true) // the bootstrap token is an operator's
 		if err != nil {
 			return response{}, err
 		}

@@ -45,12 +45,12 @@ func describeIssuer(i metadata.Issuer) apitypes.Issuer {
 	}
 }
 
-func (s *Server) parseIssuer(req apitypes.Issuer) (metadata.Issuer, error) {
+func (s *Server) parseIssuer(req apitypes.Issuer, byOperator bool) (metadata.Issuer, error) {
 	i := metadata.Issuer{
 		URL: req.Issuer, Audiences: req.Audiences, DiscoveryURL: req.DiscoveryURL, KeysURL: req.KeysURL,
 		SubjectClaim: cmp.Or(req.Claims.Subject, "sub"), GroupsClaim: req.Claims.Groups,
 	}
-	if err := s.providers.CheckIssuer(&i); err != nil {
+	if err := s.providers.CheckIssuer(&i, byOperator); err != nil {
 		return i, badRequest("%s", err)
 	}
 	return i, nil
@@ -77,7 +77,7 @@ func putIssuer(c *call) (response, error) {
 	if err := c.authorizeTenant(); err != nil {
 		return response{}, err
 	}
-	issuer, err := c.server.parseIssuer(req)
+	issuer, err := c.server.parseIssuer(req, c.identity.Grants.AllowedCluster(auth.TenantManage))
 	if err != nil {
 		return response{}, err
 	}

@@ -52,7 +52,7 @@ func newProviderFixture(t *testing.T) *providerFixture {
 		}
 	}))
 	t.Cleanup(r.provider.Close)
-	r.expect(201, "POST", issuersPath, r.adminToken(acme), issuerBody(r.provider.URL, ""))
+	r.expect(201, "POST", issuersPath, r.operatorToken(), issuerBody(r.provider.URL, ""))
 	r.rule = metadata.Policy{
 		Tenant: acme, Subject: auth.GroupSubject(r.provider.URL, "devs"), Action: "ns.manage", Object: "namespace:acme/ns",
 	}
@@ -76,6 +76,7 @@ func (r *providerFixture) rotateKey() {
 func (r *providerFixture) signExternal(method jwt.SigningMethod, key any, changes object) string {
 	claims := jwt.MapClaims{
 		"iss": r.provider.URL, "sub": "alice", "aud": "felix", "exp": r.now.Unix() + 300, "groups": []string{"x", "devs"},
+		"iat": r.now.Unix(),
 	}
 	maps.Copy(claims, changes)
 	token, err := jwt.NewWithClaims(method, claims).SignedString(key)
@@ -106,6 +107,7 @@ func TestExchangeValidatesProviderTokens(t *testing.T) {
 	r.expect(401, "GET", nsPath, r.externalToken(nil), "")
 	for _, bad := range []object{
 		{"aud": "other"}, {"exp": now - 61}, {"exp": nil}, {"nbf": now + 120}, {"iat": now + 120}, {"sub": ""},
+		{"iat": nil}, {"iat": 0},
 	} {
 		r.login(401, bad)
 	}
@@ -127,7 +129,7 @@ func TestExchangeValidatesProviderTokens(t *testing.T) {
 		{base + "/claims-a-foreign-group", base + "/keys", 403},
 		{base + "/unreachable", "http://127.0.0.1:1", 503},
 	} {
-		r.expect(201, "POST", issuersPath, r.adminToken(acme), issuerBody(c.issuer, c.keys))
+		r.expect(201, "POST", issuersPath, r.operatorToken(), issuerBody(c.issuer, c.keys))
 		r.login(c.status, object{"iss": c.issuer})
 	}
 }
@@ -194,7 +196,7 @@ func TestRevokingPrincipalOrIssuerEndsLogins(t *testing.T) {
 	revokeAlice := func() { revoke("alice", `{"revoked":1}`) }
 	removeIssuer := func() { r.expect(204, "DELETE", issuersPath+"/"+url.PathEscape(r.provider.URL), r.operatorToken(), "") }
 	for _, end := range []func(){revokeAlice, revokeAlice, removeIssuer} { // all within one second
-		login := r.login(200, nil)
+		login := r.login(200, object{"iat": r.now.Unix() + 2}) // each revocation takes effect a second after the last
 		r.expect(200, "GET", nsPath, login.field("felix_token"), "")
 		end()
 		r.expect(401, "GET", nsPath, login.field("felix_token"), "")
@@ -212,7 +214,9 @@ func TestIssuerRules(t *testing.T) {
 		r.expect(400, "POST", issuersPath, admin, issuerBody(bad, ""))
 	}
 	const issuer = "https://a.example"
-	r.expect(400, "POST", issuersPath, admin, issuerBody(issuer, "https://10.0.0.1"))
+	for _, keys := range []string{"https://10.0.0.1", "http://127.0.0.1:8080", "http://localhost", "https://[::1]"} {
+		r.expect(400, "POST", issuersPath, admin, issuerBody(issuer, keys))
+	}
 	r.expect(201, "POST", issuersPath, admin, issuerBody(issuer, ""))
 	r.expect(200, "POST", issuersPath, admin, issuerBody(issuer, ""))
 	r.expect(403, "POST", issuersPath, admin, issuerBody(issuer, "https://b.example"))

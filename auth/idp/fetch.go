@@ -1,6 +1,7 @@
 package idp
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -26,8 +27,11 @@ const (
 // ErrUnreachable means that a token could not be checked because its provider did not respond.
 var ErrUnreachable = errors.New("the identity provider is unreachable")
 
-// CheckIssuer validates an issuer's settings without contacting it.
-func (v *Verifier) CheckIssuer(i *metadata.Issuer) error {
+// CheckIssuer validates an issuer's settings without contacting it. Only an operator may name a loopback address,
+// because other services on the node's host may trust such connections.
+func (v *Verifier) CheckIssuer(i *metadata.Issuer, byOperator bool) error {
+	opts := v.opts
+	opts.allowLoopback = byOperator
 	switch {
 	case !strings.Contains(i.URL, "://") || strings.ContainsAny(i.URL, "#|\x00"):
 		// These characters separate the issuer from a group or subject.
@@ -35,11 +39,20 @@ func (v *Verifier) CheckIssuer(i *metadata.Issuer) error {
 	case len(i.Audiences) == 0 || slices.Contains(i.Audiences, ""):
 		return errors.New("audiences must list at least one value, usually the client ID")
 	case i.KeysURL != "":
-		if err := v.opts.checkURL(i.KeysURL); err != nil || i.DiscoveryURL == "" {
+		if err := opts.checkURL(i.KeysURL); err != nil || i.DiscoveryURL == "" {
 			return err
 		}
 	}
-	return v.opts.checkURL(discoveryURL(i))
+	return opts.checkURL(discoveryURL(i))
+}
+
+// optionsFor returns the options for fetching an issuer's keys. Only an issuer that names a loopback address itself,
+// which CheckIssuer restricts, may reach one. DNS and discovery documents are under the control of other people.
+func (v *Verifier) optionsFor(i *metadata.Issuer) Options {
+	opts := v.opts
+	u, err := url.Parse(cmp.Or(i.KeysURL, discoveryURL(i)))
+	opts.allowLoopback = err == nil && hostAddress(u).IsLoopback()
+	return opts
 }
 
 func (o Options) checkURL(text string) error {
@@ -47,8 +60,8 @@ func (o Options) checkURL(text string) error {
 	if err != nil || u.Hostname() == "" || u.User != nil {
 		return errors.New("the provider's URLs must be absolute and must not contain credentials")
 	}
-	ip, _ := netip.ParseAddr(u.Hostname()) // a host name is checked after it has been resolved
-	allowHTTP := o.AllowHTTP || ip.IsLoopback() || u.Hostname() == "localhost"
+	ip := hostAddress(u) // a host name is checked after it has been resolved
+	allowHTTP := o.AllowHTTP || ip.IsLoopback()
 	if u.Scheme != "https" && (u.Scheme != "http" || !allowHTTP) {
 		return fmt.Errorf("%.128q must use https", text)
 	}
@@ -56,6 +69,15 @@ func (o Options) checkURL(text string) error {
 		return o.checkAddress(ip)
 	}
 	return nil
+}
+
+// hostAddress returns the address in u. It is invalid for any host name other than localhost.
+func hostAddress(u *url.URL) netip.Addr {
+	if u.Hostname() == "localhost" {
+		return netip.IPv6Loopback()
+	}
+	ip, _ := netip.ParseAddr(u.Hostname())
+	return ip
 }
 
 // sharedAddresses (RFC 6598) is used for internal networks and cloud metadata services.
@@ -76,8 +98,11 @@ func isPublic(ip netip.Addr) bool {
 
 func (o Options) checkAddress(ip netip.Addr) error {
 	ip = ip.Unmap().WithZone("")
-	if o.AllowPrivate || ip.IsLoopback() || isPublic(ip) {
+	switch {
+	case o.AllowPrivate, isPublic(ip), o.allowLoopback && ip.IsLoopback():
 		return nil
+	case ip.IsLoopback():
+		return errors.New("a provider on the node's own host must be added by an operator, with a loopback URL")
 	}
 	return fmt.Errorf("%s is not a public address: set FELIX_CONTROLPLANE_OIDC_ALLOW_PRIVATE_IDP to allow it", ip)
 }
@@ -101,15 +126,15 @@ func (o Options) newClient() *http.Client {
 }
 
 // get fetches a JSON document.
-func (v *Verifier) get(ctx context.Context, target string, out any) error {
-	if err := v.opts.checkURL(target); err != nil {
+func (o Options) get(ctx context.Context, target string, out any) error {
+	if err := o.checkURL(target); err != nil {
 		return err
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target, nil)
 	if err != nil {
 		return err
 	}
-	resp, err := v.client.Do(req)
+	resp, err := o.newClient().Do(req)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrUnreachable, err)
 	}

@@ -1,9 +1,12 @@
 package idp
 
 import (
+	"github.com/felixlog/felix/metadata"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 )
 
 // A host name can resolve to an address that checkURL would have rejected.
@@ -24,6 +27,28 @@ func TestPrivateAddressesCannotBeReachedThroughNAT64(t *testing.T) {
 	} {
 		if err := (Options{}).checkURL("https://[" + host + "]"); (err == nil) != want {
 			t.Errorf("%s: got %v", host, err)
+		}
+	}
+}
+
+func TestOnlyAnIssuerWithALoopbackURLReachesThisHost(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = w.Write([]byte("{}"))
+	}))
+	defer server.Close()
+	v := NewVerifier(Options{}, time.Now)
+	for issuer, want := range map[string]bool{"https://idp.example": false, server.URL: true} {
+		opts := v.optionsFor(&metadata.Issuer{URL: issuer})
+		if err := opts.get(t.Context(), server.URL, new(any)); (err == nil) != want {
+			t.Errorf("%s, through its discovery document: got %v", issuer, err)
+		}
+		transport := opts.newClient().Transport.(*http.Transport)
+		conn, err := transport.DialContext(t.Context(), "tcp", server.Listener.Addr().String())
+		if (err == nil) != want {
+			t.Errorf("%s, through DNS: got %v", issuer, err)
+		}
+		if err == nil {
+			_ = conn.Close()
 		}
 	}
 }

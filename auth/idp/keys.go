@@ -77,13 +77,13 @@ func (v *Verifier) store(id string, set keySet) {
 func (v *Verifier) fetchKeys(ctx context.Context, issuer *metadata.Issuer) (keys []crypto.PublicKey, err error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	target := issuer.KeysURL
+	opts, target := v.optionsFor(issuer), issuer.KeysURL
 	if target == "" {
 		var doc struct {
 			Issuer  string `json:"issuer"`
 			KeysURL string `json:"jwks_uri"`
 		}
-		if err := v.get(ctx, discoveryURL(issuer), &doc); err != nil {
+		if err := opts.get(ctx, discoveryURL(issuer), &doc); err != nil {
 			return nil, err
 		}
 		if target = doc.KeysURL; doc.Issuer != issuer.URL {
@@ -93,7 +93,7 @@ func (v *Verifier) fetchKeys(ctx context.Context, issuer *metadata.Issuer) (keys
 	var set struct {
 		Keys []json.RawMessage `json:"keys"`
 	}
-	if err := v.get(ctx, target, &set); err != nil {
+	if err := opts.get(ctx, target, &set); err != nil {
 		return nil, err
 	}
 	for _, text := range set.Keys[:min(len(set.Keys), maxKeys)] {

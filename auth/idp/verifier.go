@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -28,14 +27,15 @@ func SplitAlgorithms(list string) []string { return strings.Fields(strings.Repla
 type Options struct {
 	Algorithms   []string
 	AllowHTTP    bool // allow plain HTTP to any host; implies AllowPrivate
-	AllowPrivate bool // allow private and link-local addresses, and HTTP proxies
+	AllowPrivate bool // allow private, loopback and link-local addresses, and HTTP proxies
+
+	allowLoopback bool // set for each issuer
 }
 
 // Verifier verifies providers' tokens and caches their keys. It is safe for concurrent use.
 type Verifier struct {
 	opts    Options
 	now     func() time.Time
-	client  *http.Client
 	fetches singleflight.Group
 
 	mu   sync.Mutex
@@ -48,7 +48,7 @@ func NewVerifier(opts Options, now func() time.Time) *Verifier {
 		opts.Algorithms = Algorithms[:2]
 	}
 	opts.AllowPrivate = opts.AllowPrivate || opts.AllowHTTP
-	return &Verifier{opts: opts, now: now, client: opts.newClient(), keys: map[string]keySet{}}
+	return &Verifier{opts: opts, now: now, keys: map[string]keySet{}}
 }
 
 // IssuerOf returns the unverified iss claim of a token, or "" if the token is malformed.
@@ -64,7 +64,7 @@ func IssuerOf(token string) string {
 type Subject struct {
 	Name   string
 	Groups []string
-	Issued int64 // the token's iat claim in Unix seconds, or 0
+	Issued int64 // the token's iat claim in Unix seconds; positive
 }
 
 // Verify checks a token of the issuer. The error matches ErrUnreachable if the provider's keys are unavailable.
@@ -107,7 +107,10 @@ func (v *Verifier) subjectOf(issuer *metadata.Issuer, token *oidc.IDToken) (s Su
 	if verified, ok := claims["email_verified"]; ok && issuer.SubjectClaim == "email" && fmt.Sprint(verified) != "true" {
 		return s, errors.New("the email address is not verified")
 	}
-	s.Issued = max(0, token.IssuedAt.Unix())
+	if s.Issued = token.IssuedAt.Unix(); s.Issued <= 0 {
+		// It could not be compared with the time of a revocation.
+		return s, errors.New(`the token has no claim "iat"`)
+	}
 	groups, isList := claims[issuer.GroupsClaim].([]any)
 	if !isList {
 		groups = []any{claims[issuer.GroupsClaim]}
