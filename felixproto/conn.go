@@ -15,6 +15,7 @@ import (
 	"github.com/felixlog/felix/felixproto/internal/delivery"
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -26,6 +27,7 @@ type conn struct {
 
 	authenticated atomic.Bool
 	authTimer     *time.Timer // closes the connection unless it authenticates in time; nil without a timeout
+	slot          *connlimit.Slot
 	// preAuthSlots is a semaphore that limits how many unauthenticated streams are read at once.
 	preAuthSlots chan struct{}
 
@@ -74,7 +76,11 @@ func newConn(s *Server, q transport.Conn) *conn {
 // start launches the connection's accept loops. The caller holds Server.mu, so Close cannot miss the connection.
 func (c *conn) start() {
 	if a, ok := c.q.Context().Value(admissionKey{}).(*admission); ok {
+		c.slot = a.slot
 		a.conn.Store(c)
+		if a.evicted.Load() { // during the handshake, when there was no connection to close
+			c.s.tasks.start(c.closeEvicted)
+		}
 	}
 	c.s.metrics.connections.Inc()
 	c.s.metrics.connected.Inc()
@@ -94,12 +100,16 @@ func (c *conn) closeIfUnauthenticated() {
 	_ = c.q.CloseWithError(closeAuthTimeout, authTimeoutReason)
 }
 
+// closeEvicted closes an unauthenticated connection whose slot another client has taken.
+func (c *conn) closeEvicted() { _ = c.q.CloseWithError(closeShutdown, "too many connections") }
+
 // markAuthenticated records that a stream has authenticated and cancels the authentication timeout.
 func (c *conn) markAuthenticated() {
 	if c.authenticated.Swap(true) {
 		return
 	}
 	c.q.MarkAuthenticated()
+	c.slot.MarkAuthenticated()
 	if c.authTimer != nil {
 		c.authTimer.Stop()
 	}

@@ -69,6 +69,10 @@ func (s *Server) Serve(ctx context.Context, l *Listener) error {
 	endpoint.ConnContext = func(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
 		return s.admit(ctx, info.RemoteAddr)
 	}
+	// A Retry costs a round trip, but forged source addresses could otherwise evict other clients (RFC 9000, 8.1.2).
+	endpoint.VerifySourceAddress = func(net.Addr) bool {
+		return s.connLimiter.Unauthenticated() >= min(retryThreshold, s.opts.MaxConnections/2)
+	}
 	if s.opts.ResetKey != ([32]byte{}) {
 		endpoint.StatelessResetKey = (*quic.StatelessResetKey)(&s.opts.ResetKey)
 	}
@@ -107,23 +111,19 @@ func (s *Server) acceptQUIC(ctx context.Context, ln *quic.Listener) error {
 }
 
 const (
-	// minUnauthenticatedSockets lets an address connect its first streams even if it is allowed few connections.
-	minUnauthenticatedSockets = 64
-	minHandshakeTimeout       = 10 * time.Second
+	minHandshakeTimeout = 10 * time.Second
+	// retryThreshold is the number of unauthenticated connections from which QUIC clients must prove their address.
+	retryThreshold = 64
 )
 
 func (s *Server) newTCPServer() *transport.TCPServer {
 	o := &s.opts
-	perIP := o.MaxConnectionsPerAddress
-	if perIP > 0 {
-		perIP = max(perIP, minUnauthenticatedSockets)
-	}
 	return transport.NewTCPServer(transport.ServerOptions{
 		TCPOptions: transport.TCPOptions{
 			TLS: s.tlsConfig(), IdleTimeout: o.IdleTimeout, KeepAlive: o.KeepAlive, MaxStreams: maxStreams,
 			HandshakeTimeout: max(o.AuthTimeout, minHandshakeTimeout),
 		},
-		MaxSockets: o.MaxSockets, MaxUnauthenticatedPerIP: perIP, Memory: s.connMemory,
+		MaxSockets: o.MaxSockets, Memory: s.connMemory,
 		Admit: s.admit, Handle: s.startConn,
 		OnReject: func(reason string) {
 			s.metrics.socketsRejected.WithLabelValues(reason).Inc()
@@ -198,6 +198,8 @@ type admissionKey struct{}
 
 // admission tracks a connection's resources from its first packet until its context ends.
 type admission struct {
+	slot    *connlimit.Slot
+	evicted atomic.Bool
 	// conn is set when the handshake completes.
 	conn atomic.Pointer[conn]
 	// windowGrowth is the number of bytes charged to Server.windowMemory.
@@ -210,8 +212,20 @@ func (s *Server) admit(ctx context.Context, remote net.Addr) (context.Context, e
 	if s.draining.Load() || s.suspended.Load() {
 		return nil, ErrServerClosed
 	}
-	ip := connlimit.IP(remote)
-	if err := s.connLimiter.Acquire(ip); err != nil {
+	ctx, cancel := context.WithCancel(ctx)
+	a := &admission{}
+	var err error
+	a.slot, err = s.connLimiter.Acquire(connlimit.IP(remote), connMemoryBytes, func() {
+		s.metrics.rejected.WithLabelValues("evicted_at_limit").Inc()
+		a.evicted.Store(true)
+		if c := a.conn.Load(); c != nil {
+			s.tasks.start(c.closeEvicted)
+		} else {
+			cancel() // ends the TLS handshake
+		}
+	})
+	if err != nil {
+		cancel()
 		reason := "limit"
 		if errors.Is(err, connlimit.ErrPerIPLimit) {
 			reason = "per_ip_limit"
@@ -219,16 +233,9 @@ func (s *Server) admit(ctx context.Context, remote net.Addr) (context.Context, e
 		s.metrics.rejected.WithLabelValues(reason).Inc()
 		return nil, err
 	}
-	if !s.connMemory.TryAcquire(connMemoryBytes) {
-		s.connLimiter.Release(ip)
-		s.metrics.rejected.WithLabelValues("limit").Inc()
-		return nil, connlimit.ErrTotalLimit
-	}
-	a := &admission{}
 	context.AfterFunc(ctx, func() {
-		s.connMemory.Release(connMemoryBytes)
 		s.windowMemory.Release(a.windowGrowth.Swap(0))
-		s.connLimiter.Release(ip)
+		a.slot.Release()
 	})
 	return context.WithValue(ctx, admissionKey{}, a), nil
 }

@@ -74,17 +74,20 @@ func New(opts Options) (*Server, error) {
 	}
 	logger := opts.Logger.Named("felixproto")
 	share := opts.memoryBytes / 4
+	connMemory := opts.Memory.Share(budget.NativeConnections)
 	s := &Server{
 		opts: opts, logger: logger,
 		peerLog: logger.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
 			return zapcore.NewSamplerWithOptions(core, time.Second, 5, 1000)
 		})),
-		connLimiter: connlimit.New(connlimit.Options{Max: opts.MaxConnections, MaxPerIP: opts.MaxConnectionsPerAddress}),
+		connLimiter: connlimit.New(connlimit.Options{
+			Max: opts.MaxConnections, MaxPerIP: opts.MaxConnectionsPerAddress, Memory: connMemory,
+		}),
 		states: cache.NewStates(cache.Options{
 			Host:   opts.Broker.Projections(),
 			Memory: opts.Memory.ShareOr(budget.EntityState, 2*share), MaxDecodedBytes: opts.MaxDecodedBytes,
 		}),
-		connMemory:   opts.Memory.Share(budget.NativeConnections),
+		connMemory:   connMemory,
 		windowMemory: opts.Memory.ShareOr(budget.ReceiveWindows, share),
 		frameMemory: budget.NewPool(opts.Memory.ShareOr(budget.NativeFrames, share), budget.PoolOptions{
 			TenantPercent: 75, ConnPercent: 50,

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/quic-go/quic-go"
@@ -87,6 +88,8 @@ func TestConnectionLimits(t *testing.T) {
 			r := newTestServer(t, testOptions{server: c.conf})
 			first := r.connect()
 			second := r.connect()
+			first.open("admin")
+			second.open("admin")
 			_, err := r.dial()
 			var refused *quic.TransportError
 			var rejected *transport.RejectError
@@ -105,6 +108,24 @@ func TestConnectionLimits(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSilentConnectionIsEvictedAtTheLimit(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		r := newTestServer(t, testOptions{server: func(o *Options) { o.MaxConnections = 2 }})
+		working := r.connect()
+		working.open("admin")
+		silent := r.connect()
+		time.Sleep(time.Second)
+		r.connect().open("admin") // over QUIC, after a Retry
+		synctest.Wait()
+		if silent.q.Context().Err() == nil || working.q.Context().Err() != nil {
+			t.Error("the wrong connection was closed")
+		}
+		if n := metricValue(t, r, "felix_quic_connections_refused_total", "evicted_at_limit"); n != 1 {
+			t.Errorf("%v evictions were counted", n)
+		}
+	})
 }
 
 // Close finishes a response that is being written and rejects a request that is waiting for memory.

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/list"
 )
 
@@ -49,7 +50,8 @@ type conn struct {
 	raw      syscall.RawConn // nil under TLS, where every write runs on a separate goroutine
 	addr     netip.Addr
 
-	node list.Node[conn] // guarded by srv.mu
+	node  list.Node[conn] // guarded by srv.mu
+	limit *connlimit.Slot
 
 	caller   Caller                   // applies while identity is nil: the anonymous or zero Caller
 	identity atomic.Pointer[Identity] // stored only by the reader
@@ -161,6 +163,9 @@ func (c *conn) serveNext() (shrinkStack bool, err error) {
 		return true, nil
 	case err != nil:
 		return false, err
+	}
+	if c.authenticated { // an anonymous client qualifies with its first request
+		c.limit.MarkAuthenticated()
 	}
 	c.stackShrunk = false
 	c.in.memory.Tenant = c.currentCaller().Tenant

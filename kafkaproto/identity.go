@@ -72,6 +72,7 @@ func (c *conn) setIdentity(id Identity) {
 		id.Caller.Principal = strings.TrimPrefix(id.Caller.Principal, metadata.UserPrefix) // as in client quotas
 	}
 	c.authenticated = true
+	c.limit.MarkAuthenticated()
 	c.tenant.Store(&tenantRef{id.Caller.Tenant, id.Caller.Incarnation})
 	c.identity.Store(&id)
 	c.completeFetches()

@@ -24,12 +24,13 @@ const (
 	rejectUnauthenticatedFrameSize
 	rejectUnauthenticated
 	rejectMalformed
+	rejectEvicted
 	numRejectReasons
 )
 
 var rejectReasonLabels = [numRejectReasons]string{
 	"none", "closing", "unknown_api", "unsupported_api", "frame_size", "connection_limit", "per_ip_limit",
-	"auth_timeout", "unauthenticated_frame_size", "unauthenticated", "malformed",
+	"auth_timeout", "unauthenticated_frame_size", "unauthenticated", "malformed", "evicted_at_limit",
 }
 
 // String returns the metric label value.

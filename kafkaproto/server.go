@@ -37,7 +37,6 @@ type Server struct {
 	requestMemory  *budget.Pool   // requests being read or handled
 	responseMemory *budget.Budget // unwritten responses and prefetched data
 	delayedMemory  *budget.Budget // requests waiting for records or for a quota
-	connMemory     *budget.Budget
 
 	sessions    *fetchSessionCache
 	autoCreates singleflight.Group // deduplicates concurrent auto-creation of a topic
@@ -94,11 +93,11 @@ func newServer(opts Options, n backend) (*Server, error) {
 		requestMemory:  newRequestPool(&opts),
 		responseMemory: opts.Memory.ShareOr(budget.KafkaResponses, opts.memoryBytes/2),
 		delayedMemory:  opts.Memory.Share(budget.DelayedRequests),
-		connMemory:     opts.Memory.Share(budget.KafkaConnections),
 		sessions:       newFetchSessionCache(maxFetchSessions, opts.Memory.Share(budget.FetchSessions), opts.Now),
 		listeners:      map[net.Listener]struct{}{},
 		connLimit: connlimit.New(connlimit.Options{
 			Max: opts.MaxConnections, MaxPerIP: opts.MaxConnectionsPerAddress, ExemptLoopback: true,
+			Memory: opts.Memory.Share(budget.KafkaConnections),
 		}),
 	}
 	s.fetchOps.New = func() any { return new(fetchOp) }
@@ -210,14 +209,20 @@ func (s *Server) startConn(c *conn) rejectReason {
 	if s.closing.Load() || s.suspended.Load() {
 		return rejectClosing
 	}
-	switch err := s.connLimit.Acquire(c.addr); {
+	socket := c.nc
+	if secure, ok := socket.(*tls.Conn); ok {
+		socket = secure.NetConn() // closing a TLS connection sends an alert, which can block
+	}
+	var err error
+	c.limit, err = s.connLimit.Acquire(c.addr, c.listener.connMemoryBytes(), func() {
+		s.metrics.countRejection(rejectEvicted)
+		reset(socket)
+		_ = socket.Close()
+	})
+	switch {
 	case errors.Is(err, connlimit.ErrPerIPLimit):
 		return rejectPerIPLimit
 	case err != nil:
-		return rejectConnectionLimit
-	}
-	if !s.connMemory.TryAcquire(c.listener.connMemoryBytes()) {
-		s.connLimit.Release(c.addr)
 		return rejectConnectionLimit
 	}
 	s.conns.PushBack(c, &c.node)
@@ -231,8 +236,7 @@ func (s *Server) startConn(c *conn) rejectReason {
 func (s *Server) removeConn(c *conn) {
 	s.mu.Lock()
 	s.conns.Remove(&c.node)
-	s.connMemory.Release(c.listener.connMemoryBytes())
-	s.connLimit.Release(c.addr)
+	c.limit.Release()
 	s.mu.Unlock()
 	s.metrics.connections.Dec()
 }

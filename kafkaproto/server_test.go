@@ -38,6 +38,20 @@ func TestConnectionLimit(t *testing.T) {
 	h.dial().roundTrip(kmsg.NewPtrMetadataRequest())
 }
 
+func TestSilentConnectionsDoNotKeepClientsOut(t *testing.T) {
+	h := newHarness(t, func(o *Options) { o.MaxConnections = 3 })
+	working := h.dial()
+	working.roundTrip(kmsg.NewPtrMetadataRequest())
+	silent := h.dial()
+	h.dial()
+	testutil.Eventually(t, "the limit is reached", func() bool { return h.srv.connLimit.Open() == 3 })
+	c := h.pipe() // from another address
+	defer c.nc.Close()
+	c.roundTrip(kmsg.NewPtrMetadataRequest())
+	silent.wantClosedOrReset()
+	working.roundTrip(kmsg.NewPtrMetadataRequest())
+}
+
 func TestCloseCompletesInFlightRequests(t *testing.T) {
 	h := newHarness(t, nil)
 	topic := h.backend.addTopic("default", "a", 1)

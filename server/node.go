@@ -11,7 +11,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
-	"golang.org/x/net/netutil"
 	"golang.org/x/sys/unix"
 
 	"github.com/felixlog/felix/admin/backup/archive"
@@ -23,6 +22,7 @@ import (
 	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
+	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/internal/peer"
@@ -221,7 +221,8 @@ func (n *Node) openAdmin(ctx context.Context) error {
 		return listenError("metrics", "metrics-listen", err)
 	}
 	n.admin = newAdminServer(n.registry, n.metrics, n.logger, config.IsLoopback(ln.Addr().String()))
-	n.admin.serve(context.WithoutCancel(ctx), netutil.LimitListener(ln, n.descriptors.httpConnections), n.logger)
+	limited := connlimit.Listen(ln, connlimit.Options{Max: n.descriptors.httpConnections})
+	n.admin.serve(context.WithoutCancel(ctx), limited, n.logger)
 	n.listeners.addrs.Metrics = ln.Addr().String()
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/connlimit"
 )
 
 // authMode selects how a route authenticates its callers.
@@ -66,6 +67,7 @@ func (s *Server) authenticate(c *call) error {
 		return c.rejectToken(tenant, token, err)
 	}
 	c.identity, c.verified = id, id
+	connlimit.MarkAuthenticated(c.request.Context())
 	return nil
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -14,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
 )
@@ -223,7 +225,7 @@ func (c fakeConn) Close() error {
 // An IPv4-mapped address counts as its IPv4 address, and loopback is exempt.
 func TestPerIPConnectionLimit(t *testing.T) {
 	in := fakeListener{conns: make(chan net.Conn, 16)}
-	ln := limitListener(in, 7, 2)
+	ln := connlimit.Listen(in, connlimit.Options{Max: 7, MaxPerIP: 2, ExemptLoopback: true})
 	var made []fakeConn
 	for _, from := range []string{
 		"192.0.2.1", "::ffff:192.0.2.1", "192.0.2.1", "192.0.2.2", "127.0.0.1", "127.0.0.1", "::1", "::1",
@@ -259,10 +261,39 @@ func TestPerIPConnectionLimit(t *testing.T) {
 	}
 }
 
+func TestOnlyUnauthenticatedConnectionsAreEvicted(t *testing.T) {
+	r := newFixture(t, func(o *Options) { o.MaxConnections = 2 })
+	addr := r.serve()
+	get := func(c *http.Client, path, token string) bool {
+		req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+addr+path, nil)
+		req.Header.Set("Authorization", "Bearer "+token)
+		res, err := c.Do(req)
+		if err == nil {
+			_, _ = io.Copy(io.Discard, res.Body)
+			_ = res.Body.Close()
+		}
+		return err == nil
+	}
+	var dials atomic.Int32
+	counting := &http.Client{Transport: &http.Transport{DialContext: func(_ context.Context, n, a string) (net.Conn, error) {
+		dials.Add(1)
+		return net.Dial(n, a)
+	}}}
+	defer counting.CloseIdleConnections()
+	anonymous, late := &http.Client{Transport: &http.Transport{}}, &http.Client{Transport: &http.Transport{}}
+	defer late.CloseIdleConnections()
+	get(counting, nsPath, r.adminToken(acme))
+	get(anonymous, "/v1/system/live", "")
+	testutil.Eventually(t, "a third client connects", func() bool { return get(late, nsPath, r.adminToken(acme)) })
+	if !get(counting, nsPath, r.adminToken(acme)) || dials.Load() != 1 {
+		t.Error("the authenticated connection was closed")
+	}
+}
+
 func TestConnectionLimit(t *testing.T) {
 	r := newFixture(t, func(o *Options) { o.MaxConnections = 2 })
 	addr := r.serve()
-	const probe = "GET /v1/system/live HTTP/1.1\r\nHost: x\r\n\r\n"
+	probe := "GET " + nsPath + " HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer " + r.adminToken(acme) + "\r\n\r\n"
 	dial := func() (net.Conn, string) {
 		conn, err := net.Dial("tcp", addr)
 		if err != nil {

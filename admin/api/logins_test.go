@@ -106,8 +106,14 @@ func TestExchangeValidatesProviderTokens(t *testing.T) {
 	r.expect(200, "GET", nsPath, r.login(200, object{"exp": now - 59, "groups": "devs"}).field("felix_token"), "")
 	r.expect(401, "GET", nsPath, r.externalToken(nil), "")
 	for _, bad := range []object{
-		{"aud": "other"}, {"exp": now - 61}, {"exp": nil}, {"nbf": now + 120}, {"iat": now + 120}, {"sub": ""},
-		{"iat": nil}, {"iat": 0},
+		{"aud": "other"},
+		{"exp": now - 61},
+		{"exp": nil},
+		{"nbf": now + 120},
+		{"iat": now + 120},
+		{"sub": ""},
+		{"iat": nil},
+		{"iat": 0},
 	} {
 		r.login(401, bad)
 	}

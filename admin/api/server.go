@@ -18,6 +18,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/auth/idp"
+	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -105,7 +106,7 @@ func (s *Server) newHTTP(t *router) *http.Server {
 	return &http.Server{
 		Handler:           http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.serve(t, w, r) }),
 		ReadHeaderTimeout: headerTimeout, ReadTimeout: readTimeout, WriteTimeout: responseTimeout,
-		IdleTimeout:    idleTimeout,
+		IdleTimeout: idleTimeout, ConnContext: connlimit.ConnContext,
 		MaxHeaderBytes: maxHeaderBytes, Protocols: protocols, DisableGeneralOptionsHandler: true,
 		ErrorLog: zap.NewStdLog(s.logger.WithOptions(zap.IncreaseLevel(zap.ErrorLevel))),
 	}
@@ -123,7 +124,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // Serve serves the API on ln, using TLS if configured. It returns ErrServerClosed after Close.
 func (s *Server) Serve(ln net.Listener) error {
-	ln = limitListener(ln, s.opts.MaxConnections, maxConnectionsPerAddress)
+	ln = s.limit(ln)
 	if s.httpAPI.TLSConfig != nil {
 		return closedError(s.httpAPI.ServeTLS(ln, "", ""))
 	}
@@ -132,11 +133,17 @@ func (s *Server) Serve(ln net.Listener) error {
 
 // ServeBootstrap serves the bootstrap routes on ln, which must not be reachable by untrusted hosts.
 func (s *Server) ServeBootstrap(ln net.Listener) error {
-	ln = limitListener(ln, s.opts.MaxConnections, maxConnectionsPerAddress)
+	ln = s.limit(ln)
 	if s.httpBootstrap.TLSConfig != nil {
 		return closedError(s.httpBootstrap.ServeTLS(ln, "", ""))
 	}
 	return closedError(s.httpBootstrap.Serve(ln))
+}
+
+func (s *Server) limit(ln net.Listener) net.Listener {
+	return connlimit.Listen(ln, connlimit.Options{
+		Max: s.opts.MaxConnections, MaxPerIP: maxConnectionsPerAddress, ExemptLoopback: true,
+	})
 }
 
 // closedError translates http.ErrServerClosed to ErrServerClosed.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/connlimit"
 )
 
 // Developer configures sign-in with the tokens of development mode.
@@ -200,6 +201,7 @@ func (r *request) authenticate() (err error) {
 	if s == nil {
 		return errSessionEnded
 	}
+	connlimit.MarkAuthenticated(r.http.Context())
 	if r.tokens, err = s.validTokens(); err == nil {
 		r.identity, err = s.current()
 	}

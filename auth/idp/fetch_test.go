@@ -1,12 +1,13 @@
 package idp
 
 import (
-	"github.com/felixlog/felix/metadata"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/felixlog/felix/metadata"
 )
 
 // A host name can resolve to an address that checkURL would have rejected.

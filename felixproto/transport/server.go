@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/connlimit"
 )
 
@@ -22,6 +23,8 @@ const (
 	sessionIDBytes = 16
 	// acceptRetryDelay is the pause after a failed accept, which usually means that no descriptor is free.
 	acceptRetryDelay = 50 * time.Millisecond
+	// socketMemoryBytes estimates the TLS state and record buffer of a socket.
+	socketMemoryBytes = 32 << 10
 )
 
 // ServerOptions configures a TCPServer. TLS and Handle are required.
@@ -37,17 +40,14 @@ type ServerOptions struct {
 
 	// MaxSockets limits the TLS connections of all sessions. Zero means no limit.
 	MaxSockets int
-	// MaxUnauthenticatedPerIP limits the sockets from one address that belong to no authenticated connection. It is
-	// ignored unless it is positive.
-	MaxUnauthenticatedPerIP int
 	// Memory, if set, is charged for each socket.
-	Memory Memory
+	Memory *budget.Budget
 }
 
 // TCPServer accepts connections over TCP.
 type TCPServer struct {
 	opts    ServerOptions
-	limiter *socketLimiter
+	limiter *connlimit.Limiter
 
 	mu       sync.Mutex
 	sessions map[string]*serverSession // guarded by mu
@@ -63,11 +63,12 @@ func NewTCPServer(opts ServerOptions) *TCPServer {
 	if opts.OnReject == nil {
 		opts.OnReject = func(string) {}
 	}
-	return &TCPServer{opts: opts, limiter: newSocketLimiter(&opts), sessions: map[string]*serverSession{}}
+	limiter := connlimit.New(connlimit.Options{Max: opts.MaxSockets, Memory: opts.Memory})
+	return &TCPServer{opts: opts, limiter: limiter, sessions: map[string]*serverSession{}}
 }
 
 // Sockets returns the number of open sockets.
-func (s *TCPServer) Sockets() int { return s.limiter.all.Open() }
+func (s *TCPServer) Sockets() int { return s.limiter.Open() }
 
 // Serve accepts sockets until ctx ends. It then closes ln and the connections, and waits for its goroutines.
 func (s *TCPServer) Serve(ctx context.Context, ln net.Listener) {
@@ -83,18 +84,22 @@ func (s *TCPServer) Serve(ctx context.Context, ln net.Listener) {
 			_ = await.Sleep(ctx, acceptRetryDelay)
 			continue
 		}
-		lease, reason := s.limiter.acquire(connlimit.IP(c.RemoteAddr()))
-		if lease == nil {
-			s.opts.OnReject(reason)
+		sock := newSocket(c)
+		slot, err := s.limiter.Acquire(connlimit.IP(c.RemoteAddr()), socketMemoryBytes, func() {
+			s.opts.OnReject("evicted_at_limit")
+			sock.reset()
+		})
+		if err != nil {
+			s.opts.OnReject("socket_limit")
 			_ = c.Close()
 			continue
 		}
-		wg.Go(func() { s.serveSocket(ctx, newSocket(c), lease) })
+		wg.Go(func() { s.serveSocket(ctx, sock, slot) })
 	}
 }
 
 // serveSocket completes the handshake, and then runs a new session or adds a stream to one.
-func (s *TCPServer) serveSocket(ctx context.Context, sock *socket, lease *socketLease) {
+func (s *TCPServer) serveSocket(ctx context.Context, sock *socket, slot *connlimit.Slot) {
 	conn := tls.Server(sock, s.opts.TLS)
 	setup, cancel := context.WithTimeout(ctx, s.opts.HandshakeTimeout)
 	stop := context.AfterFunc(setup, sock.reset)
@@ -107,9 +112,9 @@ func (s *TCPServer) serveSocket(ctx context.Context, sock *socket, lease *socket
 	case err != nil:
 		s.opts.OnReject("handshake")
 	case hello.kind == msgSession:
-		rejected = s.runSession(ctx, sock, conn, lease)
+		rejected = s.runSession(ctx, sock, conn, slot)
 	case hello.kind > msgSession && hello.kind <= msgEventStream:
-		rejected = s.addStream(hello, sock, conn, lease)
+		rejected = s.addStream(hello, sock, conn, slot)
 	default:
 		s.opts.OnReject("handshake")
 		rejected = &RejectError{RejectMalformed, "the first message must start a session or a stream"}
@@ -124,12 +129,12 @@ func (s *TCPServer) serveSocket(ctx context.Context, sock *socket, lease *socket
 	}
 	if err != nil || rejected != nil {
 		_ = sock.Close()
-		lease.release()
+		slot.Release()
 	}
 }
 
 // runSession serves a control connection until its session ends.
-func (s *TCPServer) runSession(server context.Context, sock *socket, conn *tls.Conn, lease *socketLease) *RejectError {
+func (s *TCPServer) runSession(server context.Context, sock *socket, conn *tls.Conn, slot *connlimit.Slot) *RejectError {
 	lifetime, cancel := context.WithCancel(context.WithoutCancel(server))
 	defer cancel()
 	ctx, err := s.opts.Admit(lifetime, sock.RemoteAddr())
@@ -140,7 +145,7 @@ func (s *TCPServer) runSession(server context.Context, sock *socket, conn *tls.C
 	_, _ = rand.Read(id) // never fails
 	c := &serverSession{requested: map[uint64]chan<- openResult{}}
 	c.init(ctx, &s.opts.TCPOptions, string(id))
-	c.control = newStream(&c.session, msgSession, sock, conn, lease)
+	c.control = newStream(&c.session, msgSession, sock, conn, slot)
 	s.mu.Lock()
 	s.sessions[c.id] = c
 	s.mu.Unlock()
@@ -160,7 +165,7 @@ var errUnknownSession = &RejectError{
 }
 
 // addStream adds a socket to the session that hello names, and waits until the application has it.
-func (s *TCPServer) addStream(hello message, sock *socket, conn *tls.Conn, lease *socketLease) *RejectError {
+func (s *TCPServer) addStream(hello message, sock *socket, conn *tls.Conn, slot *connlimit.Slot) *RejectError {
 	s.mu.Lock()
 	c := s.sessions[hello.data]
 	s.mu.Unlock()
@@ -168,7 +173,7 @@ func (s *TCPServer) addStream(hello message, sock *socket, conn *tls.Conn, lease
 		s.opts.OnReject("unknown_session")
 		return errUnknownSession
 	}
-	st := newStream(&c.session, hello.kind, sock, conn, lease)
+	st := newStream(&c.session, hello.kind, sock, conn, slot)
 	opener, rejected := c.register(st, hello.value)
 	if rejected != nil {
 		st.cancel(rejected)
@@ -235,7 +240,7 @@ func (c *serverSession) register(st *tcpStream, number uint64) (opener chan<- op
 	}
 	delete(c.requested, number)
 	if c.authenticated {
-		st.lease.markAuthenticated()
+		st.slot.MarkAuthenticated()
 	}
 	return opener, nil
 }
@@ -244,9 +249,9 @@ func (c *serverSession) MarkAuthenticated() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.authenticated = true
-	c.control.lease.markAuthenticated()
+	c.control.slot.MarkAuthenticated()
 	for _, st := range c.streams {
-		st.lease.markAuthenticated()
+		st.slot.MarkAuthenticated()
 	}
 }
 

@@ -170,25 +170,17 @@ func TestStreamLimits(t *testing.T) {
 	}
 }
 
-func TestUnauthenticatedSocketsLeaveCapacityForSessions(t *testing.T) {
+func TestSocketLimitCountsTheStreamsOfAllSessions(t *testing.T) {
 	reasons := make(chan string, 16)
-	s := startServer(t, func(o *ServerOptions) {
-		o.MaxSockets, o.MaxUnauthenticatedPerIP, o.OnReject = 4, 100, func(reason string) { reasons <- reason }
-	})
-	expectRejected := func(want string) {
-		t.Helper()
-		s.dialSocket()
-		if got := <-reasons; got != want {
-			t.Errorf("rejected with %s, want %s", got, want)
-		}
-	}
+	s := startServer(t, func(o *ServerOptions) { o.MaxSockets, o.OnReject = 4, func(reason string) { reasons <- reason } })
 	client, server := s.connect()
 	near, far := openStream(t, client, server)
-	expectRejected("per_ip_limit")
 	server.MarkAuthenticated()
 	openStream(t, client, server)
 	openStream(t, client, server)
-	expectRejected("socket_limit")
+	if s.dialSocket(); <-reasons != "socket_limit" {
+		t.Error("a socket beyond the limit was not rejected")
+	}
 	if _, err := server.OpenUniStream(); !errors.Is(err, ErrNotConnected) {
 		t.Errorf("event stream at the socket limit: %v", err)
 	}

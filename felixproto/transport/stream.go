@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/felixlog/felix/internal/connlimit"
 )
 
 // tcpStream is one TLS connection of a session.
@@ -19,7 +21,7 @@ type tcpStream struct {
 	kind    messageType // the client's first message
 	sock    *socket
 	tls     *tls.Conn
-	lease   *socketLease // nil on a client
+	slot    *connlimit.Slot // nil on a client
 
 	ctx    context.Context //nolint:containedctx // lifetime of the write side
 	cancel context.CancelCauseFunc
@@ -38,11 +40,11 @@ type tcpStream struct {
 }
 
 // newStream returns a stream on which the first message and its response have been exchanged, or are about to be.
-func newStream(s *session, kind messageType, sock *socket, conn *tls.Conn, lease *socketLease) *tcpStream {
-	st := &tcpStream{session: s, kind: kind, sock: sock, tls: conn, lease: lease}
+func newStream(s *session, kind messageType, sock *socket, conn *tls.Conn, slot *connlimit.Slot) *tcpStream {
+	st := &tcpStream{session: s, kind: kind, sock: sock, tls: conn, slot: slot}
 	st.writable.L = &st.mu
 	st.ctx, st.cancel = context.WithCancelCause(s.ctx)
-	if isClient := lease == nil; kind == msgEventStream && isClient || kind == msgSendStream && !isClient {
+	if isClient := slot == nil; kind == msgEventStream && isClient || kind == msgSendStream && !isClient {
 		st.endWriteLocked(errors.ErrUnsupported)
 	} else if kind == msgEventStream || kind == msgSendStream {
 		st.endReadLocked(errors.ErrUnsupported)
@@ -341,6 +343,6 @@ func (st *tcpStream) releaseLocked() {
 		st.released = true
 		_ = st.sock.Close()
 		st.session.remove(st)
-		st.lease.release()
+		st.slot.Release()
 	}
 }

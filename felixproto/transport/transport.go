@@ -56,7 +56,7 @@ type Conn interface {
 	// Probe prompts a live peer to send something, which increases Received. It returns false if that is impossible.
 	Probe() bool
 	Received() uint64
-	// MarkAuthenticated exempts the connection from the limits on unauthenticated sockets.
+	// MarkAuthenticated protects the connection's sockets from eviction at the socket limit.
 	MarkAuthenticated()
 }
 

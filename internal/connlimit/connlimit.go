@@ -5,6 +5,11 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/list"
 )
 
 // Errors returned by [Limiter.Acquire].
@@ -13,51 +18,123 @@ var (
 	ErrPerIPLimit = errors.New("too many connections from one IP address")
 )
 
+const (
+	// gracePeriod is how long a new connection is safe from addresses that have about as many unauthenticated ones as its
+	// own. Without it, the clients of a burst would evict each other before any had authenticated.
+	gracePeriod = time.Second
+	// evictionSample limits the addresses that one eviction compares.
+	evictionSample = 16
+)
+
 // Options configures a Limiter.
 type Options struct {
 	Max      int // maximum number of open connections
 	MaxPerIP int // maximum from one IP address; 0 means no limit
 	// ExemptLoopback exempts loopback addresses from MaxPerIP, because a local proxy connects for many clients.
 	ExemptLoopback bool
+	// Memory, if set, is charged for each connection. Unauthenticated ones may use half of what the others leave.
+	Memory *budget.Budget
 }
 
 // Limiter counts open connections. It is safe for concurrent use.
 type Limiter struct {
 	opts Options
 
-	mu   sync.Mutex
-	open int
-	byIP map[netip.Addr]int
+	mu           sync.Mutex
+	open         int
+	byIP         map[netip.Addr]int
+	pending      map[netip.Addr]*list.List[Slot] // the unauthenticated connections, oldest first; no list is empty
+	pendingCount int
+	pendingBytes int64
+}
+
+// Slot is one connection's share of the limits. Its methods may be called repeatedly, concurrently and on nil.
+type Slot struct {
+	limiter *Limiter
+	ip      netip.Addr
+	bytes   int64
+	opened  time.Time
+	evict   func()
+
+	authenticated atomic.Bool     // spares later calls of MarkAuthenticated the lock
+	node          list.Node[Slot] // guarded by limiter.mu: linked while unauthenticated
+	released      bool            // guarded by limiter.mu
 }
 
 // New returns a limiter with no open connections.
-func New(opts Options) *Limiter { return &Limiter{opts: opts, byIP: map[netip.Addr]int{}} }
+func New(opts Options) *Limiter {
+	return &Limiter{opts: opts, byIP: map[netip.Addr]int{}, pending: map[netip.Addr]*list.List[Slot]{}}
+}
 
-// Acquire counts a new connection from ip, or returns ErrPerIPLimit or ErrTotalLimit. After a successful call, the
-// caller must call Release exactly once.
-func (l *Limiter) Acquire(ip netip.Addr) error {
+// Acquire counts a new, unauthenticated connection from ip that needs the given memory. At a limit it evicts other
+// unauthenticated connections, or returns ErrPerIPLimit or ErrTotalLimit.
+//
+// A later Acquire calls evict, at most once, if it takes the slot. evict must close the connection without blocking.
+func (l *Limiter) Acquire(ip netip.Addr, bytes int64, evict func()) (*Slot, error) {
+	for {
+		s, victim, err := l.tryAcquire(ip, bytes, evict)
+		if victim == nil {
+			return s, err
+		}
+		victim.evict()
+	}
+}
+
+// tryAcquire returns a new slot, a slot that it has released to make capacity, or an error.
+func (l *Limiter) tryAcquire(ip netip.Addr, bytes int64, evict func()) (s, victim *Slot, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	exempt := l.opts.MaxPerIP <= 0 || l.opts.ExemptLoopback && ip.IsLoopback()
-	if !exempt && l.byIP[ip] >= l.opts.MaxPerIP {
-		return ErrPerIPLimit
+	var from *list.List[Slot]
+	switch {
+	case !exempt && l.byIP[ip] >= l.opts.MaxPerIP:
+		from, err = l.pending[ip], ErrPerIPLimit
+	case l.open >= l.opts.Max || !l.chargeLocked(bytes):
+		from, err = l.heaviestLocked(), ErrTotalLimit
+	default:
+		s = &Slot{limiter: l, ip: ip, bytes: bytes, opened: time.Now(), evict: evict}
+		if l.pending[ip] == nil {
+			l.pending[ip] = new(list.List[Slot])
+		}
+		l.pending[ip].PushBack(s, &s.node)
+		l.byIP[ip]++
+		l.open, l.pendingCount, l.pendingBytes = l.open+1, l.pendingCount+1, l.pendingBytes+bytes
+		return s, nil, nil
 	}
-	if l.open >= l.opts.Max {
-		return ErrTotalLimit
+	if from == nil {
+		return nil, nil, err
 	}
-	l.open++
-	l.byIP[ip]++
-	return nil
+	own := 0
+	if slots := l.pending[ip]; slots != nil {
+		own = slots.Len()
+	}
+	if victim = from.Front(); from.Len() <= own+1 && time.Since(victim.opened) < gracePeriod {
+		return nil, nil, err
+	}
+	victim.releaseLocked()
+	return nil, victim, nil
 }
 
-// Release records that a connection from ip has closed.
-func (l *Limiter) Release(ip netip.Addr) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.open--
-	if l.byIP[ip]--; l.byIP[ip] == 0 {
-		delete(l.byIP, ip)
+// chargeLocked acquires the memory for a connection. Authenticated clients need the same budget for their streams.
+func (l *Limiter) chargeLocked(bytes int64) bool {
+	m := l.opts.Memory
+	return m == nil || l.pendingBytes <= max(m.Available()-bytes, 0) && m.TryAcquire(bytes)
+}
+
+// heaviestLocked returns the longest list of unauthenticated connections in a random sample, or nil if there is none.
+// Of equally long lists, it returns the one with the oldest connection.
+func (l *Limiter) heaviestLocked() (heaviest *list.List[Slot]) {
+	compared := 0
+	for _, slots := range l.pending {
+		if heaviest == nil || slots.Len() > heaviest.Len() ||
+			slots.Len() == heaviest.Len() && slots.Front().opened.Before(heaviest.Front().opened) {
+			heaviest = slots
+		}
+		if compared++; compared == evictionSample {
+			break
+		}
 	}
+	return heaviest
 }
 
 // Open returns the number of open connections.
@@ -65,6 +142,57 @@ func (l *Limiter) Open() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.open
+}
+
+// Unauthenticated returns the number of open connections that can be evicted.
+func (l *Limiter) Unauthenticated() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.pendingCount
+}
+
+// MarkAuthenticated protects the connection from eviction.
+func (s *Slot) MarkAuthenticated() {
+	if s != nil && !s.authenticated.Load() {
+		s.limiter.mu.Lock()
+		defer s.limiter.mu.Unlock()
+		s.unlinkLocked()
+		s.authenticated.Store(true)
+	}
+}
+
+// Release records that the connection has closed.
+func (s *Slot) Release() {
+	if s != nil {
+		s.limiter.mu.Lock()
+		defer s.limiter.mu.Unlock()
+		s.releaseLocked()
+	}
+}
+
+func (s *Slot) unlinkLocked() {
+	if !s.node.Linked() {
+		return
+	}
+	l := s.limiter
+	l.pendingCount, l.pendingBytes = l.pendingCount-1, l.pendingBytes-s.bytes
+	if l.pending[s.ip].Remove(&s.node); l.pending[s.ip].Len() == 0 {
+		delete(l.pending, s.ip)
+	}
+}
+
+func (s *Slot) releaseLocked() {
+	if s.released {
+		return
+	}
+	s.released = true
+	s.unlinkLocked()
+	l := s.limiter
+	l.open--
+	l.opts.Memory.Release(s.bytes)
+	if l.byIP[s.ip]--; l.byIP[s.ip] == 0 {
+		delete(l.byIP, s.ip)
+	}
 }
 
 // IP returns the IP address of a TCP or UDP address, or the zero Addr for other types. It converts an IPv4-mapped

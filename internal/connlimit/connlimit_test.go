@@ -3,23 +3,103 @@ package connlimit
 import (
 	"errors"
 	"net"
-	"net/netip"
+	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/felixlog/felix/internal/budget"
 )
 
-func TestLimitsApplyPerIPAndInTotal(t *testing.T) {
-	l := New(Options{Max: 3, MaxPerIP: 1, ExemptLoopback: true})
-	acquire := func(ip string, want error) {
-		t.Helper()
-		if err := l.Acquire(IP(&net.TCPAddr{IP: net.ParseIP(ip)})); !errors.Is(err, want) {
-			t.Fatalf("Acquire(%s) = %v, want %v", ip, err, want)
-		}
+type fixture struct {
+	t       *testing.T
+	limiter *Limiter
+	evicted []string
+}
+
+func (f *fixture) acquire(ip string, want error) *Slot {
+	f.t.Helper()
+	s, err := f.limiter.Acquire(IP(&net.TCPAddr{IP: net.ParseIP(ip)}), 10, func() { f.evicted = append(f.evicted, ip) })
+	if !errors.Is(err, want) {
+		f.t.Fatalf("Acquire(%s) = %v, want %v", ip, err, want)
 	}
-	acquire("192.0.2.1", nil)
-	acquire("::ffff:192.0.2.1", ErrPerIPLimit)
-	acquire("127.0.0.1", nil)
-	acquire("127.0.0.1", nil)
-	acquire("127.0.0.1", ErrTotalLimit)
-	l.Release(netip.MustParseAddr("192.0.2.1"))
-	acquire("192.0.2.1", nil)
+	return s
+}
+
+func (f *fixture) wantEvicted(ips ...string) {
+	f.t.Helper()
+	if !slices.Equal(f.evicted, ips) {
+		f.t.Errorf("evicted %v, want %v", f.evicted, ips)
+	}
+	f.evicted = nil
+}
+
+func run(t *testing.T, opts Options, test func(*fixture)) {
+	synctest.Test(t, func(t *testing.T) { test(&fixture{t: t, limiter: New(opts)}) })
+}
+
+func TestLimitsApplyPerIPAndInTotal(t *testing.T) {
+	run(t, Options{Max: 3, MaxPerIP: 1, ExemptLoopback: true}, func(f *fixture) {
+		first := f.acquire("192.0.2.1", nil)
+		f.acquire("::ffff:192.0.2.1", ErrPerIPLimit)
+		f.acquire("127.0.0.1", nil)
+		f.acquire("127.0.0.1", nil)
+		f.acquire("127.0.0.1", ErrTotalLimit)
+		first.Release()
+		first.Release()
+		f.acquire("192.0.2.1", nil)
+		f.acquire("127.0.0.1", ErrTotalLimit)
+		f.wantEvicted()
+	})
+}
+
+func TestFloodEvictsOnlyItsOwnConnections(t *testing.T) {
+	run(t, Options{Max: 5}, func(f *fixture) {
+		const flood = "192.0.2.1"
+		for range 5 {
+			f.acquire(flood, nil)
+		}
+		f.acquire("198.51.100.1", nil) // and it is slow to authenticate
+		f.wantEvicted(flood)
+		f.acquire(flood, ErrTotalLimit)
+		for range 10 {
+			time.Sleep(gracePeriod)
+			f.acquire(flood, nil)
+			f.wantEvicted(flood)
+		}
+	})
+}
+
+func TestAuthenticatedConnectionsAreNeverEvicted(t *testing.T) {
+	run(t, Options{Max: 2, MaxPerIP: 2}, func(f *fixture) {
+		f.acquire("192.0.2.1", nil).MarkAuthenticated()
+		silent := f.acquire("192.0.2.1", nil)
+		time.Sleep(gracePeriod)
+		f.acquire("192.0.2.1", nil).MarkAuthenticated()
+		f.wantEvicted("192.0.2.1")
+		silent.MarkAuthenticated() // too late
+		silent.Release()
+		time.Sleep(gracePeriod)
+		f.acquire("192.0.2.1", ErrPerIPLimit)
+		f.acquire("192.0.2.2", ErrTotalLimit)
+	})
+}
+
+func TestUnauthenticatedConnectionsLeaveHalfOfTheMemory(t *testing.T) {
+	memory := budget.New(100)
+	run(t, Options{Max: 100, Memory: memory}, func(f *fixture) {
+		var slots []*Slot
+		for range 5 {
+			slots = append(slots, f.acquire("192.0.2.1", nil))
+		}
+		f.acquire("192.0.2.1", ErrTotalLimit)
+		slots = append(slots, f.acquire("192.0.2.2", nil))
+		f.wantEvicted("192.0.2.1")
+		for _, s := range slots {
+			s.Release()
+		}
+		if memory.Used() != 0 || f.limiter.Open() != 0 || f.limiter.Unauthenticated() != 0 {
+			t.Errorf("%d bytes and %d connections remain", memory.Used(), f.limiter.Open())
+		}
+	})
 }

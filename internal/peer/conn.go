@@ -21,7 +21,7 @@ type Conn struct {
 	socket    *socket  // between TLS and raw; nil without TLS
 	transport *Transport
 	remote    hello
-	inbound   bool
+	slot      *connlimit.Slot // nil for an outbound connection
 	closeOnce sync.Once
 }
 
@@ -31,9 +31,7 @@ func (c *Conn) Node() ids.NodeID { return c.remote.Node }
 // Close closes the connection. It sends no TLS alert, which could block, and it may be called more than once.
 func (c *Conn) Close() (err error) {
 	c.closeOnce.Do(func() {
-		if c.inbound {
-			c.transport.limiter.Release(connlimit.IP(c.raw.RemoteAddr()))
-		}
+		c.slot.Release()
 		c.transport.untrack(c)
 		err = c.raw.Close()
 	})

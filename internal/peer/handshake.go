@@ -129,7 +129,7 @@ func (t *Transport) startTLS(ctx context.Context, c *Conn) error {
 		SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
 	}
 	side := tls.Client
-	if c.inbound {
+	if c.slot != nil { // inbound
 		side = tls.Server
 	}
 	c.socket = &socket{Conn: c.raw}

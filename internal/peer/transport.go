@@ -233,12 +233,13 @@ func (t *Transport) acceptLoop() {
 			}
 			continue // retry errors such as EMFILE
 		}
-		if err := t.limiter.Acquire(connlimit.IP(raw.RemoteAddr())); err != nil {
+		slot, err := t.limiter.Acquire(connlimit.IP(raw.RemoteAddr()), 0, func() { _ = raw.Close() })
+		if err != nil {
 			t.reportRejection(raw, err)
 			_ = raw.Close()
 			continue
 		}
-		t.wg.Go(func() { t.serveConn(&Conn{Conn: raw, raw: raw, transport: t, inbound: true}) })
+		t.wg.Go(func() { t.serveConn(&Conn{Conn: raw, raw: raw, transport: t, slot: slot}) })
 	}
 }
 
@@ -254,6 +255,7 @@ func (t *Transport) serveConn(c *Conn) {
 		t.reportRejection(c, err)
 		return
 	}
+	c.slot.MarkAuthenticated()
 	serve(c)
 }
 
