@@ -137,6 +137,14 @@ func (c *conn) acceptUniStreams() {
 	}
 }
 
+// chargeStreamLocked acquires the memory of a new stream. An unauthenticated client needs only one, so it gets more only
+// while half of the budget is free.
+func (c *conn) chargeStreamLocked() bool {
+	memory := c.s.connMemory
+	optional := !c.authenticated.Load() && len(c.openStreams) > 0
+	return (!optional || memory.Available() >= memory.Used()) && memory.TryAcquire(streamMemoryBytes)
+}
+
 // startStream starts the goroutine that reads st. It blocks while too many streams are unauthenticated, so streams
 // are served in arrival order. The QUIC stream limit caps the number of goroutines.
 func (c *conn) startStream(st *stream) {
@@ -146,7 +154,7 @@ func (c *conn) startStream(st *stream) {
 		return
 	}
 	c.mu.Lock()
-	if closed := c.closed; closed || !c.s.connMemory.TryAcquire(streamMemoryBytes) {
+	if closed := c.closed; closed || !c.chargeStreamLocked() {
 		c.mu.Unlock()
 		<-c.preAuthSlots
 		if closed || st.out == nil {

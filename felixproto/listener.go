@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"slices"
 	"sync"
@@ -212,20 +213,25 @@ func (s *Server) admit(ctx context.Context, remote net.Addr) (context.Context, e
 	if s.draining.Load() || s.suspended.Load() {
 		return nil, ErrServerClosed
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	a := &admission{}
+	a, ip := &admission{}, connlimit.IP(remote)
+	if s.countEvicted(ip, 0) > 0 {
+		// A QUIC handshake cannot be aborted, so an evicted one keeps its memory until it times out. Its source could
+		// otherwise accumulate any number of them.
+		s.metrics.rejected.WithLabelValues("limit").Inc()
+		return nil, connlimit.ErrTotalLimit
+	}
 	var err error
-	a.slot, err = s.connLimiter.Acquire(connlimit.IP(remote), connMemoryBytes, func() {
+	a.slot, err = s.connLimiter.Acquire(ip, connMemoryBytes, func() {
 		s.metrics.rejected.WithLabelValues("evicted_at_limit").Inc()
 		a.evicted.Store(true)
 		if c := a.conn.Load(); c != nil {
 			s.tasks.start(c.closeEvicted)
 		} else {
-			cancel() // ends the TLS handshake
+			s.countEvicted(ip, 1)
+			context.AfterFunc(ctx, func() { s.countEvicted(ip, -1) })
 		}
 	})
 	if err != nil {
-		cancel()
 		reason := "limit"
 		if errors.Is(err, connlimit.ErrPerIPLimit) {
 			reason = "per_ip_limit"
@@ -238,6 +244,18 @@ func (s *Server) admit(ctx context.Context, remote net.Addr) (context.Context, e
 		a.slot.Release()
 	})
 	return context.WithValue(ctx, admissionKey{}, a), nil
+}
+
+// countEvicted adds delta to the number of evicted handshakes from the source of ip that have not ended, and returns it.
+func (s *Server) countEvicted(ip netip.Addr, delta int) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	source := connlimit.Source(ip)
+	n := s.evictedHandshakes[source] + delta
+	if s.evictedHandshakes[source] = n; n == 0 {
+		delete(s.evictedHandshakes, source)
+	}
+	return n
 }
 
 // allowWindowIncrease lets an authenticated connection's receive window grow by delta bytes if the memory budget

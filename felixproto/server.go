@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -58,12 +59,13 @@ type Server struct {
 	suspended atomic.Bool // see SetSuspended
 	tasks     taskGroup
 
-	mu         sync.Mutex // guards the fields below
-	listeners  map[*quic.Listener]struct{}
-	conns      map[*conn]struct{}
-	sweeping   bool          // the sweep goroutine has been started
-	stopSweeps chan struct{} // closed by Close
-	closed     chan struct{} // closed when all goroutines have exited
+	mu                sync.Mutex // guards the fields below
+	listeners         map[*quic.Listener]struct{}
+	conns             map[*conn]struct{}
+	evictedHandshakes map[netip.Addr]int // guarded by mu
+	sweeping          bool               // the sweep goroutine has been started
+	stopSweeps        chan struct{}      // closed by Close
+	closed            chan struct{}      // closed when all goroutines have exited
 }
 
 // New returns a server. Call Serve to accept connections.
@@ -93,11 +95,12 @@ func New(opts Options) (*Server, error) {
 			TenantPercent: 75, ConnPercent: 50,
 			Stall: stall.Policy{Window: opts.frameStallWindow, MinBytes: 64 << 10},
 		}),
-		listeners:  map[*quic.Listener]struct{}{},
-		conns:      map[*conn]struct{}{},
-		stopSweeps: make(chan struct{}),
-		closed:     make(chan struct{}),
-		readSlots:  make(chan struct{}, maxConcurrentReads),
+		listeners:         map[*quic.Listener]struct{}{},
+		conns:             map[*conn]struct{}{},
+		evictedHandshakes: map[netip.Addr]int{},
+		stopSweeps:        make(chan struct{}),
+		closed:            make(chan struct{}),
+		readSlots:         make(chan struct{}, maxConcurrentReads),
 	}
 	s.delivery = delivery.NewManager(delivery.Options{
 		Pool: opts.Pool, QueueMemory: opts.Memory.ShareOr(budget.SubscriberQueues, share),

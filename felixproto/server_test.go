@@ -128,6 +128,25 @@ func TestSilentConnectionIsEvictedAtTheLimit(t *testing.T) {
 	})
 }
 
+func TestSourceOfAnEvictedHandshakeIsRefusedUntilItEnds(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		s := newTestServer(t, testOptions{server: func(o *Options) { o.MaxConnections = 1 }}).server
+		admit := func(ctx context.Context, last byte) error {
+			time.Sleep(time.Second)
+			_, err := s.admit(ctx, &net.UDPAddr{IP: net.IPv4(192, 0, 2, last)})
+			return err
+		}
+		stalled, timeOut := context.WithCancel(t.Context())
+		must(t, admit(stalled, 1))
+		must(t, admit(t.Context(), 2))
+		if admit(t.Context(), 1) == nil {
+			t.Error("the address started another handshake")
+		}
+		timeOut()
+		must(t, admit(t.Context(), 1))
+	})
+}
+
 // Close finishes a response that is being written and rejects a request that is waiting for memory.
 func TestCloseDuringLargeResponses(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {

@@ -39,12 +39,14 @@ func TestConnectionLimit(t *testing.T) {
 }
 
 func TestSilentConnectionsDoNotKeepClientsOut(t *testing.T) {
-	h := newHarness(t, func(o *Options) { o.MaxConnections = 3 })
+	h := newHarness(t, func(o *Options) { o.MaxConnections = 6 })
 	working := h.dial()
 	working.roundTrip(kmsg.NewPtrMetadataRequest())
 	silent := h.dial()
-	h.dial()
-	testutil.Eventually(t, "the limit is reached", func() bool { return h.srv.connLimit.Open() == 3 })
+	for range 4 {
+		h.dial()
+	}
+	testutil.Eventually(t, "the limit is reached", func() bool { return h.srv.connLimit.Open() == 6 })
 	c := h.pipe() // from another address
 	defer c.nc.Close()
 	c.roundTrip(kmsg.NewPtrMetadataRequest())

@@ -188,6 +188,19 @@ func TestBurstOfAttemptsIsLimitedOnlyIfTheyFail(t *testing.T) {
 	})
 }
 
+func TestAttemptsDoNotQueueForeverBehindSlowChecks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, at := New(nil, time.Now), Attempt{User: "shop"}
+		for range checksPerAddress {
+			go func() { _ = a.LimitGuesses(t.Context(), at, func() error { <-t.Context().Done(); return nil }) }()
+		}
+		synctest.Wait()
+		if err := a.LimitGuesses(t.Context(), at, func() error { return nil }); !errors.Is(err, ErrThrottled) {
+			t.Errorf("got %v", err)
+		}
+	})
+}
+
 func TestKeyIDsDoNotLookLikeFlags(t *testing.T) {
 	for range 300 {
 		if id := NewSigningKey().ID; id[0] == '-' {

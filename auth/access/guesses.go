@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"hash/maphash"
-	"net/netip"
 	"sync"
 	"time"
 
 	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/connlimit"
 )
 
 // An address may fail 10 times for one user and then once per second. For all users together, it may fail 100 times
@@ -35,6 +35,8 @@ func (a *Authority) LimitGuesses(ctx context.Context, at Attempt, check func() e
 	user, address, queue := l.bucketsOf(at)
 	select {
 	case queue <- struct{}{}:
+	case <-time.After(maxDelay): // a check can be slow while the controllers are unreachable
+		return ErrThrottled
 	case <-ctx.Done():
 		return ErrThrottled
 	}
@@ -75,9 +77,7 @@ func newGuessLimiter() *guessLimiter {
 }
 
 func (l *guessLimiter) bucketsOf(at Attempt) (user, address *time.Duration, queue chan struct{}) {
-	if at.From = at.From.Unmap(); at.From.Is6() { // one host usually controls a whole /64
-		at.From = netip.PrefixFrom(at.From, 64).Masked().Addr()
-	}
+	at.From = connlimit.Source(at.From)
 	from := maphash.Comparable(l.seed, at.From)
 	user = &l.users[maphash.Comparable(l.seed, at)%guessBuckets]
 	return user, &l.addresses[from%guessBuckets], l.queues[from%checkQueues]

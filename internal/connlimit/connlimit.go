@@ -1,6 +1,7 @@
 package connlimit
 
 import (
+	"cmp"
 	"errors"
 	"net"
 	"net/netip"
@@ -22,6 +23,8 @@ const (
 	// gracePeriod is how long a new connection is safe from addresses that have about as many unauthenticated ones as its
 	// own. Without it, the clients of a burst would evict each other before any had authenticated.
 	gracePeriod = time.Second
+	// graceMargin is how many more an address must have to lose that protection. One client may open a few at once.
+	graceMargin = 4
 	// evictionSample limits the addresses that one eviction compares.
 	evictionSample = 16
 )
@@ -43,7 +46,7 @@ type Limiter struct {
 	mu           sync.Mutex
 	open         int
 	byIP         map[netip.Addr]int
-	pending      map[netip.Addr]*list.List[Slot] // the unauthenticated connections, oldest first; no list is empty
+	pending      map[netip.Addr]*list.List[Slot] // unauthenticated connections by Source, oldest first; none is empty
 	pendingCount int
 	pendingBytes int64
 }
@@ -85,30 +88,26 @@ func (l *Limiter) tryAcquire(ip netip.Addr, bytes int64, evict func()) (s, victi
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	exempt := l.opts.MaxPerIP <= 0 || l.opts.ExemptLoopback && ip.IsLoopback()
-	var from *list.List[Slot]
+	own := cmp.Or(l.pending[Source(ip)], new(list.List[Slot]))
+	from := own
 	switch {
 	case !exempt && l.byIP[ip] >= l.opts.MaxPerIP:
-		from, err = l.pending[ip], ErrPerIPLimit
+		victim, err = own.Front(), ErrPerIPLimit
+		for victim != nil && victim.ip != ip {
+			victim = victim.node.Next()
+		}
 	case l.open >= l.opts.Max || !l.chargeLocked(bytes):
-		from, err = l.heaviestLocked(), ErrTotalLimit
+		from = cmp.Or(l.heaviestLocked(), own)
+		victim, err = from.Front(), ErrTotalLimit
 	default:
 		s = &Slot{limiter: l, ip: ip, bytes: bytes, opened: time.Now(), evict: evict}
-		if l.pending[ip] == nil {
-			l.pending[ip] = new(list.List[Slot])
-		}
-		l.pending[ip].PushBack(s, &s.node)
+		own.PushBack(s, &s.node)
+		l.pending[Source(ip)] = own
 		l.byIP[ip]++
 		l.open, l.pendingCount, l.pendingBytes = l.open+1, l.pendingCount+1, l.pendingBytes+bytes
 		return s, nil, nil
 	}
-	if from == nil {
-		return nil, nil, err
-	}
-	own := 0
-	if slots := l.pending[ip]; slots != nil {
-		own = slots.Len()
-	}
-	if victim = from.Front(); from.Len() <= own+1 && time.Since(victim.opened) < gracePeriod {
+	if victim == nil || from.Len() <= own.Len()+graceMargin && time.Since(victim.opened) < gracePeriod {
 		return nil, nil, err
 	}
 	victim.releaseLocked()
@@ -176,8 +175,9 @@ func (s *Slot) unlinkLocked() {
 	}
 	l := s.limiter
 	l.pendingCount, l.pendingBytes = l.pendingCount-1, l.pendingBytes-s.bytes
-	if l.pending[s.ip].Remove(&s.node); l.pending[s.ip].Len() == 0 {
-		delete(l.pending, s.ip)
+	source := Source(s.ip)
+	if l.pending[source].Remove(&s.node); l.pending[source].Len() == 0 {
+		delete(l.pending, source)
 	}
 }
 
@@ -202,4 +202,12 @@ func IP(addr net.Addr) netip.Addr {
 		return a.AddrPort().Addr().Unmap().WithZone("")
 	}
 	return netip.Addr{}
+}
+
+// Source returns the address that stands for all addresses of a client. One IPv6 host usually controls a whole /64.
+func Source(ip netip.Addr) netip.Addr {
+	if ip = ip.Unmap(); ip.Is6() {
+		return netip.PrefixFrom(ip, 64).Masked().Addr()
+	}
+	return ip
 }

@@ -2,6 +2,7 @@ package connlimit
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"testing"
@@ -67,6 +68,24 @@ func TestFloodEvictsOnlyItsOwnConnections(t *testing.T) {
 			f.acquire(flood, nil)
 			f.wantEvicted(flood)
 		}
+	})
+}
+
+func TestFloodFromOneIPv6NetworkCountsAsOneAddress(t *testing.T) {
+	run(t, Options{Max: 5}, func(f *fixture) {
+		for i := range 5 {
+			f.acquire(fmt.Sprint("2001:db8::", i+1), nil)
+		}
+		f.acquire("2001:db8:1::1", nil)
+		f.wantEvicted("2001:db8::1")
+	})
+}
+
+func TestBurstOfClientsDoesNotEvictThoseThatAreAuthenticating(t *testing.T) {
+	run(t, Options{Max: 2}, func(f *fixture) {
+		f.acquire("192.0.2.1", nil)
+		f.acquire("192.0.2.1", nil)
+		f.acquire("192.0.2.2", ErrTotalLimit)
 	})
 }
 
