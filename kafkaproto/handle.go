@@ -90,7 +90,8 @@ func (c *conn) run(a *api, h wire.RequestHeader, body []byte, frame *buf.Ref) {
 		c.close(errTenantDeleted)
 	default:
 		if k.namesBrokers() {
-			defer c.srv.delayedMemory.Release(c.awaitTurn(k.slot))
+			charged := c.awaitTurn(k.slot)
+			defer c.srv.delayedMemory.Release(charged)
 		}
 		if k.readsLatestMetadata() {
 			k.syncMetadata()

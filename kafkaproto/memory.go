@@ -84,7 +84,12 @@ func (c *conn) awaitTurn(s *slot) (charged int64) {
 	c.mu.Lock()
 	mustWait := mustWaitLocked()
 	c.mu.Unlock()
-	if charged = c.in.memory.Bytes(); !mustWait || !c.srv.delayedMemory.TryAcquire(charged) {
+	if !mustWait {
+		return 0
+	}
+	charged = c.in.memory.Bytes()
+	if !c.srv.delayedMemory.TryAcquire(charged) {
+		c.completeFetches() // the response would otherwise become outdated behind them
 		return 0
 	}
 	c.srv.requestMemory.Release(&c.in.memory)

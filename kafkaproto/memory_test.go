@@ -6,11 +6,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
@@ -163,4 +165,27 @@ func TestMetadataBehindAWaitingFetchHoldsNoRequestMemory(t *testing.T) {
 	c.receive(fetch, fetchID)
 	c.receive(metadata, id)
 	testutil.Eventually(t, "the memory is released", func() bool { return h.srv.delayedMemory.Used() == 0 })
+}
+
+func TestMetadataThatCannotWaitCompletesTheFetchBeforeIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeBackend()
+		srv, err := newServer(Options{
+			Pool: buf.NewPool(1 << 20), Listener: Listener{Anonymous: &Caller{Tenant: testTenant}},
+		}, n)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = srv.Close(t.Context()) }()
+		srv.delayedMemory = budget.New(1)
+		c := (&harness{t: t, srv: srv}).pipe()
+		n.addTopic("default", "a", 1)
+		fetch, metadata := newFetchRequest("a", 0), newMetadataRequest(9, "a")
+		fetch.MaxWaitMillis, fetch.MinBytes = 500, 1
+		start := time.Now()
+		fetchID, id := c.send(fetch), c.send(metadata)
+		c.receive(fetch, fetchID)
+		c.receive(metadata, id)
+		testutil.ExpectElapsed(t, start, 0)
+	})
 }
