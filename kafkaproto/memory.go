@@ -76,6 +76,9 @@ func (f *fetchOp) reserveDelayMemory(pipelined bool) bool {
 	return true
 }
 
+// maxTurnWait limits awaitTurn, during which the reader cannot notice that the client has disconnected.
+const maxTurnWait = 5 * time.Second
+
 // awaitTurn waits until all responses that precede s have been written. Like a waiting fetch, the request is charged to
 // the budget for delayed requests instead of the request pool, and does not wait if that budget is full. The caller
 // must release the returned number of bytes from it. Only the reader or its handler may call awaitTurn.
@@ -93,9 +96,18 @@ func (c *conn) awaitTurn(s *slot) (charged int64) {
 		return 0
 	}
 	c.srv.requestMemory.Release(&c.in.memory)
+	expired := false // guarded by c.mu
+	timer := time.AfterFunc(maxTurnWait, func() {
+		c.completeFetches()
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		expired = true
+		c.progress.Signal()
+	})
+	defer timer.Stop()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for mustWaitLocked() {
+	for mustWaitLocked() && !expired {
 		c.progress.Wait()
 	}
 	return charged

@@ -167,6 +167,22 @@ func TestMetadataBehindAWaitingFetchHoldsNoRequestMemory(t *testing.T) {
 	testutil.Eventually(t, "the memory is released", func() bool { return h.srv.delayedMemory.Used() == 0 })
 }
 
+func TestDisconnectIsNoticedWhileMetadataWaits(t *testing.T) {
+	runAsClusterNode(t, upToDate, func(t *testing.T, n *fakeBackend, c *client) {
+		n.addTopic("default", "a", 1)
+		fetch := newFetchRequest("a", 0)
+		fetch.MaxWaitMillis, fetch.MinBytes = 30_000, 1
+		c.send(fetch)
+		c.send(newMetadataRequest(9, "a"))
+		synctest.Wait()
+		_ = c.nc.Close()
+		time.Sleep(6 * time.Second)
+		if waiters := n.shard(n.Image().Topic(testTenant, "default", "a"), 0).numWaiters(); waiters != 0 {
+			t.Errorf("%d fetches of a closed connection still wait", waiters)
+		}
+	})
+}
+
 func TestMetadataThatCannotWaitCompletesTheFetchBeforeIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeBackend()
