@@ -3,6 +3,10 @@ package auth
 import (
 	"crypto/sha256"
 	"encoding/hex"
+	"strings"
+
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/metadata"
 )
 
 // ExternalPrincipal returns the principal for a subject of an OpenID Connect issuer.
@@ -25,4 +29,9 @@ func TenantAdminPermissions(tenant string) []Permission {
 func ClusterAdminPermissions() []Permission {
 	o := Object{Kind: ClusterObject}
 	return []Permission{{TenantManage, o}, {NodeView, o}, {NodeManage, o}}
+}
+
+// Owner returns the account that the identity's use of shared resources is charged to.
+func (id *Identity) Owner() budget.Owner {
+	return budget.Owner{Tenant: id.Tenant, User: strings.TrimPrefix(id.Principal, metadata.UserPrefix)}
 }

@@ -22,6 +22,8 @@ type AppendInput struct {
 	// Owner is the buffer that backs Records. The log retains it if it caches the batch, or copies the bytes if Owner
 	// is nil.
 	Owner *buf.Ref
+	// User is the budget.Owner.User that is charged for the state of a new producer.
+	User string
 	// ZstdAllowed is set if the request version supports zstd (Produce v7 and later).
 	ZstdAllowed bool
 	// HasCRC is set if CRC holds the checksum of Records, computed as a single batch while it was being received.
@@ -144,7 +146,7 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 	}
 	res, err := s.appendScheduled(log.AppendInput{
 		Batch: batch, Owner: owner, Origin: log.OriginClient, Header: h, RejectNew: s.checkStorage(h, batch),
-		RequireFirstSequence: in.RequireFirstSequence, Verification: in.Verification.log,
+		RequireFirstSequence: in.RequireFirstSequence, Verification: in.Verification.log, User: in.User,
 	})
 	if owner != in.Owner {
 		owner.Release()

@@ -1,7 +1,10 @@
 package broker
 
 import (
+	"strings"
+
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -141,4 +144,25 @@ func (r tokenPermissions) Allowed(action Action, namespace, stream string) bool 
 		return r.grants.AllowedKafkaGroup(a, r.tenant, stream)
 	}
 	return r.grants.Allowed(a, r.tenant, namespace, stream)
+}
+
+// Owner returns the account that the caller's memory is charged to. Anonymous callers share that of their tenant.
+func (c *Caller) Owner() budget.Owner {
+	switch {
+	case c == nil:
+		return budget.Owner{}
+	case c.Permissions == nil:
+		return budget.Owner{Tenant: c.Tenant}
+	default:
+		return budget.Owner{Tenant: c.Tenant, User: strings.TrimPrefix(c.Principal, metadata.UserPrefix)}
+	}
+}
+
+// StoredUser returns the user to store with the groups and transactional IDs that the caller is charged for. It is empty
+// until every node can read such records.
+func (c *Caller) StoredUser(img *metadata.Image) string {
+	if img.MetadataVersion() < metadata.MetadataV3 {
+		return ""
+	}
+	return c.Owner().User
 }

@@ -46,7 +46,9 @@ func (s *Shard) appendNative(p *Publication) (log.AppendResult, error) {
 	if err != nil {
 		return log.AppendResult{}, err
 	}
-	in := log.AppendInput{Batch: batch, Owner: owner, Origin: log.OriginClient, Header: h, Sequence: p.Sequence}
+	in := log.AppendInput{
+		Batch: batch, Owner: owner, Origin: log.OriginClient, Header: h, Sequence: p.Sequence, User: p.Caller.Owner().User,
+	}
 	if p.Producer != 0 && s.Durable() {
 		in.RejectNew = s.account.CheckStorage()
 	}

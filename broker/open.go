@@ -103,7 +103,7 @@ func (s *localShard) openLog() (err error) {
 	}
 	s.log, err = log.Open(log.Options{
 		Shared: b.opts.Shared, Dir: b.files.shardDir(id), Shard: id, Name: s.label(), Config: s.logConfig(),
-		OnDurable: s.onDurable, OnCorruption: b.faults.pending.fire,
+		Owner: streamOwner(s.topic.Load()), OnDurable: s.onDurable, OnCorruption: b.faults.pending.fire,
 		Replicated: func() bool { return len(s.assignment().Replicas) > 1 },
 	})
 	if err == nil {
@@ -178,8 +178,13 @@ func (r *rings) newRing(t *metadata.Topic) *ring.Ring {
 		Batches: r.opts.ringBatches, Pool: r.opts.Shared.Pool, Now: r.opts.Now,
 		Producers: r.opts.Shared.MaxProducers, ProducerBatches: r.opts.Shared.ProducerBatches,
 		ProducerExpiry: r.opts.Shared.ProducerExpiry, ProducerMemory: r.opts.Memory.Share(budget.Producers),
-		Budget: pool.memory, Evictor: &pool.evictor,
+		Budget: pool.memory, Evictor: &pool.evictor, Owner: streamOwner(t),
 	})
+}
+
+// streamOwner returns the account for t's state that belongs to no known user.
+func streamOwner(t *metadata.Topic) budget.Owner {
+	return budget.Owner{Tenant: t.Tenant, User: budget.Object("stream", t.Namespace+"/"+t.Name)}
 }
 
 func (s *localShard) streamName() string {

@@ -181,7 +181,7 @@ func (s *projectionSim) startProcess(id ids.BrokerID) {
 			RPC: rpc.NewEndpoint(nodeID(id), b.opts.Cluster.Peers), Records: b, Offsets: offsets,
 		}),
 		caches: cache.NewStore(cache.StoreOptions{
-			Host: b.Projections(), Tenant: func(ids.TopicID) string { return "t" },
+			Host: b.Projections(), Owner: func(ids.TopicID) budget.Owner { return budget.Owner{Tenant: "t"} },
 			DiskFull: b.Health().DiskFull, MaxValueBytes: 100, Memory: budget.New(1 << 28), EvictableMemory: budget.New(1 << 28),
 			Logger: zap.NewNop(), Now: now, UniqueVersions: func() bool { return true },
 		}),

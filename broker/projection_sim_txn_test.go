@@ -157,7 +157,7 @@ func (p *simProducer) callCoordinator(request func(*simProcess) error) (unknown 
 func (p *simProducer) init() {
 	var next txn.Producer
 	_, err := p.callCoordinator(func(n *simProcess) (err error) {
-		next, err = n.txns.Init(p.h.sim.t.Context(), p.key, p.id, int32(simTxnTimeout.Milliseconds()))
+		next, err = n.txns.Init(p.h.sim.t.Context(), p.key, "", p.id, int32(simTxnTimeout.Milliseconds()))
 		return err
 	})
 	p.id, p.ready, p.sequences = next, err == nil, [simTxnShards]int32{}

@@ -29,7 +29,6 @@ type machine struct {
 	expiries deadline.Queue[item]
 	nextPass time.Time // earliest time of the next expiry pass
 
-	tenant        string
 	index, values *budget.Budget
 	sizeBytes     int64         // of the keys and values
 	largestValue  *atomic.Int64 // among all records applied so far
@@ -52,8 +51,7 @@ func (s *Store) newMachine(r *projection.Runtime[*machine], t *metadata.Topic, t
 		items: newIndex(), bases: []versionBase{{}}, largestValue: new(atomic.Int64),
 	}
 	if t.Durable {
-		m.tenant = s.opts.Tenant(t.ID)
-		m.index, m.values = s.acquireIndex(m.tenant), s.values
+		m.index, m.values = s.opts.Memory.For(s.opts.Owner(t.ID)), s.values
 	} else {
 		m.index = s.ephemeral.Child(budget.Unlimited)
 		m.values = m.index
@@ -212,8 +210,5 @@ func (m *machine) Stop(tx *projection.Tx, cause error) {
 		m.charge(it, -1)
 		return true
 	})
-	if m.table.durable {
-		m.table.store.releaseIndex(m.tenant)
-	}
 	m.Suspend(tx, cause)
 }

@@ -3,7 +3,6 @@ package cache
 import (
 	"context"
 	"math/rand/v2"
-	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -27,16 +26,15 @@ type Quotas interface {
 // StoreOptions configures a Store. Only Quotas, UniqueVersions, CommitTimeout and Registerer are optional.
 type StoreOptions struct {
 	Host *projection.Host // runs the shards
-	// Tenant returns the tenant of the cache that a topic stores.
-	Tenant func(ids.TopicID) string
+	// Owner returns the account for the keys of the cache that a topic stores.
+	Owner func(ids.TopicID) budget.Owner
 	// DiskFull reports whether writes to durable caches, other than deletes, must be rejected.
 	DiskFull func() bool
 	Quotas   Quotas
 	// UniqueVersions reports whether every node can read records that have a version base. Until then, a version is a
 	// plain offset, which a log that loses records reuses.
 	UniqueVersions func() bool
-	// Memory is charged for durable caches, watches and pending writes. One tenant's indexes can use half of what is
-	// free in it, and values a quarter.
+	// Memory is charged for durable caches, watches and pending writes. Values can use a quarter of what is free in it.
 	Memory *budget.Budget
 	// EvictableMemory is charged for the entries of in-memory caches.
 	EvictableMemory *budget.Budget
@@ -59,15 +57,6 @@ type Store struct {
 	scanSlots            chan struct{} // semaphore for reads of a whole log
 
 	shards *projection.Shards[*machine]
-
-	mu      sync.Mutex
-	tenants map[string]*tenantIndex // for tenants with a machine
-}
-
-// tenantIndex is a tenant's part of StoreOptions.Memory.
-type tenantIndex struct {
-	*budget.Budget
-	machines int
 }
 
 type metrics struct {
@@ -85,7 +74,7 @@ func NewStore(opts StoreOptions) *Store {
 	s := &Store{
 		opts: opts, runID: 1 + rand.Uint32N(1<<31), scanSlots: make(chan struct{}, 4),
 		values: opts.Memory.Fraction(25), ephemeral: opts.EvictableMemory,
-		snapshots: opts.Memory.Child(tenth), encodings: opts.Memory.Child(tenth / 2), tenants: map[string]*tenantIndex{},
+		snapshots: opts.Memory.Child(tenth), encodings: opts.Memory.Child(tenth / 2),
 		metrics: metrics{
 			hits:        counter("felix_cache_hits_total", "Cache and counter reads that found their key."),
 			misses:      counter("felix_cache_misses_total", "Cache and counter reads that did not find their key."),
@@ -123,25 +112,6 @@ func (s *Store) SizeBytes(id ids.ShardID) (size int64) {
 		return nil
 	})
 	return size
-}
-
-// acquireIndex returns the budget for a tenant's keys. The caller must call releaseIndex.
-func (s *Store) acquireIndex(tenant string) *budget.Budget {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.tenants[tenant] == nil {
-		s.tenants[tenant] = &tenantIndex{Budget: s.opts.Memory.Fraction(50)}
-	}
-	s.tenants[tenant].machines++
-	return s.tenants[tenant].Budget
-}
-
-func (s *Store) releaseIndex(tenant string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.tenants[tenant].machines--; s.tenants[tenant].machines == 0 {
-		delete(s.tenants, tenant)
-	}
 }
 
 // admitSnapshot charges n bytes unless snapshots have already used up their own limit. It ignores the parent budget,

@@ -32,9 +32,10 @@ func newTable(t *testing.T, l *projectiontest.Log, durable bool, limit int64) te
 	t.Helper()
 	memory := budget.New(limit)
 	s := NewStore(StoreOptions{
-		Host:   projectiontest.NewHost(1, durable, func(ids.ShardID) (*replica.Term, error) { return l.Term() }),
-		Tenant: func(ids.TopicID) string { return "t1" }, DiskFull: func() bool { return false },
-		Memory: memory, EvictableMemory: memory.Child(limit / 5),
+		Host:     projectiontest.NewHost(1, durable, func(ids.ShardID) (*replica.Term, error) { return l.Term() }),
+		Owner:    func(ids.TopicID) budget.Owner { return budget.Owner{Tenant: "t1"} },
+		DiskFull: func() bool { return false },
+		Memory:   memory, EvictableMemory: memory.Child(limit / 5),
 		MaxValueBytes: 1 << 16, Logger: zap.NewNop(), Now: time.Now,
 	})
 	t.Cleanup(func() {
@@ -245,7 +246,7 @@ func TestTenantCannotFillIndex(t *testing.T) {
 		_, err = c.Do(t.Context(), Request{Op: Put, Key: strconv.Itoa(i)})
 	}
 	for _, tenant := range []string{"t1", "t2"} {
-		if got := c.store.acquireIndex(tenant).Admit(itemOverhead); got != (tenant == "t2") {
+		if got := c.store.opts.Memory.For(budget.Owner{Tenant: tenant}).Admit(itemOverhead); got != (tenant == "t2") {
 			t.Errorf("room for a key of %s = %v", tenant, got)
 		}
 	}

@@ -108,7 +108,9 @@ func (st *stream) handleAuth(ctx context.Context, a *wire.Auth) error {
 		s.opts.Audit.AuthenticationFailed(st.c.actor(a.TenantID, claimed.Principal), auth.DetailOf(err))
 		return &requestError{code: wire.CodeUnauthenticated, message: "the token is not valid for this tenant"}
 	}
-	st.sess = st.c.openSession(id, s.opts.Caller(id))
+	if st.sess, err = st.c.openSession(st, id); err != nil {
+		return err
+	}
 	st.pub.lanes = s.opts.Router.NewLanes(id, s.tasks.start)
 	if st.out == nil {
 		return nil

@@ -26,16 +26,16 @@ func (st *stream) handleCacheWatch(ctx context.Context, m *wire.CacheWatch) erro
 	if err != nil {
 		return err
 	}
-	c, usage, tenant := st.c, st.sess.usage, st.tenantName()
-	id, err := c.reserveSubscription(usage, metadata.Scope{Tenant: tenant, Namespace: m.Namespace}, m.SubscriptionID)
+	c, usage, owner := st.c, st.sess.usage, st.owner()
+	id, err := c.reserveSubscription(usage, metadata.Scope{Tenant: owner.Tenant, Namespace: m.Namespace}, m.SubscriptionID)
 	if err != nil {
 		w.Close()
 		return err
 	}
-	c.s.connMemory.Charge(watchMemoryBytes)
+	usage.memory.Charge(watchMemoryBytes)
 	release := func() {
 		w.Close()
-		c.s.connMemory.Release(watchMemoryBytes)
+		usage.memory.Release(watchMemoryBytes)
 		c.releaseSubscription(usage, id)
 	}
 	out, err := c.openEventStream(id)
@@ -58,7 +58,7 @@ func (st *stream) handleCacheWatch(ctx context.Context, m *wire.CacheWatch) erro
 	if !c.s.tasks.start(func() {
 		defer release()
 		defer unguard()
-		c.deliverWatch(tenant, id, w, history, out, notifyMoved)
+		c.deliverWatch(owner, id, w, history, out, notifyMoved)
 	}) {
 		unguard()
 		release()
@@ -118,11 +118,12 @@ func (sess *session) openWatch(ctx context.Context, m *wire.CacheWatch) (*cache.
 // deliverWatch writes events to out until the watch or the stream ends. A failure resets the stream, so that the
 // client cannot mistake it for a complete history.
 func (c *conn) deliverWatch(
-	tenant string, id uint64, w *cache.Watch, history *delivery.HistoryFeed, out transport.SendStream, notifyMoved bool,
+	owner budget.Owner, id uint64, w *cache.Watch, history *delivery.HistoryFeed, out transport.SendStream,
+	notifyMoved bool,
 ) {
 	var err error
 	for err == nil {
-		err = c.deliverWatchPage(tenant, w, history, out)
+		err = c.deliverWatchPage(owner, w, history, out)
 	}
 	next, resumable := w.Position()
 	if lagged, ok := errors.AsType[*cache.LaggedError](err); ok {
@@ -142,7 +143,7 @@ func (c *conn) deliverWatch(
 }
 
 func (c *conn) deliverWatchPage(
-	tenant string, w *cache.Watch, history *delivery.HistoryFeed, out transport.SendStream,
+	owner budget.Owner, w *cache.Watch, history *delivery.HistoryFeed, out transport.SendStream,
 ) error {
 	size, err := w.Wait(out.Context())
 	if err != nil {
@@ -154,7 +155,7 @@ func (c *conn) deliverWatchPage(
 		}
 		return err
 	}
-	memory := &budget.Reservation{Tenant: tenant, Conn: c.id, OnStall: func() { out.CancelWrite(streamNoError) }}
+	memory := &budget.Reservation{Owner: owner, Conn: c.id, OnStall: func() { out.CancelWrite(streamNoError) }}
 	defer c.s.frameMemory.Release(memory)
 	if err := c.s.frameMemory.Acquire(out.Context(), memory, memoryPerPayloadByte*size); err != nil {
 		return err

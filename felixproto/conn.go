@@ -1,6 +1,7 @@
 package felixproto
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -15,6 +16,7 @@ import (
 	"github.com/felixlog/felix/felixproto/internal/delivery"
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/metadata"
 )
@@ -44,6 +46,7 @@ type conn struct {
 	subs            map[*subscription]struct{}
 	guards          map[*accessGuard]struct{}
 	usage           map[principalKey]*principalUsage
+	memory          *budget.Budget             // the account of the first principal; nil until one has authenticated
 	publishBytes    int                        // in-flight publish bytes of all principals
 	subscriptionIDs map[uint64]*broker.Account // IDs in use, including subscriptions being opened
 }
@@ -54,7 +57,8 @@ type principalKey struct{ tenant, principal string }
 // principalUsage tracks one principal's resource usage on a connection. Its fields are guarded by conn.mu.
 type principalUsage struct {
 	key           principalKey
-	sessions      int // number of authenticated streams
+	memory        *budget.Budget // for streams, subscriptions and watches; immutable
+	sessions      int            // number of authenticated streams
 	subscriptions int
 	publishBytes  int // size of in-flight publishes
 }
@@ -104,12 +108,12 @@ func (c *conn) closeIfUnauthenticated() {
 func (c *conn) closeEvicted() { _ = c.q.CloseWithError(closeShutdown, "too many connections") }
 
 // markAuthenticated records that a stream has authenticated and cancels the authentication timeout.
-func (c *conn) markAuthenticated() {
+func (c *conn) markAuthenticated(owner budget.Owner) {
 	if c.authenticated.Swap(true) {
 		return
 	}
-	c.q.MarkAuthenticated()
-	c.slot.MarkAuthenticated()
+	c.q.MarkAuthenticated(owner)
+	c.slot.MarkAuthenticated(owner)
 	if c.authTimer != nil {
 		c.authTimer.Stop()
 	}
@@ -137,12 +141,19 @@ func (c *conn) acceptUniStreams() {
 	}
 }
 
-// chargeStreamLocked acquires the memory of a new stream. An unauthenticated client needs only one, so it gets more only
-// while half of the budget is free.
-func (c *conn) chargeStreamLocked() bool {
-	memory := c.s.connMemory
-	optional := !c.authenticated.Load() && len(c.openStreams) > 0
-	return (!optional || memory.Available() >= memory.Used()) && memory.TryAcquire(streamMemoryBytes)
+// chargeStreamLocked acquires the memory of a new stream, which is charged to its user once it has authenticated. Until
+// then a client needs only one stream, so it gets more only while half of the budget is free, or at its own expense.
+func (c *conn) chargeStreamLocked(st *stream) bool {
+	all := c.s.connMemory
+	switch {
+	case len(c.openStreams) == 0 || all.Available() >= all.Used():
+		st.memory = all
+	case c.memory != nil:
+		st.memory = c.memory
+	default:
+		return false
+	}
+	return st.memory.TryAcquire(streamMemoryBytes)
 }
 
 // startStream starts the goroutine that reads st. It blocks while too many streams are unauthenticated, so streams
@@ -154,7 +165,7 @@ func (c *conn) startStream(st *stream) {
 		return
 	}
 	c.mu.Lock()
-	if closed := c.closed; closed || !c.chargeStreamLocked() {
+	if closed := c.closed; closed || !c.chargeStreamLocked(st) {
 		c.mu.Unlock()
 		<-c.preAuthSlots
 		if closed || st.out == nil {
@@ -187,7 +198,7 @@ func (c *conn) startStream(st *stream) {
 func (c *conn) removeStream(st *stream, counted bool) {
 	c.mu.Lock()
 	delete(c.openStreams, st)
-	c.s.connMemory.Release(streamMemoryBytes)
+	st.memory.Release(streamMemoryBytes)
 	c.lastStreamEnd = time.Now()
 	c.mu.Unlock()
 	if counted {
@@ -283,19 +294,25 @@ func (c *conn) abortOverdueStreams(now time.Time) {
 	}
 }
 
-// openSession creates the session for a stream that has authenticated.
-func (c *conn) openSession(id *auth.Identity, caller *broker.Caller) *session {
-	key := principalKey{id.Tenant, id.Principal}
+// openSession creates the session for a stream that has authenticated, and charges the stream to its user.
+func (c *conn) openSession(st *stream, id *auth.Identity) (*session, error) {
+	key, memory := principalKey{id.Tenant, id.Principal}, c.s.connMemory.For(id.Owner())
 	c.mu.Lock()
+	if memory != st.memory && !memory.Admit(streamMemoryBytes) {
+		c.mu.Unlock()
+		return nil, errStreamMemoryFull
+	}
+	st.memory.Move(memory, streamMemoryBytes)
+	st.memory, c.memory = memory, cmp.Or(c.memory, memory)
 	u := c.usage[key]
 	if u == nil {
-		u = &principalUsage{key: key}
+		u = &principalUsage{key: key, memory: memory}
 		c.usage[key] = u
 	}
 	u.sessions++
 	c.mu.Unlock()
-	c.markAuthenticated()
-	return &session{c: c, usage: u, original: id, identity: id, caller: caller}
+	c.markAuthenticated(id.Owner())
+	return &session{c: c, usage: u, original: id, identity: id, caller: c.s.opts.Caller(id)}, nil
 }
 
 // closeSession undoes openSession when an authenticated stream ends. It decrements the principal's session count, and
@@ -331,12 +348,13 @@ func (c *conn) reserveSubscription(
 		return 0, limitExceeded("too many subscriptions on this connection across identities")
 	case requested.Set && taken:
 		return 0, invalidRequest("the subscription id is in use on this connection")
-	case !c.s.connMemory.TryAcquire(subscriptionMemoryBytes):
-		return 0, limitExceeded("no memory for more subscriptions: close some or raise memory_budget_bytes")
+	case !u.memory.TryAcquire(subscriptionMemoryBytes):
+		return 0, limitExceeded("the user's share of native_connections memory is full: close some subscriptions or " +
+			"raise memory_budget_bytes")
 	}
 	account := c.s.opts.Broker.Quotas().Accounts().Account(scope)
 	if err := account.AcquireSubscription(); err != nil {
-		c.s.connMemory.Release(subscriptionMemoryBytes)
+		u.memory.Release(subscriptionMemoryBytes)
 		return 0, err
 	}
 	id = requested.Value
@@ -353,7 +371,7 @@ func (c *conn) releaseSubscription(u *principalUsage, id uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	u.subscriptions--
-	c.s.connMemory.Release(subscriptionMemoryBytes)
+	u.memory.Release(subscriptionMemoryBytes)
 	c.subscriptionIDs[id].ReleaseSubscription()
 	delete(c.subscriptionIDs, id)
 	c.pruneUsageLocked(u)

@@ -21,7 +21,8 @@ var (
 	errOtherTenant   = errcode.New(errcode.UnauthorizedTopic, "forbidden: tenant mismatch")
 
 	errStreamMemoryFull = limitExceeded(
-		"no memory for more streams: close some publishers or subscribers, or raise memory_budget_bytes",
+		"the user's share of native_connections memory is full: close some publishers or subscribers, or raise " +
+			"memory_budget_bytes",
 	)
 )
 

@@ -16,6 +16,7 @@ import (
 // stream is a client-initiated stream that carries requests. One goroutine reads the requests and handles most
 // of them synchronously. Publish acks are sent by the goroutine that completes the publish.
 type stream struct {
+	memory    *budget.Budget // charged for the stream; guarded by c.mu
 	c         *conn
 	in        transport.ReceiveStream
 	out       transport.Stream // nil for a unidirectional stream, which gets no responses
@@ -80,7 +81,7 @@ func newStream(c *conn, in transport.ReceiveStream, out transport.Stream) *strea
 
 // newReservation returns an empty frame memory reservation for this stream. onStall must not acquire st.mu.
 func (st *stream) newReservation(onStall func()) *budget.Reservation {
-	return &budget.Reservation{Tenant: st.tenantName(), Conn: st.c.id, OnStall: onStall}
+	return &budget.Reservation{Owner: st.owner(), Conn: st.c.id, OnStall: onStall}
 }
 
 // errStop ends a stream without sending an error response.
@@ -296,4 +297,12 @@ func (st *stream) tenantName() string {
 		return ""
 	}
 	return st.sess.original.Tenant
+}
+
+// owner returns the account of the stream's user, which is zero before authentication.
+func (st *stream) owner() budget.Owner {
+	if st.sess == nil {
+		return budget.Owner{}
+	}
+	return st.sess.original.Owner()
 }

@@ -350,7 +350,7 @@ func (r *testServer) pendingResponseBytes() (n int) {
 
 // exhaustFrameMemory reserves all memory for large frames until the test ends.
 func (r *testServer) exhaustFrameMemory() {
-	res := &budget.Reservation{Tenant: "t2"}
+	res := &budget.Reservation{Owner: budget.Owner{Tenant: "t2"}}
 	r.server.frameMemory.Resize(res, r.server.opts.memoryBytes/4)
 	r.t.Cleanup(func() { r.server.frameMemory.Release(res) })
 }

@@ -41,7 +41,7 @@ func TestDeleteGroup(t *testing.T) {
 		}
 		_, err := h.c.Describe(testKey)
 		wantErr(t, err, ErrGroupNotFound)
-		if n := h.c.groups.Load(); n != 0 {
+		if n := h.c.groups.Used(); n != 0 {
 			t.Errorf("%s: %d groups", when, n)
 		}
 		h.restart()

@@ -10,8 +10,8 @@ type Change struct {
 	Partition int32
 	Offset    *StoredOffset
 	Group     *StoredGroup
-	// Opaque marks a record that changes no committed offset or classic group: the membership of a consumer group, or
-	// an offset in an open transaction, which a commit writes again.
+	// Opaque marks a record that changes no committed offset or classic group: the membership of a consumer group, a
+	// group's user, or an offset in an open transaction, which a commit writes again.
 	Opaque bool
 }
 
@@ -32,7 +32,7 @@ func ParseChange(key, value []byte) (Change, error) {
 	if err != nil {
 		return Change{}, err
 	}
-	c := Change{Topic: k.topic, Partition: k.partition, Opaque: k.kind == kindTxnOffset || k.kind == kindConsumer}
+	c := Change{Topic: k.topic, Partition: k.partition, Opaque: k.kind != kindOffset && k.kind != kindGroup}
 	if c.Key, err = parseGroupID(k.groupID); err != nil || value == nil || c.Opaque {
 		return c, err
 	}

@@ -33,7 +33,8 @@ var (
 type ConsumerHeartbeatRequest struct {
 	Key
 	consumer.Heartbeat
-	AssignMemberID bool // v0: a member may join without an ID
+	User           string // see JoinRequest
+	AssignMemberID bool   // v0: a member may join without an ID
 	// FindTopics returns the names of the matching topics that the member may describe. It is called without locks.
 	FindTopics func(match func(name string) bool) []string
 }
@@ -108,7 +109,7 @@ func (s *shard) consumerHeartbeatLocked(r *ConsumerHeartbeatRequest, done func(C
 	if e := s.findLocked(r.Key); r.Epoch != consumer.JoinEpoch && (e == nil || e.consumer == nil) {
 		return ErrUnknownMember // clients rejoin after this error, whereas ErrGroupNotFound is fatal
 	}
-	e, err := s.getOrCreateLocked(r.Key)
+	e, err := s.getOrCreateLocked(r.Key, r.User)
 	if err != nil {
 		return err
 	}
@@ -124,15 +125,15 @@ func (s *shard) consumerHeartbeatLocked(r *ConsumerHeartbeatRequest, done func(C
 }
 
 func (s *shard) stepHeartbeatLocked(e *groupEntry, r *consumer.Heartbeat) (consumer.Response, error) {
-	env := s.c.consumerEnv(e.key, s.tx.Now())
+	env := s.c.consumerEnv(e, s.tx.Now())
 	if e.consumer == nil {
 		return s.upgradeLocked(env, e, r)
 	}
 	return e.consumer.Heartbeat(env, r)
 }
 
-func (c *Coordinator) consumerEnv(k Key, now time.Time) *consumer.Env {
-	img := c.opts.Image()
+func (c *Coordinator) consumerEnv(e *groupEntry, now time.Time) *consumer.Env {
+	img, k := c.opts.Image(), e.key
 	return &consumer.Env{
 		Now: now, SessionTimeout: img.GroupConfig(k.Tenant, k.Group).SessionTimeout(),
 		MetadataVersion: img.Version(),
@@ -144,7 +145,7 @@ func (c *Coordinator) consumerEnv(k Key, now time.Time) *consumer.Env {
 			return consumer.Topic{}, false
 		},
 		Fits: func(used, more int) bool {
-			return used+more <= min(c.limits.maxBytes, maxConsumerGroupBytes) && c.memory.Admit(int64(more))
+			return used+more <= min(c.limits.maxBytes, maxConsumerGroupBytes) && e.account.members.Admit(int64(more))
 		},
 	}
 }

@@ -112,7 +112,7 @@ func TestConsumerTimeoutsAndExpiry(t *testing.T) {
 			}
 		}
 		time.Sleep(11 * time.Minute)
-		if used := h.c.memory.Used(); used != 0 {
+		if used := h.c.opts.Memory.Used(); used != 0 {
 			t.Errorf("%d bytes are still charged", used)
 		}
 		if h.restart(); len(h.list("t")) != 0 {
@@ -141,7 +141,7 @@ func TestMigrationSurvivesFailover(t *testing.T) {
 			Assignments: []Assignment{{joined.MemberID, h.c.encodeAssignment(all)}},
 		}, func(r *SyncResult) { syncs <- r })
 		res := receive(t, syncs)
-		got, _ := parseAssignment(h.c.consumerEnv(testKey, time.Time{}), res.Assignment)
+		got, _ := parseAssignment(h.c.consumerEnv(&groupEntry{key: testKey}, time.Time{}), res.Assignment)
 		if h.restart(); res.Err != nil || len(got) != want || h.list("t")[0].Type != wantType {
 			t.Fatalf("assigned %v, %v in %v; want %d in a %s group", got, res.Err, h.list("t"), want, wantType)
 		}

@@ -24,6 +24,7 @@ func (s *shard) queueConsumerChangesLocked(e *groupEntry) {
 	g := e.consumer
 	header, members := g.TakeChanges()
 	if header {
+		s.queueUserLocked(e)
 		s.queueConsumerLocked(e, "", appendConsumerHeader(nil, g.Header))
 		if g.AssignmentEpoch == g.Epoch {
 			s.c.metrics.assignments.Inc()

@@ -9,7 +9,6 @@ import (
 	"runtime"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -38,8 +37,7 @@ type Coordinator struct {
 
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // for expireLoop
-	groups atomic.Int64   // number of groups in all shards
-	memory *budget.Budget // bytes of member state in all shards
+	groups *budget.Budget // counts the groups in all shards
 
 	applyMu sync.Mutex      // serializes Apply
 	applied *metadata.Image // guarded by applyMu; nil before Start
@@ -56,7 +54,7 @@ func New(opts Options) (*Coordinator, error) {
 	}
 	c := &Coordinator{
 		opts: opts, limits: opts.limits(), logger: opts.Logger.Named("groups"),
-		memory: opts.Memory.Child(maxNodeMemberBytes),
+		groups: budget.New(int64(opts.MaxGroups)),
 		cancel: func() {}, closed: make(chan struct{}),
 	}
 	c.shards = projection.Register(opts.Host, projection.Options[*shard]{

@@ -25,6 +25,7 @@ var (
 var (
 	// ErrTooLarge is returned when a request's records do not fit in one log batch.
 	ErrTooLarge = errcode.New(errcode.InvalidCommitOffsetSize, "groups: too large to be stored")
-	// ErrTooManyGroups is returned when a new group would exceed Options.MaxGroups.
-	ErrTooManyGroups = errcode.New(errcode.GroupMaxSizeReached, "groups: too many groups on this node")
+	// ErrTooManyGroups is returned when a new group would exceed the user's part of Options.MaxGroups or OffsetMemory.
+	ErrTooManyGroups = errcode.New(errcode.GroupMaxSizeReached,
+		"groups: the user's share of kafka.groups_max or of committed_offsets memory is full: delete unused groups")
 )

@@ -24,13 +24,13 @@ var stateNames = [...]string{"Empty", "PreparingRebalance", "CompletingRebalance
 // ID, so it cannot heartbeat, and each reconnect would otherwise leak a member.
 const newMemberJoinTimeout = 5 * time.Minute
 
-// limits holds the settings that apply to every group.
+// limits holds the settings of a group.
 type limits struct {
 	minSession, maxSession time.Duration
 	initialRebalanceDelay  time.Duration  // disabled if not positive
 	maxSize                int            // members per group; 0 means unlimited
 	maxBytes               int            // bytes of member state per group; 0 means unlimited
-	memory                 *budget.Budget // member state of all groups; nil means unlimited
+	memory                 *budget.Budget // for the member state; nil means unlimited
 }
 
 // response is a join or sync result together with its callback. The coordinator delivers it after unlocking.

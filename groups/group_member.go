@@ -105,7 +105,7 @@ func millis(d time.Duration) int32 {
 	return int32(min(max(d.Milliseconds(), 0), math.MaxInt32))
 }
 
-// fits reports whether the group can grow by more bytes within its own and the node's memory limit.
+// fits reports whether the group can grow by more bytes within its own and its user's memory limit.
 func (g *group) fits(more int) bool {
 	return (g.limits.maxBytes <= 0 || more <= 0 || g.bytes+more <= g.limits.maxBytes) &&
 		g.limits.memory.Admit(int64(more))

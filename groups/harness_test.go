@@ -303,7 +303,7 @@ func (h *harness) newTerm() {
 func newReplayShard() *shard {
 	image := metadata.NewImage(nil)
 	opts := Options{Image: func() *metadata.Image { return image }}
-	return newShard(&Coordinator{memory: budget.New(1 << 40), opts: opts}, 0, nil)
+	return newShard(&Coordinator{groups: budget.New(budget.Unlimited), opts: opts}, 0, nil)
 }
 
 // replay returns the state that l's records yield, before any purging.

@@ -38,11 +38,8 @@ func (c *Coordinator) Join(r *JoinRequest, done func(*JoinResult)) {
 
 // groupForJoinLocked returns the group that r wants to join. It creates a missing group only if r has no member ID.
 func (s *shard) groupForJoinLocked(r *JoinRequest) (*groupEntry, error) {
-	if r.MemberID == "" && s.c.memory.Used() >= s.c.memory.Limit() {
-		return nil, ErrGroupFull
-	}
 	if e := s.findLocked(r.Key); e != nil || r.MemberID == "" {
-		return s.getOrCreateLocked(r.Key)
+		return s.getOrCreateLocked(r.Key, r.User)
 	}
 	return nil, ErrUnknownMember
 }
@@ -89,7 +86,7 @@ func (c *Coordinator) Heartbeat(k Key, member, instance string, generation int32
 	err := c.doAsMember(k, func(s *shard, e *groupEntry) error {
 		if e.consumer != nil {
 			defer s.applyEffectsLocked(e, &effects{})
-			return e.consumer.ClassicHeartbeat(c.consumerEnv(k, s.tx.Now()), member, instance, generation)
+			return e.consumer.ClassicHeartbeat(c.consumerEnv(e, s.tx.Now()), member, instance, generation)
 		}
 		// A heartbeat only postpones deadlines, so there are no effects to apply.
 		return e.g.heartbeat(s.tx.Now(), member, instance, generation)

@@ -51,25 +51,25 @@ func TestLeaveOfUnknownGroup(t *testing.T) {
 	}
 	wantErr(t, receive(t, h.join(testKey, "made-up")).Err, ErrUnknownMember)
 	wantErr(t, receive(t, h.join(Key{Tenant: "t"}, "")).Err, ErrInvalidGroupID)
-	if got := h.c.groups.Load(); got != 0 {
+	if got := h.c.groups.Used(); got != 0 {
 		t.Errorf("failed requests created %d groups", got)
 	}
 }
 
 func TestMemoryLimitRejectsNewMembers(t *testing.T) {
-	h := newHarness(t)
-	h.c.memory = budget.New(100)
+	memory := budget.New(1 << 20)
+	h := newHarness(t, func(o *Options) { o.Memory = memory })
 	r := h.newStableGroup(testKey)
-	if h.c.memory.Used() <= 100 {
-		t.Fatalf("%d bytes charged, want more than 100", h.c.memory.Used())
-	}
+	account := memory.For(budget.Owner{Tenant: "t"})
+	rest := account.Available()
+	account.Charge(rest)
 	wantErr(t, receive(t, h.join(Key{Tenant: "t", Group: "other"}, "")).Err, ErrGroupFull)
 	ch := make(chan itemResults, 1)
 	h.c.Leave(testKey, []LeavingMember{{MemberID: r.MemberID}}, func(err error, itemErrs []error) {
 		ch <- itemResults{err, itemErrs}
 	})
 	receive(t, ch)
-	if got := h.c.memory.Used(); got != 0 {
+	if got := memory.Used() - rest; got != 0 {
 		t.Errorf("%d bytes still charged after the last member left", got)
 	}
 	wantErr(t, receive(t, h.join(Key{Tenant: "t", Group: "other"}, "")).Err, nil)

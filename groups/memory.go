@@ -1,16 +1,71 @@
 package groups
 
-import "github.com/felixlog/felix/internal/errcode"
+import (
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/errcode"
+)
 
-// ErrOffsetMemoryFull rejects a commit that needs more memory than Options.OffsetMemory has available.
+// ErrOffsetMemoryFull rejects a commit that needs more memory than the user's part of Options.OffsetMemory has available.
 var ErrOffsetMemoryFull = errcode.New(errcode.InvalidCommitOffsetSize,
-	"groups: no memory for more committed offsets: delete unused groups or raise memory_budget_bytes")
+	"groups: the user's share of committed_offsets memory is full: delete unused groups or raise memory_budget_bytes")
 
 // Estimated bytes of a group and of a committed offset, excluding names and metadata.
 const (
 	groupOverhead  = 1024
 	offsetOverhead = 80
 )
+
+// account holds the budgets of one user.
+type account struct {
+	user             string
+	members, offsets *budget.Budget
+	groups           *budget.Budget // counts groups
+}
+
+func (c *Coordinator) accountOf(k Key, user string) account {
+	o := budget.Owner{Tenant: k.Tenant, User: user}
+	a := account{user: user, members: c.opts.Memory.For(o), offsets: c.opts.OffsetMemory.For(o), groups: c.groups}
+	if user != "" { // without users, all of Options.MaxGroups is available
+		a.groups = c.groups.For(o)
+	}
+	return a
+}
+
+// admitGroup reports whether a can hold the new group k.
+func (c *Coordinator) admitGroup(a account, k Key) bool {
+	// An account's minimum must not exceed the configured limit.
+	if !c.groups.Admit(1) || !a.groups.Admit(1) {
+		a.offsets.Reject()
+		return false
+	}
+	return a.offsets.Admit(groupCost(k))
+}
+
+// setAccountLocked moves e's charges to a.
+func (e *groupEntry) setAccountLocked(a account) {
+	e.account.groups.Move(a.groups, 1)
+	e.account.members.Move(a.members, int64(e.chargedBytes))
+	e.account.offsets.Move(a.offsets, e.offsetBytes)
+	e.account, e.limits.memory = a, a.members
+}
+
+// claimLocked is called before a request of user adds to e.
+func (s *shard) claimLocked(e *groupEntry, user string) {
+	if user = budget.Claim(e.account.user, user, "group", e.key.Group); user != e.account.user {
+		e.setAccountLocked(s.c.accountOf(e.key, user))
+		e.userStored = false
+	}
+}
+
+// queueUserLocked stores the user that e is charged to, unless that is done. It must precede every other record of e
+// except a tombstone. Without it, each failover would give the user a new, empty account.
+func (s *shard) queueUserLocked(e *groupEntry) {
+	if e.userStored || e.account.user == "" {
+		return
+	}
+	s.tx.Put(appendUserKey(nil, e.key), appendBytes([]byte{valueVersion}, e.account.user))
+	e.userStored, e.hasUserRecord = true, true
+}
 
 // groupCost estimates the bytes of memory that group k uses, excluding its members and offsets.
 func groupCost(k Key) int64 { return int64(groupOverhead + 2*(len(k.Tenant)+len(k.Group))) }
@@ -40,7 +95,7 @@ func (o *Options) maxPendingBytes() int64 {
 func (s *shard) chargeOffsetsLocked(e *groupEntry, n int64) {
 	if n != 0 {
 		e.offsetBytes += n
-		s.c.opts.OffsetMemory.Charge(n)
+		e.account.offsets.Charge(n)
 	}
 }
 
@@ -52,5 +107,5 @@ func (s *shard) commitFitsLocked(e *groupEntry, r *CommitRequest) bool {
 		old := e.offsetCost(newOffsetKey(s.topics.intern(o.Topic), o.Partition))
 		growth += max(int64(offsetOverhead+len(o.Metadata))-old, 0)
 	}
-	return s.c.opts.OffsetMemory.Admit(growth)
+	return e.account.offsets.Admit(growth)
 }

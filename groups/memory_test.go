@@ -1,19 +1,20 @@
 package groups
 
 import (
+	"strconv"
 	"testing"
 
 	"github.com/felixlog/felix/internal/budget"
 )
 
 func TestFullOffsetMemoryRejectsOnlyGrowth(t *testing.T) {
-	memory := budget.New(groupCost(testKey) + 2*offsetOverhead)
+	memory := budget.New(2 * (groupCost(testKey) + 2*offsetOverhead)) // a tenant gets half
 	h := newHarness(t, func(o *Options) { o.OffsetMemory = memory })
 	h.mustCommit(testKey, 1, 1)
 	wantErr(t, receive(t, h.commit(testKey, "", -1, 2, 2, 2)).err, ErrOffsetMemoryFull)
 	h.mustCommit(testKey, 3, 3)
 	h.restart()
-	if got := h.offsetOf(testKey, 1); got != 3 || memory.Available() != 0 {
+	if got := h.offsetOf(testKey, 1); got != 3 || memory.Available() != memory.Used() {
 		t.Errorf("after a restart: offset %d, %d bytes available", got, memory.Available())
 	}
 	deleted := make(chan error, 1)
@@ -21,5 +22,53 @@ func TestFullOffsetMemoryRejectsOnlyGrowth(t *testing.T) {
 	wantErr(t, receive(t, deleted), nil)
 	if memory.Used() != 0 {
 		t.Errorf("%d bytes charged after deleting the group", memory.Used())
+	}
+}
+
+func (h *harness) commitAs(user, group string) error {
+	result := make(chan error, 1)
+	h.c.Commit(&CommitRequest{
+		Key: Key{Tenant: "t", Group: group}, User: user, Generation: -1, RetentionMs: -1,
+		Offsets: []OffsetCommit{{Topic: topicA}},
+	}, func(err error, _ []error) { result <- err })
+	return receive(h.t, result)
+}
+
+func TestOneUserCannotUseUpGroupsEvenAcrossRestarts(t *testing.T) {
+	for name, limit := range map[string]func(*Options){
+		"memory": func(o *Options) { o.OffsetMemory = budget.New(80 * groupOverhead) },
+		"count":  func(o *Options) { o.MaxGroups = 80 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			h, created := newHarness(t, limit), 0
+			for created < 80 && h.commitAs("heavy", strconv.Itoa(created)) == nil {
+				created++
+			}
+			if created < 15 || created > 20 {
+				t.Fatalf("one user created %d groups, want about a quarter of 80", created)
+			}
+			h.restart()
+			if h.commitAs("heavy", "another") == nil {
+				t.Error("a restart gave the user a new share")
+			}
+			wantErr(t, h.commitAs("heavy", "0"), nil)
+			wantErr(t, h.commitAs("light", "own"), nil)
+			wantErr(t, h.deleteGroup(Key{Tenant: "t", Group: "0"}), nil)
+			h.restart()
+			if got := len(h.list("t")); got != created {
+				t.Errorf("%d groups after adding one and deleting one, want %d", got, created)
+			}
+		})
+	}
+}
+
+func TestSharedGroupIsNotChargedToItsFirstUser(t *testing.T) {
+	memory := budget.New(1 << 20)
+	h := newHarness(t, func(o *Options) { o.OffsetMemory = memory })
+	wantErr(t, h.commitAs("first", "g"), nil)
+	wantErr(t, h.commitAs("second", "g"), nil)
+	h.restart()
+	if used := memory.For(budget.Owner{Tenant: "t", User: "group g"}).Used(); used == 0 || used != memory.Used() {
+		t.Errorf("%d of %d bytes are charged to the group", used, memory.Used())
 	}
 }

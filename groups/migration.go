@@ -30,7 +30,7 @@ func (s *shard) upgradeLocked(env *consumer.Env, e *groupEntry, r *consumer.Hear
 	if e.hasRecord {
 		s.tx.Put(appendGroupKey(nil, e.key), nil)
 	}
-	e.g, e.consumer, e.hasRecord = newGroup(e.key, &s.c.limits), g, false
+	e.g, e.consumer, e.hasRecord = newGroup(e.key, &e.limits), g, false
 	for _, m := range g.Members() {
 		if m.Classic != nil {
 			s.queueConsumerLocked(e, m.ID, encodeConsumerMember(m))
@@ -104,7 +104,7 @@ func (s *shard) downgradeLocked(e *groupEntry) {
 			Assignment: s.c.encodeAssignment(m.Assigned),
 		})
 	}
-	e.g = loadGroup(e.key, rec, &s.c.limits, now)
+	e.g = loadGroup(e.key, rec, &e.limits, now)
 	for _, m := range members {
 		e.g.setProtocols(e.g.byID[m.ID], m.Classic.Protocols)
 	}
@@ -137,7 +137,7 @@ func (s *shard) joinConsumerLocked(e *groupEntry, r *JoinRequest, done func(*Joi
 		id: id, instance: strings.Clone(r.InstanceID), clientID: strings.Clone(r.ClientID), clientHost: r.ClientHost,
 		sessionTimeout: r.SessionTimeout, rebalanceTimeout: r.RebalanceTimeout, protocols: copyProtocols(r.Protocols),
 	}
-	env := s.c.consumerEnv(e.key, s.tx.Now())
+	env := s.c.consumerEnv(e, s.tx.Now())
 	profile, owned, ok := m.toProfile(env)
 	if !ok {
 		return ErrInconsistentProtocol
@@ -159,7 +159,7 @@ func (s *shard) joinConsumerLocked(e *groupEntry, r *JoinRequest, done func(*Joi
 
 // syncConsumerLocked handles a SyncGroup request to a consumer group. If it returns an error, it does not call done.
 func (s *shard) syncConsumerLocked(e *groupEntry, r *SyncRequest, done func(*SyncResult)) error {
-	m, err := e.consumer.Sync(s.c.consumerEnv(e.key, s.tx.Now()), r.MemberID, r.InstanceID, r.Generation)
+	m, err := e.consumer.Sync(s.c.consumerEnv(e, s.tx.Now()), r.MemberID, r.InstanceID, r.Generation)
 	if err != nil {
 		return err
 	}

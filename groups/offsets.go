@@ -167,7 +167,7 @@ func (s *shard) groupForCommitLocked(r *CommitRequest) (*groupEntry, error) {
 	}
 	// Only the generation identifies a standalone consumer. With the consumer protocol, librdkafka sends a member ID
 	// even if it has never joined.
-	e, err := s.getOrCreateLocked(r.Key)
+	e, err := s.getOrCreateLocked(r.Key, r.User)
 	if err != nil {
 		return nil, err
 	}

@@ -48,7 +48,7 @@ func TestInvalidCommitIsRejected(t *testing.T) {
 			wantErr(t, receive(t, h.commit(tt.key, tt.member, tt.generation, 1)).err, tt.want)
 		})
 	}
-	if got := h.c.groups.Load(); got != 2 {
+	if got := h.c.groups.Used(); got != 2 {
 		t.Errorf("%d groups are counted, want 2", got)
 	}
 }

@@ -14,11 +14,8 @@ import (
 	"github.com/felixlog/felix/replica/projection"
 )
 
-// Limits on member state. New members are rejected above them.
-const (
-	maxGroupMemberBytes = 256 << 20
-	maxNodeMemberBytes  = 1 << 30
-)
+// maxGroupMemberBytes limits the member state of one group.
+const maxGroupMemberBytes = 256 << 20
 
 // Options configures a Coordinator. Zero numeric fields take their defaults.
 type Options struct {
@@ -68,6 +65,7 @@ func (o Options) WithDefaults() Options {
 	o.CommitTimeout = cmp.Or(o.CommitTimeout, 5*time.Second)
 	o.ExpiryInterval = cmp.Or(o.ExpiryInterval, 10*time.Minute)
 	o.MaxLagSeries = cmp.Or(o.MaxLagSeries, 1000)
+	o.Memory = cmp.Or(o.Memory, budget.New(budget.Unlimited))
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
 	}
@@ -100,6 +98,6 @@ func (o *Options) limits() limits {
 	return limits{
 		minSession: o.MinSessionTimeout, maxSession: o.MaxSessionTimeout,
 		initialRebalanceDelay: max(o.InitialRebalanceDelay, 0),
-		maxSize:               o.MaxGroupSize, maxBytes: maxGroupMemberBytes, memory: o.Memory,
+		maxSize:               o.MaxGroupSize, maxBytes: maxGroupMemberBytes,
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
+	"slices"
 
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -33,6 +34,7 @@ const (
 
 	kindGroup    = 1
 	kindOffset   = 2
+	kindUser     = 4 // the user that a group is charged to
 	kindConsumer = 8 // the header or a member of a consumer group
 
 	kindTxnOffset = 16 // an offset in an open transaction
@@ -74,6 +76,20 @@ func appendGroupKey(dst []byte, k Key) []byte {
 	return appendGroupID(append(dst, versionOf(k), kindGroup), k)
 }
 
+func appendUserKey(dst []byte, k Key) []byte {
+	return appendGroupID(append(dst, versionOf(k), kindUser), k)
+}
+
+// parseUserValue decodes the value of a user record. It returns errUnknownRecord or errBadRecord on failure.
+func parseUserValue(b []byte) (string, error) {
+	r := decoder{b: b}
+	if err := r.version(); err != nil {
+		return "", err
+	}
+	user := r.string()
+	return user, r.end()
+}
+
 func appendOffsetKey(dst []byte, k Key, topic ids.TopicID, partition int32) []byte {
 	dst = appendGroupID(append(dst, versionOf(k), kindOffset), k)
 	dst = append(dst, topic[:]...)
@@ -103,8 +119,8 @@ func parseKey(b []byte) (k recordKey, err error) {
 	if len(b) < 2 {
 		return k, errBadRecord
 	}
-	if b[0] != keyVersion && b[0] != incarnationKeyVersion ||
-		b[1] != kindGroup && b[1] != kindOffset && b[1] != kindConsumer && b[1] != kindTxnOffset {
+	knownKind := slices.Contains([]byte{kindGroup, kindOffset, kindUser, kindConsumer, kindTxnOffset}, b[1])
+	if !knownKind || b[0] != keyVersion && b[0] != incarnationKeyVersion {
 		return k, errUnknownRecord
 	}
 	k.kind = b[1]

@@ -29,22 +29,34 @@ func (s *shard) Apply(tx *projection.Tx, r *projection.Record) error {
 		if err != nil {
 			return err
 		}
-		e = &groupEntry{key: key, id: string(k.groupID), g: newGroup(key, &s.c.limits)}
-		s.addLocked(e)
+		e = s.addLocked(key, s.c.accountOf(key, ""))
 	}
 	s.last = e
 	switch {
 	case k.kind == kindOffset:
 		err = s.applyOffset(e, newOffsetKey(s.topics.intern(k.topic), k.partition), r.Value)
 	case tx != nil:
+	case k.kind == kindUser:
+		err = s.replayUser(e, r.Value)
 	case k.kind == kindConsumer:
 		e.replayConsumer(string(k.member), r.Value)
 	default:
 		e.hasRecord, e.replayed = r.Value != nil, append(e.replayed[:0], r.Value...)
 	}
-	if tx == nil && !e.hasRecord && len(e.consumerRecords) == 0 && len(e.offsets) == 0 {
+	if tx == nil && !e.hasRecord && !e.hasUserRecord && len(e.consumerRecords) == 0 && len(e.offsets) == 0 {
 		s.removeLocked(e)
 	}
+	return err
+}
+
+// replayUser charges e to the user in value, or to its tenant if value is nil.
+func (s *shard) replayUser(e *groupEntry, value []byte) (err error) {
+	var user string
+	if e.hasUserRecord = value != nil; e.hasUserRecord {
+		user, err = parseUserValue(value)
+	}
+	e.userStored = e.hasUserRecord
+	e.setAccountLocked(s.c.accountOf(e.key, user))
 	return err
 }
 
@@ -91,11 +103,11 @@ func (s *shard) restoreGroups(now time.Time) error {
 			if err != nil {
 				return fmt.Errorf("group %q of tenant %q: %w", e.key.Group, e.key.Tenant, err)
 			}
-			e.g = loadGroup(e.key, rec, &s.c.limits, now)
+			e.g = loadGroup(e.key, rec, &e.limits, now)
 		}
 		if len(e.consumerRecords) > 0 {
 			var err error
-			if e.consumer, err = restoreConsumer(s.c.consumerEnv(e.key, now), e.consumerRecords); err != nil {
+			if e.consumer, err = restoreConsumer(s.c.consumerEnv(e, now), e.consumerRecords); err != nil {
 				return fmt.Errorf("consumer group %q of tenant %q: %w", e.key.Group, e.key.Tenant, err)
 			}
 		}

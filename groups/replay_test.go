@@ -255,7 +255,7 @@ func TestUnknownRecordMakesTheShardUnavailable(t *testing.T) {
 	h.restart()
 	_, _, err := h.c.Offset(testKey, topicA, 0)
 	wantErr(t, err, ErrNotAvailable)
-	if n := h.c.groups.Load(); n != 0 {
+	if n := h.c.groups.Used(); n != 0 {
 		t.Errorf("%d groups of the failed load are still counted", n)
 	}
 }

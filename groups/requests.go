@@ -20,6 +20,7 @@ type Protocol = consumer.Protocol
 // JoinRequest is a Kafka JoinGroup request. Its byte slices need only be valid during the call.
 type JoinRequest struct {
 	Key
+	User                 string // the budget.Owner.User that the group's memory is charged to
 	MemberID             string // "" for a new member
 	InstanceID           string // "" for a dynamic member
 	ClientID, ClientHost string // informational
@@ -89,6 +90,7 @@ type OffsetCommit struct {
 // CommitRequest is a Kafka OffsetCommit request. A standalone consumer uses an empty MemberID and generation -1.
 type CommitRequest struct {
 	Key
+	User                 string // see JoinRequest
 	MemberID, InstanceID string
 	Generation           int32
 	Offsets              []OffsetCommit

@@ -34,16 +34,21 @@ func newShard(c *Coordinator, index int32, term *replica.Term) *shard {
 
 // groupEntry holds a group's state machine, its committed offsets and the shard's bookkeeping for it.
 type groupEntry struct {
-	key          Key
-	id           string // the encoded key
-	g            *group
-	offsets      map[offsetKey]offset // committed offsets
-	hasRecord    bool                 // a group record has been written or queued
-	replayed     []byte               // the latest encoded group record, until Start decodes it
-	changesEnd   ids.Offset           // log offset after the latest offset change that was queued
-	removed      bool                 // no longer in shard.groups
-	chargedBytes int                  // bytes charged to Coordinator.memory
-	offsetBytes  int64                // bytes charged to Options.OffsetMemory
+	key        Key
+	id         string // the encoded key
+	g          *group
+	offsets    map[offsetKey]offset // committed offsets
+	hasRecord  bool                 // a group record has been written or queued
+	replayed   []byte               // the latest encoded group record, until Start decodes it
+	changesEnd ids.Offset           // log offset after the latest offset change that was queued
+	removed    bool                 // no longer in shard.groups
+
+	account       account
+	limits        limits // for g, with the memory of account
+	chargedBytes  int    // charged to account.members
+	offsetBytes   int64  // charged to account.offsets
+	hasUserRecord bool   // a user record has been written or queued
+	userStored    bool   // the latest one has account.user
 
 	// consumer is set while the group uses the consumer protocol. g is then empty and has no record.
 	consumer        *consumer.Group
@@ -70,7 +75,7 @@ func (s *shard) hasPendingLocked(e *groupEntry) bool {
 
 // storedLocked reports whether the log has, or may soon have, records for e.
 func (s *shard) storedLocked(e *groupEntry) bool {
-	return e.hasRecord || e.consumer != nil || len(e.offsets) > 0 || s.hasPendingLocked(e)
+	return e.hasRecord || e.hasUserRecord || e.consumer != nil || len(e.offsets) > 0 || s.hasPendingLocked(e)
 }
 
 // respondLocked sends responses after the lock is released.
@@ -105,24 +110,28 @@ func (s *shard) findLocked(k Key) *groupEntry {
 	return s.groups[string(s.key)]
 }
 
-// getOrCreateLocked returns the group for k, creating it if necessary. It returns ErrTooManyGroups at the group
-// limit.
-func (s *shard) getOrCreateLocked(k Key) (*groupEntry, error) {
+// getOrCreateLocked returns the group for k, to which a request of user may add. It creates the group if necessary, and
+// returns ErrTooManyGroups if that exceeds a limit.
+func (s *shard) getOrCreateLocked(k Key, user string) (*groupEntry, error) {
 	if e := s.findLocked(k); e != nil {
+		s.claimLocked(e, user)
 		return e, nil
 	}
-	if s.c.groups.Load() >= int64(s.c.opts.MaxGroups) || !s.c.opts.OffsetMemory.Admit(groupCost(k)) {
+	a := s.c.accountOf(k, user)
+	if !s.c.admitGroup(a, k) {
 		return nil, ErrTooManyGroups
 	}
-	e := &groupEntry{key: k, id: string(s.key), g: newGroup(k, &s.c.limits)}
-	s.addLocked(e)
-	return e, nil
+	return s.addLocked(k, a), nil
 }
 
-func (s *shard) addLocked(e *groupEntry) {
+// addLocked creates an empty group, regardless of limits.
+func (s *shard) addLocked(k Key, a account) *groupEntry {
+	e := &groupEntry{key: k, id: string(appendGroupID(nil, k)), limits: s.c.limits}
+	e.g = newGroup(k, &e.limits)
+	e.setAccountLocked(a)
 	s.groups[e.id] = e
-	s.c.groups.Add(1)
-	s.chargeOffsetsLocked(e, groupCost(e.key))
+	s.chargeOffsetsLocked(e, groupCost(k))
+	return e
 }
 
 // removeLocked removes a group from memory. Its queued writes still proceed.
@@ -132,17 +141,17 @@ func (s *shard) removeLocked(e *groupEntry) {
 	}
 	e.removed = true
 	delete(s.groups, e.id)
-	s.c.groups.Add(-1)
+	e.account.groups.Release(1)
 	s.topics.subtract(e.offsets)
 	s.deadlines.Remove(&e.timeout)
 	s.setMemoryUsageLocked(e, 0)
 	s.chargeOffsetsLocked(e, -e.offsetBytes)
 }
 
-// setMemoryUsageLocked updates the bytes that e has charged to the coordinator's memory budget.
+// setMemoryUsageLocked updates the bytes that e has charged for its members.
 func (s *shard) setMemoryUsageLocked(e *groupEntry, bytes int) {
 	if bytes != e.chargedBytes {
-		s.c.memory.Charge(int64(bytes - e.chargedBytes))
+		e.account.members.Charge(int64(bytes - e.chargedBytes))
 		e.chargedBytes = bytes
 	}
 }
@@ -201,7 +210,7 @@ func (s *shard) Tick(tx *projection.Tx) {
 // Stop implements projection.Machine. It fails pending joins and syncs and releases the groups.
 func (s *shard) Stop(tx *projection.Tx, cause error) {
 	s.tx = tx
-	s.chargeTxnsLocked(-s.txns.bytes)
+	s.txns.release()
 	for _, e := range s.groups {
 		s.abortLocked(e, clientError(cause))
 	}

@@ -85,7 +85,8 @@ func (s *shard) checkTxnCommitLocked(r *TxnCommitRequest, markers uint64) error 
 	for i := range r.Offsets {
 		bytes += txnOffsetCost(r.Key, r.Offsets[i].Metadata)
 	}
-	if !s.c.opts.OffsetMemory.Admit(bytes) {
+	a := s.c.accountOf(r.Key, r.User)
+	if !a.offsets.Admit(bytes) {
 		return ErrOffsetMemoryFull
 	}
 	if err := s.tx.CheckCapacity(); err != nil {
@@ -94,7 +95,7 @@ func (s *shard) checkTxnCommitLocked(r *TxnCommitRequest, markers uint64) error 
 	switch e := s.findLocked(r.Key); {
 	case e == nil && r.Generation >= 0:
 		return ErrIllegalGeneration
-	case e == nil && s.c.groups.Load() >= int64(s.c.opts.MaxGroups):
+	case e == nil && !s.c.admitGroup(a, r.Key):
 		return ErrTooManyGroups
 	case e != nil && (r.Generation >= 0 || r.MemberID != ""):
 		err := e.checkCommit(s.tx.Now(), &r.CommitRequest)
@@ -114,6 +115,9 @@ func (s *shard) queueTxnCommitLocked(r *TxnCommitRequest, coordinatorEpoch int32
 	if p.epoch = r.ProducerEpoch; coordinatorEpoch > p.coordinatorEpoch {
 		p.coordinatorEpoch, p.serial = coordinatorEpoch, 0
 	}
+	memory := s.c.accountOf(r.Key, r.User).offsets
+	p.memory.Move(memory, p.bytes)
+	p.user, p.memory = r.User, memory
 	for i, in := range r.Offsets {
 		if itemErrs[i] != nil {
 			continue
@@ -187,7 +191,7 @@ func (s *shard) endTxnLocked(m *replica.EndTransaction) {
 			switch i := s.txns.find(k, tp, m.ProducerID); {
 			case i < 0:
 			case m.Commit:
-				s.commitTxnOffsetLocked(k, tp, i)
+				s.commitTxnOffsetLocked(k, p.user, tp, i)
 			default:
 				s.deleteTxnOffsetLocked(k, tp, m.ProducerID)
 			}
@@ -196,12 +200,12 @@ func (s *shard) endTxnLocked(m *replica.EndTransaction) {
 }
 
 // commitTxnOffsetLocked commits a partition's transactional offset at index i, which supersedes the earlier ones.
-func (s *shard) commitTxnOffsetLocked(k Key, tp TopicPartition, i int) {
+func (s *shard) commitTxnOffsetLocked(k Key, user string, tp TopicPartition, i int) {
 	e := s.findLocked(k)
 	if e == nil { // the transaction is decided, so no limit applies
-		e = &groupEntry{key: k, id: string(s.key), g: newGroup(k, &s.c.limits)}
-		s.addLocked(e)
+		e = s.addLocked(k, s.c.accountOf(k, user))
 	}
+	s.claimLocked(e, user)
 	s.queueOffsetLocked(e, tp.Topic, tp.Partition, &s.txns.offsets[k][tp][i].offset)
 	for ; i >= 0; i-- {
 		s.deleteTxnOffsetLocked(k, tp, s.txns.offsets[k][tp][i].producer)
@@ -228,7 +232,7 @@ func (s *shard) expireTxnProducersLocked() {
 		if p.offsets == 0 && s.tx.Now().Sub(p.endedAt) > markerRetention {
 			delete(s.txns.producers, id)
 			s.txns.forgotten = max(s.txns.forgotten, p.lastMarker)
-			s.chargeTxnsLocked(-txnOverhead)
+			p.charge(-p.bytes)
 		}
 	}
 }

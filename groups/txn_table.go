@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica/projection"
 )
@@ -21,7 +22,6 @@ type txnTable struct {
 	producers map[int64]*txnProducer
 	markers   uint64 // the number of markers in this term
 	forgotten uint64 // the highest lastMarker of an expired producer
-	bytes     int64  // charged to Options.OffsetMemory
 }
 
 type txnOffset struct {
@@ -33,6 +33,9 @@ type txnOffset struct {
 type txnProducer struct {
 	epoch            int16
 	coordinatorEpoch int32
+	user             string         // of its latest commit; empty after a load
+	memory           *budget.Budget // the part of Options.OffsetMemory that bytes is charged to
+	bytes            int64
 	groups           []Key      // of the open transaction; empty if there is none
 	offsets          int        // the number of its entries in txnTable.offsets
 	start            ids.Offset // identifies the open transaction within this term
@@ -62,18 +65,25 @@ func txnOffsetCost(k Key, metadata string) int64 {
 	return int64(txnOverhead + len(k.Group) + len(metadata))
 }
 
-func (s *shard) chargeTxnsLocked(n int64) {
-	s.txns.bytes += n
-	s.c.opts.OffsetMemory.Charge(n)
+func (p *txnProducer) charge(n int64) {
+	p.bytes += n
+	p.memory.Charge(n)
+}
+
+// release returns the memory of all producers.
+func (t *txnTable) release() {
+	for _, p := range t.producers {
+		p.charge(-p.bytes)
+	}
 }
 
 // txnProducerLocked returns a producer, creating it if necessary.
 func (s *shard) txnProducerLocked(id int64) *txnProducer {
 	p := s.txns.producers[id]
 	if p == nil {
-		p = &txnProducer{}
+		p = &txnProducer{memory: s.c.opts.OffsetMemory}
 		s.txns.producers[id] = p
-		s.chargeTxnsLocked(txnOverhead)
+		p.charge(txnOverhead)
 	}
 	return p
 }
@@ -85,8 +95,8 @@ func (s *shard) setTxnOffsetLocked(k Key, tp TopicPartition, o txnOffset, at ids
 		s.txns.offsets[k] = map[TopicPartition][]txnOffset{}
 	}
 	s.txns.offsets[k][tp] = append(s.txns.offsets[k][tp], o)
-	s.chargeTxnsLocked(txnOffsetCost(k, o.metadata()))
 	p := s.txnProducerLocked(o.producer)
+	p.charge(txnOffsetCost(k, o.metadata()))
 	if p.offsets++; p.offsets == 1 {
 		p.start = at
 	}
@@ -102,7 +112,7 @@ func (s *shard) unsetTxnOffsetLocked(k Key, tp TopicPartition, producer int64) {
 		return
 	}
 	offsets, p := s.txns.offsets[k], s.txns.producers[producer]
-	s.chargeTxnsLocked(-txnOffsetCost(k, offsets[tp][i].metadata()))
+	p.charge(-txnOffsetCost(k, offsets[tp][i].metadata()))
 	if offsets[tp] = slices.Delete(offsets[tp], i, i+1); len(offsets[tp]) == 0 {
 		delete(offsets, tp)
 	}

@@ -13,6 +13,7 @@ const maxScratchBytes = 1 << 20
 
 // queueGroupLocked queues a record with the group's current state, and reports the result to its state machine.
 func (s *shard) queueGroupLocked(e *groupEntry) {
+	s.queueUserLocked(e)
 	rec := e.g.record()
 	s.key = appendGroupKey(s.key[:0], e.key)
 	s.value = appendGroupValue(s.value[:0], rec)
@@ -38,6 +39,7 @@ func (s *shard) queueOffsetLocked(e *groupEntry, topic ids.TopicID, partition in
 	s.key = appendOffsetKey(s.key[:0], e.key, topic, partition)
 	var value []byte
 	if o != nil {
+		s.queueUserLocked(e)
 		s.value = appendOffsetValue(s.value[:0], o)
 		value = s.value
 	}
@@ -61,6 +63,9 @@ func (s *shard) deleteGroupLocked(e *groupEntry) {
 		if e.hasRecord {
 			s.key = appendGroupKey(s.key[:0], e.key)
 			s.tx.Put(s.key, nil)
+		}
+		if e.hasUserRecord {
+			s.tx.Put(appendUserKey(nil, e.key), nil)
 		}
 		s.dropConsumerLocked(e)
 		s.tx.ReloadIfRejected()

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/list"
 )
@@ -164,11 +165,11 @@ func (c *conn) serveNext() (shrinkStack bool, err error) {
 	case err != nil:
 		return false, err
 	}
-	if c.authenticated { // an anonymous client qualifies with its first request
-		c.limit.MarkAuthenticated()
+	if c.authenticated && c.identity.Load() == nil { // an anonymous client qualifies with its first request
+		c.limit.MarkAuthenticated(budget.Owner{})
 	}
 	c.stackShrunk = false
-	c.in.memory.Tenant = c.currentCaller().Tenant
+	c.in.memory.Owner = c.currentCaller().Owner()
 	if a, h, body, ok := c.readStreamedHeader(size); ok {
 		err = c.streamProduce(a, h, body)
 	} else {

@@ -35,7 +35,9 @@ func handleConsumerGroupHeartbeat(c *call) {
 		c.replyConsumerHeartbeat(resp, groups.ConsumerHeartbeatResult{Err: err})
 		return
 	}
-	r := &groups.ConsumerHeartbeatRequest{Key: key, AssignMemberID: c.version == 0, FindTopics: c.findTopics}
+	r := &groups.ConsumerHeartbeatRequest{
+		Key: key, User: c.storedUser(), AssignMemberID: c.version == 0, FindTopics: c.findTopics,
+	}
 	r.Heartbeat = consumer.Heartbeat{
 		Client: consumer.Client{
 			ID: req.MemberID, InstanceID: orEmpty(req.InstanceID), RackID: orEmpty(req.RackID),

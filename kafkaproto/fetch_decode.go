@@ -146,7 +146,7 @@ func (f *fetchOp) reserve(n int) bool {
 	}
 	pool, frame, bytes := f.srv.requestMemory, &f.conn.in.memory, int64(n)*fetchPartBytes
 	if f.memory.Bytes() == 0 {
-		f.memory.Tenant, f.memory.Conn = frame.Tenant, frame.Conn
+		f.memory.Owner, f.memory.Conn = frame.Owner, frame.Conn
 	}
 	if pool.TryAcquire(&f.memory, bytes) {
 		return true

@@ -64,6 +64,9 @@ func (c *conn) currentCaller() *Caller {
 	return &c.caller
 }
 
+// storedUser returns the user that the request's groups and transactional IDs are charged to.
+func (c *call) storedUser() string { return c.caller().StoredUser(c.srv.backend.Image()) }
+
 // setIdentity marks the connection as authenticated. Only the reader may call it.
 func (c *conn) setIdentity(id Identity) {
 	if id.Source != nil {
@@ -72,7 +75,7 @@ func (c *conn) setIdentity(id Identity) {
 		id.Caller.Principal = strings.TrimPrefix(id.Caller.Principal, metadata.UserPrefix) // as in client quotas
 	}
 	c.authenticated = true
-	c.limit.MarkAuthenticated()
+	c.limit.MarkAuthenticated(id.Caller.Owner())
 	c.tenant.Store(&tenantRef{id.Caller.Tenant, id.Caller.Incarnation})
 	c.identity.Store(&id)
 	c.completeFetches()

@@ -35,7 +35,8 @@ func handleJoinGroup(c *call) {
 		return
 	}
 	join := &groups.JoinRequest{
-		Key: key, MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID),
+		User: c.storedUser(),
+		Key:  key, MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID),
 		ClientID: string(c.clientID), ClientHost: c.clientHost(),
 		SessionTimeout:    time.Duration(req.SessionTimeoutMillis) * time.Millisecond,
 		RebalanceTimeout:  time.Duration(req.RebalanceTimeoutMillis) * time.Millisecond,

@@ -16,7 +16,7 @@ const defaultStallWindow = 5 * time.Second
 // arrive completely within one stall window, and a client cannot keep its reservation by trickling bytes.
 func newRequestPool(opts *Options) *budget.Pool {
 	return budget.NewPool(opts.Memory.ShareOr(budget.KafkaRequests, opts.memoryBytes/2), budget.PoolOptions{
-		Stall: stall.Policy{Window: opts.stallWindow, MinBytes: 1},
+		TenantPercent: 75, Stall: stall.Policy{Window: opts.stallWindow, MinBytes: 1},
 	})
 }
 

@@ -33,7 +33,8 @@ func handleOffsetCommit(c *call) {
 	resp := c.emptyResponse().(*kmsg.OffsetCommitResponse)
 	key, groupErr := c.authorizeGroup(req.Group, broker.GroupConsume)
 	commit := &groups.CommitRequest{
-		Key: key, MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation,
+		User: c.storedUser(),
+		Key:  key, MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation,
 		RetentionMs: req.RetentionTimeMillis, ClassicOnly: c.version < 9,
 	}
 	if c.version > 4 {

@@ -16,7 +16,7 @@ import (
 // Transactions is the transaction service; see *txn.Service for the contract of each method.
 type Transactions interface {
 	EnsureTopic(ctx context.Context) error
-	Init(ctx context.Context, k txn.Key, current txn.Producer, timeoutMs int32) (txn.Producer, error)
+	Init(ctx context.Context, k txn.Key, user string, current txn.Producer, timeoutMs int32) (txn.Producer, error)
 	Add(ctx context.Context, k txn.Key, p txn.Producer, partitions []ids.ShardID) error
 	Enlist(ctx context.Context, e *txn.Enlistment) (txn.Enlisted, error)
 	End(ctx context.Context, k txn.Key, p txn.Producer, commit, bump bool) (txn.Producer, error)

@@ -57,7 +57,8 @@ func handleTxnOffsetCommit(c *call) {
 func (c *call) newTxnCommit(req *kmsg.TxnOffsetCommitRequest, key txn.Key, group groups.Key) *groups.TxnCommitRequest {
 	return &groups.TxnCommitRequest{
 		CommitRequest: groups.CommitRequest{
-			Key: group, MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation,
+			User: c.storedUser(),
+			Key:  group, MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation,
 		},
 		ProducerID: req.ProducerID, ProducerEpoch: req.ProducerEpoch,
 		Verify: func() (int32, error) {

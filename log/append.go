@@ -58,6 +58,8 @@ type AppendInput struct {
 	// Sequence is a native producer's full sequence number; the header has only the low 31 bits. It is ignored for
 	// Kafka producers.
 	Sequence uint64
+	// User is the budget.Owner.User that is charged for the state of a new producer. It may be empty.
+	User string
 	// RequireFirstSequence rejects the batch of an unknown Kafka producer unless it starts at sequence 0.
 	RequireFirstSequence bool
 	// RejectNew, if not nil, fails the append unless the batch is a duplicate.
@@ -128,6 +130,9 @@ func (l *Log) Append(in AppendInput) (AppendResult, error) {
 		if dup != nil {
 			return dup.duplicateResult(h.ProducerID), nil
 		}
+		if err := l.producers.admit(&in); err != nil {
+			return AppendResult{}, err
+		}
 	}
 	if in.RejectNew != nil {
 		return AppendResult{}, in.RejectNew
@@ -195,6 +200,7 @@ func (l *Log) recordAppendLocked(in *AppendInput, pos int64, next ids.Offset, ep
 		} else {
 			l.producers.apply(h, in.Batch, l.shared.nowMs())
 		}
+		l.producers.chargeUser(in)
 		if h.IsTransactional() {
 			l.unstable.Store(true)
 		}

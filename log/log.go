@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -67,6 +68,7 @@ func (v *view) find(off ids.Offset) int {
 // and the last two must not overlap AdvanceStart or SetCommit. All other methods are safe for concurrent use.
 type Log struct {
 	shared       *Shared
+	owner        budget.Owner
 	dir          string
 	shard        ids.ShardID
 	name         string
@@ -133,7 +135,7 @@ func Open(opts Options) (*Log, error) {
 	}
 	s := opts.Shared
 	l := &Log{
-		shared: s, dir: opts.Dir, shard: opts.Shard, name: opts.Name,
+		shared: s, dir: opts.Dir, shard: opts.Shard, name: opts.Name, owner: opts.Owner,
 		cfg: opts.Config.withDefaults(), tail: &tailLog{}, onCorruption: opts.OnCorruption, replicated: opts.Replicated,
 	}
 	l.view.Store(&view{})
@@ -296,7 +298,7 @@ func (l *Log) shutdown() bool {
 	}
 	l.closed = true
 	l.stopSyncTimerLocked()
-	l.producers.setMemory(nil)
+	l.producers.setMemory(nil, l.owner)
 	v := l.view.Load()
 	pinned := l.pinned
 	l.pinned = nil

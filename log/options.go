@@ -144,6 +144,8 @@ type Options struct {
 	Shard ids.ShardID
 	// Name identifies the log in errors and log messages, for example "tenant/namespace/stream/3".
 	Name string
+	// Owner is charged for the state of producers whose user is not known. It may be zero.
+	Owner budget.Owner
 	// Config is the initial topic configuration.
 	Config Config
 	// OnDurable, if set, is called when the synced offset advances after an Append, or when the log fails. It runs

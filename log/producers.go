@@ -80,18 +80,19 @@ type producer struct {
 	markerSerial     int64      // the highest EndTransaction.Serial; not stored
 	coordinatorEpoch int32
 
-	node list.Node[producer]
+	memory *budget.Budget // the account of the user that added it, or nil for producerTable.memory
+	node   list.Node[producer]
 }
 
 // producerTable tracks a log's idempotent producers, with LRU eviction. It is guarded by Log.mu.
 type producerTable struct {
-	byID     map[int64]*producer // allocated on first use
-	lru      list.List[producer] // least recently used first
-	limit    int                 // maximum number of producers
-	window   int                 // maximum batches per producer
-	evicted  int                 // total number of evictions
-	memory   *budget.Budget      // charged for each producer; nil during recovery and after close
-	loadedAt int64               // when the table was recovered from disk, in Unix milliseconds
+	byID    map[int64]*producer // allocated on first use
+	lru     list.List[producer] // least recently used first
+	limit   int                 // maximum number of producers
+	window  int                 // maximum batches per producer
+	evicted int                 // total number of evictions
+	producerMemory
+	loadedAt int64 // when the table was recovered from disk, in Unix milliseconds
 	transactionTable
 	// generationStarts is the number of consecutive generation-start batches at the end of the log.
 	generationStarts uint32
@@ -113,7 +114,7 @@ func (t *producerTable) check(h *recordbatch.Header, requireFirst bool) (dup *ba
 			// The producer's first batch may still be in flight. Accepting this one would lose it.
 			return nil, ErrOutOfOrderSequence
 		}
-		return nil, t.admit()
+		return nil, nil
 	case h.ProducerEpoch < p.epoch:
 		return nil, ErrInvalidProducerEpoch
 	case h.ProducerEpoch > p.epoch:
@@ -147,7 +148,7 @@ func (t *producerTable) checkNative(id int64, seq uint64) (dup *batchMetadata, e
 		if seq != 0 {
 			return nil, &errcode.SequenceError{Reason: errcode.SequenceUnknownProducer}
 		}
-		return nil, t.admit()
+		return nil, nil
 	}
 	next := p.nextNative(seq)
 	switch {
@@ -276,7 +277,7 @@ func (t *producerTable) insert(id int64, epoch int16) *producer {
 func (t *producerTable) remove(p *producer) {
 	t.lru.Remove(&p.node)
 	delete(t.byID, p.id)
-	t.memory.Release(producerMemoryBytes)
+	t.accountOf(p).Release(producerMemoryBytes)
 }
 
 // expire removes producers whose last write precedes before (Unix milliseconds) and returns their number.
@@ -325,18 +326,22 @@ func NewProducerTable(producers, batches int) *ProducerTable {
 }
 
 // Check validates a native producer's sequence number before an append, and returns an *errcode.SequenceError if it
-// is invalid. For a duplicate it returns the result of the original append and true.
-func (p *ProducerTable) Check(h *recordbatch.Header, seq uint64) (original AppendResult, dup bool, err error) {
-	b, err := p.t.checkNative(h.ProducerID, seq)
-	if b == nil {
+// is invalid, or ErrProducerMemoryFull. For a duplicate it returns the result of the original append and true.
+func (p *ProducerTable) Check(in *AppendInput) (original AppendResult, dup bool, err error) {
+	b, err := p.t.checkNative(in.Header.ProducerID, in.Sequence)
+	switch {
+	case err != nil:
 		return AppendResult{}, false, err
+	case b == nil:
+		return AppendResult{}, false, p.t.admit(in)
 	}
-	return b.duplicateResult(h.ProducerID), true, nil
+	return b.duplicateResult(in.Header.ProducerID), true, nil
 }
 
 // Append records a batch that was appended at base. now is in Unix milliseconds.
-func (p *ProducerTable) Append(h *recordbatch.Header, seq uint64, base ids.Offset, now int64) {
-	p.t.appendNative(h, seq, base, now)
+func (p *ProducerTable) Append(in *AppendInput, base ids.Offset, now int64) {
+	p.t.appendNative(&in.Header, in.Sequence, base, now)
+	p.t.chargeUser(in)
 }
 
 // Expire removes producers that have been idle for expiry, or for a shorter time if memory is low.
@@ -344,8 +349,10 @@ func (p *ProducerTable) Expire(now time.Time, expiry time.Duration) {
 	p.t.expireIdle(now.UnixMilli(), expiry)
 }
 
-// SetMemory moves the table's charge to memory. Pass nil before discarding the table.
-func (p *ProducerTable) SetMemory(memory *budget.Budget) { p.t.setMemory(memory) }
+// SetMemory moves the table's charge to the account of owner in memory. Pass nil before discarding the table.
+func (p *ProducerTable) SetMemory(memory *budget.Budget, owner budget.Owner) {
+	p.t.setMemory(memory, owner)
+}
 
 // States returns a snapshot of all producers, least recently used first.
 func (p *ProducerTable) States() []ProducerState { return p.t.states() }

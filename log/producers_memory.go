@@ -1,6 +1,7 @@
 package log
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/felixlog/felix/internal/budget"
@@ -19,42 +20,84 @@ const (
 
 // ErrProducerMemoryFull rejects the first batch of a producer when there is no memory for its state.
 var ErrProducerMemoryFull = errcode.New(errcode.Overloaded,
-	"log: too many idempotent producers: retry later or raise memory_budget_bytes")
+	"log: the user's share of producers memory is full: reuse producers, retry later or raise memory_budget_bytes")
 
-// admit checks that there is memory for another producer. Evicting an active one instead could duplicate its records.
-func (t *producerTable) admit() error {
-	if t.len() < guaranteedProducers || t.memory.Admit(producerMemoryBytes) {
+// producerMemory holds the budgets of a producerTable. They are nil during recovery and after close.
+type producerMemory struct {
+	// memory is the account of the log's stream. It is charged for anonymous producers, and for replicated and recovered
+	// ones, because a batch does not name its user.
+	memory *budget.Budget
+	all    *budget.Budget // of all tenants
+	tenant string
+}
+
+func (t *producerTable) accountOf(p *producer) *budget.Budget { return cmp.Or(p.memory, t.memory) }
+
+func (t *producerTable) accountOfUser(user string) *budget.Budget {
+	if user == "" {
+		return t.memory
+	}
+	return t.all.For(budget.Owner{Tenant: t.tenant, User: user})
+}
+
+// admit checks that there is memory for the producer of a client's batch. Evicting an active producer instead could
+// duplicate its records.
+func (t *producerTable) admit(in *AppendInput) error {
+	known := t.byID[in.Header.ProducerID] != nil
+	if known || t.len() < guaranteedProducers || t.accountOfUser(in.User).Admit(producerMemoryBytes) {
 		return nil
 	}
 	return ErrProducerMemoryFull
 }
 
-// setMemory moves the table's charge to memory. Both t and memory may be nil.
-func (t *producerTable) setMemory(memory *budget.Budget) {
+// chargeUser moves the charge for the producer of an appended batch to the user that sent it.
+func (t *producerTable) chargeUser(in *AppendInput) {
+	if in.User == "" {
+		return
+	}
+	if p := t.byID[in.Header.ProducerID]; p != nil && p.memory == nil {
+		p.memory = t.accountOfUser(in.User)
+		t.memory.Move(p.memory, producerMemoryBytes)
+	}
+}
+
+// setMemory moves the charge for all producers to the account of owner in all. Both t and all may be nil.
+func (t *producerTable) setMemory(all *budget.Budget, owner budget.Owner) {
 	if t == nil {
 		return
 	}
-	bytes := int64(t.len()) * producerMemoryBytes
-	t.memory.Release(bytes)
-	memory.Charge(bytes)
-	t.memory = memory
+	memory := all.For(owner)
+	for p := range t.lru.All() {
+		t.accountOf(p).Move(memory, producerMemoryBytes)
+		p.memory = nil
+	}
+	t.producerMemory = producerMemory{memory: memory, all: all, tenant: owner.Tenant}
 }
 
 // expireIdle removes idle producers and returns their number. now is in Unix milliseconds.
 //
-// While memory is low, producers expire early unless they may still be waiting for an acknowledgement. A retry
-// therefore counts as activity, and the time before the log was opened does not count as idle time.
+// While their account is almost full, producers expire early unless they may still be waiting for an acknowledgement.
+// A retry therefore counts as activity, and the time before the log was opened does not count as idle time.
 func (t *producerTable) expireIdle(now int64, expiry time.Duration) int {
 	n := t.expire(now - expiry.Milliseconds())
 	before := now - lowMemoryProducerExpiry.Milliseconds()
-	if t.memory == nil || t.memory.Available() >= t.memory.Limit()/8 || t.loadedAt >= before {
+	if t.memory == nil || t.loadedAt >= before {
 		return n
 	}
-	for t.lru.Len() > 0 && t.lru.Front().lastWrite < before {
-		if p := t.lru.Front(); p.retried || p.inTransaction() {
+	// Decide once for each account, because removing its producers changes the result.
+	low := map[*budget.Budget]bool{}
+	for p, next := t.lru.Front(), (*producer)(nil); p != nil && p.lastWrite < before; p = next {
+		next = p.node.Next()
+		account := t.accountOf(p)
+		if _, decided := low[account]; !decided {
+			low[account] = account.Available() < account.Limit()/8
+		}
+		switch {
+		case !low[account]:
+		case p.retried || p.inTransaction():
 			p.lastWrite, p.retried = now, false
 			t.lru.MoveToBack(&p.node)
-		} else {
+		default:
 			t.remove(p)
 			n++
 		}

@@ -34,11 +34,11 @@ func (l *Log) applyRecovery(r *recoveredState, sync func() error) error {
 	}
 	entry := l.shared.Journal.Get(l.shard)
 	l.mu.Lock()
-	l.producers.setMemory(nil)
+	l.producers.setMemory(nil, l.owner)
 	l.producers = r.producers
 	l.unstable.Store(l.producers.unstable())
 	l.producers.loadedAt = l.shared.nowMs()
-	l.producers.setMemory(l.shared.producerMemory)
+	l.producers.setMemory(l.shared.producerMemory, l.owner)
 	if r.producersRebuilt {
 		l.shared.Metrics.ProducersRebuilt.Inc()
 	}

@@ -79,14 +79,14 @@ func (m *Image) CachesIn(s Scope) iter.Seq[*Cache] {
 	}
 }
 
-// CacheTenant returns the tenant of the cache with the given ID, or "" if there is none. It scans all caches.
-func (m *Image) CacheTenant(id ids.TopicID) string {
+// CacheByID returns the cache with the given ID, or nil if there is none. It scans all caches.
+func (m *Image) CacheByID(id ids.TopicID) *Cache {
 	for c := range m.Caches() {
 		if c.ID == id {
-			return c.Tenant
+			return c
 		}
 	}
-	return ""
+	return nil
 }
 
 // CacheCount returns the number of caches in the cluster.

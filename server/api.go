@@ -49,6 +49,7 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 			Controller: n.controller, RPC: n.rpc, HasSigningKeys: n.config.HasRole(config.RoleController),
 		},
 		Reports:    n.clusterHealth().Reports,
+		Accounts:   n.clusterHealth().Accounts,
 		Usage:      n.brokers().TenantUsage,
 		MoveLimits: n.config.Cluster.MoveLimits, Lost: n.liveness.mover.Lost,
 

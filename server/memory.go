@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
@@ -21,6 +22,11 @@ const (
 // initMemory creates the node's memory budget and buffer pool, registers their metrics and starts reclaiming memory.
 func (n *Node) initMemory(ctx context.Context) {
 	n.memory = budget.NewNode(n.config.MemoryBudgetBytes)
+	n.memory.OnRejection(func(u budget.Usage) {
+		n.logger.Warn("rejected a request that exceeds a share of the node's resources; see felixctl usage ls",
+			zap.Stringer("resource", u.Component), zap.String("tenant", u.Tenant), zap.String("user", u.User),
+			zap.Int64("used_bytes", u.UsedBytes), zap.Int64("limit_bytes", u.LimitBytes))
+	})
 	n.pool = buf.NewPool(min(n.memory.IdleBufferBytes(), maxIdleBufferBytes))
 	n.registry.MustRegister(memoryCollector{n.memory, n.pool})
 	n.stopReclaim = n.tasks.start(ctx, n.memory.Reclaim)

@@ -79,7 +79,7 @@ func TestTransactionSurvivesPowerFailureAfterEachStep(t *testing.T) {
 	}
 	p := txn.Producer{ID: 7}
 	steps := []func(context.Context, *crashNode){
-		func(ctx context.Context, n *crashNode) { n.check(n.txns.Init(ctx, id, txn.NoProducer, 60_000)) },
+		func(ctx context.Context, n *crashNode) { n.check(n.txns.Init(ctx, id, "", txn.NoProducer, 60_000)) },
 		func(ctx context.Context, n *crashNode) { n.check(nil, n.txns.Add(ctx, id, p, partitions)) },
 		func(_ context.Context, n *crashNode) { n.produce(partitions[0], p) },
 		func(_ context.Context, n *crashNode) { n.produce(partitions[1], p) },

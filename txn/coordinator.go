@@ -9,7 +9,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
-	"golang.org/x/time/rate"
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
@@ -54,8 +53,6 @@ type Coordinator struct {
 	metrics *metrics
 	shards  *projection.Shards[*shard]
 	wg      sync.WaitGroup // for the goroutines that write markers
-
-	memoryWarning rate.Sometimes
 }
 
 // New returns a Coordinator that is registered with Options.Host. It does no I/O and starts no goroutines.
@@ -65,7 +62,6 @@ func New(opts Options) *Coordinator {
 		opts.Now = time.Now
 	}
 	c := &Coordinator{opts: opts, logger: cmp.Or(opts.Logger, zap.NewNop()).Named("transactions")}
-	c.memoryWarning.Interval = time.Minute
 	c.shards = projection.Register(opts.Host, projection.Options[*shard]{
 		Topic: metadata.TransactionsTopicID, Model: projection.RunAhead, New: c.newShard,
 		Memory: opts.Memory, Logger: c.logger, Now: opts.Now,
@@ -87,11 +83,15 @@ func (c *Coordinator) Close(ctx context.Context) {
 
 // Init handles InitProducerId. It fences the ID's earlier producers, aborts their transaction and returns the new epoch.
 // current is NoProducer, unless the producer is recovering from an error (KIP-360).
-func (c *Coordinator) Init(ctx context.Context, k Key, current Producer, timeoutMs int32) (Producer, error) {
+// The ID's memory is charged to user from then on.
+func (c *Coordinator) Init(ctx context.Context, k Key, user string, current Producer, timeoutMs int32) (Producer, error) {
 	if timeoutMs <= 0 || int64(timeoutMs) > c.opts.MaxTimeout.Milliseconds() {
 		return NoProducer, ErrInvalidTimeout
 	}
-	t, err := c.do(ctx, k, func(t *Transaction, newID int64) error { return t.init(current, timeoutMs, newID) })
+	t, err := c.do(ctx, k, func(t *Transaction, newID int64) error {
+		t.User = user
+		return t.init(current, timeoutMs, newID)
+	})
 	return t.Producer, err
 }
 

@@ -65,12 +65,12 @@ func run(t *testing.T, test func(context.Context, *fixture)) {
 				f.markers <- m
 				return nil, nil
 			},
-			Memory: budget.New(16 << 10),
+			Memory: budget.New(32 << 10),
 		})
 		defer f.Close(t.Context())
 		f.opts.Host.Start()
 		f.failOver()
-		f.producer = f.must(f.Init(t.Context(), key, NoProducer, timeoutMs))
+		f.producer = f.must(f.Init(t.Context(), key, "", NoProducer, timeoutMs))
 		test(t.Context(), f)
 	})
 }
@@ -134,11 +134,11 @@ func TestInitFencesTheEarlierProducer(t *testing.T) {
 	run(t, func(ctx context.Context, f *fixture) {
 		zombie := f.producer
 		f.want(f.Add(ctx, key, zombie, partitions), nil)
-		f.must(f.Init(ctx, key, NoProducer, timeoutMs))
+		f.must(f.Init(ctx, key, "", NoProducer, timeoutMs))
 		f.wantMarker(bumped(zombie), false)
 		f.want(f.Add(ctx, key, zombie, partitions), ErrFenced)
 		f.want(errorOf(f.End(ctx, key, zombie, false, true)), ErrFenced)
-		f.want(errorOf(f.Init(ctx, key, zombie, timeoutMs)), ErrFenced)
+		f.want(errorOf(f.Init(ctx, key, "", zombie, timeoutMs)), ErrFenced)
 		f.want(f.Add(ctx, key, Producer{ID: 99}, partitions), ErrUnknownProducer)
 	})
 }
@@ -153,7 +153,7 @@ func TestTimeoutAndExpirySurviveFailover(t *testing.T) {
 			t.Errorf("aborted after %v", time.Since(start))
 		}
 		f.want(errorOf(f.End(ctx, key, f.producer, true, false)), ErrFenced)
-		f.must(f.Init(ctx, key, f.producer, timeoutMs))
+		f.must(f.Init(ctx, key, "", f.producer, timeoutMs))
 		time.Sleep(f.opts.IDExpiry + time.Second)
 		f.failOver()
 		f.want(errorOf(f.Describe(ctx, key)), ErrNotFound)
@@ -210,7 +210,7 @@ func TestNewIDsLeaveMemoryForExistingProducers(t *testing.T) {
 		other := key
 		for i := 0; err == nil; i++ {
 			if other.ID = fmt.Sprint(i); ShardOf(other) == ShardOf(key) {
-				_, err = f.Init(ctx, other, NoProducer, timeoutMs)
+				_, err = f.Init(ctx, other, "", NoProducer, timeoutMs)
 			}
 		}
 		f.want(err, ErrMemoryFull)
@@ -220,7 +220,22 @@ func TestNewIDsLeaveMemoryForExistingProducers(t *testing.T) {
 		}
 		f.want(f.Add(ctx, key, f.producer, many), nil)
 		time.Sleep(f.opts.IDExpiry + time.Second)
-		f.must(f.Init(ctx, other, NoProducer, timeoutMs))
+		f.must(f.Init(ctx, other, "", NoProducer, timeoutMs))
+	})
+}
+
+func TestOneUserCannotUseUpTransactionalIDs(t *testing.T) {
+	run(t, func(ctx context.Context, f *fixture) {
+		var err error
+		other := key
+		for i := 0; err == nil; i++ {
+			if other.ID = fmt.Sprint(i); ShardOf(other) == ShardOf(key) {
+				_, err = f.Init(ctx, other, "heavy", NoProducer, timeoutMs)
+			}
+		}
+		f.failOver()
+		f.want(errorOf(f.Init(ctx, other, "heavy", NoProducer, timeoutMs)), ErrMemoryFull)
+		f.must(f.Init(ctx, other, "light", NoProducer, timeoutMs))
 	})
 }
 
@@ -255,7 +270,8 @@ func TestIdleIDsFitTheirMemoryEstimate(t *testing.T) {
 }
 
 func FuzzRecords(f *testing.F) {
-	f.Add(encodeKey(key), encodeValue(&Transaction{Status{State: Ongoing}, partitions}))
+	f.Add(encodeKey(key), encodeValue(&Transaction{Status{State: Ongoing}, partitions, ""}))
+	f.Add(encodeKey(key), encodeValue(&Transaction{Status{State: Ongoing}, partitions, "user"}))
 	f.Fuzz(func(t *testing.T, key, value []byte) {
 		if k, err := parseKey(key); err == nil && !slices.Equal(encodeKey(k), key) {
 			t.Errorf("key %x parses as %v", key, k)

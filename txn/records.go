@@ -13,10 +13,12 @@ import (
 
 // See FORMAT.md.
 const (
-	recordVersion  = 1
-	keyPrefixBytes = 9
-	topicIDBytes   = len(ids.TopicID{})
-	partitionBytes = topicIDBytes + 4
+	recordVersion   = 1
+	userVersion     = 2 // of a value that has a user
+	keyPrefixBytes  = 9
+	userPrefixBytes = 5
+	topicIDBytes    = len(ids.TopicID{})
+	partitionBytes  = topicIDBytes + 4
 )
 
 var errBadRecord = errors.New("txn: the record is malformed, or was written by a newer release")
@@ -44,7 +46,11 @@ func parseKey(b []byte) (Key, error) {
 }
 
 func encodeValue(t *Transaction) []byte {
-	b, _ := binary.Append([]byte{recordVersion}, binary.BigEndian, &t.Status) // cannot fail for a type of fixed size
+	b := []byte{recordVersion}
+	if t.User != "" {
+		b = append(binary.BigEndian.AppendUint32([]byte{userVersion}, uint32(len(t.User))), t.User...)
+	}
+	b, _ = binary.Append(b, binary.BigEndian, &t.Status) // cannot fail for a type of fixed size
 	for _, id := range t.Partitions {
 		b = binary.BigEndian.AppendUint32(append(b, id.Topic[:]...), uint32(id.Partition))
 	}
@@ -52,11 +58,20 @@ func encodeValue(t *Transaction) []byte {
 }
 
 func parseValue(b []byte) (t Transaction, _ error) {
-	if len(b) == 0 || b[0] != recordVersion {
+	switch {
+	case len(b) > 0 && b[0] == recordVersion:
+		b = b[1:]
+	case len(b) > userPrefixBytes && b[0] == userVersion:
+		size, rest := int64(binary.BigEndian.Uint32(b[1:])), b[userPrefixBytes:]
+		if size == 0 || size > int64(len(rest)) {
+			return t, errBadRecord
+		}
+		t.User, b = string(rest[:size]), rest[size:]
+	default:
 		return t, errBadRecord
 	}
-	n, err := binary.Decode(b[1:], binary.BigEndian, &t.Status)
-	b = b[1+n:]
+	n, err := binary.Decode(b, binary.BigEndian, &t.Status)
+	b = b[n:]
 	if err != nil || t.State > CompleteAbort || len(b)%partitionBytes != 0 {
 		return t, errBadRecord
 	}

@@ -84,7 +84,7 @@ func runService(t *testing.T, test func(context.Context, *serviceFixture, *fixtu
 		synctest.Wait()
 		f := &s.fixture
 		f.t, f.markers = t, make(chan replica.EndTransaction, 10)
-		f.producer = f.must(s.Init(ctx, key, NoProducer, timeoutMs))
+		f.producer = f.must(s.Init(ctx, key, "", NoProducer, timeoutMs))
 		f.want(errorOf(s.Enlist(ctx, &Enlistment{Key: key, Producer: f.producer, Partitions: partitions, Add: true})), nil)
 		s.open = []replica.OpenTransaction{{Shard: partitions[0], ProducerID: f.producer.ID}}
 		f.want(s.EndOrphans(ctx), nil)
@@ -196,7 +196,7 @@ func TestDecidedCommitCannotBeAborted(t *testing.T) {
 func TestProducerIDIsReplacedIfAPartitionHasALaterEpoch(t *testing.T) {
 	runService(t, func(ctx context.Context, s *serviceFixture, f *fixture) {
 		s.reject = errcode.New(errcode.InvalidProducerEpoch, "stale")
-		if next := f.must(s.Init(ctx, key, NoProducer, timeoutMs)); next.ID == f.producer.ID {
+		if next := f.must(s.Init(ctx, key, "", NoProducer, timeoutMs)); next.ID == f.producer.ID {
 			t.Errorf("got %v, which the partition would reject", next)
 		}
 		f.wantMarker(bumped(f.producer), false)

@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/deadline"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
@@ -54,13 +55,22 @@ func (c *Coordinator) newShard(r *projection.Runtime[*shard], _ *metadata.Topic,
 type entry struct {
 	key Key
 	Transaction
-	completed chan struct{} // not nil in the Prepare states; closed when they end
+	completed chan struct{}  // not nil in the Prepare states; closed when they end
+	memory    *budget.Budget // the account of User
 	bytes     int64
 	deadline  deadline.Entry[entry] // of the timeout or the expiry
 }
 
 func memoryBytes(k Key, t *Transaction) int64 {
-	return int64(entryBytes + len(k.Tenant) + len(k.ID) + len(t.Partitions)*entryPartitionBytes)
+	return int64(entryBytes + len(k.Tenant) + len(k.ID) + len(t.User) + len(t.Partitions)*entryPartitionBytes)
+}
+
+// accountOf returns the budget that t is charged to as the state of k.
+func (s *shard) accountOf(k Key, t *Transaction) *budget.Budget {
+	if e := s.entries[k]; e != nil && e.memory != nil && e.User == t.User {
+		return e.memory
+	}
+	return s.c.opts.Memory.For(budget.Owner{Tenant: k.Tenant, User: t.User})
 }
 
 // set changes the state of k in memory.
@@ -70,9 +80,10 @@ func (s *shard) set(k Key, t Transaction) *entry {
 		e = &entry{key: k}
 		s.entries[k] = e
 	}
-	bytes := memoryBytes(k, &t)
-	s.c.opts.Memory.Charge(bytes - e.bytes)
-	e.Transaction, e.bytes, e.completed = t, bytes, nil
+	memory, bytes := s.accountOf(k, &t), memoryBytes(k, &t)
+	e.memory.Release(e.bytes)
+	memory.Charge(bytes)
+	e.Transaction, e.memory, e.bytes, e.completed = t, memory, bytes, nil
 	switch {
 	case t.State.preparing():
 		// A decided transaction neither times out nor expires, however long its markers take.
@@ -91,7 +102,7 @@ func (s *shard) set(k Key, t Transaction) *entry {
 func (s *shard) remove(e *entry) {
 	delete(s.entries, e.key)
 	s.deadlines.Remove(&e.deadline)
-	s.c.opts.Memory.Release(e.bytes)
+	e.memory.Release(e.bytes)
 }
 
 // put changes the state of k and queues its record.
@@ -127,7 +138,7 @@ func (s *shard) update(tx *projection.Tx, k Key, transition func(*Transaction) e
 		return old, ErrConcurrent
 	case tx.CheckCapacity() != nil:
 		return old, ErrNotAvailable
-	case !s.c.admit(tx, k, growth, oldBytes == 0):
+	case !admit(s.accountOf(k, &t), growth, oldBytes == 0):
 		return old, ErrMemoryFull
 	default:
 		// The change is stored even if the transition failed: init aborts a transaction and returns ErrConcurrent.
@@ -136,22 +147,13 @@ func (s *shard) update(tx *projection.Tx, k Key, transition func(*Transaction) e
 	return t, err
 }
 
-// admit reports whether there is memory for the state of k to grow. New IDs leave a quarter of the budget free, so
-// that an application that keeps creating IDs stops neither existing producers nor the groups, which share the budget.
-func (c *Coordinator) admit(tx *projection.Tx, k Key, growth int64, isNew bool) bool {
-	if isNew && c.opts.Memory != nil {
-		growth += c.opts.Memory.Limit() / 4
+// admit reports whether an ID's state can grow within the account memory. New IDs leave a quarter of it free, so that an
+// application that keeps creating IDs stops neither the user's existing producers nor its groups.
+func admit(memory *budget.Budget, growth int64, isNew bool) bool {
+	if isNew && memory != nil {
+		growth += memory.Limit() / 4
 	}
-	if c.opts.Memory.Admit(growth) {
-		return true
-	}
-	tx.Defer(func() {
-		c.memoryWarning.Do(func() {
-			c.logger.Warn("no memory for transaction state: lower kafka.transactional_id_expiration_ms, or raise "+
-				"memory_budget_bytes", k.logFields()...)
-		})
-	})
-	return false
+	return memory.Admit(growth)
 }
 
 // Apply implements projection.Machine. After the replay, it only starts the markers of committed decisions.

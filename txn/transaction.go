@@ -17,10 +17,11 @@ var (
 	ErrConcurrent      = errcode.New(errcode.ConcurrentTransactions, "the previous transaction is still completing")
 	ErrInvalidTimeout  = errcode.New(errcode.InvalidTransactionTimeout, "the transaction timeout is out of range")
 	ErrNotFound        = errcode.New(errcode.TransactionalIDNotFound, "the transactional ID does not exist")
-	ErrMemoryFull      = errcode.New(errcode.CoordinatorNotAvailable, "too many transactions: raise memory_budget_bytes")
-	ErrNotCoordinator  = errcode.New(errcode.NotCoordinator, "this node is not the transaction's coordinator")
-	ErrLoading         = errcode.New(errcode.CoordinatorLoading, "the transaction coordinator is loading")
-	ErrNotAvailable    = errcode.New(errcode.CoordinatorNotAvailable, "the transaction state cannot be stored")
+	ErrMemoryFull      = errcode.New(errcode.CoordinatorNotAvailable,
+		"the user's share of committed_offsets memory is full: use fewer transactional IDs or raise memory_budget_bytes")
+	ErrNotCoordinator = errcode.New(errcode.NotCoordinator, "this node is not the transaction's coordinator")
+	ErrLoading        = errcode.New(errcode.CoordinatorLoading, "the transaction coordinator is loading")
+	ErrNotAvailable   = errcode.New(errcode.CoordinatorNotAvailable, "the transaction state cannot be stored")
 )
 
 // errNeedsID asks the caller to allocate a producer ID and to repeat the transition.
@@ -91,6 +92,7 @@ type Status struct {
 type Transaction struct {
 	Status
 	Partitions []ids.ShardID // sorted and immutable
+	User       string        // the budget.Owner.User that initialized the ID last, and is charged for it
 }
 
 // check validates the producer of a request.

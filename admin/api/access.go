@@ -67,7 +67,7 @@ func (s *Server) authenticate(c *call) error {
 		return c.rejectToken(tenant, token, err)
 	}
 	c.identity, c.verified = id, id
-	connlimit.MarkAuthenticated(c.request.Context())
+	connlimit.MarkAuthenticated(c.request.Context(), id.Owner())
 	return nil
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/admin/backup"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/auth/access"
@@ -75,6 +76,8 @@ type Options struct {
 	Ready func(ctx context.Context) error
 	// Reports asks every node about its health. It is optional.
 	Reports func(ctx context.Context) []NodeReport
+	// Accounts returns the largest accounts in a tenant, or in all if it is empty, and the nodes that did not respond.
+	Accounts func(ctx context.Context, tenant string) (_ []apitypes.Account, missing []string)
 	// Usage measures a tenant's quota usage, and reports whether a broker is missing from it. It is optional.
 	Usage func(ctx context.Context, tenant string) (usage metadata.TenantUsage, partial bool)
 	// Queues serves the queue listings. If it is nil, they are unavailable.
@@ -122,6 +125,9 @@ type BootstrapOptions struct {
 
 func (o Options) withDefaults() Options {
 	o.Region = cmp.Or(o.Region, DefaultRegion)
+	if o.Accounts == nil {
+		o.Accounts = func(context.Context, string) ([]apitypes.Account, []string) { return nil, nil }
+	}
 	if o.Reports == nil {
 		o.Reports = func(context.Context) []NodeReport { return nil }
 	}

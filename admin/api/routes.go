@@ -410,6 +410,13 @@ func newAPIRoutes() []route {
 			responses: map[int]any{http.StatusOK: apitypes.ReplicationPage{}},
 		},
 		{
+			method: http.MethodGet, path: "/v1/usage",
+			auth: authAnyTenant, perm: "node.view on cluster:*",
+			summary: "List the tenants and users that hold the most of each node's resources", handle: listAccounts,
+			query:     []parameter{{name: "tenant_id", description: "Return only this tenant.", schema: stringSchema}},
+			responses: map[int]any{http.StatusOK: apitypes.Accounts{}},
+		},
+		{
 			method: http.MethodPost, path: "/v1/placement/pause",
 			auth: authAnyTenant, perm: "node.manage on cluster:*",
 			summary: "Pause automatic shard placement", handle: pausePlacement,

@@ -89,7 +89,7 @@ const maxListedPermissionBytes = 4 << 10
 
 // issueToken mints a token for id, which has an origin, with the permissions that req selects.
 func (c *call) issueToken(id *auth.Identity, req *apitypes.TokenRequest) (apitypes.Token, error) {
-	connlimit.MarkAuthenticated(c.request.Context()) // an eviction would lose a rotated refresh token
+	connlimit.MarkAuthenticated(c.request.Context(), id.Owner()) // an eviction would lose a rotated refresh token
 	audience, filter, err := parseTokenRequest(req)
 	if err != nil {
 		return apitypes.Token{}, err

@@ -201,9 +201,11 @@ func (r *request) authenticate() (err error) {
 	if s == nil {
 		return errSessionEnded
 	}
-	connlimit.MarkAuthenticated(r.http.Context())
 	if r.tokens, err = s.validTokens(); err == nil {
 		r.identity, err = s.current()
+	}
+	if err == nil {
+		connlimit.MarkAuthenticated(r.http.Context(), r.identity.Owner())
 	}
 	if !errors.Is(err, errSessionEnded) {
 		r.session = s

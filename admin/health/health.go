@@ -11,6 +11,7 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/agreement"
 	"github.com/felixlog/felix/controller/liveness"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/metadata"
@@ -24,6 +25,7 @@ var reportMethod = rpc.NewMethod[rpc.Empty, api.NodeReport]("Health.Report", rpc
 type Node struct {
 	ID           ids.NodeID
 	Version      string
+	Memory       *budget.Node
 	IsController bool
 	Controller   *controller.Controller
 	Agreement    *agreement.Checker
@@ -34,9 +36,14 @@ type Node struct {
 
 // Serve lets every node ask about this node's health.
 func (n *Node) Serve(e *rpc.Endpoint) (stop func()) {
-	return reportMethod.Handle(e, func(context.Context, ids.NodeID, rpc.Empty) (api.NodeReport, error) {
+	stopReports := reportMethod.Handle(e, func(context.Context, ids.NodeID, rpc.Empty) (api.NodeReport, error) {
 		return n.report(), nil
 	})
+	stopAccounts := accountsMethod.Handle(e, n.accounts)
+	return func() {
+		stopReports()
+		stopAccounts()
+	}
 }
 
 // Faults returns the number of this node's logs that have a storage fault.
@@ -86,7 +93,7 @@ func (n *Node) report() api.NodeReport {
 	leadership, _ := n.Controller.Leadership()
 	r := api.NodeReport{
 		Node: n.ID, Responding: true, Version: n.Version,
-		Controller: n.IsController, ControllerLeader: leadership.Local,
+		Controller: n.IsController, ControllerLeader: leadership.Local, Problems: n.rejections(),
 	}
 	if problem := n.Agreement.Problem(); problem != "" {
 		r.Problems = append(r.Problems, problem)
@@ -146,26 +153,30 @@ func (c Cluster) FullDisks(ctx context.Context) (full []ids.BrokerID) {
 
 // Reports asks all brokers and configured controllers about their health. It does not need a controller majority.
 func (c Cluster) Reports(ctx context.Context) []api.NodeReport {
-	addrs, controllers := map[ids.NodeID]string{c.RPC.Self().ID: ""}, map[ids.NodeID]bool{}
+	reports := c.collect(ctx, c.targets())
+	for i, r := range reports {
+		if !r.Responding {
+			reports[i].Controller = slices.ContainsFunc(c.Seeds, func(m controller.Member) bool { return m.ID == r.Node })
+		}
+	}
+	return reports
+}
+
+// targets returns this node, all brokers and the configured controllers.
+func (c Cluster) targets() (nodes []rpc.Target) {
+	addrs := map[ids.NodeID]string{c.RPC.Self().ID: ""}
 	for _, seed := range c.Seeds {
-		addrs[seed.ID], controllers[seed.ID] = seed.Addr, true
+		addrs[seed.ID] = seed.Addr
 	}
 	for _, node := range c.Image().Nodes() {
 		if addrs[node.ID] = node.PeerAddr; node.Removed {
 			delete(addrs, node.ID)
 		}
 	}
-	var nodes []rpc.Target
 	for id, addr := range addrs {
 		nodes = append(nodes, rpc.Target{ID: id, Addr: addr})
 	}
-	reports := c.collect(ctx, nodes)
-	for i, r := range reports {
-		if !r.Responding {
-			reports[i].Controller = controllers[r.Node]
-		}
-	}
-	return reports
+	return nodes
 }
 
 // collect returns one report for each node, ordered by ID. That of a node that does not respond has only its ID.

@@ -10,6 +10,7 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/cache"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
@@ -23,11 +24,18 @@ type Caches struct {
 	router *route.Router
 }
 
-// New returns the service, and registers it with b's projection host and with r. It takes the fields Host, Tenant,
+// New returns the service, and registers it with b's projection host and with r. It takes the fields Host, Owner,
 // DiskFull, Quotas and UniqueVersions of opts from b.
 func New(b *broker.Broker, r *route.Router, opts cache.StoreOptions) *Caches {
 	opts.Host, opts.DiskFull, opts.Quotas = b.Projections(), b.Health().DiskFull, b.Quotas().Accounts()
-	opts.Tenant = func(id ids.TopicID) string { return b.Image().CacheTenant(id) }
+	opts.Owner = func(id ids.TopicID) budget.Owner {
+		c := b.Image().CacheByID(id)
+		if c == nil {
+			return budget.Owner{} // deleted meanwhile
+		}
+		// Any number of users write to one index, which does not record them.
+		return budget.Owner{Tenant: c.Tenant, User: budget.Object("cache", c.Namespace+"/"+c.Name)}
+	}
 	opts.UniqueVersions = func() bool { return b.Image().MetadataVersion() >= metadata.MetadataV3 }
 	s := &Caches{Store: cache.NewStore(opts), broker: b, router: r}
 	executeMethod.Handle(r, s.serve)

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/network"
 )
 
@@ -125,7 +126,7 @@ func (c *clientSession) OpenStreamSync(ctx context.Context) (Stream, error) {
 }
 
 func (c *clientSession) OpenUniStream() (SendStream, error) { return c.open(c.ctx, msgSendStream, 0) }
-func (c *clientSession) MarkAuthenticated()                 {}
+func (c *clientSession) MarkAuthenticated(budget.Owner)     {}
 
 func (c *clientSession) CloseWithError(code CloseCode, reason string) error {
 	defer c.wg.Wait()

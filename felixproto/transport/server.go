@@ -209,6 +209,7 @@ func (st *tcpStream) accept() {
 type serverSession struct {
 	session
 	authenticated bool
+	owner         budget.Owner // set with authenticated
 	lastNumber    uint64
 	// requested holds the event streams that the client has yet to connect. The goroutine that removes an entry sends
 	// it the result.
@@ -240,18 +241,18 @@ func (c *serverSession) register(st *tcpStream, number uint64) (opener chan<- op
 	}
 	delete(c.requested, number)
 	if c.authenticated {
-		st.slot.MarkAuthenticated()
+		st.slot.MarkAuthenticated(c.owner)
 	}
 	return opener, nil
 }
 
-func (c *serverSession) MarkAuthenticated() {
+func (c *serverSession) MarkAuthenticated(owner budget.Owner) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.authenticated = true
-	c.control.slot.MarkAuthenticated()
+	c.authenticated, c.owner = true, owner
+	c.control.slot.MarkAuthenticated(c.owner)
 	for _, st := range c.streams {
-		st.slot.MarkAuthenticated()
+		st.slot.MarkAuthenticated(c.owner)
 	}
 }
 

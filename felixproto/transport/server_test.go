@@ -13,6 +13,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/network"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testcert"
@@ -175,7 +176,7 @@ func TestSocketLimitCountsTheStreamsOfAllSessions(t *testing.T) {
 	s := startServer(t, func(o *ServerOptions) { o.MaxSockets, o.OnReject = 4, func(reason string) { reasons <- reason } })
 	client, server := s.connect()
 	near, far := openStream(t, client, server)
-	server.MarkAuthenticated()
+	server.MarkAuthenticated(budget.Owner{})
 	openStream(t, client, server)
 	openStream(t, client, server)
 	if s.dialSocket(); <-reasons != "socket_limit" {

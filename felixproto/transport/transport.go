@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/quic-go/quic-go"
+
+	"github.com/felixlog/felix/internal/budget"
 )
 
 // Both transports use quic-go's error types.
@@ -56,8 +58,8 @@ type Conn interface {
 	// Probe prompts a live peer to send something, which increases Received. It returns false if that is impossible.
 	Probe() bool
 	Received() uint64
-	// MarkAuthenticated protects the connection's sockets from eviction at the socket limit.
-	MarkAuthenticated()
+	// MarkAuthenticated charges the connection's sockets to their owner; see connlimit.Slot.
+	MarkAuthenticated(budget.Owner)
 }
 
 // ReceiveStream is the read side of a stream. Reads must not overlap.
@@ -103,10 +105,10 @@ func (c quicConn) AcceptStream(ctx context.Context) (Stream, error) {
 func (c quicConn) AcceptUniStream(ctx context.Context) (ReceiveStream, error) {
 	return c.Conn.AcceptUniStream(ctx)
 }
-func (c quicConn) TLS() tls.ConnectionState { return c.ConnectionState().TLS }
-func (c quicConn) Received() uint64         { return c.ConnectionStats().PacketsReceived }
-func (c quicConn) IsTCP() bool              { return false }
-func (c quicConn) MarkAuthenticated()       {}
+func (c quicConn) TLS() tls.ConnectionState       { return c.ConnectionState().TLS }
+func (c quicConn) Received() uint64               { return c.ConnectionStats().PacketsReceived }
+func (c quicConn) IsTCP() bool                    { return false }
+func (c quicConn) MarkAuthenticated(budget.Owner) {}
 
 // probeBytes is the payload size of a probe.
 const probeBytes = 24

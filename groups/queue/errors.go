@@ -14,7 +14,8 @@ var (
 	errNotDeadLetter = errcode.New(errcode.InvalidRequest, "the record is not a dead letter of this group")
 	errZeroExtension = errcode.New(errcode.InvalidRequest, "the extension must be positive")
 	errGroupName     = errcode.Newf(errcode.InvalidRequest, "a group name must have 1 to %d bytes", maxGroupNameBytes)
-	errTooManyGroups = errcode.Newf(errcode.LimitExceeded, "the shard has %d queue groups; delete one", maxGroupsPerShard)
-	errMemoryFull    = errcode.New(errcode.Overloaded,
-		"the memory for queues is full; acknowledge records, discard dead letters or delete groups")
+	errTooManyGroups = errcode.Newf(errcode.LimitExceeded,
+		"the user's share of the shard's %d queue groups is used up; delete one", maxGroupsPerShard)
+	errMemoryFull = errcode.New(errcode.Overloaded,
+		"the user's share of queues memory is full; acknowledge records, discard dead letters or delete groups")
 )

@@ -35,6 +35,7 @@ type job struct {
 type group struct {
 	m      *machine
 	name   string
+	user   string // the budget.Owner.User that is charged; stored
 	memory *budget.Budget
 
 	// Stored state.

@@ -6,6 +6,7 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/deadline"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
 )
@@ -22,7 +23,8 @@ const (
 type machine struct {
 	s      *Service
 	stream Stream
-	tx     *projection.Tx // nil during the replay
+	topic  *metadata.Topic // as of the load; only its names are used
+	tx     *projection.Tx  // nil during the replay
 	groups map[string]*group
 	timers deadline.Queue[job] // claimed and delayed jobs
 	key    []byte              // scratch space
@@ -35,9 +37,13 @@ func (m *machine) bounds() replica.Bounds {
 	return b
 }
 
+func (m *machine) accountOf(user string) *budget.Budget {
+	return m.s.opts.Memory.For(budget.Owner{Tenant: m.topic.Tenant, User: user})
+}
+
 func (m *machine) addGroup(name string) *group {
 	g := &group{
-		m: m, name: name, epoch: ids.NoEpoch, memory: m.s.opts.Memory.Child(budget.Unlimited),
+		m: m, name: name, epoch: ids.NoEpoch, memory: m.accountOf("").Child(budget.Unlimited),
 		jobs: map[ids.Offset]*job{}, dead: map[ids.Offset]struct{}{}, members: map[memberID]*member{},
 		readSlot: make(chan struct{}, 1),
 	}
@@ -46,20 +52,48 @@ func (m *machine) addGroup(name string) *group {
 	return g
 }
 
-// ensureGroup returns the named group, creating it at offset 0 if necessary.
-func (m *machine) ensureGroup(name string) (*group, error) {
-	if g := m.groups[name]; g != nil {
-		return g, nil
+// ensureGroup returns the named group, to which a request of user may add. It creates it at offset 0 if necessary.
+func (m *machine) ensureGroup(name, user string) (*group, error) {
+	g := m.groups[name]
+	if g == nil {
+		if err := m.admitGroup(user); err != nil {
+			return nil, err
+		}
+		g = m.addGroup(name)
+		g.putCursor(0)
 	}
-	if len(m.groups) >= maxGroupsPerShard {
-		return nil, errTooManyGroups
+	if user != g.user {
+		if user = budget.Claim(g.user, user, "queue", m.topic.Namespace+"/"+m.topic.Name+"/"+name); user != g.user {
+			g.setUser(user)
+			g.put(userRecord, 0, []byte(user))
+		}
 	}
-	if !m.s.opts.Memory.Admit(groupBytes) {
-		return nil, errMemoryFull
-	}
-	g := m.addGroup(name)
-	g.putCursor(0)
 	return g, nil
+}
+
+// admitGroup checks that user may create a group. It may have half as many as the other users leave free.
+func (m *machine) admitGroup(user string) error {
+	memory, own := m.accountOf(user), 0
+	for _, g := range m.groups {
+		if user != "" && g.user == user {
+			own++
+		}
+	}
+	if len(m.groups)+own >= maxGroupsPerShard {
+		memory.Reject()
+		return errTooManyGroups
+	}
+	if !memory.Admit(groupBytes) {
+		return errMemoryFull
+	}
+	return nil
+}
+
+// setUser moves g's memory to the account of user.
+func (g *group) setUser(user string) {
+	memory := g.m.accountOf(user).Child(budget.Unlimited)
+	g.memory.Move(memory, g.memory.Used())
+	g.user, g.memory = user, memory
 }
 
 func (m *machine) removeGroup(g *group) {

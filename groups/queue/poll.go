@@ -71,7 +71,7 @@ func (q Queue) Poll(ctx context.Context, req PollRequest) ([]Record, error) {
 	req.Visibility = min(cmp.Or(req.Visibility, opts.Visibility), opts.MaxVisibility)
 	var g *group
 	err := q.do(ctx, func(m *machine) (err error) {
-		if g, err = m.ensureGroup(q.name); err == nil && req.Reclaim && req.Consumer.Name != "" {
+		if g, err = m.ensureGroup(q.name, q.User); err == nil && req.Reclaim && req.Consumer.Name != "" {
 			err = g.reclaim(req.Consumer)
 		}
 		return err
@@ -190,7 +190,7 @@ func (g *group) plan(req *PollRequest, p *plan) error {
 	left := min(req.MaxRecords-p.add(g.reservedFor(req.Consumer), req.MaxRecords), capacity)
 	left -= p.add(g.ready, left)
 	if left > 0 && g.next < b.HighWatermark {
-		if g.m.s.opts.Memory.Admit(jobBytes) {
+		if g.memory.Admit(jobBytes) {
 			p.spans = append(p.spans, Span{From: g.next, Next: g.next, End: b.HighWatermark, fresh: true})
 			p.maxRecords += int(max(min(int64(left), g.memory.Available()/jobBytes), 1))
 		} else if len(p.spans) == 0 {

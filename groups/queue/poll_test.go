@@ -2,6 +2,7 @@ package queue
 
 import (
 	"context"
+	"strconv"
 	"testing"
 	"time"
 
@@ -49,6 +50,23 @@ func TestFullMemoryStopsOnlyNewDeliveries(t *testing.T) {
 		h.wantPoll(upTo(9), "0/2")
 		h.ok(h.Ack(ctx, 0))
 		h.wantPoll(upTo(9), "2/1")
+	})
+}
+
+func TestOneUserCannotUseUpAShardsGroups(t *testing.T) {
+	run(t, Options{}, 0, func(ctx context.Context, h *harness) {
+		create := func(user, name string) error {
+			return h.commit(ctx, func(m *machine) error {
+				_, err := m.ensureGroup(name, user)
+				return err
+			})
+		}
+		for i := range maxGroupsPerShard / 2 {
+			h.ok(create("heavy", strconv.Itoa(i)))
+		}
+		h.restart()
+		h.equal(create("heavy", "more"), errTooManyGroups)
+		h.ok(create("light", "more"))
 	})
 }
 

@@ -15,6 +15,7 @@ const (
 	cursorRecord recordType = 1 + iota
 	jobRecord
 	deadLetterRecord
+	userRecord
 )
 
 const keyPrefixBytes = 9
@@ -54,7 +55,9 @@ func (m *machine) Apply(tx *projection.Tx, r *projection.Record) error {
 		return fmt.Errorf("invalid queue record key of %d bytes", len(r.Key))
 	}
 	t, offset, name := recordType(r.Key[0]), ids.Offset(binary.BigEndian.Uint64(r.Key[1:])), r.Key[keyPrefixBytes:]
-	if size, known := valueBytes[t]; !known || offset < 0 || r.Value != nil && len(r.Value) != size {
+	size, fixed := valueBytes[t]
+	valid := t == userRecord || fixed && (r.Value == nil || len(r.Value) == size)
+	if !valid || offset < 0 {
 		return fmt.Errorf("unknown queue record: type %d, offset %d, value of %d bytes", t, offset, len(r.Value))
 	}
 	g := m.groups[string(name)]
@@ -78,6 +81,8 @@ func (m *machine) Apply(tx *projection.Tx, r *projection.Record) error {
 		j.attempts, j.redriven = binary.BigEndian.Uint32(r.Value), r.Value[4] != 0
 	case deadLetterRecord:
 		g.setDead(offset, true)
+	case userRecord:
+		g.setUser(string(r.Value))
 	}
 	return nil
 }
@@ -92,5 +97,7 @@ func (g *group) applyTombstone(t recordType, offset ids.Offset) {
 		}
 	case deadLetterRecord:
 		g.setDead(offset, false)
+	case userRecord:
+		g.setUser("")
 	}
 }

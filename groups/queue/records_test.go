@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"github.com/felixlog/felix/metadata"
 	"testing"
 
 	"github.com/felixlog/felix/replica/projection"
@@ -8,13 +9,14 @@ import (
 )
 
 func FuzzApply(f *testing.F) {
-	for t, size := range []int{0, 12, 5, 0, 0} {
+	for t, size := range []int{0, 12, 5, 0, 1, 0} {
 		f.Add([]byte{byte(t), 0, 0, 0, 0, 0, 0, 0, 0, 'g'}, make([]byte, size))
 	}
 	f.Fuzz(func(t *testing.T, key, value []byte) {
-		m := &machine{s: New(Options{Host: projectiontest.NewHost(1, true, nil)}), groups: map[string]*group{}}
+		s := New(Options{Host: projectiontest.NewHost(1, true, nil)})
+		m := &machine{s: s, topic: new(metadata.Topic), groups: map[string]*group{}}
 		if m.Apply(nil, &projection.Record{Key: key, Value: value}) == nil {
-			if kind := recordType(key[0]); kind < cursorRecord || kind > deadLetterRecord {
+			if kind := recordType(key[0]); kind < cursorRecord || kind > deadLetterRecord && recordType(key[0]) != userRecord {
 				t.Errorf("accepted unknown type %d", kind)
 			}
 			if err := m.Apply(nil, &projection.Record{Key: key}); err != nil {

@@ -142,7 +142,7 @@ func (q Queue) Discard(ctx context.Context, offset ids.Offset) error {
 func (q Queue) Redrive(ctx context.Context, offset ids.Offset) error {
 	return q.updateDeadLetter(ctx, offset, func(g *group) error {
 		if offset < g.next && g.jobs[offset] == nil { // otherwise a seek has already scheduled it
-			if !q.s.opts.Memory.Admit(jobBytes) {
+			if !g.memory.Admit(jobBytes) {
 				return errMemoryFull
 			}
 			j := g.ensureJob(offset)
@@ -176,7 +176,7 @@ func (q Queue) Seek(ctx context.Context, to ids.Offset, ifNew bool) (position id
 		case to < b.Start || to > b.HighWatermark:
 			return errcode.Newf(errcode.InvalidRequest, "the offset must be between %d and %d", b.Start, b.HighWatermark)
 		}
-		g, err := m.ensureGroup(q.name)
+		g, err := m.ensureGroup(q.name, q.User)
 		if err == nil {
 			g.seek(to)
 			position, moved = to, true
@@ -236,6 +236,9 @@ func (q Queue) Delete(ctx context.Context) (existed bool, err error) {
 		if existed = g != nil; existed {
 			g.seek(0)
 			g.discardFrom(0)
+			if g.user != "" {
+				g.put(userRecord, 0, nil)
+			}
 			g.put(cursorRecord, 0, nil)
 			m.removeGroup(g)
 		}

@@ -93,11 +93,14 @@ func (s *Service) newMachine(r *projection.Runtime[*machine], t *metadata.Topic,
 	if err != nil {
 		return nil, err
 	}
-	return &machine{s: s, stream: stream, groups: map[string]*group{}}, nil
+	return &machine{s: s, stream: stream, topic: t, groups: map[string]*group{}}, nil
 }
 
 // Queue is a handle to one group on one shard. Its methods return after their changes are committed.
 type Queue struct {
+	// User is the budget.Owner.User that is charged for the group after Poll or Seek. It may be empty.
+	User string
+
 	s    *Service
 	rt   *projection.Runtime[*machine]
 	name string

@@ -13,9 +13,13 @@ type Budget struct {
 	elastic  func(used int64) int64 // returns the current limit, which accounts for the ancestors; nil if it is fixed
 	reserved int64                  // usage up to this amount is not charged to parent
 	node     *Node                  // nil unless this is a share
+	owner    Owner                  // zero unless this is an account
 
 	used   atomic.Int64
 	denied atomic.Int64
+
+	accounts       accounts
+	activeAccounts atomic.Int64 // accounts whose usage is not zero
 }
 
 // New returns a root budget with a fixed limit in bytes.
@@ -26,8 +30,7 @@ func New(limit int64) *Budget { return &Budget{limit: limit} }
 func (b *Budget) Child(limit int64) *Budget { return &Budget{parent: b, limit: limit} }
 
 // Fraction returns an elastic child of b that can use the given percentage of the memory that b's other users leave
-// free (a dynamic threshold). Below 100, children that stay within their limits always leave memory for one more, so
-// tenants need no configured limits. Fractions can be nested.
+// free (a dynamic threshold).
 func (b *Budget) Fraction(percent int64) *Budget {
 	limit := func(used int64) int64 { return max(b.Available()+used, 0) * percent / 100 }
 	return &Budget{parent: b, limit: Unlimited, elastic: limit}
@@ -77,7 +80,7 @@ func (b *Budget) TryAcquire(n int64) bool {
 		}
 		b.Release(n)
 	}
-	b.denied.Add(1)
+	b.Reject()
 	return false
 }
 
@@ -87,11 +90,11 @@ func (b *Budget) Admit(n int64) bool {
 	if b == nil || n <= 0 || n <= b.Available() {
 		return true
 	}
-	b.denied.Add(1)
+	b.Reject()
 	return false
 }
 
-// Denied returns how many calls to TryAcquire and Admit have failed.
+// Denied returns how many calls to TryAcquire and Admit have failed, on b and its descendants.
 func (b *Budget) Denied() int64 { return b.denied.Load() }
 
 // Charge adds n bytes even if that exceeds a limit. Use it for memory that is already allocated or that must not be
@@ -101,6 +104,9 @@ func (b *Budget) Charge(n int64) {
 		used := b.used.Add(n)
 		if b.node != nil && n > 0 {
 			b.node.checkPressure()
+		}
+		if b.isAccount() {
+			b.countActive(used-n, used)
 		}
 		if b.reserved > 0 {
 			n = max(used-b.reserved, 0) - max(used-n-b.reserved, 0)

@@ -154,6 +154,7 @@ type Node struct {
 	members    [numShares]int64 // number of components
 	components [NumComponents]*Budget
 	pressure   chan struct{} // wakes Reclaim
+	rejections rejections
 
 	mu       sync.Mutex
 	evictors []func() // append-only
@@ -162,6 +163,7 @@ type Node struct {
 // NewNode returns a budget of total bytes. Run [Node.Reclaim] while it is in use.
 func NewNode(total int64) *Node {
 	n := &Node{onePercent: total / 100, pressure: make(chan struct{}, 1)}
+	n.rejections.recent = map[accountKey]rejection{}
 	for s := range numShares {
 		n.shares[s] = &Budget{node: n, limit: sharePercent * n.onePercent}
 		n.shares[s].elastic = func(int64) int64 { return n.shareLimit(s) }

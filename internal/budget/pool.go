@@ -14,7 +14,7 @@ import (
 // PoolOptions configures a Pool.
 type PoolOptions struct {
 	// TenantPercent and ConnPercent limit the reservations of one tenant and of one connection to a percentage of the
-	// budget's current limit. Zero means no limit.
+	// budget's current limit. One user gets TenantPercent of its tenant's limit. Zero means no limit.
 	TenantPercent, ConnPercent int64
 	// Stall decides when a reservation's client has stalled. It is applied only while another reservation is waiting.
 	Stall stall.Policy
@@ -24,17 +24,19 @@ type PoolOptions struct {
 // concurrent use.
 //
 // Reservations grow as data arrives, so they could deadlock by each holding some memory and waiting for more. To
-// prevent that, the oldest reservation of a connection, of a tenant and of the pool is exempt from the corresponding
+// prevent that, the oldest reservation of a connection, a user, a tenant and the pool is exempt from the corresponding
 // limit. Each limit can therefore be exceeded by one reservation.
 //
-// Among waiters, the tenant that holds the least memory goes first, and within it the connection that holds the least.
-// Ties are served in arrival order, except that a connection that stalls loses its place.
+// Among waiters, the tenant that holds the least memory goes first, and within it the user and then the
+// connection that hold the least. Ties are served in arrival order, except that a connection that stalls
+// loses its place.
 type Pool struct {
 	budget *Budget
 	opts   PoolOptions
 
 	mu           sync.Mutex // guards the fields below and the unexported fields of every Reservation
 	byTenant     map[string]int64
+	byUser       map[Owner]int64
 	byConn       map[uint64]int64
 	holders      list.List[Reservation] // oldest first
 	waiters      list.List[Reservation] // in arrival order
@@ -42,10 +44,10 @@ type Pool struct {
 }
 
 // Reservation is the memory that one request or response holds in a Pool. One goroutine at a time may pass it to the
-// pool's methods. Set Tenant, Conn and OnStall only while it is empty. It can be reused after Release.
+// pool's methods. Set Owner, Conn and OnStall only while it is empty. It can be reused after Release.
 type Reservation struct {
-	Tenant string
-	Conn   uint64
+	Owner
+	Conn uint64
 	// OnStall asks the owner to release the reservation, for example by closing the connection. It is called at most
 	// once until Release and never after Release returns. It runs under the pool's lock, so it must not block or call
 	// the pool.
@@ -67,7 +69,9 @@ func (r *Reservation) Bytes() int64 { return r.held }
 
 // NewPool returns a pool that charges b.
 func NewPool(b *Budget, opts PoolOptions) *Pool {
-	return &Pool{budget: b, opts: opts, byTenant: map[string]int64{}, byConn: map[uint64]int64{}}
+	return &Pool{
+		budget: b, opts: opts, byTenant: map[string]int64{}, byUser: map[Owner]int64{}, byConn: map[uint64]int64{},
+	}
 }
 
 // Used returns the total size of all reservations in bytes.
@@ -138,6 +142,7 @@ func (p *Pool) addLocked(r *Reservation, n int64) {
 	r.held += n
 	p.budget.Charge(n)
 	addUsage(p.byTenant, r.Tenant, n)
+	addUsage(p.byUser, r.Owner, n)
 	addUsage(p.byConn, r.Conn, n)
 	if r.held == 0 {
 		p.holders.Remove(&r.holderNode)
@@ -157,14 +162,20 @@ func (p *Pool) fitsBudgetLocked(r *Reservation, n int64) bool {
 	return n <= p.budget.Available() || p.isOldestLocked(r, func(*Reservation) bool { return true })
 }
 
-// fitsSharesLocked reports whether n more bytes fit within the limits of r's connection and tenant.
+// fitsSharesLocked reports whether n more bytes fit within the limits of r's connection, user and tenant.
 func (p *Pool) fitsSharesLocked(r *Reservation, n int64) bool {
-	return p.fitsConnLocked(r, n) && p.fitsTenantLocked(r, n)
+	return p.fitsConnLocked(r, n) && p.fitsUserLocked(r, n) && p.fitsTenantLocked(r, n)
 }
 
 func (p *Pool) fitsTenantLocked(r *Reservation, n int64) bool {
 	return p.opts.TenantPercent == 0 || p.byTenant[r.Tenant]+n <= p.budget.Limit()*p.opts.TenantPercent/100 ||
 		p.isOldestLocked(r, func(h *Reservation) bool { return h.Tenant == r.Tenant })
+}
+
+func (p *Pool) fitsUserLocked(r *Reservation, n int64) bool {
+	percent := p.opts.TenantPercent * p.opts.TenantPercent / 100
+	return percent == 0 || r.User == "" || p.byUser[r.Owner]+n <= p.budget.Limit()*percent/100 ||
+		p.isOldestLocked(r, func(h *Reservation) bool { return h.Owner == r.Owner })
 }
 
 func (p *Pool) fitsConnLocked(r *Reservation, n int64) bool {
@@ -196,19 +207,22 @@ func (p *Pool) grantLocked() {
 	}
 }
 
-// nextWaiterLocked returns the waiter to serve next, or nil if all are blocked by their tenant or connection share.
+// nextWaiterLocked returns the waiter to serve next, or nil if all are blocked by the limit of their tenant, user or
+// connection.
 func (p *Pool) nextWaiterLocked() (next *Reservation) {
 	if oldest := p.holders.Front(); oldest != nil && oldest.waiterNode.Linked() {
 		return oldest
 	}
-	blockedTenants, blockedConns := map[string]bool{}, map[uint64]bool{}
+	blockedTenants, blockedUsers, blockedConns := map[string]bool{}, map[Owner]bool{}, map[uint64]bool{}
 	for r := range p.waiters.All() {
 		switch {
-		case r.held == 0 && (blockedTenants[r.Tenant] || blockedConns[r.Conn]):
+		case r.held == 0 && (blockedTenants[r.Tenant] || blockedUsers[r.Owner] || blockedConns[r.Conn]):
 			// A new reservation queues after an earlier one that waits for the same share. A growing one must not,
 			// because the earlier one may be waiting for its memory.
 		case !p.fitsConnLocked(r, r.wanted):
 			blockedConns[r.Conn] = true
+		case !p.fitsUserLocked(r, r.wanted):
+			blockedUsers[r.Owner] = true
 		case next == nil || p.holdsLessLocked(r, next):
 			if p.fitsTenantLocked(r, r.wanted) {
 				next = r
@@ -221,10 +235,13 @@ func (p *Pool) nextWaiterLocked() (next *Reservation) {
 }
 
 // holdsLessLocked reports whether a's tenant has reserved fewer bytes than b's. Within one tenant it compares their
-// connections.
+// users, and within one user their connections.
 func (p *Pool) holdsLessLocked(a, b *Reservation) bool {
 	if a.Tenant != b.Tenant {
 		return p.byTenant[a.Tenant] < p.byTenant[b.Tenant]
+	}
+	if a.User != b.User {
+		return p.byUser[a.Owner] < p.byUser[b.Owner]
 	}
 	return p.byConn[a.Conn] < p.byConn[b.Conn]
 }

@@ -37,7 +37,7 @@ func TestGrowingReservationsDoNotDeadlock(t *testing.T) {
 		for i := range 24 {
 			wg.Go(func() {
 				rng := rand.New(rand.NewPCG(1, uint64(i)))
-				r := &Reservation{Tenant: strconv.Itoa(i % 3), Conn: uint64(i % 9)}
+				r := &Reservation{Owner: Owner{Tenant: strconv.Itoa(i % 3)}, Conn: uint64(i % 9)}
 				for range 50 {
 					for range 4 {
 						if err := p.Acquire(ctx, r, 1+rng.Int64N(40)); err != nil || p.Used() > 100+maxReservation {
@@ -65,7 +65,7 @@ func TestFullShareBlocksOnlyItsOwner(t *testing.T) {
 			conn    uint64
 			granted bool
 		}{{"a", 1, true}, {"a", 1, false}, {"a", 2, true}, {"a", 3, false}, {"b", 4, true}} {
-			result := startAcquire(t.Context(), p, &Reservation{Tenant: step.tenant, Conn: step.conn}, 25)
+			result := startAcquire(t.Context(), p, &Reservation{Owner: Owner{Tenant: step.tenant}, Conn: step.conn}, 25)
 			if got := len(result) == 1; got != step.granted {
 				t.Errorf("step %+v: granted = %v", step, got)
 			}
@@ -76,10 +76,10 @@ func TestFullShareBlocksOnlyItsOwner(t *testing.T) {
 func TestSmallRequestWaitsForLargerOneUntilItIsCanceled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newTestPool()
-		p.Resize(&Reservation{Tenant: "a", Conn: 1}, 90)
+		p.Resize(&Reservation{Owner: Owner{Tenant: "a"}, Conn: 1}, 90)
 		ctx, cancel := context.WithCancel(t.Context())
-		large := startAcquire(ctx, p, &Reservation{Tenant: "b", Conn: 2}, 20)
-		small := startAcquire(t.Context(), p, &Reservation{Tenant: "c", Conn: 3}, 5)
+		large := startAcquire(ctx, p, &Reservation{Owner: Owner{Tenant: "b"}, Conn: 2}, 20)
+		small := startAcquire(t.Context(), p, &Reservation{Owner: Owner{Tenant: "c"}, Conn: 3}, 5)
 		if p.Waiting() != 2 {
 			t.Errorf("%d waiters, want 2", p.Waiting())
 		}
@@ -134,4 +134,18 @@ func TestStalledReservationIsRevokedOnlyUnderPressure(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
+}
+
+func TestOneUserCannotHoldItsTenantsPool(t *testing.T) {
+	p := NewPool(New(100), PoolOptions{TenantPercent: 75})
+	acquire := func(user string, conn uint64) bool {
+		return p.TryAcquire(&Reservation{Owner: Owner{"t", user}, Conn: conn}, 10)
+	}
+	conns := uint64(0)
+	for acquire("heavy", conns) {
+		conns++
+	}
+	if conns != 5 || !acquire("light", 99) {
+		t.Errorf("one user got %d reservations, want 5 and one more for another user", conns)
+	}
 }

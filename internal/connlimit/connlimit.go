@@ -44,7 +44,7 @@ type Limiter struct {
 	opts Options
 
 	mu           sync.Mutex
-	open         int
+	protected *budget.Budget // counts the connections that cannot be evicted
 	byIP         map[netip.Addr]int
 	pending      map[netip.Addr]*list.List[Slot] // unauthenticated connections by Source, oldest first; none is empty
 	pendingCount int
@@ -60,13 +60,18 @@ type Slot struct {
 	evict   func()
 
 	authenticated atomic.Bool     // spares later calls of MarkAuthenticated the lock
-	node          list.Node[Slot] // guarded by limiter.mu: linked while unauthenticated
+	node          list.Node[Slot] // guarded by limiter.mu: linked while it can be evicted
 	released      bool            // guarded by limiter.mu
+	// Guarded by limiter.mu: the budgets that are charged for the slot, and the account that could not hold it, if any.
+	count, memory, overShare *budget.Budget
 }
 
 // New returns a limiter with no open connections.
 func New(opts Options) *Limiter {
-	return &Limiter{opts: opts, byIP: map[netip.Addr]int{}, pending: map[netip.Addr]*list.List[Slot]{}}
+	return &Limiter{
+		opts: opts, protected: budget.New(int64(opts.Max)),
+		byIP: map[netip.Addr]int{}, pending: map[netip.Addr]*list.List[Slot]{},
+	}
 }
 
 // Acquire counts a new, unauthenticated connection from ip that needs the given memory. At a limit it evicts other
@@ -79,6 +84,7 @@ func (l *Limiter) Acquire(ip netip.Addr, bytes int64, evict func()) (*Slot, erro
 		if victim == nil {
 			return s, err
 		}
+		victim.overShare.Reject() // immutable, now that the slot is released
 		victim.evict()
 	}
 }
@@ -96,15 +102,15 @@ func (l *Limiter) tryAcquire(ip netip.Addr, bytes int64, evict func()) (s, victi
 		for victim != nil && victim.ip != ip {
 			victim = victim.node.Next()
 		}
-	case l.open >= l.opts.Max || !l.chargeLocked(bytes):
+	case l.openLocked() >= l.opts.Max || !l.chargeLocked(bytes):
 		from = cmp.Or(l.heaviestLocked(), own)
 		victim, err = from.Front(), ErrTotalLimit
 	default:
-		s = &Slot{limiter: l, ip: ip, bytes: bytes, opened: time.Now(), evict: evict}
+		s = &Slot{limiter: l, ip: ip, bytes: bytes, opened: time.Now(), evict: evict, memory: l.opts.Memory}
 		own.PushBack(s, &s.node)
 		l.pending[Source(ip)] = own
 		l.byIP[ip]++
-		l.open, l.pendingCount, l.pendingBytes = l.open+1, l.pendingCount+1, l.pendingBytes+bytes
+		l.pendingCount, l.pendingBytes = l.pendingCount+1, l.pendingBytes+bytes
 		return s, nil, nil
 	}
 	if victim == nil || from.Len() <= own.Len()+graceMargin && time.Since(victim.opened) < gracePeriod {
@@ -140,8 +146,10 @@ func (l *Limiter) heaviestLocked() (heaviest *list.List[Slot]) {
 func (l *Limiter) Open() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.open
+	return l.openLocked()
 }
+
+func (l *Limiter) openLocked() int { return int(l.protected.Used()) + l.pendingCount }
 
 // Unauthenticated returns the number of open connections that can be evicted.
 func (l *Limiter) Unauthenticated() int {
@@ -150,14 +158,33 @@ func (l *Limiter) Unauthenticated() int {
 	return l.pendingCount
 }
 
-// MarkAuthenticated protects the connection from eviction.
-func (s *Slot) MarkAuthenticated() {
-	if s != nil && !s.authenticated.Load() {
-		s.limiter.mu.Lock()
-		defer s.limiter.mu.Unlock()
-		s.unlinkLocked()
-		s.authenticated.Store(true)
+// MarkAuthenticated charges the connection to owner and protects it from eviction. If that would exceed the user's share
+// of the connections or of their memory, the connection stays open only until another client needs its slot. An owner
+// without a user has no such limit.
+func (s *Slot) MarkAuthenticated(owner budget.Owner) {
+	if s == nil || s.authenticated.Load() {
+		return
 	}
+	l := s.limiter
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !s.node.Linked() {
+		return
+	}
+	count, memory := l.protected, l.opts.Memory
+	if owner.User != "" {
+		count, memory = count.For(owner), memory.For(owner)
+		// The memory of connections that can be evicted counts as free, and a user gets half of a tenant's half of it.
+		if count.Available() < 1 || memory != nil && memory.Available()+l.pendingBytes/4 < s.bytes {
+			s.overShare = memory
+			return
+		}
+	}
+	count.Charge(1)
+	s.memory.Move(memory, s.bytes)
+	s.count, s.memory = count, memory
+	s.unlinkLocked()
+	s.authenticated.Store(true)
 }
 
 // Release records that the connection has closed.
@@ -188,8 +215,8 @@ func (s *Slot) releaseLocked() {
 	s.released = true
 	s.unlinkLocked()
 	l := s.limiter
-	l.open--
-	l.opts.Memory.Release(s.bytes)
+	s.count.Release(1)
+	s.memory.Release(s.bytes)
 	if l.byIP[s.ip]--; l.byIP[s.ip] == 0 {
 		delete(l.byIP, s.ip)
 	}

@@ -91,12 +91,12 @@ func TestBurstOfClientsDoesNotEvictThoseThatAreAuthenticating(t *testing.T) {
 
 func TestAuthenticatedConnectionsAreNeverEvicted(t *testing.T) {
 	run(t, Options{Max: 2, MaxPerIP: 2}, func(f *fixture) {
-		f.acquire("192.0.2.1", nil).MarkAuthenticated()
+		f.acquire("192.0.2.1", nil).MarkAuthenticated(budget.Owner{})
 		silent := f.acquire("192.0.2.1", nil)
 		time.Sleep(gracePeriod)
-		f.acquire("192.0.2.1", nil).MarkAuthenticated()
+		f.acquire("192.0.2.1", nil).MarkAuthenticated(budget.Owner{})
 		f.wantEvicted("192.0.2.1")
-		silent.MarkAuthenticated() // too late
+		silent.MarkAuthenticated(budget.Owner{}) // too late
 		silent.Release()
 		time.Sleep(gracePeriod)
 		f.acquire("192.0.2.1", ErrPerIPLimit)
@@ -119,6 +119,24 @@ func TestUnauthenticatedConnectionsLeaveHalfOfTheMemory(t *testing.T) {
 		}
 		if memory.Used() != 0 || f.limiter.Open() != 0 || f.limiter.Unauthenticated() != 0 {
 			t.Errorf("%d bytes and %d connections remain", memory.Used(), f.limiter.Open())
+		}
+	})
+}
+
+func TestConnectionsBeyondAUsersShareYieldToOtherUsers(t *testing.T) {
+	run(t, Options{Max: 40}, func(f *fixture) {
+		const shared = "192.0.2.1"
+		for range 40 {
+			f.acquire(shared, nil).MarkAuthenticated(budget.Owner{Tenant: "a", User: "heavy"})
+		}
+		if n := f.limiter.Unauthenticated(); n != 30 {
+			t.Errorf("%d connections can be evicted, want all but a quarter", n)
+		}
+		time.Sleep(gracePeriod)
+		f.acquire(shared, nil).MarkAuthenticated(budget.Owner{Tenant: "a", User: "light"})
+		f.wantEvicted(shared)
+		if n := f.limiter.Unauthenticated(); n != 29 {
+			t.Errorf("%d connections can be evicted, want only those of the heavy user", n)
 		}
 	})
 }

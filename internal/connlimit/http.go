@@ -5,6 +5,8 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
+
+	"github.com/felixlog/felix/internal/budget"
 )
 
 // Listen wraps ln for an HTTP server. It closes the connections that exceed a limit or are evicted.
@@ -63,7 +65,7 @@ func ConnContext(ctx context.Context, c net.Conn) context.Context {
 }
 
 // MarkAuthenticated protects the connection of an HTTP request from eviction, if it came from Listen.
-func MarkAuthenticated(ctx context.Context) {
+func MarkAuthenticated(ctx context.Context, owner budget.Owner) {
 	slot, _ := ctx.Value(slotKey{}).(*Slot)
-	slot.MarkAuthenticated()
+	slot.MarkAuthenticated(owner)
 }

@@ -19,6 +19,7 @@ import (
 	"go.uber.org/zap/zapcore"
 
 	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -255,7 +256,7 @@ func (t *Transport) serveConn(c *Conn) {
 		t.reportRejection(c, err)
 		return
 	}
-	c.slot.MarkAuthenticated()
+	c.slot.MarkAuthenticated(budget.Owner{})
 	serve(c)
 }
 

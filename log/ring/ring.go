@@ -47,6 +47,7 @@ type Options struct {
 	Evictor *Evictor
 	// ProducerMemory limits producer state. It may be nil.
 	ProducerMemory *budget.Budget
+	Owner          budget.Owner // as in log.Options
 	// Pool provides buffers for copied batches. Required.
 	Pool *buf.Pool
 	// Producers, ProducerBatches and ProducerExpiry are as in log.Shared, except that a zero ProducerExpiry disables
@@ -129,7 +130,7 @@ func (r *Ring) Append(in log.AppendInput) (log.AppendResult, error) {
 	h := &in.Header
 	native := log.IsNativeProducer(h.ProducerID)
 	if native {
-		if original, dup, err := r.producersLocked().Check(h, in.Sequence); dup || err != nil {
+		if original, dup, err := r.producersLocked().Check(&in); dup || err != nil {
 			return original, err
 		}
 	}
@@ -142,7 +143,7 @@ func (r *Ring) Append(in log.AppendInput) (log.AppendResult, error) {
 	h.BaseOffset, h.LeaderEpoch = int64(base), int32(in.Epoch)
 	next := ids.Offset(h.NextOffset())
 	if native {
-		r.producersLocked().Append(h, in.Sequence, base, r.opts.Now().UnixMilli())
+		r.producersLocked().Append(&in, base, r.opts.Now().UnixMilli())
 	}
 	r.epoch = in.Epoch
 	r.pushLocked(entry{base: base, next: next, timestamp: h.MaxTimestamp}, in.Batch, in.Owner)
@@ -154,7 +155,7 @@ func (r *Ring) Append(in log.AppendInput) (log.AppendResult, error) {
 func (r *Ring) producersLocked() *log.ProducerTable {
 	if r.producers == nil {
 		r.producers = log.NewProducerTable(r.opts.Producers, r.opts.ProducerBatches)
-		r.producers.SetMemory(r.opts.ProducerMemory)
+		r.producers.SetMemory(r.opts.ProducerMemory, r.opts.Owner)
 	}
 	if r.opts.ProducerExpiry > 0 {
 		if now := r.opts.Now(); now.Sub(r.lastExpiryCheck) >= expiryCheckInterval {
@@ -359,7 +360,7 @@ func (r *Ring) Close(bool) error {
 		r.evictOldestLocked()
 	}
 	if r.producers != nil {
-		r.producers.SetMemory(nil)
+		r.producers.SetMemory(nil, r.opts.Owner)
 	}
 	r.start, r.entries, r.head, r.producers = r.end, nil, 0, nil
 	return nil

@@ -42,6 +42,7 @@ type Params struct {
 	ID        uint64 // unique within the connection
 	Conn      transport.Conn
 	ConnID    uint64
+	Owner     budget.Owner // charged while the subscription replays the log
 	Topic     *metadata.Topic
 	Shard     Shard
 	ShardID   ids.ShardID
@@ -82,7 +83,7 @@ func (m *Manager) NewSubscription(out transport.SendStream, start ids.Offset, p 
 		opts: &m.opts, out: out, flags: p.Flags, metrics: m.metrics.forTenant(p.Topic.Tenant), position: start,
 		tcp: p.Conn.IsTCP(),
 		reservation: budget.Reservation{
-			Tenant: p.Topic.Tenant, Conn: p.ConnID,
+			Owner: p.Owner, Conn: p.ConnID,
 			OnStall: func() { _ = out.SetWriteDeadline(time.Unix(1, 0)) }, // interrupts the blocked write
 		},
 	}}

@@ -1157,6 +1157,186 @@ func (x *JoinResponse) GetLastIndex() uint64 {
 	return 0
 }
 
+type AccountQuery struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tenant        *string                `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AccountQuery) Reset() {
+	*x = AccountQuery{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AccountQuery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AccountQuery) ProtoMessage() {}
+
+func (x *AccountQuery) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AccountQuery.ProtoReflect.Descriptor instead.
+func (*AccountQuery) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *AccountQuery) GetTenant() string {
+	if x != nil && x.Tenant != nil {
+		return *x.Tenant
+	}
+	return ""
+}
+
+type AccountList struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Accounts      []*Account             `protobuf:"bytes,1,rep,name=accounts" json:"accounts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AccountList) Reset() {
+	*x = AccountList{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AccountList) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AccountList) ProtoMessage() {}
+
+func (x *AccountList) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AccountList.ProtoReflect.Descriptor instead.
+func (*AccountList) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *AccountList) GetAccounts() []*Account {
+	if x != nil {
+		return x.Accounts
+	}
+	return nil
+}
+
+type Account struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	NodeId        *string                `protobuf:"bytes,1,opt,name=node_id,json=nodeId" json:"node_id,omitempty"`
+	Resource      *string                `protobuf:"bytes,2,opt,name=resource" json:"resource,omitempty"`
+	Tenant        *string                `protobuf:"bytes,3,opt,name=tenant" json:"tenant,omitempty"`
+	User          *string                `protobuf:"bytes,4,opt,name=user" json:"user,omitempty"`
+	UsedBytes     *int64                 `protobuf:"varint,5,opt,name=used_bytes,json=usedBytes" json:"used_bytes,omitempty"`
+	LimitBytes    *int64                 `protobuf:"varint,6,opt,name=limit_bytes,json=limitBytes" json:"limit_bytes,omitempty"`
+	Rejected      *bool                  `protobuf:"varint,7,opt,name=rejected" json:"rejected,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Account) Reset() {
+	*x = Account{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Account) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Account) ProtoMessage() {}
+
+func (x *Account) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Account.ProtoReflect.Descriptor instead.
+func (*Account) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *Account) GetNodeId() string {
+	if x != nil && x.NodeId != nil {
+		return *x.NodeId
+	}
+	return ""
+}
+
+func (x *Account) GetResource() string {
+	if x != nil && x.Resource != nil {
+		return *x.Resource
+	}
+	return ""
+}
+
+func (x *Account) GetTenant() string {
+	if x != nil && x.Tenant != nil {
+		return *x.Tenant
+	}
+	return ""
+}
+
+func (x *Account) GetUser() string {
+	if x != nil && x.User != nil {
+		return *x.User
+	}
+	return ""
+}
+
+func (x *Account) GetUsedBytes() int64 {
+	if x != nil && x.UsedBytes != nil {
+		return *x.UsedBytes
+	}
+	return 0
+}
+
+func (x *Account) GetLimitBytes() int64 {
+	if x != nil && x.LimitBytes != nil {
+		return *x.LimitBytes
+	}
+	return 0
+}
+
+func (x *Account) GetRejected() bool {
+	if x != nil && x.Rejected != nil {
+		return *x.Rejected
+	}
+	return false
+}
+
 type NodeReport struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Node             *string                `protobuf:"bytes,1,opt,name=node" json:"node,omitempty"`
@@ -1176,7 +1356,7 @@ type NodeReport struct {
 
 func (x *NodeReport) Reset() {
 	*x = NodeReport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[22]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1188,7 +1368,7 @@ func (x *NodeReport) String() string {
 func (*NodeReport) ProtoMessage() {}
 
 func (x *NodeReport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[22]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1201,7 +1381,7 @@ func (x *NodeReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeReport.ProtoReflect.Descriptor instead.
 func (*NodeReport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{22}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *NodeReport) GetNode() string {
@@ -1293,7 +1473,7 @@ type ReplicaReport struct {
 
 func (x *ReplicaReport) Reset() {
 	*x = ReplicaReport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[23]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1305,7 +1485,7 @@ func (x *ReplicaReport) String() string {
 func (*ReplicaReport) ProtoMessage() {}
 
 func (x *ReplicaReport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[23]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1318,7 +1498,7 @@ func (x *ReplicaReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaReport.ProtoReflect.Descriptor instead.
 func (*ReplicaReport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{23}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ReplicaReport) GetShard() *ShardID {
@@ -1360,7 +1540,7 @@ type UsageTotal struct {
 
 func (x *UsageTotal) Reset() {
 	*x = UsageTotal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[24]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1372,7 +1552,7 @@ func (x *UsageTotal) String() string {
 func (*UsageTotal) ProtoMessage() {}
 
 func (x *UsageTotal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[24]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1385,7 +1565,7 @@ func (x *UsageTotal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageTotal.ProtoReflect.Descriptor instead.
 func (*UsageTotal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{24}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *UsageTotal) GetUsage() map[string]*TenantUsage {
@@ -1418,7 +1598,7 @@ type UsageReport struct {
 
 func (x *UsageReport) Reset() {
 	*x = UsageReport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[25]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1430,7 +1610,7 @@ func (x *UsageReport) String() string {
 func (*UsageReport) ProtoMessage() {}
 
 func (x *UsageReport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[25]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1443,7 +1623,7 @@ func (x *UsageReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageReport.ProtoReflect.Descriptor instead.
 func (*UsageReport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{25}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *UsageReport) GetTenants() map[string]*TenantUsage {
@@ -1462,7 +1642,7 @@ type TenantUsage struct {
 
 func (x *TenantUsage) Reset() {
 	*x = TenantUsage{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[26]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1474,7 +1654,7 @@ func (x *TenantUsage) String() string {
 func (*TenantUsage) ProtoMessage() {}
 
 func (x *TenantUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[26]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1487,7 +1667,7 @@ func (x *TenantUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantUsage.ProtoReflect.Descriptor instead.
 func (*TenantUsage) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{26}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *TenantUsage) GetNamespaces() map[string]*Usage {
@@ -1508,7 +1688,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[27]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1520,7 +1700,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[27]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1533,7 +1713,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{27}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Usage) GetSubscriptions() int64 {
@@ -1566,7 +1746,7 @@ type WatermarkList struct {
 
 func (x *WatermarkList) Reset() {
 	*x = WatermarkList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[28]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1578,7 +1758,7 @@ func (x *WatermarkList) String() string {
 func (*WatermarkList) ProtoMessage() {}
 
 func (x *WatermarkList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[28]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1591,7 +1771,7 @@ func (x *WatermarkList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatermarkList.ProtoReflect.Descriptor instead.
 func (*WatermarkList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{28}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *WatermarkList) GetWatermarks() []*Watermark {
@@ -1612,7 +1792,7 @@ type Watermark struct {
 
 func (x *Watermark) Reset() {
 	*x = Watermark{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[29]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1624,7 +1804,7 @@ func (x *Watermark) String() string {
 func (*Watermark) ProtoMessage() {}
 
 func (x *Watermark) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[29]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1637,7 +1817,7 @@ func (x *Watermark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watermark.ProtoReflect.Descriptor instead.
 func (*Watermark) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{29}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Watermark) GetTopic() []byte {
@@ -1674,7 +1854,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[30]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1686,7 +1866,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[30]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1699,7 +1879,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{30}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Route) GetTopic() []byte {
@@ -1747,7 +1927,7 @@ type PublishRequest struct {
 
 func (x *PublishRequest) Reset() {
 	*x = PublishRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[31]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1759,7 +1939,7 @@ func (x *PublishRequest) String() string {
 func (*PublishRequest) ProtoMessage() {}
 
 func (x *PublishRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[31]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1772,7 +1952,7 @@ func (x *PublishRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishRequest.ProtoReflect.Descriptor instead.
 func (*PublishRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{31}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *PublishRequest) GetRoute() *Route {
@@ -1798,7 +1978,7 @@ type PublishResults struct {
 
 func (x *PublishResults) Reset() {
 	*x = PublishResults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[32]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1810,7 +1990,7 @@ func (x *PublishResults) String() string {
 func (*PublishResults) ProtoMessage() {}
 
 func (x *PublishResults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[32]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1823,7 +2003,7 @@ func (x *PublishResults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishResults.ProtoReflect.Descriptor instead.
 func (*PublishResults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{32}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *PublishResults) GetResults() []*PublishResults_Result {
@@ -1843,7 +2023,7 @@ type CacheRequest struct {
 
 func (x *CacheRequest) Reset() {
 	*x = CacheRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[33]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1855,7 +2035,7 @@ func (x *CacheRequest) String() string {
 func (*CacheRequest) ProtoMessage() {}
 
 func (x *CacheRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[33]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1868,7 +2048,7 @@ func (x *CacheRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheRequest.ProtoReflect.Descriptor instead.
 func (*CacheRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{33}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CacheRequest) GetRoute() *Route {
@@ -1894,7 +2074,7 @@ type CacheOutcomes struct {
 
 func (x *CacheOutcomes) Reset() {
 	*x = CacheOutcomes{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[34]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1906,7 +2086,7 @@ func (x *CacheOutcomes) String() string {
 func (*CacheOutcomes) ProtoMessage() {}
 
 func (x *CacheOutcomes) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[34]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1919,7 +2099,7 @@ func (x *CacheOutcomes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheOutcomes.ProtoReflect.Descriptor instead.
 func (*CacheOutcomes) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{34}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CacheOutcomes) GetOutcomes() []*CacheOutcomes_Outcome {
@@ -1941,7 +2121,7 @@ type Enlistment struct {
 
 func (x *Enlistment) Reset() {
 	*x = Enlistment{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[35]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1953,7 +2133,7 @@ func (x *Enlistment) String() string {
 func (*Enlistment) ProtoMessage() {}
 
 func (x *Enlistment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[35]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1966,7 +2146,7 @@ func (x *Enlistment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlistment.ProtoReflect.Descriptor instead.
 func (*Enlistment) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{35}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Enlistment) GetKey() *Enlistment_Key {
@@ -2007,7 +2187,7 @@ type Enlisted struct {
 
 func (x *Enlisted) Reset() {
 	*x = Enlisted{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[36]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2019,7 +2199,7 @@ func (x *Enlisted) String() string {
 func (*Enlisted) ProtoMessage() {}
 
 func (x *Enlisted) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[36]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2032,7 +2212,7 @@ func (x *Enlisted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlisted.ProtoReflect.Descriptor instead.
 func (*Enlisted) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{36}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Enlisted) GetMissing() []*ShardID {
@@ -2059,7 +2239,7 @@ type MarkerRequest struct {
 
 func (x *MarkerRequest) Reset() {
 	*x = MarkerRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[37]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2071,7 +2251,7 @@ func (x *MarkerRequest) String() string {
 func (*MarkerRequest) ProtoMessage() {}
 
 func (x *MarkerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[37]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2084,7 +2264,7 @@ func (x *MarkerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerRequest.ProtoReflect.Descriptor instead.
 func (*MarkerRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{37}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *MarkerRequest) GetMarker() *MarkerRequest_Marker {
@@ -2110,7 +2290,7 @@ type MarkerResults struct {
 
 func (x *MarkerResults) Reset() {
 	*x = MarkerResults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[38]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2122,7 +2302,7 @@ func (x *MarkerResults) String() string {
 func (*MarkerResults) ProtoMessage() {}
 
 func (x *MarkerResults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[38]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2135,7 +2315,7 @@ func (x *MarkerResults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerResults.ProtoReflect.Descriptor instead.
 func (*MarkerResults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{38}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *MarkerResults) GetErrors() []*Error {
@@ -2156,7 +2336,7 @@ type ResolveRequest struct {
 
 func (x *ResolveRequest) Reset() {
 	*x = ResolveRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[39]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2168,7 +2348,7 @@ func (x *ResolveRequest) String() string {
 func (*ResolveRequest) ProtoMessage() {}
 
 func (x *ResolveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[39]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2181,7 +2361,7 @@ func (x *ResolveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveRequest.ProtoReflect.Descriptor instead.
 func (*ResolveRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{39}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ResolveRequest) GetShard() int32 {
@@ -2214,7 +2394,7 @@ type QueueGroups struct {
 
 func (x *QueueGroups) Reset() {
 	*x = QueueGroups{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[40]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2226,7 +2406,7 @@ func (x *QueueGroups) String() string {
 func (*QueueGroups) ProtoMessage() {}
 
 func (x *QueueGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[40]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2239,7 +2419,7 @@ func (x *QueueGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueGroups.ProtoReflect.Descriptor instead.
 func (*QueueGroups) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{40}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *QueueGroups) GetGroups() map[string]*QueueInfo {
@@ -2262,7 +2442,7 @@ type QueueInfo struct {
 
 func (x *QueueInfo) Reset() {
 	*x = QueueInfo{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[41]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2274,7 +2454,7 @@ func (x *QueueInfo) String() string {
 func (*QueueInfo) ProtoMessage() {}
 
 func (x *QueueInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[41]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2287,7 +2467,7 @@ func (x *QueueInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueInfo.ProtoReflect.Descriptor instead.
 func (*QueueInfo) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{41}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *QueueInfo) GetPosition() int64 {
@@ -2337,7 +2517,7 @@ type DeadLetterQuery struct {
 
 func (x *DeadLetterQuery) Reset() {
 	*x = DeadLetterQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[42]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2349,7 +2529,7 @@ func (x *DeadLetterQuery) String() string {
 func (*DeadLetterQuery) ProtoMessage() {}
 
 func (x *DeadLetterQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[42]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2362,7 +2542,7 @@ func (x *DeadLetterQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterQuery.ProtoReflect.Descriptor instead.
 func (*DeadLetterQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{42}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *DeadLetterQuery) GetShard() *ShardID {
@@ -2404,7 +2584,7 @@ type BackupRead struct {
 
 func (x *BackupRead) Reset() {
 	*x = BackupRead{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[43]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2416,7 +2596,7 @@ func (x *BackupRead) String() string {
 func (*BackupRead) ProtoMessage() {}
 
 func (x *BackupRead) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[43]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2429,7 +2609,7 @@ func (x *BackupRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRead.ProtoReflect.Descriptor instead.
 func (*BackupRead) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{43}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *BackupRead) GetLog() *ShardID {
@@ -2463,7 +2643,7 @@ type BackupCut struct {
 
 func (x *BackupCut) Reset() {
 	*x = BackupCut{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[44]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2475,7 +2655,7 @@ func (x *BackupCut) String() string {
 func (*BackupCut) ProtoMessage() {}
 
 func (x *BackupCut) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[44]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2488,7 +2668,7 @@ func (x *BackupCut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupCut.ProtoReflect.Descriptor instead.
 func (*BackupCut) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{44}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *BackupCut) GetLog() *ShardID {
@@ -2520,7 +2700,7 @@ type NodeActivity struct {
 
 func (x *NodeActivity) Reset() {
 	*x = NodeActivity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[45]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2532,7 +2712,7 @@ func (x *NodeActivity) String() string {
 func (*NodeActivity) ProtoMessage() {}
 
 func (x *NodeActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[45]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2545,7 +2725,7 @@ func (x *NodeActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity.ProtoReflect.Descriptor instead.
 func (*NodeActivity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{45}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *NodeActivity) GetRecordsIn() float64 {
@@ -2608,7 +2788,7 @@ type FeedRequest struct {
 
 func (x *FeedRequest) Reset() {
 	*x = FeedRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[46]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2620,7 +2800,7 @@ func (x *FeedRequest) String() string {
 func (*FeedRequest) ProtoMessage() {}
 
 func (x *FeedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[46]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2633,7 +2813,7 @@ func (x *FeedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedRequest.ProtoReflect.Descriptor instead.
 func (*FeedRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{46}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *FeedRequest) GetVersion() uint64 {
@@ -2669,7 +2849,7 @@ type FeedResponse struct {
 
 func (x *FeedResponse) Reset() {
 	*x = FeedResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[47]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2681,7 +2861,7 @@ func (x *FeedResponse) String() string {
 func (*FeedResponse) ProtoMessage() {}
 
 func (x *FeedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[47]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2694,7 +2874,7 @@ func (x *FeedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedResponse.ProtoReflect.Descriptor instead.
 func (*FeedResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{47}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *FeedResponse) GetMembers() []*Member {
@@ -2734,7 +2914,7 @@ type MemberList struct {
 
 func (x *MemberList) Reset() {
 	*x = MemberList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2746,7 +2926,7 @@ func (x *MemberList) String() string {
 func (*MemberList) ProtoMessage() {}
 
 func (x *MemberList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2759,7 +2939,7 @@ func (x *MemberList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberList.ProtoReflect.Descriptor instead.
 func (*MemberList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{48}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *MemberList) GetMembers() []*Member {
@@ -2780,7 +2960,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2792,7 +2972,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2805,7 +2985,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{49}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Member) GetId() string {
@@ -2841,7 +3021,7 @@ type Leadership struct {
 
 func (x *Leadership) Reset() {
 	*x = Leadership{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2853,7 +3033,7 @@ func (x *Leadership) String() string {
 func (*Leadership) ProtoMessage() {}
 
 func (x *Leadership) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2866,7 +3046,7 @@ func (x *Leadership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leadership.ProtoReflect.Descriptor instead.
 func (*Leadership) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{50}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Leadership) GetLeader() string {
@@ -2909,7 +3089,7 @@ type Proposal struct {
 
 func (x *Proposal) Reset() {
 	*x = Proposal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2921,7 +3101,7 @@ func (x *Proposal) String() string {
 func (*Proposal) ProtoMessage() {}
 
 func (x *Proposal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2934,7 +3114,7 @@ func (x *Proposal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proposal.ProtoReflect.Descriptor instead.
 func (*Proposal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{51}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Proposal) GetRequestId() string {
@@ -3027,7 +3207,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3039,7 +3219,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3052,7 +3232,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{52}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Command) GetCommand() isCommand_Command {
@@ -3841,7 +4021,7 @@ type AbandonShard struct {
 
 func (x *AbandonShard) Reset() {
 	*x = AbandonShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3853,7 +4033,7 @@ func (x *AbandonShard) String() string {
 func (*AbandonShard) ProtoMessage() {}
 
 func (x *AbandonShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3866,7 +4046,7 @@ func (x *AbandonShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonShard.ProtoReflect.Descriptor instead.
 func (*AbandonShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{53}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *AbandonShard) GetTopic() []byte {
@@ -3893,7 +4073,7 @@ type ActivateSigningKey struct {
 
 func (x *ActivateSigningKey) Reset() {
 	*x = ActivateSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3905,7 +4085,7 @@ func (x *ActivateSigningKey) String() string {
 func (*ActivateSigningKey) ProtoMessage() {}
 
 func (x *ActivateSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3918,7 +4098,7 @@ func (x *ActivateSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateSigningKey.ProtoReflect.Descriptor instead.
 func (*ActivateSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{54}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ActivateSigningKey) GetTenant() string {
@@ -3944,7 +4124,7 @@ type AllocateProducerIDs struct {
 
 func (x *AllocateProducerIDs) Reset() {
 	*x = AllocateProducerIDs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3956,7 +4136,7 @@ func (x *AllocateProducerIDs) String() string {
 func (*AllocateProducerIDs) ProtoMessage() {}
 
 func (x *AllocateProducerIDs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3969,7 +4149,7 @@ func (x *AllocateProducerIDs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocateProducerIDs.ProtoReflect.Descriptor instead.
 func (*AllocateProducerIDs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{55}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *AllocateProducerIDs) GetCount() int32 {
@@ -3995,7 +4175,7 @@ type AlterCredentials struct {
 
 func (x *AlterCredentials) Reset() {
 	*x = AlterCredentials{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4007,7 +4187,7 @@ func (x *AlterCredentials) String() string {
 func (*AlterCredentials) ProtoMessage() {}
 
 func (x *AlterCredentials) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4020,7 +4200,7 @@ func (x *AlterCredentials) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterCredentials.ProtoReflect.Descriptor instead.
 func (*AlterCredentials) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{56}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *AlterCredentials) GetTenant() string {
@@ -4089,7 +4269,7 @@ type AlterPartitions struct {
 
 func (x *AlterPartitions) Reset() {
 	*x = AlterPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4101,7 +4281,7 @@ func (x *AlterPartitions) String() string {
 func (*AlterPartitions) ProtoMessage() {}
 
 func (x *AlterPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4114,7 +4294,7 @@ func (x *AlterPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterPartitions.ProtoReflect.Descriptor instead.
 func (*AlterPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{57}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *AlterPartitions) GetBroker() int32 {
@@ -4142,7 +4322,7 @@ type CreateLogin struct {
 
 func (x *CreateLogin) Reset() {
 	*x = CreateLogin{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4154,7 +4334,7 @@ func (x *CreateLogin) String() string {
 func (*CreateLogin) ProtoMessage() {}
 
 func (x *CreateLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4167,7 +4347,7 @@ func (x *CreateLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLogin.ProtoReflect.Descriptor instead.
 func (*CreateLogin) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{58}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *CreateLogin) GetLogin() *Login {
@@ -4202,7 +4382,7 @@ type CreateNamespace struct {
 
 func (x *CreateNamespace) Reset() {
 	*x = CreateNamespace{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4214,7 +4394,7 @@ func (x *CreateNamespace) String() string {
 func (*CreateNamespace) ProtoMessage() {}
 
 func (x *CreateNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4227,7 +4407,7 @@ func (x *CreateNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNamespace.ProtoReflect.Descriptor instead.
 func (*CreateNamespace) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{59}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *CreateNamespace) GetTenant() string {
@@ -4261,7 +4441,7 @@ type CreatePartitions struct {
 
 func (x *CreatePartitions) Reset() {
 	*x = CreatePartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4273,7 +4453,7 @@ func (x *CreatePartitions) String() string {
 func (*CreatePartitions) ProtoMessage() {}
 
 func (x *CreatePartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4286,7 +4466,7 @@ func (x *CreatePartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePartitions.ProtoReflect.Descriptor instead.
 func (*CreatePartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{60}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *CreatePartitions) GetTopics() []*NewPartitions {
@@ -4313,7 +4493,7 @@ type CreateResources struct {
 
 func (x *CreateResources) Reset() {
 	*x = CreateResources{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4325,7 +4505,7 @@ func (x *CreateResources) String() string {
 func (*CreateResources) ProtoMessage() {}
 
 func (x *CreateResources) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4338,7 +4518,7 @@ func (x *CreateResources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResources.ProtoReflect.Descriptor instead.
 func (*CreateResources) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *CreateResources) GetStreams() []*NewStream {
@@ -4364,7 +4544,7 @@ type CreateStreams struct {
 
 func (x *CreateStreams) Reset() {
 	*x = CreateStreams{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4376,7 +4556,7 @@ func (x *CreateStreams) String() string {
 func (*CreateStreams) ProtoMessage() {}
 
 func (x *CreateStreams) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4389,7 +4569,7 @@ func (x *CreateStreams) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateStreams.ProtoReflect.Descriptor instead.
 func (*CreateStreams) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{62}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *CreateStreams) GetStreams() []*NewStream {
@@ -4410,7 +4590,7 @@ type CreateTenant struct {
 
 func (x *CreateTenant) Reset() {
 	*x = CreateTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4422,7 +4602,7 @@ func (x *CreateTenant) String() string {
 func (*CreateTenant) ProtoMessage() {}
 
 func (x *CreateTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4435,7 +4615,7 @@ func (x *CreateTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTenant.ProtoReflect.Descriptor instead.
 func (*CreateTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{63}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *CreateTenant) GetName() string {
@@ -4469,7 +4649,7 @@ type CreateTopics struct {
 
 func (x *CreateTopics) Reset() {
 	*x = CreateTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4481,7 +4661,7 @@ func (x *CreateTopics) String() string {
 func (*CreateTopics) ProtoMessage() {}
 
 func (x *CreateTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4494,7 +4674,7 @@ func (x *CreateTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTopics.ProtoReflect.Descriptor instead.
 func (*CreateTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{64}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *CreateTopics) GetTopics() []*NewTopic {
@@ -4524,7 +4704,7 @@ type CreateUser struct {
 
 func (x *CreateUser) Reset() {
 	*x = CreateUser{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4536,7 +4716,7 @@ func (x *CreateUser) String() string {
 func (*CreateUser) ProtoMessage() {}
 
 func (x *CreateUser) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4549,7 +4729,7 @@ func (x *CreateUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUser.ProtoReflect.Descriptor instead.
 func (*CreateUser) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{65}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *CreateUser) GetUser() *User {
@@ -4599,7 +4779,7 @@ type DeleteCache struct {
 
 func (x *DeleteCache) Reset() {
 	*x = DeleteCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4611,7 +4791,7 @@ func (x *DeleteCache) String() string {
 func (*DeleteCache) ProtoMessage() {}
 
 func (x *DeleteCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4624,7 +4804,7 @@ func (x *DeleteCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCache.ProtoReflect.Descriptor instead.
 func (*DeleteCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{66}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *DeleteCache) GetTenant() string {
@@ -4664,7 +4844,7 @@ type DeleteGrouping struct {
 
 func (x *DeleteGrouping) Reset() {
 	*x = DeleteGrouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4676,7 +4856,7 @@ func (x *DeleteGrouping) String() string {
 func (*DeleteGrouping) ProtoMessage() {}
 
 func (x *DeleteGrouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4689,7 +4869,7 @@ func (x *DeleteGrouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteGrouping.ProtoReflect.Descriptor instead.
 func (*DeleteGrouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{67}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *DeleteGrouping) GetGrouping() *Grouping {
@@ -4709,7 +4889,7 @@ type DeleteIssuer struct {
 
 func (x *DeleteIssuer) Reset() {
 	*x = DeleteIssuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4721,7 +4901,7 @@ func (x *DeleteIssuer) String() string {
 func (*DeleteIssuer) ProtoMessage() {}
 
 func (x *DeleteIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4734,7 +4914,7 @@ func (x *DeleteIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteIssuer.ProtoReflect.Descriptor instead.
 func (*DeleteIssuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{68}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *DeleteIssuer) GetTenant() string {
@@ -4761,7 +4941,7 @@ type DeleteNamespace struct {
 
 func (x *DeleteNamespace) Reset() {
 	*x = DeleteNamespace{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4773,7 +4953,7 @@ func (x *DeleteNamespace) String() string {
 func (*DeleteNamespace) ProtoMessage() {}
 
 func (x *DeleteNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4786,7 +4966,7 @@ func (x *DeleteNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNamespace.ProtoReflect.Descriptor instead.
 func (*DeleteNamespace) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{69}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *DeleteNamespace) GetTenant() string {
@@ -4812,7 +4992,7 @@ type DeletePolicy struct {
 
 func (x *DeletePolicy) Reset() {
 	*x = DeletePolicy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4824,7 +5004,7 @@ func (x *DeletePolicy) String() string {
 func (*DeletePolicy) ProtoMessage() {}
 
 func (x *DeletePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4837,7 +5017,7 @@ func (x *DeletePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePolicy.ProtoReflect.Descriptor instead.
 func (*DeletePolicy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{70}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *DeletePolicy) GetPolicy() *Policy {
@@ -4856,7 +5036,7 @@ type DeleteTenant struct {
 
 func (x *DeleteTenant) Reset() {
 	*x = DeleteTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4868,7 +5048,7 @@ func (x *DeleteTenant) String() string {
 func (*DeleteTenant) ProtoMessage() {}
 
 func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4881,7 +5061,7 @@ func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenant.ProtoReflect.Descriptor instead.
 func (*DeleteTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{71}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *DeleteTenant) GetName() string {
@@ -4900,7 +5080,7 @@ type DeleteTopics struct {
 
 func (x *DeleteTopics) Reset() {
 	*x = DeleteTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4912,7 +5092,7 @@ func (x *DeleteTopics) String() string {
 func (*DeleteTopics) ProtoMessage() {}
 
 func (x *DeleteTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4925,7 +5105,7 @@ func (x *DeleteTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTopics.ProtoReflect.Descriptor instead.
 func (*DeleteTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{72}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *DeleteTopics) GetTopics() []*TopicRef {
@@ -4945,7 +5125,7 @@ type DeleteUser struct {
 
 func (x *DeleteUser) Reset() {
 	*x = DeleteUser{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4957,7 +5137,7 @@ func (x *DeleteUser) String() string {
 func (*DeleteUser) ProtoMessage() {}
 
 func (x *DeleteUser) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4970,7 +5150,7 @@ func (x *DeleteUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUser.ProtoReflect.Descriptor instead.
 func (*DeleteUser) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *DeleteUser) GetTenant() string {
@@ -4997,7 +5177,7 @@ type DrainNode struct {
 
 func (x *DrainNode) Reset() {
 	*x = DrainNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5009,7 +5189,7 @@ func (x *DrainNode) String() string {
 func (*DrainNode) ProtoMessage() {}
 
 func (x *DrainNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5022,7 +5202,7 @@ func (x *DrainNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNode.ProtoReflect.Descriptor instead.
 func (*DrainNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{74}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *DrainNode) GetId() string {
@@ -5048,7 +5228,7 @@ type FinalizeFeature struct {
 
 func (x *FinalizeFeature) Reset() {
 	*x = FinalizeFeature{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5060,7 +5240,7 @@ func (x *FinalizeFeature) String() string {
 func (*FinalizeFeature) ProtoMessage() {}
 
 func (x *FinalizeFeature) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5073,7 +5253,7 @@ func (x *FinalizeFeature) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeFeature.ProtoReflect.Descriptor instead.
 func (*FinalizeFeature) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{75}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *FinalizeFeature) GetFeature() uint32 {
@@ -5092,7 +5272,7 @@ type FinalizeMetadataVersion struct {
 
 func (x *FinalizeMetadataVersion) Reset() {
 	*x = FinalizeMetadataVersion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5104,7 +5284,7 @@ func (x *FinalizeMetadataVersion) String() string {
 func (*FinalizeMetadataVersion) ProtoMessage() {}
 
 func (x *FinalizeMetadataVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5117,7 +5297,7 @@ func (x *FinalizeMetadataVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeMetadataVersion.ProtoReflect.Descriptor instead.
 func (*FinalizeMetadataVersion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{76}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *FinalizeMetadataVersion) GetVersion() uint32 {
@@ -5141,7 +5321,7 @@ type InitializeTenant struct {
 
 func (x *InitializeTenant) Reset() {
 	*x = InitializeTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5153,7 +5333,7 @@ func (x *InitializeTenant) String() string {
 func (*InitializeTenant) ProtoMessage() {}
 
 func (x *InitializeTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5166,7 +5346,7 @@ func (x *InitializeTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitializeTenant.ProtoReflect.Descriptor instead.
 func (*InitializeTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{77}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *InitializeTenant) GetName() string {
@@ -5221,7 +5401,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5233,7 +5413,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5246,7 +5426,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{78}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *MoveShards) GetMoves() []*ShardMove {
@@ -5272,7 +5452,7 @@ type PausePlacement struct {
 
 func (x *PausePlacement) Reset() {
 	*x = PausePlacement{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5284,7 +5464,7 @@ func (x *PausePlacement) String() string {
 func (*PausePlacement) ProtoMessage() {}
 
 func (x *PausePlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5297,7 +5477,7 @@ func (x *PausePlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PausePlacement.ProtoReflect.Descriptor instead.
 func (*PausePlacement) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *PausePlacement) GetPaused() bool {
@@ -5318,7 +5498,7 @@ type PlaceCache struct {
 
 func (x *PlaceCache) Reset() {
 	*x = PlaceCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5330,7 +5510,7 @@ func (x *PlaceCache) String() string {
 func (*PlaceCache) ProtoMessage() {}
 
 func (x *PlaceCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5343,7 +5523,7 @@ func (x *PlaceCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceCache.ProtoReflect.Descriptor instead.
 func (*PlaceCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *PlaceCache) GetTenant() string {
@@ -5376,7 +5556,7 @@ type PutGrouping struct {
 
 func (x *PutGrouping) Reset() {
 	*x = PutGrouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5388,7 +5568,7 @@ func (x *PutGrouping) String() string {
 func (*PutGrouping) ProtoMessage() {}
 
 func (x *PutGrouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5401,7 +5581,7 @@ func (x *PutGrouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutGrouping.ProtoReflect.Descriptor instead.
 func (*PutGrouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{81}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *PutGrouping) GetGrouping() *Grouping {
@@ -5422,7 +5602,7 @@ type PutIssuer struct {
 
 func (x *PutIssuer) Reset() {
 	*x = PutIssuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5434,7 +5614,7 @@ func (x *PutIssuer) String() string {
 func (*PutIssuer) ProtoMessage() {}
 
 func (x *PutIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5447,7 +5627,7 @@ func (x *PutIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutIssuer.ProtoReflect.Descriptor instead.
 func (*PutIssuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *PutIssuer) GetTenant() string {
@@ -5480,7 +5660,7 @@ type PutPolicy struct {
 
 func (x *PutPolicy) Reset() {
 	*x = PutPolicy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5492,7 +5672,7 @@ func (x *PutPolicy) String() string {
 func (*PutPolicy) ProtoMessage() {}
 
 func (x *PutPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5505,7 +5685,7 @@ func (x *PutPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutPolicy.ProtoReflect.Descriptor instead.
 func (*PutPolicy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *PutPolicy) GetPolicy() *Policy {
@@ -5525,7 +5705,7 @@ type PutSigningKey struct {
 
 func (x *PutSigningKey) Reset() {
 	*x = PutSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5537,7 +5717,7 @@ func (x *PutSigningKey) String() string {
 func (*PutSigningKey) ProtoMessage() {}
 
 func (x *PutSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5550,7 +5730,7 @@ func (x *PutSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSigningKey.ProtoReflect.Descriptor instead.
 func (*PutSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{84}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *PutSigningKey) GetTenant() string {
@@ -5576,7 +5756,7 @@ type ReassignPartitions struct {
 
 func (x *ReassignPartitions) Reset() {
 	*x = ReassignPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5588,7 +5768,7 @@ func (x *ReassignPartitions) String() string {
 func (*ReassignPartitions) ProtoMessage() {}
 
 func (x *ReassignPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5601,7 +5781,7 @@ func (x *ReassignPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReassignPartitions.ProtoReflect.Descriptor instead.
 func (*ReassignPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ReassignPartitions) GetChanges() []*Reassignment {
@@ -5625,7 +5805,7 @@ type RefreshLogin struct {
 
 func (x *RefreshLogin) Reset() {
 	*x = RefreshLogin{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5637,7 +5817,7 @@ func (x *RefreshLogin) String() string {
 func (*RefreshLogin) ProtoMessage() {}
 
 func (x *RefreshLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5650,7 +5830,7 @@ func (x *RefreshLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshLogin.ProtoReflect.Descriptor instead.
 func (*RefreshLogin) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *RefreshLogin) GetTenant() string {
@@ -5718,7 +5898,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5730,7 +5910,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5743,7 +5923,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{87}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *RegisterNode) GetId() string {
@@ -5861,7 +6041,7 @@ type RemoveNode struct {
 
 func (x *RemoveNode) Reset() {
 	*x = RemoveNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5873,7 +6053,7 @@ func (x *RemoveNode) String() string {
 func (*RemoveNode) ProtoMessage() {}
 
 func (x *RemoveNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5886,7 +6066,7 @@ func (x *RemoveNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNode.ProtoReflect.Descriptor instead.
 func (*RemoveNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{88}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *RemoveNode) GetId() string {
@@ -5913,7 +6093,7 @@ type ReportLostReplicas struct {
 
 func (x *ReportLostReplicas) Reset() {
 	*x = ReportLostReplicas{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5925,7 +6105,7 @@ func (x *ReportLostReplicas) String() string {
 func (*ReportLostReplicas) ProtoMessage() {}
 
 func (x *ReportLostReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5938,7 +6118,7 @@ func (x *ReportLostReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLostReplicas.ProtoReflect.Descriptor instead.
 func (*ReportLostReplicas) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ReportLostReplicas) GetBroker() int32 {
@@ -5965,7 +6145,7 @@ type RetireSigningKey struct {
 
 func (x *RetireSigningKey) Reset() {
 	*x = RetireSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5977,7 +6157,7 @@ func (x *RetireSigningKey) String() string {
 func (*RetireSigningKey) ProtoMessage() {}
 
 func (x *RetireSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5990,7 +6170,7 @@ func (x *RetireSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireSigningKey.ProtoReflect.Descriptor instead.
 func (*RetireSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *RetireSigningKey) GetTenant() string {
@@ -6016,7 +6196,7 @@ type RevokePrincipal struct {
 
 func (x *RevokePrincipal) Reset() {
 	*x = RevokePrincipal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6028,7 +6208,7 @@ func (x *RevokePrincipal) String() string {
 func (*RevokePrincipal) ProtoMessage() {}
 
 func (x *RevokePrincipal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6041,7 +6221,7 @@ func (x *RevokePrincipal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokePrincipal.ProtoReflect.Descriptor instead.
 func (*RevokePrincipal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{91}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *RevokePrincipal) GetRevocation() *Revocation {
@@ -6061,7 +6241,7 @@ type SetClientQuotas struct {
 
 func (x *SetClientQuotas) Reset() {
 	*x = SetClientQuotas{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6073,7 +6253,7 @@ func (x *SetClientQuotas) String() string {
 func (*SetClientQuotas) ProtoMessage() {}
 
 func (x *SetClientQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6086,7 +6266,7 @@ func (x *SetClientQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClientQuotas.ProtoReflect.Descriptor instead.
 func (*SetClientQuotas) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{92}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *SetClientQuotas) GetChanges() []*QuotaChange {
@@ -6115,7 +6295,7 @@ type SetGroupConfig struct {
 
 func (x *SetGroupConfig) Reset() {
 	*x = SetGroupConfig{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6127,7 +6307,7 @@ func (x *SetGroupConfig) String() string {
 func (*SetGroupConfig) ProtoMessage() {}
 
 func (x *SetGroupConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6140,7 +6320,7 @@ func (x *SetGroupConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetGroupConfig.ProtoReflect.Descriptor instead.
 func (*SetGroupConfig) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{93}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *SetGroupConfig) GetTenant() string {
@@ -6181,7 +6361,7 @@ type SetNodeSettings struct {
 
 func (x *SetNodeSettings) Reset() {
 	*x = SetNodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6193,7 +6373,7 @@ func (x *SetNodeSettings) String() string {
 func (*SetNodeSettings) ProtoMessage() {}
 
 func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6206,7 +6386,7 @@ func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeSettings.ProtoReflect.Descriptor instead.
 func (*SetNodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{94}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *SetNodeSettings) GetId() string {
@@ -6238,7 +6418,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6250,7 +6430,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6263,7 +6443,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{95}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SetQuota) GetScope() *Scope {
@@ -6325,7 +6505,7 @@ type SetTopicConfigs struct {
 
 func (x *SetTopicConfigs) Reset() {
 	*x = SetTopicConfigs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6337,7 +6517,7 @@ func (x *SetTopicConfigs) String() string {
 func (*SetTopicConfigs) ProtoMessage() {}
 
 func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6350,7 +6530,7 @@ func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicConfigs.ProtoReflect.Descriptor instead.
 func (*SetTopicConfigs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *SetTopicConfigs) GetTopics() []*TopicConfigChange {
@@ -6378,7 +6558,7 @@ type SetTopicDefaults struct {
 
 func (x *SetTopicDefaults) Reset() {
 	*x = SetTopicDefaults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6390,7 +6570,7 @@ func (x *SetTopicDefaults) String() string {
 func (*SetTopicDefaults) ProtoMessage() {}
 
 func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6403,7 +6583,7 @@ func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicDefaults.ProtoReflect.Descriptor instead.
 func (*SetTopicDefaults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *SetTopicDefaults) GetChanges() []*ConfigChange {
@@ -6436,7 +6616,7 @@ type StartRebalance struct {
 
 func (x *StartRebalance) Reset() {
 	*x = StartRebalance{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6448,7 +6628,7 @@ func (x *StartRebalance) String() string {
 func (*StartRebalance) ProtoMessage() {}
 
 func (x *StartRebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6461,7 +6641,7 @@ func (x *StartRebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRebalance.ProtoReflect.Descriptor instead.
 func (*StartRebalance) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{98}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *StartRebalance) GetUnpin() bool {
@@ -6482,7 +6662,7 @@ type StopNode struct {
 
 func (x *StopNode) Reset() {
 	*x = StopNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6494,7 +6674,7 @@ func (x *StopNode) String() string {
 func (*StopNode) ProtoMessage() {}
 
 func (x *StopNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6507,7 +6687,7 @@ func (x *StopNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopNode.ProtoReflect.Descriptor instead.
 func (*StopNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *StopNode) GetBroker() int32 {
@@ -6541,7 +6721,7 @@ type ThrottleMoves struct {
 
 func (x *ThrottleMoves) Reset() {
 	*x = ThrottleMoves{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6553,7 +6733,7 @@ func (x *ThrottleMoves) String() string {
 func (*ThrottleMoves) ProtoMessage() {}
 
 func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6566,7 +6746,7 @@ func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleMoves.ProtoReflect.Descriptor instead.
 func (*ThrottleMoves) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{100}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ThrottleMoves) GetBytesPerSecond() int64 {
@@ -6594,7 +6774,7 @@ type ThrottleNode struct {
 
 func (x *ThrottleNode) Reset() {
 	*x = ThrottleNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6606,7 +6786,7 @@ func (x *ThrottleNode) String() string {
 func (*ThrottleNode) ProtoMessage() {}
 
 func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6619,7 +6799,7 @@ func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleNode.ProtoReflect.Descriptor instead.
 func (*ThrottleNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ThrottleNode) GetBroker() int32 {
@@ -6657,7 +6837,7 @@ type UpdateCache struct {
 
 func (x *UpdateCache) Reset() {
 	*x = UpdateCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6669,7 +6849,7 @@ func (x *UpdateCache) String() string {
 func (*UpdateCache) ProtoMessage() {}
 
 func (x *UpdateCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6682,7 +6862,7 @@ func (x *UpdateCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateCache.ProtoReflect.Descriptor instead.
 func (*UpdateCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{102}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *UpdateCache) GetTenant() string {
@@ -6742,7 +6922,7 @@ type UpdateStream struct {
 
 func (x *UpdateStream) Reset() {
 	*x = UpdateStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6754,7 +6934,7 @@ func (x *UpdateStream) String() string {
 func (*UpdateStream) ProtoMessage() {}
 
 func (x *UpdateStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6767,7 +6947,7 @@ func (x *UpdateStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStream.ProtoReflect.Descriptor instead.
 func (*UpdateStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{103}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *UpdateStream) GetStream() *TopicRef {
@@ -6834,7 +7014,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6846,7 +7026,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6859,7 +7039,7 @@ func (x *Credential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Credential.ProtoReflect.Descriptor instead.
 func (*Credential) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Credential) GetId() string {
@@ -6929,7 +7109,7 @@ type PartitionChange struct {
 
 func (x *PartitionChange) Reset() {
 	*x = PartitionChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6941,7 +7121,7 @@ func (x *PartitionChange) String() string {
 func (*PartitionChange) ProtoMessage() {}
 
 func (x *PartitionChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6954,7 +7134,7 @@ func (x *PartitionChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionChange.ProtoReflect.Descriptor instead.
 func (*PartitionChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{105}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *PartitionChange) GetTopic() []byte {
@@ -7043,7 +7223,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7055,7 +7235,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7068,7 +7248,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{106}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Login) GetTenant() string {
@@ -7138,7 +7318,7 @@ type NewPartitions struct {
 
 func (x *NewPartitions) Reset() {
 	*x = NewPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7150,7 +7330,7 @@ func (x *NewPartitions) String() string {
 func (*NewPartitions) ProtoMessage() {}
 
 func (x *NewPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7163,7 +7343,7 @@ func (x *NewPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewPartitions.ProtoReflect.Descriptor instead.
 func (*NewPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *NewPartitions) GetTopic() *TopicRef {
@@ -7206,7 +7386,7 @@ type NewStream struct {
 
 func (x *NewStream) Reset() {
 	*x = NewStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7218,7 +7398,7 @@ func (x *NewStream) String() string {
 func (*NewStream) ProtoMessage() {}
 
 func (x *NewStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7231,7 +7411,7 @@ func (x *NewStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewStream.ProtoReflect.Descriptor instead.
 func (*NewStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *NewStream) GetTopicRef() *TopicRef {
@@ -7325,7 +7505,7 @@ type NewCache struct {
 
 func (x *NewCache) Reset() {
 	*x = NewCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7337,7 +7517,7 @@ func (x *NewCache) String() string {
 func (*NewCache) ProtoMessage() {}
 
 func (x *NewCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7350,7 +7530,7 @@ func (x *NewCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewCache.ProtoReflect.Descriptor instead.
 func (*NewCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *NewCache) GetTopicRef() *TopicRef {
@@ -7405,7 +7585,7 @@ type NewSigningKey struct {
 
 func (x *NewSigningKey) Reset() {
 	*x = NewSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7417,7 +7597,7 @@ func (x *NewSigningKey) String() string {
 func (*NewSigningKey) ProtoMessage() {}
 
 func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7430,7 +7610,7 @@ func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSigningKey.ProtoReflect.Descriptor instead.
 func (*NewSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *NewSigningKey) GetId() string {
@@ -7467,7 +7647,7 @@ type NewTopic struct {
 
 func (x *NewTopic) Reset() {
 	*x = NewTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7479,7 +7659,7 @@ func (x *NewTopic) String() string {
 func (*NewTopic) ProtoMessage() {}
 
 func (x *NewTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7492,7 +7672,7 @@ func (x *NewTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewTopic.ProtoReflect.Descriptor instead.
 func (*NewTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *NewTopic) GetId() []byte {
@@ -7590,7 +7770,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7602,7 +7782,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7615,7 +7795,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *User) GetTenant() string {
@@ -7651,7 +7831,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7663,7 +7843,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7676,7 +7856,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *Policy) GetTenant() string {
@@ -7718,7 +7898,7 @@ type Grouping struct {
 
 func (x *Grouping) Reset() {
 	*x = Grouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7730,7 +7910,7 @@ func (x *Grouping) String() string {
 func (*Grouping) ProtoMessage() {}
 
 func (x *Grouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7743,7 +7923,7 @@ func (x *Grouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grouping.ProtoReflect.Descriptor instead.
 func (*Grouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *Grouping) GetTenant() string {
@@ -7779,7 +7959,7 @@ type TopicRef struct {
 
 func (x *TopicRef) Reset() {
 	*x = TopicRef{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7791,7 +7971,7 @@ func (x *TopicRef) String() string {
 func (*TopicRef) ProtoMessage() {}
 
 func (x *TopicRef) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7804,7 +7984,7 @@ func (x *TopicRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicRef.ProtoReflect.Descriptor instead.
 func (*TopicRef) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *TopicRef) GetId() []byte {
@@ -7849,7 +8029,7 @@ type Issuer struct {
 
 func (x *Issuer) Reset() {
 	*x = Issuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7861,7 +8041,7 @@ func (x *Issuer) String() string {
 func (*Issuer) ProtoMessage() {}
 
 func (x *Issuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7874,7 +8054,7 @@ func (x *Issuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issuer.ProtoReflect.Descriptor instead.
 func (*Issuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Issuer) GetUrl() string {
@@ -7933,7 +8113,7 @@ type ShardMove struct {
 
 func (x *ShardMove) Reset() {
 	*x = ShardMove{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7945,7 +8125,7 @@ func (x *ShardMove) String() string {
 func (*ShardMove) ProtoMessage() {}
 
 func (x *ShardMove) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7958,7 +8138,7 @@ func (x *ShardMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMove.ProtoReflect.Descriptor instead.
 func (*ShardMove) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *ShardMove) GetTopic() []byte {
@@ -8013,7 +8193,7 @@ type MoveLimits struct {
 
 func (x *MoveLimits) Reset() {
 	*x = MoveLimits{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8025,7 +8205,7 @@ func (x *MoveLimits) String() string {
 func (*MoveLimits) ProtoMessage() {}
 
 func (x *MoveLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8038,7 +8218,7 @@ func (x *MoveLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveLimits.ProtoReflect.Descriptor instead.
 func (*MoveLimits) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *MoveLimits) GetCluster() int64 {
@@ -8066,7 +8246,7 @@ type Reassignment struct {
 
 func (x *Reassignment) Reset() {
 	*x = Reassignment{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8078,7 +8258,7 @@ func (x *Reassignment) String() string {
 func (*Reassignment) ProtoMessage() {}
 
 func (x *Reassignment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8091,7 +8271,7 @@ func (x *Reassignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reassignment.ProtoReflect.Descriptor instead.
 func (*Reassignment) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Reassignment) GetTopic() []byte {
@@ -8126,7 +8306,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8138,7 +8318,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8151,7 +8331,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Revocation) GetTenant() string {
@@ -8185,7 +8365,7 @@ type QuotaChange struct {
 
 func (x *QuotaChange) Reset() {
 	*x = QuotaChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8197,7 +8377,7 @@ func (x *QuotaChange) String() string {
 func (*QuotaChange) ProtoMessage() {}
 
 func (x *QuotaChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8210,7 +8390,7 @@ func (x *QuotaChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaChange.ProtoReflect.Descriptor instead.
 func (*QuotaChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *QuotaChange) GetEntity() *QuotaEntity {
@@ -8238,7 +8418,7 @@ type ConfigChange struct {
 
 func (x *ConfigChange) Reset() {
 	*x = ConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8250,7 +8430,7 @@ func (x *ConfigChange) String() string {
 func (*ConfigChange) ProtoMessage() {}
 
 func (x *ConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8263,7 +8443,7 @@ func (x *ConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigChange.ProtoReflect.Descriptor instead.
 func (*ConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *ConfigChange) GetName() string {
@@ -8298,7 +8478,7 @@ type NodeSettings struct {
 
 func (x *NodeSettings) Reset() {
 	*x = NodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8310,7 +8490,7 @@ func (x *NodeSettings) String() string {
 func (*NodeSettings) ProtoMessage() {}
 
 func (x *NodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8323,7 +8503,7 @@ func (x *NodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSettings.ProtoReflect.Descriptor instead.
 func (*NodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *NodeSettings) GetRetentionMs() int64 {
@@ -8357,7 +8537,7 @@ type Scope struct {
 
 func (x *Scope) Reset() {
 	*x = Scope{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8369,7 +8549,7 @@ func (x *Scope) String() string {
 func (*Scope) ProtoMessage() {}
 
 func (x *Scope) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8382,7 +8562,7 @@ func (x *Scope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scope.ProtoReflect.Descriptor instead.
 func (*Scope) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *Scope) GetTenant() string {
@@ -8410,7 +8590,7 @@ type TopicConfigChange struct {
 
 func (x *TopicConfigChange) Reset() {
 	*x = TopicConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8422,7 +8602,7 @@ func (x *TopicConfigChange) String() string {
 func (*TopicConfigChange) ProtoMessage() {}
 
 func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8435,7 +8615,7 @@ func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicConfigChange.ProtoReflect.Descriptor instead.
 func (*TopicConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *TopicConfigChange) GetTopic() *TopicRef {
@@ -8469,7 +8649,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8481,7 +8661,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8494,7 +8674,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *Retention) GetMs() int64 {
@@ -8525,7 +8705,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8537,7 +8717,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8550,7 +8730,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *Result) GetVersion() uint64 {
@@ -8606,7 +8786,7 @@ type QuotaEntity struct {
 
 func (x *QuotaEntity) Reset() {
 	*x = QuotaEntity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8618,7 +8798,7 @@ func (x *QuotaEntity) String() string {
 func (*QuotaEntity) ProtoMessage() {}
 
 func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8631,7 +8811,7 @@ func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaEntity.ProtoReflect.Descriptor instead.
 func (*QuotaEntity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *QuotaEntity) GetTenant() string {
@@ -8665,7 +8845,7 @@ type RateChange struct {
 
 func (x *RateChange) Reset() {
 	*x = RateChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8677,7 +8857,7 @@ func (x *RateChange) String() string {
 func (*RateChange) ProtoMessage() {}
 
 func (x *RateChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8690,7 +8870,7 @@ func (x *RateChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateChange.ProtoReflect.Descriptor instead.
 func (*RateChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *RateChange) GetRate() uint32 {
@@ -8719,7 +8899,7 @@ type ItemResult struct {
 
 func (x *ItemResult) Reset() {
 	*x = ItemResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8731,7 +8911,7 @@ func (x *ItemResult) String() string {
 func (*ItemResult) ProtoMessage() {}
 
 func (x *ItemResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8744,7 +8924,7 @@ func (x *ItemResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ItemResult.ProtoReflect.Descriptor instead.
 func (*ItemResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *ItemResult) GetErr() *Error {
@@ -8806,7 +8986,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8818,7 +8998,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8831,7 +9011,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *Node) GetId() string {
@@ -9005,7 +9185,7 @@ type QuotaName struct {
 
 func (x *QuotaName) Reset() {
 	*x = QuotaName{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9017,7 +9197,7 @@ func (x *QuotaName) String() string {
 func (*QuotaName) ProtoMessage() {}
 
 func (x *QuotaName) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9030,7 +9210,7 @@ func (x *QuotaName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaName.ProtoReflect.Descriptor instead.
 func (*QuotaName) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *QuotaName) GetKind() uint32 {
@@ -9071,7 +9251,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9083,7 +9263,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9096,7 +9276,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *Topic) GetId() []byte {
@@ -9228,7 +9408,7 @@ type Cache struct {
 
 func (x *Cache) Reset() {
 	*x = Cache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9240,7 +9420,7 @@ func (x *Cache) String() string {
 func (*Cache) ProtoMessage() {}
 
 func (x *Cache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9253,7 +9433,7 @@ func (x *Cache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cache.ProtoReflect.Descriptor instead.
 func (*Cache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *Cache) GetId() []byte {
@@ -9333,7 +9513,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9345,7 +9525,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9358,7 +9538,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *Partition) GetLeader() int32 {
@@ -9420,7 +9600,7 @@ type Transient struct {
 
 func (x *Transient) Reset() {
 	*x = Transient{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9432,7 +9612,7 @@ func (x *Transient) String() string {
 func (*Transient) ProtoMessage() {}
 
 func (x *Transient) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9445,7 +9625,7 @@ func (x *Transient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transient.ProtoReflect.Descriptor instead.
 func (*Transient) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *Transient) GetTarget() []int32 {
@@ -9521,7 +9701,7 @@ type PublishRequest_Body struct {
 
 func (x *PublishRequest_Body) Reset() {
 	*x = PublishRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9533,7 +9713,7 @@ func (x *PublishRequest_Body) String() string {
 func (*PublishRequest_Body) ProtoMessage() {}
 
 func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9546,7 +9726,7 @@ func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishRequest_Body.ProtoReflect.Descriptor instead.
 func (*PublishRequest_Body) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{31, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{34, 0}
 }
 
 func (x *PublishRequest_Body) GetBatches() [][]byte {
@@ -9573,7 +9753,7 @@ type PublishResults_Result struct {
 
 func (x *PublishResults_Result) Reset() {
 	*x = PublishResults_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9585,7 +9765,7 @@ func (x *PublishResults_Result) String() string {
 func (*PublishResults_Result) ProtoMessage() {}
 
 func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9598,7 +9778,7 @@ func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishResults_Result.ProtoReflect.Descriptor instead.
 func (*PublishResults_Result) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{32, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{35, 0}
 }
 
 func (x *PublishResults_Result) GetErr() *Error {
@@ -9630,7 +9810,7 @@ type CacheRequest_Call struct {
 
 func (x *CacheRequest_Call) Reset() {
 	*x = CacheRequest_Call{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9642,7 +9822,7 @@ func (x *CacheRequest_Call) String() string {
 func (*CacheRequest_Call) ProtoMessage() {}
 
 func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9655,7 +9835,7 @@ func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheRequest_Call.ProtoReflect.Descriptor instead.
 func (*CacheRequest_Call) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{33, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{36, 0}
 }
 
 func (x *CacheRequest_Call) GetOp() uint32 {
@@ -9718,7 +9898,7 @@ type CacheRequest_Body struct {
 
 func (x *CacheRequest_Body) Reset() {
 	*x = CacheRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9730,7 +9910,7 @@ func (x *CacheRequest_Body) String() string {
 func (*CacheRequest_Body) ProtoMessage() {}
 
 func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9743,7 +9923,7 @@ func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheRequest_Body.ProtoReflect.Descriptor instead.
 func (*CacheRequest_Body) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{33, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{36, 1}
 }
 
 func (x *CacheRequest_Body) GetNamespace() string {
@@ -9781,7 +9961,7 @@ type CacheOutcomes_Result struct {
 
 func (x *CacheOutcomes_Result) Reset() {
 	*x = CacheOutcomes_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9793,7 +9973,7 @@ func (x *CacheOutcomes_Result) String() string {
 func (*CacheOutcomes_Result) ProtoMessage() {}
 
 func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9806,7 +9986,7 @@ func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheOutcomes_Result.ProtoReflect.Descriptor instead.
 func (*CacheOutcomes_Result) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{34, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{37, 0}
 }
 
 func (x *CacheOutcomes_Result) GetApplied() bool {
@@ -9862,7 +10042,7 @@ type CacheOutcomes_Outcome struct {
 
 func (x *CacheOutcomes_Outcome) Reset() {
 	*x = CacheOutcomes_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9874,7 +10054,7 @@ func (x *CacheOutcomes_Outcome) String() string {
 func (*CacheOutcomes_Outcome) ProtoMessage() {}
 
 func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9887,7 +10067,7 @@ func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheOutcomes_Outcome.ProtoReflect.Descriptor instead.
 func (*CacheOutcomes_Outcome) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{34, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{37, 1}
 }
 
 func (x *CacheOutcomes_Outcome) GetDone() bool {
@@ -9922,7 +10102,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9934,7 +10114,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9947,7 +10127,7 @@ func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlistment_Key.ProtoReflect.Descriptor instead.
 func (*Enlistment_Key) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{35, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{38, 0}
 }
 
 func (x *Enlistment_Key) GetTenant() string {
@@ -9981,7 +10161,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9993,7 +10173,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10006,7 +10186,7 @@ func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlistment_Producer.ProtoReflect.Descriptor instead.
 func (*Enlistment_Producer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{35, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{38, 1}
 }
 
 func (x *Enlistment_Producer) GetId() int64 {
@@ -10038,7 +10218,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10050,7 +10230,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10063,7 +10243,7 @@ func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerRequest_Marker.ProtoReflect.Descriptor instead.
 func (*MarkerRequest_Marker) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{37, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{40, 0}
 }
 
 func (x *MarkerRequest_Marker) GetProducerId() int64 {
@@ -10125,7 +10305,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10137,7 +10317,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10150,7 +10330,7 @@ func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerRequest_Target.ProtoReflect.Descriptor instead.
 func (*MarkerRequest_Target) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{37, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{40, 1}
 }
 
 func (x *MarkerRequest_Target) GetShard() *ShardID {
@@ -10181,7 +10361,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10193,7 +10373,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10206,7 +10386,7 @@ func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveRequest_Transaction.ProtoReflect.Descriptor instead.
 func (*ResolveRequest_Transaction) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{39, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{42, 0}
 }
 
 func (x *ResolveRequest_Transaction) GetShard() *ShardID {
@@ -10261,7 +10441,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10273,7 +10453,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10286,7 +10466,7 @@ func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity_Bucket.ProtoReflect.Descriptor instead.
 func (*NodeActivity_Bucket) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{45, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{48, 0}
 }
 
 func (x *NodeActivity_Bucket) GetSeconds() float64 {
@@ -10313,7 +10493,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10325,7 +10505,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10338,7 +10518,7 @@ func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proposal_Guard.ProtoReflect.Descriptor instead.
 func (*Proposal_Guard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{51, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{54, 0}
 }
 
 func (x *Proposal_Guard) GetTenant() string {
@@ -10430,7 +10610,21 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1d\n" +
 	"\n" +
-	"last_index\x18\x03 \x01(\x04R\tlastIndex\"\xa6\x03\n" +
+	"last_index\x18\x03 \x01(\x04R\tlastIndex\"&\n" +
+	"\fAccountQuery\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\"=\n" +
+	"\vAccountList\x12.\n" +
+	"\baccounts\x18\x01 \x03(\v2\x12.felix.rpc.AccountR\baccounts\"\xc6\x01\n" +
+	"\aAccount\x12\x17\n" +
+	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1a\n" +
+	"\bresource\x18\x02 \x01(\tR\bresource\x12\x16\n" +
+	"\x06tenant\x18\x03 \x01(\tR\x06tenant\x12\x12\n" +
+	"\x04user\x18\x04 \x01(\tR\x04user\x12\x1d\n" +
+	"\n" +
+	"used_bytes\x18\x05 \x01(\x03R\tusedBytes\x12\x1f\n" +
+	"\vlimit_bytes\x18\x06 \x01(\x03R\n" +
+	"limitBytes\x12\x1a\n" +
+	"\brejected\x18\a \x01(\bR\brejected\"\xa6\x03\n" +
 	"\n" +
 	"NodeReport\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1e\n" +
@@ -11191,9 +11385,10 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x06Status\x12\x10.felix.rpc.Empty\x1a\x15.felix.rpc.RaftStatus\x127\n" +
 	"\x04Join\x12\x16.felix.rpc.JoinRequest\x1a\x17.felix.rpc.JoinResponse26\n" +
 	"\bPostgres\x12*\n" +
-	"\x04Ping\x12\x10.felix.rpc.Empty\x1a\x10.felix.rpc.Empty2;\n" +
+	"\x04Ping\x12\x10.felix.rpc.Empty\x1a\x10.felix.rpc.Empty2x\n" +
 	"\x06Health\x121\n" +
-	"\x06Report\x12\x10.felix.rpc.Empty\x1a\x15.felix.rpc.NodeReport2\xaf\x01\n" +
+	"\x06Report\x12\x10.felix.rpc.Empty\x1a\x15.felix.rpc.NodeReport\x12;\n" +
+	"\bAccounts\x12\x17.felix.rpc.AccountQuery\x1a\x16.felix.rpc.AccountList2\xaf\x01\n" +
 	"\x06Broker\x123\n" +
 	"\x05Usage\x12\x12.felix.rpc.Strings\x1a\x16.felix.rpc.UsageReport\x123\n" +
 	"\bSetUsage\x12\x15.felix.rpc.UsageTotal\x1a\x10.felix.rpc.Empty\x12;\n" +
@@ -11239,7 +11434,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 157)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 160)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -11263,359 +11458,365 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*RaftStatus)(nil),                 // 19: felix.rpc.RaftStatus
 	(*JoinRequest)(nil),                // 20: felix.rpc.JoinRequest
 	(*JoinResponse)(nil),               // 21: felix.rpc.JoinResponse
-	(*NodeReport)(nil),                 // 22: felix.rpc.NodeReport
-	(*ReplicaReport)(nil),              // 23: felix.rpc.ReplicaReport
-	(*UsageTotal)(nil),                 // 24: felix.rpc.UsageTotal
-	(*UsageReport)(nil),                // 25: felix.rpc.UsageReport
-	(*TenantUsage)(nil),                // 26: felix.rpc.TenantUsage
-	(*Usage)(nil),                      // 27: felix.rpc.Usage
-	(*WatermarkList)(nil),              // 28: felix.rpc.WatermarkList
-	(*Watermark)(nil),                  // 29: felix.rpc.Watermark
-	(*Route)(nil),                      // 30: felix.rpc.Route
-	(*PublishRequest)(nil),             // 31: felix.rpc.PublishRequest
-	(*PublishResults)(nil),             // 32: felix.rpc.PublishResults
-	(*CacheRequest)(nil),               // 33: felix.rpc.CacheRequest
-	(*CacheOutcomes)(nil),              // 34: felix.rpc.CacheOutcomes
-	(*Enlistment)(nil),                 // 35: felix.rpc.Enlistment
-	(*Enlisted)(nil),                   // 36: felix.rpc.Enlisted
-	(*MarkerRequest)(nil),              // 37: felix.rpc.MarkerRequest
-	(*MarkerResults)(nil),              // 38: felix.rpc.MarkerResults
-	(*ResolveRequest)(nil),             // 39: felix.rpc.ResolveRequest
-	(*QueueGroups)(nil),                // 40: felix.rpc.QueueGroups
-	(*QueueInfo)(nil),                  // 41: felix.rpc.QueueInfo
-	(*DeadLetterQuery)(nil),            // 42: felix.rpc.DeadLetterQuery
-	(*BackupRead)(nil),                 // 43: felix.rpc.BackupRead
-	(*BackupCut)(nil),                  // 44: felix.rpc.BackupCut
-	(*NodeActivity)(nil),               // 45: felix.rpc.NodeActivity
-	(*FeedRequest)(nil),                // 46: felix.rpc.FeedRequest
-	(*FeedResponse)(nil),               // 47: felix.rpc.FeedResponse
-	(*MemberList)(nil),                 // 48: felix.rpc.MemberList
-	(*Member)(nil),                     // 49: felix.rpc.Member
-	(*Leadership)(nil),                 // 50: felix.rpc.Leadership
-	(*Proposal)(nil),                   // 51: felix.rpc.Proposal
-	(*Command)(nil),                    // 52: felix.rpc.Command
-	(*AbandonShard)(nil),               // 53: felix.rpc.AbandonShard
-	(*ActivateSigningKey)(nil),         // 54: felix.rpc.ActivateSigningKey
-	(*AllocateProducerIDs)(nil),        // 55: felix.rpc.AllocateProducerIDs
-	(*AlterCredentials)(nil),           // 56: felix.rpc.AlterCredentials
-	(*AlterPartitions)(nil),            // 57: felix.rpc.AlterPartitions
-	(*CreateLogin)(nil),                // 58: felix.rpc.CreateLogin
-	(*CreateNamespace)(nil),            // 59: felix.rpc.CreateNamespace
-	(*CreatePartitions)(nil),           // 60: felix.rpc.CreatePartitions
-	(*CreateResources)(nil),            // 61: felix.rpc.CreateResources
-	(*CreateStreams)(nil),              // 62: felix.rpc.CreateStreams
-	(*CreateTenant)(nil),               // 63: felix.rpc.CreateTenant
-	(*CreateTopics)(nil),               // 64: felix.rpc.CreateTopics
-	(*CreateUser)(nil),                 // 65: felix.rpc.CreateUser
-	(*DeleteCache)(nil),                // 66: felix.rpc.DeleteCache
-	(*DeleteGrouping)(nil),             // 67: felix.rpc.DeleteGrouping
-	(*DeleteIssuer)(nil),               // 68: felix.rpc.DeleteIssuer
-	(*DeleteNamespace)(nil),            // 69: felix.rpc.DeleteNamespace
-	(*DeletePolicy)(nil),               // 70: felix.rpc.DeletePolicy
-	(*DeleteTenant)(nil),               // 71: felix.rpc.DeleteTenant
-	(*DeleteTopics)(nil),               // 72: felix.rpc.DeleteTopics
-	(*DeleteUser)(nil),                 // 73: felix.rpc.DeleteUser
-	(*DrainNode)(nil),                  // 74: felix.rpc.DrainNode
-	(*FinalizeFeature)(nil),            // 75: felix.rpc.FinalizeFeature
-	(*FinalizeMetadataVersion)(nil),    // 76: felix.rpc.FinalizeMetadataVersion
-	(*InitializeTenant)(nil),           // 77: felix.rpc.InitializeTenant
-	(*MoveShards)(nil),                 // 78: felix.rpc.MoveShards
-	(*PausePlacement)(nil),             // 79: felix.rpc.PausePlacement
-	(*PlaceCache)(nil),                 // 80: felix.rpc.PlaceCache
-	(*PutGrouping)(nil),                // 81: felix.rpc.PutGrouping
-	(*PutIssuer)(nil),                  // 82: felix.rpc.PutIssuer
-	(*PutPolicy)(nil),                  // 83: felix.rpc.PutPolicy
-	(*PutSigningKey)(nil),              // 84: felix.rpc.PutSigningKey
-	(*ReassignPartitions)(nil),         // 85: felix.rpc.ReassignPartitions
-	(*RefreshLogin)(nil),               // 86: felix.rpc.RefreshLogin
-	(*RegisterNode)(nil),               // 87: felix.rpc.RegisterNode
-	(*RemoveNode)(nil),                 // 88: felix.rpc.RemoveNode
-	(*ReportLostReplicas)(nil),         // 89: felix.rpc.ReportLostReplicas
-	(*RetireSigningKey)(nil),           // 90: felix.rpc.RetireSigningKey
-	(*RevokePrincipal)(nil),            // 91: felix.rpc.RevokePrincipal
-	(*SetClientQuotas)(nil),            // 92: felix.rpc.SetClientQuotas
-	(*SetGroupConfig)(nil),             // 93: felix.rpc.SetGroupConfig
-	(*SetNodeSettings)(nil),            // 94: felix.rpc.SetNodeSettings
-	(*SetQuota)(nil),                   // 95: felix.rpc.SetQuota
-	(*SetTopicConfigs)(nil),            // 96: felix.rpc.SetTopicConfigs
-	(*SetTopicDefaults)(nil),           // 97: felix.rpc.SetTopicDefaults
-	(*StartRebalance)(nil),             // 98: felix.rpc.StartRebalance
-	(*StopNode)(nil),                   // 99: felix.rpc.StopNode
-	(*ThrottleMoves)(nil),              // 100: felix.rpc.ThrottleMoves
-	(*ThrottleNode)(nil),               // 101: felix.rpc.ThrottleNode
-	(*UpdateCache)(nil),                // 102: felix.rpc.UpdateCache
-	(*UpdateStream)(nil),               // 103: felix.rpc.UpdateStream
-	(*Credential)(nil),                 // 104: felix.rpc.Credential
-	(*PartitionChange)(nil),            // 105: felix.rpc.PartitionChange
-	(*Login)(nil),                      // 106: felix.rpc.Login
-	(*NewPartitions)(nil),              // 107: felix.rpc.NewPartitions
-	(*NewStream)(nil),                  // 108: felix.rpc.NewStream
-	(*NewCache)(nil),                   // 109: felix.rpc.NewCache
-	(*NewSigningKey)(nil),              // 110: felix.rpc.NewSigningKey
-	(*NewTopic)(nil),                   // 111: felix.rpc.NewTopic
-	(*User)(nil),                       // 112: felix.rpc.User
-	(*Policy)(nil),                     // 113: felix.rpc.Policy
-	(*Grouping)(nil),                   // 114: felix.rpc.Grouping
-	(*TopicRef)(nil),                   // 115: felix.rpc.TopicRef
-	(*Issuer)(nil),                     // 116: felix.rpc.Issuer
-	(*ShardMove)(nil),                  // 117: felix.rpc.ShardMove
-	(*MoveLimits)(nil),                 // 118: felix.rpc.MoveLimits
-	(*Reassignment)(nil),               // 119: felix.rpc.Reassignment
-	(*Revocation)(nil),                 // 120: felix.rpc.Revocation
-	(*QuotaChange)(nil),                // 121: felix.rpc.QuotaChange
-	(*ConfigChange)(nil),               // 122: felix.rpc.ConfigChange
-	(*NodeSettings)(nil),               // 123: felix.rpc.NodeSettings
-	(*Scope)(nil),                      // 124: felix.rpc.Scope
-	(*TopicConfigChange)(nil),          // 125: felix.rpc.TopicConfigChange
-	(*Retention)(nil),                  // 126: felix.rpc.Retention
-	(*Result)(nil),                     // 127: felix.rpc.Result
-	(*QuotaEntity)(nil),                // 128: felix.rpc.QuotaEntity
-	(*RateChange)(nil),                 // 129: felix.rpc.RateChange
-	(*ItemResult)(nil),                 // 130: felix.rpc.ItemResult
-	(*Node)(nil),                       // 131: felix.rpc.Node
-	(*QuotaName)(nil),                  // 132: felix.rpc.QuotaName
-	(*Topic)(nil),                      // 133: felix.rpc.Topic
-	(*Cache)(nil),                      // 134: felix.rpc.Cache
-	(*Partition)(nil),                  // 135: felix.rpc.Partition
-	(*Transient)(nil),                  // 136: felix.rpc.Transient
-	nil,                                // 137: felix.rpc.UsageTotal.UsageEntry
-	nil,                                // 138: felix.rpc.UsageTotal.OwnEntry
-	nil,                                // 139: felix.rpc.UsageReport.TenantsEntry
-	nil,                                // 140: felix.rpc.TenantUsage.NamespacesEntry
-	(*PublishRequest_Body)(nil),        // 141: felix.rpc.PublishRequest.Body
-	(*PublishResults_Result)(nil),      // 142: felix.rpc.PublishResults.Result
-	(*CacheRequest_Call)(nil),          // 143: felix.rpc.CacheRequest.Call
-	(*CacheRequest_Body)(nil),          // 144: felix.rpc.CacheRequest.Body
-	(*CacheOutcomes_Result)(nil),       // 145: felix.rpc.CacheOutcomes.Result
-	(*CacheOutcomes_Outcome)(nil),      // 146: felix.rpc.CacheOutcomes.Outcome
-	(*Enlistment_Key)(nil),             // 147: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 148: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 149: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 150: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 151: felix.rpc.ResolveRequest.Transaction
-	nil,                                // 152: felix.rpc.QueueGroups.GroupsEntry
-	(*NodeActivity_Bucket)(nil),        // 153: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 154: felix.rpc.Proposal.Guard
-	nil,                                // 155: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 156: felix.rpc.Topic.OverridesEntry
+	(*AccountQuery)(nil),               // 22: felix.rpc.AccountQuery
+	(*AccountList)(nil),                // 23: felix.rpc.AccountList
+	(*Account)(nil),                    // 24: felix.rpc.Account
+	(*NodeReport)(nil),                 // 25: felix.rpc.NodeReport
+	(*ReplicaReport)(nil),              // 26: felix.rpc.ReplicaReport
+	(*UsageTotal)(nil),                 // 27: felix.rpc.UsageTotal
+	(*UsageReport)(nil),                // 28: felix.rpc.UsageReport
+	(*TenantUsage)(nil),                // 29: felix.rpc.TenantUsage
+	(*Usage)(nil),                      // 30: felix.rpc.Usage
+	(*WatermarkList)(nil),              // 31: felix.rpc.WatermarkList
+	(*Watermark)(nil),                  // 32: felix.rpc.Watermark
+	(*Route)(nil),                      // 33: felix.rpc.Route
+	(*PublishRequest)(nil),             // 34: felix.rpc.PublishRequest
+	(*PublishResults)(nil),             // 35: felix.rpc.PublishResults
+	(*CacheRequest)(nil),               // 36: felix.rpc.CacheRequest
+	(*CacheOutcomes)(nil),              // 37: felix.rpc.CacheOutcomes
+	(*Enlistment)(nil),                 // 38: felix.rpc.Enlistment
+	(*Enlisted)(nil),                   // 39: felix.rpc.Enlisted
+	(*MarkerRequest)(nil),              // 40: felix.rpc.MarkerRequest
+	(*MarkerResults)(nil),              // 41: felix.rpc.MarkerResults
+	(*ResolveRequest)(nil),             // 42: felix.rpc.ResolveRequest
+	(*QueueGroups)(nil),                // 43: felix.rpc.QueueGroups
+	(*QueueInfo)(nil),                  // 44: felix.rpc.QueueInfo
+	(*DeadLetterQuery)(nil),            // 45: felix.rpc.DeadLetterQuery
+	(*BackupRead)(nil),                 // 46: felix.rpc.BackupRead
+	(*BackupCut)(nil),                  // 47: felix.rpc.BackupCut
+	(*NodeActivity)(nil),               // 48: felix.rpc.NodeActivity
+	(*FeedRequest)(nil),                // 49: felix.rpc.FeedRequest
+	(*FeedResponse)(nil),               // 50: felix.rpc.FeedResponse
+	(*MemberList)(nil),                 // 51: felix.rpc.MemberList
+	(*Member)(nil),                     // 52: felix.rpc.Member
+	(*Leadership)(nil),                 // 53: felix.rpc.Leadership
+	(*Proposal)(nil),                   // 54: felix.rpc.Proposal
+	(*Command)(nil),                    // 55: felix.rpc.Command
+	(*AbandonShard)(nil),               // 56: felix.rpc.AbandonShard
+	(*ActivateSigningKey)(nil),         // 57: felix.rpc.ActivateSigningKey
+	(*AllocateProducerIDs)(nil),        // 58: felix.rpc.AllocateProducerIDs
+	(*AlterCredentials)(nil),           // 59: felix.rpc.AlterCredentials
+	(*AlterPartitions)(nil),            // 60: felix.rpc.AlterPartitions
+	(*CreateLogin)(nil),                // 61: felix.rpc.CreateLogin
+	(*CreateNamespace)(nil),            // 62: felix.rpc.CreateNamespace
+	(*CreatePartitions)(nil),           // 63: felix.rpc.CreatePartitions
+	(*CreateResources)(nil),            // 64: felix.rpc.CreateResources
+	(*CreateStreams)(nil),              // 65: felix.rpc.CreateStreams
+	(*CreateTenant)(nil),               // 66: felix.rpc.CreateTenant
+	(*CreateTopics)(nil),               // 67: felix.rpc.CreateTopics
+	(*CreateUser)(nil),                 // 68: felix.rpc.CreateUser
+	(*DeleteCache)(nil),                // 69: felix.rpc.DeleteCache
+	(*DeleteGrouping)(nil),             // 70: felix.rpc.DeleteGrouping
+	(*DeleteIssuer)(nil),               // 71: felix.rpc.DeleteIssuer
+	(*DeleteNamespace)(nil),            // 72: felix.rpc.DeleteNamespace
+	(*DeletePolicy)(nil),               // 73: felix.rpc.DeletePolicy
+	(*DeleteTenant)(nil),               // 74: felix.rpc.DeleteTenant
+	(*DeleteTopics)(nil),               // 75: felix.rpc.DeleteTopics
+	(*DeleteUser)(nil),                 // 76: felix.rpc.DeleteUser
+	(*DrainNode)(nil),                  // 77: felix.rpc.DrainNode
+	(*FinalizeFeature)(nil),            // 78: felix.rpc.FinalizeFeature
+	(*FinalizeMetadataVersion)(nil),    // 79: felix.rpc.FinalizeMetadataVersion
+	(*InitializeTenant)(nil),           // 80: felix.rpc.InitializeTenant
+	(*MoveShards)(nil),                 // 81: felix.rpc.MoveShards
+	(*PausePlacement)(nil),             // 82: felix.rpc.PausePlacement
+	(*PlaceCache)(nil),                 // 83: felix.rpc.PlaceCache
+	(*PutGrouping)(nil),                // 84: felix.rpc.PutGrouping
+	(*PutIssuer)(nil),                  // 85: felix.rpc.PutIssuer
+	(*PutPolicy)(nil),                  // 86: felix.rpc.PutPolicy
+	(*PutSigningKey)(nil),              // 87: felix.rpc.PutSigningKey
+	(*ReassignPartitions)(nil),         // 88: felix.rpc.ReassignPartitions
+	(*RefreshLogin)(nil),               // 89: felix.rpc.RefreshLogin
+	(*RegisterNode)(nil),               // 90: felix.rpc.RegisterNode
+	(*RemoveNode)(nil),                 // 91: felix.rpc.RemoveNode
+	(*ReportLostReplicas)(nil),         // 92: felix.rpc.ReportLostReplicas
+	(*RetireSigningKey)(nil),           // 93: felix.rpc.RetireSigningKey
+	(*RevokePrincipal)(nil),            // 94: felix.rpc.RevokePrincipal
+	(*SetClientQuotas)(nil),            // 95: felix.rpc.SetClientQuotas
+	(*SetGroupConfig)(nil),             // 96: felix.rpc.SetGroupConfig
+	(*SetNodeSettings)(nil),            // 97: felix.rpc.SetNodeSettings
+	(*SetQuota)(nil),                   // 98: felix.rpc.SetQuota
+	(*SetTopicConfigs)(nil),            // 99: felix.rpc.SetTopicConfigs
+	(*SetTopicDefaults)(nil),           // 100: felix.rpc.SetTopicDefaults
+	(*StartRebalance)(nil),             // 101: felix.rpc.StartRebalance
+	(*StopNode)(nil),                   // 102: felix.rpc.StopNode
+	(*ThrottleMoves)(nil),              // 103: felix.rpc.ThrottleMoves
+	(*ThrottleNode)(nil),               // 104: felix.rpc.ThrottleNode
+	(*UpdateCache)(nil),                // 105: felix.rpc.UpdateCache
+	(*UpdateStream)(nil),               // 106: felix.rpc.UpdateStream
+	(*Credential)(nil),                 // 107: felix.rpc.Credential
+	(*PartitionChange)(nil),            // 108: felix.rpc.PartitionChange
+	(*Login)(nil),                      // 109: felix.rpc.Login
+	(*NewPartitions)(nil),              // 110: felix.rpc.NewPartitions
+	(*NewStream)(nil),                  // 111: felix.rpc.NewStream
+	(*NewCache)(nil),                   // 112: felix.rpc.NewCache
+	(*NewSigningKey)(nil),              // 113: felix.rpc.NewSigningKey
+	(*NewTopic)(nil),                   // 114: felix.rpc.NewTopic
+	(*User)(nil),                       // 115: felix.rpc.User
+	(*Policy)(nil),                     // 116: felix.rpc.Policy
+	(*Grouping)(nil),                   // 117: felix.rpc.Grouping
+	(*TopicRef)(nil),                   // 118: felix.rpc.TopicRef
+	(*Issuer)(nil),                     // 119: felix.rpc.Issuer
+	(*ShardMove)(nil),                  // 120: felix.rpc.ShardMove
+	(*MoveLimits)(nil),                 // 121: felix.rpc.MoveLimits
+	(*Reassignment)(nil),               // 122: felix.rpc.Reassignment
+	(*Revocation)(nil),                 // 123: felix.rpc.Revocation
+	(*QuotaChange)(nil),                // 124: felix.rpc.QuotaChange
+	(*ConfigChange)(nil),               // 125: felix.rpc.ConfigChange
+	(*NodeSettings)(nil),               // 126: felix.rpc.NodeSettings
+	(*Scope)(nil),                      // 127: felix.rpc.Scope
+	(*TopicConfigChange)(nil),          // 128: felix.rpc.TopicConfigChange
+	(*Retention)(nil),                  // 129: felix.rpc.Retention
+	(*Result)(nil),                     // 130: felix.rpc.Result
+	(*QuotaEntity)(nil),                // 131: felix.rpc.QuotaEntity
+	(*RateChange)(nil),                 // 132: felix.rpc.RateChange
+	(*ItemResult)(nil),                 // 133: felix.rpc.ItemResult
+	(*Node)(nil),                       // 134: felix.rpc.Node
+	(*QuotaName)(nil),                  // 135: felix.rpc.QuotaName
+	(*Topic)(nil),                      // 136: felix.rpc.Topic
+	(*Cache)(nil),                      // 137: felix.rpc.Cache
+	(*Partition)(nil),                  // 138: felix.rpc.Partition
+	(*Transient)(nil),                  // 139: felix.rpc.Transient
+	nil,                                // 140: felix.rpc.UsageTotal.UsageEntry
+	nil,                                // 141: felix.rpc.UsageTotal.OwnEntry
+	nil,                                // 142: felix.rpc.UsageReport.TenantsEntry
+	nil,                                // 143: felix.rpc.TenantUsage.NamespacesEntry
+	(*PublishRequest_Body)(nil),        // 144: felix.rpc.PublishRequest.Body
+	(*PublishResults_Result)(nil),      // 145: felix.rpc.PublishResults.Result
+	(*CacheRequest_Call)(nil),          // 146: felix.rpc.CacheRequest.Call
+	(*CacheRequest_Body)(nil),          // 147: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 148: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 149: felix.rpc.CacheOutcomes.Outcome
+	(*Enlistment_Key)(nil),             // 150: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 151: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 152: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 153: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 154: felix.rpc.ResolveRequest.Transaction
+	nil,                                // 155: felix.rpc.QueueGroups.GroupsEntry
+	(*NodeActivity_Bucket)(nil),        // 156: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 157: felix.rpc.Proposal.Guard
+	nil,                                // 158: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 159: felix.rpc.Topic.OverridesEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	11,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
-	23,  // 1: felix.rpc.NodeReport.faults:type_name -> felix.rpc.ReplicaReport
-	23,  // 2: felix.rpc.NodeReport.replicas:type_name -> felix.rpc.ReplicaReport
-	9,   // 3: felix.rpc.NodeReport.stalled_moves:type_name -> felix.rpc.ShardID
-	9,   // 4: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
-	137, // 5: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
-	138, // 6: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
-	139, // 7: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
-	140, // 8: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
-	29,  // 9: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
-	30,  // 10: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
-	141, // 11: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
-	142, // 12: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
-	30,  // 13: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
-	144, // 14: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
-	146, // 15: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
-	147, // 16: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	148, // 17: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
-	9,   // 18: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
-	9,   // 19: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	149, // 20: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	150, // 21: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
-	10,  // 22: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	151, // 23: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
-	152, // 24: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
-	9,   // 25: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
-	9,   // 26: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
-	9,   // 27: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	153, // 28: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
-	49,  // 29: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
-	49,  // 30: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
-	52,  // 31: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	154, // 32: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
-	53,  // 33: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
-	54,  // 34: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
-	55,  // 35: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
-	56,  // 36: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
-	57,  // 37: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
-	58,  // 38: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
-	59,  // 39: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
-	60,  // 40: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
-	61,  // 41: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
-	62,  // 42: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
-	63,  // 43: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
-	64,  // 44: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
-	65,  // 45: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
-	66,  // 46: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
-	67,  // 47: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
-	68,  // 48: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
-	69,  // 49: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
-	70,  // 50: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
-	71,  // 51: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
-	72,  // 52: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
-	73,  // 53: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
-	74,  // 54: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
-	75,  // 55: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
-	76,  // 56: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
-	77,  // 57: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
-	78,  // 58: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
-	79,  // 59: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
-	80,  // 60: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
-	81,  // 61: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
-	82,  // 62: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
-	83,  // 63: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
-	84,  // 64: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
-	85,  // 65: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
-	86,  // 66: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
-	87,  // 67: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
-	88,  // 68: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
-	89,  // 69: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
-	90,  // 70: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
-	91,  // 71: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
-	92,  // 72: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
-	93,  // 73: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
-	94,  // 74: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
-	95,  // 75: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
-	96,  // 76: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
-	97,  // 77: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
-	98,  // 78: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
-	99,  // 79: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
-	100, // 80: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
-	101, // 81: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
-	102, // 82: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
-	103, // 83: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
-	104, // 84: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
-	104, // 85: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
-	105, // 86: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
-	106, // 87: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
-	107, // 88: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
-	108, // 89: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
-	109, // 90: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
-	108, // 91: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
-	110, // 92: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
-	111, // 93: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
-	112, // 94: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
-	113, // 95: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
-	114, // 96: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
-	113, // 97: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
-	115, // 98: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
-	110, // 99: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
-	113, // 100: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
-	114, // 101: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
-	116, // 102: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
-	117, // 103: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
-	118, // 104: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
-	114, // 105: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
-	116, // 106: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
-	113, // 107: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
-	110, // 108: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
-	119, // 109: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
-	9,   // 110: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
-	120, // 111: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
-	121, // 112: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
-	122, // 113: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
-	123, // 114: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
-	124, // 115: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
-	125, // 116: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
-	122, // 117: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
-	115, // 118: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
-	115, // 119: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
-	8,   // 120: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
-	115, // 121: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
-	126, // 122: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
-	115, // 123: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
-	8,   // 124: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	155, // 125: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
-	104, // 126: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
-	8,   // 127: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
-	128, // 128: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
-	129, // 129: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
-	115, // 130: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
-	122, // 131: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
-	130, // 132: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
-	131, // 133: felix.rpc.Result.node:type_name -> felix.rpc.Node
-	10,  // 134: felix.rpc.Result.err:type_name -> felix.rpc.Error
-	132, // 135: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
-	132, // 136: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
-	10,  // 137: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
-	133, // 138: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
-	134, // 139: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
-	123, // 140: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	156, // 141: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
-	135, // 142: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
-	136, // 143: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
-	26,  // 144: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
-	26,  // 145: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
-	26,  // 146: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
-	27,  // 147: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
-	10,  // 148: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	143, // 149: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.Call
-	10,  // 150: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	145, // 151: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	9,   // 152: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	9,   // 153: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	41,  // 154: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	18,  // 155: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 156: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
-	0,   // 157: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	20,  // 158: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 159: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	0,   // 160: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	6,   // 161: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	24,  // 162: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 163: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	31,  // 164: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	33,  // 165: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	35,  // 166: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	37,  // 167: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	39,  // 168: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	9,   // 169: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	42,  // 170: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	43,  // 171: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	44,  // 172: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 173: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 174: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	51,  // 175: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 176: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	46,  // 177: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 178: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 179: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 180: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 181: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 182: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 183: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 184: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	19,  // 185: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	21,  // 186: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 187: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	22,  // 188: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	25,  // 189: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 190: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	28,  // 191: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	32,  // 192: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	34,  // 193: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	36,  // 194: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	38,  // 195: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 196: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	40,  // 197: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	7,   // 198: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.Offsets
-	4,   // 199: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 200: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 201: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	45,  // 202: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	127, // 203: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 204: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	47,  // 205: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 206: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	48,  // 207: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 208: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	50,  // 209: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 210: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	183, // [183:211] is the sub-list for method output_type
-	155, // [155:183] is the sub-list for method input_type
-	155, // [155:155] is the sub-list for extension type_name
-	155, // [155:155] is the sub-list for extension extendee
-	0,   // [0:155] is the sub-list for field type_name
+	24,  // 1: felix.rpc.AccountList.accounts:type_name -> felix.rpc.Account
+	26,  // 2: felix.rpc.NodeReport.faults:type_name -> felix.rpc.ReplicaReport
+	26,  // 3: felix.rpc.NodeReport.replicas:type_name -> felix.rpc.ReplicaReport
+	9,   // 4: felix.rpc.NodeReport.stalled_moves:type_name -> felix.rpc.ShardID
+	9,   // 5: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
+	140, // 6: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
+	141, // 7: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
+	142, // 8: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
+	143, // 9: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
+	32,  // 10: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
+	33,  // 11: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
+	144, // 12: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
+	145, // 13: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
+	33,  // 14: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
+	147, // 15: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	149, // 16: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	150, // 17: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	151, // 18: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	9,   // 19: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
+	9,   // 20: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
+	152, // 21: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	153, // 22: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	10,  // 23: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
+	154, // 24: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	155, // 25: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	9,   // 26: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
+	9,   // 27: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
+	9,   // 28: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
+	156, // 29: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	52,  // 30: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
+	52,  // 31: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
+	55,  // 32: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
+	157, // 33: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	56,  // 34: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
+	57,  // 35: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
+	58,  // 36: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
+	59,  // 37: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
+	60,  // 38: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
+	61,  // 39: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
+	62,  // 40: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
+	63,  // 41: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
+	64,  // 42: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
+	65,  // 43: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
+	66,  // 44: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
+	67,  // 45: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
+	68,  // 46: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
+	69,  // 47: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
+	70,  // 48: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
+	71,  // 49: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
+	72,  // 50: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
+	73,  // 51: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
+	74,  // 52: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
+	75,  // 53: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
+	76,  // 54: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
+	77,  // 55: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
+	78,  // 56: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
+	79,  // 57: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
+	80,  // 58: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
+	81,  // 59: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
+	82,  // 60: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
+	83,  // 61: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
+	84,  // 62: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
+	85,  // 63: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
+	86,  // 64: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
+	87,  // 65: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
+	88,  // 66: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
+	89,  // 67: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
+	90,  // 68: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
+	91,  // 69: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
+	92,  // 70: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
+	93,  // 71: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
+	94,  // 72: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
+	95,  // 73: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
+	96,  // 74: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
+	97,  // 75: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
+	98,  // 76: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
+	99,  // 77: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
+	100, // 78: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
+	101, // 79: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
+	102, // 80: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
+	103, // 81: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
+	104, // 82: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
+	105, // 83: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
+	106, // 84: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
+	107, // 85: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
+	107, // 86: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
+	108, // 87: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
+	109, // 88: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
+	110, // 89: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
+	111, // 90: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
+	112, // 91: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
+	111, // 92: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
+	113, // 93: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
+	114, // 94: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
+	115, // 95: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
+	116, // 96: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
+	117, // 97: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
+	116, // 98: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
+	118, // 99: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
+	113, // 100: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
+	116, // 101: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
+	117, // 102: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
+	119, // 103: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
+	120, // 104: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
+	121, // 105: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
+	117, // 106: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
+	119, // 107: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
+	116, // 108: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
+	113, // 109: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
+	122, // 110: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
+	9,   // 111: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
+	123, // 112: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
+	124, // 113: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
+	125, // 114: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
+	126, // 115: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
+	127, // 116: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
+	128, // 117: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
+	125, // 118: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
+	118, // 119: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
+	118, // 120: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
+	8,   // 121: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
+	118, // 122: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
+	129, // 123: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
+	118, // 124: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
+	8,   // 125: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
+	158, // 126: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	107, // 127: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
+	8,   // 128: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
+	131, // 129: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
+	132, // 130: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
+	118, // 131: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
+	125, // 132: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
+	133, // 133: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
+	134, // 134: felix.rpc.Result.node:type_name -> felix.rpc.Node
+	10,  // 135: felix.rpc.Result.err:type_name -> felix.rpc.Error
+	135, // 136: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
+	135, // 137: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
+	10,  // 138: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
+	136, // 139: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
+	137, // 140: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
+	126, // 141: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
+	159, // 142: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	138, // 143: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
+	139, // 144: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
+	29,  // 145: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
+	29,  // 146: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
+	29,  // 147: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
+	30,  // 148: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
+	10,  // 149: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
+	146, // 150: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.Call
+	10,  // 151: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	148, // 152: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	9,   // 153: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	9,   // 154: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	44,  // 155: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	18,  // 156: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 157: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
+	0,   // 158: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	20,  // 159: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 160: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	0,   // 161: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	22,  // 162: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
+	6,   // 163: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	27,  // 164: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 165: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	34,  // 166: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	36,  // 167: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	38,  // 168: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	40,  // 169: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	42,  // 170: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	9,   // 171: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	45,  // 172: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	46,  // 173: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	47,  // 174: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 175: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 176: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	54,  // 177: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 178: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	49,  // 179: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 180: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 181: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 182: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 183: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 184: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 185: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 186: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	19,  // 187: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	21,  // 188: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 189: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	25,  // 190: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	23,  // 191: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	28,  // 192: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 193: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	31,  // 194: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	35,  // 195: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	37,  // 196: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	39,  // 197: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	41,  // 198: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 199: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	43,  // 200: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	7,   // 201: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.Offsets
+	4,   // 202: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 203: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 204: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	48,  // 205: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	130, // 206: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 207: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	50,  // 208: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 209: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	51,  // 210: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 211: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	53,  // 212: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 213: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	185, // [185:214] is the sub-list for method output_type
+	156, // [156:185] is the sub-list for method input_type
+	156, // [156:156] is the sub-list for extension type_name
+	156, // [156:156] is the sub-list for extension extendee
+	0,   // [0:156] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
@@ -11623,7 +11824,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 	if File_internal_rpc_internal_rpcpb_rpc_proto != nil {
 		return
 	}
-	file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52].OneofWrappers = []any{
+	file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55].OneofWrappers = []any{
 		(*Command_AbandonShard)(nil),
 		(*Command_ActivateSigningKey)(nil),
 		(*Command_AllocateProducerIds)(nil),
@@ -11682,7 +11883,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   157,
+			NumMessages:   160,
 			NumExtensions: 0,
 			NumServices:   12,
 		},
