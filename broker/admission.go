@@ -78,7 +78,7 @@ func (w *writePath) queueAndAcknowledge(p *Publication) {
 	c := detachedPool.Get().(*Publication)
 	*c = Publication{
 		Shard: p.Shard, Batch: p.Batch, Records: p.Records, Bytes: p.Bytes, Expected: p.Expected,
-		mode: p.mode, charged: p.charged, detached: true,
+		Caller: p.Caller, mode: p.mode, charged: p.charged, detached: true,
 	}
 	c.Shard.term.DeferHandover()
 	if status := w.scheduler.Submit(c.initRequest(), 0); status != admission.Queued {
@@ -113,7 +113,7 @@ func (p *Publication) queuePolicy() admission.Policy {
 func (p *Publication) initRequest() *admission.Request {
 	p.request = admission.Request{
 		Job: (*publishJob)(p), Queue: &p.Shard.queue, Bytes: int64(max(1, len(p.Batch.Bytes()))),
-		WhenFull: p.queuePolicy(), Arrived: p.Arrived,
+		WhenFull: p.queuePolicy(), Arrived: p.Arrived, User: p.Caller.Owner().User,
 	}
 	return &p.request
 }
@@ -213,7 +213,7 @@ func (s *Shard) appendScheduled(in log.AppendInput) (log.AppendResult, error) {
 	j := s.b.writes.produceJobs.Get().(*produceJob)
 	j.shard, j.in = s, in
 	j.request = admission.Request{
-		Job: j, Queue: &s.queue, Bytes: int64(len(in.Batch)), WhenFull: admission.BlockWithTimeout,
+		Job: j, Queue: &s.queue, Bytes: int64(len(in.Batch)), WhenFull: admission.BlockWithTimeout, User: in.User,
 	}
 	s.submit(&j.request, 0)
 	err := <-j.done

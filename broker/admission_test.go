@@ -60,6 +60,31 @@ func TestFloodingTenantDoesNotBlockOthers(t *testing.T) {
 	}, withQueue(4, 3))
 }
 
+type allowAll struct{}
+
+func (allowAll) Allowed(Action, string, string) bool { return true }
+
+func TestFloodingUserDoesNotBlockOthersInItsTenant(t *testing.T) {
+	runWithFakeTime(t, log.SyncPeriodic, func(t *testing.T, tb *testBroker) {
+		s := tb.shard(t, tb.meta.addStream(t, "t", "a", false, 1), 0)
+		defer stallNextWrite(t, s)()
+		tb.publishAsync(t, s, OnAccept, "first")
+		publishAs := func(user string) error {
+			result := newResultChan()
+			p := tb.newPublication(t, s, OnAccept, result.complete, "x")
+			p.Caller = &Caller{Tenant: "t", Principal: user, Permissions: allowAll{}}
+			tb.b.Publish(p)
+			return (<-result).Err
+		}
+		for range 40 {
+			_ = publishAs("heavy")
+		}
+		if heavy, light := publishAs("heavy"), publishAs("light"); heavy == nil || light != nil {
+			t.Errorf("the heavy user got %v, and the light one %v", heavy, light)
+		}
+	}, withQueue(4, 3))
+}
+
 // A tenant can queue its guaranteed number of publishes even when other tenants have used up the shared capacity.
 func TestTenantKeepsGuaranteedQueueDepth(t *testing.T) {
 	runWithFakeTime(t, log.SyncPeriodic, func(t *testing.T, tb *testBroker) {

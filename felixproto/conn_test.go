@@ -27,7 +27,7 @@ func TestSubscriptionIDsAreUnique(t *testing.T) {
 	namespace := metadata.Scope{Tenant: "t1", Namespace: "default"}
 	const n = 50
 	for id := range uint64(n) {
-		a := &principalUsage{}
+		a := &principalUsage{memory: r.server.connMemory}
 		got := make(chan error, 2)
 		for range 2 {
 			go func() {
@@ -40,9 +40,10 @@ func TestSubscriptionIDsAreUnique(t *testing.T) {
 		}
 	}
 	next := r.server.subscriptionIDs.Load() + 1
-	_, err := conn.reserveSubscription(&principalUsage{}, namespace, wire.Some(next))
+	_, err := conn.reserveSubscription(&principalUsage{memory: r.server.connMemory}, namespace, wire.Some(next))
 	must(t, err)
-	if id, err := conn.reserveSubscription(&principalUsage{}, namespace, wire.Opt[uint64]{}); err != nil || id == next {
+	other := &principalUsage{memory: r.server.connMemory}
+	if id, err := conn.reserveSubscription(other, namespace, wire.Opt[uint64]{}); err != nil || id == next {
 		t.Errorf("the server chose %d, which is in use: %v", id, err)
 	}
 }

@@ -3,6 +3,7 @@ package route
 import (
 	"cmp"
 	"context"
+	"github.com/felixlog/felix/internal/budget"
 	"slices"
 	"sync"
 	"time"
@@ -40,6 +41,7 @@ type Publish struct {
 type Lanes struct {
 	r      *Router
 	client *auth.Identity
+	memory *budget.Budget // the client's account in Options.Memory
 	start  func(func()) bool
 
 	mu      sync.Mutex // also guards the lanes
@@ -49,7 +51,7 @@ type Lanes struct {
 
 // NewLanes returns the Lanes for a client. start runs a function in a new goroutine, or returns false at shutdown.
 func (r *Router) NewLanes(client *auth.Identity, start func(func()) bool) *Lanes {
-	return &Lanes{r: r, client: client, start: start}
+	return &Lanes{r: r, client: client, memory: r.opts.Memory.For(client.Owner()), start: start}
 }
 
 // lane orders the publishes to one shard. It exists only in a cluster, and only while it has publishes.
@@ -103,7 +105,7 @@ func (s *Lanes) Publish(id ids.ShardID, p *Publish) {
 
 // enqueueLocked charges p's batch and queues p. It returns false if the memory is exhausted.
 func (l *lane) enqueueLocked(p *Publish) bool {
-	if memory := l.r.opts.Memory; p.queuedBytes == 0 {
+	if memory := l.memory; p.queuedBytes == 0 {
 		if !memory.Admit(1) {
 			return false
 		}
@@ -240,7 +242,7 @@ func (l *lane) finish(p *Publish, res broker.PublishResult) {
 		res.Err = WithoutRedirect(res.Err)
 	}
 	if p.queuedBytes > 0 {
-		l.r.opts.Memory.Release(p.queuedBytes)
+		l.memory.Release(p.queuedBytes)
 	}
 	p.Batch.Release()
 	p.Receiver.Complete(res)

@@ -16,7 +16,7 @@ func FuzzApply(f *testing.F) {
 		s := New(Options{Host: projectiontest.NewHost(1, true, nil)})
 		m := &machine{s: s, topic: new(metadata.Topic), groups: map[string]*group{}}
 		if m.Apply(nil, &projection.Record{Key: key, Value: value}) == nil {
-			if kind := recordType(key[0]); kind < cursorRecord || kind > deadLetterRecord && recordType(key[0]) != userRecord {
+			if kind := recordType(key[0]); kind < cursorRecord || kind > userRecord {
 				t.Errorf("accepted unknown type %d", kind)
 			}
 			if err := m.Apply(nil, &projection.Record{Key: key}); err != nil {

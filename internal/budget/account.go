@@ -6,12 +6,8 @@ import (
 	"weak"
 )
 
-const (
-	// accountPercent is how much an account can use of the memory that the other accounts leave free.
-	accountPercent = 50
-	// minimumDivisor gives the part of a budget's guarantee that its accounts can use even if the budget is full.
-	minimumDivisor = 8
-)
+// minimumDivisor gives the part of a budget's guarantee that its accounts can use even if the budget is full.
+const minimumDivisor = 8
 
 // Owner identifies an account.
 type Owner struct {
@@ -69,7 +65,8 @@ func (b *Budget) account(name string, o Owner) *Budget {
 		return a
 	}
 	a := &Budget{parent: b, limit: Unlimited, owner: o}
-	a.elastic = func(used int64) int64 { return max((b.Available()+used)*accountPercent/100, a.minimum()) }
+	// Rounding up matters if b counts objects: an account can have the last one.
+	a.elastic = func(used int64) int64 { return max((b.Available()+used+1)/2, a.minimum()) }
 	if b.accounts.byName == nil {
 		b.accounts.byName = map[string]weak.Pointer[Budget]{}
 	}

@@ -12,11 +12,32 @@ import (
 // The lists rotate, so the others are checked first next time.
 const maxUnblockScan = 4
 
+// isLightLocked reports whether r is within its user's equal part of the tenant's guaranteed share. It then need not
+// wait for the tenant's other users, who may have taken all of that share and borrowed more.
+func (s *Scheduler) isLightLocked(r *Request) bool {
+	users := r.Queue.tenant.byUser
+	own, parts := users[r.User], len(users)+1
+	return own.requests < s.opts.TenantDepth/parts && own.bytes+r.Bytes <= s.opts.TenantBytes/int64(parts)
+}
+
+func (t *tenant) add(user string, requests int, bytes int64) {
+	t.queued += requests
+	t.bytes.Charge(bytes)
+	if u := t.byUser[user]; u.requests+requests == 0 {
+		delete(t.byUser, user)
+	} else {
+		t.byUser[user] = usage{u.requests + requests, u.bytes + bytes}
+	}
+}
+
 // fitsLocked reports whether there is capacity to queue r. A tenant can always use its guaranteed share, and can queue
 // one request of any size if it has none queued. Beyond that it borrows from the Workers * TenantDepth shared slots,
 // of which the last TenantDepth are kept in reserve.
 func (s *Scheduler) fitsLocked(r *Request) bool {
 	t := r.Queue.tenant
+	if s.isLightLocked(r) {
+		return true
+	}
 	if t.queued >= s.opts.TenantDepth && s.queued >= (s.opts.Workers-1)*s.opts.TenantDepth {
 		return false
 	}
@@ -27,18 +48,16 @@ func (s *Scheduler) fitsLocked(r *Request) bool {
 func (s *Scheduler) enqueueLocked(r *Request) {
 	q := r.Queue
 	s.queued++
-	q.tenant.queued++
-	q.tenant.bytes.Charge(r.Bytes)
+	q.tenant.add(r.User, 1, r.Bytes)
 	q.flow.pending++
 	q.queued.PushBack(r, &r.node)
 	s.markRunnableLocked(q)
 }
 
 // releaseLocked frees the capacity of one of t's requests and admits blocked requests, starting with t's own.
-func (s *Scheduler) releaseLocked(t *tenant, bytes int64) {
+func (s *Scheduler) releaseLocked(t *tenant, user string, bytes int64) {
 	s.queued--
-	t.queued--
-	t.bytes.Release(bytes)
+	t.add(user, -1, -bytes)
 	s.admitTenantLocked(t, maxUnblockScan)
 	s.admitBlockedLocked(maxUnblockScan)
 }

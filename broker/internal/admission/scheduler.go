@@ -58,7 +58,8 @@ const (
 type Request struct {
 	Job      Job
 	Queue    *Queue
-	Bytes    int64 // size of the write; must be positive
+	Bytes    int64  // size of the write; must be positive
+	User     string // within the queue's tenant; may be empty
 	WhenFull Policy
 	Arrived  time.Time // start of the block timeout; zero means now
 
@@ -82,9 +83,15 @@ type Queue struct {
 type tenant struct {
 	queued       int              // admitted requests that have not finished writing
 	bytes        *budget.Budget   // size of those requests; the limit is the tenant's guaranteed share
+	byUser       map[string]usage // the same requests; has no empty entries
 	blocked      list.List[Queue] // queues with blocked requests
 	disk, memory flow
 	blockedNode  list.Node[tenant]
+}
+
+type usage struct {
+	requests int
+	bytes    int64
 }
 
 // Scheduler decides when each write runs and on which goroutine. It is safe for concurrent use.
@@ -119,6 +126,7 @@ func (s *Scheduler) InitQueue(q *Queue, tenantName string, durable bool) {
 	if t == nil {
 		t = &tenant{
 			bytes: s.opts.Memory.Child(s.opts.TenantBytes), disk: flow{pool: &s.disk}, memory: flow{pool: &s.memory},
+			byUser: map[string]usage{},
 		}
 		s.tenants[tenantName] = t
 	}
@@ -142,7 +150,7 @@ func (s *Scheduler) TryBegin(q *Queue) bool {
 }
 
 // End completes a write started with TryBegin. It may run a few queued writes on the calling goroutine.
-func (s *Scheduler) End(q *Queue) { s.drain(q, 0, maxInlineWrites) }
+func (s *Scheduler) End(q *Queue) { s.drain(q, "", 0, maxInlineWrites) }
 
 // Submit queues r, or applies r.WhenFull if it does not fit. Submit itself never waits. A positive throttle means that
 // the tenant is over its quota for that long; r is then blocked until its ChargeQuota succeeds.
@@ -208,7 +216,7 @@ func (s *Scheduler) Close(ctx context.Context, queues []*Queue) {
 	for _, q := range queues {
 		for q.queued.Len() > 0 {
 			r := q.pop()
-			s.releaseLocked(q.tenant, r.Bytes)
+			s.releaseLocked(q.tenant, r.User, r.Bytes)
 			rejected.PushBack(r, &r.node)
 		}
 	}

@@ -103,15 +103,15 @@ func (p *workerPool) skipEmptyRounds() {
 }
 
 // drain completes the caller's write to q and then uses its worker slot to run queued writes. bytes is the capacity
-// that the completed write held, or 0 if it was never queued. After maxWrites writes, a new goroutine takes over. A
-// negative maxWrites means no limit.
-func (s *Scheduler) drain(q *Queue, bytes int64, maxWrites int) {
+// that user held for the completed write, or 0 if it was never queued. After maxWrites writes, a new goroutine
+// takes over. A negative maxWrites means no limit.
+func (s *Scheduler) drain(q *Queue, user string, bytes int64, maxWrites int) {
 	for pool := q.flow.pool; ; maxWrites-- {
 		s.mu.Lock()
 		q.busy = false
 		s.markRunnableLocked(q)
 		if bytes > 0 {
-			s.releaseLocked(q.tenant, bytes)
+			s.releaseLocked(q.tenant, user, bytes)
 		}
 		var r *Request
 		if maxWrites != 0 {
@@ -127,7 +127,7 @@ func (s *Scheduler) drain(q *Queue, bytes int64, maxWrites int) {
 		if r == nil {
 			return
 		}
-		q, bytes = r.Queue, r.Bytes // r may be reused during Write
+		q, user, bytes = r.Queue, r.User, r.Bytes // r may be reused during Write
 		r.Job.Write()
 	}
 }
@@ -139,9 +139,9 @@ func (s *Scheduler) startWorkersLocked() {
 			pool.running++
 			r := pool.next()
 			s.wg.Go(func() {
-				q, bytes := r.Queue, r.Bytes // r may be reused during Write
+				q, user, bytes := r.Queue, r.User, r.Bytes // r may be reused during Write
 				r.Job.Write()
-				s.drain(q, bytes, -1)
+				s.drain(q, user, bytes, -1)
 			})
 		}
 	}
