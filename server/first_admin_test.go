@@ -44,6 +44,9 @@ func TestFirstAdminIsCreatedOnceAndCanBeReset(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join(dir, "admin.secret"))
 	check(err)
 	initial := strings.TrimSpace(string(text))
+	hash, err := os.ReadFile(filepath.Join(dir, "node-1", "admin.hash"))
+	check(err)
+	check(start("false", strings.TrimSpace(string(hash)), false).Close(t.Context()))
 	n := start("false", initial, true)
 	_, err = n.seeder.Propose(t.Context(), metadata.DeleteUser{Tenant: "default", Name: "admin"})
 	check(err)
@@ -51,7 +54,7 @@ func TestFirstAdminIsCreatedOnceAndCanBeReset(t *testing.T) {
 	check(start("false", initial, false).Close(t.Context()))
 
 	const replacement = "0123456789abcdef"
-	file := filepath.Join(dir, "node-1", "admin.secret")
+	file := filepath.Join(dir, "node-1", "admin.hash")
 	check(os.WriteFile(file, []byte(replacement), 0o600))
 	check(start("true", replacement, true).Close(t.Context()))
 	check(os.Remove(file))

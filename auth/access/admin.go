@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/ed25519"
 	"crypto/rand"
+	"strings"
 	"time"
 
 	"github.com/felixlog/felix/auth"
@@ -19,7 +20,8 @@ type Proposer interface {
 
 // Admin describes a cluster's first administrator.
 type Admin struct {
-	Tenant, Name, Secret string
+	Tenant, Name string
+	Secret       string // or the result of HashSecret for it
 	// Reset restores the user, its secret and its permissions, even if they were changed or deleted.
 	Reset bool
 }
@@ -32,7 +34,12 @@ func EnsureAdmin(ctx context.Context, p Proposer, a Admin, now time.Time) (chang
 		return false, nil
 	}
 	cmd := metadata.CreateUser{User: metadata.User{Tenant: a.Tenant, Name: a.Name}, FirstAdmin: true, Replace: a.Reset}
-	if cmd.User.Credentials, err = NewCredentials(m, a.Tenant, a.Name, a.Secret, now); err != nil {
+	if strings.HasPrefix(a.Secret, hashPrefix) {
+		cmd.User.Credentials, err = parseHash(a.Secret, now)
+	} else {
+		cmd.User.Credentials, err = NewCredentials(m, a.Tenant, a.Name, a.Secret, now)
+	}
+	if err != nil {
 		return false, err
 	}
 	for _, perm := range append(auth.TenantAdminPermissions(a.Tenant), auth.ClusterAdminPermissions()...) {

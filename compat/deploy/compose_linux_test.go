@@ -51,6 +51,7 @@ func testCompose(t *testing.T, file string) {
 	run(t, initialize...)
 	for name, s := range project.Services {
 		if c := s.container(e); c.ip != "" {
+			e.expectOnlyOwnSecrets(c, "config", name)
 			e.addHost(name, c.ip)
 			nodes[name] = e.start(c)
 			for _, port := range s.Ports {

@@ -100,7 +100,8 @@ type container struct {
 
 type mount struct {
 	Source, Target string
-	ReadOnly       bool `yaml:"read_only"`
+	ReadOnly       bool                     `yaml:"read_only"`
+	Volume         struct{ Subpath string } // a directory or file within Source
 }
 
 func newEngine(t *testing.T) *engine {
@@ -158,6 +159,29 @@ func (e *engine) volume(name string) string {
 	return dir
 }
 
+func (e *engine) source(m mount) string { return filepath.Join(e.volume(m.Source), m.Volume.Subpath) }
+
+// expectOnlyOwnSecrets checks that c mounts the keys in the directory node of the volume config, and none of its other
+// keys or secrets.
+func (e *engine) expectOnlyOwnSecrets(c container, config, node string) {
+	var visible string
+	for _, m := range c.mounts {
+		if m.Target != dataDir {
+			visible += run(e.t, "find", e.source(m), "-type", "f", "-exec", "cat", "{}", "+")
+		}
+	}
+	secrets := run(e.t, "find", e.volume(config), "-name", "*.key", "-o", "-name", "*.secret")
+	if !strings.Contains(secrets, "admin.secret") || !strings.Contains(secrets, node+"/server.key") {
+		e.t.Fatalf("secrets are missing from %q", secrets)
+	}
+	for path := range strings.FieldsSeq(secrets) {
+		own := filepath.Base(filepath.Dir(path)) == node && filepath.Ext(path) == ".key"
+		if readable := strings.Contains(visible, strings.TrimSpace(read(e.t, path))); readable != own {
+			e.t.Errorf("%s can read %s: %v", node, path, readable)
+		}
+	}
+}
+
 // addHost creates a network namespace and points name at it.
 func (e *engine) addHost(name, ip string) {
 	check(e.t, netns.AddHost(ip, ip))
@@ -181,7 +205,7 @@ func (e *engine) argv(c container, args ...string) (argv []string) {
 		if m.ReadOnly {
 			mode = "ro"
 		}
-		script += fmt.Sprintf("mount --bind -o %s %q %q; ", mode, e.volume(m.Source), e.root()+m.Target)
+		script += fmt.Sprintf("mount --bind -o %s %q %q; ", mode, e.source(m), e.root()+m.Target)
 	}
 	if c.ip != "" {
 		argv = strings.Fields(netns.Enter(c.ip))

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -32,8 +33,8 @@ type podSpec struct {
 			ValueFrom   struct{ FieldRef struct{ FieldPath string } }
 		}
 		VolumeMounts []struct {
-			Name, MountPath string
-			ReadOnly        bool
+			Name, MountPath, SubPathExpr string
+			ReadOnly                     bool
 		}
 		ReadinessProbe, LivenessProbe struct{ HTTPGet httpGet }
 	}
@@ -79,7 +80,12 @@ func (p podSpec) container(e *engine, name, ip string) container {
 		c.env[v.Name] = cmp.Or(v.Value, fields[v.ValueFrom.FieldRef.FieldPath])
 	}
 	for _, m := range p.Containers[0].VolumeMounts {
-		c.mounts = append(c.mounts, mount{name + m.Name, m.MountPath, m.ReadOnly})
+		mounted := mount{Source: name + m.Name, Target: m.MountPath, ReadOnly: m.ReadOnly}
+		if m.SubPathExpr != "" {
+			mounted.Volume.Subpath = strings.ReplaceAll(m.SubPathExpr, "$(POD_NAME)", c.env["POD_NAME"])
+			check(e.t, os.WriteFile(e.root()+m.MountPath, nil, 0o644))
+		}
+		c.mounts = append(c.mounts, mounted)
 		dir := e.volume(name + m.Name)
 		if !e.oneUser {
 			check(e.t, cmp.Or(os.Chown(dir, 0, p.SecurityContext.FSGroup), os.Chmod(dir, 0o775)))
@@ -108,7 +114,9 @@ func TestHelmChart(t *testing.T) {
 	start := func(i int, ip string) *harness.Process {
 		name := fmt.Sprint("felix-", i)
 		e.addHost(name+"."+set.ServiceName+".default.svc", ip)
-		p := e.start(spec.container(e, name, ip))
+		c := spec.container(e, name, ip)
+		e.expectOnlyOwnSecrets(c, "workstation", name)
+		p := e.start(c)
 		e.probe(p, spec.Containers[0].LivenessProbe.HTTPGet.url(ip)) // must pass while other pods are missing
 		return p
 	}
@@ -126,4 +134,38 @@ func TestHelmChart(t *testing.T) {
 	})
 	forward(t, "127.0.0.1:8443", ip(0)+":8443")
 	await(t, "  healthy", e.argv(ctl, "--controlplane-url", "https://localhost:8443", "cluster", "status")...)
+}
+
+func TestHelmNetworkPolicy(t *testing.T) {
+	const (
+		nodes     = "[map[podSelector:map[matchLabels:map[app.kubernetes.io/instance:felix app.kubernetes.io/name:felix]]]]"
+		anyPod    = "[map[namespaceSelector:map[]]]"
+		neighbors = "[map[podSelector:map[]]]"
+	)
+	for values, want := range map[string]map[int]string{
+		`{}`: {5001: nodes, 5000: nodes + nodes + anyPod + anyPod, 9092: anyPod, 8443: anyPod, 8080: neighbors},
+
+		`{"clients":[],"metrics":[]}`: {5001: nodes, 5000: nodes + nodes},
+	} {
+		var policy struct {
+			Spec struct {
+				Ingress []struct {
+					From  any
+					Ports []struct{ Port int }
+				}
+			}
+		}
+		rendered := run(t, "helm", "template", "felix", chart, "--set=image=felix", "--set-json=networkPolicy="+values,
+			"--show-only=templates/networkpolicy.yaml")
+		check(t, yaml.Unmarshal([]byte(rendered), &policy))
+		sources := map[int]string{}
+		for _, rule := range policy.Spec.Ingress {
+			for _, p := range rule.Ports {
+				sources[p.Port] += fmt.Sprint(rule.From)
+			}
+		}
+		if !maps.Equal(sources, want) {
+			t.Errorf("with %s: got %v, want %v", values, sources, want)
+		}
+	}
 }

@@ -29,7 +29,10 @@ func TestSystemdUnit(t *testing.T) {
 	ctl := e.provision("node-1@" + ip)
 	c := container{
 		ip: ip, user: e.image.user, entrypoint: strings.Fields(unit["ExecStart"]),
-		mounts: []mount{{"workstation/node-1", configDir, true}, {"state", "/var/lib/" + unit["StateDirectory"], false}},
+		mounts: []mount{
+			{Source: "workstation/node-1", Target: configDir, ReadOnly: true},
+			{Source: "state", Target: "/var/lib/" + unit["StateDirectory"]},
+		},
 	}
 	e.addHost("node-1", ip)
 	p := e.start(c)

@@ -42,7 +42,7 @@ func TestProductionGuide(t *testing.T) {
 	s := newSite(t)
 	s.run(generate)
 	s.serve(serve, hosts...)
-	s.run(connect + "rm */etc/felix/admin.secret")
+	s.run(connect + "rm */etc/felix/admin.hash")
 	s.run(addUser)
 	s.awaitSecret(asShop)
 	s.checkLeastPrivilege(properties[0])
@@ -132,7 +132,7 @@ func (s *site) recoverAdmin(serve string) {
 	s.run("cp felix-config/admin.secret lost.secret; echo 0123456789abcdef > felix-config/admin.secret")
 	s.expectRejected("felixctl node ls")
 	s.run("scp felix-config/admin.secret felix@" + hosts[0] + ":/etc/felix")
-	s.serve(serve+" --reset-admin", hosts[0])
+	s.serve(serve+" --reset-admin --admin-secret-file /etc/felix/admin.secret", hosts[0])
 	s.eventually("felixctl node ls; felixctl context validate")
 	s.expectRejected("felixctl node ls --secret-file lost.secret")
 }

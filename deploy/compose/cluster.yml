@@ -15,9 +15,12 @@ x-node: &node
   stop_grace_period: 90s
   mem_limit: 1g
   healthcheck:
-    test: [CMD, felixctl, --config=/etc/felix/felixctl.toml, cluster, status]
+    test: [CMD, felix, probe, "http://127.0.0.1:8080/ready"]
     interval: 10s
     start_period: 60s
+
+# A node mounts only its own directory of this volume. With nocopy, that directory need not exist before init has run.
+x-config: &config {type: volume, source: config, target: /etc/felix, read_only: true}
 
 services:
   # Writes the configuration and secrets once. Later runs renew the certificates.
@@ -35,11 +38,12 @@ services:
   felix-1:
     <<: *node
     environment:
-      FELIX_CONFIG: /etc/felix/felix-1/felix.yml
       FELIX_KAFKA_LISTENERS: HOST://:19092
       FELIX_KAFKA_ADVERTISED_LISTENERS: HOST://localhost:9092
     ports: ["127.0.0.1:9092:19092", "127.0.0.1:8443:8443", "127.0.0.1:8080:8080"]
-    volumes: ["config:/etc/felix:ro", "data-1:/var/lib/felix"]
+    volumes:
+      - {<<: *config, volume: {subpath: felix-1, nocopy: true}}
+      - data-1:/var/lib/felix
     networks:
       default:
         ipv4_address: ${SUBNET:-172.28.3}.11
@@ -47,11 +51,12 @@ services:
   felix-2:
     <<: *node
     environment:
-      FELIX_CONFIG: /etc/felix/felix-2/felix.yml
       FELIX_KAFKA_LISTENERS: HOST://:19092
       FELIX_KAFKA_ADVERTISED_LISTENERS: HOST://localhost:9093
     ports: ["127.0.0.1:9093:19092", "127.0.0.1:8444:8443", "127.0.0.1:8081:8080"]
-    volumes: ["config:/etc/felix:ro", "data-2:/var/lib/felix"]
+    volumes:
+      - {<<: *config, volume: {subpath: felix-2, nocopy: true}}
+      - data-2:/var/lib/felix
     networks:
       default:
         ipv4_address: ${SUBNET:-172.28.3}.12
@@ -59,11 +64,12 @@ services:
   felix-3:
     <<: *node
     environment:
-      FELIX_CONFIG: /etc/felix/felix-3/felix.yml
       FELIX_KAFKA_LISTENERS: HOST://:19092
       FELIX_KAFKA_ADVERTISED_LISTENERS: HOST://localhost:9094
     ports: ["127.0.0.1:9094:19092", "127.0.0.1:8445:8443", "127.0.0.1:8082:8080"]
-    volumes: ["config:/etc/felix:ro", "data-3:/var/lib/felix"]
+    volumes:
+      - {<<: *config, volume: {subpath: felix-3, nocopy: true}}
+      - data-3:/var/lib/felix
     networks:
       default:
         ipv4_address: ${SUBNET:-172.28.3}.13

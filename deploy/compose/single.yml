@@ -15,9 +15,12 @@ x-node: &node
   stop_grace_period: 90s
   mem_limit: 1g
   healthcheck:
-    test: [CMD, felixctl, --config=/etc/felix/felixctl.toml, cluster, status]
+    test: [CMD, felix, probe, "http://127.0.0.1:8080/ready"]
     interval: 10s
     start_period: 60s
+
+# A node mounts only its own directory of this volume. With nocopy, that directory need not exist before init has run.
+x-config: &config {type: volume, source: config, target: /etc/felix, read_only: true}
 
 services:
   # Writes the configuration and secrets once. Later runs renew the certificates.
@@ -33,11 +36,12 @@ services:
   felix-1:
     <<: *node
     environment:
-      FELIX_CONFIG: /etc/felix/felix-1/felix.yml
       FELIX_KAFKA_LISTENERS: HOST://:19092
       FELIX_KAFKA_ADVERTISED_LISTENERS: HOST://localhost:9092
     ports: ["127.0.0.1:9092:19092", "127.0.0.1:8443:8443", "127.0.0.1:8080:8080"]
-    volumes: ["config:/etc/felix:ro", "data-1:/var/lib/felix"]
+    volumes:
+      - {<<: *config, volume: {subpath: felix-1, nocopy: true}}
+      - data-1:/var/lib/felix
     networks:
       default:
         ipv4_address: ${SUBNET:-172.28.1}.11

@@ -94,7 +94,7 @@ func newRootCommand(p Process, server Server) *cobra.Command {
 		return usageError(fmt.Errorf("%w (see %s --help)", err, cmd.CommandPath()))
 	})
 	root.AddCommand(newServeCommand(p, server), newClusterCommand(p), newInitCommand(p), newLogCommand(p))
-	root.AddCommand(newVersionCommand(p, server.Version), newRestoreCommand(p), newPostgresCommand(p))
+	root.AddCommand(newVersionCommand(p, server.Version), newRestoreCommand(p), newPostgresCommand(p), newProbeCommand())
 	return root
 }
 

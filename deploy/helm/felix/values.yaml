@@ -26,6 +26,14 @@ nodeSelector: {}
 tolerations: []
 podAnnotations: {}
 
+# Only the nodes reach each other's peer port. The lists hold NetworkPolicyPeer objects, and an empty one admits no pod.
+networkPolicy:
+  enabled: true
+  clients: # the Kafka, native and API ports
+    - namespaceSelector: {}
+  metrics: # unauthenticated; add the namespace of your Prometheus
+    - podSelector: {}
+
 # Requires the Prometheus Operator.
 podMonitor:
   enabled: false

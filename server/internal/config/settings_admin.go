@@ -20,8 +20,9 @@ func adminSettings() []setting {
 		{
 			Key: "admin.secret_file", Env: "FELIX_ADMIN_SECRET_FILE", Flag: "admin-secret-file", Kind: "path",
 			DisablesDevMode: true,
-			Doc: "File with the secret of the first administrator, at least 16 characters long. A controller creates " +
-				"that user, with all permissions, once in the life of a cluster. Afterward the file is not read.",
+			Doc: "File with the secret of the first administrator, at least 16 characters long, or with the hash " +
+				"that `felix init` writes to `admin.hash`. A controller creates that user, with all permissions, once in " +
+				"the life of a cluster. Afterward the file is not read.",
 			bind: func(c *Config) binding { return bindString(&c.Admin.SecretFile) },
 		},
 		{

@@ -5,12 +5,17 @@ import (
 	"crypto/rand"
 	"fmt"
 	"os"
+	"strings"
 
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
 )
 
-const adminSecretFile = "admin.secret"
+const (
+	adminSecretFile = "admin.secret"
+	adminHashFile   = "admin.hash"
+)
 
 // ContextFile returns the path of the administrator's felixctl context.
 func (d Deployment) ContextFile() string { return d.path("felixctl.toml") }
@@ -22,12 +27,17 @@ func (d Deployment) createAdminSecret() error {
 	return datadir.WriteFile(d.path(adminSecretFile), []byte(rand.Text()+"\n"), 0o600)
 }
 
-func (d Deployment) copyAdminSecret(h Host) error {
+// writeAdminHash gives a controller what it needs to create the administrator, but not to authenticate as that user.
+func (d Deployment) writeAdminHash(h Host, name string) error {
 	secret, err := os.ReadFile(d.path(adminSecretFile))
 	if err != nil {
 		return err
 	}
-	return datadir.WriteFile(d.path(h.Node, adminSecretFile), secret, 0o600)
+	hash, err := access.HashSecret(strings.TrimSpace(string(secret)))
+	if err != nil {
+		return err
+	}
+	return datadir.WriteFile(d.path(h.Node, name), []byte(hash+"\n"), 0o600)
 }
 
 // writeContext writes a felixctl context that lists every controller, so that it works while one is down.

@@ -121,11 +121,14 @@ func (d Deployment) addHost(h Host, controllers []Host, own ownCert) error {
 	} else if !d.isStandalone(controllers) {
 		err = errors.Join(err, issuePeerCert(d.Dir, h.Node), d.copyPostgresURL(h))
 	}
+	if d.has(h.Node, adminSecretFile) { // from an earlier release, whose felix.yml refers to this name
+		err = errors.Join(err, d.writeAdminHash(h, adminSecretFile))
+	}
 	if err != nil || d.has(h.Node, "felix.yml") {
 		return err
 	}
 	if h.isAmong(controllers) {
-		if err := d.copyAdminSecret(h); err != nil {
+		if err := d.writeAdminHash(h, adminHashFile); err != nil {
 			return err
 		}
 	}
@@ -186,7 +189,7 @@ func (d Deployment) settings(h Host, controllers []Host) Settings {
 	s["roles"] = config.RoleBroker
 	if h.isAmong(controllers) {
 		s["roles"] += "," + config.RoleController
-		s["admin.secret_file"] = filepath.Join(dir, adminSecretFile)
+		s["admin.secret_file"] = filepath.Join(dir, adminHashFile)
 		if d.has(postgresURLFile) {
 			s["postgres.url_path"] = filepath.Join(dir, postgresURLFile)
 		}

@@ -1,3 +1,4 @@
+{{- $files := splitList " " "felix.yml server.pem server.key peer.pem peer.key peer-ca.pem admin.hash" -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -48,7 +49,7 @@ spec:
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - name: FELIX_CONFIG
-              value: /etc/felix/$(POD_NAME)/felix.yml
+              value: /etc/felix/felix.yml
             # The root of a volume belongs to root and may contain lost+found.
             - name: FELIX_DATA_DIR
               value: /var/lib/felix/data
@@ -80,7 +81,11 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
           volumeMounts:
-            - {name: config, mountPath: /etc/felix, readOnly: true}
+            # All pods have the same volumes, but each container sees only its own node's files. A mounted directory
+            # would become empty when a Secret changes.
+            {{- range $files }}
+            - {name: config, mountPath: /etc/felix/{{ . }}, subPathExpr: "$(POD_NAME)/{{ . }}", readOnly: true}
+            {{- end }}
             - {name: data, mountPath: /var/lib/felix}
       volumes:
         - name: config
@@ -93,7 +98,7 @@ spec:
                   name: {{ $pod }}
                   optional: true # not every node has every file
                   items:
-                    {{- range splitList " " "felix.yml server.pem server.key peer.pem peer.key peer-ca.pem admin.secret" }}
+                    {{- range $files }}
                     - {key: {{ . }}, path: {{ $pod }}/{{ . }}}
                     {{- end }}
               {{- end }}
