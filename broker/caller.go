@@ -78,6 +78,8 @@ type Caller struct {
 	ACLs Permissions
 	// ManagesCluster allows changes that affect every tenant. Permissions never implies it.
 	ManagesCluster bool
+	// Credential accompanies the caller's metadata changes. See Replay.
+	Credential metadata.ClientCredential
 }
 
 // Authenticated reports whether the caller belongs to a tenant.
@@ -105,7 +107,7 @@ func (c *Caller) AllowedGroup(action Action, group string) bool { return c.Allow
 // guard wraps cmd so that the controller rejects it if the caller's tenant has been deleted or recreated since the
 // caller authenticated.
 func (c *Caller) guard(cmd metadata.Command) metadata.Command {
-	return metadata.Guarded{Tenant: c.Tenant, Incarnation: c.Incarnation, Command: cmd}
+	return metadata.Guarded{Tenant: c.Tenant, Incarnation: c.Incarnation, Command: cmd, Credential: c.Credential}
 }
 
 // CallerOf converts a verified identity to a Caller.
@@ -114,6 +116,7 @@ func CallerOf(id *auth.Identity) *Caller {
 		Tenant: id.Tenant, Incarnation: id.Incarnation, Principal: id.Principal,
 		Permissions:    tokenPermissions{tenant: id.Tenant, grants: id.Grants},
 		ManagesCluster: id.Grants.AllowedCluster(auth.NodeManage),
+		Credential:     metadata.ClientCredential{Token: id.Token},
 	}
 }
 

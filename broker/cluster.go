@@ -22,9 +22,9 @@ const (
 )
 
 var (
-	usageMethod     = rpc.NewMethod[[]string, metadata.UsageReport]("Broker.Usage", rpc.Control, rpc.AnyNode)
-	totalMethod     = rpc.NewMethod[usageTotal, rpc.Empty]("Broker.SetUsage", rpc.Control, rpc.AnyNode)
-	watermarkMethod = rpc.NewMethod[[]ids.TopicID, []watermark]("Broker.Watermarks", rpc.Control, rpc.AnyNode)
+	usageMethod     = rpc.NewMethod[[]string, metadata.UsageReport]("Broker.Usage", rpc.Control)
+	totalMethod     = rpc.NewMethod[usageTotal, rpc.Empty]("Broker.SetUsage", rpc.Control)
+	watermarkMethod = rpc.NewMethod[[]ids.TopicID, []watermark]("Broker.Watermarks", rpc.Control)
 )
 
 // Cluster collects state from all live brokers. It also works on a standalone node, and on one that is not a broker.

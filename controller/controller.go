@@ -85,6 +85,8 @@ type Controller struct {
 	state *state // owned by the store's apply goroutine
 	image atomic.Pointer[metadata.Image]
 
+	authorizer atomic.Pointer[Authorizer]
+
 	stops []func() // each stops a handler
 
 	queue    chan *proposal
@@ -240,6 +242,9 @@ func (c *Controller) Close() error {
 func (c *Controller) publish(m *metadata.Image) {
 	if c.peers != nil && c.peers.ClusterID() == "" {
 		c.peers.SetClusterID(m.ClusterID())
+	}
+	if c.peers != nil {
+		c.peers.SetRevocations(m.RevokedNodes())
 	}
 	c.memory.Charge(memoryBytes(m) - memoryBytes(c.image.Swap(m)))
 	c.metrics.observe(m)

@@ -79,6 +79,7 @@ func (f *feedServer) next(ctx context.Context, base *metadata.Image, version uin
 	m := f.c.Image()
 	d := newDelta(base, m)
 	d.ImageVersion = version
+	d.Logins, d.RemovedLogins = nil, nil // only controllers verify refresh tokens
 	for _, t := range d.Tenants {
 		for i, k := range t.Keys {
 			k.Seed, k.Public = nil, m.Tenant(t.Name).Keys[i].Public

@@ -33,3 +33,14 @@ func TestFeedSendsLargeImageInChunks(t *testing.T) {
 		}
 	})
 }
+
+func TestFeedOmitsLogins(t *testing.T) {
+	c := openController(t)
+	b := metadata.NewBuilder(c.Image())
+	b.PutLogin(&metadata.Login{Tenant: "default", Principal: "p", ID: "1", Digest: []byte("digest of a refresh token")})
+	c.image.Store(b.Build(100))
+	delta := (&feedServer{c: c}).next(t.Context(), nil, 0).delta
+	if len(delta) == 0 || bytes.Contains(delta, []byte("digest")) {
+		t.Errorf("got %q, want a delta without the login", delta)
+	}
+}

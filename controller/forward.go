@@ -6,13 +6,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/felixlog/felix/internal/errcode"
-	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
-
-// maxRequestIDLength limits the request IDs that other nodes can add to the log.
-const maxRequestIDLength = 64
 
 // forward commits cmd through the leader, which may be this node, and retries across elections. All attempts share a
 // request ID, so at most one is executed.
@@ -65,40 +60,4 @@ func (c *Controller) proposeTo(
 		return res, fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
 	}
 	return res, nil
-}
-
-func (c *Controller) serveProposal(ctx context.Context, from ids.NodeID, p *forwardedProposal) (metadata.Result, error) {
-	var err error
-	switch cmd := p.command(); {
-	case cmd == nil || p.RequestID == "" || len(p.RequestID) > maxRequestIDLength:
-		err = errcode.New(errcode.InvalidRequest, "the proposal lacks a command or a valid request ID")
-	case validateOnly(cmd):
-		err = errcode.New(errcode.InvalidRequest, "a dry run cannot be forwarded")
-	case !maySend(c.Image(), from, cmd):
-		err = errcode.Newf(errcode.PolicyViolation, "node %s may send %T only for itself", from, cmd)
-	default:
-		return c.proposeLocally(ctx, &proposal{cmd: cmd, request: request{p.RequestID, p.Since}})
-	}
-	return metadata.Result{}, err
-}
-
-// maySend reports whether a node may forward cmd. A command that speaks for a node must come from that node.
-func maySend(m *metadata.Image, from ids.NodeID, cmd metadata.Command) bool {
-	sender, known := m.NodeByID(from)
-	switch c := cmd.(type) {
-	case metadata.Guarded:
-		return maySend(m, from, c.Command)
-	case metadata.RegisterNode:
-		return c.ID == from
-	case metadata.SetNodeSettings:
-		return c.ID == from
-	case metadata.StopNode:
-		return known && c.Broker == sender.Broker
-	case metadata.AlterPartitions:
-		return known && c.Broker == sender.Broker
-	case metadata.ReportLostReplicas:
-		return known && c.Broker == sender.Broker
-	default:
-		return true
-	}
 }

@@ -23,15 +23,15 @@ var errNoLeader = fmt.Errorf("%w, and no leader responded: check that a majority
 	"and Postgres if the cluster uses it", ErrNotController)
 
 var (
-	proposeMethod = rpc.NewMethod[*forwardedProposal, metadata.Result]("Controller.Propose", rpc.Control, rpc.AnyNode)
-	syncMethod    = rpc.NewMethod[rpc.Empty, uint64]("Controller.Sync", rpc.Control, rpc.AnyNode)
-	feedMethod    = rpc.NewMethod[feedRequest, feedResponse]("Controller.Feed", rpc.Control, rpc.AnyNode)
-	hashMethod    = rpc.NewMethod[uint64, []byte]("Controller.Hash", rpc.Control, rpc.ControllersOnly)
-	membersMethod = rpc.NewMethod[rpc.Empty, []Member]("Controller.Members", rpc.Control, rpc.AnyNode)
-	removeMethod  = rpc.NewMethod[ids.NodeID, rpc.Empty]("Controller.RemoveMember", rpc.Control, rpc.AnyNode)
-	leaderMethod  = rpc.NewMethod[rpc.Empty, Leadership]("Controller.Leader", rpc.Liveness, rpc.AnyNode)
+	proposeMethod = rpc.NewMethod[*forwardedProposal, metadata.Result]("Controller.Propose", rpc.Control)
+	syncMethod    = rpc.NewMethod[rpc.Empty, uint64]("Controller.Sync", rpc.Control)
+	feedMethod    = rpc.NewMethod[feedRequest, feedResponse]("Controller.Feed", rpc.Control)
+	hashMethod    = rpc.NewMethod[uint64, []byte]("Controller.Hash", rpc.Control)
+	membersMethod = rpc.NewMethod[rpc.Empty, []Member]("Controller.Members", rpc.Control)
+	removeMethod  = rpc.NewMethod[ids.NodeID, rpc.Empty]("Controller.RemoveMember", rpc.Control)
+	leaderMethod  = rpc.NewMethod[rpc.Empty, Leadership]("Controller.Leader", rpc.Liveness)
 	versionMethod = rpc.NewMethod[rpc.Empty, metadata.MetadataVersion](
-		"Controller.MaxMetadataVersion", rpc.Control, rpc.AnyNode,
+		"Controller.MaxMetadataVersion", rpc.Control,
 	)
 )
 

@@ -163,6 +163,8 @@ func executeFleet(b *metadata.Builder, position uint64, cmd metadata.Command) (r
 		res.Err = stopNode(b, c)
 	case metadata.RemoveNode:
 		res.Err = removeNode(b, c)
+	case metadata.RevokeNode:
+		b.RevokeNode(c)
 	case metadata.ReassignPartitions:
 		res.Items = reassignPartitions(b, c)
 	case metadata.UpdateFleet:

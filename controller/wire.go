@@ -14,6 +14,7 @@ func init() {
 	rpc.RegisterSentinel("controller.unknown_outcome", ErrUnknownOutcome)
 	rpc.RegisterSentinel("controller.not_controller", ErrNotController)
 	rpc.RegisterSentinel("controller.disk_full", ErrDiskFull)
+	rpc.RegisterSentinel("controller.controllers_only", ErrControllersOnly)
 	rpc.RegisterSentinel("controller.stopped", ErrStopped)
 	rpc.RegisterSentinel("controller.not_attempted", errNotAttempted)
 }
@@ -27,6 +28,8 @@ type forwardedProposal struct {
 	Since     uint64
 	Command   forwardable
 	Guard     *guard // of a metadata.Guarded around the command
+
+	Credential metadata.ClientCredential // of the same
 }
 
 type guard struct {
@@ -35,7 +38,7 @@ type guard struct {
 }
 
 // forwardable holds exactly one of the commands that a node may send to the leader. Each has a message in rpc.proto. A
-// command that speaks for one node also needs a case in maySend.
+// broker-only node may send only those that maySend or the Authorizer accepts.
 type forwardable struct {
 	AbandonShard            *metadata.AbandonShard
 	ActivateSigningKey      *metadata.ActivateSigningKey
@@ -75,6 +78,7 @@ type forwardable struct {
 	RemoveNode              *metadata.RemoveNode
 	ReportLostReplicas      *metadata.ReportLostReplicas
 	RetireSigningKey        *metadata.RetireSigningKey
+	RevokeNode              *metadata.RevokeNode
 	RevokePrincipal         *metadata.RevokePrincipal
 	SetClientQuotas         *metadata.SetClientQuotas
 	SetGroupConfig          *metadata.SetGroupConfig
@@ -93,6 +97,7 @@ type forwardable struct {
 func newForwardedProposal(req request, cmd metadata.Command) (*forwardedProposal, error) {
 	p := &forwardedProposal{RequestID: req.id, Since: req.since}
 	if g, ok := cmd.(metadata.Guarded); ok {
+		p.Credential = g.Credential
 		p.Guard, cmd = &guard{g.Tenant, g.Incarnation}, g.Command
 	}
 	fields := reflect.ValueOf(&p.Command).Elem()

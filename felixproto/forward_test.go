@@ -140,8 +140,8 @@ type (
 )
 
 var (
-	publishMethod = rpc.NewMethod[forwardedPublishes, []publishOutcome]("Streams.Publish", rpc.Forwarding, rpc.AnyNode)
-	cacheMethod   = rpc.NewMethod[forwardedCacheCalls, []cacheOutcome]("Caches.Execute", rpc.Forwarding, rpc.AnyNode)
+	publishMethod = rpc.NewMethod[forwardedPublishes, []publishOutcome]("Streams.Publish", rpc.Forwarding)
+	cacheMethod   = rpc.NewMethod[forwardedCacheCalls, []cacheOutcome]("Caches.Execute", rpc.Forwarding)
 	ownerTarget   = rpc.Target{ID: "n2", Addr: peertest.Addr("n2")}
 )
 

@@ -28,8 +28,9 @@ var (
 
 // authorizeACLs checks that the caller may perform a on its whole tenant. A narrower scope is not enough,
 // because a topic prefix or a group can span namespaces.
-func (c *call) authorizeACLs(a auth.Action) error {
-	id := c.conn.identity.Load()
+func (c *call) authorizeACLs(a auth.Action) error { return c.conn.identity.Load().authorizeACLs(a) }
+
+func (id *Identity) authorizeACLs(a auth.Action) error {
 	if id == nil {
 		return errNoAuthorizer
 	}

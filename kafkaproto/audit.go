@@ -29,11 +29,15 @@ func (c *conn) actor() audit.Actor {
 // recordAuthFailure counts and audits a rejected credential. user is the unverified name that the client sent.
 func (c *conn) recordAuthFailure(user string, err error) {
 	c.srv.metrics.authFailures.Inc()
-	reason := err.Error()
+	actor := audit.Actor{Protocol: "kafka", Address: c.addr, Principal: user}
+	c.srv.opts.Audit.AuthenticationFailed(actor, failureReason(err))
+}
+
+func failureReason(err error) string {
 	if r := auth.ReasonOf(err); r != 0 {
-		reason = r.String()
+		return r.String()
 	}
-	c.srv.opts.Audit.AuthenticationFailed(audit.Actor{Protocol: "kafka", Address: c.addr, Principal: user}, reason)
+	return err.Error()
 }
 
 // auditTopicDenial audits err if it denies a Produce or Fetch. Either name or id identifies the topic.
@@ -48,6 +52,7 @@ func (c *call) auditTopicDenial(err error, name string, id ids.TopicID) {
 }
 
 // changeAccess applies and audits a change to the users or rules of the caller's tenant. It does not authorize it.
+// Each command needs a case in ForwardedChanges.authorizeAccess.
 func (c *call) changeAccess(cmd metadata.Command, description string) error {
 	ctx, cancel := c.adminContext(0)
 	defer cancel()

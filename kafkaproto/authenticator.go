@@ -42,6 +42,7 @@ func (v *Authenticator) VerifyPlain(
 ) (id Identity, err error) {
 	if _, malformed := auth.ParseUnverified(password); malformed == nil {
 		id.Source, err = v.Tokens.Verify(ctx, user, password)
+		id.credential.Token = password
 		return id, err
 	}
 	if _, static := v.Static[user]; static {
@@ -49,8 +50,9 @@ func (v *Authenticator) VerifyPlain(
 			return id, err
 		}
 	}
-	source, err := v.Users.VerifyPassword(ctx, v.attempt(from, user), password)
-	return Identity{Source: source}, err
+	at := v.attempt(from, user)
+	source, key, err := v.Users.VerifyPasswordKey(ctx, at, password)
+	return Identity{Source: source, credential: metadata.ClientCredential{User: at.User, ClientKey: key}}, err
 }
 
 func (v *Authenticator) verifyStatic(
@@ -64,7 +66,7 @@ func (v *Authenticator) verifyStatic(
 		id, err = v.Static.verify(tenant, password)
 		return err
 	})
-	id.Caller.Incarnation = t.Incarnation
+	id.Caller.Incarnation, id.credential.StaticPassword = t.Incarnation, password
 	return id, err
 }
 
@@ -78,7 +80,9 @@ func (v *Authenticator) KeyFactors(user string, m metadata.Mechanism) scram.KeyF
 func (v *Authenticator) VerifyProof(
 	ctx context.Context, from netip.Addr, user string, m metadata.Mechanism, proves func(metadata.Credential) bool,
 ) (id Identity, err error) {
-	id.Source, err = v.Users.VerifyProof(ctx, v.attempt(from, user), m, proves)
+	at := v.attempt(from, user)
+	id.Source, err = v.Users.VerifyProof(ctx, at, m, proves)
+	id.credential.User = at.User // the exchange adds the key
 	return id, err
 }
 
@@ -87,6 +91,7 @@ func (v *Authenticator) VerifyToken(ctx context.Context, tenant, token string) (
 	if id.Source, err = v.Tokens.Verify(ctx, tenant, token); err == nil {
 		id.Expires = id.Source.Expires
 	}
+	id.credential.Token = token
 	return id, err
 }
 

@@ -129,6 +129,7 @@ func newConn(s *Server, l *Listener, nc net.Conn, addr netip.Addr) *conn {
 	c.in.init(c)
 	if l.Anonymous != nil {
 		c.caller, c.authenticated = *l.Anonymous, true
+		c.caller.Credential.Address = c.addr.String()
 		c.setTenant(s.anonymousTenant(l.Anonymous.Tenant))
 	}
 	c.lastRequest = c.started

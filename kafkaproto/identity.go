@@ -26,6 +26,8 @@ type Identity struct {
 	// Expires is when the credential expires, or zero if it never does. A connection that does not reauthenticate by
 	// then is closed at its next request (KIP-368).
 	Expires time.Time
+
+	credential metadata.ClientCredential // see ForwardedChanges
 }
 
 // Verifier checks SASL PLAIN credentials. Implementations are safe for concurrent use.
@@ -56,6 +58,15 @@ func (id *Identity) source() *auth.Identity {
 	return id.Source
 }
 
+// resolve derives Caller from Source, if that is set.
+func (id *Identity) resolve(callerOf func(*auth.Identity) *Caller, names topicNamer) {
+	if id.Source != nil {
+		id.Caller = *callerOf(id.Source)
+		id.Caller.ACLs = &aclPermissions{id.Source.Grants, names}
+		id.Caller.Principal = strings.TrimPrefix(id.Caller.Principal, metadata.UserPrefix) // as in client quotas
+	}
+}
+
 // currentCaller returns the client's identity, which is immutable. Any goroutine may call it.
 func (c *conn) currentCaller() *Caller {
 	if id := c.identity.Load(); id != nil {
@@ -69,11 +80,9 @@ func (c *call) storedUser() string { return c.caller().StoredUser(c.srv.backend.
 
 // setIdentity marks the connection as authenticated. Only the reader may call it.
 func (c *conn) setIdentity(id Identity) {
-	if id.Source != nil {
-		id.Caller = *c.srv.opts.CallerOf(id.Source)
-		id.Caller.ACLs = &aclPermissions{id.Source.Grants, c.srv.names}
-		id.Caller.Principal = strings.TrimPrefix(id.Caller.Principal, metadata.UserPrefix) // as in client quotas
-	}
+	id.resolve(c.srv.opts.CallerOf, c.srv.names)
+	id.credential.Address = c.addr.String()
+	id.Caller.Credential = id.credential
 	c.authenticated = true
 	c.limit.MarkAuthenticated(id.Caller.Owner())
 	c.tenant.Store(&tenantRef{id.Caller.Tenant, id.Caller.Incarnation})
@@ -102,7 +111,7 @@ func (c *conn) checkIdentity() (changed *Identity, valid bool) {
 		c.beginShutdown() // a user that changed its own password still gets the response
 		return nil, false
 	case current != id.Source:
-		return &Identity{Source: current, Expires: id.Expires}, true
+		return &Identity{Source: current, Expires: id.Expires, credential: id.credential}, true
 	}
 	return nil, true
 }
@@ -126,14 +135,18 @@ func (c *conn) completeFetches() {
 	})
 }
 
-// authenticateCertificate sets the connection's identity from the certificate that the TLS handshake verified.
-func (c *conn) authenticateCertificate(cert *x509.Certificate) error {
+// authenticateCertificate sets the connection's identity from the chain that the TLS handshake verified.
+func (c *conn) authenticateCertificate(chain []*x509.Certificate) error {
+	cert := chain[0]
 	id, err := c.listener.VerifyCertificate(cert)
 	if err != nil {
 		c.recordAuthFailure(cert.Subject.String(), err)
 		return err
 	}
 	id.Expires = cert.NotAfter
+	for _, cert := range chain {
+		id.credential.Certificates += string(cert.Raw)
+	}
 	c.setIdentity(id)
 	return nil
 }

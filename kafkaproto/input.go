@@ -221,7 +221,7 @@ func (c *conn) tlsHandshake() error {
 		return errHandshake
 	}
 	if c.listener.VerifyCertificate != nil {
-		if err := c.authenticateCertificate(t.ConnectionState().PeerCertificates[0]); err != nil {
+		if err := c.authenticateCertificate(t.ConnectionState().PeerCertificates); err != nil {
 			return err
 		}
 	}

@@ -169,6 +169,7 @@ func (e *scramExchange) verify(message []byte) (r saslResult, err error) {
 		_, _ = mac.Write([]byte(e.clientFirst + "," + e.serverFirst + "," + final)) // never fails
 		return mac.Sum(nil)
 	}
+	var provenKey []byte
 	proves := func(stored metadata.Credential) bool {
 		clientKey, digest := sign(stored.StoredKey), hash()
 		subtle.XORBytes(clientKey, clientKey, proof)
@@ -176,9 +177,10 @@ func (e *scramExchange) verify(message []byte) (r saslResult, err error) {
 		if !hmac.Equal(digest.Sum(nil), stored.StoredKey) {
 			return false
 		}
-		r.challenge = b64.AppendEncode([]byte("v="), sign(stored.ServerKey))
+		r.challenge, provenKey = b64.AppendEncode([]byte("v="), sign(stored.ServerKey)), clientKey
 		return true
 	}
 	r.identity, err = c.listener.SCRAM.VerifyProof(c.srv.serving, c.addr, c.sasl.user, e.mechanism, proves)
+	r.identity.credential.ClientKey = string(provenKey)
 	return r, err
 }

@@ -133,10 +133,19 @@ func handleAlterSCRAM(c *call) {
 	c.reply(resp)
 }
 
+// authorizeUser checks that id, which may be nil, may apply cmd.
+func (id *Identity) authorizeUser(m *metadata.Image, cmd *metadata.AlterCredentials) error {
+	source, principal := id.source(), metadata.UserPrefix+cmd.Name
+	if cmd.Tenant != source.Tenant || !access.MayManagePrincipal(m, source.Grants, cmd.Tenant, principal) {
+		return errAlterUser
+	}
+	return nil
+}
+
 func (c *call) alterUser(u *userChange) error {
 	principal := metadata.UserPrefix + u.cmd.Name
-	if !access.MayManagePrincipal(c.image(), c.conn.identity.Load().source().Grants, u.cmd.Tenant, principal) {
-		return errAlterUser
+	if err := c.conn.identity.Load().authorizeUser(c.image(), &u.cmd); err != nil {
+		return err
 	}
 	if u.err != nil {
 		return u.err

@@ -160,7 +160,28 @@ type Guarded struct {
 	Tenant      string
 	Incarnation uint64
 	Command     Command // must not be a Guarded
+
+	Credential ClientCredential // for a controller that does not trust the proposing node; never stored
 }
+
+// ClientCredential is what a client of the Kafka or native protocol authenticated with. A controller uses it to
+// authenticate the client again. It has at most one of Token, ClientKey, StaticPassword and Certificates, and none for
+// an anonymous client. See docs/design/rpc.md.
+type ClientCredential struct {
+	Address string // the client's IP address
+	Token   string
+	// ClientKey is the key of RFC 5802 whose hash is a StoredKey of User. The metadata does not reveal it, but a
+	// successful SCRAM or PLAIN authentication does.
+	User, ClientKey string
+	StaticPassword  string // of the tenant, from the configuration
+	Certificates    string // the client's chain, as concatenated DER
+}
+
+// String keeps the secrets out of formatted output.
+func (c ClientCredential) String() string { return "credential from " + c.Address }
+
+// GoString is like String.
+func (c ClientCredential) GoString() string { return c.String() }
 
 func (Guarded) command()             {}
 func (Bootstrap) command()           {}

@@ -1,6 +1,10 @@
 package metadata
 
-import "github.com/felixlog/felix/internal/ids"
+import (
+	"time"
+
+	"github.com/felixlog/felix/internal/ids"
+)
 
 // Available reports whether the node can be given new leadership.
 func (n Node) Available() bool { return n.Live && !n.Unreachable }
@@ -38,6 +42,33 @@ type RemoveNode struct {
 	ID ids.NodeID
 	// Witnesses are the controllers that keep the majority. The command fails if one of them has been removed meanwhile.
 	Witnesses []ids.NodeID
+	AtMs      int64 // revokes the node's certificates; see RevokeNode
+}
+
+// RevokeNode revokes the peer certificates of a node that were issued until AtMs, in Unix milliseconds.
+type RevokeNode struct {
+	ID   ids.NodeID
+	AtMs int64
+}
+
+// RequiredVersion implements Versioned.
+func (RevokeNode) RequiredVersion() MetadataVersion { return MetadataV2 }
+
+// RevokeNode applies c, if the metadata version allows it. A revocation in the system tenant never expires.
+func (b *Builder) RevokeNode(c RevokeNode) {
+	m := b.Current()
+	if m.MetadataVersion() >= c.RequiredVersion() && c.AtMs > m.RevokedAt(SystemTenant, string(c.ID)) {
+		b.PutRevocation(&Revocation{Tenant: SystemTenant, Principal: string(c.ID), At: c.AtMs})
+	}
+}
+
+// RevokedNodes returns the time of each node's latest RevokeNode.
+func (m *Image) RevokedNodes() map[ids.NodeID]time.Time {
+	nodes := map[ids.NodeID]time.Time{}
+	for r := range m.Revocations(SystemTenant) {
+		nodes[ids.NodeID(r.Principal)] = time.UnixMilli(r.At)
+	}
+	return nodes
 }
 
 // AbandonShard brings an offline shard back with the replicas that are live, or with an empty log if there are none.
@@ -62,5 +93,6 @@ type Reassignment struct {
 func (ReassignPartitions) command() {}
 func (UpdateFleet) command()        {}
 func (StopNode) command()           {}
+func (RevokeNode) command()         {}
 func (RemoveNode) command()         {}
 func (AbandonShard) command()       {}

@@ -17,10 +17,12 @@ import (
 
 var _ api.Controller = (*controller.Controller)(nil)
 
-// serveAPI starts serving the control-plane API, if it has a listener.
+// serveAPI starts serving the control-plane API, if it has a listener or brokers can relay requests to it.
 func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 	l := &n.listeners
-	if l.api == nil && l.bootstrap == nil {
+	isController := n.config.HasRole(config.RoleController)
+	servesBrokers := isController && n.peers != nil
+	if l.api == nil && l.bootstrap == nil && !servesBrokers {
 		return nil
 	}
 	conf, err := n.certs.API()
@@ -40,18 +42,16 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 	if n.config.Development {
 		developer = auth.DeveloperPrincipal
 	}
-	server, err := api.New(api.Options{
+	opts := api.Options{
 		Controller: n.controller, Verifier: n.auth.api, TLS: conf, Region: c.Region,
 		DefaultReplicationFactor: n.seeder.DefaultReplicationFactor,
 		MaxConnections:           n.descriptors.httpConnections,
 		Ready:                    func(context.Context) error { return n.controller.Ready() },
-		Backup: &archive.Source{
-			Controller: n.controller, RPC: n.rpc, HasSigningKeys: n.config.HasRole(config.RoleController),
-		},
-		Reports:    n.clusterHealth().Reports,
-		Accounts:   n.clusterHealth().Accounts,
-		Usage:      n.brokers().TenantUsage,
-		MoveLimits: n.config.Cluster.MoveLimits, Lost: n.liveness.mover.Lost,
+		RPC:                      n.rpc,
+		Reports:                  n.clusterHealth().Reports,
+		Accounts:                 n.clusterHealth().Accounts,
+		Usage:                    n.brokers().TenantUsage,
+		MoveLimits:               n.config.Cluster.MoveLimits, Lost: n.liveness.mover.Lost,
 
 		Queues: n.queueLister(), Console: web,
 		ReadyTimeout: c.ReadyTimeout, ReadyCache: c.ReadyCache,
@@ -66,11 +66,20 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 			Developer: developer, DeveloperPermissions: devmode.TenantPermissions,
 		},
 		Logger: n.rootLogger, Registerer: n.registry, Now: now,
-	})
+	}
+	if isController {
+		opts.Backup = &archive.Source{Controller: n.controller, RPC: n.rpc}
+	} else {
+		opts.CallLeader = n.controller.CallLeader
+	}
+	server, err := api.New(opts)
 	if err != nil {
 		return fmt.Errorf("create API server: %w", err)
 	}
 	n.services.api = server
+	if servesBrokers {
+		n.tasks.onStop(server.ServeRelayed())
+	}
 	if l.api != nil {
 		n.tasks.serve("the API", api.ErrServerClosed, func() error { return server.Serve(l.api) })
 	}

@@ -29,7 +29,7 @@ func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
 		MaintenanceInterval:      n.config.Storage.RetentionInterval,
 		ScrubBytesPerSecond:      n.config.Storage.ScrubBytesPerSec,
 		OpenWorkers:              n.config.Storage.OpenParallel,
-		AutoCreateNamespaces:     true,
+		AutoCreateNamespaces:     autoCreateNamespaces,
 		DefaultPartitions:        int32(n.config.Kafka.DefaultPartitions),
 		DefaultReplicationFactor: n.seeder.DefaultReplicationFactor,
 		Quotas:                   n.config.Quotas,
@@ -95,3 +95,6 @@ func (n *Node) setUpReplication() *broker.ClusterOptions {
 	}
 	return opts
 }
+
+// autoCreateNamespaces must be the same on brokers and on the controllers that check their changes.
+const autoCreateNamespaces = true

@@ -3,7 +3,9 @@ package server
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -79,9 +81,7 @@ func (n *Node) kafkaSecurity(l config.KafkaListener) (out kafkaproto.Listener, e
 		out.Verifier, out.SCRAM, out.VerifyToken = v, v, v.VerifyToken
 	}
 	if l.Anonymous {
-		out.Anonymous = &kafkaproto.Caller{
-			Tenant: k.AnonymousTenant, Principal: "anonymous", ManagesCluster: k.AnonymousAdmin,
-		}
+		out.Anonymous = anonymousCaller(k)
 	}
 	if l.TLS {
 		if out.TLSConfig, err = n.certs.Clients(n.listeners.clientAddrs()...); err != nil {
@@ -95,4 +95,35 @@ func (n *Node) kafkaSecurity(l config.KafkaListener) (out kafkaproto.Listener, e
 		}
 	}
 	return out, nil
+}
+
+func anonymousCaller(k *config.KafkaConfig) *kafkaproto.Caller {
+	return &kafkaproto.Caller{Tenant: k.AnonymousTenant, Principal: "anonymous", ManagesCluster: k.AnonymousAdmin}
+}
+
+// authorizeBrokers lets this node, whenever it leads the controllers, check the changes that brokers forward for their
+// clients. It applies its own authentication settings.
+func (n *Node) authorizeBrokers(now func() time.Time) error {
+	if n.peers == nil || !n.config.HasRole(config.RoleController) {
+		return nil
+	}
+	k := &n.config.Kafka
+	var clients tls.Config
+	if err := certs.RequireClientCA(&clients, cmp.Or(k.ClientCAFile, n.config.TLS.ClientCAFile)); err != nil {
+		return fmt.Errorf("kafka.client_ca: %w", err)
+	}
+	f := &kafkaproto.ForwardedChanges{
+		Authenticator: n.auth.kafka(k, n.controller.Image), DefaultNamespace: k.DefaultNamespace,
+		AutoCreateNamespaces: autoCreateNamespaces, Audit: n.auth.audit, Now: now,
+	}
+	// Otherwise tls.client_ca only admits connections, and its certificates name no users.
+	byCertificate := func(l config.KafkaListener) bool { return l.Certificates }
+	if k.ClientCAFile != "" || slices.ContainsFunc(k.Listeners(), byCertificate) {
+		f.ClientCAs = clients.ClientCAs
+	}
+	if k.AnonymousTenant != "" {
+		f.Anonymous = anonymousCaller(k)
+	}
+	n.controller.SetAuthorizer(f.Apply)
+	return nil
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -16,11 +14,8 @@ import (
 	"go.uber.org/zap/zaptest"
 
 	"github.com/felixlog/felix/internal/network/memnet"
-	"github.com/felixlog/felix/internal/peer"
-	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/metadata"
-	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
 	"github.com/felixlog/felix/server/internal/provision"
@@ -214,40 +209,6 @@ func TestRegistrationReportsOnlyUncleanReboots(t *testing.T) {
 		var got metadata.RegisterNode
 		if restored.Describe(&got, false); stored.Origin != "" && !got.Rebooted {
 			t.Error("a copy of a running node's directory was not reported")
-		}
-	})
-}
-
-func TestBrokerCertificateCannotReachTheMetadataLog(t *testing.T) {
-	memnet.Test(t, func(t *testing.T) {
-		all := planMembers(t, 2, 1)
-		s := all[1]
-		ca, err := certs.OpenAuthority(filepath.Join(s["peer_tls.ca"], "../../peer-ca"), "", time.Now())
-		if err != nil {
-			t.Fatal(err)
-		}
-		cert, key, err := ca.IssuePeer(s["node_id"], time.Now(), peer.BrokerOnlyUnit)
-		err = errors.Join(err, os.WriteFile(s["peer_tls.cert"], cert, 0o600), os.WriteFile(s["peer_tls.key"], key, 0o600))
-		if err != nil {
-			t.Fatal(err)
-		}
-		controller, broker := startMember(t, all[0]).peers, startMember(t, s)
-		_, err = broker.peers.Dial(t.Context(), controller.Node(), controller.Addr(), "raft")
-		if !errors.Is(err, peer.ErrCertificate) {
-			t.Errorf("raft: got %v, want a rejected certificate", err)
-		}
-		type joinRequest struct {
-			Addr     string
-			CaughtUp bool
-		}
-		type joinResponse struct {
-			ClusterID       string
-			Term, LastIndex uint64
-		}
-		join := rpc.NewMethod[joinRequest, joinResponse]("Raft.Join", rpc.Bulk, rpc.AnyNode)
-		_, err = join.Call(t.Context(), broker.rpc, rpc.Target{ID: controller.Node(), Addr: controller.Addr()}, joinRequest{})
-		if !errors.Is(err, peer.ErrCertificate) {
-			t.Errorf("join: got %v, want a rejected certificate", err)
 		}
 	})
 }

@@ -254,7 +254,13 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions) error {
 	if err := n.data.openJournal(n.rootLogger.Named("journal")); err != nil {
 		return err
 	}
-	if err := n.openController(ctx); err != nil {
+	if err := n.untilRevoked(ctx, n.openController); err != nil {
+		return err
+	}
+	if err := n.auth.open(n.controller, audit.New(n.rootLogger, n.registry, opts.Now), opts.Now); err != nil {
+		return err
+	}
+	if err := n.authorizeBrokers(opts.Now); err != nil {
 		return err
 	}
 	self, err := n.register(ctx)
@@ -265,7 +271,8 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions) error {
 		return fmt.Errorf("store the node's settings: %w", err)
 	}
 	if !n.config.Development {
-		if err := n.seeder.DevKeyring().Revoke(ctx, devmode.Files{Dir: n.config.DevDir()}); err != nil {
+		err := n.seeder.DevKeyring().Revoke(ctx, devmode.Files{Dir: n.config.DevDir()})
+		if err != nil && !errors.Is(err, controller.ErrControllersOnly) { // the controllers revoke the keys themselves
 			return err
 		}
 	}
@@ -273,9 +280,6 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions) error {
 		return fmt.Errorf("create the administrator from admin.secret_file: %w", err)
 	}
 	n.startCatalog(ctx)
-	if err := n.auth.open(n.controller, audit.New(n.rootLogger, n.registry, opts.Now), opts.Now); err != nil {
-		return err
-	}
 	n.data.watchSpace(ctx, &n.tasks) // before any record is accepted
 	if !n.config.HasRole(config.RoleBroker) {
 		return nil

@@ -3,6 +3,7 @@ package txn
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -57,10 +58,17 @@ func NewService(opts ServiceOptions) *Service {
 	opts.WriteMarkers = s.writeMarkers
 	s.Coordinator = New(opts.Options)
 	s.stops = []func(){
-		enlistMethod.Handle(opts.RPC, func(ctx context.Context, _ ids.NodeID, e *Enlistment) (Enlisted, error) {
+		enlistMethod.Handle(opts.RPC, func(ctx context.Context, from ids.NodeID, e *Enlistment) (Enlisted, error) {
+			isForeign := func(id ids.ShardID) bool { return !hasReplica(opts.Image(), from, id) }
+			if rpc.FromBroker(ctx) && slices.ContainsFunc(e.Partitions, isForeign) {
+				return Enlisted{}, errNoReplica
+			}
 			return s.enlist(ctx, e)
 		}),
-		markersMethod.Handle(opts.RPC, func(ctx context.Context, _ ids.NodeID, req *markerRequest) ([]error, error) {
+		markersMethod.Handle(opts.RPC, func(ctx context.Context, from ids.NodeID, req *markerRequest) ([]error, error) {
+			if rpc.FromBroker(ctx) && !mayCoordinate(opts.Image(), from) {
+				return nil, errNoReplica
+			}
 			return s.writeLocalMarkers(ctx, req), nil
 		}),
 		resolveMethod.Handle(opts.RPC, func(_ context.Context, _ ids.NodeID, req *resolveRequest) ([]verdict, error) {
@@ -86,10 +94,31 @@ func (s *Service) EnsureTopic(ctx context.Context) error {
 }
 
 var (
-	enlistMethod  = rpc.NewMethod[*Enlistment, Enlisted]("Transactions.Enlist", rpc.Transactions, rpc.AnyNode)
-	markersMethod = rpc.NewMethod[*markerRequest, []error]("Transactions.WriteMarkers", rpc.Transactions, rpc.AnyNode)
-	resolveMethod = rpc.NewMethod[*resolveRequest, []verdict]("Transactions.Resolve", rpc.Transactions, rpc.AnyNode)
+	enlistMethod  = rpc.NewMethod[*Enlistment, Enlisted]("Transactions.Enlist", rpc.Transactions)
+	markersMethod = rpc.NewMethod[*markerRequest, []error]("Transactions.WriteMarkers", rpc.Transactions)
+	resolveMethod = rpc.NewMethod[*resolveRequest, []verdict]("Transactions.Resolve", rpc.Transactions)
 )
+
+// errNoReplica is retriable, because this node's metadata may be older than the sender's.
+var errNoReplica = errcode.New(errcode.NotReady, "txn: the sender has no replica of the shard that it acts for")
+
+func hasReplica(m *metadata.Image, node ids.NodeID, id ids.ShardID) bool {
+	n, known := m.NodeByID(node)
+	t := m.TopicByID(id.Topic)
+	return known && t != nil && id.Partition >= 0 && int(id.Partition) < len(t.Partitions) &&
+		t.Partitions[id.Partition].HasCopy(n.Broker)
+}
+
+// mayCoordinate reports whether node has a replica of any coordinator. A partition does not know the transactional ID
+// of a producer, so it cannot check for the right one.
+func mayCoordinate(m *metadata.Image, node ids.NodeID) bool {
+	for i := range int32(metadata.TransactionsPartitions) {
+		if hasReplica(m, node, shardID(i)) {
+			return true
+		}
+	}
+	return false
+}
 
 var errBadMessage = errors.New("txn: malformed message from another node")
 

@@ -9,12 +9,16 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/audit"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // actor describes the caller for the audit log.
 func (c *call) actor() audit.Actor {
 	from, _ := netip.ParseAddrPort(c.request.RemoteAddr) // always valid for a TCP listener
 	a := audit.Actor{Protocol: "api", Address: from.Addr().Unmap(), Tenant: c.params["tenant"]}
+	if via, ok := c.request.Context().Value(relayKey{}).(ids.NodeID); ok {
+		a.Via = string(via)
+	}
 	if id := c.identity; id != nil {
 		a.Tenant, a.Principal = id.Tenant, id.Principal
 	} else if c.route.isBootstrap() {

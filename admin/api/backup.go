@@ -46,7 +46,7 @@ func (c *call) authorizeBackup() error {
 		return err
 	}
 	if c.server.opts.Backup == nil {
-		return badRequest("this server does not provide backups")
+		return badRequest("this node does not provide backups: use the API of a controller")
 	}
 	return nil
 }

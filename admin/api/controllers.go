@@ -8,6 +8,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // needsSync reports whether a request must see the changes that were made through other nodes. Public keys and
@@ -51,5 +52,9 @@ func removeController(c *call) (response, error) {
 	if err := c.server.opts.Controller.RemoveMember(ctx, ids.NodeID(c.params["node"])); err != nil {
 		return response{}, err
 	}
-	return noContent(), nil
+	_, isBroker := c.image.NodeByID(c.nodeInPath())
+	if isBroker || c.image.MetadataVersion() < (metadata.RevokeNode{}).RequiredVersion() {
+		return noContent(), nil // a broker keeps its certificate until it is removed as a broker
+	}
+	return c.execute(metadata.RevokeNode{ID: c.nodeInPath(), AtMs: c.server.opts.Now().UnixMilli()})
 }

@@ -178,9 +178,10 @@ var endpoints = map[string]endpoint{
 	"POST /v1/fleet/features/{feature}/finalize": {
 		exists: "majority_ack", missing: "g", perm: permNodeManage, ok: 200, absent: 404,
 	},
-	"DELETE /v1/nodes/{node}":   {exists: "node-1", missing: "node-9", perm: permNodeManage, ok: 409, absent: 404},
-	"GET /v1/shard-assignments": {perm: permNodeView, ok: 200},
-	"GET /v1/shard-moves":       {perm: permNodeView, ok: 200},
+	"DELETE /v1/nodes/{node}":      {exists: "node-1", missing: "node-9", perm: permNodeManage, ok: 409, absent: 404},
+	"POST /v1/nodes/{node}/revoke": {exists: "node-9", perm: permNodeManage, ok: 204},
+	"GET /v1/shard-assignments":    {perm: permNodeView, ok: 200},
+	"GET /v1/shard-moves":          {perm: permNodeView, ok: 200},
 	"POST /v1/shard-moves": {
 		body: `{"tenant_id":"acme","namespace":"ns","stream":"s","shard":0,"destination":"node-1"}`,
 		perm: permNodeManage, ok: 409,

@@ -19,6 +19,7 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -58,6 +59,10 @@ const maxConnectionsPerAddress = 128
 type Options struct {
 	Controller Controller // required
 	Verifier   Verifier   // required
+	// CallLeader is controller.Controller.CallLeader on a node without the controller role, which then relays all writes
+	// over RPC. It is nil on a controller, which needs RPC only for Server.ServeRelayed.
+	CallLeader func(context.Context, func(context.Context, rpc.Target) error) error
+	RPC        *rpc.Endpoint
 	// Access authenticates users. Listeners share it to share its rate limits. The default is a private one.
 	Access *access.Authority
 	// Audit defaults to a log that writes to Logger.

@@ -29,6 +29,11 @@ func scalingRoutes() []route {
 			responses: map[int]any{http.StatusOK: apitypes.NodeChange{}}, extraErrors: nodeErrors,
 		},
 		{
+			method: http.MethodPost, path: "/v1/nodes/{node}/revoke", auth: authAnyTenant, perm: perm,
+			summary: "Revoke the peer certificates that a node has received so far", handle: revokeNode,
+			responses: map[int]any{http.StatusNoContent: nil},
+		},
+		{
 			method: http.MethodPatch, path: "/v1/nodes/{node}", auth: authAnyTenant, perm: perm,
 			summary: "Start or end the drain of a broker", handle: updateNode, query: dryRun, request: apitypes.NodeUpdate{},
 			responses: map[int]any{http.StatusOK: apitypes.NodeChange{}}, extraErrors: nodeErrors,
@@ -119,7 +124,7 @@ func removeNode(c *call) (response, error) {
 	if err := cmp.Or(c.authorizeCluster(auth.NodeManage), err); err != nil {
 		return response{}, err
 	}
-	cmd := metadata.RemoveNode{ID: c.nodeInPath()}
+	cmd := metadata.RemoveNode{ID: c.nodeInPath(), AtMs: c.server.opts.Now().UnixMilli()}
 	n, _ := c.image.NodeByID(cmd.ID)
 	if n.Live && (n.Draining || dryRun) {
 		if cmd.Witnesses, err = c.remainingVoters(n.ID); err != nil {
@@ -133,6 +138,17 @@ func removeNode(c *call) (response, error) {
 		return c.changeNode(metadata.DrainNode{ID: n.ID, Draining: true}, dryRun)
 	}
 	return c.changeNode(cmd, dryRun)
+}
+
+// revokeNode accepts any ID, because a node can have a certificate without having registered.
+func revokeNode(c *call) (response, error) {
+	if err := c.authorizeCluster(auth.NodeManage); err != nil {
+		return response{}, err
+	}
+	if err := metadata.ValidateName("node", c.params["node"]); err != nil {
+		return response{}, badRequest("%s", err)
+	}
+	return c.execute(metadata.RevokeNode{ID: c.nodeInPath(), AtMs: c.server.opts.Now().UnixMilli()})
 }
 
 // remainingVoters returns the running controllers other than id, or nil if id is not a voter. It fails unless they are

@@ -256,6 +256,12 @@ func (s *Server) dispatch(c *call) (a response, err error) {
 	if err := s.authenticate(c); err != nil {
 		return response{}, err
 	}
+	if s.opts.CallLeader != nil && c.route.method != http.MethodGet {
+		if !c.route.isRelayed() {
+			return response{}, errNoSigningKeys
+		}
+		return c.relay()
+	}
 	if err := c.sync(); err != nil {
 		return response{}, err
 	}

@@ -126,8 +126,7 @@ func (c *call) issueToken(id *auth.Identity, req *apitypes.TokenRequest) (apityp
 func (c *call) mint(claims auth.Claims) (apitypes.Token, error) {
 	key, _ := c.image.Tenant(claims.Tenant).CurrentKey()
 	if key.Seed == nil {
-		return apitypes.Token{}, newError(http.StatusServiceUnavailable, codeUnavailable,
-			"only controllers hold signing keys: send the request to a controller")
+		return apitypes.Token{}, errNoSigningKeys
 	}
 	signer, err := auth.NewSigner(key.ID, key.Seed)
 	if err != nil {

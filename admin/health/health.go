@@ -19,7 +19,7 @@ import (
 
 const reportTimeout = 2 * time.Second
 
-var reportMethod = rpc.NewMethod[rpc.Empty, api.NodeReport]("Health.Report", rpc.Control, rpc.AnyNode)
+var reportMethod = rpc.NewMethod[rpc.Empty, api.NodeReport]("Health.Report", rpc.Control)
 
 // Node holds the components whose state makes up a node's health.
 type Node struct {

@@ -20,7 +20,7 @@ const (
 )
 
 // accountsMethod lists a node's largest accounts in a tenant, or in all tenants if that is empty.
-var accountsMethod = rpc.NewMethod[string, []apitypes.Account]("Health.Accounts", rpc.Control, rpc.AnyNode)
+var accountsMethod = rpc.NewMethod[string, []apitypes.Account]("Health.Accounts", rpc.Control)
 
 func (n *Node) accounts(_ context.Context, _ ids.NodeID, tenant string) (list []apitypes.Account, _ error) {
 	for _, u := range n.Memory.Usage() {

@@ -50,23 +50,34 @@ func NewCredentials(m *metadata.Image, tenant, user, secret string, now time.Tim
 	return list, nil
 }
 
-// hashSecret derives a credential. Like Kafka, it does not normalize the secret with SASLprep.
 func hashSecret(m metadata.Mechanism, f scram.KeyFactors, secret string, now time.Time) (metadata.Credential, error) {
-	salted, err := pbkdf2.Key(Hash(m), secret, []byte(f.Salt), f.Iters, m.KeyBytes())
+	salted, err := saltSecret(m, f, secret)
 	return SaltedCredential(m, f, salted, now), err
+}
+
+// saltSecret returns the SaltedPassword of RFC 5802. Like Kafka, it does not normalize the secret with SASLprep.
+func saltSecret(m metadata.Mechanism, f scram.KeyFactors, secret string) ([]byte, error) {
+	return pbkdf2.Key(Hash(m), secret, []byte(f.Salt), f.Iters, m.KeyBytes())
 }
 
 // SaltedCredential derives a credential from the SaltedPassword of RFC 5802, which Kafka's admin clients send.
 func SaltedCredential(m metadata.Mechanism, f scram.KeyFactors, salted []byte, now time.Time) metadata.Credential {
-	derive := func(label string) []byte {
-		mac := hmac.New(Hash(m), salted)
-		_, _ = mac.Write([]byte(label)) // never fails
-		return mac.Sum(nil)
-	}
-	stored := Hash(m)()
-	_, _ = stored.Write(derive("Client Key"))
 	return metadata.Credential{
-		ID: rand.Text(), Mechanism: m, Salt: []byte(f.Salt), Iterations: f.Iters,
-		StoredKey: stored.Sum(nil), ServerKey: derive("Server Key"), Created: now.Unix(),
+		ID: rand.Text(), Mechanism: m, Salt: []byte(f.Salt), Iterations: f.Iters, Created: now.Unix(),
+		StoredKey: storedKey(m, deriveKey(m, salted, clientKeyLabel)), ServerKey: deriveKey(m, salted, "Server Key"),
 	}
+}
+
+const clientKeyLabel = "Client Key"
+
+func deriveKey(m metadata.Mechanism, salted []byte, label string) []byte {
+	mac := hmac.New(Hash(m), salted)
+	_, _ = mac.Write([]byte(label)) // never fails
+	return mac.Sum(nil)
+}
+
+func storedKey(m metadata.Mechanism, clientKey []byte) []byte {
+	digest := Hash(m)()
+	_, _ = digest.Write(clientKey) // never fails
+	return digest.Sum(nil)
 }

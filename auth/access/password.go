@@ -26,7 +26,15 @@ type Attempt struct {
 
 // VerifyPassword authenticates a user by its plaintext secret. It returns ErrBadCredentials or ErrThrottled.
 func (a *Authority) VerifyPassword(ctx context.Context, at Attempt, secret string) (*auth.Identity, error) {
-	return a.authenticate(ctx, at, func(m *metadata.Image) (string, error) {
+	id, _, err := a.VerifyPasswordKey(ctx, at, secret)
+	return id, err
+}
+
+// VerifyPasswordKey is like VerifyPassword, but also returns the key for VerifyClientKey.
+func (a *Authority) VerifyPasswordKey(
+	ctx context.Context, at Attempt, secret string,
+) (id *auth.Identity, clientKey string, err error) {
+	id, err = a.authenticate(ctx, at, func(m *metadata.Image) (string, error) {
 		wait, cancel := context.WithTimeout(ctx, maxDelay)
 		defer cancel()
 		if a.hashing.Acquire(wait, 1) != nil {
@@ -34,15 +42,38 @@ func (a *Authority) VerifyPassword(ctx context.Context, at Attempt, secret strin
 		}
 		defer a.hashing.Release(1)
 		for _, mechanism := range metadata.Mechanisms {
-			got, err := hashSecret(mechanism, KeyFactors(m, at.Tenant, at.User, mechanism), secret, a.now())
-			for _, c := range m.User(at.Tenant, at.User).CredentialsFor(mechanism) {
-				if err == nil && hmac.Equal(got.StoredKey, c.StoredKey) {
-					return c.ID, nil
-				}
+			salted, err := saltSecret(mechanism, KeyFactors(m, at.Tenant, at.User, mechanism), secret)
+			key := deriveKey(mechanism, salted, clientKeyLabel)
+			if credential := credentialWithKey(m, at, mechanism, key); err == nil && credential != "" {
+				clientKey = string(key)
+				return credential, nil
 			}
 		}
 		return "", ErrBadCredentials
 	})
+	return id, clientKey, err
+}
+
+// VerifyClientKey authenticates a user by the ClientKey of RFC 5802, which another node has learned from that user's
+// authentication. Attempts are not limited, because the key is too long to guess and its hash is no secret to nodes.
+func (a *Authority) VerifyClientKey(at Attempt, clientKey string) (*auth.Identity, error) {
+	for _, mechanism := range metadata.Mechanisms {
+		if credential := credentialWithKey(a.metadata.Image(), at, mechanism, []byte(clientKey)); credential != "" {
+			return a.Identify(at.Tenant, metadata.UserPrefix+at.User, auth.Origin{Credential: credential})
+		}
+	}
+	return nil, ErrBadCredentials
+}
+
+// credentialWithKey returns the ID of the user's credential that clientKey belongs to, or "".
+func credentialWithKey(m *metadata.Image, at Attempt, mechanism metadata.Mechanism, clientKey []byte) string {
+	stored := storedKey(mechanism, clientKey)
+	for _, c := range m.User(at.Tenant, at.User).CredentialsFor(mechanism) {
+		if hmac.Equal(stored, c.StoredKey) {
+			return c.ID
+		}
+	}
+	return ""
 }
 
 // VerifyProof completes a SCRAM exchange that started with KeyFactors. It calls proves with each of the user's

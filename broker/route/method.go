@@ -60,7 +60,7 @@ type header struct {
 
 // NewMethod is like rpc.NewMethod. The request message has the fields route and body, and the response is a list.
 func NewMethod[B Batch, Result any](name string) Method[B, Result] {
-	return Method[B, Result]{rpc.NewMethod[request[B], []Result](name, rpc.Forwarding, rpc.AnyNode)}
+	return Method[B, Result]{rpc.NewMethod[request[B], []Result](name, rpc.Forwarding)}
 }
 
 // Forward makes one attempt to execute batch on the leader, and returns one result for each request. The leader may

@@ -141,7 +141,7 @@ func (c *Checker) compareClocks(ctx context.Context) {
 	}
 }
 
-var clockMethod = rpc.NewMethod[rpc.Empty, int64]("Liveness.Clock", rpc.Control, rpc.AnyNode)
+var clockMethod = rpc.NewMethod[rpc.Empty, int64]("Liveness.Clock", rpc.Control)
 
 // ServeWallClock lets other nodes read this node's wall clock.
 func ServeWallClock(e *rpc.Endpoint, now func() time.Time) (stop func()) {

@@ -23,7 +23,8 @@ var (
 	errSuperseded = errcode.New(errcode.FencedEpoch,
 		"another process has registered with this node ID: give each node its own ID")
 	// ErrRemoved ends Agent.Run after an operator has removed the node.
-	ErrRemoved = errcode.New(errcode.FencedEpoch, "this node was removed from the cluster: restart it to join again")
+	ErrRemoved = errcode.New(errcode.FencedEpoch,
+		"this node was removed from the cluster: it needs a new certificate to join again")
 	errNotLive = errcode.New(errcode.NotReady, "the node is down, or has not yet applied its return to the cluster")
 )
 

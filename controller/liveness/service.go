@@ -14,7 +14,7 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-var heartbeatMethod = rpc.NewMethod[Heartbeat, rpc.Empty]("Liveness.Heartbeat", rpc.Liveness, rpc.AnyNode)
+var heartbeatMethod = rpc.NewMethod[Heartbeat, rpc.Empty]("Liveness.Heartbeat", rpc.Liveness)
 
 // Controller is the part of *controller.Controller that this package uses.
 type Controller interface {

@@ -19,7 +19,7 @@ const (
 	isolatedAfter = 2
 )
 
-var pingMethod = rpc.NewMethod[rpc.Empty, rpc.Empty]("Postgres.Ping", rpc.Liveness, rpc.ControllersOnly)
+var pingMethod = rpc.NewMethod[rpc.Empty, rpc.Empty]("Postgres.Ping", rpc.Liveness)
 
 // Members implements controller.Group. An instance is a member from its first start until it is removed.
 func (s *Store) Members() (list []controller.Member) {

@@ -16,7 +16,7 @@ import (
 
 const maxMembers = 9
 
-var joinMethod = rpc.NewMethod[joinRequest, joinResponse]("Raft.Join", rpc.Control, rpc.ControllersOnly)
+var joinMethod = rpc.NewMethod[joinRequest, joinResponse]("Raft.Join", rpc.Control)
 
 // joinRequest asks the leader to make the sender a learner, unless it is a member already.
 type joinRequest struct {

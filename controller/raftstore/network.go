@@ -19,9 +19,6 @@ const (
 	pooledConns = 3
 )
 
-// PrivilegedServices returns the peer services that give access to the metadata log, which holds the signing keys.
-func PrivilegedServices() []string { return []string{raftService} }
-
 // network is the part of raft's own transports that transport wraps.
 type network interface {
 	raft.Transport

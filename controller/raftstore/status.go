@@ -12,7 +12,7 @@ import (
 
 const statusTimeout = 2 * time.Second
 
-var statusMethod = rpc.NewMethod[rpc.Empty, status]("Raft.Status", rpc.Liveness, rpc.ControllersOnly)
+var statusMethod = rpc.NewMethod[rpc.Empty, status]("Raft.Status", rpc.Liveness)
 
 // status is a controller's description of itself.
 type status struct {

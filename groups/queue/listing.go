@@ -15,8 +15,8 @@ import (
 const listingTimeout = 10 * time.Second
 
 var (
-	groupsMethod      = rpc.NewMethod[ids.ShardID, map[string]Info]("Queues.Groups", rpc.Control, rpc.AnyNode)
-	deadLettersMethod = rpc.NewMethod[deadLetterQuery, []ids.Offset]("Queues.DeadLetters", rpc.Control, rpc.AnyNode)
+	groupsMethod      = rpc.NewMethod[ids.ShardID, map[string]Info]("Queues.Groups", rpc.Control)
+	deadLettersMethod = rpc.NewMethod[deadLetterQuery, []ids.Offset]("Queues.DeadLetters", rpc.Control)
 
 	errUnknownShard = errcode.New(errcode.UnknownShard, "queue: no such partition")
 )

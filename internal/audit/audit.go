@@ -29,6 +29,7 @@ type Actor struct {
 	Address   netip.Addr
 	Tenant    string
 	Principal string
+	Via       string // the broker that forwarded the request, and vouches for Address; usually empty
 }
 
 // Log is an audit log. It is safe for concurrent use. A nil *Log discards all events.
@@ -92,6 +93,9 @@ func (l *Log) Changed(a Actor, operation, object string, details ...zap.Field) {
 }
 
 func (l *Log) write(message string, a Actor, fields ...zap.Field) {
+	if a.Via != "" {
+		fields = append(fields, text("via", a.Via, maxNameBytes))
+	}
 	l.logger.Info(message, append([]zap.Field{
 		zap.String("protocol", a.Protocol), zap.Stringer("address", a.Address),
 		text("tenant", a.Tenant, maxNameBytes), text("principal", a.Principal, maxNameBytes),

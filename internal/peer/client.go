@@ -90,7 +90,13 @@ func (t *Transport) runClient(c *client, d destination) error {
 	close(c.connected)
 	t.wg.Go(func() { c.fail(writeLoop(conn, c.queue, c.ctx.Done())) })
 	for {
-		m, err := readMessage(conn, MaxMessageBytes)
+		var charged int64 // until the caller owns the response
+		m, err := readMessage(conn, MaxMessageBytes, func(size int64) error {
+			charged = size
+			t.opts.Memory.Charge(size)
+			return nil
+		})
+		t.opts.Memory.Release(charged)
 		if err != nil {
 			return fmt.Errorf("connection to node %s: %w", conn.Node(), err)
 		}

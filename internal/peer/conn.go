@@ -2,6 +2,7 @@ package peer
 
 import (
 	"context"
+	"crypto/x509"
 	"net"
 	"sync"
 	"time"
@@ -17,12 +18,13 @@ const deadPeerTimeout = 4 * time.Second
 // Conn is an authenticated connection to another node.
 type Conn struct {
 	net.Conn
-	raw       net.Conn // below TLS
-	socket    *socket  // between TLS and raw; nil without TLS
-	transport *Transport
-	remote    hello
-	slot      *connlimit.Slot // nil for an outbound connection
-	closeOnce sync.Once
+	raw         net.Conn // below TLS
+	socket      *socket  // between TLS and raw; nil without TLS
+	transport   *Transport
+	remote      hello
+	certificate *x509.Certificate // of the other end, once verified; nil without TLS
+	slot        *connlimit.Slot   // nil for an outbound connection
+	closeOnce   sync.Once
 }
 
 // Node returns the ID of the node at the other end.

@@ -11,6 +11,7 @@ var (
 	ErrWrongCluster = errors.New("wrong cluster id")
 	ErrWrongNode    = errors.New("wrong node id")
 	ErrCertificate  = errors.New("peer certificate rejected")
+	ErrRevoked      = errors.New("peer certificate revoked")
 	// ErrNoService means that the node is starting, is stopping, or lacks the role that provides the service.
 	ErrNoService = errors.New("service not available")
 )
@@ -26,15 +27,19 @@ var (
 // IsMisconfigured reports whether a connection failed for a reason that an operator has to fix.
 func IsMisconfigured(err error) bool {
 	return errors.Is(err, ErrWrongCluster) || errors.Is(err, ErrWrongNode) || errors.Is(err, ErrCertificate) ||
-		errors.Is(err, ErrMalformed)
+		errors.Is(err, ErrMalformed) || errors.Is(err, ErrRevoked)
 }
 
-const reasonNetwork = "network"
+const (
+	reasonNetwork = "network"
+	reasonRevoked = "revoked"
+)
 
 // reasons names the connection errors in hello frames and metric labels.
 var reasons = map[string]error{
 	"cluster_id": ErrWrongCluster, "node_id": ErrWrongNode, "certificate": ErrCertificate, "service": ErrNoService,
 	"malformed": ErrMalformed, "limit": connlimit.ErrTotalLimit, "ip_limit": connlimit.ErrPerIPLimit,
+	reasonRevoked: ErrRevoked,
 }
 
 func reasonOf(err error) string {

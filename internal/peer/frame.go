@@ -34,16 +34,25 @@ func WriteFrame(w io.Writer, parts ...[]byte) error {
 // ReadFrame reads one frame of at most maxBytes. It reuses buf, which may be nil, if it is large enough.
 func ReadFrame(r io.Reader, buf []byte, maxBytes int) ([]byte, error) {
 	buf = slices.Grow(buf[:0], FrameHeaderBytes)[:FrameHeaderBytes]
-	if _, err := io.ReadFull(r, buf); err != nil {
+	size, err := readFrameSize(r, buf, maxBytes)
+	if err != nil {
 		return nil, err
 	}
-	size := int64(binary.BigEndian.Uint32(buf))
-	if size > int64(maxBytes) {
-		return nil, fmt.Errorf("%w: length %d exceeds the limit of %d bytes", ErrMalformed, size, maxBytes)
-	}
-	buf = slices.Grow(buf[:0], int(size))[:size]
+	buf = slices.Grow(buf[:0], size)[:size]
 	if _, err := io.ReadFull(r, buf); err != nil {
 		return nil, err
 	}
 	return buf, nil
+}
+
+// readFrameSize reads the length that precedes a frame into header, and returns it.
+func readFrameSize(r io.Reader, header []byte, maxBytes int) (int, error) {
+	if _, err := io.ReadFull(r, header); err != nil {
+		return 0, err
+	}
+	size := int64(binary.BigEndian.Uint32(header))
+	if size > int64(maxBytes) {
+		return 0, fmt.Errorf("%w: length %d exceeds the limit of %d bytes", ErrMalformed, size, maxBytes)
+	}
+	return int(size), nil
 }

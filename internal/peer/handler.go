@@ -5,9 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/semaphore"
+
+	"github.com/felixlog/felix/internal/budget"
 )
 
 // A connection is not read while its requests in flight exceed these limits.
@@ -22,51 +25,79 @@ type Handler func(ctx context.Context, from *Conn, request []byte) []byte
 
 // Handle serves each request for service in its own goroutine, until the Transport is closed.
 func (t *Transport) Handle(service string, h Handler) {
+	// Each service has its own memory, so that a full one cannot stop another that it waits for.
+	sharedBytes := t.sharedRequestBytes()
+	shared := semaphore.NewWeighted(sharedBytes)
 	t.setService(service, func(c *Conn) {
 		defer func() { _ = c.Close() }()
-		t.serveRequests(c, h)
+		t.serveRequests(c, h, &requestMemory{
+			conn: c, own: semaphore.NewWeighted(ownRequestBytes), shared: shared, sharedBytes: sharedBytes,
+		})
 	})
 }
 
 // response holds its request's share of the in-flight limit until it is written.
 type response struct {
 	message
-	inFlight *semaphore.Weighted
-	weight   int64
+	written func()
 }
 
 func (r response) write(w io.Writer) error {
-	defer r.inFlight.Release(r.weight)
+	defer r.written()
 	return r.message.write(w)
 }
 
-func (t *Transport) serveRequests(c *Conn, h Handler) {
+func (t *Transport) serveRequests(c *Conn, h Handler, memory *requestMemory) {
 	ctx, cancel := context.WithCancel(t.ctx)
-	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 	responses := make(chan response, maxInFlight)
-	t.wg.Go(func() {
+	unsent := t.opts.Memory.Child(budget.Unlimited) // the responses that wait for the writer
+	var running sync.WaitGroup
+	defer func() {
+		cancel()
+		_ = c.Close()
+		running.Wait()
+		unsent.Release(unsent.Used())
+	}()
+	running.Go(func() {
 		defer cancel()
 		_ = writeLoop(c, responses, ctx.Done()) // the caller reports the lost connection
 	})
 	inFlight := semaphore.NewWeighted(maxInFlightBytes)
 	for {
-		req, err := readMessage(c, MaxMessageBytes)
+		var weight int64
+		var release func()
+		req, err := readMessage(c, MaxMessageBytes, func(size int64) (err error) {
+			// Wait for this connection's own limit first, so that no shared memory is held meanwhile.
+			weight = min(max(size, maxInFlightBytes/maxInFlight), maxInFlightBytes)
+			if err = inFlight.Acquire(ctx, weight); err == nil {
+				release, err = memory.acquire(ctx, size)
+			}
+			return err
+		})
 		if errors.Is(err, ErrMalformed) {
 			t.reportRejection(c, err)
 		}
-		weight := int64(min(max(len(req.body), maxInFlightBytes/maxInFlight), maxInFlightBytes))
-		if err != nil || inFlight.Acquire(ctx, weight) != nil {
+		if err != nil {
+			if release != nil {
+				release()
+			}
 			return
 		}
+		memory.arrived()
 		reqCtx, finish := requestContext(ctx, req)
 		t.metrics.requests.Inc()
 		t.metrics.received.Inc()
-		t.wg.Go(func() {
+		running.Go(func() {
 			body := h(reqCtx, c, req.body)
 			finish()
+			release() // not after the write, which a paused caller can delay
 			t.metrics.requests.Dec()
-			responses <- response{message{id: req.id, body: body}, inFlight, weight}
+			unsent.Charge(int64(len(body)))
+			responses <- response{message{id: req.id, body: body}, func() {
+				unsent.Release(int64(len(body)))
+				inFlight.Release(weight)
+			}}
 		})
 	}
 }

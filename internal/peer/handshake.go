@@ -151,7 +151,11 @@ func (t *Transport) authenticate(c *Conn, node ids.NodeID, usage x509.ExtKeyUsag
 	if secure, ok := c.Conn.(*tls.Conn); ok {
 		chain = secure.ConnectionState().PeerCertificates
 	}
-	return t.opts.Credentials.Verify(chain, node, usage)
+	if err := t.opts.Credentials.Verify(chain, node, usage); err != nil {
+		return err
+	}
+	c.certificate = chain[0]
+	return nil
 }
 
 // BrokerOnlyUnit is the organizational unit (OU) of a certificate whose holder must not act as a controller.
@@ -170,11 +174,10 @@ func (c *Conn) CheckController() error {
 	if c.transport.opts.Credentials == nil {
 		return nil
 	}
-	secure, ok := c.Conn.(*tls.Conn)
-	if !ok {
+	if c.certificate == nil {
 		return ErrCertificate
 	}
-	return CheckController(secure.ConnectionState().PeerCertificates[0])
+	return CheckController(c.certificate)
 }
 
 // ReportDenial logs and counts a request that was denied because of err.
@@ -182,10 +185,15 @@ func (c *Conn) ReportDenial(err error) { c.transport.reportRejection(c, err) }
 
 // authorize checks that the authenticated client of c may use the service that it requested.
 func (t *Transport) authorize(c *Conn) error {
-	if slices.Contains(t.opts.ControllerServices, c.remote.Service) {
-		return c.CheckController()
+	t.mu.Lock()
+	err := t.checkRevocationLocked(c.remote.Node, c.certificate)
+	t.mu.Unlock()
+	service := c.remote.Service
+	open := strings.HasPrefix(service, selfServicePrefix) || t.opts.BrokerMayDial != nil && t.opts.BrokerMayDial(service)
+	if err != nil || open {
+		return err
 	}
-	return nil
+	return c.CheckController()
 }
 
 func (t *Transport) clientHandshake(ctx context.Context, c *Conn, node ids.NodeID, service string) (err error) {
@@ -213,7 +221,7 @@ func (t *Transport) clientHandshake(ctx context.Context, c *Conn, node ids.NodeI
 	case c.remote.Protocol != protocol:
 		return t.checkProtocol(c.remote.Node, c.remote.Protocol)
 	case c.remote.Reason != "":
-		return &remoteError{text: c.remote.Error, cause: reasons[c.remote.Reason]}
+		return t.rejection(c)
 	case node == "":
 		return t.authenticate(c, c.remote.Node, x509.ExtKeyUsageServerAuth)
 	case c.remote.Node != node:

@@ -28,13 +28,21 @@ func (m message) write(w io.Writer) error {
 	return WriteFrame(w, header[:], m.body)
 }
 
-func readMessage(r io.Reader, maxBodyBytes int) (message, error) {
-	b, err := ReadFrame(r, nil, messageHeaderBytes+maxBodyBytes)
+// readMessage reads one message. It calls reserve with the size before it allocates the memory.
+func readMessage(r io.Reader, maxBodyBytes int, reserve func(size int64) error) (message, error) {
+	size, err := readFrameSize(r, make([]byte, FrameHeaderBytes), messageHeaderBytes+maxBodyBytes)
 	if err != nil {
 		return message{}, err
 	}
-	if len(b) < messageHeaderBytes {
+	if size < messageHeaderBytes {
 		return message{}, fmt.Errorf("%w: invalid message header", ErrMalformed)
+	}
+	if err := reserve(int64(size)); err != nil {
+		return message{}, err
+	}
+	b := make([]byte, size)
+	if _, err := io.ReadFull(r, b); err != nil {
+		return message{}, err
 	}
 	return message{
 		id: binary.BigEndian.Uint64(b), timeoutMs: binary.BigEndian.Uint32(b[8:]), body: b[messageHeaderBytes:],

@@ -13,7 +13,7 @@ func FuzzDecode(f *testing.F) {
 	f.Add(request.Bytes())
 	f.Fuzz(func(t *testing.T, data []byte) {
 		_, _ = readHello(bytes.NewReader(data))
-		m, err := readMessage(bytes.NewReader(data), 1<<10)
+		m, err := readMessage(bytes.NewReader(data), 1<<10, func(int64) error { return nil })
 		if err != nil {
 			return
 		}

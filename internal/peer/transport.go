@@ -32,6 +32,8 @@ const (
 	defaultMaxConnections = 2048
 	// rejectionLogInterval limits the log rate, because a misconfigured node reconnects continuously.
 	rejectionLogInterval = 10 * time.Second
+	// selfServicePrefix starts the random service name of CheckAdvertisedAddr.
+	selfServicePrefix = "self-"
 )
 
 // Credentials authenticate the nodes of a cluster to each other.
@@ -54,8 +56,10 @@ type Options struct {
 	Credentials *Credentials
 	// AllowUnauthenticated permits plain TCP, on which any client can claim to be any node.
 	AllowUnauthenticated bool
-	// ControllerServices lists the services that are denied to certificates with BrokerOnlyUnit.
-	ControllerServices []string
+	// BrokerMayDial reports whether a certificate with BrokerOnlyUnit may use a service. If it is nil, none may.
+	BrokerMayDial func(service string) bool
+	// Memory is charged for connections and requests. It may be nil. Only its guarantee limits them, not its usage.
+	Memory *budget.Budget
 
 	MaxConnections      int           // inbound; default 2048
 	MaxConnectionsPerIP int           // inbound, except from loopback; default 64
@@ -81,11 +85,15 @@ type Transport struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	mu        sync.Mutex
-	clusterID string
-	services  map[string]func(*Conn) // each function takes ownership of the connection, and may block
-	conns     map[*Conn]struct{}
-	clients   map[destination]*client
+	revoked     context.Context // see OnRevoked
+	markRevoked context.CancelCauseFunc
+
+	mu          sync.Mutex
+	revocations map[ids.NodeID]time.Time
+	clusterID   string
+	services    map[string]func(*Conn) // each function takes ownership of the connection, and may block
+	conns       map[*Conn]struct{}
+	clients     map[destination]*client
 }
 
 // Serve starts accepting connections on ln. If it succeeds, the transport owns ln.
@@ -113,6 +121,7 @@ func Serve(ln net.Listener, opts Options) (*Transport, error) {
 		services: map[string]func(*Conn){}, conns: map[*Conn]struct{}{}, clients: map[destination]*client{},
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
+	t.revoked, t.markRevoked = context.WithCancelCause(context.Background())
 	t.wg.Go(t.acceptLoop)
 	return t, nil
 }
@@ -213,7 +222,12 @@ func (t *Transport) track(c *Conn) error {
 	if err := checkCluster(hello{Cluster: t.clusterID, Node: t.opts.Node}, c.remote); err != nil {
 		return err
 	}
+	// This is the only check of a listener's certificate. A dialer's may have been revoked during the handshake.
+	if err := t.checkRevocationLocked(c.remote.Node, c.certificate); err != nil {
+		return err
+	}
 	t.conns[c] = struct{}{}
+	t.opts.Memory.Charge(connectionBytes)
 	t.metrics.connections.Set(float64(len(t.conns)))
 	return nil
 }
@@ -221,6 +235,9 @@ func (t *Transport) track(c *Conn) error {
 func (t *Transport) untrack(c *Conn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if _, tracked := t.conns[c]; tracked {
+		t.opts.Memory.Release(connectionBytes)
+	}
 	delete(t.conns, c)
 	t.metrics.connections.Set(float64(len(t.conns)))
 }
@@ -281,7 +298,7 @@ func (t *Transport) CheckAdvertisedAddr(ctx context.Context) error {
 	const timeout = 2 * time.Second
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	service := "self-" + rand.Text() // no other process has it
+	service := selfServicePrefix + rand.Text() // no other process has it
 	ln := t.Listen(service)
 	defer func() { _ = ln.Close() }()
 	conn, err := t.Dial(ctx, t.Node(), t.Addr(), service)

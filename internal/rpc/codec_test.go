@@ -9,6 +9,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/peer/peertest"
 )
 
 type testResult struct {
@@ -98,7 +99,7 @@ func TestMismatchedTypesPanic(t *testing.T) {
 		"too wide":      func() { NewCodec[[]int64]("Brokers") },
 		"signedness":    func() { NewCodec[int64]("Uint64") },
 		"not a list":    func() { NewCodec[string]("Strings") },
-		"no method":     func() { NewMethod[Empty, Empty]("Postgres.Pong", Control, AnyNode) },
+		"no method":     func() { NewMethod[Empty, Empty]("Postgres.Pong", Control) },
 	} {
 		func() {
 			defer func() {
@@ -116,8 +117,14 @@ func FuzzDecode(f *testing.F) {
 	f.Add(usageCodec.Encode(map[string]map[string]testUsage{"t": {"n": {1, 2, 3}}}))
 	f.Add(shardCodec.Encode(ids.ShardID{Topic: ids.TopicID{1}}))
 	f.Add(append([]byte{byte(len(whoCalls.name))}, whoCalls.name+"x"...))
+	self := peertest.NewNetwork(f).Start("a")
+	self.Handle("test", nil)
+	from, err := self.Dial(f.Context(), "a", self.Addr(), "test")
+	if err != nil {
+		f.Fatal(err)
+	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if len(NewEndpoint("a", nil).serve(t.Context(), nil, b)) == 0 {
+		if len(NewEndpoint("a", nil).serve(t.Context(), from, b)) == 0 {
 			t.Error("a response has no status")
 		}
 		if results, err := resultsCodec.Decode(b); err == nil {

@@ -29,16 +29,6 @@ const (
 
 var lanes = []Lane{Control, Liveness, Forwarding, Transactions, Bulk}
 
-// Access determines which nodes may call a method.
-type Access uint8
-
-const (
-	// ControllersOnly denies the call to a node whose certificate has peer.BrokerOnlyUnit.
-	ControllersOnly Access = iota
-	// AnyNode allows every node of the cluster.
-	AnyNode
-)
-
 // The first byte of a response.
 const (
 	statusOK          = iota // followed by the response
@@ -81,9 +71,8 @@ type Endpoint struct {
 
 // handler is a registered method.
 type handler struct {
-	access Access
-	typed  any // a Handler with the method's types, for local calls
-	serve  func(ctx context.Context, from ids.NodeID, request []byte) (response []byte, _ error)
+	typed any // a Handler with the method's types, for local calls
+	serve func(ctx context.Context, from ids.NodeID, request []byte) (response []byte, _ error)
 
 	lifetime context.Context // canceled when the handler is stopped
 	running  sync.WaitGroup
@@ -154,19 +143,18 @@ func (e *Endpoint) serve(ctx context.Context, from *peer.Conn, request []byte) (
 		return errorCodec.append([]byte{statusFailed}, errMalformed)
 	}
 	end := 1 + int(request[0])
-	denied := false
-	status, err := e.run(ctx, string(request[1:end]), func(ctx context.Context, h *handler) (err error) {
-		// The caller chooses the lane, so only the method's own declaration may grant access.
-		if denied = h.access != AnyNode && from.CheckController() != nil; !denied {
-			response, err = h.serve(ctx, from.Node(), request[end:])
-		}
+	name, brokerOnly := string(request[1:end]), from.CheckController() != nil
+	// The caller chooses the lane, so only the method's name may grant access.
+	if brokerOnly && access[name] != broker {
+		from.ReportDenial(fmt.Errorf("%w: node %s called %q without the controller role",
+			peer.ErrCertificate, from.Node(), name))
+		return []byte{statusDenied}
+	}
+	status, err := e.run(withCaller(ctx, brokerOnly), name, func(ctx context.Context, h *handler) (err error) {
+		response, err = h.serve(ctx, from.Node(), request[end:])
 		return err
 	})
 	switch {
-	case denied:
-		from.ReportDenial(fmt.Errorf("%w: node %s called %s without the controller role",
-			peer.ErrCertificate, from.Node(), request[1:end]))
-		return []byte{statusDenied}
 	case status == statusFailed:
 		return errorCodec.append([]byte{statusFailed}, err)
 	case status != statusOK:

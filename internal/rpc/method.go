@@ -24,14 +24,14 @@ type Handler[Req, Resp any] func(ctx context.Context, from ids.NodeID, req Req) 
 type Method[Req, Resp any] struct {
 	name     string
 	lane     Lane
-	access   Access
 	request  Codec[Req]
 	response Codec[Resp]
 }
 
 // NewMethod binds the method "Service.Name" of rpc.proto to Go types. It panics if the method does not exist or its
-// messages do not match the types (see NewCodec), so assign the result to a package variable.
-func NewMethod[Req, Resp any](name string, lane Lane, access Access) *Method[Req, Resp] {
+// messages do not match the types (see NewCodec), so assign the result to a package variable. The table in access.go
+// determines which nodes may call it.
+func NewMethod[Req, Resp any](name string, lane Lane) *Method[Req, Resp] {
 	var method protoreflect.MethodDescriptor
 	serviceName, methodName, _ := strings.Cut(name, ".")
 	if service := schema().Services().ByName(protoreflect.Name(serviceName)); service != nil {
@@ -40,7 +40,7 @@ func NewMethod[Req, Resp any](name string, lane Lane, access Access) *Method[Req
 	if method == nil || !slices.Contains(lanes, lane) {
 		panic(fmt.Sprintf("rpc: unknown method %s or lane %s", name, lane))
 	}
-	return &Method[Req, Resp]{name, lane, access, newCodec[Req](method.Input()), newCodec[Resp](method.Output())}
+	return &Method[Req, Resp]{name, lane, newCodec[Req](method.Input()), newCodec[Resp](method.Output())}
 }
 
 // Handle registers h on e, in place of any earlier handler. Calls run concurrently. stop removes h, cancels the calls
@@ -57,7 +57,7 @@ func (m *Method[Req, Resp]) Handle(e *Endpoint, h Handler[Req, Resp]) (stop func
 		}
 		return m.response.append([]byte{statusOK}, resp), nil
 	}
-	return e.register(m.name, &handler{access: m.access, typed: h, serve: serve})
+	return e.register(m.name, &handler{typed: h, serve: serve})
 }
 
 // Call runs the method on a node, which may be this one. It never retries. The error is the handler's, or wraps
@@ -79,7 +79,7 @@ func (m *Method[Req, Resp]) Call(ctx context.Context, e *Endpoint, to Target, re
 }
 
 func (m *Method[Req, Resp]) callLocal(ctx context.Context, e *Endpoint, req Req) (resp Resp, _ error) {
-	status, err := e.run(ctx, m.name, func(ctx context.Context, h *handler) (err error) {
+	status, err := e.run(withCaller(ctx, false), m.name, func(ctx context.Context, h *handler) (err error) {
 		resp, err = h.typed.(Handler[Req, Resp])(ctx, e.node, req)
 		return err
 	})

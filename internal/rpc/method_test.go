@@ -7,6 +7,8 @@ import (
 	"crypto/x509/pkix"
 	"errors"
 	"maps"
+	"strconv"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,7 +20,7 @@ import (
 	"github.com/felixlog/felix/internal/testcert"
 )
 
-var whoCalls = NewMethod[Empty, []byte]("Console.Certificate", Control, AnyNode)
+var whoCalls = NewMethod[Empty, []byte]("Console.Certificate", Control)
 
 func nameCaller(_ context.Context, from ids.NodeID, _ Empty) ([]byte, error) {
 	return []byte(from), nil
@@ -94,7 +96,7 @@ func TestBroadcastYieldsEveryNodeAndStopsEarly(t *testing.T) {
 
 func TestFullLaneDoesNotDelayOtherLanes(t *testing.T) {
 	withPair(t, func(t *testing.T, a, b *Endpoint) {
-		heartbeat := NewMethod[Empty, Empty]("Postgres.Ping", Liveness, AnyNode)
+		heartbeat := NewMethod[Empty, Empty]("Postgres.Ping", Liveness)
 		heartbeat.Handle(b, func(context.Context, ids.NodeID, Empty) (Empty, error) { return Empty{}, nil })
 		whoCalls.Handle(b, block)
 		for range 1100 { // more than a connection may have in flight
@@ -116,18 +118,44 @@ func TestBrokerCertificateIsCheckedForEachCall(t *testing.T) {
 			Subject: pkix.Name{OrganizationalUnit: units}, DNSNames: []string{string(node)}, NotAfter: time.Now().Add(time.Hour),
 		})
 		return NewEndpoint(node, network.Start(node, func(o *peer.Options) {
+			o.BrokerMayDial = BrokerMayDial
 			o.Credentials = &peer.Credentials{CAs: ca.Pool(), Certificate: func() (*tls.Certificate, error) { return &cert.TLS, nil }}
 		}))
 	}
 	server, controller, broker := start("s"), start("c"), start("b", peer.BrokerOnlyUnit)
-	for _, access := range []Access{AnyNode, ControllersOnly, AnyNode + 1} {
-		NewMethod[Empty, []byte](whoCalls.name, Control, access).Handle(server, nameCaller)
-		if _, err := whoCalls.Call(t.Context(), controller, at("s"), Empty{}); err != nil {
-			t.Errorf("access %d, from a controller: %v", access, err)
+	whoCalls.Handle(server, func(ctx context.Context, _ ids.NodeID, _ Empty) ([]byte, error) {
+		return strconv.AppendBool(nil, FromBroker(ctx)), nil
+	})
+	for caller, want := range map[*Endpoint]string{controller: "false", broker: "true"} {
+		if got, err := whoCalls.Call(t.Context(), caller, at("s"), Empty{}); string(got) != want {
+			t.Errorf("FromBroker for %s: got %s, %v", caller.node, got, err)
 		}
-		_, err := whoCalls.Call(t.Context(), broker, at("s"), Empty{})
-		if access == AnyNode && err != nil || access != AnyNode && !errors.Is(err, errDenied) {
-			t.Errorf("access %d, from a broker: %v", access, err)
+	}
+	for _, name := range []string{"Backup.Read", "Controller.RemoveMember", "Raft.Join", "Not.InTheTable"} {
+		request := append([]byte{byte(len(name))}, name...)
+		if _, err := controller.call(t.Context(), at("s"), Control, request); !errors.Is(err, ErrNoHandler) {
+			t.Errorf("%s from a controller: %v", name, err)
+		}
+		if _, err := broker.call(t.Context(), at("s"), Control, request); !errors.Is(err, errDenied) {
+			t.Errorf("%s from a broker: %v", name, err)
+		}
+	}
+}
+
+func TestAccessListsExactlyTheMethods(t *testing.T) {
+	unused := maps.Clone(access)
+	for services, i := schema().Services(), 0; i < services.Len(); i++ {
+		for methods, k := services.Get(i).Methods(), 0; k < methods.Len(); k++ {
+			name := string(services.Get(i).Name() + "." + methods.Get(k).Name())
+			if _, listed := access[name]; !listed {
+				t.Errorf("decide in access.go whether a broker may call %s", name)
+			}
+			delete(unused, name)
+		}
+	}
+	for name := range unused {
+		if strings.Contains(name, ".") {
+			t.Errorf("%s is not a method", name)
 		}
 	}
 }

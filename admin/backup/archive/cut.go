@@ -38,7 +38,7 @@ type cutRequest struct {
 	Step cutStep
 }
 
-var cutMethod = rpc.NewMethod[cutRequest, ids.Offset]("Backup.Cut", rpc.Bulk, rpc.AnyNode)
+var cutMethod = rpc.NewMethod[cutRequest, ids.Offset]("Backup.Cut", rpc.Bulk)
 
 type logOffsets = map[backup.LogID]ids.Offset
 

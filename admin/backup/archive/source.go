@@ -20,7 +20,7 @@ import (
 
 const backupChunkBytes = 4 << 20
 
-var readMethod = rpc.NewMethod[readRequest, []byte]("Backup.Read", rpc.Bulk, rpc.AnyNode)
+var readMethod = rpc.NewMethod[readRequest, []byte]("Backup.Read", rpc.Bulk)
 
 // readRequest has the arguments of Source.Read.
 type readRequest struct {
@@ -28,12 +28,10 @@ type readRequest struct {
 	From, Limit ids.Offset
 }
 
-// Source implements backup.Source. It sends each read to the shard's leader, which may be this node.
+// Source implements backup.Source on a controller. It sends each read to the shard's leader, which may be this node.
 type Source struct {
 	Controller *controller.Controller
 	RPC        *rpc.Endpoint
-	// HasSigningKeys reports that this node is a controller.
-	HasSigningKeys bool
 }
 
 // logServer serves the logs that this node leads.
@@ -43,7 +41,7 @@ type logServer struct {
 	reads  *semaphore.Weighted // limits concurrent reads
 }
 
-// Serve lets the Source of every node read this node's logs.
+// Serve lets the Source of every controller read this node's logs.
 func Serve(e *rpc.Endpoint, b *broker.Broker, txns *txn.Service) (stop func()) {
 	s := &logServer{b, txns, semaphore.NewWeighted(backup.Workers)}
 	stopReads, stopCuts := readMethod.Handle(e, s.read), cutMethod.Handle(e, s.runCutStep)
@@ -55,10 +53,6 @@ func Serve(e *rpc.Endpoint, b *broker.Broker, txns *txn.Service) (stop func()) {
 
 // Metadata implements backup.Source.
 func (s *Source) Metadata(ctx context.Context) ([]byte, error) {
-	if !s.HasSigningKeys {
-		return nil, errcode.Newf(errcode.InvalidRequest,
-			"node %s does not have the signing keys: use the API of a controller", s.RPC.Self().ID)
-	}
 	if err := s.Controller.Sync(ctx); err != nil {
 		return nil, err
 	}

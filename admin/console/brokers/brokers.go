@@ -27,8 +27,8 @@ import (
 const kafkaService = "console-kafka"
 
 var (
-	activityMethod    = rpc.NewMethod[rpc.Empty, console.Activity]("Console.Activity", rpc.Control, rpc.AnyNode)
-	certificateMethod = rpc.NewMethod[rpc.Empty, []byte]("Console.Certificate", rpc.Control, rpc.AnyNode)
+	activityMethod    = rpc.NewMethod[rpc.Empty, console.Activity]("Console.Activity", rpc.Control)
+	certificateMethod = rpc.NewMethod[rpc.Empty, []byte]("Console.Certificate", rpc.Control)
 )
 
 // Serve lets the console of every node read this broker's activity, and the certificate of its native listener.

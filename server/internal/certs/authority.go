@@ -14,6 +14,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/server/internal/datadir"
 )
 
@@ -86,8 +87,9 @@ func (a *Authority) IssueServer(hosts []string, now time.Time) (cert, key []byte
 
 // IssuePeer returns a PEM certificate and key that identify a node to other nodes. units are its organizational units.
 func (a *Authority) IssuePeer(node string, now time.Time, units ...string) (cert, key []byte, err error) {
+	subject := pkix.Name{CommonName: node, OrganizationalUnit: units, SerialNumber: now.UTC().Format(peer.IssueTimeLayout)}
 	return a.sign(&x509.Certificate{
-		Subject: pkix.Name{CommonName: node, OrganizationalUnit: units}, DNSNames: []string{node},
+		Subject: subject, DNSNames: []string{node},
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}, now)
 }

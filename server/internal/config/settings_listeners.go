@@ -137,7 +137,9 @@ func (c *Config) validateNamedListeners() []error {
 			errs.addf("kafka.listeners: %s %s", l.Name, problem)
 		}
 	}
-	if k.ClientCAFile != "" && !slices.ContainsFunc(named, func(l KafkaListener) bool { return l.Certificates }) {
+	checksBrokers := c.Cluster.Enabled() && c.HasRole(RoleController) // which forward their clients' certificates
+	hasSSL := slices.ContainsFunc(named, func(l KafkaListener) bool { return l.Certificates })
+	if k.ClientCAFile != "" && !checksBrokers && !hasSSL {
 		errs.addf("kafka.client_ca has no effect without an SSL listener in kafka.listeners")
 	}
 	return errs

@@ -58,7 +58,10 @@ func (s *Seeder) EnsureTenants(ctx context.Context) error {
 		names = append(names, u.Tenant)
 	}
 	for _, name := range names {
-		if err := s.ensureTenant(ctx, name); err != nil {
+		if err := s.ensureTenant(ctx, name); errors.Is(err, controller.ErrControllersOnly) {
+			s.Logger.Warn("a broker cannot create a tenant: give the controllers the same Kafka authentication settings",
+				zap.String("tenant", name))
+		} else if err != nil {
 			return err
 		}
 	}

@@ -21,6 +21,7 @@ func nodesPath(*cli.ControlClient) string { return cli.JoinPath("v1", "nodes") }
 func (a *app) nodeCommand() *cobra.Command {
 	return cli.ParentCommand("node", "List, add, drain and remove brokers", []string{"nodes"},
 		a.nodeListCommand(), a.nodeInfoCommand(), a.nodeAddCommand(), a.nodeDrainCommand(), a.nodeUndrainCommand(),
+		a.nodeRevokeCommand(),
 		a.nodeRemoveCommand())
 }
 

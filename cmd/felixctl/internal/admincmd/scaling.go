@@ -249,6 +249,25 @@ and then exits. The replicas of a broker that is down are rebuilt on the others.
 	return cmd
 }
 
+func (a *app) nodeRevokeCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "revoke NODE", Short: "Revoke a node's peer certificates after its key has leaked", Args: cli.ExactArgs(1),
+		Long: `Revoke all peer certificates that a node has received so far. The node is disconnected as if it had failed, and
+needs a new certificate from "felix init" to return. "felixctl node rm" includes this step.`,
+		ValidArgsFunction: a.completeNodes(), Example: "  felixctl node revoke node-4 --yes",
+		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
+			name := args[0]
+			if err := a.Confirm("revoke the certificates of node " + cli.EscapeUnprintable(name)); err != nil {
+				return err
+			}
+			if err := c.Do(ctx, http.MethodPost, nodePath(name)+"/revoke", nil, nil); err != nil {
+				return err
+			}
+			return a.PrintDone(map[string]string{"node_id": name}, "the certificates of node %s are revoked", name)
+		}),
+	}
+}
+
 func (a *app) removeNode(ctx context.Context, c *cli.ControlClient, name string, running, wait bool) error {
 	if running {
 		if _, err := a.drain(ctx, c, name, true); err != nil {

@@ -56,8 +56,8 @@ var allCommandsScript = []string{
 // testedSeparately lists the commands that need a special token or another command's output. TestSigningKeys,
 // TestRemoveController, TestRemoveNodeAndAbandonShard and TestPlacement cover them.
 var testedSeparately = []string{
-	"login",                                  // needs an identity provider; see compat/native
-	"node add", "node drain", "node undrain", // TestScaleCluster
+	"login",                                                 // needs an identity provider; see compat/native
+	"node add", "node drain", "node undrain", "node revoke", // TestScaleCluster
 	"txn describe", "txn abort", // TestAbortingATransactionUnblocksConsumers
 	"placement move", "placement cancel", "placement throttle", "placement rebalance",
 	"controller rm", "key activate", "key rm", "placement pause", "placement resume", "node rm", "placement abandon",

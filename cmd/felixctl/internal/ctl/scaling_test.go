@@ -52,6 +52,7 @@ func TestScaleCluster(t *testing.T) {
 	await("placement rebalance", "the cluster is balanced")
 	await("node rm node-4 --dry-run", "orders")
 	await("node rm node-4 --yes --wait=false", "deleted", "does not exist")
+	await("node revoke node-4 --yes", "are revoked")
 	nodes[3].Kill()
 	await("sub orders --from earliest --exit", "hello")
 }

@@ -1,0 +1,80 @@
+package peer
+
+import (
+	"context"
+	"crypto/x509"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// revocationGrace is how long open connections outlast their certificate. It lets a removed node receive the metadata
+// that says so, respond to the request that removed it, and transfer the leadership of the controllers.
+const revocationGrace = 2 * time.Second
+
+// IssueTimeLayout is the format of the subject's serialNumber attribute in a certificate that states when it was
+// issued. NotBefore is a poor substitute, because issuers set it early to tolerate slow clocks.
+const IssueTimeLayout = "20060102150405.000Z"
+
+func issueTime(cert *x509.Certificate) time.Time {
+	if at, err := time.Parse(IssueTimeLayout, cert.Subject.SerialNumber); err == nil {
+		return at
+	}
+	return cert.NotBefore
+}
+
+// SetRevocations rejects the certificates of each node that were issued at or before its time in revoked, and closes
+// their connections after a short grace period. It retains the map, and does not block.
+func (t *Transport) SetRevocations(revoked map[ids.NodeID]time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.ctx.Err() != nil || maps.EqualFunc(revoked, t.revocations, time.Time.Equal) {
+		return
+	}
+	t.revocations = revoked
+	conns := slices.DeleteFunc(slices.Collect(maps.Keys(t.conns)), func(c *Conn) bool {
+		return t.checkRevocationLocked(c.remote.Node, c.certificate) == nil
+	})
+	t.wg.Go(func() {
+		_ = await.Sleep(t.ctx, revocationGrace)
+		for _, c := range conns {
+			_ = c.Close()
+		}
+	})
+}
+
+// checkRevocationLocked returns an error if cert, which is nil without TLS, is revoked for node.
+func (t *Transport) checkRevocationLocked(node ids.NodeID, cert *x509.Certificate) error {
+	at, revoked := t.revocations[node]
+	if !revoked || cert == nil || issueTime(cert).After(at) {
+		return nil
+	}
+	return fmt.Errorf("%w: node %s was removed or revoked at %s, and needs a certificate that was issued later: "+
+		"run felix init for it", ErrRevoked, node, at.UTC().Format(time.RFC3339))
+}
+
+// OnRevoked calls f in its own goroutine once a controller has rejected this node's certificate as revoked.
+func (t *Transport) OnRevoked(f func(error)) (stop func() bool) {
+	return context.AfterFunc(t.revoked, func() { f(context.Cause(t.revoked)) })
+}
+
+// rejection returns the error for a listener's negative response.
+func (t *Transport) rejection(c *Conn) error {
+	err := &remoteError{text: c.remote.Error, cause: reasons[c.remote.Reason]}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	// Neither a broker nor a removed controller may stop other nodes. The name in a rejection is not verified, so use
+	// those in the certificate.
+	if c.remote.Reason != reasonRevoked || c.certificate == nil || CheckController(c.certificate) != nil {
+		return err
+	}
+	isRevoked := func(name string) bool { return t.checkRevocationLocked(ids.NodeID(name), c.certificate) != nil }
+	if !slices.ContainsFunc(c.certificate.DNSNames, isRevoked) {
+		t.markRevoked(err)
+	}
+	return err
+}

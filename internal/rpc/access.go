@@ -1,0 +1,84 @@
+package rpc
+
+import (
+	"context"
+	"slices"
+)
+
+// role is the least that a certificate must allow for a call.
+type role uint8
+
+const (
+	controller role = iota // the zero value, so that a name that is missing from access is denied to brokers
+	broker                 // any certificate, including one with peer.BrokerOnlyUnit
+)
+
+// access lists all requests between nodes: the methods of rpc.proto and the byte streams of package peer.
+// Each entry for brokers states what keeps it within a broker's own business. See docs/design/rpc.md.
+var access = map[string]role{
+	// The metadata log holds the signing keys.
+	"raft":                          controller,
+	"Raft.Join":                     controller,
+	"Raft.Status":                   controller,
+	"Postgres.Ping":                 controller,
+	"Controller.Hash":               controller,
+	"Controller.RemoveMember":       controller,
+	"Controller.MaxMetadataVersion": controller,
+	// These read any log and pause transactions.
+	"Backup.Read": controller,
+	"Backup.Cut":  controller,
+
+	// The receiver authenticates the client again, and authorizes the request for that client.
+	"API.Relay":       broker,
+	"Streams.Publish": broker,
+	"Caches.Execute":  broker,
+	"console-kafka":   broker,
+	// A command concerns the sender, or carries a client's credential. See controller.maySend.
+	"Controller.Propose": broker,
+
+	// The receiver takes the sender's identity from its certificate.
+	"Liveness.Heartbeat":        broker,
+	"Broker.SetUsage":           broker, // accepted only from a broker with a lower ID
+	"replication/1":             broker, // only for the shards that are assigned to the sender
+	"catch-up/1":                broker, // likewise
+	"Transactions.Enlist":       broker, // only partitions of which the sender has a replica
+	"Transactions.WriteMarkers": broker, // only if the sender has a replica of a coordinator's shard
+
+	// These change nothing, and return no records, private keys or tokens.
+	"Controller.Feed":      broker, // the metadata without signing keys and logins
+	"Controller.Sync":      broker,
+	"Controller.Leader":    broker,
+	"Controller.Members":   broker,
+	"Liveness.Clock":       broker,
+	"ping/1":               broker,
+	"Health.Report":        broker,
+	"Health.Accounts":      broker,
+	"Broker.Usage":         broker,
+	"Broker.Watermarks":    broker,
+	"Transactions.Resolve": broker,
+	"Queues.Groups":        broker,
+	"Queues.DeadLetters":   broker, // offsets only
+	"Console.Activity":     broker,
+	"Console.Certificate":  broker,
+}
+
+// BrokerMayDial implements peer.Options.BrokerMayDial. Every lane is open, because calls are checked one by one.
+func BrokerMayDial(service string) bool {
+	return access[service] == broker || slices.Contains(lanes, Lane(service))
+}
+
+type brokerOnlyKey struct{}
+
+// FromBroker reports whether the caller of the handler that received ctx has a broker-only certificate.
+func FromBroker(ctx context.Context) bool {
+	brokerOnly, _ := ctx.Value(brokerOnlyKey{}).(bool)
+	return brokerOnly
+}
+
+// withCaller sets the result of FromBroker.
+func withCaller(ctx context.Context, brokerOnly bool) context.Context {
+	if FromBroker(ctx) == brokerOnly {
+		return ctx
+	}
+	return context.WithValue(ctx, brokerOnlyKey{}, brokerOnly)
+}
