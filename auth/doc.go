@@ -17,6 +17,7 @@
 //   - One unknown action or malformed object invalidates the whole token.
 //   - Permissions on another tenant's objects have no effect.
 //   - A grant on specific groups of a stream overrides the access to all its groups that a stream grant implies.
+//   - A Kafka ACL that denies overrides every grant, on every protocol. Tokens never carry one; see [Environment].
 //   - No error, String method or JSON encoding contains a token, signature or private key.
 //
 // The package does no I/O except through a [KeySource]. Its only lock guards the token cache and is not held while

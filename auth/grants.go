@@ -1,6 +1,10 @@
 package auth
 
-import "strings"
+import (
+	"net/netip"
+	"slices"
+	"strings"
+)
 
 // Grants is an identity's permissions, indexed for fast authorization checks. It is immutable and safe for concurrent
 // use. A nil *Grants allows nothing.
@@ -19,7 +23,11 @@ type Grants struct {
 	keys       [actionEnd][]Object
 	nodes      map[string]actionSet
 
-	kafkaTopics, kafkaGroups, kafkaTxns patternIndex
+	allow, deny      []aclIndex // none is empty
+	namesHosts       bool       // a decision can depend on from
+	from             netip.Addr // the client's address, if known
+	defaultNamespace string     // see Environment
+	unmigrated       bool
 }
 
 // actionSet is a bit set of actions.
@@ -67,7 +75,8 @@ func (s *scope) add(namespace, name string) {
 // NewGrants compiles the permissions of a principal in tenant. It does not add implied permissions (see Expand), and
 // ignores permissions on other tenants' objects. It retains list, which must not be modified afterwards.
 func NewGrants(tenant string, list []Permission) *Grants {
-	g := &Grants{tenant: tenant, list: list}
+	g := &Grants{tenant: tenant, list: list, defaultNamespace: "default"}
+	var acls []Rule
 	for _, p := range list {
 		o := p.Object
 		if p.validate() != nil || o.Tenant != tenant && o.Kind != ClusterObject && o.Kind != NodeObject {
@@ -86,12 +95,8 @@ func NewGrants(tenant string, list []Permission) *Grants {
 			g.keys[p.Action] = append(g.keys[p.Action], o)
 		case GroupObject:
 			g.groups[p.Action] = append(g.groups[p.Action], o)
-		case KafkaTopicObject:
-			g.kafkaTopics.add(p)
-		case KafkaGroupObject:
-			g.kafkaGroups.add(p)
-		case KafkaTxnObject:
-			g.kafkaTxns.add(p)
+		case KafkaTopicObject, KafkaGroupObject, KafkaTxnObject, KafkaClusterObject, KafkaTokenObject, KafkaUserObject:
+			acls = append(acls, Rule{Permission: p})
 		case ClusterObject:
 			g.onCluster |= 1 << p.Action
 		case NodeObject:
@@ -101,6 +106,7 @@ func NewGrants(tenant string, list []Permission) *Grants {
 			g.nodes[o.Name] |= 1 << p.Action
 		}
 	}
+	g.addACLs(NewACLs(tenant, acls))
 	return g
 }
 
@@ -127,8 +133,13 @@ func (g *Grants) appliesTo(tenant string, a Action) bool {
 
 // Allowed reports whether a is allowed on a stream. If stream is empty it checks the namespace itself, and if
 // namespace is also empty it checks the tenant. Stream actions are never allowed on those.
+//
+// StreamManage covers several Kafka operations, so the caller must also check DeniedTopic for the one it performs.
 func (g *Grants) Allowed(a Action, tenant, namespace, stream string) bool {
 	switch {
+	case a == StreamPublish && g.DeniedTopic(KafkaWrite, namespace, stream),
+		a == StreamSubscribe && g.DeniedTopic(KafkaRead, namespace, stream):
+		return false
 	case stream != "":
 		return g.appliesTo(tenant, a) && g.streams[a].covers(namespace, stream)
 	case namespace != "":
@@ -207,6 +218,11 @@ func (g *Grants) AllowedGroup(a Action, tenant, namespace, stream, group string)
 	if !g.appliesTo(tenant, a) || stream == "" {
 		return false
 	}
+	// In Kafka, consuming requires Read on the topic and the group, and deleting offsets requires Delete on the group.
+	if g.DeniedTopic(KafkaRead, namespace, stream) || g.Denied(KafkaRead, KafkaGroupObject, group) ||
+		a == GroupManage && g.Denied(KafkaDelete, KafkaGroupObject, group) {
+		return false
+	}
 	narrowed := false
 	for _, o := range g.groups[a] {
 		if o.Namespace != namespace || o.Name != stream && o.Name != Any {
@@ -220,39 +236,49 @@ func (g *Grants) AllowedGroup(a Action, tenant, namespace, stream, group string)
 	return !narrowed && (g.streams[a].covers(namespace, stream) || g.streams[impliedBy(a)].covers(namespace, stream))
 }
 
-// AllowedKafkaGroup reports whether a is allowed on a Kafka consumer group, which is not tied to one stream. If a is
-// granted on any group, one of those grants must name the group or cover all groups of a namespace. Otherwise
-// GroupConsume requires a grant on all streams of a namespace, and GroupManage on all streams of the tenant. Access to
-// a single stream is never enough, because a member can disrupt a group and see the topics that it subscribes to.
-func (g *Grants) AllowedKafkaGroup(a Action, tenant, group string) bool {
-	if !g.appliesTo(tenant, a) {
-		return false
-	}
-	for _, o := range g.groups[a] {
-		if o.Leaf == group || o.Leaf == Any && o.Name == Any {
-			return true
-		}
-	}
-	if len(g.groups[a]) > 0 {
-		return false
-	}
-	if a == GroupManage {
-		return g.streams[a].coversTenant() || g.streams[impliedBy(a)].coversTenant()
-	}
-	return g.streams[a].coversNamespace() || g.streams[impliedBy(a)].coversNamespace()
-}
-
-// AllowedTransactions reports whether stream permissions allow the use of every transactional ID. That requires
-// publishing to a whole namespace or managing all streams, because a producer can fence any other that has its ID.
-func (g *Grants) AllowedTransactions(tenant string) bool {
-	return g.appliesTo(tenant, StreamPublish) &&
-		(g.streams[StreamPublish].coversNamespace() || g.streams[StreamManage].coversTenant())
-}
-
 // AllowedCluster reports whether a is granted on cluster:*.
 func (g *Grants) AllowedCluster(a Action) bool { return g != nil && g.onCluster.has(a) }
 
 // AllowedNode reports whether a is granted on the node or on the whole cluster.
 func (g *Grants) AllowedNode(a Action, node string) bool {
 	return g != nil && (g.onCluster.has(a) || g.nodes[node].has(a))
+}
+
+// MayDescribeStream reports whether a native client may learn that a stream exists and where its shards are. Any
+// permission on the stream or on one of its queue groups is enough.
+func (g *Grants) MayDescribeStream(tenant, namespace, stream string) bool {
+	onStream := func(o Object) bool { return o.Namespace == namespace && (o.Name == stream || o.Name == Any) }
+	for _, a := range [...]Action{StreamPublish, StreamSubscribe, StreamManage, GroupConsume, GroupManage} {
+		if g.appliesTo(tenant, a) && (g.streams[a].covers(namespace, stream) || slices.ContainsFunc(g.groups[a], onStream)) {
+			return !g.DeniedTopic(KafkaDescribe, namespace, stream)
+		}
+	}
+	return false
+}
+
+// Allows reports whether p's action is allowed on its object, which must be a single resource.
+func (g *Grants) Allows(p Permission) bool {
+	switch a, o := p.Action, p.Object; {
+	case a == KafkaCreate && o.Kind == KafkaTopicObject && g.AllowedByACL(a, KafkaClusterObject, KafkaClusterName):
+		return g.appliesTo(o.Tenant, a)
+	case a == StreamManage && slices.ContainsFunc([]Action{KafkaCreate, KafkaDelete, KafkaAlterConfigs, KafkaDescribe},
+		func(op Action) bool { return g.DeniedTopic(op, o.Namespace, o.Name) }):
+		return false
+	case o.IsKafka():
+		return g.appliesTo(o.Tenant, a) && g.AllowedKafka(a, o.Kind, o.Leaf)
+	case o.Kind == ClusterObject:
+		return g.AllowedCluster(a)
+	case o.Kind == NodeObject:
+		return g.AllowedNode(a, o.Name)
+	case a == RBACView || a == RBACPolicyManage || a == RBACAssignmentManage:
+		return g.Holds(p)
+	case a == GroupConsume || a == GroupManage:
+		return g.AllowedGroup(a, o.Tenant, o.Namespace, o.Name, o.Leaf)
+	case o.Kind == CacheObject:
+		return g.AllowedCache(a, o.Tenant, o.Namespace, o.Name)
+	case o.Kind == KeyObject:
+		return g.AllowedCacheKey(a, o.Tenant, o.Namespace, o.Name, o.Leaf)
+	default:
+		return g.Allowed(a, o.Tenant, o.Namespace, o.Name)
+	}
 }

@@ -154,7 +154,7 @@ func TestAllowedGroup(t *testing.T) {
 	}
 }
 
-func TestAllowedKafkaGroup(t *testing.T) {
+func TestKafkaGroupsBeforeTheMigration(t *testing.T) {
 	tests := []struct {
 		name    string
 		granted []string
@@ -189,11 +189,11 @@ func TestAllowedKafkaGroup(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			g := grants(t, tt.granted...)
-			if got := g.AllowedKafkaGroup(tt.action, "t1", "billing"); got != tt.want {
+			if got := g.impliesKafkaGroup(tt.action, "billing"); got != tt.want {
 				t.Errorf("got %v, want %v", got, tt.want)
 			}
-			if g.AllowedKafkaGroup(tt.action, "t2", "billing") {
-				t.Error("allowed in another tenant")
+			if g.AllowedKafka(KafkaDescribe, KafkaGroupObject, "billing") {
+				t.Error("allowed after the migration")
 			}
 		})
 	}
@@ -257,7 +257,7 @@ func TestEmptyGrantsAllowNothing(t *testing.T) {
 		if g.Allowed(StreamPublish, "t1", "ns", "s") || g.Allowed(TenantManage, "t1", "", "") ||
 			g.AllowedCache(CacheRead, "t1", "ns", "c") ||
 			g.AllowedCacheKey(CacheRead, "t1", "ns", "c", "k") || g.AllowedCachePrefix(CacheRead, "t1", "ns", "c", "k") ||
-			g.AllowedGroup(GroupConsume, "t1", "ns", "s", "g") || g.AllowedKafkaGroup(GroupConsume, "t1", "g") ||
+			g.AllowedGroup(GroupConsume, "t1", "ns", "s", "g") || g.AllowedKafka(KafkaRead, KafkaGroupObject, "g") ||
 			g.AllowedCluster(NodeView) || g.AllowedNode(NodeManage, "n") || len(g.Permissions()) != 0 {
 			t.Errorf("%s: something is allowed", name)
 		}

@@ -2,6 +2,7 @@ package auth
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -9,13 +10,16 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// Kafka ACLs are permissions with actions and objects of their own. No stream permission matches an ACL exactly: a
-// topic prefix can span namespaces, stream.manage covers five operations, and stream.subscribe implies groups.
+// Kafka's operations and resources are actions and objects of their own. No stream permission matches one exactly: a
+// topic prefix can span namespaces, and stream.manage covers five operations.
 
 // kafkaKinds is the set of objects that use Kafka's names.
-const kafkaKinds = kindSet(1<<KafkaTopicObject | 1<<KafkaGroupObject | 1<<KafkaTxnObject)
+const kafkaKinds = kindSet(1<<(KafkaUserObject+1) - 1<<KafkaTopicObject)
 
-// IsKafka reports whether o is a Kafka topic, group or transactional ID pattern.
+// KafkaClusterName is the name of the only cluster resource. It stands for the principal's tenant.
+const KafkaClusterName = "kafka-cluster"
+
+// IsKafka reports whether o is a Kafka resource or a pattern of them.
 func (o Object) IsKafka() bool { return kafkaKinds.has(o.Kind) }
 
 // parseKafka parses "TENANT/NAME", where a trailing "*" makes the name a prefix. It returns a description of the
@@ -24,88 +28,185 @@ func (o *Object) parseKafka(rest string) string {
 	tenant, pattern, _ := strings.Cut(rest, "/")
 	o.Tenant = tenant
 	o.Leaf, o.Prefix = strings.CutSuffix(pattern, Any)
+	if quoted, ok := strings.CutPrefix(o.Leaf, Any); ok {
+		o.Leaf, _ = strconv.Unquote(quoted) // an error fails the comparison below
+	}
 	switch {
 	case pattern == "":
 		return "expected TENANT/NAME or TENANT/PREFIX*"
-	case len(o.Leaf) > maxGroupName:
-		return "the name is too long"
-	case strings.Contains(o.Leaf, Any):
-		return "'*' is allowed only at the end of a name"
-	case o.Kind == KafkaTopicObject && !ids.ValidNameChars(o.Leaf):
-		return "the name has a character other than letters, digits, '.', '_' and '-'"
-	case !utf8.ValidString(o.Leaf) || strings.ContainsFunc(o.Leaf, unicode.IsControl):
-		return "the name has a control character or is not UTF-8"
+	case o.kafkaPattern() != rest:
+		return `'*' is allowed only at the end; write a name that contains '*' or a control character as *"NAME"`
+	case o.Kind == KafkaClusterObject && o.Leaf != KafkaClusterName:
+		return "the only valid name of a cluster is " + KafkaClusterName
 	}
 	return checkNames(tenant)
 }
 
-// kafkaPattern is the inverse of parseKafka.
+// kafkaPattern is the inverse of parseKafka. Kafka accepts any name, so one that would be ambiguous or unprintable is
+// written as "*" followed by a Go string literal.
 func (o Object) kafkaPattern() string {
+	name := o.Leaf
+	if strings.Contains(name, Any) || !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) {
+		name = Any + strconv.QuoteToASCII(name)
+	}
 	if o.Prefix {
-		return o.Tenant + "/" + o.Leaf + Any
+		name += Any
 	}
-	return o.Tenant + "/" + o.Leaf
+	return o.Tenant + "/" + name
 }
 
-// withImplied returns a and the operations that it implies in Kafka.
-func withImplied(a Action) actionSet {
-	switch a {
-	case KafkaAll:
-		return 1<<(KafkaAll+1) - 1<<KafkaRead
-	case KafkaRead, KafkaWrite, KafkaDelete, KafkaAlter:
-		return 1<<a | 1<<KafkaDescribe
-	case KafkaAlterConfigs:
-		return 1<<a | 1<<KafkaDescribeConfigs
-	default:
-		return 1 << a
-	}
+// streamActions lists the stream actions that allow each Kafka operation on the stream's topic.
+var streamActions = [actionEnd][]Action{
+	KafkaRead: {StreamSubscribe}, KafkaWrite: {StreamPublish},
+	KafkaCreate: {StreamManage}, KafkaDelete: {StreamManage}, KafkaAlter: {StreamManage},
+	KafkaDescribe:        {StreamSubscribe, StreamPublish, StreamManage},
+	KafkaDescribeConfigs: {StreamSubscribe, StreamManage},
+	KafkaAlterConfigs:    {StreamManage},
 }
 
-// patternIndex holds the actions granted on names and prefixes. A check costs one map lookup per distinct prefix
-// length, regardless of the number of rules.
-type patternIndex struct {
-	names, prefixes map[string]actionSet
-	lengths         []int
+// maxTopicName is the length of the longest valid Kafka topic name. Buffers of this size stay on the stack.
+const maxTopicName = 249
+
+// appendTopicName appends the Kafka name of a stream to b.
+func (g *Grants) appendTopicName(b []byte, namespace, stream string) []byte {
+	if namespace != g.defaultNamespace {
+		b = append(append(b, namespace...), '.')
+	}
+	return append(b, stream...)
 }
 
-func (x *patternIndex) add(p Permission) {
-	if x.names == nil {
-		x.names, x.prefixes = map[string]actionSet{}, map[string]actionSet{}
+// hasTopicName reports whether the result of appendTopicName refers to this stream and not to another one.
+func (g *Grants) hasTopicName(namespace, stream string) bool {
+	if namespace != g.defaultNamespace {
+		return !strings.Contains(namespace, ".")
 	}
-	name := p.Object.Leaf
-	if !p.Object.Prefix {
-		x.names[name] |= withImplied(p.Action)
-		return
-	}
-	x.prefixes[name] |= withImplied(p.Action)
-	if !slices.Contains(x.lengths, len(name)) {
-		x.lengths = append(x.lengths, len(name))
-	}
+	_, _, taken := ids.CutNamespace(stream, namespace)
+	return !taken
 }
 
-func (x *patternIndex) allows(a Action, name []byte) bool {
-	if x.names[string(name)].has(a) {
-		return true
+// DeniedTopic reports whether an ACL denies the Kafka operation op on a stream. This binds every protocol. A stream
+// that Kafka clients cannot name is subject to the denials of the name that it would have.
+func (g *Grants) DeniedTopic(op Action, namespace, stream string) bool {
+	return g != nil && len(g.deny) > 0 &&
+		g.matches(g.deny, op, KafkaTopicObject, g.appendTopicName(make([]byte, 0, maxTopicName), namespace, stream))
+}
+
+// Denied reports whether an ACL denies op on a Kafka resource.
+func (g *Grants) Denied(op Action, kind ObjectKind, name string) bool {
+	return g != nil && g.matches(g.deny, op, kind, []byte(name))
+}
+
+// AllowedByACL reports whether ACLs alone allow op on a Kafka resource, as Kafka's StandardAuthorizer would.
+func (g *Grants) AllowedByACL(op Action, kind ObjectKind, name string) bool {
+	return g != nil && !g.Denied(op, kind, name) && g.matches(g.allow, op, kind, []byte(name))
+}
+
+// AllowedTopic reports whether a Kafka client may perform op on a stream. It does not allocate.
+func (g *Grants) AllowedTopic(op Action, namespace, stream string) bool {
+	if g == nil || op >= actionEnd || g.DeniedTopic(op, namespace, stream) {
+		return false
 	}
-	for _, n := range x.lengths {
-		if n <= len(name) && x.prefixes[string(name[:n])].has(a) {
+	for _, a := range streamActions[op] {
+		if g.streams[a].covers(namespace, stream) {
 			return true
 		}
 	}
-	return false
+	return g.hasTopicName(namespace, stream) &&
+		g.matches(g.allow, op, KafkaTopicObject, g.appendTopicName(make([]byte, 0, maxTopicName), namespace, stream))
 }
 
-// AllowedByACL reports whether the Kafka action a is allowed on a name in the principal's tenant. kind is
-// KafkaTopicObject, KafkaGroupObject or KafkaTxnObject.
-func (g *Grants) AllowedByACL(a Action, kind ObjectKind, name []byte) bool {
+// AllowedKafka reports whether a Kafka client may perform op on a resource in the principal's tenant. A denial always
+// wins. Otherwise an ACL or a permission that implies op must allow it.
+func (g *Grants) AllowedKafka(op Action, kind ObjectKind, name string) bool {
 	switch {
-	case g == nil:
+	case g == nil || g.Denied(op, kind, name):
 		return false
-	case kind == KafkaTxnObject:
-		return g.kafkaTxns.allows(a, name)
 	case kind == KafkaTopicObject:
-		return g.kafkaTopics.allows(a, name)
+		if namespace, stream, ok := ids.CutNamespace(name, g.defaultNamespace); ok {
+			return g.AllowedTopic(op, namespace, stream)
+		}
+		return g.AllowedTopic(op, g.defaultNamespace, name)
+	case g.onTenant.has(TenantManage), g.matches(g.allow, op, kind, []byte(name)):
+		return true
+	case kind == KafkaClusterObject:
+		manages, describes := g.onCluster.has(NodeManage), op == KafkaDescribe || op == KafkaDescribeConfigs
+		return manages && op == KafkaAlter || describes && (manages || g.onCluster.has(NodeView))
 	default:
-		return g.kafkaGroups.allows(a, name)
+		// Groups and transactional IDs have no namespace, so a permission on streams would reach those of other teams.
+		return g.unmigrated && g.AllowedBeforeMigration(op, kind, name)
 	}
+}
+
+// AllowedToWriteAnyTopic reports whether there is a topic that a Kafka client may write to (KIP-679). It need not
+// exist.
+func (g *Grants) AllowedToWriteAnyTopic() bool {
+	if g == nil {
+		return false
+	}
+	// No set of exact names covers a prefix, so only the denial of a shorter or equal prefix counts against one.
+	usable := func(name []byte, prefix bool) bool {
+		return !slices.ContainsFunc(g.deny, func(x aclIndex) bool {
+			return x.contains(KafkaTopicObject, name, func(e *aclEntry) bool {
+				return (e.prefix || !prefix) && e.appliesTo(KafkaWrite, g.from)
+			})
+		})
+	}
+	for _, x := range g.allow {
+		for i := range x {
+			if e := &x[i]; e.kind == KafkaTopicObject && e.appliesTo(KafkaWrite, g.from) && usable([]byte(e.name), e.prefix) {
+				return true
+			}
+		}
+	}
+	return slices.ContainsFunc(g.list, func(p Permission) bool {
+		switch o := p.Object; {
+		case p.Action != StreamPublish || o.Tenant != g.tenant:
+			return false
+		case o.Namespace == Any:
+			return usable(nil, true)
+		default:
+			return usable(g.appendTopicName(nil, o.Namespace, strings.TrimSuffix(o.Name, Any)), o.Name == Any)
+		}
+	})
+}
+
+// AllowedBeforeMigration reports whether permissions on streams and queue groups allow op on a Kafka group or
+// transactional ID in a cluster that has not finalized metadata version 4. See docs/guides/upgrade.md.
+func (g *Grants) AllowedBeforeMigration(op Action, kind ObjectKind, name string) bool {
+	switch {
+	case kind == KafkaTxnObject:
+		return g.streams[StreamPublish].coversNamespace() || g.streams[StreamManage].coversTenant()
+	case kind != KafkaGroupObject:
+		return false
+	case op == KafkaRead:
+		return g.impliesKafkaGroup(GroupConsume, name)
+	case op == KafkaDescribe || op == KafkaDescribeConfigs:
+		return g.impliesKafkaGroup(GroupConsume, name) || g.impliesKafkaGroup(GroupManage, name)
+	default:
+		return g.impliesKafkaGroup(GroupManage, name)
+	}
+}
+
+func (g *Grants) impliesKafkaGroup(a Action, group string) bool {
+	switch {
+	case len(g.groups[a]) > 0:
+		return slices.ContainsFunc(g.groups[a], func(o Object) bool {
+			return o.Leaf == group || o.Leaf == Any && o.Name == Any
+		})
+	case a == GroupManage:
+		return g.streams[a].coversTenant() || g.streams[StreamManage].coversTenant()
+	default:
+		return g.streams[a].coversNamespace() || g.streams[StreamSubscribe].coversNamespace()
+	}
+}
+
+// MayManageACLs reports whether the holder may add and remove every ACL of its tenant. A denial does not bind a manager
+// of the tenant's rules, who must be able to remove it.
+func (g *Grants) MayManageACLs() bool {
+	return g != nil && g.onTenant.has(RBACPolicyManage) || g.AllowedByACL(KafkaAlter, KafkaClusterObject, KafkaClusterName)
+}
+
+// MayViewACLs is like MayManageACLs, but for listing them.
+func (g *Grants) MayViewACLs() bool {
+	return g != nil && g.onTenant.has(RBACView) || g.AllowedByACL(KafkaDescribe, KafkaClusterObject, KafkaClusterName)
 }

@@ -47,6 +47,11 @@ const (
 	KafkaDescribe
 	KafkaDescribeConfigs
 	KafkaAlterConfigs
+	KafkaClusterAction
+	KafkaIdempotentWrite
+	KafkaCreateTokens
+	KafkaDescribeTokens
+	KafkaTwoPhaseCommit
 	KafkaAll
 	actionEnd
 )
@@ -76,14 +81,19 @@ var actions = [actionEnd]struct {
 	NodeView:             {"node.view", 1 << ClusterObject},
 	NodeManage:           {"node.manage", 1<<ClusterObject | 1<<NodeObject},
 	TokenDelegate:        {"token.delegate", 1 << TenantObject},
-	KafkaRead:            {"kafka.read", 1<<KafkaTopicObject | 1<<KafkaGroupObject},
-	KafkaWrite:           {"kafka.write", 1<<KafkaTopicObject | 1<<KafkaTxnObject},
-	KafkaCreate:          {"kafka.create", 1 << KafkaTopicObject},
-	KafkaDelete:          {"kafka.delete", 1<<KafkaTopicObject | 1<<KafkaGroupObject},
-	KafkaAlter:           {"kafka.alter", 1 << KafkaTopicObject},
+	KafkaRead:            {"kafka.read", kafkaKinds},
+	KafkaWrite:           {"kafka.write", kafkaKinds},
+	KafkaCreate:          {"kafka.create", kafkaKinds},
+	KafkaDelete:          {"kafka.delete", kafkaKinds},
+	KafkaAlter:           {"kafka.alter", kafkaKinds},
 	KafkaDescribe:        {"kafka.describe", kafkaKinds},
-	KafkaDescribeConfigs: {"kafka.describe_configs", 1 << KafkaTopicObject},
-	KafkaAlterConfigs:    {"kafka.alter_configs", 1 << KafkaTopicObject},
+	KafkaDescribeConfigs: {"kafka.describe_configs", kafkaKinds},
+	KafkaAlterConfigs:    {"kafka.alter_configs", kafkaKinds},
+	KafkaClusterAction:   {"kafka.cluster_action", kafkaKinds},
+	KafkaIdempotentWrite: {"kafka.idempotent_write", kafkaKinds},
+	KafkaCreateTokens:    {"kafka.create_tokens", kafkaKinds},
+	KafkaDescribeTokens:  {"kafka.describe_tokens", kafkaKinds},
+	KafkaTwoPhaseCommit:  {"kafka.two_phase_commit", kafkaKinds},
 	KafkaAll:             {"kafka.all", kafkaKinds},
 }
 
@@ -118,9 +128,12 @@ const (
 	GroupObject
 	ClusterObject
 	NodeObject
-	KafkaTopicObject // a Kafka topic name or prefix, in Leaf
-	KafkaGroupObject // a Kafka group ID or prefix, in Leaf
-	KafkaTxnObject   // a transactional ID or prefix, in Leaf
+	KafkaTopicObject   // a Kafka topic name or prefix, in Leaf
+	KafkaGroupObject   // a Kafka group ID or prefix, in Leaf
+	KafkaTxnObject     // a transactional ID or prefix, in Leaf
+	KafkaClusterObject // the tenant, as a Kafka cluster
+	KafkaTokenObject   // a delegation token; no request depends on it
+	KafkaUserObject    // the owner of delegation tokens; likewise
 )
 
 // kindSet is a bit set of object kinds.
@@ -133,7 +146,8 @@ var kindByPrefix = map[string]ObjectKind{
 	"tenant": TenantObject, "namespace": NamespaceObject, "stream": StreamObject, "cache": CacheObject,
 	"group":   GroupObject,
 	"cluster": ClusterObject, "node": NodeObject, "kafka-topic": KafkaTopicObject, "kafka-group": KafkaGroupObject,
-	"kafka-txn": KafkaTxnObject,
+	"kafka-txn": KafkaTxnObject, "kafka-cluster": KafkaClusterObject, "kafka-token": KafkaTokenObject,
+	"kafka-user": KafkaUserObject,
 }
 
 // Any is the wildcard that matches every name in one segment of an object. It is not a valid name itself.
@@ -179,6 +193,12 @@ func (o Object) String() string {
 		return "kafka-txn:" + o.kafkaPattern()
 	case KafkaGroupObject:
 		return "kafka-group:" + o.kafkaPattern()
+	case KafkaClusterObject:
+		return "kafka-cluster:" + o.kafkaPattern()
+	case KafkaTokenObject:
+		return "kafka-token:" + o.kafkaPattern()
+	case KafkaUserObject:
+		return "kafka-user:" + o.kafkaPattern()
 	default:
 		return ""
 	}
@@ -197,8 +217,7 @@ func ParseObject(s string) (Object, error) {
 	word, rest, ok := strings.Cut(s, ":")
 	kind, known := kindByPrefix[word]
 	if !ok || !known {
-		return bad("must start with tenant:, namespace:, stream:, cache:, group:, kafka-topic:, kafka-group:, " +
-			"kafka-txn:, cluster: or node:")
+		return bad("must start with tenant:, namespace:, stream:, cache:, group:, kafka-TYPE:, cluster: or node:")
 	}
 	o, problem := Object{Kind: kind}, ""
 	switch kind {
@@ -220,7 +239,7 @@ func ParseObject(s string) (Object, error) {
 	case NodeObject:
 		o.Name = rest
 		problem = checkNames(rest)
-	case KafkaTopicObject, KafkaGroupObject, KafkaTxnObject:
+	case KafkaTopicObject, KafkaGroupObject, KafkaTxnObject, KafkaClusterObject, KafkaTokenObject, KafkaUserObject:
 		problem = o.parseKafka(rest)
 	case KeyObject: // has no prefix of its own; see parseCache
 	}

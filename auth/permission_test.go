@@ -18,7 +18,9 @@ func TestActionNames(t *testing.T) {
 		"ns.manage", "tenant.manage", "rbac.view", "rbac.policy.manage", "rbac.assignment.manage", "node.view",
 		"node.manage", "token.delegate",
 		"kafka.read", "kafka.write", "kafka.create", "kafka.delete", "kafka.alter", "kafka.describe",
-		"kafka.describe_configs", "kafka.alter_configs", "kafka.all",
+		"kafka.describe_configs", "kafka.alter_configs",
+		"kafka.cluster_action", "kafka.idempotent_write", "kafka.create_tokens", "kafka.describe_tokens",
+		"kafka.two_phase_commit", "kafka.all",
 	}
 	var got []string
 	for a := StreamPublish; a < actionEnd; a++ {

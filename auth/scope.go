@@ -46,7 +46,7 @@ func (o Object) Contains(b Object) bool {
 		return name && (b.Kind == CacheObject || b.Kind == KeyObject)
 	case GroupObject:
 		return b.Kind == GroupObject && name && (o.Leaf == Any || o.Leaf == b.Leaf)
-	case KafkaTopicObject, KafkaGroupObject, KafkaTxnObject:
+	case KafkaTopicObject, KafkaGroupObject, KafkaTxnObject, KafkaClusterObject, KafkaTokenObject, KafkaUserObject:
 		return b.Kind == o.Kind && o.Prefix && len(b.Leaf) >= len(o.Leaf) && b.Leaf[:len(o.Leaf)] == o.Leaf
 	case KeyObject:
 		return b.Kind == KeyObject && name && o.Prefix && len(b.Leaf) >= len(o.Leaf) &&

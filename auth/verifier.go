@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -27,6 +28,7 @@ type Identity struct {
 	Actor       string // act.sub: the party acting on behalf of the principal, if any
 	Audience    string
 	Grants      *Grants
+	Address     netip.Addr // of the client; see From
 	Issued      time.Time
 	Expires     time.Time // connections authenticated earlier may outlive it
 	// Token is the original token, kept for forwarding requests. It must never appear in a log, response or file.

@@ -81,8 +81,8 @@ func (a *Admin) CreateTopics(ctx context.Context, caller *Caller, topics []NewTo
 	out := newTopicResults(len(topics))
 	for i := range topics {
 		t := &topics[i]
-		if !caller.Allowed(TopicCreate, t.Namespace, t.Stream) {
-			out.deny(i, t.Namespace, t.Stream)
+		if !caller.MayCreateTopic(t.Namespace, t.Stream) {
+			out.deny(i, TopicCreate, t.Namespace, t.Stream)
 			continue
 		}
 		out.include(i)
@@ -159,7 +159,7 @@ func (a *Admin) ReassignPartitions(ctx context.Context, caller *Caller, changes 
 	var cmd metadata.ReassignPartitions
 	out := newTopicResults(len(changes))
 	for i, change := range changes {
-		if _, ok := a.resolve(caller, StreamManage, &TopicName{ID: change.Topic}, i, out); ok {
+		if _, ok := a.resolve(caller, ClusterAlter, &TopicName{ID: change.Topic}, i, out); ok {
 			cmd.Changes = append(cmd.Changes, change)
 		}
 	}
@@ -241,17 +241,20 @@ func (a *Admin) resolve(
 	caller *Caller, action Action, t *TopicName, i int, out *topicResults,
 ) (metadata.TopicRef, bool) {
 	namespace, stream := t.Namespace, t.Stream
+	onCluster := action == ClusterAlter && caller.AllowedCluster(action) ||
+		action == TopicDelete && caller.AllowedCluster(ClusterDelete)
 	if !t.ID.IsZero() {
 		have := a.metadata.Image().TopicByID(t.ID)
 		if have == nil || !caller.Authenticated() || have.Tenant != caller.Tenant || have.Internal ||
-			!caller.Allowed(TopicDescribe, have.Namespace, have.Name) {
+			!onCluster && !caller.Allowed(TopicDescribe, have.Namespace, have.Name) &&
+				!caller.Allowed(action, have.Namespace, have.Name) {
 			out.results[i].Err = errcode.Newf(errcode.UnknownTopicID, "there is no topic with id %s", t.ID.Base64())
 			return metadata.TopicRef{}, false
 		}
 		namespace, stream = have.Namespace, have.Name
 	}
-	if !caller.Allowed(action, namespace, stream) {
-		out.deny(i, namespace, stream)
+	if !onCluster && !caller.Allowed(action, namespace, stream) {
+		out.deny(i, action, namespace, stream)
 		return metadata.TopicRef{}, false
 	}
 	out.include(i)
@@ -271,9 +274,9 @@ func newTopicResults(n int) *topicResults { return &topicResults{results: make([
 func (o *topicResults) include(i int) { o.proposed = append(o.proposed, i) }
 
 // deny fails request item i with an authorization error.
-func (o *topicResults) deny(i int, namespace, stream string) {
-	o.results[i].Err = errcode.Newf(errcode.UnauthorizedTopic, "%s permission is required on %s/%s", StreamManage,
-		namespace, stream)
+func (o *topicResults) deny(i int, action Action, namespace, stream string) {
+	o.results[i].Err = errcode.Newf(errcode.UnauthorizedTopic, "stream.manage or %s permission is required on %s/%s",
+		action, namespace, stream)
 }
 
 // propose sends cmd to the controller, unless every item has already failed, and returns the merged results. It
@@ -300,12 +303,13 @@ func (o *topicResults) propose(ctx context.Context, a *Admin, caller *Caller, cm
 	return o.results
 }
 
-// AlterGroupConfig changes the configs of a Kafka consumer group in the caller's tenant. It requires GroupManage.
+// AlterGroupConfig changes the configs of a Kafka consumer group in the caller's tenant. It requires
+// GroupAlterConfigs.
 func (a *Admin) AlterGroupConfig(
 	ctx context.Context, caller *Caller, cmd metadata.SetGroupConfig, validateOnly bool,
 ) error {
-	if !caller.AllowedGroup(GroupManage, cmd.Group) {
-		return errcode.Newf(errcode.UnauthorizedGroup, "group.manage permission is required")
+	if !caller.AllowedGroup(GroupAlterConfigs, cmd.Group) {
+		return errcode.Newf(errcode.UnauthorizedGroup, "kafka.alter_configs permission is required on the group")
 	}
 	cmd.Tenant = caller.Tenant
 	if validateOnly {
@@ -316,9 +320,9 @@ func (a *Admin) AlterGroupConfig(
 }
 
 // ClientQuotas returns the client quotas of the caller's tenant, sorted by entity. It fails with UnauthorizedCluster
-// if the caller may not manage the tenant.
+// if the caller lacks ClusterDescribeConfigs.
 func (a *Admin) ClientQuotas(caller *Caller) ([]*metadata.ClientQuota, error) {
-	if !caller.Allowed(TenantManage, "", "") {
+	if !caller.AllowedCluster(ClusterDescribeConfigs) {
 		return nil, errTenantManageRequired
 	}
 	return a.metadata.Image().Quotas(caller.Tenant).List(), nil
@@ -334,7 +338,7 @@ func (a *Admin) AlterClientQuotas(
 ) []error {
 	out := make([]error, len(changes))
 	var err error
-	if !caller.Allowed(TenantManage, "", "") {
+	if !caller.AllowedCluster(ClusterAlterConfigs) {
 		err = errTenantManageRequired
 	}
 	if err == nil && len(changes) > 0 {
@@ -365,7 +369,7 @@ func (a *Admin) AlterClientQuotas(
 }
 
 var errTenantManageRequired = errcode.New(errcode.UnauthorizedCluster,
-	TenantManage.String()+" permission is required for client quotas")
+	"client quotas require the tenant.manage permission, or an ACL for the configs of the cluster")
 
 // CacheTopic returns the internal topic that stores c, and creates it on first use. The front end must authorize the
 // caller first.

@@ -68,7 +68,15 @@ func newAdminFixture(t *testing.T, change func(*Options)) *adminFixture {
 type permissionSet map[string]bool
 
 func (r permissionSet) Allowed(a Action, namespace, stream string) bool {
-	return r[a.String()+" "+namespace+"/"+stream]
+	has := func(action string) bool { return r[action+" "+namespace+"/"+stream] }
+	switch a {
+	case TopicCreate, TopicDelete, TopicAlter, TopicAlterConfigs:
+		return has("stream.manage")
+	case TopicDescribe:
+		return has("stream.manage") || has("stream.subscribe")
+	default:
+		return has(a.String())
+	}
 }
 
 func kinds(results []TopicResult) []errcode.Kind {

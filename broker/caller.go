@@ -11,56 +11,90 @@ import (
 // Action is an operation that requires a permission.
 type Action uint8
 
-// The actions that the broker and its front ends authorize.
+// The actions that the broker and its front ends authorize. Native clients have only the first two.
 const (
 	StreamPublish Action = iota
 	StreamSubscribe
-	StreamManage
 	NamespaceManage
-	TenantManage // describe and alter client quotas
-	GroupConsume // list and join a group, and fetch and commit its offsets
-	GroupManage  // delete a group or its offsets
 
-	// These are the parts of the actions above that a Kafka ACL can grant separately. See impliedBy.
 	TopicCreate
 	TopicDelete // delete a topic or its records
 	TopicAlter  // add partitions
 	TopicDescribe
 	TopicDescribeConfigs
 	TopicAlterConfigs
-	TopicDescribeOffsets // see the offsets that a group has committed for a topic
+
+	GroupConsume // join a group and commit its offsets
+	GroupManage  // delete a group or its offsets
 	GroupDescribe
+	GroupDescribeConfigs
+	GroupAlterConfigs
 
 	// These apply to a transactional ID, which is passed like a group ID.
 	TransactionWrite
 	TransactionDescribe
+
+	// These apply to Kafka's cluster resource, which is the caller's tenant.
+	ClusterCreate // create any topic
+	ClusterDelete // delete any topic
+	ClusterAlter
+	ClusterDescribe
+	ClusterDescribeConfigs
+	ClusterAlterConfigs
+	ClusterAction
+	IdempotentWrite
+	WriteAnyTopic // at least one topic is writable
 )
 
-// impliedBy lists, for each action, the broader actions that include it.
-var impliedBy = [...][]Action{
-	TopicCreate: {StreamManage}, TopicDelete: {StreamManage}, TopicAlter: {StreamManage},
-	TopicDescribe:        {StreamSubscribe, StreamPublish, StreamManage},
-	TopicDescribeConfigs: {StreamSubscribe, StreamManage},
-	TopicAlterConfigs:    {StreamManage},
-	TopicDescribeOffsets: {StreamSubscribe},
-	GroupDescribe:        {GroupConsume},
-	TransactionDescribe:  {TransactionWrite},
-}
-
-var actionNames = [...]string{
-	"stream.publish", "stream.subscribe", "stream.manage", "ns.manage", "tenant.manage", "group.consume", "group.manage",
-	"kafka.create", "kafka.delete", "kafka.alter", "kafka.describe", "kafka.describe_configs", "kafka.alter_configs",
-	"kafka.describe", "kafka.describe", "kafka.write", "kafka.describe",
+// operations maps each action to its operation and resource type in Kafka.
+var operations = [...]struct {
+	op   auth.Action
+	kind auth.ObjectKind
+}{
+	StreamPublish:          {auth.KafkaWrite, auth.KafkaTopicObject},
+	StreamSubscribe:        {auth.KafkaRead, auth.KafkaTopicObject},
+	NamespaceManage:        {auth.NamespaceManage, auth.NamespaceObject},
+	TopicCreate:            {auth.KafkaCreate, auth.KafkaTopicObject},
+	TopicDelete:            {auth.KafkaDelete, auth.KafkaTopicObject},
+	TopicAlter:             {auth.KafkaAlter, auth.KafkaTopicObject},
+	TopicDescribe:          {auth.KafkaDescribe, auth.KafkaTopicObject},
+	TopicDescribeConfigs:   {auth.KafkaDescribeConfigs, auth.KafkaTopicObject},
+	TopicAlterConfigs:      {auth.KafkaAlterConfigs, auth.KafkaTopicObject},
+	GroupConsume:           {auth.KafkaRead, auth.KafkaGroupObject},
+	GroupManage:            {auth.KafkaDelete, auth.KafkaGroupObject},
+	GroupDescribe:          {auth.KafkaDescribe, auth.KafkaGroupObject},
+	GroupDescribeConfigs:   {auth.KafkaDescribeConfigs, auth.KafkaGroupObject},
+	GroupAlterConfigs:      {auth.KafkaAlterConfigs, auth.KafkaGroupObject},
+	TransactionWrite:       {auth.KafkaWrite, auth.KafkaTxnObject},
+	TransactionDescribe:    {auth.KafkaDescribe, auth.KafkaTxnObject},
+	ClusterCreate:          {auth.KafkaCreate, auth.KafkaClusterObject},
+	ClusterDelete:          {auth.KafkaDelete, auth.KafkaClusterObject},
+	ClusterAlter:           {auth.KafkaAlter, auth.KafkaClusterObject},
+	ClusterDescribe:        {auth.KafkaDescribe, auth.KafkaClusterObject},
+	ClusterDescribeConfigs: {auth.KafkaDescribeConfigs, auth.KafkaClusterObject},
+	ClusterAlterConfigs:    {auth.KafkaAlterConfigs, auth.KafkaClusterObject},
+	ClusterAction:          {auth.KafkaClusterAction, auth.KafkaClusterObject},
+	IdempotentWrite:        {auth.KafkaIdempotentWrite, auth.KafkaClusterObject},
+	WriteAnyTopic:          {auth.KafkaWrite, auth.KafkaTopicObject},
 }
 
 // String returns the action's name as used in policies.
-func (a Action) String() string { return actionNames[a] }
+func (a Action) String() string {
+	switch a {
+	case StreamPublish:
+		return auth.StreamPublish.String()
+	case StreamSubscribe:
+		return auth.StreamSubscribe.String()
+	default:
+		return operations[a].op.String()
+	}
+}
 
 // Permissions decides what a caller may do within its tenant. Implementations are immutable and safe for concurrent
 // use.
 type Permissions interface {
 	// Allowed reports whether action is permitted on the stream. For a namespace action, stream is empty. For a
-	// tenant action, both names are empty. For a Kafka consumer group, namespace is empty and stream is the group ID.
+	// cluster action, both names are empty. For a Kafka consumer group, namespace is empty and stream is the group ID.
 	Allowed(action Action, namespace, stream string) bool
 }
 
@@ -74,8 +108,6 @@ type Caller struct {
 	// Permissions restricts the caller within the tenant. Nil allows everything, as for anonymous clients of a single
 	// node.
 	Permissions Permissions
-	// ACLs, if not nil, allows further actions. An action that it allows implies no other.
-	ACLs Permissions
 	// ManagesCluster allows changes that affect every tenant. Permissions never implies it.
 	ManagesCluster bool
 	// Credential accompanies the caller's metadata changes. See Replay.
@@ -87,18 +119,16 @@ func (c *Caller) Authenticated() bool { return c != nil && c.Tenant != "" }
 
 // Allowed reports whether the caller may perform action on a stream in its tenant.
 func (c *Caller) Allowed(action Action, namespace, stream string) bool {
-	if !c.Authenticated() || int(action) >= len(impliedBy) {
-		return false
-	}
-	if c.Permissions == nil {
-		return true
-	}
-	for _, broader := range impliedBy[action] {
-		if c.Permissions.Allowed(broader, namespace, stream) {
-			return true
-		}
-	}
-	return c.Permissions.Allowed(action, namespace, stream) || c.ACLs != nil && c.ACLs.Allowed(action, namespace, stream)
+	return c.Authenticated() && int(action) < len(operations) &&
+		(c.Permissions == nil || c.Permissions.Allowed(action, namespace, stream))
+}
+
+// AllowedCluster reports whether the caller may perform action on its tenant as a Kafka cluster.
+func (c *Caller) AllowedCluster(action Action) bool { return c.Allowed(action, "", "") }
+
+// MayCreateTopic reports whether the caller may create a topic. As in Kafka, Create on the cluster is enough.
+func (c *Caller) MayCreateTopic(namespace, stream string) bool {
+	return c.AllowedCluster(ClusterCreate) || c.Allowed(TopicCreate, namespace, stream)
 }
 
 // AllowedGroup reports whether the caller may perform action on a Kafka consumer group in its tenant.
@@ -110,43 +140,56 @@ func (c *Caller) guard(cmd metadata.Command) metadata.Command {
 	return metadata.Guarded{Tenant: c.Tenant, Incarnation: c.Incarnation, Command: cmd, Credential: c.Credential}
 }
 
-// CallerOf converts a verified identity to a Caller.
+// CallerOf converts the verified identity of a native client to a Caller.
 func CallerOf(id *auth.Identity) *Caller {
 	return &Caller{
 		Tenant: id.Tenant, Incarnation: id.Incarnation, Principal: id.Principal,
-		Permissions:    tokenPermissions{tenant: id.Tenant, grants: id.Grants},
+		Permissions:    nativePermissions{tenant: id.Tenant, grants: id.Grants},
 		ManagesCluster: id.Grants.AllowedCluster(auth.NodeManage),
 		Credential:     metadata.ClientCredential{Token: id.Token},
 	}
 }
 
-// tokenPermissions adapts a token's grants to the broker's authorization interface.
-type tokenPermissions struct {
+// KafkaCallerOf is like CallerOf, but for a Kafka client, to which the ACLs that allow also apply.
+func KafkaCallerOf(id *auth.Identity) *Caller {
+	c := CallerOf(id)
+	c.Permissions = kafkaPermissions{tenant: id.Tenant, grants: id.Grants}
+	// An ACL can withdraw this but never grant it, because a tenant's administrators control its ACLs.
+	c.ManagesCluster = c.ManagesCluster &&
+		!id.Grants.Denied(auth.KafkaAlterConfigs, auth.KafkaClusterObject, auth.KafkaClusterName)
+	return c
+}
+
+type nativePermissions struct {
 	tenant string
 	grants *auth.Grants
 }
 
-// tokenActions maps each broker action to the corresponding token action.
-var tokenActions = [...]auth.Action{
-	StreamPublish: auth.StreamPublish, StreamSubscribe: auth.StreamSubscribe,
-	StreamManage:    auth.StreamManage,
-	NamespaceManage: auth.NamespaceManage, TenantManage: auth.TenantManage,
-	GroupConsume: auth.GroupConsume, GroupManage: auth.GroupManage,
+// Allowed implements Permissions.
+func (p nativePermissions) Allowed(action Action, namespace, stream string) bool {
+	return action == StreamPublish && p.grants.Allowed(auth.StreamPublish, p.tenant, namespace, stream) ||
+		action == StreamSubscribe && p.grants.Allowed(auth.StreamSubscribe, p.tenant, namespace, stream)
 }
 
-// Allowed reports whether the token permits action on a resource in its own tenant.
-func (r tokenPermissions) Allowed(action Action, namespace, stream string) bool {
-	if action == TransactionWrite {
-		return r.grants.AllowedTransactions(r.tenant)
+type kafkaPermissions nativePermissions
+
+// Allowed implements Permissions.
+func (p kafkaPermissions) Allowed(action Action, namespace, name string) bool {
+	switch o := operations[action]; {
+	case action == NamespaceManage:
+		return p.grants.AllowedNamespace(o.op, p.tenant, namespace)
+	case action == WriteAnyTopic:
+		return p.grants.AllowedToWriteAnyTopic()
+	case o.kind == auth.KafkaTopicObject:
+		return p.grants.AllowedTopic(o.op, namespace, name)
+	case action == ClusterCreate || action == ClusterDelete || action == ClusterAction:
+		// These override the denials on a topic, so no permission may imply them.
+		return p.grants.AllowedByACL(o.op, o.kind, auth.KafkaClusterName)
+	case o.kind == auth.KafkaClusterObject:
+		return p.grants.AllowedKafka(o.op, o.kind, auth.KafkaClusterName)
+	default:
+		return p.grants.AllowedKafka(o.op, o.kind, name)
 	}
-	if int(action) >= len(tokenActions) {
-		return false
-	}
-	a := tokenActions[action]
-	if namespace == "" && (action == GroupConsume || action == GroupManage) {
-		return r.grants.AllowedKafkaGroup(a, r.tenant, stream)
-	}
-	return r.grants.Allowed(a, r.tenant, namespace, stream)
 }
 
 // Owner returns the account that the caller's memory is charged to. Anonymous callers share that of their tenant.

@@ -6,21 +6,15 @@ import (
 	"github.com/felixlog/felix/auth"
 )
 
-// Every broker action maps to the token action of the same name, and grants are applied to it.
-func TestTokenPermissions(t *testing.T) {
-	for a := range Action(len(tokenActions)) {
-		if a.String() != tokenActions[a].String() {
-			t.Errorf("broker action %s maps to token action %s", a, tokenActions[a])
-		}
-	}
+func TestKafkaCallerAppliesGrants(t *testing.T) {
 	list, err := auth.ParsePermissions([]string{
 		"stream.subscribe:stream:t1/default/orders", "stream.publish:stream:t1/default/*", "ns.manage:namespace:t1/default",
-		"group.manage:group:t1/default/orders/billing", "stream.manage:stream:t2/*/*",
+		"group.manage:group:t1/default/orders/billing", "stream.manage:stream:t2/*/*", "kafka.delete:kafka-group:t1/packers",
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	caller := CallerOf(&auth.Identity{Tenant: "t1", Principal: "p:alice", Grants: auth.NewGrants("t1", list)})
+	caller := KafkaCallerOf(&auth.Identity{Tenant: "t1", Principal: "p:alice", Grants: auth.NewGrants("t1", list)})
 	tests := []struct {
 		name              string
 		action            Action
@@ -31,12 +25,14 @@ func TestTokenPermissions(t *testing.T) {
 		{"subscribe_another", StreamSubscribe, "default", "bills", false},
 		{"publish", StreamPublish, "default", "bills", true},
 		{"publish_another_namespace", StreamPublish, "other", "bills", false},
-		{"manage_by_another_tenants_grant", StreamManage, "default", "orders", false},
+		{"manage_by_another_tenants_grant", TopicCreate, "default", "orders", false},
 		{"namespace", NamespaceManage, "default", "", true},
 		{"another_namespace", NamespaceManage, "other", "", false},
-		{"tenant", TenantManage, "", "", false},
+		{"tenant", ClusterDescribe, "", "", false},
 		{"group_by_the_stream", GroupConsume, "", "any", false},
-		{"group_by_its_grant", GroupManage, "", "billing", true},
+		{"group_by_a_queue_grant", GroupManage, "", "billing", false},
+		{"group_by_its_grant", GroupManage, "", "packers", true},
+		{"transaction_by_the_namespace", TransactionWrite, "", "any", false},
 		{"group_of_another_name", GroupManage, "", "workers", false},
 		{"no_action", Action(200), "default", "orders", false},
 	}

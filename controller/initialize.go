@@ -52,7 +52,7 @@ func initialize(b *metadata.Builder, c *metadata.InitializeTenant) error {
 	}
 	for _, p := range c.Policies {
 		p.Tenant = t.Name
-		if err := putPolicy(b, p).Err; err != nil {
+		if err := putPolicies(b, p).Err; err != nil {
 			return err
 		}
 	}

@@ -2,6 +2,7 @@ package controller
 
 import (
 	"iter"
+	"slices"
 	"unicode"
 	"unicode/utf8"
 
@@ -10,30 +11,63 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// putPolicy validates and stores a policy. The proposer is responsible for authorization.
-func putPolicy(b *metadata.Builder, p metadata.Policy) metadata.Result {
-	if err := checkPolicy(&p); err != nil {
-		return metadata.Result{Err: err}
+// putPolicies validates and stores policies. The proposer is responsible for authorization. On error, the caller must
+// discard b unless there is only one policy.
+func putPolicies(b *metadata.Builder, policies ...metadata.Policy) metadata.Result {
+	m, counts := b.Current(), map[string]int{}
+	for _, p := range policies {
+		if err := checkPolicy(&p); err != nil {
+			return metadata.Result{Err: err}
+		}
+		if _, err := findTenant(m, p.Tenant); err != nil {
+			return metadata.Result{Err: err}
+		}
+		if err := requireVersion(m, policyVersion(&p)); err != nil {
+			return metadata.Result{Err: err}
+		}
+		if m.HasPolicy(p) {
+			continue
+		}
+		if counts[p.Tenant] == 0 {
+			counts[p.Tenant] = count(m.PoliciesAfter(metadata.Policy{Tenant: p.Tenant}))
+		}
+		if counts[p.Tenant]++; counts[p.Tenant] > metadata.MaxPolicies {
+			return errorResult(errcode.PolicyViolation, "tenant %s has reached its limit of %d policies",
+				p.Tenant, metadata.MaxPolicies)
+		}
+		if err := checkRuleBytes(m, p.Bytes()); err != nil {
+			return metadata.Result{Err: err}
+		}
+		b.PutPolicy(p)
 	}
-	m := b.Current()
-	if _, err := findTenant(m, p.Tenant); err != nil {
-		return metadata.Result{Err: err}
+	return metadata.Result{Unchanged: len(counts) == 0}
+}
+
+// policyVersion returns the metadata version that a valid policy requires. After a rollback, an older release would
+// ignore a denial.
+func policyVersion(p *metadata.Policy) metadata.MetadataVersion {
+	switch r, _ := auth.ParseRule(p.Action, p.Object); {
+	case !r.Object.IsKafka():
+		return metadata.MetadataNone
+	case !r.IsPermission() || p.Subject == auth.AllUsers || r.Object.Kind >= auth.KafkaClusterObject:
+		return metadata.MetadataV4
+	default:
+		return metadata.MetadataV2
 	}
-	if o, _ := auth.ParseObject(p.Object); o.IsKafka() && m.MetadataVersion() < metadata.MetadataV2 {
-		return errorResult(errcode.PolicyViolation, "Kafka ACLs require metadata version 2: finish the upgrade first")
+}
+
+// changeACLs applies c to b. On error, the caller must discard b.
+func changeACLs(b *metadata.Builder, c metadata.ChangeACLs) metadata.Result {
+	// The permission to manage ACLs does not extend to other policies.
+	for _, p := range slices.Concat(c.Remove, c.Add) {
+		if o, _ := auth.ParseObject(p.Object); !o.IsKafka() {
+			return errorResult(errcode.InvalidRequest, "object %.64q is not a Kafka resource", p.Object)
+		}
 	}
-	if m.HasPolicy(p) {
-		return metadata.Result{Unchanged: true}
+	for _, p := range c.Remove {
+		b.DeletePolicy(p)
 	}
-	if count(m.PoliciesAfter(metadata.Policy{Tenant: p.Tenant})) >= metadata.MaxPolicies {
-		return errorResult(errcode.PolicyViolation, "tenant %s has reached its limit of %d policies",
-			p.Tenant, metadata.MaxPolicies)
-	}
-	if err := checkRuleBytes(m, p.Bytes()); err != nil {
-		return metadata.Result{Err: err}
-	}
-	b.PutPolicy(p)
-	return metadata.Result{}
+	return metadata.Result{Err: putPolicies(b, c.Add...).Err}
 }
 
 func deletePolicy(b *metadata.Builder, p metadata.Policy) error {
@@ -90,12 +124,12 @@ func count[T any](from iter.Seq[T]) (n int) {
 	return n
 }
 
-// checkPolicy checks that p is a valid permission and does not refer to another tenant's object.
+// checkPolicy checks that p is a valid rule and does not refer to another tenant's object.
 func checkPolicy(p *metadata.Policy) error {
 	if err := checkSubject("subject", p.Subject); err != nil {
 		return err
 	}
-	perm, err := auth.ParsePermission(p.Action + ":" + p.Object)
+	perm, err := auth.ParseRule(p.Action, p.Object)
 	if err != nil {
 		return err
 	}

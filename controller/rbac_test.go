@@ -106,7 +106,7 @@ func TestPerTenantRuleLimits(t *testing.T) {
 		b.PutPolicy(metadata.Policy{
 			Tenant: "default", Subject: fmt.Sprint("s", i), Object: "tenant:default", Action: "rbac.view",
 		})
-		b.PutGrouping(metadata.Grouping{Tenant: "default", User: fmt.Sprint("s", i), Role: "r"})
+		b.PutGrouping(metadata.Grouping{Tenant: "default", User: fmt.Sprint("s", i%metadata.MaxGroupings), Role: "r"})
 	}
 	s.image = b.Build(s.image.Version() + 1)
 	if res := s.applyNext(metadata.PutPolicy{Policy: metadata.Policy{Tenant: "default", Subject: "s", Object: "tenant:default", Action: "rbac.view"}}); errcode.Of(res.Err) != errcode.PolicyViolation {

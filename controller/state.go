@@ -58,7 +58,13 @@ func (s *state) execute(b *metadata.Builder, position uint64, cmd metadata.Comma
 	var res metadata.Result
 	switch c := cmd.(type) {
 	case metadata.FinalizeMetadataVersion:
-		res = finalizeMetadataVersion(b, c.Version)
+		if res = finalizeMetadataVersion(b, c); res.Err != nil {
+			b = metadata.NewBuilder(s.image)
+		}
+	case metadata.ChangeACLs:
+		if res = changeACLs(b, c); res.Err != nil {
+			b = metadata.NewBuilder(s.image)
+		}
 	case metadata.FinalizeFeature:
 		res.Err = finalizeFeature(b, c.Feature)
 	case metadata.SetTopicDefaults:
@@ -125,7 +131,7 @@ func executeAccess(b *metadata.Builder, position uint64, cmd metadata.Command) (
 	case metadata.RetireSigningKey:
 		res.Err = retireSigningKey(b, c)
 	case metadata.PutPolicy:
-		res = putPolicy(b, c.Policy)
+		res = putPolicies(b, c.Policy)
 	case metadata.DeletePolicy:
 		res.Err = deletePolicy(b, c.Policy)
 	case metadata.PutGrouping:

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/metadata"
 )
@@ -31,7 +32,7 @@ func createUser(b *metadata.Builder, c metadata.CreateUser) metadata.Result {
 	err = putUser(b, u)
 	for _, p := range c.Policies {
 		p.Tenant, p.Subject = u.Tenant, u.Principal()
-		err = cmp.Or(err, putPolicy(b, p).Err)
+		err = cmp.Or(err, putPolicies(b, p).Err)
 	}
 	for _, role := range c.Roles {
 		err = cmp.Or(err, putGrouping(b, metadata.Grouping{Tenant: u.Tenant, User: u.Principal(), Role: role}).Err)
@@ -126,7 +127,10 @@ func deleteUser(b *metadata.Builder, c metadata.DeleteUser) error {
 	}
 	b.DeleteUser(u)
 	for _, p := range slices.Collect(b.Current().PoliciesOf(u.Tenant, u.Principal())) {
-		b.DeletePolicy(*p)
+		// A certificate can still have this name, and would gain access through the ACLs for all users.
+		if r, _ := auth.ParseRule(p.Action, p.Object); !r.Deny {
+			b.DeletePolicy(*p)
+		}
 	}
 	for _, g := range slices.Collect(b.Current().RolesOf(u.Tenant, u.Principal())) {
 		b.DeleteGrouping(*g)

@@ -25,7 +25,11 @@ func requiredVersion(cmd metadata.Command) metadata.MetadataVersion {
 
 // checkVersion returns an error if cmd requires a later metadata version than that of m.
 func checkVersion(m *metadata.Image, cmd metadata.Command) error {
-	if need, have := requiredVersion(cmd), m.MetadataVersion(); need > have {
+	return requireVersion(m, requiredVersion(cmd))
+}
+
+func requireVersion(m *metadata.Image, need metadata.MetadataVersion) error {
+	if have := m.MetadataVersion(); need > have {
 		return errcode.Newf(errcode.PolicyViolation,
 			"the request requires metadata version %d, but the cluster uses %d: upgrade all nodes, then run "+
 				"`felixctl features finalize metadata_v%d`", need, have, need)
@@ -33,8 +37,10 @@ func checkVersion(m *metadata.Image, cmd metadata.Command) error {
 	return nil
 }
 
-func finalizeMetadataVersion(b *metadata.Builder, v metadata.MetadataVersion) metadata.Result {
-	if current := b.Current().MetadataVersion(); v < current || v > metadata.MetadataLatest {
+// finalizeMetadataVersion applies c to b. On error, the caller must discard b.
+func finalizeMetadataVersion(b *metadata.Builder, c metadata.FinalizeMetadataVersion) metadata.Result {
+	v, current := c.Version, b.Current().MetadataVersion()
+	if v < current || v > metadata.MetadataLatest {
 		return errorResult(errcode.InvalidRequest, "metadata version must be %d to %d, got %d",
 			current, metadata.MetadataLatest, v)
 	}
@@ -44,8 +50,11 @@ func finalizeMetadataVersion(b *metadata.Builder, v metadata.MetadataVersion) me
 				n.ID, v)
 		}
 	}
+	if v == current { // a repetition must not restore policies that were removed since
+		return metadata.Result{}
+	}
 	b.SetMetadataVersion(v)
-	return metadata.Result{}
+	return metadata.Result{Err: putPolicies(b, c.Policies...).Err}
 }
 
 // CheckMembers returns an error unless every controller is running and supports metadata version v. Call it before

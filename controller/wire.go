@@ -45,6 +45,7 @@ type forwardable struct {
 	AllocateProducerIDs     *metadata.AllocateProducerIDs
 	AlterCredentials        *metadata.AlterCredentials
 	AlterPartitions         *metadata.AlterPartitions
+	ChangeACLs              *metadata.ChangeACLs
 	CreateLogin             *metadata.CreateLogin
 	CreateNamespace         *metadata.CreateNamespace
 	CreatePartitions        *metadata.CreatePartitions

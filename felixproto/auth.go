@@ -8,6 +8,7 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/connlimit"
 )
 
 // The frame flags and features that this server supports.
@@ -108,6 +109,7 @@ func (st *stream) handleAuth(ctx context.Context, a *wire.Auth) error {
 		s.opts.Audit.AuthenticationFailed(st.c.actor(a.TenantID, claimed.Principal), auth.DetailOf(err))
 		return &requestError{code: wire.CodeUnauthenticated, message: "the token is not valid for this tenant"}
 	}
+	id = id.From(connlimit.IP(st.c.q.RemoteAddr()))
 	if st.sess, err = st.c.openSession(st, id); err != nil {
 		return err
 	}

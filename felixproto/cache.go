@@ -141,10 +141,22 @@ func (sess *session) findCache(scope wire.CacheScope) (*metadata.Cache, error) {
 	return sess.freshImage(image).Cache(scope.TenantID, scope.Namespace, scope.Cache), nil
 }
 
+// discoverCache is findCache for a caller that has any permission on the cache, or may view the cluster.
+func (sess *session) discoverCache(s wire.CacheScope) (*metadata.Cache, error) {
+	g := sess.identity.Grants
+	allowed := func(a auth.Action) bool { return g.AllowedAnyCacheKey(a, s.TenantID, s.Namespace, s.Cache) }
+	if s.TenantID == sess.original.Tenant && // findCache rejects other tenants
+		!allowed(auth.CacheRead) && !allowed(auth.CacheWrite) && !allowed(auth.CacheManage) &&
+		!g.AllowedCluster(auth.NodeView) {
+		return nil, sess.deny("describe", cacheObject(s))
+	}
+	return sess.findCache(s)
+}
+
 // discoverCacheTopic returns the placement of a cache, or nil if the cache does not exist. Only a caller who may use
 // the cache causes it to be placed. Until then, other callers see shards without a leader.
 func (sess *session) discoverCacheTopic(ctx context.Context, scope wire.CacheScope) (*metadata.Topic, error) {
-	c, err := sess.findCache(scope)
+	c, err := sess.discoverCache(scope)
 	if c == nil {
 		return nil, err
 	}

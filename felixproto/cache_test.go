@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/network/memnet"
@@ -16,7 +17,9 @@ import (
 
 // The fake metadata rejects PlaceCache, so an attempt to create the topic would produce an error response.
 func TestShardOwnersWithoutGrantDoesNotPlaceCache(t *testing.T) {
-	r := newTestServer(t, testOptions{})
+	r := newTestServer(t, testOptions{router: func(o *route.Options) {
+		o.Verify = (&fakeVerifier{grants: map[string][]string{"t1/reader": {"node.view:cluster:*"}}}).Verify
+	}})
 	r.meta.change(func(b *metadata.Builder) {
 		b.PutCache(&metadata.Cache{ID: ids.TopicID{9, 9}, Tenant: "t1", Namespace: "default", Name: "c", Shards: 2})
 	})

@@ -3,6 +3,7 @@ package felixproto
 import (
 	"context"
 
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
@@ -40,8 +41,8 @@ func (s *Server) owner(number int32) wire.Owner {
 	return owner
 }
 
-// discoverTopic looks up a topic for a discovery request and returns nil if it does not exist. Discovery requires no
-// permission but is limited to the caller's tenant.
+// discoverTopic looks up a topic for a discovery request and returns nil if it does not exist. It checks permission
+// before existence.
 func (sess *session) discoverTopic(tenant, namespace, name string) (*metadata.Topic, error) {
 	if err := sess.checkSameTenant([]byte(tenant)); err != nil {
 		return nil, err
@@ -49,6 +50,10 @@ func (sess *session) discoverTopic(tenant, namespace, name string) (*metadata.To
 	image := sess.c.s.opts.Broker.Image()
 	if err := sess.checkTenantExists(image); err != nil {
 		return nil, err
+	}
+	if g := sess.identity.Grants; !g.MayDescribeStream(tenant, namespace, name) && !g.AllowedCluster(auth.NodeView) {
+		return nil, sess.deny("describe",
+			auth.Object{Kind: auth.StreamObject, Tenant: tenant, Namespace: namespace, Name: name})
 	}
 	topic := image.Topic(tenant, namespace, name)
 	if topic == nil {
@@ -76,7 +81,7 @@ func (sess *session) handleStreamShards(m *wire.StreamShards) (wire.Message, err
 }
 
 func (sess *session) handleCacheShards(m *wire.CacheShards) (wire.Message, error) {
-	c, err := sess.findCache(m.CacheScope)
+	c, err := sess.discoverCache(m.CacheScope)
 	if err != nil {
 		return nil, err
 	}

@@ -109,10 +109,10 @@ func TestHeldPublishesRunLocallyAfterPromotion(t *testing.T) {
 // These types mirror the messages of packages route and service, so that a test can act as either node.
 type (
 	forwardedRoute struct {
-		Topic         ids.TopicID
-		Partition     int32
-		Epoch         ids.LeaderEpoch
-		Tenant, Token string
+		Topic                  ids.TopicID
+		Partition              int32
+		Epoch                  ids.LeaderEpoch
+		Tenant, Token, Address string
 	}
 	forwardedPublishes struct {
 		Route forwardedRoute

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/felixproto/wire"
@@ -424,7 +425,7 @@ func (sess *session) handleProducerInit(ctx context.Context, m *wire.ProducerIni
 	if err := sess.checkTenantExists(sess.c.s.opts.Broker.Image()); err != nil {
 		return nil, err
 	}
-	// An ID grants nothing, because every publish is authorized. Naming a stream only reports a denial earlier.
+	// Every publish is authorized, but allocating an ID can change the metadata.
 	if m.Stream != "" {
 		if err := sess.checkSameTenant([]byte(m.TenantID)); err != nil {
 			return nil, err
@@ -433,6 +434,8 @@ func (sess *session) handleProducerInit(ctx context.Context, m *wire.ProducerIni
 			m.Stream); err != nil {
 			return nil, err
 		}
+	} else if !sess.identity.Grants.AllowedToWriteAnyTopic() {
+		return nil, sess.deny(auth.StreamPublish.String(), auth.Object{Kind: auth.TenantObject, Tenant: sess.original.Tenant})
 	}
 	id, err := sess.c.s.opts.Broker.ProducerIDs().AllocateNativeProducer(ctx, sess.caller)
 	if err != nil {

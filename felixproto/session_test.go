@@ -30,12 +30,9 @@ var isolationTable = map[string]isolationResponses{
 	"auth":      {"invalid_request", "invalid_request"},
 	"extension": {"unsupported", "unsupported"},
 
-	// The protocol requires no permission for these requests.
-	"topology":      {"topology_view", "topology_view"},
-	"stream_shards": {"stream_shards_view", "forbidden"},
-	"cache_shards":  {"cache_shards_view", "forbidden"},
-	"shard_owners":  {"shard_owners_view", "forbidden"},
+	"topology": {"topology_view", "topology_view"}, // like the brokers in Kafka's metadata
 
+	"stream_shards": alwaysForbidden, "cache_shards": alwaysForbidden, "shard_owners": alwaysForbidden,
 	"publish": alwaysForbidden, "publish_batch": alwaysForbidden, "publish_idempotent": alwaysForbidden,
 	"publish_if": alwaysForbidden, "commit": alwaysForbidden, "state_get": alwaysForbidden,
 	"subscribe": alwaysForbidden, "stream_read": alwaysForbidden, "offset_for_time": alwaysForbidden,

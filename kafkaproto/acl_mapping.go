@@ -1,16 +1,18 @@
 package kafkaproto
 
 import (
+	"cmp"
+	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/errcode"
-	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
+
+// An ACL is stored as one policy, from which it can be restored exactly.
 
 const (
 	literal       = kmsg.ACLResourcePatternTypeLiteral
@@ -18,24 +20,29 @@ const (
 	userPrincipal = "User:"
 	// subjectPrincipal is the principal type of all other policy subjects, such as roles and OIDC groups.
 	subjectPrincipal = "Subject:"
+	// foreignSubject starts the subjects of other principal types. No client authenticates as one of them.
+	foreignSubject = "kafka-principal:"
 )
 
-// subjectOf returns the policy subject for an ACL principal, or "" if there is none.
+// subjectOf returns the policy subject for an ACL principal.
 func subjectOf(principal string) string {
-	if s, ok := strings.CutPrefix(principal, subjectPrincipal); ok && !strings.HasPrefix(s, metadata.UserPrefix) {
+	if user, ok := strings.CutPrefix(principal, userPrincipal); ok {
+		return metadata.UserPrefix + user
+	}
+	s, ok := strings.CutPrefix(principal, subjectPrincipal)
+	if ok && s != "" && !strings.HasPrefix(s, metadata.UserPrefix) && !strings.HasPrefix(s, foreignSubject) {
 		return s
 	}
-	user, ok := strings.CutPrefix(principal, userPrincipal)
-	if !ok || user == "" || user == auth.Any || user == "ANONYMOUS" {
-		return ""
-	}
-	return metadata.UserPrefix + user
+	return foreignSubject + principal
 }
 
 // principalOf is the inverse of subjectOf.
 func principalOf(subject string) string {
 	if user, ok := strings.CutPrefix(subject, metadata.UserPrefix); ok {
 		return userPrincipal + user
+	}
+	if principal, ok := strings.CutPrefix(subject, foreignSubject); ok {
+		return principal
 	}
 	return subjectPrincipal + subject
 }
@@ -47,141 +54,95 @@ type aclResource struct {
 	pattern kmsg.ACLResourcePatternType
 }
 
-// acl is a policy in Kafka's terms. It always allows, and applies to every host.
+// acl is a policy in Kafka's terms.
 type acl struct {
 	aclResource
-	principal string
-	operation kmsg.ACLOperation
-	policy    *metadata.Policy
+	principal, host string
+	operation       kmsg.ACLOperation
+	permission      kmsg.ACLPermissionType
+	policy          *metadata.Policy
 }
 
-// resourceKinds maps ACL resource types to policy objects.
-var resourceKinds = map[kmsg.ACLResourceType]auth.ObjectKind{
+// resourceKinds holds the policy objects, indexed by ACL resource type.
+var resourceKinds = []auth.ObjectKind{
 	kmsg.ACLResourceTypeTopic: auth.KafkaTopicObject, kmsg.ACLResourceTypeGroup: auth.KafkaGroupObject,
-	kmsg.ACLResourceTypeTransactionalId: auth.KafkaTxnObject,
+	kmsg.ACLResourceTypeCluster: auth.KafkaClusterObject, kmsg.ACLResourceTypeTransactionalId: auth.KafkaTxnObject,
+	kmsg.ACLResourceTypeDelegationToken: auth.KafkaTokenObject, kmsg.ACLResourceTypeUser: auth.KafkaUserObject,
 }
 
-// operationActions maps ACL operations to policy actions.
-var operationActions = map[kmsg.ACLOperation]auth.Action{
+// operationTwoPhaseCommit is the ACL operation of KIP-939.
+const operationTwoPhaseCommit kmsg.ACLOperation = 15
+
+// operationActions holds the policy actions, indexed by ACL operation.
+var operationActions = []auth.Action{
 	kmsg.ACLOperationAll: auth.KafkaAll, kmsg.ACLOperationRead: auth.KafkaRead, kmsg.ACLOperationWrite: auth.KafkaWrite,
 	kmsg.ACLOperationCreate: auth.KafkaCreate, kmsg.ACLOperationDelete: auth.KafkaDelete,
 	kmsg.ACLOperationAlter: auth.KafkaAlter, kmsg.ACLOperationDescribe: auth.KafkaDescribe,
 	kmsg.ACLOperationDescribeConfigs: auth.KafkaDescribeConfigs, kmsg.ACLOperationAlterConfigs: auth.KafkaAlterConfigs,
+	kmsg.ACLOperationClusterAction: auth.KafkaClusterAction, kmsg.ACLOperationIdempotentWrite: auth.KafkaIdempotentWrite,
+	kmsg.ACLOperationCreateTokens: auth.KafkaCreateTokens, kmsg.ACLOperationDescribeTokens: auth.KafkaDescribeTokens,
+	operationTwoPhaseCommit: auth.KafkaTwoPhaseCommit,
 }
 
-// actionOperations is the inverse of operationActions, plus the stream actions that are listed as ACLs.
-var actionOperations = func() map[auth.Action]kmsg.ACLOperation {
-	m := map[auth.Action]kmsg.ACLOperation{
-		auth.StreamPublish: kmsg.ACLOperationWrite, auth.StreamSubscribe: kmsg.ACLOperationRead,
-	}
-	for operation, action := range operationActions {
-		m[action] = operation
-	}
-	return m
-}()
-
-// policyOf returns the policy that enforces a, or an InvalidRequest error if no policy has exactly that effect.
+// policyOf returns the policy that stores a, or an InvalidRequest error.
 func policyOf(tenant string, a *kmsg.CreateACLsRequestCreation) (metadata.Policy, error) {
 	if problem := aclProblem(a); problem != "" {
-		return metadata.Policy{}, errcode.Newf(errcode.InvalidRequest, "this ACL cannot be enforced: %s", problem)
+		return metadata.Policy{}, errcode.Newf(errcode.InvalidRequest, "invalid ACL: %s", problem)
 	}
-	o := auth.Object{
+	r := auth.Rule{Deny: a.PermissionType == kmsg.ACLPermissionTypeDeny}
+	r.Action = operationActions[a.Operation]
+	r.Object = auth.Object{
 		Kind: resourceKinds[a.ResourceType], Tenant: tenant, Leaf: a.ResourceName,
 		Prefix: a.ResourcePatternType == prefixed,
 	}
-	p := metadata.Policy{
-		Tenant: tenant, Subject: subjectOf(a.Principal), Object: o.String(), Action: operationActions[a.Operation].String(),
+	if a.ResourcePatternType == literal && a.ResourceName == auth.Any {
+		r.Object.Leaf, r.Object.Prefix = "", true
 	}
-	_, err := auth.ParsePermission(p.Action + ":" + p.Object)
+	if a.Host != auth.Any {
+		r.Host = a.Host
+	}
+	p := metadata.Policy{Tenant: tenant, Subject: subjectOf(a.Principal), Object: r.Object.String(), Action: r.ActionText()}
+	_, err := auth.ParseRule(p.Action, p.Object)
 	return p, err
 }
 
-// aclProblem describes why a cannot be enforced, or returns "".
+// aclProblem describes why Kafka would reject a, or returns "".
 func aclProblem(a *kmsg.CreateACLsRequestCreation) string {
 	switch {
-	case a.PermissionType != kmsg.ACLPermissionTypeAllow:
-		return "only ALLOW is supported; everything that is not allowed is denied"
-	case a.Host != auth.Any:
-		return "the host must be *"
-	case subjectOf(a.Principal) == "":
-		return "the principal must be User:NAME for one authenticated user, or Subject:NAME for a role"
-	case !auth.Object{Kind: resourceKinds[a.ResourceType]}.IsKafka():
-		return "the resource must be a topic, a group or a transactional ID; idempotent writes need no ACL, and " +
-			"felixctl grants administrative permissions"
+	case a.ResourceType < kmsg.ACLResourceTypeTopic || int(a.ResourceType) >= len(resourceKinds):
+		return "unknown resource type"
 	case a.ResourcePatternType != literal && a.ResourcePatternType != prefixed:
 		return "the pattern type must be LITERAL or PREFIXED"
-	case a.ResourceName == "":
-		return "the resource name is empty"
-	case strings.Contains(a.ResourceName, auth.Any) && (a.ResourceName != auth.Any || a.ResourcePatternType != literal):
-		return "* is allowed only as a whole literal name; use a PREFIXED pattern to match a prefix"
-	case operationActions[a.Operation] == 0:
-		return "the operation does not apply to this resource"
+	case a.Operation < kmsg.ACLOperationAll || int(a.Operation) >= len(operationActions):
+		return "unknown operation"
+	case a.PermissionType != kmsg.ACLPermissionTypeAllow && a.PermissionType != kmsg.ACLPermissionTypeDeny:
+		return "the permission type must be ALLOW or DENY"
+	case a.ResourceName == "" || a.Host == "":
+		return "the resource name or host is empty"
+	case !strings.Contains(a.Principal, ":"):
+		return "the principal must have the form User:NAME"
 	}
 	return ""
 }
 
-// aclOf returns p as an ACL, or false if it has no such form.
-func (n topicNamer) aclOf(p *metadata.Policy) (acl, bool) {
-	perm, err := auth.ParsePermission(p.Action + ":" + p.Object)
-	operation, listed := actionOperations[perm.Action]
-	if err != nil || !listed {
+// aclOf is the inverse of policyOf. It returns false if p is not an ACL.
+func aclOf(p *metadata.Policy) (acl, bool) {
+	r, err := auth.ParseRule(p.Action, p.Object)
+	if err != nil || !r.Object.IsKafka() {
 		return acl{}, false
 	}
-	o := perm.Object
-	r := aclResource{kmsg.ACLResourceTypeTopic, o.Leaf, literal}
-	for resource, kind := range resourceKinds {
-		if o.Kind == kind {
-			r.kind = resource
-		}
+	a := acl{
+		aclResource{kmsg.ACLResourceType(slices.Index(resourceKinds, r.Object.Kind)), r.Object.Leaf, literal},
+		principalOf(p.Subject), cmp.Or(r.Host, auth.Any),
+		kmsg.ACLOperation(slices.Index(operationActions, r.Action)), kmsg.ACLPermissionTypeAllow, p,
 	}
-	switch {
-	case o.Prefix && o.Leaf == "", o.Namespace == auth.Any:
-		r.name = auth.Any
-	case o.Prefix:
-		r.pattern = prefixed
-	case o.Name == auth.Any: // the default namespace has no prefix, so its name stays empty
-		r.name, r.pattern = n.join(o.Namespace, ""), prefixed
-	case o.Kind == auth.StreamObject:
-		r.name = n.join(o.Namespace, o.Name)
+	if a.name == "" {
+		a.name = auth.Any
+	} else if r.Object.Prefix {
+		a.pattern = prefixed
 	}
-	return acl{r, principalOf(p.Subject), operation, p}, r.name != ""
-}
-
-// aclActions maps broker actions to the ACL operations that allow them.
-var aclActions = [...]auth.Action{
-	broker.StreamPublish: auth.KafkaWrite, broker.StreamSubscribe: auth.KafkaRead,
-	broker.TopicCreate: auth.KafkaCreate, broker.TopicDelete: auth.KafkaDelete, broker.TopicAlter: auth.KafkaAlter,
-	broker.TopicDescribe: auth.KafkaDescribe, broker.TopicDescribeOffsets: auth.KafkaDescribe,
-	broker.TopicDescribeConfigs: auth.KafkaDescribeConfigs, broker.TopicAlterConfigs: auth.KafkaAlterConfigs,
-	broker.GroupConsume: auth.KafkaRead, broker.GroupManage: auth.KafkaDelete, broker.GroupDescribe: auth.KafkaDescribe,
-	broker.TransactionWrite: auth.KafkaWrite, broker.TransactionDescribe: auth.KafkaDescribe,
-}
-
-// aclPermissions evaluates a principal's ACLs.
-type aclPermissions struct {
-	grants *auth.Grants
-	names  topicNamer
-}
-
-// Allowed implements broker.Permissions. It does not allocate.
-func (p *aclPermissions) Allowed(action broker.Action, namespace, stream string) bool {
-	if int(action) >= len(aclActions) {
-		return false
+	if r.Deny {
+		a.permission = kmsg.ACLPermissionTypeDeny
 	}
-	kind, name := auth.KafkaTopicObject, make([]byte, 0, metadata.MaxTopicLength)
-	switch {
-	case action == broker.GroupConsume || action == broker.GroupManage || action == broker.GroupDescribe:
-		kind = auth.KafkaGroupObject
-	case action == broker.TransactionWrite || action == broker.TransactionDescribe:
-		kind = auth.KafkaTxnObject
-	case namespace == p.names.defaultNamespace:
-		if _, _, taken := ids.CutNamespace(stream, namespace); taken {
-			return false // the name belongs to a stream in another namespace
-		}
-	case strings.Contains(namespace, "."):
-		return false // likewise
-	default:
-		name = append(append(name, namespace...), '.')
-	}
-	return p.grants.AllowedByACL(aclActions[action], kind, append(name, stream...))
+	return a, true
 }

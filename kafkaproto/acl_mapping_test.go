@@ -1,7 +1,6 @@
 package kafkaproto
 
 import (
-	"slices"
 	"strings"
 	"testing"
 
@@ -10,7 +9,6 @@ import (
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/errcode"
-	"github.com/felixlog/felix/metadata"
 )
 
 var defaultNames = topicNamer{defaultNamespace: "default"}
@@ -22,20 +20,15 @@ func topicACL(name string, pattern kmsg.ACLResourcePatternType, op kmsg.ACLOpera
 	}
 }
 
-// callerWithACL returns a caller that has only the given ACL, and checks that the ACL is listed as it was created.
+// callerWithACL returns a caller that has only the given ACL.
 func callerWithACL(t *testing.T, a *kmsg.CreateACLsRequestCreation) *Caller {
 	t.Helper()
 	p, err := policyOf("t", a)
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := acl{aclResource{a.ResourceType, a.ResourceName, a.ResourcePatternType}, a.Principal, a.Operation, &p}
-	if got, _ := defaultNames.aclOf(&p); got != want {
-		t.Errorf("listed as %+v, want %+v", got, want)
-	}
 	list, _ := auth.ParsePermissions([]string{p.Action + ":" + p.Object})
-	acls := &aclPermissions{auth.NewGrants("t", list), defaultNames}
-	return &Caller{Tenant: "t", Permissions: permissionSet{}, ACLs: acls}
+	return broker.KafkaCallerOf(&auth.Identity{Tenant: "t", Grants: auth.NewGrants("t", list)})
 }
 
 func TestACLPatternsMatchKafkaNames(t *testing.T) {
@@ -67,23 +60,24 @@ func TestACLOperationsImplyOnlyWhatTheyDoInKafka(t *testing.T) {
 	} {
 		c := callerWithACL(t, topicACL("*", literal, op))
 		if got := topicOperations(c, "n", "s"); got != want || groupOperations(c, "g") != 0 ||
-			c.Allowed(broker.StreamManage, "n", "s") || c.Allowed(broker.TenantManage, "", "") {
+			c.AllowedCluster(broker.ClusterDescribe) {
 			t.Errorf("%s allows %b, want only %b", op, got, want)
 		}
 	}
 }
 
-func TestInexactACLsAreRejected(t *testing.T) {
+func TestMalformedACLsAreRejected(t *testing.T) {
 	type creation = kmsg.CreateACLsRequestCreation
 	for name, change := range map[string]func(*creation){
-		"deny":         func(a *creation) { a.PermissionType = kmsg.ACLPermissionTypeDeny },
-		"host":         func(a *creation) { a.Host = "10.0.0.1" },
-		"all users":    func(a *creation) { a.Principal = "User:*" },
-		"cluster":      func(a *creation) { a.ResourceType = kmsg.ACLResourceTypeCluster },
-		"group write":  func(a *creation) { a.ResourceType = kmsg.ACLResourceTypeGroup },
-		"literal star": func(a *creation) { a.ResourceName = "pay*" },
-		"empty prefix": func(a *creation) { a.ResourceName, a.ResourcePatternType = "", prefixed },
-		"match":        func(a *creation) { a.ResourcePatternType = kmsg.ACLResourcePatternTypeMatch },
+		"any permission":    func(a *creation) { a.PermissionType = kmsg.ACLPermissionTypeAny },
+		"any operation":     func(a *creation) { a.Operation = kmsg.ACLOperationAny },
+		"any resource":      func(a *creation) { a.ResourceType = kmsg.ACLResourceTypeAny },
+		"empty host":        func(a *creation) { a.Host = "" },
+		"bad block":         func(a *creation) { a.Host = "10.0.0.0/33" },
+		"no principal type": func(a *creation) { a.Principal = "alice" },
+		"cluster name":      func(a *creation) { a.ResourceType = kmsg.ACLResourceTypeCluster },
+		"empty prefix":      func(a *creation) { a.ResourceName, a.ResourcePatternType = "", prefixed },
+		"match":             func(a *creation) { a.ResourcePatternType = kmsg.ACLResourcePatternTypeMatch },
 	} {
 		a := topicACL("pay", literal, kmsg.ACLOperationWrite)
 		change(a)
@@ -93,14 +87,46 @@ func TestInexactACLsAreRejected(t *testing.T) {
 	}
 }
 
-func TestStreamPoliciesAreListedAsACLs(t *testing.T) {
-	var got []string
-	for _, object := range []string{"*/*", "default/*", "default/a", "n/*", "n/a"} {
-		if a, ok := defaultNames.aclOf(&metadata.Policy{Action: "stream.publish", Object: "stream:t/" + object}); ok {
-			got = append(got, a.pattern.String()+" "+a.name)
+func TestEveryKindOfACLIsStoredExactly(t *testing.T) {
+	names := []string{"pay", "*", "pay*", `*"pay"`, "a b/c:d", "\x00\xff", strings.Repeat("n", 600)}
+	principals := []string{"User:*", "User:ANONYMOUS", "User:CN=a b,O=c:d", "Group:a", "Subject:role:r", "Subject:user:a"}
+	hosts := []string{"*", "10.0.0.1", "0:0:0:0:0:0:0:1", "10.0.0.0/8", "a from b"}
+	for i := range 6 * 14 * 7 * 5 {
+		a := kmsg.CreateACLsRequestCreation{
+			ResourceType: kmsg.ACLResourceType(2 + i%6), Operation: kmsg.ACLOperation(2 + i/6%14),
+			ResourceName: names[i/84%7], Host: hosts[i%5], Principal: principals[i/7%6],
+			ResourcePatternType: literal + kmsg.ACLResourcePatternType(i/11%2), PermissionType: kmsg.ACLPermissionType(2 + i/13%2),
+		}
+		if a.ResourceType == kmsg.ACLResourceTypeCluster {
+			a.ResourceName = auth.KafkaClusterName
+		}
+		if err := checkRoundTrip(t, &a); err != nil {
+			t.Fatalf("%+v: %v", a, err)
 		}
 	}
-	if want := []string{"LITERAL *", "LITERAL a", "PREFIXED n.", "LITERAL n.a"}; !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
+}
+
+func FuzzACLRoundTrip(f *testing.F) {
+	f.Add("pay*", "User:a", "::1", int8(2), int8(3), int8(3), int8(2))
+	f.Fuzz(func(t *testing.T, name, principal, host string, kind, pattern, op, permission int8) {
+		_ = checkRoundTrip(t, &kmsg.CreateACLsRequestCreation{ // an invalid ACL only must not panic
+			ResourceType: kmsg.ACLResourceType(kind), ResourceName: name, Principal: principal, Host: host,
+			ResourcePatternType: kmsg.ACLResourcePatternType(pattern), Operation: kmsg.ACLOperation(op),
+			PermissionType: kmsg.ACLPermissionType(permission),
+		})
+	})
+}
+
+// checkRoundTrip returns an error if a is rejected, and fails the test if it is listed differently.
+func checkRoundTrip(t *testing.T, a *kmsg.CreateACLsRequestCreation) error {
+	t.Helper()
+	p, err := policyOf("t", a)
+	want := acl{
+		aclResource{a.ResourceType, a.ResourceName, a.ResourcePatternType},
+		a.Principal, a.Host, a.Operation, a.PermissionType, &p,
 	}
+	if got, _ := aclOf(&p); err == nil && got != want {
+		t.Fatalf("listed as %+v, want %+v", got, want)
+	}
+	return err
 }

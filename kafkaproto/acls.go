@@ -26,24 +26,25 @@ var (
 	errACLFilter = errcode.New(errcode.InvalidRequest, "the filter has an UNKNOWN element")
 )
 
-// authorizeACLs checks that the caller may perform a on its whole tenant. A narrower scope is not enough,
-// because a topic prefix or a group can span namespaces.
+// authorizeACLs checks that the caller may list (RBACView) or change (RBACPolicyManage) all ACLs of its tenant. A
+// narrower scope is not enough, because a topic prefix or a group can span namespaces.
 func (c *call) authorizeACLs(a auth.Action) error { return c.conn.identity.Load().authorizeACLs(a) }
 
 func (id *Identity) authorizeACLs(a auth.Action) error {
 	if id == nil {
 		return errNoAuthorizer
 	}
-	if id.source().Grants.AllowedTenant(a, id.Caller.Tenant) {
+	if g := id.source().Grants; a == auth.RBACView && g.MayViewACLs() || a == auth.RBACPolicyManage && g.MayManageACLs() {
 		return nil
 	}
-	return errcode.Newf(errcode.UnauthorizedCluster, "%s permission is required on tenant:%s", a, id.Caller.Tenant)
+	return errcode.Newf(errcode.UnauthorizedCluster, "%s permission on tenant:%s, or an ACL on the cluster, is required",
+		a, id.Caller.Tenant)
 }
 
 // acls returns the ACLs of the caller's tenant.
 func (c *call) acls() (list []acl) {
 	for p := range c.image().PoliciesAfter(metadata.Policy{Tenant: c.caller().Tenant}) {
-		if a, ok := c.srv.names.aclOf(p); ok {
+		if a, ok := aclOf(p); ok {
 			list = append(list, a)
 		}
 	}
@@ -59,8 +60,8 @@ func (f *aclFilter) valid() bool {
 func (f *aclFilter) matches(a acl) bool {
 	return (f.ResourceType == kmsg.ACLResourceTypeAny || f.ResourceType == a.kind) &&
 		(f.Operation == kmsg.ACLOperationAny || f.Operation == a.operation) &&
-		(f.PermissionType == kmsg.ACLPermissionTypeAny || f.PermissionType == kmsg.ACLPermissionTypeAllow) &&
-		(f.Principal == nil || *f.Principal == a.principal) && (f.Host == nil || *f.Host == auth.Any) &&
+		(f.PermissionType == kmsg.ACLPermissionTypeAny || f.PermissionType == a.permission) &&
+		(f.Principal == nil || *f.Principal == a.principal) && (f.Host == nil || *f.Host == a.host) &&
 		f.matchesName(a.aclResource)
 }
 
@@ -68,7 +69,8 @@ func (f *aclFilter) matches(a acl) bool {
 func (f *aclFilter) matchesName(r aclResource) bool {
 	same := f.ResourceName == nil || *f.ResourceName == r.name
 	if f.ResourcePatternType == kmsg.ACLResourcePatternTypeMatch {
-		return same || r.name == auth.Any || r.pattern == prefixed && strings.HasPrefix(*f.ResourceName, r.name)
+		return same || r.pattern == literal && r.name == auth.Any ||
+			r.pattern == prefixed && strings.HasPrefix(*f.ResourceName, r.name)
 	}
 	return same && (f.ResourcePatternType == kmsg.ACLResourcePatternTypeAny || f.ResourcePatternType == r.pattern)
 }
@@ -101,7 +103,7 @@ func handleDescribeACLs(c *call) {
 		}
 		r := &resp.Resources[index[a.aclResource]]
 		r.ACLs = append(r.ACLs, kmsg.DescribeACLsResponseResourceACL{
-			Principal: a.principal, Host: auth.Any, Operation: a.operation, PermissionType: kmsg.ACLPermissionTypeAllow,
+			Principal: a.principal, Host: a.host, Operation: a.operation, PermissionType: a.permission,
 		})
 	}
 	c.reply(resp)
@@ -112,11 +114,12 @@ func handleCreateACLs(c *call) {
 	resp := c.emptyResponse().(*kmsg.CreateACLsResponse)
 	resp.Results = make([]kmsg.CreateACLsResponseResult, len(req.Creations))
 	policies, err := c.policiesOf(req.Creations)
+	if err == nil {
+		err = c.changeACLs(metadata.ChangeACLs{Add: policies})
+	}
+	code, message := c.errorFields(err)
 	for i := range resp.Results {
-		if err == nil {
-			err = c.changeAccess(metadata.PutPolicy{Policy: policies[i]}, describePolicy(&policies[i]))
-		}
-		resp.Results[i].ErrorCode, resp.Results[i].ErrorMessage = c.errorFields(err)
+		resp.Results[i].ErrorCode, resp.Results[i].ErrorMessage = code, message
 	}
 	c.reply(resp)
 }
@@ -138,8 +141,16 @@ func (c *call) policiesOf(creations []kmsg.CreateACLsRequestCreation) ([]metadat
 	return policies, nil
 }
 
-func describePolicy(p *metadata.Policy) string {
-	return p.Action + " on " + p.Object + " for " + p.Subject
+// changeACLs applies cmd, and audits each of its ACLs.
+func (c *call) changeACLs(cmd metadata.ChangeACLs) error {
+	var descriptions []string
+	for _, p := range slices.Concat(cmd.Remove, cmd.Add) {
+		descriptions = append(descriptions, p.Action+" on "+p.Object+" for "+p.Subject)
+	}
+	if len(descriptions) == 0 {
+		return nil
+	}
+	return c.changeAccess(cmd, descriptions...)
 }
 
 func handleDeleteACLs(c *call) {
@@ -147,6 +158,7 @@ func handleDeleteACLs(c *call) {
 	resp := c.emptyResponse().(*kmsg.DeleteACLsResponse)
 	resp.Results = make([]kmsg.DeleteACLsResponseResult, len(req.Filters))
 	var remaining []acl
+	var cmd metadata.ChangeACLs
 	denied := c.authorizeACLs(auth.RBACPolicyManage)
 	if denied == nil {
 		remaining = c.acls()
@@ -161,22 +173,25 @@ func handleDeleteACLs(c *call) {
 		}
 		for _, a := range remaining {
 			if filter.matches(a) {
-				r.MatchingACLs = append(r.MatchingACLs, c.deleteACL(a))
+				r.MatchingACLs = append(r.MatchingACLs, a.asMatch())
+				cmd.Remove = append(cmd.Remove, *a.policy)
 			}
 		}
 		remaining = slices.DeleteFunc(remaining, filter.matches)
 	}
+	// One command removes them all, so that a failure cannot leave an ALLOW without its accompanying DENY.
+	if err := c.changeACLs(cmd); err != nil {
+		code, message := c.errorFields(err)
+		for i := range resp.Results {
+			resp.Results[i] = kmsg.DeleteACLsResponseResult{ErrorCode: code, ErrorMessage: message}
+		}
+	}
 	c.reply(resp)
 }
 
-func (c *call) deleteACL(a acl) kmsg.DeleteACLsResponseResultMatchingACL {
-	out := kmsg.DeleteACLsResponseResultMatchingACL{
+func (a *acl) asMatch() kmsg.DeleteACLsResponseResultMatchingACL {
+	return kmsg.DeleteACLsResponseResultMatchingACL{
 		ResourceType: a.kind, ResourceName: a.name, ResourcePatternType: a.pattern,
-		Principal: a.principal, Host: auth.Any, Operation: a.operation, PermissionType: kmsg.ACLPermissionTypeAllow,
+		Principal: a.principal, Host: a.host, Operation: a.operation, PermissionType: a.permission,
 	}
-	err := c.changeAccess(metadata.DeletePolicy{Policy: *a.policy}, describePolicy(a.policy))
-	if errcode.Of(err) != errcode.ResourceNotFound { // a concurrent request may have deleted it
-		out.ErrorCode, out.ErrorMessage = c.errorFields(err)
-	}
-	return out
 }

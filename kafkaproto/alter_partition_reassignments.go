@@ -15,16 +15,14 @@ import (
 //	1  whether the replication factor may change (KIP-860)
 //
 // The leader moves the partition to its new replicas one at a time, and ListPartitionReassignments shows the progress.
-//
-// Differences from Kafka: the request requires stream.manage on each topic instead of a cluster permission.
 
 func handleAlterPartitionReassignments(c *call) {
 	req := c.req.(*kmsg.AlterPartitionAssignmentsRequest)
 	resp := c.emptyResponse().(*kmsg.AlterPartitionAssignmentsResponse)
 	resp.AllowReplicationFactorChange = req.AllowReplicationFactorChange
 	resp.Topics = []kmsg.AlterPartitionAssignmentsResponseTopic{}
-	if !c.caller().Authenticated() {
-		resp.ErrorCode, resp.ErrorMessage = c.errorFields(errUnauthenticated)
+	if err := c.authorizeCluster(broker.ClusterAlter); err != nil {
+		resp.ErrorCode, resp.ErrorMessage = c.errorFields(err)
 		c.reply(resp)
 		return
 	}
@@ -36,7 +34,7 @@ func handleAlterPartitionReassignments(c *call) {
 		out := kmsg.NewAlterPartitionAssignmentsResponseTopic()
 		out.Topic = requested.Topic
 		out.Partitions = make([]kmsg.AlterPartitionAssignmentsResponseTopicPartition, len(requested.Partitions))
-		t, topicErr := c.authorizeTopic(image, requested.Topic, broker.StreamManage)
+		t, topicErr := c.authorizeTopic(image, requested.Topic, broker.ClusterAlter)
 		for j := range requested.Partitions {
 			p, result := &requested.Partitions[j], &out.Partitions[j]
 			change, err := metadata.Reassignment{}, topicErr

@@ -33,7 +33,7 @@ func handleAlterReplicaLogDirs(c *call) {
 				out.Topic = requested.Topic
 				resp.Topics = append(resp.Topics, out)
 			}
-			t, err := c.authorizeTopic(image, requested.Topic, broker.StreamManage)
+			t, err := c.authorizeTopic(image, requested.Topic, broker.ClusterAlter)
 			for _, p := range requested.Partitions {
 				out := kmsg.NewAlterReplicaLogDirsResponseTopicPartition()
 				out.Partition = p
@@ -42,7 +42,7 @@ func handleAlterReplicaLogDirs(c *call) {
 				case err != nil:
 				case p < 0 || int(p) >= len(t.Partitions):
 					partitionErr = errNoPartition
-				case dir.Dir != c.admin().LogDir():
+				case dir.Dir != c.logDir():
 					partitionErr = errNoLogDir
 				}
 				out.ErrorCode = c.errorCode(partitionErr)

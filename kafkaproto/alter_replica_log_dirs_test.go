@@ -12,7 +12,7 @@ func TestAlterReplicaLogDirs(t *testing.T) {
 	h.createTopics(1, "a")
 	req := kmsg.NewPtrAlterReplicaLogDirsRequest()
 	req.Version = 2
-	for _, dir := range []string{h.b.Files().LogDir(), "/elsewhere"} {
+	for _, dir := range []string{"/felix", "/elsewhere"} {
 		req.Dirs = append(req.Dirs, kmsg.AlterReplicaLogDirsRequestDir{Dir: dir, Topics: []kmsg.AlterReplicaLogDirsRequestDirTopic{
 			{Topic: "a", Partitions: []int32{0, 1}}, {Topic: "none", Partitions: []int32{0}},
 		}})

@@ -53,12 +53,14 @@ func (c *call) auditTopicDenial(err error, name string, id ids.TopicID) {
 
 // changeAccess applies and audits a change to the users or rules of the caller's tenant. It does not authorize it.
 // Each command needs a case in ForwardedChanges.authorizeAccess.
-func (c *call) changeAccess(cmd metadata.Command, description string) error {
+func (c *call) changeAccess(cmd metadata.Command, descriptions ...string) error {
 	ctx, cancel := c.adminContext(0)
 	defer cancel()
 	err := c.admin().ChangeAccess(ctx, c.caller(), cmd)
 	if err == nil || errcode.Of(err) == errcode.QuorumTimeout { // after a timeout, the change may still apply
-		c.srv.opts.Audit.Changed(c.conn.actor(), c.api.name, description, zap.Error(err))
+		for _, d := range descriptions {
+			c.srv.opts.Audit.Changed(c.conn.actor(), c.api.name, d, zap.Error(err))
+		}
 	}
 	return err
 }

@@ -1,22 +1,25 @@
 package kafkaproto
 
 import (
-	"slices"
-
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/metadata"
 )
 
-// authorizeTopic returns the named topic if the caller may perform one of the actions, or any action if none is
-// given. It checks permission (errForbidden) before existence (errNoTopic). An internal topic cannot be managed.
-func (c *call) authorizeTopic(image *metadata.Image, name string, actions ...broker.Action) (*metadata.Topic, error) {
+// authorizeTopic returns the named topic if the caller may perform action on it. It checks permission (errForbidden,
+// or UnauthorizedCluster for ClusterAlter) before existence (errNoTopic). An internal topic cannot be managed.
+func (c *call) authorizeTopic(image *metadata.Image, name string, action broker.Action) (*metadata.Topic, error) {
+	if action == broker.ClusterAlter {
+		if err := c.authorizeCluster(action); err != nil {
+			return nil, err
+		}
+	}
 	namespace, stream, err := c.srv.names.split(name)
 	if err != nil {
 		return nil, errNoTopic
 	}
-	if !allowedAny(c.caller(), namespace, stream, actions) {
+	if !c.caller().Allowed(action, namespace, stream) {
 		return nil, errForbidden
 	}
 	t := c.srv.topicByName(image, c.caller().Tenant, namespace, stream)
@@ -26,42 +29,42 @@ func (c *call) authorizeTopic(image *metadata.Image, name string, actions ...bro
 	if t == nil {
 		return nil, errNoTopic
 	}
-	if t.Internal && slices.ContainsFunc(actions, changesTopic) {
+	if t.Internal && changesTopic(action) {
 		return nil, errInternalTopic
 	}
 	return t, nil
 }
 
 func changesTopic(a broker.Action) bool {
-	return a == broker.StreamManage || a == broker.TopicAlter || a == broker.TopicAlterConfigs || a == broker.TopicDelete
+	return a == broker.ClusterAlter || a == broker.TopicAlter || a == broker.TopicAlterConfigs || a == broker.TopicDelete
 }
 
-// allowedAny reports whether the caller may perform one of the actions on a stream, or any action if none is given.
-func allowedAny(caller *Caller, namespace, stream string, actions []broker.Action) bool {
-	if len(actions) == 0 {
-		return mayDescribe(caller, namespace, stream)
+// authorizeCluster checks that the caller may perform action on its tenant as a Kafka cluster.
+func (c *call) authorizeCluster(action broker.Action) error {
+	if c.caller().AllowedCluster(action) {
+		return nil
 	}
-	for _, a := range actions {
-		if caller.Allowed(a, namespace, stream) {
-			return true
-		}
+	return errcode.Newf(errcode.UnauthorizedCluster, "tenant.manage permission, or %s on the cluster, is required", action)
+}
+
+// logDir returns the node's data directory, or a placeholder unless the caller operates the cluster.
+func (c *call) logDir() string {
+	if c.caller().ManagesCluster {
+		return c.admin().LogDir()
 	}
-	return false
+	return "/felix"
 }
 
 // errForbiddenGroup is returned for a group that the caller may not access, whether or not it exists.
 var errForbiddenGroup = errcode.New(errcode.UnauthorizedGroup, "the principal is not authorized to access this group")
 
-// authorizeGroup returns the key of the named group, or errForbiddenGroup if the caller may perform none of the
-// actions.
-func (c *call) authorizeGroup(name string, actions ...broker.Action) (groups.Key, error) {
+// authorizeGroup returns the key of the named group, or errForbiddenGroup if the caller may not perform action.
+func (c *call) authorizeGroup(name string, action broker.Action) (groups.Key, error) {
 	c.group = name
-	for _, a := range actions {
-		if c.caller().AllowedGroup(a, name) {
-			return groups.Key{Tenant: c.caller().Tenant, Incarnation: c.caller().Incarnation, Group: name}, nil
-		}
+	if !c.caller().AllowedGroup(action, name) {
+		return groups.Key{}, errForbiddenGroup
 	}
-	return groups.Key{}, errForbiddenGroup
+	return groups.Key{Tenant: c.caller().Tenant, Incarnation: c.caller().Incarnation, Group: name}, nil
 }
 
 // noOperations is the value of an authorized operations field that was not requested.
@@ -80,56 +83,52 @@ const (
 	opDelete          = 1 << 6
 	opAlter           = 1 << 7
 	opDescribe        = 1 << 8
+	opClusterAction   = 1 << 9
 	opDescribeConfigs = 1 << 10
 	opAlterConfigs    = 1 << 11
 	opIdempotentWrite = 1 << 12
 )
 
-// topicOperations returns the bit set of the caller's authorized operations on a topic.
-func topicOperations(caller *Caller, namespace, stream string) int32 {
-	var ops int32
-	for action, bit := range topicOperationBits {
-		if caller.Allowed(action, namespace, stream) {
+var (
+	topicOperationBits = map[broker.Action]int32{
+		broker.StreamSubscribe: opRead, broker.StreamPublish: opWrite, broker.TopicCreate: opCreate,
+		broker.TopicDelete: opDelete, broker.TopicAlter: opAlter, broker.TopicDescribe: opDescribe,
+		broker.TopicDescribeConfigs: opDescribeConfigs, broker.TopicAlterConfigs: opAlterConfigs,
+	}
+	groupOperationBits = map[broker.Action]int32{
+		broker.GroupConsume: opRead, broker.GroupManage: opDelete, broker.GroupDescribe: opDescribe,
+		broker.GroupDescribeConfigs: opDescribeConfigs, broker.GroupAlterConfigs: opAlterConfigs,
+	}
+	clusterOperationBits = map[broker.Action]int32{
+		broker.ClusterCreate: opCreate, broker.ClusterAlter: opAlter, broker.ClusterDescribe: opDescribe,
+		broker.ClusterAction: opClusterAction, broker.ClusterDescribeConfigs: opDescribeConfigs,
+		broker.ClusterAlterConfigs: opAlterConfigs, broker.IdempotentWrite: opIdempotentWrite,
+	}
+)
+
+// authorizedOperations returns the union of the bits whose actions the caller may perform on a resource.
+func authorizedOperations(caller *Caller, bits map[broker.Action]int32, namespace, name string) (ops int32) {
+	for action, bit := range bits {
+		if caller.Allowed(action, namespace, name) {
 			ops |= bit
 		}
 	}
 	return ops
 }
 
-var topicOperationBits = map[broker.Action]int32{
-	broker.StreamSubscribe: opRead, broker.StreamPublish: opWrite, broker.TopicCreate: opCreate,
-	broker.TopicDelete: opDelete, broker.TopicAlter: opAlter, broker.TopicDescribe: opDescribe,
-	broker.TopicDescribeConfigs: opDescribeConfigs, broker.TopicAlterConfigs: opAlterConfigs,
+func topicOperations(caller *Caller, namespace, stream string) int32 {
+	return authorizedOperations(caller, topicOperationBits, namespace, stream)
 }
 
-// clusterOperations returns the bit set of the caller's authorized operations on the cluster.
+func groupOperations(caller *Caller, name string) int32 {
+	return authorizedOperations(caller, groupOperationBits, "", name)
+}
+
 func clusterOperations(caller *Caller) int32 {
-	if !caller.Authenticated() {
+	if !caller.AllowedCluster(broker.ClusterDescribe) {
 		return 0
 	}
-	ops := int32(opDescribe | opDescribeConfigs | opIdempotentWrite)
-	if caller.Allowed(broker.StreamManage, "*", "*") {
-		ops |= opCreate | opAlter // create any topic; elect leaders and reassign replicas
-	}
-	if caller.Allowed(broker.TenantManage, "", "") {
-		ops |= opAlterConfigs // alter client quotas
-	}
-	return ops
-}
-
-// groupOperations returns the bit set of the caller's authorized operations on a group.
-func groupOperations(caller *Caller, name string) int32 {
-	var ops int32
-	if caller.AllowedGroup(broker.GroupDescribe, name) {
-		ops |= opDescribe
-	}
-	if caller.AllowedGroup(broker.GroupConsume, name) {
-		ops |= opRead | opDescribe
-	}
-	if caller.AllowedGroup(broker.GroupManage, name) {
-		ops |= opDelete | opDescribe
-	}
-	return ops
+	return authorizedOperations(caller, clusterOperationBits, "", "")
 }
 
 // lastAllowed caches a connection's latest successful check, which most Produce and Fetch requests repeat. A change of

@@ -66,7 +66,7 @@ func TestTopicAdminRequiresPermission(t *testing.T) {
 func TestGroupAPIsRequirePermission(t *testing.T) {
 	h, fake := newGroupHarness(t, func(o *Options) {
 		o.Anonymous = &Caller{
-			Tenant: testTenant, Permissions: permissionSet{"stream.subscribe default/t": true, "group.consume /b": true},
+			Tenant: testTenant, Permissions: permissionSet{"stream.subscribe default/t": true, "kafka.read /b": true},
 		}
 	})
 	h.backend.addTopic("default", "t", 1)

@@ -73,7 +73,7 @@ func (c *call) brokerConfigValues(image *metadata.Image) map[string]string {
 		"default.replication.factor": strconv.Itoa(int(c.admin().DefaultReplicationFactor())),
 		"connections.max.idle.ms":    strconv.FormatInt(o.idleTimeout.Milliseconds(), 10),
 		"fetch.max.bytes":            strconv.Itoa(maxFetchBytes),
-		"log.dirs":                   c.admin().LogDir(),
+		"log.dirs":                   c.logDir(),
 		"max.connections":            strconv.Itoa(o.MaxConnections),
 		"max.connections.per.ip":     strconv.Itoa(o.MaxConnectionsPerAddress),
 		"max.incremental.fetch.session.cache.slots": strconv.Itoa(maxFetchSessions),

@@ -76,7 +76,7 @@ func (c *call) newTopic(requested *kmsg.CreateTopicsRequestTopic) (broker.NewTop
 		Namespace: namespace, Stream: stream,
 		Partitions: requested.NumPartitions, ReplicationFactor: requested.ReplicationFactor,
 	}
-	if !c.caller().Allowed(broker.TopicCreate, namespace, stream) {
+	if !c.caller().MayCreateTopic(namespace, stream) {
 		return t, nil // skip validation so that the broker's authorization error takes precedence
 	}
 	if c.srv.names.reserved(namespace, stream) {
@@ -135,6 +135,10 @@ func (c *call) fillCreateResult(
 		out.TopicID = res.Topic.ID
 	}
 	if c.version < 5 {
+		return
+	}
+	if !c.caller().Allowed(broker.TopicDescribeConfigs, res.Topic.Namespace, res.Topic.Name) {
+		out.ConfigErrorCode = errcode.UnauthorizedTopic.Kafka()
 		return
 	}
 	out.NumPartitions, out.ReplicationFactor = int32(len(res.Topic.Partitions)), int16(res.Topic.ReplicationFactor)

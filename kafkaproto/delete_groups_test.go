@@ -15,7 +15,7 @@ func TestDeleteGroups(t *testing.T) {
 	h, fake := newGroupHarness(t, func(o *Options) {
 		o.Anonymous = &Caller{
 			Tenant: testTenant, Permissions: permissionSet{
-				"group.manage /a": true, "group.manage /busy": true, "group.consume /b": true,
+				"kafka.delete /a": true, "kafka.delete /busy": true, "kafka.read /b": true,
 			},
 		}
 	})

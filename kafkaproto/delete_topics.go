@@ -105,8 +105,12 @@ func (c *call) resolveDeleteTarget(d deleteTarget, duplicate bool) (broker.Topic
 		if c.srv.names.reserved(namespace, stream) {
 			return broker.TopicName{}, errInternalTopic
 		}
-		if t := c.image().Topic(c.caller().Tenant, namespace, stream); t != nil && !visible(t) &&
-			c.caller().Allowed(broker.TopicDelete, namespace, stream) {
+		// As in Kafka, a caller that may describe the topic learns that it is missing, even if it may not delete it.
+		if !c.caller().AllowedCluster(broker.ClusterDelete) {
+			if _, err := c.authorizeTopic(c.image(), *d.name, broker.TopicDescribe); err != nil {
+				return broker.TopicName{}, err
+			}
+		} else if t := c.image().Topic(c.caller().Tenant, namespace, stream); t != nil && !visible(t) {
 			return broker.TopicName{}, errNoTopic
 		}
 		return broker.TopicName{Namespace: namespace, Stream: stream}, nil

@@ -25,13 +25,11 @@ func TestDescribeCluster(t *testing.T) {
 }
 
 func TestClusterOperationsFollowPermissions(t *testing.T) {
-	const everyone = opDescribe | opDescribeConfigs | opIdempotentWrite
 	req := kmsg.NewPtrDescribeClusterRequest()
 	req.IncludeClusterAuthorizedOperations = true
 	for permission, want := range map[string]int32{
-		"stream.manage default/t": everyone,
-		"stream.manage */*":       everyone | opCreate | opAlter,
-		"tenant.manage /":         everyone | opAlterConfigs,
+		"stream.manage */*": 0,
+		"tenant.manage /":   opDescribe | opDescribeConfigs | opIdempotentWrite | opAlter | opAlterConfigs,
 	} {
 		resp := newBrokerHarness(t, withPermissions(permission)).roundTrip(req).(*kmsg.DescribeClusterResponse)
 		if got := resp.ClusterAuthorizedOperations; got != want {

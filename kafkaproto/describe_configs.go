@@ -126,9 +126,9 @@ func (d *configDescriber) describeBroker(
 	requested *kmsg.DescribeConfigsRequestResource, out *kmsg.DescribeConfigsResponseResource,
 ) error {
 	self := strconv.Itoa(int(d.c.admin().Self()))
-	switch {
-	case !d.c.caller().Authenticated():
-		return errUnauthenticated
+	switch err := d.c.authorizeCluster(broker.ClusterDescribeConfigs); {
+	case err != nil:
+		return err
 	case requested.ResourceName == "":
 		d.describeTopicDefaults(requested.ConfigNames, out)
 		return nil

@@ -14,7 +14,7 @@ func TestDescribeGroups(t *testing.T) {
 	h, fake := newGroupHarness(t, func(o *Options) {
 		o.Anonymous = &Caller{
 			Tenant: testTenant, Permissions: permissionSet{
-				"group.consume /a": true, "group.manage /a": true, "group.consume /gone": true,
+				"kafka.read /a": true, "kafka.delete /a": true, "kafka.read /gone": true,
 			},
 		}
 	})

@@ -3,6 +3,7 @@ package kafkaproto
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
@@ -14,7 +15,7 @@ import (
 //	4  total and usable bytes of the volume (KIP-827)
 //	5  cordoned directories (KIP-1066); none here
 //
-// A node has one log directory. Callers see only the topics that they may describe. As in Kafka, partitions that are
+// A node has one log directory. Callers see only the topics of their own tenant. As in Kafka, partitions that are
 // unknown or on another node are omitted. Shards are opened lazily and this API does not open them; a shard that was
 // never written has size 0.
 
@@ -22,13 +23,13 @@ func handleDescribeLogDirs(c *call) {
 	req := c.req.(*kmsg.DescribeLogDirsRequest)
 	resp := c.emptyResponse().(*kmsg.DescribeLogDirsResponse)
 	resp.Dirs = []kmsg.DescribeLogDirsResponseDir{}
-	if !c.caller().Authenticated() {
-		resp.ErrorCode = c.errorCode(errUnauthenticated)
+	if err := c.authorizeCluster(broker.ClusterDescribe); err != nil {
+		resp.ErrorCode = c.errorCode(err)
 		c.reply(resp)
 		return
 	}
 	dir := kmsg.NewDescribeLogDirsResponseDir()
-	dir.Dir = c.admin().LogDir()
+	dir.Dir = c.logDir()
 	dir.TotalBytes, dir.UsableBytes = c.admin().DiskSpace()
 	image := c.image()
 	sizes := map[ids.ShardID]int64{}
@@ -39,14 +40,15 @@ func handleDescribeLogDirs(c *call) {
 	if req.Topics == nil {
 		image.TopicsOf(c.caller().Tenant, func(t *metadata.Topic) bool {
 			name := c.srv.names.nameOf(t)
-			if name != "" && visible(t) && mayDescribe(c.caller(), t.Namespace, t.Name) {
+			if name != "" && visible(t) {
 				c.addPartitionSizes(&dir, sizes, name, t, nil)
 			}
 			return true
 		})
 	}
 	for i := range req.Topics {
-		if t, err := c.authorizeTopic(image, req.Topics[i].Topic); err == nil && len(req.Topics[i].Partitions) > 0 {
+		t, err := c.authorizeTopic(image, req.Topics[i].Topic, broker.ClusterDescribe)
+		if err == nil && len(req.Topics[i].Partitions) > 0 {
 			c.addPartitionSizes(&dir, sizes, req.Topics[i].Topic, t, req.Topics[i].Partitions)
 		}
 	}

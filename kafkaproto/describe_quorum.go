@@ -5,6 +5,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
@@ -35,8 +36,8 @@ func handleDescribeQuorum(c *call) {
 	resp := c.emptyResponse().(*kmsg.DescribeQuorumResponse)
 	resp.Topics = []kmsg.DescribeQuorumResponseTopic{}
 	resp.Nodes = []kmsg.DescribeQuorumResponseNode{}
-	if !c.caller().Authenticated() {
-		resp.ErrorCode, resp.ErrorMessage = c.errorFields(errUnauthenticated)
+	if err := c.authorizeCluster(broker.ClusterDescribe); err != nil {
+		resp.ErrorCode, resp.ErrorMessage = c.errorFields(err)
 		c.reply(resp)
 		return
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/metadata"
 )
@@ -95,7 +96,7 @@ func (d *topicPageBuilder) addTopic(name string, from int32) bool {
 		d.setCursor(name, from)
 		return false
 	}
-	t, err := d.c.authorizeTopic(d.image, name)
+	t, err := d.c.authorizeTopic(d.image, name, broker.TopicDescribe)
 	if err != nil {
 		if _, _, illegal := d.c.srv.names.split(name); illegal != nil {
 			err = illegal

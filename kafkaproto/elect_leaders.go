@@ -22,8 +22,7 @@ import (
 // topics. As in Kafka, the response then lists every topic but omits partitions that need no election.
 //
 // Differences from Kafka: leadership returns to the preferred replica by itself, a few seconds after that replica is in
-// sync. A preferred election waits for this. An unclean election fails with ELIGIBLE_LEADERS_NOT_AVAILABLE. The request
-// requires stream.manage on each topic instead of a cluster permission.
+// sync. A preferred election waits for this. An unclean election fails with ELIGIBLE_LEADERS_NOT_AVAILABLE.
 
 const (
 	preferredElection int8 = 0
@@ -45,9 +44,17 @@ func handleElectLeaders(c *call) {
 	resp.Topics = []kmsg.ElectLeadersResponseTopic{}
 	ctx, cancel := c.adminContext(req.TimeoutMillis)
 	defer cancel()
-	switch {
-	case !c.caller().Authenticated():
-		resp.ErrorCode = c.errorCode(errUnauthenticated)
+	switch denied := c.authorizeCluster(broker.ClusterAlter); {
+	case denied != nil:
+		resp.ErrorCode = c.errorCode(denied)
+		for _, t := range req.Topics { // version 0 has no top-level error
+			out := kmsg.ElectLeadersResponseTopic{Topic: t.Topic}
+			for _, p := range t.Partitions {
+				out.Partitions = append(out.Partitions,
+					kmsg.ElectLeadersResponseTopicPartition{Partition: p, ErrorCode: resp.ErrorCode})
+			}
+			resp.Topics = append(resp.Topics, out)
+		}
 	case req.ElectionType != preferredElection && req.ElectionType != uncleanElection:
 		resp.ErrorCode = c.kindCode(errcode.InvalidRequest)
 	case req.Topics == nil:
@@ -57,7 +64,7 @@ func handleElectLeaders(c *call) {
 		for i := range req.Topics {
 			out := kmsg.NewElectLeadersResponseTopic()
 			out.Topic = req.Topics[i].Topic
-			t, err := c.authorizeTopic(image, out.Topic, broker.StreamManage)
+			t, err := c.authorizeTopic(image, out.Topic, broker.ClusterAlter)
 			for _, p := range req.Topics[i].Partitions {
 				outcome := err
 				if err == nil {
@@ -71,14 +78,14 @@ func handleElectLeaders(c *call) {
 	c.reply(resp)
 }
 
-// electAll adds a result for every topic that the caller may manage, listing only the partitions that need an
+// electAll adds a result for every topic of the caller's tenant, listing only the partitions that need an
 // election.
 func (c *call) electAll(ctx context.Context, kind int8, resp *kmsg.ElectLeadersResponse) {
 	image := c.image()
 	image.TopicsOf(c.caller().Tenant, func(t *metadata.Topic) bool {
 		out := kmsg.NewElectLeadersResponseTopic()
 		out.Topic, out.Partitions = c.srv.names.nameOf(t), []kmsg.ElectLeadersResponseTopicPartition{}
-		if out.Topic == "" || !visible(t) || !c.caller().Allowed(broker.StreamManage, t.Namespace, t.Name) {
+		if out.Topic == "" || !visible(t) {
 			return true
 		}
 		for p := range t.Partitions {

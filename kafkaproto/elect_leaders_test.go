@@ -49,7 +49,7 @@ func TestElectLeaders(t *testing.T) {
 	}
 	forbidden := newBrokerHarness(t, withPermissions("stream.publish default/a"))
 	forbidden.createTopics(1, "a")
-	if got := elect(forbidden.client, 0, "a"); got != "0 a 0:29 9:29" {
+	if got := elect(forbidden.client, 0, "a"); got != "31 a 0:31 9:31" {
 		t.Errorf("without permission: %s", got)
 	}
 }

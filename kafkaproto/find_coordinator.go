@@ -88,7 +88,7 @@ func (c *call) findGroupCoordinator(image *metadata.Image, name string) (metadat
 	if c.srv.opts.Groups == nil {
 		return metadata.Node{}, errNoGroups
 	}
-	key, err := c.authorizeGroup(name, broker.GroupDescribe, broker.GroupManage)
+	key, err := c.authorizeGroup(name, broker.GroupDescribe)
 	if err != nil {
 		return metadata.Node{}, err
 	}

@@ -12,8 +12,8 @@ import (
 func TestFindCoordinator(t *testing.T) {
 	h, _ := newGroupHarness(t, func(o *Options) {
 		o.Anonymous = &Caller{Tenant: testTenant, Permissions: permissionSet{
-			"group.consume /": true, "group.consume /a1": true, "group.manage /b1": true, "group.consume /c1": true,
-			"group.consume /d1": true, "group.consume /z": true,
+			"kafka.read /": true, "kafka.read /a1": true, "kafka.delete /b1": true, "kafka.read /c1": true,
+			"kafka.read /d1": true, "kafka.read /z": true,
 		}}
 	})
 	c := h.dial()

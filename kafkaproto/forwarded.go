@@ -34,7 +34,6 @@ type ForwardedChanges struct {
 	Anonymous     *Caller        // nil rejects anonymous clients
 	ClientCAs     *x509.CertPool // nil rejects client certificates
 
-	DefaultNamespace     string
 	AutoCreateNamespaces bool
 	Audit                *audit.Log
 	Now                  func() time.Time
@@ -49,7 +48,7 @@ func (f *ForwardedChanges) Apply(
 	cmd, image := claimed.Command, f.Authenticator.Image()
 	id, err := f.authenticate(ctx, addr, claimed.Tenant, &claimed.Credential)
 	if err == nil {
-		id.resolve(broker.CallerOf, topicNamer{f.DefaultNamespace})
+		id.resolve(addr)
 	}
 	if err == nil && (id.Caller.Tenant != claimed.Tenant || id.Caller.Incarnation != claimed.Incarnation) {
 		err = access.ErrBadCredentials
@@ -117,24 +116,18 @@ func (f *ForwardedChanges) verifyChain(der []byte) (Identity, error) {
 
 // authorizeAccess reports whether cmd is one of those that call.changeAccess proposes, and if so authorizes it.
 func (f *ForwardedChanges) authorizeAccess(m *metadata.Image, id *Identity, cmd metadata.Command) (bool, error) {
-	var p metadata.Policy
 	switch c := cmd.(type) {
 	case metadata.AlterCredentials:
 		return true, id.authorizeUser(m, &c)
-	case metadata.PutPolicy:
-		p = c.Policy
-		if perm, err := auth.ParsePermission(p.Action + ":" + p.Object); err != nil || !perm.Object.IsKafka() {
+	case metadata.ChangeACLs: // the state machine rejects other policies
+		isForeign := func(p metadata.Policy) bool { return p.Tenant != id.Caller.Tenant }
+		if slices.ContainsFunc(slices.Concat(c.Remove, c.Add), isForeign) {
 			return true, errNotAnACL
 		}
-	case metadata.DeletePolicy:
-		p = c.Policy
+		return true, id.authorizeACLs(auth.RBACPolicyManage)
 	default:
 		return false, nil
 	}
-	if _, isACL := (topicNamer{f.DefaultNamespace}).aclOf(&p); !isACL || p.Tenant != id.Caller.Tenant {
-		return true, errNotAnACL
-	}
-	return true, id.authorizeACLs(auth.RBACPolicyManage)
 }
 
 var errNotAnACL = errcode.New(errcode.UnauthorizedCluster, "a broker can change only the ACLs of its client's tenant")

@@ -27,7 +27,7 @@ func (c *call) alterGroupConfig(r *resourceChange, replace, validateOnly bool) e
 func (d *configDescriber) describeGroup(
 	requested *kmsg.DescribeConfigsRequestResource, out *kmsg.DescribeConfigsResponseResource,
 ) error {
-	key, err := d.c.authorizeGroup(requested.ResourceName, broker.GroupDescribe, broker.GroupManage)
+	key, err := d.c.authorizeGroup(requested.ResourceName, broker.GroupDescribeConfigs)
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"go.uber.org/goleak"
 
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/storetest"
@@ -159,11 +161,27 @@ func newBrokerHarness(t *testing.T, change func(*Options)) *brokerHarness {
 	return h
 }
 
-// permissionSet grants the permissions listed as "action namespace/stream".
+// permissionSet grants the permissions listed as "action namespace/stream", or "action /group".
 type permissionSet map[string]bool
 
 func (r permissionSet) Allowed(a broker.Action, namespace, stream string) bool {
-	return r[a.String()+" "+namespace+"/"+stream]
+	var list []auth.Permission
+	for entry := range r {
+		action, object, _ := strings.Cut(entry, " ")
+		p := auth.Permission{Object: auth.Object{Tenant: "t"}}
+		p.Action, _ = auth.ParseAction(action)
+		switch ns, name, _ := strings.Cut(object, "/"); {
+		case p.Action == auth.TenantManage:
+		case p.Action == auth.NamespaceManage:
+			p.Object.Kind, p.Object.Namespace = auth.NamespaceObject, ns
+		case ns == "":
+			p.Object.Kind, p.Object.Leaf = auth.KafkaGroupObject, name
+		default:
+			p.Object.Kind, p.Object.Namespace, p.Object.Name = auth.StreamObject, ns, name
+		}
+		list = append(list, p)
+	}
+	return broker.KafkaCallerOf(&auth.Identity{Tenant: "t", Grants: auth.NewGrants("t", list)}).Allowed(a, namespace, stream)
 }
 
 // withPermissions gives anonymous clients exactly the listed permissions in the default tenant.

@@ -20,7 +20,7 @@ type Caller = broker.Caller
 // Identity is the result of verifying a credential.
 type Identity struct {
 	// Source is a principal whose permissions follow the access rules. If it is set, the server derives Caller from
-	// it with Options.CallerOf.
+	// it with broker.KafkaCallerOf.
 	Source *auth.Identity
 	Caller Caller
 	// Expires is when the credential expires, or zero if it never does. A connection that does not reauthenticate by
@@ -59,10 +59,12 @@ func (id *Identity) source() *auth.Identity {
 }
 
 // resolve derives Caller from Source, if that is set.
-func (id *Identity) resolve(callerOf func(*auth.Identity) *Caller, names topicNamer) {
+func (id *Identity) resolve(from netip.Addr) {
 	if id.Source != nil {
-		id.Caller = *callerOf(id.Source)
-		id.Caller.ACLs = &aclPermissions{id.Source.Grants, names}
+		if id.Source.Address != from {
+			id.Source = id.Source.From(from)
+		}
+		id.Caller = *broker.KafkaCallerOf(id.Source)
 		id.Caller.Principal = strings.TrimPrefix(id.Caller.Principal, metadata.UserPrefix) // as in client quotas
 	}
 }
@@ -80,7 +82,7 @@ func (c *call) storedUser() string { return c.caller().StoredUser(c.srv.backend.
 
 // setIdentity marks the connection as authenticated. Only the reader may call it.
 func (c *conn) setIdentity(id Identity) {
-	id.resolve(c.srv.opts.CallerOf, c.srv.names)
+	id.resolve(c.addr)
 	id.credential.Address = c.addr.String()
 	id.Caller.Credential = id.credential
 	c.authenticated = true

@@ -18,8 +18,8 @@ import (
 //	4  PRODUCER_FENCED instead of INVALID_PRODUCER_EPOCH
 //	5  TRANSACTION_ABORTABLE
 //
-// Without a transactional ID, any authenticated caller gets a new producer ID with epoch 0. With one, the request
-// fences earlier producers and aborts their transaction.
+// Without a transactional ID, a caller that may write to some topic gets a new producer ID with epoch 0 (KIP-679). With
+// one, the request fences earlier producers and aborts their transaction.
 
 var errPartialProducerID = errcode.New(errcode.InvalidRequest,
 	"the producer id and epoch must both be set or both be -1")
@@ -39,12 +39,12 @@ func (c *call) initProducerID(req *kmsg.InitProducerIDRequest) (p txn.Producer, 
 	var key txn.Key
 	if req.TransactionalID != nil {
 		key, err = c.authorizeTransaction(*req.TransactionalID, broker.TransactionWrite)
+	} else if !c.caller().AllowedCluster(broker.IdempotentWrite) && !c.caller().AllowedCluster(broker.WriteAnyTopic) {
+		err = errNoWritableTopic
 	}
 	switch {
 	case err != nil:
 		return p, err
-	case !c.caller().Authenticated():
-		return p, errUnauthenticated
 	case (req.ProducerID == -1) != (req.ProducerEpoch == -1):
 		return p, errPartialProducerID
 	}
@@ -60,5 +60,5 @@ func (c *call) initProducerID(req *kmsg.InitProducerIDRequest) (p txn.Producer, 
 
 var (
 	errNoController    = errcode.New(errcode.NotController, "the controller did not respond in time")
-	errUnauthenticated = errcode.New(errcode.UnauthorizedCluster, "this request requires an authenticated principal")
+	errNoWritableTopic = errcode.New(errcode.UnauthorizedCluster, "the principal may not write to any topic")
 )

@@ -15,7 +15,7 @@ import (
 //
 //	1  resource types (KIP-1142); none given means all
 //
-// The response lists the live brokers, and the topics and configured groups that the caller may describe. There are no
+// The response lists the live brokers, and the topics and configured groups of the caller's tenant. There are no
 // logger or client metrics resources. An unknown type gets UNSUPPORTED_VERSION.
 
 // configResourceTypes lists the config resource types that Kafka defines.
@@ -44,8 +44,7 @@ func handleListConfigResources(c *call) {
 	image := c.image()
 	if wanted(kmsg.ConfigResourceTypeTopic) {
 		image.TopicsOf(c.caller().Tenant, func(t *metadata.Topic) bool {
-			if name := c.srv.names.nameOf(t); name != "" && visible(t) &&
-				mayDescribe(c.caller(), t.Namespace, t.Name) {
+			if name := c.srv.names.nameOf(t); name != "" && visible(t) {
 				add(kmsg.ConfigResourceTypeTopic, name)
 			}
 			return true
@@ -53,9 +52,7 @@ func handleListConfigResources(c *call) {
 	}
 	if wanted(kmsg.ConfigResourceTypeGroupConfig) {
 		for g := range image.GroupConfigs(c.caller().Tenant) {
-			if c.caller().AllowedGroup(broker.GroupDescribe, g.Group) {
-				add(kmsg.ConfigResourceTypeGroupConfig, g.Group)
-			}
+			add(kmsg.ConfigResourceTypeGroupConfig, g.Group)
 		}
 	}
 	if wanted(kmsg.ConfigResourceTypeBroker) {
@@ -69,8 +66,8 @@ func handleListConfigResources(c *call) {
 }
 
 func (c *call) checkListConfigResources(req *kmsg.ListConfigResourcesRequest) error {
-	if !c.caller().Authenticated() {
-		return errUnauthenticated
+	if err := c.authorizeCluster(broker.ClusterDescribeConfigs); err != nil {
+		return err
 	}
 	for _, t := range req.ResourceTypes {
 		if !slices.Contains(configResourceTypes, kmsg.ConfigResourceType(t)) {

@@ -2,7 +2,6 @@ package kafkaproto
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -35,7 +34,7 @@ func TestListConfigResources(t *testing.T) {
 	other := newBrokerHarness(t, withPermissions("stream.subscribe ns/b"))
 	other.b.Admin().CreateTopics(t.Context(), &Caller{Tenant: "default"}, nil, false)
 	h.client = other.client
-	if got := list(1, 2); got != "0" || strings.Contains(got, "2:a") {
+	if got := list(1, 2); got != "31" {
 		t.Errorf("got %s", got)
 	}
 }

@@ -28,8 +28,9 @@ func handleListGroups(c *call) {
 	caller := c.caller()
 	var err error
 	if caller.Authenticated() {
+		all := caller.AllowedCluster(broker.ClusterDescribe)
 		err = c.srv.opts.Groups.List(caller.Tenant, caller.Incarnation, func(o groups.Listing) bool {
-			if states.matches(o.State) && types.matches(o.Type) && caller.AllowedGroup(broker.GroupDescribe, o.Group) {
+			if states.matches(o.State) && types.matches(o.Type) && (all || caller.AllowedGroup(broker.GroupDescribe, o.Group)) {
 				g := kmsg.NewListGroupsResponseGroup()
 				g.Group, g.ProtocolType, g.GroupState, g.GroupType = o.Group, o.ProtocolType, o.State, o.Type
 				resp.Groups = append(resp.Groups, g)

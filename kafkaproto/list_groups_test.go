@@ -13,8 +13,8 @@ func TestListGroups(t *testing.T) {
 	h, fake := newGroupHarness(t, func(o *Options) {
 		o.Anonymous = &Caller{
 			Tenant: testTenant, Permissions: permissionSet{
-				"group.consume /a": true, "group.consume /b": true, "group.manage /c": true,
-				"group.consume /other": true,
+				"kafka.read /a": true, "kafka.read /b": true, "kafka.alter_configs /c": true,
+				"kafka.read /other": true,
 			},
 		}
 	})

@@ -69,7 +69,7 @@ func handleListOffsets(c *call) {
 	resp.Topics = make([]kmsg.ListOffsetsResponseTopic, 0, len(req.Topics))
 	for i := range req.Topics {
 		requested := &req.Topics[i]
-		t, topicErr := c.authorizeTopic(image, requested.Topic)
+		t, topicErr := c.authorizeTopic(image, requested.Topic, broker.TopicDescribe)
 		out := kmsg.NewListOffsetsResponseTopic()
 		out.Topic = requested.Topic
 		out.Partitions = make([]kmsg.ListOffsetsResponseTopicPartition, 0, len(requested.Partitions))

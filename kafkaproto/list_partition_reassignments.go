@@ -5,20 +5,21 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/metadata"
 )
 
 // ListPartitionReassignments, version 0.
 //
 // The response includes the changes that the controller started, such as a new replication factor. A null topic list
-// means all topics. Unknown topics and those that the caller may not describe are omitted.
+// means all topics. Unknown topics are omitted.
 
 func handleListPartitionReassignments(c *call) {
 	req := c.req.(*kmsg.ListPartitionReassignmentsRequest)
 	resp := c.emptyResponse().(*kmsg.ListPartitionReassignmentsResponse)
 	resp.Topics = []kmsg.ListPartitionReassignmentsResponseTopic{}
-	if !c.caller().Authenticated() {
-		resp.ErrorCode, resp.ErrorMessage = c.errorFields(errUnauthenticated)
+	if err := c.authorizeCluster(broker.ClusterDescribe); err != nil {
+		resp.ErrorCode, resp.ErrorMessage = c.errorFields(err)
 		c.reply(resp)
 		return
 	}
@@ -37,7 +38,7 @@ func handleListPartitionReassignments(c *call) {
 				})
 			}
 		}
-		if len(out.Partitions) > 0 && mayDescribe(c.caller(), t.Namespace, t.Name) {
+		if len(out.Partitions) > 0 {
 			resp.Topics = append(resp.Topics, out)
 		}
 	})

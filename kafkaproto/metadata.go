@@ -6,7 +6,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
@@ -159,10 +158,8 @@ func (m *metadataBuilder) autoCreateTopics(req *kmsg.MetadataRequest) {
 		if err != nil || srv.names.reserved(namespace, stream) || image.Topic(caller.Tenant, namespace, stream) != nil {
 			continue
 		}
-		if !caller.Allowed(broker.TopicCreate, namespace, stream) {
-			if mayDescribe(caller, namespace, stream) {
-				m.fail(name, errForbidden)
-			}
+		if !mayDescribe(caller, namespace, stream) || !caller.MayCreateTopic(namespace, stream) {
+			m.fail(name, errForbidden)
 			continue
 		}
 		if err := srv.autoCreateTopic(caller, namespace, stream); err != nil {

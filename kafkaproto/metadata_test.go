@@ -1,6 +1,7 @@
 package kafkaproto
 
 import (
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -186,7 +187,8 @@ func TestMetadataAutoCreatesTopicOnce(t *testing.T) {
 type prefixPermissions struct{}
 
 func (prefixPermissions) Allowed(a broker.Action, _, stream string) bool {
-	return strings.HasPrefix(stream, a.String())
+	action := regexp.MustCompile(`^stream\.[a-z]+`).FindString(stream)
+	return permissionSet{action + " n/*": true}.Allowed(a, "n", stream)
 }
 
 func TestMetadataRespectsPermissions(t *testing.T) {

@@ -87,7 +87,7 @@ func handleOffsetCommit(c *call) {
 // authorizeOffsetTopic looks up a topic for OffsetCommit or OffsetFetch, by name up to version 9 and by ID
 // afterwards. It fails with errForbidden, errNoTopic or errNoTopicID.
 func (c *call) authorizeOffsetTopic(image *metadata.Image, name string, id ids.TopicID) (*metadata.Topic, error) {
-	action := broker.TopicDescribeOffsets
+	action := broker.TopicDescribe
 	if c.api.key == keyOffsetCommit {
 		action = broker.StreamSubscribe
 	}

@@ -36,7 +36,7 @@ func offsetCommitTopic(name string, id ids.TopicID, partitions ...int32) kmsg.Of
 func TestOffsetCommit(t *testing.T) {
 	h, fake := newGroupHarness(t, func(o *Options) {
 		o.Anonymous = &Caller{Tenant: testTenant, Permissions: permissionSet{
-			"group.consume /a": true, "stream.subscribe default/t": true, "stream.subscribe default/gone": true,
+			"kafka.read /a": true, "stream.subscribe default/t": true, "stream.subscribe default/gone": true,
 			"stream.publish default/denied": true,
 		}}
 	})

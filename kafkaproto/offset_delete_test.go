@@ -13,7 +13,7 @@ import (
 func TestOffsetDelete(t *testing.T) {
 	h, fake := newGroupHarness(t, func(o *Options) {
 		o.Anonymous = &Caller{
-			Tenant: testTenant, Permissions: permissionSet{"group.manage /a": true, "stream.subscribe default/t": true},
+			Tenant: testTenant, Permissions: permissionSet{"kafka.delete /a": true, "stream.subscribe default/t": true},
 		}
 	})
 	h.backend.addTopic("default", "t", 2)

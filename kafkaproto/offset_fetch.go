@@ -201,7 +201,7 @@ func (f *offsetFetcher) fetchAll(key groups.Key) ([]kmsg.OffsetFetchResponseGrou
 func (f *offsetFetcher) nameOf(id ids.TopicID) string {
 	caller := f.c.caller()
 	t := f.c.srv.topicByID(f.image, caller.Tenant, id)
-	if t == nil || !caller.Allowed(broker.TopicDescribeOffsets, t.Namespace, t.Name) {
+	if t == nil || !caller.Allowed(broker.TopicDescribe, t.Namespace, t.Name) {
 		return ""
 	}
 	return f.c.srv.names.nameOf(t)

@@ -16,7 +16,7 @@ import (
 func TestOffsetFetch(t *testing.T) {
 	h, fake := newGroupHarness(t, func(o *Options) {
 		o.Anonymous = &Caller{Tenant: testTenant, Permissions: permissionSet{
-			"group.consume /a": true, "group.consume /new": true, "stream.subscribe default/t": true,
+			"kafka.read /a": true, "kafka.read /new": true, "stream.subscribe default/t": true,
 			"stream.subscribe default/gone": true,
 		}}
 	})
@@ -137,7 +137,7 @@ func TestOffsetFetch(t *testing.T) {
 func TestOffsetFetchMultipleGroups(t *testing.T) {
 	h, fake := newGroupHarness(t, func(o *Options) {
 		o.Anonymous = &Caller{
-			Tenant: testTenant, Permissions: permissionSet{"group.consume /a": true, "stream.subscribe default/t": true},
+			Tenant: testTenant, Permissions: permissionSet{"kafka.read /a": true, "stream.subscribe default/t": true},
 		}
 	})
 	topic := h.backend.addTopic("default", "t", 1)

@@ -3,6 +3,7 @@ package kafkaproto
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
@@ -19,11 +20,14 @@ import (
 func handleOffsetForLeaderEpoch(c *call) {
 	req := c.req.(*kmsg.OffsetForLeaderEpochRequest)
 	resp := c.emptyResponse().(*kmsg.OffsetForLeaderEpochResponse)
-	image := c.image()
+	image, action := c.image(), broker.TopicDescribe
+	if c.caller().AllowedCluster(broker.ClusterAction) {
+		action = broker.ClusterAction
+	}
 	resp.Topics = make([]kmsg.OffsetForLeaderEpochResponseTopic, 0, len(req.Topics))
 	for i := range req.Topics {
 		requested := &req.Topics[i]
-		t, topicErr := c.authorizeTopic(image, requested.Topic)
+		t, topicErr := c.authorizeTopic(image, requested.Topic, action)
 		out := kmsg.NewOffsetForLeaderEpochResponseTopic()
 		out.Topic = requested.Topic
 		out.Partitions = make([]kmsg.OffsetForLeaderEpochResponseTopicPartition, 0, len(requested.Partitions))

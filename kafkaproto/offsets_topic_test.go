@@ -50,9 +50,9 @@ func TestOffsetsTopicShowsOnlyPermittedRecords(t *testing.T) {
 		{"other tenant", Caller{Tenant: "other"}, 1 << 20, "", end},
 		{"recreated tenant", Caller{Tenant: testTenant, Incarnation: 9}, 1 << 20, "", end},
 		{"topic only", restricted(permissionSet{"stream.subscribe default/t": true}), 1 << 20, "", end},
-		{"group only", restricted(permissionSet{"group.consume /g": true}), 1 << 20, "", end},
+		{"group only", restricted(permissionSet{"kafka.read /g": true}), 1 << 20, "", end},
 		{
-			"group and topic", restricted(permissionSet{"group.consume /g": true, "stream.subscribe default/t": true}),
+			"group and topic", restricted(permissionSet{"kafka.read /g": true, "stream.subscribe default/t": true}),
 			1 << 20, "t=7 t=8 t=deleted", end,
 		},
 	} {

@@ -9,7 +9,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
-	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/internal/budget"
@@ -45,8 +44,6 @@ type Options struct {
 
 	// Listener applies to the connections that Serve accepts.
 	Listener
-	// CallerOf converts an Identity's Source. It is required if a verifier sets one.
-	CallerOf func(*auth.Identity) *Caller
 	// MaxSessionLifetime, if positive, limits every SASL session (Kafka: connections.max.reauth.ms).
 	MaxSessionLifetime time.Duration
 	// Audit may be nil.

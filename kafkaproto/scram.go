@@ -8,7 +8,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/xdg-go/scram"
 
-	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/errcode"
@@ -31,8 +30,7 @@ var (
 func handleDescribeSCRAM(c *call) {
 	users := c.req.(*kmsg.DescribeUserSCRAMCredentialsRequest).Users
 	resp := c.emptyResponse().(*kmsg.DescribeUserSCRAMCredentialsResponse)
-	// Everyone who can describe quotas needs access, because kafka-configs describes both together.
-	if !c.caller().Allowed(broker.TenantManage, "", "") && c.authorizeACLs(auth.RBACView) != nil {
+	if !c.caller().AllowedCluster(broker.ClusterDescribe) && !c.conn.identity.Load().source().Grants.MayViewACLs() {
 		resp.ErrorCode, resp.ErrorMessage = c.errorFields(errDescribeUsers)
 		c.reply(resp)
 		return
@@ -136,7 +134,7 @@ func handleAlterSCRAM(c *call) {
 // authorizeUser checks that id, which may be nil, may apply cmd.
 func (id *Identity) authorizeUser(m *metadata.Image, cmd *metadata.AlterCredentials) error {
 	source, principal := id.source(), metadata.UserPrefix+cmd.Name
-	if cmd.Tenant != source.Tenant || !access.MayManagePrincipal(m, source.Grants, cmd.Tenant, principal) {
+	if cmd.Tenant != source.Tenant || !access.MayAlterSCRAM(m, source.Grants, cmd.Tenant, principal) {
 		return errAlterUser
 	}
 	return nil

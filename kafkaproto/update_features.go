@@ -3,6 +3,7 @@ package kafkaproto
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/errcode"
 )
 
@@ -18,8 +19,8 @@ func handleUpdateFeatures(c *call) {
 	req := c.req.(*kmsg.UpdateFeaturesRequest)
 	resp := c.emptyResponse().(*kmsg.UpdateFeaturesResponse)
 	resp.Results = []kmsg.UpdateFeaturesResponseResult{}
-	if !c.caller().Authenticated() {
-		resp.ErrorCode, resp.ErrorMessage = c.errorFields(errUnauthenticated)
+	if err := c.authorizeCluster(broker.ClusterAlter); err != nil {
+		resp.ErrorCode, resp.ErrorMessage = c.errorFields(err)
 		c.reply(resp)
 		return
 	}

@@ -15,7 +15,7 @@ import (
 //	2  transaction version
 //
 // Differences from Kafka: brokers do not use this API, so it only lets an operator abort an open transaction (KIP-664).
-// It requires stream.manage on the topic. The transaction is aborted in all its partitions. The coordinator epoch is
+// It requires Alter on the cluster. The transaction is aborted in all its partitions. The coordinator epoch is
 // ignored, so that a caller cannot fence the coordinator.
 
 var errCommitMarker = errcode.New(errcode.UnauthorizedCluster, "only the coordinator may commit a transaction")
@@ -23,10 +23,14 @@ var errCommitMarker = errcode.New(errcode.UnauthorizedCluster, "only the coordin
 func handleWriteTxnMarkers(c *call) {
 	req := c.req.(*kmsg.WriteTxnMarkersRequest)
 	resp := c.emptyResponse().(*kmsg.WriteTxnMarkersResponse)
+	action := broker.ClusterAlter
+	if c.caller().AllowedCluster(broker.ClusterAction) {
+		action = broker.ClusterAction
+	}
 	for _, m := range req.Markers {
 		result := kmsg.WriteTxnMarkersResponseMarker{ProducerID: m.ProducerID}
 		for _, requested := range m.Topics {
-			t, topicErr := c.authorizeTopic(c.image(), requested.Topic, broker.StreamManage)
+			t, topicErr := c.authorizeTopic(c.image(), requested.Topic, action)
 			out := kmsg.WriteTxnMarkersResponseMarkerTopic{Topic: requested.Topic}
 			for _, p := range requested.Partitions {
 				err := checkPartition(t, topicErr, p)
@@ -44,6 +48,9 @@ func handleWriteTxnMarkers(c *call) {
 }
 
 func (c *call) abortTransaction(t *metadata.Topic, partition int32, m *kmsg.WriteTxnMarkersRequestMarker) error {
+	if t.Internal { // the offsets topic is a view of a log that all tenants share
+		return errInternalTopic
+	}
 	switch _, err := c.openShard(t, partition, ids.NoEpoch); {
 	case m.Committed:
 		return errCommitMarker

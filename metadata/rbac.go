@@ -7,14 +7,14 @@ import (
 
 // Access rule limits, enforced by the controller.
 const (
-	MaxPolicies      = 10_000    // per tenant
+	MaxPolicies      = 50_000    // per tenant, including Kafka ACLs
 	MaxGroupings     = 10_000    // per tenant
 	MaxSubjectLength = 1024      // bytes of a subject, user or role
 	MaxRuleBytes     = 128 << 20 // total size of all rules in the cluster
 )
 
 // Policy allows a subject (a principal, role or group) to perform an action on an object. Object and Action use
-// package auth's canonical syntax. A stored Policy is immutable.
+// the canonical syntax of auth.ParseRule, in which a Kafka ACL can also deny. A stored Policy is immutable.
 type Policy struct {
 	Tenant  string
 	Subject string
@@ -179,6 +179,10 @@ type PutPolicy struct{ Policy Policy }
 // DeletePolicy removes a policy. It fails if the policy does not exist.
 type DeletePolicy struct{ Policy Policy }
 
+// ChangeACLs atomically removes and adds policies that are Kafka ACLs. It ignores those that are already absent or
+// present.
+type ChangeACLs struct{ Remove, Add []Policy }
+
 // PutGrouping stores a role assignment. If it exists, the command succeeds with Result.Unchanged set.
 type PutGrouping struct{ Grouping Grouping }
 
@@ -188,6 +192,7 @@ type DeleteGrouping struct{ Grouping Grouping }
 // PausePlacement pauses or resumes automatic shard placement. Repeating it succeeds with Result.Unchanged set.
 type PausePlacement struct{ Paused bool }
 
+func (ChangeACLs) command()     {}
 func (PutPolicy) command()      {}
 func (DeletePolicy) command()   {}
 func (PutGrouping) command()    {}

@@ -124,7 +124,8 @@ func (m *Image) AccessVersion() uint64 { return m.accessVersion }
 
 func (b *Builder) accessChanged() bool {
 	return b.ownTenants || b.m.policies != b.base.policies || b.m.groupings != b.base.groupings ||
-		b.m.users != b.base.users || b.m.revocations != b.base.revocations
+		b.m.users != b.base.users || b.m.revocations != b.base.revocations ||
+		b.m.metadataVersion != b.base.metadataVersion
 }
 
 // PutUser adds or replaces a user.
@@ -155,7 +156,7 @@ type AlterCredentials struct {
 	Add          []Credential // keep the current credential valid too; fails if a rotation is in progress
 }
 
-// DeleteUser removes a user, its policies and its role assignments.
+// DeleteUser removes a user, its role assignments and its policies, except for denials.
 type DeleteUser struct{ Tenant, Name string }
 
 func (CreateUser) command()       {}

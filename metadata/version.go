@@ -10,8 +10,9 @@ const (
 	MetadataV1   MetadataVersion = 1 // topics, streams, caches, tenants and their rules
 	MetadataV2   MetadataVersion = 2 // users, identity providers, quotas, listeners, drains and fleet features
 	MetadataV3   MetadataVersion = 3 // the dense_offsets feature, replica repair, node settings, cache version bases
+	MetadataV4   MetadataVersion = 4 // all Kafka ACLs; stream permissions imply no Kafka groups or transactional IDs
 
-	MetadataLatest = MetadataV3
+	MetadataLatest = MetadataV4
 )
 
 // MetadataVersion returns the cluster's finalized metadata version.
@@ -27,7 +28,11 @@ func (n Node) Supports(v MetadataVersion) bool {
 }
 
 // FinalizeMetadataVersion raises the metadata version. It fails unless every registered node supports Version.
-type FinalizeMetadataVersion struct{ Version MetadataVersion }
+type FinalizeMetadataVersion struct {
+	Version MetadataVersion
+	// Policies replace the access that Version withdraws. They are stored atomically with the change of version.
+	Policies []Policy
+}
 
 func (FinalizeMetadataVersion) command() {}
 

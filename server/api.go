@@ -53,7 +53,7 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 		Usage:                    n.brokers().TenantUsage,
 		MoveLimits:               n.config.Cluster.MoveLimits, Lost: n.liveness.mover.Lost,
 
-		Queues: n.queueLister(), Console: web,
+		Queues: n.queueLister(), Console: web, PlanMigration: n.planMigration,
 		ReadyTimeout: c.ReadyTimeout, ReadyCache: c.ReadyCache,
 		Access: n.auth.access, Audit: n.auth.audit,
 		Providers: idp.Options{

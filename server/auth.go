@@ -24,8 +24,11 @@ type authenticators struct {
 	api    *access.Verifier
 }
 
-func (a *authenticators) open(c *controller.Controller, log *audit.Log, now func() time.Time) (err error) {
+func (a *authenticators) open(
+	c *controller.Controller, defaultNamespace string, log *audit.Log, now func() time.Time,
+) (err error) {
 	a.audit, a.access = log, access.New(c, now)
+	a.access.DefaultNamespace = defaultNamespace
 	if a.broker, err = a.access.NewVerifier(auth.AudienceBroker); err != nil {
 		return err
 	}

@@ -91,7 +91,7 @@ func TestKafkaTokenAuthentication(t *testing.T) {
 	if err := reader.ProduceSync(t.Context(), &kgo.Record{
 		Topic: "orders",
 		Value: []byte("x"),
-	}).FirstErr(); !errors.Is(err, kerr.TopicAuthorizationFailed) {
+	}).FirstErr(); !errors.Is(err, kerr.ClusterAuthorizationFailed) { // it gets no producer ID
 		t.Errorf("produce with a read-only token: got %v", err)
 	}
 	unprivileged := connect("acme", mintToken(t, acme, auth.Claims{Tenant: "acme"}))

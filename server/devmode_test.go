@@ -59,7 +59,7 @@ func TestDevelopmentTokens(t *testing.T) {
 		"manage_namespace": g.AllowedNamespace(auth.NamespaceManage, "default", "new"),
 		"write_cache":      g.AllowedCache(auth.CacheWrite, "default", "any", "c"),
 		"manage_group":     g.AllowedGroup(auth.GroupManage, "default", "any", "thing", "g"),
-		"kafka_group":      g.AllowedKafkaGroup(auth.GroupConsume, "default", "g"),
+		"kafka_group":      g.AllowedKafka(auth.KafkaRead, auth.KafkaGroupObject, "g"),
 		"manage_tenant":    g.AllowedTenant(auth.TenantManage, "default"),
 		"make_tenants":     g.AllowedCluster(auth.TenantManage), "see_nodes": g.AllowedCluster(auth.NodeView),
 		"manage_nodes": g.AllowedCluster(auth.NodeManage),

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/config"
@@ -20,7 +19,7 @@ import (
 func (n *Node) serveKafka(now func() time.Time) (err error) {
 	k := &n.config.Kafka
 	opts := kafkaproto.Options{
-		Memory: n.memory, Audit: n.auth.audit, CallerOf: broker.CallerOf, MaxSessionLifetime: k.MaxSessionLifetime,
+		Memory: n.memory, Audit: n.auth.audit, MaxSessionLifetime: k.MaxSessionLifetime,
 		Broker: n.broker, Pool: n.pool, Logger: n.rootLogger, Registerer: n.registry, Groups: n.services.groups,
 		DefaultNamespace: k.DefaultNamespace, AutoCreate: k.AutoCreateTopics, Transactions: n.services.txns,
 		MaxConnections:           n.descriptors.kafkaConnections,
@@ -113,7 +112,7 @@ func (n *Node) authorizeBrokers(now func() time.Time) error {
 		return fmt.Errorf("kafka.client_ca: %w", err)
 	}
 	f := &kafkaproto.ForwardedChanges{
-		Authenticator: n.auth.kafka(k, n.controller.Image), DefaultNamespace: k.DefaultNamespace,
+		Authenticator: n.auth.kafka(k, n.controller.Image),
 		AutoCreateNamespaces: autoCreateNamespaces, Audit: n.auth.audit, Now: now,
 	}
 	// Otherwise tls.client_ca only admits connections, and its certificates name no users.

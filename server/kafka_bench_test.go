@@ -10,8 +10,6 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
-
-	"github.com/felixlog/felix/metadata"
 )
 
 // BenchmarkKafkaAuthorization compares a user that holds 10,000 rules with a static user, whose requests are not
@@ -20,7 +18,7 @@ import (
 func BenchmarkKafkaAuthorization(b *testing.B) {
 	s := startSecuredNode(b)
 	rules := []string{"kafka.all:kafka-topic:default/order*"}
-	for i := 1; i < metadata.MaxPolicies; i++ {
+	for i := 1; i < 10_000; i++ {
 		rules = append(rules, fmt.Sprintf([]string{
 			"kafka.all:kafka-topic:default/%d*", "kafka.all:kafka-topic:default/t%d",
 			"stream.publish:stream:default/default/s%d", "stream.subscribe:stream:default/default/s%d",

@@ -151,3 +151,24 @@ func TestQueuePermissions(t *testing.T) {
 			errorOf(q.Delete(ctx, 0)))
 	}
 }
+
+func TestKafkaDenialBindsATokenThatListsItsPermissions(t *testing.T) {
+	n := startFixtureNode(t, t.TempDir())
+	token := mintToken(t, createTenant(t, n.Node, "acme", 1), auth.Claims{Tenant: "acme"}, "tenant.manage:tenant:acme")
+	_, err := n.seeder.Propose(t.Context(), metadata.CreateTopics{Topics: []metadata.NewTopic{{
+		ID: ids.TopicID{7, 7}, Tenant: "acme", Namespace: "default", Name: "jobs", Partitions: 1, ReplicationFactor: 1,
+		Durable: true,
+	}}})
+	noError(t, err)
+	q := n.connectQueue(t, "acme", client.StaticToken(token), "a")
+	if _, err := q.Describe(t.Context(), 0); err != nil {
+		t.Errorf("before the denial: got %v", err)
+	}
+	_, err = n.seeder.Propose(t.Context(), metadata.PutPolicy{Policy: metadata.Policy{
+		Tenant: "acme", Subject: "p:alice", Action: "deny kafka.read", Object: "kafka-group:acme/a",
+	}})
+	noError(t, err)
+	if _, err := q.Describe(t.Context(), 0); !errors.Is(err, client.ErrForbidden) {
+		t.Errorf("after the denial: got %v", err)
+	}
+}

@@ -65,7 +65,7 @@ func TestTransactionalIDsRequirePermission(t *testing.T) {
 	app.want(s.txnRequest(kmsg.AddPartitionsToTxn, 3, "Topic", "other"), 29)
 	app.want(s.txnRequest(kmsg.AddOffsetsToTxn, 3, producer...), 30)
 	app.want(s.txnRequest(kmsg.TxnOffsetCommit, 5, producer...), 30)
-	app.want(s.txnRequest(kmsg.WriteTxnMarkers, 1, producer...), 29)
+	app.want(s.txnRequest(kmsg.WriteTxnMarkers, 1, producer...), 31)
 	admin.want(s.txnRequest(kmsg.WriteTxnMarkers, 1, "Committed", true), 31)
 	admin.want(s.request(kmsg.DeleteACLs, 3, acl...), 0)
 	app.want(s.txnRequest(kmsg.EndTxn, 3, producer...), 53)

@@ -66,6 +66,7 @@ func (s *Server) authenticate(c *call) error {
 	if err != nil {
 		return c.rejectToken(tenant, token, err)
 	}
+	id = id.From(c.actor().Address)
 	c.identity, c.verified = id, id
 	connlimit.MarkAuthenticated(c.request.Context(), id.Owner())
 	return nil
@@ -168,13 +169,17 @@ func (c *call) authorizeNamespace(namespace string) error {
 	return c.forbid(auth.NamespaceManage, "namespace:"+tenant+"/"+truncate(namespace))
 }
 
-// authorizeStream checks that the caller may manage the stream.
-func (c *call) authorizeStream(namespace, stream string) error {
-	tenant := c.params["tenant"]
-	if c.identity.Grants.Allowed(auth.StreamManage, tenant, namespace, stream) {
-		return nil
+// authorizeStream checks that the caller may manage the stream, and that no ACL denies the Kafka operation op on it.
+func (c *call) authorizeStream(op auth.Action, namespace, stream string) error {
+	tenant, g := c.params["tenant"], c.identity.Grants
+	object := "stream:" + tenant + "/" + truncate(namespace) + "/" + truncate(stream)
+	switch {
+	case !g.Allowed(auth.StreamManage, tenant, namespace, stream):
+		return c.forbid(auth.StreamManage, object)
+	case g.DeniedTopic(op, namespace, stream):
+		return c.forbid(op, object+", which an ACL denies")
 	}
-	return c.forbid(auth.StreamManage, "stream:"+tenant+"/"+truncate(namespace)+"/"+truncate(stream))
+	return nil
 }
 
 // authorizeAny checks that the caller may perform action a on at least one matching object in the tenant. List

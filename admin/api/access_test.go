@@ -50,7 +50,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 			broker.Audience = auth.AudienceBroker
 			before := r.c.Image()
 			for _, missing := range []bool{false, true} {
-				path, body := e.expand(rt.path, key, missing)
+				path, body := e.expand(rt.path+e.query, key, missing)
 				for caller, token := range map[string]string{"none": "", "broker": r.sign(broker, acme)} {
 					if res := r.expect(401, rt.method, path, token, body); res.code() != codeUnauthenticated {
 						t.Errorf("%s: %s", caller, res)
@@ -84,7 +84,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 				if missing {
 					status = e.absent
 				}
-				path, body := e.expand(rt.path, key, missing)
+				path, body := e.expand(rt.path+e.query, key, missing)
 				perm := e.perm
 				if missing {
 					perm = strings.NewReplacer("acme/ns/s", "acme/*/*", "acme/ns/c", "acme/*/*", "acme/ns",

@@ -18,6 +18,7 @@ type endpoint struct {
 	ok              int    // expected status for the existing resource
 	absent          int    // expected status for the missing resource
 
+	query    string // appended to the path
 	alsoPerm string // required in addition to perm
 }
 
@@ -61,6 +62,9 @@ var endpoints = map[string]endpoint{
 	"DELETE /v1/tenants/{tenant}/rbac/policies": {
 		body: `{"subject":"role:r","object":"stream:acme/ns/s","action":"stream.publish"}`, perm: permPolicy, ok: 204,
 		missingBody: `{"subject":"role:none","object":"stream:acme/ns/s","action":"stream.publish"}`, absent: 404,
+	},
+	"GET /v1/tenants/{tenant}/rbac/explain": {
+		query: "?subject=p:u&permission=tenant.manage:tenant:acme", perm: "rbac.view:tenant:acme", ok: 200,
 	},
 	"GET /v1/tenants/{tenant}/rbac/groupings": {perm: permRBACView, ok: 200},
 	"POST /v1/tenants/{tenant}/rbac/groupings": {

@@ -99,9 +99,32 @@ func finalizeFeature(c *call) (response, error) {
 	case out.ServingNodes == 0:
 		err = metadata.Conflictf("feature_unsupported", "no broker is live: start one and retry")
 	default:
+		if cmd, err = c.withMigration(cmd, &out); err != nil {
+			return response{}, err
+		}
 		out.WouldEnable, out.Enabled, err = dryRun, !dryRun, c.finalize(cmd, dryRun)
 	}
+	if err == nil && !dryRun {
+		for _, g := range out.Granted {
+			c.server.opts.Audit.Changed(c.actor(), "migrate", g.Action+" on "+g.Object+" for "+g.Subject)
+		}
+	}
 	return ok(out), err
+}
+
+// withMigration adds the ACLs that must accompany metadata version 4 to a command that finalizes it, and lists them in
+// out.
+func (c *call) withMigration(cmd metadata.Command, out *apitypes.Finalized) (_ metadata.Command, err error) {
+	f, _ := cmd.(metadata.FinalizeMetadataVersion)
+	plan := c.server.opts.PlanMigration
+	if f.Version < metadata.MetadataV4 || c.image.MetadataVersion() >= metadata.MetadataV4 || plan == nil {
+		return cmd, nil
+	}
+	f.Policies, out.Notes, err = plan(c.ctx)
+	for _, p := range f.Policies {
+		out.Granted = append(out.Granted, apitypes.Policy{Subject: p.Subject, Object: p.Object, Action: p.Action})
+	}
+	return f, err
 }
 
 func (c *call) finalize(cmd metadata.Command, dryRun bool) error {

@@ -75,5 +75,10 @@ func deleteNamespace(c *call) (response, error) {
 	if err := c.authorizeNamespace(namespace); err != nil {
 		return response{}, err
 	}
+	for t := range streamsAfter(c.image, c.params["tenant"], namespace, page{}) { // they are deleted too
+		if c.identity.Grants.DeniedTopic(auth.KafkaDelete, namespace, t.Name) {
+			return response{}, c.forbid(auth.KafkaDelete, "every stream in the namespace, which an ACL denies")
+		}
+	}
 	return c.execute(metadata.DeleteNamespace{Tenant: c.params["tenant"], Name: namespace})
 }

@@ -45,7 +45,7 @@ func queueRoutes() []route {
 }
 
 func listQueueGroups(c *call) (response, error) {
-	t, err := c.stream()
+	t, err := c.stream(auth.KafkaDescribe)
 	if err != nil {
 		return response{}, err
 	}
@@ -60,7 +60,7 @@ func listQueueGroups(c *call) (response, error) {
 }
 
 func listDeadLetters(c *call) (response, error) {
-	t, err := c.stream()
+	t, err := c.stream(auth.KafkaDescribe)
 	if err != nil {
 		return response{}, err
 	}
@@ -93,6 +93,9 @@ var errQueueCursor = errcode.New(errcode.InvalidRequest, "invalid cursor: pass t
 
 // mayViewGroup is false if grants on individual groups restrict the caller to other groups of t.
 func (c *call) mayViewGroup(t *metadata.Topic, group string) bool {
+	if c.identity.Grants.Denied(auth.KafkaDescribe, auth.KafkaGroupObject, group) {
+		return false
+	}
 	return c.identity.Grants.AllowedGroup(auth.GroupManage, t.Tenant, t.Namespace, t.Name, group) ||
 		c.identity.Grants.AllowedGroup(auth.GroupConsume, t.Tenant, t.Namespace, t.Name, group)
 }

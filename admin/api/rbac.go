@@ -43,8 +43,8 @@ func (s scope) covers(perm auth.Permission) bool {
 }
 
 func (s scope) coversPolicy(p *metadata.Policy) bool {
-	perm, err := auth.ParsePermission(p.Action + ":" + p.Object)
-	return err == nil && s.covers(perm)
+	r, err := auth.ParseRule(p.Action, p.Object)
+	return err == nil && s.covers(r.Permission)
 }
 
 // authorizeRBACView checks that the caller has rbac.view on at least one object in the tenant.
@@ -123,7 +123,7 @@ func (c *call) readPolicy() (metadata.Policy, error) {
 	if !c.scopeOf(auth.RBACPolicyManage).covers(auth.Permission{Action: action, Object: object}) {
 		return p, c.forbid(auth.RBACPolicyManage, truncate(p.Object))
 	}
-	if _, err := auth.ParsePermission(p.Action + ":" + p.Object); err != nil {
+	if _, err := auth.ParseRule(p.Action, p.Object); err != nil {
 		return p, err
 	}
 	return p, required("subject", p.Subject)

@@ -245,3 +245,20 @@ func TestRulePagination(t *testing.T) {
 		r.expect(400, "GET", rulesPath+"groupings"+query, rbacAdmin, "")
 	}
 }
+
+func TestDenialsBindTheManagementOfStreams(t *testing.T) {
+	const namespace = "/v1/tenants/acme/namespaces/ns"
+	for _, c := range []struct{ action, method, path, body string }{
+		{"kafka.create", "POST", namespace + "/streams", `{"stream":"s2"}`},
+		{"kafka.describe", "GET", namespace + "/streams/s?visible=true", ""},
+		{"kafka.alter_configs", "PATCH", namespace + "/streams/s", `{"durable":true}`},
+		{"kafka.delete", "DELETE", namespace + "/streams/s", ""},
+		{"kafka.delete", "DELETE", namespace, ""},
+	} {
+		r, _ := newPopulatedFixture(t)
+		token := r.adminToken(acme)
+		r.expect(201, "POST", "/v1/tenants/acme/rbac/policies", r.rbacAdminToken(acme),
+			`{"subject":"user:*","object":"kafka-topic:acme/ns.s*","action":"deny `+c.action+`"}`)
+		r.expect(403, c.method, c.path, token, c.body)
+	}
+}

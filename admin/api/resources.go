@@ -7,6 +7,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
@@ -107,7 +108,9 @@ func (c *call) newResources(req apitypes.ResourcesRequest) (cmd metadata.CreateR
 	}
 	var items []item
 	for _, r := range req.Streams {
-		items = append(items, item{"stream", r.Stream, c.authorizeStream})
+		items = append(items, item{"stream", r.Stream, func(namespace, name string) error {
+			return c.authorizeStream(auth.KafkaCreate, namespace, name)
+		}})
 	}
 	for _, r := range req.Caches {
 		items = append(items, item{"cache", r.Cache, c.authorizeCache})

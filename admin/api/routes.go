@@ -132,6 +132,7 @@ func newAPIRoutes() []route {
 			responses:   map[int]any{http.StatusNoContent: nil},
 			extraErrors: []int{http.StatusNotFound},
 		},
+		explainRoute(),
 		{
 			method: http.MethodGet, path: "/v1/tenants/{tenant}/rbac/groupings",
 			auth: authPathTenant, perm: "rbac.view",

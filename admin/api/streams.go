@@ -87,7 +87,8 @@ func listStreams(c *call) (response, error) {
 		return response{}, notFound("namespace %s does not exist", truncate(namespace))
 	}
 	allowed := filter(streamsAfter(c.image, tenant, namespace, p), func(t *metadata.Topic) bool {
-		return isUserStream(t) && selects(t.Name, c.identity.Grants.Allowed(auth.StreamManage, tenant, namespace, t.Name))
+		return isUserStream(t) && !c.identity.Grants.DeniedTopic(auth.KafkaDescribe, namespace, t.Name) &&
+			selects(t.Name, c.identity.Grants.Allowed(auth.StreamManage, tenant, namespace, t.Name))
 	})
 	return ok(paginate(p, allowed, func(t *metadata.Topic) []string { return []string{t.Name} },
 		func(t *metadata.Topic) any { return streamOf(t) })), nil
@@ -113,10 +114,10 @@ func topicsAfter(m *metadata.Image, tenant, namespace, name string) iter.Seq[*me
 	return func(yield func(*metadata.Topic) bool) { m.TopicsAfter(tenant, namespace, name, yield) }
 }
 
-// stream authorizes the caller and returns the stream named in the path.
-func (c *call) stream() (*metadata.Topic, error) {
+// stream authorizes the caller for op and returns the stream named in the path.
+func (c *call) stream(op auth.Action) (*metadata.Topic, error) {
 	namespace, name := c.params["namespace"], c.params["stream"]
-	if err := c.authorizeStream(namespace, name); err != nil {
+	if err := c.authorizeStream(op, namespace, name); err != nil {
 		return nil, err
 	}
 	t := c.image.Topic(c.params["tenant"], namespace, name)
@@ -140,7 +141,7 @@ func getStream(c *call) (response, error) {
 		}
 		return response{}, streamNotFound(namespace, name)
 	}
-	t, err := c.stream()
+	t, err := c.stream(auth.KafkaDescribe)
 	if err != nil {
 		return response{}, err
 	}
@@ -250,7 +251,7 @@ func (c *call) checkRegion(region *string) error {
 }
 
 func patchStream(c *call) (response, error) {
-	if err := c.authorizeStream(c.params["namespace"], c.params["stream"]); err != nil {
+	if err := c.authorizeStream(auth.KafkaAlterConfigs, c.params["namespace"], c.params["stream"]); err != nil {
 		return response{}, err
 	}
 	var req struct {
@@ -293,7 +294,7 @@ func patchStream(c *call) (response, error) {
 }
 
 func deleteStream(c *call) (response, error) {
-	t, err := c.stream()
+	t, err := c.stream(auth.KafkaDelete)
 	if err != nil {
 		return response{}, err
 	}

@@ -97,7 +97,7 @@ func (c *call) issueToken(id *auth.Identity, req *apitypes.TokenRequest) (apityp
 	origin := *id.Origin
 	origin.Unrestricted = req.Requested == nil && req.Resources == nil
 	perms := filter.apply(id.Grants.Permissions())
-	if len(perms) == 0 {
+	if len(perms) == 0 && (!origin.Unrestricted || !id.Grants.HasACLs()) {
 		actor := c.actor()
 		actor.Principal = id.Principal
 		c.server.opts.Audit.Denied(actor, "token exchange", "tenant:"+id.Tenant)

@@ -51,7 +51,8 @@ func (c *call) mayUseStream(name string) bool {
 	allowed := func(a auth.Action) bool {
 		return c.identity.Grants.Allowed(a, c.params["tenant"], c.params["namespace"], name)
 	}
-	return allowed(auth.StreamSubscribe) || allowed(auth.StreamPublish)
+	return (allowed(auth.StreamSubscribe) || allowed(auth.StreamPublish)) &&
+		!c.identity.Grants.DeniedTopic(auth.KafkaDescribe, c.params["namespace"], name)
 }
 
 // mayUseCache reports whether the caller may read or write a key of a cache in the namespace of the path.

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"sync"
 	"sync/atomic"
@@ -18,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/oauth"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
 )
 
@@ -101,8 +103,9 @@ func joinPath(path string, segments []string) string {
 
 // clients holds the connections of a session, which are opened on first use.
 type clients struct {
-	kafkaMu sync.Mutex
-	kafka   *kgo.Client
+	kafkaMu   sync.Mutex
+	kafka     *kgo.Client
+	kafkaFrom netip.Addr // the browser address that kafka reports
 
 	nativeMu sync.Mutex // held while connecting
 	native   *client.Client
@@ -137,8 +140,13 @@ func (r *request) kafka() (_ *kgo.Client, err error) {
 	if !r.console.opts.HasKafka() {
 		return nil, unavailable("This page requires a Kafka listener, and no broker has one. Set kafka.listen.")
 	}
+	if c.kafka != nil && c.kafkaFrom != r.address() { // other ACLs may apply to the new address
+		c.kafka.Close()
+		c.kafka = nil
+	}
 	if c.kafka == nil {
-		c.kafka, err = r.session.newKafkaClient()
+		c.kafkaFrom = r.address()
+		c.kafka, err = r.newKafkaClient()
 	}
 	return c.kafka, err
 }
@@ -152,16 +160,51 @@ func (r *request) admin() (*kadm.Client, error) {
 	return kadm.NewClient(kafka), nil
 }
 
-func (s *session) newKafkaClient(extra ...kgo.Opt) (*kgo.Client, error) {
+func (r *request) newKafkaClient(extra ...kgo.Opt) (*kgo.Client, error) {
+	s, from := r.session, r.address()
 	return kgo.NewClient(append([]kgo.Opt{
 		kgo.SeedBrokers(KafkaSeed), kgo.ClientID("felix-console"), kgo.DisableClientMetrics(),
 		kgo.RetryTimeout(requestTimeout / 2), kgo.MetadataMinAge(100 * time.Millisecond),
-		kgo.Dialer(func(ctx context.Context, _, addr string) (net.Conn, error) { return s.opts.DialKafka(ctx, addr) }),
+		kgo.Dialer(func(ctx context.Context, _, addr string) (net.Conn, error) {
+			return s.opts.DialKafka(ctx, addr, from)
+		}),
 		kgo.SASL(oauth.Oauth(func(ctx context.Context) (a oauth.Auth, err error) {
 			a.Token, err = s.brokerToken(ctx)
 			return a, err
 		})),
 	}, extra...)...)
+}
+
+// checkDenials applies the ACLs that deny op on a stream to the browser's address. The native listener cannot, because
+// it sees the address of this node.
+func (r *request) checkDenials(op auth.Action, s client.Stream) error {
+	id, err := r.identity.Current()
+	if err != nil {
+		return errSessionEnded
+	}
+	if id.Grants.DeniedTopic(op, s.Namespace, s.Name) {
+		return errDeniedByACL
+	}
+	return nil
+}
+
+var errDeniedByACL = &problem{http.StatusForbidden, "An ACL denies this operation."}
+
+// nativeFor is like native, but for op on a stream.
+func (r *request) nativeFor(op auth.Action, s client.Stream) (*client.Client, error) {
+	if err := r.checkDenials(op, s); err != nil {
+		return nil, err
+	}
+	return r.native()
+}
+
+// nativeForQueue is like nativeFor, but for the queue group in the path. Every form on its pages manages the group.
+func (r *request) nativeForQueue() (*client.Client, error) {
+	denied := func(op auth.Action) bool { return r.grants().Denied(op, auth.KafkaGroupObject, r.path("group")) }
+	if denied(auth.KafkaRead) || r.http.Method == http.MethodPost && denied(auth.KafkaDelete) {
+		return nil, errDeniedByACL
+	}
+	return r.nativeFor(auth.KafkaRead, r.queueStream())
 }
 
 // native returns the session's client for the native protocol. The caller must not close it.

@@ -39,8 +39,9 @@ type Options struct {
 	API http.Handler
 	// Verify verifies a token for the REST API.
 	Verify func(ctx context.Context, tenant, token string) (*auth.Identity, error)
-	// DialKafka connects to KafkaSeed or a broker's advertised address. The connection must require OAUTHBEARER.
-	DialKafka func(ctx context.Context, addr string) (net.Conn, error)
+	// DialKafka connects to KafkaSeed or a broker's advertised address. The connection must require OAUTHBEARER,
+	// and the broker must treat browser as the client's address.
+	DialKafka func(ctx context.Context, addr string, browser netip.Addr) (net.Conn, error)
 	// HasKafka reports whether any broker has a Kafka listener.
 	HasKafka func() bool
 	// NodeName returns the ID of the node with a Kafka broker ID, or "".

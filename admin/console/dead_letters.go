@@ -51,7 +51,7 @@ func loadDeadLetters(r *request) (any, error) {
 	if list.queue, err = r.describeQueue(); err != nil {
 		return nil, err
 	}
-	c, err := r.native()
+	c, err := r.nativeForQueue()
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +95,7 @@ func downloadJob(r *request) error {
 	if err != nil {
 		return err
 	}
-	c, err := r.native()
+	c, err := r.nativeForQueue()
 	if err != nil {
 		return err
 	}

@@ -180,7 +180,7 @@ func loadGroup(r *request) (any, error) {
 		return nil, err
 	}
 	g := r.describeGroup(c, described)
-	g.MayDelete = r.hasAny(auth.GroupManage, auth.StreamManage, auth.KafkaDelete, auth.KafkaAll)
+	g.MayDelete = r.grants().AllowedKafka(auth.KafkaDelete, auth.KafkaGroupObject, r.path("group"))
 	return g, nil
 }
 

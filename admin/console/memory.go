@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
 )
 
@@ -46,7 +47,7 @@ func (r *request) subscribe(stream apitypes.Stream, shard string, start client.S
 		}
 		opts.Shards = []uint32{uint32(number)} //nolint:gosec // not negative
 	}
-	native, err := r.native()
+	native, err := r.nativeFor(auth.KafkaRead, nativeName(stream))
 	if err != nil {
 		return nil, err
 	}

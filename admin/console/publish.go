@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
 )
 
@@ -66,7 +67,7 @@ func publish(r *request) (outcome, error) {
 }
 
 func (r *request) publishNative(page *streamPage, key, value []byte) (client.Ack, error) {
-	native, err := r.native()
+	native, err := r.nativeFor(auth.KafkaWrite, nativeName(page.Stream))
 	if err != nil {
 		return client.Ack{}, err
 	}
@@ -102,7 +103,7 @@ func (r *request) produce(page *streamPage, key, value []byte) (ack client.Ack, 
 		}
 		opts = append(opts, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	}
-	producer, err := r.session.newKafkaClient(opts...)
+	producer, err := r.newKafkaClient(opts...)
 	if err != nil {
 		return ack, err
 	}

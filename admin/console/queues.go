@@ -166,7 +166,7 @@ func (r *request) queueCommand(name string) command {
 }
 
 func (r *request) queue() (*client.Queue, error) {
-	c, err := r.native()
+	c, err := r.nativeForQueue()
 	if err != nil {
 		return nil, err
 	}

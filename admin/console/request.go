@@ -6,6 +6,7 @@ import (
 	"context"
 	"mime"
 	"net/http"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -55,6 +56,12 @@ func (r *request) number(name string, fallback int64) (int64, error) {
 }
 
 func (r *request) tenant() string { return r.session.tenant }
+
+// address returns the browser's IP address.
+func (r *request) address() netip.Addr {
+	from, _ := netip.ParseAddrPort(r.http.RemoteAddr) // an unknown address fails closed
+	return from.Addr().Unmap()
+}
 
 // grants returns the user's permissions. They only decide what to show; the front ends authorize each operation.
 func (r *request) grants() *auth.Grants { return r.identity.Grants }

@@ -208,7 +208,7 @@ func planQueueSeek(r *request, q queue) ([]*kafka.ResetRow, error) {
 	if len(rows) < len(shards) {
 		return nil, invalid("The stream has only shards 0 to %d.", len(q.Shards)-1)
 	}
-	c, err := r.native()
+	c, err := r.nativeForQueue()
 	if err != nil {
 		return nil, err
 	}

@@ -205,6 +205,7 @@ func (r *request) authenticate() (err error) {
 		r.identity, err = s.current()
 	}
 	if err == nil {
+		r.identity = r.identity.From(r.address())
 		connlimit.MarkAuthenticated(r.http.Context(), r.identity.Owner())
 	}
 	if !errors.Is(err, errSessionEnded) {

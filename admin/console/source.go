@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
 )
 
@@ -69,7 +70,7 @@ func (r *request) source(s apitypes.Stream) (recordSource, error) {
 			large: r.console.largeBatch,
 		}, err
 	}
-	native, err := r.native()
+	native, err := r.nativeFor(auth.KafkaRead, nativeName(s))
 	return &nativeSource{client: native, stream: s}, err
 }
 

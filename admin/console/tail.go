@@ -1,11 +1,13 @@
 package console
 
 import (
+	"cmp"
 	"net/http"
 	"slices"
 	"time"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/await"
 )
@@ -137,7 +139,7 @@ func (r *request) tailMemory(stream apitypes.Stream, send func([]row, tailStatus
 		end := time.Now().Add(tailInterval)
 		for !status.Sampled && time.Now().Before(end) {
 			events, err := nextEvents(r.ctx, sub, time.Until(end))
-			if err != nil {
+			if err := cmp.Or(err, r.checkDenials(auth.KafkaRead, nativeName(stream))); err != nil {
 				return err
 			}
 			status.Sampled = len(rows)+len(events) > tailRecords

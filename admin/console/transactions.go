@@ -100,7 +100,7 @@ func abortTransaction(r *request) (outcome, error) {
 	if t.StartedAt, err = r.number("started", -1); err != nil {
 		return outcome{}, err
 	}
-	producer, err := r.session.newKafkaClient(t.AbortOptions()...)
+	producer, err := r.newKafkaClient(t.AbortOptions()...)
 	if err != nil {
 		return outcome{}, err
 	}

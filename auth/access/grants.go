@@ -10,19 +10,36 @@ import (
 )
 
 // PermissionsOf returns the permissions that policies grant to a principal, its groups and their roles. It does not
-// add the permissions that those imply.
-func PermissionsOf(m *metadata.Image, tenant, principal string, groups ...string) (perms []auth.Permission) {
-	seen := map[auth.Permission]bool{}
-	for _, s := range m.SubjectsOf(tenant, principal, groups...) {
+// add the permissions that those imply, and omits the ACLs that a token cannot carry.
+func PermissionsOf(m *metadata.Image, tenant, principal string, groups ...string) []auth.Permission {
+	perms, _ := splitRules(rulesOf(m, tenant, m.SubjectsOf(tenant, principal, groups...)...))
+	return perms
+}
+
+// rulesOf returns the distinct rules in the policies of some subjects.
+func rulesOf(m *metadata.Image, tenant string, subjects ...string) (rules []auth.Rule) {
+	seen := map[auth.Rule]bool{}
+	for _, s := range subjects {
 		for p := range m.PoliciesOf(tenant, s) {
-			perm, err := auth.ParsePermission(p.Action + ":" + p.Object)
-			if err == nil && !seen[perm] {
-				seen[perm] = true
-				perms = append(perms, perm)
+			r, err := auth.ParseRule(p.Action, p.Object)
+			if err == nil && !seen[r] {
+				seen[r] = true
+				rules = append(rules, r)
 			}
 		}
 	}
-	return perms
+	return rules
+}
+
+func splitRules(rules []auth.Rule) (perms []auth.Permission, others []auth.Rule) {
+	for _, r := range rules {
+		if r.IsPermission() {
+			perms = append(perms, r.Permission)
+		} else {
+			others = append(others, r)
+		}
+	}
+	return perms, others
 }
 
 // MayManagePrincipal reports whether the holder of g may create, change or revoke a principal's credentials. Setting a
@@ -30,12 +47,26 @@ func PermissionsOf(m *metadata.Image, tenant, principal string, groups ...string
 // able to grant every permission that tenant.manage does not imply. The principal need not exist yet.
 // The same applies to each of the other subjects.
 func MayManagePrincipal(m *metadata.Image, g *auth.Grants, tenant, principal string, others ...string) bool {
-	exceeds := func(p auth.Permission) bool {
-		return p.Action != auth.GroupConsume && p.Action != auth.GroupManage && !p.Object.IsKafka() &&
-			!g.Holds(p) && !g.MayGrant(p)
+	exceeds := func(r auth.Rule) bool {
+		if r.Object.IsKafka() { // tenant.manage implies every operation, but not the management of ACLs
+			return r.Object.Kind == auth.KafkaClusterObject && !r.Deny && !g.MayManageACLs()
+		}
+		return r.Action != auth.GroupConsume && r.Action != auth.GroupManage &&
+			!g.Holds(r.Permission) && !g.MayGrant(r.Permission)
 	}
 	return g.AllowedTenant(auth.TenantManage, tenant) &&
-		!slices.ContainsFunc(PermissionsOf(m, tenant, principal, others...), exceeds)
+		!slices.ContainsFunc(rulesOf(m, tenant, m.SubjectsOf(tenant, principal, others...)...), exceeds)
+}
+
+// MayAlterSCRAM is like MayManagePrincipal, but for a Kafka client. As in Kafka, an ACL for Alter on the cluster is
+// also enough. That is limited to principals that have only ACLs, which the holder could grant to itself.
+func MayAlterSCRAM(m *metadata.Image, g *auth.Grants, tenant, principal string) bool {
+	if g.Denied(auth.KafkaAlter, auth.KafkaClusterObject, auth.KafkaClusterName) {
+		return false
+	}
+	return MayManagePrincipal(m, g, tenant, principal) ||
+		g.AllowedByACL(auth.KafkaAlter, auth.KafkaClusterObject, auth.KafkaClusterName) &&
+			!slices.ContainsFunc(PermissionsOf(m, tenant, principal), func(p auth.Permission) bool { return !p.Object.IsKafka() })
 }
 
 // maxCachedPermissions limits a grantCache to about 16 MiB.
@@ -48,6 +79,8 @@ type grantCache struct {
 	version     uint64
 	entries     map[grantKey]*auth.Grants
 	permissions int
+	// allUsers holds the ACLs that all principals of a tenant share. They are smaller than their policies.
+	allUsers map[string]auth.ACLs
 }
 
 type grantKey struct {
@@ -55,32 +88,56 @@ type grantKey struct {
 	limit                     *auth.Grants // nil if unrestricted
 }
 
-// get returns the permissions that id has in m.
-func (c *grantCache) get(m *metadata.Image, id *auth.Identity) *auth.Grants {
-	if id.Origin == nil {
-		return id.Grants
-	}
-	groups := make([]string, len(id.Origin.Groups))
-	for i, name := range id.Origin.Groups {
-		groups[i] = auth.GroupSubject(id.Origin.Issuer, name)
+// grantsOf returns the permissions that id has in m.
+func (a *Authority) grantsOf(m *metadata.Image, id *auth.Identity) *auth.Grants {
+	c := &a.grants
+	var groups []string
+	if id.Origin != nil {
+		for _, name := range id.Origin.Groups {
+			groups = append(groups, auth.GroupSubject(id.Origin.Issuer, name))
+		}
 	}
 	key := grantKey{tenant: id.Tenant, principal: id.Principal, groups: strings.Join(groups, "\x00")}
-	if !id.Origin.Unrestricted {
+	if id.Origin == nil || !id.Origin.Unrestricted {
 		key.limit = id.Grants
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.entries == nil || c.version != m.AccessVersion() || c.permissions > maxCachedPermissions {
-		c.version, c.entries, c.permissions = m.AccessVersion(), map[grantKey]*auth.Grants{}, 0
+	if c.entries == nil || c.version != m.AccessVersion() {
+		c.version, c.entries, c.allUsers = m.AccessVersion(), nil, map[string]auth.ACLs{}
 	}
-	if c.entries[key] == nil {
-		held := auth.Expand(PermissionsOf(m, id.Tenant, id.Principal, groups...))
-		if !id.Origin.Unrestricted {
-			held = auth.Restrict(held, key.limit.Permissions())
-		}
-		const entryOverhead = 8
-		c.entries[key] = auth.NewGrants(id.Tenant, held)
-		c.permissions += entryOverhead + len(held) + len(groups) + len(key.limit.Permissions())
+	if c.entries == nil || c.permissions > maxCachedPermissions {
+		c.entries, c.permissions = map[grantKey]*auth.Grants{}, 0
 	}
+	if g := c.entries[key]; g != nil {
+		return g
+	}
+	shared, compiled := c.allUsers[id.Tenant]
+	if !compiled {
+		shared = auth.NewACLs(id.Tenant, rulesOf(m, id.Tenant, auth.AllUsers))
+		c.allUsers[id.Tenant] = shared
+	}
+	held, others := splitRules(rulesOf(m, id.Tenant, m.SubjectsOf(id.Tenant, id.Principal, groups...)...))
+	own := auth.NewACLs(id.Tenant, others)
+	switch {
+	case id.Origin == nil:
+		held = id.Grants.Permissions()
+	case id.Origin.Unrestricted:
+		held = auth.Expand(held)
+	default:
+		held = auth.Restrict(auth.Expand(held), id.Grants.Permissions())
+	}
+	if id.Origin == nil || !id.Origin.Unrestricted { // the token lists all that it allows, but denials still bind it
+		own, shared = own.Denials(), shared.Denials()
+	}
+	const entryOverhead = 8
+	c.entries[key] = auth.NewGrants(id.Tenant, held).In(a.environment(m, own, shared))
+	c.permissions += entryOverhead + len(held) + len(others) + len(groups) + len(key.limit.Permissions())
 	return c.entries[key]
+}
+
+func (a *Authority) environment(m *metadata.Image, acls ...auth.ACLs) auth.Environment {
+	return auth.Environment{
+		DefaultNamespace: a.DefaultNamespace, ACLs: acls, Unmigrated: m.MetadataVersion() < metadata.MetadataV4,
+	}
 }

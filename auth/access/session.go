@@ -46,7 +46,7 @@ func (s *session) update() (*auth.Identity, error) {
 	next := &sessionState{version: m.AccessVersion()}
 	if old != nil && old.err != nil || isRevoked(m, s.original) {
 		next.err = auth.ErrRevoked
-	} else if grants := s.authority.grants.get(m, s.original); old != nil && old.identity.Grants == grants {
+	} else if grants := s.authority.grantsOf(m, s.original); old != nil && old.identity.Grants == grants {
 		next.identity = old.identity
 	} else {
 		id := *s.original

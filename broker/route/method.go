@@ -3,6 +3,7 @@ package route
 import (
 	"context"
 	"errors"
+	"net/netip"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker/route/leader"
@@ -56,6 +57,7 @@ type header struct {
 	Epoch     ids.LeaderEpoch // in which the sender believes the receiver to lead
 	// Tenant and Token are the client's credential.
 	Tenant, Token string
+	Address       string // of the client, for ACLs that name a host
 }
 
 // NewMethod is like rpc.NewMethod. The request message has the fields route and body, and the response is a list.
@@ -75,7 +77,9 @@ func (m Method[B, Result]) Forward(
 	if node, _ := c.Image().Node(ids.BrokerID(to.Leader)); node.Unreachable && !node.Stopping {
 		err = rpc.ErrNotSent // a connection to it may still be open, and the outcome would be unknown
 	} else {
-		h := header{shard.Topic, shard.Partition, ids.LeaderEpoch(to.Epoch), client.Tenant, client.Token}
+		h := header{
+			shard.Topic, shard.Partition, ids.LeaderEpoch(to.Epoch), client.Tenant, client.Token, client.Address.String(),
+		}
 		results, err = leader.CallBroker(ctx, c, m.rpc, ids.BrokerID(to.Leader), request[B]{h, batch}, shard)
 	}
 	outcome := "responded"
@@ -122,7 +126,8 @@ func (m Method[B, Result]) Handle(r *Router, h Handler[B, Result]) {
 		if err != nil {
 			return nil, err
 		}
-		return h(ctx, client, topic, to.Partition, req.Body)
+		from, _ := netip.ParseAddr(to.Address) // an unknown address fails closed
+		return h(ctx, client.From(from), topic, to.Partition, req.Body)
 	}
 	r.stops = append(r.stops, m.rpc.Handle(r.opts.Peers, serve))
 }

@@ -57,7 +57,7 @@ func TestReadOnlyUserSeesDataAndChangesNothing(t *testing.T) {
 	commit(t, producer, "support", "tickets", 4)
 	shared.run(t, `felixctl cache put prices apple 0.95
 		felixctl queue poll tickets agents; felixctl queue reject tickets agents 0:0`)
-	// Unlike group.consume, Kafka's describe permission does not allow committing offsets.
+	// Unlike kafka.read, Kafka's describe permission does not allow committing offsets.
 	secret := shared.createUser(t, "viewer", `--grant stream.subscribe:tickets \
 		--grant cache.read:prices --grant 'node.view:cluster:*' --grant rbac.view:tenant:default \
 		--grant kafka.describe:kafka-group:default/support`)

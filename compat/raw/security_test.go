@@ -24,11 +24,7 @@ var _ = register(
 		Want: "[READ CREATE DESCRIBE DESCRIBE_CONFIGS ALTER_CONFIGS]",
 	},
 	Case{ID: "acls.unauthorized", What: "CreateAcls by an ordinary user", Want: "CLUSTER_AUTHORIZATION_FAILED (31)"},
-	Case{
-		ID: "acls.deny", What: "CreateAcls with an ALLOW and a DENY",
-		Want: "INVALID_REQUEST (42); INVALID_REQUEST (42)", WantKafka: "0; 0",
-		Why: "Felix has only allow rules, and the ALLOW alone could grant too much",
-	},
+	Case{ID: "acls.deny", What: "CreateAcls with an ALLOW and a DENY", Want: "0; 0"},
 	Case{
 		ID: "scram.alter", What: "add a credential with 100 iterations; no user name; an unknown mechanism",
 		Want: "UNACCEPTABLE_CREDENTIAL (93); UNACCEPTABLE_CREDENTIAL (93); UNSUPPORTED_SASL_MECHANISM (33)",

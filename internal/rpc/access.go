@@ -24,6 +24,7 @@ var access = map[string]role{
 	"Controller.Hash":               controller,
 	"Controller.RemoveMember":       controller,
 	"Controller.MaxMetadataVersion": controller,
+	"Migration.Names":               controller,
 	// These read any log and pause transactions.
 	"Backup.Read": controller,
 	"Backup.Cut":  controller,

@@ -150,3 +150,26 @@ func TestRevocationReachesOpenConnections(t *testing.T) {
 		}
 	})
 }
+
+func TestKafkaDenialEndsANativeSubscription(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		c := StartCluster(t, 3)
+		ctx, cancel := context.WithTimeout(memnet.Context(t), 100*time.Second)
+		defer cancel()
+		add := func(subject, action, object string) {
+			c.Nodes[2].CallAPI("POST", tenantPath+"/rbac/policies",
+				apitypes.Policy{Subject: subject, Action: action, Object: object})
+		}
+		add("role:app", "ns.manage", "namespace:default/default")
+		add("user:*", "deny kafka.all from 192.0.2.1", "kafka-topic:default/*")
+		a := startApplication(ctx, t, c.Nodes[2], c.ClientConfig(), "app")
+		add("user:*", "deny kafka.all from 127.0.0.0/8", "kafka-topic:default/a*")
+		if _, err := a.sub.Next(ctx); !errors.Is(err, client.ErrForbidden) {
+			t.Errorf("subscription: got %v, want %v", err, client.ErrForbidden)
+		}
+		testutil.Eventually(t, "publishes are rejected", func() bool {
+			_, err := a.publisher.Publish(ctx, client.Record{Value: []byte("x")})
+			return errors.Is(err, client.ErrForbidden)
+		})
+	})
+}

@@ -3,8 +3,17 @@ package apitypes
 // Policy allows a subject to perform an action on an object.
 type Policy struct {
 	Subject string `json:"subject" jsonschema_description:"A principal, role or group."`
-	Object  string `json:"object" jsonschema_description:"tenant:T, namespace:T/N, stream:T/N/S, cache:T/N/C, group:T/N/S/G, cluster:* or node:ID."`
-	Action  string `json:"action"`
+	Object  string `json:"object" jsonschema_description:"tenant:T, namespace:T/N, stream:T/N/S, cache:T/N/C, group:T/N/S/G, kafka-TYPE:T/NAME, cluster:* or node:ID."`
+	Action  string `json:"action" jsonschema_description:"For a Kafka ACL: [deny ]kafka.OPERATION[ from HOST]."`
+}
+
+// Explanation is an authorization decision and its cause.
+type Explanation struct {
+	Subject    string  `json:"subject"`
+	Permission string  `json:"permission"`
+	Host       string  `json:"host"`
+	Allowed    bool    `json:"allowed"`
+	Rule       *Policy `json:"rule,omitempty" jsonschema_description:"The policy that allows or denies, if there is one."`
 }
 
 // Grouping assigns a role to a principal, a group or another role.

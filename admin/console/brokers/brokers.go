@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -62,9 +63,9 @@ type Client struct {
 func (c *Client) ListenKafka() (local, remote net.Listener) {
 	c.pipe = &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
 	if c.Peers != nil {
-		remote = c.Peers.Listen(kafkaService)
+		remote = browserListener{c.Peers.Listen(kafkaService)}
 	}
-	return c.pipe, remote
+	return browserListener{c.pipe}, remote
 }
 
 // Activity returns the activity of each broker that responds within a second, by node ID.
@@ -96,7 +97,18 @@ func (c *Client) NodeName(broker int32) string {
 }
 
 // DialKafka implements console.Options.DialKafka.
-func (c *Client) DialKafka(ctx context.Context, addr string) (net.Conn, error) {
+func (c *Client) DialKafka(ctx context.Context, addr string, browser netip.Addr) (net.Conn, error) {
+	conn, err := c.dialKafka(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	if err := sendAddress(conn, browser); err != nil {
+		return nil, errors.Join(err, conn.Close())
+	}
+	return conn, nil
+}
+
+func (c *Client) dialKafka(ctx context.Context, addr string) (net.Conn, error) {
 	seed := addr == console.KafkaSeed
 	if seed && c.pipe != nil {
 		return c.pipe.dial(ctx)

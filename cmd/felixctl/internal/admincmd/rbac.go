@@ -39,7 +39,7 @@ func parsePolicy(args []string) (apitypes.Policy, error) {
 	if p.Subject == "" {
 		return p, cli.UsageErrorf("the subject is empty: specify a principal (user:NAME), a role (role:NAME) or a group")
 	}
-	if _, err := auth.ParsePermission(p.Action + ":" + p.Object); err != nil {
+	if _, err := auth.ParseRule(p.Action, p.Object); err != nil {
 		return p, cli.UsageErrorf("%w%s", err, cli.ActionsHint(p.Action))
 	}
 	return p, nil
@@ -71,7 +71,10 @@ func (a *app) policyAddCommand() *cobra.Command {
 SUBJECT is a principal, a role (role:NAME by convention) or a group. OBJECT has a form such as tenant:T,
 namespace:T/NS, stream:T/NS/NAME or cache:T/NS/NAME, where * matches any name. ACTION must apply to that
 kind of object. The policy is validated before it is sent. Valid actions are:
-` + strings.Join(cli.ActionNames(), ", ") + ".",
+` + strings.Join(cli.ActionNames(), ", ") + `.
+
+A policy on kafka-topic:T/NAME, kafka-group:T/NAME, kafka-txn:T/ID or kafka-cluster:T/kafka-cluster is a Kafka ACL.
+Its ACTION has the form "[deny ]kafka.OPERATION[ from HOST]", and its SUBJECT can be user:* for all users.`,
 		Example:           "  felixctl rbac policy add role:reader 'stream:default/default/*' stream.subscribe",
 		ValidArgsFunction: completeAction,
 		RunE: func(cmd *cobra.Command, args []string) error {

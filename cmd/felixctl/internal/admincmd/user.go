@@ -22,7 +22,7 @@ func (a *app) userCommand() *cobra.Command {
 		a.userCreateCommand(), a.userListCommand(), a.userShowCommand(), a.userRotateCommand(), a.userRemoveCommand(),
 	)
 	return cli.ParentCommand("user", "Manage service accounts and their secrets", []string{"users"},
-		append(commands, a.userGrantCommand(), a.userRevokeCommand())...)
+		append(commands, a.userGrantCommand(), a.userRevokeCommand(), a.userExplainCommand())...)
 }
 
 // withTargetTenant adds --in-tenant to commands. Unlike --tenant, it does not affect how the caller authenticates.
@@ -47,16 +47,20 @@ func (a *app) userCreateCommand() *cobra.Command {
 	var file string
 	cmd := &cobra.Command{
 		Use: "create NAME", Short: "Create a user and print its secret", Args: cli.ExactArgs(1),
-		Long:    "Create a user and print its secret. The secret cannot be retrieved later.\n\n" + grantHelp,
-		Example: "  felixctl user create shop --grant stream.publish,stream.subscribe:orders --secret-out shop.secret",
+		Long: "Create a user and print its secret. The secret cannot be retrieved later.\n\n" + presetHelp + "\n\n" +
+			grantHelp,
+		Example: "  felixctl user create shop --producer orders --consumer orders --group packers --secret-out shop.secret\n" +
+			"  felixctl user create totals --streams totals --consumer orders --producer totals",
 	}
+	presets := addPresetFlags(cmd)
 	cmd.Flags().StringArrayVar(&grants, "grant", nil, "permission to grant, as ACTIONS:OBJECT (repeatable)")
 	cmd.Flags().StringArrayVar(&req.Roles, "role", nil, "role to assign (repeatable)")
 	cmd.Flags().BoolVar(&admin, "admin", false, "grant full control of the tenant")
 	cmd.Flags().StringVar(&file, "secret-out", "", secretOutUsage)
 	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		tenant := cmp.Or(a.targetTenant, c.Tenant)
-		permissions, err := a.parseGrants(tenant, grants)
+		presets.warnIfNoGroup(a.App)
+		permissions, err := a.parseGrants(tenant, append(presets.grants(a.Namespace), grants...))
 		if err != nil {
 			return err
 		}

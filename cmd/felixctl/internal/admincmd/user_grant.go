@@ -19,7 +19,8 @@ const grantHelp = `A grant has the form ACTION[,ACTION...]:OBJECT. In an object,
   stream.publish, stream.subscribe, stream.manage   [NAMESPACE/]STREAM
   cache.read, cache.write, cache.manage             [NAMESPACE/]CACHE
   cache.read, cache.write                           NAMESPACE/CACHE/KEY or NAMESPACE/CACHE/PREFIX*
-  group.consume, group.manage                       NAMESPACE/STREAM/GROUP
+  group.consume, group.manage                       NAMESPACE/STREAM/GROUP, a queue group
+  kafka.read, kafka.write, kafka.all, ...           topic/NAME, group/NAME, txn/ID (or a PREFIX*), or cluster
   ns.manage                                         NAMESPACE
   node.view, node.manage                            cluster:*
 
@@ -47,6 +48,14 @@ func (a *app) parseGrants(tenant string, grants []string) (list []auth.Permissio
 	return list, nil
 }
 
+// requiredGrants is like parseGrants, but adds the presets and requires at least one permission.
+func (a *app) requiredGrants(tenant string, p *presets, grants []string) ([]auth.Permission, error) {
+	if grants = append(p.grants(a.Namespace), grants...); len(grants) == 0 {
+		return nil, cli.UsageErrorf("specify a GRANT, or a flag such as --producer")
+	}
+	return a.parseGrants(tenant, grants)
+}
+
 // qualifyObject adds the kind, tenant and namespace that a short object omits.
 func qualifyObject(tenant, namespace, action, object string) string {
 	kind, _, _ := strings.Cut(action, ".")
@@ -54,6 +63,12 @@ func qualifyObject(tenant, namespace, action, object string) string {
 	switch {
 	case strings.Contains(segments[0], ":"):
 		return object
+	case kind == "kafka" && object == "cluster":
+		return "kafka-cluster:" + tenant + "/" + auth.KafkaClusterName
+	case kind == "kafka" && len(segments) > 1:
+		return "kafka-" + segments[0] + ":" + tenant + "/" + strings.Join(segments[1:], "/")
+	case kind == "kafka":
+		return "kafka-topic:" + tenant + "/" + object
 	case kind == "ns":
 		return "namespace:" + tenant + "/" + object
 	case len(segments) == 1:
@@ -66,20 +81,22 @@ func qualifyObject(tenant, namespace, action, object string) string {
 }
 
 func (a *app) userGrantCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: "grant NAME GRANT", Short: "Give a user a permission", Args: cli.ExactArgs(2),
-		Long:    "Give a user a permission.\n\n" + grantHelp,
-		Example: "  felixctl user grant shop cache.read,cache.write:sessions",
-		RunE:    a.changeGrants(http.MethodPost, "granted"),
+	cmd := &cobra.Command{
+		Use: "grant NAME [GRANT]", Short: "Give a user a permission", Args: cli.OneToNArgs(2),
+		Long:    "Give a user a permission.\n\n" + presetHelp + "\n\n" + grantHelp,
+		Example: "  felixctl user grant shop cache.read,cache.write:sessions\n  felixctl user grant shop --group packers",
 	}
+	cmd.RunE = a.changeGrants(http.MethodPost, "granted", addPresetFlags(cmd))
+	return cmd
 }
 
 func (a *app) userRevokeCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: "revoke NAME GRANT", Short: "Remove a permission from a user, including its open connections",
-		Args: cli.ExactArgs(2), Example: "  felixctl user revoke shop cache.write:sessions",
-		RunE: a.changeGrants(http.MethodDelete, "revoked"),
+	cmd := &cobra.Command{
+		Use: "revoke NAME [GRANT]", Short: "Remove a permission from a user, including its open connections",
+		Args: cli.OneToNArgs(2), Example: "  felixctl user revoke shop cache.write:sessions",
 	}
+	cmd.RunE = a.changeGrants(http.MethodDelete, "revoked", addPresetFlags(cmd))
+	return cmd
 }
 
 // GrantResult is the outcome of granting or revoking one permission.
@@ -88,9 +105,9 @@ type GrantResult struct {
 	Error      string `json:"error,omitempty"`
 }
 
-func (a *app) changeGrants(method, verb string) func(*cobra.Command, []string) error {
+func (a *app) changeGrants(method, verb string, presets *presets) func(*cobra.Command, []string) error {
 	return a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
-		permissions, err := a.parseGrants(c.Tenant, args[1:])
+		permissions, err := a.requiredGrants(c.Tenant, presets, args[1:])
 		if err != nil {
 			return err
 		}

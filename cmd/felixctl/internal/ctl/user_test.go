@@ -40,3 +40,26 @@ func TestGroupGrantWarnsIfItNamesAStream(t *testing.T) {
 		}
 	}
 }
+
+func TestExplainNamesTheDecidingRuleOrTheMissingOne(t *testing.T) {
+	c, _ := startDevNode(t)
+	run := func(status int, command string, parts ...string) {
+		t.Helper()
+		expectRun(t, status, "", append(strings.Fields(command), c), parts...)
+	}
+	const presets = " --producer shop.orders --consumer pay* --group packers --transactional-id tx-* --streams totals"
+	run(cli.ExitOK, "user create shop"+presets)
+	run(cli.ExitOK, "user explain shop"+presets, "user:shop has stream.publish on stream:default/shop/orders",
+		"kafka.read on kafka-topic:default/pay*", "kafka.write on kafka-txn:default/totals-*")
+	run(cli.ExitOK, "user explain shop kafka.write,kafka.describe:shop.orders", "has stream.publish")
+	run(cli.ExitRejected, "user explain shop --group new-*",
+		"felixctl rbac policy add user:shop 'kafka-group:default/new-*' kafka.read")
+
+	expectRun(t, cli.ExitOK, "",
+		[]string{"rbac", "policy", "add", "user:*", "kafka-topic:default/shop.*", "deny kafka.write from 10.0.0.7", c})
+	run(cli.ExitOK, "user explain shop --producer shop.orders")
+	run(cli.ExitRejected, "user explain shop --producer shop.orders --host 10.0.0.7",
+		"felixctl rbac policy rm 'user:*' 'kafka-topic:default/shop.*' 'deny kafka.write from 10.0.0.7'")
+	run(cli.ExitOK, "user revoke shop --group packers")
+	run(cli.ExitRejected, "user explain shop --group packers", "no rule allows it")
+}

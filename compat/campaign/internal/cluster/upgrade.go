@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	finalizeCommand      = "features finalize metadata_v3 --yes"
+	finalizeCommand      = "features finalize metadata_v4 --yes"
 	finalizeDenseCommand = "features finalize dense_offsets --yes"
 )
 

@@ -1,0 +1,42 @@
+package access
+
+import (
+	"context"
+	"net/netip"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/metadata"
+)
+
+// Explain decides whether a principal at an address may do what want describes. rule is the policy that allows or
+// denies it, or nil if none applies. Explain fails only if ctx is done.
+func (a *Authority) Explain(
+	ctx context.Context, m *metadata.Image, tenant, principal string, from netip.Addr, want auth.Permission,
+) (allowed bool, rule *metadata.Policy, _ error) {
+	id := &auth.Identity{Tenant: tenant, Principal: principal, Origin: &auth.Origin{Unrestricted: true}}
+	allowed = a.grantsOf(m, id).From(from).Allows(want)
+	// The deciding rule is found by evaluating each on its own, so that the explanation cannot disagree with the
+	// evaluator. A denial decides if it overrides a grant of exactly want.
+	for _, subject := range append(m.SubjectsOf(tenant, principal), auth.AllUsers) {
+		for p := range m.PoliciesOf(tenant, subject) {
+			if err := ctx.Err(); err != nil {
+				return false, nil, err
+			}
+			r, err := auth.ParseRule(p.Action, p.Object)
+			if err != nil || r.Deny == allowed || subject == auth.AllUsers && !r.Object.IsKafka() {
+				continue
+			}
+			var held []auth.Permission
+			if r.Deny {
+				held = []auth.Permission{want}
+			} else if r.IsPermission() {
+				held = auth.Expand([]auth.Permission{r.Permission})
+			}
+			env := a.environment(m, auth.NewACLs(tenant, []auth.Rule{r}))
+			if auth.NewGrants(tenant, held).In(env).From(from).Allows(want) == allowed {
+				return allowed, p, nil
+			}
+		}
+	}
+	return allowed, nil, nil
+}

@@ -1,0 +1,74 @@
+package admincmd
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+const presetHelp = `These flags stand for the permissions that common applications need. A name that ends in * is a prefix.
+
+  --producer TOPIC                  write to a topic
+  --consumer TOPIC --group GROUP    read a topic in a Kafka consumer group
+  --transactional-id ID             run transactions
+  --streams APPLICATION_ID          use the group, internal topics and transactional IDs of a Kafka Streams
+                                    application; add --consumer and --producer for its inputs and outputs`
+
+// presets holds the flags in presetHelp.
+type presets struct{ producer, consumer, groups, transactionalIDs, streams []string }
+
+func addPresetFlags(cmd *cobra.Command) *presets {
+	p, f := new(presets), cmd.Flags()
+	f.StringArrayVar(&p.producer, "producer", nil, "topic to write to (repeatable)")
+	f.StringArrayVar(&p.consumer, "consumer", nil, "topic to read (repeatable)")
+	f.StringArrayVar(&p.groups, "group", nil, "Kafka consumer group to join (repeatable)")
+	f.StringArrayVar(&p.transactionalIDs, "transactional-id", nil, "transactional ID to use (repeatable)")
+	f.StringArrayVar(&p.streams, "streams", nil, "application.id of a Kafka Streams application (repeatable)")
+	return p
+}
+
+// grants returns the presets in the syntax of grantHelp.
+func (p *presets) grants(namespace string) (list []string) {
+	// A stream permission also applies to the native protocol, but only an ACL can express most prefixes.
+	topic := func(name, streamAction, kafkaAction string) string {
+		ns, stream, ok := ids.CutNamespace(name, cmp.Or(namespace, "default"))
+		switch {
+		case name == auth.Any:
+			return streamAction + ":*/*"
+		case ok && (stream == auth.Any || !strings.HasSuffix(name, auth.Any)):
+			return streamAction + ":" + ns + "/" + stream
+		case strings.HasSuffix(name, auth.Any):
+			return kafkaAction + ":topic/" + name
+		default:
+			return streamAction + ":" + name
+		}
+	}
+	for _, name := range p.producer {
+		list = append(list, topic(name, "stream.publish", "kafka.write"))
+	}
+	for _, name := range p.consumer {
+		list = append(list, topic(name, "stream.subscribe", "kafka.read"))
+	}
+	for _, name := range p.groups {
+		list = append(list, "kafka.read:group/"+name)
+	}
+	for _, id := range p.transactionalIDs {
+		list = append(list, "kafka.write:txn/"+id)
+	}
+	for _, id := range p.streams {
+		list = append(list, "kafka.read:group/"+id, "kafka.all:topic/"+id+"-*", "kafka.write:txn/"+id+"-*")
+	}
+	return list
+}
+
+// warnIfNoGroup points out the usual mistake. A consumer that assigns itself partitions needs no group.
+func (p *presets) warnIfNoGroup(a *cli.App) {
+	if len(p.consumer) > 0 && len(p.groups)+len(p.streams) == 0 {
+		a.Warnf("--consumer does not allow joining a Kafka consumer group; add --group GROUP for that")
+	}
+}
