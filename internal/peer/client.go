@@ -2,8 +2,8 @@ package peer
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"math"
 	"net"
 	"sync"
 	"time"
@@ -32,8 +32,8 @@ type client struct {
 }
 
 // Call sends a request to a service of node at addr and waits for the response. It connects if necessary, and never
-// retries. The handler inherits the deadline of ctx. The error wraps ErrNotSent or ErrNoResponse. After ErrNoResponse,
-// request may still be in use and must not be modified.
+// retries. The handler inherits the deadline and cancellation of ctx. The error wraps ErrNotSent or ErrNoResponse.
+// After ErrNoResponse, request may still be in use and must not be modified.
 func (t *Transport) Call(ctx context.Context, node ids.NodeID, addr, service string, request []byte) ([]byte, error) {
 	c, response := t.client(destination{node, addr, service}), make(chan message, 1)
 	id, err := c.send(ctx, request, response)
@@ -47,6 +47,9 @@ func (t *Transport) Call(ctx context.Context, node ids.NodeID, addr, service str
 	case <-c.ctx.Done():
 	}
 	if c.remove(id) != nil {
+		if errors.Is(ctx.Err(), context.Canceled) {
+			c.cancel(id)
+		}
 		return nil, fmt.Errorf("%w: %w", ErrNoResponse, c.err(ctx))
 	}
 	return (<-response).body, nil // it arrived in the meantime
@@ -126,7 +129,7 @@ func (c *client) send(ctx context.Context, body []byte, response chan<- message)
 	c.mu.Unlock()
 	m := message{id: id, body: body}
 	if deadline, ok := ctx.Deadline(); ok {
-		m.timeoutMs = uint32(min(max(time.Until(deadline).Milliseconds()+1, 1), math.MaxUint32))
+		m.timeoutMs = uint32(min(max(time.Until(deadline).Milliseconds()+1, 1), cancelTimeout-1))
 	}
 	select {
 	case c.queue <- m:

@@ -57,3 +57,25 @@ func TestCallReportsWhetherTheHandlerMayHaveRun(t *testing.T) {
 		expect("b", nil)
 	})
 }
+
+func TestCancelingACallCancelsOnlyItsHandler(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := peertest.NewNetwork(t)
+		a, b := network.Start("a"), network.Start("b")
+		stopped := make(chan byte, 3)
+		b.Handle("s", func(ctx context.Context, _ *peer.Conn, request []byte) []byte {
+			<-ctx.Done()
+			stopped <- request[0]
+			return nil
+		})
+		for i, delay := range []time.Duration{2 * time.Second, time.Second} {
+			ctx, cancel := context.WithCancel(t.Context())
+			time.AfterFunc(delay, cancel)
+			go func() { _, _ = a.Call(ctx, "b", b.Addr(), "s", []byte{byte(i)}) }()
+		}
+		start := time.Now()
+		if first, second := <-stopped, <-stopped; first != 1 || second != 0 || time.Since(start) > 3*time.Second {
+			t.Errorf("handlers %d and %d stopped after %v", first, second, time.Since(start))
+		}
+	})
+}

@@ -19,7 +19,7 @@ const (
 	maxInFlightBytes = 16 << 20
 )
 
-// Handler serves one request, whose body it owns. ctx is done when the caller's deadline passes or the connection
+// Handler serves one request, whose body it owns. ctx is done when the caller's context is or the connection
 // closes. The response must not be modified afterward. It must not exceed MaxMessageBytes.
 type Handler func(ctx context.Context, from *Conn, request []byte) []byte
 
@@ -63,6 +63,7 @@ func (t *Transport) serveRequests(c *Conn, h Handler, memory *requestMemory) {
 		defer cancel()
 		_ = writeLoop(c, responses, ctx.Done()) // the caller reports the lost connection
 	})
+	var requests runningRequests
 	inFlight := semaphore.NewWeighted(maxInFlightBytes)
 	for {
 		var weight int64
@@ -85,12 +86,11 @@ func (t *Transport) serveRequests(c *Conn, h Handler, memory *requestMemory) {
 			return
 		}
 		memory.arrived()
-		reqCtx, finish := requestContext(ctx, req)
+		serve := requests.start(ctx, c, h, req)
 		t.metrics.requests.Inc()
 		t.metrics.received.Inc()
 		running.Go(func() {
-			body := h(reqCtx, c, req.body)
-			finish()
+			body := serve()
 			release() // not after the write, which a paused caller can delay
 			t.metrics.requests.Dec()
 			unsent.Charge(int64(len(body)))
@@ -104,7 +104,7 @@ func (t *Transport) serveRequests(c *Conn, h Handler, memory *requestMemory) {
 
 func requestContext(ctx context.Context, req message) (context.Context, context.CancelFunc) {
 	if req.timeoutMs == 0 {
-		return ctx, func() {}
+		return context.WithCancel(ctx)
 	}
 	return context.WithTimeout(ctx, time.Duration(req.timeoutMs)*time.Millisecond)
 }

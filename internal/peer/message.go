@@ -17,7 +17,7 @@ const (
 // message is a request or a response. Its frame holds the fields in this order, big-endian.
 type message struct {
 	id        uint64
-	timeoutMs uint32 // of a request; 0 means none
+	timeoutMs uint32 // of a request; 0 means none; see also cancelTimeout
 	body      []byte
 }
 
