@@ -325,3 +325,26 @@ func TestConnectionLimit(t *testing.T) {
 	}
 	_ = two.Close()
 }
+
+func TestUnreadListingsDelayOnlyTheirOwnAccount(t *testing.T) {
+	r := newFixture(t)
+	admin, began, read := r.adminToken(acme), make(chan struct{}, maxGetsPerAccount), make(chan struct{})
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer close(read)
+	for range maxGetsPerAccount {
+		wg.Go(func() {
+			r.s.ServeHTTP(&blockedWriter{http.Header{}, began, read},
+				newRequest(http.MethodGet, nsPath+"/streams", admin, ""))
+		})
+		<-began
+	}
+	r.expect(http.StatusOK, http.MethodGet, "/v1/tenants/other/namespaces/ns/streams", r.adminToken(other), "")
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+	defer cancel()
+	w := httptest.NewRecorder()
+	r.s.ServeHTTP(w, newRequest(http.MethodGet, nsPath+"/streams", admin, "").WithContext(ctx))
+	if w.Code != http.StatusServiceUnavailable {
+		t.Errorf("one request too many: got status %d", w.Code)
+	}
+}

@@ -122,6 +122,9 @@ func listQueueState[T any](
 	}
 	var items []T
 	for ; t.Durable && shard < len(t.Partitions) && len(items) <= p.limit; shard, after = shard+1, "" {
+		if c.ctx.Err() != nil {
+			return response{}, unavailable()
+		}
 		more, err := read(t.Shard(int32(shard)), after, p.limit+1-len(items))
 		if errcode.Of(err) == errcode.InvalidRequest {
 			return response{}, err

@@ -114,8 +114,8 @@ func (o *responseEncoder) encodeItems(before string, list lazyItems) error {
 		if err := o.encodeValue(item); err != nil {
 			return err
 		}
-		if o.buf.Len() >= chunkBytes {
-			o.flush()
+		if o.buf.Len() >= chunkBytes && !o.flush() {
+			return nil
 		}
 	}
 	o.buf.WriteByte(']')
@@ -132,13 +132,15 @@ func (o *responseEncoder) encodeValue(v any) error {
 	return nil
 }
 
-func (o *responseEncoder) flush() {
+// flush returns false if the client has disconnected.
+func (o *responseEncoder) flush() bool {
 	if !o.wroteHeader {
 		o.wroteHeader = true
 		o.w.WriteHeader(o.status)
 	}
-	_, _ = o.w.Write(o.buf.Bytes()) // fails only if the client disconnected
+	_, err := o.w.Write(o.buf.Bytes())
 	o.buf.Reset()
+	return err == nil
 }
 
 func (o *responseEncoder) finish() {

@@ -13,7 +13,7 @@ import (
 
 // A long list response that the client does not read must not be buffered in full.
 func TestUnreadListingsUseLimitedMemory(t *testing.T) {
-	const streams, callers, maxBytes = 4000, 32, 512 << 10
+	const streams, callers, maxBytes = 4000, maxGetsPerAccount, 512 << 10
 	r := newFixture(t)
 	r.createStreams(0, streams)
 	admin, began, read := r.adminToken(acme), make(chan struct{}, callers*streams), make(chan struct{})

@@ -40,6 +40,9 @@ const (
 	maxReadsPerAccount = 16 // includes requests that are being processed
 	maxReadsPerAddress = 32
 	maxWorkers         = 64 // requests with a body that are processed concurrently
+
+	// maxGetsPerAccount limits the GET requests of one principal, whose responses can be large, until they are written.
+	maxGetsPerAccount = 16
 )
 
 // Server serves the REST API and the bootstrap endpoints.
@@ -53,6 +56,7 @@ type Server struct {
 	bootstrap    *router
 	readSlots    chan struct{}   // semaphore for body reads
 	accountSlots *keyedSemaphore // per principal: bodies being read or processed
+	getSlots     *keyedSemaphore // per principal: GET requests
 	addressSlots *keyedSemaphore // per IP address: bodies being read
 	workerSlots  chan struct{}   // semaphore for processing requests with a body
 	draining     atomic.Bool
@@ -77,6 +81,7 @@ func New(opts Options) (*Server, error) {
 		bootstrap:    newRouter(bootstrapRoutes(opts.Bootstrap)),
 		readSlots:    make(chan struct{}, maxReads),
 		accountSlots: newKeyedSemaphore(maxReadsPerAccount),
+		getSlots:     newKeyedSemaphore(maxGetsPerAccount),
 		addressSlots: newKeyedSemaphore(maxReadsPerAddress),
 		workerSlots:  make(chan struct{}, maxWorkers),
 	}
@@ -187,6 +192,7 @@ type call struct {
 	verified *auth.Identity  // as authenticated; refresh derives identity from it
 	body     any             // decoded by readBody and written to the audit log, so it must not hold secrets
 	releases []func()        // release the slots that the call holds
+	written  func()          // if not nil, called after the response is written
 }
 
 // deferRelease registers release to run when the handler returns.
@@ -214,7 +220,9 @@ func (s *Server) serve(t *router, w http.ResponseWriter, r *http.Request) {
 	if err == nil {
 		template = rt.path
 		c := &call{server: s, route: rt, params: params, request: r, writer: w, ctx: ctx}
-		a, err = s.dispatch(c)
+		if a, err = s.dispatch(c); c.written != nil {
+			defer c.written()
+		}
 	}
 	if err != nil {
 		e := toAPIError(err)
@@ -243,7 +251,7 @@ func indexOf(e *apiError) *int {
 }
 
 // dispatch authenticates the call and runs its handler, converting a panic to a 500 error. It releases the call's
-// slots before the response is written, so that slow readers cannot block other requests.
+// shared slots before the response is written, so that slow readers cannot block other principals.
 func (s *Server) dispatch(c *call) (a response, err error) {
 	defer c.releaseFrom(0)
 	defer func() {
@@ -261,6 +269,11 @@ func (s *Server) dispatch(c *call) (a response, err error) {
 			return response{}, errNoSigningKeys
 		}
 		return c.relay()
+	}
+	if id := c.identity; id != nil && c.route.method == http.MethodGet {
+		if c.written, err = s.getSlots.acquire(c.ctx, id.Tenant+"/"+id.Principal); err != nil {
+			return response{}, err
+		}
 	}
 	if err := c.sync(); err != nil {
 		return response{}, err
