@@ -7,6 +7,7 @@ import (
 	"github.com/felixlog/felix/cache"
 	"github.com/felixlog/felix/felixproto/internal/delivery"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -36,6 +37,26 @@ func (pub *publisher) handleCommit(m *wire.Commit) error {
 	}
 	r.header = recordbatch.RecordHeader{Key: []byte(cache.CommitHeader), Value: value}
 	return pub.publish(&r)
+}
+
+// respondToStateGet responds to m, and reserves memory for a large value.
+func (st *stream) respondToStateGet(ctx context.Context, m *wire.StateGet) {
+	value, err := st.sess.handleStateGet(ctx, m)
+	if err != nil || len(value.Value) <= smallResponseBytes {
+		st.respond(value, err)
+		return
+	}
+	st.respondLarge(func(memory *budget.Reservation) (wire.Message, error) {
+		size := memoryPerPayloadByte * int64(len(value.Value))
+		if st.c.s.frameMemory.TryAcquire(memory, size) {
+			return value, nil
+		}
+		value = nil // every stream could otherwise hold a copy while it waits
+		if err := st.reserveResponseMemory(memory, size); err != nil {
+			return nil, err
+		}
+		return st.sess.handleStateGet(ctx, m)
+	})
 }
 
 // handleStateGet returns the value of one key in an entity's state.

@@ -5,6 +5,7 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
@@ -92,8 +93,12 @@ func (sess *session) handleCacheShards(m *wire.CacheShards) (wire.Message, error
 	return view, nil
 }
 
-func (sess *session) handleShardOwners(ctx context.Context, m *wire.ShardOwners) (wire.Message, error) {
+// memoryPerOwner estimates the response memory for one shard in shard_owners, in bytes.
+const memoryPerOwner = 256
+
+func (st *stream) handleShardOwners(ctx context.Context, m *wire.ShardOwners) {
 	var (
+		sess  = st.sess
 		topic *metadata.Topic
 		err   error
 	)
@@ -103,13 +108,23 @@ func (sess *session) handleShardOwners(ctx context.Context, m *wire.ShardOwners)
 	} else {
 		topic, err = sess.discoverTopic(m.TenantID, m.Namespace, m.Name)
 	}
-	if err != nil {
-		return nil, err
+	switch {
+	case err != nil || topic == nil:
+		st.respond(&wire.ShardOwnersView{RequestID: m.RequestID}, err) // an empty list means that the name is unknown
+	case memoryPerOwner*len(topic.Partitions) <= smallFrameBytes:
+		st.reply(sess.shardOwners(m, topic))
+	default:
+		st.respondLarge(func(memory *budget.Reservation) (wire.Message, error) {
+			if err := st.reserveResponseMemory(memory, memoryPerOwner*int64(len(topic.Partitions))); err != nil {
+				return nil, err
+			}
+			return sess.shardOwners(m, topic), nil
+		})
 	}
-	view := &wire.ShardOwnersView{RequestID: m.RequestID}
-	if topic == nil {
-		return view, nil // an empty list means that the name is unknown
-	}
+}
+
+func (sess *session) shardOwners(m *wire.ShardOwners, topic *metadata.Topic) wire.Message {
+	view := &wire.ShardOwnersView{RequestID: m.RequestID, Owners: make([]wire.ShardOwner, 0, len(topic.Partitions))}
 	for i, p := range topic.Partitions {
 		o := wire.ShardOwner{Shard: uint32(i), Generation: uint64(max(p.Epoch, 0))}
 		switch {
@@ -123,5 +138,5 @@ func (sess *session) handleShardOwners(ctx context.Context, m *wire.ShardOwners)
 		}
 		view.Owners = append(view.Owners, o)
 	}
-	return view, nil
+	return view
 }

@@ -1,6 +1,7 @@
 package felixproto
 
 import (
+	"bytes"
 	"context"
 	"errors"
 
@@ -11,6 +12,9 @@ import (
 
 // handleMessage parses and dispatches a JSON request. An error ends the stream.
 func (st *stream) handleMessage(ctx context.Context, payload []byte) error {
+	if err := st.reserveDecodeMemory(payload); err != nil {
+		return err
+	}
 	m, err := wire.ParseRequestWithout(payload, wire.FeatureExplicitShard&^st.features)
 	if err != nil {
 		return st.handleParseError(err)
@@ -36,7 +40,7 @@ func (st *stream) handleMessage(ctx context.Context, payload []byte) error {
 	case *wire.StreamShards:
 		st.respond(st.sess.handleStreamShards(m))
 	case *wire.ShardOwners:
-		st.respond(st.sess.handleShardOwners(ctx, m))
+		st.handleShardOwners(ctx, m)
 	case *wire.CacheShards:
 		st.respond(st.sess.handleCacheShards(m))
 	case *wire.CacheGet, *wire.CachePut, *wire.CacheDelete, *wire.CachePutIf, *wire.CacheDeleteIf,
@@ -47,14 +51,7 @@ func (st *stream) handleMessage(ctx context.Context, payload []byte) error {
 	case *wire.Commit:
 		return st.pub.handleCommit(m)
 	case *wire.StateGet:
-		value, err := st.sess.handleStateGet(ctx, m)
-		if err != nil || len(value.Value) <= smallResponseBytes {
-			st.respond(value, err)
-			break
-		}
-		st.respondLarge(func(memory *budget.Reservation) (wire.Message, error) {
-			return value, st.reserveResponseMemory(memory, memoryPerPayloadByte*int64(len(value.Value)))
-		})
+		st.respondToStateGet(ctx, m)
 	case *wire.StreamRead:
 		st.respondLarge(func(memory *budget.Reservation) (wire.Message, error) { return st.handleStreamRead(m, memory) })
 	case *wire.OffsetForTime:
@@ -72,13 +69,35 @@ func (st *stream) handleMessage(ctx context.Context, payload []byte) error {
 		st.replyError(invalidRequest("the stream is already authenticated"))
 	case *wire.Extension:
 		return st.rejectUnsupported(&wire.Unsupported{
-			RequestType: wire.TypeOf(m), Extension: m.Name, RequestID: m.RequestID,
+			RequestType: wire.TypeOf(m), Extension: truncate(m.Name), RequestID: m.RequestID,
 		})
 	default:
 		return st.rejectUnsupported(&wire.Unsupported{RequestType: wire.TypeOf(m), RequestID: wire.RequestID(payload)})
 	}
 	return nil
 }
+
+// memoryPerObject estimates the decoded size of a JSON object in an array, such as one change of a commit.
+const memoryPerObject = 192
+
+// reserveDecodeMemory adds the objects of a large request to the reservation of its frame.
+func (st *stream) reserveDecodeMemory(payload []byte) error {
+	if st.frames.reservation == nil {
+		return nil
+	}
+	// Braces within strings count too, so limit the estimate to what the smallest valid objects could need.
+	const minObjectBytes = len(`{"op":"delete","key":""}`)
+	objects := min(bytes.Count(payload, []byte("{"))-1, len(payload)/minObjectBytes)
+	if objects <= 0 {
+		return nil
+	}
+	return st.reserveResponseMemory(st.frames.reservation, memoryPerObject*int64(objects))
+}
+
+// maxEchoedBytes limits a name that a response repeats without having validated it.
+const maxEchoedBytes = 1 << 10
+
+func truncate(name string) string { return name[:min(len(name), maxEchoedBytes)] }
 
 // handleUniMessage handles a request on a unidirectional stream, where only publishes are allowed.
 func (st *stream) handleUniMessage(m wire.Message) error {

@@ -28,6 +28,7 @@ func (st *stream) handleQueueRequest(ctx context.Context, m wire.GroupRequest) {
 		st.respond(nil, err)
 		return
 	}
+	st.frames.shrink() // a poll must not wait for records with the memory of a padded frame
 	switch m := m.(type) {
 	case *wire.GroupPoll:
 		st.respondLarge(func(memory *budget.Reservation) (wire.Message, error) {

@@ -136,8 +136,12 @@ func (st *stream) writeChunks(b []byte, large *budget.Reservation) error {
 // respondLarge handles a request whose response may be large. serve reserves the memory that it needs and builds the
 // response. respondLarge blocks until the response is written, so the stream reads no other request meanwhile.
 func (st *stream) respondLarge(serve func(memory *budget.Reservation) (wire.Message, error)) {
-	st.frames.shrink() // release the request's memory first to avoid a deadlock
 	memory := st.newReservation(func() { st.out.CancelWrite(streamNoError) })
+	// Waiting with two reservations could deadlock, so the decoded request is charged to the response's.
+	if frame := st.frames.reservation; frame != nil {
+		st.c.s.frameMemory.Resize(memory, frame.Bytes())
+	}
+	st.frames.shrink()
 	defer st.c.s.frameMemory.Release(memory)
 	m, err := serve(memory)
 	memory.Transferring.Store(true)

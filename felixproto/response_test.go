@@ -2,10 +2,12 @@ package felixproto
 
 import (
 	"bytes"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/network/memnet"
 	"github.com/felixlog/felix/internal/testutil"
 )
@@ -119,4 +121,34 @@ func TestSmallResponsesBypassMemoryPool(t *testing.T) {
 	if page := expect[*wire.StreamRecords](s); len(page.Records) != 0 || page.NextOffset != 1 {
 		t.Errorf("at the end: %+v", page)
 	}
+}
+
+func TestOwnersOfManyShardsWaitForMemory(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("wide", 500, true)
+	all := &budget.Reservation{Tenant: "t2"}
+	r.server.frameMemory.Resize(all, r.server.opts.memoryBytes)
+	s := r.connect().open("admin")
+	s.send(&wire.ShardOwners{Kind: wire.KindStream, TenantID: "t1", Namespace: "default", Name: "wide"})
+	testutil.Eventually(t, "the response waits", func() bool { return r.server.frameMemory.Waiting() == 1 })
+	r.server.frameMemory.Release(all)
+	if got := len(expect[*wire.ShardOwnersView](s).Owners); got != 500 {
+		t.Errorf("got %d owners", got)
+	}
+}
+
+// The frame fits in the free memory, but its decoded changes do not.
+func TestCommitWithManyChangesWaitsForMemory(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
+	most := &budget.Reservation{Tenant: "t2"}
+	r.server.frameMemory.Resize(most, r.server.opts.memoryBytes/4-1<<20)
+	s := r.connect().open("admin")
+	s.send(&wire.Commit{
+		StreamScope: scope("demo"), EntityKey: []byte("e"), Event: []byte("x"),
+		Changes: slices.Repeat([]wire.Change{{Op: wire.ChangeDelete, Key: "k"}}, 10_000),
+	})
+	testutil.Eventually(t, "the request waits", func() bool { return r.server.frameMemory.Waiting() == 1 })
+	r.server.frameMemory.Release(most)
+	expect[*wire.CommitOK](s)
 }

@@ -94,6 +94,9 @@ func (st *stream) run() {
 	stop := context.AfterFunc(ctx, st.markBroken)
 	defer stop()
 	defer st.cancelRead()
+	if st.out != nil {
+		ctx = st.out.Context() // also canceled when the client resets this stream, which stops its request
+	}
 	err := st.readLoop(ctx)
 	st.uncork()
 	st.frames.close()
