@@ -117,6 +117,9 @@ func (s *shard) commitLocked(r *CommitRequest, done func(error, []error)) error 
 	if err := s.tx.CheckCapacity(); err != nil {
 		return clientError(err)
 	}
+	if err := checkCommitKeys(s.findLocked(r.Key), r); err != nil {
+		return err
+	}
 	e, err := s.groupForCommitLocked(r)
 	if err != nil {
 		return err
@@ -140,6 +143,29 @@ func (s *shard) commitLocked(r *CommitRequest, done func(error, []error)) error 
 		done(err, itemErrs)
 	})
 	return nil
+}
+
+// Every offset record and tombstone repeats the group's ID. These limit the copies of an unusually long one.
+const (
+	longGroupIDBytes  = 255
+	maxOffsetKeyBytes = 8 << 20
+)
+
+// checkOffsetKeys returns ErrTooLarge if n offset records of k would be far larger than the request that causes them.
+func checkOffsetKeys(k Key, n int) error {
+	if len(k.Group) > longGroupIDBytes && n*len(k.Group) > maxOffsetKeyBytes {
+		return ErrTooLarge
+	}
+	return nil
+}
+
+// checkCommitKeys also counts the offsets of e, which may be nil. Deleting it writes all their tombstones at once.
+func checkCommitKeys(e *groupEntry, r *CommitRequest) error {
+	n := len(r.Offsets)
+	if e != nil {
+		n += len(e.offsets)
+	}
+	return checkOffsetKeys(r.Key, n)
 }
 
 // checkOffsets returns a read-only slice with the validation result for each offset.
@@ -261,6 +287,9 @@ func (s *shard) deleteOffsetsLocked(k Key, list []TopicPartition, done func(erro
 	e := s.findLocked(k)
 	if e == nil {
 		return ErrGroupNotFound
+	}
+	if err := checkOffsetKeys(k, len(list)); err != nil {
+		return err
 	}
 	subscribed, err := s.subscriptionFilterLocked(e)
 	if err != nil {

@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -163,4 +164,13 @@ func BenchmarkCommit(b *testing.B) {
 	for b.Loop() {
 		c.Commit(r, done)
 	}
+}
+
+func TestOffsetsOfAGroupWithALongIDAreLimited(t *testing.T) {
+	h := newHarness(t)
+	k := Key{Tenant: "t", Group: strings.Repeat("g", 32_000)}
+	h.mustCommit(k, make([]int64, 200)...)
+	wantErr(t, receive(t, h.commit(k, "", -1, make([]int64, 100)...)).err, ErrTooLarge)
+	h.c.DeleteOffsets(k, make([]TopicPartition, 1000), func(err error, _ []error) { wantErr(t, err, ErrTooLarge) })
+	h.mustCommit(k, 7)
 }

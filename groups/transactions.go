@@ -81,6 +81,9 @@ func (s *shard) checkTxnCommitLocked(r *TxnCommitRequest, markers uint64) error 
 	case p.offsets > 0 && r.ProducerEpoch != p.epoch:
 		return errTxnOpen
 	}
+	if err := checkCommitKeys(s.findLocked(r.Key), &r.CommitRequest); err != nil {
+		return err
+	}
 	var bytes int64
 	for i := range r.Offsets {
 		bytes += txnOffsetCost(r.Key, r.Offsets[i].Metadata)
