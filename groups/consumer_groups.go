@@ -10,7 +10,6 @@ import (
 	"github.com/felixlog/felix/groups/consumer"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/pattern"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -36,7 +35,7 @@ type ConsumerHeartbeatRequest struct {
 	User           string // see JoinRequest
 	AssignMemberID bool   // v0: a member may join without an ID
 	// FindTopics returns the names of the matching topics that the member may describe. It is called without locks.
-	FindTopics func(match func(name string) bool) []string
+	FindTopics func(regex string) ([]string, error)
 }
 
 // ConsumerHeartbeatResult is the response to a ConsumerHeartbeatRequest.
@@ -93,12 +92,9 @@ func (c *Coordinator) matchRegex(r *ConsumerHeartbeatRequest) error {
 	if match.Regex == "" {
 		return nil
 	}
-	matches, err := pattern.Compile(match.Regex)
-	if err != nil {
-		return err
-	}
-	match.Topics, r.Match = r.FindTopics(matches), match
-	return nil
+	topics, err := r.FindTopics(match.Regex)
+	match.Topics, r.Match = topics, match
+	return err
 }
 
 // consumerHeartbeatLocked applies a heartbeat. If it returns an error, it does not call done.

@@ -71,6 +71,9 @@ func (c *call) adminContext(timeoutMs int32) (context.Context, context.CancelFun
 
 // lookupShard is openShard for the admin APIs.
 func (c *call) lookupShard(t *metadata.Topic, partition int32, epoch ids.LeaderEpoch) (adminShard, error) {
+	if err := c.stopped(); err != nil { // the caller may read the disk for each of many partitions
+		return nil, err
+	}
 	if t.Internal {
 		t = c.srv.backend.Image().TopicByID(t.ID) // see offsetsTopic
 	}

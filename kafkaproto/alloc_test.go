@@ -37,13 +37,13 @@ func TestRequestAllocations(t *testing.T) {
 func TestProduceCodecAllocations(t *testing.T) {
 	body := newProduceRequest("topic", 0, makeBatch(t, 1, make([]byte, 1024))).AppendTo(nil)
 	p := &produceOp{api: &dataAPIs()[0], version: 9}
-	p.decode(body)
+	p.decode(body, unlimited)
 	p.topics, p.parts, p.names = p.topics[:0], p.parts[:0], p.names[:0]
 	pool, memory := buf.NewPool(1<<20), budget.New(1<<20)
 	if n := testing.AllocsPerRun(100, func() {
 		ref := pool.Get(len(body))
 		copy(ref.Bytes(), body)
-		if _, ok := p.decode(ref.Bytes()); !ok {
+		if _, ok := p.decode(ref.Bytes(), unlimited); !ok {
 			t.Fatal("decode failed")
 		}
 		r := newResponse()

@@ -15,6 +15,8 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
+const maxAuditedNameBytes = 256
+
 // maxAuditedRequestBytes is the size up to which the entry for a change includes the request.
 const maxAuditedRequestBytes = 512
 
@@ -54,6 +56,9 @@ func (c *call) auditTopicDenial(err error, name string, id ids.TopicID) {
 // changeAccess applies and audits a change to the users or rules of the caller's tenant. It does not authorize it.
 // Each command needs a case in ForwardedChanges.authorizeAccess.
 func (c *call) changeAccess(cmd metadata.Command, descriptions ...string) error {
+	if err := c.stopped(); err != nil { // the controller accepts a command even if its context is done
+		return err
+	}
 	ctx, cancel := c.adminContext(0)
 	defer cancel()
 	err := c.admin().ChangeAccess(ctx, c.caller(), cmd)
@@ -92,21 +97,25 @@ func (c *call) auditResponse(resp kmsg.Response) {
 	if change && c.req != nil && c.failure == errcode.OK && len(c.body) <= maxAuditedRequestBytes {
 		request = zap.Reflect("request", c.req)
 	}
-	var root, last responseItem
+	var root responseItem
+	seen := keyCounts[responseItem]{}
 	if c.group != "" {
-		root.object = "group:" + c.group
+		root.object = "group:" + auditedName(c.group)
 	}
 	root.walk(reflect.ValueOf(resp).Elem(), func(item responseItem) {
 		switch object := cmp.Or(item.object, "cluster"); {
-		case item == last: // another partition of the same topic
+		case !isDenial(item.code) && item.code != 0:
+		case seen.markHandled(item): // another partition of the same topic, or a repetition
 		case isDenial(item.code):
 			log.Denied(c.conn.actor(), c.api.name, object)
-		case change && item.code == 0 && item.nested:
+		case change && item.nested:
 			log.Changed(c.conn.actor(), c.api.name, object, request)
 		}
-		last = item
 	})
 }
+
+// auditedName shortens a name, which a response may repeat for each of thousands of entries.
+func auditedName(name string) string { return name[:min(len(name), maxAuditedNameBytes)] }
 
 // responseItem is a part of a response that has an error code.
 type responseItem struct {
@@ -126,9 +135,9 @@ func (item responseItem) walk(v reflect.Value, visit func(responseItem)) {
 		switch field := reflect.Indirect(v.FieldByName(name)); {
 		case field.Kind() != reflect.String:
 		case name == "Topic": // keep the group of a committed offset
-			item.object = strings.TrimSpace(item.object + " " + prefix + field.String())
+			item.object = strings.TrimSpace(item.object + " " + prefix + auditedName(field.String()))
 		default:
-			item.object = prefix + field.String()
+			item.object = prefix + auditedName(field.String())
 		}
 	}
 	if code := v.FieldByName("ErrorCode"); code.IsValid() {

@@ -159,7 +159,7 @@ func BenchmarkProduceDecode(b *testing.B) {
 	b.ReportAllocs()
 	b.SetBytes(int64(len(body)))
 	for b.Loop() {
-		if _, ok := p.decode(body); !ok {
+		if _, ok := p.decode(body, unlimited); !ok {
 			b.Fatal("decode failed")
 		}
 		p.topics, p.parts, p.names = p.topics[:0], p.parts[:0], p.names[:0]
@@ -168,7 +168,7 @@ func BenchmarkProduceDecode(b *testing.B) {
 
 func BenchmarkProduceEncode(b *testing.B) {
 	p := &produceOp{api: &dataAPIs()[0], version: 9}
-	p.decode(newProduceRequest("topic", 0, makeBatch(b, 1, nil)).AppendTo(nil))
+	p.decode(newProduceRequest("topic", 0, makeBatch(b, 1, nil)).AppendTo(nil), unlimited)
 	r := newResponse()
 	b.ReportAllocs()
 	for b.Loop() {

@@ -2,6 +2,8 @@ package kafkaproto
 
 import (
 	"context"
+	"reflect"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -23,6 +25,7 @@ const maxThrottle = 5 * time.Second
 // call is the state of a request while its handler runs. A handler must not retain the call or any slice that points
 // into frame: body, clientID and every []byte in req. The strings in req are copies.
 type call struct {
+	ctx           context.Context //nolint:containedctx // scoped to the request
 	srv           *Server
 	conn          *conn
 	api           *api
@@ -38,11 +41,14 @@ type call struct {
 	group         string       // the last group that the request named, for the audit log
 	synced        bool         // syncMetadata has run
 	waitStart     time.Time    // when the handler first waited for other nodes
+
+	needed, reserved int64         // the handler's estimated memory, and the part of it that is charged; see reserve
+	completed        chan struct{} // if set, the reader waits for it after the handler; see deferResponse
 }
 
-// context returns a context that is canceled when the server closes. Handlers must use it for all blocking
-// operations.
-func (c *call) context() context.Context { return c.srv.ctx }
+// context returns a context that is canceled when the server closes and, except for Produce and Fetch, when the client
+// has gone or the request has taken too long. Handlers must use it for all blocking operations.
+func (c *call) context() context.Context { return c.ctx }
 
 // caller returns the identity of the client. It points to the zero Caller before authentication.
 func (c *call) caller() *Caller { return c.conn.currentCaller() }
@@ -86,8 +92,7 @@ func (c *call) errorFields(err error) (int16, *string) {
 	if err == nil {
 		return 0, nil
 	}
-	text := errcode.ClientMessage(err)
-	return c.errorCode(err), &text
+	return c.errorCode(err), new(errcode.ClientMessage(err))
 }
 
 // emptyResponse returns a new response of the request's type and version. Handlers must set every field whose kmsg
@@ -99,22 +104,17 @@ func (c *call) emptyResponse() kmsg.Response {
 }
 
 // reply sends resp, which must have the request's version. The handler must not use c afterwards.
-//
-// A response's size is known only after it is built, so it may overdraw the response budget. Once unread responses
-// exceed its limit by its guarantee, a large response closes its connection instead, and the client retries.
 func (c *call) reply(resp kmsg.Response) {
 	c.auditResponse(resp)
-	r := newResponse()
-	r.begin(c.correlationID, c.api, c.version)
-	r.head = resp.AppendTo(r.head)
-	memory, size := c.srv.responseMemory, int64(len(r.head))
-	if size > maxPooledResponseBytes && memory.Available() < -memory.Guarantee() && !memory.Admit(size) {
-		c.conn.close(errResponseMemoryFull)
+	size := max(maxResponseHeaderBytes+maxEncodedBytes(reflect.ValueOf(resp)), initialResponseBytes)
+	if !c.conn.admitResponse(c.api, size) {
 		c.skipResponse()
 		return
 	}
-	r.charge = int64(cap(r.head))
-	memory.Charge(r.charge)
+	r := newResponse()
+	r.head, r.charge = slices.Grow(r.head, int(size)), size
+	r.begin(c.correlationID, c.api, c.version)
+	r.head = resp.AppendTo(r.head)
 	c.finish(r)
 }
 

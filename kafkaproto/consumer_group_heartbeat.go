@@ -1,6 +1,7 @@
 package kafkaproto
 
 import (
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -9,6 +10,7 @@ import (
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/groups/consumer"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/pattern"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -70,13 +72,18 @@ func (c *call) mayDescribeName(name string) bool {
 }
 
 // findTopics returns the names of the matching topics that the caller may describe.
-func (c *call) findTopics(match func(string) bool) (names []string) {
-	c.srv.eachTopic(c.image(), c.caller().Tenant, func(name string, t *metadata.Topic) {
-		if !t.Internal && match(name) && mayDescribe(c.caller(), t.Namespace, t.Name) {
-			names = append(names, name)
-		}
-	})
-	return names
+func (c *call) findTopics(regex string) (names []string, err error) {
+	if c.withListingSlot(func() {
+		c.srv.eachTopic(c.image(), c.caller().Tenant, func(name string, t *metadata.Topic) {
+			if !t.Internal && mayDescribe(c.caller(), t.Namespace, t.Name) {
+				names = append(names, name)
+			}
+		})
+		names, err = pattern.Filter(c.context(), regex, names, func(name string) string { return name })
+	}) != nil {
+		return nil, groups.ErrNotCoordinator
+	}
+	return slices.Clone(names), err // the group keeps the result, so drop the unused capacity
 }
 
 func (c *call) replyConsumerHeartbeat(resp *kmsg.ConsumerGroupHeartbeatResponse, res groups.ConsumerHeartbeatResult) {

@@ -27,6 +27,9 @@ import (
 
 var errDuplicateTopic = errcode.New(errcode.InvalidRequest, "duplicate topic name")
 
+// createdTopicBytes estimates the memory of the result for one topic, excluding its partitions.
+const createdTopicBytes = 4 << 10
+
 func handleCreateTopics(c *call) {
 	req := c.req.(*kmsg.CreateTopicsRequest)
 	resp := c.emptyResponse().(*kmsg.CreateTopicsResponse)
@@ -46,6 +49,10 @@ func handleCreateTopics(c *call) {
 		out := kmsg.NewCreateTopicsResponseTopic()
 		out.Topic = requested.Topic
 		want, err := c.newTopic(requested)
+		if err == nil { // the result has the topic's partitions and all its configs
+			partitions := min(max(want.Partitions, 0), metadata.MaxPartitionsPerTopic)
+			err = c.reserve(int64(partitions)*describedPartitionBytes + createdTopicBytes)
+		}
 		switch {
 		case duplicate:
 			out.ErrorCode, out.ErrorMessage = c.errorFields(errDuplicateTopic)

@@ -1,6 +1,10 @@
 package kafkaproto
 
-import "sync"
+import (
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
 
 // deferredResponse is a delayedRequest that a group coordinator callback completes, so no goroutine blocks on it. The
 // first of the callback, server shutdown and connection close completes it; later events are ignored. It is not
@@ -12,6 +16,10 @@ type deferredResponse[R any] struct {
 	call           *call // guarded by mu: nil once claimed
 	shutdownResult R     // the result to send if the server shuts down first
 	respond        func(*call, R)
+
+	// At most one of these is set, for a large request.
+	delayedBytes int64         // acquired from srv.delayedMemory
+	completed    chan struct{} // closed by claim
 }
 
 // deferResponse postpones the response to c until done is called, once, from any goroutine. done passes its result to
@@ -24,6 +32,18 @@ func deferResponse[R any](c *call, shutdownResult R, respond func(*call, R)) (do
 	clone.clientID, clone.body, clone.frame, clone.req = nil, nil, nil, nil
 	l := &deferredResponse[R]{writesOffsets: c.api.key == keyOffsetCommit ||
 		c.api.key == keyOffsetDelete, call: &clone, shutdownResult: shutdownResult, respond: respond}
+	// The response and the coordinator's copy of the request outlive the handler's reservation. If they do not fit in
+	// the budget for delayed requests, the reader keeps that reservation and reads no further request until the end.
+	switch {
+	case c.reserved == 0:
+	case c.api.key == int16(kmsg.JoinGroup), c.api.key == int16(kmsg.SyncGroup):
+		// The coordinator charges these to the member, and a rebalance can take minutes.
+	case c.srv.delayedMemory.TryAcquire(c.reserved):
+		l.delayedBytes = c.reserved
+	default:
+		l.completed = make(chan struct{})
+		c.completed = l.completed
+	}
 	c.conn.park(c.slot, l)
 	if c.conn.draining.Load() {
 		l.forceComplete()
@@ -38,6 +58,12 @@ func (l *deferredResponse[R]) claim() (*call, func(*call, R)) {
 	defer l.mu.Unlock()
 	c, respond := l.call, l.respond
 	l.call, l.respond = nil, nil
+	if c != nil {
+		c.srv.delayedMemory.Release(l.delayedBytes)
+		if l.completed != nil {
+			close(l.completed)
+		}
+	}
 	return c, respond
 }
 

@@ -2,6 +2,7 @@ package kafkaproto
 
 import (
 	"maps"
+	"reflect"
 	"slices"
 	"strconv"
 
@@ -26,6 +27,9 @@ import (
 
 var errDuplicateResource = errcode.New(errcode.InvalidRequest, "each resource must appear at most once")
 
+// describedConfigBytes estimates the memory of a config in a response.
+const describedConfigBytes = 160
+
 func handleDescribeConfigs(c *call) {
 	req := c.req.(*kmsg.DescribeConfigsRequest)
 	resp := c.emptyResponse().(*kmsg.DescribeConfigsResponse)
@@ -37,7 +41,17 @@ func handleDescribeConfigs(c *call) {
 		out := kmsg.NewDescribeConfigsResponseResource()
 		out.ResourceType, out.ResourceName = requested.ResourceType, requested.ResourceName
 		out.Configs = []kmsg.DescribeConfigsResponseResourceConfig{}
-		err := d.describeResource(requested, &out)
+		err := c.stopped()
+		if err == nil {
+			err = d.describeResource(requested, &out)
+		}
+		// One resource is small, so it is measured after it is built.
+		if err == nil {
+			err = c.reserve(int64(cap(out.Configs))*describedConfigBytes + maxEncodedBytes(reflect.ValueOf(&out)))
+		}
+		if err != nil {
+			out.Configs = nil
+		}
 		out.ErrorCode, out.ErrorMessage = c.errorFields(err)
 		resp.Resources = append(resp.Resources, out)
 	}
@@ -94,6 +108,9 @@ func (d *configDescriber) describeTopic(
 		return err
 	}
 	list := kafkaconfig.TopicConfigs()
+	if len(requested.ConfigNames) == 0 {
+		out.Configs = slices.Grow(out.Configs, len(list))
+	}
 	for i := range list {
 		def := &list[i]
 		if !configRequested(requested.ConfigNames, def.Name) {

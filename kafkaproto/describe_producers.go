@@ -40,12 +40,20 @@ func handleDescribeProducers(c *call) {
 	c.reply(resp)
 }
 
+// describedProducerBytes estimates the memory of a producer in a response.
+const describedProducerBytes = 128
+
 // activeProducers adds the partition's idempotent producers to result.
 func (c *call) activeProducers(
 	t *metadata.Topic, partition int32, result *kmsg.DescribeProducersResponseTopicPartition,
 ) error {
 	s, err := c.lookupShard(t, partition, ids.NoEpoch)
 	if err != nil {
+		return err
+	}
+	var count int64
+	s.Producers(func(broker.ProducerState) bool { count++; return true })
+	if err := c.reserve(count * describedProducerBytes); err != nil {
 		return err
 	}
 	s.Producers(func(p broker.ProducerState) bool {

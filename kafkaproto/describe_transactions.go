@@ -28,6 +28,9 @@ func (c *call) describeTransaction(out *kmsg.DescribeTransactionsResponseTransac
 	if err != nil {
 		return err
 	}
+	if err := c.stopped(); err != nil {
+		return err
+	}
 	t, err := c.transactions().Describe(c.context(), key)
 	if err != nil {
 		return err

@@ -19,7 +19,7 @@
 //   - An idle connection holds no buffer, and its reader has a small stack.
 //   - Lengths and counts from clients are untrusted. Buffers grow only as data arrives.
 //   - Request and response memory stay within their budgets. The exceptions are the oldest request, the first batch of
-//     a fetch, and request buffers of up to 4 KiB, which are not charged.
+//     a fetch, and small requests, which are not charged. See call.reserve.
 //   - A pooled request is reused only after its waiters, its timer and its connection have released their references.
 //
 // # Lock order

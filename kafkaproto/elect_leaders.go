@@ -88,6 +88,10 @@ func (c *call) electAll(ctx context.Context, kind int8, resp *kmsg.ElectLeadersR
 		if out.Topic == "" || !visible(t) {
 			return true
 		}
+		if err := c.reserve(int64(1+len(t.Partitions)) * describedPartitionBytes); err != nil {
+			resp.ErrorCode = c.errorCode(err)
+			return false
+		}
 		for p := range t.Partitions {
 			if err := c.elect(ctx, image, t, int32(p), kind); errcode.Of(err) != errcode.ElectionNotNeeded {
 				out.Partitions = append(out.Partitions, c.electionResult(int32(p), err))

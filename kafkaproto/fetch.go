@@ -238,7 +238,7 @@ func (f *fetchOp) respond() {
 	r.begin(f.correlationID, f.api, f.version)
 	f.encode(r)
 	r.charge, f.charge = f.charge, 0
-	f.conn.complete(f.slot, r) // must precede release, because the slot refers to f until it is complete
+	f.conn.completeEncoded(f.api, f.slot, r) // must precede release, because the slot refers to f until then
 	f.release()
 }
 
@@ -260,6 +260,9 @@ func (f *fetchOp) postponeLeadershipErrors() {
 // response.
 const maxEmptyReads = 4
 
+// maxUncheckedFetchParts is the number of partitions above which a fetch reads a repeated partition only once.
+const maxUncheckedFetchParts = 4096
+
 // read reads whole batches up to the request's limits and returns their size in bytes. The first batch is returned
 // even if it exceeds the limits (KIP-74).
 func (f *fetchOp) read() int {
@@ -272,6 +275,10 @@ func (f *fetchOp) read() int {
 		left = 0
 	}
 	prefetched := f.conn.takePrefetch()
+	var seen keyCounts[ids.ShardID]
+	if len(f.parts) > maxUncheckedFetchParts {
+		seen = keyCounts[ids.ShardID]{}
+	}
 	for i := range f.parts {
 		p := &f.parts[i]
 		p.firstChunk, p.endChunk = len(f.chunks), len(f.chunks)
@@ -280,6 +287,9 @@ func (f *fetchOp) read() int {
 		}
 		p.bounds = p.shard.Bounds()
 		if p.diverges || left <= 0 || p.offset >= p.end(p.bounds) {
+			continue
+		}
+		if seen != nil && seen.markHandled(p.topic.Shard(p.index)) {
 			continue
 		}
 		var n int
@@ -404,7 +414,7 @@ func (f *fetchOp) release() {
 	f.resetParts()
 	clear(f.chunks)
 	f.chunks, f.names = f.chunks[:0], f.names[:0]
-	if cap(f.parts) > maxPooledFetchParts || cap(f.chunks) > maxPooledChunks {
+	if cap(f.parts) > maxPooledFetchParts || cap(f.chunks) > maxPooledChunks || cap(f.names) > maxPooledResponseBytes {
 		return
 	}
 	pool := &f.srv.fetchOps

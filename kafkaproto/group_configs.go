@@ -1,6 +1,7 @@
 package kafkaproto
 
 import (
+	"cmp"
 	"strconv"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -14,7 +15,7 @@ import (
 const configSourceGroup kmsg.ConfigSource = 8
 
 func (c *call) alterGroupConfig(r *resourceChange, replace, validateOnly bool) error {
-	if err := r.validate(); err != nil {
+	if err := cmp.Or(r.validate(), c.stopped()); err != nil {
 		return err
 	}
 	c.group = r.name

@@ -1,12 +1,17 @@
 package kafkaproto
 
 import (
+	"context"
+	"errors"
 	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"go.uber.org/zap"
+	"golang.org/x/sys/unix"
 
 	"github.com/felixlog/felix/internal/buf"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/kafkaproto/internal/wire"
 )
 
@@ -48,35 +53,73 @@ func (c *conn) handle(frame *buf.Ref) {
 		return
 	}
 	if a.raw {
-		c.run(a, h, r.Rest(), frame)
+		c.run(c.srv.ctx, a, h, r.Rest(), frame)
 		return
 	}
 	c.uncork() // the handler may be slow, so flush completed responses first
 	c.runOnNewStack(a, h, r.Rest(), frame)
 }
 
+// clientCheckInterval is how often the reader checks that the client of a slow handler is still connected.
+const clientCheckInterval = 100 * time.Millisecond
+
+var (
+	errClientGone  = errcode.New(errcode.QuorumTimeout, "the client has closed the connection")
+	errRequestTime = errcode.New(errcode.QuorumTimeout,
+		"the request took more than a minute: split it into smaller requests")
+)
+
 // runOnNewStack calls run on a temporary goroutine and waits for it. This keeps infrequent handlers with deep call
-// stacks from growing the reader's stack.
+// stacks from growing the reader's stack. It cancels the request if the client disconnects or the time is up.
 func (c *conn) runOnNewStack(a *api, h wire.RequestHeader, body []byte, frame *buf.Ref) {
-	var wg sync.WaitGroup
-	wg.Go(func() { c.run(a, h, body, frame) })
-	wg.Wait()
+	ctx, cancel := context.WithCancelCause(c.srv.ctx)
+	defer cancel(nil)
+	done := make(chan struct{})
+	c.srv.wg.Go(func() {
+		defer close(done)
+		c.run(ctx, a, h, body, frame)
+	})
+	start, ticker := time.Now(), time.NewTicker(clientCheckInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-done:
+			return
+		case now := <-ticker.C:
+			if c.clientGone() {
+				cancel(errClientGone)
+			} else if now.Sub(start) > maxAdminTimeout {
+				cancel(errRequestTime)
+			}
+		}
+	}
+}
+
+// clientGone reports whether either side has closed the connection. It consumes no input, because requests that the
+// client sent before closing, such as Produce with acks=0, must still be handled.
+func (c *conn) clientGone() (gone bool) {
+	if tcp, ok := tcpOf(c.nc); ok {
+		if raw, err := tcp.SyscallConn(); err == nil {
+			_ = raw.Control(func(fd uintptr) { // it fails only after close
+				n, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: pollClosed}}, 0)
+				gone = n > 0
+			})
+		}
+	}
+	return gone || c.closed.Load()
 }
 
 // run decodes the body and calls the handler.
-func (c *conn) run(a *api, h wire.RequestHeader, body []byte, frame *buf.Ref) {
+func (c *conn) run(ctx context.Context, a *api, h wire.RequestHeader, body []byte, frame *buf.Ref) {
 	k := callPool.Get().(*call)
 	*k = call{
-		srv: c.srv, conn: c, api: a, version: h.Version, correlationID: h.CorrelationID,
+		ctx: ctx, srv: c.srv, conn: c, api: a, version: h.Version, correlationID: h.CorrelationID,
 		clientID: h.ClientID, body: body, frame: frame,
 	}
 	if err := k.decodeBody(); err != nil {
-		c.srv.peerLog.Info("malformed request", zap.String("api", a.name), zap.Int16("version", h.Version),
-			zap.Stringer("remote", c.addr), zap.Error(err))
-		c.srv.metrics.countRejection(rejectMalformed)
+		k.rejectBody(err)
 		*k = call{}
 		callPool.Put(k)
-		c.close(errProtocol)
 		return
 	}
 	k.slot, c.used = c.newSlot(), c.used || a.key != keyAPIVersions
@@ -96,18 +139,48 @@ func (c *conn) run(a *api, h wire.RequestHeader, body []byte, frame *buf.Ref) {
 		if k.readsLatestMetadata() {
 			k.syncMetadata()
 		}
-		if c.refreshIdentity() {
-			a.handle(k)
-		} else {
+		if !k.listsState() {
+			k.invoke()
+		} else if k.withListingSlot(k.invoke) != nil {
 			k.abort()
+		}
+		if k.completed != nil {
+			<-k.completed
 		}
 	}
 	*k = call{}
 	callPool.Put(k)
 }
 
-// decodeBody validates the request body, reserves memory for its decoded form and decodes it into c.req.
+// invoke calls the handler with the caller's current permissions.
+func (c *call) invoke() {
+	if c.conn.refreshIdentity() {
+		c.api.handle(c)
+	} else {
+		c.abort()
+	}
+}
+
+// rejectBody closes the connection because the request could not be decoded or reserved.
+func (c *call) rejectBody(err error) {
+	switch {
+	case errors.Is(err, errRequestTooLarge):
+		c.conn.rejectTooLarge(c.api)
+	case c.context().Err() != nil:
+		c.conn.close(err)
+	default:
+		c.srv.peerLog.Info("malformed request", zap.String("api", c.api.name), zap.Int16("version", c.version),
+			zap.Stringer("remote", c.conn.addr), zap.Error(err))
+		c.srv.metrics.countRejection(rejectMalformed)
+		c.conn.close(errProtocol)
+	}
+}
+
+// decodeBody validates the request body, reserves memory for handling it and decodes it into c.req.
 func (c *call) decodeBody() error {
+	if c.api.key == keyFetch && len(c.body) > maxUnreservedBytes {
+		return c.reserve(workingSetFactor * int64(len(c.body))) // for its names and forgotten partitions
+	}
 	if c.api.raw {
 		return nil
 	}
@@ -118,7 +191,7 @@ func (c *call) decodeBody() error {
 	if !c.conn.authenticated && decoded > maxUnauthenticatedDecodedBytes {
 		return wire.ErrMalformed
 	}
-	if err := c.srv.requestMemory.Acquire(c.srv.ctx, &c.conn.in.memory, decoded); err != nil {
+	if err := c.reserve(workingSetFactor * decoded); err != nil {
 		return err
 	}
 	c.req = kmsg.RequestForKey(c.api.key)

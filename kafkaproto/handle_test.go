@@ -45,7 +45,7 @@ func fillRandom(r *rand.Rand, v reflect.Value) {
 		v.SetBool(r.IntN(2) == 0)
 	case reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64:
 		v.SetInt(int64(int8(r.Uint32())))
-	case reflect.Uint8:
+	case reflect.Uint8, reflect.Uint16:
 		v.SetUint(uint64(r.Uint32() & 0xff))
 	case reflect.Float64:
 		v.SetFloat(1.5)
@@ -180,7 +180,7 @@ func FuzzRequest(f *testing.F) {
 		switch key {
 		case keyProduce:
 			p := &produceOp{api: &a, version: version}
-			_, accepted = p.decode(body)
+			_, accepted = p.decode(body, unlimited)
 			if len(p.parts)*5 > len(body) {
 				t.Fatalf("%d partitions from %d bytes", len(p.parts), len(body))
 			}

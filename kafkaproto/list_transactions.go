@@ -1,7 +1,6 @@
 package kafkaproto
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -40,9 +39,8 @@ func handleListTransactions(c *call) {
 }
 
 func (c *call) listTransactions(req *kmsg.ListTransactionsRequest, states map[string]bool) ([]transactionListing, error) {
-	matches, err := pattern.Compile(cmp.Or(orEmpty(req.TransactionalIDPattern), "(?s).*"))
-	if err != nil || c.srv.opts.Transactions == nil {
-		return nil, err
+	if c.srv.opts.Transactions == nil {
+		return nil, nil
 	}
 	var list []transactionListing
 	caller, now := c.caller(), c.srv.opts.Now().UnixMilli()
@@ -55,9 +53,13 @@ func (c *call) listTransactions(req *kmsg.ListTransactionsRequest, states map[st
 		return nil, err
 	}
 	slices.Sort(req.ProducerIDFilters)
-	return slices.DeleteFunc(list, func(t transactionListing) bool { // outside the coordinator's lock
+	list = slices.DeleteFunc(list, func(t transactionListing) bool { // outside the coordinator's lock
 		_, listed := slices.BinarySearch(req.ProducerIDFilters, t.ProducerID)
 		return !listed && len(req.ProducerIDFilters) > 0 ||
-			!caller.Allowed(broker.TransactionDescribe, "", t.TransactionalID) || !matches(t.TransactionalID)
-	}), nil
+			!caller.Allowed(broker.TransactionDescribe, "", t.TransactionalID)
+	})
+	if expr := orEmpty(req.TransactionalIDPattern); expr != "" {
+		return pattern.Filter(c.context(), expr, list, func(t transactionListing) string { return t.TransactionalID })
+	}
+	return list, nil
 }

@@ -99,7 +99,7 @@ func TestTricklingClientDoesNotStarveOthers(t *testing.T) {
 				return h.srv.requestMemory.Used() >= 2<<20
 			})
 
-			other, req := h.dial(), newMetadataRequest(9, "a")
+			other, req := h.dial(), newMetadataRequest(9, slices.Repeat([]string{"a"}, 100)...)
 			id := other.send(req)
 			testutil.Eventually(t, "the trickling client is disconnected", func() bool {
 				_, err := slow.nc.Write([]byte{0})

@@ -2,6 +2,7 @@ package kafkaproto
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -48,6 +49,7 @@ func handleMetadata(c *call) {
 		m.image = c.image()
 		m.addAllTopics()
 	} else {
+		req.Topics = distinctTopics(req.Topics)
 		m.autoCreateTopics(req)
 		m.image = c.image()
 		resp.Topics = make([]kmsg.MetadataResponseTopic, 0, len(req.Topics))
@@ -60,6 +62,18 @@ func handleMetadata(c *call) {
 		resp.AuthorizedOperations = clusterOperations(c.caller())
 	}
 	c.reply(resp)
+}
+
+// distinctTopics removes repeated topics, as Kafka does.
+func distinctTopics(topics []kmsg.MetadataRequestTopic) []kmsg.MetadataRequestTopic {
+	type key struct {
+		name string
+		id   ids.TopicID
+	}
+	seen := keyCounts[key]{}
+	return slices.DeleteFunc(topics, func(t kmsg.MetadataRequestTopic) bool {
+		return seen.markHandled(key{orEmpty(t.Topic), t.TopicID})
+	})
 }
 
 func requestsAllTopics(req *kmsg.MetadataRequest) bool {
@@ -148,7 +162,7 @@ func (m *metadataBuilder) autoCreateTopics(req *kmsg.MetadataRequest) {
 	if !srv.opts.AutoCreate || m.c.version >= 4 && !req.AllowAutoTopicCreation {
 		return
 	}
-	image := m.c.image()
+	image, deadline := m.c.image(), time.Now().Add(defaultAdminTimeout)
 	for i := range req.Topics {
 		if req.Topics[i].Topic == nil {
 			continue
@@ -160,6 +174,10 @@ func (m *metadataBuilder) autoCreateTopics(req *kmsg.MetadataRequest) {
 		}
 		if !mayDescribe(caller, namespace, stream) || !caller.MayCreateTopic(namespace, stream) {
 			m.fail(name, errForbidden)
+			continue
+		}
+		if m.c.context().Err() != nil || time.Now().After(deadline) {
+			m.fail(name, errRequestTime) // each topic is a round trip to the controller, and the client retries the rest
 			continue
 		}
 		if err := srv.autoCreateTopic(caller, namespace, stream); err != nil {
@@ -254,10 +272,17 @@ func (m *metadataBuilder) errorResult(k errcode.Kind) kmsg.MetadataResponseTopic
 	return out
 }
 
+// describedPartitionBytes estimates the memory of a partition in a response. A topic needs twice as much.
+const describedPartitionBytes = 192
+
 // describeTopic returns the response entry for t. It does not check authorization.
 func (m *metadataBuilder) describeTopic(name string, t *metadata.Topic) kmsg.MetadataResponseTopic {
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic, out.TopicID, out.IsInternal = &name, t.ID, t.Internal
+	if err := m.c.reserve(int64(2+len(t.Partitions)) * describedPartitionBytes); err != nil {
+		out.ErrorCode = m.c.errorCode(err)
+		return out
+	}
 	if m.operations {
 		out.AuthorizedOperations = topicOperations(m.c.caller(), t.Namespace, t.Name)
 	}

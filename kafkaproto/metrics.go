@@ -25,12 +25,13 @@ const (
 	rejectUnauthenticated
 	rejectMalformed
 	rejectEvicted
+	rejectTooLarge
 	numRejectReasons
 )
 
 var rejectReasonLabels = [numRejectReasons]string{
 	"none", "closing", "unknown_api", "unsupported_api", "frame_size", "connection_limit", "per_ip_limit",
-	"auth_timeout", "unauthenticated_frame_size", "unauthenticated", "malformed", "evicted_at_limit",
+	"auth_timeout", "unauthenticated_frame_size", "unauthenticated", "malformed", "evicted_at_limit", "too_large",
 }
 
 // String returns the metric label value.

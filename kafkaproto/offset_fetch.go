@@ -81,6 +81,9 @@ type offsetFetcher struct {
 
 // confirm checks that this node is still the coordinator, and finds the group's unstable offsets if required.
 func (f *offsetFetcher) confirm(key groups.Key) error {
+	if err := f.c.stopped(); err != nil { // each group may take a round trip to the followers
+		return err
+	}
 	if !f.requireStable {
 		return f.c.srv.opts.Groups.Confirm(key)
 	}
@@ -169,7 +172,7 @@ func (f *offsetFetcher) fetchPartitions(
 
 // fetchAll returns the group's committed offsets for all topics that the caller may read.
 func (f *offsetFetcher) fetchAll(key groups.Key) ([]kmsg.OffsetFetchResponseGroupTopic, error) {
-	list, err := f.c.srv.opts.Groups.AllOffsets(key)
+	list, err := f.allOffsets(key)
 	if err != nil {
 		return nil, err
 	}
@@ -195,6 +198,23 @@ func (f *offsetFetcher) fetchAll(key groups.Key) ([]kmsg.OffsetFetchResponseGrou
 		list = list[n:]
 	}
 	return out, nil
+}
+
+// allOffsets returns a group's offsets and reserves the memory for reporting them.
+func (f *offsetFetcher) allOffsets(key groups.Key) ([]groups.CommittedOffset, error) {
+	list, err := f.c.srv.opts.Groups.AllOffsets(key)
+	if err != nil {
+		return nil, err
+	}
+	bytes := int64(len(list)) * describedPartitionBytes
+	if bytes <= maxUnreservedBytes {
+		return list, f.c.reserve(bytes)
+	}
+	// Do not keep a large copy while waiting for its memory.
+	if err := f.c.reserve(bytes); err != nil {
+		return nil, err
+	}
+	return f.c.srv.opts.Groups.AllOffsets(key)
 }
 
 // nameOf returns the name of a topic, or "" if it does not exist or the caller may not read it.

@@ -98,7 +98,7 @@ var (
 
 func handleProduce(c *call) {
 	p := newProduce(c)
-	transactional, ok := p.decode(c.body)
+	transactional, ok := p.decode(c.body, func() bool { return p.reserve(c) })
 	if !ok {
 		p.release()
 		c.abortMalformed()
@@ -110,6 +110,16 @@ func handleProduce(c *call) {
 		p.appendAll(c, err)
 	}
 	p.finish(c)
+}
+
+// producePartBytes estimates the memory of a topic or partition in a Produce request, including its response.
+const producePartBytes = 512
+
+// reserve charges the topics and partitions that have been decoded so far. It returns false if they are over the limit.
+func (p *produceOp) reserve(c *call) bool {
+	bytes := workingSetFactor*len(p.names) + producePartBytes*(len(p.topics)+len(p.parts))
+	// Small requests use pooled memory and are not charged.
+	return bytes <= maxPooledProduceParts*producePartBytes || c.reserve(int64(bytes)-c.needed) == nil
 }
 
 // maxInlineSyncBytes is the largest batch that the connection's reader syncs itself.
@@ -320,7 +330,7 @@ func (p *produceOp) release() {
 		*part = producePart{}
 		part.waiter.Notify = notify
 	}
-	if cap(p.parts) > maxPooledProduceParts {
+	if max(cap(p.parts), cap(p.topics)) > maxPooledProduceParts || cap(p.names) > maxPooledResponseBytes {
 		return
 	}
 	clear(p.topics)
@@ -361,6 +371,6 @@ func (p *produceOp) respond() {
 	r := newResponse()
 	r.begin(p.correlationID, p.api, p.version)
 	r.head = p.encode(r.head)
-	p.conn.complete(p.slot, r) // must precede release, because the slot refers to p until it is complete
+	p.conn.completeEncoded(p.api, p.slot, r) // must precede release, because the slot refers to p until then
 	p.release()
 }

@@ -2,6 +2,7 @@ package kafkaproto
 
 import (
 	"errors"
+	"math"
 	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
@@ -10,8 +11,8 @@ import (
 )
 
 // decode parses a Produce request. It reports whether the request has a transactional ID and whether it is well
-// formed.
-func (p *produceOp) decode(body []byte) (transactional, ok bool) {
+// formed. It calls reserve as p grows, and fails if that does.
+func (p *produceOp) decode(body []byte, reserve func() bool) (transactional, ok bool) {
 	r := wire.NewReader(body)
 	flexible := p.api.isFlexible(p.version)
 	_, transactional = r.StringBytes(flexible)
@@ -25,7 +26,9 @@ func (p *produceOp) decode(body []byte) (transactional, ok bool) {
 		if p.version >= 13 {
 			t.id = r.UUID()
 		} else {
-			t.name, _ = r.StringBytes(flexible)
+			if t.name, _ = r.StringBytes(flexible); len(t.name) > math.MaxInt16 {
+				return false, false
+			}
 			t.nameFrom = len(p.names)
 			p.names = append(p.names, t.name...)
 			t.nameEnd = len(p.names)
@@ -35,6 +38,9 @@ func (p *produceOp) decode(body []byte) (transactional, ok bool) {
 			return false, false
 		}
 		for range t.parts {
+			if !reserve() {
+				return false, false
+			}
 			part := p.addPart()
 			part.index = r.Int32()
 			part.records, _ = r.Bytes(flexible)
@@ -46,7 +52,7 @@ func (p *produceOp) decode(body []byte) (transactional, ok bool) {
 			r.SkipTags()
 		}
 		p.topics = append(p.topics, t)
-		if r.Failed() {
+		if r.Failed() || !reserve() {
 			return false, false
 		}
 	}

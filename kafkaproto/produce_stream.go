@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"math"
 	"time"
 
 	"github.com/felixlog/felix/broker"
@@ -66,7 +67,7 @@ func (c *conn) readStreamedHeader(size int) (a *api, h wire.RequestHeader, body 
 // streamProduce reads and handles a Produce body of size bytes. An error closes the connection.
 func (c *conn) streamProduce(a *api, h wire.RequestHeader, size int) error {
 	k := callPool.Get().(*call)
-	*k = call{srv: c.srv, conn: c, api: a, version: h.Version, correlationID: h.CorrelationID}
+	*k = call{ctx: c.srv.ctx, srv: c.srv, conn: c, api: a, version: h.Version, correlationID: h.CorrelationID}
 	defer func() {
 		*k = call{}
 		callPool.Put(k)
@@ -127,13 +128,17 @@ func (p *produceOp) streamTopic(s *bodyStream, c *call, requestErr error, flexib
 	if p.version >= 13 {
 		copy(t.id[:], s.next(len(t.id)))
 	} else {
+		n := max(s.length(flexible, false), 0)
+		if n > math.MaxInt16 {
+			s.fail(wire.ErrMalformed)
+		}
 		t.nameFrom = len(p.names)
-		p.names = s.appendTo(p.names, max(s.length(flexible, false), 0))
+		p.names = s.appendTo(p.names, n)
 		t.nameEnd = len(p.names)
 		t.name = p.names[t.nameFrom:t.nameEnd]
 	}
 	parts := max(s.count(flexible, 5), 0)
-	if s.err != nil || len(p.parts)+parts > maxProduceParts {
+	if s.err != nil || len(p.parts)+parts > maxProduceParts || !p.reserve(c) {
 		s.fail(wire.ErrMalformed)
 		return
 	}
@@ -156,6 +161,9 @@ func (p *produceOp) streamTopic(s *bodyStream, c *call, requestErr error, flexib
 			p.streamPart(s, c, t, part, n)
 		}
 		s.skipTags(flexible)
+		if !p.reserve(c) {
+			s.fail(wire.ErrMalformed)
+		}
 		if s.err != nil {
 			return
 		}
@@ -173,7 +181,7 @@ func (p *produceOp) streamPart(s *bodyStream, c *call, t *produceTopic, part *pr
 	p.appendPart(c, t, part, broker.AppendInput{Records: ref.Bytes(), Owner: ref, HasCRC: true, CRC: sum.Sum()})
 	p.recordFirstBatch(t, part, ref.Bytes())
 	ref.Release()
-	p.srv.requestMemory.Release(&p.conn.in.memory)
+	p.srv.requestMemory.Resize(&p.conn.in.memory, c.reserved)
 }
 
 // bodyStream decodes Kafka primitives directly from the connection. As with wire.Reader, errors are sticky: after the

@@ -274,7 +274,7 @@ func TestProduceDecodesLikeKmsg(t *testing.T) {
 			req.Topics = append(req.Topics, tp)
 		}
 		p := &produceOp{api: &dataAPIs()[0], version: version}
-		if _, ok := p.decode(req.AppendTo(nil)); !ok {
+		if _, ok := p.decode(req.AppendTo(nil), unlimited); !ok {
 			t.Fatalf("v%d: decode failed", version)
 		}
 		if p.acks != 1 || p.timeout != 1234*time.Millisecond || len(p.topics) != 3 || len(p.parts) != 3 {

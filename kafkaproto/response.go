@@ -22,7 +22,8 @@ type response struct {
 var responsePool = sync.Pool{New: func() any { return &response{head: make([]byte, 0, initialResponseBytes)} }}
 
 const (
-	initialResponseBytes = 512
+	initialResponseBytes   = 512
+	maxResponseHeaderBytes = 9
 	// maxPooledResponseBytes is the largest response buffer that is returned to the pool.
 	maxPooledResponseBytes = 64 << 10
 )

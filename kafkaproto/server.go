@@ -37,6 +37,7 @@ type Server struct {
 	requestMemory  *budget.Pool   // requests being read or handled
 	responseMemory *budget.Budget // unwritten responses and prefetched data
 	delayedMemory  *budget.Budget // requests waiting for records or for a quota
+	listingSlots   *budget.Pool   // see withListingSlot
 
 	sessions    *fetchSessionCache
 	autoCreates singleflight.Group // deduplicates concurrent auto-creation of a topic
@@ -93,6 +94,7 @@ func newServer(opts Options, n backend) (*Server, error) {
 		requestMemory:  newRequestPool(&opts),
 		responseMemory: opts.Memory.ShareOr(budget.KafkaResponses, opts.memoryBytes/2),
 		delayedMemory:  opts.Memory.Share(budget.DelayedRequests),
+		listingSlots:   newListingSlots(&opts),
 		sessions:       newFetchSessionCache(maxFetchSessions, opts.Memory.Share(budget.FetchSessions), opts.Now),
 		listeners:      map[net.Listener]struct{}{},
 		connLimit: connlimit.New(connlimit.Options{
@@ -191,15 +193,21 @@ func (s *Server) admit(nc net.Conn, l *Listener) {
 // reset aborts a connection whose client should try another broker. franz-go takes an orderly close before the first
 // response for a TLS or SASL mismatch, and fails its records instead of retrying them.
 func reset(nc net.Conn) {
+	if tcp, ok := tcpOf(nc); ok {
+		_ = errors.Join(tcp.SetLinger(0), tcp.Close())
+	}
+}
+
+// tcpOf returns the socket of a connection that may use TLS.
+func tcpOf(nc net.Conn) (*net.TCPConn, bool) {
 	if tc, ok := nc.(*tls.Conn); ok {
 		nc = tc.NetConn()
 	}
 	if t, ok := nc.(*tlsTransport); ok {
 		nc = t.Conn
 	}
-	if tcp, ok := nc.(*net.TCPConn); ok {
-		_ = errors.Join(tcp.SetLinger(0), tcp.Close())
-	}
+	tcp, ok := nc.(*net.TCPConn)
+	return tcp, ok
 }
 
 // startConn registers c and starts its reader, or returns the reason to reject it.

@@ -13,6 +13,9 @@ import (
 // maxSyscallBytes limits one raw system call, which cannot be preempted, even by the garbage collector.
 const maxSyscallBytes = 512 << 10
 
+// pollClosed is the poll(2) event for a socket that the client has closed, even if unread data remains.
+const pollClosed = unix.POLLRDHUP
+
 // readSocket is read(2) on a non-blocking socket.
 func readSocket(fd int, b []byte) (int, error) {
 	if len(b) == 0 {

@@ -4,6 +4,9 @@ package kafkaproto
 
 import "golang.org/x/sys/unix"
 
+// pollClosed is the poll(2) event for a socket that the client has closed.
+const pollClosed = unix.POLLHUP
+
 // readSocket is read(2) on a non-blocking socket.
 func readSocket(fd int, b []byte) (int, error) { return unix.Read(fd, b) }
 

@@ -51,7 +51,7 @@ func (c *call) abortTransaction(t *metadata.Topic, partition int32, m *kmsg.Writ
 	if t.Internal { // the offsets topic is a view of a log that all tenants share
 		return errInternalTopic
 	}
-	switch _, err := c.openShard(t, partition, ids.NoEpoch); {
+	switch _, err := c.lookupShard(t, partition, ids.NoEpoch); {
 	case m.Committed:
 		return errCommitMarker
 	case err != nil:

@@ -25,11 +25,18 @@ func IsSensitive(err error) bool {
 		errors.As(err, new(*fs.PathError)) || errors.As(err, new(*os.LinkError)) || errors.As(err, new(FileError))
 }
 
+// maxMessageBytes limits a message, which may quote a name of any length and be repeated for many entries.
+const maxMessageBytes = 1 << 10
+
 // ClientMessage returns the text to send to a client for err, which must not be nil. A sensitive error is reduced to
 // its cause, such as "no space left on device".
 func ClientMessage(err error) string {
 	if !IsSensitive(err) {
-		return err.Error()
+		text := err.Error()
+		if len(text) > maxMessageBytes {
+			return strings.ToValidUTF8(text[:maxMessageBytes], "") + "..."
+		}
+		return text
 	}
 	return "server error (" + ClientCause(err) + "); see the server log for details"
 }

@@ -1,2 +1,2 @@
-// Package pattern compiles the regular expressions that clients send, in limited time and memory.
+// Package pattern matches the regular expressions that clients send, in limited time and memory.
 package pattern
