@@ -41,12 +41,17 @@ type position struct {
 	offset    int64
 }
 
-// startNode starts a server. If mountOptions is not empty, its data directory is a tmpfs with those options.
-func startNode(t *testing.T, mountOptions string, o harness.Options) *node {
+func skipUnlessFelix(t *testing.T) {
 	t.Helper()
 	if peer := os.Getenv("PEER"); peer != "" && peer != string(harness.Felix) {
 		t.Skip("requires a local Felix server")
 	}
+}
+
+// startNode starts a server. If mountOptions is not empty, its data directory is a tmpfs with those options.
+func startNode(t *testing.T, mountOptions string, o harness.Options) *node {
+	t.Helper()
+	skipUnlessFelix(t)
 	t.Parallel()
 	o.Dir = t.TempDir()
 	server, err := harness.NewFelix(o)
