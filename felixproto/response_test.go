@@ -126,7 +126,7 @@ func TestSmallResponsesBypassMemoryPool(t *testing.T) {
 func TestOwnersOfManyShardsWaitForMemory(t *testing.T) {
 	r := newTestServer(t, testOptions{})
 	r.createStream("wide", 500, true)
-	all := &budget.Reservation{Tenant: "t2"}
+	all := &budget.Reservation{Owner: budget.Owner{Tenant: "t2"}}
 	r.server.frameMemory.Resize(all, r.server.opts.memoryBytes)
 	s := r.connect().open("admin")
 	s.send(&wire.ShardOwners{Kind: wire.KindStream, TenantID: "t1", Namespace: "default", Name: "wide"})
@@ -141,7 +141,7 @@ func TestOwnersOfManyShardsWaitForMemory(t *testing.T) {
 func TestCommitWithManyChangesWaitsForMemory(t *testing.T) {
 	r := newTestServer(t, testOptions{})
 	r.createStream("demo", 1, true)
-	most := &budget.Reservation{Tenant: "t2"}
+	most := &budget.Reservation{Owner: budget.Owner{Tenant: "t2"}}
 	r.server.frameMemory.Resize(most, r.server.opts.memoryBytes/4-1<<20)
 	s := r.connect().open("admin")
 	s.send(&wire.Commit{

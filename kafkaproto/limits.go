@@ -2,7 +2,6 @@ package kafkaproto
 
 import (
 	"context"
-	"hash/maphash"
 	"reflect"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -91,19 +90,13 @@ func (c *call) listsState() bool {
 // newListingSlots returns a semaphore that is fair between tenants and users. Its unit is a slot, not a byte.
 func newListingSlots(opts *Options) *budget.Pool {
 	return budget.NewPool(budget.New(maxListings),
-		budget.PoolOptions{TenantPercent: 75, ConnPercent: 50, Stall: stall.Policy{Window: opts.stallWindow}})
+		budget.PoolOptions{TenantPercent: 75, Stall: stall.Policy{Window: opts.stallWindow}})
 }
-
-var userSeed = maphash.MakeSeed()
 
 // withListingSlot waits for a slot and calls list, unless the request is canceled first. list must not wait for other
 // nodes. It must not call reserve either, because requests that hold memory may be waiting for its slot.
 func (c *call) withListingSlot(list func()) error {
-	caller, slots := c.caller(), c.srv.listingSlots
-	// All connections of a user count as one.
-	slot := &budget.Reservation{
-		Tenant: caller.Tenant, Conn: maphash.Comparable(userSeed, [2]string{caller.Tenant, caller.Principal}),
-	}
+	slots, slot := c.srv.listingSlots, &budget.Reservation{Owner: c.caller().Owner()}
 	if err := slots.Acquire(c.context(), slot, 1); err != nil {
 		return err
 	}

@@ -89,7 +89,8 @@ func TestOneUserCannotTakeAllListingSlots(t *testing.T) {
 		running, finish := make(chan string, 2*maxListings), make(chan struct{})
 		defer close(finish)
 		for _, user := range append(slices.Repeat([]string{"greedy"}, maxListings), "other") {
-			c := &call{ctx: t.Context(), srv: srv, conn: &conn{caller: Caller{Tenant: testTenant, Principal: user}}}
+			caller := Caller{Tenant: testTenant, Principal: user, Permissions: permissionSet{}}
+			c := &call{ctx: t.Context(), srv: srv, conn: &conn{caller: caller}}
 			go func() { _ = c.withListingSlot(func() { running <- user; <-finish }) }()
 			synctest.Wait()
 		}
