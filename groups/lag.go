@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -46,6 +47,12 @@ func (m *collector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- m.hidden
 }
 
+// tenantGroups holds the groups of one tenant that have committed offsets, and the number of those offsets.
+type tenantGroups struct {
+	groups  []*groupEntry
+	offsets int
+}
+
 // Collect implements prometheus.Collector.
 func (m *collector) Collect(ch chan<- prometheus.Metric) {
 	states := map[string]int{consumer.Assigning: 0, consumer.Reconciling: 0}
@@ -53,7 +60,7 @@ func (m *collector) Collect(ch chan<- prometheus.Metric) {
 		states[name] = 0
 	}
 	offsets := 0
-	var all []*groupEntry // groups with committed offsets
+	img, all := m.c.opts.Image(), map[string]*tenantGroups{}
 	var topics []ids.TopicID
 	m.c.eachShard(func(s *shard) {
 		for i, id := range s.topics.list {
@@ -64,8 +71,14 @@ func (m *collector) Collect(ch chan<- prometheus.Metric) {
 		for _, e := range s.groups {
 			states[e.listing().State]++
 			offsets += len(e.offsets)
-			if len(e.offsets) > 0 {
-				all = append(all, e)
+			// The labels of a deleted tenant's group could collide with those of a recreated tenant.
+			if len(e.offsets) > 0 && img.HasTenant(e.key.Tenant, e.key.Incarnation) {
+				t := all[e.key.Tenant]
+				if t == nil {
+					t = new(tenantGroups)
+					all[e.key.Tenant] = t
+				}
+				t.groups, t.offsets = append(t.groups, e), t.offsets+len(e.offsets)
 			}
 		}
 	})
@@ -79,39 +92,48 @@ func (m *collector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// collectLag emits up to Options.MaxLagSeries lag series. It sorts by tenant, group and topic, so every scrape
-// reports the same ones. A partly reported group counts as hidden.
-func (m *collector) collectLag(ch chan<- prometheus.Metric, all []*groupEntry, topics []ids.TopicID) {
-	slices.SortFunc(all, func(a, b *groupEntry) int {
-		return cmp.Or(cmp.Compare(a.key.Tenant, b.key.Tenant), cmp.Compare(a.key.Group, b.key.Group))
-	})
-	img := m.c.opts.Image()
+// collectLag emits up to Options.MaxLagSeries lag series. Each tenant can use an equal part of them, and what it leaves
+// goes to the tenants with more offsets. The order is fixed, so every scrape reports the same series.
+func (m *collector) collectLag(ch chan<- prometheus.Metric, all map[string]*tenantGroups, topics []ids.TopicID) {
 	left, hidden := max(m.c.opts.MaxLagSeries, 0), 0
 	var marks map[ids.ShardID]ids.Offset
 	if left > 0 && len(all) > 0 {
 		marks = m.c.opts.HighWatermarks(topics)
 	}
-	for _, e := range all {
-		if !img.HasTenant(e.key.Tenant, e.key.Incarnation) {
-			continue // its labels could collide with those of a recreated tenant
-		}
-		if left == 0 {
-			hidden++
-			continue
+	tenants := slices.SortedFunc(maps.Keys(all), func(a, b string) int {
+		return cmp.Or(cmp.Compare(all[a].offsets, all[b].offsets), cmp.Compare(a, b))
+	})
+	for i, tenant := range tenants {
+		emitted, omitted := m.collectTenantLag(ch, all[tenant].groups, marks, left/(len(tenants)-i))
+		left, hidden = left-emitted, hidden+omitted
+	}
+	ch <- prometheus.MustNewConstMetric(m.hidden, prometheus.GaugeValue, float64(hidden))
+}
+
+// collectTenantLag emits the first limit series of one tenant by group and topic. A partly reported group counts as
+// hidden.
+func (m *collector) collectTenantLag(
+	ch chan<- prometheus.Metric, groups []*groupEntry, marks map[ids.ShardID]ids.Offset, limit int,
+) (emitted, hidden int) {
+	slices.SortFunc(groups, func(a, b *groupEntry) int { return cmp.Compare(a.key.Group, b.key.Group) })
+	img := m.c.opts.Image()
+	for i, e := range groups {
+		if emitted == limit {
+			return emitted, hidden + len(groups) - i
 		}
 		var lags []topicLag
 		_ = m.c.visit(shardOf(e.key), func(s *shard) { lags = s.lagsLocked(e, img, marks) }) // none if it was unloaded
-		if len(lags) > left {
-			lags = lags[:left]
+		if len(lags) > limit-emitted {
+			lags = lags[:limit-emitted]
 			hidden++
 		}
-		left -= len(lags)
+		emitted += len(lags)
 		for _, l := range lags {
 			ch <- prometheus.MustNewConstMetric(m.lag, prometheus.GaugeValue, float64(l.records), e.key.Tenant,
 				groupLabel(e.key.Group), l.topic.Namespace, l.topic.Name)
 		}
 	}
-	ch <- prometheus.MustNewConstMetric(m.hidden, prometheus.GaugeValue, float64(hidden))
+	return emitted, hidden
 }
 
 // maxGroupLabelBytes limits how much of a group ID appears in a label. An ID can have 32,767 bytes.

@@ -113,20 +113,20 @@ func TestLag(t *testing.T) {
 	wantSeries(t, reg, lagMetric, map[string]float64{"g default b t": 0})
 }
 
-// Every scrape reports the same series, the first ones by name, and counts the groups that are not fully reported.
+// Every scrape reports the same series, the first ones by name within each tenant's part of the limit, and counts the
+// groups that are not fully reported.
 func TestLagSeriesLimit(t *testing.T) {
 	marks := map[string]int64{"a/0": 10, "b/0": 10}
 	both := map[TopicPartition]int64{{topicA, 0}: 1, {topicB, 0}: 2}
 	all := []string{
-		"g1 default a t", "g1 default b t", "g2 default a t", "g2 default b t", "g3 default a t", "g3 default b t",
-		"g1 default a u",
-		"g1 default b u",
+		"g1 default a t", "g1 default a u", "g1 default b t", "g1 default b u",
+		"g2 default a t", "g2 default b t", "g3 default a t", "g3 default b t",
 	}
 	tests := []struct {
 		limit, shown int
 		hidden       float64
 	}{
-		{-1, 0, 4}, {1, 1, 4}, {2, 2, 3}, {3, 3, 3}, {4, 4, 2}, {6, 6, 1}, {7, 7, 1}, {8, 8, 0}, {9, 8, 0},
+		{-1, 0, 4}, {1, 1, 4}, {2, 2, 4}, {3, 3, 3}, {4, 4, 2}, {6, 6, 1}, {7, 7, 1}, {8, 8, 0}, {9, 8, 0},
 	}
 	for _, tt := range tests {
 		t.Run(fmt.Sprintf("limit_%d", tt.limit), func(t *testing.T) {
