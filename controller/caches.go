@@ -61,7 +61,7 @@ func createCache(b *metadata.Builder, n *metadata.NewCache) metadata.ItemResult 
 		Ephemeral: n.Ephemeral,
 	}
 	if existing := m.Cache(n.Tenant, n.Namespace, n.Name); existing != nil {
-		next.ID = existing.ID
+		next.ID, next.Owner = existing.ID, existing.Owner
 		if *next != *existing {
 			return metadata.ItemResult{
 				Err: metadata.Conflictf(metadata.ConflictExists, "cache %s already exists with a different configuration",

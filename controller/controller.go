@@ -90,6 +90,7 @@ type Controller struct {
 	stops []func() // each stops a handler
 
 	queue    chan *proposal
+	slots    *budget.Pool       // admits the commands of clients to queue
 	lifetime context.Context    // canceled by Close
 	cancel   context.CancelFunc // called with mu held
 	wg       sync.WaitGroup
@@ -178,6 +179,7 @@ func newController(opts Options) *Controller {
 		state:    newState(metadata.NewImage(opts.Defaults)),
 		defaults: opts.Defaults,
 		queue:    make(chan *proposal, maxBatchCommands),
+		slots:    newQueueSlots(),
 		memory:   opts.Memory,
 		group:    soloGroup{opts.Node},
 		node:     opts.Node,
@@ -246,7 +248,7 @@ func (c *Controller) publish(m *metadata.Image) {
 	if c.peers != nil {
 		c.peers.SetRevocations(m.RevokedNodes())
 	}
-	c.memory.Charge(memoryBytes(m) - memoryBytes(c.image.Swap(m)))
+	c.memory.Charge(m.Footprint()[metadata.MemoryBytes] - c.image.Swap(m).Footprint()[metadata.MemoryBytes])
 	c.metrics.observe(m)
 	c.changed.Broadcast()
 }

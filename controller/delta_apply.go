@@ -103,7 +103,7 @@ func (a *deltaApplier) put(d *metadatapb.Delta) {
 	}
 	for _, n := range d.Namespaces {
 		a.b.PutNamespace(metadata.Namespace{
-			Tenant: n.Tenant, Name: n.Name, DisplayName: n.DisplayName, Quota: decodeLimits(n.Quota),
+			Tenant: n.Tenant, Name: n.Name, DisplayName: n.DisplayName, Quota: decodeLimits(n.Quota), Owner: n.Owner,
 		})
 	}
 	for _, stored := range d.Topics {
@@ -171,6 +171,7 @@ func (a *deltaApplier) topic(t *metadatapb.Topic) *metadata.Topic {
 		Region:            t.Region,
 		Reported:          t.Reported,
 		Overrides:         t.Overrides,
+		Owner:             t.Owner,
 		Partitions:        convert(t.Partitions, a.partition),
 	}
 }
@@ -202,7 +203,7 @@ func (a *deltaApplier) cache(c *metadatapb.Cache) *metadata.Cache {
 		ID: a.id(c.Id), Tenant: c.Tenant, Namespace: c.Namespace, Name: c.Name, DisplayName: c.DisplayName,
 		Shards: c.Shards, ReplicationFactor: int16(c.ReplicationFactor),
 		Consistency: decodeEnum(a, c.Consistency, metadata.ConsistencyQuorum),
-		Ephemeral:   c.Ephemeral,
+		Ephemeral:   c.Ephemeral, Owner: c.Owner,
 	}
 }
 
@@ -213,7 +214,7 @@ func (a *deltaApplier) quota(q *metadatapb.Quota) metadata.ClientQuota {
 			User:   metadata.QuotaName{Kind: decodeEnum(a, q.UserKind, metadata.QuotaNamed), Name: q.User},
 			Client: metadata.QuotaName{Kind: decodeEnum(a, q.ClientKind, metadata.QuotaNamed), Name: q.Client},
 		},
-		Producer: q.ProducerByteRate, Consumer: q.ConsumerByteRate,
+		Producer: q.ProducerByteRate, Consumer: q.ConsumerByteRate, Owner: q.Owner,
 	}
 }
 
@@ -233,9 +234,9 @@ func decodeNode(n *metadatapb.Node) metadata.Node {
 }
 
 func decodePolicy(p *metadatapb.Policy) metadata.Policy {
-	return metadata.Policy{Tenant: p.Tenant, Subject: p.Subject, Object: p.Object, Action: p.Action}
+	return metadata.Policy{Tenant: p.Tenant, Subject: p.Subject, Object: p.Object, Action: p.Action, Owner: p.Owner}
 }
 
 func decodeGrouping(g *metadatapb.Grouping) metadata.Grouping {
-	return metadata.Grouping{Tenant: g.Tenant, User: g.User, Role: g.Role}
+	return metadata.Grouping{Tenant: g.Tenant, User: g.User, Role: g.Role, Owner: g.Owner}
 }

@@ -119,7 +119,9 @@ func encodeTenant(t *metadata.Tenant) *metadatapb.Tenant {
 }
 
 func encodeNamespace(n *metadata.Namespace) *metadatapb.Namespace {
-	return &metadatapb.Namespace{Tenant: n.Tenant, Name: n.Name, DisplayName: n.DisplayName, Quota: encodeLimits(n.Quota)}
+	return &metadatapb.Namespace{
+		Tenant: n.Tenant, Name: n.Name, DisplayName: n.DisplayName, Quota: encodeLimits(n.Quota), Owner: n.Owner,
+	}
 }
 
 func encodeTopicSettings(t *metadata.Topic) *metadatapb.Topic {
@@ -128,7 +130,7 @@ func encodeTopicSettings(t *metadata.Topic) *metadatapb.Topic {
 		Durable: t.Durable, CreatedByKafka: t.CreatedByKafka, Internal: t.Internal,
 		ReplicationFactor: int32(t.ReplicationFactor), Consistency: uint32(t.Consistency), Reported: t.Reported,
 		Kind: uint32(t.Kind), Delivery: uint32(t.Delivery), Routing: uint32(t.Routing), Region: t.Region,
-		Overrides: t.Overrides,
+		Overrides: t.Overrides, Owner: t.Owner,
 	}
 }
 
@@ -155,7 +157,7 @@ func encodeCache(c *metadata.Cache) *metadatapb.Cache {
 	return &metadatapb.Cache{
 		Id: c.ID[:], Tenant: c.Tenant, Namespace: c.Namespace, Name: c.Name, DisplayName: c.DisplayName,
 		Shards: c.Shards, ReplicationFactor: int32(c.ReplicationFactor), Consistency: uint32(c.Consistency),
-		Ephemeral: c.Ephemeral,
+		Ephemeral: c.Ephemeral, Owner: c.Owner,
 	}
 }
 
@@ -164,14 +166,14 @@ func encodeQuota(q *metadata.ClientQuota) *metadatapb.Quota {
 	return &metadatapb.Quota{
 		Tenant: e.Tenant, UserKind: uint32(e.User.Kind), User: e.User.Name,
 		ClientKind: uint32(e.Client.Kind), Client: e.Client.Name,
-		ProducerByteRate: q.Producer, ConsumerByteRate: q.Consumer,
+		ProducerByteRate: q.Producer, ConsumerByteRate: q.Consumer, Owner: q.Owner,
 	}
 }
 
 func encodePolicy(p *metadata.Policy) *metadatapb.Policy {
-	return &metadatapb.Policy{Tenant: p.Tenant, Subject: p.Subject, Object: p.Object, Action: p.Action}
+	return &metadatapb.Policy{Tenant: p.Tenant, Subject: p.Subject, Object: p.Object, Action: p.Action, Owner: p.Owner}
 }
 
 func encodeGrouping(g *metadata.Grouping) *metadatapb.Grouping {
-	return &metadatapb.Grouping{Tenant: g.Tenant, User: g.User, Role: g.Role}
+	return &metadatapb.Grouping{Tenant: g.Tenant, User: g.User, Role: g.Role, Owner: g.Owner}
 }

@@ -35,11 +35,15 @@ func (a *deltaApplier) updateIdentities(d *metadatapb.Delta) {
 }
 
 func encodeUser(u *metadata.User) *metadatapb.User {
-	return &metadatapb.User{Tenant: u.Tenant, Name: u.Name, Credentials: convert(u.Credentials, encodeCredential)}
+	return &metadatapb.User{
+		Tenant: u.Tenant, Name: u.Name, Credentials: convert(u.Credentials, encodeCredential), Owner: u.Owner,
+	}
 }
 
 func (a *deltaApplier) user(u *metadatapb.User) *metadata.User {
-	return &metadata.User{Tenant: u.Tenant, Name: u.Name, Credentials: convert(u.Credentials, a.credential)}
+	return &metadata.User{
+		Tenant: u.Tenant, Name: u.Name, Credentials: convert(u.Credentials, a.credential), Owner: u.Owner,
+	}
 }
 
 func encodeCredential(c metadata.Credential) *metadatapb.Credential {
@@ -59,23 +63,23 @@ func (a *deltaApplier) credential(c *metadatapb.Credential) metadata.Credential 
 func encodeLogin(l *metadata.Login) *metadatapb.Login {
 	return &metadatapb.Login{
 		Tenant: l.Tenant, Principal: l.Principal, Id: l.ID, Issuer: l.Issuer, Groups: l.Groups,
-		Request: l.Request, Digest: l.Digest, Expires: l.Expires,
+		Request: l.Request, Digest: l.Digest, Expires: l.Expires, Owner: l.Owner,
 	}
 }
 
 func decodeLogin(l *metadatapb.Login) *metadata.Login {
 	return &metadata.Login{
 		Tenant: l.Tenant, Principal: l.Principal, ID: l.Id, Issuer: l.Issuer, Groups: l.Groups,
-		Request: l.Request, Digest: l.Digest, Expires: l.Expires,
+		Request: l.Request, Digest: l.Digest, Expires: l.Expires, Owner: l.Owner,
 	}
 }
 
 func encodeRevocation(r *metadata.Revocation) *metadatapb.Revocation {
-	return &metadatapb.Revocation{Tenant: r.Tenant, Principal: r.Principal, At: r.At}
+	return &metadatapb.Revocation{Tenant: r.Tenant, Principal: r.Principal, At: r.At, Owner: r.Owner}
 }
 
 func decodeRevocation(r *metadatapb.Revocation) *metadata.Revocation {
-	return &metadata.Revocation{Tenant: r.Tenant, Principal: r.Principal, At: r.At}
+	return &metadata.Revocation{Tenant: r.Tenant, Principal: r.Principal, At: r.At, Owner: r.Owner}
 }
 
 func encodeIssuer(i metadata.Issuer) *metadatapb.Issuer {

@@ -21,7 +21,7 @@
 // A tenant's incarnation is the version of the last tenant deletion before its creation, or 0 if there was none.
 //
 // Commands from clients are wrapped in metadata.Guarded, because the client's tenant may be deleted before the command
-// is executed. Fair-share limits apply only to guarded commands.
+// is executed. Fair-share limits apply only to guarded commands, so they never reject those of the nodes.
 //
 // # Concurrency
 //

@@ -1,89 +1,140 @@
 package controller
 
 import (
-	"iter"
+	"fmt"
+	"strings"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/metadata"
 )
 
-// sharedLimit is a cluster-wide resource limit, with functions that measure total and per-tenant usage.
+// operatorReserve is the fraction of each limit that only operators can use, as a divisor.
+const operatorReserve = 16
+
+// sharedLimit is the capacity for one measure of metadata.
 type sharedLimit struct {
-	desc  string
-	limit int
-	total func(*metadata.Image) int
-	used  func(m *metadata.Image, tenant string) int
+	desc      string
+	measure   metadata.Measure
+	capacity  int64 // for metadata.MemoryBytes, see state.memoryLimit
+	perTenant bool  // each tenant has this capacity to itself
 }
 
 var sharedLimits = [...]sharedLimit{
-	{"namespaces", metadata.MaxNamespaces, (*metadata.Image).NamespaceCount, func(m *metadata.Image, tenant string) int {
-		return len(m.Namespaces(tenant))
-	}},
-	{"streams", metadata.MaxTopics, (*metadata.Image).TopicCount, sumTopics(func(*metadata.Topic) int { return 1 })},
+	{desc: "bytes of metadata memory", measure: metadata.MemoryBytes},
+	{desc: "namespaces", measure: metadata.Namespaces, capacity: metadata.MaxNamespaces},
+	{desc: "streams", measure: metadata.Topics, capacity: metadata.MaxTopics},
+	{desc: "shards", measure: metadata.Shards, capacity: metadata.MaxPartitions},
 	{
-		"shards", metadata.MaxPartitions, (*metadata.Image).PartitionCount,
-		sumTopics(func(t *metadata.Topic) int { return len(t.Partitions) }),
+		desc: "bytes of topic configs", measure: metadata.ConfigBytes,
+		capacity: metadata.MaxOverrideBytes - metadata.MaxTopics*metadata.IncludedConfigBytes,
 	},
-	{
-		"bytes of topic configs", metadata.MaxOverrideBytes, (*metadata.Image).OverrideBytes,
-		sumTopics(func(t *metadata.Topic) int {
-			return metadata.OverrideBytes(t.Overrides)
-		}),
-	},
-	{"caches", metadata.MaxCaches, (*metadata.Image).CacheCount, func(m *metadata.Image, tenant string) int {
-		return count(cachesOf(m, tenant))
-	}},
-	{
-		"bytes of access rules", metadata.MaxRuleBytes, (*metadata.Image).RuleBytes,
-		func(m *metadata.Image, tenant string) int {
-			return sumBytes(m.PoliciesAfter(metadata.Policy{Tenant: tenant})) +
-				sumBytes(m.GroupingsAfter(metadata.Grouping{Tenant: tenant})) +
-				sumBytes(m.UsersAfter(tenant, "")) + sumBytes(m.Logins(tenant)) + sumBytes(m.Revocations(tenant)) +
-				sumBytes(m.GroupConfigs(tenant))
-		},
-	},
+	{desc: "caches", measure: metadata.Caches, capacity: metadata.MaxCaches},
+	{desc: "bytes of access rules", measure: metadata.RuleBytes, capacity: metadata.MaxRuleBytes},
+	{desc: "policies", measure: metadata.Policies, capacity: metadata.MaxPolicies, perTenant: true},
+	{desc: "groupings", measure: metadata.Groupings, capacity: metadata.MaxGroupings, perTenant: true},
+	{desc: "client quotas", measure: metadata.ClientQuotas, capacity: metadata.MaxQuotas},
+	{desc: "client quotas", measure: metadata.ClientQuotas, capacity: metadata.MaxClientQuotas, perTenant: true},
 }
 
-// sumTopics returns a function that sums size over a tenant's topics, including those that store its caches.
-func sumTopics(size func(*metadata.Topic) int) func(m *metadata.Image, tenant string) int {
-	return func(m *metadata.Image, tenant string) (n int) {
-		m.TopicsOf(tenant, func(t *metadata.Topic) bool { n += size(t); return true })
-		for c := range cachesOf(m, tenant) {
-			if t := cacheTopic(m, c); t != nil {
-				n += size(t)
-			}
-		}
-		return n
+// usage holds the footprints of the cluster, of a caller's tenant and of the caller.
+type usage struct{ cluster, tenant, user metadata.Footprint }
+
+// usageOf returns the usage of g's caller in m, if the caller adds more.
+func usageOf(m *metadata.Image, g *metadata.Guarded, more metadata.Footprint) usage {
+	u := usage{cluster: m.Footprint().Plus(1, more), tenant: m.FootprintOf(g.Tenant, "").Plus(1, more)}
+	if user := ownerOf(g); user != "" {
+		u.user = m.FootprintOf(g.Tenant, user).Plus(1, more)
 	}
+	return u
 }
 
-func sumBytes[T interface{ Bytes() int }](from iter.Seq[T]) (n int) {
-	for t := range from {
-		n += t.Bytes()
+// ownerOf returns the user who is charged for g, or "" if only the tenant is.
+func ownerOf(g *metadata.Guarded) string {
+	if g.Operator {
+		return ""
 	}
-	return n
+	return metadata.OwnerName(g.User)
 }
 
-// checkFairShare keeps one tenant from exhausting a cluster-wide limit. It rejects a change that increases the
-// tenant's usage of a resource beyond the amount that remains free. A single-tenant cluster is exempt.
-//
-// Only guarded commands are checked, so that logs written before this rule replay to the same state.
-func checkFairShare(before, after *metadata.Image, tenant string) error {
-	if len(after.Tenants()) < 2 {
+// admit returns an error if the current command must not turn s.image into m and then add more. Only usage that grows
+// is checked, so a caller who is over a limit can still change and delete. See docs/design/flow-control.md.
+func (s *state) admit(m *metadata.Image, more metadata.Footprint) error {
+	g := s.caller
+	if g == nil || s.alwaysAdmitted(g.Command) {
 		return nil
 	}
-	for i := range sharedLimits {
-		s := &sharedLimits[i]
-		total := s.total(after)
-		// Fast path: no tenant can exceed its share until half of the limit is in use.
-		if total <= s.total(before) || total <= s.limit/2 {
-			continue
+	before, after := usageOf(s.image, g, metadata.Footprint{}), usageOf(m, g, more)
+	for _, l := range sharedLimits {
+		if l.measure == metadata.MemoryBytes {
+			l.capacity = s.memoryLimit
 		}
-		if used, free := s.used(after, tenant), s.limit-total; used > free && used > s.used(before, tenant) {
-			return errcode.Newf(errcode.PolicyViolation,
-				"tenant %s would exceed its fair share: it would use %d %s and leave only %d for other tenants",
-				tenant, used, s.desc, max(free, 0))
+		if holder, used, limit := l.exceeded(g, &before, &after, len(m.Tenants()) > 1); holder != "" {
+			remedy := "delete unused ones"
+			if l.measure == metadata.MemoryBytes {
+				remedy = "delete unused streams, caches, namespaces or access rules, or raise memory_budget_bytes"
+			}
+			return errcode.Newf(errcode.PolicyViolation, "%s would use %d %s, but its share is %d: %s",
+				holder, used, l.desc, max(limit, 0), remedy)
 		}
 	}
 	return nil
+}
+
+// exceeded describes the holder that a change takes beyond its share of l. It returns no holder if the change fits.
+func (l *sharedLimit) exceeded(
+	g *metadata.Guarded, before, after *usage, manyTenants bool,
+) (holder string, used, limit int64) {
+	i := l.measure
+	switch {
+	case l.capacity == 0:
+		return "", 0, 0
+	case g.Operator:
+		// Shards use most of the memory. Everything else is admitted, so that an operator can always sign in and
+		// change users, permissions and quotas, even after the budget was lowered.
+		addsShards := after.cluster[metadata.Shards] > before.cluster[metadata.Shards]
+		if addsShards && !l.perTenant && after.cluster[i] > max(l.capacity, before.cluster[i]) {
+			return "the cluster", after.cluster[i], l.capacity
+		}
+		return "", 0, 0
+	}
+	tenantLimit, userDivisor := l.capacity-l.capacity/operatorReserve, int64(2)
+	switch otherTenants := after.cluster[i] - after.tenant[i]; {
+	case l.perTenant:
+	case manyTenants:
+		tenantLimit = (tenantLimit - otherTenants) / 2
+	default:
+		// The only tenant competes with no other. A second one would halve its limit, and one user must not have
+		// taken all of that half by then.
+		tenantLimit, userDivisor = tenantLimit-otherTenants, 3
+	}
+	userLimit := (tenantLimit - (after.tenant[i] - after.user[i])) / userDivisor
+	tenantOver := after.tenant[i] > max(tenantLimit, before.tenant[i])
+	userOver := after.user[i] > max(userLimit, before.user[i])
+	switch {
+	case userOver && userLimit > 0:
+		return fmt.Sprintf("user %.64q of tenant %s", ownerOf(g), g.Tenant), after.user[i], userLimit
+	case userOver || tenantOver:
+		return "tenant " + g.Tenant, after.tenant[i], tenantLimit
+	}
+	return "", 0, 0
+}
+
+// alwaysAdmitted reports whether cmd is exempt from the shares. Each exemption is limited by a resource that was
+// admitted earlier.
+func (s *state) alwaysAdmitted(cmd metadata.Command) bool {
+	switch c := cmd.(type) {
+	case metadata.PlaceCache:
+		return true // the cache was charged for its topic
+	case metadata.RefreshLogin:
+		return true // at worst it replaces the login with a revocation
+	case metadata.RevokePrincipal:
+		// A full tenant must be able to lock out a compromised user. The revocation of an external principal replaces
+		// its logins, which are larger.
+		r := &c.Revocation
+		if name, isUser := strings.CutPrefix(r.Principal, metadata.UserPrefix); isUser {
+			return s.image.User(r.Tenant, name) != nil
+		}
+		return findLogins(s.image, r.Tenant, func(l *metadata.Login) bool { return l.Principal == r.Principal }) != nil
+	}
+	return false
 }

@@ -21,7 +21,7 @@ func setGroupConfig(b *metadata.Builder, cmd metadata.SetGroupConfig) error {
 
 func encodeGroupConfig(c *metadata.GroupConfig) *metadatapb.GroupConfig {
 	return &metadatapb.GroupConfig{
-		Tenant: c.Tenant, Group: c.Group,
+		Tenant: c.Tenant, Group: c.Group, Owner: c.Owner,
 		SessionTimeoutMs: c.SessionTimeoutMs, HeartbeatIntervalMs: c.HeartbeatIntervalMs,
 	}
 }
@@ -32,7 +32,7 @@ func (a *deltaApplier) groupConfigs(d *metadatapb.Delta) {
 	}
 	for _, c := range d.GroupConfigs {
 		a.b.PutGroupConfig(&metadata.GroupConfig{
-			Tenant: c.Tenant, Group: c.Group,
+			Tenant: c.Tenant, Group: c.Group, Owner: c.Owner,
 			SessionTimeoutMs: c.SessionTimeoutMs, HeartbeatIntervalMs: c.HeartbeatIntervalMs,
 		})
 	}

@@ -11,8 +11,9 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// checkPartitionLimits checks that adding partitions stays within the per-topic and cluster-wide limits.
-func checkPartitionLimits(m *metadata.Image, existing, added int) error {
+// checkPartitionLimits checks that adding partitions stays within the per-topic and cluster-wide limits, and within the
+// caller's share. It runs before they are allocated, and lets each topic of a request fail by itself.
+func (s *state) checkPartitionLimits(m *metadata.Image, existing, added int) error {
 	switch {
 	case existing+added > metadata.MaxPartitionsPerTopic:
 		return errcode.Newf(errcode.InvalidPartitions, "%d partitions requested; the limit per topic is %d",
@@ -20,8 +21,10 @@ func checkPartitionLimits(m *metadata.Image, existing, added int) error {
 	case m.PartitionCount()+added > metadata.MaxPartitions:
 		return errcode.Newf(errcode.PolicyViolation, "too many partitions: the cluster has %d and its limit is %d",
 			m.PartitionCount(), metadata.MaxPartitions)
+	case existing == 0:
+		return s.admit(m, metadata.TopicFootprint(1, added))
 	}
-	return nil
+	return s.admit(m, metadata.TopicFootprint(0, added))
 }
 
 // placeTopic validates a new topic's partition count and replication factor and assigns its replicas.
@@ -34,7 +37,8 @@ func (s *state) placeTopic(m *metadata.Image, n *metadata.NewTopic) ([]metadata.
 		return nil, errcode.Newf(errcode.InvalidPartitions, "number of partitions must be positive, got %d",
 			n.Partitions)
 	}
-	if err := checkPartitionLimits(m, 0, int(n.Partitions)); err != nil {
+	// The topics of coordinators are always admitted, and a cache was admitted together with its topic.
+	if err := s.checkPartitionLimits(m, 0, int(n.Partitions)); err != nil && !n.Internal {
 		return nil, err
 	}
 	return s.place(m, candidates(m, n.ID, nil), int(n.Partitions), int(n.ReplicationFactor))
@@ -168,7 +172,7 @@ func (s *state) place(m *metadata.Image, all []*candidate, count, factor int) ([
 // assignManually validates a client-supplied replica assignment as Kafka does and returns the partitions. Each
 // partition must have factor replicas; 0 means as many as the first.
 func (s *state) assignManually(m *metadata.Image, assignment [][]ids.BrokerID, factor int) ([]metadata.Partition, error) {
-	if err := checkPartitionLimits(m, 0, len(assignment)); err != nil {
+	if err := s.checkPartitionLimits(m, 0, len(assignment)); err != nil {
 		return nil, err
 	}
 	if factor == 0 {

@@ -5,10 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"slices"
 	"time"
 
 	"github.com/felixlog/felix/controller/internal/metadatapb"
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/stall"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -18,12 +21,23 @@ const maxBatchCommands = 256
 // commitTimeout limits the wait for one log entry.
 const commitTimeout = 30 * time.Second
 
+// newQueueSlots returns the pool that limits the commands of clients to half of the queue, so that those of nodes and
+// operators never wait for more than two commits. A tenant gets half of those slots, and a user a quarter.
+func newQueueSlots() *budget.Pool {
+	return budget.NewPool(budget.New(maxBatchCommands/2), budget.PoolOptions{
+		TenantPercent: 50, ConnPercent: 25, Stall: stall.Policy{Window: commitTimeout, MinBytes: 1}, // nothing stalls
+	})
+}
+
+var userSeed = maphash.MakeSeed()
+
 // proposal is a command waiting to be committed.
 type proposal struct {
 	cmd     metadata.Command
 	request request
 	// If controllerTerm is not zero, the command is executed only while this node leads in it.
 	controllerTerm uint64
+	slot           budget.Reservation // in Controller.slots; empty unless cmd is a client's
 
 	done   chan struct{} // closed once result and err are set
 	result metadata.Result
@@ -44,7 +58,7 @@ func (c *Controller) Propose(ctx context.Context, cmd metadata.Command) (metadat
 			}
 		}
 		m := c.Image()
-		return c.applyWithinBudget(newState(m), m.Version(), cmd), nil
+		return c.scratch(m).apply(m.Version(), cmd), nil
 	}
 	var res metadata.Result
 	var err error
@@ -90,6 +104,12 @@ func (c *Controller) proposeLocally(ctx context.Context, p *proposal) (metadata.
 
 // submit queues p and waits for its outcome.
 func (c *Controller) submit(ctx context.Context, p *proposal) error {
+	if g, ok := p.cmd.(metadata.Guarded); ok && !g.Operator {
+		p.slot.Tenant, p.slot.Conn = g.Tenant, maphash.String(userSeed, g.Tenant+"/"+ownerOf(&g))
+		if err := c.slots.Acquire(ctx, &p.slot, 1); err != nil {
+			return fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
+		}
+	}
 	// Prefer the queue to an expired context: a Kafka admin request with a zero timeout still takes effect.
 	select {
 	case c.queue <- p:
@@ -97,6 +117,7 @@ func (c *Controller) submit(ctx context.Context, p *proposal) error {
 		select {
 		case c.queue <- p:
 		case <-ctx.Done():
+			c.slots.Release(&p.slot)
 			return fmt.Errorf("%w: %w", ErrUnknownOutcome, context.Cause(ctx))
 		}
 	}
@@ -116,9 +137,7 @@ func (c *Controller) startCommitting() {
 	switch {
 	case c.lifetime.Err() != nil:
 		for range len(c.queue) {
-			p := <-c.queue
-			p.err = ErrClosed
-			close(p.done)
+			c.complete(<-c.queue, ErrClosed)
 		}
 	case !c.committing:
 		c.committing = true
@@ -134,10 +153,17 @@ func (c *Controller) commitQueued() {
 			err = c.commit(batch)
 		}
 		for _, p := range batch {
-			p.err = cmp.Or(p.err, err)
-			close(p.done)
+			c.complete(p, err)
 		}
 	}
+}
+
+// complete notifies p's proposer. The slot is held until now even if the proposer has left, because a client could
+// otherwise fill the queue with requests that time out at once.
+func (c *Controller) complete(p *proposal, err error) {
+	c.slots.Release(&p.slot)
+	p.err = cmp.Or(p.err, err)
+	close(p.done)
 }
 
 // nextBatch dequeues the proposals for one log entry. If there are none, the commit goroutine must exit.
@@ -170,11 +196,20 @@ func endsBatch(cmd metadata.Command) bool {
 	}
 }
 
+// scratch returns a state on which to execute commands without changing this node's image.
+func (c *Controller) scratch(m *metadata.Image) *state {
+	s := newState(m)
+	if c.memory != nil {
+		s.memoryLimit = c.memory.Limit()
+	}
+	return s
+}
+
 // commit executes a batch of commands on a copy of the latest image and commits the changes as one log entry. It
 // commits an entry even if nothing changed, which proves that no command was rejected because of an outdated image.
 func (c *Controller) commit(batch []*proposal) error {
 	base := c.Image()
-	scratch := newState(base)
+	scratch := c.scratch(base)
 	executed, receipts := c.execute(scratch, batch)
 	if len(executed) == 0 {
 		return nil
@@ -219,7 +254,7 @@ func (c *Controller) execute(scratch *state, batch []*proposal) (executed []*pro
 		case slices.ContainsFunc(receipts, func(r *metadatapb.Receipt) bool { return r.RequestId == p.request.id }):
 			p.err = ErrUnknownOutcome // the next attempt finds the receipt
 		default:
-			p.result = c.applyWithinBudget(scratch, position, p.cmd)
+			p.result = scratch.apply(position, p.cmd)
 			executed = append(executed, p)
 			if p.request.id != "" {
 				result := resultCodec.Encode(p.result)

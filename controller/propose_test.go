@@ -52,3 +52,31 @@ func TestProposalsAreBatchedAndRetriedWhenStale(t *testing.T) {
 		}
 	})
 }
+
+func TestFloodOfProposalsDelaysOthersByOneCommit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := openController(t)
+		store := gatedStore{c.store, make(chan struct{})}
+		c.store = store
+		propose := func(user string) uint64 {
+			cmd := metadata.CreateNamespace{Tenant: "default", Name: "n"}
+			res, err := c.Propose(t.Context(), metadata.Guarded{Tenant: "default", User: user, Command: cmd})
+			if err != nil {
+				t.Error(err)
+			}
+			return res.Version
+		}
+		for range 4 * maxBatchCommands {
+			go propose("greedy")
+		}
+		synctest.Wait()
+		start, committed := c.Image().Version(), uint64(0)
+		go func() { committed = propose("colleague") }()
+		synctest.Wait()
+		close(store.gate)
+		synctest.Wait()
+		if committed != start+2 || c.slots.Used() != 0 {
+			t.Errorf("committed in entry %d, want 2; %d slots are in use", committed-start, c.slots.Used())
+		}
+	})
+}

@@ -1,7 +1,6 @@
 package controller
 
 import (
-	"iter"
 	"slices"
 	"unicode"
 	"unicode/utf8"
@@ -14,8 +13,9 @@ import (
 // putPolicies validates and stores policies. The proposer is responsible for authorization. On error, the caller must
 // discard b unless there is only one policy.
 func putPolicies(b *metadata.Builder, policies ...metadata.Policy) metadata.Result {
-	m, counts := b.Current(), map[string]int{}
+	unchanged := true
 	for _, p := range policies {
+		m := b.Current()
 		if err := checkPolicy(&p); err != nil {
 			return metadata.Result{Err: err}
 		}
@@ -28,10 +28,7 @@ func putPolicies(b *metadata.Builder, policies ...metadata.Policy) metadata.Resu
 		if m.HasPolicy(p) {
 			continue
 		}
-		if counts[p.Tenant] == 0 {
-			counts[p.Tenant] = count(m.PoliciesAfter(metadata.Policy{Tenant: p.Tenant}))
-		}
-		if counts[p.Tenant]++; counts[p.Tenant] > metadata.MaxPolicies {
+		if m.FootprintOf(p.Tenant, "")[metadata.Policies] >= metadata.MaxPolicies {
 			return errorResult(errcode.PolicyViolation, "tenant %s has reached its limit of %d policies",
 				p.Tenant, metadata.MaxPolicies)
 		}
@@ -39,8 +36,9 @@ func putPolicies(b *metadata.Builder, policies ...metadata.Policy) metadata.Resu
 			return metadata.Result{Err: err}
 		}
 		b.PutPolicy(p)
+		unchanged = false
 	}
-	return metadata.Result{Unchanged: len(counts) == 0}
+	return metadata.Result{Unchanged: unchanged}
 }
 
 // policyVersion returns the metadata version that a valid policy requires. After a rollback, an older release would
@@ -89,7 +87,7 @@ func putGrouping(b *metadata.Builder, g metadata.Grouping) metadata.Result {
 	if m.HasGrouping(g) {
 		return metadata.Result{Unchanged: true}
 	}
-	if count(m.GroupingsAfter(metadata.Grouping{Tenant: g.Tenant})) >= metadata.MaxGroupings {
+	if m.FootprintOf(g.Tenant, "")[metadata.Groupings] >= metadata.MaxGroupings {
 		return errorResult(errcode.PolicyViolation, "tenant %s has reached its limit of %d groupings",
 			g.Tenant, metadata.MaxGroupings)
 	}
@@ -115,13 +113,6 @@ func checkRuleBytes(m *metadata.Image, more int) error {
 			"the cluster's access rules use %d bytes and have reached their size limit", m.RuleBytes())
 	}
 	return nil
-}
-
-func count[T any](from iter.Seq[T]) (n int) {
-	for range from {
-		n++
-	}
-	return n
 }
 
 // checkPolicy checks that p is a valid rule and does not refer to another tenant's object.

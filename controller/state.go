@@ -19,6 +19,9 @@ type state struct {
 	sets  replicaSets
 
 	receipts *receiptTable // nil in a scratch state
+
+	memoryLimit int64             // the capacity for metadata.MemoryBytes; 0 means unlimited
+	caller      *metadata.Guarded // of the command being applied; nil if it is not guarded
 }
 
 func newState(image *metadata.Image) *state { return &state{image: image} }
@@ -36,10 +39,14 @@ func (s *state) apply(position uint64, cmd metadata.Command) metadata.Result {
 	b := metadata.NewBuilder(s.image)
 	var res metadata.Result
 	if g, ok := cmd.(metadata.Guarded); !ok {
+		s.caller = nil
+		b.ActAs("")
 		b, res = s.execute(b, position, cmd)
 	} else if s.image.HasTenant(g.Tenant, g.Incarnation) {
+		s.caller = &g
+		b.ActAs(ownerOf(&g))
 		b, res = s.execute(b, position, g.Command)
-		if err := checkFairShare(s.image, b.Current(), g.Tenant); err != nil {
+		if err := s.admit(b.Current(), metadata.Footprint{}); err != nil {
 			b, res = metadata.NewBuilder(s.image), metadata.Result{Err: err}
 		}
 	} else {

@@ -68,7 +68,7 @@ func (s *state) createStream(b *metadata.Builder, n *metadata.NewStream) metadat
 }
 
 func (s *state) placeStream(m *metadata.Image, n *metadata.NewStream) ([]metadata.Partition, error) {
-	if err := checkPartitionLimits(m, 0, int(n.Shards)); err != nil {
+	if err := s.checkPartitionLimits(m, 0, int(n.Shards)); err != nil {
 		return nil, err
 	}
 	return s.place(m, candidates(m, n.ID, nil), int(n.Shards), int(n.ReplicationFactor))

@@ -23,7 +23,7 @@ func (s *state) createTopic(b *metadata.Builder, n *metadata.NewTopic) (*metadat
 	if err := checkNewName(b.Current(), n); err != nil {
 		return nil, err
 	}
-	if err := checkTopicLimit(b.Current()); err != nil {
+	if err := checkTopicLimit(b.Current()); err != nil && !n.Internal {
 		return nil, err
 	}
 	overrides, err := checkOverrides(n.Overrides)
@@ -210,7 +210,7 @@ func (s *state) growTopic(b *metadata.Builder, c *metadata.NewPartitions) (*meta
 		return nil, errcode.Newf(errcode.InvalidPartitions, "the topic has %d partitions; %d would not be an increase",
 			existing, c.Count)
 	}
-	if err := checkPartitionLimits(b.Current(), existing, added); err != nil {
+	if err := s.checkPartitionLimits(b.Current(), existing, added); err != nil {
 		return nil, err
 	}
 	var more []metadata.Partition

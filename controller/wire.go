@@ -35,6 +35,8 @@ type forwardedProposal struct {
 type guard struct {
 	Tenant      string
 	Incarnation uint64
+	User        string
+	Operator    bool
 }
 
 // forwardable holds exactly one of the commands that a node may send to the leader. Each has a message in rpc.proto. A
@@ -99,7 +101,7 @@ func newForwardedProposal(req request, cmd metadata.Command) (*forwardedProposal
 	p := &forwardedProposal{RequestID: req.id, Since: req.since}
 	if g, ok := cmd.(metadata.Guarded); ok {
 		p.Credential = g.Credential
-		p.Guard, cmd = &guard{g.Tenant, g.Incarnation}, g.Command
+		p.Guard, cmd = &guard{g.Tenant, g.Incarnation, g.User, g.Operator}, g.Command
 	}
 	fields := reflect.ValueOf(&p.Command).Elem()
 	for i := range fields.NumField() {
@@ -118,8 +120,10 @@ func (p *forwardedProposal) command() metadata.Command {
 	for i := range fields.NumField() {
 		if f := fields.Field(i); !f.IsNil() {
 			cmd, _ := reflect.TypeAssert[metadata.Command](f.Elem())
-			if p.Guard != nil {
-				return metadata.Guarded{Tenant: p.Guard.Tenant, Incarnation: p.Guard.Incarnation, Command: cmd}
+			if g := p.Guard; g != nil {
+				return metadata.Guarded{
+					Tenant: g.Tenant, Incarnation: g.Incarnation, User: g.User, Operator: g.Operator, Command: cmd,
+				}
 			}
 			return cmd
 		}

@@ -55,7 +55,7 @@ func TestCommandsRoundTrip(t *testing.T) {
 		for i := range reflect.TypeFor[forwardable]().NumField() {
 			v := reflect.New(reflect.TypeFor[forwardable]().Field(i).Type.Elem()).Elem()
 			populate(v, zero)
-			want := metadata.Guarded{Tenant: "t", Incarnation: 3, Command: v.Interface().(metadata.Command)}
+			want := metadata.Guarded{Tenant: "t", Incarnation: 3, User: "u", Operator: !zero, Command: v.Interface().(metadata.Command)}
 			p, err := newForwardedProposal(request{}, want)
 			if err != nil {
 				t.Fatal(err)
@@ -83,7 +83,7 @@ func TestEmptyReassignmentIsNotForwardedAsACancellation(t *testing.T) {
 func TestErrorsKeepTheirKindAndIdentity(t *testing.T) {
 	sentinels := []error{ErrUnknownOutcome, ErrNotController, ErrDiskFull, ErrStopped, errNotAttempted}
 	lookalike := errcode.Newf(errcode.InvalidRequest, "%s", ErrNotController.Error())
-	for _, want := range append([]error{lookalike, errNoLeader, errMemoryFull, errors.New("plain")}, sentinels...) {
+	for _, want := range append([]error{lookalike, errNoLeader, errcode.New(errcode.PolicyViolation, "full"), errors.New("plain")}, sentinels...) {
 		res, err := decodeResult(resultCodec.Encode(metadata.Result{Err: want}), nil)
 		if err != nil || res.Err.Error() != want.Error() || errcode.Of(res.Err) != errcode.Of(want) {
 			t.Fatalf("%v became %v, %v", want, res.Err, err)

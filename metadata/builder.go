@@ -15,6 +15,7 @@ type Builder struct {
 	owner *owner
 	base  *Image
 	m     *Image
+	actor *string // see ActAs
 
 	ownTenants    bool            // m.tenants is not shared with base
 	ownNamespaces bool            // m.namespaces is not shared with base
@@ -83,9 +84,11 @@ func (b *Builder) PutTenant(t Tenant) {
 	b.unshareTenants()
 	i, ok := b.findTenant(t.Name)
 	if ok {
+		recharge(b, b.m.tenants[i], &t)
 		b.m.tenants[i] = &t
 		return
 	}
+	recharge(b, nil, &t)
 	b.m.tenants = slices.Insert(b.m.tenants, i, &t)
 }
 
@@ -111,9 +114,11 @@ func (b *Builder) PutNamespace(n Namespace) {
 		b.m.namespaces, b.ownNamespaces = slices.Clone(b.m.namespaces), true
 	}
 	if ok {
+		recharge(b, b.m.namespaces[i], &n)
 		b.m.namespaces[i] = &n
 		return
 	}
+	recharge(b, nil, &n)
 	b.m.namespaces = slices.Insert(b.m.namespaces, i, &n)
 }
 
@@ -126,6 +131,7 @@ func (b *Builder) DeleteNamespace(tenant, name string) {
 	if !b.ownNamespaces {
 		b.m.namespaces, b.ownNamespaces = slices.Clone(b.m.namespaces), true
 	}
+	recharge(b, b.m.namespaces[i], nil)
 	b.m.namespaces = slices.Delete(b.m.namespaces, i, i+1)
 	b.deleteCaches(tenant, name)
 }
@@ -138,6 +144,13 @@ func (b *Builder) DeleteTenant(name string) {
 		return
 	}
 	b.unshareTenants()
+	recharge(b, b.m.tenants[i], nil)
+	for _, n := range b.m.Namespaces(name) {
+		recharge(b, n, nil)
+	}
+	for _, q := range b.m.Quotas(name).List() {
+		recharge(b, q, nil)
+	}
 	b.m.tenants = slices.Delete(b.m.tenants, i, i+1)
 	b.m.namespaces = slices.DeleteFunc(slices.Clone(b.m.namespaces),
 		func(n *Namespace) bool { return n.Tenant == name })
@@ -197,6 +210,7 @@ func (b *Builder) replace(old, t *Topic) {
 	if key == nil {
 		key = old
 	}
+	recharge(b, old, t)
 	b.m.byID.replace(b.owner, hashID(key.ID), old, t)
 	b.m.byName.replace(b.owner, hashName(key.Tenant, key.Namespace, key.Name), old, t)
 	if t == nil {

@@ -27,6 +27,8 @@ type Cache struct {
 	ReplicationFactor int16
 	Consistency       Consistency // for puts, deletes and counter updates; never ConsistencyDefault
 	Ephemeral         bool        // held in memory only
+
+	Owner string `rpc:"-"` // see Builder.ActAs
 }
 
 // FullName returns "namespace/name".
@@ -97,11 +99,11 @@ func (b *Builder) PutCache(c *Cache) {
 	if ns := b.m.Namespace(c.Tenant, c.Namespace); ns != nil {
 		c.Tenant, c.Namespace = ns.Tenant, ns.Name // intern the strings
 	}
-	b.m.caches.put(b.owner, c)
+	replaceRule(b, &b.m.caches, c)
 }
 
 // DeleteCache removes an existing cache.
-func (b *Builder) DeleteCache(c *Cache) { b.m.caches.remove(b.owner, c) }
+func (b *Builder) DeleteCache(c *Cache) { deleteRule(b, &b.m.caches, c) }
 
 // deleteCaches removes all caches in a namespace, or in the whole tenant if namespace is empty.
 func (b *Builder) deleteCaches(tenant, namespace string) {

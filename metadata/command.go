@@ -155,11 +155,14 @@ type AllocateProducerIDs struct {
 
 // Guarded applies Command only if the caller's tenant still exists with the given incarnation, and otherwise fails
 // with ResourceNotFound. It closes the race in which the tenant is deleted and re-created between authorizing and
-// applying a command.
+// applying a command. The command also fails, with PolicyViolation, if it exceeds the caller's share of the metadata.
 type Guarded struct {
 	Tenant      string
 	Incarnation uint64
-	Command     Command // must not be a Guarded
+	// User is the caller's principal. It is empty for clients that stand for the whole tenant, such as anonymous ones.
+	User     string
+	Operator bool    // the caller manages the cluster, so no share applies
+	Command  Command // must not be a Guarded
 
 	Credential ClientCredential // for a controller that does not trust the proposing node; never stored
 }

@@ -25,6 +25,8 @@ const (
 type GroupConfig struct {
 	Tenant, Group                         string
 	SessionTimeoutMs, HeartbeatIntervalMs int32
+
+	Owner string `rpc:"-"` // see Builder.ActAs
 }
 
 // GroupSetting is one config of a group.

@@ -26,7 +26,6 @@ type Image struct {
 	caches    sortedSet[*Cache]
 	policies  sortedSet[*Policy]
 	groupings sortedSet[*Grouping]
-	ruleBytes int  // total bytes of policies, groupings, users, logins, revocations and group configs
 	paused    bool // automatic placement is paused
 
 	users         sortedSet[*User]
@@ -35,6 +34,9 @@ type Image struct {
 	accessVersion uint64
 
 	groupConfigs sortedSet[*GroupConfig]
+
+	footprint Footprint
+	holdings  sortedSet[*Holding]
 
 	moveControl MoveControl
 

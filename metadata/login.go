@@ -59,6 +59,8 @@ type Login struct {
 	Request   []byte   // the exchange's audience and restrictions, as the JSON of the REST API
 	Digest    []byte   // SHA-256 of the only valid secret
 	Expires   int64    // Unix seconds
+
+	Owner string `rpc:"-"` // see Builder.ActAs
 }
 
 // Bytes returns the login's size, as counted toward MaxRuleBytes.
@@ -101,6 +103,8 @@ type Revocation struct {
 	Tenant    string
 	Principal string
 	At        int64 // Unix seconds; increases with every revocation of the principal
+
+	Owner string `rpc:"-"` // see Builder.ActAs
 }
 
 // Bytes returns the revocation's size, as counted toward MaxRuleBytes.

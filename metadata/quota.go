@@ -75,6 +75,8 @@ type ClientQuota struct {
 	Entity   QuotaEntity
 	Producer int64 // bytes per second per node
 	Consumer int64
+
+	Owner string `rpc:"-"` // see Builder.ActAs
 }
 
 // Rate returns the limit for r, or 0 if it is unset.
@@ -181,13 +183,7 @@ func (m *Image) EachQuota(yield func(*ClientQuota) bool) {
 }
 
 // QuotaCount returns the number of client quotas in the cluster.
-func (m *Image) QuotaCount() int {
-	n := 0
-	for _, t := range m.quotas {
-		n += len(t.list)
-	}
-	return n
-}
+func (m *Image) QuotaCount() int { return int(m.footprint[ClientQuotas]) }
 
 // PutQuota replaces an entity's quota. A quota with no rates set removes the entity.
 func (b *Builder) PutQuota(q ClientQuota) {
@@ -210,10 +206,13 @@ func (b *Builder) PutQuota(q ClientQuota) {
 	}
 	switch {
 	case empty:
+		recharge(b, list[j], nil)
 		list = slices.Delete(list, j, j+1)
 	case exists:
+		recharge(b, list[j], &q)
 		list[j] = &q
 	default:
+		recharge(b, nil, &q)
 		list = slices.Insert(list, j, &q)
 	}
 	next := &TenantQuotas{tenant: q.Entity.Tenant, list: list}

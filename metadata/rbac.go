@@ -20,6 +20,8 @@ type Policy struct {
 	Subject string
 	Object  string
 	Action  string
+
+	Owner string `rpc:"-"` // see Builder.ActAs
 }
 
 // Bytes returns the policy's size, as counted toward MaxRuleBytes.
@@ -35,6 +37,8 @@ type Grouping struct {
 	Tenant string
 	User   string
 	Role   string
+
+	Owner string `rpc:"-"` // see Builder.ActAs
 }
 
 // Bytes returns the grouping's size, as counted toward MaxRuleBytes.
@@ -106,7 +110,7 @@ func (m *Image) SubjectsOf(tenant, principal string, groups ...string) []string 
 }
 
 // RuleBytes returns the total size of all access rules, users, logins, revocations and group configs.
-func (m *Image) RuleBytes() int { return m.ruleBytes }
+func (m *Image) RuleBytes() int { return int(m.footprint[RuleBytes]) }
 
 // PolicyCount returns the number of policies in the cluster.
 func (m *Image) PolicyCount() int { return m.policies.len() }
@@ -126,29 +130,30 @@ func (b *Builder) PutGrouping(g Grouping) { putRule(b, &b.m.groupings, &g) }
 // DeleteGrouping removes a grouping if it exists.
 func (b *Builder) DeleteGrouping(g Grouping) { deleteRule(b, &b.m.groupings, &g) }
 
-// rule is a resource that counts toward MaxRuleBytes.
+// rule is a resource that is stored in a sortedSet.
 type rule[T any] interface {
 	keyed[T]
-	Bytes() int
+	resource
 }
 
 func putRule[T rule[T]](b *Builder, to *sortedSet[T], r T) {
 	if _, exists := to.get(r); !exists {
-		to.put(b.owner, r)
-		b.m.ruleBytes += r.Bytes()
+		replaceRule(b, to, r)
 	}
 }
 
 func deleteRule[T rule[T]](b *Builder, from *sortedSet[T], r T) {
 	if stored, exists := from.get(r); exists {
 		from.remove(b.owner, r)
-		b.m.ruleBytes -= stored.Bytes()
+		var none T
+		recharge(b, stored, none)
 	}
 }
 
 func replaceRule[T rule[T]](b *Builder, in *sortedSet[T], r T) {
-	deleteRule(b, in, r)
-	putRule(b, in, r)
+	old, _ := in.get(r)
+	recharge(b, old, r)
+	in.put(b.owner, r)
 }
 
 // deleteRules removes the access rules, users, logins, revocations and group configs of a tenant.

@@ -69,6 +69,8 @@ type Namespace struct {
 	Name        string
 	DisplayName string
 	Quota       Quota
+
+	Owner string `rpc:"-"` // see Builder.ActAs
 }
 
 // Consistency determines when a write is committed. It is stored as the topic config felix.consistency.
@@ -106,6 +108,8 @@ type Topic struct {
 	// ReplicationFactor is the intended number of replicas. A partition that is being moved may have more.
 	ReplicationFactor int
 	Partitions        []Partition
+
+	Owner string `rpc:"-"` // see Builder.ActAs
 }
 
 // FullName returns "namespace/name".

@@ -72,6 +72,8 @@ type User struct {
 	// Credentials is ordered from oldest to newest. During a rotation, a mechanism has two credentials. They share a
 	// salt and iteration count, because a SCRAM server sends these before it knows which secret the client has.
 	Credentials []Credential
+
+	Owner string `rpc:"-"` // see Builder.ActAs
 }
 
 // Principal returns the name of the user in access rules and tokens.

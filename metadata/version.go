@@ -9,7 +9,7 @@ const (
 	MetadataNone MetadataVersion = 0 // an empty image
 	MetadataV1   MetadataVersion = 1 // topics, streams, caches, tenants and their rules
 	MetadataV2   MetadataVersion = 2 // users, identity providers, quotas, listeners, drains and fleet features
-	MetadataV3   MetadataVersion = 3 // the dense_offsets feature, replica repair, node settings, cache version bases
+	MetadataV3   MetadataVersion = 3 // the dense_offsets feature, replica repair, node settings, cache version bases, owners
 	MetadataV4   MetadataVersion = 4 // all Kafka ACLs; stream permissions imply no Kafka groups or transactional IDs
 
 	MetadataLatest = MetadataV4

@@ -35,14 +35,15 @@ func (c *call) startLogin(req *apitypes.TokenRequest) (response, error) {
 	if l.Request, err = json.Marshal(req); err != nil {
 		return response{}, err
 	}
-	token, err := c.issueLoginTokens(&l, req)
+	id, token, err := c.issueLoginTokens(&l, req)
 	if err != nil {
 		return response{}, err
 	}
-	cmd := metadata.CreateLogin{Login: l, Now: c.server.opts.Now().Unix(), Authenticated: subject.Issued}
+	cmd := guard(id, metadata.CreateLogin{Login: l, Now: c.server.opts.Now().Unix(), Authenticated: subject.Issued})
+	cmd.Incarnation = t.Incarnation // of the tenant that trusts the issuer; id may come from a later image
 	actor := c.actor()
 	actor.Principal = l.Principal
-	_, err = c.propose(metadata.Guarded{Tenant: t.Name, Incarnation: t.Incarnation, Command: cmd})
+	_, err = c.propose(cmd)
 	if errcode.Of(err) == errcode.AuthenticationFailed {
 		c.server.recordFailure(actor, rejectInvalid, err.Error())
 		return response{}, newError(http.StatusUnauthorized, codeUnauthenticated, "%s", err)
@@ -87,8 +88,9 @@ func (c *call) syncImage() error {
 	return err
 }
 
-// issueLoginTokens mints an access token and a refresh token, and sets l's digest for the latter.
-func (c *call) issueLoginTokens(l *metadata.Login, req *apitypes.TokenRequest) (apitypes.Token, error) {
+// issueLoginTokens mints an access token and a refresh token, and sets l's digest for the latter. It also returns
+// the identity of l's principal.
+func (c *call) issueLoginTokens(l *metadata.Login, req *apitypes.TokenRequest) (*auth.Identity, apitypes.Token, error) {
 	origin := auth.Origin{Issuer: l.Issuer, Login: l.RevocationName()}
 	for _, g := range l.Groups {
 		// A directory can report more groups than fit in a token.
@@ -98,16 +100,16 @@ func (c *call) issueLoginTokens(l *metadata.Login, req *apitypes.TokenRequest) (
 	}
 	id, err := c.server.opts.Access.Identify(l.Tenant, l.Principal, origin)
 	if err != nil {
-		return apitypes.Token{}, newError(http.StatusForbidden, codeForbidden, "the issuer is no longer trusted")
+		return nil, apitypes.Token{}, newError(http.StatusForbidden, codeForbidden, "the issuer is no longer trusted")
 	}
 	token, err := c.issueToken(id, req)
 	if err != nil {
-		return token, err
+		return nil, token, err
 	}
 	secret := rand.Text()
 	l.Digest = digestOf(secret)
 	token.RefreshToken, token.RefreshExpiresIn = l.Principal+"-"+l.ID+"."+secret, l.Expires-c.server.opts.Now().Unix()
-	return token, nil
+	return id, token, nil
 }
 
 func hasRules(m *metadata.Image, tenant, subject string) bool {
@@ -159,7 +161,9 @@ func refreshToken(c *call) (response, error) {
 			return response{}, err
 		}
 	}
-	_, err := c.propose(cmd) // deletes the login unless Next is set and no concurrent request spent the token
+	// This deletes the login unless Next is set and no concurrent request spent the token.
+	t := c.image.Tenant(l.Tenant)
+	_, err := c.propose(metadata.Guarded{Tenant: t.Name, Incarnation: t.Incarnation, User: principal, Command: cmd})
 	if errcode.Of(err) == errcode.ResourceNotFound {
 		return response{}, c.rejectRefresh(principal, problem)
 	}
@@ -175,7 +179,8 @@ func (c *call) reissue(l *metadata.Login, audience string) (apitypes.Token, erro
 	if want := valueOr(req.Audience, auth.AudienceBroker); audience != "" && audience != want {
 		return apitypes.Token{}, badRequest("the refresh token is for audience %s", want)
 	}
-	return c.issueLoginTokens(l, &req)
+	_, token, err := c.issueLoginTokens(l, &req)
+	return token, err
 }
 
 // rejectRefresh returns the same error for every problem.

@@ -293,7 +293,7 @@ var errPanic = errors.New("api: handler panicked")
 // re-created since authentication. The error covers the command as a whole; the caller must check per-item errors.
 func (c *call) propose(cmd metadata.Command) (metadata.Result, error) {
 	if id := c.identity; id != nil {
-		cmd = metadata.Guarded{Tenant: id.Tenant, Incarnation: id.Incarnation, Command: cmd}
+		cmd = guard(id, cmd)
 	}
 	// Start a new timeout so that time spent reading the body does not count.
 	ctx, cancel := context.WithTimeout(c.request.Context(), c.server.opts.WriteTimeout)
@@ -303,6 +303,14 @@ func (c *call) propose(cmd metadata.Command) (metadata.Result, error) {
 		err = res.Err
 	}
 	return res, err
+}
+
+// guard wraps cmd so that the controller charges id for it.
+func guard(id *auth.Identity, cmd metadata.Command) metadata.Guarded {
+	return metadata.Guarded{
+		Tenant: id.Tenant, Incarnation: id.Incarnation, User: id.Principal, Command: cmd,
+		Operator: id.Grants.AllowedCluster(auth.TenantManage) || id.Grants.AllowedCluster(auth.NodeManage),
+	}
 }
 
 // execute proposes cmd and returns a 204 response on success.

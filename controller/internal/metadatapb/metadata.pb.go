@@ -22,7 +22,8 @@ const (
 )
 
 // Delta is the difference between two metadata images. Removals are applied first and match resources by key.
-// Each other element adds or replaces a whole resource.
+// Each other element adds or replaces a whole resource. A resource's owner is the user that it is charged to, and
+// requires metadata version 3.
 type Delta struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	MetadataVersion uint32                 `protobuf:"varint,1,opt,name=metadata_version,json=metadataVersion" json:"metadata_version,omitempty"`
@@ -795,6 +796,7 @@ type User struct {
 	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
 	Name          string                 `protobuf:"bytes,2,opt,name=name" json:"name,omitempty"`
 	Credentials   []*Credential          `protobuf:"bytes,3,rep,name=credentials" json:"credentials,omitempty"` // oldest first
+	Owner         string                 `protobuf:"bytes,140,opt,name=owner" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -848,6 +850,13 @@ func (x *User) GetCredentials() []*Credential {
 		return x.Credentials
 	}
 	return nil
+}
+
+func (x *User) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
 }
 
 type Credential struct {
@@ -947,6 +956,7 @@ type Revocation struct {
 	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
 	Principal     string                 `protobuf:"bytes,2,opt,name=principal" json:"principal,omitempty"`
 	At            int64                  `protobuf:"varint,3,opt,name=at" json:"at,omitempty"` // Unix seconds
+	Owner         string                 `protobuf:"bytes,140,opt,name=owner" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1000,6 +1010,13 @@ func (x *Revocation) GetAt() int64 {
 		return x.At
 	}
 	return 0
+}
+
+func (x *Revocation) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
 }
 
 type Issuer struct {
@@ -1096,6 +1113,7 @@ type Login struct {
 	Request       []byte                 `protobuf:"bytes,6,opt,name=request" json:"request,omitempty"`  // JSON
 	Digest        []byte                 `protobuf:"bytes,7,opt,name=digest" json:"digest,omitempty"`    // SHA-256
 	Expires       int64                  `protobuf:"varint,8,opt,name=expires" json:"expires,omitempty"` // Unix seconds
+	Owner         string                 `protobuf:"bytes,140,opt,name=owner" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1186,6 +1204,13 @@ func (x *Login) GetExpires() int64 {
 	return 0
 }
 
+func (x *Login) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
 type Receipt struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	RequestId     string                 `protobuf:"bytes,1,opt,name=request_id,json=requestId" json:"request_id,omitempty"`
@@ -1244,6 +1269,7 @@ type Namespace struct {
 	Name          string                 `protobuf:"bytes,2,opt,name=name" json:"name,omitempty"`
 	DisplayName   string                 `protobuf:"bytes,3,opt,name=display_name,json=displayName" json:"display_name,omitempty"`
 	Quota         *Limits                `protobuf:"bytes,95,opt,name=quota" json:"quota,omitempty"`
+	Owner         string                 `protobuf:"bytes,140,opt,name=owner" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1304,6 +1330,13 @@ func (x *Namespace) GetQuota() *Limits {
 		return x.Quota
 	}
 	return nil
+}
+
+func (x *Namespace) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
 }
 
 // Limits is the quota of a tenant or namespace. 0 means unlimited. It requires metadata version 2.
@@ -1401,6 +1434,7 @@ type Topic struct {
 	Overrides         map[string]string      `protobuf:"bytes,14,rep,name=overrides" json:"overrides,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Partitions        []*Partition           `protobuf:"bytes,15,rep,name=partitions" json:"partitions,omitempty"`
 	Reported          bool                   `protobuf:"varint,105,opt,name=reported" json:"reported,omitempty"` // Quorum commits wait for a report
+	Owner             string                 `protobuf:"bytes,140,opt,name=owner" json:"owner,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -1545,6 +1579,13 @@ func (x *Topic) GetReported() bool {
 		return x.Reported
 	}
 	return false
+}
+
+func (x *Topic) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
 }
 
 type Partition struct {
@@ -1766,6 +1807,7 @@ type Cache struct {
 	ReplicationFactor int32                  `protobuf:"varint,7,opt,name=replication_factor,json=replicationFactor" json:"replication_factor,omitempty"`
 	Consistency       uint32                 `protobuf:"varint,8,opt,name=consistency" json:"consistency,omitempty"` // as in Topic
 	Ephemeral         bool                   `protobuf:"varint,9,opt,name=ephemeral" json:"ephemeral,omitempty"`
+	Owner             string                 `protobuf:"bytes,140,opt,name=owner" json:"owner,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -1863,6 +1905,13 @@ func (x *Cache) GetEphemeral() bool {
 	return false
 }
 
+func (x *Cache) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
 type Quota struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Tenant           string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
@@ -1872,6 +1921,7 @@ type Quota struct {
 	Client           string                 `protobuf:"bytes,5,opt,name=client" json:"client,omitempty"`
 	ProducerByteRate int64                  `protobuf:"varint,6,opt,name=producer_byte_rate,json=producerByteRate" json:"producer_byte_rate,omitempty"`
 	ConsumerByteRate int64                  `protobuf:"varint,7,opt,name=consumer_byte_rate,json=consumerByteRate" json:"consumer_byte_rate,omitempty"`
+	Owner            string                 `protobuf:"bytes,140,opt,name=owner" json:"owner,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1955,12 +2005,20 @@ func (x *Quota) GetConsumerByteRate() int64 {
 	return 0
 }
 
+func (x *Quota) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
 type Policy struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
 	Subject       string                 `protobuf:"bytes,2,opt,name=subject" json:"subject,omitempty"`
 	Object        string                 `protobuf:"bytes,3,opt,name=object" json:"object,omitempty"`
 	Action        string                 `protobuf:"bytes,4,opt,name=action" json:"action,omitempty"`
+	Owner         string                 `protobuf:"bytes,140,opt,name=owner" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2023,11 +2081,19 @@ func (x *Policy) GetAction() string {
 	return ""
 }
 
+func (x *Policy) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
 type Grouping struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
 	User          string                 `protobuf:"bytes,2,opt,name=user" json:"user,omitempty"`
 	Role          string                 `protobuf:"bytes,3,opt,name=role" json:"role,omitempty"`
+	Owner         string                 `protobuf:"bytes,140,opt,name=owner" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2083,6 +2149,13 @@ func (x *Grouping) GetRole() string {
 	return ""
 }
 
+func (x *Grouping) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
 // The configs of a Kafka consumer group. Zero means unset.
 type GroupConfig struct {
 	state               protoimpl.MessageState `protogen:"open.v1"`
@@ -2090,6 +2163,7 @@ type GroupConfig struct {
 	Group               string                 `protobuf:"bytes,2,opt,name=group" json:"group,omitempty"`
 	SessionTimeoutMs    int32                  `protobuf:"varint,3,opt,name=session_timeout_ms,json=sessionTimeoutMs" json:"session_timeout_ms,omitempty"`
 	HeartbeatIntervalMs int32                  `protobuf:"varint,4,opt,name=heartbeat_interval_ms,json=heartbeatIntervalMs" json:"heartbeat_interval_ms,omitempty"`
+	Owner               string                 `protobuf:"bytes,140,opt,name=owner" json:"owner,omitempty"`
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -2150,6 +2224,13 @@ func (x *GroupConfig) GetHeartbeatIntervalMs() int32 {
 		return x.HeartbeatIntervalMs
 	}
 	return 0
+}
+
+func (x *GroupConfig) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
 }
 
 var File_controller_internal_metadatapb_metadata_proto protoreflect.FileDescriptor
@@ -2251,11 +2332,12 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04seed\x18\x02 \x01(\fR\x04seed\x12\x14\n" +
 	"\x05state\x18\x03 \x01(\rR\x05state\x12\x16\n" +
-	"\x06public\x18\x04 \x01(\fR\x06public\"p\n" +
+	"\x06public\x18\x04 \x01(\fR\x06public\"\x87\x01\n" +
 	"\x04User\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12<\n" +
-	"\vcredentials\x18\x03 \x03(\v2\x1a.felix.metadata.CredentialR\vcredentials\"\xc6\x01\n" +
+	"\vcredentials\x18\x03 \x03(\v2\x1a.felix.metadata.CredentialR\vcredentials\x12\x15\n" +
+	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\"\xc6\x01\n" +
 	"\n" +
 	"Credential\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +
@@ -2268,19 +2350,20 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"stored_key\x18\x05 \x01(\fR\tstoredKey\x12\x1d\n" +
 	"\n" +
 	"server_key\x18\x06 \x01(\fR\tserverKey\x12\x18\n" +
-	"\acreated\x18\a \x01(\x03R\acreated\"R\n" +
+	"\acreated\x18\a \x01(\x03R\acreated\"i\n" +
 	"\n" +
 	"Revocation\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1c\n" +
 	"\tprincipal\x18\x02 \x01(\tR\tprincipal\x12\x0e\n" +
-	"\x02at\x18\x03 \x01(\x03R\x02at\"\xc0\x01\n" +
+	"\x02at\x18\x03 \x01(\x03R\x02at\x12\x15\n" +
+	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\"\xc0\x01\n" +
 	"\x06Issuer\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12\x1c\n" +
 	"\taudiences\x18\x02 \x03(\tR\taudiences\x12#\n" +
 	"\rdiscovery_url\x18\x03 \x01(\tR\fdiscoveryUrl\x12\x19\n" +
 	"\bkeys_url\x18\x04 \x01(\tR\akeysUrl\x12#\n" +
 	"\rsubject_claim\x18\x05 \x01(\tR\fsubjectClaim\x12!\n" +
-	"\fgroups_claim\x18\x06 \x01(\tR\vgroupsClaim\"\xc9\x01\n" +
+	"\fgroups_claim\x18\x06 \x01(\tR\vgroupsClaim\"\xe0\x01\n" +
 	"\x05Login\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1c\n" +
 	"\tprincipal\x18\x02 \x01(\tR\tprincipal\x12\x0e\n" +
@@ -2289,23 +2372,25 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x06groups\x18\x05 \x03(\tR\x06groups\x12\x18\n" +
 	"\arequest\x18\x06 \x01(\fR\arequest\x12\x16\n" +
 	"\x06digest\x18\a \x01(\fR\x06digest\x12\x18\n" +
-	"\aexpires\x18\b \x01(\x03R\aexpires\"@\n" +
+	"\aexpires\x18\b \x01(\x03R\aexpires\x12\x15\n" +
+	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\"@\n" +
 	"\aReceipt\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\tR\trequestId\x12\x16\n" +
-	"\x06result\x18\x02 \x01(\fR\x06result\"\x88\x01\n" +
+	"\x06result\x18\x02 \x01(\fR\x06result\"\x9f\x01\n" +
 	"\tNamespace\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12!\n" +
 	"\fdisplay_name\x18\x03 \x01(\tR\vdisplayName\x12,\n" +
-	"\x05quota\x18_ \x01(\v2\x16.felix.metadata.LimitsR\x05quota\"\xc2\x01\n" +
+	"\x05quota\x18_ \x01(\v2\x16.felix.metadata.LimitsR\x05quota\x12\x15\n" +
+	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\"\xc2\x01\n" +
 	"\x06Limits\x12#\n" +
 	"\rpublish_bytes\x18\x01 \x01(\x03R\fpublishBytes\x12'\n" +
 	"\x0fpublish_records\x18\x02 \x01(\x03R\x0epublishRecords\x12$\n" +
 	"\rsubscriptions\x18\x03 \x01(\x03R\rsubscriptions\x12\x1f\n" +
 	"\vcache_bytes\x18\x04 \x01(\x03R\n" +
 	"cacheBytes\x12#\n" +
-	"\rstorage_bytes\x18\x05 \x01(\x03R\fstorageBytes\"\xcd\x04\n" +
+	"\rstorage_bytes\x18\x05 \x01(\x03R\fstorageBytes\"\xe4\x04\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1c\n" +
@@ -2325,7 +2410,8 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\n" +
 	"partitions\x18\x0f \x03(\v2\x19.felix.metadata.PartitionR\n" +
 	"partitions\x12\x1a\n" +
-	"\breported\x18i \x01(\bR\breported\x1a<\n" +
+	"\breported\x18i \x01(\bR\breported\x12\x15\n" +
+	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\x1a<\n" +
 	"\x0eOverridesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa5\x03\n" +
@@ -2352,7 +2438,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x0fPartitionUpdate\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x05R\x05index\x127\n" +
-	"\tpartition\x18\x03 \x01(\v2\x19.felix.metadata.PartitionR\tpartition\"\x8b\x02\n" +
+	"\tpartition\x18\x03 \x01(\v2\x19.felix.metadata.PartitionR\tpartition\"\xa2\x02\n" +
 	"\x05Cache\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1c\n" +
@@ -2362,7 +2448,8 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x06shards\x18\x06 \x01(\x05R\x06shards\x12-\n" +
 	"\x12replication_factor\x18\a \x01(\x05R\x11replicationFactor\x12 \n" +
 	"\vconsistency\x18\b \x01(\rR\vconsistency\x12\x1c\n" +
-	"\tephemeral\x18\t \x01(\bR\tephemeral\"\xe5\x01\n" +
+	"\tephemeral\x18\t \x01(\bR\tephemeral\x12\x15\n" +
+	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\"\xfc\x01\n" +
 	"\x05Quota\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1b\n" +
 	"\tuser_kind\x18\x02 \x01(\rR\buserKind\x12\x12\n" +
@@ -2371,21 +2458,25 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"clientKind\x12\x16\n" +
 	"\x06client\x18\x05 \x01(\tR\x06client\x12,\n" +
 	"\x12producer_byte_rate\x18\x06 \x01(\x03R\x10producerByteRate\x12,\n" +
-	"\x12consumer_byte_rate\x18\a \x01(\x03R\x10consumerByteRate\"j\n" +
+	"\x12consumer_byte_rate\x18\a \x01(\x03R\x10consumerByteRate\x12\x15\n" +
+	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\"\x81\x01\n" +
 	"\x06Policy\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x16\n" +
 	"\x06object\x18\x03 \x01(\tR\x06object\x12\x16\n" +
-	"\x06action\x18\x04 \x01(\tR\x06action\"J\n" +
+	"\x06action\x18\x04 \x01(\tR\x06action\x12\x15\n" +
+	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\"a\n" +
 	"\bGrouping\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\tR\x04user\x12\x12\n" +
-	"\x04role\x18\x03 \x01(\tR\x04role\"\x9d\x01\n" +
+	"\x04role\x18\x03 \x01(\tR\x04role\x12\x15\n" +
+	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\"\xb4\x01\n" +
 	"\vGroupConfig\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12,\n" +
 	"\x12session_timeout_ms\x18\x03 \x01(\x05R\x10sessionTimeoutMs\x122\n" +
-	"\x15heartbeat_interval_ms\x18\x04 \x01(\x05R\x13heartbeatIntervalMsBAZ8github.com/felixlog/felix/controller/internal/metadatapb\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
+	"\x15heartbeat_interval_ms\x18\x04 \x01(\x05R\x13heartbeatIntervalMs\x12\x15\n" +
+	"\x05owner\x18\x8c\x01 \x01(\tR\x05ownerBAZ8github.com/felixlog/felix/controller/internal/metadatapb\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_controller_internal_metadatapb_metadata_proto_rawDescOnce sync.Once

@@ -10987,6 +10987,8 @@ type Proposal_Guard struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Tenant        *string                `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
 	Incarnation   *uint64                `protobuf:"varint,2,opt,name=incarnation" json:"incarnation,omitempty"`
+	User          *string                `protobuf:"bytes,10,opt,name=user" json:"user,omitempty"`
+	Operator      *bool                  `protobuf:"varint,11,opt,name=operator" json:"operator,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11033,6 +11035,20 @@ func (x *Proposal_Guard) GetIncarnation() uint64 {
 		return *x.Incarnation
 	}
 	return 0
+}
+
+func (x *Proposal_Guard) GetUser() string {
+	if x != nil && x.User != nil {
+		return *x.User
+	}
+	return ""
+}
+
+func (x *Proposal_Guard) GetOperator() bool {
+	if x != nil && x.Operator != nil {
+		return *x.Operator
+	}
+	return false
 }
 
 var File_internal_rpc_internal_rpcpb_rpc_proto protoreflect.FileDescriptor
@@ -11359,7 +11375,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x06leader\x18\x01 \x01(\tR\x06leader\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x12\n" +
 	"\x04term\x18\x03 \x01(\x04R\x04term\x12\x14\n" +
-	"\x05local\x18\x04 \x01(\bR\x05local\"\x9e\x02\n" +
+	"\x05local\x18\x04 \x01(\bR\x05local\"\xce\x02\n" +
 	"\bProposal\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\tR\trequestId\x12\x14\n" +
@@ -11368,10 +11384,13 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x05guard\x18\x04 \x01(\v2\x19.felix.rpc.Proposal.GuardR\x05guard\x12;\n" +
 	"\n" +
 	"credential\x18\x05 \x01(\v2\x1b.felix.rpc.ClientCredentialR\n" +
-	"credential\x1aA\n" +
+	"credential\x1aq\n" +
 	"\x05Guard\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12 \n" +
-	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\"\xc2\x01\n" +
+	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x12\n" +
+	"\x04user\x18\n" +
+	" \x01(\tR\x04user\x12\x1a\n" +
+	"\boperator\x18\v \x01(\bR\boperator\"\xc2\x01\n" +
 	"\x10ClientCredential\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x12\n" +
