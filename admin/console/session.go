@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -175,20 +176,11 @@ func newSessionStore(m *metrics) *sessionStore {
 func (st *sessionStore) add(s *session) (string, error) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	var same []*session
-	for _, other := range st.sessions {
-		if other.tenant == s.tenant && other.principal == s.principal && other.ctx.Err() == nil {
-			same = append(same, other)
-		}
-	}
-	switch {
-	case st.sessions == nil:
+	if st.sessions == nil {
 		return "", unavailable("This node is shutting down.")
-	case len(same) >= maxSessionsPerPrincipal:
-		slices.MinFunc(same, func(a, b *session) int { return a.started.Compare(b.started) }).end()
-	case len(st.sessions) >= maxSessions:
-		st.metrics.rejected.WithLabelValues(rejectLimit).Inc()
-		return "", unavailable("This node has too many console sessions. Use another node, or try again later.")
+	}
+	if old := st.findEvictionLocked(s); old != nil {
+		old.end()
 	}
 	id := rand.Text()
 	key := sha256.Sum256([]byte(id))
@@ -202,6 +194,30 @@ func (st *sessionStore) add(s *session) (string, error) {
 		st.metrics.sessions.Dec()
 	})
 	return id, nil
+}
+
+// findEvictionLocked returns the session that must end before s is added, or nil. A full store does not reject s,
+// because one tenant could then lock out the operator. Instead, the tenant with the most sessions loses the oldest
+// session of its principal with the most.
+func (st *sessionStore) findEvictionLocked(s *session) *session {
+	type holder struct{ tenant, principal string }
+	var live []*session
+	byTenant, byPrincipal := map[string]int{}, map[holder][]*session{}
+	for _, o := range st.sessions {
+		if h := (holder{o.tenant, o.principal}); o.ctx.Err() == nil {
+			live, byPrincipal[h] = append(live, o), append(byPrincipal[h], o)
+			byTenant[o.tenant]++
+		}
+	}
+	if own := byPrincipal[holder{s.tenant, s.principal}]; len(own) >= maxSessionsPerPrincipal {
+		live = own
+	} else if len(live) < maxSessions {
+		return nil
+	}
+	count := func(o *session) int { return len(byPrincipal[holder{o.tenant, o.principal}]) }
+	return slices.MinFunc(live, func(a, b *session) int {
+		return cmp.Or(byTenant[b.tenant]-byTenant[a.tenant], count(b)-count(a), a.started.Compare(b.started))
+	})
 }
 
 func (st *sessionStore) find(id string) *session {

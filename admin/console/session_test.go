@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,6 +19,9 @@ const testTokenLifetime = 10 * time.Minute
 func addSession(t *testing.T, store *sessionStore, principal string, failure *error) (*session, error) {
 	issued := 0
 	s := &session{principal: principal, started: time.Now(), lastUsed: time.Now(), opts: &Options{Now: time.Now}}
+	if tenant, _, ok := strings.Cut(principal, "/"); ok {
+		s.tenant = tenant
+	}
 	s.opts.Verify = func(context.Context, string, string) (*auth.Identity, error) {
 		return &auth.Identity{Expires: time.Now().Add(testTokenLifetime)}, nil
 	}
@@ -95,10 +99,23 @@ func TestSessionsAreLimited(t *testing.T) {
 		if synctest.Wait(); oldest.ctx.Err() == nil || len(store.sessions) != maxSessionsPerPrincipal {
 			t.Fatalf("one principal has %d sessions, and its oldest: %v", len(store.sessions), oldest.ctx.Err())
 		}
-		for i := maxSessionsPerPrincipal; i <= maxSessions; i++ {
-			if _, err := addSession(t, store, fmt.Sprint(i), new(error)); (err != nil) != (i == maxSessions) {
-				t.Fatalf("with %d sessions: %v", i, err)
-			}
+	})
+}
+
+func TestOneTenantCannotKeepOthersFromSigningIn(t *testing.T) {
+	withStore(t, func(t *testing.T, store *sessionStore) {
+		colleague, _ := addSession(t, store, "flood/colleague", new(error))
+		first, _ := addSession(t, store, "ops/admin", new(error))
+		time.Sleep(time.Second)
+		for i := range maxSessions {
+			_, _ = addSession(t, store, fmt.Sprint("flood/", i/2), new(error))
+		}
+		if _, err := addSession(t, store, "ops/admin", new(error)); err != nil {
+			t.Fatal(err)
+		}
+		if synctest.Wait(); first.ctx.Err() != nil || colleague.ctx.Err() != nil || len(store.sessions) != maxSessions {
+			t.Errorf("%d sessions; the operator's: %v, the colleague's: %v",
+				len(store.sessions), first.ctx.Err(), colleague.ctx.Err())
 		}
 	})
 }
