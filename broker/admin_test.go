@@ -327,3 +327,23 @@ func TestCreateTopicErrorMessages(t *testing.T) {
 		}
 	}
 }
+
+func TestTopicsAreChargedToRestrictedCallers(t *testing.T) {
+	f := newAdminFixture(t, nil)
+	permissions := permissionSet{"stream.manage default/user": true, "stream.manage default/operator": true}
+	for name, tt := range map[string]struct {
+		caller Caller
+		owner  string
+	}{
+		"user":      {Caller{Tenant: "default", Principal: "p", Permissions: permissions}, "p"},
+		"operator":  {Caller{Tenant: "default", Principal: "p", Permissions: permissions, ManagesCluster: true}, ""},
+		"anonymous": {Caller{Tenant: "default", Principal: "p"}, ""},
+	} {
+		if err := f.b.Admin().CreateTopic(t.Context(), &tt.caller, "default", name); err != nil {
+			t.Fatal(err)
+		}
+		if got := f.b.Image().Topic("default", "default", name).Owner; got != tt.owner {
+			t.Errorf("%s: the owner is %q, want %q", name, got, tt.owner)
+		}
+	}
+}

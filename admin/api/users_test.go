@@ -194,3 +194,12 @@ func TestOperatorCannotDeleteItsOwnTenant(t *testing.T) {
 	r.expect(409, "DELETE", "/v1/tenants/acme", r.userToken(200, secret, forAPI), "")
 	r.expect(204, "DELETE", "/v1/tenants/other", r.userToken(200, secret, forAPI), "")
 }
+
+func TestResourcesAreChargedToTheCallerUnlessItIsAnOperator(t *testing.T) {
+	r := newFixture(t)
+	r.createUser("app")
+	r.expect(201, "POST", usersPath, r.operatorToken(), `{"name":"other"}`)
+	if m := r.c.Image(); m.User(acme, "app").Owner != "p:test" || m.User(acme, "other").Owner != "" {
+		t.Errorf("the owners are %q and %q", m.User(acme, "app").Owner, m.User(acme, "other").Owner)
+	}
+}
