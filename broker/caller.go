@@ -137,11 +137,10 @@ func (c *Caller) AllowedGroup(action Action, group string) bool { return c.Allow
 // guard wraps cmd so that the controller rejects it if the caller's tenant has been deleted or recreated since the
 // caller authenticated, and charges the caller for it.
 func (c *Caller) guard(cmd metadata.Command) metadata.Command {
-	g := metadata.Guarded{Tenant: c.Tenant, Incarnation: c.Incarnation, Operator: c.ManagesCluster, Command: cmd}
-	if c.Permissions != nil { // unrestricted clients all have the same principal, and stand for the whole tenant
-		g.User = c.Principal
+	return metadata.Guarded{
+		Tenant: c.Tenant, Incarnation: c.Incarnation, User: c.Owner().User, Operator: c.ManagesCluster, Command: cmd,
+		Credential: c.Credential,
 	}
-	return g
 }
 
 // CallerOf converts the verified identity of a native client to a Caller.

@@ -82,8 +82,9 @@ type Controller struct {
 	memory   *budget.Budget
 	defaults *kafkaconfig.TopicConfig
 
-	state *state // owned by the store's apply goroutine
-	image atomic.Pointer[metadata.Image]
+	state    *state // owned by the store's apply goroutine
+	image    atomic.Pointer[metadata.Image]
+	accounts map[budget.Owner]*budget.Budget // keeps those of memory alive; owned like state
 
 	authorizer atomic.Pointer[Authorizer]
 
@@ -189,6 +190,8 @@ func newController(opts Options) *Controller {
 	}
 	c.state.receipts = c.receipts
 	c.image.Store(c.state.image)
+	c.accounts = map[budget.Owner]*budget.Budget{}
+	c.memory.SetAccountLimit(c.memoryShare)
 	return c
 }
 
@@ -248,7 +251,7 @@ func (c *Controller) publish(m *metadata.Image) {
 	if c.peers != nil {
 		c.peers.SetRevocations(m.RevokedNodes())
 	}
-	c.memory.Charge(m.Footprint()[metadata.MemoryBytes] - c.image.Swap(m).Footprint()[metadata.MemoryBytes])
+	c.chargeMemory(c.image.Swap(m), m)
 	c.metrics.observe(m)
 	c.changed.Broadcast()
 }

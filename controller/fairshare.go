@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/metadata"
 )
@@ -15,7 +16,7 @@ const operatorReserve = 16
 type sharedLimit struct {
 	desc      string
 	measure   metadata.Measure
-	capacity  int64 // for metadata.MemoryBytes, see state.memoryLimit
+	capacity  int64 // for metadata.MemoryBytes, see state.memory
 	perTenant bool  // each tenant has this capacity to itself
 }
 
@@ -53,7 +54,7 @@ func ownerOf(g *metadata.Guarded) string {
 	if g.Operator {
 		return ""
 	}
-	return metadata.OwnerName(g.User)
+	return g.User
 }
 
 // admit returns an error if the current command must not turn s.image into m and then add more. Only usage that grows
@@ -65,40 +66,67 @@ func (s *state) admit(m *metadata.Image, more metadata.Footprint) error {
 	}
 	before, after := usageOf(s.image, g, metadata.Footprint{}), usageOf(m, g, more)
 	for _, l := range sharedLimits {
-		if l.measure == metadata.MemoryBytes {
-			l.capacity = s.memoryLimit
+		if l.measure == metadata.MemoryBytes && s.memory != nil {
+			l.capacity = s.memory.Limit()
 		}
-		if holder, used, limit := l.exceeded(g, &before, &after, len(m.Tenants()) > 1); holder != "" {
+		if owner, used, limit := l.exceeded(g, &before, &after, len(m.Tenants()) > 1); used > 0 {
+			s.memory.For(owner).Reject()
 			remedy := "delete unused ones"
 			if l.measure == metadata.MemoryBytes {
 				remedy = "delete unused streams, caches, namespaces or access rules, or raise memory_budget_bytes"
 			}
 			return errcode.Newf(errcode.PolicyViolation, "%s would use %d %s, but its share is %d: %s",
-				holder, used, l.desc, max(limit, 0), remedy)
+				describe(owner), used, l.desc, max(limit, 0), remedy)
 		}
 	}
 	return nil
 }
 
-// exceeded describes the holder that a change takes beyond its share of l. It returns no holder if the change fits.
+func describe(o budget.Owner) string {
+	switch {
+	case o.User != "":
+		return fmt.Sprintf("user %.64q of tenant %s", o.User, o.Tenant)
+	case o.Tenant != "":
+		return "tenant " + o.Tenant
+	default:
+		return "the cluster"
+	}
+}
+
+// exceeded returns the holder that a change takes beyond its share of l. If the change fits, used is 0.
 func (l *sharedLimit) exceeded(
 	g *metadata.Guarded, before, after *usage, manyTenants bool,
-) (holder string, used, limit int64) {
+) (holder budget.Owner, used, limit int64) {
 	i := l.measure
 	switch {
 	case l.capacity == 0:
-		return "", 0, 0
+		return budget.Owner{}, 0, 0
 	case g.Operator:
 		// Shards use most of the memory. Everything else is admitted, so that an operator can always sign in and
 		// change users, permissions and quotas, even after the budget was lowered.
 		addsShards := after.cluster[metadata.Shards] > before.cluster[metadata.Shards]
 		if addsShards && !l.perTenant && after.cluster[i] > max(l.capacity, before.cluster[i]) {
-			return "the cluster", after.cluster[i], l.capacity
+			return budget.Owner{}, after.cluster[i], l.capacity
 		}
-		return "", 0, 0
+		return budget.Owner{}, 0, 0
 	}
+	tenantLimit, userLimit := l.shares(after, manyTenants)
+	tenantOver := after.tenant[i] > max(tenantLimit, before.tenant[i])
+	userOver := after.user[i] > max(userLimit, before.user[i])
+	switch {
+	case userOver && userLimit > 0:
+		return budget.Owner{Tenant: g.Tenant, User: ownerOf(g)}, after.user[i], userLimit
+	case userOver || tenantOver:
+		return budget.Owner{Tenant: g.Tenant}, after.tenant[i], tenantLimit
+	}
+	return budget.Owner{}, 0, 0
+}
+
+// shares returns how much of l a tenant and a user can hold, given what the others hold.
+func (l *sharedLimit) shares(u *usage, manyTenants bool) (tenantLimit, userLimit int64) {
+	i := l.measure
 	tenantLimit, userDivisor := l.capacity-l.capacity/operatorReserve, int64(2)
-	switch otherTenants := after.cluster[i] - after.tenant[i]; {
+	switch otherTenants := u.cluster[i] - u.tenant[i]; {
 	case l.perTenant:
 	case manyTenants:
 		tenantLimit = (tenantLimit - otherTenants) / 2
@@ -107,16 +135,7 @@ func (l *sharedLimit) exceeded(
 		// taken all of that half by then.
 		tenantLimit, userDivisor = tenantLimit-otherTenants, 3
 	}
-	userLimit := (tenantLimit - (after.tenant[i] - after.user[i])) / userDivisor
-	tenantOver := after.tenant[i] > max(tenantLimit, before.tenant[i])
-	userOver := after.user[i] > max(userLimit, before.user[i])
-	switch {
-	case userOver && userLimit > 0:
-		return fmt.Sprintf("user %.64q of tenant %s", ownerOf(g), g.Tenant), after.user[i], userLimit
-	case userOver || tenantOver:
-		return "tenant " + g.Tenant, after.tenant[i], tenantLimit
-	}
-	return "", 0, 0
+	return tenantLimit, (tenantLimit - (u.tenant[i] - u.user[i])) / userDivisor
 }
 
 // alwaysAdmitted reports whether cmd is exempt from the shares. Each exemption is limited by a resource that was

@@ -2,7 +2,6 @@ package controller
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
@@ -166,7 +165,7 @@ type shareFixture struct {
 }
 
 func newShareFixture(t *testing.T, tenants ...string) *shareFixture {
-	f := &shareFixture{T: t, s: &state{image: metadata.NewImage(nil), memoryLimit: testMetadataBytes}}
+	f := &shareFixture{T: t, s: &state{image: metadata.NewImage(nil), memory: budget.New(testMetadataBytes)}}
 	f.must(metadata.FinalizeMetadataVersion{Version: metadata.MetadataLatest})
 	f.must(metadata.RegisterNode{ID: "n", KafkaHost: "h", KafkaPort: 1})
 	for _, name := range tenants {
@@ -198,10 +197,15 @@ func (f *shareFixture) restart() {
 	if err != nil {
 		f.Fatal(err)
 	}
-	if diff := cmp.Diff(slices.Collect(f.s.image.Holdings()), slices.Collect(m.Holdings())); diff != "" {
+	if diff := cmp.Diff(holdings(f.s.image), holdings(m)); diff != "" {
 		f.Fatalf("holdings after a restart: %s", diff)
 	}
 	f.s.image = m
+}
+
+func holdings(m *metadata.Image) []*metadata.Holding {
+	all, _ := metadata.DiffHoldings(metadata.NewImage(nil), m)
+	return all
 }
 
 func as(caller metadata.Guarded, cmd metadata.Command) metadata.Command {
@@ -228,10 +232,10 @@ func (f *shareFixture) fill(caller metadata.Guarded) (err error) {
 }
 
 var (
-	greedy    = metadata.Guarded{Tenant: "a", User: "user:greedy"}
-	colleague = metadata.Guarded{Tenant: "a", User: "user:colleague"}
-	neighbour = metadata.Guarded{Tenant: "b", User: "user:greedy"}
-	operator  = metadata.Guarded{Tenant: "a", User: "user:admin", Operator: true}
+	greedy    = metadata.Guarded{Tenant: "a", User: "greedy"}
+	colleague = metadata.Guarded{Tenant: "a", User: "colleague"}
+	neighbour = metadata.Guarded{Tenant: "b", User: "greedy"}
+	operator  = metadata.Guarded{Tenant: "a", User: "admin", Operator: true}
 )
 
 func TestShareOfMetadataMemory(t *testing.T) {
@@ -313,7 +317,7 @@ func TestOneUserCannotExhaustMetadata(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newShareFixture(t, "a", "b")
-			f.s.memoryLimit = 1 << 20
+			f.s.memory = budget.New(1 << 20)
 			for _, tenant := range []string{"a", "b"} {
 				f.must(metadata.PutIssuer{Tenant: tenant, Issuer: metadata.Issuer{URL: "i"}})
 			}
@@ -329,7 +333,7 @@ func TestOneUserCannotExhaustMetadata(t *testing.T) {
 			f.must(as(neighbour, create("b", i+2)))
 			f.must(metadata.DeleteTenant{Name: "a"})
 			f.must(metadata.DeleteTenant{Name: "b"})
-			if left := slices.Collect(f.s.image.Holdings()); len(left) > 0 || f.s.image.Footprint() != (metadata.Footprint{}) {
+			if left := holdings(f.s.image); len(left) > 0 || f.s.image.Footprint() != (metadata.Footprint{}) {
 				t.Errorf("%d holdings and %v remain", len(left), f.s.image.Footprint())
 			}
 		})
@@ -362,10 +366,6 @@ func TestDeletingATopicFreesTheShare(t *testing.T) {
 	f := newShareFixture(t, "a", "b")
 	f.must(f.newTopic(greedy, 100))
 	_ = f.fill(greedy)
-	overKafka := metadata.Guarded{Tenant: "a", User: "greedy"}
-	if f.try(f.newTopic(overKafka, 1)) == nil {
-		t.Error("the user has a second share under its Kafka principal")
-	}
 	f.must(as(greedy, metadata.SetTopicConfigs{Topics: []metadata.TopicConfigChange{{
 		Topic: metadata.TopicRef{ID: topicID(1)}, Changes: []kafkaconfig.ConfigChange{{Name: "retention.ms", Value: "1"}},
 	}}}))
@@ -394,7 +394,7 @@ func TestFullMetadataAdmitsOperatorsAndSystemTopics(t *testing.T) {
 		TopicRef: metadata.TopicRef{ID: topicID(9999), Tenant: "a", Namespace: "ns", Name: "c"}, Shards: 8, ReplicationFactor: 1,
 	}}}))
 	_ = f.fill(operator)
-	f.s.memoryLimit /= 2
+	f.s.memory = budget.New(testMetadataBytes / 2)
 	f.must(as(operator, metadata.CreateUser{User: metadata.User{Tenant: "b", Name: "u"}, Roles: []string{"r"}}))
 	f.must(as(neighbour, metadata.RevokePrincipal{Revocation: metadata.Revocation{Tenant: "b", Principal: "user:u"}}))
 	f.must(as(colleague, metadata.PlaceCache{Tenant: "a", Namespace: "ns", Name: "c"}))

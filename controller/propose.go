@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/maphash"
 	"slices"
 	"time"
 
@@ -25,11 +24,9 @@ const commitTimeout = 30 * time.Second
 // operators never wait for more than two commits. A tenant gets half of those slots, and a user a quarter.
 func newQueueSlots() *budget.Pool {
 	return budget.NewPool(budget.New(maxBatchCommands/2), budget.PoolOptions{
-		TenantPercent: 50, ConnPercent: 25, Stall: stall.Policy{Window: commitTimeout, MinBytes: 1}, // nothing stalls
+		TenantPercent: 50, Stall: stall.Policy{Window: commitTimeout, MinBytes: 1}, // nothing stalls
 	})
 }
-
-var userSeed = maphash.MakeSeed()
 
 // proposal is a command waiting to be committed.
 type proposal struct {
@@ -105,7 +102,7 @@ func (c *Controller) proposeLocally(ctx context.Context, p *proposal) (metadata.
 // submit queues p and waits for its outcome.
 func (c *Controller) submit(ctx context.Context, p *proposal) error {
 	if g, ok := p.cmd.(metadata.Guarded); ok && !g.Operator {
-		p.slot.Tenant, p.slot.Conn = g.Tenant, maphash.String(userSeed, g.Tenant+"/"+ownerOf(&g))
+		p.slot.Owner = budget.Owner{Tenant: g.Tenant, User: ownerOf(&g)}
 		if err := c.slots.Acquire(ctx, &p.slot, 1); err != nil {
 			return fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
 		}
@@ -197,13 +194,7 @@ func endsBatch(cmd metadata.Command) bool {
 }
 
 // scratch returns a state on which to execute commands without changing this node's image.
-func (c *Controller) scratch(m *metadata.Image) *state {
-	s := newState(m)
-	if c.memory != nil {
-		s.memoryLimit = c.memory.Limit()
-	}
-	return s
-}
+func (c *Controller) scratch(m *metadata.Image) *state { return &state{image: m, memory: c.memory} }
 
 // commit executes a batch of commands on a copy of the latest image and commits the changes as one log entry. It
 // commits an entry even if nothing changed, which proves that no command was rejected because of an outdated image.

@@ -3,6 +3,7 @@ package controller
 import (
 	"errors"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/metadata"
 )
@@ -20,8 +21,8 @@ type state struct {
 
 	receipts *receiptTable // nil in a scratch state
 
-	memoryLimit int64             // the capacity for metadata.MemoryBytes; 0 means unlimited
-	caller      *metadata.Guarded // of the command being applied; nil if it is not guarded
+	memory *budget.Budget    // limits metadata.MemoryBytes and records rejections; may be nil
+	caller *metadata.Guarded // of the command being applied; nil if it is not guarded
 }
 
 func newState(image *metadata.Image) *state { return &state{image: image} }

@@ -159,7 +159,7 @@ type AllocateProducerIDs struct {
 type Guarded struct {
 	Tenant      string
 	Incarnation uint64
-	// User is the caller's principal. It is empty for clients that stand for the whole tenant, such as anonymous ones.
+	// User is the caller's budget.Owner.User. It is empty for clients that stand for the tenant, such as anonymous ones.
 	User     string
 	Operator bool    // the caller manages the cluster, so no share applies
 	Command  Command // must not be a Guarded

@@ -1,10 +1,5 @@
 package metadata
 
-import (
-	"iter"
-	"strings"
-)
-
 // Measure is a quantity of metadata that the controller limits.
 type Measure int
 
@@ -60,9 +55,6 @@ type Holding struct {
 
 func (h *Holding) compareKey(o *Holding) int { return compareNames(h.Tenant, o.Tenant, h.User, o.User) }
 
-// OwnerName returns the name under which a principal owns resources. Kafka principals lack UserPrefix, so it is removed.
-func OwnerName(principal string) string { return strings.TrimPrefix(principal, UserPrefix) }
-
 // Footprint returns the footprint of all metadata.
 func (m *Image) Footprint() Footprint { return m.footprint }
 
@@ -74,8 +66,9 @@ func (m *Image) FootprintOf(tenant, user string) Footprint {
 	return Footprint{}
 }
 
-// Holdings iterates over all holdings. Each tenant's total precedes those of its users.
-func (m *Image) Holdings() iter.Seq[*Holding] { return m.holdings.each() }
+// DiffHoldings returns the holdings that are new or changed in to, and those that only from has. In both lists, a tenant's
+// total precedes the holdings of its users.
+func DiffHoldings(from, to *Image) (put, removed []*Holding) { return from.holdings.diff(&to.holdings) }
 
 // ActAs makes user the owner of each resource that is created or enlarged from now on. Other resources keep their
 // owners. A builder on which it was not called stores the owners that it is given.
@@ -133,11 +126,10 @@ func (b *Builder) charge(h *Holding, n int64) {
 	}
 	add := func(user string) {
 		next := &Holding{h.Tenant, user, b.m.FootprintOf(h.Tenant, user).Plus(n, h.Used)}
-		// Holdings are derived and never compared between images, so the set needs no history of writes.
-		if tree := b.m.holdings.mutable(b.owner); next.Used == (Footprint{}) {
-			tree.Delete(next)
+		if next.Used == (Footprint{}) {
+			b.m.holdings.remove(b.owner, next)
 		} else {
-			tree.Set(next)
+			b.m.holdings.put(b.owner, next)
 		}
 	}
 	b.m.footprint = b.m.footprint.Plus(n, h.Used)

@@ -308,7 +308,7 @@ func (c *call) propose(cmd metadata.Command) (metadata.Result, error) {
 // guard wraps cmd so that the controller charges id for it.
 func guard(id *auth.Identity, cmd metadata.Command) metadata.Guarded {
 	return metadata.Guarded{
-		Tenant: id.Tenant, Incarnation: id.Incarnation, User: id.Principal, Command: cmd,
+		Tenant: id.Tenant, Incarnation: id.Incarnation, User: id.Owner().User, Command: cmd,
 		Operator: id.Grants.AllowedCluster(auth.TenantManage) || id.Grants.AllowedCluster(auth.NodeManage),
 	}
 }

@@ -1,9 +1,9 @@
 package queue
 
 import (
-	"github.com/felixlog/felix/metadata"
 	"testing"
 
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica/projection"
 	"github.com/felixlog/felix/replica/projection/projectiontest"
 )

@@ -40,6 +40,7 @@ type accounts struct {
 	// An account exists while anything refers to it, so its users need not count references, and a client cannot leave
 	// accounts behind by signing in under many names.
 	byName map[string]weak.Pointer[Budget]
+	limit  func(Owner) int64 // see SetAccountLimit
 }
 
 // For returns the account of o: a child of b for the tenant, and a child of that for the user. Each can use half of what
@@ -58,6 +59,14 @@ func (b *Budget) For(o Owner) *Budget {
 	}
 }
 
+// SetAccountLimit replaces the limits of b's accounts, for a component that has its own rule. Call it before For. It
+// does nothing if b is nil.
+func (b *Budget) SetAccountLimit(limit func(Owner) int64) {
+	if b != nil {
+		b.accounts.limit = limit
+	}
+}
+
 func (b *Budget) account(name string, o Owner) *Budget {
 	b.accounts.mu.Lock()
 	defer b.accounts.mu.Unlock()
@@ -67,6 +76,9 @@ func (b *Budget) account(name string, o Owner) *Budget {
 	a := &Budget{parent: b, limit: Unlimited, owner: o}
 	// Rounding up matters if b counts objects: an account can have the last one.
 	a.elastic = func(used int64) int64 { return max((b.Available()+used+1)/2, a.minimum()) }
+	if limit := b.accounts.limit; limit != nil {
+		a.accounts.limit, a.elastic = limit, func(int64) int64 { return limit(o) }
+	}
 	if b.accounts.byName == nil {
 		b.accounts.byName = map[string]weak.Pointer[Budget]{}
 	}

@@ -44,7 +44,7 @@ type Limiter struct {
 	opts Options
 
 	mu           sync.Mutex
-	protected *budget.Budget // counts the connections that cannot be evicted
+	protected    *budget.Budget // counts the connections that cannot be evicted
 	byIP         map[netip.Addr]int
 	pending      map[netip.Addr]*list.List[Slot] // unauthenticated connections by Source, oldest first; none is empty
 	pendingCount int
