@@ -72,17 +72,29 @@ func (c *call) readBody(v any) error {
 // readPublicBody is readBody for callers that have not authenticated. It uses none of the shared slots, which they
 // could exhaust, and accepts only a small body instead.
 func (c *call) readPublicBody(v any) error {
-	if err := cmp.Or(checkContentType(c.request), c.setReadDeadline(time.Now().Add(bodyTimeout))); err != nil {
+	if err := checkContentType(c.request); err != nil {
 		return err
+	}
+	text, err := c.readPublicBytes()
+	if err != nil {
+		return err
+	}
+	return decodeBody(text, v)
+}
+
+func (c *call) readPublicBytes() ([]byte, error) {
+	if err := c.setReadDeadline(time.Now().Add(bodyTimeout)); err != nil {
+		return nil, err
 	}
 	text, err := io.ReadAll(io.LimitReader(c.request.Body, maxPublicBodyBytes+1))
 	switch {
 	case err != nil:
-		return badRequest("failed to read request body")
+		return nil, badRequest("failed to read request body")
 	case len(text) > maxPublicBodyBytes:
-		return newError(http.StatusRequestEntityTooLarge, codeTooLarge, "request body exceeds %d bytes", maxPublicBodyBytes)
+		return nil, newError(http.StatusRequestEntityTooLarge, codeTooLarge,
+			"request body exceeds %d bytes", maxPublicBodyBytes)
 	}
-	return cmp.Or(c.setReadDeadline(time.Time{}), decodeBody(text, v))
+	return text, c.setReadDeadline(time.Time{})
 }
 
 func checkContentType(r *http.Request) error {

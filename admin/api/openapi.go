@@ -164,7 +164,7 @@ func (d *documentBuilder) operation(rt *route) object {
 	case rt.isBootstrap():
 		op["security"] = []any{object{"bootstrap": []string{}}}
 	case rt.path == exchangePath:
-		op["security"] = []any{object{"user": []string{}}, object{"provider": []string{}}}
+		op["security"] = []any{object{"user": []string{}}, object{"provider": []string{}}, object{}}
 	case rt.auth == authNone:
 		op["security"] = []any{}
 	default:
@@ -185,15 +185,25 @@ func (d *documentBuilder) operation(rt *route) object {
 		op["parameters"] = list
 	}
 	if rt.request != nil {
-		op["requestBody"] = object{
-			"required": rt.path != exchangePath, "content": d.content(reflect.TypeOf(rt.request), true),
+		content := d.content(reflect.TypeOf(rt.request), true)
+		if rt.path == exchangePath {
+			content[formType] = object{"schema": d.schema(reflect.TypeFor[apitypes.ClientCredentials](), false)}
 		}
+		op["requestBody"] = object{"required": rt.path != exchangePath, "content": content}
 	}
 	return op
 }
 
 func (d *documentBuilder) content(t reflect.Type, isRequest bool) object {
 	return object{"application/json": object{"schema": d.schema(t, isRequest)}}
+}
+
+func (d *documentBuilder) alternatives(forms oneOf) object {
+	var list []any
+	for _, f := range forms {
+		list = append(list, d.schema(reflect.TypeOf(f), false))
+	}
+	return object{"application/json": object{"schema": object{"oneOf": list}}}
 }
 
 // errorStatuses returns every error status that the route can produce, except for internal errors.
@@ -219,6 +229,9 @@ func (rt *route) errorStatuses() []int {
 
 func (d *documentBuilder) responses(rt *route) object {
 	errorContent := d.content(reflect.TypeFor[apitypes.Error](), false)
+	if rt.path == exchangePath {
+		errorContent = d.alternatives(oneOf{apitypes.Error{}, apitypes.OAuthError{}})
+	}
 	out := object{
 		"default": object{
 			"description": "Other errors: internal (500), method_not_allowed (405) or headers too large (431).",
@@ -235,11 +248,7 @@ func (d *documentBuilder) responses(rt *route) object {
 		case binaryBody:
 			entry["content"] = object{binaryType: object{}}
 		case oneOf:
-			var list []any
-			for _, f := range forms {
-				list = append(list, d.schema(reflect.TypeOf(f), false))
-			}
-			entry["content"] = object{"application/json": object{"schema": object{"oneOf": list}}}
+			entry["content"] = d.alternatives(forms)
 		default:
 			entry["content"] = d.content(reflect.TypeOf(body), false)
 		}

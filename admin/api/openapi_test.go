@@ -179,7 +179,7 @@ func (r *fixture) checkAgainstOpenAPI(req *http.Request, sent []byte, res testRe
 	default:
 		r.t.Errorf("%s %s: undocumented response %s", rt.method, rt.path, res)
 	}
-	if success && rt.request != nil && (len(sent) > 0 || rt.path != exchangePath) {
+	if success && rt.request != nil && !hasForm(req) && (len(sent) > 0 || rt.path != exchangePath) {
 		if err := validateJSON(sent, "paths", rt.path, method, "requestBody", "content", "application/json", "schema"); err != nil {
 			r.t.Errorf("%s %s accepted %s, which violates the schema: %v", rt.method, rt.path, sent, err)
 		}

@@ -19,7 +19,8 @@ func tokenRoutes() []route {
 		{
 			method: http.MethodPost, path: exchangePath,
 			summary: "Exchange a user's secret or an identity provider's token for a Felix token", handle: exchangeToken,
-			request: apitypes.TokenRequest{}, responses: map[int]any{http.StatusOK: apitypes.Token{}},
+			request:     apitypes.TokenRequest{},
+			responses:   map[int]any{http.StatusOK: oneOf{apitypes.Token{}, apitypes.OAuthToken{}}},
 			extraErrors: []int{http.StatusUnauthorized, http.StatusForbidden, http.StatusTooManyRequests},
 		},
 		{
@@ -38,6 +39,9 @@ func tokenRoutes() []route {
 }
 
 func exchangeToken(c *call) (response, error) {
+	if hasForm(c.request) {
+		return c.serveClientCredentials(), nil
+	}
 	var req apitypes.TokenRequest
 	if c.request.ContentLength != 0 {
 		if err := c.readPublicBody(&req); err != nil {
@@ -51,7 +55,7 @@ func exchangeToken(c *call) (response, error) {
 	if !isUser {
 		return c.startLogin(&req)
 	}
-	id, err := c.verifyUser(user, secret)
+	id, err := c.verifyUser(password{user, secret})
 	if err != nil {
 		return response{}, err
 	}
@@ -59,14 +63,22 @@ func exchangeToken(c *call) (response, error) {
 	return ok(token), err
 }
 
-func (c *call) verifyUser(user, secret string) (*auth.Identity, error) {
+// password is a user's name and secret.
+type password struct{ user, secret string }
+
+// verifyUser returns the identity for the first candidate that is correct. Each wrong one counts as a guess.
+func (c *call) verifyUser(candidates ...password) (id *auth.Identity, err error) {
 	actor := c.actor()
-	id, err := c.server.opts.Access.VerifyPassword(c.ctx,
-		access.Attempt{Tenant: actor.Tenant, User: user, From: actor.Address}, secret)
-	if err == nil {
-		return id, nil
+	for _, p := range candidates {
+		attempt := access.Attempt{Tenant: actor.Tenant, User: p.user, From: actor.Address}
+		if id, err = c.server.opts.Access.VerifyPassword(c.ctx, attempt, p.secret); err == nil {
+			return id, nil
+		}
+		actor.Principal = metadata.UserPrefix + p.user
+		if errors.Is(err, access.ErrThrottled) {
+			break
+		}
 	}
-	actor.Principal = metadata.UserPrefix + user
 	c.server.recordFailure(actor, rejectInvalid, err.Error())
 	if errors.Is(err, access.ErrThrottled) {
 		c.writer.Header().Set("Retry-After", "5")

@@ -79,6 +79,27 @@ type TokenRequest struct {
 	Permissions []string `json:"permissions,omitzero" jsonschema_description:"Restricts the token to these action:object pairs. Requires requested to be an empty list."`
 }
 
+// ClientCredentials is the form of a client credentials grant (RFC 6749, section 4.4).
+type ClientCredentials struct {
+	Grant  string `json:"grant_type" jsonschema:"enum=client_credentials"`
+	Scope  string `json:"scope,omitempty" jsonschema:"enum=felix-broker,enum=felix-controlplane" jsonschema_description:"The token's audience. Defaults to felix-broker."`
+	User   string `json:"client_id,omitempty" jsonschema_description:"A user's name, instead of basic authentication."`
+	Secret string `json:"client_secret,omitempty"`
+}
+
+// OAuthToken is the response to ClientCredentials.
+type OAuthToken struct {
+	Token     string `json:"access_token"`
+	Type      string `json:"token_type"`
+	ExpiresIn int64  `json:"expires_in" jsonschema_description:"Lifetime in seconds."`
+}
+
+// OAuthError is the error response to ClientCredentials (RFC 6749, section 5.2).
+type OAuthError struct {
+	Code        string `json:"error"`
+	Description string `json:"error_description"`
+}
+
 // Token is a newly issued access token.
 type Token struct {
 	Token     string `json:"felix_token"`
