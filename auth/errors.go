@@ -33,12 +33,13 @@ const (
 	ReasonPermissions            // a permission is malformed or has an unknown action
 	ReasonRevoked                // the principal or its actor was revoked
 	ReasonCertificate            // the client certificate is for a different principal
+	ReasonProvider               // an identity provider's token is invalid
 	reasonEnd
 )
 
 var reasonNames = [reasonEnd]string{
 	"none", "malformed", "algorithm", "unknown_tenant", "keys_unavailable", "signature", "issuer", "audience", "expired",
-	"not_yet_valid", "tenant_mismatch", "permissions", "revoked", "certificate",
+	"not_yet_valid", "tenant_mismatch", "permissions", "revoked", "certificate", "provider",
 }
 
 // String returns the reason's name for logs and metric labels.

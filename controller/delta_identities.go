@@ -85,13 +85,13 @@ func decodeRevocation(r *metadatapb.Revocation) *metadata.Revocation {
 func encodeIssuer(i metadata.Issuer) *metadatapb.Issuer {
 	return &metadatapb.Issuer{
 		Url: i.URL, Audiences: i.Audiences, DiscoveryUrl: i.DiscoveryURL, KeysUrl: i.KeysURL,
-		SubjectClaim: i.SubjectClaim, GroupsClaim: i.GroupsClaim,
+		SubjectClaim: i.SubjectClaim, GroupsClaim: i.GroupsClaim, UserClaim: i.UserClaim,
 	}
 }
 
 func decodeIssuer(i *metadatapb.Issuer) metadata.Issuer {
 	return metadata.Issuer{
 		URL: i.Url, Audiences: i.Audiences, DiscoveryURL: i.DiscoveryUrl, KeysURL: i.KeysUrl,
-		SubjectClaim: i.SubjectClaim, GroupsClaim: i.GroupsClaim,
+		SubjectClaim: i.SubjectClaim, GroupsClaim: i.GroupsClaim, UserClaim: i.UserClaim,
 	}
 }

@@ -32,14 +32,7 @@ func (c *conn) actor() audit.Actor {
 func (c *conn) recordAuthFailure(user string, err error) {
 	c.srv.metrics.authFailures.Inc()
 	actor := audit.Actor{Protocol: "kafka", Address: c.addr, Principal: user}
-	c.srv.opts.Audit.AuthenticationFailed(actor, failureReason(err))
-}
-
-func failureReason(err error) string {
-	if r := auth.ReasonOf(err); r != 0 {
-		return r.String()
-	}
-	return err.Error()
+	c.srv.opts.Audit.AuthenticationFailed(actor, auth.DetailOf(err))
 }
 
 // auditTopicDenial audits err if it denies a Produce or Fetch. Either name or id identifies the topic.

@@ -1,18 +1,21 @@
 package kafkaproto
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"crypto/subtle"
 	"crypto/x509"
 	"errors"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/xdg-go/scram"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/auth/access"
+	"github.com/felixlog/felix/auth/idp"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/metadata"
 )
@@ -22,6 +25,7 @@ type Authenticator struct {
 	Image             func() *metadata.Image
 	Users             *access.Authority
 	Tokens            *access.Verifier
+	Providers         *idp.Verifier
 	Static            StaticPasswords
 	DefaultTenant     string
 	DistinguishedName bool // a certificate's whole subject is the user name
@@ -86,9 +90,16 @@ func (v *Authenticator) VerifyProof(
 	return id, err
 }
 
-// VerifyToken returns an identity that expires with the token.
+// VerifyToken accepts a token from Felix or from an identity provider, and returns an identity that expires with it. If
+// tenant is empty, it is the one that a Felix token names, or the default tenant for a provider's token.
 func (v *Authenticator) VerifyToken(ctx context.Context, tenant, token string) (id Identity, err error) {
-	if id.Source, err = v.Tokens.Verify(ctx, tenant, token); err == nil {
+	if len(token) <= auth.MaxTokenBytes && !slices.Contains([]string{"", auth.Issuer}, idp.IssuerOf(token)) {
+		id.Source, err = v.Users.VerifyProviderToken(ctx, v.Providers, cmp.Or(tenant, v.DefaultTenant), token)
+	} else {
+		claims, _ := auth.ParseUnverified(token) // Verify rejects a malformed or oversized token
+		id.Source, err = v.Tokens.Verify(ctx, cmp.Or(tenant, claims.Tenant), token)
+	}
+	if err == nil {
 		id.Expires = id.Source.Expires
 	}
 	id.credential.Token = token

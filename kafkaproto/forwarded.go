@@ -54,7 +54,7 @@ func (f *ForwardedChanges) Apply(
 		err = access.ErrBadCredentials
 	}
 	if err != nil {
-		f.Audit.AuthenticationFailed(actor, failureReason(err))
+		f.Audit.AuthenticationFailed(actor, auth.DetailOf(err))
 		return metadata.Result{Err: errForwardedCredential}, nil
 	}
 	actor.Principal = id.source().Principal

@@ -165,7 +165,8 @@ func (s *saslState) failureText(err error) string {
 	case mechanismPlain:
 		advice += " The user name is the tenant if the password is a token."
 	case mechanismOAuthBearer:
-		advice = "Use a Felix token with the audience felix-broker."
+		advice = "Use a Felix token with the audience felix-broker, or a token of an identity provider that the tenant " +
+			"trusts. The SASL extension tenant selects a tenant other than the default."
 	}
 	return "Felix: " + reason + ". " + advice
 }

@@ -89,17 +89,20 @@ func parsePlain(token []byte) (user, password string, err error) {
 // verifyOAuthBearer implements RFC 7628. A rejected token gets an error challenge, and the exchange fails once the
 // client has acknowledged it.
 func (c *conn) verifyOAuthBearer(message []byte) (r saslResult, err error) {
-	authzID, token, err := parseOAuthBearer(string(message))
+	m, err := parseOAuthBearer(string(message))
 	if err != nil {
 		return r, err
 	}
-	claims, _ := auth.ParseUnverified(token) // VerifyToken rejects a malformed token
+	claims, _ := auth.ParseUnverified(m.token) // only a Felix token names its principal
 	c.sasl.user = claims.Principal
-	if authzID != "" && authzID != claims.Principal {
+	id, rejection := c.listener.VerifyToken(c.srv.serving, m.tenant, m.token)
+	switch principal := id.source().Principal; {
+	case errcode.Of(rejection) == errcode.Overloaded:
+		return r, rejection
+	case rejection != nil:
+	case m.authzID != "" && m.authzID != principal && metadata.UserPrefix+m.authzID != principal:
 		return r, errAuthzID
-	}
-	id, rejection := c.listener.VerifyToken(c.srv.serving, claims.Tenant, token)
-	if rejection == nil {
+	default:
 		return saslResult{identity: id}, nil
 	}
 	c.recordSASLFailure(rejection) // the client may disconnect instead of acknowledging
@@ -108,19 +111,26 @@ func (c *conn) verifyOAuthBearer(message []byte) (r saslResult, err error) {
 	return r, nil
 }
 
-// parseOAuthBearer parses "n,[a=authzid], 0x01 key=value 0x01 ... 0x01". It ignores extensions (KIP-342).
-func parseOAuthBearer(message string) (authzID, token string, err error) {
+// oauthBearerMessage is the client's first message. Only token is required.
+type oauthBearerMessage struct{ authzID, tenant, token string }
+
+// parseOAuthBearer parses "n,[a=authzid], 0x01 key=value 0x01 ... 0x01". It ignores extensions (KIP-342) other than
+// tenant.
+func parseOAuthBearer(message string) (m oauthBearerMessage, err error) {
 	header, pairs, _ := strings.Cut(message, ",\x01")
 	authzID, ok := strings.CutPrefix(header, "n,")
-	if !ok || !strings.HasSuffix(pairs, "\x01\x01") {
-		return "", "", errOAuthBearer
-	}
+	m.authzID = strings.TrimPrefix(authzID, "a=")
 	for pair := range strings.SplitSeq(pairs, "\x01") {
 		if scheme, token, _ := strings.Cut(pair, " "); strings.EqualFold(scheme, "auth=Bearer") {
-			return strings.TrimPrefix(authzID, "a="), strings.TrimSpace(token), nil
+			m.token = strings.TrimSpace(token)
+		} else if tenant, found := strings.CutPrefix(pair, "tenant="); found {
+			m.tenant = tenant
 		}
 	}
-	return "", "", errOAuthBearer
+	if !ok || !strings.HasSuffix(pairs, "\x01\x01") || m.token == "" {
+		return m, errOAuthBearer
+	}
+	return m, nil
 }
 
 // scramExchange is the server side of RFC 5802. The library handles the first message. It cannot check the proof,

@@ -32,7 +32,7 @@ func (f oneCredential) VerifyProof(
 }
 
 var saslSeeds = []string{
-	"\x00u\x00p", "n,,n=u,r=x", "n,a=u,\x01auth=Bearer t\x01\x01",
+	"\x00u\x00p", "n,,n=u,r=x", "n,a=u,\x01auth=Bearer t\x01tenant=t\x01\x01",
 	"c=,r=x,p=" + base64.StdEncoding.EncodeToString(make([]byte, 32)),
 }
 
@@ -40,7 +40,7 @@ var saslSeeds = []string{
 func wantSASLRejected(t *testing.T, message []byte) {
 	t.Helper()
 	_, _, _ = parsePlain(message)
-	_, _, _ = parseOAuthBearer(string(message))
+	_, _ = parseOAuthBearer(string(message))
 	c := &conn{srv: new(Server), sasl: new(saslState), listener: &Listener{SCRAM: oneCredential{}}}
 	e := scramExchange{conn: c, mechanism: metadata.ScramSHA256}
 	if _, err := e.verify(message); err == nil {

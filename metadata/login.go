@@ -23,11 +23,13 @@ type Issuer struct {
 	KeysURL      string // optional
 	SubjectClaim string
 	GroupsClaim  string // optional
+	UserClaim    string // optional; names the user as which a token authenticates on a Kafka listener
 }
 
 // Bytes returns the issuer's size.
 func (i *Issuer) Bytes() int {
-	return textBytes(i.Audiences...) + textBytes(i.URL, i.DiscoveryURL, i.KeysURL, i.SubjectClaim, i.GroupsClaim)
+	return textBytes(i.Audiences...) + textBytes(i.URL, i.DiscoveryURL, i.KeysURL, i.SubjectClaim, i.GroupsClaim) +
+		len(i.UserClaim)
 }
 
 // textBytes returns the memory that strings use, including their headers.

@@ -9,7 +9,6 @@ import (
 	"github.com/felixlog/felix/admin/backup/archive"
 	"github.com/felixlog/felix/admin/console/brokers"
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/auth/idp"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/devmode"
@@ -55,10 +54,7 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 
 		Queues: n.queueLister(), Console: web, PlanMigration: n.planMigration,
 		ReadyTimeout: c.ReadyTimeout, ReadyCache: c.ReadyCache,
-		Access: n.auth.access, Audit: n.auth.audit,
-		Providers: idp.Options{
-			Algorithms: idp.SplitAlgorithms(c.OIDCAlgorithms), AllowPrivate: c.OIDCAllowPrivate, AllowHTTP: c.OIDCAllowHTTP,
-		},
+		Access: n.auth.access, Audit: n.auth.audit, Providers: n.auth.providers,
 		TokenTTL: c.TokenTTL, RefreshTokenTTL: c.RefreshTokenTTL,
 		Bootstrap: api.BootstrapOptions{
 			Token: c.BootstrapToken, Previous: c.BootstrapPrevious, DevTokens: c.DevTokens, TLS: bootstrapTLS,

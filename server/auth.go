@@ -9,6 +9,7 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/auth/access"
+	"github.com/felixlog/felix/auth/idp"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/kafkaproto"
@@ -18,17 +19,22 @@ import (
 
 // authenticators holds the components that authenticate clients and audit their requests.
 type authenticators struct {
-	audit  *audit.Log
-	access *access.Authority
-	broker *access.Verifier // for the Kafka and native listeners
-	api    *access.Verifier
+	audit     *audit.Log
+	access    *access.Authority
+	broker    *access.Verifier // for the Kafka and native listeners
+	api       *access.Verifier
+	providers *idp.Verifier
 }
 
 func (a *authenticators) open(
-	c *controller.Controller, defaultNamespace string, log *audit.Log, now func() time.Time,
+	c *controller.Controller, conf *config.Config, log *audit.Log, now func() time.Time,
 ) (err error) {
 	a.audit, a.access = log, access.New(c, now)
-	a.access.DefaultNamespace = defaultNamespace
+	a.access.DefaultNamespace = conf.Kafka.DefaultNamespace
+	a.providers = idp.NewVerifier(idp.Options{
+		Algorithms:   idp.SplitAlgorithms(conf.API.OIDCAlgorithms),
+		AllowPrivate: conf.API.OIDCAllowPrivate, AllowHTTP: conf.API.OIDCAllowHTTP,
+	}, now)
 	if a.broker, err = a.access.NewVerifier(auth.AudienceBroker); err != nil {
 		return err
 	}
@@ -42,7 +48,7 @@ func (a *authenticators) kafka(k *config.KafkaConfig, image func() *metadata.Ima
 		static[u.Tenant] = sha256.Sum256([]byte(u.Password))
 	}
 	return &kafkaproto.Authenticator{
-		Image: image, Users: a.access, Tokens: a.broker, Static: static,
+		Image: image, Users: a.access, Tokens: a.broker, Providers: a.providers, Static: static,
 		DefaultTenant: k.DefaultTenant, DistinguishedName: k.CertificateUser == "dn",
 	}
 }

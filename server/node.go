@@ -257,7 +257,8 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions) error {
 	if err := n.untilRevoked(ctx, n.openController); err != nil {
 		return err
 	}
-	if err := n.auth.open(n.controller, n.config.Kafka.DefaultNamespace, audit.New(n.rootLogger, n.registry, opts.Now), opts.Now); err != nil {
+	auditLog := audit.New(n.rootLogger, n.registry, opts.Now)
+	if err := n.auth.open(n.controller, &n.config, auditLog, opts.Now); err != nil {
 		return err
 	}
 	if err := n.authorizeBrokers(opts.Now); err != nil {

@@ -41,16 +41,16 @@ func issuerRoutes() []route {
 func describeIssuer(i metadata.Issuer) apitypes.Issuer {
 	return apitypes.Issuer{
 		Issuer: i.URL, Audiences: i.Audiences, DiscoveryURL: i.DiscoveryURL, KeysURL: i.KeysURL,
-		Claims: apitypes.ClaimMappings{Subject: i.SubjectClaim, Groups: i.GroupsClaim},
+		Claims: apitypes.ClaimMappings{Subject: i.SubjectClaim, Groups: i.GroupsClaim, KafkaUser: i.UserClaim},
 	}
 }
 
 func (s *Server) parseIssuer(req apitypes.Issuer, byOperator bool) (metadata.Issuer, error) {
 	i := metadata.Issuer{
 		URL: req.Issuer, Audiences: req.Audiences, DiscoveryURL: req.DiscoveryURL, KeysURL: req.KeysURL,
-		SubjectClaim: cmp.Or(req.Claims.Subject, "sub"), GroupsClaim: req.Claims.Groups,
+		SubjectClaim: cmp.Or(req.Claims.Subject, "sub"), GroupsClaim: req.Claims.Groups, UserClaim: req.Claims.KafkaUser,
 	}
-	if err := s.providers.CheckIssuer(&i, byOperator); err != nil {
+	if err := s.opts.Providers.CheckIssuer(&i, byOperator); err != nil {
 		return i, badRequest("%s", err)
 	}
 	return i, nil
@@ -90,7 +90,7 @@ func putIssuer(c *call) (response, error) {
 			return response{}, err
 		}
 	}
-	if err := c.authorizeSubjectsOf(issuer.URL); err != nil {
+	if err := c.authorizeSubjectsOf(&issuer); err != nil {
 		return response{}, err
 	}
 	_, err = c.propose(metadata.PutIssuer{Tenant: c.params["tenant"], Issuer: issuer, Replace: old != nil})
@@ -99,11 +99,12 @@ func putIssuer(c *call) (response, error) {
 
 // authorizeSubjectsOf checks that the caller gains no permission through existing rules for an issuer's subjects, for
 // example after that issuer was deleted. A principal is a digest, so it could belong to any issuer.
-func (c *call) authorizeSubjectsOf(issuer string) error {
-	tenant, groupPrefix := c.params["tenant"], auth.GroupSubject(issuer, "")
+func (c *call) authorizeSubjectsOf(issuer *metadata.Issuer) error {
+	tenant, groupPrefix := c.params["tenant"], auth.GroupSubject(issuer.URL, "")
 	var subjects []string
 	add := func(s string) {
-		if digest, _ := hex.DecodeString(s); len(digest) == sha256.Size || strings.HasPrefix(s, groupPrefix) {
+		claimsUser := issuer.UserClaim != "" && strings.HasPrefix(s, metadata.UserPrefix)
+		if digest, _ := hex.DecodeString(s); len(digest) == sha256.Size || strings.HasPrefix(s, groupPrefix) || claimsUser {
 			subjects = append(subjects, s)
 		}
 	}

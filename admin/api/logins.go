@@ -14,6 +14,7 @@ import (
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/auth/idp"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/metadata"
@@ -72,7 +73,7 @@ func (c *call) verifyExternalToken() (url string, s idp.Subject, err error) {
 		return "", s, newError(http.StatusForbidden, codeForbidden,
 			"the tenant does not exist or does not trust the token's issuer")
 	}
-	if s, err = c.server.providers.Verify(c.request.Context(), issuer, token); err == nil {
+	if s, err = c.server.opts.Providers.Verify(c.request.Context(), issuer, token); err == nil {
 		return url, s, nil
 	}
 	c.server.recordFailure(c.actor(), rejectInvalid, err.Error())
@@ -91,12 +92,8 @@ func (c *call) syncImage() error {
 // issueLoginTokens mints an access token and a refresh token, and sets l's digest for the latter. It also returns
 // the identity of l's principal.
 func (c *call) issueLoginTokens(l *metadata.Login, req *apitypes.TokenRequest) (*auth.Identity, apitypes.Token, error) {
-	origin := auth.Origin{Issuer: l.Issuer, Login: l.RevocationName()}
-	for _, g := range l.Groups {
-		// A directory can report more groups than fit in a token.
-		if hasRules(c.image, l.Tenant, auth.GroupSubject(l.Issuer, g)) {
-			origin.Groups = append(origin.Groups, g)
-		}
+	origin := auth.Origin{
+		Issuer: l.Issuer, Login: l.RevocationName(), Groups: access.GroupsWithRules(c.image, l.Tenant, l.Issuer, l.Groups),
 	}
 	id, err := c.server.opts.Access.Identify(l.Tenant, l.Principal, origin)
 	if err != nil {
@@ -110,16 +107,6 @@ func (c *call) issueLoginTokens(l *metadata.Login, req *apitypes.TokenRequest) (
 	l.Digest = digestOf(secret)
 	token.RefreshToken, token.RefreshExpiresIn = l.Principal+"-"+l.ID+"."+secret, l.Expires-c.server.opts.Now().Unix()
 	return id, token, nil
-}
-
-func hasRules(m *metadata.Image, tenant, subject string) bool {
-	for range m.PoliciesOf(tenant, subject) {
-		return true
-	}
-	for range m.RolesOf(tenant, subject) {
-		return true
-	}
-	return false
 }
 
 func digestOf(secret string) []byte {

@@ -246,6 +246,17 @@ func TestAddingAnIssuerCannotClaimExistingRules(t *testing.T) {
 	}
 }
 
+func TestAddingAnIssuerCannotClaimMorePrivilegedUsers(t *testing.T) {
+	r := newFixture(t)
+	r.propose(metadata.PutPolicy{
+		Policy: metadata.Policy{Tenant: acme, Subject: "user:root", Action: "node.manage", Object: "cluster:*"},
+	})
+	const body = `{"issuer":"https://a.example","audiences":["felix"],"claim_mappings":{"kafka_user_claim":"sub"}}`
+	r.expect(403, "POST", issuersPath, r.rbacAdminToken(acme), body)
+	r.expect(201, "POST", issuersPath, r.rbacAdminToken(acme), issuerBody("https://b.example", ""))
+	r.expect(201, "POST", issuersPath, r.operatorToken(), body)
+}
+
 func TestReplayEndsTheTokensAndSessionsOfItsLogin(t *testing.T) {
 	r := newProviderFixture(t)
 	stolen, separate := r.login(200, nil), r.login(200, nil)

@@ -67,8 +67,9 @@ type Options struct {
 	Access *access.Authority
 	// Audit defaults to a log that writes to Logger.
 	Audit *audit.Log
-	// Providers restricts the identity providers that tenants may use.
-	Providers idp.Options
+	// Providers verifies the tokens of identity providers. Listeners share it to share its keys. The default is a
+	// private one.
+	Providers *idp.Verifier
 	// TokenTTL is the lifetime of an access token, and RefreshTokenTTL that of a login.
 	TokenTTL, RefreshTokenTTL time.Duration
 	// TLS configures the API listener. If nil, the listener serves plain HTTP.
@@ -165,6 +166,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.Access == nil {
 		o.Access = access.New(o.Controller, o.Now)
+	}
+	if o.Providers == nil {
+		o.Providers = idp.NewVerifier(idp.Options{}, o.Now)
 	}
 	if o.Audit == nil {
 		o.Audit = audit.New(o.Logger, nil, o.Now)

@@ -17,7 +17,6 @@ import (
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/auth/idp"
 	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/metadata"
 )
@@ -51,7 +50,6 @@ type Server struct {
 	logger       *zap.Logger
 	peerLog      *zap.Logger // sampled, for messages that clients can trigger
 	metrics      *metrics
-	providers    *idp.Verifier
 	api          *router
 	bootstrap    *router
 	readSlots    chan struct{}   // semaphore for body reads
@@ -76,7 +74,6 @@ func New(opts Options) (*Server, error) {
 		logger:       opts.Logger.Named("api"),
 		peerLog:      sampled(opts.Logger.Named("api")),
 		metrics:      newMetrics(opts.Registerer),
-		providers:    idp.NewVerifier(opts.Providers, opts.Now),
 		api:          newRouter(apiRoutes),
 		bootstrap:    newRouter(bootstrapRoutes(opts.Bootstrap)),
 		readSlots:    make(chan struct{}, maxReads),

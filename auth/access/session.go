@@ -73,5 +73,5 @@ func isRevoked(m *metadata.Image, id *auth.Identity) bool {
 	return m.RevokedAt(id.Tenant, id.Principal) > o.RevokedAt ||
 		o.Credential != "" && !user.HasCredential(o.Credential) ||
 		o.Login != "" && m.RevokedAt(id.Tenant, o.Login) != 0 ||
-		o.Issuer != "" && t.Issuer(o.Issuer) == nil
+		o.Issuer != "" && t.Issuer(o.Issuer) == nil || impersonatesUser(m, id)
 }

@@ -140,10 +140,14 @@ func (o Options) get(ctx context.Context, target string, out any) error {
 	}
 	defer func() { _ = resp.Body.Close() }()
 	switch {
-	case resp.StatusCode >= http.StatusInternalServerError:
+	case resp.StatusCode >= http.StatusInternalServerError, resp.StatusCode == http.StatusTooManyRequests:
 		return fmt.Errorf("%w: %.128q returned status %d", ErrUnreachable, target, resp.StatusCode)
 	case resp.StatusCode != http.StatusOK:
 		return fmt.Errorf("%.128q returned status %d", target, resp.StatusCode)
 	}
-	return json.NewDecoder(io.LimitReader(resp.Body, maxDocumentBytes)).Decode(out)
+	text, err := io.ReadAll(io.LimitReader(resp.Body, maxDocumentBytes))
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrUnreachable, err)
+	}
+	return json.Unmarshal(text, out)
 }

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"crypto"
+	"crypto/rsa"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"strings"
 	"time"
 
@@ -20,58 +22,88 @@ const (
 	maxKeyAge        = 24 * time.Hour   // the same limit while the provider is unreachable
 	maxKeys          = 32
 	maxKeyBytes      = 16 << 10
-	maxKeySets       = 256
+	maxRSABits       = 8192 // limits the CPU time that a tenant's keys cost for each token
+	// maxWaiters limits the connections that one slow provider can occupy.
+	maxWaiters = 64
 )
 
-// keySet is the cached state of one provider.
+// keySet holds the keys of one provider.
 type keySet struct {
 	keys               []crypto.PublicKey
 	fetched, attempted time.Time
 	err                error // of the last attempt
 }
 
+// provider is the cached state of one provider. Verifier.mu guards it.
+type provider struct {
+	keySet
+	fetching chan struct{} // closed when the request in flight ends; nil if there is none
+	waiters  int
+}
+
+// providerID includes the source of the keys, so that a tenant cannot supply the keys for another tenant's issuer.
+type providerID struct{ url, discoveryURL, keysURL string }
+
 // keysOf returns an issuer's keys, after trying to replace them if they have reached maxAge. Concurrent calls share one
-// request.
+// request. They wait for it only if there are no usable keys, or if maxAge is 0.
 func (v *Verifier) keysOf(ctx context.Context, issuer *metadata.Issuer, maxAge time.Duration) keySet {
-	id := fmt.Sprintf("%q %q %q", issuer.URL, issuer.DiscoveryURL, issuer.KeysURL)
-	if set := v.cached(id); v.now().Sub(set.fetched) < maxAge {
-		return set
-	}
-	result, _, _ := v.fetches.Do(id, func() (any, error) {
-		set := v.cached(id)
-		if v.now().Sub(set.attempted) < minFetchInterval {
-			return set, nil
-		}
-		// A client that disconnects must not cause a cached failure.
-		keys, err := v.fetchKeys(context.WithoutCancel(ctx), issuer)
-		if set.attempted, set.err = v.now(), err; err == nil {
-			set.keys, set.fetched = keys, set.attempted
-		} else if set.attempted.Sub(set.fetched) > maxKeyAge {
-			set.keys = nil
-		}
-		v.store(id, set)
-		return set, nil
-	})
-	set, _ := result.(keySet)
-	return set
-}
-
-func (v *Verifier) cached(id string) keySet {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.keys[id]
+	p := v.providerLocked(issuer)
+	age := v.now().Sub(p.fetched)
+	switch usable := maxAge > 0 && age <= maxKeyAge; {
+	case age < maxAge, v.now().Sub(p.attempted) < minFetchInterval:
+	case p.fetching == nil:
+		v.fetchLocked(ctx, issuer, p)
+	case usable:
+	case p.waiters >= maxWaiters || !v.awaitFetchLocked(ctx, p):
+		return keySet{err: ErrUnreachable}
+	}
+	return p.keySet
 }
 
-// store caches set, and evicts a random entry if the cache is full.
-func (v *Verifier) store(id string, set keySet) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	for other := range v.keys {
-		if len(v.keys) >= maxKeySets {
-			delete(v.keys, other)
-		}
+// providerLocked returns the cache entry of an issuer. It evicts only entries that are too old to use, so one tenant
+// cannot displace the keys of another. The issuers in the metadata limit the size of the cache.
+func (v *Verifier) providerLocked(issuer *metadata.Issuer) *provider {
+	id := providerID{issuer.URL, issuer.DiscoveryURL, issuer.KeysURL}
+	if v.providers[id] == nil {
+		maps.DeleteFunc(v.providers, func(_ providerID, p *provider) bool {
+			return p.fetching == nil && v.now().Sub(p.attempted) > maxKeyAge
+		})
+		v.providers[id] = new(provider)
 	}
-	v.keys[id] = set
+	return v.providers[id]
+}
+
+// fetchLocked replaces the keys of p. It releases v.mu during the request.
+func (v *Verifier) fetchLocked(ctx context.Context, issuer *metadata.Issuer, p *provider) {
+	p.fetching = make(chan struct{})
+	v.mu.Unlock()
+	// A client that disconnects must not cause a cached failure.
+	keys, err := v.fetchKeys(context.WithoutCancel(ctx), issuer)
+	v.mu.Lock()
+	if p.attempted, p.err = v.now(), err; err == nil {
+		p.keys, p.fetched = keys, p.attempted
+	} else if p.attempted.Sub(p.fetched) > maxKeyAge {
+		p.keys = nil
+	}
+	close(p.fetching)
+	p.fetching = nil
+}
+
+// awaitFetchLocked releases v.mu while it waits for the request in flight. It returns false if ctx ends first.
+func (v *Verifier) awaitFetchLocked(ctx context.Context, p *provider) (ended bool) {
+	done := p.fetching
+	p.waiters++
+	v.mu.Unlock()
+	select {
+	case <-done:
+		ended = true
+	case <-ctx.Done():
+	}
+	v.mu.Lock()
+	p.waiters--
+	return ended
 }
 
 func (v *Verifier) fetchKeys(ctx context.Context, issuer *metadata.Issuer) (keys []crypto.PublicKey, err error) {
@@ -98,7 +130,10 @@ func (v *Verifier) fetchKeys(ctx context.Context, issuer *metadata.Issuer) (keys
 	}
 	for _, text := range set.Keys[:min(len(set.Keys), maxKeys)] {
 		var k jose.JSONWebKey // keys of unknown types are skipped (RFC 7517, section 5)
-		if len(text) <= maxKeyBytes && k.UnmarshalJSON(text) == nil && k.IsPublic() && k.Use != "enc" {
+		if len(text) > maxKeyBytes || k.UnmarshalJSON(text) != nil || !k.IsPublic() || k.Use == "enc" {
+			continue
+		}
+		if key, isRSA := k.Key.(*rsa.PublicKey); !isRSA || key.N.BitLen() <= maxRSABits {
 			keys = append(keys, k.Key)
 		}
 	}

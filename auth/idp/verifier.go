@@ -11,7 +11,6 @@ import (
 
 	"github.com/coreos/go-oidc/v3/oidc"
 	"github.com/golang-jwt/jwt/v5"
-	"golang.org/x/sync/singleflight"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/metadata"
@@ -34,12 +33,11 @@ type Options struct {
 
 // Verifier verifies providers' tokens and caches their keys. It is safe for concurrent use.
 type Verifier struct {
-	opts    Options
-	now     func() time.Time
-	fetches singleflight.Group
+	opts Options
+	now  func() time.Time
 
-	mu   sync.Mutex
-	keys map[string]keySet
+	mu        sync.Mutex
+	providers map[providerID]*provider
 }
 
 // NewVerifier returns a Verifier.
@@ -48,7 +46,7 @@ func NewVerifier(opts Options, now func() time.Time) *Verifier {
 		opts.Algorithms = Algorithms[:2]
 	}
 	opts.AllowPrivate = opts.AllowPrivate || opts.AllowHTTP
-	return &Verifier{opts: opts, now: now, keys: map[string]keySet{}}
+	return &Verifier{opts: opts, now: now, providers: map[providerID]*provider{}}
 }
 
 // IssuerOf returns the unverified iss claim of a token, or "" if the token is malformed.
@@ -62,9 +60,11 @@ func IssuerOf(token string) string {
 
 // Subject is a person or workload that a provider has authenticated.
 type Subject struct {
-	Name   string
-	Groups []string
-	Issued int64 // the token's iat claim in Unix seconds; positive
+	Name    string
+	User    string   // the value of the issuer's user claim, or "" if it is missing or not verified
+	Groups  []string // sorted and unique
+	Issued  int64    // the token's iat claim in Unix seconds; positive
+	Expires time.Time
 }
 
 // Verify checks a token of the issuer. The error matches ErrUnreachable if the provider's keys are unavailable.
@@ -101,11 +101,9 @@ func (v *Verifier) subjectOf(issuer *metadata.Issuer, token *oidc.IDToken) (s Su
 	if err := times.Validate(claims); err != nil {
 		return s, err
 	}
-	if s.Name, _ = claims[issuer.SubjectClaim].(string); s.Name == "" {
-		return s, fmt.Errorf("the token has no claim %q", issuer.SubjectClaim)
-	}
-	if verified, ok := claims["email_verified"]; ok && issuer.SubjectClaim == "email" && fmt.Sprint(verified) != "true" {
-		return s, errors.New("the email address is not verified")
+	s.Name, s.User = nameIn(claims, issuer.SubjectClaim), nameIn(claims, issuer.UserClaim)
+	if s.Expires = token.Expiry; s.Name == "" {
+		return s, fmt.Errorf("the token has no verified claim %q", issuer.SubjectClaim)
 	}
 	if s.Issued = token.IssuedAt.Unix(); s.Issued <= 0 {
 		// It could not be compared with the time of a revocation.
@@ -120,5 +118,15 @@ func (v *Verifier) subjectOf(issuer *metadata.Issuer, token *oidc.IDToken) (s Su
 			s.Groups = append(s.Groups, name)
 		}
 	}
+	s.Groups = slices.Compact(slices.Sorted(slices.Values(s.Groups)))
 	return s, nil
+}
+
+// nameIn returns the text of a claim, or "" if it is missing or is an email address that the provider has not verified.
+func nameIn(claims jwt.MapClaims, claim string) string {
+	if verified, ok := claims["email_verified"]; claim == "" || claim == "email" && ok && fmt.Sprint(verified) != "true" {
+		return ""
+	}
+	name, _ := claims[claim].(string)
+	return name
 }

@@ -46,8 +46,9 @@ type Issuer struct {
 
 // ClaimMappings names the claims that identify a subject.
 type ClaimMappings struct {
-	Subject string `json:"subject_claim,omitempty" jsonschema_description:"Defaults to sub."`
-	Groups  string `json:"groups_claim,omitempty" jsonschema_description:"Access rules name its values group:ISSUER#VALUE."`
+	Subject   string `json:"subject_claim,omitempty" jsonschema_description:"Defaults to sub."`
+	Groups    string `json:"groups_claim,omitempty" jsonschema_description:"Access rules name its values group:ISSUER#VALUE."`
+	KafkaUser string `json:"kafka_user_claim,omitempty" jsonschema_description:"If set, a token authenticates on Kafka listeners as the user that this claim names, unless that user has a secret."`
 }
 
 // RefreshRequest is a request to spend a refresh token.

@@ -12,7 +12,7 @@ def config(req, **defaults):
     c = {name.replace("_", "."): value for name, value in defaults.items()}
     c["bootstrap.servers"] = req["bootstrap"]
     c.update(req.get("config") or {})
-    if c.get("sasl.mechanism") == "OAUTHBEARER":
+    if c.get("sasl.mechanism") == "OAUTHBEARER" and "sasl.password" in c:
         token = c.pop("sasl.password")
         c["oauth_cb"] = lambda _: (token, time.time() + 600)
     return c

@@ -1027,6 +1027,7 @@ type Issuer struct {
 	KeysUrl       string                 `protobuf:"bytes,4,opt,name=keys_url,json=keysUrl" json:"keys_url,omitempty"`
 	SubjectClaim  string                 `protobuf:"bytes,5,opt,name=subject_claim,json=subjectClaim" json:"subject_claim,omitempty"`
 	GroupsClaim   string                 `protobuf:"bytes,6,opt,name=groups_claim,json=groupsClaim" json:"groups_claim,omitempty"`
+	UserClaim     string                 `protobuf:"bytes,7,opt,name=user_claim,json=userClaim" json:"user_claim,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1099,6 +1100,13 @@ func (x *Issuer) GetSubjectClaim() string {
 func (x *Issuer) GetGroupsClaim() string {
 	if x != nil {
 		return x.GroupsClaim
+	}
+	return ""
+}
+
+func (x *Issuer) GetUserClaim() string {
+	if x != nil {
+		return x.UserClaim
 	}
 	return ""
 }
@@ -2356,14 +2364,16 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1c\n" +
 	"\tprincipal\x18\x02 \x01(\tR\tprincipal\x12\x0e\n" +
 	"\x02at\x18\x03 \x01(\x03R\x02at\x12\x15\n" +
-	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\"\xc0\x01\n" +
+	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\"\xdf\x01\n" +
 	"\x06Issuer\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12\x1c\n" +
 	"\taudiences\x18\x02 \x03(\tR\taudiences\x12#\n" +
 	"\rdiscovery_url\x18\x03 \x01(\tR\fdiscoveryUrl\x12\x19\n" +
 	"\bkeys_url\x18\x04 \x01(\tR\akeysUrl\x12#\n" +
 	"\rsubject_claim\x18\x05 \x01(\tR\fsubjectClaim\x12!\n" +
-	"\fgroups_claim\x18\x06 \x01(\tR\vgroupsClaim\"\xe0\x01\n" +
+	"\fgroups_claim\x18\x06 \x01(\tR\vgroupsClaim\x12\x1d\n" +
+	"\n" +
+	"user_claim\x18\a \x01(\tR\tuserClaim\"\xe0\x01\n" +
 	"\x05Login\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1c\n" +
 	"\tprincipal\x18\x02 \x01(\tR\tprincipal\x12\x0e\n" +

@@ -31,6 +31,7 @@ func (a *app) issuerAddCommand() *cobra.Command {
 	f.StringArrayVar(&i.Audiences, "audience", nil, "aud claim to accept, usually the client ID (required, repeatable)")
 	f.StringVar(&i.Claims.Subject, "subject-claim", "sub", "claim that identifies a person or workload")
 	f.StringVar(&i.Claims.Groups, "groups-claim", "", "claim whose values access rules name as group:URL#VALUE")
+	f.StringVar(&i.Claims.KafkaUser, "kafka-user-claim", "", "claim whose value Kafka ACLs name as User:VALUE")
 	f.StringVar(&i.DiscoveryURL, "discovery-url", "", "URL of the discovery document, if it is not the standard one")
 	f.StringVar(&i.KeysURL, "jwks-url", "", "URL of the provider's keys, to skip discovery")
 	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
@@ -48,10 +49,13 @@ func (a *app) issuerListCommand() *cobra.Command {
 		Use: "ls", Aliases: []string{"list"}, Short: "List the trusted identity providers", Args: cli.NoArgs,
 		Example: "  felixctl issuer ls",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
-			return printList(a, []string{"ISSUER", "AUDIENCES", "SUBJECT", "GROUPS"},
+			return printList(a, []string{"ISSUER", "AUDIENCES", "SUBJECT", "GROUPS", "KAFKA USER"},
 				cli.ListItems[apitypes.Issuer](ctx, c, a.targetPath(c, "idp-issuers"), nil),
 				func(i *apitypes.Issuer) []string {
-					return []string{i.Issuer, strings.Join(i.Audiences, ","), i.Claims.Subject, cmp.Or(i.Claims.Groups, "-")}
+					return []string{
+						i.Issuer, strings.Join(i.Audiences, ","), i.Claims.Subject, cmp.Or(i.Claims.Groups, "-"),
+						cmp.Or(i.Claims.KafkaUser, "-"),
+					}
 				})
 		}),
 	}

@@ -8447,6 +8447,7 @@ type Issuer struct {
 	KeysUrl       *string                `protobuf:"bytes,4,opt,name=keys_url,json=keysUrl" json:"keys_url,omitempty"`
 	SubjectClaim  *string                `protobuf:"bytes,5,opt,name=subject_claim,json=subjectClaim" json:"subject_claim,omitempty"`
 	GroupsClaim   *string                `protobuf:"bytes,6,opt,name=groups_claim,json=groupsClaim" json:"groups_claim,omitempty"`
+	UserClaim     *string                `protobuf:"bytes,7,opt,name=user_claim,json=userClaim" json:"user_claim,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8519,6 +8520,13 @@ func (x *Issuer) GetSubjectClaim() string {
 func (x *Issuer) GetGroupsClaim() string {
 	if x != nil && x.GroupsClaim != nil {
 		return *x.GroupsClaim
+	}
+	return ""
+}
+
+func (x *Issuer) GetUserClaim() string {
+	if x != nil && x.UserClaim != nil {
+		return *x.UserClaim
 	}
 	return ""
 }
@@ -11790,14 +11798,16 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1c\n" +
 	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04name\x18\x04 \x01(\tR\x04name\"\xc0\x01\n" +
+	"\x04name\x18\x04 \x01(\tR\x04name\"\xdf\x01\n" +
 	"\x06Issuer\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12\x1c\n" +
 	"\taudiences\x18\x02 \x03(\tR\taudiences\x12#\n" +
 	"\rdiscovery_url\x18\x03 \x01(\tR\fdiscoveryUrl\x12\x19\n" +
 	"\bkeys_url\x18\x04 \x01(\tR\akeysUrl\x12#\n" +
 	"\rsubject_claim\x18\x05 \x01(\tR\fsubjectClaim\x12!\n" +
-	"\fgroups_claim\x18\x06 \x01(\tR\vgroupsClaim\"\x8d\x01\n" +
+	"\fgroups_claim\x18\x06 \x01(\tR\vgroupsClaim\x12\x1d\n" +
+	"\n" +
+	"user_claim\x18\a \x01(\tR\tuserClaim\"\x8d\x01\n" +
 	"\tShardMove\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x12\n" +

@@ -1,0 +1,112 @@
+package access
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/idp"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
+)
+
+// VerifyProviderToken starts a Kafka session for a token of an identity provider that the tenant trusts. It returns an
+// Overloaded error if the provider is unreachable, and otherwise an AuthenticationFailed error that clients may see.
+//
+// The caller names the tenant. If the issuer selected it, a tenant could capture or break the authentication of another
+// tenant's clients by trusting the same issuer.
+func (a *Authority) VerifyProviderToken(
+	ctx context.Context, providers *idp.Verifier, tenant, token string,
+) (*auth.Identity, error) {
+	m := a.metadata.Image()
+	id, err := a.verifyProviderToken(ctx, m, providers, tenant, token)
+	if errcode.Of(err) == errcode.AuthenticationFailed && a.catchUp(ctx, m) {
+		return a.verifyProviderToken(ctx, a.metadata.Image(), providers, tenant, token)
+	}
+	return id, err
+}
+
+func (a *Authority) verifyProviderToken(
+	ctx context.Context, m *metadata.Image, providers *idp.Verifier, tenant, token string,
+) (*auth.Identity, error) {
+	t, url := m.Tenant(tenant), idp.IssuerOf(token)
+	issuer := t.Issuer(url)
+	if issuer == nil {
+		return nil, rejectToken(auth.ReasonIssuer, "tenant %.64q does not trust %.128q", tenant, url)
+	}
+	s, err := providers.Verify(ctx, issuer, token)
+	if errors.Is(err, idp.ErrUnreachable) {
+		return nil, errcode.Newf(errcode.Overloaded, "tenant %s: %w", tenant, err)
+	} else if err != nil {
+		return nil, rejectToken(auth.ReasonProvider, "tenant %s: %w", tenant, err)
+	}
+	id := &auth.Identity{
+		// The session is revoked if the tenant was recreated while the keys were being fetched.
+		Tenant: t.Name, Incarnation: t.Incarnation, Principal: auth.ExternalPrincipal(url, s.Name), Expires: s.Expires,
+		Token: token,
+		// The provider's clock may be ahead, and must not move the session past a later revocation.
+		Issued: time.Unix(min(s.Issued, a.now().Unix()), 0),
+		Origin: &auth.Origin{Issuer: issuer.URL, Groups: GroupsWithRules(m, tenant, url, s.Groups), Unrestricted: true},
+	}
+	if issuer.UserClaim != "" {
+		if s.User == "" || len(s.User) > metadata.MaxUserNameLength || strings.ContainsFunc(s.User, unicode.IsControl) {
+			return nil, rejectToken(auth.ReasonProvider, "tenant %s: claim %q is not a user name", tenant, issuer.UserClaim)
+		}
+		// The subject acts as the user, so a revocation of either applies.
+		id.Actor, id.Principal = id.Principal, metadata.UserPrefix+s.User
+	}
+	if id.Origin.RevokedAt = m.RevokedAt(tenant, id.Principal); s.Issued < id.Origin.RevokedAt {
+		return nil, rejectToken(auth.ReasonRevoked, "%s was revoked after the token was issued", id.Principal)
+	}
+	if impersonatesUser(m, id) {
+		return nil, rejectToken(auth.ReasonProvider, "%s has a secret, so a provider cannot name it", id.Principal)
+	}
+	current, err := a.startSession(id)
+	switch {
+	case err != nil:
+		return nil, rejectToken(auth.ReasonRevoked, "%s: %w", id.Principal, err)
+	case len(current.Grants.Permissions()) == 0:
+		// A provider can have any number of subjects that the tenant has never heard of.
+		return nil, errcode.Newf(errcode.AuthenticationFailed,
+			"principal %s has no permissions in tenant %s: add an ACL or access rule", id.Principal, tenant)
+	}
+	return current, nil
+}
+
+func rejectToken(r auth.Reason, format string, args ...any) error {
+	return &auth.CredentialError{Reason: r, Err: fmt.Errorf(format, args...)}
+}
+
+// impersonatesUser reports whether a provider vouches for a user that has a secret. Otherwise an account named "admin"
+// at the provider would be the cluster's administrator.
+func impersonatesUser(m *metadata.Image, id *auth.Identity) bool {
+	name, isUser := strings.CutPrefix(id.Principal, metadata.UserPrefix)
+	user := m.User(id.Tenant, name)
+	return id.Origin.Issuer != "" && isUser && user != nil && len(user.Credentials) > 0
+}
+
+// GroupsWithRules returns the groups of an issuer that access rules name. A directory can report more groups than a
+// token or session should hold.
+func GroupsWithRules(m *metadata.Image, tenant, issuer string, groups []string) []string {
+	var named []string
+	for _, g := range groups {
+		if hasRules(m, tenant, auth.GroupSubject(issuer, g)) {
+			named = append(named, g)
+		}
+	}
+	return named
+}
+
+func hasRules(m *metadata.Image, tenant, subject string) bool {
+	for range m.PoliciesOf(tenant, subject) {
+		return true
+	}
+	for range m.RolesOf(tenant, subject) {
+		return true
+	}
+	return false
+}
