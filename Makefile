@@ -35,6 +35,7 @@ KIND        ?= kill
 N           ?= 10
 PEER        ?= felix
 ARGS        ?=
+VULNDB      ?= https://vuln.go.dev
 PLATFORMS   ?= $(foreach os,linux darwin windows,$(os)/amd64 $(os)/arm64)
 
 # Each tool is pinned in a separate module file, which keeps it out of the server's go.mod.
@@ -106,7 +107,7 @@ test-harness: build ## Test the compat harness, client agents, campaigns and ben
 .PHONY: check
 check: lint test ## Lint, then test.
 
-VERIFY = lint-compat test-alloc test-harness verify-race verify-seeds verify-fuzz compat verify-campaigns
+VERIFY = vulncheck lint-compat test-alloc test-harness verify-race verify-seeds verify-fuzz compat verify-campaigns
 
 .PHONY: verify
 verify: ## Run the slow and the randomised checks that CI leaves out. It needs root.
@@ -157,6 +158,10 @@ lint: ## Check formatting, go.mod, generated files, vet and the linters; nothing
 .PHONY: lint-compat
 lint-compat: ## Run the linters on the test harness, campaigns and benchmarks.
 	@for m in $(COMPATGO); do (cd $$m && $(call tool,golangci-lint) run -c $(CURDIR)/.golangci.yml ./...); done
+
+.PHONY: vulncheck
+vulncheck: ## Check the dependencies and this Go version for known vulnerabilities: make vulncheck VULNDB=URL|module.
+	@GO='$(GO)' internal/tools/vulncheck.sh '$(VULNDB)'
 
 .PHONY: fmt
 fmt: ## Format all Go files.
