@@ -72,6 +72,15 @@ func TestSecuredServer(t *testing.T) {
 		fmt.Sprintf("%s %s; %s", codeName(resp.ErrorCode), resp.SASLAuthBytes, codeName(step(c, "\x01").ErrorCode)))
 }
 
+// setPassword gives a user harness.SecuredPassword, and returns the error code.
+func (c *client) setPassword(user string, mechanism int8, iterations int32) string {
+	salted, _ := pbkdf2.Key(sha256.New, harness.SecuredPassword, []byte("salt"), int(iterations), sha256.Size)
+	req := &kmsg.AlterUserSCRAMCredentialsRequest{Upsertions: []kmsg.AlterUserSCRAMCredentialsRequestUpsertion{
+		{Name: user, Mechanism: mechanism, Iterations: iterations, Salt: []byte("salt"), SaltedPassword: salted},
+	}}
+	return codeName(do[*kmsg.AlterUserSCRAMCredentialsResponse](c, req).Results[0].ErrorCode)
+}
+
 // checkSCRAMAdmin also creates the user app.
 func checkSCRAMAdmin(t *testing.T, admin *client) {
 	t.Helper()
@@ -79,12 +88,7 @@ func checkSCRAMAdmin(t *testing.T, admin *client) {
 	alter := func(req *request) string {
 		return codeName(do[*kmsg.AlterUserSCRAMCredentialsResponse](admin, req).Results[0].ErrorCode)
 	}
-	set := func(user string, mechanism int8, iterations int32) string {
-		salted, _ := pbkdf2.Key(sha256.New, harness.SecuredPassword, []byte("salt"), int(iterations), sha256.Size)
-		return alter(&request{Upsertions: []kmsg.AlterUserSCRAMCredentialsRequestUpsertion{
-			{Name: user, Mechanism: mechanism, Iterations: iterations, Salt: []byte("salt"), SaltedPassword: salted},
-		}})
-	}
+	set := admin.setPassword
 	expect(t, "scram.alter", set("app", 1, 100)+"; "+set("", 1, 4096)+"; "+set("app", 7, 4096))
 	if got := set("app", 1, 4096); got != "0" {
 		t.Fatal(got)
