@@ -112,7 +112,7 @@ func (n *Node) authorizeBrokers(now func() time.Time) error {
 		return fmt.Errorf("kafka.client_ca: %w", err)
 	}
 	f := &kafkaproto.ForwardedChanges{
-		Authenticator: n.auth.kafka(k, n.controller.Image),
+		Authenticator:        n.auth.kafka(k, n.controller.Image),
 		AutoCreateNamespaces: autoCreateNamespaces, Audit: n.auth.audit, Now: now,
 	}
 	// Otherwise tls.client_ca only admits connections, and its certificates name no users.

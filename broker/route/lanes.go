@@ -3,13 +3,13 @@ package route
 import (
 	"cmp"
 	"context"
-	"github.com/felixlog/felix/internal/budget"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
