@@ -79,6 +79,10 @@ func TestFloodingUserDoesNotBlockOthersInItsTenant(t *testing.T) {
 		for range 40 {
 			_ = publishAs("heavy")
 		}
+		blocked := tb.newPublication(t, s, OnCommit, newResultChan().complete, "x")
+		blocked.Caller = &Caller{Tenant: "t", Principal: "heavy", Permissions: allowAll{}}
+		go tb.b.Publish(blocked)
+		synctest.Wait()
 		if heavy, light := publishAs("heavy"), publishAs("light"); heavy == nil || light != nil {
 			t.Errorf("the heavy user got %v, and the light one %v", heavy, light)
 		}

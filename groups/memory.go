@@ -3,6 +3,7 @@ package groups
 import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/replica/projection"
 )
 
 // ErrOffsetMemoryFull rejects a commit that needs more memory than the user's part of Options.OffsetMemory has available.
@@ -24,17 +25,14 @@ type account struct {
 
 func (c *Coordinator) accountOf(k Key, user string) account {
 	o := budget.Owner{Tenant: k.Tenant, User: user}
-	a := account{user: user, members: c.opts.Memory.For(o), offsets: c.opts.OffsetMemory.For(o), groups: c.groups}
-	if user != "" { // without users, all of Options.MaxGroups is available
-		a.groups = c.groups.For(o)
-	}
-	return a
+	return account{user: user, members: c.opts.Memory.For(o), offsets: c.opts.OffsetMemory.For(o), groups: c.groups.For(o)}
 }
 
 // admitGroup reports whether a can hold the new group k.
 func (c *Coordinator) admitGroup(a account, k Key) bool {
+	hasCompetitors := a.user != "" || len(c.opts.Image().Tenants()) > 1
 	// An account's minimum must not exceed the configured limit.
-	if !c.groups.Admit(1) || !a.groups.Admit(1) {
+	if !c.groups.Admit(1) || hasCompetitors && !a.groups.Admit(1) {
 		a.offsets.Reject()
 		return false
 	}
@@ -51,7 +49,7 @@ func (e *groupEntry) setAccountLocked(a account) {
 
 // claimLocked is called before a request of user adds to e.
 func (s *shard) claimLocked(e *groupEntry, user string) {
-	if user = budget.Claim(e.account.user, user, "group", e.key.Group); user != e.account.user {
+	if user = budget.Claim(e.account.user, user, budget.GroupObject, e.key.Group); user != e.account.user {
 		e.setAccountLocked(s.c.accountOf(e.key, user))
 		e.userStored = false
 	}
@@ -65,6 +63,7 @@ func (s *shard) queueUserLocked(e *groupEntry) {
 	}
 	s.tx.Put(appendUserKey(nil, e.key), appendBytes([]byte{valueVersion}, e.account.user))
 	e.userStored, e.hasUserRecord = true, true
+	s.tx.OnResult(func(_ *projection.Tx, err error) { e.userStored = e.userStored && err == nil })
 }
 
 // groupCost estimates the bytes of memory that group k uses, excluding its members and offsets.
@@ -92,7 +91,7 @@ func (o *Options) maxPendingBytes() int64 {
 
 // chargeOffsetsLocked changes e's charge to Options.OffsetMemory by n bytes. It never fails, so that acknowledged
 // offsets load even after the budget was lowered.
-func (s *shard) chargeOffsetsLocked(e *groupEntry, n int64) {
+func (e *groupEntry) chargeOffsetsLocked(n int64) {
 	if n != 0 {
 		e.offsetBytes += n
 		e.account.offsets.Charge(n)

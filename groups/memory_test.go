@@ -72,3 +72,34 @@ func TestSharedGroupIsNotChargedToItsFirstUser(t *testing.T) {
 		t.Errorf("%d of %d bytes are charged to the group", used, memory.Used())
 	}
 }
+
+func TestOneTransactionCannotCreateMoreGroupsThanItsUserMay(t *testing.T) {
+	h, admitted := newHarness(t, func(o *Options) { o.MaxGroups = 80 }), 0
+	for ; admitted < 80; admitted++ {
+		_, err := h.c.CommitInTransaction(&TxnCommitRequest{
+			CommitRequest: CommitRequest{
+				Key: Key{Tenant: "t", Group: strconv.Itoa(admitted)}, User: "heavy", Generation: -1,
+				Offsets: []OffsetCommit{{Topic: topicA}},
+			},
+			ProducerID: 1, Verify: func() (int32, error) { return 0, nil },
+		})
+		if err != nil {
+			wantErr(t, err, ErrTooManyGroups)
+			break
+		}
+	}
+	if admitted != 20 {
+		t.Errorf("a transaction may create %d groups, want a quarter of 80", admitted)
+	}
+	wantErr(t, h.commitAs("light", "own"), nil)
+}
+
+func TestTenantWithoutUsersCannotUseUpGroups(t *testing.T) {
+	h, created := newHarness(t, func(o *Options) { o.MaxGroups = 8 }), 0
+	for created < 8 && h.commitAs("", strconv.Itoa(created)) == nil {
+		created++
+	}
+	if created != 4 {
+		t.Errorf("one of several tenants created %d of 8 groups", created)
+	}
+}

@@ -76,7 +76,7 @@ func (s *shard) applyOffset(e *groupEntry, at offsetKey, value []byte) error {
 		e.offsets[at] = o
 		growth += o.cost()
 	}
-	s.chargeOffsetsLocked(e, growth)
+	e.chargeOffsetsLocked(growth)
 	s.topics.addCount(at, len(e.offsets)-before)
 	return nil
 }

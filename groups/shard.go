@@ -130,7 +130,7 @@ func (s *shard) addLocked(k Key, a account) *groupEntry {
 	e.g = newGroup(k, &e.limits)
 	e.setAccountLocked(a)
 	s.groups[e.id] = e
-	s.chargeOffsetsLocked(e, groupCost(k))
+	e.chargeOffsetsLocked(groupCost(k))
 	return e
 }
 
@@ -144,12 +144,12 @@ func (s *shard) removeLocked(e *groupEntry) {
 	e.account.groups.Release(1)
 	s.topics.subtract(e.offsets)
 	s.deadlines.Remove(&e.timeout)
-	s.setMemoryUsageLocked(e, 0)
-	s.chargeOffsetsLocked(e, -e.offsetBytes)
+	e.setMemoryUsageLocked(0)
+	e.chargeOffsetsLocked(-e.offsetBytes)
 }
 
 // setMemoryUsageLocked updates the bytes that e has charged for its members.
-func (s *shard) setMemoryUsageLocked(e *groupEntry, bytes int) {
+func (e *groupEntry) setMemoryUsageLocked(bytes int) {
 	if bytes != e.chargedBytes {
 		e.account.members.Charge(int64(bytes - e.chargedBytes))
 		e.chargedBytes = bytes
@@ -174,7 +174,7 @@ func (s *shard) applyEffectsLocked(e *groupEntry, fx *effects) {
 	if g := e.consumer; g != nil {
 		bytes, at, due = g.Bytes(), g.Deadline(), g.Size() > 0
 	}
-	s.setMemoryUsageLocked(e, bytes)
+	e.setMemoryUsageLocked(bytes)
 	if !s.storedLocked(e) && e.idle() {
 		s.removeLocked(e)
 		return

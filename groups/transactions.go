@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
@@ -85,6 +86,9 @@ func (s *shard) checkTxnCommitLocked(r *TxnCommitRequest, markers uint64) error 
 		return err
 	}
 	var bytes int64
+	if p := s.txns.producers[r.ProducerID]; p == nil || !slices.Contains(p.groups, r.Key) {
+		bytes = groupCost(r.Key)
+	}
 	for i := range r.Offsets {
 		bytes += txnOffsetCost(r.Key, r.Offsets[i].Metadata)
 	}
@@ -118,9 +122,7 @@ func (s *shard) queueTxnCommitLocked(r *TxnCommitRequest, coordinatorEpoch int32
 	if p.epoch = r.ProducerEpoch; coordinatorEpoch > p.coordinatorEpoch {
 		p.coordinatorEpoch, p.serial = coordinatorEpoch, 0
 	}
-	memory := s.c.accountOf(r.Key, r.User).offsets
-	p.memory.Move(memory, p.bytes)
-	p.user, p.memory = r.User, memory
+	p.setAccount(s.c.accountOf(r.Key, r.User))
 	for i, in := range r.Offsets {
 		if itemErrs[i] != nil {
 			continue
@@ -194,7 +196,7 @@ func (s *shard) endTxnLocked(m *replica.EndTransaction) {
 			switch i := s.txns.find(k, tp, m.ProducerID); {
 			case i < 0:
 			case m.Commit:
-				s.commitTxnOffsetLocked(k, p.user, tp, i)
+				s.commitTxnOffsetLocked(k, p.account.user, tp, i)
 			default:
 				s.deleteTxnOffsetLocked(k, tp, m.ProducerID)
 			}

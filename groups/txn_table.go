@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica/projection"
 )
@@ -33,9 +32,8 @@ type txnOffset struct {
 type txnProducer struct {
 	epoch            int16
 	coordinatorEpoch int32
-	user             string         // of its latest commit; empty after a load
-	memory           *budget.Budget // the part of Options.OffsetMemory that bytes is charged to
-	bytes            int64
+	account          account    // of its latest commit; has no user after a load
+	bytes            int64      // charged to account.offsets
 	groups           []Key      // of the open transaction; empty if there is none
 	offsets          int        // the number of its entries in txnTable.offsets
 	start            ids.Offset // identifies the open transaction within this term
@@ -67,12 +65,38 @@ func txnOffsetCost(k Key, metadata string) int64 {
 
 func (p *txnProducer) charge(n int64) {
 	p.bytes += n
-	p.memory.Charge(n)
+	p.account.offsets.Charge(n)
+}
+
+// setAccount moves p's charges to a.
+func (p *txnProducer) setAccount(a account) {
+	p.account.offsets.Move(a.offsets, p.bytes)
+	p.account.groups.Move(a.groups, int64(len(p.groups)))
+	p.account = a
+}
+
+// addGroup adds k to the open transaction, and reserves what its commit needs to create that group. A commit cannot be
+// rejected.
+func (p *txnProducer) addGroup(k Key) {
+	if !slices.Contains(p.groups, k) {
+		p.groups = append(p.groups, k)
+		p.account.groups.Charge(1)
+		p.charge(groupCost(k))
+	}
+}
+
+func (p *txnProducer) releaseGroups() {
+	for _, k := range p.groups {
+		p.account.groups.Release(1)
+		p.charge(-groupCost(k))
+	}
+	p.groups = nil
 }
 
 // release returns the memory of all producers.
 func (t *txnTable) release() {
 	for _, p := range t.producers {
+		p.releaseGroups()
 		p.charge(-p.bytes)
 	}
 }
@@ -81,7 +105,8 @@ func (t *txnTable) release() {
 func (s *shard) txnProducerLocked(id int64) *txnProducer {
 	p := s.txns.producers[id]
 	if p == nil {
-		p = &txnProducer{memory: s.c.opts.OffsetMemory}
+		// A marker names no tenant. The transaction coordinator charges the user for it as well.
+		p = &txnProducer{account: account{offsets: s.c.opts.OffsetMemory}}
 		s.txns.producers[id] = p
 		p.charge(txnOverhead)
 	}
@@ -100,9 +125,7 @@ func (s *shard) setTxnOffsetLocked(k Key, tp TopicPartition, o txnOffset, at ids
 	if p.offsets++; p.offsets == 1 {
 		p.start = at
 	}
-	if !slices.Contains(p.groups, k) {
-		p.groups = append(p.groups, k)
-	}
+	p.addGroup(k)
 }
 
 // unsetTxnOffsetLocked removes a producer's offset from memory, if it exists.
@@ -120,7 +143,7 @@ func (s *shard) unsetTxnOffsetLocked(k Key, tp TopicPartition, producer int64) {
 		delete(s.txns.offsets, k)
 	}
 	if p.offsets--; p.offsets == 0 {
-		p.groups = nil
+		p.releaseGroups()
 	}
 }
 
@@ -175,6 +198,7 @@ func (s *shard) applyTxnOffset(tx *projection.Tx, k recordKey, record *projectio
 	}
 	p := s.txnProducerLocked(k.producer)
 	p.epoch, p.coordinatorEpoch = int16(epoch), coordinatorEpoch
+	p.setAccount(s.c.accountOf(key, ""))
 	s.setTxnOffsetLocked(key, tp, txnOffset{o, k.producer}, record.Offset)
 	return nil
 }

@@ -39,7 +39,7 @@ func TestProduceCodecAllocations(t *testing.T) {
 	p := &produceOp{api: &dataAPIs()[0], version: 9}
 	p.decode(body, unlimited)
 	p.topics, p.parts, p.names = p.topics[:0], p.parts[:0], p.names[:0]
-	pool, memory := buf.NewPool(1<<20), budget.New(1<<20)
+	pool := buf.NewPool(1 << 20)
 	if n := testing.AllocsPerRun(100, func() {
 		ref := pool.Get(len(body))
 		copy(ref.Bytes(), body)
@@ -50,7 +50,7 @@ func TestProduceCodecAllocations(t *testing.T) {
 		r.begin(1, p.api, 9)
 		r.head = p.encode(r.head)
 		r.seal()
-		r.release(memory)
+		r.release()
 		p.topics, p.parts, p.names = p.topics[:0], p.parts[:0], p.names[:0]
 		ref.Release()
 	}); n > 0 {
@@ -107,13 +107,13 @@ func TestFetchSessionAllocations(t *testing.T) {
 		r.begin(1, row, 12)
 		f.encode(r)
 		r.seal()
-		r.release(h.srv.responseMemory)
+		r.release()
 		f.resetParts()
 		f.names = f.names[:0]
 	}); n > 0 {
 		t.Errorf("%v allocations for 200 unchanged partitions, want 0", n)
 	}
-	h.srv.sessions.drop(sessionOwner{tenant: testTenant}, id)
+	h.srv.sessions.drop(sessionOwner{account: budget.Owner{Tenant: testTenant}}, id)
 }
 
 func TestTopicNameAllocations(t *testing.T) {

@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/ids"
@@ -139,7 +138,6 @@ func BenchmarkFetchEncode(b *testing.B) {
 		f.chunks = append(f.chunks, chunk)
 		f.parts[i].firstChunk, f.parts[i].endChunk, f.parts[i].bytes = i, i+1, len(chunk.Data)
 	}
-	free := budget.New(1)
 	b.ReportAllocs()
 	b.SetBytes(4 << 20)
 	for b.Loop() {
@@ -147,7 +145,7 @@ func BenchmarkFetchEncode(b *testing.B) {
 		r.begin(1, f.api, 12)
 		f.encode(r)
 		r.seal()
-		r.release(free)
+		r.release()
 	}
 }
 
@@ -178,5 +176,5 @@ func BenchmarkProduceEncode(b *testing.B) {
 		r.seal()
 	}
 	r.head = r.head[:0]
-	r.release(budget.New(1))
+	r.release()
 }

@@ -107,12 +107,13 @@ func (c *call) emptyResponse() kmsg.Response {
 func (c *call) reply(resp kmsg.Response) {
 	c.auditResponse(resp)
 	size := max(maxResponseHeaderBytes+maxEncodedBytes(reflect.ValueOf(resp)), initialResponseBytes)
-	if !c.conn.admitResponse(c.api, size) {
+	r := newResponse()
+	if !c.conn.admitResponse(c.api, r, size) {
+		r.release()
 		c.skipResponse()
 		return
 	}
-	r := newResponse()
-	r.head, r.charge = slices.Grow(r.head, int(size)), size
+	r.head = slices.Grow(r.head, int(size))
 	r.begin(c.correlationID, c.api, c.version)
 	r.head = resp.AppendTo(r.head)
 	c.finish(r)

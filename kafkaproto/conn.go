@@ -13,7 +13,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/await"
-	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/list"
 )
@@ -54,8 +53,9 @@ type conn struct {
 	node  list.Node[conn] // guarded by srv.mu
 	limit *connlimit.Slot
 
-	caller   Caller                   // applies while identity is nil: the anonymous or zero Caller
-	identity atomic.Pointer[Identity] // stored only by the reader
+	caller   Caller                     // applies while identity is nil: the anonymous or zero Caller
+	identity atomic.Pointer[Identity]   // stored only by the reader
+	memory   atomic.Pointer[connMemory] // of the current caller; stored only by the reader
 	// librdkafka is set if the client has named that library, or one of Confluent's bindings of it, in ApiVersions.
 	librdkafka atomic.Bool
 
@@ -132,6 +132,7 @@ func newConn(s *Server, l *Listener, nc net.Conn, addr netip.Addr) *conn {
 		c.caller.Credential.Address = c.addr.String()
 		c.setTenant(s.anonymousTenant(l.Anonymous.Tenant))
 	}
+	c.setOwner(c.caller.Owner())
 	c.lastRequest = c.started
 	return c
 }
@@ -167,7 +168,7 @@ func (c *conn) serveNext() (shrinkStack bool, err error) {
 		return false, err
 	}
 	if c.authenticated && c.identity.Load() == nil { // an anonymous client qualifies with its first request
-		c.limit.MarkAuthenticated(budget.Owner{})
+		c.limit.MarkAuthenticated(c.caller.Owner())
 	}
 	c.stackShrunk = false
 	c.in.memory.Owner = c.currentCaller().Owner()
@@ -225,7 +226,7 @@ func (c *conn) waitUntilReadable() error {
 // pipelineFullLocked reports whether too many requests or response bytes are pending to read another request.
 func (c *conn) pipelineFullLocked() bool {
 	return c.slots.Len() >= maxPendingRequests || c.unsentBytes >= maxUnsentBytes ||
-		c.unsentBytes > 0 && c.srv.responseMemory.Available() < 0
+		c.unsentBytes > 0 && c.memory.Load().responses.Available() < 0
 }
 
 // mute delays reading the next request by d. Only the reader may call it.

@@ -4,6 +4,8 @@ import (
 	"sync"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/internal/budget"
 )
 
 // deferredResponse is a delayedRequest that a group coordinator callback completes, so no goroutine blocks on it. The
@@ -17,8 +19,9 @@ type deferredResponse[R any] struct {
 	shutdownResult R     // the result to send if the server shuts down first
 	respond        func(*call, R)
 
+	delayed *budget.Budget
 	// At most one of these is set, for a large request.
-	delayedBytes int64         // acquired from srv.delayedMemory
+	delayedBytes int64         // acquired from delayed
 	completed    chan struct{} // closed by claim
 }
 
@@ -32,13 +35,14 @@ func deferResponse[R any](c *call, shutdownResult R, respond func(*call, R)) (do
 	clone.clientID, clone.body, clone.frame, clone.req = nil, nil, nil, nil
 	l := &deferredResponse[R]{writesOffsets: c.api.key == keyOffsetCommit ||
 		c.api.key == keyOffsetDelete, call: &clone, shutdownResult: shutdownResult, respond: respond}
+	l.delayed = c.conn.memory.Load().delayed
 	// The response and the coordinator's copy of the request outlive the handler's reservation. If they do not fit in
 	// the budget for delayed requests, the reader keeps that reservation and reads no further request until the end.
 	switch {
 	case c.reserved == 0:
 	case c.api.key == int16(kmsg.JoinGroup), c.api.key == int16(kmsg.SyncGroup):
 		// The coordinator charges these to the member, and a rebalance can take minutes.
-	case c.srv.delayedMemory.TryAcquire(c.reserved):
+	case l.delayed.TryAcquire(c.reserved):
 		l.delayedBytes = c.reserved
 	default:
 		l.completed = make(chan struct{})
@@ -59,7 +63,7 @@ func (l *deferredResponse[R]) claim() (*call, func(*call, R)) {
 	c, respond := l.call, l.respond
 	l.call, l.respond = nil, nil
 	if c != nil {
-		c.srv.delayedMemory.Release(l.delayedBytes)
+		l.delayed.Release(l.delayedBytes)
 		if l.completed != nil {
 			close(l.completed)
 		}

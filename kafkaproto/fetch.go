@@ -43,6 +43,7 @@ type fetchOp struct {
 
 	srv           *Server
 	conn          *conn
+	accounts      connMemory
 	slot          *slot
 	api           *api
 	version       int16
@@ -59,7 +60,7 @@ type fetchOp struct {
 	throttle      time.Duration      // if positive, the client is over its quota and no records are read
 	quota         *fetchQuota        // nil if the tenant has no client quotas
 	memory        budget.Reservation // request memory reserved for parts
-	delayedBytes  int64              // acquired from srv.delayedMemory
+	delayedBytes  int64              // acquired from accounts.delayed
 
 	parts  []fetchPart
 	names  []byte
@@ -74,7 +75,7 @@ type fetchOp struct {
 	started       time.Time
 	deadline      time.Time // when max_wait_ms expires
 	timer         *time.Timer
-	charge        int64 // bytes acquired from srv.responseMemory
+	charge        int64 // bytes acquired from accounts.responses
 
 	usedPrefetch bool                            // the response contains prefetched records
 	offsetsViews [metadata.GroupsPartitions]bool // the partitions of __consumer_offsets in the request
@@ -113,7 +114,7 @@ func handleFetch(c *call) {
 	f := c.srv.fetchOps.Get().(*fetchOp)
 	f.refs.Store(1)
 	f.srv, f.conn, f.slot, f.api, f.version, f.correlationID = c.srv, c.conn, c.slot, c.api, c.version, c.correlationID
-	f.image = c.image()
+	f.image, f.accounts = c.image(), *c.conn.memory.Load()
 	req, ok := f.decode(c.body)
 	if !ok {
 		f.release()
@@ -154,7 +155,7 @@ func handleFetch(c *call) {
 // openSession creates, resumes or closes a fetch session according to the request. Afterwards f.parts lists every
 // partition to fetch.
 func (f *fetchOp) openSession(caller *Caller, req *fetchRequest) {
-	owner := sessionOwner{caller.Tenant, caller.Incarnation, caller.Principal}
+	owner := sessionOwner{caller.Owner(), caller.Incarnation, caller.Principal}
 	sessions := f.srv.sessions
 	f.full = true
 	switch req.epoch {
@@ -237,7 +238,7 @@ func (f *fetchOp) respond() {
 	r := newResponse()
 	r.begin(f.correlationID, f.api, f.version)
 	f.encode(r)
-	r.charge, f.charge = f.charge, 0
+	r.memory, r.charge, f.charge = f.accounts.responses, f.charge, 0
 	f.conn.completeEncoded(f.api, f.slot, r) // must precede release, because the slot refers to f until then
 	f.release()
 }
@@ -325,11 +326,11 @@ func (f *fetchOp) read() int {
 	}
 	if prefetched != nil {
 		prefetched.release()
-		f.charge += prefetched.charge
+		prefetched.memory.Release(prefetched.charge)
 		f.srv.metrics.countPrefetch(f.usedPrefetch)
 	}
 	// Correct the charge to the actual size. An oversized first batch may exceed the budget.
-	f.srv.responseMemory.Charge(int64(total) - f.charge)
+	f.accounts.responses.Charge(int64(total) - f.charge)
 	f.charge = int64(total)
 	if f.quota != nil && total > 0 {
 		f.quota.charge(f.srv, total) // any excess throttles the next fetch
@@ -408,7 +409,7 @@ func (f *fetchOp) release() {
 	}
 	f.srv.requestMemory.Release(&f.memory)
 	if f.delayedBytes > 0 {
-		f.srv.delayedMemory.Release(f.delayedBytes)
+		f.accounts.delayed.Release(f.delayedBytes)
 		f.delayedBytes = 0
 	}
 	f.resetParts()
@@ -420,7 +421,7 @@ func (f *fetchOp) release() {
 	pool := &f.srv.fetchOps
 	f.srv, f.conn, f.slot, f.image, f.session, f.topError = nil, nil, nil, nil, nil, nil
 	f.sessionID, f.claimed, f.parked, f.needsMemory, f.checkPending, f.checkDuration = 0, false, false, false, false, 0
-	f.usedPrefetch, f.throttle, f.quota = false, 0, nil
+	f.usedPrefetch, f.throttle, f.quota, f.accounts = false, 0, nil, connMemory{}
 	clear(f.offsetsViews[:])
 	pool.Put(f)
 }

@@ -24,8 +24,6 @@ import (
 
 const (
 	sessionEvictAfter = 2 * time.Minute
-	// maxSessionParts limits the total partitions of all sessions.
-	maxSessionParts = 200_000
 	// sessionPartBytes is the estimated memory of one partition in a session.
 	sessionPartBytes = 200
 	// finalSessionEpoch closes a session or requests a fetch without one.
@@ -47,13 +45,13 @@ type fetchSessionCache struct {
 
 	mu    sync.Mutex
 	byID  map[int32]*fetchSession // guarded by mu
-	parts int                     // guarded by mu: total partitions of all sessions
+	owned map[budget.Owner]int    // guarded by mu: the number of sessions; has no zero entries
 	lru   list.List[fetchSession] // guarded by mu: least recently used first
 }
 
 // sessionOwner identifies the principal that created a fetch session.
 type sessionOwner struct {
-	tenant      string
+	account     budget.Owner
 	incarnation uint64
 	principal   string
 }
@@ -63,11 +61,12 @@ type fetchSession struct {
 	id      int32
 	owner   sessionOwner
 	usesIDs bool
+	memory  *budget.Budget // the account of owner
 
 	// Guarded by fetchSessionCache.mu.
 	lastUsed time.Time
 	node     list.Node[fetchSession]
-	counted  int // this session's contribution to fetchSessionCache.parts
+	bytes    int64 // charged to memory
 
 	mu    sync.Mutex
 	epoch int32                    // guarded by mu: expected epoch of the next request
@@ -97,7 +96,9 @@ type sessionPart struct {
 }
 
 func newFetchSessionCache(limit int, memory *budget.Budget, now func() time.Time) *fetchSessionCache {
-	return &fetchSessionCache{limit: limit, memory: memory, now: now, byID: map[int32]*fetchSession{}}
+	return &fetchSessionCache{
+		limit: limit, memory: memory, now: now, byID: map[int32]*fetchSession{}, owned: map[budget.Owner]int{},
+	}
 }
 
 func (s *fetchSessionCache) len() int {
@@ -118,9 +119,10 @@ func (s *fetchSessionCache) create(
 	for i := range parts {
 		parts[i].session = created.putLocked(&parts[i])
 	}
+	created.memory, created.bytes = s.memory.For(owner.account), int64(len(created.parts))*sessionPartBytes
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for len(s.byID) >= s.limit || !s.fitsLocked(len(created.parts)) {
+	for !s.fitsLocked(created) {
 		if s.lru.Front() == nil || s.now().Sub(s.lru.Front().lastUsed) < sessionEvictAfter {
 			for i := range parts {
 				parts[i].session = nil
@@ -132,8 +134,8 @@ func (s *fetchSessionCache) create(
 	}
 	created.id = s.freeIDLocked()
 	s.byID[created.id] = created
-	created.counted = len(created.parts)
-	s.addPartsLocked(created.counted)
+	s.owned[owner.account]++
+	created.memory.Charge(created.bytes)
 	s.touchLocked(created)
 	return created, evicted
 }
@@ -174,18 +176,19 @@ func (s *fetchSessionCache) drop(owner sessionOwner, id int32) {
 func (s *fetchSessionCache) dropLocked(f *fetchSession) {
 	delete(s.byID, f.id)
 	s.lru.Remove(&f.node)
-	s.addPartsLocked(-f.counted)
+	if s.owned[f.owner.account]--; s.owned[f.owner.account] == 0 {
+		delete(s.owned, f.owner.account)
+	}
+	f.memory.Release(f.bytes)
 }
 
-// fitsLocked reports whether the cache can hold n more partitions.
-func (s *fetchSessionCache) fitsLocked(n int) bool {
-	return s.parts+n <= maxSessionParts && s.memory.Admit(int64(n)*sessionPartBytes)
-}
-
-// addPartsLocked adds n, which may be negative, to the number of cached partitions and adjusts the memory charge.
-func (s *fetchSessionCache) addPartsLocked(n int) {
-	s.parts += n
-	s.memory.Charge(int64(n) * sessionPartBytes)
+// fitsLocked reports whether the cache can hold the new session f. A user can have half of what the others leave free.
+func (s *fetchSessionCache) fitsLocked(f *fetchSession) bool {
+	own := 0
+	if f.owner.account.User != "" {
+		own = s.owned[f.owner.account]
+	}
+	return len(s.byID)+own < s.limit && f.memory.Admit(f.bytes)
 }
 
 // resize records a change in a session's partition count. If that does not fit, it deletes the session and
@@ -196,12 +199,13 @@ func (s *fetchSessionCache) resize(f *fetchSession, by int) bool {
 	if !f.node.Linked() {
 		return true
 	}
-	if !s.fitsLocked(by) {
+	bytes := int64(by) * sessionPartBytes
+	if !f.memory.Admit(bytes) {
 		s.dropLocked(f)
 		return false
 	}
-	f.counted += by
-	s.addPartsLocked(by)
+	f.bytes += bytes
+	f.memory.Charge(bytes)
 	return true
 }
 

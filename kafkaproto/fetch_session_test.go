@@ -7,6 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
@@ -175,7 +176,7 @@ func TestFetchSessionCacheEvictsLeastRecentlyUsed(t *testing.T) {
 	now := time.Unix(1000, 0)
 	s := newFetchSessionCache(2, nil, func() time.Time { return now })
 	parts := func() []fetchPart { return []fetchPart{{name: "a", index: 0}, {name: "a", index: 1}} }
-	me, you := sessionOwner{tenant: "t", principal: "me"}, sessionOwner{tenant: "t", principal: "you"}
+	me, you := sessionOwner{principal: "me"}, sessionOwner{principal: "you"}
 	one, _ := s.create(me, false, parts())
 	two, _ := s.create(me, false, parts())
 	if one == nil || two == nil || one.id == two.id || one.id <= 0 {
@@ -200,13 +201,13 @@ func TestFetchSessionCacheEvictsLeastRecentlyUsed(t *testing.T) {
 	if _, err := s.find(me, two.id); err == nil {
 		t.Error("the wrong session was evicted")
 	}
-	if s.len() != 2 || s.parts != 4 {
-		t.Errorf("%d sessions of %d partitions, want 2 of 4", s.len(), s.parts)
+	if s.len() != 2 {
+		t.Errorf("%d sessions, want 2", s.len())
 	}
 	s.drop(you, four.id)
 	s.drop(me, one.id)
-	if s.len() != 0 || s.parts != 0 || s.lru.Len() != 0 {
-		t.Errorf("%d sessions and %d partitions remain", s.len(), s.parts)
+	if s.len() != 0 || len(s.owned) != 0 || s.lru.Len() != 0 {
+		t.Errorf("%d sessions remain", s.len())
 	}
 }
 
@@ -247,11 +248,8 @@ func TestFetchSessionSizeLimits(t *testing.T) {
 	if n := h.srv.sessions.len(); n != 0 {
 		t.Errorf("%d sessions are left", n)
 	}
-	h.srv.sessions.mu.Lock()
-	left := h.srv.sessions.parts
-	h.srv.sessions.mu.Unlock()
-	if left != 0 {
-		t.Errorf("%d session partitions are still counted", left)
+	if left := h.srv.sessions.memory.Used(); left != 0 {
+		t.Errorf("%d bytes of sessions are still charged", left)
 	}
 
 	long := strings.Repeat("x", 250)
@@ -268,20 +266,17 @@ func TestFetchSessionSizeLimits(t *testing.T) {
 	}
 }
 
-func TestFetchSessionCacheLimitsTotalPartitions(t *testing.T) {
-	s := newFetchSessionCache(10, nil, time.Now)
-	owner := sessionOwner{tenant: "t", principal: "me"}
-	var all []*fetchSession
-	for range 4 {
-		created, _ := s.create(owner, false, []fetchPart{{name: "a"}})
-		all = append(all, created)
+func TestOneUserCannotTakeAllFetchSessions(t *testing.T) {
+	s := newFetchSessionCache(10, budget.New(400*sessionPartBytes), time.Now)
+	create := func(user string) *fetchSession {
+		f, _ := s.create(sessionOwner{account: budget.Owner{Tenant: "t", User: user}}, false, []fetchPart{{name: "a"}})
+		return f
 	}
-	for i, f := range all {
-		if want := i < 3; s.resize(f, maxSessionParts/4) != want {
-			t.Errorf("resize of session %d = %v, want %v", i, !want, want)
-		}
+	first := create("heavy")
+	for create("heavy") != nil { //nolint:revive // take all that fit
 	}
-	if want := 3 * (1 + maxSessionParts/4); s.len() != 3 || s.parts != want {
-		t.Errorf("%d sessions of %d partitions, want 3 of %d", s.len(), s.parts, want)
+	if s.len() != 5 || !s.resize(first, 95) || create("light") == nil || s.resize(first, 1) {
+		t.Errorf("%d sessions use %d bytes, want half of the sessions and a quarter of the memory for one user",
+			s.len(), s.memory.Used())
 	}
 }

@@ -101,7 +101,7 @@ func (f *fetchOp) claimLocked(final bool) bool {
 	}
 	f.needsMemory = false
 	if available > 0 {
-		f.charge = acquireUpTo(f.srv.responseMemory, int64(available), minResponseGrant)
+		f.charge = acquireUpTo(f.accounts.responses, int64(available), minResponseGrant)
 		if f.charge == 0 && !final {
 			f.needsMemory = true
 			return false

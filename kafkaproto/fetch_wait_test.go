@@ -7,6 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/testutil"
 )
@@ -113,7 +114,8 @@ func TestFetchWaitsForResponseMemory(t *testing.T) {
 	h := newHarness(t, nil)
 	topic := h.backend.addTopic("default", "a", 1)
 	stored := appendValues(t, h.backend.shard(topic, 0), "x")
-	h.srv.responseMemory.Charge(h.srv.responseMemory.Limit())
+	account := h.srv.responseMemory.For(budget.Owner{Tenant: testTenant})
+	account.Charge(account.Limit())
 	c := h.dial()
 	req := newFetchRequest("a", 0)
 	req.MaxWaitMillis = 20
@@ -124,7 +126,7 @@ func TestFetchWaitsForResponseMemory(t *testing.T) {
 	req.MaxWaitMillis = 20_000
 	id := c.send(req)
 	c.wantSilent()
-	h.srv.responseMemory.Release(h.srv.responseMemory.Limit())
+	account.Release(account.Used())
 	if p := c.receive(req, id).(*kmsg.FetchResponse).Topics[0].Partitions[0]; !bytes.Equal(p.RecordBatches, stored) {
 		t.Errorf("after memory was released: %+v", p)
 	}

@@ -133,8 +133,8 @@ func (c *conn) run(ctx context.Context, a *api, h wire.RequestHeader, body []byt
 		c.close(errTenantDeleted)
 	default:
 		if k.namesBrokers() {
-			charged := c.awaitTurn(k.slot)
-			defer c.srv.delayedMemory.Release(charged)
+			delayed := c.memory.Load().delayed
+			defer delayed.Release(c.awaitTurn(k.slot, delayed))
 		}
 		if k.readsLatestMetadata() {
 			k.syncMetadata()

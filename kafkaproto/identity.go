@@ -87,6 +87,7 @@ func (c *conn) setIdentity(id Identity) {
 	id.Caller.Credential = id.credential
 	c.authenticated = true
 	c.limit.MarkAuthenticated(id.Caller.Owner())
+	c.setOwner(id.Caller.Owner())
 	c.tenant.Store(&tenantRef{id.Caller.Tenant, id.Caller.Incarnation})
 	c.identity.Store(&id)
 	c.completeFetches()

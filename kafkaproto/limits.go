@@ -1,6 +1,7 @@
 package kafkaproto
 
 import (
+	"cmp"
 	"context"
 	"reflect"
 
@@ -105,30 +106,31 @@ func (c *call) withListingSlot(list func()) error {
 	return nil
 }
 
-// admitResponse charges a response of size bytes, which may overdraw the response budget. Once unread responses exceed
-// its limit by its guarantee, a large response closes its connection instead, and the client retries.
-func (c *conn) admitResponse(a *api, size int64) bool {
-	memory := c.srv.responseMemory
+// admitResponse charges size more bytes for r, which may overdraw the caller's account. A large response closes its
+// connection instead if unread responses already exceed the limit of that account, or of all accounts, by too much.
+func (c *conn) admitResponse(a *api, r *response, size int64) bool {
 	if size > c.srv.requestMemoryLimit() {
 		c.rejectTooLarge(a)
 		return false
 	}
-	if size > maxPooledResponseBytes && memory.Available() < -memory.Guarantee() && !memory.Admit(size) {
-		c.close(errResponseMemoryFull)
-		return false
+	all := c.srv.responseMemory
+	r.memory = cmp.Or(r.memory, c.memory.Load().responses)
+	if size > maxPooledResponseBytes {
+		overdrawn := r.memory.Available() < -all.Guarantee()/2 || all.Available() < -all.Guarantee()
+		if overdrawn && !r.memory.Admit(size) {
+			c.close(errResponseMemoryFull)
+			return false
+		}
 	}
-	memory.Charge(size)
+	r.memory.Charge(size)
+	r.charge += size
 	return true
 }
 
 // completeEncoded is complete for a Produce or Fetch response. It charges the encoded fields unless they are small.
 func (c *conn) completeEncoded(a *api, s *slot, r *response) {
-	switch size := int64(cap(r.head)); {
-	case len(r.head) <= readBufferBytes:
-	case c.admitResponse(a, size):
-		r.charge += size
-	default:
-		r.release(c.srv.responseMemory)
+	if len(r.head) > readBufferBytes && !c.admitResponse(a, r, int64(cap(r.head))) {
+		r.release()
 		r = nil
 	}
 	c.complete(s, r)

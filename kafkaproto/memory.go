@@ -20,14 +20,25 @@ func newRequestPool(opts *Options) *budget.Pool {
 	})
 }
 
+// connMemory holds the accounts of a connection's caller. Authentication replaces them, so whatever is charged to one
+// must remember it for the release.
+type connMemory struct {
+	responses, delayed *budget.Budget
+}
+
+func (c *conn) setOwner(o budget.Owner) {
+	c.memory.Store(&connMemory{responses: c.srv.responseMemory.For(o), delayed: c.srv.delayedMemory.For(o)})
+}
+
 // acquireUpTo acquires at most want bytes from b without waiting and returns the amount. It takes at most a quarter
 // of the available memory or minBytes, whichever is more, so that a few slow clients cannot exhaust the budget.
-// It returns 0 if less than min(want, minBytes) is available.
+// It returns 0 if less than min(want, minBytes) is available. minBytes is lowered to half of a small limit.
 func acquireUpTo(b *budget.Budget, want, minBytes int64) int64 {
 	for {
 		free := b.Available()
-		n := min(want, max(free/4, minBytes), free)
-		if n < min(want, minBytes) {
+		least := min(want, minBytes, (free+b.Used())/2)
+		n := min(want, max(free/4, least), free)
+		if n < max(least, 1) {
 			return 0
 		}
 		if b.TryAcquire(n) {
@@ -36,9 +47,10 @@ func acquireUpTo(b *budget.Budget, want, minBytes int64) int64 {
 	}
 }
 
-// responseMemoryLow reports whether less than an eighth of the response budget is available.
-func (s *Server) responseMemoryLow() bool {
-	return s.responseMemory.Available() < s.responseMemory.Limit()/8
+// responseMemoryLow reports whether less than an eighth of the caller's response memory is available.
+func (c *conn) responseMemoryLow() bool {
+	memory := c.memory.Load().responses
+	return memory.Available() < memory.Limit()/8 || c.srv.responseMemory.Available() < 0
 }
 
 // connMemoryBytes estimates the memory of an idle connection, including its goroutine stack and any TLS buffers.
@@ -67,7 +79,7 @@ func (f *fetchOp) reserveDelayMemory(pipelined bool) bool {
 	if !pipelined && bytes <= maxUnchargedFetchBytes {
 		return true
 	}
-	if !f.srv.delayedMemory.TryAcquire(bytes) {
+	if !f.accounts.delayed.TryAcquire(bytes) {
 		f.conn.mute(min(time.Until(f.deadline), unparkedFetchPause))
 		return false
 	}
@@ -80,9 +92,9 @@ func (f *fetchOp) reserveDelayMemory(pipelined bool) bool {
 const maxTurnWait = 5 * time.Second
 
 // awaitTurn waits until all responses that precede s have been written. Like a waiting fetch, the request is charged to
-// the budget for delayed requests instead of the request pool, and does not wait if that budget is full. The caller
-// must release the returned number of bytes from it. Only the reader or its handler may call awaitTurn.
-func (c *conn) awaitTurn(s *slot) (charged int64) {
+// delayed instead of the request pool, and does not wait if that budget is full. The caller
+// must release the returned number of bytes from delayed. Only the reader or its handler may call awaitTurn.
+func (c *conn) awaitTurn(s *slot, delayed *budget.Budget) (charged int64) {
 	mustWaitLocked := func() bool { return (c.slots.Front() != s || c.writing) && !c.closed.Load() }
 	c.mu.Lock()
 	mustWait := mustWaitLocked()
@@ -91,7 +103,7 @@ func (c *conn) awaitTurn(s *slot) (charged int64) {
 		return 0
 	}
 	charged = c.in.memory.Bytes()
-	if !c.srv.delayedMemory.TryAcquire(charged) {
+	if !delayed.TryAcquire(charged) {
 		c.completeFetches() // the response would otherwise become outdated behind them
 		return 0
 	}

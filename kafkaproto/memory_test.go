@@ -205,3 +205,31 @@ func TestMetadataThatCannotWaitCompletesTheFetchBeforeIt(t *testing.T) {
 		testutil.ExpectElapsed(t, start, 0)
 	})
 }
+
+func TestOneUsersWaitingFetchesLeaveMemoryForThoseOfOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, reader := newFakeBackend(), permissionSet{"stream.subscribe default/a": true}
+		srv, err := newServer(Options{Pool: buf.NewPool(1 << 20), Listener: Listener{Anonymous: new(Caller)}}, n)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = srv.Close(t.Context()) }()
+		srv.delayedMemory = budget.New(1 << 20)
+		sh := n.shard(n.addTopic("default", "a", 1), 0)
+		fetch := repeatedPartitionFetch(200)
+		fetch.MinBytes, fetch.MaxWaitMillis = 1, 30_000
+		fetchAs := func(user string) (waits bool) {
+			*srv.opts.Anonymous = Caller{Tenant: testTenant, Principal: user, Permissions: reader}
+			c, before := (&harness{t: t, srv: srv}).pipe(), sh.numWaiters()
+			t.Cleanup(func() { _ = c.nc.Close() })
+			c.send(fetch)
+			synctest.Wait()
+			return sh.numWaiters() > before
+		}
+		for fetchAs("heavy") { //nolint:revive // take all that fit
+		}
+		if used := srv.delayedMemory.Used(); used == 0 || used > 1<<18 || !fetchAs("light") {
+			t.Errorf("one user's fetches hold %d bytes, or another's cannot wait", used)
+		}
+	})
+}

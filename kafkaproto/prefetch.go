@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -37,7 +38,8 @@ type prefetchState struct {
 type prefetch struct {
 	parts  []prefetchPart
 	chunks []broker.Chunk
-	charge int64 // bytes acquired from srv.responseMemory
+	memory *budget.Budget
+	charge int64 // bytes acquired from memory
 	timer  *time.Timer
 }
 
@@ -111,7 +113,7 @@ func (c *conn) dropPrefetch() {
 
 func (c *conn) discardPrefetch(a *prefetch) {
 	a.release()
-	c.srv.responseMemory.Release(a.charge)
+	a.memory.Release(a.charge)
 	c.srv.metrics.countPrefetch(false)
 }
 
@@ -140,7 +142,7 @@ func (f *fetchOp) maybePrefetch() {
 	}
 	t.shard, t.next = f.parts[first].shard, f.parts[first].next
 	if !sequential || !t.shouldPrefetch() || c.in.hasBufferedRequest() || c.draining.Load() ||
-		f.srv.responseMemoryLow() {
+		c.responseMemoryLow() {
 		return
 	}
 	available := 0
@@ -149,16 +151,14 @@ func (f *fetchOp) maybePrefetch() {
 			available += p.shard.Available(p.next, max(p.maxBytes, 0))
 		}
 	}
-	a := &prefetch{
-		charge: acquireUpTo(f.srv.responseMemory, int64(min(available, f.maxBytes, maxPrefetchBytes)),
-			minPrefetchBytes),
-	}
+	a := &prefetch{memory: f.accounts.responses}
+	a.charge = acquireUpTo(a.memory, int64(min(available, f.maxBytes, maxPrefetchBytes)), minPrefetchBytes)
 	a.fill(f.srv.ctx, f.parts)
 	total = 0
 	for i := range a.parts {
 		total += a.parts[i].bytes
 	}
-	f.srv.responseMemory.Release(a.charge - int64(total))
+	a.memory.Release(a.charge - int64(total))
 	a.charge = int64(total)
 	if total == 0 {
 		return

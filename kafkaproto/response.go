@@ -16,7 +16,8 @@ type response struct {
 	spliceAt   []int          // chunk i is written before head[spliceAt[i]:]; ascending
 	chunks     []broker.Chunk // released after the write
 	chunkBytes int            // total size of chunks
-	charge     int64          // response memory to release after the write
+	memory     *budget.Budget
+	charge     int64 // bytes to release from memory after the write
 }
 
 var responsePool = sync.Pool{New: func() any { return &response{head: make([]byte, 0, initialResponseBytes)} }}
@@ -100,19 +101,17 @@ func (r *response) loadRegions() error {
 }
 
 // release frees the response's chunks and memory charge and returns it to the pool.
-func (r *response) release(memory *budget.Budget) {
+func (r *response) release() {
 	for i := range r.chunks {
 		r.chunks[i].Ref.Release()
 	}
 	clear(r.chunks)
-	if r.charge != 0 {
-		memory.Release(r.charge)
-	}
+	r.memory.Release(r.charge)
 	if cap(r.head) > maxPooledResponseBytes || cap(r.chunks) > maxPooledChunks {
 		return
 	}
 	r.head, r.spliceAt, r.chunks = r.head[:0], r.spliceAt[:0], r.chunks[:0]
-	r.chunkBytes, r.charge = 0, 0
+	r.chunkBytes, r.memory, r.charge = 0, nil, 0
 	responsePool.Put(r)
 }
 

@@ -18,16 +18,16 @@ const minResponseRate = 16 << 10
 // writeUnlessStalled calls write under a short write deadline on nc, repeating after each timeout, and returns the
 // total bytes written. write receives the total so far. The result is errSlowReader if the client reads nothing for
 // the idle timeout, or reads slower than minResponseRate while response memory is low.
-func (s *Server) writeUnlessStalled(nc net.Conn, write func(written int64) (int64, error)) (total int64, err error) {
+func (c *conn) writeUnlessStalled(nc net.Conn, write func(written int64) (int64, error)) (total int64, err error) {
 	// An expired deadline would fail later non-blocking writes.
 	defer func() { _ = nc.SetWriteDeadline(time.Time{}) }()
-	window := s.opts.stallWindow
+	window := c.srv.opts.stallWindow
 	slowPolicy := stall.Policy{Window: window, MinBytes: int64(window.Seconds() * minResponseRate)}
-	idlePolicy := stall.Policy{Window: s.opts.idleTimeout, MinBytes: 1}
+	idlePolicy := stall.Policy{Window: c.srv.opts.idleTimeout, MinBytes: 1}
 	var slow, idle stall.Detector
 	for {
 		now := time.Now()
-		if idle.Stalled(idlePolicy, now, total) || slow.Stalled(slowPolicy, now, total) && s.responseMemoryLow() {
+		if idle.Stalled(idlePolicy, now, total) || slow.Stalled(slowPolicy, now, total) && c.responseMemoryLow() {
 			return total, errSlowReader
 		}
 		if err := nc.SetWriteDeadline(now.Add(slowPolicy.PollInterval())); err != nil {

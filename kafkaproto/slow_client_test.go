@@ -16,7 +16,7 @@ func TestPausedClientReceivesFullResponse(t *testing.T) {
 	for name, secure := range map[string]bool{"plaintext": false, "TLS": true} {
 		t.Run(name, func(t *testing.T) {
 			h := newHarness(t, func(o *Options) {
-				o.stallWindow = 5 * time.Millisecond
+				o.stallWindow, o.memoryBytes = 5*time.Millisecond, 1<<30
 				if secure {
 					o.TLSConfig = serverTLSConfig()
 				}

@@ -48,9 +48,9 @@ func (p *produceOp) awaitQuota(c *call) error {
 	c.conn.uncork()
 	in, deadline := &c.conn.in, time.Now()
 	// Do not hold request memory while waiting, because other clients need it.
-	if bytes := in.memory.Bytes(); p.srv.delayedMemory.TryAcquire(bytes) {
+	if delayed, bytes := c.conn.memory.Load().delayed, in.memory.Bytes(); delayed.TryAcquire(bytes) {
 		p.srv.requestMemory.Release(&in.memory)
-		defer p.srv.delayedMemory.Release(bytes)
+		defer delayed.Release(bytes)
 		deadline = deadline.Add(maxQuotaWait)
 	}
 	for ; debt > toleratedDebt; debt = p.quotaDebt(c) {

@@ -71,7 +71,7 @@ func (w *tlsTransport) writeSocket(b []byte) (int, error) {
 	if w.c.closed.Load() || !w.c.in.handshakeDone {
 		return w.Conn.Write(b) // the handshake and the close alert set their own deadlines
 	}
-	total, err := w.c.srv.writeUnlessStalled(w.Conn, func(written int64) (int64, error) {
+	total, err := w.c.writeUnlessStalled(w.Conn, func(written int64) (int64, error) {
 		n, err := w.Conn.Write(b[written:])
 		return int64(n), err
 	})

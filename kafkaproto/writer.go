@@ -165,7 +165,7 @@ func (o *writeBatch) layOut() {
 // releaseBatch releases the responses in o after they were written or dropped, and resets o.
 func (c *conn) releaseBatch(o *writeBatch) {
 	for i, r := range o.resps {
-		r.release(c.srv.responseMemory)
+		r.release()
 		o.resps[i] = nil
 	}
 	c.mu.Lock()
@@ -246,9 +246,9 @@ func (c *conn) writeAll(o *writeBatch) {
 	case isTLS:
 		err = writeTLS(t, o.vecs)
 	case c.raw != nil:
-		_, err = c.srv.writeUnlessStalled(c.nc, func(int64) (int64, error) { return c.writeRaw(o) })
+		_, err = c.writeUnlessStalled(c.nc, func(int64) (int64, error) { return c.writeRaw(o) })
 	default:
-		_, err = c.srv.writeUnlessStalled(c.nc, func(int64) (int64, error) { return o.vecs.WriteTo(c.nc) })
+		_, err = c.writeUnlessStalled(c.nc, func(int64) (int64, error) { return o.vecs.WriteTo(c.nc) })
 	}
 	if err != nil {
 		c.close(err)

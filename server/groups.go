@@ -7,12 +7,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/felixlog/felix/admin/migration"
 	"github.com/felixlog/felix/broker/route/leader"
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/metadata"
-	"github.com/felixlog/felix/server/internal/migration"
 	"github.com/felixlog/felix/txn"
 )
 

@@ -283,3 +283,15 @@ func FuzzRecords(f *testing.F) {
 		}
 	})
 }
+
+func TestIDStaysChargedForTheMarkersThatGroupsRemember(t *testing.T) {
+	run(t, func(_ context.Context, f *fixture) {
+		s := &shard{c: f.Coordinator, entries: map[Key]*entry{}}
+		before := s.set(key, Transaction{}).bytes
+		s.set(key, Transaction{Partitions: []ids.ShardID{{Topic: metadata.GroupsTopicID, Partition: 15}}})
+		if growth := s.set(key, Transaction{}).bytes - before; growth != markerBytes {
+			t.Errorf("the ID grew by %d bytes, want %d", growth, markerBytes)
+		}
+		s.remove(s.entries[key])
+	})
+}

@@ -3,6 +3,7 @@ package txn
 import (
 	"context"
 	"errors"
+	"math/bits"
 	"time"
 
 	"go.uber.org/zap"
@@ -19,6 +20,8 @@ import (
 const (
 	// entryBytes and entryPartitionBytes estimate the memory of a transactional ID and of each of its partitions.
 	entryBytes, entryPartitionBytes = 384, 24
+	// markerBytes estimates what a shard of the groups topic remembers about a producer after its transaction has ended.
+	markerBytes = 256
 
 	minMarkerBackoff, maxMarkerBackoff = 10 * time.Millisecond, 500 * time.Millisecond
 )
@@ -58,11 +61,22 @@ type entry struct {
 	completed chan struct{}  // not nil in the Prepare states; closed when they end
 	memory    *budget.Budget // the account of User
 	bytes     int64
+	markers   uint64                // a bit for each shard of the groups topic that any of its transactions has included
 	deadline  deadline.Entry[entry] // of the timeout or the expiry
 }
 
-func memoryBytes(k Key, t *Transaction) int64 {
-	return int64(entryBytes + len(k.Tenant) + len(k.ID) + len(t.User) + len(t.Partitions)*entryPartitionBytes)
+// memoryBytes returns the charge for t as the state of k, and the new value of entry.markers.
+func (s *shard) memoryBytes(k Key, t *Transaction) (bytes int64, markers uint64) {
+	if e := s.entries[k]; e != nil {
+		markers = e.markers
+	}
+	for _, id := range t.Partitions {
+		if id.Topic == metadata.GroupsTopicID {
+			markers |= 1 << uint32(id.Partition)
+		}
+	}
+	names := len(k.Tenant) + len(k.ID) + len(t.User)
+	return int64(entryBytes + names + len(t.Partitions)*entryPartitionBytes + bits.OnesCount64(markers)*markerBytes), markers
 }
 
 // accountOf returns the budget that t is charged to as the state of k.
@@ -80,10 +94,11 @@ func (s *shard) set(k Key, t Transaction) *entry {
 		e = &entry{key: k}
 		s.entries[k] = e
 	}
-	memory, bytes := s.accountOf(k, &t), memoryBytes(k, &t)
+	memory := s.accountOf(k, &t)
+	bytes, markers := s.memoryBytes(k, &t)
 	e.memory.Release(e.bytes)
 	memory.Charge(bytes)
-	e.Transaction, e.memory, e.bytes, e.completed = t, memory, bytes, nil
+	e.Transaction, e.memory, e.bytes, e.markers, e.completed = t, memory, bytes, markers, nil
 	switch {
 	case t.State.preparing():
 		// A decided transaction neither times out nor expires, however long its markers take.
@@ -130,7 +145,7 @@ func (s *shard) update(tx *projection.Tx, k Key, transition func(*Transaction) e
 	}
 	t := old
 	err := transition(&t)
-	switch growth := memoryBytes(k, &t) - oldBytes; {
+	switch bytes, _ := s.memoryBytes(k, &t); {
 	case t.Status == old.Status && len(t.Partitions) == len(old.Partitions):
 		// Nothing has changed. A request only adds partitions, so comparing their number is enough.
 	case t.State.preparing() && s.pause.Err() == nil:
@@ -138,7 +153,7 @@ func (s *shard) update(tx *projection.Tx, k Key, transition func(*Transaction) e
 		return old, ErrConcurrent
 	case tx.CheckCapacity() != nil:
 		return old, ErrNotAvailable
-	case !admit(s.accountOf(k, &t), growth, oldBytes == 0):
+	case !admit(s.accountOf(k, &t), bytes-oldBytes, oldBytes == 0):
 		return old, ErrMemoryFull
 	default:
 		// The change is stored even if the transition failed: init aborts a transaction and returns ErrConcurrent.

@@ -171,6 +171,7 @@ var endpoints = map[string]endpoint{
 		exists: "ns", missing: "n2", body: `{"streams":[{"stream":"s"}]}`, perm: permStream, ok: 200, absent: 404,
 	},
 
+	"GET /v1/usage": {perm: permNodeView, ok: 200},
 	"GET /v1/nodes": {perm: permNodeView, ok: 200},
 	"GET /v1/nodes/{node}": {
 		exists: "node-1", missing: "none", perm: permNodeView, ok: 200, absent: 404,

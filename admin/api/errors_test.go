@@ -51,7 +51,7 @@ func TestHangingStoreFailsOnlyWrites(t *testing.T) {
 		path, body := e.expand(rt.path, stagedKey.ID, missing)
 		body = strings.ReplaceAll(body, "node-1", "node-2")
 		began := time.Now()
-		res := r.do(rt.method, path, r.tokenFor(rt), body)
+		res := r.do(rt.method, path+e.query, r.tokenFor(rt), body)
 		if elapsed := time.Since(began); elapsed > 30*time.Second {
 			t.Errorf("%s %s took %s", rt.method, path, elapsed)
 		}

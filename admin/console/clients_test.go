@@ -26,7 +26,8 @@ func TestDenialsApplyToTheBrowsersAddressOnEveryProtocol(t *testing.T) {
 	publish("Kafka").want(http.StatusOK, "Published")
 	publish("").want(http.StatusOK, "Published")
 	deny("127.0.0.1")
-	publish("Kafka").want(http.StatusForbidden)
-	publish("").want(http.StatusForbidden)
-	b.post("/streams/default/orders/settings", "action", "delete", "confirm", "orders").want(http.StatusForbidden)
+	publish("Kafka").want(http.StatusUnprocessableEntity, "You do not have the permission")
+	publish("").want(http.StatusUnprocessableEntity, "An ACL denies")
+	b.post("/streams/default/orders/settings", "action", "delete", "confirm", "orders").
+		want(http.StatusUnprocessableEntity, "denies")
 }

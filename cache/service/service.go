@@ -34,7 +34,7 @@ func New(b *broker.Broker, r *route.Router, opts cache.StoreOptions) *Caches {
 			return budget.Owner{} // deleted meanwhile
 		}
 		// Any number of users write to one index, which does not record them.
-		return budget.Owner{Tenant: c.Tenant, User: budget.Object("cache", c.Namespace+"/"+c.Name)}
+		return budget.Owner{Tenant: c.Tenant, User: budget.Object(budget.CacheObject, c.FullName()), Creator: c.Owner}
 	}
 	opts.UniqueVersions = func() bool { return b.Image().MetadataVersion() >= metadata.MetadataV3 }
 	s := &Caches{Store: cache.NewStore(opts), broker: b, router: r}

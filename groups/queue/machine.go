@@ -63,7 +63,7 @@ func (m *machine) ensureGroup(name, user string) (*group, error) {
 		g.putCursor(0)
 	}
 	if user != g.user {
-		if user = budget.Claim(g.user, user, "queue", m.topic.Namespace+"/"+m.topic.Name+"/"+name); user != g.user {
+		if user = budget.Claim(g.user, user, budget.QueueObject, m.topic.FullName()+"/"+name); user != g.user {
 			g.setUser(user)
 			g.put(userRecord, 0, []byte(user))
 		}

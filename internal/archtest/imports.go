@@ -18,8 +18,8 @@ var allowedImports = map[string][]string{
 
 	"server": {
 		"admin/api", "admin/api/apitypes", "admin/backup", "admin/backup/archive", "admin/console",
-		"admin/console/brokers", "admin/health", "kafkaproto", "felixproto", "groups", "txn", "cache", "cache/service",
-		"broker", "broker/route/leader", "log", "log/recordbatch", "controller", "metadata", "auth",
+		"admin/console/brokers", "admin/health", "admin/migration", "kafkaproto", "felixproto", "groups", "txn",
+		"cache", "cache/service", "broker", "broker/route/leader", "log", "log/recordbatch", "controller", "metadata", "auth",
 		"client", // server/servertest returns a client configuration
 	},
 
@@ -27,7 +27,8 @@ var allowedImports = map[string][]string{
 	"admin/backup/archive": {
 		"admin/backup", "txn", "broker", "broker/route/leader", "log", "log/recordbatch", "controller", "metadata",
 	},
-	"admin/health":          {"admin/api", "broker", "controller", "metadata"},
+	"admin/health":          {"admin/api", "admin/api/apitypes", "broker", "controller", "metadata"},
+	"admin/migration":       {"groups", "txn", "broker/route/leader", "metadata", "auth"},
 	"admin/console/brokers": {"admin/console", "client", "metadata"},
 	// The console is a client of the front ends, so it cannot bypass their authorization.
 	"admin/console": {"admin/api/apitypes", "admin/kafka", "client", "auth", "log/recordbatch"},

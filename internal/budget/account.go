@@ -1,7 +1,10 @@
 package budget
 
 import (
+	"cmp"
 	"runtime"
+	"slices"
+	"strings"
 	"sync"
 	"weak"
 )
@@ -15,14 +18,35 @@ type Owner struct {
 	// User is a principal, or the result of [Object]. It is empty for anonymous clients and for state whose user is not
 	// known, which are charged to the tenant directly.
 	User string
+	// Creator, if User is an object, optionally names the user whose account contains that of the object.
+	Creator string
+}
+
+// ObjectKind is a type of object that has an account of its own.
+type ObjectKind string
+
+// The kinds of objects.
+const (
+	GroupObject  ObjectKind = "group"
+	QueueObject  ObjectKind = "queue"
+	StreamObject ObjectKind = "stream"
+	CacheObject  ObjectKind = "cache"
+)
+
+// SharedObjects is the Owner.User of the account that contains those of a tenant's objects without a creator.
+const SharedObjects = "shared objects"
+
+func (o Owner) isObject() bool {
+	kind, _, found := strings.Cut(o.User, " ")
+	return found && slices.Contains([]ObjectKind{GroupObject, QueueObject, StreamObject, CacheObject}, ObjectKind(kind))
 }
 
 // Object returns the Owner.User for state that belongs to an object instead of one user, such as the keys of a cache.
-func Object(kind, name string) string { return kind + " " + name }
+func Object(kind ObjectKind, name string) string { return string(kind) + " " + name }
 
 // Claim returns the Owner.User that an object is charged to once user has added to it, given the current one. An object
 // that several users share gets an account of its own, so that neither can use it to exhaust the account of the other.
-func Claim(current, user, kind, name string) string {
+func Claim(current, user string, kind ObjectKind, name string) string {
 	const maxNameBytes = 255 // the name appears in logs and reports
 	switch {
 	case user == "" || user == current:
@@ -47,6 +71,9 @@ type accounts struct {
 // the others leave free. Each also has a small minimum that applies even if b is full, so that a light user is not
 // rejected because of memory that was replayed, replicated or admitted under a higher limit.
 //
+// The accounts of objects are within that of one user, so that many objects get no more than one user. Each can use three
+// quarters of what the others leave free.
+//
 // The caller must keep the result for as long as it has charged anything to it. For returns b if b is nil or o is zero.
 func (b *Budget) For(o Owner) *Budget {
 	switch {
@@ -54,9 +81,13 @@ func (b *Budget) For(o Owner) *Budget {
 		return b
 	case o.User == "":
 		return b.account(o.Tenant, o)
-	default:
-		return b.account(o.Tenant, Owner{Tenant: o.Tenant}).account(o.User, o)
 	}
+	parent := b.account(o.Tenant, Owner{Tenant: o.Tenant})
+	if o.isObject() {
+		user := cmp.Or(o.Creator, SharedObjects)
+		parent = parent.account(user, Owner{Tenant: o.Tenant, User: user})
+	}
+	return parent.account(o.User, o)
 }
 
 // SetAccountLimit replaces the limits of b's accounts, for a component that has its own rule. Call it before For. It
@@ -74,8 +105,12 @@ func (b *Budget) account(name string, o Owner) *Budget {
 		return a
 	}
 	a := &Budget{parent: b, limit: Unlimited, owner: o}
+	quarters := int64(2)
+	if o.isObject() {
+		quarters = 3
+	}
 	// Rounding up matters if b counts objects: an account can have the last one.
-	a.elastic = func(used int64) int64 { return max((b.Available()+used+1)/2, a.minimum()) }
+	a.elastic = func(used int64) int64 { return max(((b.Available()+used)*quarters+3)/4, a.minimum()) }
 	if limit := b.accounts.limit; limit != nil {
 		a.accounts.limit, a.elastic = limit, func(int64) int64 { return limit(o) }
 	}

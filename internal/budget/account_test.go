@@ -21,8 +21,8 @@ func TestAccountTakesHalfOfWhatOthersLeaveFree(t *testing.T) {
 		owner Owner
 		want  int64
 	}{
-		{Owner{"a", "alice"}, 16 << 20},
-		{Owner{"a", "bob"}, 8 << 20},
+		{Owner{Tenant: "a", User: "alice"}, 16 << 20},
+		{Owner{Tenant: "a", User: "bob"}, 8 << 20},
 		{Owner{Tenant: "b"}, 20 << 20},
 	} {
 		account := exhaust(b.For(step.owner))
@@ -36,9 +36,9 @@ func TestAccountTakesHalfOfWhatOthersLeaveFree(t *testing.T) {
 func TestLightUserIsAdmittedToAFullBudget(t *testing.T) {
 	const limit = 64 << 20
 	b := New(limit)
-	heavy := exhaust(b.For(Owner{"a", "heavy"}))
+	heavy := exhaust(b.For(Owner{Tenant: "a", User: "heavy"}))
 	b.Charge(2 * limit) // as replication may
-	for _, o := range []Owner{{"a", "light"}, {"b", "light"}} {
+	for _, o := range []Owner{{Tenant: "a", User: "light"}, {Tenant: "b", User: "light"}} {
 		if !b.For(o).Admit(64 << 10) {
 			t.Errorf("%v was rejected", o)
 		}
@@ -54,7 +54,7 @@ func TestManyUsersCannotMultiplyTheirMinimums(t *testing.T) {
 	b.Charge(limit)
 	var users []*Budget
 	for i := range 5000 {
-		users = append(users, exhaust(b.For(Owner{"a", strconv.Itoa(i)})))
+		users = append(users, exhaust(b.For(Owner{Tenant: "a", User: strconv.Itoa(i)})))
 	}
 	if over := b.Used() - limit; over > limit/2 {
 		t.Errorf("%d users exceed the limit by %d bytes", len(users), over)
@@ -63,14 +63,14 @@ func TestManyUsersCannotMultiplyTheirMinimums(t *testing.T) {
 
 func TestUnusedAccountsAreForgotten(t *testing.T) {
 	b := New(1 << 20)
-	kept := b.For(Owner{"a", "kept"})
+	kept := b.For(Owner{Tenant: "a", User: "kept"})
 	for i := range 100 {
-		b.For(Owner{"b", strconv.Itoa(i)})
+		b.For(Owner{Tenant: "b", User: strconv.Itoa(i)})
 	}
 	for deadline := time.Now().Add(time.Minute); len(b.accounts.list()) > 1 && time.Now().Before(deadline); {
 		runtime.GC()
 	}
-	if n := len(b.accounts.list()); n != 1 || b.For(Owner{"a", "kept"}) != kept {
+	if n := len(b.accounts.list()); n != 1 || b.For(Owner{Tenant: "a", User: "kept"}) != kept {
 		t.Errorf("%d tenants remain, want only the one that is referred to", n)
 	}
 }
@@ -81,5 +81,16 @@ func TestSharedObjectGetsItsOwnAccount(t *testing.T) {
 		if user = Claim(user, step[0], "group", "g"); user != step[1] {
 			t.Fatalf("after a request of %q: charged to %q, want %q", step[0], user, step[1])
 		}
+	}
+}
+
+func TestManyObjectsGetNoMoreThanOneUser(t *testing.T) {
+	b := New(64 << 20)
+	for i := range 100 {
+		defer runtime.KeepAlive(exhaust(b.For(Owner{Tenant: "a", User: Object(CacheObject, strconv.Itoa(i)), Creator: "x"})))
+	}
+	other := b.For(Owner{Tenant: "a", User: Object(CacheObject, "other"), Creator: "y"})
+	if b.Used() > 24<<20 || other.Available() < 3<<20 { // a quarter, and the minimums
+		t.Errorf("one user's caches hold %d bytes and leave %d for another cache", b.Used(), other.Available())
 	}
 }

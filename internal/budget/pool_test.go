@@ -139,7 +139,7 @@ func TestStalledReservationIsRevokedOnlyUnderPressure(t *testing.T) {
 func TestOneUserCannotHoldItsTenantsPool(t *testing.T) {
 	p := NewPool(New(100), PoolOptions{TenantPercent: 75})
 	acquire := func(user string, conn uint64) bool {
-		return p.TryAcquire(&Reservation{Owner: Owner{"t", user}, Conn: conn}, 10)
+		return p.TryAcquire(&Reservation{Owner: Owner{Tenant: "t", User: user}, Conn: conn}, 10)
 	}
 	conns := uint64(0)
 	for acquire("heavy", conns) {

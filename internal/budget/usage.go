@@ -15,7 +15,7 @@ const (
 	maxRejectedAccounts = 64
 )
 
-// Usage describes one account of a component. A tenant's account includes those of its users.
+// Usage describes one account of a component. A tenant's account includes those of its users, and a user's those of its objects.
 type Usage struct {
 	Component Component
 	Owner
@@ -119,18 +119,19 @@ func (n *Node) Rejections() (list []Usage) {
 func (n *Node) Usage() []Usage {
 	rejected := n.Rejections()
 	var others []Usage
-	add := func(c Component, a *Budget) {
+	var add func(Component, *Budget)
+	add = func(c Component, a *Budget) {
 		listed := slices.ContainsFunc(rejected, func(u Usage) bool { return u.Component == c && u.Owner == a.owner })
 		if a.Used() > 0 && !listed {
 			others = append(others, a.usage(c, false))
+		}
+		for _, within := range a.accounts.list() {
+			add(c, within)
 		}
 	}
 	for c := range NumComponents {
 		for _, tenant := range n.components[c].accounts.list() {
 			add(c, tenant)
-			for _, user := range tenant.accounts.list() {
-				add(c, user)
-			}
 		}
 	}
 	slices.SortFunc(others, compareUsage)

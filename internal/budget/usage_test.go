@@ -8,9 +8,9 @@ import (
 
 func TestRejectionIsReportedUntilItPassesOrMemoryIsFreed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, notified, heavy := NewNode(64<<20), 0, Owner{"a", "heavy"}
+		n, notified, heavy := NewNode(64<<20), 0, Owner{Tenant: "a", User: "heavy"}
 		n.OnRejection(func(Usage) { notified++ })
-		waiting := exhaust(n.Share(KafkaResponses).For(Owner{"a", "slow"})) // fails no request
+		waiting := exhaust(n.Share(KafkaResponses).For(Owner{Tenant: "a", User: "slow"})) // fails no request
 		account := exhaust(n.Share(Queues).For(heavy).Child(Unlimited))
 		account.Admit(1 << 20)
 		if got := n.Usage(); notified != 1 || len(got) != 4 || got[0].Owner != heavy || !got[0].Rejected || got[1].Rejected {

@@ -62,6 +62,7 @@ type Slot struct {
 	authenticated atomic.Bool     // spares later calls of MarkAuthenticated the lock
 	node          list.Node[Slot] // guarded by limiter.mu: linked while it can be evicted
 	released      bool            // guarded by limiter.mu
+	owner         budget.Owner    // guarded by limiter.mu
 	// Guarded by limiter.mu: the budgets that are charged for the slot, and the account that could not hold it, if any.
 	count, memory, overShare *budget.Budget
 }
@@ -84,12 +85,14 @@ func (l *Limiter) Acquire(ip netip.Addr, bytes int64, evict func()) (*Slot, erro
 		if victim == nil {
 			return s, err
 		}
-		victim.overShare.Reject() // immutable, now that the slot is released
-		victim.evict()
+		if !victim.authenticated.Load() {
+			victim.overShare.Reject() // immutable, now that the slot is released
+			victim.evict()
+		}
 	}
 }
 
-// tryAcquire returns a new slot, a slot that it has released to make capacity, or an error.
+// tryAcquire returns a new slot, an error, or a slot that it has released or protected, after which the caller retries.
 func (l *Limiter) tryAcquire(ip netip.Addr, bytes int64, evict func()) (s, victim *Slot, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -116,7 +119,10 @@ func (l *Limiter) tryAcquire(ip netip.Addr, bytes int64, evict func()) (s, victi
 	if victim == nil || from.Len() <= own.Len()+graceMargin && time.Since(victim.opened) < gracePeriod {
 		return nil, nil, err
 	}
-	victim.releaseLocked()
+	// A user that was over its share may have closed other connections since.
+	if victim.owner.Tenant == "" || !victim.protectLocked() {
+		victim.releaseLocked()
+	}
 	return nil, victim, nil
 }
 
@@ -158,33 +164,37 @@ func (l *Limiter) Unauthenticated() int {
 	return l.pendingCount
 }
 
-// MarkAuthenticated charges the connection to owner and protects it from eviction. If that would exceed the user's share
-// of the connections or of their memory, the connection stays open only until another client needs its slot. An owner
-// without a user has no such limit.
+// MarkAuthenticated charges the connection to owner and protects it from eviction. If that would exceed the owner's share
+// of the connections or of their memory, the connection stays open only until another client needs its slot. The zero
+// owner has no such limit.
 func (s *Slot) MarkAuthenticated(owner budget.Owner) {
 	if s == nil || s.authenticated.Load() {
 		return
 	}
-	l := s.limiter
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !s.node.Linked() {
-		return
+	s.limiter.mu.Lock()
+	defer s.limiter.mu.Unlock()
+	if s.node.Linked() {
+		s.owner = owner
+		s.protectLocked()
 	}
-	count, memory := l.protected, l.opts.Memory
-	if owner.User != "" {
-		count, memory = count.For(owner), memory.For(owner)
-		// The memory of connections that can be evicted counts as free, and a user gets half of a tenant's half of it.
-		if count.Available() < 1 || memory != nil && memory.Available()+l.pendingBytes/4 < s.bytes {
-			s.overShare = memory
-			return
-		}
+}
+
+// protectLocked charges s to its owner, and reports whether that had the capacity.
+func (s *Slot) protectLocked() bool {
+	l := s.limiter
+	count, memory := l.protected.For(s.owner), l.opts.Memory.For(s.owner)
+	// The memory of connections that can be evicted counts as free, and a user gets half of a tenant's half of it.
+	lacksMemory := memory != nil && memory.Available()+l.pendingBytes/4 < s.bytes
+	if s.owner.Tenant != "" && (count.Available() < 1 || lacksMemory) {
+		s.overShare = memory
+		return false
 	}
 	count.Charge(1)
 	s.memory.Move(memory, s.bytes)
 	s.count, s.memory = count, memory
 	s.unlinkLocked()
 	s.authenticated.Store(true)
+	return true
 }
 
 // Release records that the connection has closed.

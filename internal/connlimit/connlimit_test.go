@@ -140,3 +140,23 @@ func TestConnectionsBeyondAUsersShareYieldToOtherUsers(t *testing.T) {
 		}
 	})
 }
+
+func TestConnectionIsProtectedOnceItsOwnerIsBackWithinItsShare(t *testing.T) {
+	run(t, Options{Max: 4}, func(f *fixture) {
+		var slots []*Slot
+		for i := range 3 { // the third is over the tenant's share
+			slots = append(slots, f.acquire("192.0.2.1", nil))
+			slots[i].MarkAuthenticated(budget.Owner{Tenant: "a"})
+		}
+		if n := f.limiter.Unauthenticated(); n != 1 {
+			t.Errorf("%d connections of a tenant without users can be evicted, want 1", n)
+		}
+		slots[0].Release()
+		time.Sleep(time.Second)
+		f.acquire("192.0.2.2", nil)
+		f.acquire("192.0.2.3", nil).MarkAuthenticated(budget.Owner{Tenant: "b"})
+		time.Sleep(gracePeriod)
+		f.acquire("192.0.2.4", nil)
+		f.wantEvicted("192.0.2.2")
+	})
+}

@@ -20,6 +20,12 @@ func (s *Scheduler) isLightLocked(r *Request) bool {
 	return own.requests < s.opts.TenantDepth/parts && own.bytes+r.Bytes <= s.opts.TenantBytes/int64(parts)
 }
 
+// mayOvertakeLocked reports whether r can be queued ahead of the blocked requests of other users. Only the requests of
+// one user have an order.
+func (s *Scheduler) mayOvertakeLocked(r *Request) bool {
+	return r.Queue.tenant.blockedUsers[r.User] == 0 && s.isLightLocked(r)
+}
+
 func (t *tenant) add(user string, requests int, bytes int64) {
 	t.queued += requests
 	t.bytes.Charge(bytes)
@@ -94,6 +100,7 @@ func (s *Scheduler) admitTenantLocked(t *tenant, limit int) {
 func (s *Scheduler) blockLocked(r *Request) {
 	q, t := r.Queue, r.Queue.tenant
 	q.blocked.PushBack(r, &r.node)
+	t.blockedUsers[r.User]++
 	if !q.blockedNode.Linked() {
 		t.blocked.PushBack(q, &q.blockedNode)
 	}
@@ -110,6 +117,9 @@ func (s *Scheduler) blockLocked(r *Request) {
 func (s *Scheduler) unblockLocked(r *Request) {
 	q, t := r.Queue, r.Queue.tenant
 	q.blocked.Remove(&r.node)
+	if t.blockedUsers[r.User]--; t.blockedUsers[r.User] == 0 {
+		delete(t.blockedUsers, r.User)
+	}
 	s.timeouts.Remove(&r.timeout)
 	if q.blocked.Len() == 0 {
 		t.blocked.Remove(&q.blockedNode)

@@ -85,6 +85,7 @@ type tenant struct {
 	bytes        *budget.Budget   // size of those requests; the limit is the tenant's guaranteed share
 	byUser       map[string]usage // the same requests; has no empty entries
 	blocked      list.List[Queue] // queues with blocked requests
+	blockedUsers map[string]int   // their number of requests by user; has no zero entries
 	disk, memory flow
 	blockedNode  list.Node[tenant]
 }
@@ -126,7 +127,7 @@ func (s *Scheduler) InitQueue(q *Queue, tenantName string, durable bool) {
 	if t == nil {
 		t = &tenant{
 			bytes: s.opts.Memory.Child(s.opts.TenantBytes), disk: flow{pool: &s.disk}, memory: flow{pool: &s.memory},
-			byUser: map[string]usage{},
+			byUser: map[string]usage{}, blockedUsers: map[string]int{},
 		}
 		s.tenants[tenantName] = t
 	}
@@ -164,7 +165,7 @@ func (s *Scheduler) Submit(r *Request, throttle time.Duration) Status {
 		s.blockLocked(r)
 		s.wakeByLocked(s.opts.Now().Add(throttle))
 		return Throttled
-	case r.Queue.blocked.Len() == 0 && s.fitsLocked(r):
+	case r.Queue.blocked.Len() == 0 && s.fitsLocked(r), s.mayOvertakeLocked(r):
 		s.enqueueLocked(r)
 		s.startWorkersLocked()
 		return Queued
