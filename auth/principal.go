@@ -32,6 +32,6 @@ func ClusterAdminPermissions() []Permission {
 }
 
 // Owner returns the account that the identity's use of shared resources is charged to.
-func (id *Identity) Owner() budget.Owner {
-	return budget.Owner{Tenant: id.Tenant, User: strings.TrimPrefix(id.Principal, metadata.UserPrefix)}
+func (i *Identity) Owner() budget.Owner {
+	return budget.Owner{Tenant: i.Tenant, User: strings.TrimPrefix(i.Principal, metadata.UserPrefix)}
 }

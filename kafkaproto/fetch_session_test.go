@@ -273,7 +273,7 @@ func TestOneUserCannotTakeAllFetchSessions(t *testing.T) {
 		return f
 	}
 	first := create("heavy")
-	for create("heavy") != nil { //nolint:revive // take all that fit
+	for create("heavy") != nil { // take all that fit
 	}
 	if s.len() != 5 || !s.resize(first, 95) || create("light") == nil || s.resize(first, 1) {
 		t.Errorf("%d sessions use %d bytes, want half of the sessions and a quarter of the memory for one user",

@@ -226,7 +226,7 @@ func TestOneUsersWaitingFetchesLeaveMemoryForThoseOfOthers(t *testing.T) {
 			synctest.Wait()
 			return sh.numWaiters() > before
 		}
-		for fetchAs("heavy") { //nolint:revive // take all that fit
+		for fetchAs("heavy") { // take all that fit
 		}
 		if used := srv.delayedMemory.Used(); used == 0 || used > 1<<18 || !fetchAs("light") {
 			t.Errorf("one user's fetches hold %d bytes, or another's cannot wait", used)

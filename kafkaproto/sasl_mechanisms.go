@@ -108,7 +108,7 @@ func (c *conn) verifyOAuthBearer(message []byte) (r saslResult, err error) {
 	c.recordSASLFailure(rejection) // the client may disconnect instead of acknowledging
 	r.challenge = []byte(`{"status":"invalid_token"}`)
 	r.next = func([]byte) (saslResult, error) { return saslResult{}, rejection }
-	return r, nil
+	return r, nil //nolint:nilerr // RFC 7628 sends the error in the next step
 }
 
 // oauthBearerMessage is the client's first message. Only token is required.

@@ -139,7 +139,7 @@ func (b *Builder) charge(h *Holding, n int64) {
 	}
 }
 
-func (t *Tenant) account() (string, *string, Footprint) {
+func (t *Tenant) account() (string, *string, Footprint) { //nolint:unparam // implements resource
 	f := Footprint{MemoryBytes: objectMemoryBytes}
 	for i := range t.Issuers {
 		f[MemoryBytes] += int64(t.Issuers[i].Bytes())
