@@ -16,6 +16,7 @@ import (
 
 const (
 	expiryInterval     = time.Second
+	backlogInterval    = 10 * time.Millisecond // replaces expiryInterval after a full pass
 	maxExpiriesPerPass = 1024
 )
 
@@ -28,6 +29,9 @@ type machine struct {
 	items    *index
 	expiries deadline.Queue[item]
 	nextPass time.Time // earliest time of the next expiry pass
+	// After a full pass, the next one waits until the records below passEnd are applied, but not beyond retryAt.
+	passEnd ids.Offset
+	retryAt time.Time
 
 	index, values *budget.Budget
 	sizeBytes     int64         // of the keys and values
@@ -168,7 +172,12 @@ func (m *machine) Deadline() time.Time {
 
 // Tick deletes expired entries.
 func (m *machine) Tick(tx *projection.Tx) {
-	m.nextPass = tx.Now().Add(expiryInterval)
+	if tx.Applied() < m.passEnd && tx.Now().Before(m.retryAt) {
+		m.nextPass = tx.Now().Add(backlogInterval) // a slow or failing log must not get more deletions
+		return
+	}
+	m.retryAt = tx.Now().Add(expiryInterval)
+	m.nextPass = m.retryAt
 	for range maxExpiriesPerPass {
 		it := m.expiries.PopExpired(tx.Now())
 		if it == nil {
@@ -187,6 +196,8 @@ func (m *machine) Tick(tx *projection.Tx) {
 			m.remove(it)
 		}
 	}
+	// Expired keys hold memory and quota, so they must be deleted as fast as clients can write them.
+	m.nextPass, m.passEnd = tx.Now().Add(backlogInterval), tx.Next()
 }
 
 // Suspend implements projection.Resumable. It ends the watches, which read through the term.

@@ -186,7 +186,7 @@ func TestUncommittedWriteIsInvisibleAndBlocksExpiry(t *testing.T) {
 	})
 }
 
-func TestExpiryIsPacedAndRetried(t *testing.T) {
+func TestExpiryIsRetriedAndCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := projectiontest.NewLog()
 		c := newTable(t, l, true, 1<<20)
@@ -200,7 +200,7 @@ func TestExpiryIsPacedAndRetried(t *testing.T) {
 		if c.run(Request{Op: Get, Key: "0"}).Exists {
 			t.Error("an expired key is readable")
 		}
-		for pass, want := range []int{0, maxExpiriesPerPass, 10, 0} {
+		for pass, want := range []int{0, maxExpiriesPerPass + 10, 0} {
 			if got := len(c.drain(w)); got != want {
 				t.Errorf("pass %d: got %d deletes, want %d", pass, got, want)
 			}
