@@ -118,7 +118,7 @@ func (s *shard) purgeDeletedTenantsLocked() {
 	img := s.c.opts.Image()
 	var expired []*groupEntry
 	for _, e := range s.groups {
-		if tenantDeleted(img, e.key) {
+		if img.TenantDeleted(e.key.Tenant, e.key.Incarnation) {
 			expired = append(expired, e)
 		}
 	}
@@ -129,13 +129,6 @@ func (s *shard) purgeDeletedTenantsLocked() {
 	if len(expired) > 0 {
 		s.c.logger.Info("removed groups of deleted tenants", zap.Int32("shard", s.index), zap.Int("groups", len(expired)))
 	}
-}
-
-// tenantDeleted reports whether k's tenant has been deleted. Being absent from img is not enough, because a previous
-// leader with newer metadata may have written the group. img must also include a tenant deletion made after the
-// tenant was created.
-func tenantDeleted(img *metadata.Image, k Key) bool {
-	return !img.HasTenant(k.Tenant, k.Incarnation) && k.Incarnation < img.LastTenantDeletion()
 }
 
 // purgeDeletedTopicsLocked deletes the committed offsets of topics whose deletion the metadata records. A topic that is
@@ -159,6 +152,12 @@ func (s *shard) purgeDeletedTopicsLocked() {
 			if deleted[at.topic()] {
 				expired = append(expired, at)
 			}
+		}
+		// A group that has nothing left would otherwise count against its user's limits until the next expiry pass.
+		allExpired := len(expired) > 0 && len(expired) == len(e.offsets)
+		if allExpired && e.idle() && !s.hasPendingLocked(e) && s.txns.offsets[e.key] == nil {
+			s.deleteGroupLocked(e)
+			continue
 		}
 		s.tx.Split()
 		s.queueTombstonesLocked(e, expired)

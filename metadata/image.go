@@ -131,6 +131,13 @@ func (m *Image) HasTenant(name string, incarnation uint64) bool {
 	return t != nil && t.Incarnation == incarnation
 }
 
+// TenantDeleted reports whether an incarnation of a tenant has been deleted. Being absent is not enough, because a node
+// with newer metadata may have stored the caller's state. m must also include a tenant deletion made after the tenant
+// was created.
+func (m *Image) TenantDeleted(name string, incarnation uint64) bool {
+	return incarnation < m.lastTenantDeletion && !m.HasTenant(name, incarnation)
+}
+
 // Namespace returns the named namespace, or nil if it does not exist.
 func (m *Image) Namespace(tenant, name string) *Namespace {
 	i, ok := m.findNamespace(tenant, name)

@@ -8,7 +8,9 @@ import (
 	"github.com/felixlog/felix/admin/api"
 	"github.com/felixlog/felix/admin/backup/archive"
 	"github.com/felixlog/felix/admin/console/brokers"
+	"github.com/felixlog/felix/admin/release"
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/broker/route/leader"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/devmode"
@@ -53,6 +55,7 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 		MoveLimits:               n.config.Cluster.MoveLimits, Lost: n.liveness.mover.Lost,
 
 		Queues: n.queueLister(), Console: web, PlanMigration: n.planMigration,
+		Release:      release.Cluster{Client: leader.Client{RPC: n.rpc, Image: n.controller.Image}}.Release,
 		ReadyTimeout: c.ReadyTimeout, ReadyCache: c.ReadyCache,
 		Access: n.auth.access, Audit: n.auth.audit, Providers: n.auth.providers,
 		TokenTTL: c.TokenTTL, RefreshTokenTTL: c.RefreshTokenTTL,

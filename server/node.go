@@ -16,6 +16,7 @@ import (
 	"github.com/felixlog/felix/admin/backup/archive"
 	"github.com/felixlog/felix/admin/console/brokers"
 	"github.com/felixlog/felix/admin/health"
+	"github.com/felixlog/felix/admin/release"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/agreement"
@@ -190,7 +191,12 @@ func (n *Node) serveCalls(ctx context.Context) {
 	n.tasks.run(ctx, func(ctx context.Context) { n.brokers().TrackUsage(ctx, n.broker.Quotas().Accounts().SetUsage) })
 	n.tasks.onStop(n.brokers().ServeWatermarks(n.broker), archive.Serve(n.rpc, n.broker, n.services.txns),
 		brokers.Serve(n.rpc, n.registry, n.nativeCertificate))
+	n.tasks.onStop(release.Node{
+		Broker: n.broker, Transactions: n.services.txns.Coordinator,
+		Groups: n.services.groups, Queues: n.services.queues,
+	}.Serve(n.rpc))
 	if n.services.queues != nil {
+		n.tasks.run(ctx, n.services.queues.Run)
 		n.tasks.onStop(n.queueLister().Serve(n.services.queues, n.broker.Files().HasLog, n.broker.Term))
 	}
 }

@@ -48,9 +48,10 @@ type resolveRequest struct {
 }
 
 // Run periodically ends orphans until ctx is done. An orphan is open in a partition but not at any coordinator, because
-// one of the two has lost records.
+// one of the two has lost records. Run also deletes the transactional IDs of deleted tenants.
 func (s *Service) Run(ctx context.Context) {
 	for {
+		s.purgeDeletedTenants(s.node.Image())
 		if err := s.EndOrphans(ctx); err != nil && ctx.Err() == nil {
 			s.logger.Warn("cannot check the open transactions with their coordinators", zap.Error(err))
 		}

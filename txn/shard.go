@@ -120,6 +120,12 @@ func (s *shard) remove(e *entry) {
 	e.memory.Release(e.bytes)
 }
 
+// delete removes e and queues its tombstone.
+func (s *shard) delete(tx *projection.Tx, e *entry) {
+	s.remove(e)
+	tx.Put(encodeKey(e.key), nil)
+}
+
 // put changes the state of k and queues its record.
 func (s *shard) put(tx *projection.Tx, k Key, t Transaction) {
 	t.UpdatedAt = tx.Now().UnixMilli()
@@ -228,8 +234,7 @@ func (s *shard) Tick(tx *projection.Tx) {
 			t.fence(t.Producer)
 			s.put(tx, e.key, t)
 		} else {
-			s.remove(e)
-			tx.Put(encodeKey(e.key), nil)
+			s.delete(tx, e)
 		}
 		tx.Split()
 	}

@@ -18,7 +18,7 @@ var (
 	ErrInvalidTimeout  = errcode.New(errcode.InvalidTransactionTimeout, "the transaction timeout is out of range")
 	ErrNotFound        = errcode.New(errcode.TransactionalIDNotFound, "the transactional ID does not exist")
 	ErrMemoryFull      = errcode.New(errcode.CoordinatorNotAvailable,
-		"the user's share of committed_offsets memory is full: use fewer transactional IDs or raise memory_budget_bytes")
+		"the user's share of committed_offsets memory is full: reuse transactional IDs, or see felixctl usage release")
 	ErrNotCoordinator = errcode.New(errcode.NotCoordinator, "this node is not the transaction's coordinator")
 	ErrLoading        = errcode.New(errcode.CoordinatorLoading, "the transaction coordinator is loading")
 	ErrNotAvailable   = errcode.New(errcode.CoordinatorNotAvailable, "the transaction state cannot be stored")

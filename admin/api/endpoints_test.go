@@ -206,6 +206,10 @@ var endpoints = map[string]endpoint{
 	"GET /v1/placement/replication": {perm: permNodeView, ok: 200},
 	"POST /v1/placement/pause":      {perm: permNodeManage, ok: 200},
 	"POST /v1/placement/resume":     {perm: permNodeManage, ok: 200},
+	"POST /v1/usage/release": {
+		body: `{"tenant_id":"acme","user":"u"}`, perm: permNodeManage, ok: 200,
+		missingBody: `{"tenant_id":"none","user":"u"}`, absent: 404,
+	},
 	"POST /v1/placement/abandon/{owner}/{namespace}/{stream}/{shard}": {
 		exists: "acme ns s 0", missing: "acme ns s 1", perm: permNodeManage, ok: 409, absent: 404,
 	},

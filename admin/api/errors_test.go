@@ -43,7 +43,7 @@ func TestHangingStoreFailsOnlyWrites(t *testing.T) {
 	for i := range apiRoutes {
 		rt := &apiRoutes[i]
 		e, exists := endpoints[rt.method+" "+rt.path]
-		if !exists || rt.responses == nil {
+		if !exists || rt.responses == nil || rt.operationID() == "releaseAccount" { // it changes no metadata
 			continue
 		}
 		missing := rt.operationID() == "createTenant" || rt.operationID() == "createPolicy" ||

@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
 
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/controller"
@@ -77,6 +78,9 @@ func newFixture(t *testing.T, change ...func(*Options)) *fixture {
 		Controller: r.c, Verifier: verifier, Registerer: r.registry, Now: func() time.Time { return r.now },
 		Queues: fakeQueues{},
 		Backup: fakeBackupSource{},
+		Release: func(context.Context, apitypes.Release, bool) apitypes.Released {
+			return apitypes.Released{Items: []apitypes.ReleasedItem{}}
+		},
 		Bootstrap: BootstrapOptions{
 			Token: "secret", Previous: "old secret",
 			DevTokens: true, Developer: "p:dev", DeveloperPermissions: func(tenant string) ([]auth.Permission, error) {

@@ -84,6 +84,8 @@ type Options struct {
 	Reports func(ctx context.Context) []NodeReport
 	// Accounts returns the largest accounts in a tenant, or in all if it is empty, and the nodes that did not respond.
 	Accounts func(ctx context.Context, tenant string) (_ []apitypes.Account, missing []string)
+	// Release deletes the state that is charged to an account. If it is nil, that is unavailable.
+	Release func(ctx context.Context, r apitypes.Release, dryRun bool) apitypes.Released
 	// Usage measures a tenant's quota usage, and reports whether a broker is missing from it. It is optional.
 	Usage func(ctx context.Context, tenant string) (usage metadata.TenantUsage, partial bool)
 	// Queues serves the queue listings. If it is nil, they are unavailable.

@@ -418,6 +418,15 @@ func newAPIRoutes() []route {
 			responses: map[int]any{http.StatusOK: apitypes.Accounts{}},
 		},
 		{
+			method: http.MethodPost, path: "/v1/usage/release",
+			auth: authAnyTenant, perm: "node.manage on cluster:*",
+			summary: "Delete an account's Kafka groups, transactional IDs and queue groups", handle: releaseAccount,
+			request:     apitypes.Release{},
+			query:       []parameter{{name: "dry_run", description: "Only list the objects.", schema: boolSchema}},
+			responses:   map[int]any{http.StatusOK: apitypes.Released{}},
+			extraErrors: []int{http.StatusNotFound},
+		},
+		{
 			method: http.MethodPost, path: "/v1/placement/pause",
 			auth: authAnyTenant, perm: "node.manage on cluster:*",
 			summary: "Pause automatic shard placement", handle: pausePlacement,

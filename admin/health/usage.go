@@ -53,7 +53,7 @@ func describeRejection(u budget.Usage) string {
 	case u.Tenant != "":
 		who = "tenant " + u.Tenant
 	}
-	return fmt.Sprintf("%s has used up its share of %s with %d KiB; see felixctl usage ls",
+	return fmt.Sprintf("%s has used up its share of %s with %d KiB; see felixctl usage ls and usage release",
 		who, u.Component, u.UsedBytes>>10)
 }
 

@@ -37,6 +37,7 @@ type group struct {
 	name   string
 	user   string // the budget.Owner.User that is charged; stored
 	memory *budget.Budget
+	usedAt time.Time // of the latest poll or seek, or else of the load
 
 	// Stored state.
 	next  ids.Offset      // the cursor: the first offset that was never delivered
@@ -182,4 +183,15 @@ func (g *group) seek(to ids.Offset) {
 	}
 	g.skipped = 0
 	g.changed.Broadcast()
+}
+
+// delete removes the group and queues tombstones for all its records.
+func (g *group) delete() {
+	g.seek(0)
+	g.discardFrom(0)
+	if g.user != "" {
+		g.put(userRecord, 0, nil)
+	}
+	g.put(cursorRecord, 0, nil)
+	g.m.removeGroup(g)
 }

@@ -62,6 +62,7 @@ func (m *machine) ensureGroup(name, user string) (*group, error) {
 		g = m.addGroup(name)
 		g.putCursor(0)
 	}
+	g.usedAt = m.tx.Now()
 	if user != g.user {
 		if user = budget.Claim(g.user, user, budget.QueueObject, m.topic.FullName()+"/"+name); user != g.user {
 			g.setUser(user)
@@ -106,6 +107,7 @@ func (m *machine) removeGroup(g *group) {
 func (m *machine) Start(tx *projection.Tx) error {
 	m.tx = tx
 	for _, g := range m.groups {
+		g.usedAt = tx.Now()
 		end := m.bounds().End
 		if _, epochEnd := m.stream.EndOfEpoch(g.epoch); epochEnd != ids.NoOffset {
 			end = min(end, epochEnd)

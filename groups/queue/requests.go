@@ -234,13 +234,7 @@ func (q Queue) Delete(ctx context.Context) (existed bool, err error) {
 	err = q.commit(ctx, func(m *machine) error {
 		g := m.groups[q.name]
 		if existed = g != nil; existed {
-			g.seek(0)
-			g.discardFrom(0)
-			if g.user != "" {
-				g.put(userRecord, 0, nil)
-			}
-			g.put(cursorRecord, 0, nil)
-			m.removeGroup(g)
+			g.delete()
 		}
 		return nil
 	})

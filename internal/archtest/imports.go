@@ -18,8 +18,9 @@ var allowedImports = map[string][]string{
 
 	"server": {
 		"admin/api", "admin/api/apitypes", "admin/backup", "admin/backup/archive", "admin/console",
-		"admin/console/brokers", "admin/health", "admin/migration", "kafkaproto", "felixproto", "groups", "txn",
-		"cache", "cache/service", "broker", "broker/route/leader", "log", "log/recordbatch", "controller", "metadata", "auth",
+		"admin/console/brokers", "admin/health", "admin/migration", "admin/release", "kafkaproto", "felixproto",
+		"groups", "txn", "cache", "cache/service", "broker", "broker/route/leader", "log", "log/recordbatch",
+		"controller", "metadata", "auth",
 		"client", // server/servertest returns a client configuration
 	},
 
@@ -29,6 +30,7 @@ var allowedImports = map[string][]string{
 	},
 	"admin/health":          {"admin/api", "admin/api/apitypes", "broker", "controller", "metadata"},
 	"admin/migration":       {"groups", "txn", "broker/route/leader", "metadata", "auth"},
+	"admin/release":         {"admin/api/apitypes", "groups", "txn", "broker", "broker/route/leader", "metadata"},
 	"admin/console/brokers": {"admin/console", "client", "metadata"},
 	// The console is a client of the front ends, so it cannot bypass their authorization.
 	"admin/console": {"admin/api/apitypes", "admin/kafka", "client", "auth", "log/recordbatch"},

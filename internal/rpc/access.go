@@ -25,6 +25,8 @@ var access = map[string]role{
 	"Controller.RemoveMember":       controller,
 	"Controller.MaxMetadataVersion": controller,
 	"Migration.Names":               controller,
+	// This deletes any tenant's groups and transactional IDs.
+	"Release.Shard": controller,
 	// These read any log and pause transactions.
 	"Backup.Read": controller,
 	"Backup.Cut":  controller,

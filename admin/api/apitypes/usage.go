@@ -17,3 +17,30 @@ type Accounts struct {
 	Items         []Account `json:"items"`
 	NotResponding []string  `json:"not_responding,omitempty"` // nodes whose accounts are missing
 }
+
+// Release selects the account whose Kafka groups, transactional IDs and queue groups are deleted.
+type Release struct {
+	Tenant string `json:"tenant_id"`
+	// User is the user of an Account. NoUser instead selects what is charged to the tenant directly.
+	User   string `json:"user,omitempty"`
+	NoUser bool   `json:"no_user,omitempty"`
+	// Force also deletes objects that are in use, unless they are part of an open transaction.
+	Force bool `json:"force,omitempty"`
+}
+
+// Released lists what an account held. It is complete only if UnavailableShards is 0.
+type Released struct {
+	DryRun bool           `json:"dry_run"`
+	Items  []ReleasedItem `json:"items"`
+	// UnavailableShards counts the shards that Items omits. Some of their objects may have been deleted.
+	UnavailableShards int      `json:"unavailable_shards"`
+	Errors            []string `json:"errors,omitempty"` // of up to 10 such shards
+}
+
+// ReleasedItem describes the objects of one kind that had the same result.
+type ReleasedItem struct {
+	Kind  string   `json:"kind"`           // such as "Kafka group" or "stream"
+	Kept  string   `json:"kept,omitempty"` // the reason; empty if they were deleted, or would be without a dry run
+	Count int      `json:"count"`
+	Names []string `json:"names"` // up to 1,000, each cut to 512 bytes
+}

@@ -23,7 +23,7 @@ A tenant can use half of what the other tenants leave free, and a user half of w
 therefore falls as others use more. A tenant's total includes its users and its anonymous clients.`,
 		RunE: a.withControl(a.listUsage),
 	}
-	return cli.ParentCommand("usage", "Show and free the resources that users hold", nil, list)
+	return cli.ParentCommand("usage", "Show and free the resources that users hold", nil, list, a.usageReleaseCommand())
 }
 
 func (a *app) listUsage(ctx context.Context, c *cli.ControlClient, args []string) error {

@@ -1,0 +1,164 @@
+package release
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/broker/route/leader"
+	"github.com/felixlog/felix/groups"
+	"github.com/felixlog/felix/groups/queue"
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/txn"
+)
+
+const (
+	// timeout leaves time to report the unavailable shards before felixctl's default timeout.
+	timeout        = 8 * time.Second
+	callsPerLeader = 16
+
+	// Limits of a response.
+	maxNames, maxNameBytes, maxErrors = 1000, 512, 10
+)
+
+var (
+	shardMethod = rpc.NewMethod[request, items]("Release.Shard", rpc.Control)
+
+	errNoListener = errcode.New(errcode.NotReady, "its leader has the listener for this state disabled")
+)
+
+type request struct {
+	Shard         ids.ShardID
+	Tenant, User  string
+	Force, DryRun bool
+}
+
+// items has one element for each kind and result.
+type items []apitypes.ReleasedItem
+
+// add counts n objects, of which names may list only some.
+func (all *items) add(kind, kept string, n int, names ...string) {
+	i := slices.IndexFunc(*all, func(it apitypes.ReleasedItem) bool { return it.Kind == kind && it.Kept == kept })
+	if i < 0 {
+		i, *all = len(*all), append(*all, apitypes.ReleasedItem{Kind: kind, Kept: kept})
+	}
+	it := &(*all)[i]
+	it.Count += n
+	for _, name := range names[:min(len(names), maxNames-len(it.Names))] {
+		it.Names = append(it.Names, name[:min(len(name), maxNameBytes)])
+	}
+}
+
+// Node holds the services of a broker. Groups and Queues are nil if their listener is disabled.
+type Node struct {
+	Broker       *broker.Broker
+	Groups       *groups.Coordinator
+	Transactions *txn.Coordinator
+	Queues       *queue.Service
+}
+
+// Serve lets controllers release the state in the shards that this node leads.
+func (n Node) Serve(e *rpc.Endpoint) (stop func()) { return shardMethod.Handle(e, n.release) }
+
+func (n Node) release(ctx context.Context, _ ids.NodeID, req request) (found items, err error) {
+	as := func(kind string) *budget.Release {
+		return &budget.Release{
+			Owner: budget.Owner{Tenant: req.Tenant, User: req.User}, Force: req.Force, DryRun: req.DryRun,
+			Report: func(name, kept string) { found.add(kind, kept, 1, name) },
+		}
+	}
+	switch id := req.Shard; {
+	case id.Topic == metadata.TransactionsTopicID:
+		err = n.Transactions.Release(ctx, id, as("transactional ID"))
+	case id.Topic == metadata.GroupsTopicID && n.Groups == nil:
+		err = errNoListener
+	case id.Topic == metadata.GroupsTopicID:
+		err = n.Groups.Release(ctx, id, as("Kafka group"))
+	case !n.Broker.Files().HasLog(id.WithKind(ids.QueueLog)):
+		// Most shards have no queue log, and loading their queues would create one. Only the leader can tell.
+		_, err = n.Broker.Term(id)
+	case n.Queues == nil:
+		err = errNoListener
+	default:
+		err = n.Queues.Release(ctx, id, as("queue group shard"))
+	}
+	return found, err
+}
+
+// Cluster releases accounts on all nodes.
+type Cluster struct{ leader.Client }
+
+// Release implements api.Options.Release.
+func (c Cluster) Release(ctx context.Context, r apitypes.Release, dryRun bool) apitypes.Released {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	m, out, all := c.Image(), apitypes.Released{DryRun: dryRun}, items{}
+	var mu sync.Mutex // guards out and all
+	release := func(id ids.ShardID) error {
+		found, err := leader.Call(ctx, c.Client, shardMethod, id, request{id, r.Tenant, r.User, r.Force, dryRun})
+		mu.Lock()
+		defer mu.Unlock()
+		if err != nil {
+			if out.UnavailableShards++; len(out.Errors) < maxErrors {
+				out.Errors = append(out.Errors, fmt.Sprintf("shard %d of %s: %s",
+					id.Partition, m.TopicByID(id.Topic).FullName(), errcode.ClientMessage(err)))
+			}
+			return nil // found may list deletions that were not committed
+		}
+		for _, it := range found {
+			all.add(it.Kind, it.Kept, it.Count, it.Names...)
+		}
+		return nil
+	}
+	var leaders sync.WaitGroup
+	for _, shards := range shardsByLeader(m, r.Tenant) {
+		leaders.Go(func() { // a leader that does not respond must not delay the others
+			var calls errgroup.Group
+			calls.SetLimit(callsPerLeader)
+			for _, id := range shards {
+				calls.Go(func() error { return release(id) })
+			}
+			_ = calls.Wait() // release never fails
+		})
+	}
+	leaders.Wait()
+	slices.SortFunc(all, func(a, b apitypes.ReleasedItem) int {
+		return cmp.Or(cmp.Compare(a.Kept, b.Kept), cmp.Compare(a.Kind, b.Kind))
+	})
+	for _, it := range all {
+		slices.Sort(it.Names)
+	}
+	all.addMetadata(m, r.Tenant, r.User)
+	out.Items = all
+	return out
+}
+
+// shardsByLeader returns the shards that can have state of a tenant.
+func shardsByLeader(m *metadata.Image, tenant string) map[ids.BrokerID][]ids.ShardID {
+	shards := map[ids.BrokerID][]ids.ShardID{}
+	add := func(t *metadata.Topic) bool {
+		for i, p := range t.Partitions {
+			shards[p.Leader] = append(shards[p.Leader], t.Shard(int32(i)))
+		}
+		return true
+	}
+	servesKafka := slices.ContainsFunc(m.Nodes(), func(n metadata.Node) bool { return n.KafkaHost != "" })
+	for _, t := range m.CoordinatorTopics() {
+		if t.ID != metadata.GroupsTopicID || servesKafka { // otherwise no node loads the groups
+			add(t)
+		}
+	}
+	m.TopicsOf(tenant, add)
+	return shards
+}

@@ -1,0 +1,104 @@
+package admincmd
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+)
+
+func (a *app) usageReleaseCommand() *cobra.Command {
+	var in apitypes.Release
+	var dryRun bool
+	cmd := &cobra.Command{
+		Use: "release TENANT [USER]", Short: "Delete a user's Kafka groups, transactional IDs and queue groups",
+		Args: cli.OneToNArgs(2),
+		Example: "  felixctl usage release acme shop --dry-run\n  felixctl usage release acme 'group billing'\n" +
+			"  felixctl usage release acme --no-user",
+		Long: `Delete the Kafka groups, transactional IDs and queue groups of an account in "felixctl usage ls", with
+their offsets and dead letters. Objects in use are kept unless --force is set. Open transactions are always kept.
+
+The account's streams, caches, users and access rules are listed, but not deleted. --json shows up to 1,000
+names in each row.`,
+	}
+	f := cmd.Flags()
+	f.BoolVar(&dryRun, "dry-run", false, "list what the account holds, and change nothing")
+	f.BoolVar(&in.NoUser, "no-user", false, "select what is charged to no user, such as the state of anonymous clients")
+	f.BoolVar(&in.Force, "force", false, "also delete objects in use; their clients may then skip or repeat records")
+	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
+		if in.Tenant, in.User = args[0], strings.Join(args[1:], ""); in.NoUser != (in.User == "") {
+			return cli.UsageErrorf("name either a user or --no-user")
+		}
+		return a.release(ctx, c, in, dryRun)
+	})
+	return cmd
+}
+
+func (a *app) release(ctx context.Context, c *cli.ControlClient, in apitypes.Release, dryRun bool) error {
+	const path = "/v1/usage/release"
+	var res apitypes.Released
+	if err := c.Do(ctx, http.MethodPost, path+"?dry_run=true", in, &res); err != nil {
+		return cli.WithOp("list the account's objects", err)
+	}
+	var deletions []string
+	for _, it := range res.Items {
+		if it.Kept == "" {
+			deletions = append(deletions, fmt.Sprintf("%s (%s)", cli.CountNoun(it.Count, it.Kind), someNames(it)))
+		}
+	}
+	if !dryRun && len(deletions) > 0 {
+		if n := res.UnavailableShards; n > 0 { // they may be available again by the time of the deletion
+			deletions = append(deletions, "the account's objects in "+cli.CountNoun(n, "shard")+" that did not respond")
+		}
+		if err := a.Confirm("delete " + strings.Join(deletions, " and ")); err != nil {
+			return err
+		}
+		res = apitypes.Released{}
+		if err := c.Do(ctx, http.MethodPost, path, in, &res); err != nil {
+			return cli.WithOp("release the account", err)
+		}
+	}
+	return a.printReleased(&res)
+}
+
+// printReleased prints res, and returns an error if it is incomplete.
+func (a *app) printReleased(res *apitypes.Released) error {
+	var rows [][]string
+	for _, it := range res.Items {
+		result := "deleted"
+		switch {
+		case it.Kept != "":
+			result = "kept: " + it.Kept
+		case res.DryRun:
+			result = "would be deleted"
+		}
+		rows = append(rows, []string{it.Kind, strconv.Itoa(it.Count), result, someNames(it)})
+	}
+	if err := a.PrintResult(res, []string{"KIND", "COUNT", "RESULT", "NAMES"}, rows); err != nil {
+		return err
+	}
+	if res.UnavailableShards == 0 {
+		return nil
+	}
+	for _, text := range res.Errors {
+		a.Warnf("%s", text)
+	}
+	return cli.WithStatus(cli.ExitFailure, fmt.Errorf("the result omits %s; see felixctl cluster status, and retry",
+		cli.CountNoun(res.UnavailableShards, "unavailable shard")))
+}
+
+// someNames returns the first names of an item, for a terminal.
+func someNames(it apitypes.ReleasedItem) string {
+	const limit = 3
+	text := strings.Join(it.Names[:min(len(it.Names), limit)], ", ")
+	if it.Count > limit {
+		text += ", ..."
+	}
+	return cli.EscapeUnprintable(text)
+}
