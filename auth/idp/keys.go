@@ -7,7 +7,6 @@ import (
 	"crypto/rsa"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"strings"
 	"time"
 
@@ -24,7 +23,8 @@ const (
 	maxKeyBytes      = 16 << 10
 	maxRSABits       = 8192 // limits the CPU time that a tenant's keys cost for each token
 	// maxWaiters limits the connections that one slow provider can occupy.
-	maxWaiters = 64
+	maxWaiters   = 64
+	maxProviders = 1024
 )
 
 // keySet holds the keys of one provider.
@@ -39,6 +39,7 @@ type provider struct {
 	keySet
 	fetching chan struct{} // closed when the request in flight ends; nil if there is none
 	waiters  int
+	lastUse  uint64 // the value of Verifier.uses
 }
 
 // providerID includes the source of the keys, so that a tenant cannot supply the keys for another tenant's issuer.
@@ -62,17 +63,32 @@ func (v *Verifier) keysOf(ctx context.Context, issuer *metadata.Issuer, maxAge t
 	return p.keySet
 }
 
-// providerLocked returns the cache entry of an issuer. It evicts only entries that are too old to use, so one tenant
-// cannot displace the keys of another. The issuers in the metadata limit the size of the cache.
+// providerLocked returns the entry of an issuer in an LRU cache. The metadata does not limit the size of the cache,
+// because entries outlive their issuers. The keys of an evicted provider are fetched again when they are needed.
 func (v *Verifier) providerLocked(issuer *metadata.Issuer) *provider {
 	id := providerID{issuer.URL, issuer.DiscoveryURL, issuer.KeysURL}
-	if v.providers[id] == nil {
-		maps.DeleteFunc(v.providers, func(_ providerID, p *provider) bool {
-			return p.fetching == nil && v.now().Sub(p.attempted) > maxKeyAge
-		})
-		v.providers[id] = new(provider)
+	p := v.providers[id]
+	if p == nil {
+		if len(v.providers) >= maxProviders {
+			v.evictLocked()
+		}
+		p = new(provider)
+		v.providers[id] = p
 	}
-	return v.providers[id]
+	v.uses++
+	p.lastUse = v.uses
+	return p
+}
+
+// evictLocked removes the least recently used provider. Calls that are waiting for its keys still receive them.
+func (v *Verifier) evictLocked() {
+	oldest, lastUse := providerID{}, v.uses
+	for id, p := range v.providers {
+		if p.lastUse <= lastUse {
+			oldest, lastUse = id, p.lastUse
+		}
+	}
+	delete(v.providers, oldest)
 }
 
 // fetchLocked replaces the keys of p. It releases v.mu during the request.

@@ -79,17 +79,17 @@ func TestSlowProviderDelaysOnlyALimitedNumberOfItsOwnClients(t *testing.T) {
 	wg.Wait()
 }
 
-func TestOtherProvidersDoNotEvictUsableKeys(t *testing.T) {
+func TestIssuerChurnEvictsOnlyTheLeastRecentlyUsedProviders(t *testing.T) {
 	s := newKeyServer(t)
-	const providers = 300
-	for i := range providers {
-		s.keysAt(t, fmt.Sprint("/", i))
+	fetched := s.keysAt(t, "/busy").fetched
+	s.elapsed.Add(int64(time.Minute))
+	for i := range 2 * maxProviders {
+		s.keysOf(t.Context(), &metadata.Issuer{URL: fmt.Sprint("invalid-", i)}, keyRefreshAge)
+		if i%(maxProviders/2) == 0 && !s.keysAt(t, "/busy").fetched.Equal(fetched) {
+			t.Fatalf("a provider in use was evicted after %d others", i)
+		}
 	}
-	if len(s.providers) != providers {
-		t.Errorf("%d providers are cached, want %d", len(s.providers), providers)
-	}
-	s.elapsed.Add(int64(maxKeyAge + time.Second))
-	if s.keysAt(t, "/new"); len(s.providers) != 1 {
-		t.Errorf("%d providers are cached after a day, want 1", len(s.providers))
+	if len(s.providers) != maxProviders {
+		t.Errorf("%d providers are cached, want %d", len(s.providers), maxProviders)
 	}
 }

@@ -38,6 +38,7 @@ type Verifier struct {
 
 	mu        sync.Mutex
 	providers map[providerID]*provider
+	uses      uint64 // counts the lookups in providers
 }
 
 // NewVerifier returns a Verifier.
