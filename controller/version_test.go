@@ -29,3 +29,29 @@ func TestMetadataVersionGatesCommands(t *testing.T) {
 		t.Error("a node registered without supporting the finalized version")
 	}
 }
+
+func TestUserClaimRequiresMetadataVersion4(t *testing.T) {
+	s := newTestState(t)
+	b := metadata.NewBuilder(s.image)
+	b.SetMetadataVersion(metadata.MetadataV3)
+	s.image = b.Build(s.image.Version())
+	plain, named := metadata.Issuer{URL: "a"}, metadata.Issuer{URL: "b", UserClaim: "sub"}
+	initialize := metadata.InitializeTenant{
+		Name: "new", Key: metadata.KeyFromSeed(keySeed(1)), Issuers: []metadata.Issuer{named, plain},
+	}
+	for _, step := range []struct {
+		cmd  metadata.Command
+		want errcode.Kind
+	}{
+		{metadata.PutIssuer{Tenant: "default", Issuer: plain}, errcode.OK},
+		{metadata.PutIssuer{Tenant: "default", Issuer: named}, errcode.PolicyViolation},
+		{initialize, errcode.PolicyViolation},
+		{metadata.FinalizeMetadataVersion{Version: metadata.MetadataV4}, errcode.OK},
+		{metadata.PutIssuer{Tenant: "default", Issuer: named}, errcode.OK},
+		{initialize, errcode.OK},
+	} {
+		if err := s.applyNext(step.cmd).Err; errcode.Of(err) != step.want {
+			t.Errorf("%#v: got %v, want %v", step.cmd, err, step.want)
+		}
+	}
+}

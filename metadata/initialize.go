@@ -9,15 +9,16 @@ type InitializeTenant struct {
 	Key         NewSigningKey
 	Policies    []Policy // the Tenant field of each rule is ignored
 	Groupings   []Grouping
-	Issuers     []Issuer // requires MetadataV2
+	Issuers     []Issuer
 }
 
 func (InitializeTenant) command() {}
 
 // RequiredVersion implements Versioned.
 func (c InitializeTenant) RequiredVersion() MetadataVersion {
-	if len(c.Issuers) > 0 {
-		return MetadataV2
+	v := MetadataNone
+	for i := range c.Issuers {
+		v = max(v, c.Issuers[i].requiredVersion())
 	}
-	return MetadataNone
+	return v
 }

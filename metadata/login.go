@@ -32,6 +32,13 @@ func (i *Issuer) Bytes() int {
 		len(i.UserClaim)
 }
 
+func (i *Issuer) requiredVersion() MetadataVersion {
+	if i.UserClaim != "" {
+		return MetadataV4 // older nodes do not know the field
+	}
+	return MetadataV2
+}
+
 // textBytes returns the memory that strings use, including their headers.
 func textBytes(list ...string) (n int) {
 	for _, s := range list {
@@ -173,7 +180,7 @@ func (RefreshLogin) command()    {}
 func (RevokePrincipal) command() {}
 
 // RequiredVersion implements Versioned.
-func (PutIssuer) RequiredVersion() MetadataVersion { return MetadataV2 }
+func (c PutIssuer) RequiredVersion() MetadataVersion { return c.Issuer.requiredVersion() }
 
 // RequiredVersion implements Versioned.
 func (DeleteIssuer) RequiredVersion() MetadataVersion { return MetadataV2 }
