@@ -75,10 +75,6 @@ func (a *Admin) replay(ctx context.Context, caller *Caller, cmd metadata.Command
 		return nil, a.ThrottleNode(ctx, caller, c, false)
 	case metadata.SetGroupConfig:
 		return nil, a.AlterGroupConfig(ctx, caller, c, false)
-	case metadata.PlaceCache:
-		// This only completes the creation of a cache, so any client of its tenant may cause it.
-		c.Tenant = caller.Tenant
-		return nil, a.change(ctx, caller, c)
 	default:
 		return nil, errNotAClientCommand
 	}

@@ -110,7 +110,7 @@ type Caller struct {
 	Permissions Permissions
 	// ManagesCluster allows changes that affect every tenant. Permissions never implies it.
 	ManagesCluster bool
-	// Credential accompanies the caller's metadata changes. See Replay.
+	// Credential accompanies the metadata changes of a Kafka client. See Replay.
 	Credential metadata.ClientCredential
 }
 
@@ -149,7 +149,6 @@ func CallerOf(id *auth.Identity) *Caller {
 		Tenant: id.Tenant, Incarnation: id.Incarnation, Principal: id.Principal,
 		Permissions:    nativePermissions{tenant: id.Tenant, grants: id.Grants},
 		ManagesCluster: id.Grants.AllowedCluster(auth.NodeManage),
-		Credential:     metadata.ClientCredential{Token: id.Token},
 	}
 }
 

@@ -37,6 +37,7 @@ func (c *Controller) serveProposal(
 	}
 	cmd, authorize := p.command(), c.authorizer.Load()
 	claimed, forClient := cmd.(metadata.Guarded)
+	place, placesCache := claimed.Command.(metadata.PlaceCache)
 	allowed, isOwn := maySend(c.Image(), from, cmd)
 	var err error
 	switch {
@@ -49,6 +50,10 @@ func (c *Controller) serveProposal(
 	case !rpc.FromBroker(ctx):
 		// The sender holds the signing keys, so it could act as any user anyway.
 		return commit(cmd)
+	case placesCache:
+		// This needs no credential, because it only completes a cache that was authorized and charged when it was
+		// created. The broker chooses nothing about the topic. Its claims about the user are dropped.
+		return commit(metadata.Guarded{Tenant: place.Tenant, Incarnation: claimed.Incarnation, Command: place})
 	case forClient && authorize == nil:
 		err = ErrNotController
 	case forClient:

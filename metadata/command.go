@@ -167,9 +167,9 @@ type Guarded struct {
 	Credential ClientCredential // for a controller that does not trust the proposing node; never stored
 }
 
-// ClientCredential is what a client of the Kafka or native protocol authenticated with. A controller uses it to
-// authenticate the client again. It has at most one of Token, ClientKey, StaticPassword and Certificates, and none for
-// an anonymous client. See docs/design/rpc.md.
+// ClientCredential is what a Kafka client authenticated with. A controller uses it to authenticate the client again. It
+// has at most one of Token, ClientKey, StaticPassword and Certificates, and none for an anonymous client.
+// See docs/design/rpc.md.
 type ClientCredential struct {
 	Address string // the client's IP address
 	Token   string

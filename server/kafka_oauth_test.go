@@ -25,33 +25,52 @@ const testIssuer = "https://idp.example"
 
 // testProvider is an identity provider that one tenant trusts as testIssuer.
 type testProvider struct {
-	s   *securedNode
+	t   testing.TB
 	key *ecdsa.PrivateKey
 	*httptest.Server
 }
 
-func (s *securedNode) trustProvider(tenant, userClaim string) *testProvider {
+func startProvider(t testing.TB) *testProvider {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	s.check(err)
-	p := &testProvider{s, key, httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := &testProvider{t, key, httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_ = json.NewEncoder(w).Encode(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{Key: key.Public()}}})
 	}))}
-	s.t.Cleanup(p.Close)
-	s.apply(metadata.PutIssuer{Tenant: tenant, Issuer: metadata.Issuer{
-		URL: testIssuer, KeysURL: p.URL, Audiences: []string{"kafka"}, SubjectClaim: "sub", GroupsClaim: "groups",
-		UserClaim: userClaim,
-	}})
+	t.Cleanup(p.Close)
 	return p
 }
 
-// bearer returns an OAUTHBEARER message for the subject "app".
-func (p *testProvider) bearer(changes jwt.MapClaims, extensions ...string) string {
+func (p *testProvider) putIssuer(tenant, userClaim string) metadata.PutIssuer {
+	return metadata.PutIssuer{Tenant: tenant, Issuer: metadata.Issuer{
+		URL: testIssuer, KeysURL: p.URL, Audiences: []string{"kafka"}, SubjectClaim: "sub", GroupsClaim: "groups",
+		UserClaim: userClaim,
+	}}
+}
+
+func (s *securedNode) trustProvider(tenant, userClaim string) *testProvider {
+	p := startProvider(s.t)
+	s.apply(p.putIssuer(tenant, userClaim))
+	return p
+}
+
+// token returns a token for the subject "app".
+func (p *testProvider) token(changes jwt.MapClaims) string {
 	now := time.Now().Unix()
 	claims := jwt.MapClaims{"iss": testIssuer, "aud": "kafka", "sub": "app", "iat": now - 10, "exp": now + 3600}
 	maps.Copy(claims, changes)
 	token, err := jwt.NewWithClaims(jwt.SigningMethodES256, claims).SignedString(p.key)
-	p.s.check(err)
-	return "n,,\x01" + strings.Join(append([]string{"auth=Bearer " + token}, extensions...), "\x01") + "\x01\x01"
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	return token
+}
+
+// bearer returns an OAUTHBEARER message with such a token.
+func (p *testProvider) bearer(changes jwt.MapClaims, extensions ...string) string {
+	fields := append([]string{"auth=Bearer " + p.token(changes)}, extensions...)
+	return "n,,\x01" + strings.Join(fields, "\x01") + "\x01\x01"
 }
 
 func (s *securedNode) allowWrite(tenant, subject string) {

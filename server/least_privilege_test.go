@@ -22,6 +22,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/oauth"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 	"go.uber.org/zap"
@@ -29,6 +30,7 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/auth/access"
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/controller/liveness"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -246,6 +248,79 @@ func TestControllerAuthorizesKafkaChangesForEveryMechanism(t *testing.T) {
 		c.check(errors.Join(err, users.Error(), created[0].Err, deleted[0].Deleted[0].Err))
 		if got := c.audited("administrative change", "user:admin"); got != 3 {
 			t.Errorf("the controller audited %d of the operator's changes, want 3", got)
+		}
+	})
+}
+
+func TestControllerVerifiesAForwardedProviderToken(t *testing.T) {
+	t.Parallel()
+	provider, forger := startProvider(t), startProvider(t) // outside the bubble, because they use real sockets
+	memnet.Test(t, func(t *testing.T) {
+		c, ctx := startSplitCluster(t), t.Context()
+		for _, cmd := range []metadata.Command{
+			provider.putIssuer("default", "sub"),
+			metadata.PutPolicy{Policy: metadata.Policy{
+				Tenant: "default", Subject: "user:app", Action: "kafka.all", Object: "kafka-topic:default/app",
+			}},
+		} {
+			_, err := c.controller.seeder.Propose(ctx, cmd)
+			c.check(err)
+		}
+		client := newKafkaClient(t, c.broker.Addrs().Kafka, kgo.SASL(oauth.Auth{Token: provider.token(nil)}.AsMechanism()))
+		_, err := kadm.NewClient(client).CreateTopic(ctx, 1, 1, nil, "app")
+		if err != nil || c.audited("administrative change", "user:app") != 1 {
+			t.Fatalf("got %v, want an audited change; log: %v", err, c.logs.All())
+		}
+		res, err := c.broker.controller.Propose(ctx, metadata.Guarded{
+			Tenant: "default", Credential: metadata.ClientCredential{Token: forger.token(nil)},
+			Command: metadata.DeleteTopics{Topics: []metadata.TopicRef{{Tenant: "default", Namespace: "default", Name: "app"}}},
+		})
+		if err = cmp.Or(err, res.Err); errcode.Of(err) != errcode.UnauthorizedCluster {
+			t.Errorf("with a forged token: got %v, want a denial", err)
+		}
+	})
+}
+
+func TestBrokerCannotChooseWhoIsCharged(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		c := startSplitCluster(t)
+		shop := metadata.ClientCredential{Token: c.token("shop", auth.AudienceBroker)}
+		ref := metadata.TopicRef{Tenant: "default", Namespace: "default", Name: "shop"}
+		for _, claimed := range []metadata.Guarded{{User: "victim"}, {User: "shop", Operator: true}, {}} {
+			claimed.Tenant, claimed.Credential = "default", shop
+			claimed.Command = metadata.CreateTopics{Topics: []metadata.NewTopic{{
+				Namespace: ref.Namespace, Name: ref.Name, Partitions: 1, ReplicationFactor: 1,
+			}}}
+			res, err := c.broker.controller.Propose(t.Context(), claimed)
+			c.check(cmp.Or(err, res.Err))
+			c.check(res.Items[0].Err)
+			// An operator's topic would have no owner.
+			if owner := c.controller.controller.Image().Topic("default", "default", "shop").Owner; owner != "shop" {
+				t.Errorf("user %q, operator %t: the topic is charged to %q", claimed.User, claimed.Operator, owner)
+			}
+			_, err = c.controller.seeder.Propose(t.Context(), metadata.DeleteTopics{Topics: []metadata.TopicRef{ref}})
+			c.check(err)
+		}
+	})
+}
+
+func TestBrokerPlacesACacheAfterTheClientsTokenHasExpired(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		c, ctx := startSplitCluster(t), t.Context()
+		c.request(c.controller, http.StatusCreated, "POST /v1/tenants/default/namespaces/default/caches",
+			c.token("admin", auth.AudienceControlPlane), `{"cache":"c"}`)
+		id, err := c.broker.auth.broker.Verify(ctx, "default", c.token("admin", auth.AudienceBroker))
+		c.check(err)
+		time.Sleep(time.Until(id.Expires) + 2*auth.Leeway)
+		admin, cache := c.broker.broker.Admin(), *c.broker.controller.Image().Cache("default", "default", "c")
+		if _, err := admin.CacheTopic(ctx, broker.CallerOf(id), &cache); err != nil {
+			t.Errorf("an existing cache: %v", err)
+		}
+		cache.ID, cache.Name = ids.NewTopicID(), "missing"
+		if _, err := admin.CacheTopic(ctx, broker.CallerOf(id), &cache); !errors.Is(err, broker.ErrUnknownShard) {
+			t.Errorf("a missing cache: got %v, want ErrUnknownShard", err)
 		}
 	})
 }
