@@ -1,6 +1,7 @@
 package kafkaproto
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -98,10 +99,12 @@ func (d *topicPageBuilder) addTopic(name string, from int32) bool {
 	}
 	t, err := d.c.authorizeTopic(d.image, name, broker.TopicDescribe)
 	if err != nil {
-		if _, _, illegal := d.c.srv.names.split(name); illegal != nil {
-			err = illegal
+		namespace, stream, illegal := d.c.srv.names.split(name)
+		out := d.errorResult(name, cmp.Or(illegal, err))
+		if illegal == nil && mayDescribe(d.c.caller(), namespace, stream) { // as in Kafka, also for a missing topic
+			out.AuthorizedOperations = topicOperations(d.c.caller(), namespace, stream)
 		}
-		d.resp.Topics = append(d.resp.Topics, d.errorResult(name, err))
+		d.resp.Topics = append(d.resp.Topics, out)
 		return true
 	}
 	out := kmsg.NewDescribeTopicPartitionsResponseTopic()

@@ -235,6 +235,9 @@ func (m *metadataBuilder) byName(name string) kmsg.MetadataResponseTopic {
 	}
 	out := m.errorResult(kind)
 	out.Topic = &name
+	if m.operations && err == nil && kind != errcode.UnauthorizedTopic { // as in Kafka, also for a missing topic
+		out.AuthorizedOperations = topicOperations(caller, namespace, stream)
+	}
 	return out
 }
 

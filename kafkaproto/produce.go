@@ -98,15 +98,18 @@ var (
 
 func handleProduce(c *call) {
 	p := newProduce(c)
-	transactional, ok := p.decode(c.body, func() bool { return p.reserve(c) })
+	hasID, ok := p.decode(c.body, func() bool { return p.reserve(c) })
 	if !ok {
 		p.release()
 		c.abortMalformed()
 		return
 	}
-	if err := p.admit(c); err == nil && transactional {
+	switch err := p.admit(c); {
+	case err == nil && hasID:
 		p.appendTransactional(c)
-	} else {
+	case err == nil && p.hasTransactionalBatch():
+		p.appendAll(c, broker.ErrTransactional) // as in Kafka, this fails all partitions and precedes their errors
+	default:
 		p.appendAll(c, err)
 	}
 	p.finish(c)

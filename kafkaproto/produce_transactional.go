@@ -26,6 +26,16 @@ type transactionalPart struct {
 	opens        bool // the batch would open a transaction in the partition
 }
 
+// hasTransactionalBatch ignores malformed batches, which the append rejects.
+func (p *produceOp) hasTransactionalBatch() bool {
+	for i := range p.parts {
+		if h, err := recordbatch.ParseHeader(p.parts[i].records); err == nil && h.IsTransactional() {
+			return true
+		}
+	}
+	return false
+}
+
 // appendTransactional is appendAll for a request with a transactional ID. It blocks the connection's reader while it
 // asks the coordinator, which keeps pipelined batches in order.
 func (p *produceOp) appendTransactional(c *call) {

@@ -3,6 +3,7 @@ package server
 import (
 	"bytes"
 	"fmt"
+	"math"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -94,13 +95,40 @@ func TestClusterACLsStayWithinTheirTenantAndWithinKafka(t *testing.T) {
 	app.want(s.request(kmsg.AlterUserSCRAMCredentials, 0, "Name", "admin"), 31)
 }
 
-func TestAdministratorCanRemoveADenialOnTheCluster(t *testing.T) {
+func TestAdministratorCanRemoveDenialsOfEverything(t *testing.T) {
 	s := startSecuredNode(t)
-	admin, deny := s.addAdmin("default"), clusterACL(kmsg.ACLOperationAll, "Principal", "User:*", "PermissionType", 2)
-	admin.want(s.request(kmsg.CreateACLs, 3, deny...), 0)
+	admin, deny := s.addAdmin("default"), []any{"Principal", "User:*", "Operation", kmsg.ACLOperationAll, "PermissionType", 2}
+	for kind, name := range map[kmsg.ACLResourceType]string{
+		kmsg.ACLResourceTypeCluster: "kafka-cluster", kmsg.ACLResourceTypeTopic: "*", kmsg.ACLResourceTypeGroup: "*",
+	} {
+		admin.want(s.request(kmsg.CreateACLs, 3, append(deny, "ResourceType", kind, "ResourceName", name)...), 0)
+	}
+	admin = s.login("admin")
 	admin.want(s.request(kmsg.DescribeLogDirs, 4), 31)
-	admin.want(s.request(kmsg.DeleteACLs, 3, deny...), 0)
+	admin.want(s.request(kmsg.OffsetCommit, 8), 30)
+	filter := append(deny, "ResourceType", kmsg.ACLResourceTypeAny, "ResourceName", nil)
+	admin.want(s.request(kmsg.DescribeACLs, 3, filter...), 0)
+	admin.want(s.request(kmsg.DeleteACLs, 3, filter...), 0)
 	admin.want(s.request(kmsg.DescribeLogDirs, 4), 0)
+	admin.want(s.request(kmsg.OffsetCommit, 8), 0)
+}
+
+func TestMissingTopicHasAuthorizedOperationsIfItMayBeDescribed(t *testing.T) {
+	s := startSecuredNode(t)
+	s.addUser("default", "app", "kafka.read:kafka-topic:default/readable", "kafka.create:kafka-topic:default/hidden")
+	app := s.login("app")
+	for topic, want := range map[string]struct {
+		code       int16
+		operations int32
+	}{"readable": {3, 1<<kmsg.ACLOperationRead | 1<<kmsg.ACLOperationDescribe}, "hidden": {29, math.MinInt32}} {
+		resp := app.want(s.request(kmsg.DescribeTopicPartitions, 0, "Topic", topic), want.code)
+		described := resp.(*kmsg.DescribeTopicPartitionsResponse).Topics[0].AuthorizedOperations
+		resp = app.want(s.request(kmsg.Metadata, 9, "Topic", topic, "IncludeTopicAuthorizedOperations", true), want.code)
+		listed := resp.(*kmsg.MetadataResponse).Topics[0].AuthorizedOperations
+		if described != want.operations || listed != want.operations {
+			t.Errorf("%s: got operations %b and %b, want %b", topic, described, listed, want.operations)
+		}
+	}
 }
 
 func TestStreamAndQueuePermissionsImplyNoGroupsOrTransactions(t *testing.T) {

@@ -49,9 +49,17 @@ func TestTransactionalIDsRequirePermission(t *testing.T) {
 	s := startSecuredNode(t)
 	s.addUser("default", "app", "stream.publish:stream:default/default/orders")
 	admin, app := s.addAdmin("default"), s.login("app")
+	batch := recordbatch.NewBuilder(nil,
+		recordbatch.BuilderOptions{Producer: new(recordbatch.Producer), Transactional: true})
+	batch.Append(time.Now().UnixMilli(), nil, nil)
+	records, err := batch.Build()
+	s.check(err)
 	for _, key := range []kmsg.Key{kmsg.FindCoordinator, kmsg.InitProducerID, kmsg.Produce} {
 		app.want(s.txnRequest(key, 3), 53)
 	}
+	// The ID is checked before the topic, also if it is missing.
+	app.want(s.txnRequest(kmsg.Produce, 9, "Records", records, "Topic", "other"), 53)
+	app.want(s.request(kmsg.Produce, 9, "Records", records, "Topic", "other"), 53)
 	s.wantAudit("permission denied", "user:app", "object", "transactional-id:pay-1")
 	acl := []any{
 		"ResourceType", kmsg.ACLResourceTypeTransactionalId, "ResourceName", "pay-",
