@@ -45,10 +45,19 @@ type probe struct {
 	values        fields
 	lists         bool // the server omits the resources that the user may not see
 	deletes       bool
+	constant      bool   // no ACL changes the decision
 	felixDecision string // set if Felix differs on purpose
 }
 
-// randomProbes returns a request for each API that Felix authorizes.
+func (p *probe) name() string { return strings.TrimSpace(p.key.Name() + " " + p.variant) }
+
+// unprobedAPIs need no permission, or belong to a feature that Felix does not have.
+var unprobedAPIs = []kmsg.Key{
+	kmsg.ApiVersions, kmsg.SASLHandshake, kmsg.SASLAuthenticate,
+	kmsg.CreateDelegationToken, kmsg.RenewDelegationToken, kmsg.ExpireDelegationToken, kmsg.DescribeDelegationToken,
+}
+
+// randomProbes returns at least one request for each of Felix's other APIs.
 func (d *aclComparison) randomProbes() []probe {
 	c := d.comparison
 	topics := append([]string{"ab-missing"}, aclTopics...)
@@ -70,6 +79,10 @@ func (d *aclComparison) randomProbes() []probe {
 		{
 			key: kmsg.Produce, variant: "in a transaction", minVersion: 3, topics: topics,
 			values: fields{"TransactionID": id, "Records": batch.Encode()},
+		},
+		{
+			key: kmsg.Produce, variant: "without the ID of its transaction", minVersion: 3, topics: topics,
+			values: fields{"Records": batch.Encode()}, constant: true,
 		},
 		{key: kmsg.Fetch, topics: topics},
 		{key: kmsg.ListOffsets, topics: topics},
@@ -265,8 +278,7 @@ func (p *probe) decision(results []result) string {
 				set[r.name+" listed"] = true
 			}
 		}
-		// Felix returns no operations for a missing topic. The cluster has no name.
-		if r.operations != 0 && (exists || r.name == "") {
+		if r.operations != 0 && (exists || !p.lists) { // a listing can hold topics that only one server has
 			set[fmt.Sprintf("%s allows %b", r.name, r.operations)] = true
 		}
 	}

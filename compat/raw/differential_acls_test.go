@@ -52,6 +52,8 @@ type aclComparison struct {
 	acls     []aclBinding
 	outcomes map[string]map[string]bool // Kafka's decisions for each probe
 	reported map[string]bool
+	compared int
+	denied   int
 }
 
 // TestDifferentialACLs creates seeded random ACL sets on Apache Kafka and imports Kafka's description of them into Felix.
@@ -73,11 +75,7 @@ func TestDifferentialACLs(t *testing.T) {
 			d.compareProbes()
 		}
 	}
-	for name, outcomes := range d.outcomes {
-		if len(outcomes) < 2 {
-			t.Errorf("the ACLs never affected %s: %v", name, outcomes)
-		}
-	}
+	d.checkCoverage()
 
 	d.replaceACLs(nil)
 	for _, s := range d.servers {
@@ -87,6 +85,23 @@ func TestDifferentialACLs(t *testing.T) {
 	d.acls = d.kafka.describeAllACLs()
 	d.compare("kafka-acls --producer --idempotent", func(c *client) string { return formatACLs(c.describeAllACLs()) })
 	d.compareProbes()
+	t.Logf("compared %d decisions, of which %d denied something", d.compared, d.denied)
+}
+
+// checkCoverage checks that every API of Felix has a probe, and that the ACLs changed the decision of each probe.
+func (d *aclComparison) checkCoverage() {
+	probed := slices.Clone(unprobedAPIs)
+	for _, p := range d.randomProbes() {
+		probed = append(probed, p.key)
+		if outcomes := d.outcomes[p.name()]; len(outcomes) < 2 && !p.constant {
+			d.t.Errorf("the ACLs never affected %s: %v", p.name(), outcomes)
+		}
+	}
+	for _, api := range do[*kmsg.ApiVersionsResponse](d.felix, kmsg.NewPtrApiVersionsRequest()).ApiKeys {
+		if key := kmsg.Key(api.ApiKey); !slices.Contains(probed, key) {
+			d.t.Errorf("%s has no probe", key.Name())
+		}
+	}
 }
 
 func startACLServer(t *testing.T, kind harness.Kind) *aclServer {
@@ -290,7 +305,7 @@ func (d *aclComparison) compareProbes() {
 
 // compareProbe reports only the first difference of each probe.
 func (d *aclComparison) compareProbe(p probe) {
-	host, name := pick(d.comparison, requestHosts...), strings.TrimSpace(p.key.Name()+" "+p.variant)
+	host, name := pick(d.comparison, requestHosts...), p.name()
 	oldest := max(d.versions[p.key][0], p.minVersion)
 	version := oldest + int16(d.IntN(int(d.versions[p.key][1]-oldest+1)))
 	var results [2][]result
@@ -303,6 +318,10 @@ func (d *aclComparison) compareProbe(p probe) {
 		d.outcomes[name] = map[string]bool{}
 	}
 	d.outcomes[name][decisions[1]] = true
+	d.compared++
+	if strings.Contains(decisions[1], "denied") || strings.Contains(decisions[1], "AUTHORIZATION_FAILED") {
+		d.denied++
+	}
 	if p.felixDecision != "" {
 		decisions[1] = p.felixDecision
 	}

@@ -12,8 +12,8 @@ import (
 )
 
 var (
-	differentialSeed  = flag.Uint64("seed", 1, "first seed of TestDifferential")
-	differentialSeeds = flag.Uint64("seeds", 1, "number of seeds that TestDifferential runs")
+	differentialSeed  = flag.Uint64("seed", 1, "first seed of the differential tests")
+	differentialSeeds = flag.Uint64("seeds", 1, "number of seeds that the differential tests run")
 )
 
 // TestDifferential sends the same seeded random requests to Felix and Apache Kafka and compares the responses. Error
