@@ -35,7 +35,7 @@ KIND        ?= kill
 N           ?= 10
 PEER        ?= felix
 ARGS        ?=
-VULNDB      ?= https://vuln.go.dev
+VULNDB      ?=
 PLATFORMS   ?= $(foreach os,linux darwin windows,$(os)/amd64 $(os)/arm64)
 
 # Each tool is pinned in a separate module file, which keeps it out of the server's go.mod.

@@ -1,10 +1,20 @@
 #!/usr/bin/env bash
-# Runs govulncheck on the server, felixctl and the Go client. It fails if the database cannot be read.
-# Usage: vulncheck.sh URL|module
+# Runs govulncheck on the server, felixctl and the Go client. It fails if no database can be read.
+# Usage: vulncheck.sh [URL|module]
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 go=${GO:-go}
-database=$1
+database=${1:-}
+
+govulncheck() { "$go" tool -modfile=internal/tools/govulncheck.mod govulncheck "$@"; }
+
+if [ -z "$database" ]; then
+  database=https://vuln.go.dev
+  if ! govulncheck -db "$database" -mode query -format json stdlib@go1.26.0 >/dev/null; then
+    echo "vulncheck: $database is unreachable, so the database comes from the module proxy and may lag." >&2
+    database=module
+  fi
+fi
 
 if [ "$database" = module ]; then
   # The source of the database is a Go module, so a module proxy can serve it.
@@ -25,7 +35,7 @@ if [[ $database == file://* && ! -s ${database#file://}/index/modules.json ]]; t
 fi
 
 status=0
-"$go" tool -modfile=internal/tools/govulncheck.mod govulncheck -db "$database" -show version ./... || status=$?
+govulncheck -db "$database" -show version ./... || status=$?
 case $status in
 0) ;;
 3) echo 'vulncheck: upgrade the modules above. For the standard library, use a newer Go or set GOTOOLCHAIN.' >&2 ;;
