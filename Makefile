@@ -36,6 +36,8 @@ N           ?= 10
 PEER        ?= felix
 ARGS        ?=
 VULNDB      ?=
+# `make dist` builds with this Go release, and `make vulncheck` checks it. Go downloads it; "local" is the installed Go.
+RELEASE_GO  ?= go1.26.10
 PLATFORMS   ?= $(foreach os,linux darwin windows,$(os)/amd64 $(os)/arm64)
 
 # Each tool is pinned in a separate module file, which keeps it out of the server's go.mod.
@@ -63,6 +65,7 @@ release: build ## Build bin/felix with profile-guided optimisation.
 	$(GO) build -pgo=cmd/felix/felix.pgo -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/felix
 
 .PHONY: dist
+dist vulncheck: export GOTOOLCHAIN = $(RELEASE_GO)
 dist: ## Write release archives to dist/, in minutes per platform: make dist PLATFORMS='linux/amd64 darwin/arm64'.
 	GO='$(GO)' VERSION='$(VERSION)' LDFLAGS='$(LDFLAGS)' deploy/release.sh $(PLATFORMS)
 
@@ -160,7 +163,7 @@ lint-compat: ## Run the linters on the test harness, campaigns and benchmarks.
 	@for m in $(COMPATGO); do (cd $$m && $(call tool,golangci-lint) run -c $(CURDIR)/.golangci.yml ./...); done
 
 .PHONY: vulncheck
-vulncheck: ## Check the dependencies and this Go version for known vulnerabilities: make vulncheck VULNDB=URL|module.
+vulncheck: ## Check the dependencies and RELEASE_GO for known vulnerabilities: make vulncheck VULNDB=URL|module.
 	@GO='$(GO)' internal/tools/vulncheck.sh '$(VULNDB)'
 
 .PHONY: fmt
