@@ -97,7 +97,8 @@ func TestClusterACLsStayWithinTheirTenantAndWithinKafka(t *testing.T) {
 
 func TestAdministratorCanRemoveDenialsOfEverything(t *testing.T) {
 	s := startSecuredNode(t)
-	admin, deny := s.addAdmin("default"), []any{"Principal", "User:*", "Operation", kmsg.ACLOperationAll, "PermissionType", 2}
+	admin := s.addAdmin("default")
+	deny := []any{"Principal", "User:*", "Operation", kmsg.ACLOperationAll, "PermissionType", 2}
 	for kind, name := range map[kmsg.ACLResourceType]string{
 		kmsg.ACLResourceTypeCluster: "kafka-cluster", kmsg.ACLResourceTypeTopic: "*", kmsg.ACLResourceTypeGroup: "*",
 	} {

@@ -266,14 +266,15 @@ func TestControllerVerifiesAForwardedProviderToken(t *testing.T) {
 			_, err := c.controller.seeder.Propose(ctx, cmd)
 			c.check(err)
 		}
-		client := newKafkaClient(t, c.broker.Addrs().Kafka, kgo.SASL(oauth.Auth{Token: provider.token(nil)}.AsMechanism()))
+		bearer := oauth.Auth{Token: provider.token(nil)}.AsMechanism()
+		client := newKafkaClient(t, c.broker.Addrs().Kafka, kgo.SASL(bearer))
 		_, err := kadm.NewClient(client).CreateTopic(ctx, 1, 1, nil, "app")
 		if err != nil || c.audited("administrative change", "user:app") != 1 {
 			t.Fatalf("got %v, want an audited change; log: %v", err, c.logs.All())
 		}
 		res, err := c.broker.controller.Propose(ctx, metadata.Guarded{
 			Tenant: "default", Credential: metadata.ClientCredential{Token: forger.token(nil)},
-			Command: metadata.DeleteTopics{Topics: []metadata.TopicRef{{Tenant: "default", Namespace: "default", Name: "app"}}},
+			Command: metadata.DeleteTopics{Topics: []metadata.TopicRef{{Namespace: "default", Name: "app"}}},
 		})
 		if err = cmp.Or(err, res.Err); errcode.Of(err) != errcode.UnauthorizedCluster {
 			t.Errorf("with a forged token: got %v, want a denial", err)
