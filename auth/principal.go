@@ -19,6 +19,13 @@ func ExternalPrincipal(issuer, subject string) string {
 // so that one provider cannot claim the groups of another.
 func GroupSubject(issuer, group string) string { return "group:" + issuer + "#" + group }
 
+// IsPrincipal reports whether subject has the form of a user, of an external principal or of a provider's group.
+func IsPrincipal(subject string) bool {
+	digest, err := hex.DecodeString(subject)
+	isExternal := err == nil && len(digest) == sha256.Size
+	return isExternal || strings.HasPrefix(subject, metadata.UserPrefix) || strings.HasPrefix(subject, "group:")
+}
+
 // TenantAdminPermissions returns the permissions to manage a tenant, its data and its access rules.
 func TenantAdminPermissions(tenant string) []Permission {
 	o := Object{Kind: TenantObject, Tenant: tenant}

@@ -66,7 +66,8 @@ func New(opts Options) (*Coordinator, error) {
 		OnWriteFailure: func() { c.metrics.writeFailures.Inc() },
 
 		CommitTimeout: opts.CommitTimeout, LoadSlots: make(chan struct{}, runtime.GOMAXPROCS(0)),
-		Memory: opts.OffsetMemory, MaxPendingBytes: opts.maxPendingBytes(), Logger: c.logger, Now: opts.Now,
+		Memory: opts.OffsetMemory, MaxPendingBytes: projection.PendingLimit(opts.OffsetMemory),
+		Logger: c.logger, Now: opts.Now,
 	})
 	c.metrics = newMetrics(opts.Registerer, c)
 	return c, nil

@@ -16,6 +16,9 @@ const (
 	offsetOverhead = 80
 )
 
+// minCommitLimitBytes is the size of the records that one commit can have on any budget.
+const minCommitLimitBytes = 2 << 20
+
 // account holds the budgets of one user.
 type account struct {
 	user             string
@@ -80,15 +83,6 @@ func (e *groupEntry) offsetCost(k offsetKey) int64 {
 	return 0
 }
 
-// maxPendingBytes returns the limit on one shard's uncommitted records.
-func (o *Options) maxPendingBytes() int64 {
-	const limit = 64 << 20
-	if o.OffsetMemory == nil {
-		return limit
-	}
-	return min(o.OffsetMemory.Guarantee()/4, limit)
-}
-
 // chargeOffsetsLocked changes e's charge to Options.OffsetMemory by n bytes. It never fails, so that acknowledged
 // offsets load even after the budget was lowered.
 func (e *groupEntry) chargeOffsetsLocked(n int64) {
@@ -107,4 +101,17 @@ func (s *shard) commitFitsLocked(e *groupEntry, r *CommitRequest) bool {
 		growth += max(int64(offsetOverhead+len(o.Metadata))-old, 0)
 	}
 	return e.account.offsets.Admit(growth)
+}
+
+// admitCommitLocked checks that r's user may queue the records for r.
+func (s *shard) admitCommitLocked(r *CommitRequest) error {
+	bytes := int64(len(r.Offsets) * (offsetOverhead + len(r.Tenant) + len(r.Group)))
+	for i := range r.Offsets {
+		bytes += int64(min(len(r.Offsets[i].Metadata), s.c.opts.OffsetMetadataMax))
+	}
+	// Entries can repeat, and each has a record with the group's ID, so a small request could fill the queue.
+	if bytes > max(projection.PendingLimit(s.c.opts.OffsetMemory)/4, minCommitLimitBytes) {
+		return ErrTooLarge
+	}
+	return clientError(s.tx.Admit(budget.Owner{Tenant: r.Tenant, User: r.User}, bytes))
 }

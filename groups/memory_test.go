@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"slices"
 	"strconv"
 	"testing"
 
@@ -102,4 +103,27 @@ func TestTenantWithoutUsersCannotUseUpGroups(t *testing.T) {
 	if created != 4 {
 		t.Errorf("one of several tenants created %d of 8 groups", created)
 	}
+}
+
+func TestOneUsersPendingCommitsLeaveCapacityForOthers(t *testing.T) {
+	h := newHarness(t, func(o *Options) { o.OffsetMemory = budget.New(32 << 20) })
+	commit := func(user string, repeats int) <-chan error {
+		result := make(chan error, 1)
+		h.c.Commit(&CommitRequest{
+			Key: testKey, User: user, Generation: -1, RetentionMs: -1,
+			Offsets: slices.Repeat([]OffsetCommit{{Topic: topicA}}, repeats),
+		}, func(err error, _ []error) { result <- err })
+		return result
+	}
+	wantErr(t, receive(t, commit("heavy", 100_000)), ErrTooLarge)
+	h.log(testKey).Pause()
+	var last <-chan error
+	for range 40 {
+		last = commit("heavy", 10_000)
+	}
+	wantErr(t, receive(t, last), ErrNotAvailable)
+	light := commit("light", 1)
+	wantNoResult(t, light)
+	h.log(testKey).Resume()
+	wantErr(t, receive(t, light), nil)
 }

@@ -114,8 +114,8 @@ func (c *Coordinator) Commit(r *CommitRequest, done func(err error, itemErrs []e
 
 // commitLocked validates and queues an offset commit. If it returns an error, it does not call done.
 func (s *shard) commitLocked(r *CommitRequest, done func(error, []error)) error {
-	if err := s.tx.CheckCapacity(); err != nil {
-		return clientError(err)
+	if err := s.admitCommitLocked(r); err != nil {
+		return err
 	}
 	if err := checkCommitKeys(s.findLocked(r.Key), r); err != nil {
 		return err

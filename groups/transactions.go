@@ -96,8 +96,8 @@ func (s *shard) checkTxnCommitLocked(r *TxnCommitRequest, markers uint64) error 
 	if !a.offsets.Admit(bytes) {
 		return ErrOffsetMemoryFull
 	}
-	if err := s.tx.CheckCapacity(); err != nil {
-		return clientError(err)
+	if err := s.admitCommitLocked(&r.CommitRequest); err != nil {
+		return err
 	}
 	switch e := s.findLocked(r.Key); {
 	case e == nil && r.Generation >= 0:

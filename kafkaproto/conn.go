@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/list"
 )
@@ -168,7 +169,11 @@ func (c *conn) serveNext() (shrinkStack bool, err error) {
 		return false, err
 	}
 	if c.authenticated && c.identity.Load() == nil { // an anonymous client qualifies with its first request
-		c.limit.MarkAuthenticated(c.caller.Owner())
+		var owner budget.Owner
+		if len(c.srv.backend.Image().Tenants()) > 1 { // otherwise anonymous clients need no share
+			owner = c.caller.Owner()
+		}
+		c.limit.MarkAuthenticated(owner)
 	}
 	c.stackShrunk = false
 	c.in.memory.Owner = c.currentCaller().Owner()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
@@ -61,10 +62,14 @@ func New(opts Options) *Coordinator {
 	if opts.Now == nil {
 		opts.Now = time.Now
 	}
-	c := &Coordinator{opts: opts, logger: cmp.Or(opts.Logger, zap.NewNop()).Named("transactions")}
+	// Clients decide how often transactions time out.
+	sampled := zap.WrapCore(func(core zapcore.Core) zapcore.Core {
+		return zapcore.NewSamplerWithOptions(core, time.Second, 20, 1000)
+	})
+	c := &Coordinator{opts: opts, logger: cmp.Or(opts.Logger, zap.NewNop()).Named("transactions").WithOptions(sampled)}
 	c.shards = projection.Register(opts.Host, projection.Options[*shard]{
 		Topic: metadata.TransactionsTopicID, Model: projection.RunAhead, New: c.newShard,
-		Memory: opts.Memory, Logger: c.logger, Now: opts.Now,
+		Memory: opts.Memory, MaxPendingBytes: projection.PendingLimit(opts.Memory), Logger: c.logger, Now: opts.Now,
 	})
 	c.metrics = newMetrics(opts.Registerer, c)
 	return c

@@ -157,7 +157,7 @@ func (s *shard) update(tx *projection.Tx, k Key, transition func(*Transaction) e
 	case t.State.preparing() && s.pause.Err() == nil:
 		// A backup has paused the decisions.
 		return old, ErrConcurrent
-	case tx.CheckCapacity() != nil:
+	case tx.Admit(budget.Owner{Tenant: k.Tenant, User: t.User}, bytes) != nil:
 		return old, ErrNotAvailable
 	case !admit(s.accountOf(k, &t), bytes-oldBytes, oldBytes == 0):
 		return old, ErrMemoryFull
@@ -305,5 +305,6 @@ func (s *shard) writeMarkers(k Key, marker replica.EndTransaction, partitions []
 }
 
 func (k Key) logFields() []zap.Field {
-	return []zap.Field{zap.String("tenant", k.Tenant), zap.String("transactional_id", k.ID)}
+	const maxIDBytes = 256
+	return []zap.Field{zap.String("tenant", k.Tenant), zap.String("transactional_id", k.ID[:min(len(k.ID), maxIDBytes)])}
 }

@@ -196,7 +196,12 @@ func (c *call) readGrouping() (metadata.Grouping, error) {
 	if err := required("role", g.Role); err != nil {
 		return g, err
 	}
-	covered, err := c.scopeOf(auth.RBACAssignmentManage).newRoleChecker().coversRole(g.Role)
+	scope := c.scopeOf(auth.RBACAssignmentManage)
+	// A principal's members would inherit whatever it is granted later, and whoever grants it does not expect members.
+	if !scope.tenantWide && auth.IsPrincipal(g.Role) {
+		return g, c.forbid(auth.RBACAssignmentManage, "the tenant, because the role names a user or a group")
+	}
+	covered, err := scope.newRoleChecker().coversRole(g.Role)
 	if err != nil {
 		return g, err
 	}

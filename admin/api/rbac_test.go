@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -260,5 +261,14 @@ func TestDenialsBindTheManagementOfStreams(t *testing.T) {
 		r.expect(201, "POST", "/v1/tenants/acme/rbac/policies", r.rbacAdminToken(acme),
 			`{"subject":"user:*","object":"kafka-topic:acme/ns.s*","action":"deny `+c.action+`"}`)
 		r.expect(403, c.method, c.path, token, c.body)
+	}
+}
+
+func TestScopedManagerCannotInheritTheFutureGrantsOfAPrincipal(t *testing.T) {
+	r := newFixture(t)
+	narrow := r.token(acme, "rbac.assignment.manage:namespace:acme/ns", "rbac.policy.manage:namespace:acme/ns")
+	for _, principal := range []string{"user:ops", auth.GroupSubject("i", "ops"), auth.ExternalPrincipal("i", "ops")} {
+		r.expect(201, "POST", rulesPath+"policies", narrow, policyJSON(principal, "stream:acme/ns/s", "stream.publish"))
+		r.expect(403, "POST", rulesPath+"groupings", narrow, `{"user":"user:lead","role":"`+principal+`"}`)
 	}
 }

@@ -41,7 +41,8 @@ func (p *planner) addTenant(ctx context.Context, tenant string, names []name) er
 		p.addPrincipal(tenant, subject, names)
 		if len(p.policies) > limit {
 			return errcode.Newf(errcode.PolicyViolation,
-				"tenant %s would need more than %d ACLs: grant prefixes of its groups and transactional IDs first",
+				"tenant %s would need more than %d ACLs: grant prefixes of its groups and transactional IDs, "+
+					"or delete the idle ones with felixctl usage release",
 				tenant, metadata.MaxPolicies)
 		}
 	}

@@ -81,6 +81,32 @@ type grantCache struct {
 	permissions int
 	// allUsers holds the ACLs that all principals of a tenant share. They are smaller than their policies.
 	allUsers map[string]auth.ACLs
+	// compiling holds a *sync.Mutex for each tenant, so that one with many rules delays only its own users. It is
+	// acquired before mu.
+	compiling sync.Map
+}
+
+// lookup returns the cached grants of key in m, or else the tenant's shared ACLs if those are cached.
+func (c *grantCache) lookup(m *metadata.Image, key grantKey) (_ *auth.Grants, shared auth.ACLs, hasShared bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.entries == nil || c.version != m.AccessVersion() {
+		c.version, c.entries, c.allUsers = m.AccessVersion(), nil, map[string]auth.ACLs{}
+	}
+	if c.entries == nil || c.permissions > maxCachedPermissions {
+		c.entries, c.permissions = map[grantKey]*auth.Grants{}, 0
+	}
+	shared, hasShared = c.allUsers[key.tenant]
+	return c.entries[key], shared, hasShared
+}
+
+func (c *grantCache) store(m *metadata.Image, key grantKey, g *auth.Grants, shared auth.ACLs, permissions int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.version == m.AccessVersion() { // otherwise the rules have changed since the lookup
+		c.entries[key], c.allUsers[key.tenant] = g, shared
+		c.permissions += permissions
+	}
 }
 
 type grantKey struct {
@@ -101,24 +127,22 @@ func (a *Authority) grantsOf(m *metadata.Image, id *auth.Identity) *auth.Grants 
 	if id.Origin == nil || !id.Origin.Unrestricted {
 		key.limit = id.Grants
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.entries == nil || c.version != m.AccessVersion() {
-		c.version, c.entries, c.allUsers = m.AccessVersion(), nil, map[string]auth.ACLs{}
-	}
-	if c.entries == nil || c.permissions > maxCachedPermissions {
-		c.entries, c.permissions = map[grantKey]*auth.Grants{}, 0
-	}
-	if g := c.entries[key]; g != nil {
+	if g, _, _ := c.lookup(m, key); g != nil {
 		return g
 	}
-	shared, compiled := c.allUsers[id.Tenant]
+	stored, _ := c.compiling.LoadOrStore(id.Tenant, new(sync.Mutex))
+	compiling, _ := stored.(*sync.Mutex)
+	compiling.Lock()
+	defer compiling.Unlock()
+	g, allUsers, compiled := c.lookup(m, key)
+	if g != nil {
+		return g
+	}
 	if !compiled {
-		shared = auth.NewACLs(id.Tenant, rulesOf(m, id.Tenant, auth.AllUsers))
-		c.allUsers[id.Tenant] = shared
+		allUsers = auth.NewACLs(id.Tenant, rulesOf(m, id.Tenant, auth.AllUsers))
 	}
 	held, others := splitRules(rulesOf(m, id.Tenant, m.SubjectsOf(id.Tenant, id.Principal, groups...)...))
-	own := auth.NewACLs(id.Tenant, others)
+	own, shared := auth.NewACLs(id.Tenant, others), allUsers
 	switch {
 	case id.Origin == nil:
 		held = id.Grants.Permissions()
@@ -131,9 +155,9 @@ func (a *Authority) grantsOf(m *metadata.Image, id *auth.Identity) *auth.Grants 
 		own, shared = own.Denials(), shared.Denials()
 	}
 	const entryOverhead = 8
-	c.entries[key] = auth.NewGrants(id.Tenant, held).In(a.environment(m, own, shared))
-	c.permissions += entryOverhead + len(held) + len(others) + len(groups) + len(key.limit.Permissions())
-	return c.entries[key]
+	g = auth.NewGrants(id.Tenant, held).In(a.environment(m, own, shared))
+	c.store(m, key, g, allUsers, entryOverhead+len(held)+len(others)+len(groups)+len(key.limit.Permissions()))
+	return g
 }
 
 func (a *Authority) environment(m *metadata.Image, acls ...auth.ACLs) auth.Environment {

@@ -34,7 +34,12 @@ func New(b *broker.Broker, r *route.Router, opts cache.StoreOptions) *Caches {
 			return budget.Owner{} // deleted meanwhile
 		}
 		// Any number of users write to one index, which does not record them.
-		return budget.Owner{Tenant: c.Tenant, User: budget.Object(budget.CacheObject, c.FullName()), Creator: c.Owner}
+		// The caches that one user can reach usually have their namespace or their creator in common.
+		within := "caches in " + c.Namespace
+		if c.Owner != "" {
+			within += " of " + c.Owner
+		}
+		return budget.Owner{Tenant: c.Tenant, User: budget.Object(budget.CacheObject, c.FullName()), Within: within}
 	}
 	opts.UniqueVersions = func() bool { return b.Image().MetadataVersion() >= metadata.MetadataV3 }
 	s := &Caches{Store: cache.NewStore(opts), broker: b, router: r}

@@ -18,8 +18,8 @@ type Owner struct {
 	// User is a principal, or the result of [Object]. It is empty for anonymous clients and for state whose user is not
 	// known, which are charged to the tenant directly.
 	User string
-	// Creator, if User is an object, optionally names the user whose account contains that of the object.
-	Creator string
+	// Within, if User is an object, optionally names the account that contains it instead of SharedObjects.
+	Within string
 }
 
 // ObjectKind is a type of object that has an account of its own.
@@ -33,7 +33,7 @@ const (
 	CacheObject  ObjectKind = "cache"
 )
 
-// SharedObjects is the Owner.User of the account that contains those of a tenant's objects without a creator.
+// SharedObjects is the Owner.User of the account that contains those of a tenant's objects by default.
 const SharedObjects = "shared objects"
 
 func (o Owner) isObject() bool {
@@ -84,7 +84,7 @@ func (b *Budget) For(o Owner) *Budget {
 	}
 	parent := b.account(o.Tenant, Owner{Tenant: o.Tenant})
 	if o.isObject() {
-		user := cmp.Or(o.Creator, SharedObjects)
+		user := cmp.Or(o.Within, SharedObjects)
 		parent = parent.account(user, Owner{Tenant: o.Tenant, User: user})
 	}
 	return parent.account(o.User, o)

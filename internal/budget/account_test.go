@@ -87,9 +87,9 @@ func TestSharedObjectGetsItsOwnAccount(t *testing.T) {
 func TestManyObjectsGetNoMoreThanOneUser(t *testing.T) {
 	b := New(64 << 20)
 	for i := range 100 {
-		defer runtime.KeepAlive(exhaust(b.For(Owner{Tenant: "a", User: Object(CacheObject, strconv.Itoa(i)), Creator: "x"})))
+		defer runtime.KeepAlive(exhaust(b.For(Owner{Tenant: "a", User: Object(CacheObject, strconv.Itoa(i)), Within: "x"})))
 	}
-	other := b.For(Owner{Tenant: "a", User: Object(CacheObject, "other"), Creator: "y"})
+	other := b.For(Owner{Tenant: "a", User: Object(CacheObject, "other"), Within: "y"})
 	if b.Used() > 24<<20 || other.Available() < 3<<20 { // a quarter, and the minimums
 		t.Errorf("one user's caches hold %d bytes and leave %d for another cache", b.Used(), other.Available())
 	}

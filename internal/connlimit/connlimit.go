@@ -45,10 +45,16 @@ type Limiter struct {
 
 	mu           sync.Mutex
 	protected    *budget.Budget // counts the connections that cannot be evicted
-	byIP         map[netip.Addr]int
+	byIP         map[netip.Addr]*address
 	pending      map[netip.Addr]*list.List[Slot] // unauthenticated connections by Source, oldest first; none is empty
 	pendingCount int
 	pendingBytes int64
+}
+
+// address counts the connections from one IP address, which several users may share.
+type address struct {
+	open      int
+	protected *budget.Budget // nil if the address has no limit
 }
 
 // Slot is one connection's share of the limits. Its methods may be called repeatedly, concurrently and on nil.
@@ -64,14 +70,14 @@ type Slot struct {
 	released      bool            // guarded by limiter.mu
 	owner         budget.Owner    // guarded by limiter.mu
 	// Guarded by limiter.mu: the budgets that are charged for the slot, and the account that could not hold it, if any.
-	count, memory, overShare *budget.Budget
+	count, fromIP, memory, overShare *budget.Budget
 }
 
 // New returns a limiter with no open connections.
 func New(opts Options) *Limiter {
 	return &Limiter{
 		opts: opts, protected: budget.New(int64(opts.Max)),
-		byIP: map[netip.Addr]int{}, pending: map[netip.Addr]*list.List[Slot]{},
+		byIP: map[netip.Addr]*address{}, pending: map[netip.Addr]*list.List[Slot]{},
 	}
 }
 
@@ -98,9 +104,9 @@ func (l *Limiter) tryAcquire(ip netip.Addr, bytes int64, evict func()) (s, victi
 	defer l.mu.Unlock()
 	exempt := l.opts.MaxPerIP <= 0 || l.opts.ExemptLoopback && ip.IsLoopback()
 	own := cmp.Or(l.pending[Source(ip)], new(list.List[Slot]))
-	from := own
+	from, addr := own, cmp.Or(l.byIP[ip], new(address))
 	switch {
-	case !exempt && l.byIP[ip] >= l.opts.MaxPerIP:
+	case !exempt && addr.open >= l.opts.MaxPerIP:
 		victim, err = own.Front(), ErrPerIPLimit
 		for victim != nil && victim.ip != ip {
 			victim = victim.node.Next()
@@ -112,7 +118,10 @@ func (l *Limiter) tryAcquire(ip netip.Addr, bytes int64, evict func()) (s, victi
 		s = &Slot{limiter: l, ip: ip, bytes: bytes, opened: time.Now(), evict: evict, memory: l.opts.Memory}
 		own.PushBack(s, &s.node)
 		l.pending[Source(ip)] = own
-		l.byIP[ip]++
+		if addr.open++; addr.open == 1 && !exempt {
+			addr.protected = budget.New(int64(l.opts.MaxPerIP))
+		}
+		l.byIP[ip] = addr
 		l.pendingCount, l.pendingBytes = l.pendingCount+1, l.pendingBytes+bytes
 		return s, nil, nil
 	}
@@ -165,8 +174,8 @@ func (l *Limiter) Unauthenticated() int {
 }
 
 // MarkAuthenticated charges the connection to owner and protects it from eviction. If that would exceed the owner's share
-// of the connections or of their memory, the connection stays open only until another client needs its slot. The zero
-// owner has no such limit.
+// of the connections, of those from its address or of their memory, the connection stays open only until another client
+// needs its slot. The zero owner has no such limit.
 func (s *Slot) MarkAuthenticated(owner budget.Owner) {
 	if s == nil || s.authenticated.Load() {
 		return
@@ -185,13 +194,16 @@ func (s *Slot) protectLocked() bool {
 	count, memory := l.protected.For(s.owner), l.opts.Memory.For(s.owner)
 	// The memory of connections that can be evicted counts as free, and a user gets half of a tenant's half of it.
 	lacksMemory := memory != nil && memory.Available()+l.pendingBytes/4 < s.bytes
-	if s.owner.Tenant != "" && (count.Available() < 1 || lacksMemory) {
+	fromIP := l.byIP[s.ip].protected.For(s.owner)
+	lacksSlot := count.Available() < 1 || fromIP != nil && fromIP.Available() < 1
+	if s.owner.Tenant != "" && (lacksSlot || lacksMemory) {
 		s.overShare = memory
 		return false
 	}
 	count.Charge(1)
+	fromIP.Charge(1)
 	s.memory.Move(memory, s.bytes)
-	s.count, s.memory = count, memory
+	s.count, s.fromIP, s.memory = count, fromIP, memory
 	s.unlinkLocked()
 	s.authenticated.Store(true)
 	return true
@@ -226,8 +238,9 @@ func (s *Slot) releaseLocked() {
 	s.unlinkLocked()
 	l := s.limiter
 	s.count.Release(1)
+	s.fromIP.Release(1)
 	s.memory.Release(s.bytes)
-	if l.byIP[s.ip]--; l.byIP[s.ip] == 0 {
+	if l.byIP[s.ip].open--; l.byIP[s.ip].open == 0 {
 		delete(l.byIP, s.ip)
 	}
 }

@@ -160,3 +160,15 @@ func TestConnectionIsProtectedOnceItsOwnerIsBackWithinItsShare(t *testing.T) {
 		f.wantEvicted("192.0.2.2")
 	})
 }
+
+func TestOneUserCannotLockOutAnotherAtTheSameAddress(t *testing.T) {
+	run(t, Options{Max: 1000, MaxPerIP: 8}, func(f *fixture) {
+		const shared = "192.0.2.1"
+		for range 8 {
+			f.acquire(shared, nil).MarkAuthenticated(budget.Owner{Tenant: "a", User: "heavy"})
+		}
+		time.Sleep(gracePeriod)
+		f.acquire(shared, nil)
+		f.wantEvicted(shared)
+	})
+}

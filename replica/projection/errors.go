@@ -11,7 +11,7 @@ var (
 	ErrUnavailable = errcode.New(errcode.StorageFailed, "projection: unavailable after a failure; see the server log")
 	// ErrClosed is returned after Drain or Close.
 	ErrClosed = errcode.New(errcode.NotLeader, "projection: closed")
-	// ErrFull is returned by Tx.CheckCapacity.
+	// ErrFull is returned by Tx.CheckCapacity and Tx.Admit.
 	ErrFull = errcode.New(errcode.Overloaded, "projection: too many writes are waiting to be committed")
 	// ErrTimeout means that a reply waited for Options.CommitTimeout. The request's records may still be committed.
 	ErrTimeout = errcode.New(errcode.Unacknowledged, "projection: timed out waiting for the commit")

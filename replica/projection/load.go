@@ -173,7 +173,7 @@ func (r *Runtime[M]) newSession(m M, term *replica.Term, end ids.Offset) *sessio
 	s := &session[M]{machine: m, Tx: Tx{
 		applied: end, next: end,
 		term: term, clock: r.opts.Now, timeout: r.opts.CommitTimeout, batchBytes: r.opts.BatchBytes,
-		memory: r.opts.Memory.Child(r.opts.MaxPendingBytes),
+		memory: r.opts.Memory.Child(r.opts.MaxPendingBytes), accounts: r.opts.accounts,
 	}}
 	s.head.Notify = func(err error) { r.onHead(s, err) }
 	s.ended.Until = replica.Never
@@ -325,7 +325,7 @@ func (r *Runtime[M]) stopLocked(s *session[M], cause error) {
 		cause = ErrUnavailable // the details may include file paths
 	}
 	for i, b := range s.batches {
-		s.memory.Release(int64(b.bytes))
+		s.release(b)
 		b.hooks = nil
 		if i < s.sent && !b.isBarrier() {
 			// The batch was passed to the log, so this leader or the next may still commit it.

@@ -87,12 +87,17 @@ type Options[M Machine] struct {
 
 	Logger *zap.Logger
 	Now    func() time.Time // defaults to time.Now
+
+	accounts *budget.Budget // see Tx.Admit
 }
+
+const defaultPendingBytes = 64 << 20
 
 func (o Options[M]) withDefaults() Options[M] {
 	o.CommitTimeout = cmp.Or(o.CommitTimeout, 5*time.Second)
 	o.BatchBytes = cmp.Or(o.BatchBytes, 1<<20)
-	o.MaxPendingBytes = cmp.Or(o.MaxPendingBytes, 64<<20)
+	o.MaxPendingBytes = cmp.Or(o.MaxPendingBytes, defaultPendingBytes)
+	o.accounts = budget.New(o.MaxPendingBytes / 2) // so that no tenant can fill a shard's queue
 	if o.OnLoad == nil {
 		o.OnLoad = func(time.Duration, error) {}
 	}
@@ -106,4 +111,12 @@ func (o Options[M]) withDefaults() Options[M] {
 		o.Now = time.Now
 	}
 	return o
+}
+
+// PendingLimit returns a value for Options.MaxPendingBytes that suits memory, which may be nil.
+func PendingLimit(memory *budget.Budget) int64 {
+	if memory == nil {
+		return defaultPendingBytes
+	}
+	return min(memory.Guarantee()/2, defaultPendingBytes)
 }

@@ -173,7 +173,7 @@ func (r *Runtime[M]) unlock(s *session[M]) {
 	if s != nil {
 		calls = append(calls, s.calls...)
 		clear(s.calls)
-		s.calls, s.current, s.now = s.calls[:0], nil, time.Time{}
+		s.calls, s.current, s.admitted, s.now = s.calls[:0], nil, charge{}, time.Time{}
 	}
 	r.mu.Unlock()
 	for _, c := range calls {

@@ -20,6 +20,7 @@ type Tx struct {
 	timeout    time.Duration
 	batchBytes int
 	memory     *budget.Budget
+	accounts   *budget.Budget // see Admit
 
 	batches []*batch   // not applied yet, oldest first
 	sent    int        // batches[:sent] have been passed to the log and accept no more records
@@ -33,9 +34,10 @@ type Tx struct {
 	indexed ids.Offset
 
 	// State of the current request.
-	now     time.Time
-	current *batch
-	calls   []call // to run after unlocking
+	now      time.Time
+	current  *batch
+	admitted charge // moves to the batch of the next Put
+	calls    []call // to run after unlocking
 }
 
 // batch is a group of records that are appended together. A batch without records is a read barrier.
@@ -43,11 +45,28 @@ type batch struct {
 	records          []Record
 	data             []byte // backs the keys and values
 	bytes            int    // charged to Tx.memory
+	charges          []charge
 	deadline         time.Time
 	hooks            []func(*Tx, error)
 	replies          []func(error)
 	reloadIfRejected bool
 	transactionState bool
+}
+
+// charge is the part of a batch that counts against one account.
+type charge struct {
+	account *budget.Budget
+	bytes   int64
+}
+
+// release returns the memory of a batch that is no longer pending.
+func (tx *Tx) release(b *batch) {
+	tx.memory.Release(int64(b.bytes))
+	for _, c := range b.charges {
+		c.account.Release(c.bytes)
+	}
+	clear(b.charges)
+	b.charges = b.charges[:0]
 }
 
 func (b *batch) isBarrier() bool { return len(b.records) == 0 }
@@ -90,6 +109,18 @@ func (tx *Tx) CheckCapacity() error {
 	return nil
 }
 
+// Admit is CheckCapacity for logs that all users share. It also returns ErrFull unless owner has capacity for a request
+// whose records have about the given size, and otherwise charges owner for them while they are pending. The limit covers
+// all shards. One request at a time may exceed it.
+func (tx *Tx) Admit(owner budget.Owner, bytes int64) error {
+	account := tx.accounts.For(owner)
+	if account.Used() > 0 && !account.Admit(bytes) {
+		return ErrFull
+	}
+	tx.admitted = charge{account, bytes}
+	return tx.CheckCapacity()
+}
+
 // Put queues a copy of a record and returns the offset it will have if it is committed. A nil value is a tombstone.
 func (tx *Tx) Put(key, value []byte) ids.Offset {
 	b := tx.current
@@ -108,6 +139,10 @@ func (tx *Tx) Put(key, value []byte) ids.Offset {
 	size := len(key) + len(value) + recordOverhead
 	b.bytes += size
 	tx.memory.Charge(int64(size))
+	if c := tx.admitted; c.account != nil {
+		c.account.Charge(c.bytes)
+		b.charges, tx.admitted = append(b.charges, c), charge{}
+	}
 	tx.next++
 	return tx.next - 1
 }

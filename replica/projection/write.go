@@ -88,7 +88,7 @@ func (r *Runtime[M]) stepLocked(s *session[M]) bool {
 		return false
 	}
 	// Run the callbacks before the next step, so that they stay in log order.
-	if len(s.calls) > 0 || s.current != nil || !s.now.IsZero() {
+	if len(s.calls) > 0 || s.current != nil || !s.now.IsZero() || s.admitted.account != nil {
 		r.unlock(s)
 		r.mu.Lock()
 	}
@@ -138,7 +138,7 @@ func (r *Runtime[M]) sendLocked(s *session[M]) {
 	s.batches = slices.Delete(s.batches, s.sent, len(s.batches))
 	s.next, s.overlay, s.indexed = b.records[0].Offset, nil, 0
 	for _, b := range dropped {
-		s.memory.Release(int64(b.bytes))
+		s.release(b)
 		s.complete(b, err)
 	}
 }
@@ -218,10 +218,10 @@ func (r *Runtime[M]) finishHeadLocked(s *session[M]) {
 		r.failures = 0
 	}
 	s.batches, s.sent, s.headState = slices.Delete(s.batches, 0, 1), s.sent-1, headIdle
-	s.memory.Release(int64(b.bytes))
+	s.release(b)
 	s.complete(b, err)
 	if b.bytes <= maxSpareBytes {
-		*b = batch{records: b.records[:0], data: b.data[:0], replies: b.replies}
+		*b = batch{records: b.records[:0], data: b.data[:0], replies: b.replies, charges: b.charges}
 		s.spare = b
 	}
 }
