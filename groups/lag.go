@@ -47,10 +47,35 @@ func (m *collector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- m.hidden
 }
 
-// tenantGroups holds the groups of one tenant that have committed offsets, and the number of those offsets.
-type tenantGroups struct {
-	groups  []*groupEntry
+// lagHolder holds the groups with committed offsets of a node, a tenant or a user.
+type lagHolder struct {
+	parts   map[string]*lagHolder // a node's tenants, or a tenant's users
+	groups  []*groupEntry         // of a user
 	offsets int
+}
+
+// add counts offsets for the named part, and returns that part.
+func (h *lagHolder) add(name string, offsets int) *lagHolder {
+	if h.parts == nil {
+		h.parts = map[string]*lagHolder{}
+	}
+	if h.parts[name] == nil {
+		h.parts[name] = new(lagHolder)
+	}
+	h.parts[name].offsets += offsets
+	return h.parts[name]
+}
+
+// divide offers each part an equal share of limit, and returns how much they have used. What a part leaves goes to
+// those with more offsets.
+func (h *lagHolder) divide(limit int, use func(part *lagHolder, limit int) int) (used int) {
+	names := slices.SortedFunc(maps.Keys(h.parts), func(a, b string) int {
+		return cmp.Or(cmp.Compare(h.parts[a].offsets, h.parts[b].offsets), cmp.Compare(a, b))
+	})
+	for i, name := range names {
+		used += use(h.parts[name], (limit-used)/(len(names)-i))
+	}
+	return used
 }
 
 // Collect implements prometheus.Collector.
@@ -60,7 +85,7 @@ func (m *collector) Collect(ch chan<- prometheus.Metric) {
 		states[name] = 0
 	}
 	offsets := 0
-	img, all := m.c.opts.Image(), map[string]*tenantGroups{}
+	img, all := m.c.opts.Image(), new(lagHolder)
 	var topics []ids.TopicID
 	m.c.eachShard(func(s *shard) {
 		for i, id := range s.topics.list {
@@ -73,12 +98,8 @@ func (m *collector) Collect(ch chan<- prometheus.Metric) {
 			offsets += len(e.offsets)
 			// The labels of a deleted tenant's group could collide with those of a recreated tenant.
 			if len(e.offsets) > 0 && img.HasTenant(e.key.Tenant, e.key.Incarnation) {
-				t := all[e.key.Tenant]
-				if t == nil {
-					t = new(tenantGroups)
-					all[e.key.Tenant] = t
-				}
-				t.groups, t.offsets = append(t.groups, e), t.offsets+len(e.offsets)
+				user := all.add(e.key.Tenant, len(e.offsets)).add(e.account.user, len(e.offsets))
+				user.groups = append(user.groups, e)
 			}
 		}
 	})
@@ -92,27 +113,25 @@ func (m *collector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// collectLag emits up to Options.MaxLagSeries lag series. Each tenant can use an equal part of them, and what it leaves
-// goes to the tenants with more offsets. The order is fixed, so every scrape reports the same series.
-func (m *collector) collectLag(ch chan<- prometheus.Metric, all map[string]*tenantGroups, topics []ids.TopicID) {
-	left, hidden := max(m.c.opts.MaxLagSeries, 0), 0
+// collectLag emits up to Options.MaxLagSeries lag series. The order is fixed, so every scrape reports the same series.
+func (m *collector) collectLag(ch chan<- prometheus.Metric, all *lagHolder, topics []ids.TopicID) {
+	limit, hidden := max(m.c.opts.MaxLagSeries, 0), 0
 	var marks map[ids.ShardID]ids.Offset
-	if left > 0 && len(all) > 0 {
+	if limit > 0 && len(all.parts) > 0 {
 		marks = m.c.opts.HighWatermarks(topics)
 	}
-	tenants := slices.SortedFunc(maps.Keys(all), func(a, b string) int {
-		return cmp.Or(cmp.Compare(all[a].offsets, all[b].offsets), cmp.Compare(a, b))
+	all.divide(limit, func(tenant *lagHolder, limit int) int {
+		return tenant.divide(limit, func(user *lagHolder, limit int) int {
+			emitted, omitted := m.collectUserLag(ch, user.groups, marks, limit)
+			hidden += omitted
+			return emitted
+		})
 	})
-	for i, tenant := range tenants {
-		emitted, omitted := m.collectTenantLag(ch, all[tenant].groups, marks, left/(len(tenants)-i))
-		left, hidden = left-emitted, hidden+omitted
-	}
 	ch <- prometheus.MustNewConstMetric(m.hidden, prometheus.GaugeValue, float64(hidden))
 }
 
-// collectTenantLag emits the first limit series of one tenant by group and topic. A partly reported group counts as
-// hidden.
-func (m *collector) collectTenantLag(
+// collectUserLag emits the first limit series of one user by group and topic. A partly reported group counts as hidden.
+func (m *collector) collectUserLag(
 	ch chan<- prometheus.Metric, groups []*groupEntry, marks map[ids.ShardID]ids.Offset, limit int,
 ) (emitted, hidden int) {
 	slices.SortFunc(groups, func(a, b *groupEntry) int { return cmp.Compare(a.key.Group, b.key.Group) })

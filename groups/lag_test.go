@@ -200,3 +200,17 @@ func TestEveryGroupIDHasItsOwnValidLabel(t *testing.T) {
 		t.Errorf("got %v, want %d short series", got, len(groups))
 	}
 }
+
+func TestOneUserCannotTakeAllLagSeriesOfItsTenant(t *testing.T) {
+	h, reg := lagHarness(t, map[string]int64{"a/0": 10}, func(o *Options) { o.MaxLagSeries = 3 })
+	for group, user := range map[string]string{"g1": "heavy", "g2": "heavy", "g3": "heavy", "g4": "light"} {
+		ch := make(chan error, 1)
+		h.c.Commit(&CommitRequest{
+			Key: Key{Tenant: "t", Group: group}, User: user, Generation: -1, RetentionMs: -1,
+			Offsets: []OffsetCommit{{Topic: topicA, Offset: 1}},
+		}, func(err error, _ []error) { ch <- err })
+		wantErr(t, receive(t, ch), nil)
+	}
+	wantSeries(t, reg, lagMetric, map[string]float64{"g1 default a t": 9, "g2 default a t": 9, "g4 default a t": 9})
+	wantSeries(t, reg, hiddenMetric, map[string]float64{"": 1})
+}
