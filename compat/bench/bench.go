@@ -60,6 +60,7 @@ var benchmarks = []benchmark{
 	{"sync-produce", (*bench).syncProduce, true},
 	{"groups", (*bench).consumerGroups, true},
 	{"partitions", (*bench).manyPartitions, true},
+	{"neighbour", (*bench).noisyNeighbour, false},
 	{"startup", (*bench).startupTime, false},
 	{"footprint", (*bench).idleFootprint, false},
 	{"offset-recovery", (*bench).offsetRecovery, false},
