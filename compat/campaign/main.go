@@ -22,6 +22,7 @@ import (
 	"github.com/felixlog/felix/compat/campaign/internal/kafkastreams"
 	"github.com/felixlog/felix/compat/campaign/internal/kill"
 	"github.com/felixlog/felix/compat/campaign/internal/native"
+	"github.com/felixlog/felix/compat/campaign/internal/neighbours"
 	"github.com/felixlog/felix/compat/campaign/internal/simulation"
 	"github.com/felixlog/felix/compat/campaign/internal/soak"
 	"github.com/felixlog/felix/compat/clients/driver"
@@ -40,7 +41,7 @@ func main() {
 	var o campaign.Options
 	flag.StringVar(&o.Kind, "kind", "kill",
 		"kill, disk, cluster, moves, resize, upgrade, sim, cachesim, txnsim, mutants, cluster-mutants, hostile, "+
-			"streams, streams-eos, flink, connect, connect-eos, groups, soak, native, client or fuzz")
+			"neighbours, streams, streams-eos, flink, connect, connect-eos, groups, soak, native, client or fuzz")
 	flag.IntVar(&o.Rounds, "n", 10, "number of rounds; minutes for soak and native; minutes per target for fuzz")
 	flag.Uint64Var(&o.Seed, "seed", 1, "random seed")
 	flag.StringVar(&o.Ledger, "ledger", filepath.Join(harness.ModuleDir(), "..", "docs", "campaigns.md"),
@@ -60,7 +61,7 @@ func main() {
 	flag.Float64Var(&o.TrafficRate, "traffic-rate", 2, "hostile: actions per second per background connection")
 	flag.StringVar(&o.Only, "only", "",
 		"hostile: send only this kind of frame; streams, connect, moves, mutants: filter faults by substring; "+
-			"cluster: by any of these comma-separated substrings")
+			"cluster: by any of these comma-separated substrings; neighbours: filter resources by regular expression")
 	flag.BoolVar(&o.TCP, "tcp", false, "native, client: connect over TCP instead of QUIC")
 	flag.IntVar(&o.Nodes, "nodes", 3, "cluster: number of nodes, 3 or 5")
 	flag.StringVar(&o.Workloads, "workloads", "", "cluster: run only the workloads that match this regular expression")
@@ -84,7 +85,7 @@ func run(o campaign.Options) int {
 		"streams-eos": kafkastreams.Run, "flink": kafkastreams.Run, "connect-eos": kafkaconnect.Run,
 		"groups": groups.Run, "soak": soak.Run, "native": native.Run, "client": goclient.Run, "fuzz": fuzz.Run,
 		"upgrade": cluster.RunUpgrade, "cluster-mutants": simulation.RunClusterMutants,
-		"txnsim": simulation.RunTransactions,
+		"txnsim": simulation.RunTransactions, "neighbours": neighbours.Run,
 	}
 	runKind := kinds[o.Kind]
 	if runKind == nil || o.Rounds <= 0 || o.Phase <= 0 || o.SteadyRate <= 0 || o.TrafficRate <= 0 {

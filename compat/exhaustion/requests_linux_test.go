@@ -6,11 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
-	"net/http/cookiejar"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
@@ -18,7 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/compat/harness"
@@ -50,7 +44,9 @@ func TestHostileRequestsStayWithinBudget(t *testing.T) {
 			if old := max(api.MinVersion, 3); old < api.MaxVersion {
 				n.attack("admin", api.ApiKey, old)
 			}
-			n.checkUsable()
+			n.felixctl("topic", "ls")
+			n.felixctl("group", "ls")
+			n.checkConsole(n.signIn("admin"))
 		})
 	}
 }
@@ -231,46 +227,6 @@ func repeatToLimit(one, two []byte, flexible bool) []byte {
 	return raw.Frame(slices.Concat(head, bytes.Repeat(entry, count-1), one[at+1:]))
 }
 
-// target is a node that authenticates and authorizes its clients.
-type target struct {
-	*harness.Secured
-	t       *testing.T
-	topicID [16]byte
-	secrets map[string]string // by user
-}
-
-func startTarget(t *testing.T) *target {
-	t.Helper()
-	skipUnlessFelix(t)
-	s, err := harness.StartSecured(t.Context(), harness.Felix, t.TempDir(),
-		fmt.Sprint("FELIX_MEMORY_BUDGET_BYTES=", budgetBytes),
-		fmt.Sprint("FELIX_KAFKA_MAX_REQUEST_BYTES=", maxRequestBytes))
-	n := &target{Secured: s, t: t, secrets: map[string]string{"admin": harness.SecuredPassword}}
-	n.must(err)
-	t.Cleanup(func() { n.must(s.Stop()) })
-	return n
-}
-
-func (n *target) must(err error) {
-	n.t.Helper()
-	if err != nil {
-		n.t.Fatal(err)
-	}
-}
-
-// dial returns an authenticated connection.
-func (n *target) dial(user string) *raw.Conn {
-	n.t.Helper()
-	c, err := raw.Dial(n.Addrs["SASL_PLAINTEXT"])
-	n.must(err)
-	_, err = c.Do(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"})
-	n.must(err)
-	res, err := c.Do(&kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00" + user + "\x00" + n.secrets[user])})
-	n.must(err)
-	n.must(kerr.ErrorForCode(res.(*kmsg.SASLAuthenticateResponse).ErrorCode))
-	return c
-}
-
 // do sends req as the administrator until the response has no error code.
 func (n *target) do(req kmsg.Request) kmsg.Response {
 	n.t.Helper()
@@ -291,11 +247,7 @@ func (n *target) do(req kmsg.Request) kmsg.Response {
 
 // populate creates the user "nobody", who has no permissions, and the resources that are named existing.
 func (n *target) populate() {
-	file := filepath.Join(n.t.TempDir(), "secret")
-	n.felixctl("user", "create", "nobody", "--secret-out", file)
-	secret, err := os.ReadFile(file)
-	n.must(err)
-	n.secrets["nobody"] = strings.TrimSpace(string(secret))
+	n.createUser("nobody")
 	n.topicID = n.do(&kmsg.CreateTopicsRequest{Version: 7, Topics: []kmsg.CreateTopicsRequestTopic{
 		{Topic: existing, NumPartitions: existingPartitions, ReplicationFactor: 1},
 	}}).(*kmsg.CreateTopicsResponse).Topics[0].TopicID
@@ -338,7 +290,7 @@ func (n *target) flood(user, name string, conns int, frame []byte) {
 		})
 	}
 	wg.Wait()
-	for left := time.Now(); !strings.Contains(n.load(http.DefaultClient, n.metricsURL(), ""), idleMetric); {
+	for left := time.Now(); !strings.Contains(n.metrics(), idleMetric); {
 		if time.Since(left) > 10*patience {
 			n.t.Fatalf("%s, %s: still running %v after the client has gone", user, name, 10*patience)
 		}
@@ -350,58 +302,4 @@ func (n *target) flood(user, name string, conns int, frame []byte) {
 	if memory.PeakRSS > 2*budgetBytes || memory.PeakRSS == 0 {
 		n.t.Fatalf("%s, %s: the node used %d MiB", user, name, memory.PeakRSS>>20)
 	}
-}
-
-func (n *target) felixctl(args ...string) {
-	n.t.Helper()
-	bin, err := harness.FelixBinary()
-	n.must(err)
-	cmd := exec.CommandContext(n.t.Context(), filepath.Join(filepath.Dir(bin), "felixctl"), args...)
-	cmd.Env = []string{
-		"HOME=" + n.t.TempDir(), "FELIX_USER=admin", "FELIX_SECRET=" + harness.SecuredPassword,
-		"FELIX_CONTROLPLANE_URL=http://" + n.ListenerAddr("api"), "FELIX_KAFKA_BROKERS=" + n.Addrs["SASL_SSL"],
-		"FELIX_BROKERS=" + n.ListenerAddr("native"), "FELIX_CA_FILE=" + filepath.Join(n.DataDir(), "..", "ca.pem"),
-	}
-	if out, err := cmd.CombinedOutput(); err != nil {
-		n.t.Fatalf("felixctl %s: %v\n%.2000s", args, err, out)
-	}
-}
-
-// checkUsable checks that an operator can still see the node's state.
-func (n *target) checkUsable() {
-	n.felixctl("topic", "ls")
-	n.felixctl("group", "ls")
-	jar, err := cookiejar.New(nil)
-	n.must(err)
-	browser := &http.Client{Jar: jar, Timeout: timeout}
-	defer browser.CloseIdleConnections()
-	console := "http://" + n.ListenerAddr("api") + "/console"
-	n.load(browser, console+"/signin", "user=admin&password="+harness.SecuredPassword)
-	for _, page := range []string{"/streams", "/groups"} {
-		if !strings.Contains(n.load(browser, console+page, ""), "Sign out") {
-			n.t.Errorf("%s: not signed in", page)
-		}
-	}
-}
-
-func (n *target) metricsURL() string { return "http://" + n.ListenerAddr("metrics") + "/metrics" }
-
-// load gets a page, or posts a form to it, and requires success.
-func (n *target) load(client *http.Client, url, form string) string {
-	n.t.Helper()
-	method := http.MethodGet
-	if form != "" {
-		method = http.MethodPost
-	}
-	req, err := http.NewRequestWithContext(n.t.Context(), method, url, strings.NewReader(form))
-	n.must(err)
-	req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-	res, err := client.Do(req)
-	n.must(err)
-	body, err := io.ReadAll(res.Body)
-	n.must(errors.Join(err, res.Body.Close()))
-	if res.StatusCode != http.StatusOK {
-		n.t.Fatalf("%s: %s\n%.2000s", url, res.Status, body)
-	}
-	return string(body)
 }
