@@ -79,7 +79,7 @@ func startTenants(t *testing.T, grants []string) (n *target) {
 		for _, command := range []string{
 			"namespace create default",
 			fmt.Sprint("stream create ", sharedTopic, " --shards ", sharedPartitions),
-			"cache create quiet", "cache create noisy --shards 4", "cache create noisy-memory --shards 64 --durable=false",
+			"cache create quiet", "cache create noisy", "cache create noisy-memory --shards 64 --durable=false",
 		} {
 			_, err := n.felixctlAs(tenant+"/admin", strings.Fields(command)...)
 			n.must(err)
