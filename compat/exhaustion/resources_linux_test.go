@@ -780,10 +780,12 @@ func (u *noisy) signInRepeatedly() {
 const maxLagSeries = 1000
 
 func (u *noisy) addLagSeries() {
-	r := u.newRouter(noisyUser)
-	for ; u.accepted.Load() < int64(2*maxLagSeries*len(u.nodes)); u.accepted.Add(1) {
-		u.must(r.do(commitRequest(u.newName(0), offsetShape{partitions: 1})))
-	}
+	u.must(concurrently(make([]int, 16), func(int) (err error) {
+		for r := u.newRouter(noisyUser); err == nil && u.accepted.Add(1) < int64(2*maxLagSeries*len(u.nodes)); {
+			err = r.do(commitRequest(u.newName(0), offsetShape{partitions: 1}))
+		}
+		return err
+	}))
 }
 
 func (n *target) checkLagSeries(group string) {
