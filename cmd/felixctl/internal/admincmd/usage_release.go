@@ -32,7 +32,8 @@ names in each row.`,
 	f.BoolVar(&in.NoUser, "no-user", false, "select what is charged to no user, such as the state of anonymous clients")
 	f.BoolVar(&in.Force, "force", false, "also delete objects in use; their clients may then skip or repeat records")
 	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
-		if in.Tenant, in.User = args[0], strings.Join(args[1:], ""); in.NoUser != (in.User == "") {
+		in.Tenant, in.User = args[0], strings.TrimPrefix(strings.Join(args[1:], ""), "user:")
+		if in.NoUser != (in.User == "") {
 			return cli.UsageErrorf("name either a user or --no-user")
 		}
 		return a.release(ctx, c, in, dryRun)
@@ -84,6 +85,9 @@ func (a *app) printReleased(res *apitypes.Released) error {
 		return err
 	}
 	if res.UnavailableShards == 0 {
+		if len(rows) == 0 {
+			a.Warnf("nothing is charged to this account; see felixctl usage ls for the names")
+		}
 		return nil
 	}
 	for _, text := range res.Errors {

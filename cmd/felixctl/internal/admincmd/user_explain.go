@@ -35,19 +35,29 @@ func (a *app) userExplainCommand() *cobra.Command {
 		if !strings.Contains(subject, ":") {
 			subject = "user:" + subject
 		}
+		if name, isUser := strings.CutPrefix(subject, "user:"); isUser {
+			// This is only a hint. A client certificate needs no stored user, and the caller may not see users.
+			err := c.Do(ctx, http.MethodGet, c.TenantPath("users", name), nil, nil)
+			if cli.ExitStatusOf(err) == cli.ExitNotFound {
+				a.Warnf("user %s does not exist", name)
+			}
+		}
 		var results []apitypes.Explanation
 		var rows [][]string
 		var denied error
 		for _, p := range permissions {
-			query := url.Values{"subject": {subject}, "permission": {exampleOf(p).String()}}
-			if host != "" {
-				query.Set("host", host)
-			}
-			var e apitypes.Explanation
-			if err := c.Do(ctx, http.MethodGet, c.TenantPath("rbac", "explain")+"?"+query.Encode(), nil, &e); err != nil {
-				return cli.WithOp("explain "+p.String(), err)
+			e, err := explain(ctx, c, subject, host, p)
+			if err != nil {
+				return err
 			}
 			decision := "allowed"
+			if acl, exists := kafkaEquivalent(p); exists && !e.Allowed && e.Rule == nil {
+				if byACL, err := explain(ctx, c, subject, host, acl); err != nil {
+					return err
+				} else if byACL.Allowed {
+					e, decision = byACL, "allowed for Kafka clients only"
+				}
+			}
 			if !e.Allowed {
 				decision, denied = "denied", cli.RejectedErrorf("%s lacks %s", subject, p)
 			}
@@ -59,6 +69,31 @@ func (a *app) userExplainCommand() *cobra.Command {
 		return denied
 	})
 	return cmd
+}
+
+func explain(
+	ctx context.Context, c *cli.ControlClient, subject, host string, p auth.Permission,
+) (e apitypes.Explanation, _ error) {
+	query := url.Values{"subject": {subject}, "permission": {exampleOf(p).String()}}
+	if host != "" {
+		query.Set("host", host)
+	}
+	if err := c.Do(ctx, http.MethodGet, c.TenantPath("rbac", "explain")+"?"+query.Encode(), nil, &e); err != nil {
+		return e, cli.WithOp("explain "+p.String(), err)
+	}
+	return e, nil
+}
+
+// kafkaEquivalent returns what a Kafka client needs instead of p, if p is for reading or writing a stream.
+func kafkaEquivalent(p auth.Permission) (_ auth.Permission, exists bool) {
+	op, exists := map[auth.Action]auth.Action{auth.StreamPublish: auth.KafkaWrite, auth.StreamSubscribe: auth.KafkaRead}[p.Action]
+	o := exampleOf(p).Object
+	topic := o.Namespace + "." + o.Name
+	if o.Namespace == "default" && !strings.Contains(o.Name, ".") {
+		topic = o.Name
+	}
+	acl := auth.Permission{Action: op, Object: auth.Object{Kind: auth.KafkaTopicObject, Tenant: o.Tenant, Leaf: topic}}
+	return acl, exists && o.Kind == auth.StreamObject
 }
 
 // exampleOf replaces the wildcards of p, because a decision concerns one resource.

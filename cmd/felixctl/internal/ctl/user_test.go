@@ -60,6 +60,7 @@ func TestExplainNamesTheDecidingRuleOrTheMissingOne(t *testing.T) {
 	run(cli.ExitOK, "user explain shop --producer shop.orders")
 	run(cli.ExitRejected, "user explain shop --producer shop.orders --host 10.0.0.7",
 		"felixctl rbac policy rm 'user:*' 'kafka-topic:default/shop.*' 'deny kafka.write from 10.0.0.7'")
+	run(cli.ExitOK, "user explain shop --consumer payments", "allowed for Kafka clients only")
 	run(cli.ExitOK, "user revoke shop --group packers")
 	run(cli.ExitRejected, "user explain shop --group packers", "no rule allows it")
 }
