@@ -33,11 +33,9 @@ var _ = register(
 		Want: "0, stored",
 	},
 	Case{
-		ID:        "admin.cluster-operations",
-		What:      "DescribeCluster: authorized operations of an unrestricted client, as a bit set",
-		Want:      "1110110100000",
-		WantKafka: "1111110100000",
-		Why:       "CLUSTER_ACTION is for Kafka's inter-broker requests, which Felix does not serve",
+		ID:   "admin.cluster-operations",
+		What: "DescribeCluster: authorized operations of an unrestricted client, as a bit set",
+		Want: "1111110100000",
 	},
 	Case{
 		ID:   "offsets-topic.internal",

@@ -36,7 +36,7 @@ func Sweep[M Machine, K any](
 				}
 			}
 			tx.Reply(func(err error) { committed <- err })
-			return nil
+			return nil //nolint:nilerr // a full queue only ends this chunk
 		}); err != nil {
 			return err
 		}
