@@ -127,3 +127,14 @@ func TestOneUsersPendingCommitsLeaveCapacityForOthers(t *testing.T) {
 	h.log(testKey).Resume()
 	wantErr(t, receive(t, light), nil)
 }
+
+func TestTransactionsInAnExistingGroupDoNotCountAsGroups(t *testing.T) {
+	h := newHarness(t)
+	h.mustCommit(testKey, 1)
+	for producer := range int64(3) {
+		wantErr(t, h.txnCommit(producer, 2, verified), nil)
+	}
+	if n := h.c.groups.Used(); n != 1 {
+		t.Errorf("%d groups are counted, want 1", n)
+	}
+}

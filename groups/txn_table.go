@@ -35,6 +35,7 @@ type txnProducer struct {
 	account          account    // of its latest commit; has no user after a load
 	bytes            int64      // charged to account.offsets
 	groups           []Key      // of the open transaction; empty if there is none
+	newGroups        int64      // how many of them did not exist; charged to account.groups
 	offsets          int        // the number of its entries in txnTable.offsets
 	start            ids.Offset // identifies the open transaction within this term
 
@@ -71,26 +72,29 @@ func (p *txnProducer) charge(n int64) {
 // setAccount moves p's charges to a.
 func (p *txnProducer) setAccount(a account) {
 	p.account.offsets.Move(a.offsets, p.bytes)
-	p.account.groups.Move(a.groups, int64(len(p.groups)))
+	p.account.groups.Move(a.groups, p.newGroups)
 	p.account = a
 }
 
 // addGroup adds k to the open transaction, and reserves what its commit needs to create that group. A commit cannot be
 // rejected.
-func (p *txnProducer) addGroup(k Key) {
+func (p *txnProducer) addGroup(k Key, exists bool) {
 	if !slices.Contains(p.groups, k) {
 		p.groups = append(p.groups, k)
-		p.account.groups.Charge(1)
 		p.charge(groupCost(k))
+		if !exists { // only then was the count admitted
+			p.newGroups++
+			p.account.groups.Charge(1)
+		}
 	}
 }
 
 func (p *txnProducer) releaseGroups() {
 	for _, k := range p.groups {
-		p.account.groups.Release(1)
 		p.charge(-groupCost(k))
 	}
-	p.groups = nil
+	p.account.groups.Release(p.newGroups)
+	p.groups, p.newGroups = nil, 0
 }
 
 // release returns the memory of all producers.
@@ -125,7 +129,7 @@ func (s *shard) setTxnOffsetLocked(k Key, tp TopicPartition, o txnOffset, at ids
 	if p.offsets++; p.offsets == 1 {
 		p.start = at
 	}
-	p.addGroup(k)
+	p.addGroup(k, s.findLocked(k) != nil)
 }
 
 // unsetTxnOffsetLocked removes a producer's offset from memory, if it exists.

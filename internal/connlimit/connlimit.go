@@ -128,8 +128,9 @@ func (l *Limiter) tryAcquire(ip netip.Addr, bytes int64, evict func()) (s, victi
 	if victim == nil || from.Len() <= own.Len()+graceMargin && time.Since(victim.opened) < gracePeriod {
 		return nil, nil, err
 	}
-	// A user that was over its share may have closed other connections since.
-	if victim.owner.Tenant == "" || !victim.protectLocked() {
+	// A user that was over its share may have closed other connections since. Its share of an address matters only to that
+	// address.
+	if victim.owner.Tenant == "" || !victim.protectLocked(errors.Is(err, ErrPerIPLimit)) {
 		victim.releaseLocked()
 	}
 	return nil, victim, nil
@@ -184,18 +185,18 @@ func (s *Slot) MarkAuthenticated(owner budget.Owner) {
 	defer s.limiter.mu.Unlock()
 	if s.node.Linked() {
 		s.owner = owner
-		s.protectLocked()
+		s.protectLocked(true)
 	}
 }
 
 // protectLocked charges s to its owner, and reports whether that had the capacity.
-func (s *Slot) protectLocked() bool {
+func (s *Slot) protectLocked(limitPerIP bool) bool {
 	l := s.limiter
 	count, memory := l.protected.For(s.owner), l.opts.Memory.For(s.owner)
 	// The memory of connections that can be evicted counts as free, and a user gets half of a tenant's half of it.
 	lacksMemory := memory != nil && memory.Available()+l.pendingBytes/4 < s.bytes
 	fromIP := l.byIP[s.ip].protected.For(s.owner)
-	lacksSlot := count.Available() < 1 || fromIP != nil && fromIP.Available() < 1
+	lacksSlot := count.Available() < 1 || limitPerIP && fromIP != nil && fromIP.Available() < 1
 	if s.owner.Tenant != "" && (lacksSlot || lacksMemory) {
 		s.overShare = memory
 		return false

@@ -172,3 +172,18 @@ func TestOneUserCannotLockOutAnotherAtTheSameAddress(t *testing.T) {
 		f.wantEvicted(shared)
 	})
 }
+
+func TestOtherAddressesCannotEvictAUserThatIsWithinItsTotalShare(t *testing.T) {
+	run(t, Options{Max: 16, MaxPerIP: 4}, func(f *fixture) {
+		for range 4 {
+			f.acquire("192.0.2.1", nil).MarkAuthenticated(budget.Owner{Tenant: "a", User: "light"})
+		}
+		for i := range 20 {
+			time.Sleep(gracePeriod)
+			f.acquire(fmt.Sprintf("198.51.100.%d", i), nil)
+		}
+		if slices.Contains(f.evicted, "192.0.2.1") {
+			t.Errorf("evicted %v", f.evicted)
+		}
+	})
+}

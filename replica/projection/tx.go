@@ -114,8 +114,11 @@ func (tx *Tx) CheckCapacity() error {
 // all shards. One request at a time may exceed it.
 func (tx *Tx) Admit(owner budget.Owner, bytes int64) error {
 	account := tx.accounts.For(owner)
-	if account.Used() > 0 && !account.Admit(bytes) {
-		return ErrFull
+	if bytes > account.Available() {
+		// Several users must not add up their excess, or their tenant could fill the queue.
+		if tenant := tx.accounts.For(budget.Owner{Tenant: owner.Tenant}); account.Used() > 0 || tenant.Available() <= 0 {
+			return ErrFull
+		}
 	}
 	tx.admitted = charge{account, bytes}
 	return tx.CheckCapacity()
