@@ -85,9 +85,12 @@ demo-consistency: build ## Apply the same fault to a Leader and a Quorum stream,
 test: ## Run the quick test suite and the fuzz corpora, with fixed seeds. It needs only Go.
 	$(GO) test $(TESTFLAGS) $(QUICK) -p $(JOBS) -parallel $(JOBS) -run '$(RUN)' ./...
 
+# These are slow with the race detector and have little concurrency of their own, so only verify-race includes them.
+NO_RACE = /cmd/felixctl/internal/ctl$$|/wire$$|/recordbatch$$|/internal/pattern$$|/internal/archtest$$
+
 .PHONY: test-race
 test-race: ## Run the quick test suite with the race detector. It needs a C compiler.
-	$(RACETEST) $(QUICK) -run '$(RUN)' ./...
+	$(RACETEST) $(QUICK) -run '$(RUN)' $$($(GO) list ./... | grep -Ev '$(NO_RACE)')
 
 # Every client library produces, consumes, joins a group, runs transactions and survives a failover.
 CLIENT_TESTS = CodecMatrix|IdempotentProducer|GroupOfMixedClients|Transactions|Failover|Cluster(Routing|Failover)|ClientFollows.*
