@@ -171,6 +171,7 @@ func (u *noisy) fill(goroutines int, rejection error, grow func() error) {
 			case time.Since(start) > 2*timeout:
 				return errors.Join(fmt.Errorf("no rejection after %d successes", u.accepted.Load()), err)
 			case errors.Is(err, context.DeadlineExceeded): // of an impatient client
+			case errors.Is(err, kerr.CoordinatorNotAvailable): // the user has too many commits in flight
 			case err != nil:
 				return fmt.Errorf("after %d successes: %w, want %w", u.accepted.Load(), err, rejection)
 			default:
