@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"runtime"
 	"sync"
 	"time"
 
@@ -28,6 +29,8 @@ func newWritePath(opts *Options, closing chan struct{}, m *metrics) *writePath {
 	return &writePath{
 		scheduler: admission.New(admission.Options{
 			Workers: opts.PublishWorkers, TenantDepth: opts.PublishQueueDepth, TenantBytes: opts.TenantPublishBytes,
+			// Each write has a connection's reading and parsing beside it, so half of the CPUs keep a tenant busy.
+			TenantWorkers:  max(min(runtime.GOMAXPROCS(0)/2, opts.PublishWorkers-1), 1),
 			Memory:         opts.Memory.ShareOr(budget.PublishQueue, opts.publishBytes),
 			MaxUncommitted: opts.CommitConcurrency,
 			BlockTimeout:   opts.PublishQueueWait, Now: opts.Now,

@@ -376,6 +376,56 @@ func TestQuietTenantWaitsAtMostOneRound(t *testing.T) {
 	}, withQueue(512, 1))
 }
 
+func TestBusyTenantLeavesAWorkerForOthers(t *testing.T) {
+	runWithFakeTime(t, log.SyncPeriodic, func(t *testing.T, tb *testBroker) {
+		const workers = 4
+		busy := tb.meta.addStream(t, "t", "s", false, workers)
+		quiet := tb.shard(t, tb.meta.addStream(t, "u", "s", false, 1), 0)
+		// stallAll returns how many of the busy tenant's writes start at once.
+		stallAll := func(meanwhile func()) (started int) {
+			for p := range int32(workers) {
+				s := tb.shard(t, busy, p)
+				end := s.Bounds().End
+				defer stallNextWrite(t, s)()
+				tb.publishAsync(t, s, OnAccept, "held")
+				started += int(s.Bounds().End - end)
+			}
+			meanwhile()
+			return started
+		}
+		tb.publishAsync(t, quiet, OnAccept, "first")
+		stallAll(func() {
+			if tb.publishAsync(t, quiet, OnAccept, "second"); quiet.Bounds().End != 2 {
+				t.Error("the quiet tenant waits for the busy one")
+			}
+		})
+		time.Sleep(time.Minute)
+		if started := stallAll(func() {}); started != workers {
+			t.Errorf("the only active tenant runs %d writes, want %d", started, workers)
+		}
+	}, withQueue(8, 4))
+}
+
+func TestPublisherDoesNotRunTheWritesOfAnotherTenant(t *testing.T) {
+	runWithFakeTime(t, log.SyncPeriodic, func(t *testing.T, tb *testBroker) {
+		own := tb.shard(t, tb.meta.addStream(t, "t", "s", false, 1), 0)
+		other := tb.shard(t, tb.meta.addStream(t, "u", "s", false, 1), 0)
+		release := stallNextWrite(t, own)
+		defer stallNextWrite(t, other)()
+		returned := make(chan struct{}, 1)
+		go func() {
+			tb.publish(t, own, OnAccept, "held")
+			returned <- struct{}{}
+		}()
+		synctest.Wait()
+		tb.publishAsync(t, other, OnAccept, "queued")
+		release()
+		if synctest.Wait(); len(returned) == 0 {
+			t.Error("Publish has not returned")
+		}
+	}, withQueue(8, 1))
+}
+
 // As an exception to the limit, a tenant with an empty queue can always queue one publish.
 func TestQueuedBytesAreLimited(t *testing.T) {
 	runWithFakeTime(t, log.SyncPeriodic, func(t *testing.T, tb *testBroker) {

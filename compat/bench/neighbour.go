@@ -22,59 +22,77 @@ const (
 	noisyMargin = 2 * time.Second
 )
 
-// noisyNeighbour measures the produce latency of a quiet tenant, alone and beside a tenant that saturates the node.
+// noisyNeighbour measures the produce latency of a quiet tenant, alone and beside a tenant that saturates the node. As a
+// control, the neighbour also runs against a second server, which shows the delay that the machine itself adds.
 func (b *bench) noisyNeighbour(ctx context.Context) {
 	alone, beside := felixVariant.named("felix, alone"), felixVariant.named("felix, with neighbour")
+	control := felixVariant.named("felix, neighbour on another server")
 	for _, n := range []struct {
-		name                    string
+		name, text              string
 		connections, batchBytes int
-	}{{"large-batches", 4, 1_000_000}, {"many-connections", 100, 16 << 10}} {
+		fetch                   bool
+	}{
+		{"large-batches", "produces batches of 1 MB, 5 at a time,", 4, 1_000_000, false},
+		{"many-connections", "produces batches of 16 KiB, 5 at a time,", 100, 16 << 10, false},
+		{"fetches", "fetches 1 MiB at a time from the page cache", 4, 64 << 10, true},
+	} {
 		s := b.newScenario("neighbour", n.name, fmt.Sprintf("franz-go, 256 B records at 1000/s, open loop, no linger, "+
-			"idempotent acks=all, 1 partition, plaintext. The neighbour is another tenant without a quota. It produces "+
-			"pre-encoded batches of %d bytes to 4 partitions, with 5 requests in flight on each of %d connections.",
-			n.batchBytes, n.connections), "ack p99 ms", "ack p50 ms", "ack p99.9 ms", "neighbour MB/s")
+			"idempotent acks=all, 1 partition, plaintext. The neighbour is another tenant without a quota. It has 4 "+
+			"partitions, and %s on each of %d connections.", n.text, n.connections),
+			"ack p99 ms", "ack p50 ms", "ack p99.9 ms", "neighbour MB/s")
 		if s == nil {
 			continue
 		}
 		noisy := rawProduceSpec(n.batchBytes)
-		noisy.Producers = n.connections
-		b.compare(ctx, s, comparison{
-			variants: []variant{alone, beside},
-			setUp: func(ctx context.Context, v variant) (trial, error) {
-				if v.name == alone.name || v.name == baselineName(alone.name) {
-					return b.quietTrials(ctx, v, nil)
+		noisy.Producers, noisy.User, noisy.Password = n.connections, noisyTenant, server.Password
+		setUp := func(ctx context.Context, v variant) (trial, error) {
+			srv, err := b.startWithTenants(ctx, v)
+			if err != nil {
+				return nil, err
+			}
+			quiet, err := b.quietTrials(ctx, srv)
+			if err != nil || v.name == alone.name || v.name == baselineName(alone.name) {
+				return quiet, err
+			}
+			if v.name == control.name || v.name == baselineName(control.name) {
+				if srv, err = b.startWithTenants(ctx, v); err != nil {
+					return nil, err
 				}
-				return b.quietTrials(ctx, v, &noisy)
-			},
-		})
+			}
+			spec := noisy
+			spec.Broker, spec.ServerPID, spec.Topic = srv.Addr, srv.PID(), b.newTopicName()
+			if err = createTopicAs(ctx, spec); err == nil && n.fetch {
+				spec.Bytes = 100e6 // below the retention limit
+				_, err = b.load(ctx, srv, spec)
+				spec.Kind, spec.Consumers, spec.Bytes = load.Consume, n.connections, 0
+			}
+			return b.besideLoad(spec, quiet), err
+		}
+		b.compare(ctx, s, comparison{variants: []variant{alone, control, beside}, setUp: setUp})
 		s.Compare(beside.name, alone.name, report.Lower("p99", "ack p99 ms", 2))
+		s.Compare(beside.name, control.name, report.Lower("p99", "ack p99 ms", 2))
 	}
 }
 
-// quietTrials starts a server whose trials measure the default tenant. If noisy is set, another tenant runs that load.
-func (b *bench) quietTrials(ctx context.Context, v variant, noisy *load.Spec) (trial, error) {
+// startWithTenants starts a server that has noisyTenant, and another tenant for anonymous clients.
+func (b *bench) startWithTenants(ctx context.Context, v variant) (*server.Server, error) {
 	v.Env = []string{
 		retentionEverySecond, "FELIX_KAFKA_TLS=false", "FELIX_KAFKA_DEFAULT_NAMESPACE=default",
 		"FELIX_KAFKA_ANONYMOUS_TENANT=" + server.User, "FELIX_KAFKA_SASL_PLAIN_USERS=" + noisyTenant + ":" + server.Password,
 	}
-	srv, err := b.start(ctx, v.Config)
-	if err != nil {
-		return nil, err
-	}
+	return b.start(ctx, v.Config)
+}
+
+// quietTrials returns a trial that measures the latency of an anonymous client.
+func (b *bench) quietTrials(ctx context.Context, srv *server.Server) (trial, error) {
 	spec := load.Spec{Kind: load.Latency, Partitions: 1, RecordBytes: 256, Acks: -1, Idempotent: true, Rate: 1000}
-	quiet := func(ctx context.Context, window time.Duration) (report.Figures, error) {
+	err := b.newTopics(ctx, srv, &spec, nil)
+	return func(ctx context.Context, window time.Duration) (report.Figures, error) {
 		res, err := b.load(ctx, srv, timed(spec, window))
 		f := report.Figures{}
 		quantiles(f, "ack ", res.Ack)
 		return f, err
-	}
-	if err := b.newTopics(ctx, srv, &spec, nil); err != nil || noisy == nil {
-		return quiet, err
-	}
-	other := *noisy
-	other.Broker, other.ServerPID, other.Topic = srv.Addr, srv.PID(), b.newTopicName()
-	other.User, other.Password = noisyTenant, server.Password
-	return b.besideLoad(other, quiet), createTopicAs(ctx, other)
+	}, err
 }
 
 // besideLoad returns a trial that runs quiet while another client process runs spec.

@@ -13,6 +13,7 @@ import (
 // Options configures a Scheduler. All fields are required.
 type Options struct {
 	Workers        int            // concurrent writes in each worker pool
+	TenantWorkers  int            // those of one tenant, while other tenants use the pool too
 	TenantDepth    int            // queued requests guaranteed to each tenant
 	TenantBytes    int64          // queued bytes guaranteed to each tenant
 	Memory         *budget.Budget // charged for all queued bytes; tenants can borrow up to its limit
@@ -142,15 +143,16 @@ func (s *Scheduler) InitQueue(q *Queue, tenantName string, durable bool) {
 func (s *Scheduler) TryBegin(q *Queue) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed || !s.writableLocked(q) || q.queued.Len()+q.blocked.Len() > 0 || q.flow.pool.running >= s.opts.Workers {
+	f := q.flow
+	if s.closed || !s.writableLocked(q) || q.queued.Len()+q.blocked.Len() > 0 ||
+		f.pool.running >= s.opts.Workers || s.atTenantLimitLocked(f) {
 		return false
 	}
-	q.busy = true
-	q.flow.pool.running++
+	s.beginLocked(q)
 	return true
 }
 
-// End completes a write started with TryBegin. It may run a few queued writes on the calling goroutine.
+// End completes a write started with TryBegin. It may run a few of the tenant's queued writes on the calling goroutine.
 func (s *Scheduler) End(q *Queue) { s.drain(q, "", 0, maxInlineWrites) }
 
 // Submit queues r, or applies r.WhenFull if it does not fit. Submit itself never waits. A positive throttle means that

@@ -2,6 +2,7 @@ package admission
 
 import (
 	"math"
+	"time"
 
 	"github.com/felixlog/felix/internal/list"
 )
@@ -13,16 +14,23 @@ const Quantum = 64 << 10
 // serves a connection, which must not stall on other connections' writes.
 const maxInlineWrites = 8
 
+// sharedFor is how long a pool counts as shared after two tenants have written in succession.
+const sharedFor = 10 * time.Second
+
 // workerPool tracks active writers and runnable tenants, for either durable or ephemeral shards. It is guarded by
 // Scheduler.mu.
 type workerPool struct {
 	running  int             // at most Options.Workers
 	runnable list.List[flow] // in round-robin order
+
+	last        *flow     // started the latest write
+	sharedUntil time.Time // Options.TenantWorkers applies until then
 }
 
 // flow is one tenant's deficit round robin state in one worker pool. It is guarded by Scheduler.mu.
 type flow struct {
 	pool     *workerPool
+	running  int              // writes in progress
 	pending  int              // queued requests that have not started
 	deficit  int64            // bytes that the tenant may still write
 	inTurn   bool             // the quantum for the current round has been added to deficit
@@ -35,17 +43,40 @@ func (s *Scheduler) writableLocked(q *Queue) bool {
 	return !q.busy && q.uncommitted < s.opts.MaxUncommitted
 }
 
+// atTenantLimitLocked reports whether f must finish a write before it starts another.
+//
+// The Go scheduler has no priorities, and polls the network only every 10 ms unless a CPU is idle. With this limit the
+// connections of a busy tenant wait in its queues, instead of in the run queue ahead of everyone else's.
+func (s *Scheduler) atTenantLimitLocked(f *flow) bool {
+	return f.running >= s.opts.TenantWorkers && !f.pool.sharedUntil.IsZero() && s.opts.Now().Before(f.pool.sharedUntil)
+}
+
+// beginLocked reserves q's shard and a worker slot.
+func (s *Scheduler) beginLocked(q *Queue) {
+	f, p := q.flow, q.flow.pool
+	if p.last != f && p.last != nil {
+		p.sharedUntil = s.opts.Now().Add(sharedFor)
+	}
+	q.busy, p.last = true, f
+	f.running++
+	p.running++
+}
+
 // markRunnableLocked makes q available to workers if its first request can be written now.
 func (s *Scheduler) markRunnableLocked(q *Queue) {
 	if q.queued.Len() == 0 || !s.writableLocked(q) || q.runnableNode.Linked() {
 		return
 	}
-	f := q.flow
-	f.runnable.PushBack(q, &q.runnableNode)
+	q.flow.runnable.PushBack(q, &q.runnableNode)
+	q.flow.join()
+}
+
+// join adds f to the round robin if it has a runnable queue.
+func (f *flow) join() {
 	switch {
-	case f.node.Linked():
+	case f.node.Linked() || f.runnable.Len() == 0:
 	case f.inTurn:
-		// Resume the turn that was interrupted because all of the tenant's shards were busy. Otherwise a tenant with
+		// Resume the turn that was interrupted because the tenant could start no more writes. Otherwise a tenant with
 		// one shard would write only one batch per round.
 		f.pool.runnable.PushFront(f, &f.node)
 	default:
@@ -66,10 +97,14 @@ func (q *Queue) pop() *Request {
 	return q.queued.PopFront()
 }
 
-// next dequeues the next request by deficit round robin and marks its shard busy. It returns nil if none is runnable.
-func (p *workerPool) next() *Request {
-	for skipped := 0; p.runnable.Len() > 0; skipped++ {
+// nextLocked dequeues p's next request by deficit round robin and begins its write. It returns nil if none can start.
+func (s *Scheduler) nextLocked(p *workerPool) *Request {
+	for skipped := 0; p.running < s.opts.Workers && p.runnable.Len() > 0; skipped++ {
 		f := p.runnable.Front()
+		if s.atTenantLimitLocked(f) {
+			p.runnable.Remove(&f.node) // it has a write in progress, and joins again when that ends
+			continue
+		}
 		if !f.inTurn {
 			f.inTurn = true
 			f.deficit += Quantum
@@ -77,7 +112,7 @@ func (p *workerPool) next() *Request {
 		q := f.runnable.Front()
 		if bytes := q.queued.Front().Bytes; bytes <= f.deficit {
 			f.deficit -= bytes
-			q.busy = true
+			s.beginLocked(q)
 			return q.pop()
 		}
 		f.inTurn = false
@@ -103,24 +138,26 @@ func (p *workerPool) skipEmptyRounds() {
 }
 
 // drain completes the caller's write to q and then uses its worker slot to run queued writes. bytes is the capacity
-// that user held for the completed write, or 0 if it was never queued. After maxWrites writes, a new goroutine
-// takes over. A negative maxWrites means no limit.
+// that user held for the completed write, or 0 if it was never queued. After maxWrites writes, or before one of another
+// tenant, a new goroutine takes over. A negative maxWrites means that the caller is such a goroutine.
 func (s *Scheduler) drain(q *Queue, user string, bytes int64, maxWrites int) {
 	for pool := q.flow.pool; ; maxWrites-- {
 		s.mu.Lock()
 		q.busy = false
+		q.flow.running--
+		pool.running--
 		s.markRunnableLocked(q)
+		q.flow.join()
 		if bytes > 0 {
 			s.releaseLocked(q.tenant, user, bytes)
 		}
-		var r *Request
-		if maxWrites != 0 {
-			r = pool.next()
+		r := s.nextLocked(pool)
+		if r != nil && maxWrites >= 0 && (maxWrites == 0 || r.Queue.flow != q.flow) {
+			s.startWorker(r)
+			r = nil
 		}
-		if r == nil {
-			if pool.running--; pool.running == 0 && s.closed {
-				s.idle.Broadcast()
-			}
+		if pool.running == 0 && s.closed {
+			s.idle.Broadcast()
 		}
 		s.startWorkersLocked() // the released capacity may have unblocked requests in either pool
 		s.mu.Unlock()
@@ -132,17 +169,19 @@ func (s *Scheduler) drain(q *Queue, user string, bytes int64, maxWrites int) {
 	}
 }
 
-// startWorkersLocked starts a goroutine for each runnable request while worker slots are free.
+// startWorkersLocked starts a goroutine for each request that can start now.
 func (s *Scheduler) startWorkersLocked() {
 	for _, pool := range [...]*workerPool{&s.disk, &s.memory} {
-		for pool.runnable.Len() > 0 && pool.running < s.opts.Workers {
-			pool.running++
-			r := pool.next()
-			s.wg.Go(func() {
-				q, user, bytes := r.Queue, r.User, r.Bytes // r may be reused during Write
-				r.Job.Write()
-				s.drain(q, user, bytes, -1)
-			})
+		for r := s.nextLocked(pool); r != nil; r = s.nextLocked(pool) {
+			s.startWorker(r)
 		}
 	}
+}
+
+func (s *Scheduler) startWorker(r *Request) {
+	s.wg.Go(func() {
+		q, user, bytes := r.Queue, r.User, r.Bytes // r may be reused during Write
+		r.Job.Write()
+		s.drain(q, user, bytes, -1)
+	})
 }
