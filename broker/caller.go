@@ -202,7 +202,7 @@ func (c *Caller) Owner() budget.Owner {
 	case c.Permissions == nil:
 		return budget.Owner{Tenant: c.Tenant}
 	default:
-		return budget.Owner{Tenant: c.Tenant, User: strings.TrimPrefix(c.Principal, metadata.UserPrefix)}
+		return budget.Owner{Tenant: c.Tenant, User: budget.User(strings.TrimPrefix(c.Principal, metadata.UserPrefix))}
 	}
 }
 

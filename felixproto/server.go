@@ -12,13 +12,13 @@ import (
 
 	"github.com/quic-go/quic-go"
 	"go.uber.org/zap"
-	"go.uber.org/zap/zapcore"
 
 	"github.com/felixlog/felix/cache"
 	"github.com/felixlog/felix/felixproto/internal/delivery"
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/connlimit"
+	"github.com/felixlog/felix/internal/logsample"
 	"github.com/felixlog/felix/internal/stall"
 )
 
@@ -79,9 +79,7 @@ func New(opts Options) (*Server, error) {
 	connMemory := opts.Memory.Share(budget.NativeConnections)
 	s := &Server{
 		opts: opts, logger: logger,
-		peerLog: logger.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
-			return zapcore.NewSamplerWithOptions(core, time.Second, 5, 1000)
-		})),
+		peerLog: logsample.New(logger, 5, time.Second),
 		connLimiter: connlimit.New(connlimit.Options{
 			Max: opts.MaxConnections, MaxPerIP: opts.MaxConnectionsPerAddress, Memory: connMemory,
 		}),

@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"github.com/felixlog/felix/replica/projection"
 	"slices"
 	"strconv"
 	"testing"
@@ -136,5 +137,42 @@ func TestTransactionsInAnExistingGroupDoNotCountAsGroups(t *testing.T) {
 	}
 	if n := h.c.groups.Used(); n != 1 {
 		t.Errorf("%d groups are counted, want 1", n)
+	}
+}
+
+func TestTransactionCountsAGroupThatWasDeletedMeanwhile(t *testing.T) {
+	h := newHarness(t)
+	other := testKey
+	for i := 0; other == testKey || h.c.ShardOf(other) != h.c.ShardOf(testKey); i++ {
+		other.Group = strconv.Itoa(i)
+	}
+	_, err := h.c.CommitInTransaction(&TxnCommitRequest{ // keeps the transaction open
+		CommitRequest: CommitRequest{Key: other, Generation: -1, Offsets: []OffsetCommit{{Topic: topicA}}},
+		ProducerID:    1, Verify: func() (int32, error) { return 1, nil },
+	})
+	wantErr(t, err, nil)
+	h.mustCommit(testKey, 1)
+	wantErr(t, h.txnCommit(1, 2, verified), nil)
+	wantErr(t, h.deleteGroup(testKey), nil)
+	wantErr(t, h.txnCommit(1, 3, verified), nil)
+	if n := h.c.groups.Used(); n != 2 {
+		t.Errorf("%d groups are counted, want the 2 that the commit will create", n)
+	}
+}
+
+func TestManyUsersOfOneTenantCannotFillTheCommitQueue(t *testing.T) {
+	h := newHarness(t, func(o *Options) { o.OffsetMemory = budget.New(32 << 20) })
+	h.log(testKey).Pause()
+	defer h.log(testKey).Resume()
+	results := make(chan error, 100)
+	for user := range cap(results) {
+		h.c.Commit(&CommitRequest{
+			Key: testKey, User: strconv.Itoa(user), Generation: -1, RetentionMs: -1,
+			Offsets: slices.Repeat([]OffsetCommit{{Topic: topicA}}, 10_000),
+		}, func(err error, _ []error) { results <- err })
+	}
+	wantErr(t, receive(t, results), ErrNotAvailable)
+	if used, limit := h.c.opts.OffsetMemory.Used(), projection.PendingLimit(h.c.opts.OffsetMemory); used > limit/2 {
+		t.Errorf("one tenant holds %d of the queue's %d bytes", used, limit)
 	}
 }

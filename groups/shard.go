@@ -175,7 +175,8 @@ func (s *shard) applyEffectsLocked(e *groupEntry, fx *effects) {
 		bytes, at, due = g.Bytes(), g.Deadline(), g.Size() > 0
 	}
 	e.setMemoryUsageLocked(bytes)
-	if !s.storedLocked(e) && e.idle() {
+	// An open transaction relies on the group's count, because its commit cannot be rejected.
+	if !s.storedLocked(e) && e.idle() && s.txns.offsets[e.key] == nil {
 		s.removeLocked(e)
 		return
 	}

@@ -35,7 +35,7 @@ type txnProducer struct {
 	account          account    // of its latest commit; has no user after a load
 	bytes            int64      // charged to account.offsets
 	groups           []Key      // of the open transaction; empty if there is none
-	newGroups        int64      // how many of them did not exist; charged to account.groups
+	newGroups        []Key      // those that did not exist at one of its commits; charged to account.groups
 	offsets          int        // the number of its entries in txnTable.offsets
 	start            ids.Offset // identifies the open transaction within this term
 
@@ -72,7 +72,7 @@ func (p *txnProducer) charge(n int64) {
 // setAccount moves p's charges to a.
 func (p *txnProducer) setAccount(a account) {
 	p.account.offsets.Move(a.offsets, p.bytes)
-	p.account.groups.Move(a.groups, p.newGroups)
+	p.account.groups.Move(a.groups, int64(len(p.newGroups)))
 	p.account = a
 }
 
@@ -82,10 +82,11 @@ func (p *txnProducer) addGroup(k Key, exists bool) {
 	if !slices.Contains(p.groups, k) {
 		p.groups = append(p.groups, k)
 		p.charge(groupCost(k))
-		if !exists { // only then was the count admitted
-			p.newGroups++
-			p.account.groups.Charge(1)
-		}
+	}
+	// The group may have been deleted since it was added.
+	if !exists && !slices.Contains(p.newGroups, k) {
+		p.newGroups = append(p.newGroups, k)
+		p.account.groups.Charge(1)
 	}
 }
 
@@ -93,8 +94,8 @@ func (p *txnProducer) releaseGroups() {
 	for _, k := range p.groups {
 		p.charge(-groupCost(k))
 	}
-	p.account.groups.Release(p.newGroups)
-	p.groups, p.newGroups = nil, 0
+	p.account.groups.Release(int64(len(p.newGroups)))
+	p.groups, p.newGroups = nil, nil
 }
 
 // release returns the memory of all producers.

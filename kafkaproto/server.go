@@ -12,13 +12,13 @@ import (
 	"time"
 
 	"go.uber.org/zap"
-	"go.uber.org/zap/zapcore"
 	"golang.org/x/sync/singleflight"
 
 	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/list"
+	"github.com/felixlog/felix/internal/logsample"
 )
 
 // ErrServerClosed is returned by Serve after Close.
@@ -87,7 +87,7 @@ func newServer(opts Options, n backend) (*Server, error) {
 	s := &Server{
 		opts:           opts,
 		logger:         logger,
-		peerLog:        sampledLogger(logger),
+		peerLog:        logsample.New(logger, 5, time.Second),
 		backend:        n,
 		names:          topicNamer{defaultNamespace: opts.DefaultNamespace},
 		apis:           newAPITable(servedAPIs(opts.Groups != nil)...),
@@ -109,14 +109,6 @@ func newServer(opts Options, n backend) (*Server, error) {
 	s.wakes.started = time.Now()
 	s.metrics = newMetrics(opts.Registerer, s.apis, s.sessions.len)
 	return s, nil
-}
-
-// sampledLogger returns a logger that logs the first 5 occurrences of a message each second and every 1,000th after
-// that.
-func sampledLogger(l *zap.Logger) *zap.Logger {
-	return l.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
-		return zapcore.NewSamplerWithOptions(core, time.Second, 5, 1000)
-	}))
 }
 
 // Serve accepts connections on ln until Close is called or ln fails. After Close it returns ErrServerClosed. It

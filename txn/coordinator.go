@@ -9,10 +9,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
-	"go.uber.org/zap/zapcore"
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/logsample"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
@@ -63,10 +63,8 @@ func New(opts Options) *Coordinator {
 		opts.Now = time.Now
 	}
 	// Clients decide how often transactions time out.
-	sampled := zap.WrapCore(func(core zapcore.Core) zapcore.Core {
-		return zapcore.NewSamplerWithOptions(core, time.Second, 20, 1000)
-	})
-	c := &Coordinator{opts: opts, logger: cmp.Or(opts.Logger, zap.NewNop()).Named("transactions").WithOptions(sampled)}
+	logger := logsample.New(cmp.Or(opts.Logger, zap.NewNop()).Named("transactions"), 20, time.Second)
+	c := &Coordinator{opts: opts, logger: logger}
 	c.shards = projection.Register(opts.Host, projection.Options[*shard]{
 		Topic: metadata.TransactionsTopicID, Model: projection.RunAhead, New: c.newShard,
 		Memory: opts.Memory, MaxPendingBytes: projection.PendingLimit(opts.Memory), Logger: c.logger, Now: opts.Now,

@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"go.uber.org/zap"
-	"go.uber.org/zap/zapcore"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/connlimit"
+	"github.com/felixlog/felix/internal/logsample"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -72,7 +72,7 @@ func New(opts Options) (*Server, error) {
 	s := &Server{
 		opts:         opts,
 		logger:       opts.Logger.Named("api"),
-		peerLog:      sampled(opts.Logger.Named("api")),
+		peerLog:      logsample.New(opts.Logger.Named("api"), 5, time.Second),
 		metrics:      newMetrics(opts.Registerer),
 		api:          newRouter(apiRoutes),
 		bootstrap:    newRouter(bootstrapRoutes(opts.Bootstrap)),
@@ -92,13 +92,6 @@ func New(opts Options) (*Server, error) {
 		}
 	}
 	return s, nil
-}
-
-// sampled returns a logger that writes the first 5 entries per message each second and every 1000th after that.
-func sampled(l *zap.Logger) *zap.Logger {
-	return l.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
-		return zapcore.NewSamplerWithOptions(core, time.Second, 5, 1000)
-	}))
 }
 
 // newHTTP returns an HTTP/1.1 server for the routes of t.

@@ -24,7 +24,11 @@ func (all *items) addMetadata(m *metadata.Image, tenant, user string) {
 		return true
 	})
 	for c := range m.CachesIn(metadata.Scope{Tenant: tenant}) {
-		add(c.Owner, "cache", c.FullName(), "use felixctl cache rm")
+		owner := c.Owner
+		if budget.Caches(c.Namespace, c.Owner) == user {
+			owner = user
+		}
+		add(owner, "cache", c.FullName(), "use felixctl cache rm")
 	}
 	for u := range m.UsersAfter(tenant, "") {
 		add(u.Owner, "user", u.Name, "use felixctl user rm")

@@ -33,12 +33,7 @@ func New(b *broker.Broker, r *route.Router, opts cache.StoreOptions) *Caches {
 		if c == nil {
 			return budget.Owner{} // deleted meanwhile
 		}
-		// Any number of users write to one index, which does not record them.
-		// The caches that one user can reach usually have their namespace or their creator in common.
-		within := "caches in " + c.Namespace
-		if c.Owner != "" {
-			within += " of " + c.Owner
-		}
+		within := budget.Caches(c.Namespace, c.Owner)
 		return budget.Owner{Tenant: c.Tenant, User: budget.Object(budget.CacheObject, c.FullName()), Within: within}
 	}
 	opts.UniqueVersions = func() bool { return b.Image().MetadataVersion() >= metadata.MetadataV3 }

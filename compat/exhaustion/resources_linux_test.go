@@ -171,7 +171,6 @@ func (u *noisy) fill(goroutines int, rejection error, grow func() error) {
 			case time.Since(start) > 2*timeout:
 				return errors.Join(fmt.Errorf("no rejection after %d successes", u.accepted.Load()), err)
 			case errors.Is(err, context.DeadlineExceeded): // of an impatient client
-			case errors.Is(err, kerr.CoordinatorNotAvailable): // the user has too many commits in flight
 			case err != nil:
 				return fmt.Errorf("after %d successes: %w, want %w", u.accepted.Load(), err, rejection)
 			default:
@@ -252,7 +251,8 @@ func (r *router) do(req kmsg.Request) (err error) {
 			return err
 		}
 		errs := slices.DeleteFunc(errorsOf(r.last), func(err error) bool {
-			return slices.Contains([]error{
+			tooManyCommits := req.Key() == int16(kmsg.OffsetCommit) && errors.Is(err, kerr.CoordinatorNotAvailable)
+			return tooManyCommits || slices.Contains([]error{
 				kerr.NotCoordinator, kerr.CoordinatorLoadInProgress, kerr.ConcurrentTransactions, kerr.NotLeaderForPartition,
 			}, err)
 		})
@@ -392,8 +392,7 @@ func (u *noisy) openNativeConnections() {
 func (u *noisy) subscribe() {
 	c := u.connect(client.Config{})
 	u.fill(4, errLimitExceeded, func() error {
-		shard := uint32(u.names.Add(1) % sharedPartitions)
-		_, err := c.Subscribe(u.ctx, sharedStream, client.SubscribeOptions{Shards: []uint32{shard}})
+		_, err := c.Subscribe(u.ctx, sharedStream, client.SubscribeOptions{Shards: []uint32{0}})
 		return err
 	})
 }

@@ -6,6 +6,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
+
+	"github.com/felixlog/felix/internal/logsample"
 )
 
 // raftLogger adapts zap to hclog.Logger. Raft is verbose, so everything below error level is logged as debug. Its
@@ -19,10 +21,8 @@ type raftLogger struct {
 
 func newRaftLogger(z *zap.Logger) hclog.Logger {
 	// Raft logs every failed heartbeat.
-	sampled := zap.WrapCore(func(c zapcore.Core) zapcore.Core {
-		return zapcore.NewSamplerWithOptions(c, 30*time.Second, 1, 0)
-	})
-	return &raftLogger{Logger: hclog.NewNullLogger(), z: z.WithOptions(sampled, zap.AddCallerSkip(2))}
+	z = logsample.New(z, 1, 30*time.Second)
+	return &raftLogger{Logger: hclog.NewNullLogger(), z: z.WithOptions(zap.AddCallerSkip(2))}
 }
 
 func (l *raftLogger) Log(level hclog.Level, msg string, args ...any) {

@@ -15,8 +15,8 @@ const minimumDivisor = 8
 // Owner identifies an account.
 type Owner struct {
 	Tenant string
-	// User is a principal, or the result of [Object]. It is empty for anonymous clients and for state whose user is not
-	// known, which are charged to the tenant directly.
+	// User is the result of [User] or [Object]. It is empty for anonymous clients and for state whose user is not known,
+	// which are charged to the tenant directly.
 	User string
 	// Within, if User is an object, optionally names the account that contains it instead of SharedObjects.
 	Within string
@@ -41,8 +41,26 @@ func (o Owner) isObject() bool {
 	return found && slices.Contains([]ObjectKind{GroupObject, QueueObject, StreamObject, CacheObject}, ObjectKind(kind))
 }
 
+// User returns the Owner.User for a principal. That is its name, which is quoted if it contains a space. The names of all
+// other accounts contain a space and start with a letter, so no choice of name gives a user one of them.
+func User(name string) string {
+	if strings.Contains(name, " ") {
+		return `"` + name + `"`
+	}
+	return name
+}
+
 // Object returns the Owner.User for state that belongs to an object instead of one user, such as the keys of a cache.
 func Object(kind ObjectKind, name string) string { return string(kind) + " " + name }
+
+// Caches returns the Owner.Within for the caches that have the given namespace and creator. Any number of users write to a
+// cache, but the caches that one user can reach usually have one of these in common.
+func Caches(namespace, creator string) string {
+	if creator == "" {
+		return "caches in " + namespace
+	}
+	return "caches in " + namespace + " of " + creator
+}
 
 // Claim returns the Owner.User that an object is charged to once user has added to it, given the current one. An object
 // that several users share gets an account of its own, so that neither can use it to exhaust the account of the other.

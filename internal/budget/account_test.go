@@ -94,3 +94,12 @@ func TestManyObjectsGetNoMoreThanOneUser(t *testing.T) {
 		t.Errorf("one user's caches hold %d bytes and leave %d for another cache", b.Used(), other.Available())
 	}
 }
+
+func TestUserCannotBeNamedAfterAnotherAccount(t *testing.T) {
+	shared := Release{Owner: Owner{Tenant: "a", User: SharedObjects}}
+	for _, name := range []string{Object(GroupObject, "g"), SharedObjects, Caches("default", ""), User("a b")} {
+		if account := User(name); account == name || shared.Selects("a", account) {
+			t.Errorf("user %q has the account %q", name, account)
+		}
+	}
+}

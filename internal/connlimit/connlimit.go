@@ -55,6 +55,9 @@ type Limiter struct {
 type address struct {
 	open      int
 	protected *budget.Budget // nil if the address has no limit
+	// excess holds the connections that are within their user's share of the total, but not of this address. Only a new
+	// connection from this address can evict them.
+	excess list.List[Slot]
 }
 
 // Slot is one connection's share of the limits. Its methods may be called repeatedly, concurrently and on nil.
@@ -66,7 +69,8 @@ type Slot struct {
 	evict   func()
 
 	authenticated atomic.Bool     // spares later calls of MarkAuthenticated the lock
-	node          list.Node[Slot] // guarded by limiter.mu: linked while it can be evicted
+	node          list.Node[Slot] // guarded by limiter.mu: in Limiter.pending
+	excessNode    list.Node[Slot] // guarded by limiter.mu: in address.excess
 	released      bool            // guarded by limiter.mu
 	owner         budget.Owner    // guarded by limiter.mu
 	// Guarded by limiter.mu: the budgets that are charged for the slot, and the account that could not hold it, if any.
@@ -91,14 +95,15 @@ func (l *Limiter) Acquire(ip netip.Addr, bytes int64, evict func()) (*Slot, erro
 		if victim == nil {
 			return s, err
 		}
-		if !victim.authenticated.Load() {
+		if err != nil {
 			victim.overShare.Reject() // immutable, now that the slot is released
 			victim.evict()
 		}
 	}
 }
 
-// tryAcquire returns a new slot, an error, or a slot that it has released or protected, after which the caller retries.
+// tryAcquire returns a new slot, an error, or a victim, after which the caller retries. A victim comes with an error if it
+// was released, and without one if it was protected.
 func (l *Limiter) tryAcquire(ip netip.Addr, bytes int64, evict func()) (s, victim *Slot, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -110,6 +115,9 @@ func (l *Limiter) tryAcquire(ip netip.Addr, bytes int64, evict func()) (s, victi
 		victim, err = own.Front(), ErrPerIPLimit
 		for victim != nil && victim.ip != ip {
 			victim = victim.node.Next()
+		}
+		if excess := addr.excess.Front(); excess != nil && (victim == nil || excess.opened.Before(victim.opened)) {
+			victim = excess
 		}
 	case l.openLocked() >= l.opts.Max || !l.chargeLocked(bytes):
 		from = cmp.Or(l.heaviestLocked(), own)
@@ -128,12 +136,12 @@ func (l *Limiter) tryAcquire(ip netip.Addr, bytes int64, evict func()) (s, victi
 	if victim == nil || from.Len() <= own.Len()+graceMargin && time.Since(victim.opened) < gracePeriod {
 		return nil, nil, err
 	}
-	// A user that was over its share may have closed other connections since. Its share of an address matters only to that
-	// address.
-	if victim.owner.Tenant == "" || !victim.protectLocked(errors.Is(err, ErrPerIPLimit)) {
-		victim.releaseLocked()
+	// A user that was over its share may have closed other connections since.
+	if victim.owner.Tenant != "" && victim.protectLocked() {
+		return nil, victim, nil
 	}
-	return nil, victim, nil
+	victim.releaseLocked()
+	return nil, victim, err
 }
 
 // chargeLocked acquires the memory for a connection. Authenticated clients need the same budget for their streams.
@@ -185,29 +193,34 @@ func (s *Slot) MarkAuthenticated(owner budget.Owner) {
 	defer s.limiter.mu.Unlock()
 	if s.node.Linked() {
 		s.owner = owner
-		s.protectLocked(true)
+		s.protectLocked()
 	}
 }
 
-// protectLocked charges s to its owner, and reports whether that had the capacity.
-func (s *Slot) protectLocked(limitPerIP bool) bool {
-	l := s.limiter
-	count, memory := l.protected.For(s.owner), l.opts.Memory.For(s.owner)
-	// The memory of connections that can be evicted counts as free, and a user gets half of a tenant's half of it.
-	lacksMemory := memory != nil && memory.Available()+l.pendingBytes/4 < s.bytes
-	fromIP := l.byIP[s.ip].protected.For(s.owner)
-	lacksSlot := count.Available() < 1 || limitPerIP && fromIP != nil && fromIP.Available() < 1
-	if s.owner.Tenant != "" && (lacksSlot || lacksMemory) {
-		s.overShare = memory
-		return false
+// protectLocked charges s to its owner as far as that has the capacity, and reports whether s has gained any protection.
+func (s *Slot) protectLocked() (gained bool) {
+	l, unlimited := s.limiter, s.owner.Tenant == ""
+	addr := l.byIP[s.ip]
+	if s.node.Linked() {
+		count, memory := l.protected.For(s.owner), l.opts.Memory.For(s.owner)
+		// The memory of connections that can be evicted counts as free, and a user gets half of a tenant's half of it.
+		lacksMemory := memory != nil && memory.Available()+l.pendingBytes/4 < s.bytes
+		if s.overShare = memory; !unlimited && (count.Available() < 1 || lacksMemory) {
+			return false
+		}
+		count.Charge(1)
+		s.memory.Move(memory, s.bytes)
+		s.count, s.memory, gained = count, memory, true
+		s.unlinkLocked()
+		s.authenticated.Store(true)
+		addr.excess.PushBack(s, &s.excessNode)
 	}
-	count.Charge(1)
-	fromIP.Charge(1)
-	s.memory.Move(memory, s.bytes)
-	s.count, s.fromIP, s.memory = count, fromIP, memory
-	s.unlinkLocked()
-	s.authenticated.Store(true)
-	return true
+	if fromIP := addr.protected.For(s.owner); unlimited || fromIP == nil || fromIP.Available() >= 1 {
+		fromIP.Charge(1)
+		s.fromIP, gained = fromIP, true
+		addr.excess.Remove(&s.excessNode)
+	}
+	return gained
 }
 
 // Release records that the connection has closed.
@@ -238,6 +251,7 @@ func (s *Slot) releaseLocked() {
 	s.released = true
 	s.unlinkLocked()
 	l := s.limiter
+	l.byIP[s.ip].excess.Remove(&s.excessNode)
 	s.count.Release(1)
 	s.fromIP.Release(1)
 	s.memory.Release(s.bytes)

@@ -185,5 +185,9 @@ func TestOtherAddressesCannotEvictAUserThatIsWithinItsTotalShare(t *testing.T) {
 		if slices.Contains(f.evicted, "192.0.2.1") {
 			t.Errorf("evicted %v", f.evicted)
 		}
+		f.acquire("192.0.2.1", nil) // the user's share of its address still applies
+		if last := f.evicted[len(f.evicted)-1]; last != "192.0.2.1" {
+			t.Errorf("evicted %v for another client at the user's address", last)
+		}
 	})
 }

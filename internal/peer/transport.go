@@ -16,12 +16,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
-	"go.uber.org/zap/zapcore"
 
 	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/logsample"
 )
 
 const (
@@ -108,12 +108,9 @@ func Serve(ln net.Listener, opts Options) (*Transport, error) {
 			return (&net.Dialer{Timeout: connectTimeout}).DialContext(ctx, "tcp", addr)
 		}
 	}
-	sampled := zap.WrapCore(func(c zapcore.Core) zapcore.Core {
-		return zapcore.NewSamplerWithOptions(c, rejectionLogInterval, 2, 0)
-	})
 	t := &Transport{
 		opts: opts, ln: ln, clusterID: opts.ClusterID, metrics: newMetrics(opts.Registerer),
-		logger: cmp.Or(opts.Logger, zap.NewNop()).Named("peer").WithOptions(sampled),
+		logger: logsample.New(cmp.Or(opts.Logger, zap.NewNop()).Named("peer"), 2, rejectionLogInterval),
 		limiter: connlimit.New(connlimit.Options{
 			Max: cmp.Or(opts.MaxConnections, defaultMaxConnections), MaxPerIP: cmp.Or(opts.MaxConnectionsPerIP, 64),
 			ExemptLoopback: true,

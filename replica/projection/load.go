@@ -173,7 +173,7 @@ func (r *Runtime[M]) newSession(m M, term *replica.Term, end ids.Offset) *sessio
 	s := &session[M]{machine: m, Tx: Tx{
 		applied: end, next: end,
 		term: term, clock: r.opts.Now, timeout: r.opts.CommitTimeout, batchBytes: r.opts.BatchBytes,
-		memory: r.opts.Memory.Child(r.opts.MaxPendingBytes), accounts: r.opts.accounts,
+		memory: r.opts.Memory.Child(r.opts.MaxPendingBytes), accounts: r.opts.accounts, rejections: r.opts.rejections,
 	}}
 	s.head.Notify = func(err error) { r.onHead(s, err) }
 	s.ended.Until = replica.Never

@@ -8,6 +8,7 @@ import (
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/logsample"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 )
@@ -88,7 +89,8 @@ type Options[M Machine] struct {
 	Logger *zap.Logger
 	Now    func() time.Time // defaults to time.Now
 
-	accounts *budget.Budget // see Tx.Admit
+	accounts   *budget.Budget // see Tx.Admit
+	rejections *zap.Logger
 }
 
 const defaultPendingBytes = 64 << 20
@@ -107,6 +109,7 @@ func (o Options[M]) withDefaults() Options[M] {
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
 	}
+	o.rejections = logsample.New(o.Logger, 1, budget.RejectionWindow)
 	if o.Now == nil {
 		o.Now = time.Now
 	}

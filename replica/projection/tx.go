@@ -4,6 +4,8 @@ import (
 	"iter"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica"
@@ -21,6 +23,7 @@ type Tx struct {
 	batchBytes int
 	memory     *budget.Budget
 	accounts   *budget.Budget // see Admit
+	rejections *zap.Logger
 
 	batches []*batch   // not applied yet, oldest first
 	sent    int        // batches[:sent] have been passed to the log and accept no more records
@@ -111,12 +114,14 @@ func (tx *Tx) CheckCapacity() error {
 
 // Admit is CheckCapacity for logs that all users share. It also returns ErrFull unless owner has capacity for a request
 // whose records have about the given size, and otherwise charges owner for them while they are pending. The limit covers
-// all shards. One request at a time may exceed it.
+// all shards. One request of a user may exceed it, unless the tenant is at its limit too.
 func (tx *Tx) Admit(owner budget.Owner, bytes int64) error {
 	account := tx.accounts.For(owner)
 	if bytes > account.Available() {
 		// Several users must not add up their excess, or their tenant could fill the queue.
 		if tenant := tx.accounts.For(budget.Owner{Tenant: owner.Tenant}); account.Used() > 0 || tenant.Available() <= 0 {
+			tx.rejections.Warn("a user's writes outpace replication, and are rejected until it catches up",
+				zap.String("tenant", owner.Tenant), zap.String("user", owner.User), zap.Int64("limit_bytes", account.Limit()))
 			return ErrFull
 		}
 	}
