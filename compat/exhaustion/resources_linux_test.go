@@ -392,7 +392,9 @@ func (u *noisy) openNativeConnections() {
 func (u *noisy) subscribe() {
 	c := u.connect(client.Config{})
 	u.fill(4, errLimitExceeded, func() error {
-		_, err := c.Subscribe(u.ctx, sharedStream, client.SubscribeOptions{Shards: []uint32{0}})
+		// If all received the quiet user's records, reading them would starve the other clients in this process.
+		shard := uint32(u.names.Add(1) % sharedPartitions)
+		_, err := c.Subscribe(u.ctx, sharedStream, client.SubscribeOptions{Shards: []uint32{shard}})
 		return err
 	})
 }
