@@ -65,7 +65,11 @@ func (id *Identity) resolve(from netip.Addr) {
 			id.Source = id.Source.From(from)
 		}
 		id.Caller = *broker.KafkaCallerOf(id.Source)
-		id.Caller.Principal = strings.TrimPrefix(id.Caller.Principal, metadata.UserPrefix) // as in client quotas
+		// Client quotas name a user without the prefix. Caller.Owner would also remove one that is part of the name, and
+		// then charge another user.
+		if name := strings.TrimPrefix(id.Caller.Principal, metadata.UserPrefix); !strings.HasPrefix(name, metadata.UserPrefix) {
+			id.Caller.Principal = name
+		}
 	}
 }
 

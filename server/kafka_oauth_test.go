@@ -130,6 +130,20 @@ func TestProviderTokenAuthenticatesItsSubjectAndGroups(t *testing.T) {
 	c.wantClosed()
 }
 
+func TestFirstRuleOfAProviderGroupAppliesToOpenConnections(t *testing.T) {
+	t.Parallel()
+	s := startSecuredNode(t)
+	p := s.trustProvider("default", "sub")
+	s.allowWrite("default", "user:app")
+	c := s.wantBearerAccepted(p.bearer(jwt.MapClaims{"groups": "guests"}))
+	c.want(s.request(kmsg.Produce, 9), 0)
+	s.apply(metadata.PutPolicy{Policy: metadata.Policy{
+		Tenant: "default", Subject: auth.GroupSubject(testIssuer, "guests"), Action: "deny kafka.write",
+		Object: "kafka-topic:default/orders",
+	}})
+	c.want(s.request(kmsg.Produce, 9), 29)
+}
+
 func TestTenantCannotCaptureOrBreakTheIssuerOfAnother(t *testing.T) {
 	t.Parallel()
 	s := startSecuredNode(t)

@@ -5,6 +5,8 @@ import (
 	"crypto/sha256"
 	"embed"
 	"fmt"
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/logsample"
 	"io/fs"
 	"net"
 	"net/http"
@@ -75,13 +77,13 @@ type Console struct {
 	sessions  *sessionStore
 	links     linkIssuer
 	handler   func() http.Handler // built on first use
-	streams   chan struct{}       // semaphore for event streams
 	reads     chan struct{}       // semaphore for reading records
 	transfers chan struct{}       // semaphore for downloads and large forms
 	rates     rateTracker
 
-	largeBatch                 chan struct{} // semaphore for decompressing a large batch
-	userStreams, userTransfers userLimiter
+	largeBatch              chan struct{}  // semaphore for decompressing a large batch
+	streams, transferPlaces *budget.Budget // count event streams and transfers
+	rejections              *zap.Logger
 }
 
 // New returns a Console. In development mode it also issues the first sign-in link.
@@ -91,7 +93,8 @@ func New(opts Options) (*Console, error) {
 		return nil, err
 	}
 	c := &Console{opts: opts, url: external, metrics: newMetrics(opts.Registerer)}
-	c.streams, c.reads = make(chan struct{}, maxEventStreams), make(chan struct{}, maxReads)
+	c.streams, c.transferPlaces = budget.New(maxEventStreams), budget.New(transferPlaces)
+	c.reads, c.rejections = make(chan struct{}, maxReads), logsample.New(opts.Logger, 1, budget.RejectionWindow)
 	c.transfers, c.largeBatch = make(chan struct{}, maxTransfers), make(chan struct{}, 1)
 	c.sessions = newSessionStore(c.metrics)
 	c.handler = sync.OnceValue(c.routes)

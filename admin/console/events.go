@@ -22,6 +22,7 @@ const (
 type eventStream struct {
 	request *request
 	cancel  context.CancelFunc
+	release func()
 	wg      sync.WaitGroup
 
 	mu sync.Mutex // serializes writes
@@ -38,13 +39,13 @@ type event struct {
 // events starts an event stream. If the handler then returns an error, the page shows it.
 func (r *request) events() (*eventStream, error) {
 	c := r.console
-	if err := r.acquireEventStream(); err != nil {
-		c.metrics.rejected.WithLabelValues(rejectLimit).Inc()
+	release, err := r.acquireShare(c.streams, "live views")
+	if err != nil {
 		return nil, err
 	}
 	c.metrics.streams.Inc()
 	ctx, cancel := context.WithCancel(r.ctx)
-	s := &eventStream{request: r, cancel: cancel}
+	s := &eventStream{request: r, cancel: cancel, release: release}
 	r.ctx, r.stream = ctx, s
 	r.writer.Header().Set("Content-Type", eventStreamType)
 	r.writer.Header().Set("X-Accel-Buffering", "no") // for nginx
@@ -102,6 +103,6 @@ func (s *eventStream) close(err error) {
 	if err != nil {
 		_ = s.emit(event{Mode: "error", Error: messageOf(err)}) // the browser may have gone
 	}
-	s.request.releaseEventStream()
+	s.release()
 	s.request.console.metrics.streams.Dec()
 }

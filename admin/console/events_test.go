@@ -69,17 +69,17 @@ func TestEventStreamsAreLimitedAndEndWithTheirConnection(t *testing.T) {
 	node := servertest.Start(t)
 	node.CreateStream("orders", 1)
 	b := signInByLink(t, node)
-	const path, perUser = "/streams/default/orders/tail/events", 16
+	const path = "/streams/default/orders/tail/events"
 	var tails []*listener
-	for _, name := range []string{"ann", "bob", "cat", "dan"} {
+	for i, name := range []string{"ann", "bob", "cat", "dan"} {
 		secret := createUser(t, node, name, readStreams)
 		first := signIn(t, node, name, secret)
-		for range perUser {
+		for range 16 >> i { // half of what the others leave
 			tails = append(tails, first.listen(path))
 		}
-		signIn(t, node, name, secret).get(path).want(http.StatusServiceUnavailable, "You are running too many live views")
+		signIn(t, node, name, secret).get(path).want(http.StatusServiceUnavailable, "too many live views")
 	}
-	b.get(path).want(http.StatusServiceUnavailable, "This node is running too many live views")
+	tails = append(tails, b.listen(path))
 	for _, tail := range tails {
 		tail.close()
 	}

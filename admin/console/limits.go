@@ -1,79 +1,45 @@
 package console
 
-import "sync"
+import (
+	"strings"
 
-// One user may hold only a part of a node's event streams and transfers, so that it cannot block the other users.
-const (
-	maxEventStreamsPerUser = maxEventStreams / 4
-	maxTransfersPerUser    = maxTransfers / 2
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/metadata"
 )
 
-// userLimiter counts the concurrent operations of each user, across its sessions. The zero value is ready to use.
-type userLimiter struct {
-	mu     sync.Mutex
-	counts map[userKey]int
-}
+// transferPlaces is the number of transfers that may be running or waiting. One tenant gets half of them, which is less
+// than maxTransfers, so it cannot make another tenant wait.
+const transferPlaces = 2 * (maxTransfers - 1)
 
-type userKey struct{ tenant, principal string }
-
-// tryAcquire counts an operation, unless the user of s already has limit of them.
-func (l *userLimiter) tryAcquire(s *session, limit int) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	key := userKey{s.tenant, s.principal}
-	if l.counts[key] >= limit {
-		return false
+// acquireShare counts one operation against the user's share of b, across its sessions. name describes the operations.
+func (r *request) acquireShare(b *budget.Budget, name string) (release func(), err error) {
+	s := r.session
+	account := b.For(budget.Owner{Tenant: s.tenant, User: budget.User(strings.TrimPrefix(s.principal, metadata.UserPrefix))})
+	if !account.TryAcquire(1) {
+		r.console.metrics.rejected.WithLabelValues(rejectLimit).Inc()
+		r.console.rejections.Warn("a console user exceeds its share",
+			zap.String("resource", name), zap.String("tenant", s.tenant), zap.String("principal", s.principal))
+		return nil, unavailable("You or your tenant have too many %s on this node. Try again when one has ended.", name)
 	}
-	if l.counts == nil {
-		l.counts = map[userKey]int{}
-	}
-	l.counts[key]++
-	return true
-}
-
-func (l *userLimiter) release(s *session) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	key := userKey{s.tenant, s.principal}
-	if l.counts[key]--; l.counts[key] == 0 {
-		delete(l.counts, key)
-	}
+	return func() { account.Release(1) }, nil
 }
 
 // acquireTransfer waits until the node has capacity for a download or a large form.
 func (r *request) acquireTransfer() (release func(), err error) {
 	c := r.console
-	if !c.userTransfers.tryAcquire(r.session, maxTransfersPerUser) {
-		c.metrics.rejected.WithLabelValues(rejectLimit).Inc()
-		return nil, unavailable("You have too many downloads or large forms in progress. Try again when one has finished.")
+	releaseShare, err := r.acquireShare(c.transferPlaces, "downloads or large forms")
+	if err != nil {
+		return nil, err
 	}
 	releaseSlot, err := acquire(r.ctx, c.transfers)
 	if err != nil {
-		c.userTransfers.release(r.session)
+		releaseShare()
 		return nil, err
 	}
 	return func() {
 		releaseSlot()
-		c.userTransfers.release(r.session)
+		releaseShare()
 	}, nil
-}
-
-// acquireEventStream reserves one of the node's event streams.
-func (r *request) acquireEventStream() error {
-	c := r.console
-	if !c.userStreams.tryAcquire(r.session, maxEventStreamsPerUser) {
-		return unavailable("You are running too many live views on this node. Close one.")
-	}
-	select {
-	case c.streams <- struct{}{}:
-		return nil
-	default:
-		c.userStreams.release(r.session)
-		return unavailable("This node is running too many live views. Close one, or use another node.")
-	}
-}
-
-func (r *request) releaseEventStream() {
-	<-r.console.streams
-	r.console.userStreams.release(r.session)
 }

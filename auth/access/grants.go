@@ -119,7 +119,7 @@ func (a *Authority) grantsOf(m *metadata.Image, id *auth.Identity) *auth.Grants 
 	c := &a.grants
 	var groups []string
 	if id.Origin != nil {
-		for _, name := range id.Origin.Groups {
+		for _, name := range GroupsWithRules(m, id.Tenant, id.Origin.Issuer, id.Origin.Groups) {
 			groups = append(groups, auth.GroupSubject(id.Origin.Issuer, name))
 		}
 	}

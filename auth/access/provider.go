@@ -50,7 +50,8 @@ func (a *Authority) verifyProviderToken(
 		Token: token,
 		// The provider's clock may be ahead, and must not move the session past a later revocation.
 		Issued: time.Unix(min(s.Issued, a.now().Unix()), 0),
-		Origin: &auth.Origin{Issuer: issuer.URL, Groups: GroupsWithRules(m, tenant, url, s.Groups), Unrestricted: true},
+		// A group that has no rules yet is kept, because its first rule may be a DENY.
+		Origin: &auth.Origin{Issuer: issuer.URL, Groups: s.Groups, Unrestricted: true},
 	}
 	if issuer.UserClaim != "" {
 		if s.User == "" || len(s.User) > metadata.MaxUserNameLength || strings.ContainsFunc(s.User, unicode.IsControl) {
@@ -90,7 +91,7 @@ func impersonatesUser(m *metadata.Image, id *auth.Identity) bool {
 }
 
 // GroupsWithRules returns the groups of an issuer that access rules name. A directory can report more groups than a
-// token or session should hold.
+// token should hold.
 func GroupsWithRules(m *metadata.Image, tenant, issuer string, groups []string) []string {
 	var named []string
 	for _, g := range groups {

@@ -139,21 +139,23 @@ func (u *noisy) await(description string, done func() bool) {
 // mostOfAShare is a little less than the quarter of a component that one user can get.
 const mostOfAShare = 0.2
 
-// awaitShare waits until a component of the first node holds at least the given part of its limit.
+// awaitShare waits until a component holds at least the given part of its limit.
 func (u *noisy) awaitShare(component string, part float64) {
 	u.t.Helper()
 	u.await(component+" is full", func() bool { return u.usedPart(component) >= part })
 }
 
-// usedPart returns the part of its limit that a component of the first node holds.
-func (u *noisy) usedPart(component string) float64 {
+// usedPart returns the largest part of its limit that a component holds on any node.
+func (u *noisy) usedPart(component string) (part float64) {
 	u.t.Helper()
 	pattern := regexp.MustCompile(`felix_memory_(?:limit|used)_bytes\{component="` + component + `".*\} (.*)`)
-	found := pattern.FindAllStringSubmatch(u.metrics(), 2)
-	limit, limitErr := strconv.ParseFloat(found[0][1], 64)
-	used, err := strconv.ParseFloat(found[1][1], 64)
-	u.must(errors.Join(limitErr, err))
-	return used / limit
+	for found := range slices.Chunk(pattern.FindAllStringSubmatch(u.metrics(), -1), 2) {
+		limit, limitErr := strconv.ParseFloat(found[0][1], 64)
+		used, err := strconv.ParseFloat(found[1][1], 64)
+		u.must(errors.Join(limitErr, err))
+		part = max(part, used/limit)
+	}
+	return part
 }
 
 // fill calls grow on several goroutines until it fails with rejection many times in a row, so that every node of a

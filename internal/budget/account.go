@@ -41,11 +41,11 @@ func (o Owner) isObject() bool {
 	return found && slices.Contains([]ObjectKind{GroupObject, QueueObject, StreamObject, CacheObject}, ObjectKind(kind))
 }
 
-// User returns the Owner.User for a principal. That is its name, which is quoted if it contains a space. The names of all
-// other accounts contain a space and start with a letter, so no choice of name gives a user one of them.
+// User returns the Owner.User for a principal. That is its name, with a prefix if it contains a space. The names of all
+// other accounts contain a space and have another prefix, so no choice of name gives a user one of them.
 func User(name string) string {
 	if strings.Contains(name, " ") {
-		return `"` + name + `"`
+		return "user " + name
 	}
 	return name
 }

@@ -133,7 +133,13 @@ func (l *Limiter) tryAcquire(ip netip.Addr, bytes int64, evict func()) (s, victi
 		l.pendingCount, l.pendingBytes = l.pendingCount+1, l.pendingBytes+bytes
 		return s, nil, nil
 	}
-	if victim == nil || from.Len() <= own.Len()+graceMargin && time.Since(victim.opened) < gracePeriod {
+	if victim == nil {
+		return nil, nil, err
+	}
+	// A connection that has an owner needs no time to authenticate. A user could otherwise lock out the others at its address
+	// by opening connections quickly.
+	isNew := victim.owner.Tenant == "" && time.Since(victim.opened) < gracePeriod
+	if isNew && from.Len() <= own.Len()+graceMargin {
 		return nil, nil, err
 	}
 	// A user that was over its share may have closed other connections since.

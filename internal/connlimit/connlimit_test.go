@@ -191,3 +191,13 @@ func TestOtherAddressesCannotEvictAUserThatIsWithinItsTotalShare(t *testing.T) {
 		}
 	})
 }
+
+func TestConnectionsBeyondAUsersShareHaveNoGracePeriod(t *testing.T) {
+	run(t, Options{Max: 8}, func(f *fixture) {
+		for range 8 {
+			f.acquire("192.0.2.1", nil).MarkAuthenticated(budget.Owner{Tenant: "a", User: "heavy"})
+		}
+		f.acquire("192.0.2.1", nil)
+		f.wantEvicted("192.0.2.1")
+	})
+}
