@@ -29,14 +29,22 @@ func (sess *session) handleShardInspect(m *wire.ShardInspect) (wire.Message, err
 	}
 	s := sess.c.s
 	view := wire.ShardView{NodeID: s.opts.NodeID, Role: "none", Phase: "unassigned", Reason: "not_assigned_here"}
-	topic := s.opts.Broker.Image().Topic(m.TenantID, m.Namespace, m.Name)
-	if topic == nil || m.Kind != wire.KindStream {
-		view.Detail = "no such stream"
+	image := s.opts.Broker.Image()
+	var topic *metadata.Topic
+	if m.Kind == wire.KindStream {
+		topic = image.Topic(m.TenantID, m.Namespace, m.Name)
+	} else if cache := image.Cache(m.TenantID, m.Namespace, m.Name); cache != nil {
+		if topic = image.TopicByID(cache.ID); topic == nil {
+			view.Shards, view.Detail = uint32(cache.Shards), "the cache gets its replicas when it is first used"
+		}
+	}
+	if topic == nil {
+		view.Detail = cmp.Or(view.Detail, "no such "+string(m.Kind))
 		return &wire.ShardInspectInfo{RequestID: m.RequestID, View: view}, nil
 	}
 	view.Shards = uint32(len(topic.Partitions))
 	if m.Shard >= view.Shards {
-		return nil, invalidRequest("the stream has no such shard")
+		return nil, invalidRequest("the " + string(m.Kind) + " has no such shard")
 	}
 	p := topic.Partitions[m.Shard]
 	assignment := wire.ViewAssignment{Generation: uint64(max(p.Epoch, 0))}
