@@ -218,7 +218,9 @@ func (p *produceOp) appendPart(c *call, t *produceTopic, part *producePart, in b
 	}
 	in.ZstdAllowed, in.RequireAll, in.DeferCommit = p.version >= 7, p.acks == -1, true
 	in.User = c.caller().Owner().User
-	in.RequireFirstSequence = len(p.conn.failedFirst) > 0 && p.firstBatchFailed(t, part, in.Records)
+	if len(p.conn.failedFirst) > 0 && p.firstBatchFailed(t, part, in.Records) {
+		in.RequireFirstSequence = true
+	}
 	if part.shard, part.err = p.srv.backend.Shard(part.topic, part.index); part.err == nil {
 		part.res, part.err = part.shard.Append(in)
 	}

@@ -96,6 +96,9 @@ func (p *produceOp) encodePart(dst []byte, part *producePart, h *leaderHints, fl
 		base, stamp, start = int64(part.res.Base), part.res.AppendTime, int64(part.res.Start)
 	} else {
 		code = wireCode(errcode.Of(part.err), keyProduce, p.version)
+		if part.shard != nil && reportsLogStart(part.err) {
+			start = int64(part.shard.Bounds().Start)
+		}
 	}
 	dst = wire.AppendInt16(dst, code)
 	dst = wire.AppendInt64(dst, base)
@@ -112,6 +115,17 @@ func (p *produceOp) encodePart(dst []byte, part *producePart, h *leaderHints, fl
 		}
 	}
 	return wire.AppendEmptyTags(dst, flexible)
+}
+
+// reportsLogStart reports whether Kafka returns the log start offset with err. It does so when the log has rejected
+// the batch's records or its producer, which may then check whether retention has deleted its state.
+func reportsLogStart(err error) bool {
+	var record *errcode.RecordError
+	if errors.As(err, &record) && record.Index >= 0 {
+		return true
+	}
+	kind := errcode.Of(err)
+	return kind == errcode.OutOfOrderSequence || kind == errcode.InvalidProducerEpoch
 }
 
 // appendRecordErrors appends the record_errors and error_message fields for err.

@@ -98,9 +98,13 @@ func TestProduceErrors(t *testing.T) {
 			req.SetVersion(10)
 			resp := c.roundTrip(req).(*kmsg.ProduceResponse)
 			p := resp.Topics[0].Partitions[0]
-			if p.ErrorCode != tc.want || p.BaseOffset != -1 || p.LogAppendTime != -1 || p.LogStartOffset != -1 ||
+			start := int64(-1)
+			if len(p.ErrorRecords) > 0 {
+				start = 0
+			}
+			if p.ErrorCode != tc.want || p.BaseOffset != -1 || p.LogAppendTime != -1 || p.LogStartOffset != start ||
 				p.ErrorMessage == nil {
-				t.Errorf("got %+v, want error %d with a message and offsets of -1", p, tc.want)
+				t.Errorf("got %+v, want error %d with a message and no base offset", p, tc.want)
 			}
 			if tc.want == 6 { // the leader hint must match the metadata
 				if p.CurrentLeader.LeaderID != 2 || p.CurrentLeader.LeaderEpoch != 7 || len(resp.Brokers) != 1 ||

@@ -89,8 +89,11 @@ func (p *produceOp) verifyAndAppend(c *call, key txn.Key, parts []transactionalP
 		case part.opens && slices.Contains(res.Missing, part.topic.Shard(part.index)):
 			part.err = notInTransaction(p.version >= 11)
 		default:
-			p.appendPart(c, part.requested, part.producePart,
-				broker.AppendInput{Records: part.records, Owner: c.frame, Verification: part.verification})
+			p.appendPart(c, part.requested, part.producePart, broker.AppendInput{
+				Records: part.records, Owner: c.frame, Verification: part.verification,
+				// With KIP-890, each transaction has its own epoch and so starts at sequence 0.
+				RequireFirstSequence: part.opens && e.Add,
+			})
 			if errors.Is(part.err, broker.ErrUnverified) {
 				part.shard, part.err, overtaken = nil, nil, append(overtaken, part)
 			}

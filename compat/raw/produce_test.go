@@ -16,6 +16,11 @@ import (
 
 var _ = register(
 	Case{
+		ID:   "produce.rejected-log-start",
+		What: "log start offset in the response to a record without a key for a compacted topic; to a sequence gap",
+		Want: codeName(87) + " at 0; " + codeName(45) + " at 0",
+	},
+	Case{
 		ID:   "produce.acks-0",
 		What: "1000 records with acks=0, raw, 10 requests",
 		Want: "all stored; no response bytes",
@@ -476,4 +481,14 @@ func TestPipelinedProducesKeepOrder(t *testing.T) {
 		t.Fatal(wrong)
 	}
 	expect(t, "produce.order", c.storedValues(topic, 0))
+}
+
+func TestRejectedProduceReportsLogStart(t *testing.T) {
+	c := dial(t)
+	keyless := c.produce(c.newTopic(1, "cleanup.policy=compact"), 0, valueBatch("v"))
+	topic, id := c.newTopic(1), c.producerID()
+	c.mustProduce(topic, 0, raw.NewBatch(now(), raw.Values("v")...).Idempotent(id, 0, 0).Encode())
+	gap := c.produce(topic, 0, raw.NewBatch(now(), raw.Values("v")...).Idempotent(id, 0, 5).Encode())
+	expect(t, "produce.rejected-log-start", fmt.Sprintf("%s at %d; %s at %d",
+		codeName(keyless.ErrorCode), keyless.LogStartOffset, codeName(gap.ErrorCode), gap.LogStartOffset))
 }

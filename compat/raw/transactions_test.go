@@ -14,6 +14,11 @@ import (
 
 var _ = register(
 	Case{
+		ID:   "transactions.first-sequence",
+		What: "A new producer's first batch with sequence 1 in Produce v12; then with sequence 0",
+		Want: codeNames(45, 0),
+	},
+	Case{
 		ID:   "transactions.open",
 		What: "read_committed after a commit and an abort, with a third transaction open, in each API version",
 		Want: "4 batches, stable to 4 of 5, aborted from [2]",
@@ -269,4 +274,13 @@ func TestTransactionCoordinatorFailover(t *testing.T) {
 		return fmt.Sprintf("%s; stable: %t; %d aborted; %s", p.describe().State, part.LastStableOffset == part.HighWatermark,
 			len(part.AbortedTransactions), c.clients[c.coordinator(group)].stableOffset(group, p.topic))
 	})
+}
+
+func TestTransactionStartsAtSequenceZero(t *testing.T) {
+	p := newTxnProducer(t, true)
+	p.sequence = 1
+	skipped := p.write("a")
+	p.sequence = 0
+	expect(t, "transactions.first-sequence", codeNames(skipped, p.write("a")))
+	p.must(p.end(true))
 }
