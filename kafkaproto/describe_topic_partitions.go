@@ -20,7 +20,7 @@ import (
 
 const maxDescribedPartitions = 2000
 
-var errCursor = errcode.New(errcode.InvalidRequest, "the cursor's partition is negative")
+var errCursor = errcode.New(errcode.InvalidRequest, "the cursor must name a partition of a requested topic")
 
 func handleDescribeTopicPartitions(c *call) {
 	req := c.req.(*kmsg.DescribeTopicPartitionsRequest)
@@ -31,12 +31,13 @@ func handleDescribeTopicPartitions(c *call) {
 	names := d.names(req)
 	var from int32
 	if cur := req.Cursor; cur != nil {
-		if cur.Partition < 0 {
+		i, found := slices.BinarySearch(names, cur.Topic)
+		// A listing of all topics continues after the cursor's topic if that has been deleted.
+		if notRequested := len(req.Topics) > 0 && !found; notRequested || cur.Partition < 0 {
 			d.rejectCursor(names)
 			c.reply(resp)
 			return
 		}
-		i, found := slices.BinarySearch(names, cur.Topic)
 		names = names[i:]
 		if found {
 			from = cur.Partition

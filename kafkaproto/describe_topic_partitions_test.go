@@ -77,4 +77,7 @@ func TestDescribeTopicPartitionsPaginates(t *testing.T) {
 	req.Cursor = &cur
 	wantCode(t, "negative cursor", h.roundTrip(req).(*kmsg.DescribeTopicPartitionsResponse).Topics[0].ErrorCode,
 		errcode.InvalidRequest)
+	cur.Topic, cur.Partition = "a.x", 0
+	wantCode(t, "cursor on another topic", h.roundTrip(req).(*kmsg.DescribeTopicPartitionsResponse).Topics[0].ErrorCode,
+		errcode.InvalidRequest)
 }

@@ -1,6 +1,8 @@
 package kafkaproto
 
 import (
+	"cmp"
+
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -29,6 +31,13 @@ func (f *fetchOp) prepare(c *call, replica int32) {
 			p.err = f.openPartition(c, p)
 		}
 	}
+	if f.session != nil && f.session.usesIDs {
+		f.session.explainDeleted(f.parts, f.srv.names.nameOf, func(name string) error {
+			// Resolving checks the permission first, so the error reveals nothing about another user's topic.
+			_, err := f.resolveName(c.caller(), name)
+			return cmp.Or[error](err, errTopicRecreated)
+		})
+	}
 }
 
 // resolve returns p's topic if the caller may read it.
@@ -44,7 +53,11 @@ func (f *fetchOp) resolve(caller *Caller, p *fetchPart) (*metadata.Topic, error)
 			return topic, nil
 		}
 	}
-	namespace, stream, err := f.srv.names.split(p.name)
+	return f.resolveName(caller, p.name)
+}
+
+func (f *fetchOp) resolveName(caller *Caller, name string) (*metadata.Topic, error) {
+	namespace, stream, err := f.srv.names.split(name)
 	if err != nil {
 		return nil, errNoTopic
 	}

@@ -3,6 +3,7 @@ package kafkaproto
 import (
 	"crypto/rand"
 	"encoding/binary"
+	"errors"
 	"math"
 	"slices"
 	"strings"
@@ -35,6 +36,7 @@ var (
 	errSessionEpoch   = errcode.New(errcode.InvalidFetchSessionEpoch, "unexpected fetch session epoch")
 	errSessionTopics  = errcode.New(errcode.FetchSessionTopicIDError,
 		"a fetch session cannot mix topic names and topic ids")
+	errTopicRecreated = errcode.New(errcode.InconsistentTopicID, "the topic was deleted and created again")
 )
 
 // fetchSessionCache is an LRU cache of up to limit fetch sessions.
@@ -93,6 +95,7 @@ type sessionPart struct {
 	highWatermark ids.Offset
 	start         ids.Offset
 	removed       bool
+	name          string // the name that key.id last resolved to, or ""
 }
 
 func newFetchSessionCache(limit int, memory *budget.Budget, now func() time.Time) *fetchSessionCache {
@@ -299,6 +302,29 @@ func (f *fetchSession) loadLocked(into *fetchOp) {
 		p.name, p.id, p.index = part.key.name, part.key.id, part.key.index
 		p.offset, p.maxBytes, p.epoch, p.lastEpoch = part.offset, part.maxBytes, part.epoch, part.lastEpoch
 		p.session = part
+	}
+}
+
+// explainDeleted remembers the names of the topic IDs that the client may read. Once such a topic is deleted, it
+// replaces UNKNOWN_TOPIC_ID with the error that missing returns for the name, as Kafka's sessions do.
+func (f *fetchSession) explainDeleted(
+	parts []fetchPart, nameOf func(*metadata.Topic) string, missing func(name string) error,
+) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	var name string // shared between a topic's partitions
+	var named *metadata.Topic
+	for i := range parts {
+		switch p := &parts[i]; {
+		case p.session == nil:
+		case p.topic != nil && p.session.name == "":
+			if p.topic != named {
+				name, named = nameOf(p.topic), p.topic
+			}
+			p.session.name = name
+		case p.session.name != "" && errors.Is(p.err, errNoTopicID):
+			p.err = missing(p.session.name)
+		}
 	}
 }
 

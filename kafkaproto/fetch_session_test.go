@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
@@ -279,4 +280,21 @@ func TestOneUserCannotTakeAllFetchSessions(t *testing.T) {
 		t.Errorf("%d sessions use %d bytes, want half of the sessions and a quarter of the memory for one user",
 			s.len(), s.memory.Used())
 	}
+}
+
+func TestFetchSessionReportsDeletedAndRecreatedTopic(t *testing.T) {
+	h := newBrokerHarness(t, nil)
+	h.createTopics(1, "a")
+	req := withVersion(newFetchRequest("a", 0), 13)
+	req.SessionEpoch, req.Topics[0].TopicID = 0, h.findTopic("a").ID
+	req.SessionID = h.roundTrip(req).(*kmsg.FetchResponse).SessionID
+	req.Topics = nil
+	next := func() int16 {
+		req.SessionEpoch++
+		return h.roundTrip(req).(*kmsg.FetchResponse).Topics[0].Partitions[0].ErrorCode
+	}
+	h.roundTrip(&kmsg.DeleteTopicsRequest{Version: 4, TopicNames: []string{"a"}})
+	wantCode(t, "deleted", next(), errcode.UnknownShard)
+	h.createTopics(1, "a")
+	wantCode(t, "recreated", next(), errcode.InconsistentTopicID)
 }

@@ -10,6 +10,11 @@ import (
 
 var _ = register(
 	Case{
+		ID:   "fetch-session.recreated",
+		What: "incremental Fetch by topic ID after the topic is deleted; after it is created again",
+		Want: codeNames(3, 103),
+	},
+	Case{
 		ID:   "fetch-session.wait",
 		What: "incremental fetch with nothing new, max_wait 400 ms",
 		Want: "empty, after about 400 ms",
@@ -171,4 +176,27 @@ func TestFetchSessionErrors(t *testing.T) {
 	opened := do[*kmsg.FetchResponse](c, req)
 	resp = c.sessionFetch(topic, opened.SessionID, 1, 0, map[int32]int64{0: 0})
 	expect(t, "fetch-session.ids", codeName(resp.ErrorCode))
+}
+
+func TestFetchSessionOfRecreatedTopic(t *testing.T) {
+	c := dial(t)
+	topic := c.newTopic(1)
+	req := fetchRequest(topic, 0, 0)
+	req.Version, req.SessionEpoch, req.MaxWaitMillis, req.Topics[0].TopicID = 13, 0, 0, c.topicID(topic)
+	req.SessionID = do[*kmsg.FetchResponse](c, req).SessionID
+	req.Topics = nil
+	nextError := func(previous int16) (code int16) {
+		await(t, "the error changes", func() bool {
+			req.SessionEpoch++
+			for _, topic := range do[*kmsg.FetchResponse](c, req).Topics {
+				code = topic.Partitions[0].ErrorCode
+			}
+			return code != 0 && code != 6 && code != previous // Kafka briefly reports that it is not the leader
+		})
+		return code
+	}
+	c.deleteTopic(topic)
+	deleted := nextError(0)
+	c.createTopic(topic, 1)
+	expect(t, "fetch-session.recreated", codeNames(deleted, nextError(deleted)))
 }

@@ -17,6 +17,7 @@ import (
 )
 
 var _ = register(
+	Case{ID: "metadata.foreign-cursor", What: "DescribeTopicPartitions with a cursor on another topic", Want: codeName(42)},
 	Case{
 		ID:   "metadata.franz-go",
 		What: "franz-go with default settings lists topics (the other clients: compat/clients)",
@@ -372,4 +373,13 @@ func TestFranzGoListsTopics(t *testing.T) {
 		got = "listed"
 	}
 	expect(t, "metadata.franz-go", got)
+}
+
+func TestCursorMustNameRequestedTopic(t *testing.T) {
+	c := dial(t)
+	resp := do[*kmsg.DescribeTopicPartitionsResponse](c, &kmsg.DescribeTopicPartitionsRequest{
+		Topics: []kmsg.DescribeTopicPartitionsRequestTopic{{Topic: c.newTopic(1)}},
+		Cursor: &kmsg.DescribeTopicPartitionsRequestCursor{Topic: "-"}, ResponsePartitionLimit: 10,
+	})
+	expect(t, "metadata.foreign-cursor", codeName(resp.Topics[0].ErrorCode))
 }
