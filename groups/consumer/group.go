@@ -53,6 +53,7 @@ type Group struct {
 	topics          map[string]Topic // the subscribed topics that exist; nil until the first refresh
 	partitions      int              // in topics
 	metadataVersion uint64           // of topics
+	matchWait       matchWait
 
 	stored  Header          // as of the last TakeChanges
 	changed map[string]bool // IDs of the members changed or removed since then
@@ -237,6 +238,9 @@ func (g *Group) fits(env *Env, m *Member, p *Profile) bool {
 func (g *Group) refresh(env *Env) {
 	current := g.Epoch == g.AssignmentEpoch
 	if current && g.topics != nil && g.metadataVersion == env.MetadataVersion {
+		return
+	}
+	if !current && g.awaitsMatches(env.Now) {
 		return
 	}
 	g.topics, g.partitions, g.metadataVersion = map[string]Topic{}, 0, env.MetadataVersion

@@ -102,6 +102,28 @@ func (g *Group) StaleRegex(now time.Time, metadataVersion uint64, id string) str
 	return ""
 }
 
+// matchWait postpones the assignment of newly matched topics. Each member's expression is evaluated in its own
+// heartbeat, with its own permissions, so the first member would otherwise receive all partitions and then lose most.
+type matchWait struct {
+	epoch           int32     // any other change to the group advances its epoch and so ends the wait
+	metadataVersion uint64    // in which the first member matched the topics
+	end             time.Time // earlier than the session timeout of a member that has crashed
+}
+
+// awaitsMatches reports whether the next assignment must wait for a member to evaluate its expression.
+func (g *Group) awaitsMatches(now time.Time) bool {
+	w := &g.matchWait
+	if w.epoch != g.Epoch || !now.Before(w.end) {
+		return false
+	}
+	for _, m := range g.members {
+		if m.Regex != "" && m.Epoch != StaticLeaveEpoch && m.matchedVersion < w.metadataVersion {
+			return true
+		}
+	}
+	return false
+}
+
 // Heartbeat handles a request that has passed Validate.
 func (g *Group) Heartbeat(env *Env, r *Heartbeat) (Response, error) {
 	res := Response{MemberID: r.ID, Epoch: r.Epoch}
@@ -118,8 +140,17 @@ func (g *Group) Heartbeat(env *Env, r *Heartbeat) (Response, error) {
 		g.renewSession(env, m)
 		return res, nil
 	}
-	if m, err = g.put(env, m, r.profile(m)); err != nil {
+	p := r.profile(m)
+	postpone := r.Epoch != JoinEpoch && m.onlyGainsMatches(&p.Subscription)
+	assigned, waiting := g.Epoch == g.AssignmentEpoch, g.Epoch == g.matchWait.epoch
+	if m, err = g.put(env, m, p); err != nil {
 		return res, err
+	}
+	switch {
+	case postpone && assigned:
+		g.matchWait = matchWait{g.Epoch, r.Match.MetadataVersion, env.Now.Add(env.SessionTimeout / 4)}
+	case postpone && waiting:
+		g.matchWait.epoch = g.Epoch
 	}
 	if r.Match != nil {
 		m.matchedAt, m.matchedVersion = env.Now, r.Match.MetadataVersion

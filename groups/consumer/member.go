@@ -28,6 +28,17 @@ func (s *Subscription) equal(o *Subscription) bool {
 		slices.Equal(s.Matched, o.Matched)
 }
 
+// onlyGainsMatches reports whether next is s with more matched topics. The loss of a topic is never postponed, because
+// the member may have lost its permission.
+func (s *Subscription) onlyGainsMatches(next *Subscription) bool {
+	lost := func(name string) bool {
+		_, kept := slices.BinarySearch(next.Matched, name)
+		return !kept
+	}
+	return len(next.Matched) > len(s.Matched) && s.Regex == next.Regex && s.Assignor == next.Assignor &&
+		slices.Equal(s.Topics, next.Topics) && !slices.ContainsFunc(s.Matched, lost)
+}
+
 func (s *Subscription) names() []string {
 	if len(s.Matched) == 0 {
 		return s.Topics
