@@ -19,14 +19,17 @@ import (
 // active controller, and its epoch is the Raft term. Its high watermark is this node's metadata version. Brokers that
 // are not controllers are observers.
 //
-// Differences from Kafka: timestamps and the offsets of other nodes are -1. Controllers have no listeners, and those
-// without the broker role have no ID and are omitted.
+// Differences from Kafka: each node is asked for its version, so the timestamps are the time of the request, and a
+// node that does not respond has offset -1. Controllers have no listeners, and those without the broker role have no
+// ID and are omitted.
 
 // Quorum describes the controllers of a cluster.
 type Quorum struct {
 	Leader ids.NodeID
 	Term   uint64
 	Voters []ids.NodeID
+	// Versions has the metadata version of each node that responded.
+	Versions map[ids.NodeID]uint64
 }
 
 const metadataTopic = "__cluster_metadata"
@@ -86,6 +89,7 @@ func (c *call) describeQuorum(image *metadata.Image, p *kmsg.DescribeQuorumRespo
 		p.ErrorCode, p.ErrorMessage = c.errorFields(err)
 	}
 	p.LeaderID, p.LeaderEpoch, p.HighWatermark = int32(ids.NoBroker), int32(q.Term), int64(image.Version())
+	now := c.srv.opts.Now().UnixMilli()
 	for i := range image.Nodes() {
 		n := &image.Nodes()[i]
 		v := kmsg.NewDescribeQuorumResponseTopicPartitionReplicaState()
@@ -93,8 +97,16 @@ func (c *call) describeQuorum(image *metadata.Image, p *kmsg.DescribeQuorumRespo
 		if n.ID == q.Leader {
 			p.LeaderID = v.ReplicaID
 		}
+		version, known := q.Versions[n.ID]
 		if n.ID == q.Leader || n.ID == self.ID {
-			v.LogEndOffset = p.HighWatermark
+			version, known = image.Version(), true
+		}
+		if known {
+			// A node may have applied later changes meanwhile, which tools would show as a negative lag.
+			v.LogEndOffset, v.LastFetchTimestamp = min(int64(version), p.HighWatermark), now
+		}
+		if v.LogEndOffset == p.HighWatermark {
+			v.LastCaughtUpTimestamp = now
 		}
 		if slices.Contains(q.Voters, n.ID) {
 			p.CurrentVoters = append(p.CurrentVoters, v)

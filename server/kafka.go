@@ -63,6 +63,7 @@ func (n *Node) describeQuorum(ctx context.Context) (kafkaproto.Quorum, error) {
 	err := n.controller.Sync(ctx)
 	leadership, _ := n.controller.Leadership()
 	q := kafkaproto.Quorum{Leader: leadership.Leader, Term: leadership.Term}
+	q.Versions = n.clusterHealth().ImageVersions(ctx)
 	for _, m := range n.controller.Members(ctx) {
 		if m.Voter {
 			q.Voters = append(q.Voters, m.ID)

@@ -40,9 +40,11 @@ func (n *Node) Serve(e *rpc.Endpoint) (stop func()) {
 		return n.report(), nil
 	})
 	stopAccounts := accountsMethod.Handle(e, n.accounts)
+	stopVersions := imageVersionMethod.Handle(e, n.imageVersion)
 	return func() {
 		stopReports()
 		stopAccounts()
+		stopVersions()
 	}
 }
 

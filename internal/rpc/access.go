@@ -56,6 +56,7 @@ var access = map[string]role{
 	"ping/1":               broker,
 	"Health.Report":        broker,
 	"Health.Accounts":      broker,
+	"Health.ImageVersion":  broker,
 	"Broker.Usage":         broker,
 	"Broker.Watermarks":    broker,
 	"Transactions.Resolve": broker,

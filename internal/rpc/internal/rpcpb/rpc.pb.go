@@ -12165,10 +12165,11 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\bPostgres\x12*\n" +
 	"\x04Ping\x12\x10.felix.rpc.Empty\x1a\x10.felix.rpc.Empty2A\n" +
 	"\x03API\x12:\n" +
-	"\x05Relay\x12\x17.felix.rpc.RelayRequest\x1a\x18.felix.rpc.RelayResponse2x\n" +
+	"\x05Relay\x12\x17.felix.rpc.RelayRequest\x1a\x18.felix.rpc.RelayResponse2\xad\x01\n" +
 	"\x06Health\x121\n" +
 	"\x06Report\x12\x10.felix.rpc.Empty\x1a\x15.felix.rpc.NodeReport\x12;\n" +
-	"\bAccounts\x12\x17.felix.rpc.AccountQuery\x1a\x16.felix.rpc.AccountList2\xaf\x01\n" +
+	"\bAccounts\x12\x17.felix.rpc.AccountQuery\x1a\x16.felix.rpc.AccountList\x123\n" +
+	"\fImageVersion\x12\x10.felix.rpc.Empty\x1a\x11.felix.rpc.Uint642\xaf\x01\n" +
 	"\x06Broker\x123\n" +
 	"\x05Usage\x12\x12.felix.rpc.Strings\x1a\x16.felix.rpc.UsageReport\x123\n" +
 	"\bSetUsage\x12\x15.felix.rpc.UsageTotal\x1a\x10.felix.rpc.Empty\x12;\n" +
@@ -12567,64 +12568,66 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	22,  // 171: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
 	0,   // 172: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
 	24,  // 173: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
-	6,   // 174: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	29,  // 175: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 176: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	36,  // 177: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	38,  // 178: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	9,   // 179: felix.rpc.Migration.Names:input_type -> felix.rpc.ShardID
-	41,  // 180: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
-	43,  // 181: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	45,  // 182: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	47,  // 183: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	9,   // 184: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	50,  // 185: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	51,  // 186: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	52,  // 187: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 188: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 189: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	59,  // 190: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 191: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	54,  // 192: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 193: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 194: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 195: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 196: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 197: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 198: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 199: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	19,  // 200: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	21,  // 201: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 202: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	23,  // 203: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
-	27,  // 204: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	25,  // 205: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
-	30,  // 206: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 207: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	33,  // 208: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	37,  // 209: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	39,  // 210: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	40,  // 211: felix.rpc.Migration.Names:output_type -> felix.rpc.KafkaNames
-	42,  // 212: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
-	44,  // 213: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	46,  // 214: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 215: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	48,  // 216: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	7,   // 217: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.Offsets
-	4,   // 218: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 219: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 220: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	53,  // 221: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	138, // 222: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 223: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	55,  // 224: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 225: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	56,  // 226: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 227: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	58,  // 228: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 229: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	198, // [198:230] is the sub-list for method output_type
-	166, // [166:198] is the sub-list for method input_type
+	0,   // 174: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
+	6,   // 175: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	29,  // 176: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 177: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	36,  // 178: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	38,  // 179: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	9,   // 180: felix.rpc.Migration.Names:input_type -> felix.rpc.ShardID
+	41,  // 181: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
+	43,  // 182: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	45,  // 183: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	47,  // 184: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	9,   // 185: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	50,  // 186: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	51,  // 187: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	52,  // 188: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 189: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 190: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	59,  // 191: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 192: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	54,  // 193: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 194: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 195: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 196: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 197: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 198: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 199: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 200: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	19,  // 201: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	21,  // 202: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 203: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	23,  // 204: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
+	27,  // 205: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	25,  // 206: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	2,   // 207: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
+	30,  // 208: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 209: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	33,  // 210: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	37,  // 211: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	39,  // 212: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	40,  // 213: felix.rpc.Migration.Names:output_type -> felix.rpc.KafkaNames
+	42,  // 214: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
+	44,  // 215: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	46,  // 216: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 217: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	48,  // 218: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	7,   // 219: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.Offsets
+	4,   // 220: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 221: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 222: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	53,  // 223: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	138, // 224: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 225: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	55,  // 226: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 227: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	56,  // 228: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 229: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	58,  // 230: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 231: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	199, // [199:232] is the sub-list for method output_type
+	166, // [166:199] is the sub-list for method input_type
 	166, // [166:166] is the sub-list for extension type_name
 	166, // [166:166] is the sub-list for extension extendee
 	0,   // [0:166] is the sub-list for field type_name
