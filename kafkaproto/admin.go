@@ -32,15 +32,22 @@ type adminBackend interface {
 	ChangeAccess(ctx context.Context, caller *Caller, cmd metadata.Command) error
 	AllocateProducerID(ctx context.Context) (int64, error)
 	Replicas() []broker.ReplicaStatus
+	Follower(t *metadata.Topic, partition int32, known ids.LeaderEpoch) (broker.FollowerView, error)
 }
 
 // adminShard extends shard with the operations used by the admin APIs.
 type adminShard interface {
 	shard
+	replicaView
+	DeleteRecords(ctx context.Context, to ids.Offset) (ids.Offset, error)
+}
+
+// replicaView describes the log of a leader or a follower.
+type replicaView interface {
+	Bounds() broker.Bounds
 	OffsetForTime(ctx context.Context, ts int64) (broker.TimeOffset, bool, error)
 	MaxTimestamp(ctx context.Context) (broker.TimeOffset, bool, error)
 	EpochAt(off ids.Offset) ids.LeaderEpoch
-	DeleteRecords(ctx context.Context, to ids.Offset) (ids.Offset, error)
 	Producers(yield func(broker.ProducerState) bool)
 }
 
@@ -82,6 +89,18 @@ func (c *call) lookupShard(t *metadata.Topic, partition int32, epoch ids.LeaderE
 		return nil, err
 	}
 	return s.(adminShard), nil
+}
+
+// lookupReplica is like lookupShard, but also succeeds on a follower.
+func (c *call) lookupReplica(t *metadata.Topic, partition int32, epoch ids.LeaderEpoch) (replicaView, error) {
+	p, self := assignment(c.image(), t.Shard(partition)), c.srv.backend.Self()
+	if p == nil || p.Leader == self || !p.HasCopy(self) {
+		return c.lookupShard(t, partition, epoch)
+	}
+	if err := c.stopped(); err != nil {
+		return nil, err
+	}
+	return c.admin().Follower(t, partition, epoch)
 }
 
 var errNoPartition = errcode.New(errcode.UnknownShard, "the topic has no such partition")

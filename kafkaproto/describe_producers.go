@@ -10,8 +10,8 @@ import (
 
 // DescribeProducers, version 0.
 //
-// The response lists the idempotent producers of each partition that this node leads (KIP-664). The request requires
-// stream.subscribe.
+// The response lists the idempotent producers of each partition that this node leads or follows (KIP-664). The
+// request requires stream.subscribe.
 
 func handleDescribeProducers(c *call) {
 	req := c.req.(*kmsg.DescribeProducersRequest)
@@ -47,7 +47,7 @@ const describedProducerBytes = 128
 func (c *call) activeProducers(
 	t *metadata.Topic, partition int32, result *kmsg.DescribeProducersResponseTopicPartition,
 ) error {
-	s, err := c.lookupShard(t, partition, ids.NoEpoch)
+	s, err := c.lookupReplica(t, partition, ids.NoEpoch)
 	if err != nil {
 		return err
 	}

@@ -27,7 +27,12 @@ import (
 // There is no tiered storage, so -4 returns the log start offset, and -5 and -6 return -1. If no record is at or after
 // the timestamp, the offset and timestamp are -1 with no error.
 //
-// Differences from Kafka: the replica ID is ignored, and every caller is treated as a consumer.
+// A follower responds only to debuggingReplicaID, and its latest offset is its log end offset.
+//
+// Differences from Kafka: the leader ignores the replica ID, and treats every caller as a consumer.
+
+// debuggingReplicaID is the replica ID of tools that compare replicas. It requires no additional permission.
+const debuggingReplicaID = -2
 
 // Special timestamp values in a ListOffsets request.
 const (
@@ -75,13 +80,13 @@ func handleListOffsets(c *call) {
 		out.Partitions = make([]kmsg.ListOffsetsResponseTopicPartition, 0, len(requested.Partitions))
 		for j := range requested.Partitions {
 			p := &requested.Partitions[j]
-			var s adminShard
+			var s replicaView
 			found, err := noOffset, topicErr
 			switch {
 			case seen.repeated(partitionKey{requested.Topic, p.Partition}):
 				err = errDuplicatePartition
 			case err == nil:
-				if s, err = c.shardToList(t, p); err == nil {
+				if s, err = c.shardToList(t, p, req.ReplicaID); err == nil {
 					found, err = c.listOffset(s, p, req.IsolationLevel == 1)
 				}
 			}
@@ -89,8 +94,8 @@ func handleListOffsets(c *call) {
 			// An outdated log start offset is harmless, because retention can advance it at any time. Consumers can
 			// therefore start to read the committed records of a shard that has lost its majority.
 			earliest := p.Timestamp == tsEarliest || p.Timestamp == tsEarliestLocal
-			if err == nil && !earliest && !s.Confirmed() {
-				unconfirmed = append(unconfirmed, unconfirmedOffset{shard: s, result: &out.Partitions[j]})
+			if leader, leads := s.(confirmer); leads && err == nil && !earliest && !leader.Confirmed() {
+				unconfirmed = append(unconfirmed, unconfirmedOffset{shard: leader, result: &out.Partitions[j]})
 			}
 		}
 		resp.Topics = append(resp.Topics, out)
@@ -146,15 +151,20 @@ func (c *call) listOffsetResult(
 }
 
 // shardToList validates p and returns its shard.
-func (c *call) shardToList(t *metadata.Topic, p *kmsg.ListOffsetsRequestTopicPartition) (adminShard, error) {
+func (c *call) shardToList(
+	t *metadata.Topic, p *kmsg.ListOffsetsRequestTopicPartition, replica int32,
+) (replicaView, error) {
 	if since, special := timestampMinVersion[p.Timestamp]; p.Timestamp < 0 && (!special || c.version < since) {
 		return nil, errTimestamp
+	}
+	if replica == debuggingReplicaID {
+		return c.lookupReplica(t, p.Partition, ids.LeaderEpoch(p.CurrentLeaderEpoch))
 	}
 	return c.lookupShard(t, p.Partition, ids.LeaderEpoch(p.CurrentLeaderEpoch))
 }
 
 func (c *call) listOffset(
-	s adminShard, p *kmsg.ListOffsetsRequestTopicPartition, committed bool,
+	s replicaView, p *kmsg.ListOffsetsRequestTopicPartition, committed bool,
 ) (broker.TimeOffset, error) {
 	b := s.Bounds()
 	visible := func(found broker.TimeOffset, ok bool, err error) (broker.TimeOffset, error) {

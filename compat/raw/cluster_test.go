@@ -23,12 +23,17 @@ var _ = register(
 		Want: codeNames(6, 6, 6, 6),
 	},
 	Case{
+		ID: "cluster.follower-state", Want: "3 describe their producers; end offsets [1 1 1]; 1 serves a consumer",
+		What: "DescribeProducers, ListOffsets with replica ID -2, and ListOffsets as a consumer, at each of three replicas",
+	},
+	Case{
 		ID: "cluster.leader-hint", What: "Produce v10 at a follower",
 		Want: codeName(6) + "; leader, epoch and address match Metadata: true",
 	},
 	Case{
 		ID: "cluster.quorum", What: "DescribeQuorum", Want: "3 voters; the leader is a broker: true",
 	},
+	Case{ID: "cluster.quorum-lag", What: "DescribeQuorum on a healthy cluster", Want: "3 voters at the high watermark"},
 	Case{
 		ID: "cluster.lag", What: "The lag metric of a group whose coordinator has no replica of the topic",
 		Want: "reported: true", OnlyFelix: "Kafka has no lag metric",
@@ -106,16 +111,51 @@ func TestClusterRouting(t *testing.T) {
 		}
 		return fmt.Sprint(n, " non-empty replicas")
 	})
-	c.expectEventually("cluster.quorum", func() string {
-		p := do[*kmsg.DescribeQuorumResponse](c.any(), &kmsg.DescribeQuorumRequest{Topics: []kmsg.DescribeQuorumRequestTopic{
+	c.checkFollowerState()
+	describeQuorum := func() kmsg.DescribeQuorumResponseTopicPartition {
+		return do[*kmsg.DescribeQuorumResponse](c.any(), &kmsg.DescribeQuorumRequest{Topics: []kmsg.DescribeQuorumRequestTopic{
 			{Topic: "__cluster_metadata", Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)},
 		}}).Topics[0].Partitions[0]
+	}
+	c.expectEventually("cluster.quorum", func() string {
+		p := describeQuorum()
 		return fmt.Sprintf("%d voters; the leader is a broker: %v", len(p.CurrentVoters), c.nodes[p.LeaderID] != nil)
+	})
+	c.expectEventually("cluster.quorum-lag", func() string {
+		p, n := describeQuorum(), 0
+		for _, v := range p.CurrentVoters {
+			if v.LogEndOffset >= p.HighWatermark {
+				n++
+			}
+		}
+		return fmt.Sprint(n, " voters at the high watermark")
 	})
 	c.checkReassignment()
 	if !skipUnlessFelix(t, "cluster.lag") {
 		c.checkLag()
 	}
+}
+
+func (c *testCluster) checkFollowerState() {
+	topic := c.newTopic("2", slices.Collect(maps.Keys(c.nodes))...)
+	c.produce(topic, valueBatch("v"))
+	c.expectEventually("cluster.follower-state", func() string {
+		described, served, ends := 0, 0, []int64{}
+		for _, client := range c.clients {
+			if do[*kmsg.DescribeProducersResponse](client, &kmsg.DescribeProducersRequest{
+				Topics: []kmsg.DescribeProducersRequestTopic{{Topic: topic, Partitions: []int32{0}}},
+			}).Topics[0].Partitions[0].ErrorCode == 0 {
+				described++
+			}
+			req := listOffsetsRequest(7, topic, 0, -1)
+			if do[*kmsg.ListOffsetsResponse](client, req).Topics[0].Partitions[0].ErrorCode == 0 {
+				served++
+			}
+			req.ReplicaID = -2
+			ends = append(ends, do[*kmsg.ListOffsetsResponse](client, req).Topics[0].Partitions[0].Offset)
+		}
+		return fmt.Sprintf("%d describe their producers; end offsets %v; %d serves a consumer", described, ends, served)
+	})
 }
 
 func (c *testCluster) checkLag() {
