@@ -113,9 +113,10 @@ func TestClusterRouting(t *testing.T) {
 	})
 	c.checkFollowerState()
 	describeQuorum := func() kmsg.DescribeQuorumResponseTopicPartition {
-		return do[*kmsg.DescribeQuorumResponse](c.any(), &kmsg.DescribeQuorumRequest{Topics: []kmsg.DescribeQuorumRequestTopic{
+		req := &kmsg.DescribeQuorumRequest{Topics: []kmsg.DescribeQuorumRequestTopic{
 			{Topic: "__cluster_metadata", Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)},
-		}}).Topics[0].Partitions[0]
+		}}
+		return do[*kmsg.DescribeQuorumResponse](c.any(), req).Topics[0].Partitions[0]
 	}
 	c.expectEventually("cluster.quorum", func() string {
 		p := describeQuorum()

@@ -17,7 +17,11 @@ import (
 )
 
 var _ = register(
-	Case{ID: "metadata.foreign-cursor", What: "DescribeTopicPartitions with a cursor on another topic", Want: codeName(42)},
+	Case{
+		ID:   "metadata.foreign-cursor",
+		What: "DescribeTopicPartitions with a cursor on another topic",
+		Want: codeName(42),
+	},
 	Case{
 		ID:   "metadata.franz-go",
 		What: "franz-go with default settings lists topics (the other clients: compat/clients)",
