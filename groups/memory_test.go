@@ -1,12 +1,12 @@
 package groups
 
 import (
-	"github.com/felixlog/felix/replica/projection"
 	"slices"
 	"strconv"
 	"testing"
 
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/replica/projection"
 )
 
 func TestFullOffsetMemoryRejectsOnlyGrowth(t *testing.T) {

@@ -5,8 +5,6 @@ import (
 	"crypto/sha256"
 	"embed"
 	"fmt"
-	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/logsample"
 	"io/fs"
 	"net"
 	"net/http"
@@ -21,6 +19,8 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/logsample"
 )
 
 // Root is the path below which the console is served.
