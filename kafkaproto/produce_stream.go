@@ -20,7 +20,8 @@ import (
 // budget at a time, and the log's tail cache retains no unrelated bytes.
 //
 // If a streamed request is malformed or truncated, its earlier batches stay appended. No response is sent, so the
-// producer retries as it would after a lost response.
+// producer retries as it would after a lost response. Likewise, a transactional batch in a request without a
+// transactional ID fails all partitions except those that were appended before it arrived.
 
 const (
 	// minStreamedBytes is the size of the smallest request that is streamed.
@@ -120,6 +121,11 @@ func (p *produceOp) stream(s *bodyStream, c *call) {
 		p.streamTopic(s, c, requestErr, flexible)
 	}
 	s.skipTags(flexible)
+	for i := 0; s.transactional && requestErr == nil && i < len(p.parts); i++ {
+		if p.parts[i].err != nil {
+			p.parts[i].err = broker.ErrTransactional
+		}
+	}
 }
 
 func (p *produceOp) streamTopic(s *bodyStream, c *call, requestErr error, flexible bool) {
@@ -154,9 +160,10 @@ func (p *produceOp) streamTopic(s *bodyStream, c *call, requestErr error, flexib
 		part.topic, part.index = topic, s.int32()
 		n := max(s.length(flexible, true), 0)
 		if part.err = err; err != nil {
-			header := min(n, recordbatch.HeaderSize)
-			p.recordFirstBatch(t, part, s.next(header))
-			s.skip(n - header)
+			header := s.next(min(n, recordbatch.HeaderSize))
+			s.transactional = s.transactional || isTransactional(header)
+			p.recordFirstBatch(t, part, header)
+			s.skip(n - len(header))
 		} else {
 			p.streamPart(s, c, t, part, n)
 		}
@@ -178,7 +185,11 @@ func (p *produceOp) streamPart(s *bodyStream, c *call, t *produceTopic, part *pr
 	if ref == nil {
 		return
 	}
-	p.appendPart(c, t, part, broker.AppendInput{Records: ref.Bytes(), Owner: ref, HasCRC: true, CRC: sum.Sum()})
+	if s.transactional = s.transactional || isTransactional(ref.Bytes()); s.transactional {
+		part.err = broker.ErrTransactional
+	} else {
+		p.appendPart(c, t, part, broker.AppendInput{Records: ref.Bytes(), Owner: ref, HasCRC: true, CRC: sum.Sum()})
+	}
 	p.recordFirstBatch(t, part, ref.Bytes())
 	ref.Release()
 	p.srv.requestMemory.Resize(&p.conn.in.memory, c.reserved)
@@ -190,6 +201,8 @@ type bodyStream struct {
 	c         *conn
 	remaining int // unread bytes of the request
 	err       error
+	// transactional is set once a transactional batch has been read.
+	transactional bool
 }
 
 func (s *bodyStream) fail(err error) {

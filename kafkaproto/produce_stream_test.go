@@ -121,10 +121,29 @@ func FuzzStreamedProduce(f *testing.F) {
 		}
 		got, gotClosed := exchange("c")
 		want, wantClosed := exchange(string(make([]byte, 2*maxStreamedHeaderBytes))) // forces the buffered path
-		if !bytes.Equal(got, want) || gotClosed != wantClosed {
+		if !bytes.Equal(got, want) && !storedBeforeTransactionalBatch(version, got, want) || gotClosed != wantClosed {
 			t.Errorf("streamed: %q, closed %v; buffered: %q, closed %v", got, gotClosed, want, wantClosed)
 		}
 	})
+}
+
+// storedBeforeTransactionalBatch reports whether two response frames show the one intended difference: a transactional
+// batch has failed the whole buffered request, but cannot undo the earlier appends of the streamed one.
+func storedBeforeTransactionalBatch(version int16, streamed, buffered []byte) bool {
+	codes := func(frame []byte) (codes []int16) {
+		r, header := kmsg.ProduceResponse{Version: version}, 8
+		if r.IsFlexible() {
+			header++
+		}
+		_ = r.ReadFrom(frame[min(header, len(frame)):]) // a missing response has no codes
+		for _, t := range r.Topics {
+			for _, p := range t.Partitions {
+				codes = append(codes, p.ErrorCode)
+			}
+		}
+		return slices.Compact(slices.Sorted(slices.Values(codes)))
+	}
+	return slices.Equal(codes(streamed), []int16{0, 53}) && slices.Equal(codes(buffered), []int16{53})
 }
 
 func TestStreamedProducePreservesResponseOrder(t *testing.T) {

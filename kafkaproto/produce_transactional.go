@@ -29,11 +29,16 @@ type transactionalPart struct {
 // hasTransactionalBatch ignores malformed batches, which the append rejects.
 func (p *produceOp) hasTransactionalBatch() bool {
 	for i := range p.parts {
-		if h, err := recordbatch.ParseHeader(p.parts[i].records); err == nil && h.IsTransactional() {
+		if isTransactional(p.parts[i].records) {
 			return true
 		}
 	}
 	return false
+}
+
+func isTransactional(batch []byte) bool {
+	h, err := recordbatch.ParseHeader(batch)
+	return err == nil && h.IsTransactional()
 }
 
 // appendTransactional is appendAll for a request with a transactional ID. It blocks the connection's reader while it
