@@ -136,9 +136,9 @@ func (l *Limiter) tryAcquire(ip netip.Addr, bytes int64, evict func()) (s, victi
 	if victim == nil {
 		return nil, nil, err
 	}
-	// A connection that has an owner needs no time to authenticate. A user could otherwise lock out the others at its address
-	// by opening connections quickly.
-	isNew := victim.owner.Tenant == "" && time.Since(victim.opened) < gracePeriod
+	// A user's connection needs no more time to authenticate. The user could otherwise lock out the others at its address by
+	// opening connections quickly.
+	isNew := victim.owner.User == "" && time.Since(victim.opened) < gracePeriod
 	if isNew && from.Len() <= own.Len()+graceMargin {
 		return nil, nil, err
 	}
