@@ -1,12 +1,9 @@
 package console
 
 import (
-	"strings"
-
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/metadata"
 )
 
 // transferPlaces is the number of transfers that may be running or waiting. One tenant gets half of them, which is less
@@ -16,7 +13,7 @@ const transferPlaces = 2 * (maxTransfers - 1)
 // acquireShare counts one operation against the user's share of b, across its sessions. name describes the operations.
 func (r *request) acquireShare(b *budget.Budget, name string) (release func(), err error) {
 	s := r.session
-	account := b.For(budget.Owner{Tenant: s.tenant, User: budget.User(strings.TrimPrefix(s.principal, metadata.UserPrefix))})
+	account := b.For(budget.Owner{Tenant: s.tenant, User: budget.User(s.principal)})
 	if !account.TryAcquire(1) {
 		r.console.metrics.rejected.WithLabelValues(rejectLimit).Inc()
 		r.console.rejections.Warn("a console user exceeds its share",
