@@ -168,13 +168,6 @@ func (c *conn) serveNext() (shrinkStack bool, err error) {
 	case err != nil:
 		return false, err
 	}
-	if c.authenticated && c.identity.Load() == nil { // an anonymous client qualifies with its first request
-		var owner budget.Owner
-		if len(c.srv.backend.Image().Tenants()) > 1 { // otherwise anonymous clients need no share
-			owner = c.caller.Owner()
-		}
-		c.limit.MarkAuthenticated(owner)
-	}
 	c.stackShrunk = false
 	c.in.memory.Owner = c.currentCaller().Owner()
 	if a, h, body, ok := c.readStreamedHeader(size); ok {
@@ -187,6 +180,19 @@ func (c *conn) serveNext() (shrinkStack bool, err error) {
 		c.uncork()
 	}
 	return false, err
+}
+
+// markAnonymous protects the connection of an anonymous client from eviction. It is not called for the requests that may
+// precede SASL authentication, because the connection would then stay charged to the anonymous tenant.
+func (c *conn) markAnonymous() {
+	if !c.authenticated || c.identity.Load() != nil {
+		return
+	}
+	var owner budget.Owner
+	if len(c.srv.backend.Image().Tenants()) > 1 { // otherwise anonymous clients need no share
+		owner = c.caller.Owner()
+	}
+	c.limit.MarkAuthenticated(owner)
 }
 
 // handleBuffered reads a whole request of size bytes into one buffer and handles it.

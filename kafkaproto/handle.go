@@ -123,6 +123,9 @@ func (c *conn) run(ctx context.Context, a *api, h wire.RequestHeader, body []byt
 		return
 	}
 	k.slot, c.used = c.newSlot(), c.used || a.key != keyAPIVersions
+	if !a.preAuth {
+		c.markAnonymous()
+	}
 	switch {
 	case !c.authenticated && !a.preAuth:
 		k.replyIllegalState()

@@ -76,6 +76,7 @@ func (c *conn) streamProduce(a *api, h wire.RequestHeader, size int) error {
 	s := bodyStream{c: c, remaining: size}
 	c.in.beginTransfer(size)
 	k.slot, c.used = c.newSlot(), true
+	c.markAnonymous()
 	p := newProduce(k)
 	if p.image.Quotas(k.caller().Tenant) != nil {
 		k.clientID = bytes.Clone(h.ClientID)

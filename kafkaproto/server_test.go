@@ -38,6 +38,17 @@ func TestConnectionLimit(t *testing.T) {
 	h.dial().roundTrip(kmsg.NewPtrMetadataRequest())
 }
 
+func TestConnectionIsNotChargedAsAnonymousBeforeItCanAuthenticate(t *testing.T) {
+	h := newHarness(t, nil)
+	c := h.dial()
+	c.roundTrip(kmsg.NewPtrApiVersionsRequest())
+	before := h.srv.connLimit.Unauthenticated()
+	c.roundTrip(kmsg.NewPtrMetadataRequest())
+	if after := h.srv.connLimit.Unauthenticated(); before != 1 || after != 0 {
+		t.Errorf("%d connections are unauthenticated after ApiVersions and %d after Metadata, want 1 and 0", before, after)
+	}
+}
+
 func TestSilentConnectionsDoNotKeepClientsOut(t *testing.T) {
 	h := newHarness(t, func(o *Options) { o.MaxConnections = 6 })
 	working := h.dial()

@@ -52,6 +52,7 @@ func TestNoisyNeighbourHurtsOnlyItself(t *testing.T) {
 			n.checkQuietUsers(r, "after the first attack")
 			n.crash(stop)
 			n.checkQuietUsers(r, "after a restart")
+			n.restoreLeaders()
 			defer n.exhaust(r, 1)()
 			n.checkQuietUsers(r, "after the second attack")
 		})
@@ -150,6 +151,22 @@ func (n *target) crash(whileDown func()) {
 	}
 	whileDown()
 	n.must(concurrently(n.nodes, func(node member) error { return node.Restart(n.t.Context()) }))
+}
+
+// restoreLeaders gives the noisy tenant's shards their preferred leaders. Some attacks need the first node to lead a shard,
+// and others end if a leader moves.
+func (n *target) restoreLeaders() {
+	n.t.Helper()
+	u := &noisy{target: n, ctx: n.t.Context()}
+	c := n.dial(noisyTenant + "/admin")
+	u.await("no election is needed", func() bool {
+		res, err := c.Do(&kmsg.ElectLeadersRequest{Version: 2, TimeoutMillis: 10_000})
+		n.must(err)
+		errs := errorsOf(res)
+		n.must(errs[0])
+		return len(errs) == 1 // the response omits partitions that have their preferred leader
+	})
+	n.must(c.Close())
 }
 
 func concurrently[T any](items []T, f func(T) error) error {

@@ -253,7 +253,8 @@ func (r *router) do(req kmsg.Request) (err error) {
 			return err
 		}
 		errs := slices.DeleteFunc(errorsOf(r.last), func(err error) bool {
-			tooManyCommits := req.Key() == int16(kmsg.OffsetCommit) && errors.Is(err, kerr.CoordinatorNotAvailable)
+			isCommit := req.Key() == int16(kmsg.OffsetCommit) || req.Key() == int16(kmsg.TxnOffsetCommit)
+			tooManyCommits := isCommit && errors.Is(err, kerr.CoordinatorNotAvailable)
 			return tooManyCommits || slices.Contains([]error{
 				kerr.NotCoordinator, kerr.CoordinatorLoadInProgress, kerr.ConcurrentTransactions, kerr.NotLeaderForPartition,
 			}, err)
