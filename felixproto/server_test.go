@@ -88,7 +88,8 @@ func TestConnectionLimits(t *testing.T) {
 			r := newTestServer(t, testOptions{server: c.conf})
 			first := r.connect()
 			second := r.connect()
-			first.open("admin")
+			// With one user, a connection beyond its share would be evicted instead.
+			first.openAs("t2", "admin", defaultFlags, defaultFeatures)
 			second.open("admin")
 			_, err := r.dial()
 			var refused *quic.TransportError

@@ -293,8 +293,9 @@ func TestOnlyUnauthenticatedConnectionsAreEvicted(t *testing.T) {
 func TestConnectionLimit(t *testing.T) {
 	r := newFixture(t, func(o *Options) { o.MaxConnections = 2 })
 	addr := r.serve()
-	probe := "GET " + nsPath + " HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer " + r.adminToken(acme) + "\r\n\r\n"
-	dial := func() (net.Conn, string) {
+	dial := func(tenant string) (net.Conn, string) {
+		probe := "GET /v1/tenants/" + tenant + "/namespaces HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer " +
+			r.adminToken(tenant) + "\r\n\r\n"
 		conn, err := net.Dial("tcp", addr)
 		if err != nil {
 			t.Fatal(err)
@@ -304,9 +305,9 @@ func TestConnectionLimit(t *testing.T) {
 		line, _ := bufio.NewReader(conn).ReadString('\n')
 		return conn, strings.TrimSpace(line)
 	}
-	one, first := dial()
-	two, second := dial()
-	three, third := dial()
+	one, first := dial(other) // with one user, a connection beyond its share would be evicted instead
+	two, second := dial(acme)
+	three, third := dial(acme)
 	if first != "HTTP/1.1 200 OK" || second != first || third != "" {
 		t.Errorf("got %q, %q, %q, want the third closed", first, second, third)
 	}
@@ -314,7 +315,7 @@ func TestConnectionLimit(t *testing.T) {
 	_ = one.Close()
 	// Retry until the server notices that the first connection has closed.
 	for {
-		conn, line := dial()
+		conn, line := dial(acme)
 		_ = conn.Close()
 		if line != "" {
 			break
