@@ -13,6 +13,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/internal/peer/peertest"
 )
 
 func TestStandaloneGrowsAndShrinks(t *testing.T) {
@@ -72,7 +73,7 @@ func TestElectionWhenOnlyTheNewVoterKnowsOfItsPromotion(t *testing.T) {
 		g.propose("n1", increment)
 		g.converged(1)
 		g.network.Isolate("n2")
-		g.check(leader.AddVoter("n3", voter("n3").Address, 0, 0).Error())
+		g.check(leader.AddVoter("n3", raft.ServerAddress(peertest.Addr("n3")), 0, 0).Error())
 		g.kill("n1")
 		g.network.Heal("n2")
 		g.propose("n2", increment)

@@ -84,7 +84,14 @@ func (s *Store) RemoveMember(ctx context.Context, id ids.NodeID) error {
 
 // reconfigure commits one membership change. Raft starts it only after the previous change is committed.
 func (s *Store) reconfigure(ctx context.Context, change string, id raft.ServerID, start func() raft.Future) error {
-	if err := s.await(ctx, start); err != nil {
+	err := s.await(ctx, func() raft.Future {
+		committed := start()
+		// Raft replicates the change before it starts to count a promoted member's acknowledgments. If it misses one that
+		// the majority needs, only the acknowledgment of another entry commits the change.
+		s.raft.Barrier(0)
+		return committed
+	})
+	if err != nil {
 		return err
 	}
 	s.logger.Info("controller membership changed", zap.String("change", change), zap.String("node", string(id)))
