@@ -71,19 +71,18 @@ type Options struct {
 
 // Console is an http.Handler. It is safe for concurrent use.
 type Console struct {
-	opts      Options
-	url       *url.URL // Options.URL; empty if that is not set
-	metrics   *metrics
-	sessions  *sessionStore
-	links     linkIssuer
-	handler   func() http.Handler // built on first use
-	reads     chan struct{}       // semaphore for reading records
-	transfers chan struct{}       // semaphore for downloads and large forms
-	rates     rateTracker
+	opts     Options
+	url      *url.URL // Options.URL; empty if that is not set
+	metrics  *metrics
+	sessions *sessionStore
+	links    linkIssuer
+	handler  func() http.Handler // built on first use
+	rates    rateTracker
 
-	largeBatch              chan struct{}  // semaphore for decompressing a large batch
-	streams, transferPlaces *budget.Budget // count event streams and transfers
-	rejections              *zap.Logger
+	reads, transfers *budget.Pool   // slots for reading records, and for downloads and large forms
+	largeBatch       chan struct{}  // semaphore for decompressing a large batch; it requires a slot of reads
+	streams          *budget.Budget // counts event streams
+	rejections       *zap.Logger
 }
 
 // New returns a Console. In development mode it also issues the first sign-in link.
@@ -93,9 +92,9 @@ func New(opts Options) (*Console, error) {
 		return nil, err
 	}
 	c := &Console{opts: opts, url: external, metrics: newMetrics(opts.Registerer)}
-	c.streams, c.transferPlaces = budget.New(maxEventStreams), budget.New(transferPlaces)
-	c.reads, c.rejections = make(chan struct{}, maxReads), logsample.New(opts.Logger, 1, budget.RejectionWindow)
-	c.transfers, c.largeBatch = make(chan struct{}, maxTransfers), make(chan struct{}, 1)
+	c.reads, c.transfers = newSlots(maxReads), newSlots(maxTransfers)
+	c.largeBatch, c.streams = make(chan struct{}, 1), budget.New(maxEventStreams)
+	c.rejections = logsample.New(opts.Logger, 1, budget.RejectionWindow)
 	c.sessions = newSessionStore(c.metrics)
 	c.handler = sync.OnceValue(c.routes)
 	if opts.Developer != nil {
@@ -173,16 +172,6 @@ func (c *Console) origin(r *http.Request) string {
 		return "https://" + r.Host
 	default:
 		return "http://" + r.Host
-	}
-}
-
-// acquire waits for a slot of a semaphore.
-func acquire(ctx context.Context, semaphore chan struct{}) (release func(), err error) {
-	select {
-	case semaphore <- struct{}{}:
-		return func() { <-semaphore }, nil
-	case <-ctx.Done():
-		return nil, ctx.Err()
 	}
 }
 

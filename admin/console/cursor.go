@@ -18,7 +18,7 @@ const (
 
 // scanner reads the shards of a stream in one direction.
 type scanner struct {
-	console  *Console
+	request  *request
 	source   recordSource
 	layout   rowLayout
 	backward bool
@@ -57,7 +57,7 @@ func (s *scanner) step(ctx context.Context, c *cursor, limit int) {
 		s.stepBackward(ctx, c, limit)
 		return
 	}
-	next, size, err := s.console.read(ctx, s.source, c.shard, c.position, s.maxBytes, func(rec *record) bool {
+	next, size, err := s.request.read(ctx, s.source, c.shard, c.position, s.maxBytes, func(rec *record) bool {
 		if rec.offset >= c.shard.End {
 			return false
 		}
@@ -84,7 +84,7 @@ func (s *scanner) stepBackward(ctx context.Context, c *cursor, limit int) {
 			c.span = max(1, (next-from)/2)
 			return
 		}
-		after, size, err := s.console.read(ctx, s.source, c.shard, next, s.maxBytes, func(rec *record) bool {
+		after, size, err := s.request.read(ctx, s.source, c.shard, next, s.maxBytes, func(rec *record) bool {
 			if rec.offset >= c.position {
 				return false
 			}

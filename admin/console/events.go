@@ -39,13 +39,14 @@ type event struct {
 // events starts an event stream. If the handler then returns an error, the page shows it.
 func (r *request) events() (*eventStream, error) {
 	c := r.console
-	release, err := r.acquireShare(c.streams, "live views")
-	if err != nil {
-		return nil, err
+	account := c.streams.For(r.owner())
+	if !account.TryAcquire(1) {
+		r.reject("a console user exceeds its share of live views")
+		return nil, unavailable("You or your tenant have too many live views on this node. Try again when one has ended.")
 	}
 	c.metrics.streams.Inc()
 	ctx, cancel := context.WithCancel(r.ctx)
-	s := &eventStream{request: r, cancel: cancel, release: release}
+	s := &eventStream{request: r, cancel: cancel, release: func() { account.Release(1) }}
 	r.ctx, r.stream = ctx, s
 	r.writer.Header().Set("Content-Type", eventStreamType)
 	r.writer.Header().Set("X-Accel-Buffering", "no") // for nginx

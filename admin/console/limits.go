@@ -1,42 +1,93 @@
 package console
 
 import (
+	"context"
+	"io"
+	"net/http"
+	"slices"
+	"time"
+
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/stall"
 )
 
-// transferPlaces is the number of transfers that may be running or waiting. One tenant gets half of them, which is less
-// than maxTransfers, so it cannot make another tenant wait.
-const transferPlaces = 2 * (maxTransfers - 1)
+// transferStall is the speed that a download or form must keep while another is waiting for its slot.
+var transferStall = stall.Policy{Window: 2 * time.Second, MinBytes: 512 << 10}
 
-// acquireShare counts one operation against the user's share of b, across its sessions. name describes the operations.
-func (r *request) acquireShare(b *budget.Budget, name string) (release func(), err error) {
-	s := r.session
-	account := b.For(budget.Owner{Tenant: s.tenant, User: budget.User(s.principal)})
-	if !account.TryAcquire(1) {
-		r.console.metrics.rejected.WithLabelValues(rejectLimit).Inc()
-		r.console.rejections.Warn("a console user exceeds its share",
-			zap.String("resource", name), zap.String("tenant", s.tenant), zap.String("principal", s.principal))
-		return nil, unavailable("You or your tenant have too many %s on this node. Try again when one has ended.", name)
-	}
-	return func() { account.Release(1) }, nil
+// newSlots returns a semaphore that is fair between tenants and users. A tenant gets three quarters of its n slots, and a
+// user half.
+func newSlots(n int64) *budget.Pool {
+	return budget.NewPool(budget.New(n), budget.PoolOptions{TenantPercent: 75, Stall: transferStall})
 }
 
-// acquireTransfer waits until the node has capacity for a download or a large form.
+// owner returns the account of the user, across its sessions.
+func (r *request) owner() budget.Owner {
+	return budget.Owner{Tenant: r.session.tenant, User: budget.User(r.session.principal)}
+}
+
+// acquireRead waits until the node has capacity for a read of records.
+func (r *request) acquireRead(ctx context.Context) (release func(), err error) {
+	slots, slot := r.console.reads, &budget.Reservation{Owner: r.owner()}
+	return func() { slots.Release(slot) }, slots.Acquire(ctx, slot, 1)
+}
+
+// acquireTransfer waits until the node has capacity for a download or a large form. Until release is called, the
+// request is interrupted if its browser stalls while another request is waiting.
 func (r *request) acquireTransfer() (release func(), err error) {
-	c := r.console
-	releaseShare, err := r.acquireShare(c.transferPlaces, "downloads or large forms")
-	if err != nil {
+	stalled, onStall := context.WithCancel(context.Background())
+	t := &transfer{ResponseWriter: r.writer, ReadCloser: r.http.Body}
+	t.slot.Owner, t.slot.OnStall = r.owner(), onStall
+	if err := r.console.transfers.Acquire(r.ctx, &t.slot, 1); err != nil {
 		return nil, err
 	}
-	releaseSlot, err := acquire(r.ctx, c.transfers)
-	if err != nil {
-		releaseShare()
-		return nil, err
-	}
+	interrupted := make(chan struct{})
+	stop := context.AfterFunc(stalled, func() { // setting a deadline can block, which OnStall must not
+		defer close(interrupted)
+		r.reject("a stalled download or form was interrupted, because another is waiting")
+		w, past := http.NewResponseController(t.ResponseWriter), time.Unix(1, 0)
+		_, _ = w.SetReadDeadline(past), w.SetWriteDeadline(past) // they fail only if the connection is closed
+	})
+	r.writer, r.http.Body = t, t
 	return func() {
-		releaseSlot()
-		releaseShare()
+		r.console.transfers.Release(&t.slot)
+		if !stop() {
+			<-interrupted // the writer must not be used after the handler has returned
+		}
 	}, nil
+}
+
+// reject counts and logs that a limit has stopped the request.
+func (r *request) reject(message string) {
+	r.console.metrics.rejected.WithLabelValues(rejectLimit).Inc()
+	r.console.rejections.Warn(message, zap.String("tenant", r.session.tenant), zap.String("principal", r.session.principal))
+}
+
+// transfer wraps the body and the response of a request, and reports their progress to the request's slot.
+type transfer struct {
+	http.ResponseWriter
+	io.ReadCloser
+	slot budget.Reservation
+}
+
+func (t *transfer) Read(b []byte) (int, error) { return t.track(t.ReadCloser.Read, b) }
+
+func (t *transfer) Write(b []byte) (written int, err error) {
+	const chunkBytes = 32 << 10 // progress is visible only between writes
+	for chunk := range slices.Chunk(b, chunkBytes) {
+		n, err := t.track(t.ResponseWriter.Write, chunk)
+		if written += n; err != nil {
+			return written, err
+		}
+	}
+	return written, nil
+}
+
+func (t *transfer) track(move func([]byte) (int, error), b []byte) (int, error) {
+	t.slot.Transferring.Store(true)
+	defer t.slot.Transferring.Store(false)
+	n, err := move(b)
+	t.slot.Progress.Add(int64(n))
+	return n, err
 }

@@ -73,7 +73,7 @@ func nextEvents(ctx context.Context, sub *client.Subscription, wait time.Duratio
 
 // replay calls visit for the records that the server still holds, until visit returns false.
 func (r *request) replay(stream apitypes.Stream, shard string, visit func(*client.Event) bool) error {
-	release, err := acquire(r.ctx, r.console.reads)
+	release, err := r.acquireRead(r.ctx)
 	if err != nil {
 		return err
 	}

@@ -42,7 +42,7 @@ func (r *request) findRecord(stream apitypes.Stream, use func(*record)) error {
 	if s.Err != nil || offset < s.Start || offset >= s.End {
 		return cmp.Or(s.Err, missing)
 	}
-	_, _, err = r.console.read(r.ctx, src, s, offset, 1, func(rec *record) bool {
+	_, _, err = r.read(r.ctx, src, s, offset, 1, func(rec *record) bool {
 		if rec.offset == offset {
 			use(rec)
 			missing = nil

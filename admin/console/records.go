@@ -114,7 +114,7 @@ func (r *request) newScanner(stream apitypes.Stream) (*scanner, error) {
 		return nil, err
 	}
 	s := &scanner{
-		console: r.console, source: src, layout: r.rowLayout(previewBytes), maxBytes: browseReadBytes,
+		request: r, source: src, layout: r.rowLayout(previewBytes), maxBytes: browseReadBytes,
 		backward: r.newestFirst() != (r.value("back") != ""),
 	}
 	for i := range shards {

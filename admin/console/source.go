@@ -75,10 +75,10 @@ func (r *request) source(s apitypes.Stream) (recordSource, error) {
 }
 
 // read is recordSource.read within the node's limits.
-func (c *Console) read(
+func (r *request) read(
 	ctx context.Context, src recordSource, s *shardState, from int64, maxBytes int32, visit func(*record) bool,
 ) (next int64, size int, err error) {
-	release, err := acquire(ctx, c.reads)
+	release, err := r.acquireRead(ctx)
 	if err != nil {
 		return from, 0, err
 	}
@@ -86,7 +86,7 @@ func (c *Console) read(
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	next, size, err = src.read(ctx, s, from, maxBytes, visit)
-	c.metrics.readBytes.Add(float64(size))
+	r.console.metrics.readBytes.Add(float64(size))
 	return next, size, err
 }
 

@@ -189,26 +189,29 @@ func (k *kafkaSource) visitBatches(
 
 // batchDecoder decompresses the batches of one read.
 type batchDecoder struct {
-	large   chan struct{} // semaphore for batches above smallDecodedBytes
-	release func()        // set once the decoder holds large
+	large      chan struct{} // semaphore for batches above smallDecodedBytes
+	holdsLarge bool
 }
 
 func (d *batchDecoder) decompress(ctx context.Context, h recordbatch.Header, batch []byte) ([]byte, error) {
-	if d.release == nil {
+	if !d.holdsLarge {
 		data, err := recordbatch.DecompressRecords(nil, h, batch, smallDecodedBytes)
 		if !errors.Is(err, recordbatch.ErrDecodedTooLarge) {
 			return data, err
 		}
-		if d.release, err = acquire(ctx, d.large); err != nil {
-			return nil, err
+		select {
+		case d.large <- struct{}{}:
+			d.holdsLarge = true
+		case <-ctx.Done():
+			return nil, ctx.Err()
 		}
 	}
 	return recordbatch.DecompressRecords(nil, h, batch, maxDecodedBytes)
 }
 
 func (d *batchDecoder) close() {
-	if d.release != nil {
-		d.release()
+	if d.holdsLarge {
+		<-d.large
 	}
 }
 

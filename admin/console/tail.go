@@ -80,7 +80,7 @@ func (t *tailer) poll() (rows []row, status tailStatus, err error) {
 	if err != nil {
 		return nil, status, err
 	}
-	s := &scanner{console: r.console, source: t.source, layout: r.rowLayout(previewBytes), maxBytes: browseReadBytes}
+	s := &scanner{request: r, source: t.source, layout: r.rowLayout(previewBytes), maxBytes: browseReadBytes}
 	var grown []*cursor
 	var total int64
 	for i := range shards {

@@ -29,7 +29,7 @@ type PoolOptions struct {
 //
 // Among waiters, the tenant that holds the least memory goes first, and within it the user and then the
 // connection that hold the least. Ties are served in arrival order, except that a connection that stalls
-// loses its place.
+// loses its place, and so does a user that has had its turn.
 type Pool struct {
 	budget *Budget
 	opts   PoolOptions
@@ -127,6 +127,10 @@ func (p *Pool) Resize(r *Reservation, n int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.addLocked(r, n-r.held)
+	if n == 0 && p.byUser[r.Owner] == 0 {
+		// The user now ties with those that were waiting for it, and a long queue of its own would keep them waiting.
+		p.requeueLocked(func(w *Reservation) bool { return w.Owner == r.Owner })
+	}
 	p.grantLocked()
 }
 
@@ -267,17 +271,17 @@ func (p *Pool) checkStalls() {
 		} else if !r.revoked && r.detector.Stalled(p.opts.Stall, now, r.Progress.Load()) {
 			r.revoked = true
 			r.OnStall()
-			p.requeueLocked(r.Conn)
+			// Its other requests will probably stall too, and the other connections would wait for each of them in turn.
+			p.requeueLocked(func(w *Reservation) bool { return w.Conn == r.Conn && w.Owner == r.Owner })
 		}
 	}
 	p.scheduleCheckLocked()
 }
 
-// requeueLocked moves a stalled connection's new reservations to the back. They will probably stall too, and the other
-// connections would otherwise wait for each of them in turn.
-func (p *Pool) requeueLocked(conn uint64) {
+// requeueLocked moves the selected waiters to the back, unless they hold memory.
+func (p *Pool) requeueLocked(selected func(*Reservation) bool) {
 	for _, r := range slices.Collect(p.waiters.All()) {
-		if r.Conn == conn && r.held == 0 {
+		if r.held == 0 && selected(r) {
 			p.waiters.MoveToBack(&r.waiterNode)
 		}
 	}

@@ -149,3 +149,20 @@ func TestOneUserCannotHoldItsTenantsPool(t *testing.T) {
 		t.Errorf("one user got %d reservations, want 5 and one more for another user", conns)
 	}
 }
+
+func TestUsersWithLongQueuesTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := NewPool(New(1), PoolOptions{Stall: stall.Policy{Window: time.Second, MinBytes: 1}})
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		heavy := Owner{Tenant: "t", User: "heavy"}
+		first := &Reservation{Owner: heavy}
+		startAcquire(ctx, p, first, 1)
+		startAcquire(ctx, p, &Reservation{Owner: heavy}, 1)
+		light := startAcquire(ctx, p, &Reservation{Owner: Owner{Tenant: "t", User: "light"}}, 1)
+		p.Release(first)
+		if synctest.Wait(); len(light) == 0 {
+			t.Error("the heavy user was served twice in a row")
+		}
+	})
+}
