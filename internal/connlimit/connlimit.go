@@ -90,28 +90,58 @@ func New(opts Options) *Limiter {
 //
 // A later Acquire calls evict, at most once, if it takes the slot. evict must close the connection without blocking.
 func (l *Limiter) Acquire(ip netip.Addr, bytes int64, evict func()) (*Slot, error) {
+	s, evicted, err := l.acquire(ip, bytes, evict)
+	for _, victim := range evicted {
+		victim.overShare.Reject() // immutable, now that the slot is released
+		victim.evict()
+	}
+	return s, err
+}
+
+// acquire implements Acquire. It returns the slots that it has released, whose callbacks must run without the lock.
+func (l *Limiter) acquire(ip netip.Addr, bytes int64, evict func()) (_ *Slot, evicted []*Slot, _ error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	for {
-		s, victim, err := l.tryAcquire(ip, bytes, evict)
-		if victim == nil {
-			return s, err
+		victim, err := l.admitLocked(ip, bytes)
+		switch {
+		case err == nil:
+			return l.addLocked(ip, bytes, evict), evicted, nil
+		case victim == nil:
+			return nil, evicted, err
 		}
-		if err != nil {
-			victim.overShare.Reject() // immutable, now that the slot is released
-			victim.evict()
+		// A user that was over its share may have closed other connections since.
+		if protected := victim.owner.Tenant != "" && victim.protectLocked(); !protected {
+			victim.releaseLocked()
+			evicted = append(evicted, victim)
 		}
 	}
 }
 
-// tryAcquire returns a new slot, an error, or a victim, after which the caller retries. A victim comes with an error if it
-// was released, and without one if it was protected.
-func (l *Limiter) tryAcquire(ip netip.Addr, bytes int64, evict func()) (s, victim *Slot, err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	exempt := l.opts.MaxPerIP <= 0 || l.opts.ExemptLoopback && ip.IsLoopback()
+func (l *Limiter) isLimited(ip netip.Addr) bool {
+	return l.opts.MaxPerIP > 0 && (!l.opts.ExemptLoopback || !ip.IsLoopback())
+}
+
+// addLocked counts a connection whose memory has been charged.
+func (l *Limiter) addLocked(ip netip.Addr, bytes int64, evict func()) *Slot {
+	s := &Slot{limiter: l, ip: ip, bytes: bytes, opened: time.Now(), evict: evict, memory: l.opts.Memory}
+	own, addr := cmp.Or(l.pending[Source(ip)], new(list.List[Slot])), cmp.Or(l.byIP[ip], new(address))
+	own.PushBack(s, &s.node)
+	if addr.open++; addr.open == 1 && l.isLimited(ip) {
+		addr.protected = budget.New(int64(l.opts.MaxPerIP))
+	}
+	l.pending[Source(ip)], l.byIP[ip] = own, addr
+	l.pendingCount, l.pendingBytes = l.pendingCount+1, l.pendingBytes+bytes
+	return s
+}
+
+// admitLocked charges the memory of a new connection. At a limit it returns the limit's error instead, with the
+// connection to evict if there is one.
+func (l *Limiter) admitLocked(ip netip.Addr, bytes int64) (victim *Slot, err error) {
 	own := cmp.Or(l.pending[Source(ip)], new(list.List[Slot]))
 	from, addr := own, cmp.Or(l.byIP[ip], new(address))
 	switch {
-	case !exempt && addr.open >= l.opts.MaxPerIP:
+	case l.isLimited(ip) && addr.open >= l.opts.MaxPerIP:
 		victim, err = own.Front(), ErrPerIPLimit
 		for victim != nil && victim.ip != ip {
 			victim = victim.node.Next()
@@ -122,32 +152,17 @@ func (l *Limiter) tryAcquire(ip netip.Addr, bytes int64, evict func()) (s, victi
 	case l.openLocked() >= l.opts.Max || !l.chargeLocked(bytes):
 		from = cmp.Or(l.heaviestLocked(), own)
 		victim, err = from.Front(), ErrTotalLimit
-	default:
-		s = &Slot{limiter: l, ip: ip, bytes: bytes, opened: time.Now(), evict: evict, memory: l.opts.Memory}
-		own.PushBack(s, &s.node)
-		l.pending[Source(ip)] = own
-		if addr.open++; addr.open == 1 && !exempt {
-			addr.protected = budget.New(int64(l.opts.MaxPerIP))
-		}
-		l.byIP[ip] = addr
-		l.pendingCount, l.pendingBytes = l.pendingCount+1, l.pendingBytes+bytes
-		return s, nil, nil
 	}
 	if victim == nil {
-		return nil, nil, err
+		return nil, err
 	}
 	// A user's connection needs no more time to authenticate. The user could otherwise lock out the others at its address by
 	// opening connections quickly.
 	isNew := victim.owner.User == "" && time.Since(victim.opened) < gracePeriod
 	if isNew && from.Len() <= own.Len()+graceMargin {
-		return nil, nil, err
+		return nil, err
 	}
-	// A user that was over its share may have closed other connections since.
-	if victim.owner.Tenant != "" && victim.protectLocked() {
-		return nil, victim, nil
-	}
-	victim.releaseLocked()
-	return nil, victim, err
+	return victim, err
 }
 
 // chargeLocked acquires the memory for a connection. Authenticated clients need the same budget for their streams.
