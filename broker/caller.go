@@ -101,7 +101,7 @@ type Permissions interface {
 // Caller is an authenticated connection's identity. The zero Caller has no tenant and may do nothing.
 type Caller struct {
 	Tenant    string // the caller sees only this tenant's namespaces and streams
-	Principal string // user name; safe to log
+	Principal string // safe to log
 	// Incarnation is the tenant's incarnation number when the caller authenticated. It keeps callers of a deleted
 	// tenant out of a new tenant with the same name. See metadata.Tenant.
 	Incarnation uint64
@@ -194,6 +194,9 @@ func (p kafkaPermissions) Allowed(action Action, namespace, name string) bool {
 	}
 }
 
+// UserName returns the principal without metadata.UserPrefix, as accounts and client quotas name it.
+func (c *Caller) UserName() string { return strings.TrimPrefix(c.Principal, metadata.UserPrefix) }
+
 // Owner returns the account that the caller's memory is charged to. Anonymous callers share that of their tenant.
 func (c *Caller) Owner() budget.Owner {
 	switch {
@@ -202,7 +205,7 @@ func (c *Caller) Owner() budget.Owner {
 	case c.Permissions == nil:
 		return budget.Owner{Tenant: c.Tenant}
 	default:
-		return budget.Owner{Tenant: c.Tenant, User: budget.User(strings.TrimPrefix(c.Principal, metadata.UserPrefix))}
+		return budget.Owner{Tenant: c.Tenant, User: budget.User(c.UserName())}
 	}
 }
 

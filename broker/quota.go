@@ -38,7 +38,7 @@ func newQuotas(opts *Options, m *metrics) Quotas {
 // ChargeClientQuota charges bytes to the Kafka client quota that matches the caller and client ID. It returns how
 // long to throttle the client. Charging 0 bytes queries the throttle time. The client string is not retained.
 func (q *Quotas) ChargeClientQuota(caller *Caller, client string, rate metadata.QuotaRate, bytes int) time.Duration {
-	return q.clients.Charge(q.image(), caller.Tenant, caller.Principal, client, rate, bytes)
+	return q.clients.Charge(q.image(), caller.Tenant, caller.UserName(), client, rate, bytes)
 }
 
 // PublishDebt returns the time until a tenant or namespace is within its publish quota.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/x509"
 	"net/netip"
-	"strings"
 	"time"
 
 	"github.com/xdg-go/scram"
@@ -65,11 +64,6 @@ func (id *Identity) resolve(from netip.Addr) {
 			id.Source = id.Source.From(from)
 		}
 		id.Caller = *broker.KafkaCallerOf(id.Source)
-		// Client quotas name a user without the prefix. Caller.Owner would also remove one that is part of the name, and
-		// then charge another user.
-		if name := strings.TrimPrefix(id.Caller.Principal, metadata.UserPrefix); !strings.HasPrefix(name, metadata.UserPrefix) {
-			id.Caller.Principal = name
-		}
 	}
 }
 

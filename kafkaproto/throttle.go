@@ -82,7 +82,7 @@ func (p *produceOp) awaitNamespaceQuota(c *call, t *metadata.Topic) error {
 // limitBytes caps maxBytes at the bytes that the client's fetch quota allows in fetchQuotaSeconds, so that one
 // response does not cause a long throttle time.
 func (q *fetchQuota) limitBytes(image *metadata.Image, maxBytes int) int {
-	found := image.Quotas(q.caller.Tenant).Find(metadata.ConsumerByteRate, q.caller.Principal, q.client)
+	found := image.Quotas(q.caller.Tenant).Find(metadata.ConsumerByteRate, q.caller.UserName(), q.client)
 	if found == nil || found.Consumer > int64(maxBytes/fetchQuotaSeconds) {
 		return maxBytes
 	}
