@@ -26,9 +26,6 @@ type AppendInput struct {
 	User string
 	// ZstdAllowed is set if the request version supports zstd (Produce v7 and later).
 	ZstdAllowed bool
-	// HasCRC is set if CRC holds the checksum of Records, computed as a single batch while it was being received.
-	HasCRC bool
-	CRC    uint32
 	// RequireAll is set for acks=all, which waits for the commit and for min.insync.replicas copies.
 	RequireAll bool
 	// RequireFirstSequence rejects the batch of an unknown producer unless it starts at sequence 0.
@@ -126,9 +123,7 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 	if err != nil {
 		return AppendResult{}, err
 	}
-	options := s.validateOptions(cfg, in, now)
-	options.HasChecksum = in.HasCRC && len(batch) == len(in.Records)
-	checked, err := s.validate(batch, options)
+	checked, err := s.validate(batch, s.validateOptions(cfg, in, now))
 	if err != nil {
 		return AppendResult{}, err
 	}
@@ -234,7 +229,6 @@ func (s *Shard) validateOptions(cfg *kafkaconfig.TopicConfig, in AppendInput, no
 		MaxBatchBytes:      int(cfg.MaxMessageBytes),
 		MaxDecodedBytes:    s.b.opts.MaxDecodedBytes,
 		ZstdAllowed:        in.ZstdAllowed,
-		Checksum:           in.CRC,
 		LogAppendTime:      cfg.LogAppendTime,
 		BoundTimestamps:    !cfg.LogAppendTime,
 		Now:                now,

@@ -121,10 +121,6 @@ func wantCode(t *testing.T, desc string, got int16, want errcode.Kind) {
 	}
 }
 
-func encodeWithClientID(req kmsg.Request, correlationID int32, client string) []byte {
-	return kmsg.NewRequestFormatter(kmsg.FormatterClientID(client)).AppendRequest(nil, req, correlationID)
-}
-
 // authenticateAs completes SASL PLAIN authentication with the password "secret".
 func (c *client) authenticateAs(user string) {
 	c.t.Helper()

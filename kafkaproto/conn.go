@@ -170,11 +170,7 @@ func (c *conn) serveNext() (shrinkStack bool, err error) {
 	}
 	c.stackShrunk = false
 	c.in.memory.Owner = c.currentCaller().Owner()
-	if a, h, body, ok := c.readStreamedHeader(size); ok {
-		err = c.streamProduce(a, h, body)
-	} else {
-		err = c.handleBuffered(size)
-	}
+	err = c.readAndHandle(size)
 	c.srv.requestMemory.Release(&c.in.memory)
 	if c.readerCorked && !c.in.hasBufferedRequest() {
 		c.uncork()
@@ -195,8 +191,8 @@ func (c *conn) markAnonymous() {
 	c.limit.MarkAuthenticated(owner)
 }
 
-// handleBuffered reads a whole request of size bytes into one buffer and handles it.
-func (c *conn) handleBuffered(size int) error {
+// readAndHandle reads a whole request of size bytes into one buffer and handles it.
+func (c *conn) readAndHandle(size int) error {
 	frame, err := c.readFrame(size)
 	if err != nil {
 		return err

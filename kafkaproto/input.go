@@ -59,7 +59,7 @@ type input struct {
 	lowWater int // current SO_RCVLOWAT; 0 if never set
 
 	memory         budget.Reservation
-	largestRequest int       // size of the largest request or streamed batch received in full
+	largestRequest int       // size of the largest request received in full
 	deadline       time.Time // deadline for receiving the current request; zero between requests
 }
 
@@ -69,18 +69,6 @@ func (in *input) init(c *conn) {
 	in.memory.Conn = c.srv.lastConnID.Add(1)
 	// OnStall runs under the pool's lock, and close may release memory to the pool.
 	in.memory.OnStall = func() { c.srv.wg.Go(func() { c.close(errStalled) }) }
-}
-
-// beginTransfer starts the timeout and stall detection for a request of size bytes that has not fully arrived.
-func (in *input) beginTransfer(size int) {
-	in.deadline = time.Now().Add(requestReadTimeout + time.Duration(size/minRequestRate)*time.Second)
-	in.memory.Transferring.Store(true)
-}
-
-// endTransfer stops the timeout and stall detection.
-func (in *input) endTransfer() {
-	in.deadline = time.Time{}
-	in.memory.Transferring.Store(false)
 }
 
 // readNonblocking is the RawConn.Read callback. It reads the socket once. If no data is ready, it releases an empty
@@ -352,8 +340,12 @@ func (c *conn) acquireBuffer(n int) (*buf.Ref, error) {
 // readBody reads the rest of a request whose first n bytes are in ref, doubling the buffer as needed. It releases ref
 // on error.
 func (c *conn) readBody(ref *buf.Ref, n, size int) (_ *buf.Ref, err error) {
-	c.in.beginTransfer(size)
-	defer c.in.endTransfer()
+	c.in.deadline = time.Now().Add(requestReadTimeout + time.Duration(size/minRequestRate)*time.Second)
+	c.in.memory.Transferring.Store(true)
+	defer func() {
+		c.in.deadline = time.Time{}
+		c.in.memory.Transferring.Store(false)
+	}()
 	for n < size {
 		if ref, err = c.growIfFull(ref, n, size); err != nil {
 			return nil, err

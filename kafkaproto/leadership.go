@@ -35,7 +35,7 @@ func (c *call) syncMetadata() bool {
 		return true
 	}
 	c.synced = true
-	defer c.beginWait()()
+	c.beginWait()
 	ctx, cancel := context.WithTimeout(s.serving, syncTimeout)
 	defer cancel()
 	if s.opts.SyncMetadata(ctx) != nil {
@@ -74,18 +74,11 @@ func (c *call) readsLatestMetadata() bool {
 	}
 }
 
-// beginWait flushes earlier responses before the handler blocks. The function that it returns excludes the wait from
-// the time that the client has to send the rest of a streamed request.
-func (c *call) beginWait() (end func()) {
+// beginWait flushes earlier responses before the handler blocks.
+func (c *call) beginWait() {
 	c.conn.uncork()
-	start := time.Now()
 	if c.waitStart.IsZero() {
-		c.waitStart = start
-	}
-	return func() {
-		if in := &c.conn.in; !in.deadline.IsZero() {
-			in.deadline = in.deadline.Add(time.Since(start))
-		}
+		c.waitStart = time.Now()
 	}
 }
 
@@ -122,7 +115,7 @@ func (c *call) awaitShard(id ids.ShardID, cause error) (shard, error) {
 	if synced := mayBeStale(cause) && c.syncMetadata(); !synced && !broker.Holdable(cause) {
 		return nil, cause
 	}
-	defer c.beginWait()()
+	c.beginWait()
 	sh, err := c.srv.backend.AwaitShard(c.srv.serving, id, c.waitStart)
 	switch {
 	case errcode.Of(err) == errcode.Moving, errcode.Of(err) == errcode.LeaseExpired,

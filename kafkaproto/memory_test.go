@@ -86,28 +86,24 @@ func TestLargeRequestsShareTheBudget(t *testing.T) {
 // A client that holds the whole request budget and keeps sending single bytes is disconnected once another client
 // needs memory.
 func TestTricklingClientDoesNotStarveOthers(t *testing.T) {
-	for name, clientID := range map[string]string{"streamed": "c", "buffered": strings.Repeat("c", 2048)} {
-		t.Run(name, func(t *testing.T) {
-			h := newHarness(t, func(o *Options) {
-				o.memoryBytes, o.stallWindow = 2*initialBufferBytes, 50*time.Millisecond
-			})
-			h.backend.addTopic("default", "a", 1)
-			frame := encodeWithClientID(newProduceRequest("a", 0, make([]byte, 4<<20)), 1, clientID)
-			slow := h.dial()
-			slow.write(frame[:2<<20])
-			testutil.Eventually(t, "the budget is exhausted", func() bool {
-				return h.srv.requestMemory.Used() >= 2<<20
-			})
+	h := newHarness(t, func(o *Options) {
+		o.memoryBytes, o.stallWindow = 2*initialBufferBytes, 50*time.Millisecond
+	})
+	h.backend.addTopic("default", "a", 1)
+	frame := encode(newProduceRequest("a", 0, make([]byte, 4<<20)), 1)
+	slow := h.dial()
+	slow.write(frame[:2<<20])
+	testutil.Eventually(t, "the budget is exhausted", func() bool {
+		return h.srv.requestMemory.Used() >= 2<<20
+	})
 
-			other, req := h.dial(), newMetadataRequest(9, slices.Repeat([]string{"a"}, 100)...)
-			id := other.send(req)
-			testutil.Eventually(t, "the trickling client is disconnected", func() bool {
-				_, err := slow.nc.Write([]byte{0})
-				return err != nil
-			})
-			other.receive(req, id)
-		})
-	}
+	other, req := h.dial(), newMetadataRequest(9, slices.Repeat([]string{"a"}, 100)...)
+	id := other.send(req)
+	testutil.Eventually(t, "the trickling client is disconnected", func() bool {
+		_, err := slow.nc.Write([]byte{0})
+		return err != nil
+	})
+	other.receive(req, id)
 }
 
 // The reservation for a fetch's partitions must not wait for the reservation of its own request buffer.

@@ -31,7 +31,7 @@ func TestQuotasHoldForAnyBatchSizeAndConnectionCount(t *testing.T) {
 			{1000, 10, 10, false},
 			{1000, 100, 1, false},
 			{1000, 100, 4, true},
-			{minStreamedBytes, 30, 2, true},
+			{largeRequestBytes, 30, 2, true},
 		} {
 			t.Run(fmt.Sprint(quota, load), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {

@@ -44,7 +44,7 @@ func produceToBoth(t *testing.T, version, acks int16, size int) *kmsg.ProduceReq
 // is muted for that time in every version and for every acks value.
 func TestProduceThrottled(t *testing.T) {
 	const throttle = 60 * time.Millisecond
-	for _, size := range []int{10, minStreamedBytes} {
+	for _, size := range []int{10, largeRequestBytes} {
 		for _, version := range []int16{3, 5, 6, 12} {
 			for _, acks := range []int16{-1, 0, 1} {
 				memnet.Run(t, fmt.Sprintf("%d_bytes_v%d_acks_%d", size, version, acks), func(t *testing.T) {
@@ -87,7 +87,7 @@ func TestFailedProduceIsNotThrottled(t *testing.T) {
 // A throttled response is flushed before the connection is muted, even if more requests are buffered. The throttle
 // time is capped at maxReportedThrottle.
 func TestThrottledResponseIsSentImmediately(t *testing.T) {
-	for _, size := range []int{10, minStreamedBytes} {
+	for _, size := range []int{10, largeRequestBytes} {
 		h, _ := newThrottledHarness(t, time.Hour)
 		c := h.dial()
 		req := produceToBoth(t, 9, 1, size)
@@ -133,10 +133,9 @@ func TestCloseInterruptsThrottling(t *testing.T) {
 	}
 }
 
-// Records over a client ID's quota are still written, and the connection is throttled. The two sizes cover buffered
-// and streamed requests.
+// Records over a client ID's quota are still written, and the connection is throttled.
 func TestProduceOverClientQuota(t *testing.T) {
-	for _, size := range []int{1000, minStreamedBytes} {
+	for _, size := range []int{1000, largeRequestBytes} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				h := newPipeHarness(t, broker.PublishQuotas{}, nil)

@@ -14,8 +14,7 @@ import (
 const (
 	// DefaultTailBytes is the default memory limit of a TailCache.
 	DefaultTailBytes = 16 << 20
-	// tailCopyBytes is the size up to which a batch is copied into an arena instead of keeping its request's buffer
-	// alive.
+	// tailCopyBytes is the size up to which a batch is copied into an arena instead of a buffer of its own.
 	tailCopyBytes = 16 << 10
 	// tailArenaBytes is the size of the shared buffers that small batches are copied into.
 	tailArenaBytes = 64 << 10
@@ -38,7 +37,6 @@ type TailCache struct {
 	order deque[*tailLog] // eviction queue with one element per entry; may contain stale elements
 	live  int             // number of entries
 	arena *buf.Ref        // current buffer for copies of small batches
-	last  *buf.Ref        // most recently retained buffer, which is already charged
 }
 
 // tailLog holds one log's cached batches. It is guarded by TailCache.mu.
@@ -86,34 +84,33 @@ func NewTailCache(memory *budget.Budget, maxBytes int64, pool *buf.Pool, metrics
 	return c
 }
 
-// insert caches a newly appended batch and evicts old ones as needed. It retains owner, or copies the data if owner
-// is nil or the batch is small. Every append on the node calls it, so the critical section must stay short.
+// insert caches a newly appended batch and evicts old ones as needed. It retains owner if the batch fills at least half
+// of it, and otherwise copies the data. Every append on the node calls it, so the critical section must stay short.
 func (c *TailCache) insert(t *tailLog, base, next ids.Offset, pos int64, data []byte, owner *buf.Ref) {
 	if int64(len(data)) > c.budget.Limit()/2 {
 		c.drop(t, -1) // cached offsets must be contiguous
 		return
 	}
+	e := tailEntry{base: base, next: next, pos: pos}
+	switch {
+	case owner != nil && owner.Cap() <= 2*len(data):
+		e.data, e.ref = data, owner.Retain()
+	case len(data) > tailCopyBytes:
+		e.ref = c.pool.Get(len(data))
+		e.data = e.ref.Bytes()
+		copy(e.data, data)
+	}
 	c.mu.Lock()
 	if t.closed {
 		c.mu.Unlock()
+		e.ref.Release()
 		return
 	}
-	e := tailEntry{base: base, next: next, pos: pos, charge: tailEntryOverhead}
-	switch {
-	case len(data) <= tailCopyBytes && (owner == nil || 2*len(data) < owner.Cap()):
+	if e.ref != nil {
+		e.charge = tailEntryOverhead + int64(e.ref.Cap())
+	} else {
 		e.data, e.ref = c.copyLocked(data)
-		e.charge += int64(len(data))
-	case owner == nil:
-		e.ref = c.pool.Get(len(data))
-		copy(e.ref.Bytes(), data)
-		e.data = e.ref.Bytes()
-		e.charge += int64(e.ref.Cap())
-	default:
-		e.data, e.ref = data, owner.Retain()
-		if owner != c.last {
-			e.charge += int64(owner.Cap()) // charge a shared buffer to its first entry
-			c.last = owner
-		}
+		e.charge = tailEntryOverhead + int64(len(data))
 	}
 	if t.entries.push(e); t.entries.len() == 1 {
 		t.publishStart()
@@ -240,9 +237,6 @@ func (c *TailCache) drop(t *tailLog, end ids.Offset) {
 		e := t.entries.popBack()
 		c.live--
 		c.budget.Release(e.charge)
-		if e.ref == c.last {
-			c.last = nil // its charge may have been released
-		}
 		e.ref.Release()
 	}
 	t.publishStart()

@@ -68,20 +68,20 @@ func TestTailCacheRead(t *testing.T) {
 	}
 }
 
-// A large batch's buffer is retained instead of copied, charged once, and released after eviction.
+// Only a batch that fills most of a buffer retains it. Each entry is charged for all the memory that it keeps alive.
 func TestTailCacheRetainsLargeBuffers(t *testing.T) {
 	pool := buf.NewPool(1 << 30)
 	c := NewTailCache(nil, 4<<20, pool, nil)
 	var a, b tailLog
 	owner := pool.Get(1 << 20)
-	c.insert(&a, 0, 1, 0, owner.Bytes()[:400<<10], owner)
-	c.insert(&b, 0, 1, 0, owner.Bytes()[400<<10:900<<10], owner)
+	c.insert(&a, 0, 1, 0, owner.Bytes()[:600<<10], owner)
+	c.insert(&b, 0, 1, 0, owner.Bytes()[600<<10:856<<10], owner)
 	owner.Release()
-	if used := c.Bytes(); used < 1<<20 || used > 1<<20+4096 {
-		t.Errorf("%d bytes are charged for a buffer of one MiB", used)
+	if used := c.Bytes(); used != 1<<20+256<<10+2*tailEntryOverhead {
+		t.Errorf("%d bytes are charged for a buffer of one MiB and a copy of 256 KiB", used)
 	}
 	chunks, n, ok := c.read(&a, 0, 1, 1<<20, true, nil)
-	if !ok || n != 400<<10 || &chunks[0].Data[0] != &owner.Bytes()[0] {
+	if !ok || n != 600<<10 || &chunks[0].Data[0] != &owner.Bytes()[0] {
 		t.Fatal("the batch was copied")
 	}
 	for i := range ids.Offset(10) {

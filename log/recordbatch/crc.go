@@ -29,24 +29,3 @@ func CheckCRC(b []byte) error {
 func UpdateCRC(b []byte) {
 	binary.BigEndian.PutUint32(b[offsetOfCRC:], Checksum(b))
 }
-
-// Checksummer computes a batch's CRC incrementally, so that data can be checksummed as it arrives, while it is in the
-// CPU cache. The zero value is ready to use.
-type Checksummer struct {
-	seen int // bytes of the batch so far
-	crc  uint32
-}
-
-// Add adds the next bytes of the batch to the checksum.
-func (s *Checksummer) Add(piece []byte) {
-	if s.seen < offsetOfAttributes {
-		skip := min(len(piece), offsetOfAttributes-s.seen)
-		s.seen += skip
-		piece = piece[skip:]
-	}
-	s.seen += len(piece)
-	s.crc = crc32.Update(s.crc, castagnoli, piece)
-}
-
-// Sum returns the checksum of the bytes added so far. For a complete batch it equals Checksum.
-func (s *Checksummer) Sum() uint32 { return s.crc }

@@ -35,10 +35,6 @@ type ValidateOptions struct {
 	// BoundTimestamps rejects timestamps outside [Now-TimestampBeforeMax, Now+TimestampAfterMax], except NoTimestamp.
 	// If the batch is not decompressed, only its max timestamp is checked.
 	BoundTimestamps bool
-	// If HasChecksum is true, Checksum is the batch's CRC as computed by a Checksummer, and Validate does not
-	// recompute it.
-	HasChecksum bool
-	Checksum    uint32
 	// Now is the current time in Unix milliseconds.
 	Now int64
 	// TimestampBeforeMax is how far before Now a timestamp may lie, in milliseconds (message.timestamp.before.max.ms,
@@ -143,11 +139,7 @@ func validateHeader(b []byte, o *ValidateOptions) (Header, error) {
 	case h.Size() < len(b):
 		return Header{}, ErrLength
 	}
-	if o.HasChecksum {
-		if o.Checksum != h.CRC {
-			return Header{}, ErrCRC
-		}
-	} else if err := CheckCRC(b); err != nil {
+	if err := CheckCRC(b); err != nil {
 		return Header{}, err
 	}
 	if h.RecordCount <= 0 || int64(h.RecordCount) != int64(h.LastOffsetDelta)+1 {
