@@ -1,12 +1,14 @@
 package raftstore
 
 import (
+	"context"
 	"errors"
 	"os"
 	"strings"
 	"testing"
 	"time"
 
+	raftmetrics "github.com/hashicorp/go-metrics/compat"
 	"github.com/hashicorp/raft"
 
 	"github.com/felixlog/felix/controller"
@@ -78,6 +80,34 @@ func TestElectionWhenOnlyTheNewVoterKnowsOfItsPromotion(t *testing.T) {
 		g.network.Heal("n2")
 		g.propose("n2", increment)
 		g.converged(2)
+	})
+}
+
+// slowDispatch pauses a leader after it has sent entries. Raft has no hook at that point other than its metrics.
+type slowDispatch struct{ raftmetrics.BlackholeSink }
+
+func (*slowDispatch) AddSampleWithLabels(key []string, _ float32, _ []raftmetrics.Label) {
+	if key[len(key)-1] == "dispatchLog" {
+		time.Sleep(time.Millisecond) // fake time, which passes only after the followers have responded
+	}
+}
+
+func TestPromotionCommitsIfTheMemberAcknowledgesItEarly(t *testing.T) {
+	setSink := func(sink raftmetrics.MetricSink) {
+		if _, err := raftmetrics.NewGlobal(&raftmetrics.Config{FilterDefault: true, TimerGranularity: 1}, sink); err != nil {
+			t.Fatal(err)
+		}
+	}
+	setSink(new(slowDispatch))
+	defer setSink(new(raftmetrics.BlackholeSink))
+	withGroup(t, func(t *testing.T, g *group) {
+		leader := g.nodes["n1"].store
+		g.check(leader.raft.DemoteVoter("n3", 0, 0).Error())
+		g.converged(0)
+		g.network.Isolate("n2") // the majority now needs n3
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		g.check(leader.admit(ctx, "n3", joinRequest{Addr: peertest.Addr("n3"), CaughtUp: true}))
 	})
 }
 
