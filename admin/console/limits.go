@@ -16,8 +16,8 @@ import (
 // transferStall is the speed that a download or form must keep while another is waiting for its slot.
 var transferStall = stall.Policy{Window: 2 * time.Second, MinBytes: 512 << 10}
 
-// newSlots returns a semaphore that is fair between tenants and users. A tenant gets three quarters of its n slots, and a
-// user half.
+// newSlots returns a semaphore that is fair between tenants and users. A tenant gets three quarters of its n slots,
+// and a user half.
 func newSlots(n int64) *budget.Pool {
 	return budget.NewPool(budget.New(n), budget.PoolOptions{TenantPercent: 75, Stall: transferStall})
 }
@@ -61,7 +61,8 @@ func (r *request) acquireTransfer() (release func(), err error) {
 // reject counts and logs that a limit has stopped the request.
 func (r *request) reject(message string) {
 	r.console.metrics.rejected.WithLabelValues(rejectLimit).Inc()
-	r.console.rejections.Warn(message, zap.String("tenant", r.session.tenant), zap.String("principal", r.session.principal))
+	r.console.rejections.Warn(message,
+		zap.String("tenant", r.session.tenant), zap.String("principal", r.session.principal))
 }
 
 // transfer wraps the body and the response of a request, and reports their progress to the request's slot.
@@ -71,13 +72,17 @@ type transfer struct {
 	slot budget.Reservation
 }
 
+// Unwrap supports http.ResponseController.
+func (t *transfer) Unwrap() http.ResponseWriter { return t.ResponseWriter }
+
 func (t *transfer) Read(b []byte) (int, error) { return t.track(t.ReadCloser.Read, b) }
 
 func (t *transfer) Write(b []byte) (written int, err error) {
 	const chunkBytes = 32 << 10 // progress is visible only between writes
 	for chunk := range slices.Chunk(b, chunkBytes) {
 		n, err := t.track(t.ResponseWriter.Write, chunk)
-		if written += n; err != nil {
+		written += n
+		if err != nil {
 			return written, err
 		}
 	}

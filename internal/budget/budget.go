@@ -70,6 +70,9 @@ func (b *Budget) Available() int64 {
 	}
 }
 
+// Low reports whether less than an eighth of the limit is available.
+func (b *Budget) Low() bool { return b != nil && b.Available() < b.Limit()/8 }
+
 // TryAcquire charges n bytes if they are available, and reports whether it did.
 func (b *Budget) TryAcquire(n int64) bool {
 	// The first check keeps a hopeless attempt from evicting memory. The second detects concurrent attempts.

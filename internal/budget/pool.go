@@ -16,7 +16,8 @@ type PoolOptions struct {
 	// TenantPercent and ConnPercent limit the reservations of one tenant and of one connection to a percentage of the
 	// budget's current limit. One user gets TenantPercent of its tenant's limit. Zero means no limit.
 	TenantPercent, ConnPercent int64
-	// Stall decides when a reservation's client has stalled. It is applied only while another reservation is waiting.
+	// Stall decides when a reservation's client has stalled. It applies only while the reservation keeps another
+	// waiting.
 	Stall stall.Policy
 }
 
@@ -128,7 +129,7 @@ func (p *Pool) Resize(r *Reservation, n int64) {
 	defer p.mu.Unlock()
 	p.addLocked(r, n-r.held)
 	if n == 0 && p.byUser[r.Owner] == 0 {
-		// The user now ties with those that were waiting for it, and a long queue of its own would keep them waiting.
+		// This user now holds no more than the others, so its earlier waiters would all be served before theirs.
 		p.requeueLocked(func(w *Reservation) bool { return w.Owner == r.Owner })
 	}
 	p.grantLocked()
@@ -264,9 +265,9 @@ func (p *Pool) checkStalls() {
 	defer p.mu.Unlock()
 	p.checkPending = false
 	p.grantLocked() // another component may have released memory
-	now := time.Now()
+	now, isNeeded := time.Now(), p.neededHoldersLocked()
 	for r := range p.holders.All() {
-		if p.waiters.Len() == 0 || r.waiterNode.Linked() || !r.Transferring.Load() {
+		if !isNeeded(r) || r.waiterNode.Linked() || !r.Transferring.Load() {
 			r.detector.Reset()
 		} else if !r.revoked && r.detector.Stalled(p.opts.Stall, now, r.Progress.Load()) {
 			r.revoked = true
@@ -276,6 +277,25 @@ func (p *Pool) checkStalls() {
 		}
 	}
 	p.scheduleCheckLocked()
+}
+
+// neededHoldersLocked returns a function that reports whether a holder's memory counts against a limit that blocks a
+// waiter. A user that waits only for its own share must not cause the revocation of other users' reservations.
+func (p *Pool) neededHoldersLocked() func(holder *Reservation) bool {
+	all, tenants, users, conns := false, map[string]bool{}, map[Owner]bool{}, map[uint64]bool{}
+	for r := range p.waiters.All() {
+		switch {
+		case !p.fitsConnLocked(r, r.wanted):
+			conns[r.Conn] = true
+		case !p.fitsUserLocked(r, r.wanted):
+			users[r.Owner] = true
+		case !p.fitsTenantLocked(r, r.wanted):
+			tenants[r.Tenant] = true
+		case !p.fitsBudgetLocked(r, r.wanted):
+			all = true
+		}
+	}
+	return func(h *Reservation) bool { return all || tenants[h.Tenant] || users[h.Owner] || conns[h.Conn] }
 }
 
 // requeueLocked moves the selected waiters to the back, unless they hold memory.

@@ -166,3 +166,23 @@ func TestUsersWithLongQueuesTakeTurns(t *testing.T) {
 		}
 	})
 }
+
+func TestWaitingForOwnShareRevokesOnlyOwnReservations(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := NewPool(New(100), PoolOptions{TenantPercent: 50, Stall: stall.Policy{Window: time.Second, MinBytes: 1}})
+		heavy := Owner{Tenant: "t", User: "heavy"}
+		var revoked atomic.Bool
+		own := &Reservation{Owner: heavy, OnStall: func() { revoked.Store(true) }}
+		other := &Reservation{Owner: Owner{Tenant: "t", User: "light"}, OnStall: func() { t.Error("revoked the other user") }}
+		for _, r := range []*Reservation{own, other} {
+			r.Transferring.Store(true)
+			p.Resize(r, 20)
+		}
+		waiter := startAcquire(t.Context(), p, &Reservation{Owner: heavy}, 10)
+		if time.Sleep(time.Minute); !revoked.Load() {
+			t.Error("the user's stalled reservation was not revoked")
+		}
+		p.Release(own)
+		<-waiter
+	})
+}

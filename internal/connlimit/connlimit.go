@@ -111,7 +111,8 @@ func (l *Limiter) acquire(ip netip.Addr, bytes int64, evict func()) (_ *Slot, ev
 			return nil, evicted, err
 		}
 		// A user that was over its share may have closed other connections since.
-		if protected := victim.owner.Tenant != "" && victim.protectLocked(); !protected {
+		protected := victim.owner.Tenant != "" && victim.protectLocked()
+		if !protected {
 			victim.releaseLocked()
 			evicted = append(evicted, victim)
 		}
