@@ -29,7 +29,7 @@ func newWritePath(opts *Options, closing chan struct{}, m *metrics) *writePath {
 	return &writePath{
 		scheduler: admission.New(admission.Options{
 			Workers: opts.PublishWorkers, TenantDepth: opts.PublishQueueDepth, TenantBytes: opts.TenantPublishBytes,
-			// Beside another tenant, a busy one gives up some throughput to keep CPUs free for the other's connections.
+			// This limit reduces a busy tenant's throughput, but leaves CPU time for the connections of other tenants.
 			TenantWorkers:  max(min(runtime.GOMAXPROCS(0)/2, opts.PublishWorkers-1), 1),
 			Memory:         opts.Memory.ShareOr(budget.PublishQueue, opts.publishBytes),
 			MaxUncommitted: opts.CommitConcurrency,

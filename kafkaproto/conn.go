@@ -70,6 +70,7 @@ type conn struct {
 	lastRequest   time.Time
 	started       time.Time
 	mutedUntil    time.Time
+	quotaWaited   time.Duration       // before the current request was read
 	holdAfter     time.Time           // requests do not wait for a shard before this time
 	failedFirst   map[uint64]struct{} // see recordFirstBatch
 
@@ -169,6 +170,7 @@ func (c *conn) serveNext() (shrinkStack bool, err error) {
 		return false, err
 	}
 	c.stackShrunk = false
+	c.quotaWaited = c.waitForQuotaBeforeReading(size)
 	c.in.memory.Owner = c.currentCaller().Owner()
 	err = c.readAndHandle(size)
 	c.srv.requestMemory.Release(&c.in.memory)

@@ -49,8 +49,7 @@ func acquireUpTo(b *budget.Budget, want, minBytes int64) int64 {
 
 // responseMemoryLow reports whether less than an eighth of the caller's response memory is available.
 func (c *conn) responseMemoryLow() bool {
-	memory := c.memory.Load().responses
-	return memory.Available() < memory.Limit()/8 || c.srv.responseMemory.Available() < 0
+	return c.memory.Load().responses.Low() || c.srv.responseMemory.Available() < 0
 }
 
 // connMemoryBytes estimates the memory of an idle connection, including its goroutine stack and any TLS buffers.

@@ -24,8 +24,8 @@ import (
 //	12  partitions are added to the transaction implicitly (KIP-890)
 //	13  topic id instead of name
 //
-// A custom decoder passes batches from the request buffer to the log without copying. Nothing is appended before the whole
-// request has been decoded, so a malformed one stores nothing.
+// A custom decoder passes batches from the request buffer to the log without copying. Nothing is appended before the
+// whole request has been decoded, so a malformed one stores nothing.
 //
 // With acks=all, the response is deferred until each partition's high watermark passes its batch, and the connection
 // keeps reading meanwhile. Partitions that miss the timeout get REQUEST_TIMED_OUT. With acks=0 there is no response,

@@ -6,6 +6,7 @@ import (
 
 	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/kafkaproto/internal/wire"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -23,46 +24,82 @@ const (
 
 var errOverQuota = errcode.New(errcode.ThrottlingQuotaExceeded, "not written: the producer is over its quota")
 
-// quotaDebt returns the time until the client and its tenant, or p.namespace if set, are within their quotas.
-func (p *produceOp) quotaDebt(c *call) time.Duration {
-	caller, backend := c.caller(), p.srv.backend
-	debt := backend.PublishDebt(metadata.Scope{Tenant: caller.Tenant, Namespace: p.namespace})
-	if p.image.Quotas(caller.Tenant) != nil {
-		debt = max(debt, backend.ChargeClientQuota(caller, unsafeString(c.clientID), metadata.ProducerByteRate, 0))
+// quotaDebt returns the time until the client and its tenant, or namespace if set, are within their quotas.
+func (c *conn) quotaDebt(clientID []byte, namespace string) time.Duration {
+	caller, backend := c.currentCaller(), c.srv.backend
+	debt := backend.PublishDebt(metadata.Scope{Tenant: caller.Tenant, Namespace: namespace})
+	if backend.Image().Quotas(caller.Tenant) != nil {
+		debt = max(debt, backend.ChargeClientQuota(caller, unsafeString(clientID), metadata.ProducerByteRate, 0))
 	}
 	return debt
 }
 
-// awaitQuota blocks while the client or its tenant is over its produce quota, or returns errOverQuota if that would
-// take too long. Muting a connection cannot enforce a quota, because the client can open more. A request with acks=0
-// cannot be retried, so it waits without a time limit.
+// waitForQuota blocks while the client or its tenant is over its produce quota, unless that would take longer than
+// maxWait. Muting a connection cannot enforce a quota, because the client can open more. A request with acks=0 cannot be
+// retried, so it waits without a time limit. It returns the remaining debt.
+func (c *conn) waitForQuota(clientID []byte, namespace string, acks int16, maxWait time.Duration) time.Duration {
+	deadline, debt := time.Now().Add(maxWait), c.quotaDebt(clientID, namespace)
+	for ; debt > toleratedDebt; debt = c.quotaDebt(clientID, namespace) {
+		c.uncork()
+		// Jitter wakes the waiting connections one at a time, in random order.
+		pause := min(debt, maxThrottle) - rand.N(toleratedDebt)
+		if acks != 0 && debt > time.Until(deadline) || await.Sleep(c.srv.serving, pause) != nil || c.closed.Load() {
+			break
+		}
+	}
+	return debt
+}
+
+// waitForQuotaBeforeReading calls waitForQuota if the next request is a large Produce request, which then needs no memory
+// while it waits. It returns the time waited, consumes no input, and leaves errors to the code that reads the request.
+//
+// The quota must be checked again before the append, because a client can start many requests and finish them later.
+func (c *conn) waitForQuotaBeforeReading(size int) time.Duration {
+	const peekBytes = 1 << 10 // enough unless the client ID or the transactional ID is very long
+	if size <= initialBufferBytes || !c.authenticated || c.sasl.expectsRawToken() || c.in.fill(peekBytes) != nil {
+		return 0
+	}
+	r := wire.NewReader(c.in.buffer.b[c.in.r:c.in.w])
+	h := r.FixedHeader()
+	a := c.srv.apis.find(h.Key)
+	if h.Key != keyProduce || a == nil || !a.supports(h.Version) {
+		return 0
+	}
+	r.RestOfHeader(&h, a.isFlexible(h.Version))
+	r.StringBytes(a.isFlexible(h.Version)) // the transactional ID
+	acks := r.Int16()
+	if r.Failed() {
+		return 0
+	}
+	start := time.Now()
+	c.waitForQuota(h.ClientID, "", acks, maxQuotaWait)
+	return time.Since(start)
+}
+
+// awaitQuota calls waitForQuota for a request that has been read, and returns errOverQuota if it must be rejected.
 func (p *produceOp) awaitQuota(c *call) error {
-	debt := p.quotaDebt(c)
-	if debt <= toleratedDebt {
+	if c.conn.quotaDebt(c.clientID, p.namespace) <= toleratedDebt {
 		return nil
 	}
 	if p.needsSync { // do not delay the batches that this request has already appended
 		p.commit()
 		p.needsSync = false
 	}
-	c.conn.uncork()
-	in, deadline := &c.conn.in, time.Now()
+	memory, maxWait := &c.conn.in.memory, time.Duration(0)
 	// Do not hold request memory while waiting, because other clients need it.
-	if delayed, bytes := c.conn.memory.Load().delayed, in.memory.Bytes(); delayed.TryAcquire(bytes) {
-		p.srv.requestMemory.Release(&in.memory)
+	if delayed, bytes := c.conn.memory.Load().delayed, memory.Bytes(); delayed.TryAcquire(bytes) {
+		p.srv.requestMemory.Release(memory)
 		defer delayed.Release(bytes)
-		deadline = deadline.Add(maxQuotaWait)
+		maxWait = maxQuotaWait - c.conn.quotaWaited
+	} else if p.acks == 0 {
+		// This request waits anyway. It counts as stalled, so its connection is closed if another needs the memory.
+		memory.Transferring.Store(true)
+		defer memory.Transferring.Store(false)
 	}
-	for ; debt > toleratedDebt; debt = p.quotaDebt(c) {
-		// Jitter wakes the waiting connections one at a time, in random order.
-		pause := min(debt, maxThrottle) - rand.N(toleratedDebt)
-		if p.acks != 0 && debt > time.Until(deadline) || await.Sleep(p.srv.serving, pause) != nil || c.conn.closed.Load() {
-			p.throttleMs = throttleMillis(debt)
-			return errOverQuota
-		}
-		if !in.deadline.IsZero() {
-			in.deadline = in.deadline.Add(pause)
-		}
+	debt := c.conn.waitForQuota(c.clientID, p.namespace, p.acks, maxWait)
+	if debt > toleratedDebt {
+		p.throttleMs = throttleMillis(debt)
+		return errOverQuota
 	}
 	p.image, p.started = c.image(), time.Now()
 	return nil

@@ -2,6 +2,8 @@ package kafkaproto
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -94,4 +96,50 @@ func (l quotaLoad) run(t *testing.T, quota string, n int) int64 {
 	}
 	clients.Wait()
 	return batches.Load()
+}
+
+func TestThrottledProducersDoNotKeepRequestMemory(t *testing.T) {
+	for name, clientID := range map[string]string{"waits before the read": "c", "is read": strings.Repeat("c", 8000)} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				quotas := broker.PublishQuotas{Default: broker.PublishRate{Bytes: 1}, Burst: time.Second}
+				h := newPipeHarness(t, quotas, func(o *Options) { o.memoryBytes = largeRequestBytes })
+				h.createTopics(1, "a")
+				req := newProduceRequest("a", 0, makeBatch(t, 1, make([]byte, largeRequestBytes)))
+				req.Acks = 1
+				h.pipe().roundTrip(req)
+				req.Acks = 0
+				throttled := h.pipe().nc
+				frame := kmsg.NewRequestFormatter(kmsg.FormatterClientID(clientID)).AppendRequest(nil, req, 1)
+				go func() { _, _ = throttled.Write(frame) }()
+				synctest.Wait()
+				if used := h.srv.requestMemory.Used(); clientID == "c" && used != 0 {
+					t.Errorf("the waiting request holds %d bytes", used)
+				}
+				h.pipe().roundTrip(newMetadataRequest(9, slices.Repeat([]string{"a"}, 2000)...))
+			})
+		})
+	}
+}
+
+func TestQuotaHoldsForRequestsThatWereStartedTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newPipeHarness(t, broker.PublishQuotas{Default: broker.PublishRate{Bytes: 1}, Burst: time.Second}, nil)
+		h.createTopics(1, "a")
+		req := newProduceRequest("a", 0, makeBatch(t, 1, make([]byte, largeRequestBytes)))
+		req.Acks = 1
+		const firstBytes = 2000
+		frame, clients := encode(req, 1), []*client{h.pipe(), h.pipe()}
+		for _, c := range clients {
+			c.write(frame[:firstBytes])
+		}
+		synctest.Wait()
+		for i, c := range clients {
+			c.write(frame[firstBytes:])
+			code := c.receive(req, 1).(*kmsg.ProduceResponse).Topics[0].Partitions[0].ErrorCode
+			if (code == 0) != (i == 0) {
+				t.Errorf("request %d got error %d, but the quota allows only the first", i, code)
+			}
+		}
+	})
 }

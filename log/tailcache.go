@@ -84,8 +84,8 @@ func NewTailCache(memory *budget.Budget, maxBytes int64, pool *buf.Pool, metrics
 	return c
 }
 
-// insert caches a newly appended batch and evicts old ones as needed. It retains owner if the batch fills at least half
-// of it, and otherwise copies the data. Every append on the node calls it, so the critical section must stay short.
+// insert caches a newly appended batch and evicts old ones as needed. It retains owner if the batch fills at least
+// half of it, and otherwise copies it. Every append on the node calls it, so the critical section must stay short.
 func (c *TailCache) insert(t *tailLog, base, next ids.Offset, pos int64, data []byte, owner *buf.Ref) {
 	if int64(len(data)) > c.budget.Limit()/2 {
 		c.drop(t, -1) // cached offsets must be contiguous

@@ -39,7 +39,7 @@ func TestRemovingAnACLStopsWaitingFetchesAndFetchSessions(t *testing.T) {
 
 	app.want(s.request(kmsg.Produce, 9), 0)
 	admin.want(s.request(kmsg.DeleteACLs, 3, "Operation", kmsg.ACLOperationWrite), 0)
-	app.want(s.request(kmsg.Produce, 9, "Records", make([]byte, 512<<10)), 29) // large requests are streamed
+	app.want(s.request(kmsg.Produce, 9, "Records", make([]byte, 512<<10)), 29)
 
 	s.wantAudit("permission denied", "user:app", "object", "topic:orders")
 	s.wantAudit("permission denied", "user:app", "object", "group:billing")

@@ -15,7 +15,7 @@ import (
 func TestSecondBatchCannotOvertakeRejectedFirstBatch(t *testing.T) {
 	n := startTestNode(t, t.TempDir())
 	c := newKafkaClient(t, n.Addrs().Kafka, kgo.MaxVersions(kversion.V3_0_0()), kgo.ConnIdleTimeout(10*testTimeout))
-	for topic, size := range map[string]int{"buffered": 1, "streamed": 200 << 10} {
+	for topic, size := range map[string]int{"small": 1, "large": 200 << 10} {
 		send := func(producer int64, sequence int32, want int16) {
 			t.Helper()
 			b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{
