@@ -2,6 +2,7 @@ package queue
 
 import (
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -159,10 +160,10 @@ func (g *group) discard(offset ids.Offset) {
 	g.put(deadLetterRecord, offset, nil)
 }
 
-// discardFrom deletes the dead letters at or after from.
-func (g *group) discardFrom(from ids.Offset) {
+// discardRange deletes the dead letters in [from, end).
+func (g *group) discardRange(from, end ids.Offset) {
 	for offset := range g.dead {
-		if offset >= from {
+		if from <= offset && offset < end {
 			g.discard(offset)
 			g.m.tx.Split()
 		}
@@ -188,7 +189,7 @@ func (g *group) seek(to ids.Offset) {
 // delete removes the group and queues tombstones for all its records.
 func (g *group) delete() {
 	g.seek(0)
-	g.discardFrom(0)
+	g.discardRange(0, math.MaxInt64)
 	if g.user != "" {
 		g.put(userRecord, 0, nil)
 	}

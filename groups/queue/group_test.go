@@ -5,6 +5,7 @@ import (
 	goruntime "runtime"
 	"testing"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -35,5 +36,20 @@ func TestFinishedJobsFreeTheirMemory(t *testing.T) {
 		if retained > 512<<10 {
 			h.t.Errorf("a group with one job and one dead letter retains %d bytes", retained)
 		}
+	})
+}
+
+func TestDeadLettersOfDeletedRecordsAreDiscardedOnlyWhenMemoryIsLow(t *testing.T) {
+	memory := budget.New(1 << 20)
+	run(t, Options{Memory: memory}, 3, func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(3), "0/1 1/1 2/1")
+		h.ok(h.DeadLetter(ctx, 0), h.DeadLetter(ctx, 1), h.DeadLetter(ctx, 2), h.Term().AdvanceStart(2))
+		h.s.shards.EachLoaded((*machine).trim)
+		h.equal(results(h.DeadLetters(ctx)), "[[0 1 2] <nil>]")
+		rest := memory.Available()
+		memory.Charge(rest)
+		defer memory.Release(rest)
+		h.s.shards.EachLoaded((*machine).trim)
+		h.equal(results(h.DeadLetters(ctx)), "[[2] <nil>]")
 	})
 }

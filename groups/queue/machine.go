@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"math"
 	"time"
 
 	"github.com/felixlog/felix/internal/budget"
@@ -112,7 +113,7 @@ func (m *machine) Start(tx *projection.Tx) error {
 		if _, epochEnd := m.stream.EndOfEpoch(g.epoch); epochEnd != ids.NoOffset {
 			end = min(end, epochEnd)
 		}
-		g.discardFrom(end)
+		g.discardRange(end, math.MaxInt64)
 		if g.next > end {
 			g.putCursor(end)
 		}

@@ -8,7 +8,7 @@ import (
 )
 
 type metrics struct {
-	delivered, redelivered, acked, expired, deadLettered, skipped, capped, failures prometheus.Counter
+	delivered, redelivered, acked, expired, deadLettered, evicted, skipped, capped, failures prometheus.Counter
 }
 
 func newMetrics(s *Service) *metrics {
@@ -33,9 +33,11 @@ func newMetrics(s *Service) *metrics {
 		acked:        counter("felix_group_acks_total", "Queue records finished by an acknowledgement."),
 		expired:      counter("felix_group_claims_expired_total", "Claims that reached their visibility timeout."),
 		deadLettered: counter("felix_group_dead_lettered_total", "Queue records that became dead letters."),
-		skipped:      counter("felix_group_skipped_total", "Offsets that a queue group skipped because they had no record."),
-		capped:       counter("felix_group_polls_capped_total", "Polls that were empty because of the in-flight limit."),
-		failures:     counter("felix_group_storage_failures_total", "Failed loads and writes of queue state."),
+		evicted: counter("felix_group_dead_letters_evicted_total",
+			"Dead letters of deleted records that were discarded because their account was almost full."),
+		skipped:  counter("felix_group_skipped_total", "Offsets that a queue group skipped because they had no record."),
+		capped:   counter("felix_group_polls_capped_total", "Polls that were empty because of the in-flight limit."),
+		failures: counter("felix_group_storage_failures_total", "Failed loads and writes of queue state."),
 	}
 }
 

@@ -41,7 +41,8 @@ func (s *Service) Release(ctx context.Context, shard ids.ShardID, r *budget.Rele
 }
 
 // Run periodically finishes the jobs whose records were deleted, until ctx is done. They would otherwise count against
-// Options.MaxInFlight until their claims end, and against Options.Memory until the group is polled.
+// Options.MaxInFlight until their claims end, and against Options.Memory until the group is polled. It also
+// discards the dead letters of such records if their account is almost full.
 func (s *Service) Run(ctx context.Context) {
 	await.Every(ctx, trimInterval, func() { s.shards.EachLoaded((*machine).trim) })
 }
@@ -58,6 +59,12 @@ func (m *machine) trim(tx *projection.Tx) {
 				m.s.metrics.skipped.Inc()
 				tx.Split()
 			}
+		}
+		// A dead letter without its record is only a notice of the failure, which is kept while there is memory for it.
+		if len(g.dead) > 0 && m.accountOf(g.user).Low() {
+			before := len(g.dead)
+			g.discardRange(0, start)
+			m.s.metrics.evicted.Add(float64(before - len(g.dead)))
 		}
 	}
 }

@@ -26,11 +26,11 @@ type Log struct {
 
 	image *metadata.Image // the metadata that Manager has applied
 
-	mu        sync.Mutex
-	batches   []storedBatch
-	end       ids.Offset
-	paused    bool
-	appendErr error
+	mu         sync.Mutex
+	batches    []storedBatch
+	start, end ids.Offset
+	paused     bool
+	appendErr  error
 }
 
 type storedBatch struct {
@@ -163,7 +163,7 @@ func (s *store) Append(in log.AppendInput) (log.AppendResult, error) {
 func (s *store) Bounds() log.Bounds {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return log.Bounds{End: s.end}
+	return log.Bounds{Start: s.start, End: s.end}
 }
 
 // Read returns one batch at a time.
@@ -191,7 +191,13 @@ func (s *store) SyncNow() (ids.Offset, error) {
 	return s.Replica.Term().ReadLimit(), nil
 }
 
-func (*store) AdvanceStart(ids.Offset) error { return errors.ErrUnsupported }
-func (*store) SetFloor(ids.Offset)           {}
-func (*store) Close(bool) error              { return nil }
-func (*store) Delete() error                 { return nil }
+func (s *store) AdvanceStart(to ids.Offset) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.start = to
+	return nil
+}
+
+func (*store) SetFloor(ids.Offset) {}
+func (*store) Close(bool) error    { return nil }
+func (*store) Delete() error       { return nil }
