@@ -2,6 +2,7 @@ package log
 
 import (
 	"cmp"
+	"strconv"
 	"time"
 
 	"github.com/felixlog/felix/internal/budget"
@@ -28,7 +29,7 @@ type producerMemory struct {
 	// ones, because a batch does not name its user.
 	memory *budget.Budget
 	all    *budget.Budget // of all tenants
-	tenant string
+	owner  budget.Owner   // of memory
 }
 
 func (t *producerTable) accountOf(p *producer) *budget.Budget { return cmp.Or(p.memory, t.memory) }
@@ -37,7 +38,7 @@ func (t *producerTable) accountOfUser(user string) *budget.Budget {
 	if user == "" {
 		return t.memory
 	}
-	return t.all.For(budget.Owner{Tenant: t.tenant, User: user})
+	return t.all.For(budget.Owner{Tenant: t.owner.Tenant, User: user})
 }
 
 // admit checks that there is memory for the producer of a client's batch. Evicting an active producer instead could
@@ -71,7 +72,7 @@ func (t *producerTable) setMemory(all *budget.Budget, owner budget.Owner) {
 		t.accountOf(p).Move(memory, producerMemoryBytes)
 		p.memory = nil
 	}
-	t.producerMemory = producerMemory{memory: memory, all: all, tenant: owner.Tenant}
+	t.producerMemory = producerMemory{memory: memory, all: all, owner: owner}
 }
 
 // expireIdle removes idle producers and returns their number. now is in Unix milliseconds.
@@ -90,7 +91,7 @@ func (t *producerTable) expireIdle(now int64, expiry time.Duration) int {
 		next = p.node.Next()
 		account := t.accountOf(p)
 		if _, decided := low[account]; !decided {
-			low[account] = account.Available() < account.Limit()/8
+			low[account] = account.Low()
 		}
 		switch {
 		case !low[account]:
@@ -103,4 +104,44 @@ func (t *producerTable) expireIdle(now int64, expiry time.Duration) int {
 		}
 	}
 	return n
+}
+
+// ReleaseProducers removes the state of the producers that are charged to r.Owner, as if they had expired. It reports
+// them by their IDs. It returns an error if the log is not writable.
+func (l *Log) ReleaseProducers(r *budget.Release) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err := l.checkWritableLocked(); err != nil || l.active == nil {
+		return err
+	}
+	before := l.producers.len()
+	l.producers.release(r, l.shared.nowMs())
+	if l.producers.len() == before || l.active.size.Load() == segmentHeaderBytes {
+		return nil
+	}
+	// Recovery would find the producers in the active segment. A roll stores a snapshot without them.
+	return l.rollLocked()
+}
+
+func (t *producerTable) release(r *budget.Release, now int64) {
+	if r.Tenant != t.owner.Tenant {
+		return
+	}
+	ownsStream, user := r.Selects(t.owner.Tenant, t.owner.User), t.all.For(r.Owner)
+	for p := range t.lru.All() {
+		if owned := p.memory == nil && ownsStream || p.memory != nil && p.memory == user; !owned {
+			continue
+		}
+		name, inUse := strconv.FormatInt(p.id, 10), ""
+		switch {
+		case p.inTransaction():
+			r.Report(name, "has an open transaction; see felixctl txn abort")
+			continue
+		case p.retried || now-max(p.lastWrite, t.loadedAt) <= lowMemoryProducerExpiry.Milliseconds():
+			inUse = "wrote in the last 10 minutes and may still retry"
+		}
+		if r.Approve(name, inUse) {
+			t.remove(p)
+		}
+	}
 }

@@ -78,7 +78,18 @@ func (n Node) release(ctx context.Context, _ ids.NodeID, req request) (found ite
 			Report: func(name, kept string) { found.add(kind, kept, 1, name) },
 		}
 	}
-	switch id := req.Shard; {
+	id := req.Shard
+	var producersErr error // must not prevent the release of other state
+	if t := n.Broker.Image().TopicByID(id.Topic); t != nil {
+		if s := n.Broker.ShardIfOpen(t, id.Partition); s != nil {
+			r := as("")
+			r.Report = func(producer, kept string) {
+				found.add("producer state", kept, 1, fmt.Sprintf("%s on %s shard %d", producer, t.FullName(), id.Partition))
+			}
+			producersErr = s.ReleaseProducers(r)
+		}
+	}
+	switch {
 	case id.Topic == metadata.TransactionsTopicID:
 		err = n.Transactions.Release(ctx, id, as("transactional ID"))
 	case id.Topic == metadata.GroupsTopicID && n.Groups == nil:
@@ -93,7 +104,7 @@ func (n Node) release(ctx context.Context, _ ids.NodeID, req request) (found ite
 	default:
 		err = n.Queues.Release(ctx, id, as("queue group shard"))
 	}
-	return found, err
+	return found, cmp.Or(err, producersErr)
 }
 
 // Cluster releases accounts on all nodes.

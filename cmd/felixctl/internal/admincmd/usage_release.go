@@ -17,12 +17,13 @@ func (a *app) usageReleaseCommand() *cobra.Command {
 	var in apitypes.Release
 	var dryRun bool
 	cmd := &cobra.Command{
-		Use: "release TENANT [USER]", Short: "Delete a user's Kafka groups, transactional IDs and queue groups",
+		Use: "release TENANT [USER]", Short: "Delete a user's groups, transactional IDs and producer state",
 		Args: cli.OneToNArgs(2),
 		Example: "  felixctl usage release acme shop --dry-run\n  felixctl usage release acme 'group billing'\n" +
 			"  felixctl usage release acme --no-user",
-		Long: `Delete the Kafka groups, transactional IDs and queue groups of an account in "felixctl usage ls", with
-their offsets and dead letters. Objects in use are kept unless --force is set. Open transactions are always kept.
+		Long: `Delete the Kafka groups, transactional IDs, queue groups and producer state of an account in
+"felixctl usage ls", with their offsets and dead letters. Objects in use are kept unless --force is set.
+Open transactions are always kept.
 
 The account's streams, caches, users and access rules are listed, but not deleted. --json shows up to 1,000
 names in each row.`,

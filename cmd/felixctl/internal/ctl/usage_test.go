@@ -69,7 +69,9 @@ func TestUsageReleaseFreesAnAccountOnAllNodes(t *testing.T) {
 		t.Errorf("the open transaction failed: %v", err)
 	}
 	await(cli.ExitOK, "usage,release,default,--no-user,--force,--yes", "transactional ID 1 deleted")
-	await(cli.ExitOK, "usage,release,default,stream default/jobs", "stream 1 kept: use felixctl stream rm default/jobs")
+	await(cli.ExitOK, "usage,release,default,stream default/jobs", "stream 1 kept: use felixctl stream rm default/jobs",
+		"producer state 1 kept: wrote in the last 10 minutes", " on default/jobs shard ")
+	await(cli.ExitOK, "usage,release,default,stream default/jobs,--force,--yes", "producer state 1 deleted")
 	await(cli.ExitOK, releaseUser+",--yes", "queue group shard 3 kept: has jobs in flight or was polled")
 
 	cluster.Nodes[2].Kill()
