@@ -112,6 +112,11 @@ func getUser(c *call) (response, error) {
 			out.Permissions = append(out.Permissions, p.String())
 		}
 	}
+	for _, r := range access.DenialsOf(c.image, u.Tenant, u.Principal()) {
+		if view.covers(r.Permission) {
+			out.Denials = append(out.Denials, r.ActionText()+" on "+r.Object.String())
+		}
+	}
 	roles := view.newRoleChecker()
 	for g := range c.image.RolesOf(u.Tenant, u.Principal()) {
 		if visible, err := roles.coversRole(g.Role); err != nil {

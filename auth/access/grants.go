@@ -16,6 +16,12 @@ func PermissionsOf(m *metadata.Image, tenant, principal string, groups ...string
 	return perms
 }
 
+// DenialsOf returns the DENY rules that apply to a principal, directly, through its roles or as one of all users.
+func DenialsOf(m *metadata.Image, tenant, principal string) []auth.Rule {
+	rules := rulesOf(m, tenant, m.SubjectsOf(tenant, principal, auth.AllUsers)...)
+	return slices.DeleteFunc(rules, func(r auth.Rule) bool { return !r.Deny })
+}
+
 // rulesOf returns the distinct rules in the policies of some subjects.
 func rulesOf(m *metadata.Image, tenant string, subjects ...string) (rules []auth.Rule) {
 	seen := map[auth.Rule]bool{}

@@ -20,6 +20,7 @@ type UserDetails struct {
 	User
 	Roles       []string `json:"roles"`
 	Permissions []string `json:"permissions" jsonschema_description:"action:object pairs, including those of roles."`
+	Denials     []string `json:"denials,omitempty" jsonschema_description:"DENY rules that override the permissions, including those of roles and of all users."`
 }
 
 // CreateUserRequest is a request to create a user and its access rules atomically.

@@ -18,7 +18,7 @@ type Accounts struct {
 	NotResponding []string  `json:"not_responding,omitempty"` // nodes whose accounts are missing
 }
 
-// Release selects the account whose Kafka groups, transactional IDs and queue groups are deleted.
+// Release selects the account whose groups, transactional IDs and producer state are deleted.
 type Release struct {
 	Tenant string `json:"tenant_id"`
 	// User is the user of an Account. NoUser instead selects what is charged to the tenant directly.

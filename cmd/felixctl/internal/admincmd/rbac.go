@@ -45,6 +45,12 @@ func parsePolicy(args []string) (apitypes.Policy, error) {
 	return p, nil
 }
 
+func isDeny(p apitypes.Policy) bool { return strings.HasPrefix(p.Action, "deny ") }
+
+func describeDeny(p apitypes.Policy) string {
+	return "the policy denying " + p.Subject + " " + strings.TrimPrefix(p.Action, "deny ") + " on " + p.Object
+}
+
 func (a *app) policyListCommand() *cobra.Command {
 	var subject string
 	list := &cobra.Command{
@@ -83,6 +89,9 @@ Its ACTION has the form "[deny ]kafka.OPERATION[ from HOST]", and its SUBJECT ca
 				return err
 			}
 			return a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
+				if isDeny(p) {
+					return a.addRule(ctx, c, policiesPath(c), p, "added %s", describeDeny(p))
+				}
 				return a.addRule(ctx, c, policiesPath(c), p, "granted %s permission %s on %s", p.Subject, p.Action,
 					p.Object)
 			})(cmd, args)
@@ -133,6 +142,9 @@ func (a *app) policyRemoveCommand() *cobra.Command {
 				return err
 			}
 			return a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
+				if isDeny(p) {
+					return a.removeRule(ctx, c, policiesPath(c), p, describeDeny(p))
+				}
 				return a.removeRule(ctx, c, policiesPath(c), p,
 					"the policy granting "+p.Subject+" permission "+p.Action+" on "+p.Object)
 			})(cmd, args)

@@ -150,6 +150,9 @@ func (a *app) userShowCommand() *cobra.Command {
 			for _, p := range u.Permissions {
 				fields = append(fields, []string{"permission", p})
 			}
+			for _, rule := range u.Denials {
+				fields = append(fields, []string{"denial", rule})
+			}
 			return a.PrintObject(u, fields)
 		}),
 	}

@@ -59,7 +59,7 @@ func (a *app) userExplainCommand() *cobra.Command {
 				}
 			}
 			if !e.Allowed {
-				decision, denied = "denied", cli.RejectedErrorf("%s lacks %s", subject, p)
+				decision, denied = "denied", cli.RejectedErrorf("%s is denied %s", subject, p)
 			}
 			results, rows = append(results, e), append(rows, []string{e.Permission, decision, reasonFor(&e, p)})
 		}

@@ -56,7 +56,9 @@ func TestExplainNamesTheDecidingRuleOrTheMissingOne(t *testing.T) {
 		"felixctl rbac policy add user:shop 'kafka-group:default/new-*' kafka.read")
 
 	expectRun(t, cli.ExitOK, "",
-		[]string{"rbac", "policy", "add", "user:*", "kafka-topic:default/shop.*", "deny kafka.write from 10.0.0.7", c})
+		[]string{"rbac", "policy", "add", "user:*", "kafka-topic:default/shop.*", "deny kafka.write from 10.0.0.7", c},
+		"added the policy denying user:* kafka.write")
+	run(cli.ExitOK, "user show shop", "deny kafka.write from 10.0.0.7 on kafka-topic:default/shop.*")
 	run(cli.ExitOK, "user explain shop --producer shop.orders")
 	run(cli.ExitRejected, "user explain shop --producer shop.orders --host 10.0.0.7",
 		"felixctl rbac policy rm 'user:*' 'kafka-topic:default/shop.*' 'deny kafka.write from 10.0.0.7'")

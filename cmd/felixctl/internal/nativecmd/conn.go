@@ -190,7 +190,7 @@ func (n *Conn) serverError(op string, serverErr *client.Error) error {
 	case client.CodeForbidden:
 		hint = "check the token's permissions with felixctl token show"
 		if n.app.User != "" {
-			hint = "find the rule with felixctl user explain " + n.app.User + " GRANT"
+			hint = "find the rule with felixctl user explain " + n.app.User + " --producer NAME, or --consumer NAME"
 		}
 	case client.CodeInternal:
 		status = cli.ExitFailure
