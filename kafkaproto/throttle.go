@@ -43,6 +43,9 @@ func (c *conn) waitForQuota(clientID []byte, namespace string, acks int16, maxWa
 		c.uncork()
 		// Jitter wakes the waiting connections one at a time, in random order.
 		pause := min(debt, maxThrottle) - rand.N(toleratedDebt)
+		if c.in.memory.Bytes() > 0 {
+			pause = min(pause, clientCheckInterval) // release the memory soon after a revocation closes the connection
+		}
 		if acks != 0 && debt > time.Until(deadline) || await.Sleep(c.srv.serving, pause) != nil || c.closed.Load() {
 			break
 		}
@@ -56,7 +59,13 @@ func (c *conn) waitForQuota(clientID []byte, namespace string, acks int16, maxWa
 // The quota must be checked again before the append, because a client can start many requests and finish them later.
 func (c *conn) waitForQuotaBeforeReading(size int) time.Duration {
 	const peekBytes = 1 << 10 // enough unless the client ID or the transactional ID is very long
-	if size <= initialBufferBytes || !c.authenticated || c.sasl.expectsRawToken() || c.in.fill(peekBytes) != nil {
+	if size <= initialBufferBytes || !c.authenticated || c.sasl.expectsRawToken() {
+		return 0
+	}
+	c.in.deadline = time.Now().Add(requestReadTimeout)
+	err := c.in.fill(peekBytes)
+	c.in.deadline = time.Time{}
+	if err != nil {
 		return 0
 	}
 	r := wire.NewReader(c.in.buffer.b[c.in.r:c.in.w])

@@ -109,6 +109,10 @@ func (t *producerTable) expireIdle(now int64, expiry time.Duration) int {
 // ReleaseProducers removes the state of the producers that are charged to r.Owner, as if they had expired. It reports
 // them by their IDs. It returns an error if the log is not writable.
 func (l *Log) ReleaseProducers(r *budget.Release) error {
+	if !r.DryRun {
+		l.preemptCompaction() // a roll must not overlap a truncation or reset
+		defer l.maintenanceMu.Unlock()
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := l.checkWritableLocked(); err != nil || l.active == nil {
@@ -133,12 +137,17 @@ func (t *producerTable) release(r *budget.Release, now int64) {
 			continue
 		}
 		name, inUse := strconv.FormatInt(p.id, 10), ""
+		isRecent := now-max(p.lastWrite, t.loadedAt) <= lowMemoryProducerExpiry.Milliseconds()
 		switch {
 		case p.inTransaction():
 			r.Report(name, "has an open transaction; see felixctl txn abort")
 			continue
-		case p.retried || now-max(p.lastWrite, t.loadedAt) <= lowMemoryProducerExpiry.Milliseconds():
-			inUse = "wrote in the last 10 minutes and may still retry"
+		case isRecent && p.coordinatorEpoch >= 0:
+			// Without its state, a delayed batch could open a transaction that never ends (KIP-890).
+			r.Report(name, "ended a transaction in the last 10 minutes")
+			continue
+		case isRecent || p.retried:
+			inUse = "may still retry a batch; see --force"
 		}
 		if r.Approve(name, inUse) {
 			t.remove(p)

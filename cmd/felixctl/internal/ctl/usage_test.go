@@ -70,8 +70,12 @@ func TestUsageReleaseFreesAnAccountOnAllNodes(t *testing.T) {
 	}
 	await(cli.ExitOK, "usage,release,default,--no-user,--force,--yes", "transactional ID 1 deleted")
 	await(cli.ExitOK, "usage,release,default,stream default/jobs", "stream 1 kept: use felixctl stream rm default/jobs",
-		"producer state 1 kept: wrote in the last 10 minutes", " on default/jobs shard ")
-	await(cli.ExitOK, "usage,release,default,stream default/jobs,--force,--yes", "producer state 1 deleted")
+		"producer state 1 kept: ended a transaction", " on default/jobs shard ")
+	if err := newKafkaClient(t, node.Addrs().Kafka).ProduceSync(ctx, &kgo.Record{Topic: "jobs"}).FirstErr(); err != nil {
+		t.Fatal(err)
+	}
+	await(cli.ExitOK, "usage,release,default,stream default/jobs,--force,--yes",
+		"producer state 1 deleted", "producer state 1 kept: ended a transaction")
 	await(cli.ExitOK, releaseUser+",--yes", "queue group shard 3 kept: has jobs in flight or was polled")
 
 	cluster.Nodes[2].Kill()
