@@ -282,10 +282,3 @@ func counterValue(t *testing.T, c prometheus.Counter) float64 {
 	}
 	return m.Counter.GetValue()
 }
-
-// numConns returns the number of open connections.
-func (s *Server) numConns() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.conns.Len()
-}
