@@ -39,7 +39,7 @@ func BenchmarkEvents(b *testing.B) {
 				c: &Client{cfg: Config{}.withDefaults()}, opts: SubscribeOptions{ReuseBuffers: reuse},
 				out: make(chan *delivery, 1), ctx: b.Context(),
 			}
-			r := newShardReader(s, 0)
+			r := newShardReader(s, 0, Latest())
 			r.handleSubscribed(&wire.Subscribed{StartOffset: wire.Some[uint64](0), LiveOffset: wire.Some[uint64](0)})
 			values := make([][]byte, 64)
 			for i := range values {

@@ -10,12 +10,13 @@ func (c *Client) Dial(ctx context.Context, addr string) error {
 
 // Constants that tests on fake time wait for.
 const (
-	RouteTTL        = routeTTL
-	AckNoneRouteTTL = ackNoneRouteTTL
-	FallbackDelay   = fallbackDelay
-	FirstExtension  = firstExtension
-	NotFoundGrace   = notFoundGrace
-	ProbeInterval   = probeInterval
+	RouteTTL           = routeTTL
+	AckNoneRouteTTL    = ackNoneRouteTTL
+	FallbackDelay      = fallbackDelay
+	FirstExtension     = firstExtension
+	NotFoundGrace      = notFoundGrace
+	ProbeInterval      = probeInterval
+	ShardCheckInterval = shardCheckInterval
 )
 
 // HasWaiters reports whether any call is blocked waiting for buffer space.

@@ -168,7 +168,7 @@ func FuzzEventStream(f *testing.F) {
 				opts: SubscribeOptions{ReuseBuffers: reuse},
 				out:  make(chan *delivery, 1), ctx: ctx,
 			}
-			r := newShardReader(s, 0)
+			r := newShardReader(s, 0, Latest())
 			resp := &wire.Subscribed{}
 			if durable {
 				resp.StartOffset, resp.LiveOffset = wire.Some[uint64](0), wire.Some[uint64](0)

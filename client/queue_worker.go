@@ -43,8 +43,6 @@ const (
 	workerPollWait = time.Second
 	// firstExtension limits the time until a worker learns how long a claim the server grants.
 	firstExtension = time.Second
-	// shardCheckInterval is how often a worker checks for added shards.
-	shardCheckInterval = 30 * time.Second
 )
 
 // Work calls handle for the jobs of all shards, and extends each claim until its handler returns. It keeps retrying

@@ -21,6 +21,7 @@ type subscribeResult struct {
 	durable     bool
 	start, live int64
 	capacity    int
+	streamID    string
 }
 
 // shardReader reads one shard for a Subscription. It delivers each offset once and in order, or reports an error. Its
@@ -46,8 +47,8 @@ type shardReader struct {
 	free       chan *delivery // for reuse
 }
 
-func newShardReader(s *Subscription, shard uint32) *shardReader {
-	r := &shardReader{s: s, shard: shard, next: NoOffset, free: make(chan *delivery, 2)}
+func newShardReader(s *Subscription, shard uint32, start Start) *shardReader {
+	r := &shardReader{s: s, shard: shard, start: start, next: NoOffset, free: make(chan *delivery, 2)}
 	r.delivered.Store(NoOffset)
 	r.setHistory(s.opts.Histories[shard])
 	return r
@@ -93,16 +94,13 @@ type eventStream struct {
 }
 
 // run subscribes and reads events, resubscribing at the current position after each interruption. It sends the result
-// of the first subscribe to opened.
+// of the first subscribe to opened, which is nil for an added shard.
 func (r *shardReader) run(opened chan<- error) {
 	ctx := r.s.ctx
-	start, err := r.s.resolveStart(ctx, r.shard)
-	r.start = start
-	var src *eventStream
-	if err == nil {
-		src, err = r.subscribe(ctx)
+	src, err := r.open(ctx, opened == nil)
+	if opened != nil {
+		opened <- err
 	}
-	opened <- err
 	wait := r.s.c.newBackoff()
 	for err == nil {
 		before, since := r.next, time.Now()
@@ -121,6 +119,21 @@ func (r *shardReader) run(opened chan<- error) {
 	}
 	if ctx.Err() == nil && r.reportTruncation() {
 		r.deliver(&delivery{r: r, err: err, final: true})
+	}
+}
+
+// open subscribes at the starting position. An added shard must not end the subscription of the others just because it
+// has no leader yet, or because that leader has not learned of it yet.
+func (r *shardReader) open(ctx context.Context, added bool) (src *eventStream, err error) {
+	for began, wait := time.Now(), r.s.c.newBackoff(); ; {
+		if r.start, err = r.s.resolveStart(ctx, r.shard, r.start); err == nil {
+			src, err = r.subscribe(ctx)
+		}
+		mayBeUnknown := errors.Is(err, ErrInvalidRequest) && time.Since(began) < shardCheckInterval
+		temporary := mayBeUnknown || errors.Is(err, context.DeadlineExceeded)
+		if !added || !temporary || await.Sleep(ctx, wait.next(nil)) != nil {
+			return src, err
+		}
 	}
 }
 
@@ -347,7 +360,7 @@ func (r *shardReader) isReplaced(stream string) bool {
 // handleSubscribed records the stream ID and offsets from a successful subscribe response.
 func (r *shardReader) handleSubscribed(ok *wire.Subscribed) {
 	r.streamID = cmp.Or(r.streamID, ok.StreamID)
-	a := &subscribeResult{start: NoOffset, live: NoOffset, capacity: int(ok.QueueCapacity.Value)}
+	a := &subscribeResult{start: NoOffset, live: NoOffset, capacity: int(ok.QueueCapacity.Value), streamID: r.streamID}
 	if ok.StartOffset.Set {
 		a.durable, a.start, a.live = true, clampInt64(ok.StartOffset.Value), optionalOffset(ok.LiveOffset)
 		if r.next == NoOffset {

@@ -30,6 +30,9 @@ func newRoute(shards uint32, mapping wire.Mapping, owners []Owner) *route {
 // shardOf returns the shard that key hashes to.
 func (r *route) shardOf(key []byte) uint32 { return wire.ShardOf(key, r.shards, r.mapping) }
 
+// shardCheckInterval is how often subscriptions and workers check for added shards.
+const shardCheckInterval = 30 * time.Second
+
 // maxShards is the largest shard count accepted from a server.
 const maxShards = 1 << 20
 

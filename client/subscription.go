@@ -6,10 +6,13 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/await"
 )
 
 // Start is the starting position of a subscription. The zero value is Latest.
@@ -36,14 +39,16 @@ func Since(t time.Time) Start { return Start{time: t} }
 
 // SubscribeOptions configures a Subscription. Zero fields use their defaults.
 type SubscribeOptions struct {
-	// Start is the starting position for shards not listed in Offsets. Default: Latest.
+	// Start is the starting position for shards not listed in Offsets. Default: Latest, or Earliest if Offsets is not
+	// empty, because such a shard was added after the offsets were saved.
 	Start Start
 	// Offsets maps shards to the first offset to deliver, as returned by Subscription.Positions.
 	Offsets map[uint32]int64
 	// Histories identifies the records before Offsets, as returned by Subscription.Histories. If the server has lost
 	// any of them since, the subscription begins with a TruncatedError. Without it, Offsets is trusted.
 	Histories map[uint32]string
-	// Shards lists the shards to read. Default: all.
+	// Shards lists the shards to read. Default: all. The subscription then also finds added shards within 30 seconds,
+	// and reads them from their first record unless Start is Since.
 	Shards []uint32
 	// QueueCapacity is how many published batches the server queues for each shard, 1 to 4,096. Default: the server's, 512.
 	QueueCapacity int
@@ -91,7 +96,7 @@ type Subscription struct {
 	c       *Client
 	stream  Stream
 	opts    SubscribeOptions
-	readers []*shardReader
+	readers atomic.Pointer[[]*shardReader] // copy-on-write; only followAddedShards replaces it
 
 	ctx    context.Context //nolint:containedctx // lifetime of the shard readers
 	cancel context.CancelCauseFunc
@@ -139,6 +144,9 @@ func (c *Client) Subscribe(ctx context.Context, stream Stream, o SubscribeOption
 	if err := o.validate(); err != nil {
 		return nil, err
 	}
+	if len(o.Offsets) > 0 && o.Start == (Start{}) {
+		o.Start = Earliest()
+	}
 	stream = stream.withDefaults()
 	ctx, cancel := c.requestContext(ctx)
 	defer cancel()
@@ -168,15 +176,19 @@ func (c *Client) Subscribe(ctx context.Context, stream Stream, o SubscribeOption
 // open starts a reader for each shard and waits until all have subscribed.
 func (s *Subscription) open(ctx context.Context, shards []uint32) error {
 	opened := make(chan error, len(shards))
-	seen := map[uint32]bool{}
+	seen, readers := map[uint32]bool{}, []*shardReader{}
 	for _, shard := range shards {
 		if seen[shard] {
 			return fmt.Errorf("felix: duplicate shard %d", shard)
 		}
 		seen[shard] = true
-		s.readers = append(s.readers, newShardReader(s, shard))
+		readers = append(readers, newShardReader(s, shard, s.opts.Start))
 	}
-	for _, r := range s.readers {
+	s.readers.Store(&readers)
+	if len(s.opts.Shards) == 0 {
+		s.wg.Go(func() { await.Every(s.ctx, shardCheckInterval, s.followAddedShards) })
+	}
+	for _, r := range readers {
 		s.wg.Go(func() { r.run(opened) })
 	}
 	// On timeout, cancel the readers and wait for their errors, which include the underlying cause.
@@ -193,12 +205,40 @@ func (s *Subscription) open(ctx context.Context, shards []uint32) error {
 	return nil
 }
 
+// followAddedShards starts a reader for each shard that the stream has gained.
+func (s *Subscription) followAddedShards() {
+	readers := slices.Clip(*s.readers.Load())
+	first := readers[0].subscribed.Load()
+	if first == nil {
+		return // Subscribe has not returned yet
+	}
+	ctx, cancel := s.c.requestContext(s.ctx)
+	defer cancel()
+	route, err := s.c.fetchRoute(ctx, s.stream)
+	if err != nil {
+		return // the readers report a permanent error, and the next check retries
+	}
+	start := s.opts.Start
+	if start.time.IsZero() {
+		start = Earliest() // all of its records were published after the subscription began
+	}
+	known := len(readers)
+	for shard := uint32(known); shard < route.shards; shard++ {
+		r := newShardReader(s, shard, start)
+		r.streamID = first.streamID // the shard may instead belong to a new stream of the same name
+		readers = append(readers, r)
+	}
+	s.readers.Store(&readers)
+	for _, r := range readers[known:] {
+		s.wg.Go(func() { r.run(nil) })
+	}
+}
+
 // resolveStart returns a shard's starting position, converting a time to an offset.
-func (s *Subscription) resolveStart(ctx context.Context, shard uint32) (Start, error) {
+func (s *Subscription) resolveStart(ctx context.Context, shard uint32, start Start) (Start, error) {
 	if offset, ok := s.opts.Offsets[shard]; ok {
 		return FromOffset(offset), nil
 	}
-	start := s.opts.Start
 	if start.time.IsZero() {
 		return start, nil
 	}
@@ -289,11 +329,12 @@ func (s *Subscription) receive(ctx context.Context) error {
 			}
 			return d.err
 		case errors.Is(d.err, io.EOF):
-			if s.ended++; s.ended < len(s.readers) {
+			if s.ended++; s.ended < len(*s.readers.Load()) {
 				return nil
 			}
 		}
 		s.err = d.err
+		s.cancel(d.err)
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	case <-s.ctx.Done():
@@ -327,8 +368,8 @@ func (s *Subscription) Events(ctx context.Context) iter.Seq2[Event, error] {
 // Positions returns the offset to resume from for each shard, for use as SubscribeOptions.Offsets. It is empty for an
 // ephemeral stream.
 func (s *Subscription) Positions() map[uint32]int64 {
-	out := make(map[uint32]int64, len(s.readers))
-	for _, r := range s.readers {
+	out := map[uint32]int64{}
+	for _, r := range *s.readers.Load() {
 		if next := r.delivered.Load(); next != NoOffset {
 			out[r.shard] = next
 		}
@@ -339,8 +380,8 @@ func (s *Subscription) Positions() map[uint32]int64 {
 // Histories returns an opaque token for each shard, for use as SubscribeOptions.Histories. Save it together with
 // Positions, and do not read events between the two calls. It is empty for an ephemeral stream or an older server.
 func (s *Subscription) Histories() map[uint32]string {
-	out := make(map[uint32]string, len(s.readers))
-	for _, r := range s.readers {
+	out := map[uint32]string{}
+	for _, r := range *s.readers.Load() {
 		if token := r.deliveredHistory.Load(); token != nil && *token != "" {
 			out[r.shard] = *token
 		}
@@ -350,8 +391,9 @@ func (s *Subscription) Histories() map[uint32]string {
 
 // Shards returns the progress on each shard, in the order of SubscribeOptions.Shards.
 func (s *Subscription) Shards() []ShardState {
-	out := make([]ShardState, len(s.readers))
-	for i, r := range s.readers {
+	readers := *s.readers.Load()
+	out := make([]ShardState, len(readers))
+	for i, r := range readers {
 		out[i] = ShardState{Shard: r.shard, Start: NoOffset, Live: NoOffset, Next: r.delivered.Load()}
 		if a := r.subscribed.Load(); a != nil {
 			out[i].Durable, out[i].Start, out[i].Live, out[i].QueueCapacity = a.durable, a.start, a.live, a.capacity

@@ -482,3 +482,42 @@ func TestReplacedStream(t *testing.T) {
 		})
 	}
 }
+
+func TestSubscriptionToAllShardsReadsAddedOnesFromTheirStart(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		f := newFakeServer(t, "n1")
+		accept := func(st *fakeStream, m *wire.Subscribe) {
+			if e, start := acceptDurable(st, m); m.Shard == 1 {
+				e.send(start, 0, "added")
+			}
+		}
+		unknownShard := func(st *fakeStream, _ *wire.Subscribe) {
+			st.send(&wire.Error{Failure: wire.Failure{Message: "no such shard", Code: "invalid_request", Retry: "fatal"}})
+		}
+		starts := f.scriptSubscribes(accept, accept, unknownShard, accept)
+		c := f.connect()
+		all, err := c.Subscribe(testContext(t), testStream, client.SubscribeOptions{})
+		must(t, err)
+		one, err := c.Subscribe(testContext(t), testStream, client.SubscribeOptions{Shards: []uint32{0}})
+		must(t, err)
+		f.withLock(func() { f.shards = 2 })
+		time.Sleep(client.ShardCheckInterval) // fake time
+		if events, errs := collect(t, all, 1); events[0].Shard != 1 || events[0].Offset != 0 || len(errs) > 0 {
+			t.Errorf("got %+v, %v, want the first record of shard 1", events, errs)
+		}
+		time.Sleep(2 * client.ShardCheckInterval)
+		if next := all.Positions()[1]; next != 1 || len(all.Shards()) != 2 || len(one.Shards()) != 1 {
+			t.Errorf("position %d, shards %v and %v", next, all.Shards(), one.Shards())
+		}
+		f.withLock(func() {
+			if len(*starts) != 4 || (*starts)[3].Kind != wire.StartEarliest {
+				t.Errorf("subscribed at %v, want the added shard twice, at its earliest offset", *starts)
+			}
+		})
+		resumed, err := c.Subscribe(testContext(t), testStream, client.SubscribeOptions{Offsets: map[uint32]int64{0: 10}})
+		must(t, err)
+		if start := resumed.Shards()[1].Start; start != 0 {
+			t.Errorf("a shard without a saved offset starts at %d", start)
+		}
+	})
+}

@@ -242,7 +242,11 @@ func (r *subscriber) record(shard uint32, offset int64, value []byte, at time.Ti
 
 // follow subscribes to the shards and prints events until --count or --until is reached or the subscription ends.
 func (r *subscriber) follow(ctx context.Context, plan subPlan, shards []uint32) error {
-	o := client.SubscribeOptions{Shards: shards, FollowLag: true, Timestamps: true, ReuseBuffers: true}
+	o := client.SubscribeOptions{FollowLag: true, Timestamps: true, ReuseBuffers: true}
+	// Otherwise the subscription also reads added shards, to which an offset would not apply.
+	if len(r.flags.shards) > 0 || plan.from.Kind == logpos.FromOffset || plan.until.Kind == logpos.FromOffset {
+		o.Shards = shards
+	}
 	op := "subscribe to " + r.stream.String()
 	switch plan.from.Kind {
 	case logpos.FromEarliest:
