@@ -125,11 +125,16 @@ func (r *shardReader) run(opened chan<- error) {
 // open subscribes at the starting position. An added shard must not end the subscription of the others just because it
 // has no leader yet, or because that leader has not learned of it yet.
 func (r *shardReader) open(ctx context.Context, added bool) (src *eventStream, err error) {
-	for began, wait := time.Now(), r.s.c.newBackoff(); ; {
+	var firstRejection time.Time
+	for wait := r.s.c.newBackoff(); ; {
 		if r.start, err = r.s.resolveStart(ctx, r.shard, r.start); err == nil {
 			src, err = r.subscribe(ctx)
 		}
-		mayBeUnknown := errors.Is(err, ErrInvalidRequest) && time.Since(began) < shardCheckInterval
+		rejected := errors.Is(err, ErrInvalidRequest)
+		if rejected && firstRejection.IsZero() {
+			firstRejection = time.Now()
+		}
+		mayBeUnknown := rejected && time.Since(firstRejection) < shardCheckInterval
 		temporary := mayBeUnknown || errors.Is(err, context.DeadlineExceeded)
 		if !added || !temporary || await.Sleep(ctx, wait.next(nil)) != nil {
 			return src, err

@@ -48,7 +48,7 @@ type SubscribeOptions struct {
 	// any of them since, the subscription begins with a TruncatedError. Without it, Offsets is trusted.
 	Histories map[uint32]string
 	// Shards lists the shards to read. Default: all. The subscription then also finds added shards within 30 seconds,
-	// and reads them from their first record unless Start is Since.
+	// and reads them from their oldest retained record unless Start is Since.
 	Shards []uint32
 	// QueueCapacity is how many published batches the server queues for each shard, 1 to 4,096. Default: the server's, 512.
 	QueueCapacity int
