@@ -367,10 +367,12 @@ func (c *conn) growIfFull(ref *buf.Ref, used, maxBytes int) (*buf.Ref, error) {
 		return ref, nil
 	}
 	defer ref.Release()
+	remaining := time.Until(c.in.deadline)
 	larger, err := c.acquireBuffer(min(maxBytes, 2*used))
 	if err != nil {
 		return nil, err
 	}
+	c.in.deadline = time.Now().Add(remaining) // waiting for memory does not count against the client
 	copy(larger.Bytes(), ref.Bytes())
 	c.srv.requestMemory.Resize(&c.in.memory, c.in.memory.Bytes()-int64(used))
 	return larger, nil

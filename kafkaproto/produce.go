@@ -276,12 +276,12 @@ func (p *produceOp) countAppended(c *call) {
 	}
 }
 
-// resolve calls lookup, with newer metadata if the topic is unknown.
+// resolve calls lookupProduceTopic, with newer metadata if the topic is unknown.
 func (p *produceOp) resolve(c *call, t *produceTopic) (*metadata.Topic, error) {
-	topic, err := p.lookup(c.caller(), t)
+	topic, err := p.conn.lookupProduceTopic(p.image, c.caller(), p.version, t)
 	if err != nil && mayBeStale(err) && c.syncMetadata() {
 		p.image = c.image()
-		topic, err = p.lookup(c.caller(), t)
+		topic, err = p.conn.lookupProduceTopic(p.image, c.caller(), p.version, t)
 	}
 	if err != nil {
 		c.auditTopicDenial(err, unsafeString(t.name), t.id)
@@ -289,15 +289,17 @@ func (p *produceOp) resolve(c *call, t *produceTopic) (*metadata.Topic, error) {
 	return topic, err
 }
 
-// lookup returns t's topic if the caller may write to it. For a name, it checks permission first, so that the error
-// does not reveal whether the topic exists.
-func (p *produceOp) lookup(caller *Caller, t *produceTopic) (*metadata.Topic, error) {
-	if p.version >= 13 {
-		topic := p.srv.topicByID(p.image, caller.Tenant, t.id)
+// lookupProduceTopic returns t's topic if the caller may write to it. For a name, it checks permission first, so that
+// the error does not reveal whether the topic exists.
+func (c *conn) lookupProduceTopic(
+	image *metadata.Image, caller *Caller, version int16, t *produceTopic,
+) (*metadata.Topic, error) {
+	if version >= 13 {
+		topic := c.srv.topicByID(image, caller.Tenant, t.id)
 		switch {
 		case topic == nil:
 			return nil, errNoTopicID
-		case !p.conn.lastAllowed.allowed(caller, broker.StreamPublish, topic.Namespace, topic.Name):
+		case !c.lastAllowed.allowed(caller, broker.StreamPublish, topic.Namespace, topic.Name):
 			return nil, errForbidden
 		case topic.Internal:
 			return nil, errInternalTopic
@@ -305,16 +307,16 @@ func (p *produceOp) lookup(caller *Caller, t *produceTopic) (*metadata.Topic, er
 			return topic, nil
 		}
 	}
-	namespace, stream, err := p.srv.names.split(unsafeString(t.name))
+	namespace, stream, err := c.srv.names.split(unsafeString(t.name))
 	if err != nil {
 		return nil, err
 	}
-	if !p.conn.lastAllowed.allowed(caller, broker.StreamPublish, namespace, stream) {
+	if !c.lastAllowed.allowed(caller, broker.StreamPublish, namespace, stream) {
 		return nil, errForbidden
 	}
-	topic := p.image.Topic(caller.Tenant, namespace, stream)
+	topic := image.Topic(caller.Tenant, namespace, stream)
 	switch {
-	case topic != nil && topic.Internal, p.srv.names.reserved(namespace, stream):
+	case topic != nil && topic.Internal, c.srv.names.reserved(namespace, stream):
 		return nil, errInternalTopic
 	case !visible(topic):
 		return nil, errNoTopic

@@ -82,7 +82,34 @@ func (c *conn) waitForQuotaBeforeReading(size int) time.Duration {
 	}
 	start := time.Now()
 	c.waitForQuota(h.ClientID, "", acks, maxQuotaWait)
+	if namespace := c.peekLimitedNamespace(&r, h.Version, a.isFlexible(h.Version)); namespace != "" {
+		c.waitForQuota(h.ClientID, namespace, acks, maxQuotaWait-time.Since(start))
+	}
 	return time.Since(start)
+}
+
+// peekLimitedNamespace returns the namespace of a Produce request's first topic, if it has a rate quota and the caller
+// may write to the topic. r is positioned after acks.
+func (c *conn) peekLimitedNamespace(r *wire.Reader, version int16, flexible bool) string {
+	r.Int32() // the timeout
+	r.ArrayLen(flexible, 1)
+	var first produceTopic
+	if version >= 13 {
+		first.id = r.UUID()
+	} else {
+		first.name, _ = r.StringBytes(flexible)
+	}
+	image := c.srv.backend.Image()
+	t, err := c.lookupProduceTopic(image, c.currentCaller(), version, &first)
+	if r.Failed() || err != nil || !hasRateQuota(image, t) {
+		return ""
+	}
+	return t.Namespace
+}
+
+func hasRateQuota(image *metadata.Image, t *metadata.Topic) bool {
+	n := image.Namespace(t.Tenant, t.Namespace)
+	return n != nil && n.Quota.LimitsRate()
 }
 
 // awaitQuota calls waitForQuota for a request that has been read, and returns errOverQuota if it must be rejected.
@@ -101,9 +128,9 @@ func (p *produceOp) awaitQuota(c *call) error {
 		defer delayed.Release(bytes)
 		maxWait = maxQuotaWait - c.conn.quotaWaited
 	} else if p.acks == 0 {
-		// This request waits anyway. It counts as stalled, so its connection is closed if another needs the memory.
-		memory.Transferring.Store(true)
-		defer memory.Transferring.Store(false)
+		// The client would not retry this request, so it waits anyway and keeps its memory.
+		memory.Throttled.Store(true)
+		defer memory.Throttled.Store(false)
 	}
 	debt := c.conn.waitForQuota(c.clientID, p.namespace, p.acks, maxWait)
 	if debt > toleratedDebt {
@@ -118,7 +145,7 @@ func (p *produceOp) awaitQuota(c *call) error {
 func (p *produceOp) awaitNamespaceQuota(c *call, t *metadata.Topic) error {
 	if p.namespace != t.Namespace {
 		p.namespace, p.namespaceErr = t.Namespace, nil
-		if n := p.image.Namespace(t.Tenant, t.Namespace); n != nil && n.Quota.LimitsRate() {
+		if hasRateQuota(p.image, t) {
 			p.namespaceErr = p.awaitQuota(c)
 		}
 	}

@@ -122,6 +122,38 @@ func TestThrottledProducersDoNotKeepRequestMemory(t *testing.T) {
 	}
 }
 
+func TestLargeRequestWaitsForItsNamespaceQuotaBeforeItIsRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newPipeHarness(t, broker.PublishQuotas{Burst: time.Second}, func(o *Options) { o.memoryBytes = largeRequestBytes })
+		h.createTopics(1, "a")
+		const pause = 100 * time.Second
+		cmd := metadata.SetQuota{
+			Scope:        metadata.Scope{Tenant: "default", Namespace: "default"},
+			PublishBytes: new(int64(largeRequestBytes / pause.Seconds())),
+		}
+		if res, err := h.meta.Propose(t.Context(), cmd); err != nil || res.Err != nil {
+			t.Fatal(err, res.Err)
+		}
+		synctest.Wait()
+		req := newProduceRequest("a", 0, makeBatch(t, 1, make([]byte, largeRequestBytes)))
+		req.Acks = 1
+		h.pipe().roundTrip(req)
+		req.Acks = 0
+		throttled, written := h.pipe().nc, make(chan error, 1)
+		go func() {
+			_, err := throttled.Write(encode(req, 1))
+			written <- err
+		}()
+		synctest.Wait()
+		if used := h.srv.requestMemory.Used(); used != 0 {
+			t.Errorf("the waiting request holds %d bytes", used)
+		}
+		if err := <-written; err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 func TestQuotaHoldsForRequestsThatWereStartedTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newPipeHarness(t, broker.PublishQuotas{Default: broker.PublishRate{Bytes: 1}, Burst: time.Second}, nil)

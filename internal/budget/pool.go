@@ -53,8 +53,11 @@ type Reservation struct {
 	// once until Release and never after Release returns. It runs under the pool's lock, so it must not block or call
 	// the pool.
 	OnStall func()
-	// Transferring is true while the owner is waiting for its client to send or receive. Only then can it stall.
+	// Transferring is true while the owner is waiting for its client to send or receive, and can therefore stall.
 	Transferring atomic.Bool
+	// Throttled is true while the owner is waiting for its quota. That counts as a stall, unless only its own user waits
+	// for the memory.
+	Throttled atomic.Bool
 	// Progress counts the bytes that the client has sent or received. It must not decrease.
 	Progress atomic.Int64
 
@@ -129,7 +132,8 @@ func (p *Pool) Resize(r *Reservation, n int64) {
 	defer p.mu.Unlock()
 	p.addLocked(r, n-r.held)
 	if n == 0 && p.byUser[r.Owner] == 0 {
-		// This user now holds no more than the others, so its earlier waiters would all be served before theirs.
+		// Users that hold nothing are served in arrival order. Requeue this user's waiters, or a long queue of them would
+		// be served before the first waiter of any other user.
 		p.requeueLocked(func(w *Reservation) bool { return w.Owner == r.Owner })
 	}
 	p.grantLocked()
@@ -265,9 +269,9 @@ func (p *Pool) checkStalls() {
 	defer p.mu.Unlock()
 	p.checkPending = false
 	p.grantLocked() // another component may have released memory
-	now, isNeeded := time.Now(), p.neededHoldersLocked()
+	now, needed := time.Now(), p.neededMemoryLocked()
 	for r := range p.holders.All() {
-		if !isNeeded(r) || r.waiterNode.Linked() || !r.Transferring.Load() {
+		if r.waiterNode.Linked() || !needed.mayRevoke(r) {
 			r.detector.Reset()
 		} else if !r.revoked && r.detector.Stalled(p.opts.Stall, now, r.Progress.Load()) {
 			r.revoked = true
@@ -279,23 +283,74 @@ func (p *Pool) checkStalls() {
 	p.scheduleCheckLocked()
 }
 
-// neededHoldersLocked returns a function that reports whether a holder's memory counts against a limit that blocks a
-// waiter. A user that waits only for its own share must not cause the revocation of other users' reservations.
-func (p *Pool) neededHoldersLocked() func(holder *Reservation) bool {
-	all, tenants, users, conns := false, map[string]bool{}, map[Owner]bool{}, map[uint64]bool{}
+// poolLimit identifies the limit of a connection, a user or a tenant. The zero value is the limit of the whole pool.
+type poolLimit struct {
+	kind  limitKind
+	owner Owner
+	conn  uint64
+}
+
+type limitKind int
+
+const (
+	tenantLimit limitKind = iota + 1
+	userLimit
+	connLimit
+)
+
+// neededMemory maps each limit that blocks a waiter to the owners of those waiters.
+type neededMemory map[poolLimit]map[Owner]bool
+
+// limits returns the limits that r counts against, from the narrowest to the widest.
+func (r *Reservation) limits() [4]poolLimit {
+	return [4]poolLimit{
+		{kind: connLimit, conn: r.Conn},
+		{kind: userLimit, owner: r.Owner},
+		{kind: tenantLimit, owner: Owner{Tenant: r.Tenant}},
+		{},
+	}
+}
+
+// neededMemoryLocked records the narrowest limit that blocks each waiter. A user that waits only for its own share
+// therefore cannot cause the revocation of other users' reservations.
+func (p *Pool) neededMemoryLocked() neededMemory {
+	needed := neededMemory{}
+	checks := [4]func(*Reservation, int64) bool{p.fitsConnLocked, p.fitsUserLocked, p.fitsTenantLocked, p.fitsBudgetLocked}
+	var queued []*Reservation
 	for r := range p.waiters.All() {
-		switch {
-		case !p.fitsConnLocked(r, r.wanted):
-			conns[r.Conn] = true
-		case !p.fitsUserLocked(r, r.wanted):
-			users[r.Owner] = true
-		case !p.fitsTenantLocked(r, r.wanted):
-			tenants[r.Tenant] = true
-		case !p.fitsBudgetLocked(r, r.wanted):
-			all = true
+		i := slices.IndexFunc(checks[:], func(fits func(*Reservation, int64) bool) bool { return !fits(r, r.wanted) })
+		if i < 0 {
+			queued = append(queued, r)
+			continue
+		}
+		limit := r.limits()[i]
+		if needed[limit] == nil {
+			needed[limit] = map[Owner]bool{}
+		}
+		needed[limit][r.Owner] = true
+	}
+	// A waiter that fits is queued after one that does not, so the same limit blocks it.
+	for _, r := range queued {
+		for _, limit := range r.limits() {
+			if owners := needed[limit]; owners != nil {
+				owners[r.Owner] = true
+			}
 		}
 	}
-	return func(h *Reservation) bool { return all || tenants[h.Tenant] || users[h.Owner] || conns[h.Conn] }
+	return needed
+}
+
+// mayRevoke reports whether the holder h blocks a waiter while it waits for its client or its quota.
+func (needed neededMemory) mayRevoke(h *Reservation) bool {
+	for _, limit := range h.limits() {
+		owners := needed[limit]
+		// Anonymous clients share an owner, although they may have different quotas.
+		onlyOwnUser := len(owners) == 1 && owners[h.Owner] && h.User != ""
+		if len(owners) > 0 && (h.Transferring.Load() || h.Throttled.Load() && !onlyOwnUser) {
+			return true
+		}
+	}
+	return false
 }
 
 // requeueLocked moves the selected waiters to the back, unless they hold memory.

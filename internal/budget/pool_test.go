@@ -186,3 +186,44 @@ func TestWaitingForOwnShareRevokesOnlyOwnReservations(t *testing.T) {
 		<-waiter
 	})
 }
+
+func TestThrottledReservationIsRevokedOnlyForAnotherClient(t *testing.T) {
+	for _, tc := range []struct {
+		holder, waiter string
+		want           bool
+	}{{"ann", "ann", false}, {"ann", "bob", true}, {"", "", true}} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newTestPool()
+			var revoked atomic.Bool
+			holder := &Reservation{Owner: Owner{Tenant: "t", User: tc.holder}, OnStall: func() { revoked.Store(true) }}
+			holder.Throttled.Store(true)
+			p.Resize(holder, 50)
+			waiter := startAcquire(t.Context(), p, &Reservation{Owner: Owner{Tenant: "t", User: tc.waiter}, Conn: 1}, 10)
+			if time.Sleep(time.Minute); revoked.Load() != tc.want {
+				t.Errorf("holder %q and waiter %q: revoked is %v", tc.holder, tc.waiter, revoked.Load())
+			}
+			p.Release(holder)
+			<-waiter
+		})
+	}
+}
+
+func TestThrottledReservationIsRevokedForAUserThatIsQueuedAfterItsOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := NewPool(New(100), PoolOptions{Stall: stall.Policy{Window: time.Second, MinBytes: 1}})
+		ann, bob := Owner{Tenant: "a", User: "ann"}, Owner{Tenant: "b", User: "bob"}
+		var revoked atomic.Bool
+		throttled, growing := &Reservation{Owner: ann, OnStall: func() { revoked.Store(true) }}, &Reservation{Owner: bob}
+		throttled.Throttled.Store(true)
+		p.Resize(throttled, 30)
+		p.Resize(growing, 48)
+		first := startAcquire(t.Context(), p, &Reservation{Owner: ann}, 25)
+		second := startAcquire(t.Context(), p, growing, 8)
+		if time.Sleep(time.Minute); !revoked.Load() {
+			t.Error("the throttled reservation still blocks the other user")
+		}
+		p.Release(throttled)
+		<-first
+		<-second
+	})
+}
