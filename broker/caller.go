@@ -101,7 +101,7 @@ type Permissions interface {
 // Caller is an authenticated connection's identity. The zero Caller has no tenant and may do nothing.
 type Caller struct {
 	Tenant    string // the caller sees only this tenant's namespaces and streams
-	Principal string // a user's includes metadata.UserPrefix; safe to log
+	Principal string // for a user, metadata.UserPrefix and its name; safe to log
 	// Incarnation is the tenant's incarnation number when the caller authenticated. It keeps callers of a deleted
 	// tenant out of a new tenant with the same name. See metadata.Tenant.
 	Incarnation uint64

@@ -109,22 +109,29 @@ func (t *producerTable) expireIdle(now int64, expiry time.Duration) int {
 // ReleaseProducers removes the state of the producers that are charged to r.Owner, as if they had expired. It reports
 // them by their IDs. It returns an error if the log is not writable.
 func (l *Log) ReleaseProducers(r *budget.Release) error {
-	if !r.DryRun {
-		l.preemptCompaction() // a roll must not overlap a truncation or reset
-		defer l.maintenanceMu.Unlock()
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if err := l.checkWritableLocked(); err != nil || l.active == nil {
+	if removed, err := l.removeProducers(r); err != nil || !removed {
 		return err
 	}
-	before := l.producers.len()
-	l.producers.release(r, l.shared.nowMs())
-	if l.producers.len() == before || l.active.size.Load() == segmentHeaderBytes {
-		return nil
+	l.preemptCompaction() // a roll must not overlap a truncation or reset
+	defer l.maintenanceMu.Unlock()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err := l.checkWritableLocked(); err != nil || l.active == nil || l.active.size.Load() == segmentHeaderBytes {
+		return err
 	}
 	// Recovery would find the producers in the active segment. A roll stores a snapshot without them.
 	return l.rollLocked()
+}
+
+func (l *Log) removeProducers(r *budget.Release) (removed bool, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err := l.checkWritableLocked(); err != nil || l.active == nil {
+		return false, err
+	}
+	before := l.producers.len()
+	l.producers.release(r, l.shared.nowMs())
+	return l.producers.len() < before, nil
 }
 
 func (t *producerTable) release(r *budget.Release, now int64) {
@@ -147,7 +154,7 @@ func (t *producerTable) release(r *budget.Release, now int64) {
 			r.Report(name, "ended a transaction in the last 10 minutes")
 			continue
 		case isRecent || p.retried:
-			inUse = "may still retry a batch; see --force"
+			inUse = "may still retry a batch; see --force-producers"
 		}
 		if r.Approve(name, inUse) {
 			t.remove(p)

@@ -39,9 +39,10 @@ var (
 )
 
 type request struct {
-	Shard         ids.ShardID
-	Tenant, User  string
-	Force, DryRun bool
+	Shard          ids.ShardID
+	Tenant, User   string
+	Force, DryRun  bool
+	ForceProducers bool
 }
 
 // items has one element for each kind and result.
@@ -83,6 +84,7 @@ func (n Node) release(ctx context.Context, _ ids.NodeID, req request) (found ite
 	if t := n.Broker.Image().TopicByID(id.Topic); t != nil {
 		if s := n.Broker.ShardIfOpen(t, id.Partition); s != nil {
 			r := as("")
+			r.Force = req.ForceProducers
 			r.Report = func(producer, kept string) {
 				found.add("producer state", kept, 1, fmt.Sprintf("%s on %s shard %d", producer, t.FullName(), id.Partition))
 			}
@@ -117,7 +119,8 @@ func (c Cluster) Release(ctx context.Context, r apitypes.Release, dryRun bool) a
 	m, out, all := c.Image(), apitypes.Released{DryRun: dryRun}, items{}
 	var mu sync.Mutex // guards out and all
 	release := func(id ids.ShardID) error {
-		found, err := leader.Call(ctx, c.Client, shardMethod, id, request{id, r.Tenant, r.User, r.Force, dryRun})
+		req := request{id, r.Tenant, r.User, r.Force, dryRun, r.ForceProducers}
+		found, err := leader.Call(ctx, c.Client, shardMethod, id, req)
 		mu.Lock()
 		defer mu.Unlock()
 		if err != nil {

@@ -24,8 +24,10 @@ type Release struct {
 	// User is the user of an Account. NoUser instead selects what is charged to the tenant directly.
 	User   string `json:"user,omitempty"`
 	NoUser bool   `json:"no_user,omitempty"`
-	// Force also deletes objects that are in use, unless they are part of an open transaction.
+	// Force also deletes groups and transactional IDs that are in use, unless they are part of an open transaction.
 	Force bool `json:"force,omitempty"`
+	// ForceProducers also deletes the state of recently active producers. A batch that they retry is stored twice.
+	ForceProducers bool `json:"force_producers,omitempty"`
 }
 
 // Released lists what an account held. It is complete only if UnavailableShards is 0.

@@ -22,8 +22,8 @@ func (a *app) usageReleaseCommand() *cobra.Command {
 		Example: "  felixctl usage release acme shop --dry-run\n  felixctl usage release acme 'group billing'\n" +
 			"  felixctl usage release acme --no-user",
 		Long: `Delete the Kafka groups, transactional IDs, queue groups and producer state of an account in
-"felixctl usage ls", with their offsets and dead letters. Objects in use are kept unless --force is set.
-Open transactions are always kept.
+"felixctl usage ls", with their offsets and dead letters. Objects in use are kept unless --force or
+--force-producers is set. Open transactions are always kept.
 
 The account's streams, caches, users and access rules are listed, but not deleted. --json shows up to 1,000
 names in each row.`,
@@ -31,7 +31,10 @@ names in each row.`,
 	f := cmd.Flags()
 	f.BoolVar(&dryRun, "dry-run", false, "list what the account holds, and change nothing")
 	f.BoolVar(&in.NoUser, "no-user", false, "select what is charged to no user, such as the state of anonymous clients")
-	f.BoolVar(&in.Force, "force", false, "also delete objects in use; their clients may then skip or repeat records")
+	f.BoolVar(&in.Force, "force", false,
+		"also delete groups and transactional IDs in use; their clients may then skip or repeat records")
+	f.BoolVar(&in.ForceProducers, "force-producers", false,
+		"also delete the state of recently active producers; a batch that they retry may be stored twice")
 	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		in.Tenant, in.User = args[0], strings.TrimPrefix(strings.Join(args[1:], ""), "user:")
 		if in.NoUser != (in.User == "") {

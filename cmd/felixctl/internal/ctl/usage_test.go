@@ -74,7 +74,8 @@ func TestUsageReleaseFreesAnAccountOnAllNodes(t *testing.T) {
 	if err := newKafkaClient(t, node.Addrs().Kafka).ProduceSync(ctx, &kgo.Record{Topic: "jobs"}).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
-	await(cli.ExitOK, "usage,release,default,stream default/jobs,--force,--yes",
+	await(cli.ExitOK, "usage,release,default,stream default/jobs,--force,--yes", "producer state 1 kept: may still retry")
+	await(cli.ExitOK, "usage,release,default,stream default/jobs,--force-producers,--yes",
 		"producer state 1 deleted", "producer state 1 kept: ended a transaction")
 	await(cli.ExitOK, releaseUser+",--yes", "queue group shard 3 kept: has jobs in flight or was polled")
 

@@ -2290,14 +2290,15 @@ func (x *KafkaNames) GetNames() []*KafkaNames_Name {
 }
 
 type ReleaseRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Shard         *ShardID               `protobuf:"bytes,1,opt,name=shard" json:"shard,omitempty"`
-	Tenant        *string                `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
-	User          *string                `protobuf:"bytes,3,opt,name=user" json:"user,omitempty"`
-	Force         *bool                  `protobuf:"varint,4,opt,name=force" json:"force,omitempty"`
-	DryRun        *bool                  `protobuf:"varint,5,opt,name=dry_run,json=dryRun" json:"dry_run,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Shard          *ShardID               `protobuf:"bytes,1,opt,name=shard" json:"shard,omitempty"`
+	Tenant         *string                `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
+	User           *string                `protobuf:"bytes,3,opt,name=user" json:"user,omitempty"`
+	Force          *bool                  `protobuf:"varint,4,opt,name=force" json:"force,omitempty"`
+	DryRun         *bool                  `protobuf:"varint,5,opt,name=dry_run,json=dryRun" json:"dry_run,omitempty"`
+	ForceProducers *bool                  `protobuf:"varint,6,opt,name=force_producers,json=forceProducers" json:"force_producers,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ReleaseRequest) Reset() {
@@ -2361,6 +2362,13 @@ func (x *ReleaseRequest) GetForce() bool {
 func (x *ReleaseRequest) GetDryRun() bool {
 	if x != nil && x.DryRun != nil {
 		return *x.DryRun
+	}
+	return false
+}
+
+func (x *ReleaseRequest) GetForceProducers() bool {
+	if x != nil && x.ForceProducers != nil {
+		return *x.ForceProducers
 	}
 	return false
 }
@@ -11465,13 +11473,14 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12$\n" +
 	"\rtransactional\x18\x04 \x01(\bR\rtransactional\x12\x16\n" +
-	"\x06topics\x18\x05 \x03(\fR\x06topics\"\x95\x01\n" +
+	"\x06topics\x18\x05 \x03(\fR\x06topics\"\xbe\x01\n" +
 	"\x0eReleaseRequest\x12(\n" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04user\x18\x03 \x01(\tR\x04user\x12\x14\n" +
 	"\x05force\x18\x04 \x01(\bR\x05force\x12\x17\n" +
-	"\adry_run\x18\x05 \x01(\bR\x06dryRun\"\xa0\x01\n" +
+	"\adry_run\x18\x05 \x01(\bR\x06dryRun\x12'\n" +
+	"\x0fforce_producers\x18\x06 \x01(\bR\x0eforceProducers\"\xa0\x01\n" +
 	"\rReleasedItems\x123\n" +
 	"\x05items\x18\x01 \x03(\v2\x1d.felix.rpc.ReleasedItems.ItemR\x05items\x1aZ\n" +
 	"\x04Item\x12\x12\n" +
