@@ -199,10 +199,10 @@ func (b *Broker) shard(t *metadata.Topic, id ids.ShardID) (*Shard, error) {
 		return nil, ErrUnknownShard
 	}
 	p := &t.Partitions[id.Partition]
+	if t.AwaitsDirectory(p) {
+		return nil, ErrNoLeader
+	}
 	if p.Leader != b.opts.Self {
-		if p.Leader == ids.NoBroker {
-			return nil, ErrNoLeader
-		}
 		return nil, &errcode.NotLeaderError{Leader: int32(p.Leader), Epoch: int32(p.Epoch)}
 	}
 	s, err := b.localShard(id)

@@ -145,7 +145,7 @@ func (st *Status) registerMetrics(reg prometheus.Registerer) {
 		func() int64 { return int64(st.manager.FailbackDelay().Seconds()) })
 	counter("terms", "Terms of replicated shards that this node started.", func() int64 { return stats().Terms })
 	counter("handovers", "Leaderships that this node handed over.", func() int64 { return stats().Handovers })
-	counter("copied_bytes", "Bytes that this node sent to the new replicas of moving shards.",
+	counter("copied_bytes", "Bytes that this node sent to the new replicas of moving shards and to replaced disks.",
 		st.manager.CopiedBytes)
 	counter("fetches", "Requests for records that this node lacked as a new leader.",
 		func() int64 { return stats().Fetches })

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"errors"
+	"slices"
 
 	"go.uber.org/zap"
 
@@ -45,6 +46,11 @@ func (st *storage) Drop(id ids.ShardID) error {
 
 // drop closes and deletes a log, and clears its faults. The caller must be in registry.exclusive.
 func (b *Broker) drop(id ids.ShardID) error {
+	if b.abandoned(id) {
+		if err := log.Preserve((*storage)(b).LogOptions(id)); err != nil {
+			return err
+		}
+	}
 	var err error
 	s := b.registry.remove(id)
 	if s != nil {
@@ -70,6 +76,13 @@ func (b *Broker) drop(id ids.ShardID) error {
 	return nil
 }
 
+// abandoned reports whether an operator has made a shard continue without this node's records.
+func (b *Broker) abandoned(id ids.ShardID) bool {
+	t := b.Image().TopicByID(id.Topic)
+	return t != nil && int(id.Partition) < len(t.Partitions) &&
+		slices.Contains(t.Partitions[id.Partition].Abandoned(), b.opts.Self)
+}
+
 // dropIfUnassigned deletes a log that was moved to another node while this one was down. A standalone node, and a
 // shard that is offline for lack of a complete copy, keep their files.
 func (b *Broker) dropIfUnassigned(id ids.ShardID) {
@@ -78,7 +91,7 @@ func (b *Broker) dropIfUnassigned(id ids.ShardID) {
 		if b.opts.Cluster == nil || t == nil || int(id.Partition) >= len(t.Partitions) || b.registry.get(id) != nil {
 			return nil
 		}
-		if p := &t.Partitions[id.Partition]; p.HasCopy(b.opts.Self) || p.Leader == ids.NoBroker {
+		if p := &t.Partitions[id.Partition]; p.HasCopy(b.opts.Self) || t.AwaitsDirectory(p) {
 			return nil
 		}
 		b.logger.Info("removing a replica that has moved to another node", zap.Stringer("shard", id))

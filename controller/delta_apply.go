@@ -186,7 +186,11 @@ func (a *deltaApplier) partition(p *metadatapb.Partition) metadata.Partition {
 		Target: a.brokers(p.Target), Lagging: a.brokers(p.Lagging),
 		Origin: a.brokers(p.Origin), Reason: decodeEnum(a, p.MoveReason, metadata.MoveRollback), Pinned: p.Pinned,
 		Withdrawn: a.brokers(p.Withdrawn), Recovering: a.brokers(p.Recovering),
-		Former: decodeEnum(a, p.FormerConsistency, metadata.ConsistencyReported), LostDirectory: p.LostDirectory,
+		Former:         decodeEnum(a, p.FormerConsistency, metadata.ConsistencyReported),
+		LeaderComplete: p.LeaderComplete, Abandoned: a.brokers(p.Abandoned),
+		Replaced: convert(p.Replaced, func(r *metadatapb.Replacement) metadata.Replacement {
+			return metadata.Replacement{Broker: ids.BrokerID(r.Broker), Directory: r.Directory, Incarnation: r.Incarnation}
+		}),
 	})
 	return out
 }

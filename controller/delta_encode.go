@@ -145,7 +145,10 @@ func encodePartition(p metadata.Partition) *metadatapb.Partition {
 		Origin: encodeBrokers(origin), MoveReason: uint32(p.MoveReason()), Pinned: p.Pinned(),
 		Replicas: encodeBrokers(p.Replicas), Target: encodeBrokers(p.Target()), Lagging: encodeBrokers(p.Lagging()),
 		Withdrawn: encodeBrokers(p.Withdrawn()), Recovering: encodeBrokers(p.Recovering()),
-		FormerConsistency: uint32(p.Former()), LostDirectory: p.LostDirectory(),
+		FormerConsistency: uint32(p.Former()), LeaderComplete: p.LeaderComplete(), Abandoned: encodeBrokers(p.Abandoned()),
+		Replaced: convert(p.Replaced(), func(r metadata.Replacement) *metadatapb.Replacement {
+			return &metadatapb.Replacement{Broker: int32(r.Broker), Directory: r.Directory, Incarnation: r.Incarnation}
+		}),
 	}
 }
 

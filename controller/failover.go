@@ -31,6 +31,7 @@ func (e *partitionEditor) best(p *metadata.Partition, candidates []ids.BrokerID)
 	return slices.MinFunc(candidates, func(a, b ids.BrokerID) int {
 		return cmp.Or(
 			compareBool(!e.available(a), !e.available(b)),
+			compareBool(p.IsReplaced(a), p.IsReplaced(b)),
 			compareBool(slices.Contains(p.Recovering(), a), slices.Contains(p.Recovering(), b)),
 			compareBool(slices.Contains(p.Lagging(), a), slices.Contains(p.Lagging(), b)),
 			compareBool(e.node(a).Draining, e.node(b).Draining),
@@ -45,6 +46,8 @@ func (e *partitionEditor) promote(t *metadata.Topic, p *metadata.Partition, cand
 	candidates = without(candidates, p.Leader)
 	if !t.UsesQuorum(p) {
 		candidates = without(without(candidates, p.Withdrawn()...), p.Recovering()...)
+	} else if mustKeepLeader(t, p) {
+		return false
 	}
 	if len(candidates) == 0 {
 		return false
@@ -160,7 +163,7 @@ func Stranded(m *metadata.Image, t *metadata.Topic, p *metadata.Partition) bool 
 
 func (e *partitionEditor) stranded(t *metadata.Topic, p *metadata.Partition) bool {
 	if t.UsesQuorum(p) {
-		return !p.CanFence(e.live)
+		return t.AwaitsDirectory(p) || !p.CanFence(e.live)
 	}
 	survivors := filter(p.Replicas, e.live)
 	if t.ConsistencyOf(p) == metadata.ConsistencyReported && len(survivors) <= len(p.Replicas)/2 {
@@ -173,7 +176,7 @@ func abandonShard(b *metadata.Builder, c metadata.AbandonShard) error {
 	e := newPartitionEditor(b)
 	defer e.flush()
 	return e.edit(c.Topic, c.Partition, func(t *metadata.Topic, p *metadata.Partition) error {
-		survivors := filter(p.Replicas, e.live)
+		survivors, holders := filter(p.Replicas, e.live), slices.Concat(p.Abandoned(), p.Replicas)
 		switch {
 		case !e.stranded(t, p):
 			return metadata.Conflictf(metadata.ConflictNotStranded,
@@ -188,6 +191,8 @@ func abandonShard(b *metadata.Builder, c metadata.AbandonShard) error {
 		case !e.placeAfresh(p):
 			return errcode.New(errcode.EligibleLeadersNotAvailable, "no broker is available")
 		}
+		p.SetAbandoned(without(holders, p.Replicas...))
+		expireDirectories(t, p)
 		return nil
 	})
 }

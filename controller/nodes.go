@@ -64,8 +64,11 @@ func applyRegisterNode(b *metadata.Builder, c metadata.RegisterNode) metadata.Re
 	e.editAll(func(t *metadata.Topic, p *metadata.Partition) {
 		// Even after a clean shutdown, the directory may be an older copy. Its new records must not extend an epoch
 		// that clients know with other records.
-		if p.HasCopy(n.Broker) {
-			e.restartReplica(t, p, old, loss)
+		replaced := loss == lostDirectory && t.Durable && slices.Contains(p.Replicas, n.Broker)
+		if replaced || isAwaited(p, n.Broker, c) {
+			e.changeDirectory(t, p, old, c)
+		} else if p.HasCopy(n.Broker) {
+			e.restartReplica(t, p, n.Broker, loss)
 		}
 		e.replaceDownLeader(t, p)
 	})
@@ -73,14 +76,10 @@ func applyRegisterNode(b *metadata.Builder, c metadata.RegisterNode) metadata.Re
 	return metadata.Result{Node: n}
 }
 
-// restartReplica updates a partition after a node that has a copy has registered again. old is its former registration.
-func (e *partitionEditor) restartReplica(t *metadata.Topic, p *metadata.Partition, old metadata.Node, loss dataLoss) {
-	b := old.Broker
+// restartReplica updates a partition after broker b, which has a copy, has registered again.
+func (e *partitionEditor) restartReplica(t *metadata.Topic, p *metadata.Partition, b ids.BrokerID, loss dataLoss) {
 	switch {
 	case p.Leader == ids.NoBroker:
-		if p.LostDirectory() == e.node(b).Directory {
-			restartFrom(p, b)
-		}
 	case loss == lostNothing || !t.Durable:
 		// Only the fence of a majority is certain to find the records that a successor lacks, so a Leader shard stays
 		// where it is.
@@ -88,10 +87,6 @@ func (e *partitionEditor) restartReplica(t *metadata.Topic, p *metadata.Partitio
 			startTerm(p, b)
 		}
 	case e.markRecovering(t, p, b):
-	case loss == lostDirectory:
-		startTerm(p, ids.NoBroker)
-		p.SetLostDirectory(old.Directory)
-		p.SetRecovering(with(p.Recovering(), b))
 	default:
 		restartFrom(p, b)
 	}
@@ -124,7 +119,8 @@ func (e *partitionEditor) markRecovering(t *metadata.Topic, p *metadata.Partitio
 func restartFrom(p *metadata.Partition, leader ids.BrokerID) {
 	startTerm(p, leader)
 	followers := without(p.Replicas, leader)
-	p.SetLostDirectory("")
+	keepReplaced(p, followers)
+	p.SetLeaderComplete(true) // any record that its fence does not find is given up
 	p.SetWithdrawn(followers)
 	p.SetRecovering(nil)
 	if len(followers) > 0 {
@@ -150,6 +146,9 @@ func reportLostReplicas(b *metadata.Builder, c metadata.ReportLostReplicas) []me
 			}
 			// Every majority that committed a record must keep a member with an intact copy.
 			lost := intersect(p.Replicas, with(p.Recovering(), c.Broker))
+			if p.Leader == c.Broker {
+				p.SetLeaderComplete(false)
+			}
 			if p.Leader == ids.NoBroker || t.UsesQuorum(p) && len(lost) > len(p.Replicas)/2 ||
 				!e.markRecovering(t, p, c.Broker) {
 				return errOnlyCopy

@@ -51,19 +51,6 @@ func TestRegistrationDetectsLostRecords(t *testing.T) {
 	}
 }
 
-func TestOnlyCopyWaitsForItsDirectory(t *testing.T) {
-	f := newTestFleet(t, 2, "", brokerSet{1})
-	for _, directory := range []string{"new", "new", "newer"} {
-		cmd := f.registration(1)
-		cmd.Directory = directory
-		f.run(errcode.OK, cmd)
-		f.update(nil)
-		f.expect("leader -1 of [1], epoch 1 since 1, recovering [1], directory_lost")
-	}
-	f.run(errcode.OK, f.registration(1))
-	f.expect("leader 1 of [1], epoch 2 since 2")
-}
-
 func TestDuplicateNodeIDIsRejectedWhileLive(t *testing.T) {
 	f := newTestFleet(t, 1, "")
 	cmd := f.registration(1)

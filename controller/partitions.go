@@ -117,6 +117,9 @@ func intersect(set, other []ids.BrokerID) []ids.BrokerID {
 
 // startTerm begins a shard's next term by naming the leader of a new epoch.
 func startTerm(p *metadata.Partition, leader ids.BrokerID) {
+	if leader != p.Leader {
+		p.SetLeaderComplete(false)
+	}
 	p.Epoch++
 	p.Leader, p.TermStart = leader, p.Epoch
 	p.SetLagging(without(p.Lagging(), leader))
@@ -136,6 +139,9 @@ func alterPartitions(b *metadata.Builder, c metadata.AlterPartitions) []metadata
 				return e.relocate(p, change.Leader)
 			}
 			applyChange(t, p, change)
+			if change.Leader != c.Broker && t.AwaitsDirectory(p) {
+				return errOnlyCopy // the successor could not start its term
+			}
 			return nil
 		})
 	}
@@ -170,11 +176,13 @@ func applyChange(t *metadata.Topic, p *metadata.Partition, c *metadata.Partition
 	newEpoch := len(c.Replicas) != len(p.Replicas)
 	if newEpoch {
 		p.Replicas = slices.Clone(c.Replicas)
+		p.SetAbandoned(without(p.Abandoned(), p.Replicas...))
 	}
 	finishTarget(p)
 	p.SetLagging(intersect(c.Lagging, p.Replicas))
 	p.SetWithdrawn(intersect(c.Withdrawn, p.Replicas))
 	p.SetRecovering(intersect(c.Recovering, p.Replicas))
+	keepReplaced(p, p.Recovering())
 	if c.AdoptConsistency && !c.NewTerm && p.Former() != metadata.ConsistencyDefault {
 		// The leader commits under the former level until it sees this change. No follower can take over before the
 		// leader has seen it and has vouched for that follower.
@@ -192,6 +200,10 @@ func applyChange(t *metadata.Topic, p *metadata.Partition, c *metadata.Partition
 	} else if newEpoch {
 		p.Epoch++
 	}
+	if c.LeaderComplete {
+		p.SetLeaderComplete(true)
+	}
+	expireDirectories(t, p)
 }
 
 // finishTarget ends a change of the replica set once the set has the target's members.

@@ -52,7 +52,7 @@ func (c *call) partitionState(image *metadata.Image, t *metadata.Topic, index in
 	// As in Kafka, the last leader of an offline partition stays in the ISR.
 	out.isr = slices.DeleteFunc(out.isr, func(b int32) bool { return b != out.leader && slices.Contains(out.offline, b) })
 	switch leader, known := c.conn.listener.node(image, p.Leader); {
-	case !known || slices.Contains(out.offline, out.leader):
+	case !known || slices.Contains(out.offline, out.leader) || t.AwaitsDirectory(p):
 		out.leader, out.failure = int32(ids.NoBroker), errcode.NoLeader
 	case leader.KafkaHost == "":
 		out.leader, out.failure = int32(ids.NoBroker), errcode.ListenerNotFound

@@ -3,12 +3,19 @@ package log
 import (
 	"errors"
 	"io/fs"
+	"path"
+	"strconv"
+
+	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/log/recordbatch"
 )
+
+// preservedInfix and the time in Unix milliseconds are appended to the name of a log directory by Preserve.
+const preservedInfix = ".lost-"
 
 // StartState summarizes the records that a log has deleted. A follower needs it to begin a copy above offset 0.
 type StartState struct {
@@ -59,7 +66,12 @@ func (l *Log) StartState() (StartState, error) {
 // with TruncateTo, the caller must not hold a lock that OnDurable acquires.
 //
 // An invalid st changes nothing. An error while changing files fails the log.
-func (l *Log) Reset(st StartState) error {
+func (l *Log) Reset(st StartState) error { return l.reset(st, false) }
+
+// PreserveAndReset is like Reset, but keeps the old files as Preserve does. A crash may also leave the log missing.
+func (l *Log) PreserveAndReset(st StartState) error { return l.reset(st, true) }
+
+func (l *Log) reset(st StartState, preserve bool) error {
 	producers := newProducerTable(l.shared.MaxProducers, l.shared.ProducerBatches)
 	if off, err := producers.loadSnapshot(st.Producers); err != nil || off != st.Base || st.Epoch < ids.NoEpoch {
 		return errcode.Newf(errcode.InvalidRequest, "log: invalid start state for offset %d", st.Base)
@@ -67,6 +79,12 @@ func (l *Log) Reset(st StartState) error {
 	l.preemptCompaction()
 	defer l.maintenanceMu.Unlock()
 	return l.rewriteFiles("reset", func() error {
+		if preserve {
+			// This must precede the drop, after which recovery would delete the files.
+			if err := l.preserve(); err != nil {
+				return err
+			}
+		}
 		if err := l.shared.Journal.Drop(l.shard); err != nil {
 			return err
 		}
@@ -81,6 +99,23 @@ func (l *Log) Reset(st StartState) error {
 		}
 		return l.createAt(st)
 	})
+}
+
+// Preserve renames the directory of a log with committed records that its shard has lost, and logs the new name. The
+// files are never read again, and are deleted only with their topic. The caller must drop the log next.
+func Preserve(opts Options) error { return detached(opts).preserve() }
+
+func (l *Log) preserve() error {
+	to := l.dir + preservedInfix + strconv.FormatInt(l.shared.nowMs(), 10)
+	switch err := l.shared.FS.Rename(l.dir, to); {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil:
+		return err
+	}
+	l.logger().Warn("set aside a log with committed records that the shard may have lost; "+
+		"the recovery guide explains how to read it", zap.String("directory", to))
+	return l.shared.FS.SyncDir(path.Dir(l.dir))
 }
 
 // createAt durably creates the files of an empty log, and then its journal entry.

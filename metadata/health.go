@@ -12,7 +12,7 @@ type OfflineReason string
 // Reasons for a shard to be offline.
 const (
 	Online            OfflineReason = ""
-	DirectoryLost     OfflineReason = "directory_lost"     // the only complete copy was in a replaced data directory
+	DirectoryLost     OfflineReason = "directory_lost"     // see Topic.AwaitsDirectory
 	LeaderDown        OfflineReason = "leader_down"        // no other replica can take over
 	LeaderUnreachable OfflineReason = "leader_unreachable" // the leader may still hold its lease
 	NoMajority        OfflineReason = "no_majority"        // too few replicas of a Quorum shard are available
@@ -25,7 +25,7 @@ func (m *Image) Offline(t *Topic, p *Partition) OfflineReason {
 		return n.Available() || n.Live && n.Stopping
 	}
 	switch leader, _ := m.Node(p.Leader); {
-	case p.Leader == ids.NoBroker:
+	case t.AwaitsDirectory(p):
 		return DirectoryLost
 	case t.UsesQuorum(p) && !p.CanFence(reachable):
 		return NoMajority

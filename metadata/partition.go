@@ -83,6 +83,8 @@ type PartitionChange struct {
 	Replicas []ids.BrokerID
 
 	Lagging, Withdrawn, Recovering []ids.BrokerID
+	// LeaderComplete reports that Leader has every committed record; see Transient.LeaderComplete.
+	LeaderComplete bool
 
 	// AdoptConsistency clears Partition.Former, unless NewTerm is set. Only a leader that is serving may set it.
 	AdoptConsistency bool

@@ -26,15 +26,22 @@ type Transient struct {
 	// Recovering lists the replicas that may have lost records that they had acknowledged, for example in a power
 	// failure. They do not count toward a new leader's fence until they have caught up.
 	Recovering []ids.BrokerID
+	// Replaced lists the recovering replicas that have lost their whole data directory.
+	Replaced []Replacement
+	// LeaderComplete reports that the leader is known to have every committed record, which a new leader of a Quorum
+	// shard need not. If the leader is replaced, it refers to its previous directory. It is cleared with Replaced.
+	LeaderComplete bool
+	// Abandoned lists the former replicas that AbandonShard removed. Their logs may have committed records that the
+	// shard has lost, so they are not deleted.
+	Abandoned []ids.BrokerID
 
 	// Former, if set, is the consistency level that stays in effect until the leader adopts the topic's new level.
 	Former Consistency
-	// LostDirectory is the ID of the missing data directory that has the only complete copy of a shard without a leader.
-	LostDirectory string
 }
 
 func (t *Transient) equal(o *Transient) bool {
-	return t.Former == o.Former && t.LostDirectory == o.LostDirectory &&
+	return t.Former == o.Former && t.LeaderComplete == o.LeaderComplete &&
+		slices.Equal(t.Replaced, o.Replaced) && slices.Equal(t.Abandoned, o.Abandoned) &&
 		t.Reason == o.Reason && t.Pinned == o.Pinned && slices.Equal(t.Origin, o.Origin) &&
 		slices.Equal(t.Target, o.Target) && slices.Equal(t.Lagging, o.Lagging) &&
 		slices.Equal(t.Withdrawn, o.Withdrawn) && slices.Equal(t.Recovering, o.Recovering)
@@ -55,8 +62,11 @@ func (p *Partition) SetTransient(t Transient) {
 	if len(t.Target) == 0 {
 		t.Origin, t.Reason = nil, 0
 	}
-	if len(t.Target)+len(t.Lagging)+len(t.Withdrawn)+len(t.Recovering) > 0 ||
-		t.Former != ConsistencyDefault || t.LostDirectory != "" || t.Pinned {
+	if len(t.Replaced) == 0 {
+		t.Replaced, t.LeaderComplete = nil, false
+	}
+	if len(t.Target)+len(t.Lagging)+len(t.Withdrawn)+len(t.Recovering)+len(t.Replaced)+len(t.Abandoned) > 0 ||
+		t.Former != ConsistencyDefault || t.Pinned {
 		p.Transient = new(t)
 	}
 }
@@ -111,12 +121,32 @@ func (p *Partition) SetFormer(v Consistency) {
 	p.SetTransient(t)
 }
 
-// LostDirectory returns Transient.LostDirectory.
-func (p *Partition) LostDirectory() string { return p.transient().LostDirectory }
+// Replaced returns Transient.Replaced.
+func (p *Partition) Replaced() []Replacement { return p.transient().Replaced }
 
-// SetLostDirectory sets Transient.LostDirectory.
-func (p *Partition) SetLostDirectory(v string) {
+// SetReplaced sets Transient.Replaced.
+func (p *Partition) SetReplaced(v []Replacement) {
 	t := *p.transient()
-	t.LostDirectory = v
+	t.Replaced = v
+	p.SetTransient(t)
+}
+
+// LeaderComplete returns Transient.LeaderComplete.
+func (p *Partition) LeaderComplete() bool { return p.transient().LeaderComplete }
+
+// SetLeaderComplete sets Transient.LeaderComplete.
+func (p *Partition) SetLeaderComplete(v bool) {
+	t := *p.transient()
+	t.LeaderComplete = v
+	p.SetTransient(t)
+}
+
+// Abandoned returns Transient.Abandoned.
+func (p *Partition) Abandoned() []ids.BrokerID { return p.transient().Abandoned }
+
+// SetAbandoned sets Transient.Abandoned.
+func (p *Partition) SetAbandoned(v []ids.BrokerID) {
+	t := *p.transient()
+	t.Abandoned = v
 	p.SetTransient(t)
 }

@@ -19,6 +19,10 @@ import (
 // fenced reports whether the replicas that have accepted this epoch are certain to include one with every committed
 // record. If lossy is true, there is no such certainty, and ok only means that all candidates have responded.
 func (s *shard) fenced() (ok, lossy bool) {
+	if s.awaitsDirectory {
+		// Even all replicas together may lack records that were committed and synced. Only an operator may accept that.
+		return false, true
+	}
 	// Under the rules with a lease, this node suffices: the controller chose it because it has every committed record.
 	// The old leader accepts no more writes, because its lease has expired, or it has handed over or restarted.
 	need := 1

@@ -104,7 +104,7 @@ func (s *shard) acceptChange(msg *Message) bool {
 		s.disk.write = msg
 		return true
 	case MsgTruncate, MsgReset:
-		s.disk.write = new(*msg)
+		s.disk.write, s.disk.writeConflicts = new(*msg), s.logs[msg.Shard.Kind].conflict
 		s.disk.write.Reset.Producers = slices.Clone(msg.Reset.Producers)
 		return false
 	default:
@@ -141,12 +141,16 @@ func (s *shard) appendTransfer(msg *Message) {
 func (s *shard) repairLog() {
 	msg := s.disk.write
 	r := s.logs[msg.Shard.Kind]
-	committed := r.highWatermark
+	committed, conflict := r.highWatermark, s.disk.writeConflicts
 	// A leader's marker may reveal the feature before the metadata does.
 	dense := s.dense || r.wantMarker.Epoch > 0
 	err := s.changeLog(r, func() error {
 		r.startMu.Lock()
 		defer r.startMu.Unlock()
+		if msg.Type == MsgReset && conflict {
+			// The sender lacks records that were committed here, so this log may be their only copy.
+			return r.log.PreserveAndReset(msg.Reset)
+		}
 		if msg.Type == MsgReset {
 			return r.log.Reset(msg.Reset)
 		}

@@ -20,7 +20,7 @@ func (m *Manager) PendingHandovers() (n int) {
 	possible := func(l *link) bool { return l.peer.up.Load() && l.health == Healthy && l.nodeAvailable() }
 	for _, s := range m.sortedShards() {
 		s.mu.Lock()
-		if s.phase != following && s.countFollowers(possible) > 0 {
+		if s.phase != following && !s.awaitsDirectory && s.countFollowers(possible) > 0 {
 			n++
 		}
 		s.mu.Unlock()
@@ -66,6 +66,8 @@ func (s *shard) giveWay() {
 func (s *shard) chooseSuccessor() *link {
 	p := &s.assignment
 	switch unfit := s.health() != Healthy && !s.movingOffFullDisks(); {
+	case s.awaitsDirectory: // no successor could serve either
+		return nil
 	case unfit && s.lead.outOfSpace:
 		// The successor may be damaged too. In turn, the leadership reaches a replica that is not.
 		next := slices.Index(p.Replicas, s.self()) + 1

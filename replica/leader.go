@@ -43,6 +43,9 @@ func (s *shard) becomeLeader(epoch ids.LeaderEpoch) {
 	s.lead = leaderState{}
 	for _, l := range s.links {
 		l.lag = lagTracker{lagging: l.recorded.lagging || !l.member}
+		if l.replaced {
+			l.lag = outOfSync
+		}
 	}
 	s.setPhase(fencing)
 }
@@ -164,6 +167,9 @@ func (s *shard) advanceTerm() {
 func (s *shard) mayServe() bool {
 	if s.lead.handover.successor != nil {
 		return false
+	}
+	if s.lead.proposal.handover && len(s.assignment.Replaced()) > 0 {
+		return false // the proposal may state that the successor has every record, which must stay true
 	}
 	// Until the inherited records are committed, the high watermark may be below records that an earlier leader has
 	// acknowledged. The marker must commit even if they all are: another replica could otherwise win the next fence

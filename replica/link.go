@@ -19,6 +19,7 @@ type link struct {
 
 	// From the latest metadata.
 	member   bool     // in the replica set, and not a learner
+	replaced bool     // on a new data directory and not caught up; see metadata.Replacement
 	recorded standing // as stored by the controller; link.standing returns what the leader wants it to be
 
 	// pinned is set while an unresolved proposal may make the follower promotable.
@@ -142,8 +143,7 @@ func (s *shard) setLinks(brokers []ids.BrokerID) {
 	})
 	for _, b := range brokers {
 		if b != s.self() && s.link(b) == nil {
-			// The initial goal is empty, so reaching it must not count as being in sync.
-			l := &link{shard: s, broker: b, peer: s.m.peer(b), lag: lagTracker{lagging: true, behind: graceTicks}}
+			l := &link{shard: s, broker: b, peer: s.m.peer(b), lag: outOfSync}
 			l.peer.add(l)
 			l.reconnect()
 			s.links = append(s.links, l)
@@ -151,6 +151,11 @@ func (s *shard) setLinks(brokers []ids.BrokerID) {
 	}
 	for _, l := range s.links {
 		l.member, l.recorded = slices.Contains(s.assignment.Replicas, l.broker), standingOf(&s.assignment, l.broker)
+		replaced := s.assignment.IsReplaced(l.broker)
+		if replaced && !l.replaced {
+			l.lag = outOfSync // however briefly the node was away
+		}
+		l.replaced = replaced
 	}
 }
 
@@ -254,6 +259,10 @@ type lagTracker struct {
 	behind  ticks // since goal was set
 	steady  ticks // since the follower has been healthy and in sync, up to steadyTicks
 }
+
+// outOfSync is the state of a follower that starts with nothing. Its goal is empty, so reaching that must not count as
+// being in sync.
+var outOfSync = lagTracker{lagging: true, behind: graceTicks}
 
 // tickLag updates l.lag and reports whether it changed.
 func (l *link) tickLag() (changed bool) {

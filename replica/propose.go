@@ -65,6 +65,8 @@ func (s *shard) wantsToPropose() bool {
 		return true
 	case s.relocating() || s.ownStanding() != standingOf(&s.assignment, s.self()) || s.wantsToReport():
 		return true
+	case len(s.assignment.Replaced()) > 0 && !s.assignment.LeaderComplete() && s.complete():
+		return true // so that the shard stays online if more followers are replaced
 	default:
 		return s.countFollowers(func(l *link) bool { return l.standing() != l.recorded }) > 0
 	}
@@ -74,12 +76,13 @@ func (s *shard) wantsToPropose() bool {
 func (s *shard) propose() metadata.PartitionChange {
 	c := metadata.PartitionChange{
 		Topic: s.id.Topic, Partition: s.id.Partition, Version: s.assignment.Version,
-		Leader: s.self(), Replicas: s.assignment.Replicas,
+		Leader: s.self(), Replicas: s.assignment.Replicas, LeaderComplete: s.complete(),
 	}
 	if s.relocating() {
 		s.proposeRelocation(&c)
 	} else if l := s.readySuccessor(); l != nil {
 		c.Leader, c.NewTerm, s.lead.proposal.handover = l.broker, true, true
+		c.LeaderComplete = c.LeaderComplete && l.stored(s.ends())
 		if s.leavesInHandover() {
 			c.Replicas = metadata.Subtract(c.Replicas, []ids.BrokerID{s.self()})
 		}
@@ -121,6 +124,17 @@ func (st standing) addTo(c *metadata.PartitionChange, b ids.BrokerID) {
 	}
 }
 
+// complete reports whether this leader has every committed record, and the rank with which a later fence finds them.
+// Unlike established, it needs no follower once the fence is over.
+func (s *shard) complete() bool {
+	for k, r := range s.logs {
+		if r.ownCountedEnd() < s.lead.inheritedEnd[k] {
+			return false
+		}
+	}
+	return s.phase > fencing
+}
+
 // ownStanding returns the standing that the metadata should record for the leader.
 func (s *shard) ownStanding() standing {
 	if s.established() {
@@ -159,7 +173,13 @@ func (l *link) standing() standing {
 // hasRecovered reports whether a recovering follower again has all that it can have acknowledged and lost. The
 // controller starts a new epoch when it learns of a loss, so those records are below epochStart. A loss that only the
 // leader has noticed is covered by forgetful.
-func (l *link) hasRecovered() bool { return l.shard.established() && l.has(l.shard.lead.epochStart) }
+func (l *link) hasRecovered() bool {
+	if l.replaced && l.lag.lagging {
+		// It still lacks the records that were written during its copy. Stopping another node now would stall writes.
+		return false
+	}
+	return l.shard.established() && l.has(l.shard.lead.epochStart)
+}
 
 // shouldWithdraw reports whether commits on a Leader shard should stop waiting for the follower.
 func (l *link) shouldWithdraw() bool {

@@ -35,14 +35,15 @@ type shard struct {
 	mu sync.Mutex
 
 	// From the latest metadata.
-	assignment     metadata.Partition
-	level          metadata.Consistency
-	rule           commitRule
-	held           bool // this node is a replica or a learner
-	inMemory       bool // the shard is ephemeral
-	readsNeedLease bool // reads fail without the lease
-	readsOnLease   bool // while the lease is held, it confirms reads even if they do not need it
-	dense          bool // new terms begin with markers instead of generation-start batches
+	assignment      metadata.Partition
+	level           metadata.Consistency
+	rule            commitRule
+	held            bool // this node is a replica or a learner
+	awaitsDirectory bool // see metadata.Topic.AwaitsDirectory
+	inMemory        bool // the shard is ephemeral
+	readsNeedLease  bool // reads fail without the lease
+	readsOnLease    bool // while the lease is held, it confirms reads even if they do not need it
+	dense           bool // new terms begin with markers instead of generation-start batches
 
 	// compared is set once this process has led the shard or heard from its leader; see link.awaited.
 	compared bool
@@ -117,7 +118,7 @@ func (s *shard) assign(t *metadata.Topic, p *metadata.Partition) {
 	recordsReplaced := !t.Durable && p.TermStart > s.epoch
 	s.inMemory = !t.Durable
 	s.assignment, s.level, s.held = *p, t.ConsistencyOf(p), holds(t, p, s.self())
-	s.rule = commitRuleOf(t, p)
+	s.rule, s.awaitsDirectory = commitRuleOf(t, p), t.AwaitsDirectory(p)
 	s.dense = s.hasFeature(metadata.DenseOffsets) && s.rule != commitReported
 	self, _ := s.m.image.Load().Node(s.self())
 	s.readsOnLease = self.ReadsOnLease(t)

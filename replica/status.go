@@ -7,11 +7,12 @@ type Reason string
 
 // Reasons for a shard. It has ReasonDiskFailing if too few of its replicas can store records.
 const (
-	ReasonOpening      Reason = "opening"
-	ReasonFencing      Reason = "fencing"
-	ReasonNoQuorum     Reason = "no_quorum"
-	ReasonLeaseExpired Reason = "lease_expired"
-	ReasonHandover     Reason = "handover"
+	ReasonOpening       Reason = "opening"
+	ReasonFencing       Reason = "fencing"
+	ReasonNoQuorum      Reason = "no_quorum"
+	ReasonLeaseExpired  Reason = "lease_expired"
+	ReasonHandover      Reason = "handover"
+	ReasonDirectoryLost Reason = "directory_lost" // see metadata.Topic.AwaitsDirectory
 )
 
 // Reasons for a follower.
@@ -105,6 +106,8 @@ func (s *shard) reason() Reason {
 	switch {
 	case s.phase == serving && !s.isolated():
 		return ""
+	case s.awaitsDirectory:
+		return ReasonDirectoryLost
 	case s.lead.handover.successor != nil || s.lead.proposal.handover:
 		return ReasonHandover
 	case s.rule.needsLease() && !s.m.leased.Load():

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// copyBucket is a token bucket for the records sent to learners. Tick refills it. A message may overdraw it, and later
-// ticks repay the debt.
+// copyBucket is a token bucket for the records sent to learners and replaced replicas. Tick refills it. A message may
+// overdraw it, and later ticks repay the debt.
 type copyBucket struct {
 	rate, tokens atomic.Int64 // in bytes; a rate of 0 means no limit
 }
@@ -46,21 +46,43 @@ func (m *Manager) refillCopyBuckets() {
 	}
 }
 
-// throttled reports whether records for the follower must wait for a later tick. Members of the replica set are never
-// throttled, because commits may depend on them.
+// copying reports whether the follower is receiving a full copy that no write waits for. Only such a copy is throttled.
+func (l *link) copying() bool {
+	if !l.member {
+		return true
+	}
+	if !l.replaced || !l.lag.lagging {
+		return false
+	}
+	s, need := l.shard, 1
+	if s.rule.needsMajority() {
+		need = s.majority()
+	}
+	if t := s.m.image.Load().TopicByID(s.id.Topic); t != nil {
+		need = max(need, int(t.Config.MinInSyncReplicas))
+	}
+	return 1+s.countFollowers(func(o *link) bool { return o.replicating() && !o.lag.lagging }) >= need
+}
+
+// throttled reports whether records for the follower must wait for a later tick.
 func (l *link) throttled() bool {
+	if !l.copying() {
+		return false
+	}
 	m := l.shard.m
-	return !l.member && (m.copies.exhausted() || l.peer.copies.exhausted() || m.image.Load().MoveControl().CopiesPaused)
+	// Pausing the moves must not leave a shard with too few copies.
+	paused := !l.member && m.image.Load().MoveControl().CopiesPaused
+	return paused || m.copies.exhausted() || l.peer.copies.exhausted()
 }
 
 // chargeCopy records that bytes were sent to the follower.
 func (l *link) chargeCopy(bytes int) {
-	if m := l.shard.m; !l.member {
+	if m := l.shard.m; l.copying() {
 		m.copies.spend(bytes)
 		l.peer.copies.spend(bytes)
 		m.copiedBytes.Add(int64(bytes))
 	}
 }
 
-// CopiedBytes returns the number of bytes that this node has sent to learners.
+// CopiedBytes returns the number of bytes that this node has sent subject to the throttles.
 func (m *Manager) CopiedBytes() int64 { return m.copiedBytes.Load() }

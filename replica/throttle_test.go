@@ -8,7 +8,7 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-func TestThrottleLimitsOnlyLearners(t *testing.T) {
+func TestThrottleLimitsLearners(t *testing.T) {
 	const rate = 100
 	for _, cmd := range []metadata.Command{
 		metadata.ThrottleMoves{BytesPerSecond: new(int64(rate))},
@@ -32,5 +32,22 @@ func TestThrottleLimitsOnlyLearners(t *testing.T) {
 		m.writeCommitted()
 		s.execute(metadata.ThrottleMoves{CopiesPaused: new(false)})
 		s.runUntil("the move", 2*time.Minute, func() bool { return !m.partition().Moving() })
+	}
+}
+
+func TestThrottleLimitsAReplacedReplicaUntilCommitsNeedIt(t *testing.T) {
+	for _, level := range []metadata.Consistency{metadata.ConsistencyLeader, metadata.ConsistencyQuorum} {
+		s, m, _ := newScenario(t, level, true)
+		s.must(s.execute(metadata.FinalizeMetadataVersion{Version: metadata.MetadataLatest}).Err)
+		s.must(s.execute(metadata.ThrottleMoves{BytesPerSecond: new(int64(10))}).Err)
+		for range 50 {
+			m.writeCommitted()
+		}
+		s.replaceDisk(3)
+		m.writeCommitted()
+		s.runFor(10 * time.Second)
+		s.require(s.node(3).process.replica(m.id).position.End < m.end()/2, "the copy exceeded the throttle")
+		s.node(2).process.kill()
+		m.writeCommitted()
 	}
 }

@@ -40,6 +40,7 @@ type adminServer struct {
 	faults   func() int    // called only while serving
 	diskFull func() bool   // called only while serving
 	problem  func() string // any other reason to be unhealthy; called only while serving
+	copying  func() string // what the node has yet to copy to a new data directory; called only while serving
 	server   *http.Server
 	addr     string
 	wg       sync.WaitGroup
@@ -71,6 +72,7 @@ func newAdminServer(reg *prometheus.Registry, m *metrics, logger *zap.Logger, lo
 		}
 		writeText(w, status, state.String())
 	})
+	mux.HandleFunc("GET /caught-up", a.serveCaughtUp)
 	mux.HandleFunc("GET /health", a.serveHealth)
 	handler := http.Handler(mux)
 	if loopback {
@@ -143,6 +145,18 @@ func (a *adminServer) close() error {
 	err := a.server.Close()
 	a.wg.Wait()
 	return err
+}
+
+// serveCaughtUp is like the readiness probe, but also fails until a replaced data directory has been filled. It
+// succeeds when a rolling update may stop the next node.
+func (a *adminServer) serveCaughtUp(w http.ResponseWriter, _ *http.Request) {
+	if state := readiness(a.state.Load()); state != serving {
+		writeText(w, http.StatusServiceUnavailable, state.String())
+	} else if pending := a.copying(); pending != "" {
+		writeText(w, http.StatusServiceUnavailable, pending)
+	} else {
+		writeText(w, http.StatusOK, "caught up")
+	}
 }
 
 // serveHealth is like the readiness probe, but also fails on storage and replication problems. The listener is

@@ -53,11 +53,13 @@ func TestAdminProbes(t *testing.T) {
 	}
 	check("/live", 200, "live")
 	check("/ready", 503, "starting")
+	check("/caught-up", 503, "starting")
 	a.setState(serving)
 	check("/ready", 200, "ready")
 	check("/metrics", 200, "felix_ready_state 1\n")
 	a.setState(draining)
 	check("/ready", 503, "draining")
+	check("/caught-up", 503, "draining")
 	check("/live", 200, "live")
 	check("/metrics", 200, "felix_ready_state 0\n")
 	check("/metrics", 200, "felix_build_info{")

@@ -118,7 +118,7 @@ func previewAbandon(c *call) (response, error) {
 		}
 		for _, b := range p.Replicas {
 			n, _ := m.Node(b)
-			if replaced := p.Leader == ids.NoBroker && slices.Contains(p.Recovering(), b); n.Live && !replaced {
+			if n.Live && !p.IsReplaced(b) {
 				out.Kept = append(out.Kept, string(n.ID))
 			} else {
 				out.Lost = append(out.Lost, string(n.ID))

@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
@@ -42,7 +43,6 @@ const (
 )
 
 var remedies = map[metadata.OfflineReason]string{
-	metadata.DirectoryLost:     "restore the node's data directory, or lose records with felixctl placement abandon",
 	metadata.LeaderDown:        "restart the leader, or lose records with felixctl placement abandon",
 	metadata.LeaderUnreachable: "check the leader and its network; failover may have to wait for its lease to expire",
 	metadata.NoMajority:        "restart the unavailable nodes, or lose records with felixctl placement abandon",
@@ -189,6 +189,10 @@ func (h *healthView) replicationOf(s shard) apitypes.Replication {
 		}
 	}
 	out.Remedy = remedyFor(&out, len(p.Replicas))
+	if s.topic.AwaitsDirectory(p) {
+		out.Remedy = "put the previous data directory of " + strings.Join(nodeNames(m, p.AwaitedBrokers()), " and ") +
+			" back, or accept the loss of records with felixctl placement abandon"
+	}
 	if out.Offline == "" && slices.ContainsFunc(p.Replicas, h.cutOff) {
 		out.Remedy = "check that the unavailable node is running, and check its network and MTU"
 	}

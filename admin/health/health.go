@@ -3,6 +3,7 @@ package health
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -56,6 +57,17 @@ func (n *Node) Faults() int {
 	return len(n.Broker.Faults().List())
 }
 
+// Copying describes the replicas that this node has yet to copy since its data directory was replaced, or returns "".
+func (n *Node) Copying() string {
+	if n.Broker == nil {
+		return ""
+	}
+	if pending := n.Controller.Image().PendingCopies(n.Broker.Self()); pending > 0 {
+		return fmt.Sprintf("shards still to copy to the new data directory: %d; do not stop another node", pending)
+	}
+	return ""
+}
+
 // diskProblem describes a broker's stalled, full or slow disk and the remedy, or returns "".
 func (n *Node) diskProblem() string {
 	const remedy = "; check it, or move the node's shards away with felixctl node drain"
@@ -107,6 +119,9 @@ func (n *Node) report() api.NodeReport {
 	r.DiskFull = n.Broker.Health().DiskFull()
 	if problem := n.diskProblem(); problem != "" {
 		r.Problems = append(r.Problems, problem)
+	}
+	if pending := n.Copying(); pending != "" {
+		r.Problems = append(r.Problems, pending)
 	}
 	self, _ := n.Controller.Image().NodeByID(r.Node)
 	for _, f := range n.Broker.Faults().List() {

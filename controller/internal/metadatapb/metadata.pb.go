@@ -1611,7 +1611,9 @@ type Partition struct {
 	Withdrawn         []int32                `protobuf:"varint,8,rep,packed,name=withdrawn" json:"withdrawn,omitempty"`
 	Recovering        []int32                `protobuf:"varint,9,rep,packed,name=recovering" json:"recovering,omitempty"`
 	FormerConsistency uint32                 `protobuf:"varint,10,opt,name=former_consistency,json=formerConsistency" json:"former_consistency,omitempty"` // 0 if the topic's level is in effect, 3 for quorum with reports
-	LostDirectory     string                 `protobuf:"bytes,11,opt,name=lost_directory,json=lostDirectory" json:"lost_directory,omitempty"`
+	Replaced          []*Replacement         `protobuf:"bytes,12,rep,name=replaced" json:"replaced,omitempty"`
+	LeaderComplete    bool                   `protobuf:"varint,13,opt,name=leader_complete,json=leaderComplete" json:"leader_complete,omitempty"`
+	Abandoned         []int32                `protobuf:"varint,14,rep,packed,name=abandoned" json:"abandoned,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -1737,11 +1739,85 @@ func (x *Partition) GetFormerConsistency() uint32 {
 	return 0
 }
 
-func (x *Partition) GetLostDirectory() string {
+func (x *Partition) GetReplaced() []*Replacement {
 	if x != nil {
-		return x.LostDirectory
+		return x.Replaced
+	}
+	return nil
+}
+
+func (x *Partition) GetLeaderComplete() bool {
+	if x != nil {
+		return x.LeaderComplete
+	}
+	return false
+}
+
+func (x *Partition) GetAbandoned() []int32 {
+	if x != nil {
+		return x.Abandoned
+	}
+	return nil
+}
+
+type Replacement struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Broker        int32                  `protobuf:"varint,1,opt,name=broker" json:"broker,omitempty"`
+	Directory     string                 `protobuf:"bytes,2,opt,name=directory" json:"directory,omitempty"`
+	Incarnation   uint64                 `protobuf:"varint,3,opt,name=incarnation" json:"incarnation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Replacement) Reset() {
+	*x = Replacement{}
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Replacement) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Replacement) ProtoMessage() {}
+
+func (x *Replacement) ProtoReflect() protoreflect.Message {
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Replacement.ProtoReflect.Descriptor instead.
+func (*Replacement) Descriptor() ([]byte, []int) {
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *Replacement) GetBroker() int32 {
+	if x != nil {
+		return x.Broker
+	}
+	return 0
+}
+
+func (x *Replacement) GetDirectory() string {
+	if x != nil {
+		return x.Directory
 	}
 	return ""
+}
+
+func (x *Replacement) GetIncarnation() uint64 {
+	if x != nil {
+		return x.Incarnation
+	}
+	return 0
 }
 
 type PartitionUpdate struct {
@@ -1755,7 +1831,7 @@ type PartitionUpdate struct {
 
 func (x *PartitionUpdate) Reset() {
 	*x = PartitionUpdate{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[14]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1767,7 +1843,7 @@ func (x *PartitionUpdate) String() string {
 func (*PartitionUpdate) ProtoMessage() {}
 
 func (x *PartitionUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[14]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1780,7 +1856,7 @@ func (x *PartitionUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionUpdate.ProtoReflect.Descriptor instead.
 func (*PartitionUpdate) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{14}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PartitionUpdate) GetTopic() []byte {
@@ -1822,7 +1898,7 @@ type Cache struct {
 
 func (x *Cache) Reset() {
 	*x = Cache{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[15]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1834,7 +1910,7 @@ func (x *Cache) String() string {
 func (*Cache) ProtoMessage() {}
 
 func (x *Cache) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[15]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1847,7 +1923,7 @@ func (x *Cache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cache.ProtoReflect.Descriptor instead.
 func (*Cache) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{15}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Cache) GetId() []byte {
@@ -1936,7 +2012,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[16]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1948,7 +2024,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[16]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1961,7 +2037,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{16}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Quota) GetTenant() string {
@@ -2033,7 +2109,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[17]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2045,7 +2121,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[17]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2058,7 +2134,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{17}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Policy) GetTenant() string {
@@ -2108,7 +2184,7 @@ type Grouping struct {
 
 func (x *Grouping) Reset() {
 	*x = Grouping{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[18]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2120,7 +2196,7 @@ func (x *Grouping) String() string {
 func (*Grouping) ProtoMessage() {}
 
 func (x *Grouping) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[18]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2133,7 +2209,7 @@ func (x *Grouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grouping.ProtoReflect.Descriptor instead.
 func (*Grouping) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{18}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Grouping) GetTenant() string {
@@ -2178,7 +2254,7 @@ type GroupConfig struct {
 
 func (x *GroupConfig) Reset() {
 	*x = GroupConfig{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[19]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2190,7 +2266,7 @@ func (x *GroupConfig) String() string {
 func (*GroupConfig) ProtoMessage() {}
 
 func (x *GroupConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[19]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2203,7 +2279,7 @@ func (x *GroupConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupConfig.ProtoReflect.Descriptor instead.
 func (*GroupConfig) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{19}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *GroupConfig) GetTenant() string {
@@ -2424,7 +2500,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\x1a<\n" +
 	"\x0eOverridesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa5\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfe\x03\n" +
 	"\tPartition\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\x11R\x06leader\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x05R\x05epoch\x12\x1a\n" +
@@ -2443,8 +2519,14 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"recovering\x18\t \x03(\x05R\n" +
 	"recovering\x12-\n" +
 	"\x12former_consistency\x18\n" +
-	" \x01(\rR\x11formerConsistency\x12%\n" +
-	"\x0elost_directory\x18\v \x01(\tR\rlostDirectory\"v\n" +
+	" \x01(\rR\x11formerConsistency\x127\n" +
+	"\breplaced\x18\f \x03(\v2\x1b.felix.metadata.ReplacementR\breplaced\x12'\n" +
+	"\x0fleader_complete\x18\r \x01(\bR\x0eleaderComplete\x12\x1c\n" +
+	"\tabandoned\x18\x0e \x03(\x05R\tabandoned\"e\n" +
+	"\vReplacement\x12\x16\n" +
+	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12\x1c\n" +
+	"\tdirectory\x18\x02 \x01(\tR\tdirectory\x12 \n" +
+	"\vincarnation\x18\x03 \x01(\x04R\vincarnation\"v\n" +
 	"\x0fPartitionUpdate\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x05R\x05index\x127\n" +
@@ -2500,7 +2582,7 @@ func file_controller_internal_metadatapb_metadata_proto_rawDescGZIP() []byte {
 	return file_controller_internal_metadatapb_metadata_proto_rawDescData
 }
 
-var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_controller_internal_metadatapb_metadata_proto_goTypes = []any{
 	(*Delta)(nil),           // 0: felix.metadata.Delta
 	(*Node)(nil),            // 1: felix.metadata.Node
@@ -2516,53 +2598,55 @@ var file_controller_internal_metadatapb_metadata_proto_goTypes = []any{
 	(*Limits)(nil),          // 11: felix.metadata.Limits
 	(*Topic)(nil),           // 12: felix.metadata.Topic
 	(*Partition)(nil),       // 13: felix.metadata.Partition
-	(*PartitionUpdate)(nil), // 14: felix.metadata.PartitionUpdate
-	(*Cache)(nil),           // 15: felix.metadata.Cache
-	(*Quota)(nil),           // 16: felix.metadata.Quota
-	(*Policy)(nil),          // 17: felix.metadata.Policy
-	(*Grouping)(nil),        // 18: felix.metadata.Grouping
-	(*GroupConfig)(nil),     // 19: felix.metadata.GroupConfig
-	nil,                     // 20: felix.metadata.Delta.TopicDefaultsEntry
-	nil,                     // 21: felix.metadata.Topic.OverridesEntry
+	(*Replacement)(nil),     // 14: felix.metadata.Replacement
+	(*PartitionUpdate)(nil), // 15: felix.metadata.PartitionUpdate
+	(*Cache)(nil),           // 16: felix.metadata.Cache
+	(*Quota)(nil),           // 17: felix.metadata.Quota
+	(*Policy)(nil),          // 18: felix.metadata.Policy
+	(*Grouping)(nil),        // 19: felix.metadata.Grouping
+	(*GroupConfig)(nil),     // 20: felix.metadata.GroupConfig
+	nil,                     // 21: felix.metadata.Delta.TopicDefaultsEntry
+	nil,                     // 22: felix.metadata.Topic.OverridesEntry
 }
 var file_controller_internal_metadatapb_metadata_proto_depIdxs = []int32{
-	20, // 0: felix.metadata.Delta.topic_defaults:type_name -> felix.metadata.Delta.TopicDefaultsEntry
+	21, // 0: felix.metadata.Delta.topic_defaults:type_name -> felix.metadata.Delta.TopicDefaultsEntry
 	9,  // 1: felix.metadata.Delta.receipts:type_name -> felix.metadata.Receipt
 	1,  // 2: felix.metadata.Delta.nodes:type_name -> felix.metadata.Node
 	2,  // 3: felix.metadata.Delta.tenants:type_name -> felix.metadata.Tenant
 	10, // 4: felix.metadata.Delta.namespaces:type_name -> felix.metadata.Namespace
 	12, // 5: felix.metadata.Delta.topics:type_name -> felix.metadata.Topic
-	15, // 6: felix.metadata.Delta.caches:type_name -> felix.metadata.Cache
-	16, // 7: felix.metadata.Delta.quotas:type_name -> felix.metadata.Quota
-	17, // 8: felix.metadata.Delta.policies:type_name -> felix.metadata.Policy
-	18, // 9: felix.metadata.Delta.groupings:type_name -> felix.metadata.Grouping
-	14, // 10: felix.metadata.Delta.partition_updates:type_name -> felix.metadata.PartitionUpdate
+	16, // 6: felix.metadata.Delta.caches:type_name -> felix.metadata.Cache
+	17, // 7: felix.metadata.Delta.quotas:type_name -> felix.metadata.Quota
+	18, // 8: felix.metadata.Delta.policies:type_name -> felix.metadata.Policy
+	19, // 9: felix.metadata.Delta.groupings:type_name -> felix.metadata.Grouping
+	15, // 10: felix.metadata.Delta.partition_updates:type_name -> felix.metadata.PartitionUpdate
 	10, // 11: felix.metadata.Delta.removed_namespaces:type_name -> felix.metadata.Namespace
-	15, // 12: felix.metadata.Delta.removed_caches:type_name -> felix.metadata.Cache
-	16, // 13: felix.metadata.Delta.removed_quotas:type_name -> felix.metadata.Quota
-	17, // 14: felix.metadata.Delta.removed_policies:type_name -> felix.metadata.Policy
-	18, // 15: felix.metadata.Delta.removed_groupings:type_name -> felix.metadata.Grouping
+	16, // 12: felix.metadata.Delta.removed_caches:type_name -> felix.metadata.Cache
+	17, // 13: felix.metadata.Delta.removed_quotas:type_name -> felix.metadata.Quota
+	18, // 14: felix.metadata.Delta.removed_policies:type_name -> felix.metadata.Policy
+	19, // 15: felix.metadata.Delta.removed_groupings:type_name -> felix.metadata.Grouping
 	4,  // 16: felix.metadata.Delta.users:type_name -> felix.metadata.User
 	4,  // 17: felix.metadata.Delta.removed_users:type_name -> felix.metadata.User
 	6,  // 18: felix.metadata.Delta.revocations:type_name -> felix.metadata.Revocation
 	6,  // 19: felix.metadata.Delta.removed_revocations:type_name -> felix.metadata.Revocation
 	8,  // 20: felix.metadata.Delta.logins:type_name -> felix.metadata.Login
 	8,  // 21: felix.metadata.Delta.removed_logins:type_name -> felix.metadata.Login
-	19, // 22: felix.metadata.Delta.group_configs:type_name -> felix.metadata.GroupConfig
-	19, // 23: felix.metadata.Delta.removed_group_configs:type_name -> felix.metadata.GroupConfig
+	20, // 22: felix.metadata.Delta.group_configs:type_name -> felix.metadata.GroupConfig
+	20, // 23: felix.metadata.Delta.removed_group_configs:type_name -> felix.metadata.GroupConfig
 	3,  // 24: felix.metadata.Tenant.keys:type_name -> felix.metadata.SigningKey
 	7,  // 25: felix.metadata.Tenant.issuers:type_name -> felix.metadata.Issuer
 	11, // 26: felix.metadata.Tenant.quota:type_name -> felix.metadata.Limits
 	5,  // 27: felix.metadata.User.credentials:type_name -> felix.metadata.Credential
 	11, // 28: felix.metadata.Namespace.quota:type_name -> felix.metadata.Limits
-	21, // 29: felix.metadata.Topic.overrides:type_name -> felix.metadata.Topic.OverridesEntry
+	22, // 29: felix.metadata.Topic.overrides:type_name -> felix.metadata.Topic.OverridesEntry
 	13, // 30: felix.metadata.Topic.partitions:type_name -> felix.metadata.Partition
-	13, // 31: felix.metadata.PartitionUpdate.partition:type_name -> felix.metadata.Partition
-	32, // [32:32] is the sub-list for method output_type
-	32, // [32:32] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	14, // 31: felix.metadata.Partition.replaced:type_name -> felix.metadata.Replacement
+	13, // 32: felix.metadata.PartitionUpdate.partition:type_name -> felix.metadata.Partition
+	33, // [33:33] is the sub-list for method output_type
+	33, // [33:33] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_controller_internal_metadatapb_metadata_proto_init() }
@@ -2576,7 +2660,7 @@ func file_controller_internal_metadatapb_metadata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_controller_internal_metadatapb_metadata_proto_rawDesc), len(file_controller_internal_metadatapb_metadata_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   22,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

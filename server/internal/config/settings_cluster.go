@@ -212,8 +212,8 @@ func placementSettings() []setting {
 		},
 		{
 			Key: "shard_move_bytes_per_sec", Env: "FELIX_SHARD_MOVE_BYTES_PER_SEC", Kind: "n", Default: "0",
-			Doc: "Maximum bytes per second that this broker copies to new replicas. 0 means no limit. " +
-				"`felixctl placement throttle` overrides it.",
+			Doc: "Maximum bytes per second that this broker copies to new replicas and replaced disks. " +
+				"0 means no limit. `felixctl placement throttle` overrides it.",
 			bind: func(c *Config) binding { return bindInt(&c.Cluster.MoveBytesPerSecond, 0, math.MaxInt) },
 		},
 		{

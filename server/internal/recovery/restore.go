@@ -29,8 +29,6 @@ import (
 const (
 	// restoringName exists while a restore is incomplete.
 	restoringName = "RESTORING"
-	// unknownPeerAddr marks a broker as a cluster member until it registers its address.
-	unknownPeerAddr = "0.0.0.0:0"
 )
 
 // stateDirs are the directories that a restore fills.
@@ -158,7 +156,7 @@ func (r *Restore) plan(ctx context.Context) (*metadata.Image, error) {
 	for i := range nodes {
 		if n := &nodes[i]; len(r.Controllers) > 0 {
 			// A node that starts without a restore has another directory ID, so its empty logs are not trusted.
-			n.PeerAddr, n.Directory, n.Incarnation = unknownPeerAddr, restoredDirectoryID(n.ID), 1
+			n.PeerAddr, n.Directory, n.Incarnation = metadata.RestoredPeerAddr, restoredDirectoryID(n.ID), 1
 		}
 	}
 	return controller.Relocate(img, nodes, fmt.Sprintln(r.Manifest.ID, r.Name, r.founder()))

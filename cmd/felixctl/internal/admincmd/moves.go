@@ -124,7 +124,7 @@ func setThrottle(ctx context.Context, c *cli.ControlClient, t *apitypes.Throttle
 
 func (a *app) placementThrottleCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "throttle RATE", Short: "Limit the bytes per second that each broker copies to new replicas",
+		Use: "throttle RATE", Short: "Limit the rate at which each broker copies to new replicas and replaced disks",
 		Args: cli.ExactArgs(1), Example: "  felixctl placement throttle 50MiB\n  felixctl placement throttle default",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 			rate, err := parseLimit("rate", args[0], units.Bytes)

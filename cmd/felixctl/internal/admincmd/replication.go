@@ -74,8 +74,9 @@ func (a *app) placementAbandonCommand() *cobra.Command {
 	abandon := &cobra.Command{
 		Use:   "abandon {TENANT NAMESPACE NAME SHARD | --all}",
 		Short: "Bring offline shards back by giving up lost records",
-		Long: `Bring an offline shard back with its live replicas, or with an empty log if it has none. Acknowledged records
-that exist only on the other replicas are lost permanently. The command changes nothing without --yes.
+		Long: `Bring an offline shard back with the furthest log of its live replicas, or with an empty log if it has none.
+It permanently loses the acknowledged records that exist only on other replicas or in replaced data directories.
+The command changes nothing without --yes.
 
 --all selects every shard that cannot return without this command, including those that store consumer groups and
 transactions. It first lists them with the replicas that each would keep and lose.`,
@@ -128,7 +129,7 @@ func (a *app) abandonAll(ctx context.Context, c *cli.ControlClient, yes, dryRun 
 		if err != nil {
 			return cli.WithOp("list offline shards", err)
 		}
-		loses := "all records"
+		loses := "up to all records"
 		if len(s.Kept) > 0 {
 			loses = "records that are only on " + cli.JoinCommas(s.Lost)
 		}

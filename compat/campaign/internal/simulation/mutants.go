@@ -283,8 +283,8 @@ var mutants = []mutant{
 	},
 	{
 		name: "throttle delays members of the replica set", file: "replica/throttle.go",
-		correct: "return !l.member && ", faulty: "return ",
-		test: "ThrottleLimitsOnlyLearners",
+		correct: "if !l.copying() {", faulty: "if false {",
+		test: "ThrottleLimits",
 	},
 	{
 		name: "in-memory shard serves while it moves", file: "replica/relocate.go",

@@ -67,8 +67,9 @@ spec:
             - {name: api, containerPort: 8443}
             - {name: peer, containerPort: 5001}
             - {name: metrics, containerPort: 8080}
+          # A pod on a new disk is not ready until it has copied its shards, so no update or drain stops the next one.
           readinessProbe:
-            httpGet: {path: /ready, port: 8080}
+            httpGet: {path: /caught-up, port: 8080}
             periodSeconds: 5
             timeoutSeconds: 5
           livenessProbe:

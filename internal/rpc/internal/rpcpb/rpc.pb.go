@@ -7655,6 +7655,7 @@ type PartitionChange struct {
 	Withdrawn        []int32                `protobuf:"varint,8,rep,packed,name=withdrawn" json:"withdrawn,omitempty"`
 	Recovering       []int32                `protobuf:"varint,9,rep,packed,name=recovering" json:"recovering,omitempty"`
 	AdoptConsistency *bool                  `protobuf:"varint,10,opt,name=adopt_consistency,json=adoptConsistency" json:"adopt_consistency,omitempty"`
+	LeaderComplete   *bool                  `protobuf:"varint,11,opt,name=leader_complete,json=leaderComplete" json:"leader_complete,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -7755,6 +7756,13 @@ func (x *PartitionChange) GetRecovering() []int32 {
 func (x *PartitionChange) GetAdoptConsistency() bool {
 	if x != nil && x.AdoptConsistency != nil {
 		return *x.AdoptConsistency
+	}
+	return false
+}
+
+func (x *PartitionChange) GetLeaderComplete() bool {
+	if x != nil && x.LeaderComplete != nil {
+		return *x.LeaderComplete
 	}
 	return false
 }
@@ -10144,18 +10152,20 @@ func (x *Partition) GetTransient() *Transient {
 }
 
 type Transient struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Target        []int32                `protobuf:"varint,1,rep,packed,name=target" json:"target,omitempty"`
-	Origin        []int32                `protobuf:"varint,2,rep,packed,name=origin" json:"origin,omitempty"`
-	Reason        *uint32                `protobuf:"varint,3,opt,name=reason" json:"reason,omitempty"`
-	Pinned        *bool                  `protobuf:"varint,4,opt,name=pinned" json:"pinned,omitempty"`
-	Lagging       []int32                `protobuf:"varint,5,rep,packed,name=lagging" json:"lagging,omitempty"`
-	Withdrawn     []int32                `protobuf:"varint,6,rep,packed,name=withdrawn" json:"withdrawn,omitempty"`
-	Recovering    []int32                `protobuf:"varint,7,rep,packed,name=recovering" json:"recovering,omitempty"`
-	Former        *uint32                `protobuf:"varint,8,opt,name=former" json:"former,omitempty"`
-	LostDirectory *string                `protobuf:"bytes,9,opt,name=lost_directory,json=lostDirectory" json:"lost_directory,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Target         []int32                `protobuf:"varint,1,rep,packed,name=target" json:"target,omitempty"`
+	Origin         []int32                `protobuf:"varint,2,rep,packed,name=origin" json:"origin,omitempty"`
+	Reason         *uint32                `protobuf:"varint,3,opt,name=reason" json:"reason,omitempty"`
+	Pinned         *bool                  `protobuf:"varint,4,opt,name=pinned" json:"pinned,omitempty"`
+	Lagging        []int32                `protobuf:"varint,5,rep,packed,name=lagging" json:"lagging,omitempty"`
+	Withdrawn      []int32                `protobuf:"varint,6,rep,packed,name=withdrawn" json:"withdrawn,omitempty"`
+	Recovering     []int32                `protobuf:"varint,7,rep,packed,name=recovering" json:"recovering,omitempty"`
+	Former         *uint32                `protobuf:"varint,8,opt,name=former" json:"former,omitempty"`
+	Replaced       []*Replacement         `protobuf:"bytes,10,rep,name=replaced" json:"replaced,omitempty"`
+	LeaderComplete *bool                  `protobuf:"varint,11,opt,name=leader_complete,json=leaderComplete" json:"leader_complete,omitempty"`
+	Abandoned      []int32                `protobuf:"varint,12,rep,packed,name=abandoned" json:"abandoned,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Transient) Reset() {
@@ -10244,11 +10254,85 @@ func (x *Transient) GetFormer() uint32 {
 	return 0
 }
 
-func (x *Transient) GetLostDirectory() string {
-	if x != nil && x.LostDirectory != nil {
-		return *x.LostDirectory
+func (x *Transient) GetReplaced() []*Replacement {
+	if x != nil {
+		return x.Replaced
+	}
+	return nil
+}
+
+func (x *Transient) GetLeaderComplete() bool {
+	if x != nil && x.LeaderComplete != nil {
+		return *x.LeaderComplete
+	}
+	return false
+}
+
+func (x *Transient) GetAbandoned() []int32 {
+	if x != nil {
+		return x.Abandoned
+	}
+	return nil
+}
+
+type Replacement struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Broker        *int32                 `protobuf:"varint,1,opt,name=broker" json:"broker,omitempty"`
+	Directory     *string                `protobuf:"bytes,2,opt,name=directory" json:"directory,omitempty"`
+	Incarnation   *uint64                `protobuf:"varint,3,opt,name=incarnation" json:"incarnation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Replacement) Reset() {
+	*x = Replacement{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Replacement) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Replacement) ProtoMessage() {}
+
+func (x *Replacement) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Replacement.ProtoReflect.Descriptor instead.
+func (*Replacement) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{148}
+}
+
+func (x *Replacement) GetBroker() int32 {
+	if x != nil && x.Broker != nil {
+		return *x.Broker
+	}
+	return 0
+}
+
+func (x *Replacement) GetDirectory() string {
+	if x != nil && x.Directory != nil {
+		return *x.Directory
 	}
 	return ""
+}
+
+func (x *Replacement) GetIncarnation() uint64 {
+	if x != nil && x.Incarnation != nil {
+		return *x.Incarnation
+	}
+	return 0
 }
 
 type PublishRequest_Body struct {
@@ -10261,7 +10345,7 @@ type PublishRequest_Body struct {
 
 func (x *PublishRequest_Body) Reset() {
 	*x = PublishRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10273,7 +10357,7 @@ func (x *PublishRequest_Body) String() string {
 func (*PublishRequest_Body) ProtoMessage() {}
 
 func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10313,7 +10397,7 @@ type PublishResults_Result struct {
 
 func (x *PublishResults_Result) Reset() {
 	*x = PublishResults_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10325,7 +10409,7 @@ func (x *PublishResults_Result) String() string {
 func (*PublishResults_Result) ProtoMessage() {}
 
 func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10370,7 +10454,7 @@ type CacheRequest_Call struct {
 
 func (x *CacheRequest_Call) Reset() {
 	*x = CacheRequest_Call{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10382,7 +10466,7 @@ func (x *CacheRequest_Call) String() string {
 func (*CacheRequest_Call) ProtoMessage() {}
 
 func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10458,7 +10542,7 @@ type CacheRequest_Body struct {
 
 func (x *CacheRequest_Body) Reset() {
 	*x = CacheRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10470,7 +10554,7 @@ func (x *CacheRequest_Body) String() string {
 func (*CacheRequest_Body) ProtoMessage() {}
 
 func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10521,7 +10605,7 @@ type CacheOutcomes_Result struct {
 
 func (x *CacheOutcomes_Result) Reset() {
 	*x = CacheOutcomes_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10533,7 +10617,7 @@ func (x *CacheOutcomes_Result) String() string {
 func (*CacheOutcomes_Result) ProtoMessage() {}
 
 func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10602,7 +10686,7 @@ type CacheOutcomes_Outcome struct {
 
 func (x *CacheOutcomes_Outcome) Reset() {
 	*x = CacheOutcomes_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10614,7 +10698,7 @@ func (x *CacheOutcomes_Outcome) String() string {
 func (*CacheOutcomes_Outcome) ProtoMessage() {}
 
 func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10664,7 +10748,7 @@ type KafkaNames_Name struct {
 
 func (x *KafkaNames_Name) Reset() {
 	*x = KafkaNames_Name{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10676,7 +10760,7 @@ func (x *KafkaNames_Name) String() string {
 func (*KafkaNames_Name) ProtoMessage() {}
 
 func (x *KafkaNames_Name) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10739,7 +10823,7 @@ type ReleasedItems_Item struct {
 
 func (x *ReleasedItems_Item) Reset() {
 	*x = ReleasedItems_Item{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10751,7 +10835,7 @@ func (x *ReleasedItems_Item) String() string {
 func (*ReleasedItems_Item) ProtoMessage() {}
 
 func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10806,7 +10890,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10818,7 +10902,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10865,7 +10949,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10877,7 +10961,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10922,7 +11006,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10934,7 +11018,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11009,7 +11093,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11021,7 +11105,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11065,7 +11149,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11077,7 +11161,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11145,7 +11229,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11157,7 +11241,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11199,7 +11283,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11211,7 +11295,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11916,7 +12000,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"stored_key\x18\x05 \x01(\fR\tstoredKey\x12\x1d\n" +
 	"\n" +
 	"server_key\x18\x06 \x01(\fR\tserverKey\x12\x18\n" +
-	"\acreated\x18\a \x01(\x03R\acreated\"\xb3\x02\n" +
+	"\acreated\x18\a \x01(\x03R\acreated\"\xdc\x02\n" +
 	"\x0fPartitionChange\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x18\n" +
@@ -11930,7 +12014,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"recovering\x18\t \x03(\x05R\n" +
 	"recovering\x12+\n" +
 	"\x11adopt_consistency\x18\n" +
-	" \x01(\bR\x10adoptConsistency\"\xc9\x01\n" +
+	" \x01(\bR\x10adoptConsistency\x12'\n" +
+	"\x0fleader_complete\x18\v \x01(\bR\x0eleaderComplete\"\xc9\x01\n" +
 	"\x05Login\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1c\n" +
 	"\tprincipal\x18\x02 \x01(\tR\tprincipal\x12\x0e\n" +
@@ -12152,7 +12237,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"term_start\x18\x03 \x01(\x05R\ttermStart\x12\x18\n" +
 	"\aversion\x18\x04 \x01(\rR\aversion\x12\x1a\n" +
 	"\breplicas\x18\x05 \x03(\x05R\breplicas\x122\n" +
-	"\ttransient\x18\x06 \x01(\v2\x14.felix.rpc.TransientR\ttransient\"\x82\x02\n" +
+	"\ttransient\x18\x06 \x01(\v2\x14.felix.rpc.TransientR\ttransient\"\xd6\x02\n" +
 	"\tTransient\x12\x16\n" +
 	"\x06target\x18\x01 \x03(\x05R\x06target\x12\x16\n" +
 	"\x06origin\x18\x02 \x03(\x05R\x06origin\x12\x16\n" +
@@ -12163,8 +12248,15 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\n" +
 	"recovering\x18\a \x03(\x05R\n" +
 	"recovering\x12\x16\n" +
-	"\x06former\x18\b \x01(\rR\x06former\x12%\n" +
-	"\x0elost_directory\x18\t \x01(\tR\rlostDirectory2s\n" +
+	"\x06former\x18\b \x01(\rR\x06former\x122\n" +
+	"\breplaced\x18\n" +
+	" \x03(\v2\x16.felix.rpc.ReplacementR\breplaced\x12'\n" +
+	"\x0fleader_complete\x18\v \x01(\bR\x0eleaderComplete\x12\x1c\n" +
+	"\tabandoned\x18\f \x03(\x05R\tabandoned\"e\n" +
+	"\vReplacement\x12\x16\n" +
+	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12\x1c\n" +
+	"\tdirectory\x18\x02 \x01(\tR\tdirectory\x12 \n" +
+	"\vincarnation\x18\x03 \x01(\x04R\vincarnation2s\n" +
 	"\bLiveness\x12:\n" +
 	"\tHeartbeat\x12\x1b.felix.rpc.HeartbeatRequest\x1a\x10.felix.rpc.Empty\x12+\n" +
 	"\x05Clock\x12\x10.felix.rpc.Empty\x1a\x10.felix.rpc.Int642r\n" +
@@ -12228,7 +12320,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 171)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 172)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -12378,69 +12470,70 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Cache)(nil),                      // 145: felix.rpc.Cache
 	(*Partition)(nil),                  // 146: felix.rpc.Partition
 	(*Transient)(nil),                  // 147: felix.rpc.Transient
-	nil,                                // 148: felix.rpc.RelayRequest.HeaderEntry
-	nil,                                // 149: felix.rpc.UsageTotal.UsageEntry
-	nil,                                // 150: felix.rpc.UsageTotal.OwnEntry
-	nil,                                // 151: felix.rpc.UsageReport.TenantsEntry
-	nil,                                // 152: felix.rpc.TenantUsage.NamespacesEntry
-	(*PublishRequest_Body)(nil),        // 153: felix.rpc.PublishRequest.Body
-	(*PublishResults_Result)(nil),      // 154: felix.rpc.PublishResults.Result
-	(*CacheRequest_Call)(nil),          // 155: felix.rpc.CacheRequest.Call
-	(*CacheRequest_Body)(nil),          // 156: felix.rpc.CacheRequest.Body
-	(*CacheOutcomes_Result)(nil),       // 157: felix.rpc.CacheOutcomes.Result
-	(*CacheOutcomes_Outcome)(nil),      // 158: felix.rpc.CacheOutcomes.Outcome
-	(*KafkaNames_Name)(nil),            // 159: felix.rpc.KafkaNames.Name
-	(*ReleasedItems_Item)(nil),         // 160: felix.rpc.ReleasedItems.Item
-	(*Enlistment_Key)(nil),             // 161: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 162: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 163: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 164: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 165: felix.rpc.ResolveRequest.Transaction
-	nil,                                // 166: felix.rpc.QueueGroups.GroupsEntry
-	(*NodeActivity_Bucket)(nil),        // 167: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 168: felix.rpc.Proposal.Guard
-	nil,                                // 169: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 170: felix.rpc.Topic.OverridesEntry
+	(*Replacement)(nil),                // 148: felix.rpc.Replacement
+	nil,                                // 149: felix.rpc.RelayRequest.HeaderEntry
+	nil,                                // 150: felix.rpc.UsageTotal.UsageEntry
+	nil,                                // 151: felix.rpc.UsageTotal.OwnEntry
+	nil,                                // 152: felix.rpc.UsageReport.TenantsEntry
+	nil,                                // 153: felix.rpc.TenantUsage.NamespacesEntry
+	(*PublishRequest_Body)(nil),        // 154: felix.rpc.PublishRequest.Body
+	(*PublishResults_Result)(nil),      // 155: felix.rpc.PublishResults.Result
+	(*CacheRequest_Call)(nil),          // 156: felix.rpc.CacheRequest.Call
+	(*CacheRequest_Body)(nil),          // 157: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 158: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 159: felix.rpc.CacheOutcomes.Outcome
+	(*KafkaNames_Name)(nil),            // 160: felix.rpc.KafkaNames.Name
+	(*ReleasedItems_Item)(nil),         // 161: felix.rpc.ReleasedItems.Item
+	(*Enlistment_Key)(nil),             // 162: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 163: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 164: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 165: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 166: felix.rpc.ResolveRequest.Transaction
+	nil,                                // 167: felix.rpc.QueueGroups.GroupsEntry
+	(*NodeActivity_Bucket)(nil),        // 168: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 169: felix.rpc.Proposal.Guard
+	nil,                                // 170: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 171: felix.rpc.Topic.OverridesEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	11,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
-	148, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
+	149, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
 	26,  // 2: felix.rpc.AccountList.accounts:type_name -> felix.rpc.Account
 	28,  // 3: felix.rpc.NodeReport.faults:type_name -> felix.rpc.ReplicaReport
 	28,  // 4: felix.rpc.NodeReport.replicas:type_name -> felix.rpc.ReplicaReport
 	9,   // 5: felix.rpc.NodeReport.stalled_moves:type_name -> felix.rpc.ShardID
 	9,   // 6: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
-	149, // 7: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
-	150, // 8: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
-	151, // 9: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
-	152, // 10: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
+	150, // 7: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
+	151, // 8: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
+	152, // 9: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
+	153, // 10: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
 	34,  // 11: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
 	35,  // 12: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
-	153, // 13: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
-	154, // 14: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
+	154, // 13: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
+	155, // 14: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
 	35,  // 15: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
-	156, // 16: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
-	158, // 17: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
-	159, // 18: felix.rpc.KafkaNames.names:type_name -> felix.rpc.KafkaNames.Name
+	157, // 16: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	159, // 17: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	160, // 18: felix.rpc.KafkaNames.names:type_name -> felix.rpc.KafkaNames.Name
 	9,   // 19: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
-	160, // 20: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
-	161, // 21: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	162, // 22: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	161, // 20: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
+	162, // 21: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	163, // 22: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
 	9,   // 23: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
 	9,   // 24: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	163, // 25: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	164, // 26: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	164, // 25: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	165, // 26: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
 	10,  // 27: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	165, // 28: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
-	166, // 29: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	166, // 28: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	167, // 29: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
 	9,   // 30: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
 	9,   // 31: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
 	9,   // 32: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	167, // 33: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	168, // 33: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
 	57,  // 34: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
 	57,  // 35: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
 	61,  // 36: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	168, // 37: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	169, // 37: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
 	60,  // 38: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
 	62,  // 39: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
 	63,  // 40: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
@@ -12539,7 +12632,7 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	137, // 133: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
 	126, // 134: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
 	8,   // 135: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	169, // 136: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	170, // 136: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
 	115, // 137: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
 	8,   // 138: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
 	139, // 139: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
@@ -12555,91 +12648,92 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	144, // 149: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
 	145, // 150: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
 	134, // 151: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	170, // 152: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	171, // 152: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
 	146, // 153: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
 	147, // 154: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
-	31,  // 155: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
-	31,  // 156: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
-	31,  // 157: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
-	32,  // 158: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
-	10,  // 159: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	155, // 160: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.Call
-	10,  // 161: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	157, // 162: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	9,   // 163: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	9,   // 164: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	49,  // 165: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	18,  // 166: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 167: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
-	0,   // 168: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	20,  // 169: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 170: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	22,  // 171: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
-	0,   // 172: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	24,  // 173: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
-	0,   // 174: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
-	6,   // 175: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	29,  // 176: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 177: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	36,  // 178: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	38,  // 179: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	9,   // 180: felix.rpc.Migration.Names:input_type -> felix.rpc.ShardID
-	41,  // 181: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
-	43,  // 182: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	45,  // 183: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	47,  // 184: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	9,   // 185: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	50,  // 186: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	51,  // 187: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	52,  // 188: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 189: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 190: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	59,  // 191: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 192: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	54,  // 193: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 194: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 195: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 196: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 197: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 198: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 199: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 200: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	19,  // 201: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	21,  // 202: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 203: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	23,  // 204: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
-	27,  // 205: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	25,  // 206: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
-	2,   // 207: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
-	30,  // 208: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 209: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	33,  // 210: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	37,  // 211: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	39,  // 212: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	40,  // 213: felix.rpc.Migration.Names:output_type -> felix.rpc.KafkaNames
-	42,  // 214: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
-	44,  // 215: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	46,  // 216: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 217: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	48,  // 218: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	7,   // 219: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.Offsets
-	4,   // 220: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 221: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 222: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	53,  // 223: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	138, // 224: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 225: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	55,  // 226: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 227: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	56,  // 228: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 229: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	58,  // 230: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 231: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	199, // [199:232] is the sub-list for method output_type
-	166, // [166:199] is the sub-list for method input_type
-	166, // [166:166] is the sub-list for extension type_name
-	166, // [166:166] is the sub-list for extension extendee
-	0,   // [0:166] is the sub-list for field type_name
+	148, // 155: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
+	31,  // 156: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
+	31,  // 157: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
+	31,  // 158: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
+	32,  // 159: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
+	10,  // 160: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
+	156, // 161: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.Call
+	10,  // 162: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	158, // 163: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	9,   // 164: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	9,   // 165: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	49,  // 166: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	18,  // 167: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 168: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
+	0,   // 169: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	20,  // 170: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 171: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	22,  // 172: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
+	0,   // 173: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	24,  // 174: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
+	0,   // 175: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
+	6,   // 176: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	29,  // 177: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 178: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	36,  // 179: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	38,  // 180: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	9,   // 181: felix.rpc.Migration.Names:input_type -> felix.rpc.ShardID
+	41,  // 182: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
+	43,  // 183: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	45,  // 184: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	47,  // 185: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	9,   // 186: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	50,  // 187: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	51,  // 188: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	52,  // 189: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 190: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 191: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	59,  // 192: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 193: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	54,  // 194: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 195: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 196: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 197: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 198: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 199: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 200: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 201: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	19,  // 202: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	21,  // 203: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 204: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	23,  // 205: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
+	27,  // 206: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	25,  // 207: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	2,   // 208: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
+	30,  // 209: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 210: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	33,  // 211: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	37,  // 212: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	39,  // 213: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	40,  // 214: felix.rpc.Migration.Names:output_type -> felix.rpc.KafkaNames
+	42,  // 215: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
+	44,  // 216: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	46,  // 217: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 218: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	48,  // 219: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	7,   // 220: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.Offsets
+	4,   // 221: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 222: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 223: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	53,  // 224: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	138, // 225: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 226: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	55,  // 227: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 228: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	56,  // 229: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 230: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	58,  // 231: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 232: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	200, // [200:233] is the sub-list for method output_type
+	167, // [167:200] is the sub-list for method input_type
+	167, // [167:167] is the sub-list for extension type_name
+	167, // [167:167] is the sub-list for extension extendee
+	0,   // [0:167] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
@@ -12708,7 +12802,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   171,
+			NumMessages:   172,
 			NumExtensions: 0,
 			NumServices:   15,
 		},

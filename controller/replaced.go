@@ -1,0 +1,87 @@
+package controller
+
+import (
+	"slices"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+)
+
+// changeDirectory updates a durable partition after a member of its replica set has registered with another data
+// directory. old is the node's former registration. See "Replaced disks" in docs/design/failover.md.
+func (e *partitionEditor) changeDirectory(
+	t *metadata.Topic, p *metadata.Partition, old metadata.Node, c metadata.RegisterNode,
+) {
+	b := old.Broker
+	returned, wasOffline := isAwaited(p, b, c), t.AwaitsDirectory(p)
+	switch {
+	case returned:
+		keepReplaced(p, without(p.Replicas, b))
+	case p.IsReplaced(b):
+		// The directory that has just left was incomplete too.
+	case p.Leader == ids.NoBroker:
+		// Only the last leader's directory is complete.
+		p.SetReplaced(append(slices.Clip(p.Replaced()), metadata.Replacement{Broker: b}))
+	default:
+		p.SetReplaced(append(slices.Clip(p.Replaced()),
+			metadata.Replacement{Broker: b, Directory: old.Directory, Incarnation: old.Incarnation}))
+		if p.Leader == b && !t.AwaitsDirectory(p) {
+			p.SetLeaderComplete(false) // the shard continues without that log
+		}
+	}
+	switch {
+	case p.Leader == ids.NoBroker && returned:
+		restartFrom(p, b)
+	case p.Leader == ids.NoBroker:
+		p.SetRecovering(with(p.Recovering(), b))
+	case e.markRecovering(t, p, b): // even a directory that has returned may have lost its unsynced records
+	default:
+		startTerm(p, ids.NoBroker)
+		p.SetRecovering(with(p.Recovering(), b))
+	}
+	// A node that skipped its restore has acknowledged nothing, and every restored replica has the whole backup.
+	skippedRestore := old.PeerAddr == metadata.RestoredPeerAddr && !wasOffline && t.UsesQuorum(p)
+	remaining := filter(p.Replicas, func(b ids.BrokerID) bool { return !p.IsReplaced(b) })
+	if skippedRestore && t.AwaitsDirectory(p) && len(remaining) > 0 {
+		startTerm(p, e.best(p, remaining))
+		p.SetLeaderComplete(true)
+	}
+	expireDirectories(t, p)
+}
+
+// isAwaited reports whether broker b registers with a directory that p awaits.
+func isAwaited(p *metadata.Partition, b ids.BrokerID, c metadata.RegisterNode) bool {
+	// An older copy of that directory has the same ID, but an earlier incarnation.
+	return c.Directory != "" && slices.Contains(p.Replaced(),
+		metadata.Replacement{Broker: b, Directory: c.Directory, Incarnation: c.PreviousIncarnation})
+}
+
+// keepReplaced removes all but the given brokers from p's replaced replicas.
+func keepReplaced(p *metadata.Partition, brokers []ids.BrokerID) {
+	var kept []metadata.Replacement
+	for _, r := range p.Replaced() {
+		if slices.Contains(brokers, r.Broker) {
+			kept = append(kept, r)
+		}
+	}
+	p.SetReplaced(kept)
+}
+
+// expireDirectories forgets the previous directories of a shard that can serve. The new directories may acknowledge
+// records from now on, which the previous ones lack.
+func expireDirectories(t *metadata.Topic, p *metadata.Partition) {
+	if len(p.Replaced()) > 0 && !t.AwaitsDirectory(p) {
+		p.SetReplaced(convert(p.Replaced(), func(r metadata.Replacement) metadata.Replacement {
+			return metadata.Replacement{Broker: r.Broker}
+		}))
+	}
+}
+
+// mustKeepLeader reports whether a failover of a Quorum shard would only discard the knowledge of which log is
+// complete, because no successor could finish its fence without the current leader.
+func mustKeepLeader(t *metadata.Topic, p *metadata.Partition) bool {
+	if t.AwaitsDirectory(p) {
+		return true
+	}
+	return p.LeaderComplete() && !p.CanFence(func(b ids.BrokerID) bool { return b != p.Leader })
+}
