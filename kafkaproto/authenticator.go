@@ -110,7 +110,7 @@ func (v *Authenticator) VerifyToken(ctx context.Context, tenant, token string) (
 func (v *Authenticator) VerifyCertificate(cert *x509.Certificate) (id Identity, err error) {
 	at := v.attempt(netip.Addr{}, cert.Subject.CommonName)
 	if v.DistinguishedName {
-		at = access.Attempt{Tenant: v.DefaultTenant, User: cert.Subject.String()}
+		at = access.Attempt{Tenant: v.DefaultTenant, User: auth.DistinguishedName(cert.RawSubject)}
 	}
 	if at.User == "" {
 		return id, errcode.New(errcode.AuthenticationFailed, "the certificate's subject names no user")

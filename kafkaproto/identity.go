@@ -141,7 +141,7 @@ func (c *conn) authenticateCertificate(chain []*x509.Certificate) error {
 	cert := chain[0]
 	id, err := c.listener.VerifyCertificate(cert)
 	if err != nil {
-		c.recordAuthFailure(cert.Subject.String(), err)
+		c.recordAuthFailure(auth.DistinguishedName(cert.RawSubject), err)
 		return err
 	}
 	id.Expires = cert.NotAfter

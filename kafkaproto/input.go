@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
 )
@@ -204,7 +205,7 @@ func (c *conn) tlsHandshake() error {
 			return errAuthTimeout
 		}
 		if bad, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-			c.recordAuthFailure(bad.UnverifiedCertificates[0].Subject.String(), bad)
+			c.recordAuthFailure(auth.DistinguishedName(bad.UnverifiedCertificates[0].RawSubject), bad)
 		}
 		return errHandshake
 	}

@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"encoding/asn1"
 	"errors"
 	"fmt"
 	"strings"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/testcert"
+	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -148,5 +150,25 @@ func TestClientCertificateNamesTheUser(t *testing.T) {
 		})
 		app.wantClosed()
 		dial(ca, "app").wantClosed()
+	}
+}
+
+func TestACLNamesACertificateSubjectAsKafkaDoes(t *testing.T) {
+	const name = `O=Acme\, Inc.,CN=a\=b`
+	s := startSecuredNode(t)
+	s.addAdmin("default").want(s.request(kmsg.CreateACLs, 3, "Principal", "User:"+name), 0)
+	subject := pkix.RDNSequence{
+		{{Type: []int{2, 5, 4, 3}, Value: "a=b"}},
+		{{Type: []int{2, 5, 4, 10}, Value: "Acme, Inc."}},
+	}
+	der, err := asn1.Marshal(subject)
+	s.check(err)
+	cert := &x509.Certificate{RawSubject: der}
+	cert.Subject.FillFromRDNSequence(&subject)
+	v := kafkaproto.Authenticator{Users: s.auth.access, DefaultTenant: "default", DistinguishedName: true}
+	id, err := v.VerifyCertificate(cert)
+	s.check(err)
+	if id.Source.Principal != "user:"+name || len(id.Source.Grants.Permissions()) == 0 {
+		t.Errorf("%s has the permissions %v", id.Source.Principal, id.Source.Grants.Permissions())
 	}
 }
