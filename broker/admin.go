@@ -337,10 +337,7 @@ func (a *Admin) AlterClientQuotas(
 	ctx context.Context, caller *Caller, changes []metadata.QuotaChange, validateOnly bool,
 ) []error {
 	out := make([]error, len(changes))
-	var err error
-	if !caller.AllowedCluster(ClusterAlterConfigs) {
-		err = errTenantManageRequired
-	}
+	err := AuthorizeQuotaChange(caller)
 	if err == nil && len(changes) > 0 {
 		for i := range changes {
 			changes[i].Entity.Tenant = caller.Tenant
@@ -366,6 +363,14 @@ func (a *Admin) AlterClientQuotas(
 		}
 	}
 	return out
+}
+
+// AuthorizeQuotaChange returns an error unless caller may change the client quotas of its tenant.
+func AuthorizeQuotaChange(caller *Caller) error {
+	if !caller.AllowedCluster(ClusterAlterConfigs) {
+		return errTenantManageRequired
+	}
+	return nil
 }
 
 var errTenantManageRequired = errcode.New(errcode.UnauthorizedCluster,

@@ -2,9 +2,11 @@ package kafkaproto
 
 import (
 	"math"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/metadata"
 )
@@ -18,7 +20,7 @@ import (
 //
 // Differences from Kafka: quotas belong to a tenant, and changing them requires tenant.manage. Only producer_byte_rate
 // and consumer_byte_rate are supported; other keys get INVALID_CONFIG. IP entities and duplicate entities get
-// INVALID_REQUEST.
+// INVALID_REQUEST. As in Kafka, removing a quota that is not set succeeds, which includes every unsupported one.
 
 var errDuplicateEntity = errcode.New(errcode.InvalidRequest, "the entity appears more than once in the request")
 
@@ -37,6 +39,8 @@ func handleAlterClientQuotas(c *call) {
 	var indexes []int
 	for i := range changes {
 		switch {
+		case onlyRemovesIPQuotas(&req.Entries[i]):
+			errs[i] = broker.AuthorizeQuotaChange(c.caller())
 		case errs[i] != nil:
 		case seen.repeated(changes[i].Entity):
 			errs[i] = errDuplicateEntity
@@ -63,6 +67,11 @@ func handleAlterClientQuotas(c *call) {
 	c.reply(resp)
 }
 
+func onlyRemovesIPQuotas(e *kmsg.AlterClientQuotasRequestEntry) bool {
+	sets := func(op kmsg.AlterClientQuotasRequestEntryOp) bool { return !op.Remove }
+	return len(e.Entity) == 1 && e.Entity[0].Type == entityIP && !slices.ContainsFunc(e.Ops, sets)
+}
+
 func parseQuotaChange(requested *kmsg.AlterClientQuotasRequestEntry) (metadata.QuotaChange, error) {
 	var out metadata.QuotaChange
 	for i := range requested.Entity {
@@ -76,7 +85,9 @@ func parseQuotaChange(requested *kmsg.AlterClientQuotasRequestEntry) (metadata.Q
 	for i := range requested.Ops {
 		op := &requested.Ops[i]
 		rate, err := metadata.ParseQuotaRate(op.Key)
-		if err != nil {
+		if err != nil && op.Remove {
+			continue
+		} else if err != nil {
 			return out, err
 		}
 		change := metadata.RateChange{Rate: rate}

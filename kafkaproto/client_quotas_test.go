@@ -201,3 +201,25 @@ func TestClientQuotasRequireTenantManage(t *testing.T) {
 		t.Errorf("alter with tenant.manage: %s", got)
 	}
 }
+
+// Strimzi's User Operator removes every quota that a user's resource does not set.
+func TestRemovingAnUnsupportedQuotaSucceeds(t *testing.T) {
+	c := newBrokerHarness(t, nil).client
+	resp := c.roundTrip(&kmsg.AlterClientQuotasRequest{Entries: []kmsg.AlterClientQuotasRequestEntry{{
+		Entity: []kmsg.AlterClientQuotasRequestEntryEntity{{Type: "user"}},
+		Ops: []kmsg.AlterClientQuotasRequestEntryOp{
+			{Key: "request_percentage", Remove: true}, {Key: producerRate, Value: 5}, {Key: consumerRate, Remove: true},
+		},
+	}}}).(*kmsg.AlterClientQuotasResponse)
+	if code := resp.Entries[0].ErrorCode; code != 0 {
+		t.Errorf("setting one quota and removing two: error %d", code)
+	}
+	got := alterQuotas(c, false, quotaEdit{"user=a", "controller_mutation_rate", 0}, quotaEdit{"user=b", "speed", 0},
+		quotaEdit{"ip=10.0.0.1", "connection_creation_rate", 0})
+	if got != "0 0 0" {
+		t.Errorf("only removing: errors %s", got)
+	}
+	if got, want := describeQuotas(c, false), "user=*,producer:5"; got != want {
+		t.Errorf("got quotas %q, want %q", got, want)
+	}
+}

@@ -73,7 +73,9 @@ func (c *GroupConfig) compareKey(o *GroupConfig) int {
 func (c *GroupConfig) change(ch kafkaconfig.ConfigChange) error {
 	settings := c.Settings()
 	i := slices.IndexFunc(settings, func(s GroupSetting) bool { return s.Name == ch.Name })
-	if i < 0 {
+	if i < 0 && ch.Op == kafkaconfig.ConfigDelete {
+		return nil // an unknown config is never set
+	} else if i < 0 {
 		return errcode.Newf(errcode.InvalidConfig, "unknown group config %.128q", ch.Name)
 	}
 	s := settings[i]
