@@ -3,6 +3,8 @@ package controller
 import (
 	"bytes"
 	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
 	"slices"
 	"strings"
 
@@ -29,6 +31,7 @@ func createUser(b *metadata.Builder, c metadata.CreateUser) metadata.Result {
 		marked.AdminCreated = true
 		b.PutTenant(marked)
 	}
+	beginSessionEpoch(u)
 	err = putUser(b, u)
 	for _, p := range c.Policies {
 		p.Tenant, p.Subject = u.Tenant, u.Principal()
@@ -51,8 +54,12 @@ func alterCredentials(b *metadata.Builder, c metadata.AlterCredentials) error {
 			return errcode.Newf(errcode.ResourceNotFound, "user %.64q has no %s credential", c.Name, m)
 		}
 	}
+	c.Set = reuseUnchanged(old, c.Set)
 	revoked := revokedSecrets(old, &c)
 	for _, m := range metadata.Mechanisms {
+		if slices.ContainsFunc(c.Set, func(set metadata.Credential) bool { return set.Mechanism == m }) {
+			continue
+		}
 		for _, have := range old.CredentialsFor(m) {
 			if !slices.Contains(c.Delete, m) && !slices.ContainsFunc(revoked, have.SameSecret) {
 				u.Credentials = append(u.Credentials, have)
@@ -60,7 +67,35 @@ func alterCredentials(b *metadata.Builder, c metadata.AlterCredentials) error {
 		}
 	}
 	u.Credentials = slices.Concat(u.Credentials, c.Set, c.Add)
+	hadSecret := old != nil && len(old.Credentials) > 0
+	if hadSecret {
+		u.SessionEpoch, u.Retained = old.SessionEpoch, old.Retained
+	}
+	if !hadSecret || len(c.Delete) > 0 || c.RetireOld || c.DiscardNew {
+		beginSessionEpoch(u)
+	}
 	return putUser(b, u)
+}
+
+// beginSessionEpoch revokes the connections of every credential that u no longer has.
+func beginSessionEpoch(u *metadata.User) {
+	u.Retained = convert(u.Credentials, func(c metadata.Credential) string { return c.ID })
+	// A counter would repeat when the user is recreated. Credential IDs are random.
+	sum := sha256.Sum256([]byte(u.SessionEpoch + strings.Join(u.Retained, ",")))
+	u.SessionEpoch = hex.EncodeToString(sum[:16])
+}
+
+// reuseUnchanged substitutes the stored credential for each one in list that u already has, so its tokens stay valid.
+func reuseUnchanged(u *metadata.User, list []metadata.Credential) []metadata.Credential {
+	return convert(list, func(c metadata.Credential) metadata.Credential {
+		for _, have := range u.CredentialsFor(c.Mechanism) {
+			sameKeys := bytes.Equal(have.StoredKey, c.StoredKey) && bytes.Equal(have.ServerKey, c.ServerKey)
+			if sameKeys && bytes.Equal(have.Salt, c.Salt) && have.Iterations == c.Iterations {
+				return have
+			}
+		}
+		return c
+	})
 }
 
 // revokedSecrets returns a credential for each secret of u that c revokes.
@@ -72,7 +107,7 @@ func revokedSecrets(u *metadata.User, c *metadata.AlterCredentials) (revoked []m
 		revoked = next
 	}
 	for _, set := range c.Set {
-		revoked = append(revoked, u.CredentialsFor(set.Mechanism)...)
+		revoked = append(revoked, slices.DeleteFunc(u.CredentialsFor(set.Mechanism), set.SameSecret)...)
 	}
 	return revoked
 }

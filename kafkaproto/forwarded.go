@@ -24,7 +24,7 @@ import (
 )
 
 var errForwardedCredential = errcode.New(errcode.UnauthorizedCluster,
-	"the controller rejected this connection's credential: reconnect if its token has expired, "+
+	"the controller rejected this connection's credential: reconnect if its token has expired or its password was set, "+
 		"and check that the controllers have the Kafka authentication settings of this broker")
 
 // ForwardedChanges runs on a controller. It authenticates, authorizes and audits the metadata changes that a node with

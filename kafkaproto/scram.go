@@ -18,8 +18,8 @@ import (
 //
 // They manage the users of the caller's tenant. Adding a credential creates the user if necessary.
 //
-// Differences from Kafka: replacing or deleting a credential closes the connections that used it. One request can
-// change both mechanisms of a user.
+// Differences from Kafka: deleting a credential closes the connections that used it or an earlier password. One
+// request can change both mechanisms of a user.
 
 var (
 	errDescribeUsers = errcode.New(errcode.UnauthorizedCluster, "tenant.manage or rbac.view permission is required")

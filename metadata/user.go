@@ -72,6 +72,10 @@ type User struct {
 	// Credentials is ordered from oldest to newest. During a rotation, a mechanism has two credentials. They share a
 	// salt and iteration count, because a SCRAM server sends these before it knows which secret the client has.
 	Credentials []Credential
+	// SessionEpoch changes when the user is created or a secret is revoked, but not when a password is set. It never
+	// repeats. Retained lists the IDs of the credentials that the user had when the epoch began.
+	SessionEpoch string   `rpc:"-"`
+	Retained     []string `rpc:"-"`
 
 	Owner string `rpc:"-"` // see Builder.ActAs
 }
@@ -100,6 +104,11 @@ func (u *User) Rotation() (previous, next []Credential) {
 // HasCredential reports whether the user exists and has the credential.
 func (u *User) HasCredential(id string) bool {
 	return u != nil && slices.ContainsFunc(u.Credentials, func(c Credential) bool { return c.ID == id })
+}
+
+// KeepsSession reports whether a connection that authenticated with a credential during epoch may stay open.
+func (u *User) KeepsSession(epoch, credential string) bool {
+	return u != nil && (epoch == u.SessionEpoch || slices.Contains(u.Retained, credential))
 }
 
 // Bytes returns the user's size, as counted toward MaxRuleBytes. It includes the largest possible credentials, so
@@ -148,13 +157,16 @@ type CreateUser struct {
 }
 
 // AlterCredentials atomically changes a user's credentials, in the order of its fields.
+//
+// Set and Add close no connection. Delete, RetireOld and DiscardNew close every connection whose credential the user no
+// longer has, including one that an earlier Set replaced.
 type AlterCredentials struct {
 	Tenant, Name string
 	Create       bool         // create the user if it does not exist
 	Delete       []Mechanism  // remove all credentials of these mechanisms; fails if there are none
 	RetireOld    bool         // keep only the newest credential of each mechanism
 	DiscardNew   bool         // undo the Add of a rotation in progress
-	Set          []Credential // replace the secrets of the same mechanism, which revokes them for all mechanisms
+	Set          []Credential // replace the secrets of the same mechanism, which removes them for all mechanisms
 	Add          []Credential // keep the current credential valid too; fails if a rotation is in progress
 }
 

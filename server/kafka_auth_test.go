@@ -87,7 +87,7 @@ func TestKafkaAdminAPIsDoNotEscalatePrivileges(t *testing.T) {
 		c.want(s.request(kmsg.AlterUserSCRAMCredentials, 0, "Name", "admin"), 31)
 	}
 	admin.want(s.request(kmsg.AlterUserSCRAMCredentials, 0, "Name", "admin"), 0)
-	admin.wantClosed()
+	s.dial().authenticate("PLAIN", "\x00admin\x00"+userSecret, 58)
 }
 
 func TestOAuthBearerSessionFollowsItsToken(t *testing.T) {
@@ -171,4 +171,16 @@ func TestACLNamesACertificateSubjectAsKafkaDoes(t *testing.T) {
 	if id.Source.Principal != "user:"+name || len(id.Source.Grants.Permissions()) == 0 {
 		t.Errorf("%s has the permissions %v", id.Source.Principal, id.Source.Grants.Permissions())
 	}
+}
+
+func TestSettingAPasswordClosesNoConnection(t *testing.T) {
+	s := startSecuredNode(t)
+	s.addUser("default", "app")
+	admin, app := s.addAdmin("default"), s.login("app")
+	admin.want(s.request(kmsg.AlterUserSCRAMCredentials, 0), 0)
+	app.want(kmsg.NewPtrMetadataRequest(), 0)
+	admin.want(&kmsg.AlterUserSCRAMCredentialsRequest{
+		Deletions: []kmsg.AlterUserSCRAMCredentialsRequestDeletion{{Name: "app", Mechanism: 1}},
+	}, 0)
+	app.wantClosed()
 }

@@ -220,8 +220,8 @@ func TestSettingAPasswordRevokesTheOldSecretForAllMechanisms(t *testing.T) {
 		if _, err := f.VerifyPassword(t.Context(), Attempt{Tenant: "t", User: "admin"}, "secret"); err == nil {
 			t.Error("the old secret is still accepted")
 		}
-		if _, err := old.Current(); err == nil {
-			t.Error("the old session is still valid")
+		if _, err := old.Current(); err != nil {
+			t.Errorf("the old session has ended: %v", err)
 		}
 	}
 	for _, m := range metadata.Mechanisms { // separately set passwords are independent, as in Kafka

@@ -102,9 +102,13 @@ func (a *Authority) Identify(tenant, principal string, origin auth.Origin) (*aut
 		return nil, ErrBadCredentials
 	}
 	origin.Unrestricted, origin.RevokedAt = true, m.RevokedAt(tenant, principal)
-	id, err := a.startSession(&auth.Identity{
+	s := &session{authority: a, original: &auth.Identity{
 		Tenant: tenant, Incarnation: t.Incarnation, Principal: principal, Issued: a.now(), Origin: &origin,
-	})
+	}}
+	if user := userOf(m, s.original); user.HasCredential(origin.Credential) {
+		s.epoch = user.SessionEpoch
+	}
+	id, err := s.update()
 	if err != nil {
 		return nil, ErrBadCredentials
 	}

@@ -15,6 +15,9 @@ import (
 type session struct {
 	authority *Authority
 	original  *auth.Identity // as authenticated, before access rules were applied
+	// epoch is the user's SessionEpoch at the time of a password authentication. Such a session survives a change of
+	// the password, as in Kafka. It is empty for a token, which ends with its credential.
+	epoch string
 
 	mu    sync.Mutex // serializes updates of state
 	state atomic.Pointer[sessionState]
@@ -44,7 +47,7 @@ func (s *session) update() (*auth.Identity, error) {
 	defer s.mu.Unlock()
 	m, old := s.authority.metadata.Image(), s.state.Load()
 	next := &sessionState{version: m.AccessVersion()}
-	if old != nil && old.err != nil || isRevoked(m, s.original) {
+	if old != nil && old.err != nil || s.isRevoked(m) {
 		next.err = auth.ErrRevoked
 	} else if grants := s.authority.grantsOf(m, s.original); old != nil && old.identity.Grants == grants {
 		next.identity = old.identity
@@ -57,8 +60,9 @@ func (s *session) update() (*auth.Identity, error) {
 	return next.identity, next.err
 }
 
-// isRevoked reports whether m lacks anything that the authentication of id relied on.
-func isRevoked(m *metadata.Image, id *auth.Identity) bool {
+// isRevoked reports whether m lacks anything that the authentication relied on.
+func (s *session) isRevoked(m *metadata.Image) bool {
+	id := s.original
 	t, o := m.Tenant(id.Tenant), id.Origin
 	isSigner := func(k metadata.SigningKey) bool { return bytes.Equal(k.Public, id.Key) }
 	switch {
@@ -69,9 +73,14 @@ func isRevoked(m *metadata.Image, id *auth.Identity) bool {
 	case o == nil:
 		return m.RevokedAt(id.Tenant, id.Principal) >= id.Issued.Unix()
 	}
-	user := m.User(id.Tenant, strings.TrimPrefix(id.Principal, metadata.UserPrefix))
+	user := userOf(m, id)
+	outlivesCredential := s.epoch != "" && user.KeepsSession(s.epoch, o.Credential)
 	return m.RevokedAt(id.Tenant, id.Principal) > o.RevokedAt ||
-		o.Credential != "" && !user.HasCredential(o.Credential) ||
+		o.Credential != "" && !user.HasCredential(o.Credential) && !outlivesCredential ||
 		o.Login != "" && m.RevokedAt(id.Tenant, o.Login) != 0 ||
 		o.Issuer != "" && t.Issuer(o.Issuer) == nil || impersonatesUser(m, id)
+}
+
+func userOf(m *metadata.Image, id *auth.Identity) *metadata.User {
+	return m.User(id.Tenant, strings.TrimPrefix(id.Principal, metadata.UserPrefix))
 }

@@ -796,6 +796,8 @@ type User struct {
 	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
 	Name          string                 `protobuf:"bytes,2,opt,name=name" json:"name,omitempty"`
 	Credentials   []*Credential          `protobuf:"bytes,3,rep,name=credentials" json:"credentials,omitempty"` // oldest first
+	SessionEpoch  string                 `protobuf:"bytes,4,opt,name=session_epoch,json=sessionEpoch" json:"session_epoch,omitempty"`
+	Retained      []string               `protobuf:"bytes,5,rep,name=retained" json:"retained,omitempty"` // credential IDs
 	Owner         string                 `protobuf:"bytes,140,opt,name=owner" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -848,6 +850,20 @@ func (x *User) GetName() string {
 func (x *User) GetCredentials() []*Credential {
 	if x != nil {
 		return x.Credentials
+	}
+	return nil
+}
+
+func (x *User) GetSessionEpoch() string {
+	if x != nil {
+		return x.SessionEpoch
+	}
+	return ""
+}
+
+func (x *User) GetRetained() []string {
+	if x != nil {
+		return x.Retained
 	}
 	return nil
 }
@@ -2416,11 +2432,13 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04seed\x18\x02 \x01(\fR\x04seed\x12\x14\n" +
 	"\x05state\x18\x03 \x01(\rR\x05state\x12\x16\n" +
-	"\x06public\x18\x04 \x01(\fR\x06public\"\x87\x01\n" +
+	"\x06public\x18\x04 \x01(\fR\x06public\"\xc8\x01\n" +
 	"\x04User\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12<\n" +
-	"\vcredentials\x18\x03 \x03(\v2\x1a.felix.metadata.CredentialR\vcredentials\x12\x15\n" +
+	"\vcredentials\x18\x03 \x03(\v2\x1a.felix.metadata.CredentialR\vcredentials\x12#\n" +
+	"\rsession_epoch\x18\x04 \x01(\tR\fsessionEpoch\x12\x1a\n" +
+	"\bretained\x18\x05 \x03(\tR\bretained\x12\x15\n" +
 	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\"\xc6\x01\n" +
 	"\n" +
 	"Credential\x12\x0e\n" +
