@@ -17,19 +17,20 @@ const (
 
 // Issuer is an OpenID Connect provider that a tenant trusts.
 type Issuer struct {
-	URL          string // the iss claim
-	Audiences    []string
-	DiscoveryURL string // optional
-	KeysURL      string // optional
-	SubjectClaim string
-	GroupsClaim  string // optional
-	UserClaim    string // optional; names the user as which a token authenticates on a Kafka listener
+	URL           string // the iss claim
+	Audiences     []string
+	AudienceClaim string // optional; the claim that is matched against Audiences instead of aud
+	DiscoveryURL  string // optional
+	KeysURL       string // optional
+	SubjectClaim  string
+	GroupsClaim   string // optional
+	UserClaim     string // optional; names the user as which a token authenticates on a Kafka listener
 }
 
 // Bytes returns the issuer's size.
 func (i *Issuer) Bytes() int {
 	return textBytes(i.Audiences...) + textBytes(i.URL, i.DiscoveryURL, i.KeysURL, i.SubjectClaim, i.GroupsClaim) +
-		len(i.UserClaim)
+		len(i.UserClaim) + len(i.AudienceClaim)
 }
 
 func (i *Issuer) requiredVersion() MetadataVersion {

@@ -193,3 +193,16 @@ func TestUnreachableProviderClosesTheConnectionWithoutAnError(t *testing.T) {
 		t.Errorf("got %q, %v", response, err)
 	}
 }
+
+func TestProviderTokenNeedsTheIssuersAudienceClaim(t *testing.T) {
+	t.Parallel()
+	s, p := startSecuredNode(t), startProvider(t)
+	cmd := p.putIssuer("default", "sub")
+	cmd.Issuer.AudienceClaim = "client_id"
+	s.apply(cmd)
+	s.allowWrite("default", "user:app")
+	s.wantBearerAccepted(p.bearer(jwt.MapClaims{"aud": nil, "client_id": "kafka"}))
+	if text := s.wantBearerRejected(p.bearer(nil)); !strings.Contains(text, `"client_id"`) {
+		t.Errorf("%q does not name the missing claim", text)
+	}
+}

@@ -41,7 +41,9 @@ func issuerRoutes() []route {
 func describeIssuer(i metadata.Issuer) apitypes.Issuer {
 	return apitypes.Issuer{
 		Issuer: i.URL, Audiences: i.Audiences, DiscoveryURL: i.DiscoveryURL, KeysURL: i.KeysURL,
-		Claims: apitypes.ClaimMappings{Subject: i.SubjectClaim, Groups: i.GroupsClaim, KafkaUser: i.UserClaim},
+		Claims: apitypes.ClaimMappings{
+			Subject: i.SubjectClaim, Groups: i.GroupsClaim, KafkaUser: i.UserClaim, Audience: i.AudienceClaim,
+		},
 	}
 }
 
@@ -49,6 +51,7 @@ func (s *Server) parseIssuer(req apitypes.Issuer, byOperator bool) (metadata.Iss
 	i := metadata.Issuer{
 		URL: req.Issuer, Audiences: req.Audiences, DiscoveryURL: req.DiscoveryURL, KeysURL: req.KeysURL,
 		SubjectClaim: cmp.Or(req.Claims.Subject, "sub"), GroupsClaim: req.Claims.Groups, UserClaim: req.Claims.KafkaUser,
+		AudienceClaim: req.Claims.Audience,
 	}
 	if err := s.opts.Providers.CheckIssuer(&i, byOperator); err != nil {
 		return i, badRequest("%s", err)

@@ -80,6 +80,9 @@ func (c *call) verifyExternalToken() (url string, s idp.Subject, err error) {
 	if errors.Is(err, idp.ErrUnreachable) {
 		return "", s, newError(http.StatusServiceUnavailable, codeUnavailable, "%s; see the server log", idp.ErrUnreachable)
 	}
+	if errors.Is(err, idp.ErrNoAudience) {
+		return "", s, newError(http.StatusUnauthorized, codeUnauthenticated, "%s", err)
+	}
 	return "", s, rejected
 }
 

@@ -11,6 +11,7 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -293,4 +294,20 @@ func TestRevokedSubjectNeedsANewProviderToken(t *testing.T) {
 		fmt.Sprintf(`{"principal_id":%q}`, auth.ExternalPrincipal(r.provider.URL, "alice")))
 	r.login(401, kept)
 	r.login(200, object{"iat": r.now.Unix()})
+}
+
+func TestAudienceClaimIsMatchedInsteadOfAud(t *testing.T) {
+	r := newProviderFixture(t)
+	machine := object{"aud": nil, "client_id": "felix"}
+	if text := r.login(401, machine).field("message"); !strings.Contains(text, `"aud"`) {
+		t.Errorf("%q does not name the missing claim", text)
+	}
+	body := strings.Replace(issuerBody(r.provider.URL, ""),
+		`"groups_claim"`, `"audience_claim":"client_id","groups_claim"`, 1)
+	r.expect(200, "POST", issuersPath, r.operatorToken(), body)
+	r.login(200, machine)
+	r.login(200, object{"aud": "other", "client_id": []string{"other", "felix"}})
+	for _, bad := range []any{nil, "", "other", 1, []string{}, object{"felix": true}} {
+		r.login(401, object{"aud": "felix", "client_id": bad})
+	}
 }

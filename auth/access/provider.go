@@ -39,9 +39,12 @@ func (a *Authority) verifyProviderToken(
 		return nil, rejectToken(auth.ReasonIssuer, "tenant %.64q does not trust %.128q", tenant, url)
 	}
 	s, err := providers.Verify(ctx, issuer, token)
-	if errors.Is(err, idp.ErrUnreachable) {
+	switch {
+	case errors.Is(err, idp.ErrUnreachable):
 		return nil, errcode.Newf(errcode.Overloaded, "tenant %s: %w", tenant, err)
-	} else if err != nil {
+	case errors.Is(err, idp.ErrNoAudience):
+		return nil, errcode.Newf(errcode.AuthenticationFailed, "tenant %s: %s", tenant, err.Error())
+	case err != nil:
 		return nil, rejectToken(auth.ReasonProvider, "tenant %s: %w", tenant, err)
 	}
 	id := &auth.Identity{

@@ -1,6 +1,7 @@
 package idp
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -93,8 +94,8 @@ func (v *Verifier) subjectOf(issuer *metadata.Issuer, token *oidc.IDToken) (s Su
 	if err := token.Claims(&claims); err != nil {
 		return s, err
 	}
-	if !slices.ContainsFunc(token.Audience, func(a string) bool { return slices.Contains(issuer.Audiences, a) }) {
-		return s, errors.New("the token has none of the issuer's audiences")
+	if err := checkAudience(issuer, claims); err != nil {
+		return s, err
 	}
 	times := jwt.NewValidator(
 		jwt.WithTimeFunc(v.now), jwt.WithLeeway(auth.Leeway), jwt.WithExpirationRequired(), jwt.WithIssuedAt(),
@@ -110,17 +111,39 @@ func (v *Verifier) subjectOf(issuer *metadata.Issuer, token *oidc.IDToken) (s Su
 		// It could not be compared with the time of a revocation.
 		return s, errors.New(`the token has no claim "iat"`)
 	}
-	groups, isList := claims[issuer.GroupsClaim].([]any)
-	if !isList {
-		groups = []any{claims[issuer.GroupsClaim]}
+	s.Groups = slices.Compact(slices.Sorted(slices.Values(stringsIn(claims, issuer.GroupsClaim))))
+	return s, nil
+}
+
+// ErrNoAudience means that a correctly signed token lacks the issuer's audience claim. An error that matches it names
+// the claim, and clients may see it.
+var ErrNoAudience = errors.New("the token has no audience")
+
+func checkAudience(issuer *metadata.Issuer, claims jwt.MapClaims) error {
+	claim := cmp.Or(issuer.AudienceClaim, "aud")
+	audiences := stringsIn(claims, claim)
+	if len(audiences) == 0 {
+		return fmt.Errorf("%w: add the claim %.64q, or name another with felixctl issuer add --audience-claim",
+			ErrNoAudience, claim)
 	}
-	for _, g := range groups {
-		if name, ok := g.(string); ok && issuer.GroupsClaim != "" {
-			s.Groups = append(s.Groups, name)
+	if !slices.ContainsFunc(audiences, func(a string) bool { return slices.Contains(issuer.Audiences, a) }) {
+		return fmt.Errorf("the token's claim %.64q has none of the issuer's audiences", claim)
+	}
+	return nil
+}
+
+// stringsIn returns the strings in a claim that holds one value or a list.
+func stringsIn(claims jwt.MapClaims, claim string) (out []string) {
+	values, isList := claims[claim].([]any)
+	if !isList {
+		values = []any{claims[claim]}
+	}
+	for _, v := range values {
+		if text, ok := v.(string); ok && claim != "" {
+			out = append(out, text)
 		}
 	}
-	s.Groups = slices.Compact(slices.Sorted(slices.Values(s.Groups)))
-	return s, nil
+	return out
 }
 
 // nameIn returns the text of a claim, or "" if it is missing or is an email address that the provider has not verified.

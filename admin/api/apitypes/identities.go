@@ -39,17 +39,18 @@ type UserSecret struct {
 // Issuer is an OpenID Connect provider that a tenant trusts.
 type Issuer struct {
 	Issuer       string        `json:"issuer" jsonschema_description:"The exact iss claim of the provider's tokens."`
-	Audiences    []string      `json:"audiences" jsonschema_description:"Accepted aud claims, usually client IDs."`
+	Audiences    []string      `json:"audiences" jsonschema_description:"Accepted values of the audience claim, usually client IDs."`
 	DiscoveryURL string        `json:"discovery_url,omitempty" jsonschema_description:"Defaults to ISSUER/.well-known/openid-configuration."`
 	KeysURL      string        `json:"jwks_url,omitempty" jsonschema_description:"If set, discovery is not used."`
 	Claims       ClaimMappings `json:"claim_mappings,omitempty"`
 }
 
-// ClaimMappings names the claims that identify a subject.
+// ClaimMappings names the claims that identify a subject and its audience.
 type ClaimMappings struct {
 	Subject   string `json:"subject_claim,omitempty" jsonschema_description:"Defaults to sub."`
 	Groups    string `json:"groups_claim,omitempty" jsonschema_description:"Access rules name its values group:ISSUER#VALUE."`
 	KafkaUser string `json:"kafka_user_claim,omitempty" jsonschema_description:"If set, a token authenticates on Kafka listeners as the user that this claim names, unless that user has a secret."`
+	Audience  string `json:"audience_claim,omitempty" jsonschema_description:"The claim that must have one of the audiences. Defaults to aud."`
 }
 
 // RefreshRequest is a request to spend a refresh token.

@@ -1044,6 +1044,7 @@ type Issuer struct {
 	SubjectClaim  string                 `protobuf:"bytes,5,opt,name=subject_claim,json=subjectClaim" json:"subject_claim,omitempty"`
 	GroupsClaim   string                 `protobuf:"bytes,6,opt,name=groups_claim,json=groupsClaim" json:"groups_claim,omitempty"`
 	UserClaim     string                 `protobuf:"bytes,7,opt,name=user_claim,json=userClaim" json:"user_claim,omitempty"`
+	AudienceClaim string                 `protobuf:"bytes,8,opt,name=audience_claim,json=audienceClaim" json:"audience_claim,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1123,6 +1124,13 @@ func (x *Issuer) GetGroupsClaim() string {
 func (x *Issuer) GetUserClaim() string {
 	if x != nil {
 		return x.UserClaim
+	}
+	return ""
+}
+
+func (x *Issuer) GetAudienceClaim() string {
+	if x != nil {
+		return x.AudienceClaim
 	}
 	return ""
 }
@@ -2458,7 +2466,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1c\n" +
 	"\tprincipal\x18\x02 \x01(\tR\tprincipal\x12\x0e\n" +
 	"\x02at\x18\x03 \x01(\x03R\x02at\x12\x15\n" +
-	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\"\xdf\x01\n" +
+	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\"\x86\x02\n" +
 	"\x06Issuer\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12\x1c\n" +
 	"\taudiences\x18\x02 \x03(\tR\taudiences\x12#\n" +
@@ -2467,7 +2475,8 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\rsubject_claim\x18\x05 \x01(\tR\fsubjectClaim\x12!\n" +
 	"\fgroups_claim\x18\x06 \x01(\tR\vgroupsClaim\x12\x1d\n" +
 	"\n" +
-	"user_claim\x18\a \x01(\tR\tuserClaim\"\xe0\x01\n" +
+	"user_claim\x18\a \x01(\tR\tuserClaim\x12%\n" +
+	"\x0eaudience_claim\x18\b \x01(\tR\raudienceClaim\"\xe0\x01\n" +
 	"\x05Login\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1c\n" +
 	"\tprincipal\x18\x02 \x01(\tR\tprincipal\x12\x0e\n" +

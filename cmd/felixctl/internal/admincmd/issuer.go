@@ -28,7 +28,8 @@ func (a *app) issuerAddCommand() *cobra.Command {
 		Example: "  felixctl issuer add https://login.example.com --audience felix --groups-claim groups",
 	}
 	f := cmd.Flags()
-	f.StringArrayVar(&i.Audiences, "audience", nil, "aud claim to accept, usually the client ID (required, repeatable)")
+	f.StringArrayVar(&i.Audiences, "audience", nil, "audience to accept, usually the client ID (required, repeatable)")
+	f.StringVar(&i.Claims.Audience, "audience-claim", "", "claim to match against --audience instead of aud")
 	f.StringVar(&i.Claims.Subject, "subject-claim", "sub", "claim that identifies a person or workload")
 	f.StringVar(&i.Claims.Groups, "groups-claim", "", "claim whose values access rules name as group:URL#VALUE")
 	f.StringVar(&i.Claims.KafkaUser, "kafka-user-claim", "", "claim whose value Kafka ACLs name as User:VALUE")
@@ -49,12 +50,12 @@ func (a *app) issuerListCommand() *cobra.Command {
 		Use: "ls", Aliases: []string{"list"}, Short: "List the trusted identity providers", Args: cli.NoArgs,
 		Example: "  felixctl issuer ls",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
-			return printList(a, []string{"ISSUER", "AUDIENCES", "SUBJECT", "GROUPS", "KAFKA USER"},
+			return printList(a, []string{"ISSUER", "AUDIENCES", "SUBJECT", "GROUPS", "KAFKA USER", "AUDIENCE CLAIM"},
 				cli.ListItems[apitypes.Issuer](ctx, c, a.targetPath(c, "idp-issuers"), nil),
 				func(i *apitypes.Issuer) []string {
 					return []string{
 						i.Issuer, strings.Join(i.Audiences, ","), i.Claims.Subject, cmp.Or(i.Claims.Groups, "-"),
-						cmp.Or(i.Claims.KafkaUser, "-"),
+						cmp.Or(i.Claims.KafkaUser, "-"), cmp.Or(i.Claims.Audience, "aud"),
 					}
 				})
 		}),

@@ -8584,6 +8584,7 @@ type Issuer struct {
 	SubjectClaim  *string                `protobuf:"bytes,5,opt,name=subject_claim,json=subjectClaim" json:"subject_claim,omitempty"`
 	GroupsClaim   *string                `protobuf:"bytes,6,opt,name=groups_claim,json=groupsClaim" json:"groups_claim,omitempty"`
 	UserClaim     *string                `protobuf:"bytes,7,opt,name=user_claim,json=userClaim" json:"user_claim,omitempty"`
+	AudienceClaim *string                `protobuf:"bytes,8,opt,name=audience_claim,json=audienceClaim" json:"audience_claim,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8663,6 +8664,13 @@ func (x *Issuer) GetGroupsClaim() string {
 func (x *Issuer) GetUserClaim() string {
 	if x != nil && x.UserClaim != nil {
 		return *x.UserClaim
+	}
+	return ""
+}
+
+func (x *Issuer) GetAudienceClaim() string {
+	if x != nil && x.AudienceClaim != nil {
+		return *x.AudienceClaim
 	}
 	return ""
 }
@@ -12093,7 +12101,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1c\n" +
 	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04name\x18\x04 \x01(\tR\x04name\"\xdf\x01\n" +
+	"\x04name\x18\x04 \x01(\tR\x04name\"\x86\x02\n" +
 	"\x06Issuer\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12\x1c\n" +
 	"\taudiences\x18\x02 \x03(\tR\taudiences\x12#\n" +
@@ -12102,7 +12110,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\rsubject_claim\x18\x05 \x01(\tR\fsubjectClaim\x12!\n" +
 	"\fgroups_claim\x18\x06 \x01(\tR\vgroupsClaim\x12\x1d\n" +
 	"\n" +
-	"user_claim\x18\a \x01(\tR\tuserClaim\"\x8d\x01\n" +
+	"user_claim\x18\a \x01(\tR\tuserClaim\x12%\n" +
+	"\x0eaudience_claim\x18\b \x01(\tR\raudienceClaim\"\x8d\x01\n" +
 	"\tShardMove\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x12\n" +
