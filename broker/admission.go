@@ -6,10 +6,13 @@ import (
 	"sync"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/felixlog/felix/broker/internal/admission"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/logsample"
 	"github.com/felixlog/felix/log"
 )
 
@@ -21,6 +24,7 @@ type writePath struct {
 	scheduler   *admission.Scheduler
 	produceJobs sync.Pool // of *produceJob
 	decompress  *decompressLimiter
+	rejections  *zap.Logger // sampled
 
 	leaderTimeouts, quorumTimeouts commitTimeouts // by stream consistency level
 }
@@ -41,6 +45,7 @@ func newWritePath(opts *Options, closing chan struct{}, m *metrics) *writePath {
 			timeout: max(opts.AckWait, opts.QuorumTimeout+500*time.Millisecond), err: ErrUnacknowledged, now: opts.Now,
 		},
 		decompress: newDecompressLimiter(opts.MaxDecompressions, closing, m),
+		rejections: logsample.New(opts.Logger.Named("broker"), 1, budget.RejectionWindow),
 	}
 }
 

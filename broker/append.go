@@ -174,7 +174,7 @@ func (s *Shard) rewrite(
 	}
 	if codec != h.Codec() || checked.FixOffsets {
 		var rebuilt []byte
-		err := s.b.writes.decompress.run(h.Codec(), batch, s.b.opts.MaxDecodedBytes, func(maxDecoded int) (err error) {
+		err := s.decompress(h.Codec(), batch, s.maxDecodedBytes(cfg), func(maxDecoded int) (err error) {
 			rebuilt, err = recordbatch.Recompress(nil, batch, recordbatch.RecompressOptions{
 				Codec: codec, Level: cfg.CodecLevel(), MaxDecodedBytes: maxDecoded, Renumber: checked.FixOffsets,
 			})
@@ -216,7 +216,7 @@ func (s *Shard) validate(batch []byte, options recordbatch.ValidateOptions) (res
 	if !options.Decompress {
 		return recordbatch.Validate(batch, options)
 	}
-	err = s.b.writes.decompress.run(h.Codec(), batch, options.MaxDecodedBytes, func(maxDecoded int) (err error) {
+	err = s.decompress(h.Codec(), batch, options.MaxDecodedBytes, func(maxDecoded int) (err error) {
 		options.DecodeBytes = maxDecoded
 		res, err = recordbatch.Validate(batch, options)
 		return err
@@ -227,7 +227,7 @@ func (s *Shard) validate(batch []byte, options recordbatch.ValidateOptions) (res
 func (s *Shard) validateOptions(cfg *kafkaconfig.TopicConfig, in AppendInput, now int64) recordbatch.ValidateOptions {
 	return recordbatch.ValidateOptions{
 		MaxBatchBytes:      int(cfg.MaxMessageBytes),
-		MaxDecodedBytes:    s.b.opts.MaxDecodedBytes,
+		MaxDecodedBytes:    s.maxDecodedBytes(cfg),
 		ZstdAllowed:        in.ZstdAllowed,
 		LogAppendTime:      cfg.LogAppendTime,
 		BoundTimestamps:    !cfg.LogAppendTime,

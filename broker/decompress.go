@@ -5,8 +5,11 @@ import (
 	"runtime"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // ErrDecompressBusy is returned when a batch with an unusually high compression ratio times out waiting for other such
@@ -23,6 +26,29 @@ const (
 	// highRatioTimeout is how long a high-ratio batch waits for its turn to be decompressed.
 	highRatioTimeout = 2 * time.Second
 )
+
+// maxDecodedBytes returns how far a batch may expand when it is produced to a topic with cfg.
+func (s *Shard) maxDecodedBytes(cfg *kafkaconfig.TopicConfig) int {
+	return max(s.b.opts.MaxDecodedBytes, min(int(cfg.MaxMessageBytes), s.b.opts.Shared.MaxDecodedBytes))
+}
+
+// decompress is like decompressLimiter.run, but the error for an oversized batch names the settings to raise.
+func (s *Shard) decompress(codec recordbatch.Codec, batch []byte, maxBytes int, decode func(int) error) error {
+	err := s.b.writes.decompress.run(codec, batch, maxBytes, decode)
+	if !errors.Is(err, recordbatch.ErrDecodedTooLarge) {
+		return err
+	}
+	remedy := "the topic's max.message.bytes or the server's max_batch_decoded_bytes"
+	if maxBytes >= s.b.opts.Shared.MaxDecodedBytes {
+		remedy = "the server's max_batch_decoded_bytes; max.message.bytes applies only up to kafka.max_request_bytes"
+	}
+	err = errcode.Newf(errcode.BatchTooLarge, "the batch decompresses to more than %d bytes: raise %s", maxBytes, remedy)
+	// Many clients show only the error code, which does not explain why a small batch is too large.
+	t := s.Topic()
+	s.b.writes.rejections.Warn("rejected a compressed batch", zap.String("tenant", t.Tenant),
+		zap.String("namespace", t.Namespace), zap.String("stream", t.Name), zap.Error(err))
+	return err
+}
 
 // decompressLimiter limits the CPU and memory that producers can use by sending compressed batches.
 //

@@ -179,6 +179,7 @@ func (r *rings) newRing(t *metadata.Topic) *ring.Ring {
 		Producers: r.opts.Shared.MaxProducers, ProducerBatches: r.opts.Shared.ProducerBatches,
 		ProducerExpiry: r.opts.Shared.ProducerExpiry, ProducerMemory: r.opts.Memory.Share(budget.Producers),
 		Budget: pool.memory, Evictor: &pool.evictor, Owner: streamOwner(t),
+		MaxDecodedBytes: r.opts.Shared.MaxDecodedBytes,
 	})
 }
 

@@ -35,7 +35,8 @@ type Options struct {
 	Dir      string      // directory that holds the shards
 	// CommitOnSync is set in the on_commit sync mode, where records commit only after they are synced.
 	CommitOnSync bool
-	// MaxDecodedBytes limits the decompressed size of a batch.
+	// MaxDecodedBytes limits the decompressed size of a produced batch. A topic's max.message.bytes can raise the
+	// limit up to Shared.MaxDecodedBytes, which applies to stored batches.
 	MaxDecodedBytes int
 	// MaxDecompressions limits the batches that are decompressed concurrently. By default only the CPU count does.
 	MaxDecompressions int

@@ -59,5 +59,5 @@ func (s *Shard) checkStorage(h recordbatch.Header, batch []byte) error {
 	if h.Codec() == recordbatch.CodecNone {
 		return check(len(batch))
 	}
-	return s.b.writes.decompress.run(h.Codec(), batch, s.b.opts.MaxDecodedBytes, check)
+	return s.decompress(h.Codec(), batch, s.maxDecodedBytes(s.Topic().Config), check)
 }

@@ -186,14 +186,10 @@ func (l *Log) walkBlocks(
 // returns false. A batch that cannot be decoded counts as one record with its first offset and max timestamp, so a
 // consumer that seeks to the result skips nothing.
 func (l *Log) eachTimestamp(h *recordbatch.Header, batch []byte, start ids.Offset, visit func(off, stamp int64) bool) {
-	var err error
-	records := batch[recordbatch.HeaderSize:]
-	if h.Codec() != recordbatch.CodecNone {
-		scratch := l.shared.Pool.Get(min(len(batch)*4, l.shared.MaxDecodedBytes))
-		defer scratch.Release()
-		records, err = recordbatch.DecompressRecords(scratch.Bytes()[:0], *h, batch, l.shared.MaxDecodedBytes)
+	it, err := recordbatch.NewRecordReader(batch, l.shared.MaxDecodedBytes)
+	if err == nil {
+		defer it.Close()
 	}
-	it := recordbatch.Records(*h, records)
 	for err == nil && it.Next() {
 		if r := &it.Record; r.Offset >= int64(start) && !visit(r.Offset, r.Timestamp) {
 			return

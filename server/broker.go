@@ -58,7 +58,7 @@ func (n *Node) newLogResources(now func() time.Time) *log.Shared {
 		FS: vfs.OS{}, Pool: n.pool, Journal: n.data.journal, Reserve: n.data.reserve, Logger: n.rootLogger, Now: now,
 		ClusterNow:      n.clock.Now,
 		VerifyAllOnOpen: s.VerifyAllOnOpen, AfterCleanShutdown: n.data.recovered,
-		MaxDecodedBytes:          int(n.config.MaxBatchDecodedBytes),
+		MaxDecodedBytes:          n.maxStoredDecodedBytes(),
 		SyncTransactions:         mode == log.SyncPeriodic && s.SyncTransactions,
 		MaxProducers:             s.ProducersPerShard,
 		ProducerExpiry:           s.ProducerExpiry,
@@ -86,7 +86,7 @@ func (n *Node) setUpReplication() *broker.ClusterOptions {
 		Peers: n.peers, Lease: l.agent, LeaseDuration: l.options.Timing.Lease(), OnSuspects: l.agent.SetSuspects,
 		PingInterval: c.PingInterval, SuspectAfter: c.SuspectAfter, MaxLag: c.ReplicaLagTime,
 		MoveBytesPerSecond: int64(c.MoveBytesPerSecond),
-		MaxBatchBytes:      int(max(n.config.Kafka.MaxRequestBytes, n.config.MaxBatchDecodedBytes)),
+		MaxBatchBytes:      n.maxStoredDecodedBytes(),
 		DiskStalled:        watchdog.Stalled, OnHung: n.services.suspendClients,
 		ConfirmCleanup: n.agreement.ConfirmCleanup,
 	}

@@ -53,7 +53,7 @@ func (n *Node) openConsole(b *brokers.Client, now func() time.Time) (_ http.Hand
 		API:    http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.services.api.ServeHTTP(w, r) }),
 		Verify: n.auth.api.Verify, DialKafka: b.DialKafka, NativeConfig: b.NativeConfig,
 		HasKafka: b.HasKafka, NodeName: b.NodeName, Activity: b.Activity,
-		URL: c.URL, Developer: n.consoleDeveloper(),
+		URL: c.URL, Developer: n.consoleDeveloper(), MaxDecodedBytes: n.maxStoredDecodedBytes(),
 		OIDC: console.OIDCOptions{
 			Issuer: c.OIDCIssuer, ClientID: c.OIDCClientID, ClientSecret: c.OIDCClientSecret,
 			Scopes: strings.Fields(strings.ReplaceAll(c.OIDCScopes, ",", " ")),

@@ -19,6 +19,12 @@ const (
 	budgetBytesPerDecompression = 32 << 20
 )
 
+// maxStoredDecodedBytes returns how far a batch of any topic may expand. Tenants choose max.message.bytes, so the
+// maximum request size caps it. Readers apply only this limit, because a topic's may have been lowered.
+func (n *Node) maxStoredDecodedBytes() int {
+	return int(max(n.config.Kafka.MaxRequestBytes, n.config.MaxBatchDecodedBytes))
+}
+
 // initMemory creates the node's memory budget and buffer pool, registers their metrics and starts reclaiming memory.
 func (n *Node) initMemory(ctx context.Context) {
 	n.memory = budget.NewNode(n.config.MemoryBudgetBytes)

@@ -51,7 +51,7 @@ func (n *Node) serveNative(ctx context.Context, now func() time.Time) error {
 		RequireALPN: n.config.TLS.RequireALPN, BindCertificates: n.config.TLS.BindSubject,
 		Queues: n.services.queues, NodeID: n.config.NodeID, Advertise: n.listeners.nativeAddress(),
 		Limits: c.Limits, MaxSockets: n.descriptors.nativeSockets, MTUDiscovery: c.MTUDiscovery,
-		AckTimeout: commitTimeout, MaxDecodedBytes: int(n.config.MaxBatchDecodedBytes),
+		AckTimeout: commitTimeout, MaxDecodedBytes: n.maxStoredDecodedBytes(),
 		Audit: n.auth.audit, Logger: n.rootLogger, Registerer: n.registry, Now: now,
 	})
 	if err != nil {

@@ -63,6 +63,7 @@ type Options struct {
 	Node, Version    string
 	DefaultTenant    string
 	DefaultNamespace string // the namespace of Kafka topics without a prefix
+	MaxDecodedBytes  int    // the largest decompressed size of a stored batch; values below 64 MiB have no effect
 
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer

@@ -67,7 +67,7 @@ func (r *request) source(s apitypes.Stream) (recordSource, error) {
 		kafka, err := r.kafka()
 		return &kafkaSource{
 			client: kafka, topic: r.topic(s.Namespace, s.Stream), nodeName: r.console.opts.NodeName,
-			large: r.console.largeBatch,
+			large: r.console.largeBatch, maxDecodedBytes: r.console.opts.MaxDecodedBytes,
 		}, err
 	}
 	native, err := r.nativeFor(auth.KafkaRead, nativeName(s))

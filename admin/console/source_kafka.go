@@ -15,8 +15,8 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// maxDecodedBytes limits the size of a decompressed batch, and the total after which a read stops early.
-const maxDecodedBytes = 64 << 20
+// readDecodedBytes is the decompressed total after which a read stops early. One batch may always be this large.
+const readDecodedBytes = 64 << 20
 
 // smallDecodedBytes is the decompressed size above which a node decodes only one batch at a time.
 const smallDecodedBytes = 2 << 20
@@ -35,10 +35,11 @@ var errNoLeader = unavailable("The shard's leader is unavailable.")
 // kafkaSource reads committed records with single Fetch requests. A kgo consumer would prefetch without regard to the
 // console's limits, and would keep retrying a shard that is offline.
 type kafkaSource struct {
-	client   *kgo.Client
-	topic    string
-	nodeName func(broker int32) string
-	large    chan struct{} // Console.largeBatch
+	client          *kgo.Client
+	topic           string
+	nodeName        func(broker int32) string
+	large           chan struct{} // Console.largeBatch
+	maxDecodedBytes int           // Options.MaxDecodedBytes
 
 	// These fields are set by describe.
 	id     kadm.TopicID
@@ -150,11 +151,11 @@ func (k *kafkaSource) visitBatches(
 	ctx context.Context, p *kmsg.FetchResponseTopicPartition, from int64, visit func(*record) bool,
 ) (next int64, err error) {
 	next = from
-	decoder := batchDecoder{large: k.large}
+	decoder := batchDecoder{large: k.large, maxBytes: max(k.maxDecodedBytes, readDecodedBytes)}
 	defer decoder.close()
 	aborted := slices.Clone(p.AbortedTransactions)
 	rec := record{shard: p.Partition}
-	for rest, decoded := p.RecordBatches, 0; decoded < maxDecodedBytes; {
+	for rest, decoded := p.RecordBatches, 0; decoded < readDecodedBytes; {
 		h, batch, more, err := recordbatch.Next(rest)
 		if errors.Is(err, recordbatch.ErrShort) {
 			break
@@ -191,6 +192,7 @@ func (k *kafkaSource) visitBatches(
 type batchDecoder struct {
 	large      chan struct{} // semaphore for batches above smallDecodedBytes
 	holdsLarge bool
+	maxBytes   int
 }
 
 func (d *batchDecoder) decompress(ctx context.Context, h recordbatch.Header, batch []byte) ([]byte, error) {
@@ -206,7 +208,7 @@ func (d *batchDecoder) decompress(ctx context.Context, h recordbatch.Header, bat
 			return nil, ctx.Err()
 		}
 	}
-	return recordbatch.DecompressRecords(nil, h, batch, maxDecodedBytes)
+	return recordbatch.DecompressRecords(nil, h, batch, d.maxBytes)
 }
 
 func (d *batchDecoder) close() {

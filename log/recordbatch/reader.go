@@ -12,8 +12,14 @@ import (
 // decodeChunkBytes is how much a RecordReader decompresses at a time, unless one record is larger.
 const decodeChunkBytes = 64 << 10
 
+// largeReader is a semaphore for readers that may buffer more than DefaultMaxDecodedBytes. Callers budget for the
+// stored size of a batch, so without it a few concurrent reads of one small batch could exhaust the process's memory.
+var largeReader = make(chan struct{}, 1)
+
 // RecordReader iterates over a batch's records with streaming decompression, so it needs little memory. Call Close to
 // release its pooled buffers.
+//
+// Readers of very large batches run one at a time. Do not wait for I/O or use another reader while one is open.
 type RecordReader struct {
 	// Record is the current record, valid with its slices until the next call of Next or Close.
 	Record Record
@@ -26,6 +32,7 @@ type RecordReader struct {
 	pos            int      // position of the next record in buf
 	remainingBytes int      // remainder of the decompression limit
 	eof            bool
+	large          bool // holds largeReader
 	err            error
 }
 
@@ -45,9 +52,20 @@ func NewRecordReader(batch []byte, maxBytes int) (*RecordReader, error) {
 	if r.src, r.release, err = newDecoder(h.Codec(), records, maxBytes); err != nil {
 		return nil, err
 	}
+	if maxBytes > DefaultMaxDecodedBytes {
+		r.admit(DecodedSizeHint(h.Codec(), records)) // Snappy and zstd may decode everything in the first read
+	}
 	r.pooled = getScratch()
 	r.buf = r.pooled.b
 	return r, nil
+}
+
+// admit waits until the reader may buffer size bytes.
+func (r *RecordReader) admit(size int64) {
+	if size > DefaultMaxDecodedBytes && !r.large {
+		largeReader <- struct{}{}
+		r.large = true
+	}
 }
 
 // newDecoder returns a streaming decompressor for src and a function that returns it to its pool.
@@ -152,6 +170,10 @@ func (r *RecordReader) Close() {
 		putScratch(r.pooled)
 		r.pooled = nil
 	}
+	if r.large {
+		<-largeReader
+		r.large = false
+	}
 	r.buf, r.src, r.pos, r.eof = nil, nil, 0, true
 }
 
@@ -186,6 +208,7 @@ func (r *RecordReader) fill(need int) error {
 		r.buf = r.buf[:copy(r.buf, r.buf[r.pos:])]
 		r.pos = 0
 	}
+	r.admit(int64(len(r.buf)) + int64(need)) // gzip can understate its size
 	for need > 0 && !r.eof {
 		if len(r.buf) == cap(r.buf) {
 			r.buf = slices.Grow(r.buf, max(decodeChunkBytes, len(r.buf)))

@@ -199,3 +199,35 @@ func TestRecordReaderClose(t *testing.T) {
 		}
 	}
 }
+
+func TestReadersOfLargeRecordsExcludeEachOther(t *testing.T) {
+	for size, want := range map[int]int{1 << 10: 0, DefaultMaxDecodedBytes: 1} {
+		for codec := CodecGzip; codec.Known(); codec++ {
+			batch := mustBuild(t, BuilderOptions{Codec: codec}, []testRecord{{Value: make([]byte, size)}})
+			if codec == CodecGzip { // an empty last member hides the size
+				members, err := Compress(batch[HeaderSize:], codec, nil)
+				if err != nil {
+					t.Fatal(err)
+				}
+				batch = rawBatch(Header{Attributes: 1, RecordCount: 1}, members)
+			}
+			r, err := NewRecordReader(batch, 2*DefaultMaxDecodedBytes)
+			if err != nil {
+				t.Fatal(err)
+			}
+			ok := r.Next()
+			held := len(largeReader)
+			r.Close()
+			if !ok || held != want || len(largeReader) != 0 {
+				t.Fatalf("%v, %d bytes: error %v, held %d slots, and %d after Close", codec, size, r.Err(), held, len(largeReader))
+			}
+		}
+	}
+}
+
+func TestSizeHintIncludesAnOverstatedZstdContentSize(t *testing.T) {
+	frame := []byte("\x28\xb5\x2f\xfd\xa0\x00\x00\x00\x04\x01\x00\x00") // declares 64 MiB, and has one empty block
+	if got := DecodedSizeHint(CodecZstd, frame); got != 64<<20 {
+		t.Errorf("got %d bytes, want 64 MiB", got)
+	}
+}

@@ -3,6 +3,7 @@ package recordbatch
 import (
 	"bytes"
 	"errors"
+	"math"
 	"slices"
 	"sync"
 
@@ -70,7 +71,8 @@ func (z *zstdDecoder) decodeAll(dst, src []byte, maxBytes int) ([]byte, error) {
 	}
 }
 
-// countZstdBlocks returns the number of blocks in src.
+// countZstdBlocks returns the number of blocks in src. A frame counts as at least the blocks that its declared content
+// size needs, because the decoder allocates that size.
 //
 // It rejects input with more than maxMembers frames. Each frame resets the decoder, so 1 MiB of empty
 // frames would take most of a second. It does not validate block contents.
@@ -88,6 +90,7 @@ func countZstdBlocks(src []byte) (blocks int64, err error) {
 			src = src[head.SkippableSize:]
 			continue
 		}
+		declared := blocks + int64(min(head.FrameContentSize, math.MaxUint32)/zstdBlockBytes)
 		for last := false; !last; blocks++ {
 			if len(src) < 3 {
 				return 0, ErrDecompress
@@ -103,6 +106,7 @@ func countZstdBlocks(src []byte) (blocks int64, err error) {
 			}
 			src = src[3+size:]
 		}
+		blocks = max(blocks, declared)
 		if head.HasCheckSum {
 			if len(src) < 4 {
 				return 0, ErrDecompress

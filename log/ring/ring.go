@@ -55,6 +55,8 @@ type Options struct {
 	Producers       int
 	ProducerBatches int
 	ProducerExpiry  time.Duration
+	// MaxDecodedBytes is as in log.Shared.
+	MaxDecodedBytes int
 	// Now is the wall clock. Default time.Now.
 	Now func() time.Time
 }
@@ -68,6 +70,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.Evictor == nil {
 		o.Evictor = new(Evictor)
+	}
+	if o.MaxDecodedBytes <= 0 {
+		o.MaxDecodedBytes = recordbatch.DefaultMaxDecodedBytes
 	}
 	if o.Now == nil {
 		o.Now = time.Now
@@ -285,7 +290,7 @@ func (r *Ring) OffsetForTime(ts int64, limit ids.Offset) (found log.TimeOffset, 
 		if e.timestamp < ts {
 			continue
 		}
-		if found, ok, err = findTimestamp(e, ts); ok || err != nil {
+		if found, ok, err = findTimestamp(e, ts, r.opts.MaxDecodedBytes); ok || err != nil {
 			return found, ok, err
 		}
 	}
@@ -310,16 +315,16 @@ func (r *Ring) MaxTimestamp(limit ids.Offset) (found log.TimeOffset, ok bool, er
 }
 
 // findTimestamp returns the first record in e with a timestamp >= ts.
-func findTimestamp(e *entry, ts int64) (log.TimeOffset, bool, error) {
+func findTimestamp(e *entry, ts int64, maxDecodedBytes int) (log.TimeOffset, bool, error) {
 	h, err := recordbatch.ParseHeader(e.data)
 	if err != nil {
 		return log.TimeOffset{}, false, err
 	}
-	records, err := recordbatch.DecompressRecords(nil, h, e.data, recordbatch.DefaultMaxDecodedBytes)
+	it, err := recordbatch.NewRecordReader(e.data, maxDecodedBytes)
 	if err != nil {
 		return log.TimeOffset{}, false, err
 	}
-	it := recordbatch.Records(h, records)
+	defer it.Close()
 	for it.Next() {
 		if it.Record.Timestamp >= ts {
 			return log.TimeOffset{

@@ -130,8 +130,9 @@ func processSettings() []setting {
 		{
 			Key: "max_batch_decoded_bytes", Env: "FELIX_MAX_BATCH_DECODED_BYTES", Kind: "bytes",
 			Default: formatBytes(recordbatch.DefaultMaxDecodedBytes),
-			Doc: "Maximum decompressed size of one record batch. Producers get MESSAGE_TOO_LARGE for a larger one. " +
-				"A larger stored batch is not compacted, and native clients cannot read it until the limit is raised.",
+			Doc: "Maximum decompressed size of one record batch. A topic's `max.message.bytes` raises it, up to " +
+				"`kafka.max_request_bytes`. Producers get MESSAGE_TOO_LARGE for a larger batch. A stored batch above both " +
+				"server settings is not compacted, and native clients cannot read it until one is raised.",
 			bind: func(c *Config) binding { return bindBytes(&c.MaxBatchDecodedBytes, mib, gib) },
 		},
 		{
