@@ -191,13 +191,12 @@ func (g *Grants) addACLs(s ACLs) {
 type Environment struct {
 	DefaultNamespace string // its streams have no prefix in their Kafka names
 	ACLs             []ACLs
-	Unmigrated       bool // AllowedBeforeMigration applies
 }
 
 // In returns a copy of g that also applies env.
 func (g *Grants) In(env Environment) *Grants {
 	out := *g
-	out.defaultNamespace, out.unmigrated = env.DefaultNamespace, env.Unmigrated
+	out.defaultNamespace = env.DefaultNamespace
 	for _, s := range env.ACLs {
 		out.addACLs(s)
 	}

@@ -27,7 +27,6 @@ type Grants struct {
 	namesHosts       bool       // a decision can depend on from
 	from             netip.Addr // the client's address, if known
 	defaultNamespace string     // see Environment
-	unmigrated       bool
 }
 
 // actionSet is a bit set of actions.
@@ -48,12 +47,6 @@ type scopeName struct{ namespace, name string }
 func (s *scope) covers(namespace, name string) bool {
 	return s != nil && (s.all || s.namespaces[namespace] || s.names[scopeName{namespace, name}])
 }
-
-// coversNamespace reports whether the scope includes at least one whole namespace.
-func (s *scope) coversNamespace() bool { return s != nil && (s.all || len(s.namespaces) > 0) }
-
-// coversTenant reports whether the scope includes every object in the tenant.
-func (s *scope) coversTenant() bool { return s != nil && s.all }
 
 func (s *scope) add(namespace, name string) {
 	switch {

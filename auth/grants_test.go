@@ -154,48 +154,11 @@ func TestAllowedGroup(t *testing.T) {
 	}
 }
 
-func TestKafkaGroupsBeforeTheMigration(t *testing.T) {
-	tests := []struct {
-		name    string
-		granted []string
-		action  Action
-		want    bool
-	}{
-		{"nothing", nil, GroupConsume, false},
-		{"subscribe_on_one_stream", []string{"stream.subscribe:stream:t1/ns/orders"}, GroupConsume, false},
-		{"consume_on_one_stream", []string{"group.consume:stream:t1/ns/orders"}, GroupConsume, false},
-		{"consume_all_groups_of_one_stream", []string{"group.consume:group:t1/ns/orders/*"}, GroupConsume, false},
-		{"subscribe_on_a_namespace", []string{"stream.subscribe:stream:t1/ns/*"}, GroupConsume, true},
-		{"manage_on_one_stream", []string{"stream.manage:stream:t1/ns/scratch"}, GroupManage, false},
-		{"manage_on_a_namespace", []string{"stream.manage:stream:t1/ns/*"}, GroupManage, false},
-		{"manage_on_all_streams", []string{"stream.manage:stream:t1/*/*"}, GroupManage, true},
-		{"publish_is_not_enough", []string{"stream.publish:stream:t1/*/*"}, GroupConsume, false},
-		{"subscribe_does_not_manage", []string{"stream.subscribe:stream:t1/*/*"}, GroupManage, false},
-		{"group_of_that_name", []string{"group.consume:group:t1/ns/orders/billing"}, GroupConsume, true},
-		{
-			"group_of_another_name", []string{
-				"group.consume:group:t1/ns/orders/workers", "stream.subscribe:stream:t1/*/*",
-			}, GroupConsume, false,
-		},
-		{"all_groups_of_a_stream", []string{"group.manage:group:t1/ns/orders/*"}, GroupManage, false},
-		{"all_groups_of_a_namespace", []string{"group.manage:group:t1/ns/*/*"}, GroupManage, true},
-		{"manage_by_name", []string{"group.manage:group:t1/ns/orders/billing"}, GroupManage, true},
-		{
-			"other_tenant",
-			[]string{"stream.subscribe:stream:t2/*/*", "group.consume:group:t2/ns/orders/billing"},
-			GroupConsume, false,
-		},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			g := grants(t, tt.granted...)
-			if got := g.impliesKafkaGroup(tt.action, "billing"); got != tt.want {
-				t.Errorf("got %v, want %v", got, tt.want)
-			}
-			if g.AllowedKafka(KafkaDescribe, KafkaGroupObject, "billing") {
-				t.Error("allowed after the migration")
-			}
-		})
+func TestStreamAndQueuePermissionsImplyNoKafkaGroup(t *testing.T) {
+	g := grants(t, "stream.subscribe:stream:t1/*/*", "stream.manage:stream:t1/*/*", "group.manage:group:t1/ns/*/*",
+		"group.consume:group:t1/ns/orders/billing")
+	if g.AllowedKafka(KafkaDescribe, KafkaGroupObject, "billing") {
+		t.Error("the Kafka group is allowed")
 	}
 }
 

@@ -133,7 +133,7 @@ func (g *Grants) AllowedKafka(op Action, kind ObjectKind, name string) bool {
 		return manages && op == KafkaAlter || describes && (manages || g.onCluster.has(NodeView))
 	default:
 		// Groups and transactional IDs have no namespace, so a permission on streams would reach those of other teams.
-		return g.unmigrated && g.AllowedBeforeMigration(op, kind, name)
+		return false
 	}
 }
 
@@ -168,36 +168,6 @@ func (g *Grants) AllowedToWriteAnyTopic() bool {
 			return usable(g.appendTopicName(nil, o.Namespace, strings.TrimSuffix(o.Name, Any)), o.Name == Any)
 		}
 	})
-}
-
-// AllowedBeforeMigration reports whether permissions on streams and queue groups allow op on a Kafka group or
-// transactional ID in a cluster that has not finalized metadata version 4. See docs/guides/upgrade.md.
-func (g *Grants) AllowedBeforeMigration(op Action, kind ObjectKind, name string) bool {
-	switch {
-	case kind == KafkaTxnObject:
-		return g.streams[StreamPublish].coversNamespace() || g.streams[StreamManage].coversTenant()
-	case kind != KafkaGroupObject:
-		return false
-	case op == KafkaRead:
-		return g.impliesKafkaGroup(GroupConsume, name)
-	case op == KafkaDescribe || op == KafkaDescribeConfigs:
-		return g.impliesKafkaGroup(GroupConsume, name) || g.impliesKafkaGroup(GroupManage, name)
-	default:
-		return g.impliesKafkaGroup(GroupManage, name)
-	}
-}
-
-func (g *Grants) impliesKafkaGroup(a Action, group string) bool {
-	switch {
-	case len(g.groups[a]) > 0:
-		return slices.ContainsFunc(g.groups[a], func(o Object) bool {
-			return o.Leaf == group || o.Leaf == Any && o.Name == Any
-		})
-	case a == GroupManage:
-		return g.streams[a].coversTenant() || g.streams[StreamManage].coversTenant()
-	default:
-		return g.streams[a].coversNamespace() || g.streams[StreamSubscribe].coversNamespace()
-	}
 }
 
 // MayManageACLs reports whether the holder may add and remove every ACL of its tenant. A denial does not bind a manager

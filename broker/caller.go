@@ -208,12 +208,3 @@ func (c *Caller) Owner() budget.Owner {
 		return budget.Owner{Tenant: c.Tenant, User: budget.User(c.UserName())}
 	}
 }
-
-// StoredUser returns the user to store with the groups and transactional IDs that the caller is charged for. It is empty
-// until every node can read such records.
-func (c *Caller) StoredUser(img *metadata.Image) string {
-	if img.MetadataVersion() < metadata.MetadataV3 {
-		return ""
-	}
-	return c.Owner().User
-}

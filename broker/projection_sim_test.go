@@ -183,7 +183,7 @@ func (s *projectionSim) startProcess(id ids.BrokerID) {
 		caches: cache.NewStore(cache.StoreOptions{
 			Host: b.Projections(), Owner: func(ids.TopicID) budget.Owner { return budget.Owner{Tenant: "t"} },
 			DiskFull: b.Health().DiskFull, MaxValueBytes: 100, Memory: budget.New(1 << 28), EvictableMemory: budget.New(1 << 28),
-			Logger: zap.NewNop(), Now: now, UniqueVersions: func() bool { return true },
+			Logger: zap.NewNop(), Now: now,
 		}),
 		queues: queue.New(queue.Options{
 			Visibility: 300 * time.Millisecond, MaxAttempts: simMaxAttempts, Now: now,

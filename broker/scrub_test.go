@@ -9,14 +9,12 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
-	"github.com/felixlog/felix/metadata"
 )
 
 // runRepairCluster runs a test on a cluster that repairs segments in place.
 func runRepairCluster(t *testing.T, test func(*testing.T, *testCluster)) {
 	t.Helper()
 	runCluster(t, log.SyncOnCommit, quorumStream, func(t *testing.T, c *testCluster) {
-		c.update(func(b *metadata.Builder) { b.SetMetadataVersion(metadata.MetadataV3) })
 		synctest.Wait() // until the brokers have applied the version
 		test(t, c)
 		for b := range c.nodes {

@@ -151,9 +151,7 @@ func (m *machine) evict(n int64) {
 // Start chooses the version base of the term's records. See docs/design/histories.md.
 func (m *machine) Start(tx *projection.Tx) error {
 	s := m.table.store
-	// A base in the log proves that all nodes support bases, even if this node's metadata is behind.
-	enabled := m.lastBase() != 0 || s.opts.UniqueVersions != nil && s.opts.UniqueVersions()
-	if m.table.durable && enabled {
+	if m.table.durable {
 		// The epoch keeps versions increasing. The random ID tells them from those of a lost history that had the
 		// same epoch and offsets.
 		m.bases = append(m.bases, versionBase{tx.Next(), uint64(m.term.FirstEpoch())<<32 | uint64(s.runID)})

@@ -56,20 +56,19 @@ func TestInMemoryExpiryWritesNothing(t *testing.T) {
 	})
 }
 
-func TestVersionsSurviveTheStartOfUniqueVersions(t *testing.T) {
+func TestVersionsIncreaseAndSurviveAChangeOfLeader(t *testing.T) {
 	l := projectiontest.NewLog()
 	old := newTable(t, l, true, 1<<20).run(Request{Op: Put, Key: "old"})
 	l.Resign()
 	l.Lead()
 	c := newTable(t, l, true, 1<<20)
-	c.store.opts.UniqueVersions = func() bool { return true }
 	first := c.run(Request{Op: Put, Key: "first"})
 	l.Resign()
 	l.Lead()
-	c = newTable(t, l, true, 1<<20) // its metadata is behind
+	c = newTable(t, l, true, 1<<20)
 	second := c.run(Request{Op: Put, Key: "second"})
-	if old.Version != 0 || first.Version <= 1 || second.Version <= first.Version {
-		t.Fatalf("got versions %d, %d, %d; want 0 and increasing ones", old.Version, first.Version, second.Version)
+	if first.Version <= old.Version || second.Version <= first.Version {
+		t.Fatalf("got versions %d, %d, %d; want increasing ones", old.Version, first.Version, second.Version)
 	}
 	for key, put := range map[string]Result{"old": old, "first": first, "second": second} {
 		if got := c.run(Request{Key: key}); got.Version != put.Version {

@@ -23,7 +23,7 @@ type Quotas interface {
 	CheckCache(ids.TopicID) error
 }
 
-// StoreOptions configures a Store. Only Quotas, UniqueVersions, CommitTimeout and Registerer are optional.
+// StoreOptions configures a Store. Only Quotas, CommitTimeout and Registerer are optional.
 type StoreOptions struct {
 	Host *projection.Host // runs the shards
 	// Owner returns the account for the keys of the cache that a topic stores.
@@ -31,9 +31,6 @@ type StoreOptions struct {
 	// DiskFull reports whether writes to durable caches, other than deletes, must be rejected.
 	DiskFull func() bool
 	Quotas   Quotas
-	// UniqueVersions reports whether every node can read records that have a version base. Until then, a version is a
-	// plain offset, which a log that loses records reuses.
-	UniqueVersions func() bool
 	// Memory is charged for durable caches, watches and pending writes. Values can use a quarter of what is free in it.
 	Memory *budget.Budget
 	// EvictableMemory is charged for the entries of in-memory caches.

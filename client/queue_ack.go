@@ -35,7 +35,7 @@ func (q *Queue) Ack(ctx context.Context, j Job) error {
 	}
 	if e, ok := errors.AsType[*Error](b.err); ok && len(b.offsets) > 1 &&
 		(e.Code == CodeStaleClaim || e.Code == CodeInvalidRequest || e.Code == CodeUnsupported) {
-		// The batch changed nothing. The cause may be another caller's offset, or an older server.
+		// The batch changed nothing. The cause may be another caller's offset, or a server without batches.
 		return q.ack(ctx, j.Shard, uint64(j.Offset))
 	}
 	return b.err

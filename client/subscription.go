@@ -378,7 +378,7 @@ func (s *Subscription) Positions() map[uint32]int64 {
 }
 
 // Histories returns an opaque token for each shard, for use as SubscribeOptions.Histories. Save it together with
-// Positions, and do not read events between the two calls. It is empty for an ephemeral stream or an older server.
+// Positions, and do not read events between the two calls. It is empty for an ephemeral stream or an upstream server.
 func (s *Subscription) Histories() map[uint32]string {
 	out := map[uint32]string{}
 	for _, r := range *s.readers.Load() {

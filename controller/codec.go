@@ -16,8 +16,8 @@ import (
 
 // A log entry starts with a format byte. A snapshot starts with snapshotMagic and a format byte. See FORMAT.md.
 const (
-	entryFormat    = 2
-	snapshotFormat = 5
+	entryFormat    = 3
+	snapshotFormat = 6
 	snapshotMagic  = "FLXMETA\n"
 )
 
@@ -81,7 +81,7 @@ func unframe(b []byte, magic string) (format byte, body []byte, err error) {
 func formatError(kind string, got, want byte) error {
 	remedy := "upgrade this server"
 	if got < want {
-		remedy = "convert the data as described under Older data in docs/guides/upgrade.md"
+		remedy = "an incompatible build wrote it; see docs/guides/upgrade.md"
 	}
 	return fmt.Errorf("%w metadata %s format %d; this server supports %d: %s", ErrUnsupported, kind, got, want, remedy)
 }

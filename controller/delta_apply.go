@@ -21,7 +21,7 @@ func (s *state) applyDelta(version uint64, d *metadatapb.Delta) error {
 	}
 	b := metadata.NewBuilder(base)
 	b.SetMetadataVersion(metadata.MetadataVersion(d.MetadataVersion))
-	b.SetFeatures(metadata.OriginalFeatures&^metadata.Features(d.PendingFeatures) | metadata.Features(d.FinalizedFeatures))
+	b.SetFeatures(metadata.Features(d.Features))
 	b.SetClusterID(d.ClusterId)
 	b.SetNextBroker(ids.BrokerID(d.NextBroker))
 	b.SetNextProducerID(d.NextProducerId)

@@ -19,8 +19,7 @@ func newDelta(from, to *metadata.Image) *metadatapb.Delta {
 	put, removed := metadata.DiffResources(from, to)
 	d := &metadatapb.Delta{
 		MetadataVersion:    uint32(to.MetadataVersion()),
-		PendingFeatures:    uint32(metadata.OriginalFeatures &^ to.Features()),
-		FinalizedFeatures:  uint32(to.Features() &^ metadata.OriginalFeatures),
+		Features:           uint32(to.Features()),
 		Full:               full,
 		ClusterId:          to.ClusterID(),
 		NextBroker:         int32(to.NextBroker()),

@@ -402,17 +402,6 @@ func TestFullMetadataAdmitsOperatorsAndSystemTopics(t *testing.T) {
 	f.restart()
 }
 
-func TestOwnersAreNotStoredBeforeMetadataVersion3(t *testing.T) {
-	f := newShareFixture(t, "a")
-	b := metadata.NewBuilder(f.s.image)
-	b.SetMetadataVersion(metadata.MetadataV2)
-	f.s.image = b.Build(f.s.image.Version())
-	f.must(f.newTopic(greedy, 1))
-	if owner := f.s.image.TopicByID(topicID(1)).Owner; owner != "" {
-		t.Errorf("stored the owner %q", owner)
-	}
-}
-
 func TestControllerLimitsMetadataToItsBudget(t *testing.T) {
 	c := openController(t)
 	c.memory = budget.New(1 << 20)

@@ -8,15 +8,16 @@ import (
 )
 
 func TestNewFeatureStaysOffUntilItIsFinalized(t *testing.T) {
-	s := newState(metadata.NewImage(nil))
+	const initial = metadata.AllFeatures &^ metadata.DenseOffsets
+	b := metadata.NewBuilder(metadata.NewImage(nil))
+	b.SetFeatures(initial)
+	s := newState(b.Build(0))
 	for _, step := range []struct {
 		cmd   metadata.Command
 		want  errcode.Kind
 		dense bool
 	}{
-		{metadata.FinalizeMetadataVersion{Version: metadata.MetadataV2}, errcode.OK, false},
-		{metadata.FinalizeFeature{Feature: metadata.DenseOffsets}, errcode.PolicyViolation, false},
-		{metadata.FinalizeMetadataVersion{Version: metadata.MetadataV3}, errcode.OK, false},
+		{metadata.FinalizeMetadataVersion{Version: metadata.MetadataLatest}, errcode.OK, false},
 		{metadata.FinalizeFeature{Feature: metadata.DenseOffsets}, errcode.OK, true},
 	} {
 		if err := s.applyNext(step.cmd).Err; errcode.Of(err) != step.want {
@@ -26,7 +27,7 @@ func TestNewFeatureStaysOffUntilItIsFinalized(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if f := stored.Features(); !f.Has(metadata.OriginalFeatures) || f.Has(metadata.DenseOffsets) != step.dense {
+		if f := stored.Features(); !f.Has(initial) || f.Has(metadata.DenseOffsets) != step.dense {
 			t.Errorf("after %#v the features are %v", step.cmd, f)
 		}
 	}

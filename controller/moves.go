@@ -61,7 +61,7 @@ func scheduleRebalance(b *metadata.Builder, n metadata.Node) {
 	m := b.Current()
 	acceptsShards := n.Live && !n.Draining && n.PeerAddr != ""
 	lacksShards := m.PartitionCount() > 0 && m.Load(n.Broker).Replicas == 0
-	if m.MetadataVersion() >= metadata.MetadataV2 && acceptsShards && lacksShards {
+	if acceptsShards && lacksShards {
 		// A rebalance that is already running does not return to the pending state.
 		setRebalance(b, max(m.MoveControl().Rebalance, metadata.RebalancePending))
 	}
@@ -90,7 +90,7 @@ func moveShards(b *metadata.Builder, c metadata.MoveShards) []metadata.ItemResul
 			if !t.Durable && move.To[0] == p.Leader {
 				p.Replicas = move.To // the other members of an in-memory shard hold nothing
 			}
-			e.startMove(p, move)
+			startMove(p, move)
 			return nil
 		})
 	}
@@ -146,12 +146,10 @@ func (e *partitionEditor) viable(p *metadata.Partition, target []ids.BrokerID) b
 }
 
 // startMove applies a valid move.
-func (e *partitionEditor) startMove(p *metadata.Partition, move metadata.ShardMove) {
+func startMove(p *metadata.Partition, move metadata.ShardMove) {
 	setTarget(p, slices.Clone(move.To))
-	if e.b.Current().MetadataVersion() >= metadata.MetadataV2 {
-		p.RecordMove(move.Reason)
-		p.SetPinned(p.Pinned() || move.Pin)
-	}
+	p.RecordMove(move.Reason)
+	p.SetPinned(p.Pinned() || move.Pin)
 }
 
 // relocate completes the move of an in-memory shard, whose leader has stopped serving.

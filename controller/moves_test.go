@@ -228,19 +228,3 @@ func TestMovesKeepTheLastGoodReplica(t *testing.T) {
 	f.run(errcode.PolicyViolation, metadata.RemoveNode{ID: "n1"})
 	f.expect("leader 1 of [1 2], epoch 0 since 0, leader_down")
 }
-
-func TestMovesStoreNothingNewBeforeAnUpgradeIsFinalized(t *testing.T) {
-	f := newTestFleet(t, 1, "", brokerSet{1})
-	f.run(errcode.OK, metadata.StartRebalance{Unpin: true})
-	b := metadata.NewBuilder(f.image)
-	b.SetMetadataVersion(metadata.MetadataV1)
-	b.SetMoveControl(metadata.MoveControl{})
-	f.image = b.Build(f.image.Version())
-	f.run(errcode.OK, f.registration(2))
-	f.reassign(errcode.OK, 2)
-	f.run(errcode.PolicyViolation, metadata.DrainNode{ID: "n1", Draining: true})
-	d := newDelta(nil, f.image)
-	if p := d.Topics[0].Partitions[0]; d.Rebalance != 0 || p.Pinned || p.Origin != nil || p.MoveReason != 0 {
-		t.Errorf("stored %v", d)
-	}
-}

@@ -100,7 +100,7 @@ func TestRetentionDefaultIsTheHighestOfAllBrokers(t *testing.T) {
 	own.RetentionMs = 1 // this node's setting is wrong
 	s := newState(metadata.NewImage(own))
 	s.applyNext(metadata.Bootstrap{ClusterID: "c", Tenant: "t", Namespace: "n"})
-	s.applyNext(metadata.FinalizeMetadataVersion{Version: metadata.MetadataV3})
+	s.applyNext(metadata.FinalizeMetadataVersion{Version: metadata.MetadataLatest})
 	register := func(id ids.NodeID) metadata.Command { return metadata.RegisterNode{ID: id, KafkaHost: "h"} }
 	set := func(id ids.NodeID, ms int64) metadata.Command {
 		return metadata.SetNodeSettings{ID: id, Settings: metadata.NodeSettings{RetentionMs: ms, RetentionBytes: -1}}

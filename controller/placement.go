@@ -200,7 +200,7 @@ func (s *state) assignManually(m *metadata.Image, assignment [][]ids.BrokerID, f
 			}
 		}
 		out[i] = metadata.Partition{Leader: set[0], Replicas: s.sets.intern(set)}
-		out[i].SetPinned(m.MetadataVersion() >= metadata.MetadataV2)
+		out[i].SetPinned(true)
 	}
 	return out, nil
 }

@@ -22,9 +22,6 @@ func putPolicies(b *metadata.Builder, policies ...metadata.Policy) metadata.Resu
 		if _, err := findTenant(m, p.Tenant); err != nil {
 			return metadata.Result{Err: err}
 		}
-		if err := requireVersion(m, policyVersion(&p)); err != nil {
-			return metadata.Result{Err: err}
-		}
 		if m.HasPolicy(p) {
 			continue
 		}
@@ -39,19 +36,6 @@ func putPolicies(b *metadata.Builder, policies ...metadata.Policy) metadata.Resu
 		unchanged = false
 	}
 	return metadata.Result{Unchanged: unchanged}
-}
-
-// policyVersion returns the metadata version that a valid policy requires. After a rollback, an older release would
-// ignore a denial.
-func policyVersion(p *metadata.Policy) metadata.MetadataVersion {
-	switch r, _ := auth.ParseRule(p.Action, p.Object); {
-	case !r.Object.IsKafka():
-		return metadata.MetadataNone
-	case !r.IsPermission() || p.Subject == auth.AllUsers || r.Object.Kind >= auth.KafkaClusterObject:
-		return metadata.MetadataV4
-	default:
-		return metadata.MetadataV2
-	}
 }
 
 // changeACLs applies c to b. On error, the caller must discard b.

@@ -117,7 +117,7 @@ func reassignPartitions(b *metadata.Builder, c metadata.ReassignPartitions) []me
 			if err := e.checkTarget(t, p, move.To); err != nil {
 				return err
 			}
-			e.startMove(p, move)
+			startMove(p, move)
 			return nil
 		})
 	}

@@ -60,15 +60,10 @@ func (s *state) apply(position uint64, cmd metadata.Command) metadata.Result {
 
 // execute applies an unguarded command to b. It returns b, or a new builder if the command rolled back.
 func (s *state) execute(b *metadata.Builder, position uint64, cmd metadata.Command) (*metadata.Builder, metadata.Result) {
-	if err := checkVersion(b.Current(), cmd); err != nil {
-		return b, metadata.Result{Err: err}
-	}
 	var res metadata.Result
 	switch c := cmd.(type) {
 	case metadata.FinalizeMetadataVersion:
-		if res = finalizeMetadataVersion(b, c); res.Err != nil {
-			b = metadata.NewBuilder(s.image)
-		}
+		res = finalizeMetadataVersion(b, c)
 	case metadata.ChangeACLs:
 		if res = changeACLs(b, c); res.Err != nil {
 			b = metadata.NewBuilder(s.image)

@@ -39,7 +39,7 @@ func setQuota(b *metadata.Builder, c metadata.SetQuota) error {
 	return nil
 }
 
-// encodeLimits omits an empty quota, because nodes that predate MetadataV2 reject the field.
+// encodeLimits omits an empty quota.
 func encodeLimits(q metadata.Quota) *metadatapb.Limits {
 	if q == (metadata.Quota{}) {
 		return nil

@@ -12,32 +12,7 @@ import (
 // versionTimeout limits the wait for the controllers to report their metadata version.
 const versionTimeout = 3 * time.Second
 
-// requiredVersion returns the metadata version that must be finalized before cmd is accepted.
-func requiredVersion(cmd metadata.Command) metadata.MetadataVersion {
-	switch c := cmd.(type) {
-	case metadata.Guarded:
-		return requiredVersion(c.Command)
-	case metadata.Versioned:
-		return c.RequiredVersion()
-	}
-	return metadata.MetadataNone
-}
-
-// checkVersion returns an error if cmd requires a later metadata version than that of m.
-func checkVersion(m *metadata.Image, cmd metadata.Command) error {
-	return requireVersion(m, requiredVersion(cmd))
-}
-
-func requireVersion(m *metadata.Image, need metadata.MetadataVersion) error {
-	if have := m.MetadataVersion(); need > have {
-		return errcode.Newf(errcode.PolicyViolation,
-			"the request requires metadata version %d, but the cluster uses %d: upgrade all nodes, then run "+
-				"`felixctl features finalize metadata_v%d`", need, have, need)
-	}
-	return nil
-}
-
-// finalizeMetadataVersion applies c to b. On error, the caller must discard b.
+// finalizeMetadataVersion applies c to b.
 func finalizeMetadataVersion(b *metadata.Builder, c metadata.FinalizeMetadataVersion) metadata.Result {
 	v, current := c.Version, b.Current().MetadataVersion()
 	if v < current || v > metadata.MetadataLatest {
@@ -50,11 +25,8 @@ func finalizeMetadataVersion(b *metadata.Builder, c metadata.FinalizeMetadataVer
 				n.ID, v)
 		}
 	}
-	if v == current { // a repetition must not restore policies that were removed since
-		return metadata.Result{}
-	}
 	b.SetMetadataVersion(v)
-	return metadata.Result{Err: putPolicies(b, c.Policies...).Err}
+	return metadata.Result{}
 }
 
 // CheckMembers returns an error unless every controller is running and supports metadata version v. Call it before

@@ -92,7 +92,7 @@ func (sess *session) openQueue(m wire.GroupRequest) (q queue.Queue, shard *broke
 		return q, nil, err
 	}
 	q, err = opts.Queues.Queue(shard.ID(), scope.Group)
-	q.User = sess.caller.StoredUser(opts.Broker.Image())
+	q.User = sess.caller.Owner().User
 	return q, shard, err
 }
 

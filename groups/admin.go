@@ -2,7 +2,6 @@ package groups
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 
 	"github.com/felixlog/felix/internal/ids"
@@ -102,18 +101,4 @@ func (s *shard) subscriptionFilterLocked(e *groupEntry) (func(ids.TopicID) bool,
 		}
 		return names[s.c.topicName(t)]
 	}, nil
-}
-
-// EachInShard calls f with each group in shard p, and the topics for which it has committed offsets. It fails unless
-// this node has loaded the shard. f must not block.
-func (c *Coordinator) EachInShard(p int32, f func(Key, []ids.TopicID)) error {
-	return c.visit(p, func(s *shard) {
-		for _, e := range s.groups {
-			topics := map[ids.TopicID]bool{}
-			for at := range e.offsets {
-				topics[s.topics.id(at)] = true
-			}
-			f(e.key, slices.Collect(maps.Keys(topics)))
-		}
-	})
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/felixlog/felix/groups/consumer"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/metadata"
 )
 
 const (
@@ -24,8 +23,6 @@ const (
 var (
 	errNotConsumerGroup = errcode.New(errcode.GroupIDNotFound, "groups: the group uses the classic protocol")
 	errNotClassicGroup  = errcode.New(errcode.GroupIDNotFound, "groups: the group uses the consumer protocol")
-	errConsumerDisabled = errcode.New(errcode.UnsupportedVersion,
-		"groups: the consumer protocol is unavailable until the cluster's upgrade is finalized")
 )
 
 // ConsumerHeartbeatRequest is a Kafka ConsumerGroupHeartbeat request.
@@ -66,8 +63,6 @@ func (c *Coordinator) ConsumerHeartbeat(r *ConsumerHeartbeatRequest, done func(C
 func (c *Coordinator) validateHeartbeat(r *ConsumerHeartbeatRequest) error {
 	tooLong := func(s string) bool { return len(s) > maxNameBytes }
 	switch {
-	case c.opts.Image().MetadataVersion() < metadata.MetadataV2:
-		return errConsumerDisabled
 	case strings.TrimSpace(r.Group) == "":
 		return errcode.Newf(errcode.InvalidRequest, "the group id must not be empty")
 	case slices.ContainsFunc(append([]string{r.Group, r.ID, r.InstanceID, r.RackID}, r.Topics...), tooLong):

@@ -17,12 +17,6 @@ func (h *harness) changeImage(change func(*metadata.Builder)) {
 	h.setImage(b.Build(h.currentImage().Version() + 1))
 }
 
-func newConsumerHarness(t *testing.T, change ...func(*Options)) *harness {
-	h := newHarness(t, change...)
-	h.changeImage(func(b *metadata.Builder) { b.SetMetadataVersion(metadata.MetadataV2) })
-	return h
-}
-
 // testConsumer is a member of the test group that subscribes to topic "a".
 type testConsumer struct {
 	id    string
@@ -69,14 +63,8 @@ func (h *harness) beginHandover() (a, b *testConsumer) {
 	return a, b
 }
 
-func TestConsumerProtocolRequiresMetadataV2(t *testing.T) {
-	h := newHarness(t)
-	h.changeImage(func(b *metadata.Builder) { b.SetMetadataVersion(metadata.MetadataV2 - 1) })
-	h.wantKind(h.heartbeat(&testConsumer{id: "a"}), errcode.UnsupportedVersion)
-}
-
 func TestHandoverSurvivesFailover(t *testing.T) {
-	h := newConsumerHarness(t, func(o *Options) { o.MaxGroupSize = 2 })
+	h := newHarness(t, func(o *Options) { o.MaxGroupSize = 2 })
 	a, b := h.beginHandover()
 	before, _ := h.c.DescribeConsumer(testKey)
 	h.wantKind(h.heartbeat(&testConsumer{id: "c"}), errcode.GroupMaxSizeReached)
@@ -94,7 +82,7 @@ func TestHandoverSurvivesFailover(t *testing.T) {
 
 func TestConsumerTimeoutsAndExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newConsumerHarness(t, func(o *Options) { o.OffsetRetention = 5 * time.Minute })
+		h := newHarness(t, func(o *Options) { o.OffsetRetention = 5 * time.Minute })
 		h.changeImage(func(b *metadata.Builder) {
 			b.PutGroupConfig(&metadata.GroupConfig{Tenant: "t", Group: "g", SessionTimeoutMs: 1_200_000})
 		})
@@ -122,7 +110,7 @@ func TestConsumerTimeoutsAndExpiry(t *testing.T) {
 }
 
 func TestMigrationSurvivesFailover(t *testing.T) {
-	h := newConsumerHarness(t)
+	h := newHarness(t)
 	joined, m := &JoinResult{}, &testConsumer{id: "new"}
 	all := consumer.Partitions{
 		{Topic: topicA}, {Topic: topicA, Partition: 1}, {Topic: topicA, Partition: 2}, {Topic: topicA, Partition: 3},
@@ -163,7 +151,7 @@ func TestMigrationSurvivesFailover(t *testing.T) {
 }
 
 func TestUpgradeRejectsCustomAssignments(t *testing.T) {
-	h := newConsumerHarness(t)
+	h := newHarness(t)
 	joined := h.newStableGroup(testKey)
 	wantErr(t, h.heartbeat(&testConsumer{id: "new"}), errCannotUpgrade)
 	h.wantKind(h.c.Heartbeat(testKey, joined.MemberID, "", joined.Generation), errcode.OK)

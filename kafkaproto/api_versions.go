@@ -7,7 +7,6 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/kafkaproto/internal/wire"
-	"github.com/felixlog/felix/metadata"
 )
 
 // ApiVersions, versions 0 to 4.
@@ -32,11 +31,6 @@ func handleAPIVersions(c *call) {
 	c.addFeatures(resp)
 	resp.ApiKeys = make([]kmsg.ApiVersionsResponseApiKey, 0, len(c.srv.apis.sorted))
 	for _, a := range c.srv.apis.sorted {
-		// Some clients choose their group protocol by whether these are listed.
-		if (a.key == keyConsumerGroupHeartbeat || a.key == keyConsumerGroupDescribe) &&
-			c.srv.backend.Image().MetadataVersion() < metadata.MetadataV2 {
-			continue
-		}
 		resp.ApiKeys = append(resp.ApiKeys, a.advertisement())
 	}
 	c.reply(resp)

@@ -38,7 +38,7 @@ func handleConsumerGroupHeartbeat(c *call) {
 		return
 	}
 	r := &groups.ConsumerHeartbeatRequest{
-		Key: key, User: c.storedUser(), AssignMemberID: c.version == 0, FindTopics: c.findTopics,
+		Key: key, User: c.caller().Owner().User, AssignMemberID: c.version == 0, FindTopics: c.findTopics,
 	}
 	r.Heartbeat = consumer.Heartbeat{
 		Client: consumer.Client{

@@ -2,11 +2,9 @@ package kafkaproto
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
-
-	"github.com/felixlog/felix/metadata"
 )
 
-// features lists the feature levels (KIP-584) that are finalized together with metadata.MetadataV2.
+// features lists the finalized feature levels (KIP-584).
 var features = []struct {
 	name  string
 	level int16
@@ -27,9 +25,7 @@ func (c *call) addFeatures(resp *kmsg.ApiVersionsResponse) {
 			resp.SupportedFeatures = append(resp.SupportedFeatures,
 				kmsg.ApiVersionsResponseSupportedFeature{Name: f.name, MaxVersion: f.level})
 		}
-		if version >= metadata.MetadataV2 {
-			resp.FinalizedFeatures = append(resp.FinalizedFeatures,
-				kmsg.ApiVersionsResponseFinalizedFeature{Name: f.name, MinVersionLevel: f.level, MaxVersionLevel: f.level})
-		}
+		resp.FinalizedFeatures = append(resp.FinalizedFeatures,
+			kmsg.ApiVersionsResponseFinalizedFeature{Name: f.name, MinVersionLevel: f.level, MaxVersionLevel: f.level})
 	}
 }

@@ -338,8 +338,8 @@ func (f *fetchOp) read() int {
 	return total
 }
 
-// fillGap adds an empty batch from p's offset to the high watermark and returns its size. Earlier releases could
-// compact away a log's last batch, and a consumer advances only when it receives one.
+// fillGap adds an empty batch from p's offset to the high watermark and returns its size. A log can end in a gap,
+// and a consumer advances only when it receives a batch.
 func (f *fetchOp) fillGap(p *fetchPart) int {
 	offsets := min(p.end(p.bounds)-p.offset, math.MaxInt32)
 	batch := recordbatch.Empty(int64(p.offset), int32(offsets), int32(ids.NoEpoch))

@@ -75,9 +75,6 @@ func (c *conn) currentCaller() *Caller {
 	return &c.caller
 }
 
-// storedUser returns the user that the request's groups and transactional IDs are charged to.
-func (c *call) storedUser() string { return c.caller().StoredUser(c.srv.backend.Image()) }
-
 // setIdentity marks the connection as authenticated. Only the reader may call it.
 func (c *conn) setIdentity(id Identity) {
 	id.resolve(c.addr)

@@ -52,7 +52,7 @@ func (c *call) initProducerID(req *kmsg.InitProducerIDRequest) (p txn.Producer, 
 	defer cancel()
 	if req.TransactionalID != nil {
 		current := txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}
-		return c.transactions().Init(ctx, key, c.storedUser(), current, req.TransactionTimeoutMillis)
+		return c.transactions().Init(ctx, key, c.caller().Owner().User, current, req.TransactionTimeoutMillis)
 	}
 	p.ID, err = c.admin().AllocateProducerID(ctx)
 	return p, err

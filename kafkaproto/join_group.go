@@ -35,7 +35,7 @@ func handleJoinGroup(c *call) {
 		return
 	}
 	join := &groups.JoinRequest{
-		User: c.storedUser(),
+		User: c.caller().Owner().User,
 		Key:  key, MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID),
 		ClientID: string(c.clientID), ClientHost: c.clientHost(),
 		SessionTimeout:    time.Duration(req.SessionTimeoutMillis) * time.Millisecond,

@@ -33,7 +33,7 @@ func handleOffsetCommit(c *call) {
 	resp := c.emptyResponse().(*kmsg.OffsetCommitResponse)
 	key, groupErr := c.authorizeGroup(req.Group, broker.GroupConsume)
 	commit := &groups.CommitRequest{
-		User: c.storedUser(),
+		User: c.caller().Owner().User,
 		Key:  key, MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation,
 		RetentionMs: req.RetentionTimeMillis, ClassicOnly: c.version < 9,
 	}

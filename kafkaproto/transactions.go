@@ -28,7 +28,7 @@ type Transactions interface {
 var (
 	// errNoTransactions has a code that clients report instead of retrying forever.
 	errNoTransactions = errcode.New(errcode.UnauthorizedTransactionalID,
-		"transactions are unavailable until the cluster upgrade is finalized")
+		"transactions are unavailable on this node")
 	errForbiddenTransaction = errcode.New(errcode.UnauthorizedTransactionalID,
 		"the principal is not authorized to use this transactional ID")
 	errTransactionalID = errcode.New(errcode.InvalidRequest, "a transactional ID must be 1 to 32767 bytes of UTF-8")
@@ -49,13 +49,11 @@ func (c *call) authorizeTransaction(id string, action broker.Action) (txn.Key, e
 	case !caller.Allowed(action, "", id):
 		c.srv.opts.Audit.Denied(c.conn.actor(), c.api.name, "transactional-id:"+id)
 		return txn.Key{}, errForbiddenTransaction
-	case c.srv.opts.Transactions == nil, !c.upgraded() && (!c.syncMetadata() || !c.upgraded()):
+	case c.srv.opts.Transactions == nil:
 		return txn.Key{}, errNoTransactions
 	}
 	return txn.Key{Tenant: caller.Tenant, Incarnation: caller.Incarnation, ID: id}, nil
 }
-
-func (c *call) upgraded() bool { return c.srv.backend.Image().MetadataVersion() >= metadata.MetadataV2 }
 
 // notInTransaction returns the error for a write outside a transaction. abortable is whether the API version defines
 // TRANSACTION_ABORTABLE.

@@ -57,7 +57,7 @@ func handleTxnOffsetCommit(c *call) {
 func (c *call) newTxnCommit(req *kmsg.TxnOffsetCommitRequest, key txn.Key, group groups.Key) *groups.TxnCommitRequest {
 	return &groups.TxnCommitRequest{
 		CommitRequest: groups.CommitRequest{
-			User: c.storedUser(),
+			User: c.caller().Owner().User,
 			Key:  group, MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation,
 		},
 		ProducerID: req.ProducerID, ProducerEpoch: req.ProducerEpoch,

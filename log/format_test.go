@@ -66,7 +66,7 @@ func goldenFiles(t testing.TB, fs vfs.FS, dir string) map[string][]byte {
 	return out
 }
 
-// TestFormats opens the files that commit c0167e0 writes, and checks that the current code writes the same bytes.
+// TestFormats opens stored files, and checks that the current code writes the same bytes.
 // Never regenerate them: a format change needs a new version, as described in FORMAT.md.
 func TestFormats(t *testing.T) {
 	const goldenDir = "testdata/v2"

@@ -22,7 +22,7 @@ const (
 var (
 	errSnapshot    = errors.New("producer snapshot is damaged")
 	errOldSnapshot = errors.New("unsupported producer snapshot format: " +
-		"convert the data as described under Older data in docs/guides/upgrade.md")
+		"an incompatible build wrote it; see docs/guides/upgrade.md")
 )
 
 // appendSnapshot appends an encoded snapshot of t to dst. off is the log end offset that the state corresponds to.

@@ -51,7 +51,7 @@ type RegisterNode struct {
 	Rack      string
 	Clean     bool
 
-	KafkaListeners Listeners // see Node; requires MetadataV2
+	KafkaListeners Listeners // see Node
 
 	PeerAddr   string // if set, the node's shards start new terms even after a clean shutdown
 	NativeAddr string

@@ -18,9 +18,7 @@ const (
 	FencedCaches                         // caches commit without a report or the lease
 	DenseOffsets                         // a new leader stores a marker, which uses no offset, instead of the batch
 
-	// OriginalFeatures are finalized unless the metadata says otherwise. All later ones are off until it lists them.
-	OriginalFeatures = GenerationStart | MajorityAck | LeaseFreeReads | FencedCaches
-	AllFeatures      = OriginalFeatures | DenseOffsets
+	AllFeatures = GenerationStart | MajorityAck | LeaseFreeReads | FencedCaches | DenseOffsets
 )
 
 var featureNames = []string{"generation_start", "majority_ack", "lease_free_reads", "fenced_caches", "dense_offsets"}
@@ -75,28 +73,12 @@ func (t *Topic) StoresCache() bool {
 }
 
 // Features returns the finalized features.
-func (m *Image) Features() Features { return OriginalFeatures ^ m.toggledFeatures }
+func (m *Image) Features() Features { return m.features }
 
 // SetFeatures sets the finalized features.
-func (b *Builder) SetFeatures(f Features) { b.m.toggledFeatures = OriginalFeatures ^ f }
+func (b *Builder) SetFeatures(f Features) { b.m.features = f }
 
 // FinalizeFeature adds a feature whose prerequisites are finalized.
 type FinalizeFeature struct{ Feature Features }
 
 func (FinalizeFeature) command() {}
-
-// RequiredVersion implements Versioned. The version ensures that every node supports the feature.
-func (c FinalizeFeature) RequiredVersion() MetadataVersion {
-	if FeaturesOf(MetadataV2).Has(c.Feature) {
-		return MetadataV2
-	}
-	return MetadataV3
-}
-
-// FeaturesOf returns the features that a node supports if it supports metadata version v.
-func FeaturesOf(v MetadataVersion) Features {
-	if v < MetadataV3 {
-		return OriginalFeatures
-	}
-	return AllFeatures
-}

@@ -51,13 +51,9 @@ type RevokeNode struct {
 	AtMs int64
 }
 
-// RequiredVersion implements Versioned.
-func (RevokeNode) RequiredVersion() MetadataVersion { return MetadataV2 }
-
-// RevokeNode applies c, if the metadata version allows it. A revocation in the system tenant never expires.
+// RevokeNode applies c. A revocation in the system tenant never expires.
 func (b *Builder) RevokeNode(c RevokeNode) {
-	m := b.Current()
-	if m.MetadataVersion() >= c.RequiredVersion() && c.AtMs > m.RevokedAt(SystemTenant, string(c.ID)) {
+	if c.AtMs > b.Current().RevokedAt(SystemTenant, string(c.ID)) {
 		b.PutRevocation(&Revocation{Tenant: SystemTenant, Principal: string(c.ID), At: c.AtMs})
 	}
 }

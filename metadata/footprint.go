@@ -73,9 +73,6 @@ func DiffHoldings(from, to *Image) (put, removed []*Holding) { return from.holdi
 // ActAs makes user the owner of each resource that is created or enlarged from now on. Other resources keep their
 // owners. A builder on which it was not called stores the owners that it is given.
 func (b *Builder) ActAs(user string) {
-	if b.m.metadataVersion < MetadataV3 {
-		user = "" // older nodes reject the field
-	}
 	b.actor = &user
 }
 

@@ -122,9 +122,6 @@ type SetGroupConfig struct {
 
 func (SetGroupConfig) command() {}
 
-// RequiredVersion implements Versioned.
-func (SetGroupConfig) RequiredVersion() MetadataVersion { return MetadataV2 }
-
 // Resolve validates the command and returns the configs that result from applying it to m.
 func (s SetGroupConfig) Resolve(m *Image) (*GroupConfig, error) {
 	if s.Group == "" || len(s.Group) > maxConfiguredGroupBytes || !utf8.ValidString(s.Group) {

@@ -49,7 +49,7 @@ type Image struct {
 	lastTenantDeletion uint64
 
 	metadataVersion MetadataVersion
-	toggledFeatures Features // the finalized features XOR OriginalFeatures
+	features        Features // finalized
 
 	nodeDefaults  *kafkaconfig.TopicConfig // node-local; not replicated
 	topicDefaults map[string]string        // cluster-wide, by broker config name
@@ -65,7 +65,7 @@ func NewImage(defaults *kafkaconfig.TopicConfig) *Image {
 	if defaults == nil {
 		defaults = kafkaconfig.DefaultTopicConfig()
 	}
-	return &Image{nextBroker: FirstBroker, nodeDefaults: defaults, defaults: defaults}
+	return &Image{nextBroker: FirstBroker, nodeDefaults: defaults, defaults: defaults, features: AllFeatures}
 }
 
 // Version returns the log position of the last applied command. It increases monotonically.

@@ -13,12 +13,3 @@ type InitializeTenant struct {
 }
 
 func (InitializeTenant) command() {}
-
-// RequiredVersion implements Versioned.
-func (c InitializeTenant) RequiredVersion() MetadataVersion {
-	v := MetadataNone
-	for i := range c.Issuers {
-		v = max(v, c.Issuers[i].requiredVersion())
-	}
-	return v
-}

@@ -33,13 +33,6 @@ func (i *Issuer) Bytes() int {
 		len(i.UserClaim) + len(i.AudienceClaim)
 }
 
-func (i *Issuer) requiredVersion() MetadataVersion {
-	if i.UserClaim != "" {
-		return MetadataV4 // older nodes do not know the field
-	}
-	return MetadataV2
-}
-
 // textBytes returns the memory that strings use, including their headers.
 func textBytes(list ...string) (n int) {
 	for _, s := range list {
@@ -179,18 +172,3 @@ func (DeleteIssuer) command()    {}
 func (CreateLogin) command()     {}
 func (RefreshLogin) command()    {}
 func (RevokePrincipal) command() {}
-
-// RequiredVersion implements Versioned.
-func (c PutIssuer) RequiredVersion() MetadataVersion { return c.Issuer.requiredVersion() }
-
-// RequiredVersion implements Versioned.
-func (DeleteIssuer) RequiredVersion() MetadataVersion { return MetadataV2 }
-
-// RequiredVersion implements Versioned.
-func (CreateLogin) RequiredVersion() MetadataVersion { return MetadataV2 }
-
-// RequiredVersion implements Versioned.
-func (RefreshLogin) RequiredVersion() MetadataVersion { return MetadataV2 }
-
-// RequiredVersion implements Versioned.
-func (RevokePrincipal) RequiredVersion() MetadataVersion { return MetadataV2 }

@@ -182,23 +182,3 @@ func (StartRebalance) command()  {}
 func (FinishRebalance) command() {}
 func (ThrottleMoves) command()   {}
 func (ThrottleNode) command()    {}
-
-// RequiredVersion implements Versioned. Lost replicas are restored even during an upgrade.
-func (c MoveShards) RequiredVersion() MetadataVersion {
-	if slices.ContainsFunc(c.Moves, func(m ShardMove) bool { return m.Pin }) {
-		return MetadataV2
-	}
-	return MetadataV1
-}
-
-// RequiredVersion implements Versioned.
-func (DrainNode) RequiredVersion() MetadataVersion { return MetadataV2 }
-
-// RequiredVersion implements Versioned.
-func (StartRebalance) RequiredVersion() MetadataVersion { return MetadataV2 }
-
-// RequiredVersion implements Versioned.
-func (ThrottleMoves) RequiredVersion() MetadataVersion { return MetadataV2 }
-
-// RequiredVersion implements Versioned.
-func (ThrottleNode) RequiredVersion() MetadataVersion { return MetadataV2 }

@@ -23,9 +23,6 @@ type SetNodeSettings struct {
 
 func (SetNodeSettings) command() {}
 
-// RequiredVersion implements Versioned.
-func (SetNodeSettings) RequiredVersion() MetadataVersion { return MetadataV3 }
-
 // Settings returns the highest settings of all brokers, including those that are down. While the settings of a broker
 // are unknown, this node's own retention limits stand in for them.
 func (m *Image) Settings() NodeSettings {

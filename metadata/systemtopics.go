@@ -46,8 +46,8 @@ const TransactionsPartitions = 16
 // TransactionsTopicID is the fixed ID of the internal topic that stores the state of Kafka transactions.
 var TransactionsTopicID = ids.TopicID{0x66, 0x65, 0x6c, 0x69, 0x78, 0x00, 0x80, 0x00, 0x80, 0x00, 't', 'x', 'n'}
 
-// TransactionsTopic returns the definition of the transactions topic. It is created on first use, and requires
-// MetadataV2. Like the groups topic, it is defined with one replica, and the controller raises that to three Quorum
+// TransactionsTopic returns the definition of the transactions topic. It is created on first use.
+// Like the groups topic, it is defined with one replica, and the controller raises that to three Quorum
 // replicas if there are enough brokers.
 func TransactionsTopic() NewTopic {
 	t := GroupsTopic() // for its compaction settings

@@ -91,6 +91,3 @@ type SetQuota struct {
 }
 
 func (SetQuota) command() {}
-
-// RequiredVersion implements Versioned.
-func (SetQuota) RequiredVersion() MetadataVersion { return MetadataV2 }

@@ -135,8 +135,7 @@ func (m *Image) AccessVersion() uint64 { return m.accessVersion }
 
 func (b *Builder) accessChanged() bool {
 	return b.ownTenants || b.m.policies != b.base.policies || b.m.groupings != b.base.groupings ||
-		b.m.users != b.base.users || b.m.revocations != b.base.revocations ||
-		b.m.metadataVersion != b.base.metadataVersion
+		b.m.users != b.base.users || b.m.revocations != b.base.revocations
 }
 
 // PutUser adds or replaces a user.
@@ -176,12 +175,3 @@ type DeleteUser struct{ Tenant, Name string }
 func (CreateUser) command()       {}
 func (AlterCredentials) command() {}
 func (DeleteUser) command()       {}
-
-// RequiredVersion implements Versioned.
-func (CreateUser) RequiredVersion() MetadataVersion { return MetadataV2 }
-
-// RequiredVersion implements Versioned.
-func (AlterCredentials) RequiredVersion() MetadataVersion { return MetadataV2 }
-
-// RequiredVersion implements Versioned.
-func (DeleteUser) RequiredVersion() MetadataVersion { return MetadataV2 }

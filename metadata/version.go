@@ -7,12 +7,9 @@ type MetadataVersion uint32
 // Metadata versions. See controller/FORMAT.md before adding one.
 const (
 	MetadataNone MetadataVersion = 0 // an empty image
-	MetadataV1   MetadataVersion = 1 // topics, streams, caches, tenants and their rules
-	MetadataV2   MetadataVersion = 2 // users, identity providers, quotas, listeners, drains and fleet features
-	MetadataV3   MetadataVersion = 3 // the dense_offsets feature, replica repair, node settings, cache version bases, owners
-	MetadataV4   MetadataVersion = 4 // all Kafka ACLs; stream permissions imply no Kafka groups or transactional IDs
+	MetadataV1   MetadataVersion = 1
 
-	MetadataLatest = MetadataV4
+	MetadataLatest = MetadataV1
 )
 
 // MetadataVersion returns the cluster's finalized metadata version.
@@ -30,13 +27,6 @@ func (n Node) Supports(v MetadataVersion) bool {
 // FinalizeMetadataVersion raises the metadata version. It fails unless every registered node supports Version.
 type FinalizeMetadataVersion struct {
 	Version MetadataVersion
-	// Policies replace the access that Version withdraws. They are stored atomically with the change of version.
-	Policies []Policy
 }
 
 func (FinalizeMetadataVersion) command() {}
-
-// Versioned is implemented by commands that are rejected until a metadata version is finalized.
-type Versioned interface {
-	RequiredVersion() MetadataVersion
-}

@@ -52,7 +52,7 @@ func (s *simulation) isolateOnly(b ids.BrokerID) {
 
 // This is figure 8 of the Raft paper.
 func TestInheritedRecordsCommitOnlyWithTheGenerationStart(t *testing.T) {
-	s, m := newModeScenario(t, metadata.OriginalFeatures, false)
+	s, m := newModeScenario(t, modeSparse, false)
 	m.write()
 	s.converge()
 	committed := m.end()

@@ -9,7 +9,6 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
-	"github.com/felixlog/felix/metadata"
 )
 
 // followerState is the state of a follower in one leader epoch.
@@ -74,7 +73,7 @@ func (s *shard) stateMessage() Message {
 	msg.Logs, msg.NoFailback = s.logStates(), s.m.failback.active.Load()
 	measured := s.disk.files == unloaded && s.disk.unopened != nil
 	extentKnown := s.disk.files == loaded || measured
-	if s.disk.damaged && extentKnown && s.m.image.Load().MetadataVersion() >= metadata.MetadataV3 {
+	if s.disk.damaged && extentKnown {
 		msg.Health = Lost
 		for k, r := range s.logs {
 			if r.log == nil && s.disk.files == unloaded {

@@ -9,7 +9,6 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
-	"github.com/felixlog/felix/metadata"
 )
 
 // A replica repairs a damaged segment from its own intact batches and those of the other replicas, as in
@@ -64,8 +63,7 @@ type repairExchange struct {
 // reason. It has the effect of MarkDamaged if the log cannot be repaired in place. It may be called repeatedly.
 func (m *Manager) RepairDamage(id ids.ShardID) {
 	m.update(id, func(s *shard) {
-		supported := m.image.Load().MetadataVersion() >= metadata.MetadataV3
-		if r := s.logs[id.Kind]; !supported || !s.rule.replicated() || !slices.Contains(s.assignment.Replicas, s.self()) {
+		if r := s.logs[id.Kind]; !s.rule.replicated() || !slices.Contains(s.assignment.Replicas, s.self()) {
 			s.markDamaged()
 		} else if r.repair == nil && s.disk.files != dropping {
 			r.repair = &repairState{last: ids.NoOffset, repaired: ids.NoOffset, gaveUp: s.disk.damaged}

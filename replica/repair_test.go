@@ -163,18 +163,6 @@ func TestLeaderGivesWayIfAnUnreplicatedRecordIsDamaged(t *testing.T) {
 	m.writeCommitted()
 }
 
-func TestDamagedReplicaIsRebuiltUntilAllNodesCanRepair(t *testing.T) {
-	s, m := newRepairScenario(t)
-	b := metadata.NewBuilder(s.image)
-	b.SetMetadataVersion(metadata.MetadataV2)
-	s.image = b.Build(s.image.Version() + 1)
-	s.runFor(time.Second)
-	m.damage(2, 2)
-	s.scrubUntilClean()
-	s.converge()
-	s.require(s.counts["discard"] > 0 && s.node(2).process.manager.Stats().Repairs == 0, "the new messages were used")
-}
-
 // loseLog restarts broker b without the files of the log. Its journal remains.
 func (m *logModel) loseLog(b ids.BrokerID) {
 	n := m.sim.node(b)

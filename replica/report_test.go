@@ -118,7 +118,7 @@ func TestReportedCommitChecksTheLeaseAgain(t *testing.T) {
 }
 
 func TestFeaturesDetermineWhetherAHandoverUsesAnOffset(t *testing.T) {
-	for features, want := range map[metadata.Features]ids.Offset{0: 0, modeG: 1, metadata.OriginalFeatures: 1, metadata.AllFeatures: 0} {
+	for features, want := range map[metadata.Features]ids.Offset{0: 0, modeG: 1, modeSparse: 1, metadata.AllFeatures: 0} {
 		s, m := newModeScenario(t, features, false)
 		m.writeCommitted()
 		end := m.end()
@@ -152,3 +152,6 @@ func TestLeaseDoesNotConfirmReadsWhileAHandoverMaySucceed(t *testing.T) {
 	term.r.shard.lead.proposal.handover = true
 	s.wantError(*outcome(term.Confirm, 0, Committed), errPending)
 }
+
+// modeSparse has every feature except dense offsets.
+const modeSparse = metadata.AllFeatures &^ metadata.DenseOffsets

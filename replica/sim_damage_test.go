@@ -10,7 +10,6 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
-	"github.com/felixlog/felix/metadata"
 )
 
 // storedBatch is the location of a batch on a node's disk.
@@ -65,8 +64,7 @@ func (p *simProcess) flip(file string, pos int64, bits byte) {
 // faults that destroy or remove whole replicas, so that each record keeps a good copy.
 func (m *logModel) flipBits() {
 	s, a := m.sim, m.partition()
-	if s.damaged || len(a.Replicas) < 2 || len(a.Target())+len(a.Recovering()) > 0 ||
-		s.image.MetadataVersion() < metadata.MetadataV3 {
+	if s.damaged || len(a.Replicas) < 2 || len(a.Target())+len(a.Recovering()) > 0 {
 		return
 	}
 	start, end := ids.Offset(0), m.end()

@@ -92,7 +92,7 @@ func runSimulation(t testing.TB, seed uint64, steps int) *simulation {
 	nodes := 3 + 2*int(seed%2)
 	s := newSimulation(t, seed, nodes, seed%4 >= 2)
 	if seed%3 == 0 {
-		s.startWithFeatures(pick(s, []metadata.Features{0, 0, modeG, metadata.OriginalFeatures}))
+		s.startWithFeatures(pick(s, []metadata.Features{0, 0, modeG, modeSparse}))
 	}
 	if s.chance(50) {
 		s.createCache(nodes)

@@ -17,7 +17,6 @@ func TestThrottleLimitsLearners(t *testing.T) {
 		metadata.ThrottleNode{Broker: 4, ReceiveRate: new(int64(rate))},
 	} {
 		s := newSimulation(t, 1, 4, false)
-		s.must(s.execute(metadata.FinalizeMetadataVersion{Version: metadata.MetadataLatest}).Err)
 		m := s.createTopic(metadata.ConsistencyQuorum, 3, true)
 		s.must(s.execute(cmd).Err)
 		s.converge()
@@ -38,7 +37,6 @@ func TestThrottleLimitsLearners(t *testing.T) {
 func TestThrottleLimitsAReplacedReplicaUntilCommitsNeedIt(t *testing.T) {
 	for _, level := range []metadata.Consistency{metadata.ConsistencyLeader, metadata.ConsistencyQuorum} {
 		s, m, _ := newScenario(t, level, true)
-		s.must(s.execute(metadata.FinalizeMetadataVersion{Version: metadata.MetadataLatest}).Err)
 		s.must(s.execute(metadata.ThrottleMoves{BytesPerSecond: new(int64(10))}).Err)
 		for range 50 {
 			m.writeCommitted()

@@ -54,7 +54,7 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 		Usage:                    n.brokers().TenantUsage,
 		MoveLimits:               n.config.Cluster.MoveLimits, Lost: n.liveness.mover.Lost,
 
-		Queues: n.queueLister(), Console: web, PlanMigration: n.planMigration,
+		Queues: n.queueLister(), Console: web,
 		Release:      release.Cluster{Client: leader.Client{RPC: n.rpc, Image: n.controller.Image}}.Release,
 		ReadyTimeout: c.ReadyTimeout, ReadyCache: c.ReadyCache,
 		Access: n.auth.access, Audit: n.auth.audit, Providers: n.auth.providers,

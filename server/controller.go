@@ -33,9 +33,7 @@ func (n *Node) register(ctx context.Context) (ids.BrokerID, error) {
 		NativeAddr: n.listeners.nativeAddress(), Rack: n.config.Cluster.Zone,
 		Expiry: n.config.Cluster.ExpiryTimeout, LeaseReads: n.config.Cluster.QuorumReads == "lease",
 	}
-	if err := n.listeners.advertiseKafka(&cmd, n.controller.Image()); err != nil {
-		return ids.NoBroker, err
-	}
+	n.listeners.advertiseKafka(&cmd)
 	if n.peers != nil {
 		cmd.PeerAddr = n.peers.Addr()
 		n.data.member.Describe(&cmd, n.data.clean)

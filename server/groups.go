@@ -7,12 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/felixlog/felix/admin/migration"
-	"github.com/felixlog/felix/broker/route/leader"
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/kafkaproto"
-	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/txn"
 )
 
@@ -57,15 +54,10 @@ func (n *Node) openTransactions(ctx context.Context) {
 		Self: n.broker.Self(), Image: n.controller.Image, Sync: n.controller.Sync,
 		EnsureTopic: n.seeder.EnsureTransactionsTopic, Records: n.broker, RPC: n.rpc,
 	}
-	if n.controller.Image().MetadataVersion() < metadata.MetadataV4 {
-		n.logger.Warn("permissions on one namespace still allow the Kafka groups and transactional IDs of all others: " +
-			"run `felixctl features finalize metadata_v4`")
-	}
 	if n.services.groups != nil {
 		opts.Offsets = n.services.groups
 	}
 	n.services.txns = txn.NewService(opts)
-	n.tasks.onStop(migration.Serve(n.rpc, n.services.groups, n.services.txns.Coordinator))
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var running sync.WaitGroup
 	running.Go(func() { n.services.txns.Run(ctx) })
@@ -73,9 +65,4 @@ func (n *Node) openTransactions(ctx context.Context) {
 		cancel()
 		running.Wait()
 	}
-}
-
-// planMigration implements api.Options.PlanMigration.
-func (n *Node) planMigration(ctx context.Context) ([]metadata.Policy, []string, error) {
-	return migration.Plan(ctx, leader.Client{RPC: n.rpc, Image: n.controller.Image}, n.config.Kafka.DefaultNamespace)
 }

@@ -75,23 +75,18 @@ func (ls *listeners) bindKafka(ctx context.Context) error {
 }
 
 // advertiseKafka adds the addresses of the Kafka listeners to a registration.
-func (ls *listeners) advertiseKafka(r *metadata.RegisterNode, m *metadata.Image) error {
+func (ls *listeners) advertiseKafka(r *metadata.RegisterNode) {
 	if len(ls.kafka) == 0 {
-		return nil
+		return
 	}
 	var all metadata.Listeners
 	for _, l := range ls.kafka {
 		all = all.With(l.Name, l.Advertise)
 	}
 	r.KafkaHost, r.KafkaPort = all.Addr(ls.kafka[0].Name)
-	if len(ls.config.Kafka.NamedListen) == 0 {
-		return nil
+	if len(ls.config.Kafka.NamedListen) > 0 {
+		r.KafkaListeners = all
 	}
-	if m.MetadataVersion() < metadata.MetadataV2 {
-		return errors.New("kafka.listeners requires metadata version 2: start without it and finish the upgrade first")
-	}
-	r.KafkaListeners = all
-	return nil
 }
 
 // bindNative binds the native listener's sockets, if it is enabled.

@@ -149,17 +149,6 @@ func (c *Coordinator) Each(visit func(Key, *Transaction)) error {
 	}))
 }
 
-// EachInShard calls visit with each transactional ID in a shard. It fails unless this node has loaded the shard. visit
-// must not block.
-func (c *Coordinator) EachInShard(partition int32, visit func(Key)) error {
-	return clientError(c.shards.Do(shardID(partition), func(s *shard, _ *projection.Tx) error {
-		for k := range s.entries {
-			visit(k)
-		}
-		return nil
-	}))
-}
-
 // AwaitMarkers waits until the transactions that a shard has already decided are complete.
 func (c *Coordinator) AwaitMarkers(ctx context.Context, partition int32) error {
 	var pending []<-chan struct{}

@@ -10,13 +10,9 @@ import (
 
 // cacheOf returns the API representation of c.
 func cacheOf(c *metadata.Cache) apitypes.Cache {
-	level := c.Consistency
-	if c.Ephemeral { // earlier releases stored Quorum, which had no effect
-		level = metadata.ConsistencyLeader
-	}
 	return apitypes.Cache{
 		TenantID: c.Tenant, Namespace: c.Namespace, Cache: c.Name, DisplayName: c.DisplayName, Shards: int(c.Shards),
-		ReplicationFactor: int(c.ReplicationFactor), Consistency: consistencyName(level), Durable: !c.Ephemeral,
+		ReplicationFactor: int(c.ReplicationFactor), Consistency: consistencyName(c.Consistency), Durable: !c.Ephemeral,
 	}
 }
 

@@ -52,8 +52,7 @@ func removeController(c *call) (response, error) {
 	if err := c.server.opts.Controller.RemoveMember(ctx, ids.NodeID(c.params["node"])); err != nil {
 		return response{}, err
 	}
-	_, isBroker := c.image.NodeByID(c.nodeInPath())
-	if isBroker || c.image.MetadataVersion() < (metadata.RevokeNode{}).RequiredVersion() {
+	if _, isBroker := c.image.NodeByID(c.nodeInPath()); isBroker {
 		return noContent(), nil // a broker keeps its certificate until it is removed as a broker
 	}
 	return c.execute(metadata.RevokeNode{ID: c.nodeInPath(), AtMs: c.server.opts.Now().UnixMilli()})

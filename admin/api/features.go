@@ -14,10 +14,10 @@ import (
 // metadataFeature returns the name under which the API presents a metadata version as a feature.
 func metadataFeature(v metadata.MetadataVersion) string { return fmt.Sprint("metadata_v", uint32(v)) }
 
-// featureNames returns the sorted names of features and of the metadata versions after the first, up to v.
+// featureNames returns the sorted names of features and of the metadata versions up to v.
 func featureNames(features metadata.Features, v metadata.MetadataVersion) []string {
 	names := features.Names()
-	for v = min(v, metadata.MetadataLatest); v > metadata.MetadataV1; v-- {
+	for v = min(v, metadata.MetadataLatest); v > metadata.MetadataNone; v-- {
 		names = append(names, metadataFeature(v))
 	}
 	slices.Sort(names)
@@ -53,7 +53,7 @@ func getFeatures(c *call) (response, error) {
 		supported--
 	}
 	return ok(apitypes.Features{
-		Supported:    featureNames(metadata.FeaturesOf(supported), supported),
+		Supported:    featureNames(metadata.AllFeatures, supported),
 		Enabled:      featureNames(c.image.Features(), c.image.MetadataVersion()),
 		ServingNodes: servingNodes(c.image),
 	}), nil
@@ -61,7 +61,7 @@ func getFeatures(c *call) (response, error) {
 
 // finalizeCommand returns the command that finalizes the named feature, and the nodes that do not support the feature.
 func finalizeCommand(m *metadata.Image, name string) (_ metadata.Command, lacking []string, _ error) {
-	for v := metadata.MetadataV2; v <= metadata.MetadataLatest; v++ {
+	for v := metadata.MetadataV1; v <= metadata.MetadataLatest; v++ {
 		if name == metadataFeature(v) {
 			return metadata.FinalizeMetadataVersion{Version: v}, nodesLacking(m, v), nil
 		}
@@ -71,8 +71,7 @@ func finalizeCommand(m *metadata.Image, name string) (_ metadata.Command, lackin
 		return nil, nil, newError(http.StatusNotFound, codeUnknownFeature, "unknown feature %s: use one of %s",
 			truncate(name), strings.Join(featureNames(metadata.AllFeatures, metadata.MetadataLatest), ", "))
 	}
-	cmd := metadata.FinalizeFeature{Feature: feature}
-	return cmd, nodesLacking(m, cmd.RequiredVersion()), nil
+	return metadata.FinalizeFeature{Feature: feature}, []string{}, nil
 }
 
 // finalizeFeature finalizes a fleet feature or a metadata version. A dry run is rejected for the same reasons.
@@ -99,32 +98,9 @@ func finalizeFeature(c *call) (response, error) {
 	case out.ServingNodes == 0:
 		err = metadata.Conflictf("feature_unsupported", "no broker is live: start one and retry")
 	default:
-		if cmd, err = c.withMigration(cmd, &out); err != nil {
-			return response{}, err
-		}
 		out.WouldEnable, out.Enabled, err = dryRun, !dryRun, c.finalize(cmd, dryRun)
 	}
-	if err == nil && !dryRun {
-		for _, g := range out.Granted {
-			c.server.opts.Audit.Changed(c.actor(), "migrate", g.Action+" on "+g.Object+" for "+g.Subject)
-		}
-	}
 	return ok(out), err
-}
-
-// withMigration adds the ACLs that must accompany metadata version 4 to a command that finalizes it, and lists them in
-// out.
-func (c *call) withMigration(cmd metadata.Command, out *apitypes.Finalized) (_ metadata.Command, err error) {
-	f, _ := cmd.(metadata.FinalizeMetadataVersion)
-	plan := c.server.opts.PlanMigration
-	if f.Version < metadata.MetadataV4 || c.image.MetadataVersion() >= metadata.MetadataV4 || plan == nil {
-		return cmd, nil
-	}
-	f.Policies, out.Notes, err = plan(c.ctx)
-	for _, p := range f.Policies {
-		out.Granted = append(out.Granted, apitypes.Policy{Subject: p.Subject, Object: p.Object, Action: p.Action})
-	}
-	return f, err
 }
 
 func (c *call) finalize(cmd metadata.Command, dryRun bool) error {
@@ -132,10 +108,6 @@ func (c *call) finalize(cmd metadata.Command, dryRun bool) error {
 		if err := c.server.opts.Controller.CheckMembers(c.ctx, f.Version); err != nil {
 			return err
 		}
-	}
-	if f, ok := cmd.(metadata.FinalizeFeature); ok && f.RequiredVersion() > c.image.MetadataVersion() {
-		return metadata.Conflictf("missing_prerequisite", "%v depends on other features: finalize %s first",
-			f.Feature, metadataFeature(f.RequiredVersion()))
 	}
 	_, err := c.applyOrPreview(cmd, dryRun)
 	return err

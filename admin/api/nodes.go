@@ -25,7 +25,7 @@ func (c *call) nodeOf(n metadata.Node) apitypes.PlacedNode {
 			},
 			Status: apitypes.NodeStatus{
 				Lifecycle: n.Lifecycle(), Incarnation: n.Incarnation,
-				Features: featureNames(metadata.FeaturesOf(n.MaxMetadataVersion), n.MaxMetadataVersion),
+				Features: featureNames(metadata.AllFeatures, n.MaxMetadataVersion),
 			},
 		},
 		Placement: apitypes.Placement{Eligible: n.Eligible(), Routable: n.Live, Reasons: []string{}},

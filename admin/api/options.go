@@ -90,9 +90,6 @@ type Options struct {
 	Usage func(ctx context.Context, tenant string) (usage metadata.TenantUsage, partial bool)
 	// Queues serves the queue listings. If it is nil, they are unavailable.
 	Queues Queues
-	// PlanMigration returns the ACLs to store when metadata version 4 is finalized, and notes for the operator. If it
-	// is nil, there are none.
-	PlanMigration func(context.Context) ([]metadata.Policy, []string, error)
 	// MoveLimits applies to moves that are started through this server.
 	MoveLimits metadata.MoveLimits
 	// Lost returns the brokers that have been down long enough to be replaced. It is optional.

@@ -22,8 +22,6 @@ func streamOf(t *metadata.Topic) apitypes.Stream {
 	}
 	if t.Durable {
 		b.EffectiveRetention = effectiveRetention(t.Config)
-	} else { // earlier releases stored other values, which had no effect
-		b.ReplicationFactor, b.Consistency = 1, consistencyLeader
 	}
 	if t.Routing != metadata.RoutingModulo {
 		b.Routing = t.Routing.String()

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	formatVersion = 1
+	formatVersion = 2
 	manifestDir   = "backups/"
 	dataDir       = "data/"
 	idLayout      = "20060102T150405.000Z"
@@ -109,7 +109,7 @@ type Log struct {
 }
 
 // Tail identifies the history of a log up to an offset. The offset and its leader epoch do not, because a node that
-// was rolled back repeats both. Releases before metadata version 3 leave it zero.
+// was rolled back repeats both.
 type Tail struct {
 	Term uint64 `json:"term,string"` // random ID of the leader's term
 	// Checksum covers the last batches before the offset. It is empty if the last one was deleted.
@@ -174,7 +174,8 @@ func decodeManifest(b []byte) (*Manifest, error) {
 		return nil, err
 	}
 	if m.Version != formatVersion {
-		return nil, fmt.Errorf("format version %d requires another release", m.Version)
+		return nil, fmt.Errorf("an incompatible build wrote this backup in format %d; this build supports %d",
+			m.Version, formatVersion)
 	}
 	for o := range m.objects() {
 		if !objectName.MatchString(o.Name) {

@@ -5,7 +5,7 @@ import "testing"
 const (
 	sampleObject = `"name":"data/20260101T000000.000Z/` +
 		`e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855","bytes":5`
-	manifestV1 = `{"version":1,"id":"20260101T000000.000Z","cluster_id":"c","metadata":{` + sampleObject + `},"logs":[` +
+	sampleManifest = `{"version":2,"id":"20260101T000000.000Z","cluster_id":"c","metadata":{` + sampleObject + `},"logs":[` +
 		`{"id":"01000000-0000-0000-0000-000000000000/3.queue","start":3,"base":2,"base_epoch":1,"producers":{` +
 		sampleObject + `},"end":9,"epoch":4,"purged_end":6,"chunks":[{` + sampleObject + `,"end":9}]}]}` + "\n"
 )
@@ -13,7 +13,7 @@ const (
 func withChecksum(text string) []byte { return []byte(checksum([]byte(text)) + "\n" + text) }
 
 func TestManifestFormatIsStable(t *testing.T) {
-	stored := withChecksum(manifestV1)
+	stored := withChecksum(sampleManifest)
 	m, err := decodeManifest(stored)
 	if err != nil {
 		t.Fatal(err)
@@ -31,7 +31,7 @@ func TestManifestFormatIsStable(t *testing.T) {
 }
 
 func FuzzManifest(f *testing.F) {
-	f.Add(manifestV1)
+	f.Add(sampleManifest)
 	f.Fuzz(func(t *testing.T, text string) {
 		m, err := decodeManifest(withChecksum(text))
 		if err != nil {

@@ -29,7 +29,6 @@ var admin = Admin{Tenant: "t", Name: "admin", Secret: "secret"}
 
 func newFixture(t *testing.T) *fixture {
 	b := metadata.NewBuilder(metadata.NewImage(nil))
-	b.SetMetadataVersion(metadata.MetadataV2)
 	b.PutTenant(metadata.Tenant{Name: "t"})
 	f := &fixture{t: t, image: b.Build(1)}
 	f.Authority = New(f, time.Now)

@@ -25,7 +25,7 @@ type Caches struct {
 }
 
 // New returns the service, and registers it with b's projection host and with r. It takes the fields Host, Owner,
-// DiskFull, Quotas and UniqueVersions of opts from b.
+// DiskFull and Quotas of opts from b.
 func New(b *broker.Broker, r *route.Router, opts cache.StoreOptions) *Caches {
 	opts.Host, opts.DiskFull, opts.Quotas = b.Projections(), b.Health().DiskFull, b.Quotas().Accounts()
 	opts.Owner = func(id ids.TopicID) budget.Owner {
@@ -36,7 +36,6 @@ func New(b *broker.Broker, r *route.Router, opts cache.StoreOptions) *Caches {
 		within := budget.Caches(c.Namespace, c.Owner)
 		return budget.Owner{Tenant: c.Tenant, User: budget.Object(budget.CacheObject, c.FullName()), Within: within}
 	}
-	opts.UniqueVersions = func() bool { return b.Image().MetadataVersion() >= metadata.MetadataV3 }
 	s := &Caches{Store: cache.NewStore(opts), broker: b, router: r}
 	executeMethod.Handle(r, s.serve)
 	return s

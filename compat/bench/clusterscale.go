@@ -82,7 +82,7 @@ func (c *cluster) scrape(ctx context.Context) (totals []report.Figures, err erro
 	for _, n := range c.Nodes {
 		cpu, cpuErr := harness.CPUTime(n.PID())
 		f := report.Figures{"core %": 100 * cpu.Seconds()}
-		if requests, err := nodeMetric(ctx, n, "felix_peer_requests_total"); err == nil { // older binaries lack it
+		if requests, err := nodeMetric(ctx, n, "felix_peer_requests_total"); err == nil {
 			f["requests/s"] = requests
 		}
 		totals, err = append(totals, f), errors.Join(err, cpuErr)

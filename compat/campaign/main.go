@@ -65,7 +65,7 @@ func main() {
 	flag.BoolVar(&o.TCP, "tcp", false, "native, client: connect over TCP instead of QUIC")
 	flag.IntVar(&o.Nodes, "nodes", 3, "cluster: number of nodes, 3 or 5")
 	flag.StringVar(&o.Workloads, "workloads", "", "cluster: run only the workloads that match this regular expression")
-	flag.StringVar(&o.Previous, "previous", "", "upgrade: felix binary to start from; by default it is built from git")
+	flag.StringVar(&o.Previous, "previous", "", "upgrade: felix binary to start from; by default the current build")
 	traffic := flag.String("traffic", "", "internal: run the hostile campaign's background traffic")
 	flag.Parse()
 	if *traffic != "" {

@@ -55,9 +55,6 @@ func (c *Checker) Run(ctx context.Context) {
 		if len(c.Seeds) > 0 {
 			c.compareClocks(ctx)
 		}
-		if cmd, needed := c.settingsUpdate(); needed { // the metadata version was raised
-			_, _ = c.Controller.Propose(ctx, cmd) // repeated until the image has the settings
-		}
 		problem := c.Problem()
 		if problem != "" && !reported {
 			c.Logger.Warn("this node disagrees with the cluster", zap.String("problem", problem))
@@ -73,7 +70,7 @@ func (c *Checker) settingsUpdate() (cmd metadata.SetNodeSettings, needed bool) {
 	}
 	cmd, m := metadata.SetNodeSettings{ID: c.RPC.Self().ID, Settings: *c.Settings}, c.Controller.Image()
 	self, _ := m.NodeByID(cmd.ID)
-	return cmd, self.Settings != cmd.Settings && m.MetadataVersion() >= cmd.RequiredVersion()
+	return cmd, self.Settings != cmd.Settings
 }
 
 // Problem describes how this node's clock or settings differ from the cluster's, or returns "".

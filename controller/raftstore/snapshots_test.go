@@ -12,7 +12,7 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// Only the owner can access the store's files, including snapshots written by older releases.
+// Only the owner can access the store's files, including snapshots that had wider permissions.
 func TestFilesArePrivate(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "raft")
 	open := func() *controller.Controller {
@@ -64,7 +64,7 @@ func TestFilesArePrivate(t *testing.T) {
 	if check() == 0 {
 		t.Error("no snapshot found")
 	}
-	// Simulate the permissions that older releases used.
+	// Simulate a copy that did not preserve the permissions.
 	err := filepath.WalkDir(filepath.Join(dir, snapshotsName), func(path string, e fs.DirEntry, err error) error {
 		if err != nil {
 			return err

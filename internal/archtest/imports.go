@@ -18,7 +18,7 @@ var allowedImports = map[string][]string{
 
 	"server": {
 		"admin/api", "admin/api/apitypes", "admin/backup", "admin/backup/archive", "admin/console",
-		"admin/console/brokers", "admin/health", "admin/migration", "admin/release", "kafkaproto", "felixproto",
+		"admin/console/brokers", "admin/health", "admin/release", "kafkaproto", "felixproto",
 		"groups", "txn", "cache", "cache/service", "broker", "broker/route/leader", "log", "log/recordbatch",
 		"controller", "metadata", "auth",
 		"client", // server/servertest returns a client configuration
@@ -29,7 +29,6 @@ var allowedImports = map[string][]string{
 		"admin/backup", "txn", "broker", "broker/route/leader", "log", "log/recordbatch", "controller", "metadata",
 	},
 	"admin/health":          {"admin/api", "admin/api/apitypes", "broker", "controller", "metadata"},
-	"admin/migration":       {"groups", "txn", "broker/route/leader", "metadata", "auth"},
 	"admin/release":         {"admin/api/apitypes", "groups", "txn", "broker", "broker/route/leader", "metadata"},
 	"admin/console/brokers": {"admin/console", "client", "metadata"},
 	// The console is a client of the front ends, so it cannot bypass their authorization.

@@ -4,30 +4,30 @@ import (
 	"fmt"
 	"go/ast"
 	"go/types"
-	"slices"
 	"strings"
 )
 
 // methodLimit is the number of methods from which a type is taken to have too many responsibilities.
 const methodLimit = 60
 
-// largeTypes are exempt from methodLimit. Split a type rather than adding it here.
-var largeTypes = []string{
+// largeTypes maps the types that are exempt from methodLimit to their own maximum. Split a type rather than adding it
+// here or raising its maximum.
+var largeTypes = map[string]int{
 	// Each is one state machine under one lock. Its parts would share that lock and most of the fields.
-	"log.Log", "replica.shard",
+	"log.Log": 0, "replica.shard": 0,
 	// These carry one request or invocation, and have a method for each API, page or command.
-	"kafkaproto.call", "admin/api.call", "admin/console.request", "cmd/felixctl/internal/admincmd.app",
+	"kafkaproto.call": 0, "admin/api.call": 0, "admin/console.request": 0, "cmd/felixctl/internal/admincmd.app": 0,
 	// Its pipeline, authentication and throttling all act on one connection's state.
-	"kafkaproto.conn",
+	"kafkaproto.conn": 0,
 	// An immutable value with a lookup for each kind of resource.
-	"metadata.Image",
+	"metadata.Image": 0,
 	// The public API, with a method for each operation.
-	"client.Client",
+	"client.Client": 0,
 }
 
-// methodCounts returns a violation for each type that has methodLimit methods in non-test code and is not exempt, and
+// methodCounts returns a violation for each type that has methodLimit methods in non-test code beyond its exemption, and
 // for each exemption that is no longer needed.
-func methodCounts(sources []source, exempt []string) (out []string) {
+func methodCounts(sources []source, exempt map[string]int) (out []string) {
 	counts := map[string]int{}
 	for _, s := range sources {
 		for _, d := range s.file.Decls {
@@ -38,11 +38,11 @@ func methodCounts(sources []source, exempt []string) (out []string) {
 		}
 	}
 	for name, n := range counts {
-		if n >= methodLimit && !slices.Contains(exempt, name) {
+		if n >= methodLimit && n > exempt[name] {
 			out = append(out, fmt.Sprintf("%s has %d methods; move a responsibility to another type", name, n))
 		}
 	}
-	for _, name := range exempt {
+	for name := range exempt {
 		if counts[name] < methodLimit {
 			out = append(out, fmt.Sprintf("%s has only %d methods; remove it from largeTypes", name, counts[name]))
 		}

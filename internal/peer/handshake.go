@@ -17,10 +17,10 @@ import (
 
 const (
 	// protocol is both the ALPN name and the version in a hello.
-	protocol       = protocolPrefix + "2"
+	protocol       = protocolPrefix + "3"
 	protocolPrefix = "felix-internal/"
 	// previousProtocol is not supported. TLS still accepts it, so that both nodes can report why they cannot connect.
-	previousProtocol = protocolPrefix + "1"
+	previousProtocol = protocolPrefix + "2"
 	maxHelloBytes    = 4 << 10
 )
 

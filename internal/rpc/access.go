@@ -24,7 +24,6 @@ var access = map[string]role{
 	"Controller.Hash":               controller,
 	"Controller.RemoveMember":       controller,
 	"Controller.MaxMetadataVersion": controller,
-	"Migration.Names":               controller,
 	// This deletes any tenant's groups and transactional IDs.
 	"Release.Shard": controller,
 	// These read any log and pause transactions.

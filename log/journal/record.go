@@ -197,9 +197,9 @@ var (
 	errHeader = errors.New("file header is damaged")
 	// ErrVersion reports a journal that a newer release may have written.
 	ErrVersion = errors.New("format version is unknown")
-	// ErrOldFormat reports an intact journal that this release no longer reads.
+	// ErrOldFormat reports an intact journal of an incompatible build.
 	ErrOldFormat = errors.New("unsupported journal format: " +
-		"convert the data as described under Older data in docs/guides/upgrade.md")
+		"an incompatible build wrote it; see docs/guides/upgrade.md")
 )
 
 func parseHeader(b []byte) (h fileHeader, err error) {

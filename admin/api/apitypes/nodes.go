@@ -58,9 +58,6 @@ type Finalized struct {
 	WouldEnable  bool     `json:"would_enable"`
 	Lacking      []string `json:"lacking" jsonschema_description:"Nodes that do not support the feature."`
 	ServingNodes int      `json:"serving_nodes"`
-
-	Granted []Policy `json:"granted,omitempty" jsonschema_description:"ACLs that replace access that the version withdraws."`
-	Notes   []string `json:"notes,omitempty" jsonschema_description:"Access that no ACL replaces."`
 }
 
 // NodeHealth summarizes a broker or controller.

@@ -22,8 +22,7 @@ const (
 )
 
 // Delta is the difference between two metadata images. Removals are applied first and match resources by key.
-// Each other element adds or replaces a whole resource. A resource's owner is the user that it is charged to, and
-// requires metadata version 3.
+// Each other element adds or replaces a whole resource. A resource's owner is the user that it is charged to.
 type Delta struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	MetadataVersion uint32                 `protobuf:"varint,1,opt,name=metadata_version,json=metadataVersion" json:"metadata_version,omitempty"`
@@ -41,8 +40,7 @@ type Delta struct {
 	MoveBytesPerSecond int64             `protobuf:"varint,81,opt,name=move_bytes_per_second,json=moveBytesPerSecond" json:"move_bytes_per_second,omitempty"`
 	CopiesPaused       bool              `protobuf:"varint,82,opt,name=copies_paused,json=copiesPaused" json:"copies_paused,omitempty"`
 	TopicDefaults      map[string]string `protobuf:"bytes,9,rep,name=topic_defaults,json=topicDefaults" json:"topic_defaults,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	PendingFeatures    uint32            `protobuf:"varint,105,opt,name=pending_features,json=pendingFeatures" json:"pending_features,omitempty"`       // the bits of metadata.OriginalFeatures that are not finalized
-	FinalizedFeatures  uint32            `protobuf:"varint,120,opt,name=finalized_features,json=finalizedFeatures" json:"finalized_features,omitempty"` // the other bits of metadata.Features that are finalized
+	Features           uint32            `protobuf:"varint,105,opt,name=features" json:"features,omitempty"` // the bits of metadata.Features that are finalized
 	// The results of the entry's commands that may be retried. They are not part of the image.
 	Receipts   []*Receipt   `protobuf:"bytes,40,rep,name=receipts" json:"receipts,omitempty"`
 	Nodes      []*Node      `protobuf:"bytes,10,rep,name=nodes" json:"nodes,omitempty"`
@@ -190,16 +188,9 @@ func (x *Delta) GetTopicDefaults() map[string]string {
 	return nil
 }
 
-func (x *Delta) GetPendingFeatures() uint32 {
+func (x *Delta) GetFeatures() uint32 {
 	if x != nil {
-		return x.PendingFeatures
-	}
-	return 0
-}
-
-func (x *Delta) GetFinalizedFeatures() uint32 {
-	if x != nil {
-		return x.FinalizedFeatures
+		return x.Features
 	}
 	return 0
 }
@@ -410,7 +401,7 @@ type Node struct {
 	Process            uint64                 `protobuf:"varint,16,opt,name=process" json:"process,omitempty"`
 	ExpiryNanos        int64                  `protobuf:"varint,17,opt,name=expiry_nanos,json=expiryNanos" json:"expiry_nanos,omitempty"`
 	LeaseReads         bool                   `protobuf:"varint,18,opt,name=lease_reads,json=leaseReads" json:"lease_reads,omitempty"`
-	// The node's metadata.NodeSettings, or all 0. They require metadata version 3.
+	// The node's metadata.NodeSettings, or all 0.
 	RetentionMs       int64 `protobuf:"zigzag64,30,opt,name=retention_ms,json=retentionMs" json:"retention_ms,omitempty"`
 	RetentionBytes    int64 `protobuf:"zigzag64,31,opt,name=retention_bytes,json=retentionBytes" json:"retention_bytes,omitempty"`
 	OffsetRetentionMs int64 `protobuf:"varint,32,opt,name=offset_retention_ms,json=offsetRetentionMs" json:"offset_retention_ms,omitempty"`
@@ -1371,7 +1362,7 @@ func (x *Namespace) GetOwner() string {
 	return ""
 }
 
-// Limits is the quota of a tenant or namespace. 0 means unlimited. It requires metadata version 2.
+// Limits is the quota of a tenant or namespace. 0 means unlimited.
 type Limits struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	PublishBytes   int64                  `protobuf:"varint,1,opt,name=publish_bytes,json=publishBytes" json:"publish_bytes,omitempty"`
@@ -2345,7 +2336,7 @@ var File_controller_internal_metadatapb_metadata_proto protoreflect.FileDescript
 
 const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\n" +
-	"-controller/internal/metadatapb/metadata.proto\x12\x0efelix.metadata\"\xe9\x10\n" +
+	"-controller/internal/metadatapb/metadata.proto\x12\x0efelix.metadata\"\xab\x10\n" +
 	"\x05Delta\x12)\n" +
 	"\x10metadata_version\x18\x01 \x01(\rR\x0fmetadataVersion\x12#\n" +
 	"\rimage_version\x18\x02 \x01(\x04R\fimageVersion\x12\x12\n" +
@@ -2360,9 +2351,8 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\trebalance\x18P \x01(\rR\trebalance\x121\n" +
 	"\x15move_bytes_per_second\x18Q \x01(\x03R\x12moveBytesPerSecond\x12#\n" +
 	"\rcopies_paused\x18R \x01(\bR\fcopiesPaused\x12O\n" +
-	"\x0etopic_defaults\x18\t \x03(\v2(.felix.metadata.Delta.TopicDefaultsEntryR\rtopicDefaults\x12)\n" +
-	"\x10pending_features\x18i \x01(\rR\x0fpendingFeatures\x12-\n" +
-	"\x12finalized_features\x18x \x01(\rR\x11finalizedFeatures\x123\n" +
+	"\x0etopic_defaults\x18\t \x03(\v2(.felix.metadata.Delta.TopicDefaultsEntryR\rtopicDefaults\x12\x1a\n" +
+	"\bfeatures\x18i \x01(\rR\bfeatures\x123\n" +
 	"\breceipts\x18( \x03(\v2\x17.felix.metadata.ReceiptR\breceipts\x12*\n" +
 	"\x05nodes\x18\n" +
 	" \x03(\v2\x14.felix.metadata.NodeR\x05nodes\x120\n" +

@@ -28,7 +28,7 @@ func (d Deployment) createAdminSecret() error {
 }
 
 // writeAdminHash gives a controller what it needs to create the administrator, but not to authenticate as that user.
-func (d Deployment) writeAdminHash(h Host, name string) error {
+func (d Deployment) writeAdminHash(h Host) error {
 	secret, err := os.ReadFile(d.path(adminSecretFile))
 	if err != nil {
 		return err
@@ -37,7 +37,7 @@ func (d Deployment) writeAdminHash(h Host, name string) error {
 	if err != nil {
 		return err
 	}
-	return datadir.WriteFile(d.path(h.Node, name), []byte(hash+"\n"), 0o600)
+	return datadir.WriteFile(d.path(h.Node, adminHashFile), []byte(hash+"\n"), 0o600)
 }
 
 // writeContext writes a felixctl context that lists every controller, so that it works while one is down.

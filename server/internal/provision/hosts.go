@@ -121,14 +121,11 @@ func (d Deployment) addHost(h Host, controllers []Host, own ownCert) error {
 	} else if !d.isStandalone(controllers) {
 		err = errors.Join(err, issuePeerCert(d.Dir, h.Node), d.copyPostgresURL(h))
 	}
-	if d.has(h.Node, adminSecretFile) { // from an earlier release, whose felix.yml refers to this name
-		err = errors.Join(err, d.writeAdminHash(h, adminSecretFile))
-	}
 	if err != nil || d.has(h.Node, "felix.yml") {
 		return err
 	}
 	if h.isAmong(controllers) {
-		if err := d.writeAdminHash(h, adminHashFile); err != nil {
+		if err := d.writeAdminHash(h); err != nil {
 			return err
 		}
 	}

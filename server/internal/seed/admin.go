@@ -26,19 +26,6 @@ func (s *Seeder) EnsureFirstAdmin(ctx context.Context, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	if m.MetadataVersion() < metadata.MetadataV2 {
-		if !c.Reset {
-			s.Logger.Warn("the first administrator requires metadata_v2: when every node is upgraded, " +
-				"start one controller with --reset-admin, which finalizes that version irreversibly")
-			return nil
-		}
-		if err := s.Controller.CheckMembers(ctx, metadata.MetadataV2); err != nil {
-			return err
-		}
-		if _, err := s.Propose(ctx, metadata.FinalizeMetadataVersion{Version: metadata.MetadataV2}); err != nil {
-			return err
-		}
-	}
 	if err := s.ensureTenant(ctx, c.Tenant); err != nil {
 		return err
 	}

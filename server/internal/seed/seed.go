@@ -15,7 +15,6 @@ import (
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/devmode"
-	"github.com/felixlog/felix/txn"
 )
 
 const proposeRetryDelay = 100 * time.Millisecond
@@ -132,11 +131,8 @@ func (s *Seeder) awaitFoundingBrokers(ctx context.Context) int {
 // adds any missing replicas later.
 func (s *Seeder) EnsureTransactionsTopic(ctx context.Context) error {
 	image := s.Image()
-	switch {
-	case image.TopicByID(metadata.TransactionsTopicID) != nil:
+	if image.TopicByID(metadata.TransactionsTopicID) != nil {
 		return nil
-	case image.MetadataVersion() < metadata.MetadataV2:
-		return txn.ErrNotAvailable
 	}
 	topic, brokers := metadata.TransactionsTopic(), 0
 	for _, node := range image.Nodes() {

@@ -39,11 +39,7 @@ func (s *backupSource) Read(ctx context.Context, id backup.LogID, from, limit id
 
 // Cut implements backup.Source.
 func (s *backupSource) Cut(ctx context.Context) ([]byte, error) {
-	b, err := s.get(ctx, "/v1/backup/cut")
-	if e, ok := errors.AsType[*cli.APIError](err); ok && e.Status == http.StatusNotFound {
-		err = errors.New("the node runs an earlier release: upgrade the cluster, or use the felixctl of that release")
-	}
-	return b, err
+	return s.get(ctx, "/v1/backup/cut")
 }
 
 func (s *backupSource) get(ctx context.Context, path string) ([]byte, error) {

@@ -101,7 +101,7 @@ func (a *app) cacheCreateCommand() *cobra.Command {
 		if fl.Changed("replication") {
 			req.ReplicationFactor = new(int64(in.ReplicationFactor))
 		}
-		status, err := a.postResource(ctx, c, cachesPath(c), &req, req.Consistency, &result.Cache)
+		status, err := c.DoWithStatus(ctx, http.MethodPost, cachesPath(c), &req, &result.Cache)
 		if err != nil {
 			return cli.WithOp("create cache "+args[0], explainCacheConflict(ctx, c, err, in))
 		}

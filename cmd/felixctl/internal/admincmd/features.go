@@ -2,7 +2,6 @@ package admincmd
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"slices"
 
@@ -36,7 +35,7 @@ func (a *app) finalizeCommand() *cobra.Command {
 	var dryRun bool
 	cmd := &cobra.Command{
 		Use: "finalize FEATURE", Short: "Enable a feature or metadata version permanently", Args: cli.ExactArgs(1),
-		Example: "  felixctl features finalize metadata_v4 --dry-run",
+		Example: "  felixctl features finalize dense_offsets --dry-run",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 			var res apitypes.Finalized
 			name, path := cli.EscapeUnprintable(args[0]), cli.JoinPath("v1", "fleet", "features", args[0], "finalize")
@@ -46,8 +45,7 @@ func (a *app) finalizeCommand() *cobra.Command {
 			case res.Enabled:
 				return a.PrintDone(res, "%s is already finalized", name)
 			case dryRun:
-				return errors.Join(a.printMigration(&res, "would grant"),
-					a.PrintDone(res, "%s can be finalized; nothing was changed", name))
+				return a.PrintDone(res, "%s can be finalized; nothing was changed", name)
 			}
 			if err := a.Confirm("permanently enable " + name); err != nil {
 				return err
@@ -56,25 +54,9 @@ func (a *app) finalizeCommand() *cobra.Command {
 			if err := c.Do(ctx, http.MethodPost, path, nil, &res); err != nil {
 				return cli.WithOp("finalize "+name, err)
 			}
-			return errors.Join(a.printMigration(&res, "granted"), a.PrintDone(res, "%s is finalized", name))
+			return a.PrintDone(res, "%s is finalized", name)
 		}),
 	}
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "check that the feature can be finalized, and change nothing")
 	return cmd
-}
-
-// printMigration prints one line for each ACL and note in res, unless the output is JSON.
-func (a *app) printMigration(res *apitypes.Finalized, verb string) error {
-	if a.WantsJSON() {
-		return nil
-	}
-	for _, note := range res.Notes {
-		a.Warnf("%s", note)
-	}
-	for _, p := range res.Granted {
-		if err := a.PrintDone(nil, "%s %s on %s to %s", verb, p.Action, p.Object, p.Subject); err != nil {
-			return err
-		}
-	}
-	return nil
 }

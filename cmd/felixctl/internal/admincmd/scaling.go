@@ -178,11 +178,6 @@ after a restart. In-memory shards lose their contents, which requires confirmati
 // previewDrain sends the dry run of a drain or removal. It fails if a drain is needed and could not finish.
 func previewDrain(ctx context.Context, c *cli.ControlClient, name, method, suffix string) (*apitypes.NodeChange, error) {
 	change := new(apitypes.NodeChange)
-	// An earlier release would ignore dry_run and remove the node. It rejects this request, which changes nothing.
-	probe := apitypes.NodeUpdate{Lifecycle: lifecycleLive}
-	if err := c.Do(ctx, http.MethodPatch, nodePath(name)+dryRunQuery, probe, nil); isUnknownMethod(err) {
-		return nil, cli.RejectedErrorf("the server runs an earlier release: upgrade it, or use the felixctl of that release")
-	}
 	if err := c.Do(ctx, method, nodePath(name)+suffix+dryRunQuery, nil, change); err != nil {
 		return nil, lookupError("node", name, err)
 	}
@@ -191,11 +186,6 @@ func previewDrain(ctx context.Context, c *cli.ControlClient, name, method, suffi
 			name, cli.CountNoun(change.Unplaceable, "shard"))
 	}
 	return change, nil
-}
-
-func isUnknownMethod(err error) bool {
-	e, ok := errors.AsType[*cli.APIError](err)
-	return ok && e.Status == http.StatusMethodNotAllowed
 }
 
 func (a *app) drain(ctx context.Context, c *cli.ControlClient, name string, wait bool) (n apitypes.PlacedNode, err error) {

@@ -64,7 +64,7 @@ func (a *app) streamListCommand() *cobra.Command {
 // formatRetention formats the effective age and size limits for display.
 func formatRetention(s *apitypes.Stream) (age, size string) {
 	e := s.EffectiveRetention
-	if e == nil { // the stream is in memory, or the server is of an earlier release
+	if e == nil { // the stream is in memory
 		return "-", "-"
 	}
 	return units.DescribeLimit(s.Retention.MaxAgeSeconds, e.MaxAgeSeconds, formatSeconds),
@@ -196,7 +196,7 @@ consistency, delivery and the number of replicas can be changed later, with feli
 		if fl.Changed("replication") {
 			req.ReplicationFactor = new(int64(in.ReplicationFactor))
 		}
-		status, err := a.postResource(ctx, c, cli.StreamsPath(c), &req, req.Consistency, &result.Stream)
+		status, err := c.DoWithStatus(ctx, http.MethodPost, cli.StreamsPath(c), &req, &result.Stream)
 		if err != nil {
 			return cli.WithOp("create stream "+args[0], explainStreamConflict(ctx, c, err, in))
 		}
@@ -211,20 +211,6 @@ consistency, delivery and the number of replicas can be changed later, with feli
 		return a.PrintDone(result, text, in.Stream, cli.CountNoun(result.Shards, "shard"))
 	})
 	return create
-}
-
-// postResource creates a stream or cache. level points to the consistency in req. A node of an earlier release rejects
-// ConsistencyAuto, so the request is then repeated with that release's default.
-func (a *app) postResource(
-	ctx context.Context, c *cli.ControlClient, path string, req any, level *string, result any,
-) (status int, err error) {
-	status, err = c.DoWithStatus(ctx, http.MethodPost, path, req, result)
-	if e, ok := errors.AsType[*cli.APIError](err); !ok || !strings.HasPrefix(e.Message, `unknown consistency "Auto"`) {
-		return status, err
-	}
-	a.Warnf("the server predates --consistency auto, so the level is leader; for automatic failover, set it to quorum")
-	*level = "Leader"
-	return c.DoWithStatus(ctx, http.MethodPost, path, req, result)
 }
 
 // resolveLevel returns the consistency level that a create request results in.

@@ -41,7 +41,7 @@ var allCommandsScript = []string{
 	"group delete-offsets g# --topic k# --yes",
 	"group reset-offsets g# --topic k# --to-earliest --execute", "group delete g# --yes",
 	"node ls", "node info node-1", "shard ls", "cluster status", "placement moves", "placement plan",
-	"placement replication", "controller ls", "features ls", "features finalize metadata_v2 --yes",
+	"placement replication", "controller ls", "features ls", "features finalize dense_offsets --yes",
 	"quota set default --subscriptions 500", "quota ls", "quota rm default", "usage release default u# --yes",
 	"rbac policy add role:r# stream:default/default/* stream.publish", "rbac policy ls",
 	"rbac grouping add p:u role:r#", "rbac grouping ls",

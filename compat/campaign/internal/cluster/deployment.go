@@ -89,6 +89,7 @@ func (d *deployment) createNodes(ctx context.Context) (err error) {
 	certs := exec.CommandContext(ctx, d.binary, "certs", "--dir", filepath.Join(d.dir, "certs"))
 	for i := range d.hosts {
 		n := &node{host: host{name: fmt.Sprint("node-", i+1), ip: fmt.Sprint(subnet, i+1)}, dir: d.dir, binary: d.binary}
+		n.offsetGaps = d.offsetGaps
 		d.all, d.replicas.dataDirs = append(d.all, n), append(d.replicas.dataDirs, n.dataDir())
 		certs.Args = append(certs.Args, n.name+"@"+n.ip)
 	}

@@ -28,13 +28,13 @@ const (
 // node is a server on its own host. Its methods must not be called concurrently.
 type node struct {
 	host
-	dir            string // of the run
-	binary         string // used by the next start
-	controllerOnly bool
-	process        *harness.Process // nil while the node is stopped
-	nextEnv        []string         // settings for the next start only
-	volume         volume
-	clock          wallClock
+	dir        string           // of the run
+	binary     string           // used by the next start
+	offsetGaps bool             // see deployment
+	process    *harness.Process // nil while the node is stopped
+	nextEnv    []string         // settings for the next start only
+	volume     volume
+	clock      wallClock
 }
 
 func (n *node) path(suffix string) string { return filepath.Join(n.dir, n.name+suffix) }
@@ -70,9 +70,10 @@ func (n *node) configure(controllers []*node, fsyncMode string) error {
 			"cert": certs + "/peer.pem", "key": certs + "/peer.key", "ca": certs + "/peer-ca.pem",
 		}
 	}
-	if n.controllerOnly {
-		settings["roles"], settings["quic_bind"], settings["kafka"] = "controller", "", map[string]any{"listen": ""}
-	} else if !slices.Contains(controllers, n) {
+	if n.offsetGaps {
+		settings["cluster_initial_features"] = "generation_start,majority_ack,lease_free_reads,fenced_caches"
+	}
+	if !slices.Contains(controllers, n) {
 		settings["roles"] = "broker"
 	}
 	config, err := json.MarshalIndent(settings, "", "  ") // JSON is valid YAML

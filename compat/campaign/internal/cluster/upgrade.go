@@ -1,10 +1,11 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -14,10 +15,7 @@ import (
 	"github.com/felixlog/felix/compat/campaign/internal/campaign"
 )
 
-const (
-	finalizeCommand      = "features finalize metadata_v4 --yes"
-	finalizeDenseCommand = "features finalize dense_offsets --yes"
-)
+const finalizeDenseCommand = "features finalize dense_offsets --yes"
 
 // upgradeScenario follows docs/guides/upgrade.md.
 type upgradeScenario struct {
@@ -27,13 +25,14 @@ type upgradeScenario struct {
 	passed            []string
 }
 
-// RunUpgrade upgrades three nodes from the previous release, rolls them back on the way, and finalizes the upgrade.
+// RunUpgrade upgrades three nodes from o.Previous, or else from the current build to itself. It rolls them back on the
+// way, and finalizes a feature.
 func RunUpgrade(ctx context.Context, o campaign.Options) (campaign.Result, error) {
-	previous, err := previousBinary(ctx, o)
+	previous, err := filepath.Abs(cmp.Or(o.Previous, campaign.FelixBinary()))
 	if err != nil {
 		return campaign.Result{}, err
 	}
-	r := &upgradeScenario{runner: newRunner(o, layout{hosts: 4, initial: 3, controllers: 3})}
+	r := &upgradeScenario{runner: newRunner(o, layout{hosts: 3, initial: 3, controllers: 3})}
 	r.previous, r.current, r.binary = previous, campaign.FelixBinary(), previous
 	r.replicas.factors, r.offsetGaps = []int{1, 3}, true
 	return r.execute(ctx, r, newMoveWorkloads())
@@ -44,13 +43,9 @@ func (r *upgradeScenario) play(ctx context.Context) error {
 		name string
 		run  func(context.Context) error
 	}{
-		{"mixed releases rejected", r.mixReleases},
 		{"upgraded", func(ctx context.Context) error { return r.restartAll(ctx, (*node).terminate, r.current) }},
 		{"rollback after a kill", func(ctx context.Context) error { return r.restartAll(ctx, (*node).kill, r.previous) }},
 		{"upgraded again", func(ctx context.Context) error { return r.restartAll(ctx, (*node).terminate, r.current) }},
-		{"stopped controller-only node", r.addController},
-		{"finalized", func(ctx context.Context) error { return r.felixctl(ctx, finalizeCommand) }},
-		{"old binary rejected", r.rejectDowngrade},
 		{"dense offsets", r.finalizeDenseOffsets},
 		{"shard move", r.moveOldShard},
 	} {
@@ -110,33 +105,6 @@ func (r *upgradeScenario) startAll(ctx context.Context, binary string, nodes ...
 	return r.awaitRecovery(ctx)
 }
 
-// mixReleases upgrades a single node, which both releases must report. It then rolls that node back.
-func (r *upgradeScenario) mixReleases(ctx context.Context) error {
-	old, upgraded := r.nodes[:len(r.nodes)-1], r.nodes[len(r.nodes)-1]
-	if err := errors.Join(upgraded.terminate(), r.launch(upgraded, r.current)); err != nil {
-		return err
-	}
-	reported := func(n *node) bool {
-		text, _ := os.ReadFile(n.process.LogPath) // a failure is reported as a missing warning
-		return strings.Contains(string(text), "incompatible releases")
-	}
-	for _, side := range [][]*node{{upgraded}, old} {
-		err := await(ctx, "a warning about the releases", func(context.Context) error {
-			if !slices.ContainsFunc(side, reported) {
-				return fmt.Errorf("%s logged: %s", side[0].name, side[0].process.LogTail())
-			}
-			return nil
-		})
-		if err != nil {
-			return err
-		}
-	}
-	if err := upgraded.kill(); err != nil {
-		return err
-	}
-	return r.startAll(ctx, r.previous, upgraded)
-}
-
 // restartAll stops the whole cluster and starts it with binary. It then changes the metadata through each node.
 func (r *upgradeScenario) restartAll(ctx context.Context, stop func(*node) error, binary string) error {
 	for _, n := range r.nodes {
@@ -160,60 +128,6 @@ func (r *upgradeScenario) restartAll(ctx context.Context, stop func(*node) error
 		}
 	}
 	return r.createTopic(ctx, fmt.Sprint("topic-", r.restarts), 1, 3)
-}
-
-// expectRejection requires a felixctl command to fail with a message that contains reason.
-func (r *upgradeScenario) expectRejection(ctx context.Context, n *node, line, reason string) error {
-	return await(ctx, "the rejection of "+line, func(ctx context.Context) error {
-		out, err := r.felixctlOn(ctx, n, line)
-		if err == nil {
-			return permanentError{fmt.Errorf("felixctl %s succeeded: %s", line, out)}
-		}
-		if !strings.Contains(out, reason) {
-			return err
-		}
-		logf("  %s", strings.TrimSpace(out))
-		return nil
-	})
-}
-
-// addController checks that a node without the broker role prevents finalizing while it is down, and that the features
-// must be finalized in order.
-func (r *upgradeScenario) addController(ctx context.Context) error {
-	n := r.all[len(r.nodes)]
-	n.controllerOnly = true
-	if err := n.configure(r.all, r.o.FsyncMode()); err != nil {
-		return err
-	}
-	if err := r.restart(ctx, n, r.current); err != nil {
-		return err
-	}
-	err := errors.Join(n.terminate(), r.expectRejection(ctx, r.nodes[0], finalizeCommand, n.name),
-		r.expectRejection(ctx, r.nodes[0], finalizeDenseCommand, "dense_offsets"))
-	if err != nil {
-		return err
-	}
-	return r.restart(ctx, n, r.current)
-}
-
-// rejectDowngrade requires the previous binary to exit, and to leave a directory that the current one can use.
-func (r *upgradeScenario) rejectDowngrade(ctx context.Context) error {
-	n := r.nodes[1]
-	n.binary = r.previous
-	if err := errors.Join(n.terminate(), n.start()); err != nil {
-		return err
-	}
-	err := await(ctx, "the previous release to exit", func(context.Context) error {
-		if n.process.CheckAlive() == nil {
-			return errors.New("it is still running")
-		}
-		return nil
-	})
-	if tail := n.process.LogTail(); err != nil || !strings.Contains(tail, "metadata version 3") {
-		return errors.Join(err, fmt.Errorf("want an exit because of the metadata version, got: %s", tail))
-	}
-	n.process = nil
-	return r.restart(ctx, n, r.current)
 }
 
 // finalizeDenseOffsets requires that leader changes no longer use offsets of a topic that the previous release wrote.

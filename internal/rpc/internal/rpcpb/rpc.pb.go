@@ -2245,50 +2245,6 @@ func (x *CacheOutcomes) GetOutcomes() []*CacheOutcomes_Outcome {
 	return nil
 }
 
-type KafkaNames struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Names         []*KafkaNames_Name     `protobuf:"bytes,1,rep,name=names" json:"names,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *KafkaNames) Reset() {
-	*x = KafkaNames{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[40]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *KafkaNames) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*KafkaNames) ProtoMessage() {}
-
-func (x *KafkaNames) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[40]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use KafkaNames.ProtoReflect.Descriptor instead.
-func (*KafkaNames) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{40}
-}
-
-func (x *KafkaNames) GetNames() []*KafkaNames_Name {
-	if x != nil {
-		return x.Names
-	}
-	return nil
-}
-
 type ReleaseRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Shard          *ShardID               `protobuf:"bytes,1,opt,name=shard" json:"shard,omitempty"`
@@ -2303,7 +2259,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[41]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2315,7 +2271,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[41]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2328,7 +2284,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{41}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ReleaseRequest) GetShard() *ShardID {
@@ -2382,7 +2338,7 @@ type ReleasedItems struct {
 
 func (x *ReleasedItems) Reset() {
 	*x = ReleasedItems{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[42]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2394,7 +2350,7 @@ func (x *ReleasedItems) String() string {
 func (*ReleasedItems) ProtoMessage() {}
 
 func (x *ReleasedItems) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[42]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2407,7 +2363,7 @@ func (x *ReleasedItems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleasedItems.ProtoReflect.Descriptor instead.
 func (*ReleasedItems) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{42}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ReleasedItems) GetItems() []*ReleasedItems_Item {
@@ -2429,7 +2385,7 @@ type Enlistment struct {
 
 func (x *Enlistment) Reset() {
 	*x = Enlistment{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[43]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2441,7 +2397,7 @@ func (x *Enlistment) String() string {
 func (*Enlistment) ProtoMessage() {}
 
 func (x *Enlistment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[43]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2454,7 +2410,7 @@ func (x *Enlistment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlistment.ProtoReflect.Descriptor instead.
 func (*Enlistment) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{43}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Enlistment) GetKey() *Enlistment_Key {
@@ -2495,7 +2451,7 @@ type Enlisted struct {
 
 func (x *Enlisted) Reset() {
 	*x = Enlisted{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[44]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2507,7 +2463,7 @@ func (x *Enlisted) String() string {
 func (*Enlisted) ProtoMessage() {}
 
 func (x *Enlisted) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[44]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2520,7 +2476,7 @@ func (x *Enlisted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlisted.ProtoReflect.Descriptor instead.
 func (*Enlisted) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{44}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Enlisted) GetMissing() []*ShardID {
@@ -2547,7 +2503,7 @@ type MarkerRequest struct {
 
 func (x *MarkerRequest) Reset() {
 	*x = MarkerRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[45]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2559,7 +2515,7 @@ func (x *MarkerRequest) String() string {
 func (*MarkerRequest) ProtoMessage() {}
 
 func (x *MarkerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[45]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2572,7 +2528,7 @@ func (x *MarkerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerRequest.ProtoReflect.Descriptor instead.
 func (*MarkerRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{45}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *MarkerRequest) GetMarker() *MarkerRequest_Marker {
@@ -2598,7 +2554,7 @@ type MarkerResults struct {
 
 func (x *MarkerResults) Reset() {
 	*x = MarkerResults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[46]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2610,7 +2566,7 @@ func (x *MarkerResults) String() string {
 func (*MarkerResults) ProtoMessage() {}
 
 func (x *MarkerResults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[46]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2623,7 +2579,7 @@ func (x *MarkerResults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerResults.ProtoReflect.Descriptor instead.
 func (*MarkerResults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{46}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *MarkerResults) GetErrors() []*Error {
@@ -2644,7 +2600,7 @@ type ResolveRequest struct {
 
 func (x *ResolveRequest) Reset() {
 	*x = ResolveRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[47]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2656,7 +2612,7 @@ func (x *ResolveRequest) String() string {
 func (*ResolveRequest) ProtoMessage() {}
 
 func (x *ResolveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[47]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2669,7 +2625,7 @@ func (x *ResolveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveRequest.ProtoReflect.Descriptor instead.
 func (*ResolveRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{47}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ResolveRequest) GetShard() int32 {
@@ -2702,7 +2658,7 @@ type QueueGroups struct {
 
 func (x *QueueGroups) Reset() {
 	*x = QueueGroups{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2714,7 +2670,7 @@ func (x *QueueGroups) String() string {
 func (*QueueGroups) ProtoMessage() {}
 
 func (x *QueueGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2727,7 +2683,7 @@ func (x *QueueGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueGroups.ProtoReflect.Descriptor instead.
 func (*QueueGroups) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{48}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *QueueGroups) GetGroups() map[string]*QueueInfo {
@@ -2750,7 +2706,7 @@ type QueueInfo struct {
 
 func (x *QueueInfo) Reset() {
 	*x = QueueInfo{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2762,7 +2718,7 @@ func (x *QueueInfo) String() string {
 func (*QueueInfo) ProtoMessage() {}
 
 func (x *QueueInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2775,7 +2731,7 @@ func (x *QueueInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueInfo.ProtoReflect.Descriptor instead.
 func (*QueueInfo) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{49}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *QueueInfo) GetPosition() int64 {
@@ -2825,7 +2781,7 @@ type DeadLetterQuery struct {
 
 func (x *DeadLetterQuery) Reset() {
 	*x = DeadLetterQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2837,7 +2793,7 @@ func (x *DeadLetterQuery) String() string {
 func (*DeadLetterQuery) ProtoMessage() {}
 
 func (x *DeadLetterQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2850,7 +2806,7 @@ func (x *DeadLetterQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterQuery.ProtoReflect.Descriptor instead.
 func (*DeadLetterQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{50}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *DeadLetterQuery) GetShard() *ShardID {
@@ -2892,7 +2848,7 @@ type BackupRead struct {
 
 func (x *BackupRead) Reset() {
 	*x = BackupRead{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2904,7 +2860,7 @@ func (x *BackupRead) String() string {
 func (*BackupRead) ProtoMessage() {}
 
 func (x *BackupRead) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2917,7 +2873,7 @@ func (x *BackupRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRead.ProtoReflect.Descriptor instead.
 func (*BackupRead) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{51}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *BackupRead) GetLog() *ShardID {
@@ -2951,7 +2907,7 @@ type BackupCut struct {
 
 func (x *BackupCut) Reset() {
 	*x = BackupCut{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2963,7 +2919,7 @@ func (x *BackupCut) String() string {
 func (*BackupCut) ProtoMessage() {}
 
 func (x *BackupCut) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2976,7 +2932,7 @@ func (x *BackupCut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupCut.ProtoReflect.Descriptor instead.
 func (*BackupCut) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{52}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *BackupCut) GetLog() *ShardID {
@@ -3008,7 +2964,7 @@ type NodeActivity struct {
 
 func (x *NodeActivity) Reset() {
 	*x = NodeActivity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3020,7 +2976,7 @@ func (x *NodeActivity) String() string {
 func (*NodeActivity) ProtoMessage() {}
 
 func (x *NodeActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3033,7 +2989,7 @@ func (x *NodeActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity.ProtoReflect.Descriptor instead.
 func (*NodeActivity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{53}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *NodeActivity) GetRecordsIn() float64 {
@@ -3096,7 +3052,7 @@ type FeedRequest struct {
 
 func (x *FeedRequest) Reset() {
 	*x = FeedRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3108,7 +3064,7 @@ func (x *FeedRequest) String() string {
 func (*FeedRequest) ProtoMessage() {}
 
 func (x *FeedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3121,7 +3077,7 @@ func (x *FeedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedRequest.ProtoReflect.Descriptor instead.
 func (*FeedRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{54}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *FeedRequest) GetVersion() uint64 {
@@ -3157,7 +3113,7 @@ type FeedResponse struct {
 
 func (x *FeedResponse) Reset() {
 	*x = FeedResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3169,7 +3125,7 @@ func (x *FeedResponse) String() string {
 func (*FeedResponse) ProtoMessage() {}
 
 func (x *FeedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3182,7 +3138,7 @@ func (x *FeedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedResponse.ProtoReflect.Descriptor instead.
 func (*FeedResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{55}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *FeedResponse) GetMembers() []*Member {
@@ -3222,7 +3178,7 @@ type MemberList struct {
 
 func (x *MemberList) Reset() {
 	*x = MemberList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3234,7 +3190,7 @@ func (x *MemberList) String() string {
 func (*MemberList) ProtoMessage() {}
 
 func (x *MemberList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3247,7 +3203,7 @@ func (x *MemberList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberList.ProtoReflect.Descriptor instead.
 func (*MemberList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{56}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *MemberList) GetMembers() []*Member {
@@ -3268,7 +3224,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3280,7 +3236,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3293,7 +3249,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{57}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Member) GetId() string {
@@ -3329,7 +3285,7 @@ type Leadership struct {
 
 func (x *Leadership) Reset() {
 	*x = Leadership{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3341,7 +3297,7 @@ func (x *Leadership) String() string {
 func (*Leadership) ProtoMessage() {}
 
 func (x *Leadership) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3354,7 +3310,7 @@ func (x *Leadership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leadership.ProtoReflect.Descriptor instead.
 func (*Leadership) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{58}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Leadership) GetLeader() string {
@@ -3398,7 +3354,7 @@ type Proposal struct {
 
 func (x *Proposal) Reset() {
 	*x = Proposal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3410,7 +3366,7 @@ func (x *Proposal) String() string {
 func (*Proposal) ProtoMessage() {}
 
 func (x *Proposal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3423,7 +3379,7 @@ func (x *Proposal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proposal.ProtoReflect.Descriptor instead.
 func (*Proposal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{59}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Proposal) GetRequestId() string {
@@ -3475,7 +3431,7 @@ type ClientCredential struct {
 
 func (x *ClientCredential) Reset() {
 	*x = ClientCredential{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3487,7 +3443,7 @@ func (x *ClientCredential) String() string {
 func (*ClientCredential) ProtoMessage() {}
 
 func (x *ClientCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3500,7 +3456,7 @@ func (x *ClientCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientCredential.ProtoReflect.Descriptor instead.
 func (*ClientCredential) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{60}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ClientCredential) GetAddress() string {
@@ -3609,7 +3565,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3621,7 +3577,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3634,7 +3590,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Command) GetCommand() isCommand_Command {
@@ -4453,7 +4409,7 @@ type AbandonShard struct {
 
 func (x *AbandonShard) Reset() {
 	*x = AbandonShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4465,7 +4421,7 @@ func (x *AbandonShard) String() string {
 func (*AbandonShard) ProtoMessage() {}
 
 func (x *AbandonShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4478,7 +4434,7 @@ func (x *AbandonShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonShard.ProtoReflect.Descriptor instead.
 func (*AbandonShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{62}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *AbandonShard) GetTopic() []byte {
@@ -4505,7 +4461,7 @@ type ActivateSigningKey struct {
 
 func (x *ActivateSigningKey) Reset() {
 	*x = ActivateSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4517,7 +4473,7 @@ func (x *ActivateSigningKey) String() string {
 func (*ActivateSigningKey) ProtoMessage() {}
 
 func (x *ActivateSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4530,7 +4486,7 @@ func (x *ActivateSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateSigningKey.ProtoReflect.Descriptor instead.
 func (*ActivateSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{63}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ActivateSigningKey) GetTenant() string {
@@ -4556,7 +4512,7 @@ type AllocateProducerIDs struct {
 
 func (x *AllocateProducerIDs) Reset() {
 	*x = AllocateProducerIDs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4568,7 +4524,7 @@ func (x *AllocateProducerIDs) String() string {
 func (*AllocateProducerIDs) ProtoMessage() {}
 
 func (x *AllocateProducerIDs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4581,7 +4537,7 @@ func (x *AllocateProducerIDs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocateProducerIDs.ProtoReflect.Descriptor instead.
 func (*AllocateProducerIDs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{64}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *AllocateProducerIDs) GetCount() int32 {
@@ -4607,7 +4563,7 @@ type AlterCredentials struct {
 
 func (x *AlterCredentials) Reset() {
 	*x = AlterCredentials{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4619,7 +4575,7 @@ func (x *AlterCredentials) String() string {
 func (*AlterCredentials) ProtoMessage() {}
 
 func (x *AlterCredentials) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4632,7 +4588,7 @@ func (x *AlterCredentials) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterCredentials.ProtoReflect.Descriptor instead.
 func (*AlterCredentials) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{65}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *AlterCredentials) GetTenant() string {
@@ -4701,7 +4657,7 @@ type AlterPartitions struct {
 
 func (x *AlterPartitions) Reset() {
 	*x = AlterPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4713,7 +4669,7 @@ func (x *AlterPartitions) String() string {
 func (*AlterPartitions) ProtoMessage() {}
 
 func (x *AlterPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4726,7 +4682,7 @@ func (x *AlterPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterPartitions.ProtoReflect.Descriptor instead.
 func (*AlterPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{66}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *AlterPartitions) GetBroker() int32 {
@@ -4753,7 +4709,7 @@ type ChangeACLs struct {
 
 func (x *ChangeACLs) Reset() {
 	*x = ChangeACLs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4765,7 +4721,7 @@ func (x *ChangeACLs) String() string {
 func (*ChangeACLs) ProtoMessage() {}
 
 func (x *ChangeACLs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4778,7 +4734,7 @@ func (x *ChangeACLs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeACLs.ProtoReflect.Descriptor instead.
 func (*ChangeACLs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{67}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ChangeACLs) GetRemove() []*Policy {
@@ -4806,7 +4762,7 @@ type CreateLogin struct {
 
 func (x *CreateLogin) Reset() {
 	*x = CreateLogin{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4818,7 +4774,7 @@ func (x *CreateLogin) String() string {
 func (*CreateLogin) ProtoMessage() {}
 
 func (x *CreateLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4831,7 +4787,7 @@ func (x *CreateLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLogin.ProtoReflect.Descriptor instead.
 func (*CreateLogin) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{68}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *CreateLogin) GetLogin() *Login {
@@ -4866,7 +4822,7 @@ type CreateNamespace struct {
 
 func (x *CreateNamespace) Reset() {
 	*x = CreateNamespace{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4878,7 +4834,7 @@ func (x *CreateNamespace) String() string {
 func (*CreateNamespace) ProtoMessage() {}
 
 func (x *CreateNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4891,7 +4847,7 @@ func (x *CreateNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNamespace.ProtoReflect.Descriptor instead.
 func (*CreateNamespace) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{69}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *CreateNamespace) GetTenant() string {
@@ -4925,7 +4881,7 @@ type CreatePartitions struct {
 
 func (x *CreatePartitions) Reset() {
 	*x = CreatePartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4937,7 +4893,7 @@ func (x *CreatePartitions) String() string {
 func (*CreatePartitions) ProtoMessage() {}
 
 func (x *CreatePartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4950,7 +4906,7 @@ func (x *CreatePartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePartitions.ProtoReflect.Descriptor instead.
 func (*CreatePartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{70}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *CreatePartitions) GetTopics() []*NewPartitions {
@@ -4977,7 +4933,7 @@ type CreateResources struct {
 
 func (x *CreateResources) Reset() {
 	*x = CreateResources{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4989,7 +4945,7 @@ func (x *CreateResources) String() string {
 func (*CreateResources) ProtoMessage() {}
 
 func (x *CreateResources) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5002,7 +4958,7 @@ func (x *CreateResources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResources.ProtoReflect.Descriptor instead.
 func (*CreateResources) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{71}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *CreateResources) GetStreams() []*NewStream {
@@ -5028,7 +4984,7 @@ type CreateStreams struct {
 
 func (x *CreateStreams) Reset() {
 	*x = CreateStreams{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5040,7 +4996,7 @@ func (x *CreateStreams) String() string {
 func (*CreateStreams) ProtoMessage() {}
 
 func (x *CreateStreams) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5053,7 +5009,7 @@ func (x *CreateStreams) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateStreams.ProtoReflect.Descriptor instead.
 func (*CreateStreams) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{72}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *CreateStreams) GetStreams() []*NewStream {
@@ -5074,7 +5030,7 @@ type CreateTenant struct {
 
 func (x *CreateTenant) Reset() {
 	*x = CreateTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5086,7 +5042,7 @@ func (x *CreateTenant) String() string {
 func (*CreateTenant) ProtoMessage() {}
 
 func (x *CreateTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5099,7 +5055,7 @@ func (x *CreateTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTenant.ProtoReflect.Descriptor instead.
 func (*CreateTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *CreateTenant) GetName() string {
@@ -5133,7 +5089,7 @@ type CreateTopics struct {
 
 func (x *CreateTopics) Reset() {
 	*x = CreateTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5145,7 +5101,7 @@ func (x *CreateTopics) String() string {
 func (*CreateTopics) ProtoMessage() {}
 
 func (x *CreateTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5158,7 +5114,7 @@ func (x *CreateTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTopics.ProtoReflect.Descriptor instead.
 func (*CreateTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{74}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *CreateTopics) GetTopics() []*NewTopic {
@@ -5188,7 +5144,7 @@ type CreateUser struct {
 
 func (x *CreateUser) Reset() {
 	*x = CreateUser{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5200,7 +5156,7 @@ func (x *CreateUser) String() string {
 func (*CreateUser) ProtoMessage() {}
 
 func (x *CreateUser) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5213,7 +5169,7 @@ func (x *CreateUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUser.ProtoReflect.Descriptor instead.
 func (*CreateUser) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{75}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *CreateUser) GetUser() *User {
@@ -5263,7 +5219,7 @@ type DeleteCache struct {
 
 func (x *DeleteCache) Reset() {
 	*x = DeleteCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5275,7 +5231,7 @@ func (x *DeleteCache) String() string {
 func (*DeleteCache) ProtoMessage() {}
 
 func (x *DeleteCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5288,7 +5244,7 @@ func (x *DeleteCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCache.ProtoReflect.Descriptor instead.
 func (*DeleteCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{76}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *DeleteCache) GetTenant() string {
@@ -5328,7 +5284,7 @@ type DeleteGrouping struct {
 
 func (x *DeleteGrouping) Reset() {
 	*x = DeleteGrouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5340,7 +5296,7 @@ func (x *DeleteGrouping) String() string {
 func (*DeleteGrouping) ProtoMessage() {}
 
 func (x *DeleteGrouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5353,7 +5309,7 @@ func (x *DeleteGrouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteGrouping.ProtoReflect.Descriptor instead.
 func (*DeleteGrouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{77}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *DeleteGrouping) GetGrouping() *Grouping {
@@ -5373,7 +5329,7 @@ type DeleteIssuer struct {
 
 func (x *DeleteIssuer) Reset() {
 	*x = DeleteIssuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5385,7 +5341,7 @@ func (x *DeleteIssuer) String() string {
 func (*DeleteIssuer) ProtoMessage() {}
 
 func (x *DeleteIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5398,7 +5354,7 @@ func (x *DeleteIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteIssuer.ProtoReflect.Descriptor instead.
 func (*DeleteIssuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{78}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *DeleteIssuer) GetTenant() string {
@@ -5425,7 +5381,7 @@ type DeleteNamespace struct {
 
 func (x *DeleteNamespace) Reset() {
 	*x = DeleteNamespace{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5437,7 +5393,7 @@ func (x *DeleteNamespace) String() string {
 func (*DeleteNamespace) ProtoMessage() {}
 
 func (x *DeleteNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5450,7 +5406,7 @@ func (x *DeleteNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNamespace.ProtoReflect.Descriptor instead.
 func (*DeleteNamespace) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *DeleteNamespace) GetTenant() string {
@@ -5476,7 +5432,7 @@ type DeletePolicy struct {
 
 func (x *DeletePolicy) Reset() {
 	*x = DeletePolicy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5488,7 +5444,7 @@ func (x *DeletePolicy) String() string {
 func (*DeletePolicy) ProtoMessage() {}
 
 func (x *DeletePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5501,7 +5457,7 @@ func (x *DeletePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePolicy.ProtoReflect.Descriptor instead.
 func (*DeletePolicy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *DeletePolicy) GetPolicy() *Policy {
@@ -5520,7 +5476,7 @@ type DeleteTenant struct {
 
 func (x *DeleteTenant) Reset() {
 	*x = DeleteTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5532,7 +5488,7 @@ func (x *DeleteTenant) String() string {
 func (*DeleteTenant) ProtoMessage() {}
 
 func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5545,7 +5501,7 @@ func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenant.ProtoReflect.Descriptor instead.
 func (*DeleteTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{81}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *DeleteTenant) GetName() string {
@@ -5564,7 +5520,7 @@ type DeleteTopics struct {
 
 func (x *DeleteTopics) Reset() {
 	*x = DeleteTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5576,7 +5532,7 @@ func (x *DeleteTopics) String() string {
 func (*DeleteTopics) ProtoMessage() {}
 
 func (x *DeleteTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5589,7 +5545,7 @@ func (x *DeleteTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTopics.ProtoReflect.Descriptor instead.
 func (*DeleteTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *DeleteTopics) GetTopics() []*TopicRef {
@@ -5609,7 +5565,7 @@ type DeleteUser struct {
 
 func (x *DeleteUser) Reset() {
 	*x = DeleteUser{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5621,7 +5577,7 @@ func (x *DeleteUser) String() string {
 func (*DeleteUser) ProtoMessage() {}
 
 func (x *DeleteUser) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5634,7 +5590,7 @@ func (x *DeleteUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUser.ProtoReflect.Descriptor instead.
 func (*DeleteUser) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *DeleteUser) GetTenant() string {
@@ -5661,7 +5617,7 @@ type DrainNode struct {
 
 func (x *DrainNode) Reset() {
 	*x = DrainNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5673,7 +5629,7 @@ func (x *DrainNode) String() string {
 func (*DrainNode) ProtoMessage() {}
 
 func (x *DrainNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5686,7 +5642,7 @@ func (x *DrainNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNode.ProtoReflect.Descriptor instead.
 func (*DrainNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{84}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *DrainNode) GetId() string {
@@ -5712,7 +5668,7 @@ type FinalizeFeature struct {
 
 func (x *FinalizeFeature) Reset() {
 	*x = FinalizeFeature{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5724,7 +5680,7 @@ func (x *FinalizeFeature) String() string {
 func (*FinalizeFeature) ProtoMessage() {}
 
 func (x *FinalizeFeature) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5737,7 +5693,7 @@ func (x *FinalizeFeature) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeFeature.ProtoReflect.Descriptor instead.
 func (*FinalizeFeature) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *FinalizeFeature) GetFeature() uint32 {
@@ -5750,14 +5706,13 @@ func (x *FinalizeFeature) GetFeature() uint32 {
 type FinalizeMetadataVersion struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Version       *uint32                `protobuf:"varint,1,opt,name=version" json:"version,omitempty"`
-	Policies      []*Policy              `protobuf:"bytes,2,rep,name=policies" json:"policies,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *FinalizeMetadataVersion) Reset() {
 	*x = FinalizeMetadataVersion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5769,7 +5724,7 @@ func (x *FinalizeMetadataVersion) String() string {
 func (*FinalizeMetadataVersion) ProtoMessage() {}
 
 func (x *FinalizeMetadataVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5782,7 +5737,7 @@ func (x *FinalizeMetadataVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeMetadataVersion.ProtoReflect.Descriptor instead.
 func (*FinalizeMetadataVersion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *FinalizeMetadataVersion) GetVersion() uint32 {
@@ -5790,13 +5745,6 @@ func (x *FinalizeMetadataVersion) GetVersion() uint32 {
 		return *x.Version
 	}
 	return 0
-}
-
-func (x *FinalizeMetadataVersion) GetPolicies() []*Policy {
-	if x != nil {
-		return x.Policies
-	}
-	return nil
 }
 
 type InitializeTenant struct {
@@ -5813,7 +5761,7 @@ type InitializeTenant struct {
 
 func (x *InitializeTenant) Reset() {
 	*x = InitializeTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5825,7 +5773,7 @@ func (x *InitializeTenant) String() string {
 func (*InitializeTenant) ProtoMessage() {}
 
 func (x *InitializeTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5838,7 +5786,7 @@ func (x *InitializeTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitializeTenant.ProtoReflect.Descriptor instead.
 func (*InitializeTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{87}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *InitializeTenant) GetName() string {
@@ -5893,7 +5841,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5905,7 +5853,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5918,7 +5866,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{88}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *MoveShards) GetMoves() []*ShardMove {
@@ -5944,7 +5892,7 @@ type PausePlacement struct {
 
 func (x *PausePlacement) Reset() {
 	*x = PausePlacement{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5956,7 +5904,7 @@ func (x *PausePlacement) String() string {
 func (*PausePlacement) ProtoMessage() {}
 
 func (x *PausePlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5969,7 +5917,7 @@ func (x *PausePlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PausePlacement.ProtoReflect.Descriptor instead.
 func (*PausePlacement) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *PausePlacement) GetPaused() bool {
@@ -5990,7 +5938,7 @@ type PlaceCache struct {
 
 func (x *PlaceCache) Reset() {
 	*x = PlaceCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6002,7 +5950,7 @@ func (x *PlaceCache) String() string {
 func (*PlaceCache) ProtoMessage() {}
 
 func (x *PlaceCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6015,7 +5963,7 @@ func (x *PlaceCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceCache.ProtoReflect.Descriptor instead.
 func (*PlaceCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *PlaceCache) GetTenant() string {
@@ -6048,7 +5996,7 @@ type PutGrouping struct {
 
 func (x *PutGrouping) Reset() {
 	*x = PutGrouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6060,7 +6008,7 @@ func (x *PutGrouping) String() string {
 func (*PutGrouping) ProtoMessage() {}
 
 func (x *PutGrouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6073,7 +6021,7 @@ func (x *PutGrouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutGrouping.ProtoReflect.Descriptor instead.
 func (*PutGrouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{91}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *PutGrouping) GetGrouping() *Grouping {
@@ -6094,7 +6042,7 @@ type PutIssuer struct {
 
 func (x *PutIssuer) Reset() {
 	*x = PutIssuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6106,7 +6054,7 @@ func (x *PutIssuer) String() string {
 func (*PutIssuer) ProtoMessage() {}
 
 func (x *PutIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6119,7 +6067,7 @@ func (x *PutIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutIssuer.ProtoReflect.Descriptor instead.
 func (*PutIssuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{92}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *PutIssuer) GetTenant() string {
@@ -6152,7 +6100,7 @@ type PutPolicy struct {
 
 func (x *PutPolicy) Reset() {
 	*x = PutPolicy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6164,7 +6112,7 @@ func (x *PutPolicy) String() string {
 func (*PutPolicy) ProtoMessage() {}
 
 func (x *PutPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6177,7 +6125,7 @@ func (x *PutPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutPolicy.ProtoReflect.Descriptor instead.
 func (*PutPolicy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{93}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *PutPolicy) GetPolicy() *Policy {
@@ -6197,7 +6145,7 @@ type PutSigningKey struct {
 
 func (x *PutSigningKey) Reset() {
 	*x = PutSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6209,7 +6157,7 @@ func (x *PutSigningKey) String() string {
 func (*PutSigningKey) ProtoMessage() {}
 
 func (x *PutSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6222,7 +6170,7 @@ func (x *PutSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSigningKey.ProtoReflect.Descriptor instead.
 func (*PutSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{94}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *PutSigningKey) GetTenant() string {
@@ -6248,7 +6196,7 @@ type ReassignPartitions struct {
 
 func (x *ReassignPartitions) Reset() {
 	*x = ReassignPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6260,7 +6208,7 @@ func (x *ReassignPartitions) String() string {
 func (*ReassignPartitions) ProtoMessage() {}
 
 func (x *ReassignPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6273,7 +6221,7 @@ func (x *ReassignPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReassignPartitions.ProtoReflect.Descriptor instead.
 func (*ReassignPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{95}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ReassignPartitions) GetChanges() []*Reassignment {
@@ -6297,7 +6245,7 @@ type RefreshLogin struct {
 
 func (x *RefreshLogin) Reset() {
 	*x = RefreshLogin{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6309,7 +6257,7 @@ func (x *RefreshLogin) String() string {
 func (*RefreshLogin) ProtoMessage() {}
 
 func (x *RefreshLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6322,7 +6270,7 @@ func (x *RefreshLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshLogin.ProtoReflect.Descriptor instead.
 func (*RefreshLogin) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *RefreshLogin) GetTenant() string {
@@ -6390,7 +6338,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6402,7 +6350,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6415,7 +6363,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *RegisterNode) GetId() string {
@@ -6534,7 +6482,7 @@ type RemoveNode struct {
 
 func (x *RemoveNode) Reset() {
 	*x = RemoveNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6546,7 +6494,7 @@ func (x *RemoveNode) String() string {
 func (*RemoveNode) ProtoMessage() {}
 
 func (x *RemoveNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6559,7 +6507,7 @@ func (x *RemoveNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNode.ProtoReflect.Descriptor instead.
 func (*RemoveNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{98}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *RemoveNode) GetId() string {
@@ -6593,7 +6541,7 @@ type RevokeNode struct {
 
 func (x *RevokeNode) Reset() {
 	*x = RevokeNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6605,7 +6553,7 @@ func (x *RevokeNode) String() string {
 func (*RevokeNode) ProtoMessage() {}
 
 func (x *RevokeNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6618,7 +6566,7 @@ func (x *RevokeNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeNode.ProtoReflect.Descriptor instead.
 func (*RevokeNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *RevokeNode) GetId() string {
@@ -6645,7 +6593,7 @@ type ReportLostReplicas struct {
 
 func (x *ReportLostReplicas) Reset() {
 	*x = ReportLostReplicas{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6657,7 +6605,7 @@ func (x *ReportLostReplicas) String() string {
 func (*ReportLostReplicas) ProtoMessage() {}
 
 func (x *ReportLostReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6670,7 +6618,7 @@ func (x *ReportLostReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLostReplicas.ProtoReflect.Descriptor instead.
 func (*ReportLostReplicas) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{100}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ReportLostReplicas) GetBroker() int32 {
@@ -6697,7 +6645,7 @@ type RetireSigningKey struct {
 
 func (x *RetireSigningKey) Reset() {
 	*x = RetireSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6709,7 +6657,7 @@ func (x *RetireSigningKey) String() string {
 func (*RetireSigningKey) ProtoMessage() {}
 
 func (x *RetireSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6722,7 +6670,7 @@ func (x *RetireSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireSigningKey.ProtoReflect.Descriptor instead.
 func (*RetireSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *RetireSigningKey) GetTenant() string {
@@ -6748,7 +6696,7 @@ type RevokePrincipal struct {
 
 func (x *RevokePrincipal) Reset() {
 	*x = RevokePrincipal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6760,7 +6708,7 @@ func (x *RevokePrincipal) String() string {
 func (*RevokePrincipal) ProtoMessage() {}
 
 func (x *RevokePrincipal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6773,7 +6721,7 @@ func (x *RevokePrincipal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokePrincipal.ProtoReflect.Descriptor instead.
 func (*RevokePrincipal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{102}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *RevokePrincipal) GetRevocation() *Revocation {
@@ -6793,7 +6741,7 @@ type SetClientQuotas struct {
 
 func (x *SetClientQuotas) Reset() {
 	*x = SetClientQuotas{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6805,7 +6753,7 @@ func (x *SetClientQuotas) String() string {
 func (*SetClientQuotas) ProtoMessage() {}
 
 func (x *SetClientQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6818,7 +6766,7 @@ func (x *SetClientQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClientQuotas.ProtoReflect.Descriptor instead.
 func (*SetClientQuotas) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{103}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *SetClientQuotas) GetChanges() []*QuotaChange {
@@ -6847,7 +6795,7 @@ type SetGroupConfig struct {
 
 func (x *SetGroupConfig) Reset() {
 	*x = SetGroupConfig{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6859,7 +6807,7 @@ func (x *SetGroupConfig) String() string {
 func (*SetGroupConfig) ProtoMessage() {}
 
 func (x *SetGroupConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6872,7 +6820,7 @@ func (x *SetGroupConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetGroupConfig.ProtoReflect.Descriptor instead.
 func (*SetGroupConfig) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *SetGroupConfig) GetTenant() string {
@@ -6913,7 +6861,7 @@ type SetNodeSettings struct {
 
 func (x *SetNodeSettings) Reset() {
 	*x = SetNodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6925,7 +6873,7 @@ func (x *SetNodeSettings) String() string {
 func (*SetNodeSettings) ProtoMessage() {}
 
 func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6938,7 +6886,7 @@ func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeSettings.ProtoReflect.Descriptor instead.
 func (*SetNodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{105}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *SetNodeSettings) GetId() string {
@@ -6970,7 +6918,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6982,7 +6930,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6995,7 +6943,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{106}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *SetQuota) GetScope() *Scope {
@@ -7057,7 +7005,7 @@ type SetTopicConfigs struct {
 
 func (x *SetTopicConfigs) Reset() {
 	*x = SetTopicConfigs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7069,7 +7017,7 @@ func (x *SetTopicConfigs) String() string {
 func (*SetTopicConfigs) ProtoMessage() {}
 
 func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7082,7 +7030,7 @@ func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicConfigs.ProtoReflect.Descriptor instead.
 func (*SetTopicConfigs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *SetTopicConfigs) GetTopics() []*TopicConfigChange {
@@ -7110,7 +7058,7 @@ type SetTopicDefaults struct {
 
 func (x *SetTopicDefaults) Reset() {
 	*x = SetTopicDefaults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7122,7 +7070,7 @@ func (x *SetTopicDefaults) String() string {
 func (*SetTopicDefaults) ProtoMessage() {}
 
 func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7135,7 +7083,7 @@ func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicDefaults.ProtoReflect.Descriptor instead.
 func (*SetTopicDefaults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *SetTopicDefaults) GetChanges() []*ConfigChange {
@@ -7168,7 +7116,7 @@ type StartRebalance struct {
 
 func (x *StartRebalance) Reset() {
 	*x = StartRebalance{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7180,7 +7128,7 @@ func (x *StartRebalance) String() string {
 func (*StartRebalance) ProtoMessage() {}
 
 func (x *StartRebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7193,7 +7141,7 @@ func (x *StartRebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRebalance.ProtoReflect.Descriptor instead.
 func (*StartRebalance) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *StartRebalance) GetUnpin() bool {
@@ -7214,7 +7162,7 @@ type StopNode struct {
 
 func (x *StopNode) Reset() {
 	*x = StopNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7226,7 +7174,7 @@ func (x *StopNode) String() string {
 func (*StopNode) ProtoMessage() {}
 
 func (x *StopNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7239,7 +7187,7 @@ func (x *StopNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopNode.ProtoReflect.Descriptor instead.
 func (*StopNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *StopNode) GetBroker() int32 {
@@ -7273,7 +7221,7 @@ type ThrottleMoves struct {
 
 func (x *ThrottleMoves) Reset() {
 	*x = ThrottleMoves{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7285,7 +7233,7 @@ func (x *ThrottleMoves) String() string {
 func (*ThrottleMoves) ProtoMessage() {}
 
 func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7298,7 +7246,7 @@ func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleMoves.ProtoReflect.Descriptor instead.
 func (*ThrottleMoves) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ThrottleMoves) GetBytesPerSecond() int64 {
@@ -7326,7 +7274,7 @@ type ThrottleNode struct {
 
 func (x *ThrottleNode) Reset() {
 	*x = ThrottleNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7338,7 +7286,7 @@ func (x *ThrottleNode) String() string {
 func (*ThrottleNode) ProtoMessage() {}
 
 func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7351,7 +7299,7 @@ func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleNode.ProtoReflect.Descriptor instead.
 func (*ThrottleNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ThrottleNode) GetBroker() int32 {
@@ -7389,7 +7337,7 @@ type UpdateCache struct {
 
 func (x *UpdateCache) Reset() {
 	*x = UpdateCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7401,7 +7349,7 @@ func (x *UpdateCache) String() string {
 func (*UpdateCache) ProtoMessage() {}
 
 func (x *UpdateCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7414,7 +7362,7 @@ func (x *UpdateCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateCache.ProtoReflect.Descriptor instead.
 func (*UpdateCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *UpdateCache) GetTenant() string {
@@ -7474,7 +7422,7 @@ type UpdateStream struct {
 
 func (x *UpdateStream) Reset() {
 	*x = UpdateStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7486,7 +7434,7 @@ func (x *UpdateStream) String() string {
 func (*UpdateStream) ProtoMessage() {}
 
 func (x *UpdateStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7499,7 +7447,7 @@ func (x *UpdateStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStream.ProtoReflect.Descriptor instead.
 func (*UpdateStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *UpdateStream) GetStream() *TopicRef {
@@ -7566,7 +7514,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7578,7 +7526,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7591,7 +7539,7 @@ func (x *Credential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Credential.ProtoReflect.Descriptor instead.
 func (*Credential) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *Credential) GetId() string {
@@ -7662,7 +7610,7 @@ type PartitionChange struct {
 
 func (x *PartitionChange) Reset() {
 	*x = PartitionChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7674,7 +7622,7 @@ func (x *PartitionChange) String() string {
 func (*PartitionChange) ProtoMessage() {}
 
 func (x *PartitionChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7687,7 +7635,7 @@ func (x *PartitionChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionChange.ProtoReflect.Descriptor instead.
 func (*PartitionChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *PartitionChange) GetTopic() []byte {
@@ -7783,7 +7731,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7795,7 +7743,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7808,7 +7756,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *Login) GetTenant() string {
@@ -7878,7 +7826,7 @@ type NewPartitions struct {
 
 func (x *NewPartitions) Reset() {
 	*x = NewPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7890,7 +7838,7 @@ func (x *NewPartitions) String() string {
 func (*NewPartitions) ProtoMessage() {}
 
 func (x *NewPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7903,7 +7851,7 @@ func (x *NewPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewPartitions.ProtoReflect.Descriptor instead.
 func (*NewPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *NewPartitions) GetTopic() *TopicRef {
@@ -7946,7 +7894,7 @@ type NewStream struct {
 
 func (x *NewStream) Reset() {
 	*x = NewStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7958,7 +7906,7 @@ func (x *NewStream) String() string {
 func (*NewStream) ProtoMessage() {}
 
 func (x *NewStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7971,7 +7919,7 @@ func (x *NewStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewStream.ProtoReflect.Descriptor instead.
 func (*NewStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *NewStream) GetTopicRef() *TopicRef {
@@ -8065,7 +8013,7 @@ type NewCache struct {
 
 func (x *NewCache) Reset() {
 	*x = NewCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8077,7 +8025,7 @@ func (x *NewCache) String() string {
 func (*NewCache) ProtoMessage() {}
 
 func (x *NewCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8090,7 +8038,7 @@ func (x *NewCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewCache.ProtoReflect.Descriptor instead.
 func (*NewCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *NewCache) GetTopicRef() *TopicRef {
@@ -8145,7 +8093,7 @@ type NewSigningKey struct {
 
 func (x *NewSigningKey) Reset() {
 	*x = NewSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8157,7 +8105,7 @@ func (x *NewSigningKey) String() string {
 func (*NewSigningKey) ProtoMessage() {}
 
 func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8170,7 +8118,7 @@ func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSigningKey.ProtoReflect.Descriptor instead.
 func (*NewSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *NewSigningKey) GetId() string {
@@ -8207,7 +8155,7 @@ type NewTopic struct {
 
 func (x *NewTopic) Reset() {
 	*x = NewTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8219,7 +8167,7 @@ func (x *NewTopic) String() string {
 func (*NewTopic) ProtoMessage() {}
 
 func (x *NewTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8232,7 +8180,7 @@ func (x *NewTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewTopic.ProtoReflect.Descriptor instead.
 func (*NewTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *NewTopic) GetId() []byte {
@@ -8330,7 +8278,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8342,7 +8290,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8355,7 +8303,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *User) GetTenant() string {
@@ -8391,7 +8339,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8403,7 +8351,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8416,7 +8364,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Policy) GetTenant() string {
@@ -8458,7 +8406,7 @@ type Grouping struct {
 
 func (x *Grouping) Reset() {
 	*x = Grouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8470,7 +8418,7 @@ func (x *Grouping) String() string {
 func (*Grouping) ProtoMessage() {}
 
 func (x *Grouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8483,7 +8431,7 @@ func (x *Grouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grouping.ProtoReflect.Descriptor instead.
 func (*Grouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *Grouping) GetTenant() string {
@@ -8519,7 +8467,7 @@ type TopicRef struct {
 
 func (x *TopicRef) Reset() {
 	*x = TopicRef{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8531,7 +8479,7 @@ func (x *TopicRef) String() string {
 func (*TopicRef) ProtoMessage() {}
 
 func (x *TopicRef) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8544,7 +8492,7 @@ func (x *TopicRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicRef.ProtoReflect.Descriptor instead.
 func (*TopicRef) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *TopicRef) GetId() []byte {
@@ -8591,7 +8539,7 @@ type Issuer struct {
 
 func (x *Issuer) Reset() {
 	*x = Issuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8603,7 +8551,7 @@ func (x *Issuer) String() string {
 func (*Issuer) ProtoMessage() {}
 
 func (x *Issuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8616,7 +8564,7 @@ func (x *Issuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issuer.ProtoReflect.Descriptor instead.
 func (*Issuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *Issuer) GetUrl() string {
@@ -8689,7 +8637,7 @@ type ShardMove struct {
 
 func (x *ShardMove) Reset() {
 	*x = ShardMove{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8701,7 +8649,7 @@ func (x *ShardMove) String() string {
 func (*ShardMove) ProtoMessage() {}
 
 func (x *ShardMove) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8714,7 +8662,7 @@ func (x *ShardMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMove.ProtoReflect.Descriptor instead.
 func (*ShardMove) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *ShardMove) GetTopic() []byte {
@@ -8769,7 +8717,7 @@ type MoveLimits struct {
 
 func (x *MoveLimits) Reset() {
 	*x = MoveLimits{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8781,7 +8729,7 @@ func (x *MoveLimits) String() string {
 func (*MoveLimits) ProtoMessage() {}
 
 func (x *MoveLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8794,7 +8742,7 @@ func (x *MoveLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveLimits.ProtoReflect.Descriptor instead.
 func (*MoveLimits) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *MoveLimits) GetCluster() int64 {
@@ -8822,7 +8770,7 @@ type Reassignment struct {
 
 func (x *Reassignment) Reset() {
 	*x = Reassignment{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8834,7 +8782,7 @@ func (x *Reassignment) String() string {
 func (*Reassignment) ProtoMessage() {}
 
 func (x *Reassignment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8847,7 +8795,7 @@ func (x *Reassignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reassignment.ProtoReflect.Descriptor instead.
 func (*Reassignment) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *Reassignment) GetTopic() []byte {
@@ -8882,7 +8830,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8894,7 +8842,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8907,7 +8855,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *Revocation) GetTenant() string {
@@ -8941,7 +8889,7 @@ type QuotaChange struct {
 
 func (x *QuotaChange) Reset() {
 	*x = QuotaChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8953,7 +8901,7 @@ func (x *QuotaChange) String() string {
 func (*QuotaChange) ProtoMessage() {}
 
 func (x *QuotaChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8966,7 +8914,7 @@ func (x *QuotaChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaChange.ProtoReflect.Descriptor instead.
 func (*QuotaChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *QuotaChange) GetEntity() *QuotaEntity {
@@ -8994,7 +8942,7 @@ type ConfigChange struct {
 
 func (x *ConfigChange) Reset() {
 	*x = ConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9006,7 +8954,7 @@ func (x *ConfigChange) String() string {
 func (*ConfigChange) ProtoMessage() {}
 
 func (x *ConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9019,7 +8967,7 @@ func (x *ConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigChange.ProtoReflect.Descriptor instead.
 func (*ConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *ConfigChange) GetName() string {
@@ -9054,7 +9002,7 @@ type NodeSettings struct {
 
 func (x *NodeSettings) Reset() {
 	*x = NodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9066,7 +9014,7 @@ func (x *NodeSettings) String() string {
 func (*NodeSettings) ProtoMessage() {}
 
 func (x *NodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9079,7 +9027,7 @@ func (x *NodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSettings.ProtoReflect.Descriptor instead.
 func (*NodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *NodeSettings) GetRetentionMs() int64 {
@@ -9113,7 +9061,7 @@ type Scope struct {
 
 func (x *Scope) Reset() {
 	*x = Scope{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9125,7 +9073,7 @@ func (x *Scope) String() string {
 func (*Scope) ProtoMessage() {}
 
 func (x *Scope) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9138,7 +9086,7 @@ func (x *Scope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scope.ProtoReflect.Descriptor instead.
 func (*Scope) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *Scope) GetTenant() string {
@@ -9166,7 +9114,7 @@ type TopicConfigChange struct {
 
 func (x *TopicConfigChange) Reset() {
 	*x = TopicConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9178,7 +9126,7 @@ func (x *TopicConfigChange) String() string {
 func (*TopicConfigChange) ProtoMessage() {}
 
 func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9191,7 +9139,7 @@ func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicConfigChange.ProtoReflect.Descriptor instead.
 func (*TopicConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *TopicConfigChange) GetTopic() *TopicRef {
@@ -9225,7 +9173,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9237,7 +9185,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9250,7 +9198,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *Retention) GetMs() int64 {
@@ -9281,7 +9229,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9293,7 +9241,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9306,7 +9254,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *Result) GetVersion() uint64 {
@@ -9362,7 +9310,7 @@ type QuotaEntity struct {
 
 func (x *QuotaEntity) Reset() {
 	*x = QuotaEntity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9374,7 +9322,7 @@ func (x *QuotaEntity) String() string {
 func (*QuotaEntity) ProtoMessage() {}
 
 func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9387,7 +9335,7 @@ func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaEntity.ProtoReflect.Descriptor instead.
 func (*QuotaEntity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *QuotaEntity) GetTenant() string {
@@ -9421,7 +9369,7 @@ type RateChange struct {
 
 func (x *RateChange) Reset() {
 	*x = RateChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9433,7 +9381,7 @@ func (x *RateChange) String() string {
 func (*RateChange) ProtoMessage() {}
 
 func (x *RateChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9446,7 +9394,7 @@ func (x *RateChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateChange.ProtoReflect.Descriptor instead.
 func (*RateChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{140}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *RateChange) GetRate() uint32 {
@@ -9475,7 +9423,7 @@ type ItemResult struct {
 
 func (x *ItemResult) Reset() {
 	*x = ItemResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9487,7 +9435,7 @@ func (x *ItemResult) String() string {
 func (*ItemResult) ProtoMessage() {}
 
 func (x *ItemResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9500,7 +9448,7 @@ func (x *ItemResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ItemResult.ProtoReflect.Descriptor instead.
 func (*ItemResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{141}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *ItemResult) GetErr() *Error {
@@ -9562,7 +9510,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9574,7 +9522,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9587,7 +9535,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{142}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *Node) GetId() string {
@@ -9761,7 +9709,7 @@ type QuotaName struct {
 
 func (x *QuotaName) Reset() {
 	*x = QuotaName{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9773,7 +9721,7 @@ func (x *QuotaName) String() string {
 func (*QuotaName) ProtoMessage() {}
 
 func (x *QuotaName) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9786,7 +9734,7 @@ func (x *QuotaName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaName.ProtoReflect.Descriptor instead.
 func (*QuotaName) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{143}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *QuotaName) GetKind() uint32 {
@@ -9827,7 +9775,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9839,7 +9787,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9852,7 +9800,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{144}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *Topic) GetId() []byte {
@@ -9984,7 +9932,7 @@ type Cache struct {
 
 func (x *Cache) Reset() {
 	*x = Cache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9996,7 +9944,7 @@ func (x *Cache) String() string {
 func (*Cache) ProtoMessage() {}
 
 func (x *Cache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10009,7 +9957,7 @@ func (x *Cache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cache.ProtoReflect.Descriptor instead.
 func (*Cache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{145}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *Cache) GetId() []byte {
@@ -10089,7 +10037,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10101,7 +10049,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10114,7 +10062,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{146}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *Partition) GetLeader() int32 {
@@ -10178,7 +10126,7 @@ type Transient struct {
 
 func (x *Transient) Reset() {
 	*x = Transient{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10190,7 +10138,7 @@ func (x *Transient) String() string {
 func (*Transient) ProtoMessage() {}
 
 func (x *Transient) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10203,7 +10151,7 @@ func (x *Transient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transient.ProtoReflect.Descriptor instead.
 func (*Transient) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{147}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *Transient) GetTarget() []int32 {
@@ -10294,7 +10242,7 @@ type Replacement struct {
 
 func (x *Replacement) Reset() {
 	*x = Replacement{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10306,7 +10254,7 @@ func (x *Replacement) String() string {
 func (*Replacement) ProtoMessage() {}
 
 func (x *Replacement) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10319,7 +10267,7 @@ func (x *Replacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replacement.ProtoReflect.Descriptor instead.
 func (*Replacement) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{148}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *Replacement) GetBroker() int32 {
@@ -10353,7 +10301,7 @@ type PublishRequest_Body struct {
 
 func (x *PublishRequest_Body) Reset() {
 	*x = PublishRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10365,7 +10313,7 @@ func (x *PublishRequest_Body) String() string {
 func (*PublishRequest_Body) ProtoMessage() {}
 
 func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10405,7 +10353,7 @@ type PublishResults_Result struct {
 
 func (x *PublishResults_Result) Reset() {
 	*x = PublishResults_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10417,7 +10365,7 @@ func (x *PublishResults_Result) String() string {
 func (*PublishResults_Result) ProtoMessage() {}
 
 func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10462,7 +10410,7 @@ type CacheRequest_Call struct {
 
 func (x *CacheRequest_Call) Reset() {
 	*x = CacheRequest_Call{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10474,7 +10422,7 @@ func (x *CacheRequest_Call) String() string {
 func (*CacheRequest_Call) ProtoMessage() {}
 
 func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10550,7 +10498,7 @@ type CacheRequest_Body struct {
 
 func (x *CacheRequest_Body) Reset() {
 	*x = CacheRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10562,7 +10510,7 @@ func (x *CacheRequest_Body) String() string {
 func (*CacheRequest_Body) ProtoMessage() {}
 
 func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10613,7 +10561,7 @@ type CacheOutcomes_Result struct {
 
 func (x *CacheOutcomes_Result) Reset() {
 	*x = CacheOutcomes_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10625,7 +10573,7 @@ func (x *CacheOutcomes_Result) String() string {
 func (*CacheOutcomes_Result) ProtoMessage() {}
 
 func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10694,7 +10642,7 @@ type CacheOutcomes_Outcome struct {
 
 func (x *CacheOutcomes_Outcome) Reset() {
 	*x = CacheOutcomes_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10706,7 +10654,7 @@ func (x *CacheOutcomes_Outcome) String() string {
 func (*CacheOutcomes_Outcome) ProtoMessage() {}
 
 func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10743,82 +10691,6 @@ func (x *CacheOutcomes_Outcome) GetResult() *CacheOutcomes_Result {
 	return nil
 }
 
-type KafkaNames_Name struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Tenant        *string                `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
-	Incarnation   *uint64                `protobuf:"varint,2,opt,name=incarnation" json:"incarnation,omitempty"`
-	Name          *string                `protobuf:"bytes,3,opt,name=name" json:"name,omitempty"`
-	Transactional *bool                  `protobuf:"varint,4,opt,name=transactional" json:"transactional,omitempty"`
-	Topics        [][]byte               `protobuf:"bytes,5,rep,name=topics" json:"topics,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *KafkaNames_Name) Reset() {
-	*x = KafkaNames_Name{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *KafkaNames_Name) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*KafkaNames_Name) ProtoMessage() {}
-
-func (x *KafkaNames_Name) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use KafkaNames_Name.ProtoReflect.Descriptor instead.
-func (*KafkaNames_Name) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{40, 0}
-}
-
-func (x *KafkaNames_Name) GetTenant() string {
-	if x != nil && x.Tenant != nil {
-		return *x.Tenant
-	}
-	return ""
-}
-
-func (x *KafkaNames_Name) GetIncarnation() uint64 {
-	if x != nil && x.Incarnation != nil {
-		return *x.Incarnation
-	}
-	return 0
-}
-
-func (x *KafkaNames_Name) GetName() string {
-	if x != nil && x.Name != nil {
-		return *x.Name
-	}
-	return ""
-}
-
-func (x *KafkaNames_Name) GetTransactional() bool {
-	if x != nil && x.Transactional != nil {
-		return *x.Transactional
-	}
-	return false
-}
-
-func (x *KafkaNames_Name) GetTopics() [][]byte {
-	if x != nil {
-		return x.Topics
-	}
-	return nil
-}
-
 type ReleasedItems_Item struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          *string                `protobuf:"bytes,1,opt,name=kind" json:"kind,omitempty"`
@@ -10831,7 +10703,7 @@ type ReleasedItems_Item struct {
 
 func (x *ReleasedItems_Item) Reset() {
 	*x = ReleasedItems_Item{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10843,7 +10715,7 @@ func (x *ReleasedItems_Item) String() string {
 func (*ReleasedItems_Item) ProtoMessage() {}
 
 func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10856,7 +10728,7 @@ func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleasedItems_Item.ProtoReflect.Descriptor instead.
 func (*ReleasedItems_Item) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{42, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{41, 0}
 }
 
 func (x *ReleasedItems_Item) GetKind() string {
@@ -10898,7 +10770,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10910,7 +10782,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10923,7 +10795,7 @@ func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlistment_Key.ProtoReflect.Descriptor instead.
 func (*Enlistment_Key) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{43, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{42, 0}
 }
 
 func (x *Enlistment_Key) GetTenant() string {
@@ -10957,7 +10829,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10969,7 +10841,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10982,7 +10854,7 @@ func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlistment_Producer.ProtoReflect.Descriptor instead.
 func (*Enlistment_Producer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{43, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{42, 1}
 }
 
 func (x *Enlistment_Producer) GetId() int64 {
@@ -11014,7 +10886,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11026,7 +10898,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11039,7 +10911,7 @@ func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerRequest_Marker.ProtoReflect.Descriptor instead.
 func (*MarkerRequest_Marker) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{45, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{44, 0}
 }
 
 func (x *MarkerRequest_Marker) GetProducerId() int64 {
@@ -11101,7 +10973,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11113,7 +10985,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11126,7 +10998,7 @@ func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerRequest_Target.ProtoReflect.Descriptor instead.
 func (*MarkerRequest_Target) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{45, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{44, 1}
 }
 
 func (x *MarkerRequest_Target) GetShard() *ShardID {
@@ -11157,7 +11029,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11169,7 +11041,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11182,7 +11054,7 @@ func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveRequest_Transaction.ProtoReflect.Descriptor instead.
 func (*ResolveRequest_Transaction) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{47, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{46, 0}
 }
 
 func (x *ResolveRequest_Transaction) GetShard() *ShardID {
@@ -11237,7 +11109,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11249,7 +11121,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11262,7 +11134,7 @@ func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity_Bucket.ProtoReflect.Descriptor instead.
 func (*NodeActivity_Bucket) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{53, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{52, 0}
 }
 
 func (x *NodeActivity_Bucket) GetSeconds() float64 {
@@ -11291,7 +11163,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11303,7 +11175,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11316,7 +11188,7 @@ func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proposal_Guard.ProtoReflect.Descriptor instead.
 func (*Proposal_Guard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{59, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{58, 0}
 }
 
 func (x *Proposal_Guard) GetTenant() string {
@@ -11556,16 +11428,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\aOutcome\x12\x12\n" +
 	"\x04done\x18\x01 \x01(\bR\x04done\x12\"\n" +
 	"\x03err\x18\x02 \x01(\v2\x10.felix.rpc.ErrorR\x03err\x127\n" +
-	"\x06result\x18\x03 \x01(\v2\x1f.felix.rpc.CacheOutcomes.ResultR\x06result\"\xd3\x01\n" +
-	"\n" +
-	"KafkaNames\x120\n" +
-	"\x05names\x18\x01 \x03(\v2\x1a.felix.rpc.KafkaNames.NameR\x05names\x1a\x92\x01\n" +
-	"\x04Name\x12\x16\n" +
-	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12 \n" +
-	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x12\n" +
-	"\x04name\x18\x03 \x01(\tR\x04name\x12$\n" +
-	"\rtransactional\x18\x04 \x01(\bR\rtransactional\x12\x16\n" +
-	"\x06topics\x18\x05 \x03(\fR\x06topics\"\xbe\x01\n" +
+	"\x06result\x18\x03 \x01(\v2\x1f.felix.rpc.CacheOutcomes.ResultR\x06result\"\xbe\x01\n" +
 	"\x0eReleaseRequest\x12(\n" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x12\n" +
@@ -11859,10 +11722,9 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bdraining\x18\x02 \x01(\bR\bdraining\"+\n" +
 	"\x0fFinalizeFeature\x12\x18\n" +
-	"\afeature\x18\x01 \x01(\rR\afeature\"b\n" +
+	"\afeature\x18\x01 \x01(\rR\afeature\"3\n" +
 	"\x17FinalizeMetadataVersion\x12\x18\n" +
-	"\aversion\x18\x01 \x01(\rR\aversion\x12-\n" +
-	"\bpolicies\x18\x02 \x03(\v2\x11.felix.rpc.PolicyR\bpolicies\"\x84\x02\n" +
+	"\aversion\x18\x01 \x01(\rR\aversion\"\x84\x02\n" +
 	"\x10InitializeTenant\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12!\n" +
 	"\fdisplay_name\x18\x02 \x01(\tR\vdisplayName\x12*\n" +
@@ -12288,9 +12150,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\aStreams\x12?\n" +
 	"\aPublish\x12\x19.felix.rpc.PublishRequest\x1a\x19.felix.rpc.PublishResults2F\n" +
 	"\x06Caches\x12<\n" +
-	"\aExecute\x12\x17.felix.rpc.CacheRequest\x1a\x18.felix.rpc.CacheOutcomes2?\n" +
-	"\tMigration\x122\n" +
-	"\x05Names\x12\x12.felix.rpc.ShardID\x1a\x15.felix.rpc.KafkaNames2G\n" +
+	"\aExecute\x12\x17.felix.rpc.CacheRequest\x1a\x18.felix.rpc.CacheOutcomes2G\n" +
 	"\aRelease\x12<\n" +
 	"\x05Shard\x12\x19.felix.rpc.ReleaseRequest\x1a\x18.felix.rpc.ReleasedItems2\xc0\x01\n" +
 	"\fTransactions\x124\n" +
@@ -12329,7 +12189,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 172)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 170)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -12371,378 +12231,372 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*PublishResults)(nil),             // 37: felix.rpc.PublishResults
 	(*CacheRequest)(nil),               // 38: felix.rpc.CacheRequest
 	(*CacheOutcomes)(nil),              // 39: felix.rpc.CacheOutcomes
-	(*KafkaNames)(nil),                 // 40: felix.rpc.KafkaNames
-	(*ReleaseRequest)(nil),             // 41: felix.rpc.ReleaseRequest
-	(*ReleasedItems)(nil),              // 42: felix.rpc.ReleasedItems
-	(*Enlistment)(nil),                 // 43: felix.rpc.Enlistment
-	(*Enlisted)(nil),                   // 44: felix.rpc.Enlisted
-	(*MarkerRequest)(nil),              // 45: felix.rpc.MarkerRequest
-	(*MarkerResults)(nil),              // 46: felix.rpc.MarkerResults
-	(*ResolveRequest)(nil),             // 47: felix.rpc.ResolveRequest
-	(*QueueGroups)(nil),                // 48: felix.rpc.QueueGroups
-	(*QueueInfo)(nil),                  // 49: felix.rpc.QueueInfo
-	(*DeadLetterQuery)(nil),            // 50: felix.rpc.DeadLetterQuery
-	(*BackupRead)(nil),                 // 51: felix.rpc.BackupRead
-	(*BackupCut)(nil),                  // 52: felix.rpc.BackupCut
-	(*NodeActivity)(nil),               // 53: felix.rpc.NodeActivity
-	(*FeedRequest)(nil),                // 54: felix.rpc.FeedRequest
-	(*FeedResponse)(nil),               // 55: felix.rpc.FeedResponse
-	(*MemberList)(nil),                 // 56: felix.rpc.MemberList
-	(*Member)(nil),                     // 57: felix.rpc.Member
-	(*Leadership)(nil),                 // 58: felix.rpc.Leadership
-	(*Proposal)(nil),                   // 59: felix.rpc.Proposal
-	(*ClientCredential)(nil),           // 60: felix.rpc.ClientCredential
-	(*Command)(nil),                    // 61: felix.rpc.Command
-	(*AbandonShard)(nil),               // 62: felix.rpc.AbandonShard
-	(*ActivateSigningKey)(nil),         // 63: felix.rpc.ActivateSigningKey
-	(*AllocateProducerIDs)(nil),        // 64: felix.rpc.AllocateProducerIDs
-	(*AlterCredentials)(nil),           // 65: felix.rpc.AlterCredentials
-	(*AlterPartitions)(nil),            // 66: felix.rpc.AlterPartitions
-	(*ChangeACLs)(nil),                 // 67: felix.rpc.ChangeACLs
-	(*CreateLogin)(nil),                // 68: felix.rpc.CreateLogin
-	(*CreateNamespace)(nil),            // 69: felix.rpc.CreateNamespace
-	(*CreatePartitions)(nil),           // 70: felix.rpc.CreatePartitions
-	(*CreateResources)(nil),            // 71: felix.rpc.CreateResources
-	(*CreateStreams)(nil),              // 72: felix.rpc.CreateStreams
-	(*CreateTenant)(nil),               // 73: felix.rpc.CreateTenant
-	(*CreateTopics)(nil),               // 74: felix.rpc.CreateTopics
-	(*CreateUser)(nil),                 // 75: felix.rpc.CreateUser
-	(*DeleteCache)(nil),                // 76: felix.rpc.DeleteCache
-	(*DeleteGrouping)(nil),             // 77: felix.rpc.DeleteGrouping
-	(*DeleteIssuer)(nil),               // 78: felix.rpc.DeleteIssuer
-	(*DeleteNamespace)(nil),            // 79: felix.rpc.DeleteNamespace
-	(*DeletePolicy)(nil),               // 80: felix.rpc.DeletePolicy
-	(*DeleteTenant)(nil),               // 81: felix.rpc.DeleteTenant
-	(*DeleteTopics)(nil),               // 82: felix.rpc.DeleteTopics
-	(*DeleteUser)(nil),                 // 83: felix.rpc.DeleteUser
-	(*DrainNode)(nil),                  // 84: felix.rpc.DrainNode
-	(*FinalizeFeature)(nil),            // 85: felix.rpc.FinalizeFeature
-	(*FinalizeMetadataVersion)(nil),    // 86: felix.rpc.FinalizeMetadataVersion
-	(*InitializeTenant)(nil),           // 87: felix.rpc.InitializeTenant
-	(*MoveShards)(nil),                 // 88: felix.rpc.MoveShards
-	(*PausePlacement)(nil),             // 89: felix.rpc.PausePlacement
-	(*PlaceCache)(nil),                 // 90: felix.rpc.PlaceCache
-	(*PutGrouping)(nil),                // 91: felix.rpc.PutGrouping
-	(*PutIssuer)(nil),                  // 92: felix.rpc.PutIssuer
-	(*PutPolicy)(nil),                  // 93: felix.rpc.PutPolicy
-	(*PutSigningKey)(nil),              // 94: felix.rpc.PutSigningKey
-	(*ReassignPartitions)(nil),         // 95: felix.rpc.ReassignPartitions
-	(*RefreshLogin)(nil),               // 96: felix.rpc.RefreshLogin
-	(*RegisterNode)(nil),               // 97: felix.rpc.RegisterNode
-	(*RemoveNode)(nil),                 // 98: felix.rpc.RemoveNode
-	(*RevokeNode)(nil),                 // 99: felix.rpc.RevokeNode
-	(*ReportLostReplicas)(nil),         // 100: felix.rpc.ReportLostReplicas
-	(*RetireSigningKey)(nil),           // 101: felix.rpc.RetireSigningKey
-	(*RevokePrincipal)(nil),            // 102: felix.rpc.RevokePrincipal
-	(*SetClientQuotas)(nil),            // 103: felix.rpc.SetClientQuotas
-	(*SetGroupConfig)(nil),             // 104: felix.rpc.SetGroupConfig
-	(*SetNodeSettings)(nil),            // 105: felix.rpc.SetNodeSettings
-	(*SetQuota)(nil),                   // 106: felix.rpc.SetQuota
-	(*SetTopicConfigs)(nil),            // 107: felix.rpc.SetTopicConfigs
-	(*SetTopicDefaults)(nil),           // 108: felix.rpc.SetTopicDefaults
-	(*StartRebalance)(nil),             // 109: felix.rpc.StartRebalance
-	(*StopNode)(nil),                   // 110: felix.rpc.StopNode
-	(*ThrottleMoves)(nil),              // 111: felix.rpc.ThrottleMoves
-	(*ThrottleNode)(nil),               // 112: felix.rpc.ThrottleNode
-	(*UpdateCache)(nil),                // 113: felix.rpc.UpdateCache
-	(*UpdateStream)(nil),               // 114: felix.rpc.UpdateStream
-	(*Credential)(nil),                 // 115: felix.rpc.Credential
-	(*PartitionChange)(nil),            // 116: felix.rpc.PartitionChange
-	(*Login)(nil),                      // 117: felix.rpc.Login
-	(*NewPartitions)(nil),              // 118: felix.rpc.NewPartitions
-	(*NewStream)(nil),                  // 119: felix.rpc.NewStream
-	(*NewCache)(nil),                   // 120: felix.rpc.NewCache
-	(*NewSigningKey)(nil),              // 121: felix.rpc.NewSigningKey
-	(*NewTopic)(nil),                   // 122: felix.rpc.NewTopic
-	(*User)(nil),                       // 123: felix.rpc.User
-	(*Policy)(nil),                     // 124: felix.rpc.Policy
-	(*Grouping)(nil),                   // 125: felix.rpc.Grouping
-	(*TopicRef)(nil),                   // 126: felix.rpc.TopicRef
-	(*Issuer)(nil),                     // 127: felix.rpc.Issuer
-	(*ShardMove)(nil),                  // 128: felix.rpc.ShardMove
-	(*MoveLimits)(nil),                 // 129: felix.rpc.MoveLimits
-	(*Reassignment)(nil),               // 130: felix.rpc.Reassignment
-	(*Revocation)(nil),                 // 131: felix.rpc.Revocation
-	(*QuotaChange)(nil),                // 132: felix.rpc.QuotaChange
-	(*ConfigChange)(nil),               // 133: felix.rpc.ConfigChange
-	(*NodeSettings)(nil),               // 134: felix.rpc.NodeSettings
-	(*Scope)(nil),                      // 135: felix.rpc.Scope
-	(*TopicConfigChange)(nil),          // 136: felix.rpc.TopicConfigChange
-	(*Retention)(nil),                  // 137: felix.rpc.Retention
-	(*Result)(nil),                     // 138: felix.rpc.Result
-	(*QuotaEntity)(nil),                // 139: felix.rpc.QuotaEntity
-	(*RateChange)(nil),                 // 140: felix.rpc.RateChange
-	(*ItemResult)(nil),                 // 141: felix.rpc.ItemResult
-	(*Node)(nil),                       // 142: felix.rpc.Node
-	(*QuotaName)(nil),                  // 143: felix.rpc.QuotaName
-	(*Topic)(nil),                      // 144: felix.rpc.Topic
-	(*Cache)(nil),                      // 145: felix.rpc.Cache
-	(*Partition)(nil),                  // 146: felix.rpc.Partition
-	(*Transient)(nil),                  // 147: felix.rpc.Transient
-	(*Replacement)(nil),                // 148: felix.rpc.Replacement
-	nil,                                // 149: felix.rpc.RelayRequest.HeaderEntry
-	nil,                                // 150: felix.rpc.UsageTotal.UsageEntry
-	nil,                                // 151: felix.rpc.UsageTotal.OwnEntry
-	nil,                                // 152: felix.rpc.UsageReport.TenantsEntry
-	nil,                                // 153: felix.rpc.TenantUsage.NamespacesEntry
-	(*PublishRequest_Body)(nil),        // 154: felix.rpc.PublishRequest.Body
-	(*PublishResults_Result)(nil),      // 155: felix.rpc.PublishResults.Result
-	(*CacheRequest_Call)(nil),          // 156: felix.rpc.CacheRequest.Call
-	(*CacheRequest_Body)(nil),          // 157: felix.rpc.CacheRequest.Body
-	(*CacheOutcomes_Result)(nil),       // 158: felix.rpc.CacheOutcomes.Result
-	(*CacheOutcomes_Outcome)(nil),      // 159: felix.rpc.CacheOutcomes.Outcome
-	(*KafkaNames_Name)(nil),            // 160: felix.rpc.KafkaNames.Name
-	(*ReleasedItems_Item)(nil),         // 161: felix.rpc.ReleasedItems.Item
-	(*Enlistment_Key)(nil),             // 162: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 163: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 164: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 165: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 166: felix.rpc.ResolveRequest.Transaction
-	nil,                                // 167: felix.rpc.QueueGroups.GroupsEntry
-	(*NodeActivity_Bucket)(nil),        // 168: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 169: felix.rpc.Proposal.Guard
-	nil,                                // 170: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 171: felix.rpc.Topic.OverridesEntry
+	(*ReleaseRequest)(nil),             // 40: felix.rpc.ReleaseRequest
+	(*ReleasedItems)(nil),              // 41: felix.rpc.ReleasedItems
+	(*Enlistment)(nil),                 // 42: felix.rpc.Enlistment
+	(*Enlisted)(nil),                   // 43: felix.rpc.Enlisted
+	(*MarkerRequest)(nil),              // 44: felix.rpc.MarkerRequest
+	(*MarkerResults)(nil),              // 45: felix.rpc.MarkerResults
+	(*ResolveRequest)(nil),             // 46: felix.rpc.ResolveRequest
+	(*QueueGroups)(nil),                // 47: felix.rpc.QueueGroups
+	(*QueueInfo)(nil),                  // 48: felix.rpc.QueueInfo
+	(*DeadLetterQuery)(nil),            // 49: felix.rpc.DeadLetterQuery
+	(*BackupRead)(nil),                 // 50: felix.rpc.BackupRead
+	(*BackupCut)(nil),                  // 51: felix.rpc.BackupCut
+	(*NodeActivity)(nil),               // 52: felix.rpc.NodeActivity
+	(*FeedRequest)(nil),                // 53: felix.rpc.FeedRequest
+	(*FeedResponse)(nil),               // 54: felix.rpc.FeedResponse
+	(*MemberList)(nil),                 // 55: felix.rpc.MemberList
+	(*Member)(nil),                     // 56: felix.rpc.Member
+	(*Leadership)(nil),                 // 57: felix.rpc.Leadership
+	(*Proposal)(nil),                   // 58: felix.rpc.Proposal
+	(*ClientCredential)(nil),           // 59: felix.rpc.ClientCredential
+	(*Command)(nil),                    // 60: felix.rpc.Command
+	(*AbandonShard)(nil),               // 61: felix.rpc.AbandonShard
+	(*ActivateSigningKey)(nil),         // 62: felix.rpc.ActivateSigningKey
+	(*AllocateProducerIDs)(nil),        // 63: felix.rpc.AllocateProducerIDs
+	(*AlterCredentials)(nil),           // 64: felix.rpc.AlterCredentials
+	(*AlterPartitions)(nil),            // 65: felix.rpc.AlterPartitions
+	(*ChangeACLs)(nil),                 // 66: felix.rpc.ChangeACLs
+	(*CreateLogin)(nil),                // 67: felix.rpc.CreateLogin
+	(*CreateNamespace)(nil),            // 68: felix.rpc.CreateNamespace
+	(*CreatePartitions)(nil),           // 69: felix.rpc.CreatePartitions
+	(*CreateResources)(nil),            // 70: felix.rpc.CreateResources
+	(*CreateStreams)(nil),              // 71: felix.rpc.CreateStreams
+	(*CreateTenant)(nil),               // 72: felix.rpc.CreateTenant
+	(*CreateTopics)(nil),               // 73: felix.rpc.CreateTopics
+	(*CreateUser)(nil),                 // 74: felix.rpc.CreateUser
+	(*DeleteCache)(nil),                // 75: felix.rpc.DeleteCache
+	(*DeleteGrouping)(nil),             // 76: felix.rpc.DeleteGrouping
+	(*DeleteIssuer)(nil),               // 77: felix.rpc.DeleteIssuer
+	(*DeleteNamespace)(nil),            // 78: felix.rpc.DeleteNamespace
+	(*DeletePolicy)(nil),               // 79: felix.rpc.DeletePolicy
+	(*DeleteTenant)(nil),               // 80: felix.rpc.DeleteTenant
+	(*DeleteTopics)(nil),               // 81: felix.rpc.DeleteTopics
+	(*DeleteUser)(nil),                 // 82: felix.rpc.DeleteUser
+	(*DrainNode)(nil),                  // 83: felix.rpc.DrainNode
+	(*FinalizeFeature)(nil),            // 84: felix.rpc.FinalizeFeature
+	(*FinalizeMetadataVersion)(nil),    // 85: felix.rpc.FinalizeMetadataVersion
+	(*InitializeTenant)(nil),           // 86: felix.rpc.InitializeTenant
+	(*MoveShards)(nil),                 // 87: felix.rpc.MoveShards
+	(*PausePlacement)(nil),             // 88: felix.rpc.PausePlacement
+	(*PlaceCache)(nil),                 // 89: felix.rpc.PlaceCache
+	(*PutGrouping)(nil),                // 90: felix.rpc.PutGrouping
+	(*PutIssuer)(nil),                  // 91: felix.rpc.PutIssuer
+	(*PutPolicy)(nil),                  // 92: felix.rpc.PutPolicy
+	(*PutSigningKey)(nil),              // 93: felix.rpc.PutSigningKey
+	(*ReassignPartitions)(nil),         // 94: felix.rpc.ReassignPartitions
+	(*RefreshLogin)(nil),               // 95: felix.rpc.RefreshLogin
+	(*RegisterNode)(nil),               // 96: felix.rpc.RegisterNode
+	(*RemoveNode)(nil),                 // 97: felix.rpc.RemoveNode
+	(*RevokeNode)(nil),                 // 98: felix.rpc.RevokeNode
+	(*ReportLostReplicas)(nil),         // 99: felix.rpc.ReportLostReplicas
+	(*RetireSigningKey)(nil),           // 100: felix.rpc.RetireSigningKey
+	(*RevokePrincipal)(nil),            // 101: felix.rpc.RevokePrincipal
+	(*SetClientQuotas)(nil),            // 102: felix.rpc.SetClientQuotas
+	(*SetGroupConfig)(nil),             // 103: felix.rpc.SetGroupConfig
+	(*SetNodeSettings)(nil),            // 104: felix.rpc.SetNodeSettings
+	(*SetQuota)(nil),                   // 105: felix.rpc.SetQuota
+	(*SetTopicConfigs)(nil),            // 106: felix.rpc.SetTopicConfigs
+	(*SetTopicDefaults)(nil),           // 107: felix.rpc.SetTopicDefaults
+	(*StartRebalance)(nil),             // 108: felix.rpc.StartRebalance
+	(*StopNode)(nil),                   // 109: felix.rpc.StopNode
+	(*ThrottleMoves)(nil),              // 110: felix.rpc.ThrottleMoves
+	(*ThrottleNode)(nil),               // 111: felix.rpc.ThrottleNode
+	(*UpdateCache)(nil),                // 112: felix.rpc.UpdateCache
+	(*UpdateStream)(nil),               // 113: felix.rpc.UpdateStream
+	(*Credential)(nil),                 // 114: felix.rpc.Credential
+	(*PartitionChange)(nil),            // 115: felix.rpc.PartitionChange
+	(*Login)(nil),                      // 116: felix.rpc.Login
+	(*NewPartitions)(nil),              // 117: felix.rpc.NewPartitions
+	(*NewStream)(nil),                  // 118: felix.rpc.NewStream
+	(*NewCache)(nil),                   // 119: felix.rpc.NewCache
+	(*NewSigningKey)(nil),              // 120: felix.rpc.NewSigningKey
+	(*NewTopic)(nil),                   // 121: felix.rpc.NewTopic
+	(*User)(nil),                       // 122: felix.rpc.User
+	(*Policy)(nil),                     // 123: felix.rpc.Policy
+	(*Grouping)(nil),                   // 124: felix.rpc.Grouping
+	(*TopicRef)(nil),                   // 125: felix.rpc.TopicRef
+	(*Issuer)(nil),                     // 126: felix.rpc.Issuer
+	(*ShardMove)(nil),                  // 127: felix.rpc.ShardMove
+	(*MoveLimits)(nil),                 // 128: felix.rpc.MoveLimits
+	(*Reassignment)(nil),               // 129: felix.rpc.Reassignment
+	(*Revocation)(nil),                 // 130: felix.rpc.Revocation
+	(*QuotaChange)(nil),                // 131: felix.rpc.QuotaChange
+	(*ConfigChange)(nil),               // 132: felix.rpc.ConfigChange
+	(*NodeSettings)(nil),               // 133: felix.rpc.NodeSettings
+	(*Scope)(nil),                      // 134: felix.rpc.Scope
+	(*TopicConfigChange)(nil),          // 135: felix.rpc.TopicConfigChange
+	(*Retention)(nil),                  // 136: felix.rpc.Retention
+	(*Result)(nil),                     // 137: felix.rpc.Result
+	(*QuotaEntity)(nil),                // 138: felix.rpc.QuotaEntity
+	(*RateChange)(nil),                 // 139: felix.rpc.RateChange
+	(*ItemResult)(nil),                 // 140: felix.rpc.ItemResult
+	(*Node)(nil),                       // 141: felix.rpc.Node
+	(*QuotaName)(nil),                  // 142: felix.rpc.QuotaName
+	(*Topic)(nil),                      // 143: felix.rpc.Topic
+	(*Cache)(nil),                      // 144: felix.rpc.Cache
+	(*Partition)(nil),                  // 145: felix.rpc.Partition
+	(*Transient)(nil),                  // 146: felix.rpc.Transient
+	(*Replacement)(nil),                // 147: felix.rpc.Replacement
+	nil,                                // 148: felix.rpc.RelayRequest.HeaderEntry
+	nil,                                // 149: felix.rpc.UsageTotal.UsageEntry
+	nil,                                // 150: felix.rpc.UsageTotal.OwnEntry
+	nil,                                // 151: felix.rpc.UsageReport.TenantsEntry
+	nil,                                // 152: felix.rpc.TenantUsage.NamespacesEntry
+	(*PublishRequest_Body)(nil),        // 153: felix.rpc.PublishRequest.Body
+	(*PublishResults_Result)(nil),      // 154: felix.rpc.PublishResults.Result
+	(*CacheRequest_Call)(nil),          // 155: felix.rpc.CacheRequest.Call
+	(*CacheRequest_Body)(nil),          // 156: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 157: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 158: felix.rpc.CacheOutcomes.Outcome
+	(*ReleasedItems_Item)(nil),         // 159: felix.rpc.ReleasedItems.Item
+	(*Enlistment_Key)(nil),             // 160: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 161: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 162: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 163: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 164: felix.rpc.ResolveRequest.Transaction
+	nil,                                // 165: felix.rpc.QueueGroups.GroupsEntry
+	(*NodeActivity_Bucket)(nil),        // 166: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 167: felix.rpc.Proposal.Guard
+	nil,                                // 168: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 169: felix.rpc.Topic.OverridesEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	11,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
-	149, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
+	148, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
 	26,  // 2: felix.rpc.AccountList.accounts:type_name -> felix.rpc.Account
 	28,  // 3: felix.rpc.NodeReport.faults:type_name -> felix.rpc.ReplicaReport
 	28,  // 4: felix.rpc.NodeReport.replicas:type_name -> felix.rpc.ReplicaReport
 	9,   // 5: felix.rpc.NodeReport.stalled_moves:type_name -> felix.rpc.ShardID
 	9,   // 6: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
-	150, // 7: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
-	151, // 8: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
-	152, // 9: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
-	153, // 10: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
+	149, // 7: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
+	150, // 8: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
+	151, // 9: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
+	152, // 10: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
 	34,  // 11: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
 	35,  // 12: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
-	154, // 13: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
-	155, // 14: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
+	153, // 13: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
+	154, // 14: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
 	35,  // 15: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
-	157, // 16: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
-	159, // 17: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
-	160, // 18: felix.rpc.KafkaNames.names:type_name -> felix.rpc.KafkaNames.Name
-	9,   // 19: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
-	161, // 20: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
-	162, // 21: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	163, // 22: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
-	9,   // 23: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
-	9,   // 24: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	164, // 25: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	165, // 26: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
-	10,  // 27: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	166, // 28: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
-	167, // 29: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
-	9,   // 30: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
-	9,   // 31: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
-	9,   // 32: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	168, // 33: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
-	57,  // 34: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
-	57,  // 35: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
-	61,  // 36: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	169, // 37: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
-	60,  // 38: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
-	62,  // 39: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
-	63,  // 40: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
-	64,  // 41: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
-	65,  // 42: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
-	66,  // 43: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
-	68,  // 44: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
-	69,  // 45: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
-	70,  // 46: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
-	71,  // 47: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
-	72,  // 48: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
-	73,  // 49: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
-	74,  // 50: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
-	75,  // 51: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
-	76,  // 52: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
-	77,  // 53: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
-	78,  // 54: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
-	79,  // 55: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
-	80,  // 56: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
-	81,  // 57: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
-	82,  // 58: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
-	83,  // 59: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
-	84,  // 60: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
-	85,  // 61: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
-	86,  // 62: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
-	87,  // 63: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
-	88,  // 64: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
-	89,  // 65: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
-	90,  // 66: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
-	91,  // 67: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
-	92,  // 68: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
-	93,  // 69: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
-	94,  // 70: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
-	95,  // 71: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
-	96,  // 72: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
-	97,  // 73: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
-	98,  // 74: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
-	100, // 75: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
-	101, // 76: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
-	99,  // 77: felix.rpc.Command.revoke_node:type_name -> felix.rpc.RevokeNode
-	102, // 78: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
-	103, // 79: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
-	104, // 80: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
-	105, // 81: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
-	106, // 82: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
-	107, // 83: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
-	108, // 84: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
-	109, // 85: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
-	110, // 86: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
-	111, // 87: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
-	112, // 88: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
-	113, // 89: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
-	114, // 90: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
-	67,  // 91: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
-	115, // 92: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
-	115, // 93: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
-	116, // 94: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
-	124, // 95: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
-	124, // 96: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
-	117, // 97: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
-	118, // 98: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
-	119, // 99: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
-	120, // 100: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
-	119, // 101: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
-	121, // 102: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
-	122, // 103: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
-	123, // 104: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
-	124, // 105: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
-	125, // 106: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
-	124, // 107: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
-	126, // 108: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
-	124, // 109: felix.rpc.FinalizeMetadataVersion.policies:type_name -> felix.rpc.Policy
-	121, // 110: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
-	124, // 111: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
-	125, // 112: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
-	127, // 113: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
-	128, // 114: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
-	129, // 115: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
-	125, // 116: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
-	127, // 117: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
-	124, // 118: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
-	121, // 119: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
-	130, // 120: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
-	9,   // 121: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
-	131, // 122: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
-	132, // 123: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
-	133, // 124: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
-	134, // 125: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
-	135, // 126: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
-	136, // 127: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
-	133, // 128: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
-	126, // 129: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
-	126, // 130: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
-	8,   // 131: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
-	126, // 132: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
-	137, // 133: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
-	126, // 134: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
-	8,   // 135: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	170, // 136: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
-	115, // 137: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
-	8,   // 138: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
-	139, // 139: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
-	140, // 140: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
-	126, // 141: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
-	133, // 142: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
-	141, // 143: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
-	142, // 144: felix.rpc.Result.node:type_name -> felix.rpc.Node
-	10,  // 145: felix.rpc.Result.err:type_name -> felix.rpc.Error
-	143, // 146: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
-	143, // 147: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
-	10,  // 148: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
-	144, // 149: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
-	145, // 150: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
-	134, // 151: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	171, // 152: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
-	146, // 153: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
-	147, // 154: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
-	148, // 155: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
-	31,  // 156: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
-	31,  // 157: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
-	31,  // 158: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
-	32,  // 159: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
-	10,  // 160: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	156, // 161: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.Call
-	10,  // 162: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	158, // 163: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	9,   // 164: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	9,   // 165: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	49,  // 166: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	18,  // 167: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 168: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
-	0,   // 169: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	20,  // 170: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 171: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	22,  // 172: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
-	0,   // 173: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	24,  // 174: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
-	0,   // 175: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
-	6,   // 176: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	29,  // 177: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 178: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	36,  // 179: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	38,  // 180: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	9,   // 181: felix.rpc.Migration.Names:input_type -> felix.rpc.ShardID
-	41,  // 182: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
-	43,  // 183: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	45,  // 184: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	47,  // 185: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	9,   // 186: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	50,  // 187: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	51,  // 188: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	52,  // 189: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 190: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 191: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	59,  // 192: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 193: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	54,  // 194: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 195: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 196: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 197: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 198: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 199: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 200: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 201: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	19,  // 202: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	21,  // 203: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 204: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	23,  // 205: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
-	27,  // 206: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	25,  // 207: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
-	2,   // 208: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
-	30,  // 209: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 210: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	33,  // 211: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	37,  // 212: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	39,  // 213: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	40,  // 214: felix.rpc.Migration.Names:output_type -> felix.rpc.KafkaNames
-	42,  // 215: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
-	44,  // 216: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	46,  // 217: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 218: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	48,  // 219: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	7,   // 220: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.Offsets
-	4,   // 221: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 222: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 223: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	53,  // 224: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	138, // 225: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 226: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	55,  // 227: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 228: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	56,  // 229: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 230: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	58,  // 231: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 232: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	200, // [200:233] is the sub-list for method output_type
-	167, // [167:200] is the sub-list for method input_type
-	167, // [167:167] is the sub-list for extension type_name
-	167, // [167:167] is the sub-list for extension extendee
-	0,   // [0:167] is the sub-list for field type_name
+	156, // 16: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	158, // 17: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	9,   // 18: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
+	159, // 19: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
+	160, // 20: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	161, // 21: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	9,   // 22: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
+	9,   // 23: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
+	162, // 24: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	163, // 25: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	10,  // 26: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
+	164, // 27: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	165, // 28: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	9,   // 29: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
+	9,   // 30: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
+	9,   // 31: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
+	166, // 32: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	56,  // 33: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
+	56,  // 34: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
+	60,  // 35: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
+	167, // 36: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	59,  // 37: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
+	61,  // 38: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
+	62,  // 39: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
+	63,  // 40: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
+	64,  // 41: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
+	65,  // 42: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
+	67,  // 43: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
+	68,  // 44: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
+	69,  // 45: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
+	70,  // 46: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
+	71,  // 47: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
+	72,  // 48: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
+	73,  // 49: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
+	74,  // 50: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
+	75,  // 51: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
+	76,  // 52: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
+	77,  // 53: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
+	78,  // 54: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
+	79,  // 55: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
+	80,  // 56: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
+	81,  // 57: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
+	82,  // 58: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
+	83,  // 59: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
+	84,  // 60: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
+	85,  // 61: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
+	86,  // 62: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
+	87,  // 63: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
+	88,  // 64: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
+	89,  // 65: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
+	90,  // 66: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
+	91,  // 67: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
+	92,  // 68: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
+	93,  // 69: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
+	94,  // 70: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
+	95,  // 71: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
+	96,  // 72: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
+	97,  // 73: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
+	99,  // 74: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
+	100, // 75: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
+	98,  // 76: felix.rpc.Command.revoke_node:type_name -> felix.rpc.RevokeNode
+	101, // 77: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
+	102, // 78: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
+	103, // 79: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
+	104, // 80: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
+	105, // 81: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
+	106, // 82: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
+	107, // 83: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
+	108, // 84: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
+	109, // 85: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
+	110, // 86: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
+	111, // 87: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
+	112, // 88: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
+	113, // 89: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
+	66,  // 90: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
+	114, // 91: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
+	114, // 92: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
+	115, // 93: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
+	123, // 94: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
+	123, // 95: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
+	116, // 96: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
+	117, // 97: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
+	118, // 98: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
+	119, // 99: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
+	118, // 100: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
+	120, // 101: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
+	121, // 102: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
+	122, // 103: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
+	123, // 104: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
+	124, // 105: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
+	123, // 106: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
+	125, // 107: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
+	120, // 108: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
+	123, // 109: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
+	124, // 110: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
+	126, // 111: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
+	127, // 112: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
+	128, // 113: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
+	124, // 114: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
+	126, // 115: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
+	123, // 116: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
+	120, // 117: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
+	129, // 118: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
+	9,   // 119: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
+	130, // 120: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
+	131, // 121: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
+	132, // 122: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
+	133, // 123: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
+	134, // 124: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
+	135, // 125: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
+	132, // 126: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
+	125, // 127: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
+	125, // 128: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
+	8,   // 129: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
+	125, // 130: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
+	136, // 131: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
+	125, // 132: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
+	8,   // 133: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
+	168, // 134: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	114, // 135: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
+	8,   // 136: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
+	138, // 137: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
+	139, // 138: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
+	125, // 139: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
+	132, // 140: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
+	140, // 141: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
+	141, // 142: felix.rpc.Result.node:type_name -> felix.rpc.Node
+	10,  // 143: felix.rpc.Result.err:type_name -> felix.rpc.Error
+	142, // 144: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
+	142, // 145: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
+	10,  // 146: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
+	143, // 147: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
+	144, // 148: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
+	133, // 149: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
+	169, // 150: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	145, // 151: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
+	146, // 152: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
+	147, // 153: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
+	31,  // 154: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
+	31,  // 155: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
+	31,  // 156: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
+	32,  // 157: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
+	10,  // 158: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
+	155, // 159: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.Call
+	10,  // 160: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	157, // 161: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	9,   // 162: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	9,   // 163: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	48,  // 164: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	18,  // 165: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 166: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
+	0,   // 167: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	20,  // 168: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 169: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	22,  // 170: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
+	0,   // 171: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	24,  // 172: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
+	0,   // 173: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
+	6,   // 174: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	29,  // 175: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 176: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	36,  // 177: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	38,  // 178: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	40,  // 179: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
+	42,  // 180: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	44,  // 181: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	46,  // 182: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	9,   // 183: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	49,  // 184: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	50,  // 185: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	51,  // 186: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 187: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 188: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	58,  // 189: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 190: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	53,  // 191: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 192: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 193: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 194: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 195: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 196: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 197: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 198: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	19,  // 199: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	21,  // 200: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 201: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	23,  // 202: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
+	27,  // 203: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	25,  // 204: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	2,   // 205: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
+	30,  // 206: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 207: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	33,  // 208: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	37,  // 209: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	39,  // 210: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	41,  // 211: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
+	43,  // 212: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	45,  // 213: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 214: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	47,  // 215: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	7,   // 216: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.Offsets
+	4,   // 217: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 218: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 219: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	52,  // 220: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	137, // 221: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 222: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	54,  // 223: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 224: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	55,  // 225: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 226: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	57,  // 227: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 228: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	197, // [197:229] is the sub-list for method output_type
+	165, // [165:197] is the sub-list for method input_type
+	165, // [165:165] is the sub-list for extension type_name
+	165, // [165:165] is the sub-list for extension extendee
+	0,   // [0:165] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
@@ -12750,7 +12604,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 	if File_internal_rpc_internal_rpcpb_rpc_proto != nil {
 		return
 	}
-	file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61].OneofWrappers = []any{
+	file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60].OneofWrappers = []any{
 		(*Command_AbandonShard)(nil),
 		(*Command_ActivateSigningKey)(nil),
 		(*Command_AllocateProducerIds)(nil),
@@ -12811,9 +12665,9 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   172,
+			NumMessages:   170,
 			NumExtensions: 0,
-			NumServices:   15,
+			NumServices:   14,
 		},
 		GoTypes:           file_internal_rpc_internal_rpcpb_rpc_proto_goTypes,
 		DependencyIndexes: file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs,
