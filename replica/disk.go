@@ -24,8 +24,8 @@ type diskState struct {
 	files fileState
 	// write is the accepted change that has not finished yet. Other changes are dropped meanwhile.
 	write *Message
-	// writeConflicts is the log's Replica.conflict when write was accepted. A new epoch may clear that before the job.
-	writeConflicts bool
+	// preserve is the result of mayHoldLostRecords when write was accepted. A new epoch may change it before the job.
+	preserve bool
 	// backoff counts down from the last failure. It delays retries and makes the replica's health DiskFailing.
 	backoff ticks
 

@@ -100,15 +100,27 @@ func (s *shard) acceptChange(msg *Message) bool {
 	}
 	switch msg.Type {
 	case MsgAppend:
-		s.disk.write = msg
+		s.disk.write, s.logs[msg.Shard.Kind].followed = msg, true
 		return true
 	case MsgTruncate, MsgReset:
-		s.disk.write, s.disk.writeConflicts = new(*msg), s.logs[msg.Shard.Kind].conflict
+		s.disk.write, s.disk.preserve = new(*msg), s.logs[msg.Shard.Kind].mayHoldLostRecords()
 		s.disk.write.Reset.Producers = slices.Clone(msg.Reset.Producers)
 		return false
 	default:
 		return false
 	}
+}
+
+// mayHoldLostRecords reports whether a reset could delete the only copy of committed records.
+func (r *Replica) mayHoldLostRecords() bool {
+	if r.conflict {
+		return true // the leader lacks records that were committed here
+	}
+	// A leader that has deleted these offsets cannot compare them. If the shard has continued without this directory,
+	// the deleted records may have been other ones.
+	a, self := &r.shard.assignment, r.shard.self()
+	returned := a.IsReplaced(self) || slices.Contains(a.Abandoned(), self)
+	return returned && !r.followed && r.highWatermark > r.start
 }
 
 // appendTransfer performs an accepted MsgAppend. It releases the lock meanwhile.
@@ -140,14 +152,13 @@ func (s *shard) appendTransfer(msg *Message) {
 func (s *shard) repairLog() {
 	msg := s.disk.write
 	r := s.logs[msg.Shard.Kind]
-	committed, conflict := r.highWatermark, s.disk.writeConflicts
+	committed, preserve := r.highWatermark, s.disk.preserve
 	// A leader's marker may reveal the feature before the metadata does.
 	dense := s.dense || r.wantMarker.Epoch > 0
 	err := s.changeLog(r, func() error {
 		r.startMu.Lock()
 		defer r.startMu.Unlock()
-		if msg.Type == MsgReset && conflict {
-			// The sender lacks records that were committed here, so this log may be their only copy.
+		if msg.Type == MsgReset && preserve {
 			return r.log.PreserveAndReset(msg.Reset)
 		}
 		if msg.Type == MsgReset {

@@ -90,19 +90,27 @@ func TestAbandonContinuesFromTheFurthestLog(t *testing.T) {
 }
 
 func TestDirectoryThatReturnsAfterAbandonIsSetAside(t *testing.T) {
-	s, m, putBack1, _ := newLossScenario(t)
-	s.models = nil // they would report the loss
-	s.must(s.execute(metadata.AbandonShard{Topic: m.id.Topic}).Err)
-	s.runFor(time.Minute)
-	putBack1()
-	s.runUntil("the copy", time.Minute, func() bool { return s.image.PendingCopies(1) == 0 })
+	for _, trimmed := range []bool{false, true} { // a leader that has deleted the offsets finds no conflict
+		s, m, putBack1, _ := newLossScenario(t)
+		s.models = nil // they would report the loss
+		s.must(s.execute(metadata.AbandonShard{Topic: m.id.Topic}).Err)
+		s.runFor(time.Minute)
+		for i := 0; trimmed && i < 20; i++ {
+			end := m.write()
+			s.runFor(time.Second)
+			s.must(m.term(m.leader()).AdvanceStart(end))
+		}
+		s.runFor(time.Minute)
+		putBack1()
+		s.runUntil("the copy", time.Minute, func() bool { return s.image.PendingCopies(1) == 0 })
 
-	disk, topicDir := s.node(1).disk, "data/shards/"+m.id.Topic.String()
-	dirs, err := disk.ReadDir(topicDir)
-	s.must(err)
-	s.require(len(dirs) == 2 && strings.HasPrefix(dirs[1].Name, "0.lost-"), fmt.Sprint("the directories are ", dirs))
-	files, err := disk.ReadDir(topicDir + "/" + dirs[1].Name)
-	s.require(err == nil && len(files) > 0, "the old files were deleted")
+		disk, topicDir := s.node(1).disk, "data/shards/"+m.id.Topic.String()
+		dirs, err := disk.ReadDir(topicDir)
+		s.must(err)
+		s.require(len(dirs) == 2 && strings.HasPrefix(dirs[1].Name, "0.lost-"), fmt.Sprint("the directories are ", dirs))
+		files, err := disk.ReadDir(topicDir + "/" + dirs[1].Name)
+		s.require(err == nil && len(files) > 0, "the old files were deleted")
+	}
 }
 
 func TestLeaderRefillsBothReplacedFollowers(t *testing.T) {

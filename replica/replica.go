@@ -37,6 +37,7 @@ type Replica struct {
 	highWatermark ids.Offset // end of the records known to be committed
 	purgeFloor    ids.Offset // never decreases
 	conflict      bool       // see LogState.Conflict; cleared in each epoch
+	followed      bool       // the log has accepted an append since it was opened, so it has the shard's history
 
 	marker     log.Marker // as stored
 	wantMarker log.Marker // of the latest term that is known to have one

@@ -1,8 +1,10 @@
 package command
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"net/http"
 	"time"
 
@@ -31,7 +33,8 @@ func newProbeCommand() *cobra.Command {
 			}
 			defer func() { _ = resp.Body.Close() }()
 			if resp.StatusCode != http.StatusOK {
-				return fmt.Errorf("%s returned %s", args[0], resp.Status)
+				reason, _ := io.ReadAll(io.LimitReader(resp.Body, 256)) // the status alone is still useful
+				return fmt.Errorf("%s returned %s: %q", args[0], resp.Status, bytes.TrimSpace(reason))
 			}
 			return nil
 		},

@@ -18,6 +18,9 @@ import (
 
 const replicationPollInterval = 250 * time.Millisecond
 
+const reusedOffsetsWarning = "new records reuse the lost offsets, so a consumer group that had read further would " +
+	"skip them: run felixctl group reset-offsets before the producers resume"
+
 // factorFlags are the flags that raise the replication factor of a stream or cache.
 type factorFlags struct {
 	factor int64
@@ -106,6 +109,7 @@ transactions. It first lists them with the replicas that each would keep and los
 		if err != nil {
 			return cli.WithOp("abandon shard", err)
 		}
+		a.Warnf(reusedOffsetsWarning)
 		return a.PrintDone(s, "node %s now leads shard %d of %s", s.Leader, s.Shard, s.Stream)
 	})
 	return abandon
@@ -152,6 +156,7 @@ func (a *app) abandonAll(ctx context.Context, c *cli.ControlClient, yes, dryRun 
 		}
 		abandoned++
 	}
+	a.Warnf(reusedOffsetsWarning)
 	a.Infof("abandoned %s", cli.CountNoun(abandoned, "shard"))
 	return nil
 }
