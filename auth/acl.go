@@ -189,15 +189,14 @@ func (g *Grants) addACLs(s ACLs) {
 
 // Environment holds the inputs of authorization that a token does not carry.
 type Environment struct {
-	DefaultNamespace string // its streams have no prefix in their Kafka names
-	ACLs             []ACLs
-	Unmigrated       bool // AllowedBeforeMigration applies
+	ACLs       []ACLs
+	Unmigrated bool // AllowedBeforeMigration applies
 }
 
 // In returns a copy of g that also applies env.
 func (g *Grants) In(env Environment) *Grants {
 	out := *g
-	out.defaultNamespace, out.unmigrated = env.DefaultNamespace, env.Unmigrated
+	out.unmigrated = env.Unmigrated
 	for _, s := range env.ACLs {
 		out.addACLs(s)
 	}

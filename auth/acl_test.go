@@ -24,7 +24,7 @@ func grantsOf(t testing.TB, rules ...string) *Grants {
 			others = append(others, r)
 		}
 	}
-	return NewGrants("t", Expand(held)).In(Environment{DefaultNamespace: "default", ACLs: []ACLs{NewACLs("t", others)}})
+	return NewGrants("t", Expand(held)).In(Environment{ACLs: []ACLs{NewACLs("t", others)}})
 }
 
 func TestRulesDecide(t *testing.T) {

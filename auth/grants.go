@@ -23,11 +23,10 @@ type Grants struct {
 	keys       [actionEnd][]Object
 	nodes      map[string]actionSet
 
-	allow, deny      []aclIndex // none is empty
-	namesHosts       bool       // a decision can depend on from
-	from             netip.Addr // the client's address, if known
-	defaultNamespace string     // see Environment
-	unmigrated       bool
+	allow, deny []aclIndex // none is empty
+	namesHosts  bool       // a decision can depend on from
+	from        netip.Addr // the client's address, if known
+	unmigrated  bool
 }
 
 // actionSet is a bit set of actions.
@@ -75,7 +74,7 @@ func (s *scope) add(namespace, name string) {
 // NewGrants compiles the permissions of a principal in tenant. It does not add implied permissions (see Expand), and
 // ignores permissions on other tenants' objects. It retains list, which must not be modified afterwards.
 func NewGrants(tenant string, list []Permission) *Grants {
-	g := &Grants{tenant: tenant, list: list, defaultNamespace: "default"}
+	g := &Grants{tenant: tenant, list: list}
 	var acls []Rule
 	for _, p := range list {
 		o := p.Object

@@ -68,19 +68,19 @@ var streamActions = [actionEnd][]Action{
 const maxTopicName = 249
 
 // appendTopicName appends the Kafka name of a stream to b.
-func (g *Grants) appendTopicName(b []byte, namespace, stream string) []byte {
-	if namespace != g.defaultNamespace {
+func appendTopicName(b []byte, namespace, stream string) []byte {
+	if namespace != ids.DefaultNamespace {
 		b = append(append(b, namespace...), '.')
 	}
 	return append(b, stream...)
 }
 
 // hasTopicName reports whether the result of appendTopicName refers to this stream and not to another one.
-func (g *Grants) hasTopicName(namespace, stream string) bool {
-	if namespace != g.defaultNamespace {
+func hasTopicName(namespace, stream string) bool {
+	if namespace != ids.DefaultNamespace {
 		return !strings.Contains(namespace, ".")
 	}
-	_, _, taken := ids.CutNamespace(stream, namespace)
+	_, _, taken := ids.CutNamespace(stream)
 	return !taken
 }
 
@@ -88,7 +88,7 @@ func (g *Grants) hasTopicName(namespace, stream string) bool {
 // that Kafka clients cannot name is subject to the denials of the name that it would have.
 func (g *Grants) DeniedTopic(op Action, namespace, stream string) bool {
 	return g != nil && len(g.deny) > 0 &&
-		g.matches(g.deny, op, KafkaTopicObject, g.appendTopicName(make([]byte, 0, maxTopicName), namespace, stream))
+		g.matches(g.deny, op, KafkaTopicObject, appendTopicName(make([]byte, 0, maxTopicName), namespace, stream))
 }
 
 // Denied reports whether an ACL denies op on a Kafka resource.
@@ -111,8 +111,8 @@ func (g *Grants) AllowedTopic(op Action, namespace, stream string) bool {
 			return true
 		}
 	}
-	return g.hasTopicName(namespace, stream) &&
-		g.matches(g.allow, op, KafkaTopicObject, g.appendTopicName(make([]byte, 0, maxTopicName), namespace, stream))
+	return hasTopicName(namespace, stream) &&
+		g.matches(g.allow, op, KafkaTopicObject, appendTopicName(make([]byte, 0, maxTopicName), namespace, stream))
 }
 
 // AllowedKafka reports whether a Kafka client may perform op on a resource in the principal's tenant. A denial always
@@ -122,10 +122,10 @@ func (g *Grants) AllowedKafka(op Action, kind ObjectKind, name string) bool {
 	case g == nil || g.Denied(op, kind, name):
 		return false
 	case kind == KafkaTopicObject:
-		if namespace, stream, ok := ids.CutNamespace(name, g.defaultNamespace); ok {
+		if namespace, stream, ok := ids.CutNamespace(name); ok {
 			return g.AllowedTopic(op, namespace, stream)
 		}
-		return g.AllowedTopic(op, g.defaultNamespace, name)
+		return g.AllowedTopic(op, ids.DefaultNamespace, name)
 	case g.onTenant.has(TenantManage), g.matches(g.allow, op, kind, []byte(name)):
 		return true
 	case kind == KafkaClusterObject:
@@ -165,7 +165,7 @@ func (g *Grants) AllowedToWriteAnyTopic() bool {
 		case o.Namespace == Any:
 			return usable(nil, true)
 		default:
-			return usable(g.appendTopicName(nil, o.Namespace, strings.TrimSuffix(o.Name, Any)), o.Name == Any)
+			return usable(appendTopicName(nil, o.Namespace, strings.TrimSuffix(o.Name, Any)), o.Name == Any)
 		}
 	})
 }

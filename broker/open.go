@@ -196,7 +196,9 @@ func (s *localShard) streamName() string {
 // label returns "tenant/namespace/stream/partition", for logs and errors.
 func (s *localShard) label() string { return s.streamName() + "/" + s.id.DirName() }
 
-// openExisting opens every shard that has a directory on disk, Options.OpenWorkers at a time.
+const openWorkers = 4
+
+// openExisting opens every shard that has a directory on disk, openWorkers at a time.
 func (b *Broker) openExisting(ctx context.Context) error {
 	fs := b.opts.Shared.FS
 	topics, err := fs.ReadDir(b.opts.Dir)
@@ -209,7 +211,7 @@ func (b *Broker) openExisting(ctx context.Context) error {
 	start := b.opts.Now()
 	img := b.Image()
 	var g errgroup.Group
-	g.SetLimit(b.opts.OpenWorkers)
+	g.SetLimit(openWorkers)
 	opened := 0
 	for _, entry := range topics {
 		id, err := ids.ParseTopicID(entry.Name)

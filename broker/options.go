@@ -44,8 +44,6 @@ type Options struct {
 	MaintenanceInterval time.Duration
 	// ScrubBytesPerSecond limits the background verification of the logs. Zero disables it.
 	ScrubBytesPerSecond int64
-	// OpenWorkers is the number of shards opened concurrently at startup.
-	OpenWorkers int
 	// AutoCreateNamespaces lets any caller that may create a topic also create its namespace, as in single-node mode.
 	// Otherwise that requires the ns.manage permission.
 	AutoCreateNamespaces bool
@@ -76,8 +74,7 @@ type Options struct {
 
 	// Cluster is nil on a standalone node.
 	Cluster *ClusterOptions
-	// HoldTime and MaxHeld limit how long and how many requests wait in AwaitShard. Zero disables waiting
-	// (FELIX_SHARD_MOVE_HOLD_MS, FELIX_SHARD_MOVE_HOLD_MAX).
+	// HoldTime and MaxHeld limit how long and how many requests wait in AwaitShard. Zero disables waiting.
 	HoldTime time.Duration
 	MaxHeld  int
 
@@ -98,6 +95,7 @@ type Options struct {
 // Defaults that the front ends share.
 const (
 	DefaultPublishQueueWait = 2 * time.Second
+	DefaultAckWait          = 2 * time.Second
 	DefaultQuorumTimeout    = 5 * time.Second
 )
 
@@ -105,14 +103,13 @@ const (
 func (o Options) WithDefaults() Options {
 	o.MaxDecodedBytes = cmp.Or(o.MaxDecodedBytes, recordbatch.DefaultMaxDecodedBytes)
 	o.MaintenanceInterval = cmp.Or(o.MaintenanceInterval, time.Minute)
-	o.OpenWorkers = cmp.Or(o.OpenWorkers, 4)
 	o.DefaultPartitions = cmp.Or(o.DefaultPartitions, 1)
 	o.PublishQueueDepth = cmp.Or(o.PublishQueueDepth, 512)
 	o.PublishWorkers = cmp.Or(o.PublishWorkers, 4)
 	o.publishBytes = cmp.Or(o.publishBytes, 64<<20)
 	o.TenantPublishBytes = cmp.Or(o.TenantPublishBytes, 16<<20)
 	o.PublishQueueWait = cmp.Or(o.PublishQueueWait, DefaultPublishQueueWait)
-	o.AckWait = cmp.Or(o.AckWait, 2*time.Second)
+	o.AckWait = cmp.Or(o.AckWait, DefaultAckWait)
 	o.QuorumTimeout = cmp.Or(o.QuorumTimeout, DefaultQuorumTimeout)
 	o.CommitConcurrency = cmp.Or(o.CommitConcurrency, 1024)
 	if o.Logger == nil {
@@ -138,7 +135,7 @@ func (o Options) validate() error {
 		return errors.New("broker: Options.Shared is required")
 	case o.Dir == "":
 		return errors.New("broker: Options.Dir is required")
-	case o.MaxDecodedBytes < 0 || o.MaintenanceInterval < 0 || o.OpenWorkers < 0 || o.DefaultPartitions < 0:
+	case o.MaxDecodedBytes < 0 || o.MaintenanceInterval < 0 || o.DefaultPartitions < 0:
 		return errors.New("broker: options must not be negative")
 	case o.PublishQueueDepth < 0 || o.PublishWorkers < 0 || o.TenantPublishBytes < 0 ||
 		o.CommitConcurrency < 0 || o.PublishQueueWait < 0 || o.AckWait < 0 || o.QuorumTimeout < 0:

@@ -86,7 +86,7 @@ func TestSimApplyIsDeterministic(t *testing.T) {
 			t.Fatalf("step %d: %v", i, err)
 		}
 		base = one.image
-		haveStreams, haveKeys := countRegionalStreamsAndKeys(one.image)
+		haveStreams, haveKeys := countJumpHashStreamsAndKeys(one.image)
 		streams, keys = max(streams, haveStreams), max(keys, haveKeys)
 		caches, rules = max(caches, one.image.CacheCount()),
 			max(rules, min(one.image.PolicyCount(), one.image.GroupingCount()))
@@ -103,7 +103,7 @@ func TestSimApplyIsDeterministic(t *testing.T) {
 		}
 	}
 	if streams < 2 || keys < 3 {
-		t.Errorf("weak coverage: peak of %d streams with a region and %d keys", streams, keys)
+		t.Errorf("weak coverage: peak of %d streams with jump hash routing and %d keys", streams, keys)
 	}
 	if caches < 5 || rules < 5 {
 		t.Errorf("weak coverage: peak of %d caches and %d rules", caches, rules)

@@ -42,9 +42,8 @@ type Options struct {
 	Seeds []Member
 	// ClusterID, if not empty, is the cluster that the node's data belongs to. Open rejects any other.
 	ClusterID string
-	// Tenant and Namespace are created when a new cluster is bootstrapped. Both default to "default".
-	Tenant    string
-	Namespace string
+	// Tenant is created, with the default namespace, when a new cluster is bootstrapped. It defaults to "default".
+	Tenant string
 	// PendingFeatures are the features that a new cluster does not finalize.
 	PendingFeatures metadata.Features
 	// Defaults is this node's default topic config. If nil, kafkaconfig.DefaultTopicConfig is used.
@@ -58,7 +57,6 @@ type Options struct {
 
 func (o Options) withDefaults() Options {
 	o.Tenant = cmp.Or(o.Tenant, "default")
-	o.Namespace = cmp.Or(o.Namespace, metadata.DefaultNamespace)
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
 	}
@@ -201,7 +199,7 @@ func bootstrapEntry(opts Options) ([]byte, error) {
 	b := metadata.NewBuilder(empty)
 	b.SetMetadataVersion(metadata.MetadataLatest)
 	b.SetFeatures(metadata.AllFeatures &^ opts.PendingFeatures)
-	cmd := metadata.Bootstrap{ClusterID: newClusterID(), Tenant: opts.Tenant, Namespace: opts.Namespace}
+	cmd := metadata.Bootstrap{ClusterID: newClusterID(), Tenant: opts.Tenant, Namespace: ids.DefaultNamespace}
 	if err := applyBootstrap(b, cmd); err != nil {
 		return nil, err
 	}

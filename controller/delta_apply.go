@@ -168,7 +168,6 @@ func (a *deltaApplier) topic(t *metadatapb.Topic) *metadata.Topic {
 		Kind:              decodeEnum(a, t.Kind, metadata.KindQueue),
 		Delivery:          decodeEnum(a, t.Delivery, metadata.AtMostOnce),
 		Routing:           decodeEnum(a, t.Routing, metadata.RoutingJumpHash),
-		Region:            t.Region,
 		Reported:          t.Reported,
 		Overrides:         t.Overrides,
 		Owner:             t.Owner,

@@ -31,7 +31,7 @@ func sampleStreamCommands() []metadata.Command {
 				TopicRef: metadata.TopicRef{ID: topicID(51), Tenant: "t", Namespace: "n", Name: "full"},
 				Kind:     metadata.KindQueue, Shards: 2, ReplicationFactor: 1,
 				Durable: true, Consistency: metadata.ConsistencyQuorum, Delivery: metadata.AtMostOnce,
-				Retention: metadata.Retention{Ms: 60000, Bytes: 1 << 30}, Region: "eu", Routing: metadata.RoutingJumpHash,
+				Retention: metadata.Retention{Ms: 60000, Bytes: 1 << 30}, Routing: metadata.RoutingJumpHash,
 			},
 		}},
 		metadata.UpdateStream{
@@ -63,7 +63,7 @@ func randomStreamCommand(rng *rand.Rand, i int) metadata.Command {
 	key := metadata.KeyFromSeed(keySeed(rng.IntN(5)))
 	stream := func(i int) metadata.NewStream {
 		tenant := []string{tenant, "default"}[rng.IntN(2)]
-		n := metadata.NewStream{
+		return metadata.NewStream{
 			TopicRef: metadata.TopicRef{
 				ID: topicID(i), Tenant: tenant, Namespace: ns, Name: fmt.Sprint("s", rng.IntN(10)),
 			},
@@ -73,10 +73,6 @@ func randomStreamCommand(rng *rand.Rand, i int) metadata.Command {
 			Routing:   metadata.Routing(rng.IntN(2)),
 			Retention: metadata.Retention{Ms: int64(rng.IntN(3)) * 1000},
 		}
-		if rng.IntN(2) == 0 {
-			n.Region = "eu"
-		}
-		return n
 	}
 	switch rng.IntN(24) {
 	case 0:
@@ -109,9 +105,9 @@ func randomStreamCommand(rng *rand.Rand, i int) metadata.Command {
 	}
 }
 
-func countRegionalStreamsAndKeys(m *metadata.Image) (streams, keys int) {
+func countJumpHashStreamsAndKeys(m *metadata.Image) (streams, keys int) {
 	m.EachTopic(func(t *metadata.Topic) bool {
-		if t.Region != "" {
+		if t.Routing == metadata.RoutingJumpHash {
 			streams++
 		}
 		return true

@@ -61,7 +61,7 @@ func (s *state) createStream(b *metadata.Builder, n *metadata.NewStream) metadat
 	}
 	t, err := putTopic(b, &metadata.Topic{
 		ID: n.ID, Tenant: n.Tenant, Namespace: n.Namespace, Name: n.Name, Durable: n.Durable,
-		Kind: n.Kind, Delivery: n.Delivery, Routing: n.Routing, Region: n.Region,
+		Kind: n.Kind, Delivery: n.Delivery, Routing: n.Routing,
 		Overrides: overrides, ReplicationFactor: int(n.ReplicationFactor), Partitions: partitions,
 	})
 	return metadata.ItemResult{Topic: t, Err: err}
@@ -97,8 +97,6 @@ func checkNewStream(n *metadata.NewStream) error {
 	case n.ReplicationFactor < 1 || n.ReplicationFactor > metadata.MaxStreamReplicas:
 		return errcode.Newf(errcode.InvalidReplicationFactor, "replication factor must be 1 to %d, got %d",
 			metadata.MaxStreamReplicas, n.ReplicationFactor)
-	case len(n.Region) > metadata.MaxNameLength:
-		return errcode.Newf(errcode.InvalidRequest, "region name exceeds %d bytes", metadata.MaxNameLength)
 	case n.Kind > metadata.KindQueue || n.Delivery > metadata.AtMostOnce || n.Routing > metadata.RoutingJumpHash ||
 		n.Consistency > metadata.ConsistencyQuorum:
 		return errcode.Newf(errcode.Internal, "stream %.64q has an invalid kind, delivery, routing or consistency",
@@ -125,7 +123,6 @@ var errNegativeRetention = errcode.New(errcode.InvalidRequest, "retention limits
 // it.
 func matchesRequest(t *metadata.Topic, n *metadata.NewStream) bool {
 	return !t.Internal && t.Kind == n.Kind && t.Delivery == n.Delivery && t.Durable == n.Durable &&
-		t.Region == n.Region &&
 		len(t.Partitions) == int(n.Shards) && t.ReplicationFactor == int(n.ReplicationFactor) &&
 		t.Consistency == streamConsistency(n.Consistency) && t.Retention() == n.Retention &&
 		(n.AnyRouting || t.Routing == n.Routing)

@@ -81,10 +81,6 @@ func TestCreateStreamValidation(t *testing.T) {
 			"negative_size", newTestStream(2, "s", func(n *metadata.NewStream) { n.Retention.Bytes = -1 }),
 			errcode.InvalidRequest,
 		},
-		{
-			"long_region", newTestStream(2, "s", func(n *metadata.NewStream) { n.Region = strings.Repeat("r", 129) }),
-			errcode.InvalidRequest,
-		},
 		{"no_such_kind", newTestStream(2, "s", func(n *metadata.NewStream) { n.Kind = 2 }), errcode.Internal},
 		{
 			"no_namespace", newTestStream(2, "s", func(n *metadata.NewStream) { n.Namespace = "other" }),
@@ -133,7 +129,7 @@ func TestCreateStreamValidation(t *testing.T) {
 func TestCreateStreams(t *testing.T) {
 	s := newTestState(t)
 	full := newTestStream(2, "full", func(n *metadata.NewStream) {
-		n.Kind, n.Delivery, n.Routing, n.Region = metadata.KindQueue, metadata.AtMostOnce, metadata.RoutingJumpHash, "eu"
+		n.Kind, n.Delivery, n.Routing = metadata.KindQueue, metadata.AtMostOnce, metadata.RoutingJumpHash
 		n.Durable, n.Consistency, n.ReplicationFactor = true, metadata.ConsistencyQuorum, 2
 		n.Retention = metadata.Retention{Ms: 5000, Bytes: 1 << 20}
 	})
@@ -148,7 +144,7 @@ func TestCreateStreams(t *testing.T) {
 	}
 	got := s.image.Topic("default", "default", "full")
 	if got.Kind != metadata.KindQueue || got.Delivery != metadata.AtMostOnce || got.Routing != metadata.RoutingJumpHash ||
-		got.Region != "eu" || !got.Durable ||
+		!got.Durable ||
 		got.Consistency != metadata.ConsistencyQuorum || got.Config.RetentionMs != 5000 ||
 		got.Config.RetentionBytes != 1<<20 || got.ReplicationFactor != 2 {
 		t.Errorf("full: %+v", got)
@@ -179,7 +175,6 @@ func TestCreateStreams(t *testing.T) {
 		"delivery":    {with(func(n *metadata.NewStream) { n.Delivery = metadata.AtLeastOnce }), false},
 		"age":         {with(func(n *metadata.NewStream) { n.Retention.Ms = 5001 }), false},
 		"size":        {with(func(n *metadata.NewStream) { n.Retention.Bytes = 0 }), false},
-		"region":      {with(func(n *metadata.NewStream) { n.Region = "" }), false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			item := s.applyNext(metadata.CreateStreams{Streams: []metadata.NewStream{c.n}}).Items[0]

@@ -34,7 +34,7 @@ func (st *stream) authenticate(ctx context.Context) error {
 	if st.isStopping() {
 		return errStop // the deadline set by stop may just have been overwritten
 	}
-	h, payload, err := st.frames.next(st.readCtx, st.c.s.opts.PreAuthFrame)
+	h, payload, err := st.frames.next(st.readCtx, wire.PreAuthMaxFrameBytes)
 	if err != nil {
 		if errors.Is(err, io.EOF) || st.out == nil {
 			return err
@@ -128,10 +128,8 @@ func (st *stream) handleAuth(ctx context.Context, a *wire.Auth) error {
 	// Advertise explicit shards only to a client that offered them. For other clients the shard field is ignored, and
 	// records would silently go to a different shard.
 	served := serverFeatures &^ (wire.FeatureExplicitShard &^ features)
-	if s.opts.PublishWindow <= 0 {
-		served &^= wire.FeaturePublishPipeline | wire.FeatureStreamPublishWindow
-	} else if features.Has(wire.FeaturePublishPipeline) {
-		st.pub.window = s.opts.PublishWindow
+	if features.Has(wire.FeaturePublishPipeline) {
+		st.pub.window = s.opts.publishWindow
 		ok.PublishWindow = wire.Some(uint32(st.pub.window))
 	}
 	if st.c.s.opts.Queues != nil {

@@ -176,7 +176,7 @@ func (c *conn) deliverWatchPage(
 		return err
 	}
 	c.s.frameMemory.Resize(memory, int64(len(frames)))
-	for chunk := range slices.Chunk(frames, c.s.opts.WriteBytes) {
+	for chunk := range slices.Chunk(frames, maxWriteBytes) {
 		if _, err := out.Write(chunk); err != nil {
 			return err
 		}

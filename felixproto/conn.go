@@ -66,7 +66,7 @@ type principalUsage struct {
 func newConn(s *Server, q transport.Conn) *conn {
 	c := &conn{
 		s: s, q: q, id: s.connectionIDs.Add(1),
-		preAuthSlots:    make(chan struct{}, s.opts.PreAuthStreams),
+		preAuthSlots:    make(chan struct{}, s.opts.preAuthStreams),
 		openStreams:     map[*stream]struct{}{},
 		subs:            map[*subscription]struct{}{},
 		guards:          map[*accessGuard]struct{}{},
@@ -413,8 +413,8 @@ func (c *conn) acquirePublishBytes(u *principalUsage, n int, timeout time.Durati
 }
 
 func (c *conn) exceedsPublishLimitLocked(u *principalUsage, n int) bool {
-	return u.publishBytes > 0 && u.publishBytes+n > c.s.opts.ConnBytes ||
-		c.publishBytes > 0 && c.publishBytes+n > connLimitFactor*c.s.opts.ConnBytes
+	return u.publishBytes > 0 && u.publishBytes+n > c.s.opts.connBytes ||
+		c.publishBytes > 0 && c.publishBytes+n > connLimitFactor*c.s.opts.connBytes
 }
 
 // releasePublishBytes undoes acquirePublishBytes and wakes waiting publishers.

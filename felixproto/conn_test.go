@@ -93,7 +93,7 @@ func TestInFlightByteLimit(t *testing.T) {
 	const size = 10_000
 	setup := func(t *testing.T) (r *testServer, onCommit, plain *testStream) {
 		r = newTestServer(t, testOptions{sync: log.SyncOnCommit, pauseSync: true, server: func(o *Options) {
-			o.AckOnCommit, o.ConnBytes = false, 3*size
+			o.AckOnCommit, o.connBytes = false, 3*size
 		}})
 		r.createStream("demo", 1, true)
 		c := r.connect()
@@ -159,7 +159,7 @@ func TestInFlightByteLimit(t *testing.T) {
 // Very short timeouts must not cause a lost wakeup. The race needs real time, in which a timer can fire at any point.
 func TestAcquirePublishBytesTimesOut(t *testing.T) {
 	t.Parallel()
-	r := newTestServer(t, testOptions{server: func(o *Options) { o.ConnBytes = 10 }})
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.connBytes = 10 }})
 	r.connect().open("admin")
 	c, a := r.server.connList()[0], &principalUsage{publishBytes: 10}
 	for i := range 3000 {
@@ -200,7 +200,7 @@ func TestMaxSubscriptionsOnOneConnection(t *testing.T) {
 
 func TestUnauthenticatedStreamsWait(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
-		r := newTestServer(t, testOptions{server: func(o *Options) { o.PreAuthStreams = 2 }})
+		r := newTestServer(t, testOptions{server: func(o *Options) { o.preAuthStreams = 2 }})
 		c := r.connect()
 		var held []*testStream
 		for range 2 {

@@ -65,7 +65,10 @@ type Options struct {
 	Registerer prometheus.Registerer
 	Now        func() time.Time
 
-	// Tests lower these to reach the limits quickly.
+	// Only tests change these limits.
+	preAuthStreams   int           // unauthenticated streams read concurrently per connection
+	publishWindow    int           // unacknowledged publishes on a stream with ordered acks
+	connBytes        int           // in-flight publish bytes per identity and connection
 	frameStallWindow time.Duration // how long a large frame may stall while others wait for its memory
 	memoryBytes      int64         // applies if Memory is nil; entity state gets half, each other component a quarter
 }
@@ -75,32 +78,26 @@ type Limits struct {
 	MaxConnections           int           // 0 means no limit
 	MaxConnectionsPerAddress int           // 0 means no limit
 	AuthTimeout              time.Duration // for a new connection or stream; 0 disables it
-	PreAuthFrame             int           // maximum frame payload before authentication; capped at MaxFrame
-	PreAuthStreams           int           // unauthenticated streams read concurrently per connection
 	MaxFrame                 int           // maximum frame payload
 	IdleTimeout, KeepAlive   time.Duration
 
-	PublishWindow  int           // unacknowledged publishes on a stream with ordered acks; 0 disables ordered acks
 	AckOnCommit    bool          // acknowledge durable publishes when written instead of when queued
 	IngressWait    bool          // fire-and-forget publishes wait for capacity instead of being dropped
-	ConnBytes      int           // in-flight publish bytes per identity and connection
 	EnqueueTimeout time.Duration // maximum wait for publish capacity
 
-	QueueCapacity, QueueBytes     int // batches and payload bytes queued per subscription
-	WriteBytes                    int // maximum size of one write to a stream
-	EventsPerFrame, BytesPerFrame int
-	RecordsPerRead                int // maximum records in a stream_read response
-	MaxIdentitySubscriptions      int // per identity and connection
+	QueueCapacity, QueueBytes int // batches and payload bytes queued per subscription
+	RecordsPerRead            int // maximum records in a stream_read response
+	MaxIdentitySubscriptions  int // per identity and connection
 }
 
 // DefaultLimits returns the limits of a node that sets none.
 func DefaultLimits() Limits {
 	return Limits{
 		MaxConnections: 8192, MaxConnectionsPerAddress: 512, AuthTimeout: 10 * time.Second,
-		PreAuthFrame: wire.PreAuthMaxFrameBytes, PreAuthStreams: 16, MaxFrame: wire.DefaultMaxFrameBytes,
+		MaxFrame:    wire.DefaultMaxFrameBytes,
 		IdleTimeout: 6 * time.Second, KeepAlive: 2 * time.Second,
-		PublishWindow: 256, AckOnCommit: true, ConnBytes: 16 << 20, EnqueueTimeout: broker.DefaultPublishQueueWait,
-		QueueCapacity: 512, QueueBytes: 128 << 20, WriteBytes: 64 << 10, EventsPerFrame: 64, BytesPerFrame: 256 << 10,
+		AckOnCommit: true, EnqueueTimeout: broker.DefaultPublishQueueWait,
+		QueueCapacity: 512, QueueBytes: 128 << 20,
 		RecordsPerRead: 10_000, MaxIdentitySubscriptions: 4096,
 	}
 }
@@ -108,6 +105,11 @@ func DefaultLimits() Limits {
 const (
 	// maxReadBytes limits the payload of a stream_read response. The first record may exceed it.
 	maxReadBytes = 4 << 20
+	// maxWriteBytes limits one write to a stream.
+	maxWriteBytes = 64 << 10
+	// These limit a frame of events. A larger event gets a frame of its own.
+	maxEventsPerFrame  = 64
+	maxEventFrameBytes = 256 << 10
 	// The receive windows of a stream and of a connection grow to maxWindowBytes if the memory budget allows.
 	initialStreamWindowBytes = 256 << 10
 	initialConnWindowBytes   = 1 << 20
@@ -125,7 +127,9 @@ const MaxRecordBytes = 12_000_000
 
 func (o Options) withDefaults() Options {
 	o.MaxConnections = cmp.Or(o.MaxConnections, math.MaxInt)
-	o.PreAuthFrame = min(o.PreAuthFrame, o.MaxFrame)
+	o.preAuthStreams = cmp.Or(o.preAuthStreams, 16)
+	o.publishWindow = cmp.Or(o.publishWindow, 256)
+	o.connBytes = cmp.Or(o.connBytes, 16<<20)
 	o.MaxDecodedBytes = cmp.Or(o.MaxDecodedBytes, recordbatch.DefaultMaxDecodedBytes)
 	o.memoryBytes = cmp.Or(o.memoryBytes, 256<<20)
 	o.frameStallWindow = cmp.Or(o.frameStallWindow, 5*time.Second)

@@ -88,7 +88,7 @@ func TestIdempotentProducer(t *testing.T) {
 func TestPublishRejectedAtUnackedLimit(t *testing.T) {
 	const more = 6
 	r := newTestServer(t, testOptions{
-		sync: log.SyncOnCommit, pauseSync: true, server: func(o *Options) { o.PublishWindow = 2 * maxUnacked },
+		sync: log.SyncOnCommit, pauseSync: true, server: func(o *Options) { o.publishWindow = 2 * maxUnacked },
 	})
 	r.createStream("demo", 1, true)
 	c := r.connect()
@@ -306,7 +306,7 @@ func TestBatchSizeIncludesRepeatedKey(t *testing.T) {
 // Over TCP, the acks of pipelined publishes are held back so that they share a write.
 func TestBlockedPublishDoesNotHoldBackEarlierAck(t *testing.T) {
 	r := newTestServer(t, testOptions{sync: log.SyncOnCommit, pauseSync: true, server: func(o *Options) {
-		o.ConnBytes, o.EnqueueTimeout, o.AckTimeout = 1, time.Hour, time.Hour
+		o.connBytes, o.EnqueueTimeout, o.AckTimeout = 1, time.Hour, time.Hour
 	}})
 	r.createStream("demo", 1, true)
 	var frames []byte

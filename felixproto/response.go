@@ -122,7 +122,7 @@ func (st *stream) writePending() {
 // writeChunks writes b in chunks and records progress in the reservation, if any, for stall detection.
 func (st *stream) writeChunks(b []byte, large *budget.Reservation) error {
 	for len(b) > 0 {
-		n, err := st.out.Write(b[:min(len(b), st.c.s.opts.WriteBytes)])
+		n, err := st.out.Write(b[:min(len(b), maxWriteBytes)])
 		if err != nil {
 			return err
 		}

@@ -104,8 +104,8 @@ func New(opts Options) (*Server, error) {
 		Pool: opts.Pool, QueueMemory: opts.Memory.ShareOr(budget.SubscriberQueues, share),
 		ReplayMemory: opts.Memory.ShareOr(budget.Replay, share),
 		ReadSlots:    s.readSlots, Go: s.tasks.start,
-		QueueBytes: opts.QueueBytes, WriteBytes: opts.WriteBytes,
-		EventsPerFrame: opts.EventsPerFrame, BytesPerFrame: opts.BytesPerFrame,
+		QueueBytes: opts.QueueBytes, WriteBytes: maxWriteBytes,
+		EventsPerFrame: maxEventsPerFrame, BytesPerFrame: min(maxEventFrameBytes, opts.MaxFrame),
 		MaxRecordBytes: MaxRecordBytes, MaxDecodedBytes: opts.MaxDecodedBytes,
 		Logger: logger, PeerLogger: s.peerLog, Registerer: opts.Registerer,
 	})

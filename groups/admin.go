@@ -100,7 +100,7 @@ func (s *shard) subscriptionFilterLocked(e *groupEntry) (func(ids.TopicID) bool,
 		if t == nil {
 			return false
 		}
-		return names[s.c.topicName(t)]
+		return names[topicName(t)]
 	}, nil
 }
 

@@ -135,7 +135,7 @@ func (c *Coordinator) consumerEnv(e *groupEntry, now time.Time) *consumer.Env {
 		MetadataVersion: img.Version(),
 		MaxMembers:      min(cmp.Or(c.limits.maxSize, maxStoredMembers), maxMemberKeyBytes/(len(k.Group)+1)),
 		Topic: func(name string) (consumer.Topic, bool) {
-			if t := c.topicByName(img, k, name); t != nil {
+			if t := topicByName(img, k, name); t != nil {
 				return consumer.Topic{ID: t.ID, Partitions: len(t.Partitions)}, true
 			}
 			return consumer.Topic{}, false

@@ -78,7 +78,7 @@ func (c *Coordinator) encodeAssignment(s consumer.Partitions) []byte {
 			continue
 		}
 		topics++
-		name := c.topicName(t)
+		name := topicName(t)
 		b = append(be.AppendUint16(b, uint16(len(name))), name...)
 		b = be.AppendUint32(b, uint32(len(numbers)))
 		for _, p := range numbers {

@@ -25,9 +25,6 @@ type Options struct {
 	// HighWatermarks returns the known high watermarks of the topics' shards. It is called at most once per scrape,
 	// without locks held. If it is nil, lag is not reported.
 	HighWatermarks func([]ids.TopicID) map[ids.ShardID]ids.Offset
-	// DefaultNamespace is the namespace whose topics have no prefix in subscriptions. Default
-	// metadata.DefaultNamespace.
-	DefaultNamespace string
 
 	MinSessionTimeout time.Duration // group.min.session.timeout.ms
 	MaxSessionTimeout time.Duration // group.max.session.timeout.ms
@@ -55,7 +52,6 @@ type Options struct {
 
 // WithDefaults returns o with a default in each option that is zero and has one.
 func (o Options) WithDefaults() Options {
-	o.DefaultNamespace = cmp.Or(o.DefaultNamespace, metadata.DefaultNamespace)
 	o.MinSessionTimeout = cmp.Or(o.MinSessionTimeout, 6*time.Second)
 	o.MaxSessionTimeout = cmp.Or(o.MaxSessionTimeout, 30*time.Minute)
 	o.InitialRebalanceDelay = cmp.Or(o.InitialRebalanceDelay, 3*time.Second)

@@ -8,24 +8,24 @@ import (
 )
 
 // topicName returns the name that Kafka clients use for t.
-func (c *Coordinator) topicName(t *metadata.Topic) string {
+func topicName(t *metadata.Topic) string {
 	if t.ID == metadata.GroupsTopicID {
 		return metadata.GroupsKafkaName
 	}
-	if t.Namespace == c.opts.DefaultNamespace {
+	if t.Namespace == ids.DefaultNamespace {
 		return t.Name
 	}
 	return t.Namespace + "." + t.Name
 }
 
 // topicByName returns the topic that the Kafka clients of k's tenant know by name, or nil.
-func (c *Coordinator) topicByName(img *metadata.Image, k Key, name string) *metadata.Topic {
+func topicByName(img *metadata.Image, k Key, name string) *metadata.Topic {
 	if name == metadata.GroupsKafkaName {
 		return img.TopicByID(metadata.GroupsTopicID)
 	}
-	namespace, stream, ok := ids.CutNamespace(name, c.opts.DefaultNamespace)
+	namespace, stream, ok := ids.CutNamespace(name)
 	if !ok {
-		namespace, stream = c.opts.DefaultNamespace, name
+		namespace, stream = ids.DefaultNamespace, name
 	}
 	t := img.Topic(k.Tenant, namespace, stream)
 	if t == nil || !t.Durable || t.Internal || !img.HasTenant(k.Tenant, k.Incarnation) ||

@@ -11,8 +11,6 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 )
 
-var defaultNames = topicNamer{defaultNamespace: "default"}
-
 func topicACL(name string, pattern kmsg.ACLResourcePatternType, op kmsg.ACLOperation) *kmsg.CreateACLsRequestCreation {
 	return &kmsg.CreateACLsRequestCreation{
 		ResourceType: kmsg.ACLResourceTypeTopic, ResourceName: name, ResourcePatternType: pattern,
@@ -37,7 +35,7 @@ func TestACLPatternsMatchKafkaNames(t *testing.T) {
 		exact := callerWithACL(t, topicACL(name, literal, kmsg.ACLOperationRead))
 		prefix := callerWithACL(t, topicACL(name, prefixed, kmsg.ACLOperationRead))
 		for _, topic := range names {
-			namespace, stream, _ := defaultNames.split(topic)
+			namespace, stream, _ := splitTopicName(topic)
 			if exact.Allowed(broker.StreamSubscribe, namespace, stream) != (topic == name) ||
 				prefix.Allowed(broker.StreamSubscribe, namespace, stream) != strings.HasPrefix(topic, name) {
 				t.Errorf("ACL on %q: wrong decision for %q", name, topic)

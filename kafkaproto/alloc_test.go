@@ -117,8 +117,7 @@ func TestFetchSessionAllocations(t *testing.T) {
 }
 
 func TestTopicNameAllocations(t *testing.T) {
-	n := topicNamer{defaultNamespace: "default"}
-	if allocs := testing.AllocsPerRun(10, func() { _, _, _ = n.split("shop.orders") }); allocs != 0 {
+	if allocs := testing.AllocsPerRun(10, func() { _, _, _ = splitTopicName("shop.orders") }); allocs != 0 {
 		t.Errorf("split allocates %v times, want 0", allocs)
 	}
 }

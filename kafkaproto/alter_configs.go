@@ -181,7 +181,7 @@ func (c *call) alterableTopic(image *metadata.Image, r *resourceChange, duplicat
 	case r.kind != kmsg.ConfigResourceTypeTopic:
 		return nil, unsupportedResourceError(r.kind)
 	}
-	if _, _, err := c.srv.names.split(r.name); err != nil {
+	if _, _, err := splitTopicName(r.name); err != nil {
 		return nil, err
 	}
 	t, err := c.authorizeTopic(image, r.name, broker.TopicAlterConfigs)

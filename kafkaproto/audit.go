@@ -41,7 +41,7 @@ func (c *call) auditTopicDenial(err error, name string, id ids.TopicID) {
 		return
 	}
 	if t := c.srv.topicByID(c.image(), c.caller().Tenant, id); t != nil {
-		name = c.srv.names.nameOf(t)
+		name = topicNameOf(t)
 	}
 	c.srv.opts.Audit.Denied(c.conn.actor(), c.api.name, "topic:"+name)
 }

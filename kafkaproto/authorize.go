@@ -15,7 +15,7 @@ func (c *call) authorizeTopic(image *metadata.Image, name string, action broker.
 			return nil, err
 		}
 	}
-	namespace, stream, err := c.srv.names.split(name)
+	namespace, stream, err := splitTopicName(name)
 	if err != nil {
 		return nil, errNoTopic
 	}

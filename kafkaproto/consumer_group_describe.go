@@ -84,7 +84,7 @@ func (c *call) describeAssignment(s consumer.Partitions) (out kmsg.Assignment, e
 			return out, errForbidden
 		}
 		out.TopicPartitions = append(out.TopicPartitions,
-			kmsg.AssignmentTopicPartition{TopicID: id, Topic: c.srv.names.nameOf(t), Partitions: partitions})
+			kmsg.AssignmentTopicPartition{TopicID: id, Topic: topicNameOf(t), Partitions: partitions})
 	}
 	return out, nil
 }

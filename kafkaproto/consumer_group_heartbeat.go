@@ -64,9 +64,9 @@ func handleConsumerGroupHeartbeat(c *call) {
 
 // mayDescribeName reports whether the caller may describe the named topic, which need not exist or be valid.
 func (c *call) mayDescribeName(name string) bool {
-	namespace, stream, err := c.srv.names.split(name)
+	namespace, stream, err := splitTopicName(name)
 	if err != nil {
-		namespace, stream = c.srv.names.defaultNamespace, name
+		namespace, stream = ids.DefaultNamespace, name
 	}
 	return mayDescribe(c.caller(), namespace, stream)
 }

@@ -75,7 +75,7 @@ func handleCreateTopics(c *call) {
 // newTopic converts one topic of a CreateTopics request. It checks only the structure; the controller validates the
 // values.
 func (c *call) newTopic(requested *kmsg.CreateTopicsRequestTopic) (broker.NewTopic, error) {
-	namespace, stream, err := c.srv.names.split(requested.Topic)
+	namespace, stream, err := splitTopicName(requested.Topic)
 	if err != nil {
 		return broker.NewTopic{}, err
 	}
@@ -86,7 +86,7 @@ func (c *call) newTopic(requested *kmsg.CreateTopicsRequestTopic) (broker.NewTop
 	if !c.caller().MayCreateTopic(namespace, stream) {
 		return t, nil // skip validation so that the broker's authorization error takes precedence
 	}
-	if c.srv.names.reserved(namespace, stream) {
+	if isReservedTopic(namespace, stream) {
 		if c.srv.topicByName(c.image(), c.caller().Tenant, namespace, stream) != nil {
 			return t, errcode.Newf(errcode.TopicExists, "internal topic %s already exists", stream)
 		}

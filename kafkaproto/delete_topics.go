@@ -93,16 +93,16 @@ func (c *call) resolveDeleteTarget(d deleteTarget, duplicate bool) (broker.Topic
 		return broker.TopicName{}, errDuplicateTopicID
 	case d.name == nil:
 		// A stream without a Kafka topic name cannot be reached by ID either.
-		if t := c.image().TopicByID(d.id); !visible(t) || c.srv.names.nameOf(t) == "" {
+		if t := c.image().TopicByID(d.id); !visible(t) || topicNameOf(t) == "" {
 			return broker.TopicName{}, errNoTopicID
 		}
 		return broker.TopicName{ID: d.id}, nil
 	default:
-		namespace, stream, err := c.srv.names.split(*d.name)
+		namespace, stream, err := splitTopicName(*d.name)
 		if err != nil {
 			return broker.TopicName{}, errNoTopic
 		}
-		if c.srv.names.reserved(namespace, stream) {
+		if isReservedTopic(namespace, stream) {
 			return broker.TopicName{}, errInternalTopic
 		}
 		// As in Kafka, a caller that may describe the topic learns that it is missing, even if it may not delete it.
@@ -128,6 +128,6 @@ func (c *call) fillDeleteResult(out *kmsg.DeleteTopicsResponseTopic, res broker.
 			return
 		}
 	}
-	name := c.srv.names.nameOf(t)
+	name := topicNameOf(t)
 	out.Topic, out.TopicID = &name, t.ID
 }

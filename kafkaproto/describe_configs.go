@@ -100,7 +100,7 @@ func configRequested(names []string, name string) bool {
 func (d *configDescriber) describeTopic(
 	requested *kmsg.DescribeConfigsRequestResource, out *kmsg.DescribeConfigsResponseResource,
 ) error {
-	if _, _, err := d.c.srv.names.split(requested.ResourceName); err != nil {
+	if _, _, err := splitTopicName(requested.ResourceName); err != nil {
 		return err
 	}
 	t, err := d.c.authorizeTopic(d.image, requested.ResourceName, broker.TopicDescribeConfigs)

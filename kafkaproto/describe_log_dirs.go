@@ -39,7 +39,7 @@ func handleDescribeLogDirs(c *call) {
 	dir.Topics = []kmsg.DescribeLogDirsResponseDirTopic{}
 	if req.Topics == nil {
 		image.TopicsOf(c.caller().Tenant, func(t *metadata.Topic) bool {
-			name := c.srv.names.nameOf(t)
+			name := topicNameOf(t)
 			if name != "" && visible(t) {
 				c.addPartitionSizes(&dir, sizes, name, t, nil)
 			}

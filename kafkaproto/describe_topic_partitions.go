@@ -100,7 +100,7 @@ func (d *topicPageBuilder) addTopic(name string, from int32) bool {
 	}
 	t, err := d.c.authorizeTopic(d.image, name, broker.TopicDescribe)
 	if err != nil {
-		namespace, stream, illegal := d.c.srv.names.split(name)
+		namespace, stream, illegal := splitTopicName(name)
 		out := d.errorResult(name, cmp.Or(illegal, err))
 		if illegal == nil && mayDescribe(d.c.caller(), namespace, stream) { // as in Kafka, also for a missing topic
 			out.AuthorizedOperations = topicOperations(d.c.caller(), namespace, stream)

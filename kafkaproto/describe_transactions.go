@@ -42,7 +42,7 @@ func (c *call) describeTransaction(out *kmsg.DescribeTransactionsResponseTransac
 		if topic == nil || !mayDescribe(c.caller(), topic.Namespace, topic.Name) {
 			continue
 		}
-		if name, n := c.srv.names.nameOf(topic), len(out.Topics); n == 0 || out.Topics[n-1].Topic != name {
+		if name, n := topicNameOf(topic), len(out.Topics); n == 0 || out.Topics[n-1].Topic != name {
 			out.Topics = append(out.Topics, kmsg.DescribeTransactionsResponseTransactionStateTopic{Topic: name})
 		}
 		last := &out.Topics[len(out.Topics)-1]

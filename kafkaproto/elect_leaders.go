@@ -84,7 +84,7 @@ func (c *call) electAll(ctx context.Context, kind int8, resp *kmsg.ElectLeadersR
 	image := c.image()
 	image.TopicsOf(c.caller().Tenant, func(t *metadata.Topic) bool {
 		out := kmsg.NewElectLeadersResponseTopic()
-		out.Topic, out.Partitions = c.srv.names.nameOf(t), []kmsg.ElectLeadersResponseTopicPartition{}
+		out.Topic, out.Partitions = topicNameOf(t), []kmsg.ElectLeadersResponseTopicPartition{}
 		if out.Topic == "" || !visible(t) {
 			return true
 		}

@@ -32,7 +32,7 @@ func (f *fetchOp) prepare(c *call, replica int32) {
 		}
 	}
 	if f.session != nil && f.session.usesIDs {
-		f.session.explainDeleted(f.parts, f.srv.names.nameOf, func(name string) error {
+		f.session.explainDeleted(f.parts, topicNameOf, func(name string) error {
 			// Resolving checks the permission first, so the error reveals nothing about another user's topic.
 			_, err := f.resolveName(c.caller(), name)
 			return cmp.Or[error](err, errTopicRecreated)
@@ -57,7 +57,7 @@ func (f *fetchOp) resolve(caller *Caller, p *fetchPart) (*metadata.Topic, error)
 }
 
 func (f *fetchOp) resolveName(caller *Caller, name string) (*metadata.Topic, error) {
-	namespace, stream, err := f.srv.names.split(name)
+	namespace, stream, err := splitTopicName(name)
 	if err != nil {
 		return nil, errNoTopic
 	}

@@ -42,7 +42,7 @@ type brokerHarness struct {
 func (h *brokerHarness) createTopics(partitions int32, streams ...string) {
 	h.harness.t.Helper()
 	for _, s := range streams {
-		namespace, stream, err := h.srv.names.split(s)
+		namespace, stream, err := splitTopicName(s)
 		if err != nil {
 			h.harness.t.Fatal(err)
 		}
@@ -57,7 +57,7 @@ func (h *brokerHarness) createTopics(partitions int32, streams ...string) {
 }
 
 func (h *brokerHarness) findTopic(name string) *metadata.Topic {
-	namespace, stream, _ := h.srv.names.split(name)
+	namespace, stream, _ := splitTopicName(name)
 	return h.b.Image().Topic("default", namespace, stream)
 }
 

@@ -44,7 +44,7 @@ func handleListConfigResources(c *call) {
 	image := c.image()
 	if wanted(kmsg.ConfigResourceTypeTopic) {
 		image.TopicsOf(c.caller().Tenant, func(t *metadata.Topic) bool {
-			if name := c.srv.names.nameOf(t); name != "" && visible(t) {
+			if name := topicNameOf(t); name != "" && visible(t) {
 				add(kmsg.ConfigResourceTypeTopic, name)
 			}
 			return true

@@ -92,7 +92,7 @@ func (c *call) requestsOnlyKnownTopics() bool {
 		var t *metadata.Topic
 		if requested.Topic == nil {
 			t = c.srv.topicByID(image, caller.Tenant, requested.TopicID)
-		} else if namespace, stream, err := c.srv.names.split(*requested.Topic); err == nil {
+		} else if namespace, stream, err := splitTopicName(*requested.Topic); err == nil {
 			t = c.srv.topicByName(image, caller.Tenant, namespace, stream)
 		}
 		if t == nil || !mayDescribe(caller, t.Namespace, t.Name) {
@@ -168,8 +168,8 @@ func (m *metadataBuilder) autoCreateTopics(req *kmsg.MetadataRequest) {
 			continue
 		}
 		name := *req.Topics[i].Topic
-		namespace, stream, err := srv.names.split(name)
-		if err != nil || srv.names.reserved(namespace, stream) || image.Topic(caller.Tenant, namespace, stream) != nil {
+		namespace, stream, err := splitTopicName(name)
+		if err != nil || isReservedTopic(namespace, stream) || image.Topic(caller.Tenant, namespace, stream) != nil {
 			continue
 		}
 		if !mayDescribe(caller, namespace, stream) || !caller.MayCreateTopic(namespace, stream) {
@@ -217,7 +217,7 @@ func (m *metadataBuilder) lookup(t *kmsg.MetadataRequestTopic) kmsg.MetadataResp
 // byName returns the response entry for a topic requested by name.
 func (m *metadataBuilder) byName(name string) kmsg.MetadataResponseTopic {
 	caller := m.c.caller()
-	namespace, stream, err := m.c.srv.names.split(name)
+	namespace, stream, err := splitTopicName(name)
 	var kind errcode.Kind
 	switch {
 	case err != nil:
@@ -258,7 +258,7 @@ func (m *metadataBuilder) byID(id ids.TopicID) kmsg.MetadataResponseTopic {
 	caller := m.c.caller()
 	t := m.c.srv.topicByID(m.image, caller.Tenant, id)
 	if t != nil && mayDescribe(caller, t.Namespace, t.Name) {
-		if name := m.c.srv.names.nameOf(t); name != "" {
+		if name := topicNameOf(t); name != "" {
 			return m.describeTopic(name, t)
 		}
 	}

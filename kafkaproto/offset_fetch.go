@@ -224,7 +224,7 @@ func (f *offsetFetcher) nameOf(id ids.TopicID) string {
 	if t == nil || !caller.Allowed(broker.TopicDescribe, t.Namespace, t.Name) {
 		return ""
 	}
-	return f.c.srv.names.nameOf(t)
+	return topicNameOf(t)
 }
 
 // partitionErrors repeats a group-level error on every partition, as version 1 requires.

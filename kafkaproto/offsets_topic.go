@@ -155,7 +155,7 @@ func (v *offsetsView) encodeChange(c *groups.Change) (key, value []byte) {
 			Version: 3, Offset: o.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata, CommitTimestamp: o.CommittedAt,
 		}).AppendTo(nil)
 	}
-	k := kmsg.OffsetCommitKey{Version: 1, Group: c.Key.Group, Topic: v.srv.names.nameOf(t), Partition: c.Partition}
+	k := kmsg.OffsetCommitKey{Version: 1, Group: c.Key.Group, Topic: topicNameOf(t), Partition: c.Partition}
 	return k.AppendTo(nil), value
 }
 

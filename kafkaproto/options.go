@@ -13,7 +13,6 @@ import (
 	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/metadata"
 )
 
 const (
@@ -49,8 +48,6 @@ type Options struct {
 	// Audit may be nil.
 	Audit *audit.Log
 
-	// DefaultNamespace holds the topics whose names have no namespace prefix.
-	DefaultNamespace string
 	// AutoCreate lets Metadata requests from authorized callers create missing topics (Kafka:
 	// auto.create.topics.enable).
 	AutoCreate bool
@@ -79,7 +76,6 @@ type Options struct {
 
 // WithDefaults returns o with a default in each option that is zero and has one.
 func (o Options) WithDefaults() Options {
-	o.DefaultNamespace = cmp.Or(o.DefaultNamespace, metadata.DefaultNamespace)
 	o.MaxConnections = cmp.Or(o.MaxConnections, 10_000)
 	o.MaxConnectionsPerAddress = cmp.Or(o.MaxConnectionsPerAddress, 1_024)
 	o.AuthTimeout = cmp.Or(o.AuthTimeout, 10*time.Second)

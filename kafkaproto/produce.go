@@ -307,7 +307,7 @@ func (c *conn) lookupProduceTopic(
 			return topic, nil
 		}
 	}
-	namespace, stream, err := c.srv.names.split(unsafeString(t.name))
+	namespace, stream, err := splitTopicName(unsafeString(t.name))
 	if err != nil {
 		return nil, err
 	}
@@ -316,7 +316,7 @@ func (c *conn) lookupProduceTopic(
 	}
 	topic := image.Topic(caller.Tenant, namespace, stream)
 	switch {
-	case topic != nil && topic.Internal, c.srv.names.reserved(namespace, stream):
+	case topic != nil && topic.Internal, isReservedTopic(namespace, stream):
 		return nil, errInternalTopic
 	case !visible(topic):
 		return nil, errNoTopic

@@ -30,7 +30,6 @@ type Server struct {
 	logger  *zap.Logger
 	peerLog *zap.Logger // sampled, for events that clients can trigger at any rate
 	backend backend
-	names   topicNamer
 	apis    *apiTable
 	metrics *metrics
 
@@ -89,7 +88,6 @@ func newServer(opts Options, n backend) (*Server, error) {
 		logger:         logger,
 		peerLog:        logsample.New(logger, 5, time.Second),
 		backend:        n,
-		names:          topicNamer{defaultNamespace: opts.DefaultNamespace},
 		apis:           newAPITable(servedAPIs(opts.Groups != nil)...),
 		requestMemory:  newRequestPool(&opts),
 		responseMemory: opts.Memory.ShareOr(budget.KafkaResponses, opts.memoryBytes/2),

@@ -10,7 +10,7 @@ import (
 
 // topicByName returns a topic of the tenant, or nil.
 func (s *Server) topicByName(image *metadata.Image, tenant, namespace, stream string) *metadata.Topic {
-	if s.names.reserved(namespace, stream) {
+	if isReservedTopic(namespace, stream) {
 		if stream == metadata.GroupsKafkaName {
 			return s.offsetsTopic(image, tenant)
 		}
@@ -36,7 +36,7 @@ func (s *Server) topicByID(image *metadata.Image, tenant string, id ids.TopicID)
 // eachTopic calls f for every topic of the tenant that has a Kafka name.
 func (s *Server) eachTopic(image *metadata.Image, tenant string, f func(name string, t *metadata.Topic)) {
 	image.TopicsOf(tenant, func(t *metadata.Topic) bool {
-		if name := s.names.nameOf(t); name != "" && visible(t) {
+		if name := topicNameOf(t); name != "" && visible(t) {
 			f(name, t)
 		}
 		return true
@@ -55,6 +55,6 @@ func (s *Server) offsetsTopic(image *metadata.Image, tenant string) *metadata.To
 		return nil
 	}
 	t := *stored
-	t.Tenant, t.Namespace, t.Name = tenant, s.names.defaultNamespace, metadata.GroupsKafkaName
+	t.Tenant, t.Namespace, t.Name = tenant, ids.DefaultNamespace, metadata.GroupsKafkaName
 	return &t
 }

@@ -8,31 +8,27 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// topicNamer maps Kafka topic names to Felix namespaces and streams and back. "a.b.c" is stream "b.c" in namespace
-// "a". Any name without a namespace prefix, such as "orders", "__heartbeat.db" or "default.orders", is a stream of
-// exactly that name in the default namespace. The mapping is one-to-one, covers every name that Kafka accepts and does
-// not depend on which namespaces exist. All APIs use it.
-type topicNamer struct {
-	defaultNamespace string
-}
-
-// split returns the namespace and stream for a topic name, or an InvalidTopic error. It does not allocate for valid
-// names.
-func (n topicNamer) split(topic string) (namespace, stream string, err error) {
+// splitTopicName returns the namespace and stream for a Kafka topic name, or an InvalidTopic error. It does not
+// allocate for valid names.
+//
+// "a.b.c" is stream "b.c" in namespace "a". Any name without a namespace prefix, such as "orders", "__heartbeat.db" or
+// "default.orders", is a stream of exactly that name in the default namespace. The mapping is one-to-one, covers every
+// name that Kafka accepts and does not depend on which namespaces exist. All APIs use it.
+func splitTopicName(topic string) (namespace, stream string, err error) {
 	if err := metadata.ValidateTopicName(topic); err != nil {
 		return "", "", err
 	}
-	if namespace, stream, ok := ids.CutNamespace(topic, n.defaultNamespace); ok {
+	if namespace, stream, ok := ids.CutNamespace(topic); ok {
 		return namespace, stream, nil
 	}
-	return n.defaultNamespace, topic, nil
+	return ids.DefaultNamespace, topic, nil
 }
 
-// join returns the Kafka topic name of a stream. It returns "" if the stream has none, because the name would be too
-// long or belongs to another stream.
-func (n topicNamer) join(namespace, stream string) string {
-	if namespace == n.defaultNamespace {
-		if _, _, prefixed := ids.CutNamespace(stream, n.defaultNamespace); prefixed {
+// joinTopicName returns the Kafka topic name of a stream. It returns "" if the stream has none, because the name would
+// be too long or belongs to another stream.
+func joinTopicName(namespace, stream string) string {
+	if namespace == ids.DefaultNamespace {
+		if _, _, prefixed := ids.CutNamespace(stream); prefixed {
 			return ""
 		}
 		return stream
@@ -43,19 +39,20 @@ func (n topicNamer) join(namespace, stream string) string {
 	return namespace + "." + stream
 }
 
-// nameOf is like join, but also returns "" for a stream that uses the name of an internal topic.
-func (n topicNamer) nameOf(t *metadata.Topic) string {
-	if !t.Internal && n.reserved(t.Namespace, t.Name) {
+// topicNameOf is like joinTopicName, but also returns "" for a stream that uses the name of an internal topic.
+func topicNameOf(t *metadata.Topic) string {
+	if !t.Internal && isReservedTopic(t.Namespace, t.Name) {
 		return ""
 	}
-	return n.join(t.Namespace, t.Name)
+	return joinTopicName(t.Namespace, t.Name)
 }
 
-// reserved reports whether a name belongs to one of Kafka's internal topics, which clients cannot create or change.
-func (n topicNamer) reserved(namespace, stream string) bool {
+// isReservedTopic reports whether a name belongs to one of Kafka's internal topics, which clients cannot create or
+// change.
+func isReservedTopic(namespace, stream string) bool {
 	switch stream {
 	case metadata.GroupsKafkaName, "__transaction_state", "__share_group_state", "__cluster_metadata":
-		return namespace == n.defaultNamespace
+		return namespace == ids.DefaultNamespace
 	default:
 		return false
 	}

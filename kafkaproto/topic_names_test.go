@@ -6,7 +6,6 @@ import (
 )
 
 func TestTopicNameRoundTrip(t *testing.T) {
-	n := topicNamer{defaultNamespace: "default"}
 	for _, tc := range []struct{ topic, namespace, stream string }{
 		{"orders", "default", "orders"},
 		{"shop.orders", "shop", "orders"},
@@ -20,11 +19,11 @@ func TestTopicNameRoundTrip(t *testing.T) {
 		{"x..y", "x", ".y"},
 		{strings.Repeat("n", 129) + ".x", "default", strings.Repeat("n", 129) + ".x"},
 	} {
-		namespace, stream, err := n.split(tc.topic)
+		namespace, stream, err := splitTopicName(tc.topic)
 		if err != nil || namespace != tc.namespace || stream != tc.stream {
 			t.Errorf("split %q: %q %q %v", tc.topic, namespace, stream, err)
 		}
-		if got := n.join(namespace, stream); got != tc.topic {
+		if got := joinTopicName(namespace, stream); got != tc.topic {
 			t.Errorf("join %q %q: %q, want %q", namespace, stream, got, tc.topic)
 		}
 	}
@@ -35,13 +34,12 @@ func FuzzNames(f *testing.F) {
 	for _, s := range []string{"a", "a.b", ".", "..", "a..b", "default.x", "x.", ".x", "é", strings.Repeat("a", 249)} {
 		f.Add(s)
 	}
-	n := topicNamer{defaultNamespace: "default"}
 	f.Fuzz(func(t *testing.T, topic string) {
-		namespace, stream, err := n.split(topic)
+		namespace, stream, err := splitTopicName(topic)
 		if err != nil {
 			return
 		}
-		if got := n.join(namespace, stream); got != topic {
+		if got := joinTopicName(namespace, stream); got != topic {
 			t.Errorf("%q splits into stream %q and namespace %q, which join to %q", topic, stream, namespace, got)
 		}
 	})

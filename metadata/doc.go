@@ -17,8 +17,8 @@
 //
 // # Streams and topics
 //
-// Topic represents both Kafka topics and native streams. A native stream also has a kind, delivery guarantee, routing
-// scheme and region. It may be in-memory only, and its shard count is fixed. Its retention and consistency are stored
+// Topic represents both Kafka topics and native streams. A native stream also has a kind, delivery guarantee and
+// routing scheme. It may be in-memory only, and its shard count is fixed. Its retention and consistency are stored
 // as ordinary topic config overrides. The default namespace is special only in that Kafka clients omit its prefix;
 // package kafkaproto translates those names.
 //

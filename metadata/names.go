@@ -26,10 +26,6 @@ const (
 	MaxOverrideBytes = 256 << 20 // total size of config override names and values
 )
 
-// DefaultNamespace is the namespace that Kafka clients address without a prefix, unless the node is configured
-// otherwise.
-const DefaultNamespace = "default"
-
 // ValidateName checks that name has 1 to 128 characters from A-Z a-z 0-9 . _ - and starts with a letter or digit.
 // kind, such as "tenant", appears in the message. The error kind is errcode.InvalidTopic.
 func ValidateName(kind, name string) error {
@@ -53,7 +49,7 @@ func ValidateName(kind, name string) error {
 // prefix, except in the default namespace. The error kind is errcode.InvalidTopic.
 func ValidateStreamName(namespace, name string) error {
 	full := len(name)
-	if namespace != DefaultNamespace {
+	if namespace != ids.DefaultNamespace {
 		full += len(namespace) + 1
 	}
 	switch {
@@ -72,7 +68,7 @@ func ValidateStreamName(namespace, name string) error {
 }
 
 // ValidateTopicName checks a complete Kafka topic name. The error kind is errcode.InvalidTopic.
-func ValidateTopicName(name string) error { return ValidateStreamName(DefaultNamespace, name) }
+func ValidateTopicName(name string) error { return ValidateStreamName(ids.DefaultNamespace, name) }
 
 // truncate shortens a client-supplied name for use in an error message.
 func truncate(s string) string {

@@ -147,7 +147,6 @@ type NewStream struct {
 	Consistency       Consistency
 	Delivery          Delivery
 	Retention         Retention
-	Region            string // "" means any region
 	Routing           Routing
 	AnyRouting        bool // Routing was not specified, so ignore it when comparing with an existing stream
 }

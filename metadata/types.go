@@ -100,7 +100,6 @@ type Topic struct {
 	Kind     StreamKind // informational
 	Delivery Delivery   // informational
 	Routing  Routing    // maps the keys of native publishes to shards
-	Region   string     // restricts replica placement; "" means any region
 
 	Overrides map[string]string        // explicitly set configs in canonical form, or nil
 	Config    *kafkaconfig.TopicConfig `rpc:"-"` // Overrides applied to the defaults; may be shared

@@ -44,7 +44,7 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 		developer = auth.DeveloperPrincipal
 	}
 	opts := api.Options{
-		Controller: n.controller, Verifier: n.auth.api, TLS: conf, Region: c.Region,
+		Controller: n.controller, Verifier: n.auth.api, TLS: conf,
 		DefaultReplicationFactor: n.seeder.DefaultReplicationFactor,
 		MaxConnections:           n.descriptors.httpConnections,
 		Ready:                    func(context.Context) error { return n.controller.Ready() },
@@ -55,9 +55,8 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 		MoveLimits:               n.config.Cluster.MoveLimits, Lost: n.liveness.mover.Lost,
 
 		Queues: n.queueLister(), Console: web, PlanMigration: n.planMigration,
-		Release:      release.Cluster{Client: leader.Client{RPC: n.rpc, Image: n.controller.Image}}.Release,
-		ReadyTimeout: c.ReadyTimeout, ReadyCache: c.ReadyCache,
-		Access: n.auth.access, Audit: n.auth.audit, Providers: n.auth.providers,
+		Release: release.Cluster{Client: leader.Client{RPC: n.rpc, Image: n.controller.Image}}.Release,
+		Access:  n.auth.access, Audit: n.auth.audit, Providers: n.auth.providers,
 		TokenTTL: c.TokenTTL, RefreshTokenTTL: c.RefreshTokenTTL,
 		Bootstrap: api.BootstrapOptions{
 			Token: c.BootstrapToken, Previous: c.BootstrapPrevious, DevTokens: c.DevTokens, TLS: bootstrapTLS,

@@ -30,7 +30,6 @@ func (a *authenticators) open(
 	c *controller.Controller, conf *config.Config, log *audit.Log, now func() time.Time,
 ) (err error) {
 	a.audit, a.access = log, access.New(c, now)
-	a.access.DefaultNamespace = conf.Kafka.DefaultNamespace
 	a.providers = idp.NewVerifier(idp.Options{
 		Algorithms:   idp.SplitAlgorithms(conf.API.OIDCAlgorithms),
 		AllowPrivate: conf.API.OIDCAllowPrivate, AllowHTTP: conf.API.OIDCAllowHTTP,

@@ -15,6 +15,9 @@ import (
 
 var _ broker.Metadata = (*controller.Controller)(nil)
 
+// maxHeldRequests limits the requests that wait for their shards to change leader.
+const maxHeldRequests = 1024
+
 // openBroker creates the broker and its shared storage resources. It does not open any shards.
 func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
 	n.shared = n.newLogResources(now)
@@ -23,12 +26,11 @@ func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
 	n.broker, err = broker.New(broker.Options{
 		Memory:   n.memory,
 		Metadata: n.catalog, Self: self, Shared: n.shared, Dir: n.data.path("shards"),
-		Cluster: n.setUpReplication(), HoldTime: n.config.Cluster.MoveHold, MaxHeld: n.config.Cluster.MoveHoldMax,
+		Cluster: n.setUpReplication(), HoldTime: n.config.Cluster.MoveHold, MaxHeld: maxHeldRequests,
 		CommitOnSync:             n.config.Storage.SyncMode == "on_commit",
 		MaxDecodedBytes:          int(n.config.MaxBatchDecodedBytes),
 		MaintenanceInterval:      n.config.Storage.RetentionInterval,
 		ScrubBytesPerSecond:      n.config.Storage.ScrubBytesPerSec,
-		OpenWorkers:              n.config.Storage.OpenParallel,
 		AutoCreateNamespaces:     autoCreateNamespaces,
 		DefaultPartitions:        int32(n.config.Kafka.DefaultPartitions),
 		DefaultReplicationFactor: n.seeder.DefaultReplicationFactor,
@@ -38,9 +40,7 @@ func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
 		TenantPublishBytes:       min(n.memory.Share(budget.PublishQueue).Guarantee()/5, 16<<20),
 		MaxDecompressions:        max(1, int(n.config.MemoryBudgetBytes/budgetBytesPerDecompression)),
 		PublishQueueWait:         n.config.Native.EnqueueTimeout,
-		AckWait:                  n.config.Native.AckWait,
 		QuorumTimeout:            n.config.QuorumTimeout,
-		CommitConcurrency:        n.config.Native.CommitConcurrency,
 		Logger:                   n.rootLogger, Registerer: n.registry, Now: now, ClusterNow: n.clock.Now,
 	})
 	if err != nil {
@@ -68,7 +68,7 @@ func (n *Node) newLogResources(now func() time.Time) *log.Shared {
 		Tail:                     tail,
 		Memory:                   n.memory,
 		MaxCompactionKeys:        int(n.config.MemoryBudgetBytes / budgetBytesPerCompactionKey),
-		Syncer:                   log.NewSyncer(mode, s.SyncInterval, s.SyncWorkers),
+		Syncer:                   log.NewSyncer(mode, s.SyncInterval, log.DefaultSyncWorkers),
 	}
 }
 

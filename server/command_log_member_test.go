@@ -21,7 +21,7 @@ func TestRepairSalvagesReplicaOnlyOnRequest(t *testing.T) {
 		noError(t, err)
 	}
 	noError(t, n.Close(t.Context()), os.Truncate(segment, 100),
-		datadir.Claim(dir, n.config.NodeID, "", datadir.Membership{ClusterID: img.ClusterID(), Incarnation: 2}))
+		datadir.Claim(dir, n.config.NodeID, datadir.Membership{ClusterID: img.ClusterID(), Incarnation: 2}))
 
 	if status, out, stderr := runCommand(t, "log", "repair", dir, "--yes"); status != command.ExitCorrupt {
 		t.Errorf("without --last-copy: status %d\n%s%s", status, out, stderr)

@@ -59,8 +59,8 @@ func (n *Node) openConsole(b *brokers.Client, now func() time.Time) (_ http.Hand
 			Scopes: strings.Fields(strings.ReplaceAll(c.OIDCScopes, ",", " ")),
 		},
 		Node: n.config.NodeID, Version: Version,
-		DefaultTenant: n.config.Kafka.DefaultTenant, DefaultNamespace: n.config.Kafka.DefaultNamespace,
-		Logger: n.rootLogger.Named("console"), Registerer: n.registry, Now: now,
+		DefaultTenant: n.config.Kafka.DefaultTenant,
+		Logger:        n.rootLogger.Named("console"), Registerer: n.registry, Now: now,
 	})
 	return n.services.console, err
 }

@@ -69,7 +69,7 @@ func (n *Node) openController(ctx context.Context) error {
 	c, err := controller.Open(ctx, controller.Options{
 		Store: store, Node: node, Peers: n.peers, RPC: n.rpc, Seeds: seeds, ClusterID: n.data.member.ClusterID,
 		// A new cluster starts with the anonymous tenant.
-		Tenant: n.config.Kafka.AnonymousTenant, Namespace: n.config.Kafka.DefaultNamespace,
+		Tenant:   n.config.Kafka.AnonymousTenant,
 		Memory:   n.memory.Share(budget.Metadata),
 		Defaults: n.config.TopicDefaults(), PendingFeatures: n.config.Cluster.PendingFeatures,
 		Logger: n.rootLogger, Registerer: n.registry,

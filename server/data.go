@@ -45,7 +45,7 @@ func (d *dataDir) open(reg prometheus.Registerer, now time.Time) (fresh bool, er
 	if err := d.member.Load(); err != nil {
 		return false, err
 	}
-	return datadir.CheckOwner(d.config.DataDir, d.config.NodeID, d.config.Kafka.DefaultNamespace)
+	return datadir.CheckOwner(d.config.DataDir, d.config.NodeID)
 }
 
 // openReserve opens the disk reserve. It must precede the first write, because on a full volume it frees the space that

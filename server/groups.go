@@ -24,7 +24,6 @@ func (n *Node) openGroups(ctx context.Context, now func() time.Time) error {
 	c, err := groups.New(groups.Options{
 		Host: n.broker.Projections(), Image: n.broker.Image, HighWatermarks: n.brokers().HighWatermarks,
 		Memory: n.memory.Share(budget.GroupMembers), OffsetMemory: n.memory.Share(budget.CommittedOffsets),
-		DefaultNamespace:  n.config.Kafka.DefaultNamespace,
 		MinSessionTimeout: g.MinSessionTimeout, MaxSessionTimeout: g.MaxSessionTimeout,
 		InitialRebalanceDelay: cmp.Or(g.InitialRebalanceDelay, -1),
 		MaxGroupSize:          g.MaxSize, MaxGroups: g.MaxGroups,
@@ -77,5 +76,5 @@ func (n *Node) openTransactions(ctx context.Context) {
 
 // planMigration implements api.Options.PlanMigration.
 func (n *Node) planMigration(ctx context.Context) ([]metadata.Policy, []string, error) {
-	return migration.Plan(ctx, leader.Client{RPC: n.rpc, Image: n.controller.Image}, n.config.Kafka.DefaultNamespace)
+	return migration.Plan(ctx, leader.Client{RPC: n.rpc, Image: n.controller.Image})
 }

@@ -28,7 +28,7 @@ func (n *Node) startLiveness(ctx context.Context) {
 	c, l := &n.config.Cluster, &n.liveness
 	l.options = liveness.Options{
 		Controller: n.controller, RPC: n.rpc,
-		Timing:  liveness.Timing{Heartbeat: c.HeartbeatInterval, Expiry: c.ExpiryTimeout, Margin: c.RegrantMargin},
+		Timing:  liveness.Timing{Heartbeat: c.HeartbeatInterval, Expiry: c.ExpiryTimeout},
 		Metrics: liveness.NewMetrics(n.registry, n.controller.Image), Logger: n.rootLogger.Named("fleet"),
 	}
 	l.mover = liveness.NewMover(l.options,

@@ -203,7 +203,7 @@ func TestRegistrationReportsOnlyUncleanReboots(t *testing.T) {
 			}
 		}
 		restored := datadir.Member{Config: &config.Config{DataDir: t.TempDir()}, Membership: stored}
-		if err := datadir.Claim(restored.Config.DataDir, n.config.NodeID, "", stored); err != nil {
+		if err := datadir.Claim(restored.Config.DataDir, n.config.NodeID, stored); err != nil {
 			t.Fatal(err)
 		}
 		var got metadata.RegisterNode

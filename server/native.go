@@ -28,7 +28,7 @@ func (n *Node) serveNative(ctx context.Context, now func() time.Time) error {
 		return fmt.Errorf("QUIC stateless reset key: %w", err)
 	}
 	n.services.queues = n.newQueueService(now)
-	commitTimeout := max(c.AckWait, n.config.QuorumTimeout+500*time.Millisecond)
+	commitTimeout := max(broker.DefaultAckWait, n.config.QuorumTimeout+500*time.Millisecond)
 	routing := route.Options{
 		Broker: n.broker, Sync: n.controller.Sync, Verify: n.auth.broker.Verify, Caller: broker.CallerOf,
 		CommitTimeout: commitTimeout, Pool: n.pool, Memory: n.memory.Share(budget.PublishQueue).Child(budget.Unlimited),

@@ -160,7 +160,7 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) (err error) {
 func (n *Node) openAPI(ctx context.Context, fresh bool, now func() time.Time) error {
 	consoleBrokers := n.connectConsoles()
 	if fresh && n.peers == nil { // a member has claimed the directory in RecordCluster
-		err := datadir.Claim(n.config.DataDir, n.config.NodeID, n.config.Kafka.DefaultNamespace, datadir.Membership{})
+		err := datadir.Claim(n.config.DataDir, n.config.NodeID, datadir.Membership{})
 		if err != nil {
 			return err
 		}

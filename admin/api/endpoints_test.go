@@ -178,7 +178,6 @@ var endpoints = map[string]endpoint{
 	},
 	"GET /v1/controllers":           {perm: permNodeView, ok: 200},
 	"DELETE /v1/controllers/{node}": {exists: "node-1", missing: "none", perm: permNodeManage, ok: 404, absent: 404},
-	"GET /v1/regions":               {perm: permNodeView, ok: 200},
 	"GET /v1/fleet/features":        {perm: permNodeView, ok: 200},
 	"POST /v1/fleet/features/{feature}/finalize": {
 		exists: "majority_ack", missing: "g", perm: permNodeManage, ok: 200, absent: 404,
@@ -302,7 +301,6 @@ var operatorRoutes = []struct{ method, path, body string }{
 	{http.MethodGet, "/v1/nodes", ""},
 	{http.MethodGet, "/v1/nodes/node-1", ""},
 	{http.MethodGet, "/v1/shard-assignments", ""},
-	{http.MethodGet, "/v1/regions", ""},
 	{http.MethodGet, "/v1/fleet/features", ""},
 	{http.MethodPost, "/v1/fleet/features/f/finalize", ""},
 	{http.MethodGet, "/v1/shard-moves", ""},

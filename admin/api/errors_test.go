@@ -32,7 +32,7 @@ func TestHangingStoreFailsOnlyWrites(t *testing.T) {
 		o.WriteTimeout = 50 * time.Millisecond
 		o.Controller = hangingController{o.Controller}
 		o.Ready = func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
-		o.ReadyTimeout = 50 * time.Millisecond
+		o.readyTimeout = 50 * time.Millisecond
 	})
 	populate(r)
 	// Make the requests to drain, move and cancel valid, so that they reach the store.

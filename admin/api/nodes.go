@@ -20,7 +20,7 @@ func (c *call) nodeOf(n metadata.Node) apitypes.PlacedNode {
 		Node: apitypes.Node{
 			NodeID: string(n.ID),
 			Spec: apitypes.NodeSpec{
-				Region: c.server.opts.Region, Zone: n.Rack, ClientAddr: n.NativeAddr, AdvertiseAddr: n.PeerAddr,
+				Region: localRegion, Zone: n.Rack, ClientAddr: n.NativeAddr, AdvertiseAddr: n.PeerAddr,
 				Labels: map[string]string{},
 			},
 			Status: apitypes.NodeStatus{

@@ -274,7 +274,7 @@ func (rt *route) tag() string {
 	tag := "api"
 	for _, s := range strings.Split(rt.path, "/") {
 		switch s {
-		case "system", "tenants", "signing-keys", "rbac", "namespaces", "streams", "caches", "nodes", "regions",
+		case "system", "tenants", "signing-keys", "rbac", "namespaces", "streams", "caches", "nodes",
 			"placement", "users", "token", "idp-issuers", "fleet":
 			tag = s
 		case "shard-moves", "shard-assignments":

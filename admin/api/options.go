@@ -45,9 +45,6 @@ type Verifier interface {
 
 // Defaults of Options.
 const (
-	DefaultRegion          = "local"
-	DefaultReadyTimeout    = 2 * time.Second
-	DefaultReadyCache      = time.Second
 	DefaultTokenTTL        = 15 * time.Minute
 	DefaultRefreshTokenTTL = 30 * 24 * time.Hour
 )
@@ -74,8 +71,6 @@ type Options struct {
 	TokenTTL, RefreshTokenTTL time.Duration
 	// TLS configures the API listener. If nil, the listener serves plain HTTP.
 	TLS *tls.Config
-	// Region is the region of all nodes in the cluster.
-	Region string
 	// DefaultReplicationFactor returns the factor of durable streams and caches that name none. Nil means 1.
 	DefaultReplicationFactor func() int
 	// Ready returns an error if this node cannot serve requests. If Ready is nil, the node is always ready.
@@ -108,8 +103,8 @@ type Options struct {
 	MaxConnections int
 	// WriteTimeout limits the wait for a write to commit to the metadata log. The default is 10 s.
 	WriteTimeout time.Duration
-	// ReadyTimeout limits a call to Ready. ReadyCache is how long its result is cached.
-	ReadyTimeout, ReadyCache time.Duration
+	// readyTimeout limits a call to Ready. Tests lower it.
+	readyTimeout time.Duration
 
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer // nil disables metrics
@@ -135,7 +130,6 @@ type BootstrapOptions struct {
 }
 
 func (o Options) withDefaults() Options {
-	o.Region = cmp.Or(o.Region, DefaultRegion)
 	if o.Accounts == nil {
 		o.Accounts = func(context.Context, string) ([]apitypes.Account, []string) { return nil, nil }
 	}
@@ -153,8 +147,7 @@ func (o Options) withDefaults() Options {
 	}
 	o.MaxConnections = cmp.Or(o.MaxConnections, 1024)
 	o.WriteTimeout = cmp.Or(o.WriteTimeout, 10*time.Second)
-	o.ReadyTimeout = cmp.Or(o.ReadyTimeout, DefaultReadyTimeout)
-	o.ReadyCache = cmp.Or(o.ReadyCache, DefaultReadyCache)
+	o.readyTimeout = cmp.Or(o.readyTimeout, 2*time.Second)
 	o.TokenTTL = cmp.Or(o.TokenTTL, DefaultTokenTTL)
 	o.RefreshTokenTTL = cmp.Or(o.RefreshTokenTTL, DefaultRefreshTokenTTL)
 	if o.Logger == nil {

@@ -25,20 +25,6 @@ const (
 	codeUnknownFeature     = "unknown_feature"
 )
 
-func listRegions(c *call) (response, error) {
-	if err := c.authorizeCluster(auth.NodeView); err != nil {
-		return response{}, err
-	}
-	b := apitypes.Regions{Items: []string{}}
-	for _, n := range c.image.Nodes() {
-		if r := c.nodeOf(n).Node.Spec.Region; !slices.Contains(b.Items, r) {
-			b.Items = append(b.Items, r)
-		}
-	}
-	slices.Sort(b.Items)
-	return ok(b), nil
-}
-
 // boolQuery parses a boolean query parameter, which defaults to false.
 func (c *call) boolQuery(name string) (bool, error) {
 	s, err := c.query(name)

@@ -52,7 +52,6 @@ func TestPlacementReportsDownNode(t *testing.T) {
 	} {
 		r.expect(400, "GET", "/v1/placement/replication"+query, operator, "")
 	}
-	checkJSON(t, r.expect(200, "GET", "/v1/regions", operator, ""), `{"items":["local"]}`)
 	checkJSON(t, r.expect(200, "GET", "/v1/fleet/features", operator, ""),
 		`{"supported":["dense_offsets","fenced_caches","generation_start","lease_free_reads","majority_ack","metadata_v2","metadata_v3","metadata_v4"],
 		"enabled":["generation_start","metadata_v2","metadata_v3","metadata_v4"],"serving_nodes":2}`)

@@ -336,12 +336,6 @@ func newAPIRoutes() []route {
 			extraErrors: []int{http.StatusNotFound, http.StatusConflict},
 		},
 		{
-			method: http.MethodGet, path: "/v1/regions",
-			auth: authAnyTenant, perm: "node.view on cluster:*",
-			summary: "List the regions that contain nodes", handle: listRegions,
-			responses: map[int]any{http.StatusOK: apitypes.Regions{}},
-		},
-		{
 			method: http.MethodGet, path: "/v1/fleet/features",
 			auth: authAnyTenant, perm: "node.view on cluster:*",
 			summary: "List supported and finalized features", handle: getFeatures,

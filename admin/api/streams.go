@@ -18,7 +18,7 @@ func streamOf(t *metadata.Topic) apitypes.Stream {
 		TenantID: t.Tenant, Namespace: t.Namespace, Stream: t.Name, Kind: t.Kind.String(), Shards: len(t.Partitions),
 		ReplicationFactor: t.ReplicationFactor, Retention: retentionOf(t.Retention()),
 		Consistency: consistencyName(t.Consistency),
-		Delivery:    t.Delivery.String(), Durable: t.Durable, Region: t.Region,
+		Delivery:    t.Delivery.String(), Durable: t.Durable,
 	}
 	if t.Durable {
 		b.EffectiveRetention = effectiveRetention(t.Config)
@@ -172,7 +172,6 @@ func (c *call) newStream(req *apitypes.StreamRequest) (metadata.NewStream, error
 		Shards:            int32(valueOr(req.Shards, 1)),
 		ReplicationFactor: c.replicationFactor(req.ReplicationFactor, req.Durable),
 		Durable:           req.Durable,
-		Region:            valueOr(req.Region, ""),
 		AnyRouting:        req.Routing == nil,
 	}
 	err := cmp.Or(
@@ -184,7 +183,7 @@ func (c *call) newStream(req *apitypes.StreamRequest) (metadata.NewStream, error
 		parseEnum(&n.Delivery, req.Delivery, metadata.ParseDelivery),
 		parseEnum(&n.Routing, req.Routing, metadata.ParseRouting),
 		parseRetention(&n.Retention, req.Retention),
-		c.checkRegion(req.Region),
+		checkRegion(req.Region),
 	)
 	return n, err
 }
@@ -238,10 +237,13 @@ func parseRetentionPatch(cmd *metadata.UpdateStream, p *apitypes.RetentionPatch)
 	return parseRetention(&r, &limits)
 }
 
-// checkRegion validates a stream's optional region. All nodes are in one region, so no other region is allowed.
-func (c *call) checkRegion(region *string) error {
+// localRegion is the region that every node reports. The API has region fields only for the upstream project's tools.
+const localRegion = "local"
+
+// checkRegion rejects a request to place a stream in any other region.
+func checkRegion(region *string) error {
 	switch {
-	case region == nil || *region == c.server.opts.Region:
+	case region == nil || *region == localRegion:
 		return nil
 	case *region == "":
 		return badRequest("region must not be empty: omit it to allow any region")

@@ -18,7 +18,7 @@ func TestStreamLifecycle(t *testing.T) {
 		"consistency":"Leader","delivery":"AtLeastOnce","durable":false}`)
 	full := `{"tenant_id":"acme","namespace":"ns","stream":"full","kind":"Queue","shards":4,"replication_factor":1,
 		"effective_retention":{"max_age_seconds":60,"max_size_bytes":1048576},
-		"retention":{"max_age_seconds":60,"max_size_bytes":1048576},"consistency":"Quorum","delivery":"AtMostOnce","durable":true,"region":"local","routing":"jump_hash"}`
+		"retention":{"max_age_seconds":60,"max_size_bytes":1048576},"consistency":"Quorum","delivery":"AtMostOnce","durable":true,"routing":"jump_hash"}`
 	checkJSON(t, r.expect(http.StatusCreated, http.MethodPost, nsPath+"/streams", admin, full), full)
 	checkJSON(t, r.expect(http.StatusOK, http.MethodGet, nsPath+"/streams/full", admin, ""), full)
 	topic := r.c.Image().Topic(acme, "ns", "full")
@@ -55,7 +55,7 @@ func TestStreamLifecycle(t *testing.T) {
 		`{"retention":{"max_age_seconds":5},"consistency":"Leader","delivery":"AtLeastOnce"}`)
 	checkJSON(t, changed, `{"tenant_id":"acme","namespace":"ns","stream":"full","kind":"Queue","shards":4,"replication_factor":1,
 		"effective_retention":{"max_age_seconds":5,"max_size_bytes":1048576},
-		"retention":{"max_age_seconds":5,"max_size_bytes":1048576},"consistency":"Leader","delivery":"AtLeastOnce","durable":true,"region":"local","routing":"jump_hash"}`)
+		"retention":{"max_age_seconds":5,"max_size_bytes":1048576},"consistency":"Leader","delivery":"AtLeastOnce","durable":true,"routing":"jump_hash"}`)
 	r.expect(http.StatusOK, http.MethodPatch, path, admin, `{"retention":{"max_age_seconds":null,"max_size_bytes":null}}`)
 	if got := r.c.Image().Topic(acme, "ns", "full").Retention(); got != (metadata.Retention{}) {
 		t.Errorf("retention %+v after it was reset", got)

@@ -34,16 +34,18 @@ type readinessCache struct {
 	err       error
 }
 
-// check returns the result of o.Ready, which it caches for o.ReadyCache.
+const readyCacheTTL = time.Second
+
+// check returns the result of o.Ready, which it caches for readyCacheTTL.
 func (r *readinessCache) check(ctx context.Context, o *Options) error {
 	now := o.Now()
 	r.mu.Lock()
-	if !r.checkedAt.IsZero() && now.Sub(r.checkedAt) < o.ReadyCache {
+	if !r.checkedAt.IsZero() && now.Sub(r.checkedAt) < readyCacheTTL {
 		defer r.mu.Unlock()
 		return r.err
 	}
 	r.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, o.ReadyTimeout)
+	ctx, cancel := context.WithTimeout(ctx, o.readyTimeout)
 	defer cancel()
 	err := o.Ready(ctx)
 	r.mu.Lock()

@@ -34,7 +34,7 @@ var sampleVariants = []string{
 
 func sampleRequest(variant string) *request {
 	r := &request{
-		console: &Console{opts: Options{DefaultNamespace: "default", Now: time.Now}}, session: &session{tenant: "default"},
+		console: &Console{opts: Options{Now: time.Now}}, session: &session{tenant: "default"},
 		http: httptest.NewRequest("GET", "/?"+variant+"&"+sampleForm, nil),
 	}
 	for name, values := range r.http.URL.Query() {

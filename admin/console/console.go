@@ -60,10 +60,9 @@ type Options struct {
 	// Developer enables sign-in by a single-use link. It is nil outside development mode.
 	Developer *Developer
 
-	Node, Version    string
-	DefaultTenant    string
-	DefaultNamespace string // the namespace of Kafka topics without a prefix
-	MaxDecodedBytes  int    // the largest decompressed size of a stored batch; values below 64 MiB have no effect
+	Node, Version   string
+	DefaultTenant   string
+	MaxDecodedBytes int // the largest decompressed size of a stored batch; values below 64 MiB have no effect
 
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer

@@ -46,11 +46,11 @@ func (r *request) groupAdmin() (*kafka.Client, error) {
 }
 
 // topicLink returns the page of the stream that Kafka clients know as topic.
-func (r *request) topicLink(topic string) string {
-	if namespace, stream, ok := ids.CutNamespace(topic, r.console.opts.DefaultNamespace); ok {
+func topicLink(topic string) string {
+	if namespace, stream, ok := ids.CutNamespace(topic); ok {
 		return link("streams", namespace, stream)
 	}
-	return link("streams", r.console.opts.DefaultNamespace, topic)
+	return link("streams", ids.DefaultNamespace, topic)
 }
 
 // group is a Kafka group with its lag. A lag of -1 is unknown.
@@ -81,7 +81,7 @@ func (r *request) describeGroup(c *kafka.Client, described kafka.Group) group {
 		if end < 0 {
 			end = len(offsets)
 		}
-		g.Topics = append(g.Topics, groupTopic{name, r.topicLink(name), offsets[:end], kafka.TotalLag(offsets[:end])})
+		g.Topics = append(g.Topics, groupTopic{name, topicLink(name), offsets[:end], kafka.TotalLag(offsets[:end])})
 		offsets = offsets[end:]
 	}
 	return g

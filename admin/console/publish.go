@@ -28,7 +28,7 @@ func headerLines(r *request) (lines []string) {
 func publishCommand(r *request) command {
 	c := r.scoped(felixctl("pub").arg(streamName(r)))
 	if r.value("protocol") == protocolKafka {
-		c = felixctl("produce").arg(r.topic(r.namespace(), streamName(r))).flag("partition", r.value("shard"))
+		c = felixctl("produce").arg(topicName(r.namespace(), streamName(r))).flag("partition", r.value("shard"))
 		for _, line := range headerLines(r) {
 			c = c.flag("header", line)
 		}

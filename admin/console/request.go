@@ -73,7 +73,7 @@ func (r *request) hasAny(actions ...auth.Action) bool {
 }
 
 func (r *request) namespace() string {
-	return cmp.Or(r.path("ns"), r.value("ns"), r.console.opts.DefaultNamespace)
+	return cmp.Or(r.path("ns"), r.value("ns"), ids.DefaultNamespace)
 }
 
 // namespaces returns the namespaces in which the user has a permission.
@@ -86,13 +86,12 @@ func (r *request) namespaces() (names []string, err error) {
 	return names, err
 }
 
-// topic returns the Kafka name of a stream, or "" if dots in the names would make it that of another stream.
-func (r *request) topic(namespace, stream string) string {
-	defaultNamespace := r.console.opts.DefaultNamespace
-	if _, _, prefixed := ids.CutNamespace(stream, defaultNamespace); namespace == defaultNamespace && !prefixed {
+// topicName returns the Kafka name of a stream, or "" if dots in the names would make it that of another stream.
+func topicName(namespace, stream string) string {
+	if _, _, prefixed := ids.CutNamespace(stream); namespace == ids.DefaultNamespace && !prefixed {
 		return stream
 	}
-	if namespace == defaultNamespace || strings.Contains(namespace, ".") {
+	if namespace == ids.DefaultNamespace || strings.Contains(namespace, ".") {
 		return ""
 	}
 	return namespace + "." + stream

@@ -40,7 +40,7 @@ func (r *request) loadStream(tab string) (*streamPage, error) {
 		return nil, err
 	}
 	if r.hasTopic(p.Stream) {
-		p.Topic = r.topic(namespace, name)
+		p.Topic = topicName(namespace, name)
 	}
 	p.EffectiveAge, p.EffectiveSize = effectiveLimits(p.Stream)
 	p.TailCommand = readCommand(r, p).String()

@@ -80,7 +80,7 @@ func (r *request) countRecords(streams []apitypes.Stream) func(apitypes.Stream) 
 	var topics []string
 	for _, s := range streams {
 		if r.hasTopic(s) && r.grants().Allowed(auth.StreamSubscribe, s.TenantID, s.Namespace, s.Stream) {
-			topics = append(topics, r.topic(s.Namespace, s.Stream))
+			topics = append(topics, topicName(s.Namespace, s.Stream))
 		}
 	}
 	var starts, ends kadm.ListedOffsets
@@ -92,7 +92,7 @@ func (r *request) countRecords(streams []apitypes.Stream) func(apitypes.Stream) 
 	}
 	return func(s apitypes.Stream) (total int64) {
 		for shard := range int32(s.Shards) { //nolint:gosec // the API limits the number of shards
-			start, hasStart := starts.Lookup(r.topic(s.Namespace, s.Stream), shard)
+			start, hasStart := starts.Lookup(topicName(s.Namespace, s.Stream), shard)
 			end, hasEnd := ends.Lookup(start.Topic, shard)
 			if !hasStart || !hasEnd || start.Err != nil || end.Err != nil {
 				return -1

@@ -78,7 +78,7 @@ func (r *request) blockedShards(c *kafka.Client, topics []string) (blocked []blo
 	for _, p := range kafka.SortedPartitions(ranges) {
 		o, ok := stable.Lookup(p.Topic, p.Index)
 		if end := ranges[p].End; ok && o.Err == nil && 0 <= o.Offset && o.Offset < end {
-			blocked = append(blocked, blockedShard{p.Topic, r.topicLink(p.Topic), p.Index, o.Offset, end, end - o.Offset})
+			blocked = append(blocked, blockedShard{p.Topic, topicLink(p.Topic), p.Index, o.Offset, end, end - o.Offset})
 		}
 	}
 	return blocked

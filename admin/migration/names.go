@@ -65,10 +65,10 @@ func collect(ctx context.Context, c leader.Client, m *metadata.Image, topic ids.
 
 // Plan returns the ACLs that preserve today's access. Each note describes access that it cannot preserve.
 func Plan(
-	ctx context.Context, c leader.Client, defaultNamespace string,
+	ctx context.Context, c leader.Client,
 ) (policies []metadata.Policy, notes []string, err error) {
 	m := c.Image()
-	p := planner{m: m, defaultNamespace: defaultNamespace}
+	p := planner{m: m}
 	names, err := collect(ctx, c, m, metadata.TransactionsTopicID)
 	if err != nil {
 		return nil, nil, err

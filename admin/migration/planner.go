@@ -17,10 +17,9 @@ import (
 
 // planner accumulates the result of Plan.
 type planner struct {
-	m                *metadata.Image
-	defaultNamespace string
-	policies         []metadata.Policy
-	notes            []string
+	m        *metadata.Image
+	policies []metadata.Policy
+	notes    []string
 }
 
 // addTenant plans the ACLs of every principal in a tenant that has the given names.
@@ -68,7 +67,7 @@ func (p *planner) principals(tenant string) []string {
 
 func (p *planner) addPrincipal(tenant, subject string, names []name) {
 	held := auth.Expand(access.PermissionsOf(p.m, tenant, subject))
-	g := auth.NewGrants(tenant, held).In(auth.Environment{DefaultNamespace: p.defaultNamespace})
+	g := auth.NewGrants(tenant, held)
 	added := map[auth.Permission]bool{}
 	preserve := func(op auth.Action, o auth.Object) {
 		perm := auth.Permission{Action: op, Object: o}

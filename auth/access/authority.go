@@ -21,9 +21,6 @@ type Metadata interface {
 
 // Authority authenticates the clients of one node. It is safe for concurrent use.
 type Authority struct {
-	// DefaultNamespace holds the streams whose Kafka names have no prefix. Set it before the first use.
-	DefaultNamespace string
-
 	metadata Metadata
 	now      func() time.Time
 	grants   grantCache
@@ -34,7 +31,7 @@ type Authority struct {
 // New returns an Authority.
 func New(metadata Metadata, now func() time.Time) *Authority {
 	return &Authority{
-		DefaultNamespace: "default", metadata: metadata, now: now, guesses: newGuessLimiter(),
+		metadata: metadata, now: now, guesses: newGuessLimiter(),
 		hashing: semaphore.NewWeighted(int64(max(1, runtime.GOMAXPROCS(0)/4))),
 	}
 }

@@ -168,6 +168,6 @@ func (a *Authority) grantsOf(m *metadata.Image, id *auth.Identity) *auth.Grants 
 
 func (a *Authority) environment(m *metadata.Image, acls ...auth.ACLs) auth.Environment {
 	return auth.Environment{
-		DefaultNamespace: a.DefaultNamespace, ACLs: acls, Unmigrated: m.MetadataVersion() < metadata.MetadataV4,
+		ACLs: acls, Unmigrated: m.MetadataVersion() < metadata.MetadataV4,
 	}
 }

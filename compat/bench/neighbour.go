@@ -77,7 +77,7 @@ func (b *bench) noisyNeighbour(ctx context.Context) {
 // startWithTenants starts a server that has noisyTenant, and another tenant for anonymous clients.
 func (b *bench) startWithTenants(ctx context.Context, v variant) (*server.Server, error) {
 	v.Env = []string{
-		retentionEverySecond, "FELIX_KAFKA_TLS=false", "FELIX_KAFKA_DEFAULT_NAMESPACE=default",
+		retentionEverySecond, "FELIX_KAFKA_TLS=false",
 		"FELIX_KAFKA_ANONYMOUS_TENANT=" + server.User, "FELIX_KAFKA_SASL_PLAIN_USERS=" + noisyTenant + ":" + server.Password,
 	}
 	return b.start(ctx, v.Config)

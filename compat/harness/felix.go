@@ -100,7 +100,7 @@ func FastFelixEnv() []string {
 
 // env returns Felix's settings. Other FELIX_ variables are inherited from the caller.
 func (f *felixServer) env() ([]string, error) {
-	env := append(FastFelixEnv(), "FELIX_KAFKA_DEFAULT_NAMESPACE=default")
+	env := FastFelixEnv()
 	switch f.o.Security {
 	case Development: // any authentication setting would disable development mode
 	case Plaintext:

@@ -29,7 +29,6 @@ const (
 type Timing struct {
 	Heartbeat time.Duration // time between heartbeats
 	Expiry    time.Duration // silence after which a node has expired
-	Margin    time.Duration // further silence before its shards are reassigned; at least Expiry/4 is used
 }
 
 // Lease returns how long a broker may serve after sending a heartbeat that was accepted.
@@ -49,5 +48,5 @@ func (t Timing) NextHeartbeat(urgent bool) time.Duration {
 // settings keeps leases safe while a change of the settings is rolled out.
 func (t Timing) downAfter(nodeExpiry time.Duration) time.Duration {
 	expiry := max(t.Expiry, nodeExpiry)
-	return expiry + max(t.Margin, expiry/4)
+	return expiry + expiry/4 // the margin allows for clock drift
 }

@@ -2,6 +2,9 @@ package ids
 
 import "strings"
 
+// DefaultNamespace is the namespace that Kafka clients address without a prefix.
+const DefaultNamespace = "default"
+
 // MaxNameLength is the maximum length of a tenant or namespace name.
 const MaxNameLength = 128
 
@@ -26,10 +29,10 @@ func ValidName(name string) bool {
 }
 
 // CutNamespace splits a Kafka topic name at its first dot. It reports whether the name has a namespace prefix: a valid
-// namespace name other than defaultNamespace, followed by a usable stream name.
-func CutNamespace(topic, defaultNamespace string) (namespace, stream string, ok bool) {
+// namespace name other than DefaultNamespace, followed by a usable stream name.
+func CutNamespace(topic string) (namespace, stream string, ok bool) {
 	namespace, stream, _ = strings.Cut(topic, ".")
-	if stream == "" || stream == "." || stream == ".." || namespace == defaultNamespace || !ValidName(namespace) {
+	if stream == "" || stream == "." || stream == ".." || namespace == DefaultNamespace || !ValidName(namespace) {
 		return "", "", false
 	}
 	return namespace, stream, true

@@ -15,7 +15,7 @@ type Node struct {
 
 // NodeSpec holds a node's location and addresses.
 type NodeSpec struct {
-	Region        string            `json:"region"`
+	Region        string            `json:"region" jsonschema_description:"Always local."`
 	Zone          string            `json:"zone,omitempty"`
 	ClientAddr    string            `json:"client_addr,omitempty"`
 	AdvertiseAddr string            `json:"advertise_addr,omitempty" jsonschema_description:"The address for other nodes."`
@@ -36,11 +36,6 @@ type Placement struct {
 	Routable  bool     `json:"routable"`
 	Reasons   []string `json:"reasons"`
 	Remaining *int     `json:"remaining_shards,omitempty" jsonschema_description:"Number of shards that the node still has. Present only during and after a drain."`
-}
-
-// Regions lists the regions that contain at least one node.
-type Regions struct {
-	Items []string `json:"items"`
 }
 
 // Features lists the cluster-wide feature flags.

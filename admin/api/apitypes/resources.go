@@ -14,7 +14,6 @@ type Stream struct {
 	Consistency       string    `json:"consistency" jsonschema:"enum=Leader,enum=Quorum"`
 	Delivery          string    `json:"delivery" jsonschema:"enum=AtLeastOnce,enum=AtMostOnce"`
 	Durable           bool      `json:"durable"`
-	Region            string    `json:"region,omitempty"`
 	Routing           string    `json:"routing,omitempty" jsonschema:"enum=modulo,enum=jump_hash" jsonschema_description:"Omitted for modulo."`
 
 	EffectiveRetention *EffectiveRetention `json:"effective_retention,omitempty" jsonschema_description:"The limits in effect, including defaults and topic configs. Omitted for an in-memory stream."`
@@ -75,7 +74,7 @@ type StreamRequest struct {
 	Consistency       *string    `json:"consistency,omitempty" jsonschema:"enum=Leader,enum=Quorum,enum=Auto" jsonschema_description:"Defaults to Leader. Auto selects Quorum with three or more replicas, and otherwise Leader. Quorum requires durable."`
 	Delivery          *string    `json:"delivery,omitempty" jsonschema:"enum=AtLeastOnce,enum=AtMostOnce" jsonschema_description:"Informational. Defaults to AtLeastOnce."`
 	Durable           bool       `json:"durable,omitempty" jsonschema_description:"Stores records on disk instead of only in memory. Immutable. Defaults to false."`
-	Region            *string    `json:"region,omitempty" jsonschema:"minLength=1" jsonschema_description:"Restricts replicas to this region. Immutable. Defaults to any region."`
+	Region            *string    `json:"region,omitempty" jsonschema:"minLength=1" jsonschema_description:"Has no effect. Only local is accepted."`
 	Routing           *string    `json:"routing,omitempty" jsonschema:"enum=modulo,enum=jump_hash" jsonschema_description:"How record keys map to shards. Immutable."`
 }
 

@@ -1462,7 +1462,6 @@ type Topic struct {
 	Kind              uint32                 `protobuf:"varint,10,opt,name=kind" json:"kind,omitempty"`              // 0 stream, 1 queue
 	Delivery          uint32                 `protobuf:"varint,11,opt,name=delivery" json:"delivery,omitempty"`      // 0 at least once, 1 at most once
 	Routing           uint32                 `protobuf:"varint,12,opt,name=routing" json:"routing,omitempty"`        // 0 modulo, 1 jump hash
-	Region            string                 `protobuf:"bytes,13,opt,name=region" json:"region,omitempty"`
 	Overrides         map[string]string      `protobuf:"bytes,14,rep,name=overrides" json:"overrides,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Partitions        []*Partition           `protobuf:"bytes,15,rep,name=partitions" json:"partitions,omitempty"`
 	Reported          bool                   `protobuf:"varint,105,opt,name=reported" json:"reported,omitempty"` // Quorum commits wait for a report
@@ -1583,13 +1582,6 @@ func (x *Topic) GetRouting() uint32 {
 		return x.Routing
 	}
 	return 0
-}
-
-func (x *Topic) GetRegion() string {
-	if x != nil {
-		return x.Region
-	}
-	return ""
 }
 
 func (x *Topic) GetOverrides() map[string]string {
@@ -2503,7 +2495,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\rsubscriptions\x18\x03 \x01(\x03R\rsubscriptions\x12\x1f\n" +
 	"\vcache_bytes\x18\x04 \x01(\x03R\n" +
 	"cacheBytes\x12#\n" +
-	"\rstorage_bytes\x18\x05 \x01(\x03R\fstorageBytes\"\xe4\x04\n" +
+	"\rstorage_bytes\x18\x05 \x01(\x03R\fstorageBytes\"\xcc\x04\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1c\n" +
@@ -2517,8 +2509,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x04kind\x18\n" +
 	" \x01(\rR\x04kind\x12\x1a\n" +
 	"\bdelivery\x18\v \x01(\rR\bdelivery\x12\x18\n" +
-	"\arouting\x18\f \x01(\rR\arouting\x12\x16\n" +
-	"\x06region\x18\r \x01(\tR\x06region\x12B\n" +
+	"\arouting\x18\f \x01(\rR\arouting\x12B\n" +
 	"\toverrides\x18\x0e \x03(\v2$.felix.metadata.Topic.OverridesEntryR\toverrides\x129\n" +
 	"\n" +
 	"partitions\x18\x0f \x03(\v2\x19.felix.metadata.PartitionR\n" +

@@ -30,16 +30,15 @@ type ClusterConfig struct {
 	CertFile, KeyFile, CAFile string
 	AllowUnauthenticated      bool
 
-	HeartbeatInterval, ExpiryTimeout, RegrantMargin time.Duration
-	PingInterval, ReplicaLagTime                    time.Duration
-	SuspectAfter                                    time.Duration // 0 disables fast failover
+	HeartbeatInterval, ExpiryTimeout time.Duration
+	PingInterval, ReplicaLagTime     time.Duration
+	SuspectAfter                     time.Duration // 0 disables fast failover
 
 	MoveHold           time.Duration // 0 holds no requests
 	MoveLimits         metadata.MoveLimits
 	MoveBytesPerSecond int
 	RestoreAfter       time.Duration
 	RebalanceAfter     time.Duration
-	MoveHoldMax        int
 	HandoffTimeout     time.Duration     // 0 skips the handover
 	PendingFeatures    metadata.Features // not finalized when the cluster is created
 	QuorumReads        string            // "majority" or "lease"
@@ -113,14 +112,9 @@ func (l *Loaded) deriveClusterDefaults() {
 		c.Advertise = cmp.Or(c.Advertise, c.controllerAddr(l.Config.NodeID), c.Listen)
 		c.Listen = cmp.Or(c.Listen, c.Advertise)
 	}
-	c.RegrantMargin = cmp.Or(c.RegrantMargin, c.minRegrantMargin())
 	if l.Origins["node_heartbeat_interval_ms"] == "default" {
 		c.HeartbeatInterval = min(c.HeartbeatInterval, (c.ExpiryTimeout / 3).Truncate(time.Millisecond))
 	}
-}
-
-func (c *ClusterConfig) minRegrantMargin() time.Duration {
-	return (c.ExpiryTimeout / 4).Round(time.Millisecond)
 }
 
 func (c *Config) validateRoles() error {
@@ -144,9 +138,6 @@ func (c *ClusterConfig) validateTimings() []error {
 	var errs errorList
 	if 2*c.HeartbeatInterval > c.ExpiryTimeout {
 		errs.addf("node_heartbeat_interval_ms must be at most half of node_expiry_timeout_ms, or leases would lapse")
-	}
-	if c.RegrantMargin < c.minRegrantMargin() {
-		errs.addf("node_regrant_margin_ms must be at least a quarter of node_expiry_timeout_ms")
 	}
 	if c.SuspectAfter != 0 && c.SuspectAfter < 2*c.PingInterval {
 		errs.addf("leader_suspect_after_ms must be 0 or at least twice peer_ping_interval_ms")

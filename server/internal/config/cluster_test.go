@@ -18,7 +18,7 @@ func TestClusterDefaults(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c := l.Config.Cluster; c.Listen != "10.0.0.1:1" || l.Config.Development ||
-		c.HeartbeatInterval.Milliseconds() != 400 || c.RegrantMargin.Milliseconds() != 300 {
+		c.HeartbeatInterval.Milliseconds() != 400 {
 		t.Errorf("got %+v", c)
 	}
 }
@@ -35,7 +35,6 @@ func TestInvalidClusterSettings(t *testing.T) {
 		"FELIX_INTERNAL_TLS_CA=":          "felix init",
 		"FELIX_ROLES=broker":              "needs the controller role",
 		"FELIX_QUIC_BIND=:5000":           "set client_advertise_addr",
-		"FELIX_NODE_REGRANT_MARGIN_MS=1":  "at least a quarter",
 		"FELIX_LEADER_SUSPECT_AFTER_MS=1": "at least twice",
 
 		"FELIX_NODE_HEARTBEAT_INTERVAL_MS=14000":                          "at most half",

@@ -57,7 +57,6 @@ type KafkaConfig struct {
 	TLS                 bool
 	AnonymousTenant     string
 	AnonymousAdmin      bool
-	DefaultNamespace    string
 	AutoCreateTopics    bool
 	DefaultPartitions   int
 	MaxConnections      int // 0 is unlimited
@@ -91,23 +90,21 @@ type TLSConfig struct {
 
 // StorageConfig configures the logs. Topic configs override the fields that have a Kafka equivalent.
 type StorageConfig struct {
-	SyncMode                  string // none, periodic, on_commit
-	SyncTransactions          bool
-	SyncInterval              time.Duration
-	SegmentBytes              int64
-	RetentionBytes            int64         // -1 unlimited
-	Retention                 time.Duration // negative unlimited
-	RetentionInterval         time.Duration
-	IndexSpacingBytes         int64
-	Preallocate               bool
-	VerifyAllOnOpen           bool
-	CompactionBytesPerSec     int64 // 0 unlimited
-	ScrubBytesPerSec          int64 // 0 disabled
-	ProducersPerShard         int
-	ProducerExpiry            time.Duration
-	HotTailBytes              int64
-	MaxOpenFiles              int // 0 derives it from the process limit
-	SyncWorkers, OpenParallel int
+	SyncMode              string // none, periodic, on_commit
+	SyncTransactions      bool
+	SyncInterval          time.Duration
+	SegmentBytes          int64
+	RetentionBytes        int64         // -1 unlimited
+	Retention             time.Duration // negative unlimited
+	RetentionInterval     time.Duration
+	Preallocate           bool
+	VerifyAllOnOpen       bool
+	CompactionBytesPerSec int64 // 0 unlimited
+	ScrubBytesPerSec      int64 // 0 disabled
+	ProducersPerShard     int
+	ProducerExpiry        time.Duration
+	HotTailBytes          int64
+	MaxOpenFiles          int // 0 derives it from the process limit
 }
 
 // DevDir returns the directory of the development credentials and the generated CA.

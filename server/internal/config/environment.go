@@ -37,11 +37,6 @@ func readEnvironment(src Sources, table []setting) (map[string]string, error) {
 		}
 	}
 	errs := errorList{checkSynonyms(env, FileEnv, legacyFileEnv)}
-	for _, s := range removedSettings {
-		if env[s.env] != "" {
-			errs.addf("%s has been removed, because %s: unset it", s.env, s.remedy)
-		}
-	}
 	for _, s := range table {
 		if name := s.fileVariable(); s.Secret && env[name] != "" {
 			text, err := src.ReadFile(env[name])

@@ -96,11 +96,6 @@ func (f *fileReader) readScalar(key string, value *yaml.Node) (string, error) {
 // unknownKeyError returns the error for an unknown key, with suggestions. Insecure and secret settings deliberately
 // have no key, because files get copied between machines.
 func (f *fileReader) unknownKeyError(at *yaml.Node, key string) error {
-	for _, s := range removedSettings {
-		if s.key == key {
-			return f.errorf(at, "%s has been removed, because %s: delete it", key, s.remedy)
-		}
-	}
 	flat := strings.ReplaceAll(strings.ToUpper(key), ".", "_")
 	var keys []string
 	for _, s := range f.table {

@@ -140,7 +140,7 @@ var clientAddressKeys = []string{"kafka.listen", "quic_bind", "api_bind", "clien
 // accessEnvPrefixes lists prefixes of environment variables that configure access or cluster membership. Even an
 // unknown variable with such a prefix disables development mode, so that a typo cannot leave the server open.
 var accessEnvPrefixes = []string{
-	"FELIX_BOOTSTRAP_", "FELIX_CONTROLPLANE_", "FELIX_INTERNAL_", "FELIX_NODE_", "FELIX_RAFT_", "FELIX_REGION_",
+	"FELIX_BOOTSTRAP_", "FELIX_CONTROLPLANE_", "FELIX_INTERNAL_", "FELIX_NODE_", "FELIX_RAFT_",
 	"FELIX_TLS_", "FELIX_ADMIN_",
 }
 

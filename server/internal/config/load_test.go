@@ -28,7 +28,6 @@ func TestLoadDevModeDefaults(t *testing.T) {
 	k := l.Config.Kafka
 	got := map[string]any{
 		"listen": k.Listen, "tls": k.TLS, "anonymous": k.AnonymousTenant, "create": k.AutoCreateTopics,
-		"namespace":   k.DefaultNamespace,
 		"connections": k.MaxConnections, "per_ip": k.MaxConnectionsPerIP, "request": k.MaxRequestBytes,
 		"admin": l.Config.MetricsListen,
 		"sync":  l.Config.Storage.SyncMode, "interval": l.Config.Storage.SyncInterval,
@@ -36,7 +35,7 @@ func TestLoadDevModeDefaults(t *testing.T) {
 		"quorum":  l.Config.QuorumTimeout, "decoded": l.Config.MaxBatchDecodedBytes,
 	}
 	want := map[string]any{
-		"listen": "127.0.0.1:9092", "tls": false, "anonymous": "default", "create": true, "namespace": "default",
+		"listen": "127.0.0.1:9092", "tls": false, "anonymous": "default", "create": true,
 		"connections": 10000, "per_ip": 1024, "request": int64(100 << 20), "admin": "127.0.0.1:8080",
 		"sync": "periodic", "interval": 250 * time.Millisecond, "segment": int64(256 << 20),
 		"quorum": 5 * time.Second, "decoded": int64(16 << 20),
@@ -94,7 +93,6 @@ func TestWhichSettingsDisableDevMode(t *testing.T) {
 		{"cert_export", Sources{Environ: []string{"FELIX_TLS_CERT_EXPORT=ca.pem"}}, false},
 		{"advertised_to_native_clients", Sources{Environ: []string{"FELIX_CLIENT_ADVERTISE_ADDR=192.0.2.1:5000"}}, false},
 		{"advertised_on_loopback", Sources{Environ: []string{"FELIX_CLIENT_ADVERTISE_ADDR=127.0.0.1:5000"}}, true},
-		{"region", Sources{Environ: []string{"FELIX_REGION_ID=eu"}}, false},
 		{"bootstrap_token", Sources{Environ: []string{"FELIX_BOOTSTRAP_TOKEN=0123456789abcdef"}}, false},
 		{"raft_of_a_later_release", Sources{Environ: []string{"FELIX_RAFT_PEERS=1=a:1"}}, false},
 		{"peers_of_a_later_release", Sources{Environ: []string{"FELIX_NODE_TOKEN_FILE=t"}}, false},
@@ -262,7 +260,6 @@ func TestLoadRejectsInvalidSettings(t *testing.T) {
 			Sources{Environ: []string{"FELIX_KAFKA_ANONYMOUS_TENANT=a/b"}},
 			"only letters, digits",
 		},
-		{"namespace", Sources{Environ: []string{"FELIX_KAFKA_DEFAULT_NAMESPACE=-a"}}, "first character"},
 		{"dev_mode_disabled_by_a_file", Sources{
 			ConfigFile: "n.yml",
 			ReadFile:   fileWith("kafka: {listen: 127.0.0.1:0}"),

@@ -39,15 +39,3 @@ func TestSmallMemoryBudgetLowersRequestLimitAndWarnsAboutTailCache(t *testing.T)
 		t.Errorf("want one warning about the tail cache, got %q", got)
 	}
 }
-
-func TestRemovedSettingsAreRejected(t *testing.T) {
-	for _, s := range removedSettings {
-		_, envErr := Load(Sources{ReadFile: noFile, Environ: []string{s.env + "=1MiB"}})
-		_, fileErr := parseFile([]byte(s.key+": 1MiB"), "felix.yaml", nil)
-		for _, err := range []error{envErr, fileErr} {
-			if err == nil || !strings.Contains(err.Error(), "has been removed, because "+s.remedy) {
-				t.Errorf("%s: got %v, want an error with the remedy", s.key, err)
-			}
-		}
-	}
-}

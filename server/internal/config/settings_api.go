@@ -12,9 +12,6 @@ import (
 // APIConfig configures the control-plane API and the bootstrap listener. The API's address and certificate are in
 // Config and TLSConfig.
 type APIConfig struct {
-	Region                   string
-	ReadyTimeout, ReadyCache time.Duration
-
 	Bootstrap                         bool
 	BootstrapListen                   string
 	BootstrapToken, BootstrapPrevious string
@@ -30,28 +27,6 @@ type APIConfig struct {
 
 func apiSettings() []setting {
 	return []setting{
-		{
-			Key: "region_id", Env: "FELIX_REGION_ID", Kind: "text",
-			Default: api.DefaultRegion, DisablesDevMode: true,
-			Doc:  "Region of this node. Streams that require another region cannot be placed on it.",
-			bind: func(c *Config) binding { return bindString(&c.API.Region) },
-		},
-		{
-			Key: "readiness_timeout_ms", Env: "FELIX_READINESS_TIMEOUT_MS", Kind: "ms",
-			Default: millis(api.DefaultReadyTimeout),
-			Doc:     "Time limit for the control-plane API's readiness check.",
-			bind: func(c *Config) binding {
-				return bindDuration(&c.API.ReadyTimeout, time.Millisecond, 10*time.Millisecond, time.Minute)
-			},
-		},
-		{
-			Key: "readiness_cache_ttl_ms", Env: "FELIX_READINESS_CACHE_TTL_MS", Kind: "ms",
-			Default: millis(api.DefaultReadyCache),
-			Doc:     "How long the control-plane API caches the result of its readiness check.",
-			bind: func(c *Config) binding {
-				return bindDuration(&c.API.ReadyCache, time.Millisecond, time.Millisecond, time.Minute)
-			},
-		},
 		{
 			Key: "exchange_token_ttl_seconds", Env: "FELIX_EXCHANGE_TOKEN_TTL_SECONDS", Kind: "s",
 			Default:    seconds(api.DefaultTokenTTL),
@@ -135,7 +110,7 @@ func apiSettings() []setting {
 // minBootstrapTokenLength keeps the bootstrap token from being guessed.
 const minBootstrapTokenLength = 16
 
-// validate rejects incomplete or insecure bootstrap settings and an empty region.
+// validate rejects incomplete or insecure bootstrap settings.
 func (c *APIConfig) validate(allowInsecure bool) []error {
 	var errs errorList
 	if c.BootstrapToken == "" && c.BootstrapPrevious != "" {
@@ -170,9 +145,6 @@ func (c *APIConfig) validate(allowInsecure bool) []error {
 		if !slices.Contains(idp.Algorithms, name) {
 			errs.addf("oidc_allowed_algorithms: %q is not one of %s", name, strings.Join(idp.Algorithms, ", "))
 		}
-	}
-	if c.Region == "" {
-		errs.addf("region_id is empty")
 	}
 	return errs
 }

@@ -107,12 +107,6 @@ func failureDetectionSettings() []setting {
 			bind: func(c *Config) binding { return bindMillis(&c.Cluster.ExpiryTimeout, 10*shortest) },
 		},
 		{
-			Key: "node_regrant_margin_ms", Env: "FELIX_NODE_REGRANT_MARGIN_MS", Kind: "ms", Default: "0",
-			Doc: "Extra wait after `node_expiry_timeout_ms` before a broker's shards are reassigned, to allow for clock " +
-				"drift. 0 means a quarter of that timeout, which is also the minimum.",
-			bind: func(c *Config) binding { return bindMillis(&c.Cluster.RegrantMargin, 0) },
-		},
-		{
 			Key: "peer_ping_interval_ms", Env: "FELIX_PEER_PING_INTERVAL_MS", Kind: "ms",
 			Default: millis(broker.DefaultPingInterval),
 			Doc:     "How often a broker checks that the other brokers respond.",
@@ -141,11 +135,6 @@ func leadershipSettings() []setting {
 			Key: "shard_move_hold_ms", Env: "FELIX_SHARD_MOVE_HOLD_MS", Kind: "ms", Default: "2000",
 			Doc:  "How long a request waits while its shard changes leader. 0 rejects it immediately.",
 			bind: func(c *Config) binding { return bindMillis(&c.Cluster.MoveHold, 0) },
-		},
-		{
-			Key: "shard_move_hold_max", Env: "FELIX_SHARD_MOVE_HOLD_MAX", Kind: "n", Default: "1024",
-			Doc:  "Maximum number of requests that wait for their shards to change leader.",
-			bind: func(c *Config) binding { return bindInt(&c.Cluster.MoveHoldMax, 1, math.MaxInt32) },
 		},
 		{
 			Key: "shutdown_handoff_timeout_ms", Env: "FELIX_SHUTDOWN_HANDOFF_TIMEOUT_MS", Kind: "ms", Default: "30000",

@@ -4,8 +4,6 @@ import (
 	"math"
 	"strconv"
 	"time"
-
-	"github.com/felixlog/felix/metadata"
 )
 
 func kafkaSettings() []setting {
@@ -50,12 +48,6 @@ func kafkaSettings() []setting {
 			Doc: "Static SASL PLAIN users, as `tenant:password,tenant:password`. The user name is the tenant. " +
 				"Clients can also use a token as the password.",
 			bind: func(c *Config) binding { return bindCredentials(&c.Kafka.PlainUsers) },
-		},
-		{
-			Key: "kafka.default_namespace", Env: "FELIX_KAFKA_DEFAULT_NAMESPACE", Kind: "text",
-			Default: metadata.DefaultNamespace,
-			Doc:     "Namespace for Kafka topics whose name has no namespace prefix. It cannot change after the first start.",
-			bind:    func(c *Config) binding { return bindString(&c.Kafka.DefaultNamespace) },
 		},
 		{
 			Key: "kafka.auto_create_topics", Env: "FELIX_KAFKA_AUTO_CREATE_TOPICS", Flag: "kafka-auto-create-topics",

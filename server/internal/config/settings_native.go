@@ -19,8 +19,6 @@ type NativeConfig struct {
 	MTUDiscovery                    bool
 
 	QueueDepth, Workers int
-	CommitConcurrency   int
-	AckWait             time.Duration
 	SubQueuePolicy      string
 }
 
@@ -55,19 +53,6 @@ func nativeConnectionSettings() []setting {
 			Doc: "Time after which a native connection is closed if none of its QUIC streams has authenticated. 0 " +
 				"disables the timeout.",
 			bind: func(c *Config) binding { return bindDuration(&c.Native.AuthTimeout, time.Millisecond, 0, time.Hour) },
-		},
-		{
-			Key: "preauth_max_frame_bytes", Env: "FELIX_PREAUTH_MAX_FRAME_BYTES", Kind: "bytes",
-			Default: formatBytes(nativeDefaults.PreAuthFrame),
-			Doc:     "Maximum native frame size before authentication, capped at `max_frame_bytes`.",
-			bind:    func(c *Config) binding { return bindBytes(&c.Native.PreAuthFrame, 1*kib, gib) },
-		},
-		{
-			Key: "preauth_max_streams_per_conn", Env: "FELIX_PREAUTH_MAX_STREAMS_PER_CONN", Kind: "n",
-			Default: strconv.Itoa(nativeDefaults.PreAuthStreams),
-			Doc: "Maximum number of unauthenticated QUIC streams read concurrently on one native connection. " +
-				"Further streams wait.",
-			bind: func(c *Config) binding { return bindInt(&c.Native.PreAuthStreams, 1, 1024) },
 		},
 		{
 			Key: "max_frame_bytes", Env: "FELIX_MAX_FRAME_BYTES", Kind: "bytes",
@@ -145,12 +130,6 @@ func publishSettings() []setting {
 			bind: func(c *Config) binding { return bindInt(&c.Native.Workers, 1, 1024) },
 		},
 		{
-			Key: "pub_flush_concurrency", Env: "FELIX_BROKER_PUB_FLUSH_CONCURRENCY", Kind: "n",
-			Default: strconv.Itoa(brokerDefaults.CommitConcurrency),
-			Doc:     "Maximum number of native publishes per shard that are written but not yet committed.",
-			bind:    func(c *Config) binding { return bindInt(&c.Native.CommitConcurrency, 1, 100_000) },
-		},
-		{
 			Key: "publish_queue_wait_timeout_ms", Env: "FELIX_PUBLISH_QUEUE_WAIT_MS", Kind: "ms",
 			Default: millis(brokerDefaults.PublishQueueWait),
 			Doc: "How long a native publish waits for space in a full queue before it is rejected. Applies to " +
@@ -158,29 +137,6 @@ func publishSettings() []setting {
 			bind: func(c *Config) binding {
 				return bindDuration(&c.Native.EnqueueTimeout, time.Millisecond, time.Millisecond, time.Hour)
 			},
-		},
-		{
-			Key: "ack_wait_timeout_ms", Env: "FELIX_ACK_WAIT_TIMEOUT_MS", Kind: "ms",
-			Default: millis(brokerDefaults.AckWait),
-			Doc: "How long a native publish waits for its commit. The effective value is at least " +
-				"`publish_quorum_timeout_ms` plus 500.",
-			bind: func(c *Config) binding {
-				return bindDuration(&c.Native.AckWait, time.Millisecond, time.Millisecond, time.Hour)
-			},
-		},
-		{
-			Key: "pub_conn_inflight_bytes", Env: "FELIX_BROKER_PUBLISH_CONN_INFLIGHT_BYTES", Kind: "bytes",
-			Default: formatBytes(nativeDefaults.ConnBytes),
-			Doc: "Maximum bytes of native publishes in flight for one authenticated identity on one connection. " +
-				"All identities on the connection together may have four times as much.",
-			bind: func(c *Config) binding { return bindBytes(&c.Native.ConnBytes, 64*kib, maxBytes) },
-		},
-		{
-			Key: "publish_window", Env: "FELIX_BROKER_PUBLISH_WINDOW", Kind: "n",
-			Default: strconv.Itoa(nativeDefaults.PublishWindow),
-			Doc: "Maximum number of unacknowledged publishes on a QUIC stream that uses ordered acknowledgements. " +
-				"At the limit the server stops reading the stream. 0 disables ordered acknowledgements.",
-			bind: func(c *Config) binding { return bindInt(&c.Native.PublishWindow, 0, 1024) },
 		},
 	}
 }
@@ -216,24 +172,6 @@ func subscribeSettings() []setting {
 			bind: func(c *Config) binding { return bindInt(&c.Native.MaxIdentitySubscriptions, 1, math.MaxInt32) },
 		},
 		{
-			Key: "subscriber_max_bytes_per_write", Env: "FELIX_SUB_MAX_BYTES_PER_WRITE", Kind: "bytes",
-			Default: formatBytes(nativeDefaults.WriteBytes),
-			Doc:     "Maximum bytes sent to a subscriber in one write.",
-			bind:    func(c *Config) binding { return bindBytes(&c.Native.WriteBytes, 4*kib, 16*mib) },
-		},
-		{
-			Key: "event_batch_max_events", Env: "FELIX_EVENT_BATCH_MAX_EVENTS", Kind: "n",
-			Default: strconv.Itoa(nativeDefaults.EventsPerFrame),
-			Doc:     "Maximum number of events in one frame sent to a subscriber.",
-			bind:    func(c *Config) binding { return bindInt(&c.Native.EventsPerFrame, 1, 65536) },
-		},
-		{
-			Key: "event_batch_max_bytes", Env: "FELIX_EVENT_BATCH_MAX_BYTES", Kind: "bytes",
-			Default: formatBytes(nativeDefaults.BytesPerFrame),
-			Doc:     "Maximum size of one frame sent to a subscriber. A larger event gets a frame of its own.",
-			bind:    func(c *Config) binding { return bindBytes(&c.Native.BytesPerFrame, 4*kib, gib) },
-		},
-		{
 			Env: "FELIX_DURABLE_MAX_RECORDS_PER_READ", Kind: "n",
 			Default: strconv.Itoa(nativeDefaults.RecordsPerRead),
 			Doc:     "Maximum number of records returned by one native read request.",
@@ -242,15 +180,11 @@ func subscribeSettings() []setting {
 	}
 }
 
-// validate rejects conflicting native limits and the unsupported queue policy.
+// validate rejects the unsupported queue policy.
 func (n *NativeConfig) validate() error {
-	var errs errorList
 	if n.SubQueuePolicy == "block" {
-		errs.addf("subscriber_queue_policy: block is not supported, because a slow subscriber would stall " +
+		return errors.New("subscriber_queue_policy: block is not supported, because a slow subscriber would stall " +
 			"all publishers: use a durable stream, on which subscribers resume without loss")
 	}
-	if n.BytesPerFrame > n.MaxFrame {
-		errs.addf("event_batch_max_bytes (%d) must not exceed max_frame_bytes (%d)", n.BytesPerFrame, n.MaxFrame)
-	}
-	return errors.Join(errs...)
+	return nil
 }

@@ -59,12 +59,6 @@ func storageSettings() []setting {
 			},
 		},
 		{
-			Key: "storage.index_spacing_bytes", Env: "FELIX_DURABLE_INDEX_SPACING_BYTES", Kind: "bytes",
-			Default: strconv.Itoa(log.DefaultIndexIntervalBytes),
-			Doc:     "Bytes of log data between entries in the offset and time indexes.",
-			bind:    func(c *Config) binding { return bindBytes(&c.Storage.IndexSpacingBytes, 512, 16*mib) },
-		},
-		{
 			Key: "storage.preallocate", Env: "FELIX_DURABLE_PREALLOCATE", Kind: "bool", Default: "true",
 			Doc:  "Preallocate disk space as a segment grows.",
 			bind: func(c *Config) binding { return bindBool(&c.Storage.Preallocate) },
@@ -112,18 +106,6 @@ func storageSettings() []setting {
 			Doc: "Maximum number of open segment files, capped at half of the process's open file limit. " +
 				"0 uses a quarter of that limit, up to 4,096.",
 			bind: func(c *Config) binding { return bindInt(&c.Storage.MaxOpenFiles, 0, 1<<20) },
-		},
-		{
-			Key: "storage.sync_workers", Env: "FELIX_SYNC_WORKERS", Kind: "n",
-			Default: strconv.Itoa(log.DefaultSyncWorkers),
-			Doc:     "Maximum number of concurrent fsyncs.",
-			bind:    func(c *Config) binding { return bindInt(&c.Storage.SyncWorkers, 1, 256) },
-		},
-		{
-			Key: "storage.open_parallel", Env: "FELIX_OPEN_PARALLEL", Kind: "n",
-			Default: strconv.Itoa(brokerDefaults.OpenWorkers),
-			Doc:     "Number of logs recovered in parallel at startup.",
-			bind:    func(c *Config) binding { return bindInt(&c.Storage.OpenParallel, 1, 256) },
 		},
 	}
 }

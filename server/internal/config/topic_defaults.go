@@ -9,7 +9,6 @@ func (c *Config) TopicDefaults() *kafkaconfig.TopicConfig {
 	t.SegmentBytes = s.SegmentBytes
 	t.RetentionBytes = s.RetentionBytes
 	t.RetentionMs = max(s.Retention.Milliseconds(), -1)
-	t.IndexIntervalBytes = int32(s.IndexSpacingBytes)
 	t.Preallocate = s.Preallocate
 	return t
 }

@@ -35,9 +35,6 @@ func (l *Loaded) validate() error {
 		errs.addf("max_batch_decoded_bytes (%d) is larger than memory_budget_bytes (%d)", c.MaxBatchDecodedBytes,
 			c.MemoryBudgetBytes)
 	}
-	if c.Storage.IndexSpacingBytes > c.Storage.SegmentBytes {
-		errs.addf("storage.index_spacing_bytes is larger than storage.segment_bytes: the index would never have an entry")
-	}
 	if (c.TLS.CertFile == "") != (c.TLS.KeyFile == "") {
 		errs.addf("tls.cert and tls.key must be set together")
 	}
@@ -131,11 +128,11 @@ func (l *Loaded) devModeHint() string {
 	return fmt.Sprintf(" (development mode was turned off by %s)", l.DevModeDisabledBy)
 }
 
-// validateNames checks tenant and namespace names early. The controller would reject them only after startup has
+// validateNames checks tenant names early. The controller would reject them only after startup has
 // created directories and bound ports.
 func (l *Loaded) validateNames() []error {
 	k := &l.Config.Kafka
-	errs := []error{metadata.ValidateName("namespace", k.DefaultNamespace)}
+	var errs []error
 	if k.AnonymousTenant != "" {
 		errs = append(errs, metadata.ValidateName("tenant", k.AnonymousTenant))
 	}

@@ -116,7 +116,6 @@ func TestBootstrapSettings(t *testing.T) {
 			"FELIX_BOOTSTRAP_ENABLED=true", "FELIX_BOOTSTRAP_TOKEN=0123456789abcdef",
 			"FELIX_BOOTSTRAP_DEV_TOKENS=true",
 		}, ""},
-		{"no_region", []string{"FELIX_REGION_ID= "}, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			// Add the settings that a node needs outside development mode.

@@ -16,8 +16,6 @@ const identityVersion = 1
 type identity struct {
 	Version int    `json:"version"`
 	NodeID  string `json:"node_id"`
-	// DefaultNamespace is the kafka.default_namespace setting. It is empty after a restore or repair.
-	DefaultNamespace string `json:"default_namespace,omitempty"`
 	Membership
 }
 
@@ -25,9 +23,7 @@ func identityPath(dataDir string) string { return filepath.Join(dataDir, "meta",
 
 // CheckOwner returns an error if the data directory belongs to another node. fresh reports that it has no owner yet.
 // The caller then calls Claim once it is serving, which keeps that fsync from delaying the first clients.
-//
-// It also rejects a change of the default namespace, which would rename Kafka topics.
-func CheckOwner(dataDir, nodeID, defaultNamespace string) (fresh bool, err error) {
+func CheckOwner(dataDir, nodeID string) (fresh bool, err error) {
 	path := identityPath(dataDir)
 	id, err := readIdentity(path)
 	if err != nil || id.NodeID == "" {
@@ -36,13 +32,6 @@ func CheckOwner(dataDir, nodeID, defaultNamespace string) (fresh bool, err error
 	if id.NodeID != nodeID {
 		return false, fmt.Errorf("data directory %s belongs to node %q, not %q: set --node-id or --data-dir", dataDir,
 			id.NodeID, nodeID)
-	}
-	if id.DefaultNamespace == "" {
-		// A full disk must not prevent startup; the next start retries.
-		_ = Claim(dataDir, nodeID, defaultNamespace, id.Membership)
-	} else if id.DefaultNamespace != defaultNamespace {
-		return false, fmt.Errorf("changing kafka.default_namespace from %q to %q would rename Kafka topics: "+
-			"restore the setting, or edit %s to accept the new names", id.DefaultNamespace, defaultNamespace, path)
 	}
 	return false, nil
 }
@@ -75,10 +64,8 @@ func readIdentity(path string) (id identity, err error) {
 }
 
 // Claim durably records nodeID as the owner of the data directory.
-func Claim(dataDir, nodeID, defaultNamespace string, m Membership) error {
-	text, err := json.Marshal(identity{
-		Version: identityVersion, NodeID: nodeID, DefaultNamespace: defaultNamespace, Membership: m,
-	})
+func Claim(dataDir, nodeID string, m Membership) error {
+	text, err := json.Marshal(identity{Version: identityVersion, NodeID: nodeID, Membership: m})
 	if err != nil {
 		return err
 	}

@@ -8,36 +8,24 @@ import (
 
 func TestCheckOwner(t *testing.T) {
 	dir := t.TempDir()
-	if fresh, err := CheckOwner(dir, "a", "default"); err != nil || !fresh {
+	if fresh, err := CheckOwner(dir, "a"); err != nil || !fresh {
 		t.Fatalf("got %v, %v for an empty directory, want fresh", fresh, err)
 	}
-	if err := Claim(dir, "a", "default", Membership{}); err != nil {
+	if err := Claim(dir, "a", Membership{}); err != nil {
 		t.Fatal(err)
 	}
-	if fresh, err := CheckOwner(dir, "a", "default"); err != nil || fresh {
+	if fresh, err := CheckOwner(dir, "a"); err != nil || fresh {
 		t.Fatalf("got %v, %v for a claimed directory", fresh, err)
 	}
-	if _, err := CheckOwner(dir, "b", "default"); err == nil || !strings.Contains(err.Error(), `belongs to node "a"`) {
+	if _, err := CheckOwner(dir, "b"); err == nil || !strings.Contains(err.Error(), `belongs to node "a"`) {
 		t.Errorf("got %v, want an error that names the owner", err)
 	}
 	for _, text := range []string{`{"version":2,"node_id":"a"}`, `{`, ``} {
 		if err := os.WriteFile(identityPath(dir), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := CheckOwner(dir, "a", "default"); err == nil || !strings.Contains(err.Error(), "node.json") {
+		if _, err := CheckOwner(dir, "a"); err == nil || !strings.Contains(err.Error(), "node.json") {
 			t.Errorf("%q: got %v, want an error that names the file", text, err)
-		}
-	}
-}
-
-func TestDefaultNamespaceCannotChange(t *testing.T) {
-	dir := t.TempDir()
-	if err := Claim(dir, "a", "", Membership{}); err != nil { // as a restore writes it
-		t.Fatal(err)
-	}
-	for _, namespace := range []string{"shop", "default", "shop"} {
-		if _, err := CheckOwner(dir, "a", namespace); (err == nil) != (namespace == "shop") {
-			t.Errorf("namespace %s: got %v", namespace, err)
 		}
 	}
 }

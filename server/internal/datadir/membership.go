@@ -52,7 +52,7 @@ func ForgetIncarnation(dataDir string) error {
 		return err
 	}
 	id.Incarnation = 0
-	return Claim(dataDir, id.NodeID, id.DefaultNamespace, id.Membership)
+	return Claim(dataDir, id.NodeID, id.Membership)
 }
 
 // Member keeps the Membership of a node's data directory up to date. It is used only during startup.
@@ -90,7 +90,7 @@ func (d *Member) save(m Membership) error {
 	if m == d.Membership {
 		return nil
 	}
-	if err := Claim(d.Config.DataDir, d.Config.NodeID, d.Config.Kafka.DefaultNamespace, m); err != nil {
+	if err := Claim(d.Config.DataDir, d.Config.NodeID, m); err != nil {
 		return fmt.Errorf("record cluster membership: %w", err)
 	}
 	d.Membership = m

@@ -54,7 +54,7 @@ func TestPrintBanner(t *testing.T) {
 			var out strings.Builder
 			PrintBanner(&out, "1.0", tt.addrs, &config.Config{
 				DataDir: "data",
-				Kafka:   config.KafkaConfig{AnonymousTenant: "default", DefaultNamespace: "default"},
+				Kafka:   config.KafkaConfig{AnonymousTenant: "default"},
 			}, false)
 			for _, want := range tt.want {
 				if !strings.Contains(out.String(), want) {

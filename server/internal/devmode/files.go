@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
@@ -126,7 +127,7 @@ func (d *Issuer) felixctlConfig(nodes ...Addresses) []byte {
 		set("kafka_security", "plaintext")
 	}
 	set("tenant", d.tenant)
-	set("namespace", d.namespace)
+	set("namespace", ids.DefaultNamespace)
 	set("token_file", path(d.files.Token()))
 	if a.API != "" {
 		set("controlplane_url", a.API)

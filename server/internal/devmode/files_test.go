@@ -43,7 +43,7 @@ func TestInvalidKeyFileIsNotOverwritten(t *testing.T) {
 }
 
 func TestFelixctlContext(t *testing.T) {
-	d := &Issuer{files: Files{"/var/lib/felix/dev"}, tenant: "default", namespace: "default"}
+	d := &Issuer{files: Files{"/var/lib/felix/dev"}, tenant: "default"}
 	got := string(d.felixctlConfig(Addresses{Kafka: "127.0.0.1:9092", Native: "0.0.0.0:5000", API: "127.0.0.1:8443"}))
 	const want = `# Written by felix at each start: felixctl --config FILE, or FELIX_CLI_CONFIG=FILE.
 current = "dev"

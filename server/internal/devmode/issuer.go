@@ -26,10 +26,10 @@ const (
 
 // Issuer writes the development tokens and renews them before they expire.
 type Issuer struct {
-	files             Files // may be shared with other nodes
-	local             Files
-	tenant, namespace string
-	now               func() time.Time
+	files  Files // may be shared with other nodes
+	local  Files
+	tenant string
+	now    func() time.Time
 	// sync is Keyring.Sync, or nil if files is not shared.
 	sync func(context.Context) error
 	// publish makes a key the tenant's only development key. isPublished reports whether the tenant has the key.
@@ -45,7 +45,7 @@ func NewIssuer(c *config.Config, keys Keyring, now func() time.Time) *Issuer {
 	tenant := c.Kafka.AnonymousTenant
 	d := &Issuer{
 		files: Files{c.DevDir()}, local: Files{c.LocalDevDir()},
-		tenant: tenant, namespace: c.Kafka.DefaultNamespace, now: now,
+		tenant: tenant, now: now,
 		publish:     func(ctx context.Context, key metadata.NewSigningKey) error { return keys.publish(ctx, tenant, key) },
 		isPublished: func(key metadata.NewSigningKey) bool { return keys.hasKey(tenant, key.Seed) },
 	}

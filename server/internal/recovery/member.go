@@ -51,7 +51,7 @@ func (s *State) prepareMember(node string, q quarantine, logger *zap.Logger) err
 	if saved := s.catalog.Image; s.owner == "" && saved != nil {
 		// Without its cluster ID, the node could help to found a new cluster.
 		m := datadir.Membership{ClusterID: saved.ClusterID(), DirectoryID: rand.Text()}
-		if err := datadir.Claim(s.dir, node, "", m); err != nil {
+		if err := datadir.Claim(s.dir, node, m); err != nil {
 			return err
 		}
 	}

@@ -149,7 +149,7 @@ func (p *Plan) adoptTopic(img *metadata.Image, id ids.TopicID, count int32, o Op
 	}
 	if id != topic.ID {
 		topic = metadata.NewTopic{
-			ID: id, Tenant: o.Tenant, Namespace: metadata.DefaultNamespace, CreateNamespace: true,
+			ID: id, Tenant: o.Tenant, Namespace: ids.DefaultNamespace, CreateNamespace: true,
 			Name:       cmp.Or(o.Names[id], "recovered-"+id.String()),
 			Partitions: count, ReplicationFactor: 1, Durable: true, CreatedByKafka: true,
 			// The original config is unknown, so nothing may be deleted.

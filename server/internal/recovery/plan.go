@@ -63,8 +63,7 @@ func (s *State) Plan(ctx context.Context, report *log.Report, o Options) (*Plan,
 		p.step("Remove %s; the next start rewrites it.\n  Lost: the directory's ID, so shards with no other "+
 			"complete copy stay offline until you abandon them with felixctl.", identityName)
 	} else if s.reported(identityName) {
-		p.step("Remove %s; the next start rewrites it. Start as node %s, with kafka.default_namespace unchanged.",
-			identityName, s.owner)
+		p.step("Remove %s; the next start rewrites it. Start as node %s.", identityName, s.owner)
 	}
 	if s.reported(devKeyName) {
 		p.step("Remove %s; the next start creates a new key.\n  Lost: the development tokens issued so far.", devKeyName)

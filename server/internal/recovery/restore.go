@@ -198,7 +198,7 @@ func (r *Restore) write(ctx context.Context, img *metadata.Image, logs []backup.
 	if len(r.Controllers) > 0 {
 		m = datadir.Membership{ClusterID: img.ClusterID(), DirectoryID: restoredDirectoryID(r.Node), Incarnation: 1}
 	}
-	return datadir.Claim(r.Dir, string(r.Node), "", m)
+	return datadir.Claim(r.Dir, string(r.Node), m)
 }
 
 // writeLogs writes the logs and the journal, and leaves them as a clean shutdown would.

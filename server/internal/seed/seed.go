@@ -12,6 +12,7 @@ import (
 
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/devmode"
@@ -75,8 +76,8 @@ func (s *Seeder) ensureTenant(ctx context.Context, name string) error {
 			return fmt.Errorf("create tenant %s: %w", name, err)
 		}
 	}
-	if s.Image().Namespace(name, s.Config.Kafka.DefaultNamespace) == nil {
-		cmd := metadata.CreateNamespace{Tenant: name, Name: s.Config.Kafka.DefaultNamespace}
+	if s.Image().Namespace(name, ids.DefaultNamespace) == nil {
+		cmd := metadata.CreateNamespace{Tenant: name, Name: ids.DefaultNamespace}
 		if _, err := s.Propose(ctx, cmd); err != nil {
 			return fmt.Errorf("create namespace %s of tenant %s: %w", cmd.Name, name, err)
 		}

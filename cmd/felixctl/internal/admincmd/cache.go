@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -37,7 +38,7 @@ func (a *app) cacheListCommand() *cobra.Command {
 			return printList(a, header, cli.ListItems[apitypes.Cache](ctx, c, cachesPath(c), nil),
 				func(r *apitypes.Cache) []string {
 					return []string{
-						r.Cache, strconv.Itoa(r.Shards), strconv.Itoa(r.ReplicationFactor), kebabCase(r.Consistency),
+						r.Cache, strconv.Itoa(r.Shards), strconv.Itoa(r.ReplicationFactor), strings.ToLower(r.Consistency),
 						cli.OrDash(r.DisplayName),
 					}
 				})
@@ -62,7 +63,7 @@ func (a *app) cacheInfoCommand() *cobra.Command {
 				{"display name", cli.OrDash(r.DisplayName)},
 				{"shards", strconv.Itoa(r.Shards)},
 				{"replicas", strconv.Itoa(r.ReplicationFactor)},
-				{"consistency", kebabCase(r.Consistency)},
+				{"consistency", strings.ToLower(r.Consistency)},
 				{"durable", strconv.FormatBool(r.Durable)},
 			})
 		}),
@@ -130,7 +131,7 @@ func explainCacheConflict(ctx context.Context, c *cli.ControlClient, err error, 
 		return [][]string{
 			{"shards", strconv.Itoa(r.Shards)},
 			{"replicas", strconv.Itoa(r.ReplicationFactor)},
-			{"consistency", kebabCase(r.Consistency)},
+			{"consistency", strings.ToLower(r.Consistency)},
 			{"durable", strconv.FormatBool(r.Durable)},
 			{"display name", cli.OrDash(r.DisplayName)},
 		}

@@ -11,22 +11,10 @@ import (
 // enum lists the valid values of an API field, in the API's spelling.
 type enum []string
 
-// kebabCase converts an API value to its command-line spelling: AtLeastOnce becomes at-least-once.
-func kebabCase(word string) string {
-	var b strings.Builder
-	for i, r := range word {
-		if i > 0 && r >= 'A' && r <= 'Z' {
-			b.WriteByte('-')
-		}
-		b.WriteRune(r)
-	}
-	return strings.ToLower(b.String())
-}
-
 func (e enum) flagValues() []string {
 	out := make([]string, len(e))
 	for i, w := range e {
-		out[i] = kebabCase(w)
+		out[i] = strings.ToLower(w)
 	}
 	return out
 }

@@ -47,33 +47,30 @@ func (a *app) completeNodes() cobra.CompletionFunc {
 }
 
 func (a *app) nodeListCommand() *cobra.Command {
-	var lifecycle, region string
+	var lifecycle string
 	var labels []string
 	list := &cobra.Command{
 		Use: "ls", Aliases: []string{"list"}, Short: "List nodes", Args: cli.NoArgs,
 		Example: "  felixctl node ls --lifecycle live",
 	}
 	list.Flags().StringVar(&lifecycle, "lifecycle", "", "list only nodes in this state: live, draining, down or left")
-	list.Flags().StringVar(&region, "region", "", "list only nodes in this region")
 	list.Flags().StringArrayVar(&labels, "label", nil, "list only nodes with this `key=value` label (repeatable)")
 	lifecycles := []string{lifecycleLive, "draining", "down", "left"}
 	cli.CompleteFlag(list, "lifecycle", lifecycles...)
 	list.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
 		query := url.Values{}
-		for k, v := range map[string]string{"lifecycle": lifecycle, "region": region} {
-			if v != "" {
-				query.Set(k, v)
-			}
+		if lifecycle != "" {
+			query.Set("lifecycle", lifecycle)
 		}
 		if len(labels) > 0 {
 			query["label"] = labels
 		}
-		header := []string{"NODE", "LIFECYCLE", "REGION", "ZONE", "NATIVE", "KAFKA", "ELIGIBLE", "REASONS"}
+		header := []string{"NODE", "LIFECYCLE", "ZONE", "NATIVE", "KAFKA", "ELIGIBLE", "REASONS"}
 		return printList(a, header, cli.ListItems[apitypes.PlacedNode](ctx, c, nodesPath(c), query),
 			func(n *apitypes.PlacedNode) []string {
 				spec := &n.Node.Spec
 				return []string{
-					n.Node.NodeID, n.Node.Status.Lifecycle, cli.OrDash(spec.Region), cli.OrDash(spec.Zone),
+					n.Node.NodeID, n.Node.Status.Lifecycle, cli.OrDash(spec.Zone),
 					cli.OrDash(spec.ClientAddr), cli.OrDash(spec.KafkaAddr),
 					cli.YesNo(n.Placement.Eligible), cli.OrDash(strings.Join(n.Placement.Reasons, ", ")),
 				}
@@ -107,7 +104,6 @@ func nodeFields(n apitypes.PlacedNode) [][]string {
 		{"node", n.Node.NodeID},
 		{"lifecycle", n.Node.Status.Lifecycle},
 		{"incarnation", cli.JoinCommas([]uint64{n.Node.Status.Incarnation})},
-		{"region", cli.OrDash(spec.Region)},
 		{"zone", cli.OrDash(spec.Zone)},
 		{"native", cli.OrDash(spec.ClientAddr)},
 		{"kafka", cli.OrDash(spec.KafkaAddr)},

@@ -20,10 +20,8 @@ const routingModulo = "modulo"
 
 // Valid values of the enum fields of streams and caches.
 var (
-	kinds         = enum{"Stream", "Queue"}
 	consistencies = enum{"Leader", "Quorum"}
 	initialLevels = enum{apitypes.ConsistencyAuto, "Leader", "Quorum"}
-	deliveries    = enum{"AtLeastOnce", "AtMostOnce"}
 	routings      = enum{routingModulo, "jump_hash"}
 )
 
@@ -54,7 +52,7 @@ func (a *app) streamListCommand() *cobra.Command {
 					age, size := formatRetention(s)
 					return []string{
 						s.Stream, strconv.Itoa(s.Shards), strconv.Itoa(s.ReplicationFactor), cli.YesNo(s.Durable),
-						kebabCase(s.Consistency), age, size,
+						strings.ToLower(s.Consistency), age, size,
 					}
 				})
 		}),
@@ -91,24 +89,18 @@ func formatSeconds(seconds int64) string {
 
 func streamFields(s apitypes.Stream) [][]string {
 	age, size := formatRetention(&s)
-	rows := [][]string{
+	return [][]string{
 		{"stream", s.Stream},
 		{"namespace", s.Namespace},
 		{"tenant", s.TenantID},
-		{"kind", kebabCase(s.Kind)},
 		{"shards", strconv.Itoa(s.Shards)},
 		{"replicas", strconv.Itoa(s.ReplicationFactor)},
 		{"durable", cli.YesNo(s.Durable)},
-		{"consistency", kebabCase(s.Consistency)},
-		{"delivery", kebabCase(s.Delivery)},
+		{"consistency", strings.ToLower(s.Consistency)},
 		{"max age", age},
 		{"max size", size + perShard(s.Retention)},
 		{"routing", s.Routing},
 	}
-	if s.Region != "" {
-		rows = append(rows, []string{"region", s.Region})
-	}
-	return rows
 }
 
 // perShard returns the display suffix for a retention size limit, or "" if there is no limit.
@@ -122,10 +114,9 @@ func perShard(r apitypes.Retention) string {
 // streamFlags holds the flags of "stream create" and "stream set".
 type streamFlags struct {
 	shards, replication           int
-	kind, consistency, delivery   string
+	consistency, routing          string
 	durable                       bool
 	retentionSecs, retentionBytes string
-	region, routing               string
 }
 
 // registerInitialLevel registers the --consistency flag of a create command.
@@ -141,15 +132,13 @@ func registerLevel(set *cobra.Command, level *string) {
 	consistencies.registerCompletion(set, "consistency")
 }
 
-// registerMutable registers the flags that "stream create" and "stream set" share, with the given default.
-func (f *streamFlags) registerMutable(cmd *cobra.Command, delivery string) {
+// registerMutable registers the flags that "stream create" and "stream set" share.
+func (f *streamFlags) registerMutable(cmd *cobra.Command) {
 	fl := cmd.Flags()
-	fl.StringVar(&f.delivery, "delivery", delivery, "delivery mode, informational only: at-least-once or at-most-once")
 	fl.StringVar(&f.retentionSecs, "retention-secs", "",
 		"maximum record age in `seconds`, or with a unit (12h, 7d, 2w); \"default\" uses the broker's limit")
 	fl.StringVar(&f.retentionBytes, "retention-bytes", "",
 		"maximum shard size in `bytes`, or with a unit (500MB, 1GiB); \"default\" uses the broker's limit")
-	deliveries.registerCompletion(cmd, "delivery")
 }
 
 // parseLimit parses the value of a flag with units.ParseLimit.
@@ -166,22 +155,19 @@ func (a *app) streamCreateCommand() *cobra.Command {
 	create := &cobra.Command{
 		Use: "create NAME", Short: "Create a stream", Args: cli.ExactArgs(1),
 		Long: `Create a stream. If it already exists, the command succeeds only if its settings match. Only retention,
-consistency, delivery and the number of replicas can be changed later, with felixctl stream set.`,
+consistency and the number of replicas can be changed later, with felixctl stream set.`,
 		Example: "  felixctl stream create orders --shards 4 --retention-secs 604800\n  felixctl stream create " +
 			"positions --durable=false",
 	}
 	fl := create.Flags()
 	fl.IntVar(&f.shards, "shards", 1, "number of shards, 1 to 1024")
 	fl.IntVar(&f.replication, "replication", 0, "number of replicas, 1 to 7; chosen by the server if unset")
-	fl.StringVar(&f.kind, "kind", "stream", "stream kind, informational only: stream or queue")
 	fl.BoolVar(&f.durable, "durable", true,
 		"store records on disk; --durable=false keeps only recent records, in memory")
-	fl.StringVar(&f.region, "region", "", "place replicas only in this region; defaults to any region")
 	fl.StringVar(&f.routing, "routing", "",
 		"how keys map to shards: modulo or jump-hash; chosen by the server if unset")
-	f.registerMutable(create, "at-least-once")
+	f.registerMutable(create)
 	registerInitialLevel(create, &f.consistency)
-	kinds.registerCompletion(create, "kind")
 	routings.registerCompletion(create, "routing")
 	create.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		in, err := f.newStream(args[0])
@@ -257,13 +243,13 @@ func explainStreamConflict(ctx context.Context, c *cli.ControlClient, err error,
 	return withDifferences(err, diffFields(comparableFields(existing), comparableFields(requested)))
 }
 
-// comparableFields returns a stream's settings for diffFields. Unlike streamFields, it always includes the region and
-// does not round the retention limits.
+// comparableFields returns a stream's settings for diffFields. Unlike streamFields, it does not round the retention
+// limits.
 func comparableFields(s apitypes.Stream) [][]string {
 	s.EffectiveRetention = nil // a request has none
 	base := s
-	base.Region, base.Retention = "", apitypes.Retention{}
-	return append(append(streamFields(base), []string{"region", cli.OrDash(s.Region)}), mutableFields(s)[:2]...)
+	base.Retention = apitypes.Retention{}
+	return append(streamFields(base), mutableFields(s)[:2]...)
 }
 
 // withDifferences appends the existing and requested value of each differing field to err.
@@ -281,15 +267,9 @@ func withDifferences(err error, changes []FieldChange) error {
 // newStream validates the flags and returns the stream that they describe.
 func (f *streamFlags) newStream(name string) (s apitypes.Stream, err error) {
 	s = apitypes.Stream{
-		Stream: name, Shards: f.shards, ReplicationFactor: f.replication, Durable: f.durable, Region: f.region,
-	}
-	if s.Kind, err = kinds.parse("kind", f.kind); err != nil {
-		return s, err
+		Stream: name, Shards: f.shards, ReplicationFactor: f.replication, Durable: f.durable,
 	}
 	if s.Consistency, err = initialLevels.parse("consistency", f.consistency); err != nil {
-		return s, err
-	}
-	if s.Delivery, err = deliveries.parse("delivery", f.delivery); err != nil {
 		return s, err
 	}
 	if f.routing != "" {
@@ -325,12 +305,12 @@ func (a *app) streamRemoveCommand() *cobra.Command {
 	}
 }
 
-// newStreamRequest returns the request that creates s. An empty region or routing is left for the server to choose.
+// newStreamRequest returns the request that creates s. An empty routing is left for the server to choose.
 func newStreamRequest(s apitypes.Stream) apitypes.StreamRequest {
 	return apitypes.StreamRequest{
-		Stream: s.Stream, Kind: &s.Kind, Shards: new(int64(s.Shards)),
-		Retention: &s.Retention, Consistency: &s.Consistency, Delivery: &s.Delivery, Durable: s.Durable,
-		Region: nilIfEmpty(s.Region), Routing: nilIfEmpty(s.Routing),
+		Stream: s.Stream, Shards: new(int64(s.Shards)),
+		Retention: &s.Retention, Consistency: &s.Consistency, Durable: s.Durable,
+		Routing: nilIfEmpty(s.Routing),
 	}
 }
 

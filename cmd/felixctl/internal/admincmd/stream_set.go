@@ -47,22 +47,22 @@ func (a *app) streamSetCommand() *cobra.Command {
 	var f streamFlags
 	var factor factorFlags
 	set := &cobra.Command{
-		Use: "set NAME", Short: "Change a stream's retention, consistency, delivery mode or replication factor",
+		Use: "set NAME", Short: "Change a stream's retention, consistency or replication factor",
 		Args:              cli.ExactArgs(1),
 		ValidArgsFunction: a.CompleteStreams(false),
 		Long:              "Update the given settings and print each field that changed. All other stream settings are immutable.",
 		Example: "  felixctl stream set orders --retention-secs 86400 --consistency quorum\n" +
 			"  felixctl stream set orders --retention-bytes default",
 	}
-	f.registerMutable(set, "")
+	f.registerMutable(set)
 	registerLevel(set, &f.consistency)
 	factor.register(set)
 	set.RunE = func(cmd *cobra.Command, args []string) error {
 		changed := cmd.Flags().Changed
-		if !changed("consistency") && !changed("delivery") && !changed("retention-secs") &&
+		if !changed("consistency") && !changed("retention-secs") &&
 			!changed("retention-bytes") && !changed("replication") {
 			return cli.UsageErrorf("nothing to change: specify --retention-secs, --retention-bytes, " +
-				"--replication, --consistency or --delivery")
+				"--replication or --consistency")
 		}
 		return a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 			return a.setStream(ctx, c, cmd, &f, factor, args[0])
@@ -88,12 +88,6 @@ func (a *app) setStream(
 	if changed("consistency") {
 		patch.Consistency = new(string)
 		if *patch.Consistency, err = consistencies.parse("consistency", f.consistency); err != nil {
-			return err
-		}
-	}
-	if changed("delivery") {
-		patch.Delivery = new(string)
-		if *patch.Delivery, err = deliveries.parse("delivery", f.delivery); err != nil {
 			return err
 		}
 	}
@@ -141,7 +135,6 @@ func mutableFields(s apitypes.Stream) [][]string {
 		{"retention.max_age_seconds", number(s.Retention.MaxAgeSeconds, effective.MaxAgeSeconds)},
 		{"retention.max_size_bytes", number(s.Retention.MaxSizeBytes, effective.MaxSizeBytes)},
 		{"consistency", s.Consistency},
-		{"delivery", s.Delivery},
 		{"replication_factor", strconv.Itoa(s.ReplicationFactor)},
 	}
 }

@@ -60,7 +60,7 @@ func (a *app) userCreateCommand() *cobra.Command {
 	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		tenant := cmp.Or(a.targetTenant, c.Tenant)
 		presets.warnIfNoGroup(a.App)
-		permissions, err := a.parseGrants(tenant, append(presets.grants(a.Namespace), grants...))
+		permissions, err := a.parseGrants(tenant, append(presets.grants(), grants...))
 		if err != nil {
 			return err
 		}

@@ -50,7 +50,7 @@ func (a *app) parseGrants(tenant string, grants []string) (list []auth.Permissio
 
 // requiredGrants is like parseGrants, but adds the presets and requires at least one permission.
 func (a *app) requiredGrants(tenant string, p *presets, grants []string) ([]auth.Permission, error) {
-	if grants = append(p.grants(a.Namespace), grants...); len(grants) == 0 {
+	if grants = append(p.grants(), grants...); len(grants) == 0 {
 		return nil, cli.UsageErrorf("specify a GRANT, or a flag such as --producer")
 	}
 	return a.parseGrants(tenant, grants)

@@ -1,7 +1,6 @@
 package admincmd
 
 import (
-	"cmp"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -33,10 +32,10 @@ func addPresetFlags(cmd *cobra.Command) *presets {
 }
 
 // grants returns the presets in the syntax of grantHelp.
-func (p *presets) grants(namespace string) (list []string) {
+func (p *presets) grants() (list []string) {
 	// A stream permission also applies to the native protocol, but only an ACL can express most prefixes.
 	topic := func(name, streamAction, kafkaAction string) string {
-		ns, stream, ok := ids.CutNamespace(name, cmp.Or(namespace, "default"))
+		ns, stream, ok := ids.CutNamespace(name)
 		switch {
 		case name == auth.Any:
 			return streamAction + ":*/*"

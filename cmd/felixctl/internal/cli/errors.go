@@ -159,8 +159,8 @@ func WithOp(op string, err error) error {
 // DottedNameHint returns a hint if name is in the default namespace and Kafka clients would interpret it as
 // NAMESPACE.STREAM. Otherwise it returns "".
 func DottedNameHint(namespace, name string) string {
-	space, stream, ok := ids.CutNamespace(name, DefaultNamespace)
-	if !ok || namespace != DefaultNamespace {
+	space, stream, ok := ids.CutNamespace(name)
+	if !ok || namespace != ids.DefaultNamespace {
 		return ""
 	}
 	return fmt.Sprintf("the Kafka topic name %s refers to stream %s in namespace %s (%s -n %s)", name, stream, space,

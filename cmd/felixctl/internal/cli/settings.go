@@ -14,6 +14,7 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/devlink"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // Settings holds the global options. ResolveSettings takes each one from the first source that has it: flag,
@@ -56,7 +57,6 @@ const (
 	defaultKafkaBrokers  = "127.0.0.1:9092"
 	defaultNativeBrokers = "127.0.0.1:5000"
 	defaultControlURL    = "http://" + devlink.DefaultAPI
-	DefaultNamespace     = "default"
 )
 
 // setting defines a string setting by its flag, environment variable and context key. key is empty if the setting does
@@ -155,7 +155,7 @@ var settingTable = []setting{
 // topic name.
 var namespaceSetting = setting{
 	"namespace", "FELIX_NAMESPACE", "namespace", func(s *Settings) *string { return &s.Namespace },
-	"namespace to use; defaults to \"" + DefaultNamespace + "\"",
+	"namespace to use; defaults to \"" + ids.DefaultNamespace + "\"",
 }
 
 // alternativeTokenFlag maps each token flag to its file flag and back. Setting either one overrides both in
@@ -340,7 +340,7 @@ func (a *App) mergeSources(cmd *cobra.Command, server ServerKind, c ContextSetti
 	if a.User != "" {
 		a.Tenant = cmp.Or(a.Tenant, DevelopmentTenant)
 	}
-	a.Namespace = cmp.Or(a.Namespace, DefaultNamespace)
+	a.Namespace = cmp.Or(a.Namespace, ids.DefaultNamespace)
 	a.ControlURL = cmp.Or(a.ControlURL, defaultControlURL)
 }
 

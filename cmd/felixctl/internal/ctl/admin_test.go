@@ -55,12 +55,12 @@ func TestStreamLifecycle(t *testing.T) {
 	changes := decode[[]admincmd.FieldChange](t,
 		expectRun(t, cli.ExitOK, "",
 			[]string{
-				"stream", "set", "orders", "--retention-bytes", "5000", "--delivery", "at-most-once", "--json",
+				"stream", "set", "orders", "--retention-bytes", "5000", "--consistency", "leader", "--json",
 				c,
 			}))
 	if len(changes) != 2 ||
 		changes[0] != (admincmd.FieldChange{Field: "retention.max_size_bytes", Before: "unlimited", After: "5000"}) ||
-		changes[1] != (admincmd.FieldChange{Field: "delivery", Before: "AtLeastOnce", After: "AtMostOnce"}) {
+		changes[1] != (admincmd.FieldChange{Field: "consistency", Before: "Quorum", After: "Leader"}) {
 		t.Errorf("got %+v", changes)
 	}
 	expectRun(t, cli.ExitOK, "", []string{"stream", "set", "orders", "--retention-secs", "default", c},
@@ -68,7 +68,7 @@ func TestStreamLifecycle(t *testing.T) {
 	if r := decode[admincmd.StreamInfo](t, expectRun(t, cli.ExitOK, "", []string{"stream", "info", "orders", "--json", c})).Retention; r.MaxAgeSeconds != nil || r.MaxSizeBytes == nil {
 		t.Errorf("changing one retention limit affected the other: %+v", r)
 	}
-	expectRun(t, cli.ExitOK, "", []string{"stream", "set", "orders", "--delivery", "at-most-once", c}, "no changes")
+	expectRun(t, cli.ExitOK, "", []string{"stream", "set", "orders", "--consistency", "leader", c}, "no changes")
 
 	expectRun(t, cli.ExitUsage, "", []string{"stream", "rm", "orders", c},
 		"to permanently delete stream orders and its records (3 shards), pass --yes")
@@ -153,11 +153,7 @@ func TestAdminUsageErrors(t *testing.T) {
 			"NAME is missing: felixctl stream create NAME (see felixctl stream create --help)",
 		},
 		"bad_consistency": {[]string{"stream", "create", "x", "--consistency", "all"}, "one of auto, leader, quorum"},
-		"bad_delivery": {
-			[]string{"stream", "create", "x", "--delivery", "twice"}, "one of at-least-once, at-most-once",
-		},
-		"bad_kind":    {[]string{"stream", "create", "x", "--kind", "table"}, "one of stream, queue"},
-		"bad_routing": {[]string{"stream", "create", "x", "--routing", "random"}, "one of modulo, jump_hash"},
+		"bad_routing":     {[]string{"stream", "create", "x", "--routing", "random"}, "one of modulo, jump_hash"},
 		"zero_retention": {
 			[]string{"stream", "create", "x", "--retention-secs", "0"},
 			"a positive integer with an optional unit (s, m, h, d, w)",

@@ -18,6 +18,7 @@ import (
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 const (
@@ -119,7 +120,7 @@ func (n *Conn) shardCount(ctx context.Context, s client.Stream) (int, error) {
 	}
 	if errors.Is(err, client.ErrNotFound) {
 		in := ""
-		if s.Namespace != cli.DefaultNamespace {
+		if s.Namespace != ids.DefaultNamespace {
 			in = " -n " + s.Namespace
 		}
 		err = cli.NotFoundErrorf("no stream %s in namespace %s: see felixctl stream ls%s, "+

@@ -170,7 +170,7 @@ func (in *Installation) felixEnv(cfg Config, s *Server) []string {
 	}
 	return append(env, "FELIX_KAFKA_TLS=true", "FELIX_TLS_CERT="+in.TLS.Cert(), "FELIX_TLS_KEY="+in.TLS.Key(),
 		"FELIX_KAFKA_LISTENERS=PLAINTEXT://"+s.Addr, "FELIX_KAFKA_ANONYMOUS_TENANT="+User,
-		"FELIX_KAFKA_SASL_PLAIN_USERS="+User+":"+Password, "FELIX_KAFKA_DEFAULT_NAMESPACE=default")
+		"FELIX_KAFKA_SASL_PLAIN_USERS="+User+":"+Password)
 }
 
 func readyFile(dataDir string) string { return filepath.Clean(dataDir) + ".ready.json" }

@@ -216,7 +216,7 @@ var mutants = []mutant{
 	},
 	{
 		name: "lease has no margin", file: "controller/liveness/timing.go",
-		correct: "return expiry + max(t.Margin, expiry/4)", faulty: "return expiry * 3 / 4",
+		correct: "return expiry + expiry/4", faulty: "return expiry * 3 / 4",
 	},
 	{
 		name: "lease is not checked at the append", file: "replica/term.go",

@@ -7937,7 +7937,6 @@ type NewStream struct {
 	Consistency       *uint32                `protobuf:"varint,6,opt,name=consistency" json:"consistency,omitempty"`
 	Delivery          *uint32                `protobuf:"varint,7,opt,name=delivery" json:"delivery,omitempty"`
 	Retention         *Retention             `protobuf:"bytes,8,opt,name=retention" json:"retention,omitempty"`
-	Region            *string                `protobuf:"bytes,9,opt,name=region" json:"region,omitempty"`
 	Routing           *uint32                `protobuf:"varint,10,opt,name=routing" json:"routing,omitempty"`
 	AnyRouting        *bool                  `protobuf:"varint,11,opt,name=any_routing,json=anyRouting" json:"any_routing,omitempty"`
 	unknownFields     protoimpl.UnknownFields
@@ -8028,13 +8027,6 @@ func (x *NewStream) GetRetention() *Retention {
 		return x.Retention
 	}
 	return nil
-}
-
-func (x *NewStream) GetRegion() string {
-	if x != nil && x.Region != nil {
-		return *x.Region
-	}
-	return ""
 }
 
 func (x *NewStream) GetRouting() uint32 {
@@ -9817,7 +9809,6 @@ type Topic struct {
 	Kind              *uint32                `protobuf:"varint,10,opt,name=kind" json:"kind,omitempty"`
 	Delivery          *uint32                `protobuf:"varint,11,opt,name=delivery" json:"delivery,omitempty"`
 	Routing           *uint32                `protobuf:"varint,12,opt,name=routing" json:"routing,omitempty"`
-	Region            *string                `protobuf:"bytes,13,opt,name=region" json:"region,omitempty"`
 	Overrides         map[string]string      `protobuf:"bytes,14,rep,name=overrides" json:"overrides,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	ReplicationFactor *int64                 `protobuf:"varint,15,opt,name=replication_factor,json=replicationFactor" json:"replication_factor,omitempty"`
 	Partitions        []*Partition           `protobuf:"bytes,16,rep,name=partitions" json:"partitions,omitempty"`
@@ -9937,13 +9928,6 @@ func (x *Topic) GetRouting() uint32 {
 		return *x.Routing
 	}
 	return 0
-}
-
-func (x *Topic) GetRegion() string {
-	if x != nil && x.Region != nil {
-		return *x.Region
-	}
-	return ""
 }
 
 func (x *Topic) GetOverrides() map[string]string {
@@ -12038,7 +12022,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x05count\x18\x02 \x01(\x05R\x05count\x122\n" +
 	"\n" +
 	"assignment\x18\x03 \x03(\v2\x12.felix.rpc.BrokersR\n" +
-	"assignment\"\xf7\x02\n" +
+	"assignment\"\xdf\x02\n" +
 	"\tNewStream\x120\n" +
 	"\ttopic_ref\x18\x01 \x01(\v2\x13.felix.rpc.TopicRefR\btopicRef\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x16\n" +
@@ -12047,8 +12031,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\adurable\x18\x05 \x01(\bR\adurable\x12 \n" +
 	"\vconsistency\x18\x06 \x01(\rR\vconsistency\x12\x1a\n" +
 	"\bdelivery\x18\a \x01(\rR\bdelivery\x122\n" +
-	"\tretention\x18\b \x01(\v2\x14.felix.rpc.RetentionR\tretention\x12\x16\n" +
-	"\x06region\x18\t \x01(\tR\x06region\x12\x18\n" +
+	"\tretention\x18\b \x01(\v2\x14.felix.rpc.RetentionR\tretention\x12\x18\n" +
 	"\arouting\x18\n" +
 	" \x01(\rR\arouting\x12\x1f\n" +
 	"\vany_routing\x18\v \x01(\bR\n" +
@@ -12205,7 +12188,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\bsettings\x18\x17 \x01(\v2\x17.felix.rpc.NodeSettingsR\bsettings\"3\n" +
 	"\tQuotaName\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"\xc3\x04\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\xab\x04\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1c\n" +
@@ -12219,8 +12202,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x04kind\x18\n" +
 	" \x01(\rR\x04kind\x12\x1a\n" +
 	"\bdelivery\x18\v \x01(\rR\bdelivery\x12\x18\n" +
-	"\arouting\x18\f \x01(\rR\arouting\x12\x16\n" +
-	"\x06region\x18\r \x01(\tR\x06region\x12=\n" +
+	"\arouting\x18\f \x01(\rR\arouting\x12=\n" +
 	"\toverrides\x18\x0e \x03(\v2\x1f.felix.rpc.Topic.OverridesEntryR\toverrides\x12-\n" +
 	"\x12replication_factor\x18\x0f \x01(\x03R\x11replicationFactor\x124\n" +
 	"\n" +
