@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"flag"
 	"fmt"
 	"os"
@@ -15,13 +14,10 @@ import (
 	"github.com/felixlog/felix/compat/campaign/internal/cluster"
 	"github.com/felixlog/felix/compat/campaign/internal/disk"
 	"github.com/felixlog/felix/compat/campaign/internal/fuzz"
-	"github.com/felixlog/felix/compat/campaign/internal/goclient"
 	"github.com/felixlog/felix/compat/campaign/internal/groups"
-	"github.com/felixlog/felix/compat/campaign/internal/hostile"
 	"github.com/felixlog/felix/compat/campaign/internal/kafkaconnect"
 	"github.com/felixlog/felix/compat/campaign/internal/kafkastreams"
 	"github.com/felixlog/felix/compat/campaign/internal/kill"
-	"github.com/felixlog/felix/compat/campaign/internal/native"
 	"github.com/felixlog/felix/compat/campaign/internal/neighbours"
 	"github.com/felixlog/felix/compat/campaign/internal/simulation"
 	"github.com/felixlog/felix/compat/campaign/internal/soak"
@@ -40,9 +36,9 @@ func main() {
 	driver.MaybeServe()
 	var o campaign.Options
 	flag.StringVar(&o.Kind, "kind", "kill",
-		"kill, disk, cluster, moves, resize, upgrade, sim, cachesim, txnsim, mutants, cluster-mutants, hostile, "+
-			"neighbours, streams, streams-eos, flink, connect, connect-eos, groups, soak, native, client or fuzz")
-	flag.IntVar(&o.Rounds, "n", 10, "number of rounds; minutes for soak and native; minutes per target for fuzz")
+		"kill, disk, cluster, moves, resize, upgrade, sim, cachesim, txnsim, mutants, cluster-mutants, "+
+			"neighbours, streams, streams-eos, flink, connect, connect-eos, groups, soak or fuzz")
+	flag.IntVar(&o.Rounds, "n", 10, "number of rounds; minutes for soak; minutes per target for fuzz")
 	flag.Uint64Var(&o.Seed, "seed", 1, "random seed")
 	flag.StringVar(&o.Ledger, "ledger", filepath.Join(harness.ModuleDir(), "..", "docs", "campaigns.md"),
 		"Markdown file to append the result to; empty to disable")
@@ -56,21 +52,13 @@ func main() {
 	flag.IntVar(&o.TargetTotal, "target-total", 0,
 		"fuzz: skip targets whose current code has this many minutes in the ledger")
 	flag.DurationVar(&o.FuzzTime, "fuzztime", 0, "fuzz: time per target, overriding -n")
-	flag.DurationVar(&o.Phase, "phase", 5*time.Second, "hostile: how long each phase is measured")
-	flag.IntVar(&o.SteadyRate, "steady-rate", 500, "hostile: records per second of the healthy producer")
-	flag.Float64Var(&o.TrafficRate, "traffic-rate", 2, "hostile: actions per second per background connection")
 	flag.StringVar(&o.Only, "only", "",
-		"hostile: send only this kind of frame; streams, connect, moves, mutants: filter faults by substring; "+
+		"streams, connect, moves, mutants: filter faults by substring; "+
 			"cluster: by any of these comma-separated substrings; neighbours: filter resources by regular expression")
-	flag.BoolVar(&o.TCP, "tcp", false, "native, client: connect over TCP instead of QUIC")
 	flag.IntVar(&o.Nodes, "nodes", 3, "cluster: number of nodes, 3 or 5")
 	flag.StringVar(&o.Workloads, "workloads", "", "cluster: run only the workloads that match this regular expression")
 	flag.StringVar(&o.Previous, "previous", "", "upgrade: felix binary to start from; by default it is built from git")
-	traffic := flag.String("traffic", "", "internal: run the hostile campaign's background traffic")
 	flag.Parse()
-	if *traffic != "" {
-		os.Exit(trafficMain(*traffic))
-	}
 	os.Exit(run(o))
 }
 
@@ -79,17 +67,17 @@ func run(o campaign.Options) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	kinds := map[string]func(context.Context, campaign.Options) (campaign.Result, error){
-		"kill": kill.Run, "disk": disk.Run, "hostile": hostile.Run, "streams": kafkastreams.Run,
+		"kill": kill.Run, "disk": disk.Run, "streams": kafkastreams.Run,
 		"connect": kafkaconnect.Run, "cluster": cluster.Run, "sim": simulation.Run, "mutants": simulation.RunMutants,
 		"cachesim": simulation.RunCacheAndQueue, "moves": cluster.RunMoves, "resize": cluster.RunResize,
 		"streams-eos": kafkastreams.Run, "flink": kafkastreams.Run, "connect-eos": kafkaconnect.Run,
-		"groups": groups.Run, "soak": soak.Run, "native": native.Run, "client": goclient.Run, "fuzz": fuzz.Run,
+		"groups": groups.Run, "soak": soak.Run, "fuzz": fuzz.Run,
 		"upgrade": cluster.RunUpgrade, "cluster-mutants": simulation.RunClusterMutants,
 		"txnsim": simulation.RunTransactions, "neighbours": neighbours.Run,
 	}
 	runKind := kinds[o.Kind]
-	if runKind == nil || o.Rounds <= 0 || o.Phase <= 0 || o.SteadyRate <= 0 || o.TrafficRate <= 0 {
-		fmt.Fprintf(os.Stderr, "campaign: invalid options (kind %q, %d rounds): see -help for the kinds; rounds and rates must be positive\n",
+	if runKind == nil || o.Rounds <= 0 {
+		fmt.Fprintf(os.Stderr, "campaign: invalid options (kind %q, %d rounds): see -help for the kinds; rounds must be positive\n",
 			o.Kind, o.Rounds)
 		return exitUsage
 	}
@@ -121,19 +109,5 @@ func run(o campaign.Options) int {
 		return exitViolation
 	}
 	fmt.Println("ok")
-	return 0
-}
-
-// trafficMain is the entry point of the hostile campaign's traffic process.
-func trafficMain(spec string) int {
-	var o hostile.TrafficOptions
-	err := json.Unmarshal([]byte(spec), &o)
-	if err == nil {
-		err = hostile.RunTraffic(o, os.Stdin, os.Stdout)
-	}
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "campaign: connections:", err)
-		return exitViolation
-	}
 	return 0
 }

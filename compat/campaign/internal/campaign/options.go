@@ -15,7 +15,7 @@ type Options struct {
 	Size   int    // bytes per value
 	Fsync  string
 	Verify bool
-	TCP    bool // native clients use TCP instead of QUIC
+	Only   string // selects faults or resources by name
 
 	// Options of the cluster campaign.
 	Nodes     int
@@ -26,20 +26,6 @@ type Options struct {
 	Parallel    int           // workers per target; 0 uses all cores
 	TargetTotal int           // skip targets with this many minutes in the ledger; 0 skips none
 	FuzzTime    time.Duration // time per target, overriding Rounds
-
-	// Options of the hostile campaign.
-	Phase       time.Duration // measured part of a phase
-	SteadyRate  int           // records per second of the healthy producer
-	TrafficRate float64       // actions per second per background connection
-	Only        string        // if set, selects one kind of bad frame, or faults by substring
-}
-
-// Transport names the transport of the native and client campaigns.
-func (o Options) Transport() string {
-	if o.TCP {
-		return "tcp"
-	}
-	return "quic"
 }
 
 // Result is the outcome of a campaign run.

@@ -36,12 +36,6 @@ func CreateTopic(ctx context.Context, addr, topic string, partitions int32) erro
 	})
 }
 
-// CreateCompactedTopic creates a compacted topic. The server decompresses its batches to check for keys.
-func CreateCompactedTopic(ctx context.Context, addr, topic string, partitions int32) error {
-	return CreateTopicWithConfig(ctx, addr, topic, partitions,
-		map[string]*string{"cleanup.policy": kadm.StringPtr("compact")})
-}
-
 // CreateTopicWithConfig creates a topic with the given configuration.
 func CreateTopicWithConfig(ctx context.Context, addr, topic string, partitions int32, configs map[string]*string) error {
 	cl, err := Dial(addr)

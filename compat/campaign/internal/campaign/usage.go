@@ -27,7 +27,7 @@ func ReadUsage(ctx context.Context, server harness.Server) (Usage, error) {
 	if f.Resident, f.Descriptors, err = processUsage(server.PID()); err != nil {
 		return f, err
 	}
-	page, err := ScrapeMetrics(ctx, server)
+	page, err := scrapeMetrics(ctx, server)
 	if err != nil {
 		return f, err
 	}
@@ -60,8 +60,8 @@ func (p Metrics) Value(name string) (float64, error) {
 	return v, nil
 }
 
-// ScrapeMetrics fetches the server's Prometheus metrics.
-func ScrapeMetrics(ctx context.Context, server harness.Server) (Metrics, error) {
+// scrapeMetrics fetches the server's Prometheus metrics.
+func scrapeMetrics(ctx context.Context, server harness.Server) (Metrics, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+server.ListenerAddr("metrics")+"/metrics", nil)
 	if err != nil {
 		return nil, err

@@ -75,7 +75,7 @@ func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 	err = errors.Join(err, s.finish(ctx, err == nil))
 	v := campaign.Result{Violations: s.check.Failures()}
 	n := &s.counts
-	v.Summary = fmt.Sprintf("%v, %d clients, %d clean restarts, %d kills, %d acknowledged at %.0f/s, "+
+	v.Summary = fmt.Sprintf("%v, %d Kafka clients, %d clean restarts, %d kills, %d acknowledged at %.0f/s, "+
 		"%d round trips (%d failed in an outage, %d read retries), "+
 		"%d group memberships (%d crashes, %d ended in an outage), "+
 		"%d topics created, %d deleted (%d failed in an outage); %s",
@@ -115,7 +115,8 @@ func (s *runner) open(ctx context.Context) error {
 	if s.o.Fsync != "" {
 		env = append(env, "FELIX_DURABLE_FSYNC_MODE="+s.o.Fsync)
 	}
-	if s.server, err = harness.NewFelix(harness.Options{Dir: s.dir, FelixEnv: env}); err != nil {
+	s.server, err = harness.NewFelix(harness.Options{Dir: s.dir, Security: harness.Development, FelixEnv: env})
+	if err != nil {
 		return err
 	}
 	if err := s.server.Start(ctx); err != nil {
@@ -123,7 +124,12 @@ func (s *runner) open(ctx context.Context) error {
 	}
 	s.setDown(false)
 	s.addr = s.server.Addr()
-	for topic, partitions := range map[string]int32{loadTopic: soakPartitions, roundTripTopic: int32(len(clientSpecs))} {
+	topics := map[string]int32{loadTopic: soakPartitions, roundTripTopic: int32(len(clientSpecs))}
+	for _, transport := range nativeTransports {
+		topics[nativeName(transport)] = 1
+		s.result.tripClients = append(s.result.tripClients, nativeName(transport))
+	}
+	for topic, partitions := range topics {
 		err := campaign.CreateTopicWithConfig(ctx, s.addr, topic, partitions, map[string]*string{
 			"retention.bytes": kadm.StringPtr(strconv.Itoa(retentionBytes)),
 			"segment.bytes":   kadm.StringPtr(strconv.Itoa(segmentBytes)),
@@ -132,8 +138,8 @@ func (s *runner) open(ctx context.Context) error {
 			return err
 		}
 	}
-	fmt.Printf("%d minutes, seed %d: %d clients, producers at %d records/s of %d bytes, in %s\n", s.o.Rounds, s.o.Seed,
-		len(clientSpecs), recordsPerSecond, recordBytes, s.dir)
+	fmt.Printf("%d minutes, seed %d: %d Kafka clients, producers at %d records/s of %d bytes, in %s\n",
+		s.o.Rounds, s.o.Seed, len(clientSpecs), recordsPerSecond, recordBytes, s.dir)
 	return s.producers.Start(ctx, s.addr, loadTopic, soakPartitions, 1, recordsPerSecond, recordBytes, s.check)
 }
 
@@ -164,6 +170,10 @@ func (s *runner) run(ctx context.Context) error {
 				func() error { return s.memberLoop(ctx, stop, c, rand.New(rand.NewPCG(s.o.Seed, uint64(i)))) })
 		}
 	}
+	for _, transport := range nativeTransports {
+		config := s.nativeConfig(transport)
+		work(nativeName(transport), func() error { return s.nativeLoop(ctx, stop, config) })
+	}
 	work("topics", func() error {
 		return s.topicLoop(ctx, stop,
 			rand.New(rand.NewPCG(s.o.Seed, uint64(len(clientSpecs)))))
@@ -172,7 +182,7 @@ func (s *runner) run(ctx context.Context) error {
 	end()
 	wg.Wait()
 	if err == nil {
-		err = s.drain(ctx)
+		err = errors.Join(s.drain(ctx), awaitClientGoroutines(ctx))
 	}
 	return errors.Join(append(errs, err)...)
 }

@@ -78,28 +78,32 @@ type counters struct {
 }
 
 // roundTripLoop repeatedly produces records to the client's own partition and reads them back, until stop is done.
-// Failures during an outage are not violations.
 func (s *runner) roundTripLoop(ctx, stop context.Context, c clientSpec, partition int32) error {
 	client, err := c.open(ctx)
 	if err != nil {
 		return err
 	}
+	s.repeatTrips(ctx, stop, c.name, tripPause, func(n int) error { return s.roundTrip(ctx, client, c, partition, n) })
+	return errors.Join(client.Close(), context.Cause(ctx))
+}
+
+// repeatTrips calls trip and counts its results until stop is done. Failures during an outage are not violations.
+func (s *runner) repeatTrips(ctx, stop context.Context, name string, pause time.Duration, trip func(n int) error) {
 	for n := 0; stop.Err() == nil; n++ {
 		began := time.Now()
-		err := s.roundTrip(ctx, client, c, partition, n)
+		err := trip(n)
 		switch {
 		case err == nil:
-			s.countTrip(c.name)
+			s.countTrip(name)
 		case ctx.Err() != nil:
-			return errors.Join(client.Close(), context.Cause(ctx))
+			return
 		case s.inOutage(began):
 			s.counts.tripsInOutage.Add(1)
 		default:
-			s.check.Failf("%s: round trip %d: %v", c.name, n, err)
+			s.check.Failf("%s: round trip %d: %v", name, n, err)
 		}
-		_ = harness.Sleep(stop, tripPause) // the loop condition checks stop
+		_ = harness.Sleep(stop, pause) // the loop condition checks stop
 	}
-	return client.Close()
 }
 
 func (s *runner) roundTrip(ctx context.Context, client *driver.Client, c clientSpec, partition int32, n int) error {
