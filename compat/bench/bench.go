@@ -134,7 +134,7 @@ func runBench(ctx context.Context, args []string) error {
 	}
 	err = b.runAll(ctx, selected)
 	if publish {
-		err = errors.Join(err, rewriteDocs(b.results, filepath.Join(root, "docs")))
+		err = errors.Join(err, rewriteDocs(b.results, root))
 	}
 	return err
 }

@@ -2,7 +2,7 @@
 // docs/benchmarks/method.md.
 //
 //	bench [flags]                   run scenarios, store their results and update the documentation
-//	bench report [results docs]     regenerate the documentation from the stored results
+//	bench report [results root]     regenerate the documentation from the stored results
 //	bench load                      internal: run a client process (package load)
 //	bench null                      internal: run the null server (package null)
 //	bench relay                     internal: run the relay (package relay)

@@ -29,7 +29,7 @@ func main() {
 	case len(args) > 0 && args[0] == "relay":
 		err = runRelay(ctx, args[1:])
 	case len(args) == 1 && args[0] == "report":
-		err = rewriteDocs(resultsDir(repoRoot()), filepath.Join(repoRoot(), "docs"))
+		err = rewriteDocs(resultsDir(repoRoot()), repoRoot())
 	case len(args) == 3 && args[0] == "report":
 		err = rewriteDocs(args[1], args[2])
 	default:
@@ -79,11 +79,11 @@ func repoRoot() string {
 
 func resultsDir(root string) string { return filepath.Join(root, "compat", "bench", "results") }
 
-// rewriteDocs regenerates the benchmark pages and charts in docs from the results in dir.
-func rewriteDocs(dir, docs string) error {
+// rewriteDocs regenerates the benchmark pages and charts in the repository at root from the results in dir.
+func rewriteDocs(dir, root string) error {
 	results, err := report.Load(dir)
 	if err != nil {
 		return err
 	}
-	return results.UpdateDocs(docs)
+	return results.UpdateDocs(root)
 }

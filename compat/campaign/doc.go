@@ -3,7 +3,7 @@
 //	make campaign KIND=kill N=200 SEED=1
 //
 // Each kind of campaign is a package under internal, whose documentation lists its checks. Every run appends a row to
-// the ledger, docs/campaigns.md. A violation stops the run and leaves the data directory and server log in
+// the ledger, LEDGER.md. A violation stops the run and leaves the data directory and server log in
 // campaign/out. An unexpected server exit is always a violation.
 //
 // Each round seeds its random generator with the seed and the round number, so choices are repeatable although timing

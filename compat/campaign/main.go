@@ -40,7 +40,7 @@ func main() {
 			"neighbours, streams, streams-eos, flink, connect, connect-eos, groups, soak or fuzz")
 	flag.IntVar(&o.Rounds, "n", 10, "number of rounds; minutes for soak; minutes per target for fuzz")
 	flag.Uint64Var(&o.Seed, "seed", 1, "random seed")
-	flag.StringVar(&o.Ledger, "ledger", filepath.Join(harness.ModuleDir(), "..", "docs", "campaigns.md"),
+	flag.StringVar(&o.Ledger, "ledger", filepath.Join(harness.ModuleDir(), "campaign", "LEDGER.md"),
 		"Markdown file to append the result to; empty to disable")
 	flag.StringVar(&o.Out, "out", filepath.Join(harness.ModuleDir(), "campaign", "out"),
 		"directory for the data of interrupted and failed runs")

@@ -14,7 +14,7 @@ import (
 type Case struct {
 	// ID has the form "area.name", such as "corrupt-batch.truncated".
 	ID string
-	// What describes the scenario in docs/reference/kafka-cases.md.
+	// What describes the scenario in CASES.md.
 	What string
 	// Want is the expected result. If Kafka's result differs, WantKafka holds it and Why explains the difference.
 	Want, WantKafka, Why string

@@ -6,7 +6,7 @@
 //
 // To add a case, register a Case next to its test. The test summarizes the server's behaviour as a short string and
 // passes it to expect. If Felix intentionally differs from Kafka, set WantKafka and give the reason in Why. If the
-// case cannot run against Kafka, give the reason in OnlyFelix. Then regenerate docs/reference/kafka-cases.md with "go
+// case cannot run against Kafka, give the reason in OnlyFelix. Then regenerate CASES.md with "go
 // test ./raw -run TestDocsTable -rewrite".
 //
 // Invariants:

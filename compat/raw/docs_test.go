@@ -3,12 +3,10 @@ package raw_test
 import (
 	"fmt"
 	"maps"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/felixlog/felix/compat/harness"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
@@ -18,14 +16,14 @@ const casesPageHeader = "# Kafka compatibility cases\n\n" +
 	"4.3.1 (`PEER=kafka`). The last two columns are empty when both servers behave the same. The `cluster` and\n" +
 	"`failover` cases start three brokers. The tests do not cover token expiry.\n" +
 	"For tests with client libraries, see\n" +
-	"[tested clients](kafka-clients.md).\n\n" +
+	"[tested clients](../clients/RESULTS.md).\n\n" +
 	"In the results:\n\n" +
 	"- `0` in place of an error code means success.\n" +
 	"- Semicolons separate the results of successive steps or variants.\n" +
 	"- `closed, no bytes` means that the server closed the connection without responding.\n" +
 	"- `watermarks` are the high watermark, last stable offset and log start offset, in that order.\n"
 
-// renderCasesPage returns docs/reference/kafka-cases.md, with one table of cases per area.
+// renderCasesPage returns CASES.md, with one table of cases per area.
 func renderCasesPage() string {
 	var b strings.Builder
 	b.WriteString(casesPageHeader)
@@ -48,8 +46,7 @@ func renderCasesPage() string {
 	return b.String()
 }
 
-// TestDocsTable checks that docs/reference/kafka-cases.md matches the registered cases.
+// TestDocsTable checks that CASES.md matches the registered cases.
 func TestDocsTable(t *testing.T) {
-	path := filepath.Join(harness.ModuleDir(), "..", "docs", "reference", "kafka-cases.md")
-	testutil.Golden(t, path, renderCasesPage())
+	testutil.Golden(t, "CASES.md", renderCasesPage())
 }

@@ -68,7 +68,7 @@ func (r *Results) clients() []string {
 	return append(names, Tools)
 }
 
-// Page renders docs/reference/kafka-clients.md.
+// Page renders compat/clients/RESULTS.md.
 func Page(all []*Results) string {
 	var b strings.Builder
 	b.WriteString(pageIntro)
@@ -84,33 +84,8 @@ func Page(all []*Results) string {
 	for _, r := range all {
 		r.writeMatrix(&b)
 	}
-	b.WriteString(libraryNotes)
 	return b.String()
 }
-
-// libraryNotes documents client library quirks, which occur with both Felix and Apache Kafka.
-const libraryNotes = `
-## Known client issues
-
-These issues occur with both Felix and Apache Kafka.
-
-- kafka-go 0.4.51 depends on lz4 v4.1.15, which rejects valid frames that have block checksums, such as those from
-  aiokafka. To consume them, require a newer lz4 in your go.mod. The tests use v4.1.33.
-- kafka-go uses a reader's MaxWait as the deadline for the whole fetch response, and asks the broker to wait one second
-  less. If MaxWait is below one second, every fetch may time out on a busy machine.
-- kafka-go sends version 1 group subscriptions without their owned-partitions field. franz-go can lead a group with such
-  members, but Java and librdkafka cannot. kafka-go can lead only other kafka-go members, and its DescribeGroups cannot
-  decode subscriptions newer than version 1.
-- kafka-go ignores LogAppendTime and delivers transaction control records to the application. It supports neither
-  idempotent produce nor static membership.
-- In kafka-python 3.0.12, a group leader rejoins if it discovers its topic's partitions after its first join. If poll
-  returns before the join response arrives, the member gets no partitions and is evicted. To avoid this, call
-  partitions_for_topic before the first poll.
-- kafkajs 2.2.4 includes only the gzip codec and has no range assignor. The tests add snappy, lz4, zstd and a range
-  assignor as plugins.
-- kcat 1.7.1 supports only eager rebalancing, so it cannot use the cooperative-sticky assignor. It exits when its only
-  broker is unreachable.
-`
 
 // Introductions to the sections of the page.
 const (

@@ -25,7 +25,7 @@ func TestDocuments(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	testutil.Golden(t, docPath("reference/kafka-clients.md"), Page(all))
+	testutil.Golden(t, "../RESULTS.md", Page(all))
 	testutil.GoldenSection(t, docPath("reference/kafka-compatibility.md"), tableBegin, tableEnd, Table(all))
 }
 

@@ -30,11 +30,12 @@ const (
 // noisyStealPercent is the CPU steal time from which the summary marks a result.
 const noisyStealPercent = 10
 
-// UpdateDocs regenerates the summary, the charts and the full tables in the documentation directory.
-func (r Results) UpdateDocs(docs string) error {
+// UpdateDocs regenerates the summary, the charts and the full tables in the repository at root.
+func (r Results) UpdateDocs(root string) error {
+	docs := filepath.Join(root, "docs")
 	images, err := r.writeCharts(docs)
 	return errors.Join(err, updatePage(filepath.Join(docs, "benchmarks.md"), r.summary(images)),
-		updatePage(filepath.Join(docs, "benchmarks", "results.md"), r.tables()))
+		updatePage(filepath.Join(root, "compat", "bench", "RESULTS.md"), r.tables()))
 }
 
 // updatePage replaces the generated part of a page.

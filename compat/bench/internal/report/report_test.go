@@ -45,26 +45,26 @@ func TestPatternsMatchWholeLeadingElements(t *testing.T) {
 }
 
 func TestDocsShowMissesLossesAndCharts(t *testing.T) {
-	docs := t.TempDir()
+	root := t.TempDir()
 	page := []byte("head\n" + beginMark + "\nstale\n" + endMark + "\ntail\n")
-	write := func(name string) error { return os.WriteFile(filepath.Join(docs, name), page, 0o600) }
+	write := func(name string) error { return os.WriteFile(filepath.Join(root, name), page, 0o600) }
 	noisy := sample("batch-1MB", 400, 60)
 	noisy.StealPercent = 12
-	err := errors.Join(os.Mkdir(filepath.Join(docs, "benchmarks"), 0o700), write("benchmarks.md"),
-		write("benchmarks/results.md"),
-		Results{noisy, sample("batch-64KiB", 1500, 40)}.UpdateDocs(docs))
+	err := errors.Join(os.MkdirAll(filepath.Join(root, "docs/benchmarks"), 0o700), write("docs/benchmarks.md"),
+		os.MkdirAll(filepath.Join(root, "compat/bench"), 0o700), write("compat/bench/RESULTS.md"),
+		Results{noisy, sample("batch-64KiB", 1500, 40)}.UpdateDocs(root))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for name, wants := range map[string][]string{
-		"benchmarks.md": {
+		"docs/benchmarks.md": {
 			"head\n", "\ntail\n", "† ‡ | Kafka | throughput **0.80–3.00** (≥ 2), CPU 0.25 (≤ 0.4) | 3 of 4 |",
 			"#producebatch-1mb): throughput is 0.80 times that of Kafka.", "(benchmarks/cpu-per-gb.svg)",
 		},
-		"benchmarks/results.md":     {"| felix † | 3 | 400 (390–410) |", "| felix | 3 | 1500 (1490–1510) |"},
-		"benchmarks/cpu-per-gb.svg": {"produce, 64 KiB"},
+		"compat/bench/RESULTS.md":        {"| felix † | 3 | 400 (390–410) |", "| felix | 3 | 1500 (1490–1510) |"},
+		"docs/benchmarks/cpu-per-gb.svg": {"produce, 64 KiB"},
 	} {
-		b, err := os.ReadFile(filepath.Join(docs, name))
+		b, err := os.ReadFile(filepath.Join(root, name))
 		for _, want := range wants {
 			if got := string(b); err != nil || !strings.Contains(got, want) || strings.Contains(got, "stale") {
 				t.Errorf("%s does not have %q, or has old text (error %v):\n%s", name, want, err, got)

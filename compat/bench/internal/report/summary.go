@@ -140,7 +140,8 @@ func (r Results) losses() string {
 		}
 		if len(lost) > 0 {
 			anchor := strings.ToLower(strings.ReplaceAll(s.ID(), "/", ""))
-			fmt.Fprintf(&b, "- [%s](benchmarks/results.md#%s): %s.\n", s.ID(), anchor, strings.Join(slices.Compact(lost), "; "))
+			fmt.Fprintf(&b, "- [%s](../compat/bench/RESULTS.md#%s): %s.\n",
+				s.ID(), anchor, strings.Join(slices.Compact(lost), "; "))
 		}
 	}
 	if b.Len() == 0 {

@@ -13,7 +13,7 @@ import (
 
 // Entries of passed and failed fuzz runs must be read back, and rows of other campaigns ignored.
 func TestFuzzLedgerRoundTrip(t *testing.T) {
-	page := filepath.Join(t.TempDir(), "campaigns.md")
+	page := filepath.Join(t.TempDir(), "LEDGER.md")
 	t.Setenv("PEER", "")
 	t.Setenv("FELIX_BIN", fakeFelix(t))
 	first := []fuzzRun{
