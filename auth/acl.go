@@ -187,17 +187,10 @@ func (g *Grants) addACLs(s ACLs) {
 	g.namesHosts = g.namesHosts || s.namesHosts
 }
 
-// Environment holds the inputs of authorization that a token does not carry.
-type Environment struct {
-	DefaultNamespace string // its streams have no prefix in their Kafka names
-	ACLs             []ACLs
-}
-
-// In returns a copy of g that also applies env.
-func (g *Grants) In(env Environment) *Grants {
+// WithACLs returns a copy of g that also applies the stored ACLs, which a token does not carry.
+func (g *Grants) WithACLs(acls ...ACLs) *Grants {
 	out := *g
-	out.defaultNamespace = env.DefaultNamespace
-	for _, s := range env.ACLs {
+	for _, s := range acls {
 		out.addACLs(s)
 	}
 	return &out

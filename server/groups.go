@@ -21,7 +21,6 @@ func (n *Node) openGroups(ctx context.Context, now func() time.Time) error {
 	c, err := groups.New(groups.Options{
 		Host: n.broker.Projections(), Image: n.broker.Image, HighWatermarks: n.brokers().HighWatermarks,
 		Memory: n.memory.Share(budget.GroupMembers), OffsetMemory: n.memory.Share(budget.CommittedOffsets),
-		DefaultNamespace:  n.config.Kafka.DefaultNamespace,
 		MinSessionTimeout: g.MinSessionTimeout, MaxSessionTimeout: g.MaxSessionTimeout,
 		InitialRebalanceDelay: cmp.Or(g.InitialRebalanceDelay, -1),
 		MaxGroupSize:          g.MaxSize, MaxGroups: g.MaxGroups,

@@ -32,8 +32,8 @@ func (a *Authority) Explain(
 			} else if r.IsPermission() {
 				held = auth.Expand([]auth.Permission{r.Permission})
 			}
-			env := a.environment(m, auth.NewACLs(tenant, []auth.Rule{r}))
-			if auth.NewGrants(tenant, held).In(env).From(from).Allows(want) == allowed {
+			acls := auth.NewACLs(tenant, []auth.Rule{r})
+			if auth.NewGrants(tenant, held).WithACLs(acls).From(from).Allows(want) == allowed {
 				return allowed, p, nil
 			}
 		}

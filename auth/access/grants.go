@@ -161,13 +161,7 @@ func (a *Authority) grantsOf(m *metadata.Image, id *auth.Identity) *auth.Grants 
 		own, shared = own.Denials(), shared.Denials()
 	}
 	const entryOverhead = 8
-	g = auth.NewGrants(id.Tenant, held).In(a.environment(m, own, shared))
+	g = auth.NewGrants(id.Tenant, held).WithACLs(own, shared)
 	c.store(m, key, g, allUsers, entryOverhead+len(held)+len(others)+len(groups)+len(key.limit.Permissions()))
 	return g
-}
-
-func (a *Authority) environment(m *metadata.Image, acls ...auth.ACLs) auth.Environment {
-	return auth.Environment{
-		DefaultNamespace: a.DefaultNamespace, ACLs: acls,
-	}
 }

@@ -14,15 +14,15 @@ const methodLimit = 60
 // here or raising its maximum.
 var largeTypes = map[string]int{
 	// Each is one state machine under one lock. Its parts would share that lock and most of the fields.
-	"log.Log": 0, "replica.shard": 0,
+	"log.Log": 177, "replica.shard": 122,
 	// These carry one request or invocation, and have a method for each API, page or command.
-	"kafkaproto.call": 0, "admin/api.call": 0, "admin/console.request": 0, "cmd/felixctl/internal/admincmd.app": 0,
+	"kafkaproto.call": 100, "admin/api.call": 83, "admin/console.request": 98, "cmd/felixctl/internal/admincmd.app": 122,
 	// Its pipeline, authentication and throttling all act on one connection's state.
-	"kafkaproto.conn": 0,
+	"kafkaproto.conn": 82,
 	// An immutable value with a lookup for each kind of resource.
-	"metadata.Image": 0,
+	"metadata.Image": 77,
 	// The public API, with a method for each operation.
-	"client.Client": 0,
+	"client.Client": 74,
 }
 
 // methodCounts returns a violation for each type that has methodLimit methods in non-test code beyond its exemption, and
