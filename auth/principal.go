@@ -40,5 +40,5 @@ func ClusterAdminPermissions() []Permission {
 
 // Owner returns the account that the identity's use of shared resources is charged to.
 func (i *Identity) Owner() budget.Owner {
-	return budget.Owner{Tenant: i.Tenant, User: budget.User(strings.TrimPrefix(i.Principal, metadata.UserPrefix))}
+	return budget.Owner{Tenant: i.Tenant, User: strings.TrimPrefix(i.Principal, metadata.UserPrefix)}
 }

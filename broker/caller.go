@@ -205,7 +205,7 @@ func (c *Caller) Owner() budget.Owner {
 	case c.Permissions == nil:
 		return budget.Owner{Tenant: c.Tenant}
 	default:
-		return budget.Owner{Tenant: c.Tenant, User: budget.User(c.UserName())}
+		return budget.Owner{Tenant: c.Tenant, User: c.UserName()}
 	}
 }
 

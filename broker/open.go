@@ -185,7 +185,7 @@ func (r *rings) newRing(t *metadata.Topic) *ring.Ring {
 
 // streamOwner returns the account for t's state that belongs to no known user.
 func streamOwner(t *metadata.Topic) budget.Owner {
-	return budget.Owner{Tenant: t.Tenant, User: budget.Object(budget.StreamObject, t.FullName())}
+	return budget.Owner{Tenant: t.Tenant, User: t.Owner}
 }
 
 func (s *localShard) streamName() string {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/felixlog/felix/broker/internal/admission"
 	"github.com/felixlog/felix/broker/internal/quota"
-	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
@@ -43,7 +42,6 @@ type store interface {
 	OffsetForTime(ts int64, limit ids.Offset) (TimeOffset, bool, error)
 	MaxTimestamp(limit ids.Offset) (TimeOffset, bool, error)
 	Producers(yield func(ProducerState) bool)
-	ReleaseProducers(r *budget.Release) error
 }
 
 var (
@@ -254,9 +252,6 @@ func (s *Shard) DeleteRecords(ctx context.Context, to ids.Offset) (ids.Offset, e
 
 // Producers calls yield for each idempotent producer known to the shard, until yield returns false.
 func (s *Shard) Producers(yield func(ProducerState) bool) { s.store.Producers(yield) }
-
-// ReleaseProducers removes this replica's state of the producers that are charged to r.Owner.
-func (s *Shard) ReleaseProducers(r *budget.Release) error { return s.store.ReleaseProducers(r) }
 
 // SizeBytes returns the size of the shard's data on disk, or in memory for an ephemeral shard.
 func (s *Shard) SizeBytes() int64 { return s.store.Bounds().SizeBytes }

@@ -27,8 +27,10 @@ var (
 	errOverflow   = errcode.New(errcode.InvalidRequest, "cache: the counter would overflow")
 	errNotDurable = errcode.New(errcode.InvalidRequest, "cache: counters and watches require a durable cache")
 	errDiskFull   = errcode.New(errcode.Overloaded, "cache: the disk is full")
-	errNoMemory   = errcode.New(errcode.Overloaded,
-		"cache: its share of durable_caches memory is full: delete keys or raise memory_budget_bytes")
+	errNoMemory   = errcode.New(errcode.LimitExceeded,
+		"cache: its creator's share of durable_caches memory is full: delete keys or raise memory_budget_bytes")
+	errNoSnapshotMemory = errcode.New(errcode.Overloaded,
+		"cache: the durable_caches memory for watch snapshots is full: retry later or raise memory_budget_bytes")
 	errValueLost = errcode.New(errcode.StorageFailed, "cache: an indexed record is missing from the log")
 	// errNeedValue interrupts a request that needs a value from the log.
 	errNeedValue = errors.New("cache: value is not in memory")

@@ -229,7 +229,7 @@ func TestMemoryPressure(t *testing.T) {
 }
 
 func TestFullIndexRejectsOnlyNewKeys(t *testing.T) {
-	c := newTable(t, projectiontest.NewLog(), true, 4*itemOverhead) // one key
+	c := newTable(t, projectiontest.NewLog(), true, 2*itemOverhead) // one key
 	c.run(Request{Op: Put, Key: "a"})
 	if _, err := c.Do(t.Context(), Request{Op: Put, Key: "b"}); !errors.Is(err, errNoMemory) {
 		t.Errorf("got %v, want %v", err, errNoMemory)
@@ -246,7 +246,7 @@ func TestTenantCannotFillIndex(t *testing.T) {
 		_, err = c.Do(t.Context(), Request{Op: Put, Key: strconv.Itoa(i)})
 	}
 	for _, tenant := range []string{"t1", "t2"} {
-		if got := c.store.opts.Memory.For(budget.Owner{Tenant: tenant}).Admit(itemOverhead); got != (tenant == "t2") {
+		if got := c.store.opts.Memory.For(budget.Owner{Tenant: tenant}).Admit(2 * itemOverhead); got != (tenant == "t2") {
 			t.Errorf("room for a key of %s = %v", tenant, got)
 		}
 	}
@@ -263,8 +263,8 @@ func TestSnapshotsHaveTheirOwnLimit(t *testing.T) {
 	for c.store.snapshots.Used() < limit/10 {
 		c.watch(r)
 	}
-	if _, err := c.Watch(t.Context(), r); !errors.Is(err, errNoMemory) {
-		t.Errorf("got %v, want %v", err, errNoMemory)
+	if _, err := c.Watch(t.Context(), r); !errors.Is(err, errNoSnapshotMemory) {
+		t.Errorf("got %v, want %v", err, errNoSnapshotMemory)
 	}
 }
 

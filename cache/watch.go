@@ -107,7 +107,7 @@ func (m *machine) addWatch(tx *projection.Tx, w *Watch, r WatchRequest) error {
 		})
 		size := 8 * int64(cap(w.snapshot))
 		if !m.table.store.admitSnapshot(size) {
-			return errNoMemory
+			return errNoSnapshotMemory
 		}
 		w.SnapshotCount, w.charged = len(w.snapshot), size
 	}

@@ -24,7 +24,7 @@ const (
 	CodeLeadershipLost   Code = "leadership_lost"   // the leader changed during the request
 	CodeUnacknowledged   Code = "unacknowledged"    // the server timed out waiting for the write
 	CodeOverloaded       Code = "overloaded"        // full queue, full disk or exceeded quota; see Error.Reason
-	CodeLimitExceeded    Code = "limit_exceeded"    // a configured limit was reached
+	CodeLimitExceeded    Code = "limit_exceeded"    // a limit or the user's share of one was reached
 	CodeDraining         Code = "draining"          // the server is shutting down
 	CodeInternal         Code = "internal"          // a server bug
 	CodeStorage          Code = "storage"           // a disk failure

@@ -124,7 +124,8 @@ func (w *worker) report(err error) {
 
 // handleRequestError pauses after a temporary error, and stops the worker after a permanent one.
 func (w *worker) handleRequestError(ctx context.Context, err error) {
-	temporary := shouldRetry(err, true) || errors.Is(err, context.DeadlineExceeded)
+	// A limit is temporary for a worker, because finished jobs free the memory that a poll needs.
+	temporary := shouldRetry(err, true) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrLimitExceeded)
 	switch {
 	case ctx.Err() != nil:
 	case temporary && !errors.Is(err, ErrNotFound) && !errors.Is(err, ErrClosed):

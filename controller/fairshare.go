@@ -69,7 +69,7 @@ func (s *state) admit(m *metadata.Image, more metadata.Footprint) error {
 		if l.measure == metadata.MemoryBytes && s.memory != nil {
 			l.capacity = s.memory.Limit()
 		}
-		if owner, used, limit := l.exceeded(g, &before, &after, len(m.Tenants()) > 1); used > 0 {
+		if owner, used, limit := l.exceeded(g, &before, &after); used > 0 {
 			s.memory.For(owner).Reject()
 			remedy := "delete unused ones"
 			if l.measure == metadata.MemoryBytes {
@@ -94,9 +94,7 @@ func describe(o budget.Owner) string {
 }
 
 // exceeded returns the holder that a change takes beyond its share of l. If the change fits, used is 0.
-func (l *sharedLimit) exceeded(
-	g *metadata.Guarded, before, after *usage, manyTenants bool,
-) (holder budget.Owner, used, limit int64) {
+func (l *sharedLimit) exceeded(g *metadata.Guarded, before, after *usage) (holder budget.Owner, used, limit int64) {
 	i := l.measure
 	switch {
 	case l.capacity == 0:
@@ -110,7 +108,7 @@ func (l *sharedLimit) exceeded(
 		}
 		return budget.Owner{}, 0, 0
 	}
-	tenantLimit, userLimit := l.shares(after, manyTenants)
+	tenantLimit, userLimit := l.shares(after)
 	tenantOver := after.tenant[i] > max(tenantLimit, before.tenant[i])
 	userOver := after.user[i] > max(userLimit, before.user[i])
 	switch {
@@ -123,19 +121,13 @@ func (l *sharedLimit) exceeded(
 }
 
 // shares returns how much of l a tenant and a user can hold, given what the others hold.
-func (l *sharedLimit) shares(u *usage, manyTenants bool) (tenantLimit, userLimit int64) {
+func (l *sharedLimit) shares(u *usage) (tenantLimit, userLimit int64) {
 	i := l.measure
-	tenantLimit, userDivisor := l.capacity-l.capacity/operatorReserve, int64(2)
-	switch otherTenants := u.cluster[i] - u.tenant[i]; {
-	case l.perTenant:
-	case manyTenants:
-		tenantLimit = (tenantLimit - otherTenants) / 2
-	default:
-		// The only tenant competes with no other. A second one would halve its limit, and one user must not have
-		// taken all of that half by then.
-		tenantLimit, userDivisor = tenantLimit-otherTenants, 3
+	tenantLimit = l.capacity - l.capacity/operatorReserve
+	if !l.perTenant {
+		tenantLimit = budget.FairShare(tenantLimit - (u.cluster[i] - u.tenant[i]))
 	}
-	return tenantLimit, (tenantLimit - (u.tenant[i] - u.user[i])) / userDivisor
+	return tenantLimit, budget.FairShare(tenantLimit - (u.tenant[i] - u.user[i]))
 }
 
 // alwaysAdmitted reports whether cmd is exempt from the shares. Each exemption is limited by a resource that was

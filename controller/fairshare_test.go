@@ -13,7 +13,7 @@ import (
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
-// A tenant that uses half of a cluster-wide limit cannot grow further, but other tenants can.
+// A tenant that uses seven eighths of a cluster-wide limit cannot grow further, but other tenants can.
 func TestTenantFairShare(t *testing.T) {
 	const wantKind = errcode.PolicyViolation
 	stream := func(tenant string) metadata.Command {
@@ -29,12 +29,12 @@ func TestTenantFairShare(t *testing.T) {
 	}
 	cases := []struct {
 		name   string
-		fill   func(b *metadata.Builder) // gives tenant a half of the limit
+		fill   func(b *metadata.Builder) // gives tenant a seven eighths of the limit
 		create func(tenant string) metadata.Command
 	}{
 		{
 			"namespaces", func(b *metadata.Builder) {
-				for i := b.Current().NamespaceCount(); i < metadata.MaxNamespaces/2; i++ {
+				for i := b.Current().NamespaceCount(); i < metadata.MaxNamespaces/8*7; i++ {
 					b.PutNamespace(metadata.Namespace{Tenant: "a", Name: fmt.Sprintf("n%06d", i)})
 				}
 			},
@@ -42,7 +42,7 @@ func TestTenantFairShare(t *testing.T) {
 		},
 		{
 			"streams", func(b *metadata.Builder) {
-				for i := range metadata.MaxTopics / 2 {
+				for i := range metadata.MaxTopics / 8 * 7 {
 					_ = b.PutTopic(&metadata.Topic{
 						ID: topicID(1000 + i), Tenant: "a", Namespace: "ns",
 						Name: fmt.Sprintf("s%06d", i), Consistency: metadata.ConsistencyLeader,
@@ -60,7 +60,7 @@ func TestTenantFairShare(t *testing.T) {
 			"shards", func(b *metadata.Builder) {
 				_ = b.PutTopic(&metadata.Topic{
 					ID: topicID(1000), Tenant: "a", Namespace: "ns", Name: "s",
-					Partitions: make([]metadata.Partition, metadata.MaxPartitions/2),
+					Partitions: make([]metadata.Partition, metadata.MaxPartitions/8*7),
 				})
 			},
 			stream,
@@ -68,7 +68,7 @@ func TestTenantFairShare(t *testing.T) {
 		{
 			"configurations", func(b *metadata.Builder) {
 				b.PutNamespace(metadata.Namespace{Tenant: "a", Name: "big"})
-				addTopicWithLargeConfig(b, "a", strings.Repeat("x", metadata.MaxOverrideBytes/2048-4))
+				addTopicWithLargeConfig(b, "a", strings.Repeat("x", (metadata.MaxOverrideBytes-metadata.MaxTopics*metadata.IncludedConfigBytes)/1024/8*7))
 			},
 			func(tenant string) metadata.Command {
 				return metadata.CreateTopics{Topics: []metadata.NewTopic{{
@@ -81,7 +81,7 @@ func TestTenantFairShare(t *testing.T) {
 		},
 		{
 			"caches", func(b *metadata.Builder) {
-				for i := range metadata.MaxCaches / 2 {
+				for i := range metadata.MaxCaches / 8 * 7 {
 					b.PutCache(&metadata.Cache{
 						ID: topicID(1000 + i), Tenant: "a", Namespace: "ns",
 						Name: fmt.Sprintf("c%06d", i), Shards: 1, ReplicationFactor: 1,
@@ -97,7 +97,7 @@ func TestTenantFairShare(t *testing.T) {
 		},
 		{
 			"rules", func(b *metadata.Builder) {
-				for i := 0; b.Current().RuleBytes() < metadata.MaxRuleBytes/2; i++ {
+				for i := 0; b.Current().RuleBytes() < metadata.MaxRuleBytes/8*7; i++ {
 					b.PutGrouping(metadata.Grouping{
 						Tenant: "a", User: fmt.Sprintf("%0*d", metadata.MaxSubjectLength, i),
 						Role: strings.Repeat("r", 50_000),
@@ -120,12 +120,10 @@ func TestTenantFairShare(t *testing.T) {
 			}
 			b := metadata.NewBuilder(s.image)
 			tt.fill(b)
-			alone := newState(b.Build(s.image.Version() + 1))
-			b = metadata.NewBuilder(alone.image)
 			b.PutTenant(metadata.Tenant{Name: "other"})
 			b.PutNamespace(metadata.Namespace{Tenant: "other", Name: "ns"})
-			s = newState(b.Build(alone.image.Version() + 1))
-			guarded := func(s *state, tenant string, cmd metadata.Command) errcode.Kind {
+			s = newState(b.Build(s.image.Version() + 1))
+			guarded := func(tenant string, cmd metadata.Command) errcode.Kind {
 				res := s.applyNext(metadata.Guarded{Tenant: tenant, Command: cmd})
 				for _, item := range res.Items {
 					if res.Err == nil {
@@ -134,18 +132,15 @@ func TestTenantFairShare(t *testing.T) {
 				}
 				return errcode.Of(res.Err)
 			}
-			if kind := guarded(alone, "a", tt.create("a")); kind != errcode.OK {
-				t.Errorf("single tenant: %v, want OK", kind)
-			}
 			had := EncodeSnapshot(s.image)
-			if kind := guarded(s, "a", tt.create("a")); kind != wantKind {
+			if kind := guarded("a", tt.create("a")); kind != wantKind {
 				t.Errorf("over fair share: %v, want PolicyViolation", kind)
 			}
 			b = metadata.NewBuilder(s.image)
 			if now := EncodeSnapshot(b.Build(s.image.Version() - 1)); string(now) != string(had) {
 				t.Error("a rejected command changed the metadata")
 			}
-			if kind := guarded(s, "other", tt.create("other")); kind != errcode.OK {
+			if kind := guarded("other", tt.create("other")); kind != errcode.OK {
 				t.Errorf("the other tenant: %v", kind)
 			}
 			if res := s.applyNext(tt.create("a")); res.Err != nil || len(res.Items) > 0 && res.Items[0].Err != nil {
@@ -246,10 +241,10 @@ func TestShareOfMetadataMemory(t *testing.T) {
 		percent int64
 		holder  string
 	}{
-		{"user", []string{"a", "b"}, greedy, 23, `user "greedy" of tenant a`},
-		{"user of the only tenant", []string{"a"}, greedy, 31, `user "greedy" of tenant a`},
-		{"anonymous", []string{"a", "b"}, metadata.Guarded{Tenant: "a"}, 46, "tenant a"},
-		{"anonymous in the only tenant", []string{"a"}, metadata.Guarded{Tenant: "a"}, 93, "tenant a"},
+		{"user", []string{"a", "b"}, greedy, 71, `user "greedy" of tenant a`},
+		{"user of the only tenant", []string{"a"}, greedy, 71, `user "greedy" of tenant a`},
+		{"anonymous", []string{"a", "b"}, metadata.Guarded{Tenant: "a"}, 82, "tenant a"},
+		{"anonymous in the only tenant", []string{"a"}, metadata.Guarded{Tenant: "a"}, 82, "tenant a"},
 		{"operator", []string{"a", "b"}, operator, 99, "the cluster"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -354,11 +349,11 @@ func TestOneUserCannotExhaustTheTenantsPolicies(t *testing.T) {
 	f.must(as(colleague, policy(i)))
 }
 
-func TestSecondTenantDoesNotLockOutUsersOfTheFirst(t *testing.T) {
+func TestUserOfTheOnlyTenantLeavesCapacityForASecond(t *testing.T) {
 	f := newShareFixture(t, "a")
 	_ = f.fill(greedy)
 	f.addTenant("b")
-	_ = f.fill(neighbour)
+	f.must(f.newTopic(neighbour, 1000))
 	f.must(f.newTopic(colleague, 100))
 }
 
@@ -381,10 +376,10 @@ func TestAddedPartitionsAreNotChargedToTheTopicsCreator(t *testing.T) {
 			{Topic: metadata.TopicRef{ID: topicID(1)}, Count: count},
 		}})
 	}
-	if err := f.try(grow(4000)); errcode.Of(err) != errcode.PolicyViolation {
+	if err := f.try(grow(10_000)); errcode.Of(err) != errcode.PolicyViolation {
 		t.Errorf("beyond the share: %v, want PolicyViolation", err)
 	}
-	f.must(grow(3000))
+	f.must(grow(9000))
 	f.must(f.newTopic(colleague, 1000))
 }
 

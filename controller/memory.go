@@ -30,7 +30,7 @@ func (c *Controller) chargeMemory(from, to *metadata.Image) {
 func (c *Controller) memoryShare(o budget.Owner) int64 {
 	m, l := c.Image(), sharedLimit{measure: metadata.MemoryBytes, capacity: c.memory.Limit()}
 	u := usage{m.Footprint(), m.FootprintOf(o.Tenant, ""), m.FootprintOf(o.Tenant, o.User)}
-	tenantLimit, userLimit := l.shares(&u, len(m.Tenants()) > 1)
+	tenantLimit, userLimit := l.shares(&u)
 	if o.User == "" {
 		return max(tenantLimit, 0)
 	}

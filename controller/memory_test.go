@@ -26,7 +26,7 @@ func TestUsageAndRejectionsAreReportedToTheNodesBudget(t *testing.T) {
 	}
 	create := func(n int, name string) error {
 		topic := newTestTopic(n, name)
-		topic.Partitions = 3000
+		topic.Partitions = 5000
 		return propose(metadata.CreateTopics{Topics: []metadata.NewTopic{topic}})
 	}
 	_ = propose(metadata.RegisterNode{ID: "n", KafkaHost: "h", KafkaPort: 1})
@@ -35,7 +35,7 @@ func TestUsageAndRejectionsAreReportedToTheNodesBudget(t *testing.T) {
 	}
 	want := []budget.Usage{{
 		Component: budget.Metadata, Owner: budget.Owner{Tenant: "default", User: "app"}, Rejected: true,
-		UsedBytes: metadata.TopicFootprint(1, 3000)[metadata.MemoryBytes], LimitBytes: 8_387_923,
+		UsedBytes: metadata.TopicFootprint(1, 5000)[metadata.MemoryBytes], LimitBytes: 19_265_789,
 	}}
 	if got := node.Rejections(); !slices.Equal(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)

@@ -107,16 +107,20 @@ func (c *conn) closeIfUnauthenticated() {
 // closeEvicted closes an unauthenticated connection whose slot another client has taken.
 func (c *conn) closeEvicted() { _ = c.q.CloseWithError(closeShutdown, "too many connections") }
 
-// markAuthenticated records that a stream has authenticated and cancels the authentication timeout.
-func (c *conn) markAuthenticated(owner budget.Owner) {
-	if c.authenticated.Swap(true) {
-		return
+// markAuthenticated charges the connection to the first user that authenticates on it, and cancels the authentication
+// timeout. Beyond that user's share, it fails and the timeout stays in effect.
+func (c *conn) markAuthenticated(owner budget.Owner) error {
+	if c.authenticated.Load() {
+		return nil
 	}
-	c.q.MarkAuthenticated(owner)
-	c.slot.MarkAuthenticated(owner)
+	if c.slot.MarkAuthenticated(owner) != nil || c.q.MarkAuthenticated(owner) != nil {
+		return errConnectionShareFull
+	}
+	c.authenticated.Store(true)
 	if c.authTimer != nil {
 		c.authTimer.Stop()
 	}
+	return nil
 }
 
 // acceptStreams accepts bidirectional streams until the connection closes, then cleans up.
@@ -142,12 +146,13 @@ func (c *conn) acceptUniStreams() {
 }
 
 // chargeStreamLocked acquires the memory of a new stream, which is charged to its user once it has authenticated. Until
-// then a client needs only one stream, so it gets more only while half of the budget is free, or at its own expense.
+// then a client needs only one stream, so it gets more only from preAuthMemory, or at its own expense.
 func (c *conn) chargeStreamLocked(st *stream) bool {
-	all := c.s.connMemory
 	switch {
-	case len(c.openStreams) == 0 || all.Available() >= all.Used():
-		st.memory = all
+	case len(c.openStreams) == 0:
+		st.memory = c.s.connMemory
+	case c.s.preAuthMemory.Available() >= streamMemoryBytes:
+		st.memory = c.s.preAuthMemory
 	case c.memory != nil:
 		st.memory = c.memory
 	default:
@@ -311,7 +316,10 @@ func (c *conn) openSession(st *stream, id *auth.Identity) (*session, error) {
 	}
 	u.sessions++
 	c.mu.Unlock()
-	c.markAuthenticated(id.Owner())
+	if err := c.markAuthenticated(id.Owner()); err != nil {
+		c.closeSession(u)
+		return nil, err
+	}
 	return &session{c: c, usage: u, original: id, identity: id, caller: c.s.opts.Caller(id)}, nil
 }
 

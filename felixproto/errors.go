@@ -8,6 +8,7 @@ import (
 
 	"github.com/felixlog/felix/broker/route"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -20,7 +21,8 @@ var (
 	errNoCertificate = errcode.New(errcode.AuthenticationFailed, "felixproto: the client presented no certificate")
 	errOtherTenant   = errcode.New(errcode.UnauthorizedTopic, "forbidden: tenant mismatch")
 
-	errStreamMemoryFull = limitExceeded(
+	errConnectionShareFull = limitExceeded(connlimit.ErrShareFull.Error())
+	errStreamMemoryFull    = limitExceeded(
 		"the user's share of native_connections memory is full: close some publishers or subscribers, or raise " +
 			"memory_budget_bytes",
 	)

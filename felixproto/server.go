@@ -47,10 +47,11 @@ type Server struct {
 	delivery    *delivery.Manager
 	states      *cache.States
 
-	readSlots    chan struct{}  // semaphore that limits concurrent log reads
-	connMemory   *budget.Budget // connections, streams and subscriptions
-	windowMemory *budget.Budget // growth of the connections' receive windows
-	frameMemory  *budget.Pool   // large request frames and large responses
+	readSlots     chan struct{}  // semaphore that limits concurrent log reads
+	connMemory    *budget.Budget // connections, streams and subscriptions
+	preAuthMemory *budget.Budget // the part of connMemory for streams that have not authenticated
+	windowMemory  *budget.Budget // growth of the connections' receive windows
+	frameMemory   *budget.Pool   // large request frames and large responses
 
 	subscriptionIDs atomic.Uint64
 	connectionIDs   atomic.Uint64
@@ -87,8 +88,9 @@ func New(opts Options) (*Server, error) {
 			Host:   opts.Broker.Projections(),
 			Memory: opts.Memory.ShareOr(budget.EntityState, 2*share), MaxDecodedBytes: opts.MaxDecodedBytes,
 		}),
-		connMemory:   connMemory,
-		windowMemory: opts.Memory.ShareOr(budget.ReceiveWindows, share),
+		connMemory:    connMemory,
+		preAuthMemory: connMemory.Fraction(50),
+		windowMemory:  opts.Memory.ShareOr(budget.ReceiveWindows, share),
 		frameMemory: budget.NewPool(opts.Memory.ShareOr(budget.NativeFrames, share), budget.PoolOptions{
 			TenantPercent: 75, ConnPercent: 50,
 			Stall: stall.Policy{Window: opts.frameStallWindow, MinBytes: 64 << 10},

@@ -88,8 +88,7 @@ func TestConnectionLimits(t *testing.T) {
 			r := newTestServer(t, testOptions{server: c.conf})
 			first := r.connect()
 			second := r.connect()
-			// With one user, a connection beyond its share would be evicted instead.
-			first.openAs("t2", "admin", defaultFlags, defaultFeatures)
+			first.open("admin")
 			second.open("admin")
 			_, err := r.dial()
 			var refused *quic.TransportError

@@ -10,6 +10,7 @@ import (
 	"github.com/felixlog/felix/felixproto/internal/delivery"
 	"github.com/felixlog/felix/felixproto/transport"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -122,6 +123,9 @@ func (c *conn) openEventStream(id uint64) (transport.SendStream, error) {
 	if err != nil {
 		if _, ok := errors.AsType[*transport.StreamLimitError](err); ok {
 			return nil, limitExceeded("the client allows no more event streams")
+		}
+		if errors.Is(err, connlimit.ErrShareFull) {
+			return nil, errConnectionShareFull
 		}
 		if errors.Is(err, transport.ErrNotConnected) {
 			return nil, &requestError{code: wire.CodeOverloaded, message: err.Error() + ": the server may be out of sockets"}

@@ -33,9 +33,8 @@ func (c *Coordinator) accountOf(k Key, user string) account {
 
 // admitGroup reports whether a can hold the new group k.
 func (c *Coordinator) admitGroup(a account, k Key) bool {
-	hasCompetitors := a.user != "" || len(c.opts.Image().Tenants()) > 1
 	// An account's minimum must not exceed the configured limit.
-	if !c.groups.Admit(1) || hasCompetitors && !a.groups.Admit(1) {
+	if !c.groups.Admit(1) || !a.groups.Admit(1) {
 		a.offsets.Reject()
 		return false
 	}
@@ -48,14 +47,6 @@ func (e *groupEntry) setAccountLocked(a account) {
 	e.account.members.Move(a.members, int64(e.chargedBytes))
 	e.account.offsets.Move(a.offsets, e.offsetBytes)
 	e.account, e.limits.memory = a, a.members
-}
-
-// claimLocked is called before a request of user adds to e.
-func (s *shard) claimLocked(e *groupEntry, user string) {
-	if user = budget.Claim(e.account.user, user, budget.GroupObject, e.key.Group); user != e.account.user {
-		e.setAccountLocked(s.c.accountOf(e.key, user))
-		e.userStored = false
-	}
 }
 
 // queueUserLocked stores the user that e is charged to, unless that is done. It must precede every other record of e

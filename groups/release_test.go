@@ -43,10 +43,10 @@ func TestReleaseDeletesManyGroupsOfOneAccountDurably(t *testing.T) {
 	h := newHarness(t)
 	for i, n := 0, 0; n < groups; i++ {
 		if name := strconv.Itoa(i); shardOf(Key{Tenant: "t", Group: name}) == shardOf(testKey) {
-			wantErr(t, h.commitAs("heavy", name), nil)
 			if n++; n == 1 {
-				wantErr(t, h.commitAs("light", name), nil) // a shared group belongs to neither
+				wantErr(t, h.commitAs("light", name), nil) // the group belongs to its creator
 			}
+			wantErr(t, h.commitAs("heavy", name), nil)
 		}
 	}
 	r := budget.Release{Owner: budget.Owner{Tenant: "t", User: "heavy"}}
@@ -60,9 +60,5 @@ func TestReleaseDeletesManyGroupsOfOneAccountDurably(t *testing.T) {
 	h.restart()
 	if left := len(h.list("t")); deleted != groups-1 || left != 1 || err != nil {
 		t.Errorf("deleted %d groups and left %d, %v", deleted, left, err)
-	}
-	r.User = budget.SharedObjects
-	if deleted, err := h.release(r); deleted != 1 || err != nil {
-		t.Errorf("deleted %d shared groups, %v; want 1", deleted, err)
 	}
 }

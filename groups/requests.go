@@ -20,7 +20,7 @@ type Protocol = consumer.Protocol
 // JoinRequest is a Kafka JoinGroup request. Its byte slices need only be valid during the call.
 type JoinRequest struct {
 	Key
-	User                 string // the budget.Owner.User that the group's memory is charged to
+	User                 string // the budget.Owner.User that is charged for the group, if the request creates it
 	MemberID             string // "" for a new member
 	InstanceID           string // "" for a dynamic member
 	ClientID, ClientHost string // informational

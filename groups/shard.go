@@ -110,11 +110,10 @@ func (s *shard) findLocked(k Key) *groupEntry {
 	return s.groups[string(s.key)]
 }
 
-// getOrCreateLocked returns the group for k, to which a request of user may add. It creates the group if necessary, and
+// getOrCreateLocked returns the group for k. If necessary, it creates the group and charges it to user, or
 // returns ErrTooManyGroups if that exceeds a limit.
 func (s *shard) getOrCreateLocked(k Key, user string) (*groupEntry, error) {
 	if e := s.findLocked(k); e != nil {
-		s.claimLocked(e, user)
 		return e, nil
 	}
 	a := s.c.accountOf(k, user)

@@ -210,7 +210,6 @@ func (s *shard) commitTxnOffsetLocked(k Key, user string, tp TopicPartition, i i
 	if e == nil { // the transaction is decided, so no limit applies
 		e = s.addLocked(k, s.c.accountOf(k, user))
 	}
-	s.claimLocked(e, user)
 	s.queueOffsetLocked(e, tp.Topic, tp.Partition, &s.txns.offsets[k][tp][i].offset)
 	for ; i >= 0; i-- {
 		s.deleteTxnOffsetLocked(k, tp, s.txns.offsets[k][tp][i].producer)

@@ -180,17 +180,13 @@ func (c *conn) serveNext() (shrinkStack bool, err error) {
 	return false, err
 }
 
-// markAnonymous protects the connection of an anonymous client from eviction. It is not called for the requests that may
-// precede SASL authentication, because the connection would then stay charged to the anonymous tenant.
-func (c *conn) markAnonymous() {
-	if !c.authenticated || c.identity.Load() != nil {
-		return
+// chargeTo charges the connection to o, unless it already has an owner. It fails if o has its share of the connections.
+func (c *conn) chargeTo(o budget.Owner) error {
+	err := c.limit.MarkAuthenticated(o)
+	if err != nil {
+		c.srv.metrics.countRejection(rejectConnectionLimit)
 	}
-	var owner budget.Owner
-	if len(c.srv.backend.Image().Tenants()) > 1 { // otherwise anonymous clients need no share
-		owner = c.caller.Owner()
-	}
-	c.limit.MarkAuthenticated(owner)
+	return err
 }
 
 // readAndHandle reads a whole request of size bytes into one buffer and handles it.

@@ -185,13 +185,13 @@ func (s *fetchSessionCache) dropLocked(f *fetchSession) {
 	f.memory.Release(f.bytes)
 }
 
-// fitsLocked reports whether the cache can hold the new session f. A user can have half of what the others leave free.
+// fitsLocked reports whether the cache can hold the new session f within its user's share.
 func (s *fetchSessionCache) fitsLocked(f *fetchSession) bool {
 	own := 0
 	if f.owner.account.User != "" {
 		own = s.owned[f.owner.account]
 	}
-	return len(s.byID)+own < s.limit && f.memory.Admit(f.bytes)
+	return int64(own) < budget.FairShare(int64(s.limit-len(s.byID)+own)) && f.memory.Admit(f.bytes)
 }
 
 // resize records a change in a session's partition count. If that does not fit, it deletes the session and

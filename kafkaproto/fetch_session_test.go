@@ -276,8 +276,8 @@ func TestOneUserCannotTakeAllFetchSessions(t *testing.T) {
 	first := create("heavy")
 	for create("heavy") != nil { // take all that fit
 	}
-	if s.len() != 5 || !s.resize(first, 95) || create("light") == nil || s.resize(first, 1) {
-		t.Errorf("%d sessions use %d bytes, want half of the sessions and a quarter of the memory for one user",
+	if s.len() != 9 || !s.resize(first, 297) || create("light") == nil || s.resize(first, 1) {
+		t.Errorf("%d sessions use %d bytes, want 9 sessions and 77%% of the memory for one user",
 			s.len(), s.memory.Used())
 	}
 }

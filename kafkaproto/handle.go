@@ -123,10 +123,15 @@ func (c *conn) run(ctx context.Context, a *api, h wire.RequestHeader, body []byt
 		return
 	}
 	k.slot, c.used = c.newSlot(), c.used || a.key != keyAPIVersions
-	if !a.preAuth {
-		c.markAnonymous()
+	// An anonymous client is not charged for the requests that may precede SASL authentication, because the connection
+	// would then stay charged to the anonymous tenant.
+	var overShare error
+	if !a.preAuth && c.authenticated && c.identity.Load() == nil {
+		overShare = c.chargeTo(c.caller.Owner())
 	}
 	switch {
+	case overShare != nil:
+		k.abort()
 	case !c.authenticated && !a.preAuth:
 		k.replyIllegalState()
 	case c.sessionExpired() && a.key != keySASLHandshake && a.key != keySASLAuthenticate && a.key != keyAPIVersions:

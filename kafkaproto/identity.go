@@ -84,7 +84,6 @@ func (c *conn) setIdentity(id Identity) {
 	id.credential.Address = c.addr.String()
 	id.Caller.Credential = id.credential
 	c.authenticated = true
-	c.limit.MarkAuthenticated(id.Caller.Owner())
 	c.setOwner(id.Caller.Owner())
 	c.tenant.Store(&tenantRef{id.Caller.Tenant, id.Caller.Incarnation})
 	c.identity.Store(&id)
@@ -147,6 +146,10 @@ func (c *conn) authenticateCertificate(chain []*x509.Certificate) error {
 	id.Expires = cert.NotAfter
 	for _, cert := range chain {
 		id.credential.Certificates += string(cert.Raw)
+	}
+	id.resolve(c.addr)
+	if err := c.chargeTo(id.Caller.Owner()); err != nil {
+		return err
 	}
 	c.setIdentity(id)
 	return nil

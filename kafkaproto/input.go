@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
 	"github.com/felixlog/felix/auth"
@@ -69,7 +70,15 @@ func (in *input) init(c *conn) {
 	in.fn = in.readNonblocking
 	in.memory.Conn = c.srv.lastConnID.Add(1)
 	// OnStall runs under the pool's lock, and close may release memory to the pool.
-	in.memory.OnStall = func() { c.srv.wg.Go(func() { c.close(errStalled) }) }
+	in.memory.OnStall = func() { c.srv.wg.Go(in.closeStalled) }
+}
+
+// closeStalled closes a connection whose request holds memory that others are waiting for.
+func (in *input) closeStalled() {
+	c, caller := in.c, in.c.currentCaller()
+	c.srv.peerLog.Warn("closing a connection whose stalled request holds memory that other requests need",
+		zap.String("tenant", caller.Tenant), zap.String("principal", caller.Principal), zap.Stringer("remote", c.addr))
+	c.close(errStalled)
 }
 
 // readNonblocking is the RawConn.Read callback. It reads the socket once. If no data is ready, it releases an empty
@@ -357,6 +366,7 @@ func (c *conn) readBody(ref *buf.Ref, n, size int) (_ *buf.Ref, err error) {
 			return nil, err
 		}
 		n += got
+		c.in.memory.Progress.Add(int64(got))
 	}
 	return ref, nil
 }

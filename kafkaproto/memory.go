@@ -12,11 +12,11 @@ const defaultStallWindow = 5 * time.Second
 
 // newRequestPool returns the pool that request buffers are charged to.
 //
-// Connections never report progress to the pool. While another request is waiting for memory, a request must therefore
-// arrive completely within one stall window, and a client cannot keep its reservation by trickling bytes.
+// While another request is waiting for memory, a client must send maxLowWaterBytes in each stall window, so it cannot
+// keep its reservation by trickling bytes. The kernel may not wake the reader for less.
 func newRequestPool(opts *Options) *budget.Pool {
 	return budget.NewPool(opts.Memory.ShareOr(budget.KafkaRequests, opts.memoryBytes/2), budget.PoolOptions{
-		TenantPercent: 75, Stall: stall.Policy{Window: opts.stallWindow, MinBytes: 1},
+		TenantPercent: 75, Stall: stall.Policy{Window: opts.stallWindow, MinBytes: maxLowWaterBytes},
 	})
 }
 

@@ -106,6 +106,25 @@ func TestTricklingClientDoesNotStarveOthers(t *testing.T) {
 	other.receive(req, id)
 }
 
+func TestUploadThatMakesProgressIsNotStalled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHarness(t, func(o *Options) { o.memoryBytes = 2 * initialBufferBytes })
+		h.backend.addTopic("default", "a", 1)
+		var wg sync.WaitGroup
+		for range 2 { // one waits for the memory of the other
+			c, req := h.dial(), newProduceRequest("a", 0, makeBatch(t, 1, make([]byte, 1_000_000)))
+			wg.Go(func() {
+				for chunk := range slices.Chunk(encode(req, 1), 100_000) {
+					c.write(chunk)
+					time.Sleep(defaultStallWindow / 5)
+				}
+				c.receive(req, 1)
+			})
+		}
+		wg.Wait()
+	})
+}
+
 // The reservation for a fetch's partitions must not wait for the reservation of its own request buffer.
 func TestFetchLargerThanBudgetDoesNotDeadlock(t *testing.T) {
 	const partitions = 1000

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/errcode"
 )
 
@@ -143,13 +144,17 @@ func (c *conn) startSession(id Identity) (lifetime time.Duration, err error) {
 			return 0, errcode.New(errcode.AuthenticationFailed, "the token has expired")
 		}
 	}
+	id.resolve(c.addr)
+	if err := c.chargeTo(id.Caller.Owner()); err != nil {
+		return 0, err
+	}
 	c.setIdentity(id)
 	c.refreshIdentity() // Apply has missed any revocation since the verification
 	return lifetime, nil
 }
 
 func (c *conn) recordSASLFailure(err error) {
-	if !c.sasl.audited {
+	if !c.sasl.audited && !errors.Is(err, connlimit.ErrShareFull) {
 		c.sasl.audited = true
 		c.recordAuthFailure(c.sasl.user, err)
 	}

@@ -80,6 +80,28 @@ func TestSASLPlain(t *testing.T) {
 	}
 }
 
+// Clients treat every SASL error code as fatal, so the connection closes without a response.
+func TestConnectionBeyondTheShareIsClosedDuringAuthentication(t *testing.T) {
+	h := newHarness(t, func(o *Options) { o.Verifier, o.MaxConnections = fakeVerifier{}, 8 })
+	const token = "\x00t1\x00secret"
+	var established []*client
+	for range 7 {
+		c := h.dial()
+		handshake(c, 1, "PLAIN")
+		authenticate(c, 1, token)
+		established = append(established, c)
+	}
+	extra := h.dial()
+	handshake(extra, 1, "PLAIN")
+	extra.send(&kmsg.SASLAuthenticateRequest{Version: 1, SASLAuthBytes: []byte(token)})
+	if _, err := extra.nc.Read(make([]byte, 1)); err == nil {
+		t.Error("the connection beyond the share got a response")
+	}
+	for _, c := range established {
+		c.roundTrip(kmsg.NewPtrMetadataRequest())
+	}
+}
+
 func TestSASLFailures(t *testing.T) {
 	h := newHarness(t, withVerifier(fakeVerifier{}))
 	cases := []struct{ name, token, text string }{

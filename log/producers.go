@@ -349,9 +349,6 @@ func (p *ProducerTable) Expire(now time.Time, expiry time.Duration) {
 	p.t.expireIdle(now.UnixMilli(), expiry)
 }
 
-// Release is like Log.ReleaseProducers.
-func (p *ProducerTable) Release(r *budget.Release, now time.Time) { p.t.release(r, now.UnixMilli()) }
-
 // SetMemory moves the table's charge to the account of owner in memory. Pass nil before discarding the table.
 func (p *ProducerTable) SetMemory(memory *budget.Budget, owner budget.Owner) {
 	p.t.setMemory(memory, owner)

@@ -2,7 +2,6 @@ package log
 
 import (
 	"cmp"
-	"strconv"
 	"time"
 
 	"github.com/felixlog/felix/internal/budget"
@@ -25,8 +24,8 @@ var ErrProducerMemoryFull = errcode.New(errcode.Overloaded,
 
 // producerMemory holds the budgets of a producerTable. They are nil during recovery and after close.
 type producerMemory struct {
-	// memory is the account of the log's stream. It is charged for anonymous producers, and for replicated and recovered
-	// ones, because a batch does not name its user.
+	// memory is the account of the stream's creator. It is charged for anonymous producers, and for replicated and
+	// recovered ones, because a batch does not name its user.
 	memory *budget.Budget
 	all    *budget.Budget // of all tenants
 	owner  budget.Owner   // of memory
@@ -104,60 +103,4 @@ func (t *producerTable) expireIdle(now int64, expiry time.Duration) int {
 		}
 	}
 	return n
-}
-
-// ReleaseProducers removes the state of the producers that are charged to r.Owner, as if they had expired. It reports
-// them by their IDs. It returns an error if the log is not writable.
-func (l *Log) ReleaseProducers(r *budget.Release) error {
-	if removed, err := l.removeProducers(r); err != nil || !removed {
-		return err
-	}
-	l.preemptCompaction() // a roll must not overlap a truncation or reset
-	defer l.maintenanceMu.Unlock()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if err := l.checkWritableLocked(); err != nil || l.active == nil || l.active.size.Load() == segmentHeaderBytes {
-		return err
-	}
-	// Recovery would find the producers in the active segment. A roll stores a snapshot without them.
-	return l.rollLocked()
-}
-
-func (l *Log) removeProducers(r *budget.Release) (removed bool, err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if err := l.checkWritableLocked(); err != nil || l.active == nil {
-		return false, err
-	}
-	before := l.producers.len()
-	l.producers.release(r, l.shared.nowMs())
-	return l.producers.len() < before, nil
-}
-
-func (t *producerTable) release(r *budget.Release, now int64) {
-	if r.Tenant != t.owner.Tenant {
-		return
-	}
-	ownsStream, user := r.Selects(t.owner.Tenant, t.owner.User), t.all.For(r.Owner)
-	for p := range t.lru.All() {
-		if owned := p.memory == nil && ownsStream || p.memory != nil && p.memory == user; !owned {
-			continue
-		}
-		name, inUse := strconv.FormatInt(p.id, 10), ""
-		isRecent := now-max(p.lastWrite, t.loadedAt) <= lowMemoryProducerExpiry.Milliseconds()
-		switch {
-		case p.inTransaction():
-			r.Report(name, "has an open transaction; see felixctl txn abort")
-			continue
-		case isRecent && p.coordinatorEpoch >= 0:
-			// Without its state, a delayed batch could open a transaction that never ends (KIP-890).
-			r.Report(name, "ended a transaction in the last 10 minutes")
-			continue
-		case isRecent || p.retried:
-			inUse = "may still retry a batch; see --force-producers"
-		}
-		if r.Approve(name, inUse) {
-			t.remove(p)
-		}
-	}
 }

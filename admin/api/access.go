@@ -68,7 +68,15 @@ func (s *Server) authenticate(c *call) error {
 	}
 	id = id.From(c.actor().Address)
 	c.identity, c.verified = id, id
-	connlimit.MarkAuthenticated(c.request.Context(), id.Owner())
+	return c.chargeConnection(id)
+}
+
+// chargeConnection charges the request's connection to id. Beyond id's share, the connection closes after the response.
+func (c *call) chargeConnection(id *auth.Identity) error {
+	if err := connlimit.MarkAuthenticated(c.request.Context(), id.Owner()); err != nil {
+		c.writer.Header().Set("Connection", "close")
+		return newError(http.StatusServiceUnavailable, codeUnavailable, "%s", err)
+	}
 	return nil
 }
 

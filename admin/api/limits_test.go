@@ -305,7 +305,7 @@ func TestConnectionLimit(t *testing.T) {
 		line, _ := bufio.NewReader(conn).ReadString('\n')
 		return conn, strings.TrimSpace(line)
 	}
-	one, first := dial(other) // with one user, a connection beyond its share would be evicted instead
+	one, first := dial(other)
 	two, second := dial(acme)
 	three, third := dial(acme)
 	if first != "HTTP/1.1 200 OK" || second != first || third != "" {

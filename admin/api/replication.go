@@ -24,6 +24,7 @@ type NodeReport struct {
 	Faults           []ReplicaReport // storage faults
 	Replicas         []ReplicaReport // the node's own replicas, and their followers, that lag or have a problem
 	Problems         []string        // of the node as a whole, each with its remedy
+	Notices          []string        // do not affect health
 	StalledMoves     []ids.ShardID   // shards that the node leads
 }
 
@@ -225,7 +226,7 @@ func (h *healthView) nodes() (out []apitypes.NodeHealth) {
 	for _, r := range h.reports {
 		row := apitypes.NodeHealth{
 			NodeID: string(r.Node), Roles: []string{}, Responding: r.Responding, ControllerLeader: r.ControllerLeader,
-			Version: r.Version, Problems: r.Problems,
+			Version: r.Version, Problems: r.Problems, Notices: r.Notices,
 		}
 		if r.HeartbeatAge > 0 {
 			row.HeartbeatAgeMillis = new(r.HeartbeatAge.Milliseconds())

@@ -420,7 +420,7 @@ func newAPIRoutes() []route {
 		{
 			method: http.MethodPost, path: "/v1/usage/release",
 			auth: authAnyTenant, perm: "node.manage on cluster:*",
-			summary: "Delete an account's groups, transactional IDs and producer state", handle: releaseAccount,
+			summary: "Delete an account's groups and transactional IDs", handle: releaseAccount,
 			request:     apitypes.Release{},
 			query:       []parameter{{name: "dry_run", description: "Only list the objects.", schema: boolSchema}},
 			responses:   map[int]any{http.StatusOK: apitypes.Released{}},

@@ -8,7 +8,6 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/auth/access"
-	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -101,7 +100,9 @@ const maxListedPermissionBytes = 4 << 10
 
 // issueToken mints a token for id, which has an origin, with the permissions that req selects.
 func (c *call) issueToken(id *auth.Identity, req *apitypes.TokenRequest) (apitypes.Token, error) {
-	connlimit.MarkAuthenticated(c.request.Context(), id.Owner()) // an eviction would lose a rotated refresh token
+	if err := c.chargeConnection(id); err != nil { // an eviction would lose a rotated refresh token
+		return apitypes.Token{}, err
+	}
 	audience, filter, err := parseTokenRequest(req)
 	if err != nil {
 		return apitypes.Token{}, err

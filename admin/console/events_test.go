@@ -71,10 +71,10 @@ func TestEventStreamsAreLimitedAndEndWithTheirConnection(t *testing.T) {
 	b := signInByLink(t, node)
 	const path = "/streams/default/orders/tail/events"
 	var tails []*listener
-	for i, name := range []string{"ann", "bob", "cat", "dan"} {
+	for i, name := range []string{"ann", "bob"} {
 		secret := createUser(t, node, name, readStreams)
 		first := signIn(t, node, name, secret)
-		for range 16 >> i { // half of what the others leave
+		for range []int{49, 7}[i] { // seven eighths of what the others leave
 			tails = append(tails, first.listen(path))
 		}
 		signIn(t, node, name, secret).get(path).want(http.StatusServiceUnavailable, "too many live views")

@@ -24,7 +24,7 @@ func newSlots(n int64) *budget.Pool {
 
 // owner returns the account of the user, across its sessions.
 func (r *request) owner() budget.Owner {
-	return budget.Owner{Tenant: r.session.tenant, User: budget.User(r.session.principal)}
+	return budget.Owner{Tenant: r.session.tenant, User: r.session.principal}
 }
 
 // acquireRead waits until the node has capacity for a read of records.

@@ -101,6 +101,9 @@ func (o *overview) checkNodes(activity map[string]Activity, now time.Time) {
 		for _, problem := range n.Problems {
 			o.add(levelWarn, "Node "+n.NodeID+" has a problem.", sentence(problem))
 		}
+		for _, notice := range n.Notices {
+			o.add(levelInfo, "Node "+n.NodeID+" has rejected requests at a limit.", sentence(notice))
+		}
 		if n.Responding {
 			o.Responding++
 		} else {

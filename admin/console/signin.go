@@ -206,7 +206,10 @@ func (r *request) authenticate() (err error) {
 	}
 	if err == nil {
 		r.identity = r.identity.From(r.address())
-		connlimit.MarkAuthenticated(r.http.Context(), r.identity.Owner())
+		if connlimit.MarkAuthenticated(r.http.Context(), r.identity.Owner()) != nil {
+			r.writer.Header().Set("Connection", "close")
+			err = unavailable("You or your tenant have too many connections to this node. Close some and try again.")
+		}
 	}
 	if !errors.Is(err, errSessionEnded) {
 		r.session = s

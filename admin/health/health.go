@@ -107,7 +107,7 @@ func (n *Node) report() api.NodeReport {
 	leadership, _ := n.Controller.Leadership()
 	r := api.NodeReport{
 		Node: n.ID, Responding: true, Version: n.Version,
-		Controller: n.IsController, ControllerLeader: leadership.Local, Problems: n.rejections(),
+		Controller: n.IsController, ControllerLeader: leadership.Local, Notices: n.rejections(),
 	}
 	if problem := n.Agreement.Problem(); problem != "" {
 		r.Problems = append(r.Problems, problem)

@@ -15,7 +15,7 @@ import (
 const (
 	// maxListedAccounts limits the accounts that one node lists.
 	maxListedAccounts = 100
-	// maxListedRejections limits the rejected accounts that a node lists as problems.
+	// maxListedRejections limits the rejected accounts that a node lists as notices.
 	maxListedRejections = 3
 )
 
@@ -34,14 +34,14 @@ func (n *Node) accounts(_ context.Context, _ ids.NodeID, tenant string) (list []
 	return list, nil
 }
 
-// rejections describes the accounts that were rejected recently. They do not fail the node's probe, because one user could
-// otherwise take a node out of service.
-func (n *Node) rejections() (problems []string) {
+// rejections describes the accounts that were rejected recently. They do not make the node unhealthy, because one user
+// could otherwise take it out of service or block an upgrade.
+func (n *Node) rejections() (notices []string) {
 	rejected := n.Memory.Rejections()
 	for _, u := range rejected[:min(len(rejected), maxListedRejections)] {
-		problems = append(problems, describeRejection(u))
+		notices = append(notices, describeRejection(u))
 	}
-	return problems
+	return notices
 }
 
 // describeRejection names the limit that u has reached, and the remedy.

@@ -3,7 +3,6 @@ package release
 import (
 	"fmt"
 
-	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -11,8 +10,7 @@ import (
 // because other users may depend on their data or permissions.
 func (all *items) addMetadata(m *metadata.Image, tenant, user string) {
 	add := func(owner, kind, name, remedy string) {
-		// A stream or cache is also the account for its producers or keys.
-		if owner == user || budget.Object(budget.ObjectKind(kind), name) == user {
+		if owner == user {
 			all.add(kind, remedy, 1, name)
 		}
 	}
@@ -24,11 +22,7 @@ func (all *items) addMetadata(m *metadata.Image, tenant, user string) {
 		return true
 	})
 	for c := range m.CachesIn(metadata.Scope{Tenant: tenant}) {
-		owner := c.Owner
-		if budget.Caches(c.Namespace, c.Owner) == user {
-			owner = user
-		}
-		add(owner, "cache", c.FullName(), "use felixctl cache rm")
+		add(c.Owner, "cache", c.FullName(), "use felixctl cache rm")
 	}
 	for u := range m.UsersAfter(tenant, "") {
 		add(u.Owner, "user", u.Name, "use felixctl user rm")

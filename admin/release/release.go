@@ -39,10 +39,9 @@ var (
 )
 
 type request struct {
-	Shard          ids.ShardID
-	Tenant, User   string
-	Force, DryRun  bool
-	ForceProducers bool
+	Shard         ids.ShardID
+	Tenant, User  string
+	Force, DryRun bool
 }
 
 // items has one element for each kind and result.
@@ -80,17 +79,6 @@ func (n Node) release(ctx context.Context, _ ids.NodeID, req request) (found ite
 		}
 	}
 	id := req.Shard
-	var producersErr error // must not prevent the release of other state
-	if t := n.Broker.Image().TopicByID(id.Topic); t != nil {
-		if s := n.Broker.ShardIfOpen(t, id.Partition); s != nil {
-			r := as("")
-			r.Force = req.ForceProducers
-			r.Report = func(producer, kept string) {
-				found.add("producer state", kept, 1, fmt.Sprintf("%s on %s shard %d", producer, t.FullName(), id.Partition))
-			}
-			producersErr = s.ReleaseProducers(r)
-		}
-	}
 	switch {
 	case id.Topic == metadata.TransactionsTopicID:
 		err = n.Transactions.Release(ctx, id, as("transactional ID"))
@@ -106,7 +94,7 @@ func (n Node) release(ctx context.Context, _ ids.NodeID, req request) (found ite
 	default:
 		err = n.Queues.Release(ctx, id, as("queue group shard"))
 	}
-	return found, cmp.Or(err, producersErr)
+	return found, err
 }
 
 // Cluster releases accounts on all nodes.
@@ -119,7 +107,7 @@ func (c Cluster) Release(ctx context.Context, r apitypes.Release, dryRun bool) a
 	m, out, all := c.Image(), apitypes.Released{DryRun: dryRun}, items{}
 	var mu sync.Mutex // guards out and all
 	release := func(id ids.ShardID) error {
-		req := request{id, r.Tenant, r.User, r.Force, dryRun, r.ForceProducers}
+		req := request{id, r.Tenant, r.User, r.Force, dryRun}
 		found, err := leader.Call(ctx, c.Client, shardMethod, id, req)
 		mu.Lock()
 		defer mu.Unlock()

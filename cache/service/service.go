@@ -33,8 +33,7 @@ func New(b *broker.Broker, r *route.Router, opts cache.StoreOptions) *Caches {
 		if c == nil {
 			return budget.Owner{} // deleted meanwhile
 		}
-		within := budget.Caches(c.Namespace, c.Owner)
-		return budget.Owner{Tenant: c.Tenant, User: budget.Object(budget.CacheObject, c.FullName()), Within: within}
+		return budget.Owner{Tenant: c.Tenant, User: c.Owner}
 	}
 	opts.UniqueVersions = func() bool { return b.Image().MetadataVersion() >= metadata.MetadataV3 }
 	s := &Caches{Store: cache.NewStore(opts), broker: b, router: r}

@@ -80,7 +80,7 @@ func startTenants(t *testing.T, grants []string) (n *target) {
 		for _, command := range []string{
 			"namespace create default",
 			fmt.Sprint("stream create ", sharedTopic, " --shards ", sharedPartitions),
-			"cache create quiet", "cache create noisy", "cache create noisy-memory --shards 64 --durable=false",
+			"cache create quiet", "cache create noisy-memory --shards 64 --durable=false",
 		} {
 			_, err := n.felixctlAs(tenant+"/admin", strings.Fields(command)...)
 			n.must(err)
@@ -119,7 +119,7 @@ func (n *target) exhaust(r resource, round int) (stop func()) {
 	}) {
 		n.t.Errorf("no rejection of %s in the usage:\n%s", r.account, n.felixctl("usage", "ls"))
 	}
-	// The command may fail because it has found a problem.
+	// The command may fail because replicas are still catching up.
 	if status, _ := n.felixctlAs("admin", "cluster", "status"); !strings.Contains(status, "share of "+r.account) {
 		n.t.Errorf("no rejection of %s in the status:\n%s", r.account, status)
 	}

@@ -76,7 +76,7 @@ var resources = []resource{
 	{"transactional_ids", []string{mayTransact}, "committed_offsets", (*noisy).initTransactionalIDs, nil},
 	{"queue_groups", []string{mayPoll}, "queues", (*noisy).createQueueGroups, nil},
 	{"queue_claims", []string{mayPoll}, "queues", (*noisy).claimJobs, nil},
-	{"cache_keys", []string{"cache.write:noisy"}, "durable_caches", (*noisy).putKeys, nil},
+	{"cache_keys", []string{"cache.manage,cache.write:default/*"}, "durable_caches", (*noisy).putKeys, nil},
 	{"evictable_memory", []string{"cache.write:noisy-memory"}, "", (*noisy).putValues, nil},
 	{"partitions", []string{"kafka.create:topic/noisy-*"}, "metadata", (*noisy).createTopics, nil},
 	{"acls", []string{"kafka.alter:cluster"}, "metadata", (*noisy).createACLs, nil},
@@ -136,8 +136,8 @@ func (u *noisy) await(description string, done func() bool) {
 	}
 }
 
-// mostOfAShare is a little less than the quarter of a component that one user can get.
-const mostOfAShare = 0.2
+// mostOfAShare is a little less than the 77% of a component that one user can get.
+const mostOfAShare = 0.6
 
 // awaitShare waits until a component holds at least the given part of its limit.
 func (u *noisy) awaitShare(component string, part float64) {
@@ -172,7 +172,6 @@ func (u *noisy) fill(goroutines int, rejection error, grow func() error) {
 				rejected.Add(1)
 			case time.Since(start) > 2*timeout:
 				return errors.Join(fmt.Errorf("no rejection after %d successes", u.accepted.Load()), err)
-			case errors.Is(err, context.DeadlineExceeded): // of an impatient client
 			case err != nil:
 				return fmt.Errorf("after %d successes: %w, want %w", u.accepted.Load(), err, rejection)
 			default:
@@ -365,13 +364,7 @@ func (u *noisy) openKafkaConnections() {
 	u.openUntilClosed(func() (net.Conn, error) { return dialPlain(u.Addr(), noisyTenant, token) })
 }
 
-var (
-	errLimitExceeded = &client.Error{Code: client.CodeLimitExceeded}
-	errOverloaded    = &client.Error{Code: client.CodeOverloaded}
-)
-
-// impatient makes a client return a retriable rejection soon.
-var impatient = client.Config{RequestTimeout: time.Second}
+var errLimitExceeded = &client.Error{Code: client.CodeLimitExceeded}
 
 func (u *noisy) connect(config client.Config) *client.Client {
 	u.t.Helper()
@@ -677,8 +670,8 @@ func (u *noisy) createQueueGroups() {
 
 func (u *noisy) claimJobs() {
 	u.preload(raw.NewBatch(time.Now().UnixMilli(), make([]raw.Record, 1000)...))
-	c := u.connect(impatient)
-	u.fill(32, errOverloaded, func() error {
+	c := u.connect(client.Config{})
+	u.fill(32, errLimitExceeded, func() error {
 		queue := c.Queue(sharedStream, u.newName(0))
 		shard := quietPartitions + uint32(u.names.Load())%(sharedPartitions-quietPartitions)
 		_, err := queue.Poll(u.ctx, shard, client.PollOptions{MaxJobs: 1000, Visibility: time.Hour})
@@ -686,9 +679,13 @@ func (u *noisy) claimJobs() {
 	})
 }
 
+// putKeys fills a cache of the user's own, because keys are charged to the cache's creator.
 func (u *noisy) putKeys() {
-	c := u.connect(impatient).Cache("noisy")
-	u.fill(32, errOverloaded, func() error { return c.Put(u.ctx, u.newName(1000), nil, 0) })
+	name := u.prefix + "cache"
+	_, err := u.felixctlAs(noisyUser, "cache", "create", name)
+	u.must(err)
+	c := u.connect(client.Config{}).Cache(name)
+	u.fill(32, errLimitExceeded, func() error { return c.Put(u.ctx, u.newName(1000), nil, 0) })
 }
 
 // putValues writes more than the whole budget to an in-memory cache.

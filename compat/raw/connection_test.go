@@ -154,7 +154,8 @@ func TestConnectionLimit(t *testing.T) {
 	addr := server.Addr()
 	if server.Kind() == harness.Felix {
 		addr = startFelix(t, harness.Options{
-			FelixEnv: []string{"FELIX_KAFKA_MAX_CONNECTIONS=" + strconv.Itoa(limit)},
+			// A tenant's share is rounded up, so it can have all of seven connections.
+			FelixEnv: []string{"FELIX_KAFKA_MAX_CONNECTIONS=7"},
 		}).Addr()
 	} else {
 		admin := kadm.NewClient(newFranzClient(t))

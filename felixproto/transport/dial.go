@@ -125,8 +125,8 @@ func (c *clientSession) OpenStreamSync(ctx context.Context) (Stream, error) {
 	return c.open(ctx, msgRequestStream, 0)
 }
 
-func (c *clientSession) OpenUniStream() (SendStream, error) { return c.open(c.ctx, msgSendStream, 0) }
-func (c *clientSession) MarkAuthenticated(budget.Owner)     {}
+func (c *clientSession) OpenUniStream() (SendStream, error)   { return c.open(c.ctx, msgSendStream, 0) }
+func (c *clientSession) MarkAuthenticated(budget.Owner) error { return nil }
 
 func (c *clientSession) CloseWithError(code CloseCode, reason string) error {
 	defer c.wg.Wait()

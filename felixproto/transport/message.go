@@ -76,7 +76,7 @@ const (
 	RejectMalformed      RejectCode = iota + 1 // the first message is invalid
 	RejectRefused                              // the server is shutting down or at a connection limit
 	RejectUnknownSession                       // the session has ended, or belongs to another node or certificate
-	RejectStreamLimit                          // the session has too many streams
+	RejectStreamLimit                          // the session or its user has too many streams
 )
 
 // RejectError reports that the server rejected a TCP connection after the TLS handshake.

@@ -236,24 +236,35 @@ func (c *serverSession) register(st *tcpStream, number uint64) (opener chan<- op
 		c.lastNumber++
 		number = c.lastNumber
 	}
+	if c.authenticated {
+		if err := st.slot.MarkAuthenticated(c.owner); err != nil {
+			if opener != nil {
+				delete(c.requested, number)
+				opener <- openResult{err: err}
+			}
+			return nil, &RejectError{RejectStreamLimit, err.Error()}
+		}
+	}
 	if !c.addLocked(st, number) {
 		return nil, errUnknownSession
 	}
 	delete(c.requested, number)
-	if c.authenticated {
-		st.slot.MarkAuthenticated(c.owner)
-	}
 	return opener, nil
 }
 
-func (c *serverSession) MarkAuthenticated(owner budget.Owner) {
+func (c *serverSession) MarkAuthenticated(owner budget.Owner) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.authenticated, c.owner = true, owner
-	c.control.slot.MarkAuthenticated(c.owner)
-	for _, st := range c.streams {
-		st.slot.MarkAuthenticated(c.owner)
+	if err := c.control.slot.MarkAuthenticated(owner); err != nil {
+		return err
 	}
+	for _, st := range c.streams {
+		if err := st.slot.MarkAuthenticated(owner); err != nil {
+			return err
+		}
+	}
+	c.authenticated, c.owner = true, owner
+	return nil
 }
 
 func (c *serverSession) OpenStreamSync(context.Context) (Stream, error) {

@@ -176,7 +176,9 @@ func TestSocketLimitCountsTheStreamsOfAllSessions(t *testing.T) {
 	s := startServer(t, func(o *ServerOptions) { o.MaxSockets, o.OnReject = 4, func(reason string) { reasons <- reason } })
 	client, server := s.connect()
 	near, far := openStream(t, client, server)
-	server.MarkAuthenticated(budget.Owner{})
+	if err := server.MarkAuthenticated(budget.Owner{}); err != nil {
+		t.Fatal(err)
+	}
 	openStream(t, client, server)
 	openStream(t, client, server)
 	if s.dialSocket(); <-reasons != "socket_limit" {

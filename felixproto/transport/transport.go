@@ -59,7 +59,7 @@ type Conn interface {
 	Probe() bool
 	Received() uint64
 	// MarkAuthenticated charges the connection's sockets to their owner; see connlimit.Slot.
-	MarkAuthenticated(budget.Owner)
+	MarkAuthenticated(budget.Owner) error
 }
 
 // ReceiveStream is the read side of a stream. Reads must not overlap.
@@ -105,10 +105,10 @@ func (c quicConn) AcceptStream(ctx context.Context) (Stream, error) {
 func (c quicConn) AcceptUniStream(ctx context.Context) (ReceiveStream, error) {
 	return c.Conn.AcceptUniStream(ctx)
 }
-func (c quicConn) TLS() tls.ConnectionState       { return c.ConnectionState().TLS }
-func (c quicConn) Received() uint64               { return c.ConnectionStats().PacketsReceived }
-func (c quicConn) IsTCP() bool                    { return false }
-func (c quicConn) MarkAuthenticated(budget.Owner) {}
+func (c quicConn) TLS() tls.ConnectionState             { return c.ConnectionState().TLS }
+func (c quicConn) Received() uint64                     { return c.ConnectionStats().PacketsReceived }
+func (c quicConn) IsTCP() bool                          { return false }
+func (c quicConn) MarkAuthenticated(budget.Owner) error { return nil }
 
 // probeBytes is the payload size of a probe.
 const probeBytes = 24

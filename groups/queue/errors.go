@@ -16,6 +16,6 @@ var (
 	errGroupName     = errcode.Newf(errcode.InvalidRequest, "a group name must have 1 to %d bytes", maxGroupNameBytes)
 	errTooManyGroups = errcode.Newf(errcode.LimitExceeded,
 		"the user's share of the shard's %d queue groups is used up; delete one", maxGroupsPerShard)
-	errMemoryFull = errcode.New(errcode.Overloaded,
+	errMemoryFull = errcode.New(errcode.LimitExceeded,
 		"the user's share of queues memory is full; acknowledge records, discard dead letters or delete groups")
 )

@@ -53,7 +53,7 @@ func (m *machine) addGroup(name string) *group {
 	return g
 }
 
-// ensureGroup returns the named group, to which a request of user may add. It creates it at offset 0 if necessary.
+// ensureGroup returns the named group. If necessary, it creates the group at offset 0 and charges it to user.
 func (m *machine) ensureGroup(name, user string) (*group, error) {
 	g := m.groups[name]
 	if g == nil {
@@ -62,26 +62,24 @@ func (m *machine) ensureGroup(name, user string) (*group, error) {
 		}
 		g = m.addGroup(name)
 		g.putCursor(0)
-	}
-	g.usedAt = m.tx.Now()
-	if user != g.user {
-		if user = budget.Claim(g.user, user, budget.QueueObject, m.topic.FullName()+"/"+name); user != g.user {
+		if user != "" {
 			g.setUser(user)
 			g.put(userRecord, 0, []byte(user))
 		}
 	}
+	g.usedAt = m.tx.Now()
 	return g, nil
 }
 
-// admitGroup checks that user may create a group. It may have half as many as the other users leave free.
+// admitGroup checks that user is within its share of the shard's groups and of the memory.
 func (m *machine) admitGroup(user string) error {
-	memory, own := m.accountOf(user), 0
+	memory, own := m.accountOf(user), int64(0)
 	for _, g := range m.groups {
 		if user != "" && g.user == user {
 			own++
 		}
 	}
-	if len(m.groups)+own >= maxGroupsPerShard {
+	if free := int64(maxGroupsPerShard - len(m.groups)); own >= budget.FairShare(free+own) {
 		memory.Reject()
 		return errTooManyGroups
 	}

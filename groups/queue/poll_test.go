@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -45,7 +46,9 @@ func TestInFlightLimit(t *testing.T) {
 func TestFullMemoryStopsOnlyNewDeliveries(t *testing.T) {
 	run(t, Options{Memory: budget.New(groupBytes + 2*jobBytes)}, 4, func(ctx context.Context, h *harness) {
 		h.wantPoll(upTo(9), "0/1 1/1")
-		h.equal(results(h.Poll(ctx, PollRequest{Reader: h.reader, MaxRecords: 1}))[1], errMemoryFull)
+		_, err := h.Poll(ctx, PollRequest{Reader: h.reader, MaxRecords: 1})
+		h.equal(err, errMemoryFull)
+		h.equal(errcode.Of(err), errcode.LimitExceeded)
 		h.ok(h.Nack(ctx, 0, 1, 0))
 		h.wantPoll(upTo(9), "0/2")
 		h.ok(h.Ack(ctx, 0))
@@ -61,7 +64,7 @@ func TestOneUserCannotUseUpAShardsGroups(t *testing.T) {
 				return err
 			})
 		}
-		for i := range maxGroupsPerShard / 2 {
+		for i := range int(budget.FairShare(maxGroupsPerShard)) {
 			h.ok(create("heavy", strconv.Itoa(i)))
 		}
 		h.restart()

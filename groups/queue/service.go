@@ -98,7 +98,7 @@ func (s *Service) newMachine(r *projection.Runtime[*machine], t *metadata.Topic,
 
 // Queue is a handle to one group on one shard. Its methods return after their changes are committed.
 type Queue struct {
-	// User is the budget.Owner.User that is charged for the group after Poll or Seek. It may be empty.
+	// User is the budget.Owner.User that is charged for a group that Poll or Seek creates. It may be empty.
 	User string
 
 	s    *Service

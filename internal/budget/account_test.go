@@ -15,15 +15,15 @@ func exhaust(b *Budget) *Budget {
 	return b
 }
 
-func TestAccountTakesHalfOfWhatOthersLeaveFree(t *testing.T) {
+func TestAccountTakesSevenEighthsOfWhatOthersLeaveFree(t *testing.T) {
 	b := New(64 << 20)
 	for _, step := range []struct {
 		owner Owner
 		want  int64
 	}{
-		{Owner{Tenant: "a", User: "alice"}, 16 << 20},
-		{Owner{Tenant: "a", User: "bob"}, 8 << 20},
-		{Owner{Tenant: "b"}, 20 << 20},
+		{Owner{Tenant: "a", User: "alice"}, 49 << 20},
+		{Owner{Tenant: "a", User: "bob"}, 6272 << 10},
+		{Owner{Tenant: "b"}, 7952 << 10},
 	} {
 		account := exhaust(b.For(step.owner))
 		if account.Used() != step.want {
@@ -72,34 +72,5 @@ func TestUnusedAccountsAreForgotten(t *testing.T) {
 	}
 	if n := len(b.accounts.list()); n != 1 || b.For(Owner{Tenant: "a", User: "kept"}) != kept {
 		t.Errorf("%d tenants remain, want only the one that is referred to", n)
-	}
-}
-
-func TestSharedObjectGetsItsOwnAccount(t *testing.T) {
-	user := ""
-	for _, step := range [][2]string{{"", ""}, {"a", "a"}, {"", "a"}, {"a", "a"}, {"b", "group g"}, {"a", "group g"}} {
-		if user = Claim(user, step[0], "group", "g"); user != step[1] {
-			t.Fatalf("after a request of %q: charged to %q, want %q", step[0], user, step[1])
-		}
-	}
-}
-
-func TestManyObjectsGetNoMoreThanOneUser(t *testing.T) {
-	b := New(64 << 20)
-	for i := range 100 {
-		defer runtime.KeepAlive(exhaust(b.For(Owner{Tenant: "a", User: Object(CacheObject, strconv.Itoa(i)), Within: "x"})))
-	}
-	other := b.For(Owner{Tenant: "a", User: Object(CacheObject, "other"), Within: "y"})
-	if b.Used() > 24<<20 || other.Available() < 3<<20 { // a quarter, and the minimums
-		t.Errorf("one user's caches hold %d bytes and leave %d for another cache", b.Used(), other.Available())
-	}
-}
-
-func TestUserCannotBeNamedAfterAnotherAccount(t *testing.T) {
-	shared := Release{Owner: Owner{Tenant: "a", User: SharedObjects}}
-	for _, name := range []string{Object(GroupObject, "g"), SharedObjects, Caches("default", ""), User("a b")} {
-		if account := User(name); account == name || shared.Selects("a", account) {
-			t.Errorf("user %q has the account %q", name, account)
-		}
 	}
 }

@@ -12,8 +12,7 @@ type Release struct {
 
 // Selects reports whether r includes the state that is charged to a user of a tenant.
 func (r *Release) Selects(tenant, user string) bool {
-	isShared := r.User == SharedObjects && Owner{User: user}.isObject()
-	return tenant == r.Tenant && (user == r.User || isShared)
+	return tenant == r.Tenant && user == r.User
 }
 
 // Approve reports an object, and returns whether to delete it. inUse is empty unless clients may depend on the object.

@@ -15,7 +15,7 @@ const (
 	maxRejectedAccounts = 64
 )
 
-// Usage describes one account of a component. A tenant's account includes those of its users, and a user's those of its objects.
+// Usage describes one account of a component. A tenant's account includes those of its users.
 type Usage struct {
 	Component Component
 	Owner

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/list"
 )
 
@@ -18,6 +19,10 @@ var (
 	ErrTotalLimit = errors.New("too many connections")
 	ErrPerIPLimit = errors.New("too many connections from one IP address")
 )
+
+// ErrShareFull is returned by [Slot.MarkAuthenticated].
+var ErrShareFull = errcode.New(errcode.Overloaded,
+	"the user's share of the node's connections is full: close some, or raise the connection limits or memory_budget_bytes")
 
 const (
 	// gracePeriod is how long a new connection is safe from addresses that have about as many unauthenticated ones as its
@@ -55,9 +60,6 @@ type Limiter struct {
 type address struct {
 	open      int
 	protected *budget.Budget // nil if the address has no limit
-	// excess holds the connections that are within their user's share of the total, but not of this address. Only a new
-	// connection from this address can evict them.
-	excess list.List[Slot]
 }
 
 // Slot is one connection's share of the limits. Its methods may be called repeatedly, concurrently and on nil.
@@ -70,11 +72,9 @@ type Slot struct {
 
 	authenticated atomic.Bool     // spares later calls of MarkAuthenticated the lock
 	node          list.Node[Slot] // guarded by limiter.mu: in Limiter.pending
-	excessNode    list.Node[Slot] // guarded by limiter.mu: in address.excess
 	released      bool            // guarded by limiter.mu
-	owner         budget.Owner    // guarded by limiter.mu
-	// Guarded by limiter.mu: the budgets that are charged for the slot, and the account that could not hold it, if any.
-	count, fromIP, memory, overShare *budget.Budget
+	// Guarded by limiter.mu: the budgets that are charged for the slot.
+	count, fromIP, memory *budget.Budget
 }
 
 // New returns a limiter with no open connections.
@@ -92,7 +92,6 @@ func New(opts Options) *Limiter {
 func (l *Limiter) Acquire(ip netip.Addr, bytes int64, evict func()) (*Slot, error) {
 	s, evicted, err := l.acquire(ip, bytes, evict)
 	for _, victim := range evicted {
-		victim.overShare.Reject() // immutable, now that the slot is released
 		victim.evict()
 	}
 	return s, err
@@ -110,12 +109,8 @@ func (l *Limiter) acquire(ip netip.Addr, bytes int64, evict func()) (_ *Slot, ev
 		case victim == nil:
 			return nil, evicted, err
 		}
-		// A user that was over its share may have closed other connections since.
-		protected := victim.owner.Tenant != "" && victim.protectLocked()
-		if !protected {
-			victim.releaseLocked()
-			evicted = append(evicted, victim)
-		}
+		victim.releaseLocked()
+		evicted = append(evicted, victim)
 	}
 }
 
@@ -147,9 +142,6 @@ func (l *Limiter) admitLocked(ip netip.Addr, bytes int64) (victim *Slot, err err
 		for victim != nil && victim.ip != ip {
 			victim = victim.node.Next()
 		}
-		if excess := addr.excess.Front(); excess != nil && (victim == nil || excess.opened.Before(victim.opened)) {
-			victim = excess
-		}
 	case l.openLocked() >= l.opts.Max || !l.chargeLocked(bytes):
 		from = cmp.Or(l.heaviestLocked(), own)
 		victim, err = from.Front(), ErrTotalLimit
@@ -157,9 +149,7 @@ func (l *Limiter) admitLocked(ip netip.Addr, bytes int64) (victim *Slot, err err
 	if victim == nil {
 		return nil, err
 	}
-	// A user's connection needs no more time to authenticate. The user could otherwise lock out the others at its address by
-	// opening connections quickly.
-	isNew := victim.owner.User == "" && time.Since(victim.opened) < gracePeriod
+	isNew := time.Since(victim.opened) < gracePeriod
 	if isNew && from.Len() <= own.Len()+graceMargin {
 		return nil, err
 	}
@@ -204,45 +194,34 @@ func (l *Limiter) Unauthenticated() int {
 	return l.pendingCount
 }
 
-// MarkAuthenticated charges the connection to owner and protects it from eviction. If that would exceed the owner's share
-// of the connections, of those from its address or of their memory, the connection stays open only until another client
-// needs its slot. The zero owner has no such limit.
-func (s *Slot) MarkAuthenticated(owner budget.Owner) {
+// MarkAuthenticated charges the connection to owner and protects it from eviction. It returns ErrShareFull if that would
+// exceed the owner's share of the connections, of those from its address or of their memory. The caller must then
+// reject the client. The zero owner has no such limit. Once a call has succeeded, later ones do nothing.
+func (s *Slot) MarkAuthenticated(owner budget.Owner) error {
 	if s == nil || s.authenticated.Load() {
-		return
+		return nil
 	}
-	s.limiter.mu.Lock()
-	defer s.limiter.mu.Unlock()
-	if s.node.Linked() {
-		s.owner = owner
-		s.protectLocked()
+	l := s.limiter
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !s.node.Linked() {
+		return nil
 	}
-}
-
-// protectLocked charges s to its owner as far as that has the capacity, and reports whether s has gained any protection.
-func (s *Slot) protectLocked() (gained bool) {
-	l, unlimited := s.limiter, s.owner.Tenant == ""
-	addr := l.byIP[s.ip]
-	if s.node.Linked() {
-		count, memory := l.protected.For(s.owner), l.opts.Memory.For(s.owner)
-		// The memory of connections that can be evicted counts as free, and a user gets half of a tenant's half of it.
-		lacksMemory := memory != nil && memory.Available()+l.pendingBytes/4 < s.bytes
-		if s.overShare = memory; !unlimited && (count.Available() < 1 || lacksMemory) {
-			return false
-		}
-		count.Charge(1)
-		s.memory.Move(memory, s.bytes)
-		s.count, s.memory, gained = count, memory, true
-		s.unlinkLocked()
-		s.authenticated.Store(true)
-		addr.excess.PushBack(s, &s.excessNode)
+	count, fromIP, memory := l.protected.For(owner), l.byIP[s.ip].protected.For(owner), l.opts.Memory.For(owner)
+	// The memory of unauthenticated connections counts as free, or a flood of them would reduce every user's share.
+	evictable := budget.FairShare(budget.FairShare(l.pendingBytes))
+	hasMemory := memory == nil || memory.Available()+evictable >= s.bytes
+	if fits := hasMemory && count.Admit(1) && fromIP.Admit(1); !fits && owner.Tenant != "" {
+		memory.Reject()
+		return ErrShareFull
 	}
-	if fromIP := addr.protected.For(s.owner); unlimited || fromIP == nil || fromIP.Available() >= 1 {
-		fromIP.Charge(1)
-		s.fromIP, gained = fromIP, true
-		addr.excess.Remove(&s.excessNode)
-	}
-	return gained
+	count.Charge(1)
+	fromIP.Charge(1)
+	s.memory.Move(memory, s.bytes)
+	s.count, s.fromIP, s.memory = count, fromIP, memory
+	s.unlinkLocked()
+	s.authenticated.Store(true)
+	return nil
 }
 
 // Release records that the connection has closed.
@@ -273,7 +252,6 @@ func (s *Slot) releaseLocked() {
 	s.released = true
 	s.unlinkLocked()
 	l := s.limiter
-	l.byIP[s.ip].excess.Remove(&s.excessNode)
 	s.count.Release(1)
 	s.fromIP.Release(1)
 	s.memory.Release(s.bytes)

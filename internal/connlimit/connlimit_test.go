@@ -27,6 +27,14 @@ func (f *fixture) acquire(ip string, want error) *Slot {
 	return s
 }
 
+func (f *fixture) authenticate(s *Slot, owner budget.Owner, want error) *Slot {
+	f.t.Helper()
+	if err := s.MarkAuthenticated(owner); !errors.Is(err, want) {
+		f.t.Fatalf("MarkAuthenticated(%v) with %d open = %v, want %v", owner, f.limiter.Open(), err, want)
+	}
+	return s
+}
+
 func (f *fixture) wantEvicted(ips ...string) {
 	f.t.Helper()
 	if !slices.Equal(f.evicted, ips) {
@@ -91,12 +99,12 @@ func TestBurstOfClientsDoesNotEvictThoseThatAreAuthenticating(t *testing.T) {
 
 func TestAuthenticatedConnectionsAreNeverEvicted(t *testing.T) {
 	run(t, Options{Max: 2, MaxPerIP: 2}, func(f *fixture) {
-		f.acquire("192.0.2.1", nil).MarkAuthenticated(budget.Owner{})
+		f.authenticate(f.acquire("192.0.2.1", nil), budget.Owner{}, nil)
 		silent := f.acquire("192.0.2.1", nil)
 		time.Sleep(gracePeriod)
-		f.acquire("192.0.2.1", nil).MarkAuthenticated(budget.Owner{})
+		f.authenticate(f.acquire("192.0.2.1", nil), budget.Owner{}, nil)
 		f.wantEvicted("192.0.2.1")
-		silent.MarkAuthenticated(budget.Owner{}) // too late
+		f.authenticate(silent, budget.Owner{}, nil) // too late
 		silent.Release()
 		time.Sleep(gracePeriod)
 		f.acquire("192.0.2.1", ErrPerIPLimit)
@@ -123,81 +131,28 @@ func TestUnauthenticatedConnectionsLeaveHalfOfTheMemory(t *testing.T) {
 	})
 }
 
-func TestConnectionsBeyondAUsersShareYieldToOtherUsers(t *testing.T) {
-	run(t, Options{Max: 40}, func(f *fixture) {
-		const shared = "192.0.2.1"
-		for range 40 {
-			f.acquire(shared, nil).MarkAuthenticated(budget.Owner{Tenant: "a", User: "heavy"})
-		}
-		if n := f.limiter.Unauthenticated(); n != 30 {
-			t.Errorf("%d connections can be evicted, want all but a quarter", n)
-		}
-		time.Sleep(gracePeriod)
-		f.acquire(shared, nil).MarkAuthenticated(budget.Owner{Tenant: "a", User: "light"})
-		f.wantEvicted(shared)
-		if n := f.limiter.Unauthenticated(); n != 29 {
-			t.Errorf("%d connections can be evicted, want only those of the heavy user", n)
-		}
-	})
-}
-
-func TestConnectionIsProtectedOnceItsOwnerIsBackWithinItsShare(t *testing.T) {
-	run(t, Options{Max: 4}, func(f *fixture) {
-		var slots []*Slot
-		for i := range 3 { // the third is over the tenant's share
-			slots = append(slots, f.acquire("192.0.2.1", nil))
-			slots[i].MarkAuthenticated(budget.Owner{Tenant: "a"})
-		}
-		if n := f.limiter.Unauthenticated(); n != 1 {
-			t.Errorf("%d connections of a tenant without users can be evicted, want 1", n)
-		}
-		slots[0].Release()
-		time.Sleep(time.Second)
-		f.acquire("192.0.2.2", nil)
-		f.acquire("192.0.2.3", nil).MarkAuthenticated(budget.Owner{Tenant: "b"})
-		time.Sleep(gracePeriod)
-		f.acquire("192.0.2.4", nil)
-		f.wantEvicted("192.0.2.2")
-	})
-}
-
-func TestOneUserCannotLockOutAnotherAtTheSameAddress(t *testing.T) {
-	run(t, Options{Max: 1000, MaxPerIP: 8}, func(f *fixture) {
-		const shared = "192.0.2.1"
-		for range 8 {
-			f.acquire(shared, nil).MarkAuthenticated(budget.Owner{Tenant: "a", User: "heavy"})
-		}
-		time.Sleep(gracePeriod)
-		f.acquire(shared, nil)
-		f.wantEvicted(shared)
-	})
-}
-
-func TestOtherAddressesCannotEvictAUserThatIsWithinItsTotalShare(t *testing.T) {
-	run(t, Options{Max: 16, MaxPerIP: 4}, func(f *fixture) {
-		for range 4 {
-			f.acquire("192.0.2.1", nil).MarkAuthenticated(budget.Owner{Tenant: "a", User: "light"})
-		}
-		for i := range 20 {
-			time.Sleep(gracePeriod)
-			f.acquire(fmt.Sprintf("198.51.100.%d", i), nil)
-		}
-		if slices.Contains(f.evicted, "192.0.2.1") {
-			t.Errorf("evicted %v", f.evicted)
-		}
-		f.acquire("192.0.2.1", nil) // the user's share of its address still applies
-		if last := f.evicted[len(f.evicted)-1]; last != "192.0.2.1" {
-			t.Errorf("evicted %v for another client at the user's address", last)
-		}
-	})
-}
-
-func TestConnectionsBeyondAUsersShareHaveNoGracePeriod(t *testing.T) {
-	run(t, Options{Max: 8}, func(f *fixture) {
-		for range 8 {
-			f.acquire("192.0.2.1", nil).MarkAuthenticated(budget.Owner{Tenant: "a", User: "heavy"})
-		}
-		f.acquire("192.0.2.1", nil)
-		f.wantEvicted("192.0.2.1")
-	})
+func TestUserBeyondItsShareIsRejectedAndKeepsItsConnections(t *testing.T) {
+	for name, opts := range map[string]Options{
+		"total":   {Max: 64},
+		"address": {Max: 1000, MaxPerIP: 64},
+		"memory":  {Max: 1000, Memory: budget.New(640)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, opts, func(f *fixture) {
+				const shared = "192.0.2.1"
+				heavy := budget.Owner{Tenant: "a", User: "heavy"}
+				var last *Slot
+				for range 49 {
+					last = f.authenticate(f.acquire(shared, nil), heavy, nil)
+				}
+				time.Sleep(gracePeriod)
+				f.authenticate(f.acquire(shared, nil), heavy, ErrShareFull).Release()
+				last.Release()
+				f.authenticate(f.acquire(shared, nil), heavy, nil)
+				f.authenticate(f.acquire(shared, nil), budget.Owner{Tenant: "a", User: "light"}, nil)
+				f.authenticate(f.acquire(shared, nil), budget.Owner{Tenant: "b"}, nil)
+				f.wantEvicted()
+			})
+		})
+	}
 }

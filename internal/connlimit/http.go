@@ -64,8 +64,8 @@ func ConnContext(ctx context.Context, c net.Conn) context.Context {
 	return ctx
 }
 
-// MarkAuthenticated protects the connection of an HTTP request from eviction, if it came from Listen.
-func MarkAuthenticated(ctx context.Context, owner budget.Owner) {
+// MarkAuthenticated calls [Slot.MarkAuthenticated] for the connection of an HTTP request, if it came from Listen.
+func MarkAuthenticated(ctx context.Context, owner budget.Owner) error {
 	slot, _ := ctx.Value(slotKey{}).(*Slot)
-	slot.MarkAuthenticated(owner)
+	return slot.MarkAuthenticated(owner)
 }

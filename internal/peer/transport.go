@@ -270,7 +270,7 @@ func (t *Transport) serveConn(c *Conn) {
 		t.reportRejection(c, err)
 		return
 	}
-	c.slot.MarkAuthenticated(budget.Owner{})
+	_ = c.slot.MarkAuthenticated(budget.Owner{}) // the zero owner has no share to exceed
 	serve(c)
 }
 

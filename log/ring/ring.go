@@ -180,16 +180,6 @@ func (r *Ring) ExpireProducers() {
 	}
 }
 
-// ReleaseProducers is like log.Log.ReleaseProducers.
-func (r *Ring) ReleaseProducers(release *budget.Release) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.producers != nil {
-		r.producers.Release(release, r.opts.Now())
-	}
-	return nil
-}
-
 // pushLocked adds a batch and removes the oldest ones that no longer fit.
 func (r *Ring) pushLocked(e entry, data []byte, owner *buf.Ref) {
 	if owner != nil && owner.Cap() <= maxBufferRatio*len(data)+entryOverhead {

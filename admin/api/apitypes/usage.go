@@ -5,7 +5,7 @@ type Account struct {
 	NodeID   string `json:"node_id"`
 	Resource string `json:"resource"` // a component of the memory budget, such as committed_offsets
 	Tenant   string `json:"tenant_id"`
-	// User is a user, or an object with its own account, such as "cache shop/carts". It is empty for a tenant's total.
+	// User is empty for a tenant's total.
 	User       string `json:"user,omitempty"`
 	UsedBytes  int64  `json:"used_bytes"`
 	LimitBytes int64  `json:"limit_bytes"` // falls as others use more
@@ -18,7 +18,7 @@ type Accounts struct {
 	NotResponding []string  `json:"not_responding,omitempty"` // nodes whose accounts are missing
 }
 
-// Release selects the account whose groups, transactional IDs and producer state are deleted.
+// Release selects the account whose groups and transactional IDs are deleted.
 type Release struct {
 	Tenant string `json:"tenant_id"`
 	// User is the user of an Account. NoUser instead selects what is charged to the tenant directly.
@@ -26,8 +26,6 @@ type Release struct {
 	NoUser bool   `json:"no_user,omitempty"`
 	// Force also deletes groups and transactional IDs that are in use, unless they are part of an open transaction.
 	Force bool `json:"force,omitempty"`
-	// ForceProducers also deletes the state of recently active producers. A batch that they retry is stored twice.
-	ForceProducers bool `json:"force_producers,omitempty"`
 }
 
 // Released lists what an account held. It is complete only if UnavailableShards is 0.

@@ -58,7 +58,7 @@ func groupSettings() []setting {
 			Key: "kafka.groups_max", Env: "FELIX_KAFKA_GROUPS_MAX", Kind: "n",
 			Default: strconv.Itoa(groupDefaults.MaxGroups),
 			Doc: "Maximum number of consumer groups on this node, including groups that only have committed offsets. " +
-				"A user, or one of several tenants, can have half of what the others leave free.",
+				"A tenant, and a user within it, can have seven eighths of what the others leave free.",
 			bind: func(c *Config) binding { return bindInt(&c.Groups.MaxGroups, 1, math.MaxInt32) },
 		},
 		{

@@ -40,6 +40,8 @@ type ClusterStatus struct {
 	Paused bool `json:"placement_paused"`
 	// Problems describes the nodes' own problems and a few stalled moves, each with its remedy.
 	Problems []string `json:"problems,omitempty"`
+	// Notices do not affect Healthy. A user at its limit is an example.
+	Notices []string `json:"notices,omitempty"`
 }
 
 // NodeRow describes one node in ClusterStatus.
@@ -171,6 +173,9 @@ func (s *ClusterStatus) addNodes(nodes []apitypes.NodeHealth, states map[string]
 		for _, problem := range n.Problems {
 			s.Problems = append(s.Problems, n.NodeID+": "+problem)
 		}
+		for _, notice := range n.Notices {
+			s.Notices = append(s.Notices, n.NodeID+": "+notice)
+		}
 	}
 }
 
@@ -231,6 +236,9 @@ func (a *app) printStatus(s *ClusterStatus) error {
 	}
 	for _, problem := range s.Problems {
 		fields = append(fields, []string{"problem", problem})
+	}
+	for _, notice := range s.Notices {
+		fields = append(fields, []string{"notice", notice})
 	}
 	err := a.PrintFields(fields)
 	if err == nil && len(s.Nodes.Items) > 0 {

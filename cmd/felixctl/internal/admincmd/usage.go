@@ -19,8 +19,8 @@ func (a *app) usageCommand() *cobra.Command {
 		Args: cli.OptionalArg, Example: "  felixctl usage ls\n  felixctl usage ls acme",
 		Long: `List the 100 largest accounts of each node. Those that were rejected in the last minute come first.
 
-A tenant can use half of what the other tenants leave free, and a user half of what is free in its tenant. A limit
-therefore falls as others use more. A tenant's total includes its users and its anonymous clients.`,
+A tenant can use seven eighths of what the other tenants leave free, and likewise a user within its tenant.
+A limit therefore falls as others use more. A tenant's total includes its users and its anonymous clients.`,
 		RunE: a.withControl(a.listUsage),
 	}
 	return cli.ParentCommand("usage", "Show and free the resources that users hold", nil, list, a.usageReleaseCommand())

@@ -17,13 +17,12 @@ func (a *app) usageReleaseCommand() *cobra.Command {
 	var in apitypes.Release
 	var dryRun bool
 	cmd := &cobra.Command{
-		Use: "release TENANT [USER]", Short: "Delete a user's groups, transactional IDs and producer state",
-		Args: cli.OneToNArgs(2),
-		Example: "  felixctl usage release acme shop --dry-run\n  felixctl usage release acme 'group billing'\n" +
-			"  felixctl usage release acme --no-user",
-		Long: `Delete the Kafka groups, transactional IDs, queue groups and producer state of an account in
-"felixctl usage ls", with their offsets and dead letters. Objects in use are kept unless --force or
---force-producers is set. Open transactions are always kept.
+		Use: "release TENANT [USER]", Short: "Delete a user's groups and transactional IDs",
+		Args:    cli.OneToNArgs(2),
+		Example: "  felixctl usage release acme shop --dry-run\n  felixctl usage release acme --no-user",
+		Long: `Delete the Kafka groups, transactional IDs and queue groups of an account in "felixctl usage ls",
+with their offsets and dead letters. Objects in use are kept unless --force is set. Open transactions are
+always kept.
 
 The account's streams, caches, users and access rules are listed, but not deleted. --json shows up to 1,000
 names in each row.`,
@@ -33,8 +32,6 @@ names in each row.`,
 	f.BoolVar(&in.NoUser, "no-user", false, "select what is charged to no user, such as the state of anonymous clients")
 	f.BoolVar(&in.Force, "force", false,
 		"also delete groups and transactional IDs in use; their clients may then skip or repeat records")
-	f.BoolVar(&in.ForceProducers, "force-producers", false,
-		"also delete the state of recently active producers; a batch that they retry may be stored twice")
 	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		in.Tenant, in.User = args[0], strings.TrimPrefix(strings.Join(args[1:], ""), "user:")
 		if in.NoUser != (in.User == "") {
@@ -90,7 +87,7 @@ func (a *app) printReleased(res *apitypes.Released) error {
 	}
 	if res.UnavailableShards == 0 {
 		if len(rows) == 0 {
-			a.Warnf("nothing is charged to this account; see felixctl usage ls for the names")
+			a.Warnf("this account has nothing to release; see felixctl usage ls for the names")
 		}
 		return nil
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
@@ -69,14 +70,6 @@ func TestUsageReleaseFreesAnAccountOnAllNodes(t *testing.T) {
 		t.Errorf("the open transaction failed: %v", err)
 	}
 	await(cli.ExitOK, "usage,release,default,--no-user,--force,--yes", "transactional ID 1 deleted")
-	await(cli.ExitOK, "usage,release,default,stream default/jobs", "stream 1 kept: use felixctl stream rm default/jobs",
-		"producer state 1 kept: ended a transaction", " on default/jobs shard ")
-	if err := newKafkaClient(t, node.Addrs().Kafka).ProduceSync(ctx, &kgo.Record{Topic: "jobs"}).FirstErr(); err != nil {
-		t.Fatal(err)
-	}
-	await(cli.ExitOK, "usage,release,default,stream default/jobs,--force,--yes", "producer state 1 kept: may still retry")
-	await(cli.ExitOK, "usage,release,default,stream default/jobs,--force-producers,--yes",
-		"producer state 1 deleted", "producer state 1 kept: ended a transaction")
 	await(cli.ExitOK, releaseUser+",--yes", "queue group shard 3 kept: has jobs in flight or was polled")
 
 	cluster.Nodes[2].Kill()
@@ -87,5 +80,30 @@ func TestUsageReleaseFreesAnAccountOnAllNodes(t *testing.T) {
 		if a.Resource == "queues" || a.Resource == "committed_offsets" {
 			t.Errorf("%+v remains", a)
 		}
+	}
+}
+
+func TestFullAccountNamesItsLimitAndLeavesTheClusterHealthy(t *testing.T) {
+	t.Parallel()
+	node := servertest.Start(t, servertest.WithSetting("FELIX_MEMORY_BUDGET_BYTES", "16MiB"))
+	config := "--config=" + node.FelixctlConfig()
+	if got := runCtl(t, "", nil, "cache", "create", "sessions", config); got.status != cli.ExitOK {
+		t.Fatal(got.err)
+	}
+	c, err := client.Connect(t.Context(), node.ClientConfig())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = c.Close() }()
+	for i, cache := 0, c.Cache("sessions"); err == nil; i++ {
+		err = cache.Put(t.Context(), fmt.Sprintf("%01000d", i), nil, 0)
+	}
+	if !errors.Is(err, client.ErrLimitExceeded) || !strings.Contains(err.Error(), "durable_caches") {
+		t.Errorf("got %v, want limit_exceeded for durable_caches", err)
+	}
+	got := runCtl(t, "", nil, "cluster", "status", config)
+	_, notice, _ := strings.Cut(got.out, "notice")
+	if got.status != cli.ExitOK || strings.Contains(got.out, "NOT healthy") || !strings.Contains(notice, "durable_caches") {
+		t.Errorf("exit status %d, want a healthy cluster with a notice:\n%s", got.status, got.out)
 	}
 }

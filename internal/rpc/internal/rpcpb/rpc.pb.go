@@ -1478,6 +1478,7 @@ type NodeReport struct {
 	Problems         []string               `protobuf:"bytes,9,rep,name=problems" json:"problems,omitempty"`
 	StalledMoves     []*ShardID             `protobuf:"bytes,10,rep,name=stalled_moves,json=stalledMoves" json:"stalled_moves,omitempty"`
 	DiskFull         *bool                  `protobuf:"varint,11,opt,name=disk_full,json=diskFull" json:"disk_full,omitempty"`
+	Notices          []string               `protobuf:"bytes,12,rep,name=notices" json:"notices,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1587,6 +1588,13 @@ func (x *NodeReport) GetDiskFull() bool {
 		return *x.DiskFull
 	}
 	return false
+}
+
+func (x *NodeReport) GetNotices() []string {
+	if x != nil {
+		return x.Notices
+	}
+	return nil
 }
 
 type ReplicaReport struct {
@@ -2290,15 +2298,14 @@ func (x *KafkaNames) GetNames() []*KafkaNames_Name {
 }
 
 type ReleaseRequest struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Shard          *ShardID               `protobuf:"bytes,1,opt,name=shard" json:"shard,omitempty"`
-	Tenant         *string                `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
-	User           *string                `protobuf:"bytes,3,opt,name=user" json:"user,omitempty"`
-	Force          *bool                  `protobuf:"varint,4,opt,name=force" json:"force,omitempty"`
-	DryRun         *bool                  `protobuf:"varint,5,opt,name=dry_run,json=dryRun" json:"dry_run,omitempty"`
-	ForceProducers *bool                  `protobuf:"varint,6,opt,name=force_producers,json=forceProducers" json:"force_producers,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shard         *ShardID               `protobuf:"bytes,1,opt,name=shard" json:"shard,omitempty"`
+	Tenant        *string                `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
+	User          *string                `protobuf:"bytes,3,opt,name=user" json:"user,omitempty"`
+	Force         *bool                  `protobuf:"varint,4,opt,name=force" json:"force,omitempty"`
+	DryRun        *bool                  `protobuf:"varint,5,opt,name=dry_run,json=dryRun" json:"dry_run,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReleaseRequest) Reset() {
@@ -2362,13 +2369,6 @@ func (x *ReleaseRequest) GetForce() bool {
 func (x *ReleaseRequest) GetDryRun() bool {
 	if x != nil && x.DryRun != nil {
 		return *x.DryRun
-	}
-	return false
-}
-
-func (x *ReleaseRequest) GetForceProducers() bool {
-	if x != nil && x.ForceProducers != nil {
-		return *x.ForceProducers
 	}
 	return false
 }
@@ -11449,7 +11449,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"used_bytes\x18\x05 \x01(\x03R\tusedBytes\x12\x1f\n" +
 	"\vlimit_bytes\x18\x06 \x01(\x03R\n" +
 	"limitBytes\x12\x1a\n" +
-	"\brejected\x18\a \x01(\bR\brejected\"\xa6\x03\n" +
+	"\brejected\x18\a \x01(\bR\brejected\"\xc0\x03\n" +
 	"\n" +
 	"NodeReport\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1e\n" +
@@ -11467,7 +11467,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\bproblems\x18\t \x03(\tR\bproblems\x127\n" +
 	"\rstalled_moves\x18\n" +
 	" \x03(\v2\x12.felix.rpc.ShardIDR\fstalledMoves\x12\x1b\n" +
-	"\tdisk_full\x18\v \x01(\bR\bdiskFull\"}\n" +
+	"\tdisk_full\x18\v \x01(\bR\bdiskFull\x12\x18\n" +
+	"\anotices\x18\f \x03(\tR\anotices\"}\n" +
 	"\rReplicaReport\x12(\n" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x16\n" +
 	"\x06broker\x18\x02 \x01(\x05R\x06broker\x12\x10\n" +
@@ -11565,14 +11566,13 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12$\n" +
 	"\rtransactional\x18\x04 \x01(\bR\rtransactional\x12\x16\n" +
-	"\x06topics\x18\x05 \x03(\fR\x06topics\"\xbe\x01\n" +
+	"\x06topics\x18\x05 \x03(\fR\x06topics\"\x95\x01\n" +
 	"\x0eReleaseRequest\x12(\n" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04user\x18\x03 \x01(\tR\x04user\x12\x14\n" +
 	"\x05force\x18\x04 \x01(\bR\x05force\x12\x17\n" +
-	"\adry_run\x18\x05 \x01(\bR\x06dryRun\x12'\n" +
-	"\x0fforce_producers\x18\x06 \x01(\bR\x0eforceProducers\"\xa0\x01\n" +
+	"\adry_run\x18\x05 \x01(\bR\x06dryRun\"\xa0\x01\n" +
 	"\rReleasedItems\x123\n" +
 	"\x05items\x18\x01 \x03(\v2\x1d.felix.rpc.ReleasedItems.ItemR\x05items\x1aZ\n" +
 	"\x04Item\x12\x12\n" +
