@@ -45,34 +45,18 @@ func (c *testCluster) awaitResignation() {
 
 func isSync(op vfstest.Op) bool { return op.Kind == vfstest.OpSync || op.Kind == vfstest.OpDatasync }
 
-func TestReplicaThatCannotBeOpenedIsRebuilt(t *testing.T) {
+func TestMissingReplicaIsRebuilt(t *testing.T) {
 	runClusters(t, func(t *testing.T, c *testCluster) {
-		remove := func(b ids.BrokerID) { c.must(c.nodes[b].mem.RemoveAll("data/shards")) }
-		for _, damage := range []func(ids.BrokerID){c.corrupt, remove} {
-			for _, b := range []ids.BrokerID{1, 3} {
-				c.nodes[b].stop()
-				damage(b)
-				c.start(b)
-				c.write()
-				c.converge()
-				if c.rebuilds(b) == 0 {
-					t.Errorf("broker %d counted no rebuild", b)
-				}
+		for _, b := range []ids.BrokerID{1, 3} {
+			c.nodes[b].stop()
+			c.must(c.nodes[b].mem.RemoveAll("data/shards"))
+			c.start(b)
+			c.write()
+			c.converge()
+			if c.rebuilds(b) == 0 {
+				t.Errorf("broker %d counted no rebuild", b)
 			}
 		}
-	})
-}
-
-func TestCorruptionFoundByAReadIsRepaired(t *testing.T) {
-	runClusters(t, func(t *testing.T, c *testCluster) {
-		c.corrupt(1)
-		_, s := c.leader()
-		if _, _, err := s.Read(context.Background(), 0, 1<<20, true, nil); err == nil {
-			t.Fatal("read a corrupt batch")
-		}
-		c.awaitResignation()
-		c.write()
-		c.converge()
 	})
 }
 

@@ -50,6 +50,11 @@ func newTable(t *testing.T, l *projectiontest.Log, durable bool, limit int64) te
 	return testTable{table, t}
 }
 
+// offsetOf removes the base from a version that c has issued.
+func (c testTable) offsetOf(version uint64) uint64 {
+	return version&math.MaxUint32 - uint64(c.store.runID)
+}
+
 func (c testTable) run(r Request) Result {
 	c.t.Helper()
 	res, err := c.Do(c.t.Context(), r)
@@ -118,7 +123,11 @@ func TestOperationsAndReplay(t *testing.T) {
 		{Request{Op: Put, Key: "gone"}, Result{Applied: true, Exists: true, Version: 5}},
 		{Request{Op: DeleteIfVersion, Key: "gone", Version: 5}, Result{Applied: true}},
 	} {
-		if diff := cmp.Diff(step.want, c.run(step.r)); diff != "" {
+		got := c.run(step.r)
+		if got.Version != 0 {
+			got.Version = c.offsetOf(got.Version)
+		}
+		if diff := cmp.Diff(step.want, got); diff != "" {
 			t.Fatalf("step %d (-want +got):\n%s", i, diff)
 		}
 	}
@@ -169,7 +178,7 @@ func TestUncommittedWriteIsInvisibleAndBlocksExpiry(t *testing.T) {
 			t.Error("an uncommitted write is visible")
 		}
 		l.Resume()
-		if a, b := <-results, <-results; a.Applied == b.Applied || a.Version != 1 || b.Version != 1 {
+		if a, b := <-results, <-results; a.Applied == b.Applied || c.offsetOf(a.Version) != 1 || b.Version != a.Version {
 			t.Errorf("got %+v and %+v, want one winner and version 1", a, b)
 		}
 		time.Sleep(time.Minute)

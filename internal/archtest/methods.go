@@ -16,7 +16,7 @@ var largeTypes = map[string]int{
 	// Each is one state machine under one lock. Its parts would share that lock and most of the fields.
 	"log.Log": 177, "replica.shard": 122,
 	// These carry one request or invocation, and have a method for each API, page or command.
-	"kafkaproto.call": 100, "admin/api.call": 83, "admin/console.request": 98, "cmd/felixctl/internal/admincmd.app": 122,
+	"kafkaproto.call": 100, "admin/api.call": 84, "admin/console.request": 98, "cmd/felixctl/internal/admincmd.app": 122,
 	// Its pipeline, authentication and throttling all act on one connection's state.
 	"kafkaproto.conn": 82,
 	// An immutable value with a lookup for each kind of resource.

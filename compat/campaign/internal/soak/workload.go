@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/compat/campaign/internal/campaign"
@@ -330,7 +331,7 @@ func (s *runner) dropTopic(ctx context.Context, adm *kadm.Client, name string) e
 		return fmt.Errorf("delete %s: %w", name, err)
 	}
 	// Deleting the topic removes the group's only offsets, so the group may no longer exist.
-	if _, err := adm.DeleteGroup(ctx, "group-of-"+name); err != nil {
+	if _, err := adm.DeleteGroup(ctx, "group-of-"+name); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		return fmt.Errorf("delete the group of %s: %w", name, err)
 	}
 	return nil
