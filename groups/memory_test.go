@@ -10,14 +10,15 @@ import (
 )
 
 func TestFullOffsetMemoryRejectsOnlyGrowth(t *testing.T) {
-	memory := budget.New(2 * (groupCost(testKey) + 2*offsetOverhead)) // a tenant gets half
+	share := groupCost(testKey) + 2*offsetOverhead
+	memory := budget.New(share * 8 / 7)
 	h := newHarness(t, func(o *Options) { o.OffsetMemory = memory })
 	h.mustCommit(testKey, 1, 1)
 	wantErr(t, receive(t, h.commit(testKey, "", -1, 2, 2, 2)).err, ErrOffsetMemoryFull)
 	h.mustCommit(testKey, 3, 3)
 	h.restart()
-	if got := h.offsetOf(testKey, 1); got != 3 || memory.Available() != memory.Used() {
-		t.Errorf("after a restart: offset %d, %d bytes available", got, memory.Available())
+	if got := h.offsetOf(testKey, 1); got != 3 || memory.Used() != share {
+		t.Errorf("after a restart: offset %d, %d bytes charged", got, memory.Used())
 	}
 	deleted := make(chan error, 1)
 	h.c.Delete(testKey, func(err error) { deleted <- err })
@@ -172,7 +173,7 @@ func TestManyUsersOfOneTenantCannotFillTheCommitQueue(t *testing.T) {
 		}, func(err error, _ []error) { results <- err })
 	}
 	wantErr(t, receive(t, results), ErrNotAvailable)
-	if used, limit := h.c.opts.OffsetMemory.Used(), projection.PendingLimit(h.c.opts.OffsetMemory); used > limit/2 {
+	if used, limit := h.c.opts.OffsetMemory.Used(), projection.PendingLimit(h.c.opts.OffsetMemory); used > limit*2/3 {
 		t.Errorf("one tenant holds %d of the queue's %d bytes", used, limit)
 	}
 }

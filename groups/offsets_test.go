@@ -27,7 +27,7 @@ func TestOffsetCommitWaitsForHighWatermark(t *testing.T) {
 }
 
 func TestInvalidCommitIsRejected(t *testing.T) {
-	h := newHarness(t, func(o *Options) { o.MaxGroups = 4 }) // a tenant gets half
+	h := newHarness(t, func(o *Options) { o.MaxGroups = 2 })
 	member := h.newStableGroup(testKey)
 	tests := []struct {
 		name       string

@@ -108,11 +108,11 @@ func TestTricklingClientDoesNotStarveOthers(t *testing.T) {
 
 func TestUploadThatMakesProgressIsNotStalled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newHarness(t, func(o *Options) { o.memoryBytes = 2 * initialBufferBytes })
+		h := newFakePipeHarness(t, func(o *Options) { o.memoryBytes = 2 * initialBufferBytes })
 		h.backend.addTopic("default", "a", 1)
 		var wg sync.WaitGroup
 		for range 2 { // one waits for the memory of the other
-			c, req := h.dial(), newProduceRequest("a", 0, makeBatch(t, 1, make([]byte, 1_000_000)))
+			c, req := h.pipe(), newProduceRequest("a", 0, makeBatch(t, 1, make([]byte, 1_000_000)))
 			wg.Go(func() {
 				for chunk := range slices.Chunk(encode(req, 1), 100_000) {
 					c.write(chunk)

@@ -710,7 +710,8 @@ func (u *noisy) createTopics() {
 var entryCounts = []int{20, 1}
 
 func (u *noisy) createACLs() {
-	u.fillKafka(kerr.PolicyViolation, entryCounts, func(count int) kmsg.Request {
+	// Each request rebuilds the tenant's rules, so start with large ones.
+	u.fillKafka(kerr.PolicyViolation, []int{500, 20, 1}, func(count int) kmsg.Request {
 		req := &kmsg.CreateACLsRequest{Version: 2}
 		for range count {
 			req.Creations = append(req.Creations, kmsg.CreateACLsRequestCreation{
