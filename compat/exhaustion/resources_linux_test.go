@@ -710,8 +710,7 @@ func (u *noisy) createTopics() {
 var entryCounts = []int{20, 1}
 
 func (u *noisy) createACLs() {
-	// Each request rebuilds the tenant's rules, so start with large ones.
-	u.fillKafka(kerr.PolicyViolation, []int{500, 20, 1}, func(count int) kmsg.Request {
+	request := func(count int) kmsg.Request {
 		req := &kmsg.CreateACLsRequest{Version: 2}
 		for range count {
 			req.Creations = append(req.Creations, kmsg.CreateACLsRequestCreation{
@@ -721,7 +720,12 @@ func (u *noisy) createACLs() {
 			})
 		}
 		return req
-	})
+	}
+	// The server rebuilds the tenant's rules after each change, so send few requests, one at a time.
+	r := u.newRouter(noisyUser)
+	for _, count := range []int{1000, 100, 10, 1} {
+		u.fill(1, kerr.PolicyViolation, func() error { return r.do(request(count)) })
+	}
 }
 
 func (u *noisy) createUsers() {
