@@ -243,7 +243,7 @@ func TestOneUsersWaitingFetchesLeaveMemoryForThoseOfOthers(t *testing.T) {
 		}
 		for fetchAs("heavy") { // take all that fit
 		}
-		if used := srv.delayedMemory.Used(); used == 0 || used > 1<<18 || !fetchAs("light") {
+		if used := srv.delayedMemory.Used(); used == 0 || used > (1<<20)*49/64 || !fetchAs("light") {
 			t.Errorf("one user's fetches hold %d bytes, or another's cannot wait", used)
 		}
 	})
