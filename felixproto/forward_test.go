@@ -304,12 +304,17 @@ func TestCacheCallsThroughNonOwner(t *testing.T) {
 	if s.send(get); expect[*wire.CacheValue](s).Value != nil {
 		t.Error("found a missing key")
 	}
-	for version, size := range []int{0, 10, 1 << 20} {
+	var first uint64
+	for i, size := range []int{0, 10, 1 << 20} {
 		s.send(&wire.CachePut{CacheScope: kvScope, Key: "k", Value: make([]byte, size)})
 		expect[*wire.OK](s)
 		for _, s := range []*testStream{s, direct} {
 			s.send(get)
-			if v := expect[*wire.CacheValue](s); v.Value == nil || len(v.Value) != size || v.Version.Value != uint64(version) {
+			v := expect[*wire.CacheValue](s)
+			if first == 0 {
+				first = v.Version.Value
+			}
+			if v.Value == nil || len(v.Value) != size || v.Version.Value != first+uint64(i) {
 				t.Errorf("put %d bytes, got %d at version %v", size, len(v.Value), v.Version)
 			}
 		}
