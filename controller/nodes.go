@@ -2,6 +2,8 @@ package controller
 
 import (
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -56,8 +58,8 @@ func applyRegisterNode(b *metadata.Builder, c metadata.RegisterNode) metadata.Re
 			"node ID %s is in use by a live node at %s: choose another ID, or stop that node", c.ID, old.PeerAddr)
 	}
 	if !known {
-		n.Broker = m.NextBroker()
-		b.SetNextBroker(n.Broker + 1)
+		n.Broker = newBrokerID(m, c.ID)
+		b.SetNextBroker(max(m.NextBroker(), n.Broker+1))
 	}
 	b.PutNode(n)
 	e := newPartitionEditor(b)
@@ -74,6 +76,18 @@ func applyRegisterNode(b *metadata.Builder, c metadata.RegisterNode) metadata.Re
 	})
 	scheduleRebalance(b, n)
 	return metadata.Result{Node: n}
+}
+
+// newBrokerID returns N for a node named node-N if that ID is free, so that it does not depend on the order in which
+// the nodes start. Any other node gets the next ID.
+func newBrokerID(m *metadata.Image, node ids.NodeID) ids.BrokerID {
+	digits, numbered := strings.CutPrefix(string(node), "node-")
+	n, err := strconv.ParseUint(digits, 10, 10) // small, because the planner indexes brokers by ID
+	id := ids.BrokerID(n)
+	if _, taken := m.Node(id); !numbered || err != nil || id < metadata.FirstBroker || taken {
+		return m.NextBroker()
+	}
+	return id
 }
 
 // restartReplica updates a partition after broker b, which has a copy, has registered again.

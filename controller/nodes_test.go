@@ -135,3 +135,14 @@ func TestRetentionDefaultIsTheHighestOfAllBrokers(t *testing.T) {
 		}
 	}
 }
+
+func TestNumberedNodeGetsItsNumberAsBrokerID(t *testing.T) {
+	f := newTestFleet(t, 0, "")
+	want := brokerSet{3, 1, 4, 5, 2, 6, 7}
+	for i, id := range []ids.NodeID{"node-3", "node-1", "other", "node-4", "node-2", "node-0", "node-99999"} {
+		f.run(errcode.OK, metadata.RegisterNode{ID: id})
+		if n, _ := f.image.NodeByID(id); n.Broker != want[i] {
+			t.Errorf("%s is broker %d, want %d", id, n.Broker, want[i])
+		}
+	}
+}

@@ -57,7 +57,7 @@ func registeredMetrics(t *testing.T, r *prometheus.Registry) []metricRow {
 		rows = append(rows, row)
 	}
 	slices.SortFunc(rows, func(a, b metricRow) int { return cmp.Compare(a.name, b.name) })
-	return rows
+	return slices.Compact(rows) // a metric may have a descriptor for each label value
 }
 
 // metricsMarkdown renders the tables of docs/reference/metrics.md.

@@ -18,7 +18,7 @@ var lifecycles = []string{metadata.LifecycleLive, metadata.LifecycleDraining, me
 func (c *call) nodeOf(n metadata.Node) apitypes.PlacedNode {
 	b := apitypes.PlacedNode{
 		Node: apitypes.Node{
-			NodeID: string(n.ID),
+			NodeID: string(n.ID), BrokerID: int32(n.Broker),
 			Spec: apitypes.NodeSpec{
 				Region: localRegion, Zone: n.Rack, ClientAddr: n.NativeAddr, AdvertiseAddr: n.PeerAddr,
 				Labels: map[string]string{},

@@ -10,7 +10,7 @@ import (
 func TestGetAndListNodes(t *testing.T) {
 	r := newFixture(t)
 	operator := r.operatorToken()
-	one := `{"node":{"node_id":"node-1","spec":{"region":"local","client_addr":"127.0.0.1:5000","kafka_addr":"127.0.0.1:9092","labels":{}},
+	one := `{"node":{"node_id":"node-1","broker_id":1,"spec":{"region":"local","client_addr":"127.0.0.1:5000","kafka_addr":"127.0.0.1:9092","labels":{}},
 		"status":{"lifecycle":"live","incarnation":1,"features":["dense_offsets","fenced_caches","generation_start","lease_free_reads","majority_ack"]}},"placement":{"eligible":true,"routable":true,"reasons":[]}}`
 	checkJSON(t, r.expect(http.StatusOK, http.MethodGet, "/v1/nodes/node-1", operator, ""), one)
 	r.expect(http.StatusNotFound, http.MethodGet, "/v1/nodes/node-2", operator, "")

@@ -23,6 +23,8 @@ import (
 	"github.com/felixlog/felix/client"
 )
 
+var errNoKafka = unavailable("This page requires a Kafka listener, and no broker has one. Set kafka.listen.")
+
 // apiClient calls the REST API in process.
 type apiClient struct {
 	api           http.Handler
@@ -138,7 +140,7 @@ func (r *request) kafka() (_ *kgo.Client, err error) {
 		return nil, errSessionEnded
 	}
 	if !r.console.opts.HasKafka() {
-		return nil, unavailable("This page requires a Kafka listener, and no broker has one. Set kafka.listen.")
+		return nil, errNoKafka
 	}
 	if c.kafka != nil && c.kafkaFrom != r.address() { // other ACLs may apply to the new address
 		c.kafka.Close()

@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"context"
 	"maps"
 	"slices"
 	"strings"
@@ -36,12 +37,17 @@ func tryInParallel(n int, f func(i int) error) error {
 	return cmp.Or(errs...)
 }
 
-// groupAdmin is like kafka, for operations on groups and transactions.
+// groupAdmin returns a client for operations on groups and transactions, which is closed when the request ends. The
+// session's client would keep sending them to a coordinator that has died, because kgo caches it.
 func (r *request) groupAdmin() (*kafka.Client, error) {
-	conn, err := r.kafka()
+	if !r.console.opts.HasKafka() {
+		return nil, errNoKafka
+	}
+	conn, err := r.newKafkaClient()
 	if err != nil {
 		return nil, err
 	}
+	context.AfterFunc(r.ctx, conn.Close)
 	return kafka.New(conn), nil
 }
 
@@ -60,7 +66,8 @@ type group struct {
 	Lag    int64
 	Error  string // why the offsets are missing
 
-	MayDelete bool
+	CoordinatorNode string
+	MayDelete       bool
 }
 
 type groupTopic struct {
@@ -180,6 +187,7 @@ func loadGroup(r *request) (any, error) {
 		return nil, err
 	}
 	g := r.describeGroup(c, described)
+	g.CoordinatorNode = r.console.opts.NodeName(g.Coordinator.ID)
 	g.MayDelete = r.grants().AllowedKafka(auth.KafkaDelete, auth.KafkaGroupObject, r.path("group"))
 	return g, nil
 }

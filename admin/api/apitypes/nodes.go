@@ -8,9 +8,10 @@ type PlacedNode struct {
 
 // Node describes a member of the cluster.
 type Node struct {
-	NodeID string     `json:"node_id"`
-	Spec   NodeSpec   `json:"spec"`
-	Status NodeStatus `json:"status"`
+	NodeID   string     `json:"node_id"`
+	BrokerID int32      `json:"broker_id" jsonschema_description:"The ID that Kafka clients see."`
+	Spec     NodeSpec   `json:"spec"`
+	Status   NodeStatus `json:"status"`
 }
 
 // NodeSpec holds a node's location and addresses.

@@ -138,8 +138,9 @@ func processSettings() []setting {
 		{
 			Key: "publish_quorum_timeout_ms", Env: "FELIX_PUBLISH_QUORUM_TIMEOUT_MS", Kind: "ms",
 			Default: millis(brokerDefaults.QuorumTimeout),
-			Doc: "Maximum time an acks=all produce request waits for replication. The request's own timeout " +
-				"applies if it is shorter.",
+			Doc: "Maximum time that a request waits for replication: a Kafka produce with acks=all, a native publish, a " +
+				"transaction marker or a deletion of records. A produce request's own timeout applies if it is shorter. " +
+				"Cache writes and publishes to Leader streams wait 500 ms longer, and at least 2 s.",
 			bind: func(c *Config) binding {
 				return bindDuration(&c.QuorumTimeout, time.Millisecond, time.Millisecond, time.Hour)
 			},

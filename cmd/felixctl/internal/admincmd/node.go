@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -65,12 +66,12 @@ func (a *app) nodeListCommand() *cobra.Command {
 		if len(labels) > 0 {
 			query["label"] = labels
 		}
-		header := []string{"NODE", "LIFECYCLE", "ZONE", "NATIVE", "KAFKA", "ELIGIBLE", "REASONS"}
+		header := []string{"NODE", "BROKER", "LIFECYCLE", "ZONE", "NATIVE", "KAFKA", "ELIGIBLE", "REASONS"}
 		return printList(a, header, cli.ListItems[apitypes.PlacedNode](ctx, c, nodesPath(c), query),
 			func(n *apitypes.PlacedNode) []string {
 				spec := &n.Node.Spec
 				return []string{
-					n.Node.NodeID, n.Node.Status.Lifecycle, cli.OrDash(spec.Zone),
+					n.Node.NodeID, strconv.Itoa(int(n.Node.BrokerID)), n.Node.Status.Lifecycle, cli.OrDash(spec.Zone),
 					cli.OrDash(spec.ClientAddr), cli.OrDash(spec.KafkaAddr),
 					cli.YesNo(n.Placement.Eligible), cli.OrDash(strings.Join(n.Placement.Reasons, ", ")),
 				}
@@ -102,6 +103,7 @@ func nodeFields(n apitypes.PlacedNode) [][]string {
 	}
 	return [][]string{
 		{"node", n.Node.NodeID},
+		{"broker", strconv.Itoa(int(n.Node.BrokerID))},
 		{"lifecycle", n.Node.Status.Lifecycle},
 		{"incarnation", cli.JoinCommas([]uint64{n.Node.Status.Incarnation})},
 		{"zone", cli.OrDash(spec.Zone)},

@@ -2,7 +2,6 @@ package admincmd
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"strconv"
 
@@ -96,10 +95,6 @@ func (a *app) setStream(
 		return err
 	}
 	if setAge, setSize := changed("retention-secs"), changed("retention-bytes"); setAge || setSize {
-		if setAge != setSize && before.Durable && before.EffectiveRetention == nil {
-			return errors.New("this server would also reset the other retention limit: " +
-				"upgrade it, or use felixctl topic config --set")
-		}
 		patch.Retention = &apitypes.RetentionPatch{
 			MaxAgeSeconds: apitypes.LimitPatch{Present: setAge, Value: seconds},
 			MaxSizeBytes:  apitypes.LimitPatch{Present: setSize, Value: bytes},
@@ -112,8 +107,18 @@ func (a *app) setStream(
 	if err := a.printChanges(diffFields(mutableFields(before), mutableFields(after))); err != nil {
 		return err
 	}
+	if patch.Retention != nil && ignoresRetention(&after) {
+		a.Warnf("retention limits have no effect on %s, because it is only compacted: "+
+			"set cleanup.policy to compact,delete with felixctl topic config", name)
+	}
 	of := apitypes.ShardName{TenantID: after.TenantID, Namespace: after.Namespace, Kind: "stream", Stream: name}
 	return a.followReplication(ctx, c, factor, of, after.Consistency)
+}
+
+// ignoresRetention reports whether s has a retention limit that its cleanup policy does not apply.
+func ignoresRetention(s *apitypes.Stream) bool {
+	unlimited := apitypes.EffectiveRetention{MaxAgeSeconds: apitypes.Unlimited, MaxSizeBytes: apitypes.Unlimited}
+	return s.Retention != apitypes.Retention{} && s.EffectiveRetention != nil && *s.EffectiveRetention == unlimited
 }
 
 // mutableFields returns the settings that "stream set" can change, as name-value pairs with the API's field names.

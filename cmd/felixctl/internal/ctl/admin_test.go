@@ -232,3 +232,9 @@ func TestDottedNames(t *testing.T) {
 		expectRun(t, cli.ExitOK, "", append(args, "payments", "-n", "shop", c))
 	}
 }
+
+func TestRetentionOnACompactedTopicIsReportedAsIneffective(t *testing.T) {
+	c, _ := startDevNode(t)
+	expectRun(t, cli.ExitOK, "", []string{"topic", "create", "profiles", "--config", "cleanup.policy=compact", c})
+	expectRun(t, cli.ExitOK, "", []string{"stream", "set", "profiles", "--retention-secs", "1h", c}, "only compacted")
+}

@@ -1,0 +1,30 @@
+package console_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/server/servertest"
+)
+
+func TestGroupPageFollowsItsCoordinator(t *testing.T) {
+	cluster := servertest.StartCluster(t, 3)
+	cluster.Nodes[0].CreateStream("orders", 1)
+	admin := must[*kadm.Client](t)(kadm.NewOptClient(kgo.SeedBrokers(cluster.KafkaAddrs()...)))
+	defer admin.Close()
+	var offsets kadm.Offsets
+	offsets.AddOffset("orders", 0, 0, -1)
+	testutil.Eventually(t, "the group exists", func() bool { return admin.CommitAllOffsets(t.Context(), "g", offsets) == nil })
+	id := admin.FindGroupCoordinators(t.Context(), "g")["g"].NodeID
+	coordinator := cluster.Node(fmt.Sprint("node-", id))
+	b := signInByLink(t, cluster.Nodes[(slices.Index(cluster.Nodes, coordinator)+1)%3])
+
+	b.await("/groups/g", fmt.Sprintf("%s (broker %d)", coordinator.ID(), id))
+	coordinator.Kill()
+	b.await("/groups/g", "Coordinator", "orders")
+}
