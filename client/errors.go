@@ -37,7 +37,7 @@ const (
 // appear with different classes.
 type Class uint8
 
-// Retry classes. ClassNone means that the server, an older version, sent no class.
+// Retry classes. ClassNone means that an upstream server sent no class.
 const (
 	ClassNone           Class = iota
 	ClassRetry                // not applied; retry

@@ -21,8 +21,11 @@ var (
 	errNoCertificate = errcode.New(errcode.AuthenticationFailed, "felixproto: the client presented no certificate")
 	errOtherTenant   = errcode.New(errcode.UnauthorizedTopic, "forbidden: tenant mismatch")
 
-	errConnectionShareFull = limitExceeded(connlimit.ErrShareFull.Error())
-	errStreamMemoryFull    = limitExceeded(
+	// errConnectionShareFull is retriable, or it would end the clients that reconnect after a failover.
+	errConnectionShareFull = &requestError{
+		code: wire.CodeLimitExceeded, retry: wire.RetryAfter, retryAfterMillis: 1000, message: connlimit.ErrShareFull.Error(),
+	}
+	errStreamMemoryFull = limitExceeded(
 		"the user's share of native_connections memory is full: close some publishers or subscribers, or raise " +
 			"memory_budget_bytes",
 	)

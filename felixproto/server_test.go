@@ -288,3 +288,9 @@ func TestCloseWhileConnecting(t *testing.T) {
 		dialling.Wait()
 	}
 }
+
+func TestFullConnectionShareIsRetriable(t *testing.T) {
+	if f := new(Server).failureOf(errConnectionShareFull); f.Retry != "retry_after" {
+		t.Errorf("got %+v", f)
+	}
+}

@@ -47,7 +47,9 @@ func (r *Repository) Create(ctx context.Context, source Source, now time.Time, f
 		return nil, err
 	}
 	if parent != "" && !full {
-		if err := c.loadPrevious(ctx, parent, catalog.ClusterID); err != nil {
+		if err := c.loadPrevious(ctx, parent, catalog.ClusterID); errors.Is(err, errIncompatible) {
+			return nil, fmt.Errorf("%w; use a new location", err)
+		} else if err != nil {
 			return nil, fmt.Errorf("%w; use --full for a backup that does not depend on it", err)
 		}
 	}
@@ -85,6 +87,9 @@ func (c *creation) metadata(ctx context.Context) (catalog Catalog, snapshot []by
 	b, err := c.source.Metadata(ctx)
 	if err == nil {
 		snapshot, err = unseal(b, &catalog)
+	}
+	if err == nil && catalog.Version != FormatVersion { // neither build could restore the result
+		err = fmt.Errorf("the server runs an %w: use the felixctl of that build", errIncompatible)
 	}
 	return catalog, snapshot, err
 }
@@ -133,7 +138,7 @@ func (c *creation) copyCluster(ctx context.Context, first Catalog) (*Manifest, e
 	if last.ClusterID != first.ClusterID {
 		return nil, errors.New("the control API addresses belong to different clusters")
 	}
-	m := &Manifest{Version: formatVersion, ID: c.id, ClusterID: last.ClusterID}
+	m := &Manifest{Version: FormatVersion, ID: c.id, ClusterID: last.ClusterID}
 	for _, id := range slices.Concat(last.State, last.Records, last.Transactions) {
 		if l, listed := copies[id]; listed && l == nil {
 			return nil, fmt.Errorf("log %s was reported as deleted, but it exists", id)

@@ -24,6 +24,7 @@ type fixture struct {
 	backup.Repository
 	t       *testing.T
 	cluster string
+	version int
 	end     ids.Offset
 	now     time.Time
 	midway  func() // runs once, after the queue log was copied
@@ -32,12 +33,15 @@ type fixture struct {
 func newFixture(t *testing.T) *fixture {
 	store, err := objectstore.Open(t.TempDir(), nil)
 	f := &fixture{Repository: backup.Repository{Store: store}, t: t, cluster: "a", now: time.Unix(1e9, 0)}
+	f.version = backup.FormatVersion
 	f.expect(err, "")
 	return f
 }
 
 func (f *fixture) Metadata(context.Context) ([]byte, error) {
-	return backup.Seal(backup.Catalog{ClusterID: f.cluster, State: []backup.LogID{queue}, Records: []backup.LogID{records}})
+	return backup.Seal(backup.Catalog{
+		Version: f.version, ClusterID: f.cluster, State: []backup.LogID{queue}, Records: []backup.LogID{records},
+	})
 }
 
 func (f *fixture) Read(_ context.Context, id backup.LogID, from, _ ids.Offset) ([]byte, error) {
@@ -135,4 +139,17 @@ func TestCreateRejectsConflicts(t *testing.T) {
 	f.create(true, "")
 	f.now = f.now.Add(-time.Hour)
 	f.create(false, "clock")
+}
+
+func TestServerAndBackupsOfAnotherBuildAreRejected(t *testing.T) {
+	f := newFixture(t)
+	old := f.create(false, "")
+	old.Version--
+	b, err := backup.Seal(old)
+	f.expect(errors.Join(err, f.Store.Put(t.Context(), "backups/"+old.ID, b)), "")
+	f.create(false, "use a new location")
+	_, err = f.Prune(t.Context(), f.create(true, "").ID)
+	f.expect(err, "nothing was deleted")
+	f.version--
+	f.create(true, "use the felixctl of that build")
 }

@@ -17,11 +17,13 @@ import (
 )
 
 const (
-	formatVersion = 2
-	manifestDir   = "backups/"
-	dataDir       = "data/"
-	idLayout      = "20060102T150405.000Z"
-	idPattern     = `\d{8}T\d{6}\.\d{3}Z`
+	// FormatVersion also covers the formats of the metadata and the records in a backup.
+	FormatVersion = 2
+
+	manifestDir = "backups/"
+	dataDir     = "data/"
+	idLayout    = "20060102T150405.000Z"
+	idPattern   = `\d{8}T\d{6}\.\d{3}Z`
 
 	// MaxObjectBytes limits an object or a message. The largest one is the metadata snapshot.
 	MaxObjectBytes = objectstore.MaxObjectBytes
@@ -31,7 +33,8 @@ var (
 	manifestName = regexp.MustCompile(`^` + manifestDir + idPattern + `$`)
 	objectName   = regexp.MustCompile(`^` + dataDir + idPattern + `/[0-9a-f]{64}$`)
 
-	errChecksum = errors.New("checksum does not match")
+	errChecksum     = errors.New("checksum does not match")
+	errIncompatible = errors.New("incompatible build")
 )
 
 func checksum(b []byte) string {
@@ -173,9 +176,9 @@ func decodeManifest(b []byte) (*Manifest, error) {
 	if _, err := unseal(b, m); err != nil {
 		return nil, err
 	}
-	if m.Version != formatVersion {
-		return nil, fmt.Errorf("an incompatible build wrote this backup in format %d; this build supports %d",
-			m.Version, formatVersion)
+	if m.Version != FormatVersion {
+		return nil, fmt.Errorf("an %w wrote this backup in format %d; this build supports %d",
+			errIncompatible, m.Version, FormatVersion)
 	}
 	for o := range m.objects() {
 		if !objectName.MatchString(o.Name) {

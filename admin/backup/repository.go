@@ -158,6 +158,12 @@ func (r *Repository) Prune(ctx context.Context, oldest string) (freed int64, _ e
 		return 0, fmt.Errorf("%w; nothing was deleted", err)
 	}
 	for _, id := range list[:first] {
+		// A damaged backup may be deleted, but one of another build may be needed to go back to that build.
+		if _, err := r.Load(ctx, id); errors.Is(err, errIncompatible) {
+			return 0, fmt.Errorf("%w; nothing was deleted", err)
+		}
+	}
+	for _, id := range list[:first] {
 		if err := r.Store.Delete(ctx, manifestDir+id); err != nil {
 			return 0, err
 		}

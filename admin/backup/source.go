@@ -19,6 +19,7 @@ type Source interface {
 
 // Catalog lists the durable logs of a cluster.
 type Catalog struct {
+	Version   int    `json:"version"` // the server's FormatVersion
 	ClusterID string `json:"cluster_id"`
 	// State lists the logs that may refer to offsets in other logs: consumer groups, queues and caches.
 	State   []LogID `json:"state"`

@@ -53,6 +53,11 @@ func describeRejection(u budget.Usage) string {
 	case u.Tenant != "":
 		who = "tenant " + u.Tenant
 	}
+	if u.Component == budget.KafkaConnections || u.Component == budget.NativeConnections {
+		// Their number is limited too, and a release closes none.
+		return fmt.Sprintf("%s has used up its share of %s; see felixctl usage ls, and the max_connections settings "+
+			"if memory is left", who, u.Component)
+	}
 	return fmt.Sprintf("%s has used up its share of %s with %d KiB; see felixctl usage ls and usage release",
 		who, u.Component, u.UsedBytes>>10)
 }

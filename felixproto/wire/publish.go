@@ -139,7 +139,7 @@ func (m *PublishIf) codeFields(c *coder) {
 // ProducerInit is a request for an idempotent producer ID. The response is ProducerInitOK.
 type ProducerInit struct {
 	// StreamScope is optional, and upstream clients omit it. If it names a stream, the caller must be allowed to
-	// publish there. Older servers require it.
+	// publish there. Some upstream servers require it.
 	StreamScope
 	RequestID uint64
 }

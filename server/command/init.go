@@ -24,7 +24,6 @@ func newInitCommand(p Process) *cobra.Command {
 	var d provision.Deployment
 	cmd := &cobra.Command{
 		Use: "init [ID@HOST...]", Short: "Write a production configuration for one node or a cluster", Long: initHelp,
-		Aliases: []string{"certs"},
 		Example: "  felix init node-1@10.0.0.1 node-2@10.0.0.2 node-3@10.0.0.3\n" +
 			"  felix init node-1@felix.example.com --tls-cert chain.pem --tls-key key.pem",
 	}
@@ -38,9 +37,6 @@ func newInitCommand(p Process) *cobra.Command {
 	flags.StringVar(&d.CAFile, "tls-ca", "", "`file` with the CA of --tls-cert, unless it is a public one")
 	flags.StringVar(&d.PostgresURLFile, "postgres-url-file", "", "`file` with the URL of a database for the metadata")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		if cmd.CalledAs() == "certs" && !flags.Changed("dir") {
-			d.Dir = "felix-certs" // earlier versions kept the CAs there
-		}
 		if _, err := config.SetFlagsFromEnvironment(flags, p.Environ); err != nil {
 			return usageError(err)
 		}

@@ -143,7 +143,7 @@ func (s *simulation) churn() {
 }
 
 func (s *simulation) Metadata(context.Context) ([]byte, error) {
-	return backup.Seal(backup.Catalog{Transactions: []backup.LogID{testLog}})
+	return backup.Seal(backup.Catalog{Version: backup.FormatVersion, Transactions: []backup.LogID{testLog}})
 }
 
 func (s *simulation) Read(_ context.Context, _ backup.LogID, from, limit ids.Offset) ([]byte, error) {

@@ -61,7 +61,7 @@ func (s *Source) Metadata(ctx context.Context) ([]byte, error) {
 }
 
 func backupCatalog(img *metadata.Image) backup.Catalog {
-	catalog := backup.Catalog{ClusterID: img.ClusterID()}
+	catalog := backup.Catalog{Version: backup.FormatVersion, ClusterID: img.ClusterID()}
 	for _, t := range img.SortedTopics() {
 		for i := range t.Partitions {
 			switch id := t.Shard(int32(i)); {

@@ -71,8 +71,7 @@ func (r Keyring) publish(ctx context.Context, tenant string, key metadata.NewSig
 	return r.retireAll(ctx, key.Seed, key.ID)
 }
 
-// isDevelopmentKey reports whether k has the development ID prefix or the development seed. Earlier versions
-// published the key without the prefix.
+// isDevelopmentKey reports whether k has the development ID prefix or the development seed.
 func isDevelopmentKey(k metadata.SigningKey, seed []byte) bool {
 	return strings.HasPrefix(k.ID, auth.DevelopmentKeyPrefix) || len(seed) > 0 && bytes.Equal(k.Seed, seed)
 }

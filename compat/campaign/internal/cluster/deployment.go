@@ -86,7 +86,7 @@ func (d *deployment) createNodes(ctx context.Context) (err error) {
 		return err
 	}
 	logf("fsync mode %s, seed %d, in %s", d.o.FsyncMode(), d.o.Seed, d.dir)
-	certs := exec.CommandContext(ctx, d.binary, "certs", "--dir", filepath.Join(d.dir, "certs"))
+	certs := exec.CommandContext(ctx, d.binary, "init", "--dir", filepath.Join(d.dir, "certs"))
 	for i := range d.hosts {
 		n := &node{host: host{name: fmt.Sprint("node-", i+1), ip: fmt.Sprint(subnet, i+1)}, dir: d.dir, binary: d.binary}
 		n.offsetGaps = d.offsetGaps
@@ -94,7 +94,7 @@ func (d *deployment) createNodes(ctx context.Context) (err error) {
 		certs.Args = append(certs.Args, n.name+"@"+n.ip)
 	}
 	if out, err := certs.CombinedOutput(); err != nil {
-		return fmt.Errorf("felix certs: %w: %s", err, out)
+		return fmt.Errorf("felix init: %w: %s", err, out)
 	}
 	err = netns.Run("mount --make-rshared /") // see node.start
 	for _, n := range d.all {
