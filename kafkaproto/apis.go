@@ -102,9 +102,6 @@ const (
 	keyAPIVersions      int16 = 18
 	keySASLAuthenticate int16 = 36
 	keyOffsetDelete     int16 = 47
-
-	keyConsumerGroupHeartbeat int16 = 68
-	keyConsumerGroupDescribe  int16 = 69
 )
 
 // adminAPIs returns the APIs for offsets, producer IDs, topics and configs.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/diskreserve"
@@ -51,9 +52,22 @@ func (d *dataDir) open(reg prometheus.Registerer, now time.Time) (fresh bool, er
 // openReserve opens the disk reserve. It must precede the first write, because on a full volume it frees the space that
 // startup needs.
 func (d *dataDir) openReserve(reg prometheus.Registerer) (err error) {
+	gauge := func(name, help string) prometheus.Gauge {
+		return promauto.With(reg).NewGauge(prometheus.GaugeOpts{Name: name, Help: help})
+	}
+	used := gauge("felix_storage_disk_used_bytes", "Space on the data directory's volume that is used or reserved.")
+	free := gauge("felix_storage_disk_free_bytes", "Space on the data directory's volume that the node can still use.")
 	d.reserve, err = diskreserve.Open(diskreserve.Options{
 		FS: vfs.OS{}, Dir: d.path("reserve"), Logger: d.logger,
-		Space: func() (vfs.Space, error) { return vfs.VolumeSpace(d.config.DataDir) },
+		// The reserve polls the volume anyway, so a scrape need not wait for a disk that may be hung.
+		Space: func() (vfs.Space, error) {
+			space, err := vfs.VolumeSpace(d.config.DataDir)
+			if err == nil {
+				used.Set(float64(space.TotalBytes - space.FreeBytes))
+				free.Set(float64(space.FreeBytes))
+			}
+			return space, err
+		},
 	})
 	if err != nil {
 		return fmt.Errorf("open disk reserve: %w", err)

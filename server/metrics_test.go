@@ -122,6 +122,9 @@ func TestNodeExportsMetrics(t *testing.T) {
 			t.Errorf("no %q", want)
 		}
 	}
+	if got := regexp.MustCompile(`felix_storage_disk_(used|free)_bytes [1-9]`).FindAllString(body, -1); len(got) != 2 {
+		t.Errorf("got %q, want the used and the free disk space", got)
+	}
 }
 
 // The delivery guarantees rely on these metrics to report every dropped or rejected record.

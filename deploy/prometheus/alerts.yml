@@ -44,6 +44,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A follower has diverged from its leader {{ $labels.instance }}. Run felixctl cluster status."
+      - alert: FelixDiskFilling
+        expr: felix_storage_disk_used_bytes / (felix_storage_disk_used_bytes + felix_storage_disk_free_bytes) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is over 80% full. Add disk space or lower a retention limit."
       - alert: FelixDiskFull
         expr: felix_storage_disk_full > 0
         labels: {severity: critical}

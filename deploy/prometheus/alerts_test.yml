@@ -59,6 +59,16 @@ tests:
         exp_samples: [{labels: '{alertname="FelixReplicationHalted",cluster="bad"}', value: 1}]
   - interval: 1m
     input_series:
+      - {series: 'felix_storage_disk_used_bytes{job="felix",cluster="good"}', values: '70x60'}
+      - {series: 'felix_storage_disk_free_bytes{job="felix",cluster="good"}', values: '30x60'}
+      - {series: 'felix_storage_disk_used_bytes{job="felix",cluster="bad"}', values: '85x60'}
+      - {series: 'felix_storage_disk_free_bytes{job="felix",cluster="bad"}', values: '15x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixDiskFilling",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
       - {series: 'felix_storage_disk_full{job="felix",cluster="good"}', values: '0+0x60'}
       - {series: 'felix_storage_disk_full{job="felix",cluster="bad"}', values: '1x60'}
     promql_expr_test:

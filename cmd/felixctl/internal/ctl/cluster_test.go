@@ -17,7 +17,7 @@ func TestNodesShardsAndStatus(t *testing.T) {
 	c, _ := startDevNode(t)
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "orders", "--shards", "2", c})
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "pairs", c})
-	expectRun(t, cli.ExitOK, "", []string{"node", "ls", c}, "NODE", "node-1  live")
+	expectRun(t, cli.ExitOK, "", []string{"node", "ls", c}, "NODE", "node-1  1       live")
 	nodes := decode[[]apitypes.PlacedNode](t, expectRun(t, cli.ExitOK, "", []string{"node", "ls", "--json", c}))
 	if len(nodes) != 1 || nodes[0].Node.NodeID != "node-1" || !nodes[0].Placement.Eligible {
 		t.Errorf("got %+v", nodes)
