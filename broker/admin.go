@@ -97,7 +97,7 @@ func (a *Admin) newTopic(caller *Caller, t *NewTopic) metadata.NewTopic {
 		ID: ids.NewTopicID(), Tenant: caller.Tenant, Namespace: t.Namespace, Name: t.Stream,
 		CreateNamespace: a.createNamespaces || caller.Allowed(NamespaceManage, t.Namespace, ""),
 		Partitions:      t.Partitions, ReplicationFactor: t.ReplicationFactor, Assignment: t.Assignment,
-		Durable: true, CreatedByKafka: true, Overrides: t.Configs,
+		Durable: true, KafkaSemantics: true, Overrides: t.Configs,
 	}
 	if n.Partitions == -1 {
 		n.Partitions = a.partitions
@@ -275,8 +275,8 @@ func (o *topicResults) include(i int) { o.proposed = append(o.proposed, i) }
 
 // deny fails request item i with an authorization error.
 func (o *topicResults) deny(i int, action Action, namespace, stream string) {
-	o.results[i].Err = errcode.Newf(errcode.UnauthorizedTopic, "stream.manage or %s permission is required on %s/%s",
-		action, namespace, stream)
+	o.results[i].Err = errcode.Newf(errcode.UnauthorizedTopic, "stream.manage or %s permission is required on %s",
+		action, ids.StreamName(namespace, stream))
 }
 
 // propose sends cmd to the controller, unless every item has already failed, and returns the merged results. It

@@ -121,7 +121,7 @@ func TestCreateTopics(t *testing.T) {
 	wantKinds(t, "create", f.b.Admin().CreateTopics(t.Context(), f.admin, list, false), want...)
 	for name, partitions := range map[string]int{"counted": 2, "placed": 3} {
 		topic := f.b.Image().Topic("default", "ns", name)
-		if topic == nil || len(topic.Partitions) != partitions || !topic.CreatedByKafka || !topic.Durable {
+		if topic == nil || len(topic.Partitions) != partitions || !topic.KafkaSemantics || !topic.Durable {
 			t.Errorf("%s is %+v", name, topic)
 		} else if topic.ID[6]>>4 != 4 {
 			t.Errorf("%s has id %s, not a random UUID", name, topic.ID)

@@ -46,7 +46,7 @@ func (s *Shard) decompress(codec recordbatch.Codec, batch []byte, maxBytes int, 
 	// Many clients show only the error code, which does not explain why a small batch is too large.
 	t := s.Topic()
 	s.b.writes.rejections.Warn("rejected a compressed batch", zap.String("tenant", t.Tenant),
-		zap.String("namespace", t.Namespace), zap.String("stream", t.Name), zap.Error(err))
+		zap.String("stream", t.FullName()), zap.Error(err))
 	return err
 }
 

@@ -81,7 +81,7 @@ func (m *stubMetadata) addTopic(t *testing.T, name string, partitions int, overr
 	t.Helper()
 	topic := &metadata.Topic{
 		ID: ids.TopicID{1, byte(len(name)), name[0]}, Tenant: "t", Namespace: "ns", Name: name, Durable: true,
-		CreatedByKafka: true,
+		KafkaSemantics: true,
 		Consistency:    metadata.ConsistencyLeader, Overrides: overrides,
 	}
 	for range partitions {

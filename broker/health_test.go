@@ -231,7 +231,7 @@ func TestBlockedManagerStopsLeaseRenewal(t *testing.T) {
 
 func TestPromotedReplicaThatCannotBeOpenedHandsBack(t *testing.T) {
 	pair := func(t *metadata.Topic) {
-		t.CreatedByKafka, t.ReplicationFactor, t.Partitions[0].Replicas = true, 2, []ids.BrokerID{1, 2}
+		t.KafkaSemantics, t.ReplicationFactor, t.Partitions[0].Replicas = true, 2, []ids.BrokerID{1, 2}
 	}
 	runCluster(t, log.SyncNone, pair, func(_ *testing.T, c *testCluster) {
 		c.nodes[1].stop()

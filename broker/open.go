@@ -190,7 +190,7 @@ func streamOwner(t *metadata.Topic) budget.Owner {
 
 func (s *localShard) streamName() string {
 	t := s.topic.Load()
-	return t.Tenant + "/" + t.Namespace + "/" + t.Name
+	return t.Tenant + "/" + t.FullName()
 }
 
 // label returns "tenant/namespace/stream/partition", for logs and errors.

@@ -52,7 +52,7 @@ func (c *testCluster) losePower(rnd *rand.Rand, destroyed ids.BrokerID) {
 // The leader's disk is destroyed too, which proves that followers sync.
 func TestTransactionalWritesSurvivePowerFailureOfAllNodes(t *testing.T) {
 	for _, level := range []metadata.Consistency{metadata.ConsistencyQuorum, metadata.ConsistencyLeader} {
-		configure := func(t *metadata.Topic) { t.Consistency, t.CreatedByKafka = level, true }
+		configure := func(t *metadata.Topic) { t.Consistency, t.KafkaSemantics = level, true }
 		runCluster(t, log.SyncPeriodic, configure, func(t *testing.T, c *testCluster) {
 			c.configureBroker = syncTransactions
 			rnd := rand.New(rand.NewPCG(1, 0))

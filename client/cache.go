@@ -1,12 +1,14 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
 	"unicode/utf8"
 
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // ErrCacheMiss means that a key or counter does not exist. An unknown cache yields ErrNotFound instead.
@@ -28,7 +30,7 @@ func (c *Client) Cache(name string) *Cache { return c.CacheIn("", name) }
 
 // CacheIn is like Cache for the given namespace.
 func (c *Client) CacheIn(namespace, name string) *Cache {
-	namespace = Stream{Namespace: namespace, Name: name}.withDefaults().Namespace
+	namespace = cmp.Or(namespace, ids.DefaultNamespace)
 	return &Cache{c: c, scope: wire.CacheScope{TenantID: c.cfg.Tenant, Namespace: namespace, Cache: name}}
 }
 

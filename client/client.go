@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -17,6 +16,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // NoOffset means that no offset is available, because the stream is ephemeral or the server acknowledged before
@@ -25,21 +25,23 @@ const NoOffset int64 = -1
 
 // Stream identifies a stream in the client's tenant.
 type Stream struct {
-	// Namespace defaults to "default".
+	// Name is the stream's Kafka topic name, such as "orders" or "shop.orders".
+	Name string
+	// Namespace is usually empty. If it is set, Name is a name within that namespace, as in the REST API: the topic
+	// "shop.orders" is also Stream{Namespace: "shop", Name: "orders"}.
 	Namespace string
-	Name      string
 }
 
-// String returns the stream's Kafka topic name: "namespace.name", or just the name in the default namespace.
+// String returns the stream's Kafka topic name, or "namespace/name" if it has none. Both are valid as Name.
 func (s Stream) String() string {
-	if s.Namespace == "" || s.Namespace == "default" {
-		return s.Name
-	}
-	return s.Namespace + "." + s.Name
+	s = s.withDefaults()
+	return ids.StreamName(s.Namespace, s.Name)
 }
 
 func (s Stream) withDefaults() Stream {
-	s.Namespace = cmp.Or(s.Namespace, "default")
+	if s.Namespace == "" {
+		s.Namespace, s.Name = ids.ParseStreamName(s.Name)
+	}
 	return s
 }
 

@@ -93,7 +93,7 @@ func (c *Client) NewPublisher(s Stream, o PublisherOptions) (*Publisher, error) 
 		p.routeTTL = ackNoneRouteTTL
 		p.draining = make(chan struct{})
 	}
-	p.names = [3][]byte{[]byte(c.cfg.Tenant), []byte(p.stream.Namespace), []byte(s.Name)}
+	p.names = [3][]byte{[]byte(c.cfg.Tenant), []byte(p.stream.Namespace), []byte(p.stream.Name)}
 	p.budget = newBudget(o.MaxBufferedBytes)
 	p.ctx, p.cancel = context.WithCancelCause(c.ctx)
 	if err := c.register(p); err != nil {

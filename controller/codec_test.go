@@ -22,7 +22,7 @@ func sampleCommands() []metadata.Command {
 	full := metadata.NewTopic{
 		ID: topicID(1), Tenant: "t", Namespace: "n", Name: "s",
 		CreateNamespace: true, Partitions: 3, ReplicationFactor: 2,
-		Assignment: [][]ids.BrokerID{{1, 2}, {2, 1}}, Durable: true, CreatedByKafka: true, Internal: true,
+		Assignment: [][]ids.BrokerID{{1, 2}, {2, 1}}, Durable: true, KafkaSemantics: true, Internal: true,
 		Overrides: map[string]string{"retention.ms": "1", "cleanup.policy": "compact", "": ""},
 	}
 	ref := metadata.TopicRef{ID: topicID(2), Tenant: "t", Namespace: "n", Name: "s"}
@@ -164,7 +164,7 @@ func randomCommand(rng *rand.Rand, i int) metadata.Command {
 		return metadata.CreateTopics{Topics: []metadata.NewTopic{{
 			ID: topicID(i), Tenant: "default",
 			Namespace: ns, Name: name, CreateNamespace: true, Partitions: int32(rng.IntN(4)),
-			ReplicationFactor: int16(rng.IntN(3)), CreatedByKafka: true,
+			ReplicationFactor: int16(rng.IntN(3)), KafkaSemantics: true,
 			Overrides: map[string]string{"segment.ms": fmt.Sprint(1 + rng.IntN(9))},
 		}}}
 	}

@@ -162,7 +162,7 @@ func (a *deltaApplier) key(k *metadatapb.SigningKey) metadata.SigningKey {
 func (a *deltaApplier) topic(t *metadatapb.Topic) *metadata.Topic {
 	return &metadata.Topic{
 		ID: a.id(t.Id), Tenant: t.Tenant, Namespace: t.Namespace, Name: t.Name,
-		Durable: t.Durable, CreatedByKafka: t.CreatedByKafka, Internal: t.Internal,
+		Durable: t.Durable, KafkaSemantics: t.KafkaSemantics, Internal: t.Internal,
 		ReplicationFactor: int(t.ReplicationFactor),
 		Consistency:       decodeEnum(a, t.Consistency, metadata.ConsistencyQuorum),
 		Kind:              decodeEnum(a, t.Kind, metadata.KindQueue),

@@ -126,7 +126,7 @@ func encodeNamespace(n *metadata.Namespace) *metadatapb.Namespace {
 func encodeTopicSettings(t *metadata.Topic) *metadatapb.Topic {
 	return &metadatapb.Topic{
 		Id: t.ID[:], Tenant: t.Tenant, Namespace: t.Namespace, Name: t.Name,
-		Durable: t.Durable, CreatedByKafka: t.CreatedByKafka, Internal: t.Internal,
+		Durable: t.Durable, KafkaSemantics: t.KafkaSemantics, Internal: t.Internal,
 		ReplicationFactor: int32(t.ReplicationFactor), Consistency: uint32(t.Consistency), Reported: t.Reported,
 		Kind: uint32(t.Kind), Delivery: uint32(t.Delivery), Routing: uint32(t.Routing),
 		Overrides: t.Overrides, Owner: t.Owner,

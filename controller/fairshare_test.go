@@ -212,7 +212,7 @@ func (f *shareFixture) newTopic(caller metadata.Guarded, partitions int) metadat
 	f.topics++
 	return as(caller, metadata.CreateTopics{Topics: []metadata.NewTopic{{
 		ID: topicID(f.topics), Tenant: caller.Tenant, Namespace: "ns", Name: fmt.Sprint("t", f.topics),
-		Partitions: int32(partitions), ReplicationFactor: 1, CreatedByKafka: true,
+		Partitions: int32(partitions), ReplicationFactor: 1, KafkaSemantics: true,
 	}}})
 }
 

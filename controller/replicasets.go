@@ -33,7 +33,7 @@ func growCoordinatorTopic(b *metadata.Builder, t *metadata.Topic) {
 // setFactor changes the replication factor of t, which must be a copy. The consistency level follows, unless it was set
 // explicitly or t is a native stream, whose default does not depend on the factor.
 func setFactor(t *metadata.Topic, factor int) {
-	if factor != t.ReplicationFactor && t.Overrides[metadata.ConfigConsistency] == "" && (t.CreatedByKafka || t.Internal) {
+	if factor != t.ReplicationFactor && t.Overrides[metadata.ConfigConsistency] == "" && (t.KafkaSemantics || t.Internal) {
 		setConsistency(t, metadata.ConsistencyDefault.Resolve(factor))
 	}
 	t.ReplicationFactor = factor

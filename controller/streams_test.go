@@ -138,7 +138,7 @@ func TestCreateStreams(t *testing.T) {
 		t.Fatal(res)
 	}
 	plain := s.image.Topic("default", "default", "plain")
-	if plain.Durable || plain.CreatedByKafka || plain.Consistency != metadata.ConsistencyLeader ||
+	if plain.Durable || plain.KafkaSemantics || plain.Consistency != metadata.ConsistencyLeader ||
 		len(plain.Partitions) != 2 || plain.Retention() != (metadata.Retention{}) {
 		t.Errorf("plain: %+v", plain)
 	}

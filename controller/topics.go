@@ -32,7 +32,7 @@ func (s *state) createTopic(b *metadata.Builder, n *metadata.NewTopic) (*metadat
 	}
 	t := &metadata.Topic{
 		ID: n.ID, Tenant: n.Tenant, Namespace: n.Namespace, Name: n.Name,
-		Durable: n.Durable, CreatedByKafka: n.CreatedByKafka, Internal: n.Internal, Overrides: overrides,
+		Durable: n.Durable, KafkaSemantics: n.KafkaSemantics, Internal: n.Internal, Overrides: overrides,
 	}
 	if len(n.Assignment) > 0 {
 		t.Partitions, err = s.assignManually(b.Current(), n.Assignment, 0)
@@ -64,17 +64,12 @@ func checkNewName(m *metadata.Image, n *metadata.NewTopic) error {
 	if err := metadata.ValidateName("namespace", n.Namespace); err != nil {
 		return err
 	}
-	err := metadata.ValidateStreamName(n.Namespace, n.Name)
-	if n.CreatedByKafka {
-		// The front end has checked the full length. Only it knows which namespace needs no prefix.
-		err = metadata.ValidateTopicName(n.Name)
-	}
-	if err != nil {
+	if err := metadata.ValidateStreamName(n.Namespace, n.Name); err != nil {
 		return err
 	}
 	switch {
 	case m.Topic(n.Tenant, n.Namespace, n.Name) != nil:
-		return errcode.Newf(errcode.TopicExists, "stream %s already exists in namespace %s", n.Name, n.Namespace)
+		return errcode.Newf(errcode.TopicExists, "topic %s already exists", ids.StreamName(n.Namespace, n.Name))
 	case m.Tenant(n.Tenant) == nil:
 		return errcode.Newf(errcode.PolicyViolation, "tenant %q does not exist", n.Tenant)
 	case !n.CreateNamespace && m.Namespace(n.Tenant, n.Namespace) == nil:
@@ -137,7 +132,7 @@ func putTopic(b *metadata.Builder, t *metadata.Topic) (*metadata.Topic, error) {
 	// Keep the stored level unless the topic is new or its override has changed.
 	if t.Consistency == metadata.ConsistencyDefault ||
 		existing[metadata.ConfigConsistency] != t.Overrides[metadata.ConfigConsistency] {
-		if !t.CreatedByKafka && !t.Internal {
+		if !t.KafkaSemantics && !t.Internal {
 			level = streamConsistency(level)
 		}
 		setConsistency(t, level.Resolve(t.ReplicationFactor))
@@ -160,8 +155,7 @@ func findTopic(m *metadata.Image, ref *metadata.TopicRef) (*metadata.Topic, erro
 	}
 	t := m.Topic(ref.Tenant, ref.Namespace, ref.Name)
 	if t == nil {
-		return nil, errcode.Newf(errcode.UnknownShard, "stream %.64q does not exist in namespace %.64q",
-			ref.Name, ref.Namespace)
+		return nil, errcode.Newf(errcode.UnknownShard, "topic %.249q does not exist", ids.StreamName(ref.Namespace, ref.Name))
 	}
 	return t, nil
 }
@@ -193,7 +187,7 @@ func (s *state) createPartitions(b *metadata.Builder, list []metadata.NewPartiti
 	return items
 }
 
-// growTopic adds partitions to a topic that was created through the Kafka protocol.
+// growTopic adds partitions to a topic with Kafka's semantics.
 func (s *state) growTopic(b *metadata.Builder, c *metadata.NewPartitions) (*metadata.Topic, error) {
 	t, err := findTopic(b.Current(), &c.Topic)
 	if err != nil {
@@ -201,9 +195,9 @@ func (s *state) growTopic(b *metadata.Builder, c *metadata.NewPartitions) (*meta
 	}
 	existing, added := len(t.Partitions), int(c.Count)-len(t.Partitions)
 	switch {
-	case !t.CreatedByKafka:
+	case !t.KafkaSemantics:
 		return nil, errcode.Newf(errcode.InvalidPartitions,
-			"cannot add partitions to native stream %s: its shard count is fixed at %d", t.FullName(), existing)
+			"cannot add partitions to %s: it was created with its shard count fixed at %d", t.FullName(), existing)
 	case added == 0:
 		return nil, errcode.Newf(errcode.InvalidPartitions, "the topic already has %d partitions", existing)
 	case added < 0:

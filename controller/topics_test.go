@@ -16,7 +16,7 @@ import (
 func newTestTopic(n int, name string) metadata.NewTopic {
 	return metadata.NewTopic{
 		ID: topicID(n), Tenant: "default", Namespace: "default", Name: name,
-		Partitions: 3, ReplicationFactor: 1, Durable: true, CreatedByKafka: true,
+		Partitions: 3, ReplicationFactor: 1, Durable: true, KafkaSemantics: true,
 	}
 }
 
@@ -122,7 +122,7 @@ func TestCreateTopics(t *testing.T) {
 	}
 	one := s.image.Topic("default", "default", "one")
 	if one == nil || one.ID != topicID(1) || len(one.Partitions) != 3 || one.Consistency != metadata.ConsistencyLeader ||
-		!one.CreatedByKafka {
+		!one.KafkaSemantics {
 		t.Errorf("topic one is %+v", one)
 	}
 	for i, p := range one.Partitions {
@@ -192,7 +192,7 @@ func TestDeletedTopicIDLimit(t *testing.T) {
 func TestCreatePartitions(t *testing.T) {
 	s := newTestState(t)
 	native := newTestTopic(2, "native")
-	native.CreatedByKafka = false
+	native.KafkaSemantics = false
 	s.applyNext(metadata.CreateTopics{Topics: []metadata.NewTopic{newTestTopic(1, "t"), native}})
 	ref := func(name string) metadata.TopicRef {
 		return metadata.TopicRef{Tenant: "default", Namespace: "default", Name: name}

@@ -12,10 +12,7 @@ func topicName(t *metadata.Topic) string {
 	if t.ID == metadata.GroupsTopicID {
 		return metadata.GroupsKafkaName
 	}
-	if t.Namespace == ids.DefaultNamespace {
-		return t.Name
-	}
-	return t.Namespace + "." + t.Name
+	return t.FullName()
 }
 
 // topicByName returns the topic that the Kafka clients of k's tenant know by name, or nil.
@@ -23,10 +20,7 @@ func topicByName(img *metadata.Image, k Key, name string) *metadata.Topic {
 	if name == metadata.GroupsKafkaName {
 		return img.TopicByID(metadata.GroupsTopicID)
 	}
-	namespace, stream, ok := ids.CutNamespace(name)
-	if !ok {
-		namespace, stream = ids.DefaultNamespace, name
-	}
+	namespace, stream := ids.ParseStreamName(name)
 	t := img.Topic(k.Tenant, namespace, stream)
 	if t == nil || !t.Durable || t.Internal || !img.HasTenant(k.Tenant, k.Incarnation) ||
 		metadata.ValidateTopicName(name) != nil {

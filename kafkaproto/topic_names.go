@@ -1,8 +1,6 @@
 package kafkaproto
 
 import (
-	"strings"
-
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
@@ -10,41 +8,20 @@ import (
 
 // splitTopicName returns the namespace and stream for a Kafka topic name, or an InvalidTopic error. It does not
 // allocate for valid names.
-//
-// "a.b.c" is stream "b.c" in namespace "a". Any name without a namespace prefix, such as "orders", "__heartbeat.db" or
-// "default.orders", is a stream of exactly that name in the default namespace. The mapping is one-to-one, covers every
-// name that Kafka accepts and does not depend on which namespaces exist. All APIs use it.
 func splitTopicName(topic string) (namespace, stream string, err error) {
 	if err := metadata.ValidateTopicName(topic); err != nil {
 		return "", "", err
 	}
-	if namespace, stream, ok := ids.CutNamespace(topic); ok {
-		return namespace, stream, nil
-	}
-	return ids.DefaultNamespace, topic, nil
+	namespace, stream = ids.ParseStreamName(topic)
+	return namespace, stream, nil
 }
 
-// joinTopicName returns the Kafka topic name of a stream. It returns "" if the stream has none, because the name would
-// be too long or belongs to another stream.
-func joinTopicName(namespace, stream string) string {
-	if namespace == ids.DefaultNamespace {
-		if _, _, prefixed := ids.CutNamespace(stream); prefixed {
-			return ""
-		}
-		return stream
-	}
-	if strings.IndexByte(namespace, '.') >= 0 || len(namespace)+1+len(stream) > metadata.MaxTopicLength {
-		return ""
-	}
-	return namespace + "." + stream
-}
-
-// topicNameOf is like joinTopicName, but also returns "" for a stream that uses the name of an internal topic.
+// topicNameOf is like ids.TopicName, but also returns "" for a stream that uses the name of an internal topic.
 func topicNameOf(t *metadata.Topic) string {
 	if !t.Internal && isReservedTopic(t.Namespace, t.Name) {
 		return ""
 	}
-	return joinTopicName(t.Namespace, t.Name)
+	return ids.TopicName(t.Namespace, t.Name)
 }
 
 // isReservedTopic reports whether a name belongs to one of Kafka's internal topics, which clients cannot create or

@@ -1,6 +1,7 @@
 package kafkaproto
 
 import (
+	"github.com/felixlog/felix/internal/ids"
 	"strings"
 	"testing"
 )
@@ -23,7 +24,7 @@ func TestTopicNameRoundTrip(t *testing.T) {
 		if err != nil || namespace != tc.namespace || stream != tc.stream {
 			t.Errorf("split %q: %q %q %v", tc.topic, namespace, stream, err)
 		}
-		if got := joinTopicName(namespace, stream); got != tc.topic {
+		if got := ids.TopicName(namespace, stream); got != tc.topic {
 			t.Errorf("join %q %q: %q, want %q", namespace, stream, got, tc.topic)
 		}
 	}
@@ -39,7 +40,7 @@ func FuzzNames(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if got := joinTopicName(namespace, stream); got != topic {
+		if got := ids.TopicName(namespace, stream); got != topic {
 			t.Errorf("%q splits into stream %q and namespace %q, which join to %q", topic, stream, namespace, got)
 		}
 	})

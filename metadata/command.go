@@ -97,7 +97,7 @@ type NewTopic struct {
 	Assignment        [][]ids.BrokerID // replicas per partition, leader first; nil for automatic placement
 
 	Durable        bool
-	CreatedByKafka bool
+	KafkaSemantics bool
 	Internal       bool
 	Overrides      map[string]string // topic configs as supplied; canonicalized in the result
 }

@@ -9,8 +9,8 @@ import (
 
 // Name and size limits. The state machine enforces them, so they must be the same on every node.
 const (
-	MaxNameLength         = ids.MaxNameLength // tenant and namespace
-	MaxTopicLength        = 249               // "<namespace>.<stream>", or the stream alone in the default namespace
+	MaxNameLength         = ids.MaxNameLength  // tenant and namespace
+	MaxTopicLength        = ids.MaxTopicLength // "<namespace>.<stream>", or the stream alone in the default namespace
 	MaxPartitionsPerTopic = 100_000
 	MaxPartitions         = 1_000_000 // per cluster
 	MaxDeletedTopicIDs    = 16_384    // deleted topic IDs kept in an image

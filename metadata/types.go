@@ -91,11 +91,14 @@ type Topic struct {
 	Namespace string
 	Name      string // without the namespace
 
-	Durable        bool        // false for an ephemeral, in-memory stream
-	CreatedByKafka bool        // created through the Kafka protocol, so partitions can be added
-	Internal       bool        // a system topic, hidden from clients
-	Consistency    Consistency // resolved, never ConsistencyDefault
-	Reported       bool        // see Features.RequireReports
+	Durable     bool        // false for an ephemeral, in-memory stream
+	Internal    bool        // a system topic, hidden from clients
+	Consistency Consistency // resolved, never ConsistencyDefault
+	Reported    bool        // see Features.RequireReports
+
+	// KafkaSemantics means that partitions can be added, that the default consistency follows the replication factor,
+	// and that a commit at level Leader waits for the in-sync followers. Streams of the REST API lack it by default.
+	KafkaSemantics bool
 
 	Kind     StreamKind // informational
 	Delivery Delivery   // informational
@@ -111,8 +114,8 @@ type Topic struct {
 	Owner string `rpc:"-"` // see Builder.ActAs
 }
 
-// FullName returns "namespace/name".
-func (t *Topic) FullName() string { return t.Namespace + "/" + t.Name }
+// FullName returns the name that identifies t within its tenant; see ids.StreamName.
+func (t *Topic) FullName() string { return ids.StreamName(t.Namespace, t.Name) }
 
 // Shard returns the shard ID of a partition of t.
 func (t *Topic) Shard(partition int32) ids.ShardID {

@@ -58,7 +58,7 @@ func TestIdleShardsAreCheap(t *testing.T) {
 	}
 	before := heapBytes()
 	s.must(s.execute(metadata.CreateTopics{Topics: []metadata.NewTopic{{
-		ID: ids.TopicID{1}, Tenant: "t", Namespace: "n", Name: "wide", Durable: true, CreatedByKafka: true,
+		ID: ids.TopicID{1}, Tenant: "t", Namespace: "n", Name: "wide", Durable: true, KafkaSemantics: true,
 		Partitions: shards, ReplicationFactor: 3,
 	}}}).Items[0].Err)
 	for _, n := range s.nodes {

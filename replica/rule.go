@@ -13,7 +13,7 @@ type commitRule uint8
 const (
 	// commitAlone applies to a shard with one replica. The lease stops a replaced leader.
 	commitAlone commitRule = iota
-	// commitPromotable applies to a Leader shard that was created through Kafka. A commit waits for every follower that
+	// commitPromotable applies to a Leader shard with Kafka's semantics. A commit waits for every follower that
 	// the controller may promote, like acks=all for the ISR. The lease stops a replaced leader.
 	commitPromotable
 	// commitAfterWithdrawal applies to other Leader shards. It is commitPromotable, except that the leader withdraws
@@ -38,7 +38,7 @@ func commitRuleOf(t *metadata.Topic, p *metadata.Partition) commitRule {
 		return commitMajority
 	case t.ConsistencyOf(p) == metadata.ConsistencyReported:
 		return commitReported
-	case t.CreatedByKafka:
+	case t.KafkaSemantics:
 		return commitPromotable
 	default:
 		return commitAfterWithdrawal

@@ -89,11 +89,11 @@ func (s *shard) hasFeature(f metadata.Features) bool { return s.m.image.Load().F
 func (s *shard) leaseOnly() bool { return s.rule.needsLease() && s.readsNeedLease }
 
 func (s *shard) logger() *zap.Logger {
-	stream := zap.Skip()
+	tenant, stream := zap.Skip(), zap.Skip()
 	if t := s.m.image.Load().TopicByID(s.id.Topic); t != nil {
-		stream = zap.String("stream", t.Tenant+"/"+t.FullName())
+		tenant, stream = zap.String("tenant", t.Tenant), zap.String("stream", t.FullName())
 	}
-	return s.m.opts.Logger.With(stream, zap.Stringer("shard", s.id), zap.Int32("epoch", int32(s.epoch)))
+	return s.m.opts.Logger.With(tenant, stream, zap.Stringer("shard", s.id), zap.Int32("epoch", int32(s.epoch)))
 }
 
 // holds reports whether broker b keeps a copy of partition p. Ephemeral shards are not replicated.

@@ -145,7 +145,7 @@ func newSimulation(t testing.TB, seed uint64, nodes int, commitOnSync bool) *sim
 
 // createTopic creates a topic with one partition on the first nodes, and returns the model of its record log.
 func (s *simulation) createTopic(level metadata.Consistency, replicas int, byKafka bool) *logModel {
-	return s.addTopic(metadata.NewTopic{Tenant: "t", Namespace: "n", CreatedByKafka: byKafka}, level, replicas)
+	return s.addTopic(metadata.NewTopic{Tenant: "t", Namespace: "n", KafkaSemantics: byKafka}, level, replicas)
 }
 
 // createCache creates the internal topic of a Quorum cache.

@@ -35,7 +35,7 @@ func mustPropose(t *testing.T, n *Node, cmd metadata.Command) {
 func createOrders(t *testing.T, nodes ...*Node) ids.TopicID {
 	t.Helper()
 	topic := metadata.NewTopic{
-		ID: ids.NewTopicID(), Tenant: "default", Namespace: "default", Name: "orders", Durable: true, CreatedByKafka: true,
+		ID: ids.NewTopicID(), Tenant: "default", Namespace: "default", Name: "orders", Durable: true, KafkaSemantics: true,
 		Assignment: [][]ids.BrokerID{nil},
 	}
 	for _, n := range nodes {

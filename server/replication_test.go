@@ -18,7 +18,7 @@ func TestHandoverAndLeaseAffectLeadershipAndHealth(t *testing.T) {
 		plan := planMembers(t, 2, 1)
 		stays, leaves := startMember(t, plan[0]), startMember(t, plan[1])
 		topic := metadata.NewTopic{
-			ID: ids.NewTopicID(), Tenant: "default", Namespace: "default", Name: "orders", Durable: true, CreatedByKafka: true,
+			ID: ids.NewTopicID(), Tenant: "default", Namespace: "default", Name: "orders", Durable: true, KafkaSemantics: true,
 			Assignment: [][]ids.BrokerID{{leaves.broker.Self(), stays.broker.Self()}},
 		}
 		res, err := stays.seeder.Propose(t.Context(), metadata.CreateTopics{Topics: []metadata.NewTopic{topic}})

@@ -220,6 +220,13 @@ func newAPIRoutes() []route {
 		},
 
 		{
+			method: http.MethodGet, path: "/v1/tenants/{tenant}/streams",
+			auth: authPathTenant, perm: "stream.publish, stream.subscribe or stream.manage",
+			summary: "List the streams in all namespaces that the caller may use or manage", handle: listTenantStreams,
+			query:     append(paging, searchParameter),
+			responses: map[int]any{http.StatusOK: apitypes.Page[apitypes.Stream]{}},
+		},
+		{
 			method: http.MethodGet, path: "/v1/tenants/{tenant}/namespaces/{namespace}/streams",
 			auth: authPathTenant, perm: "stream.manage",
 			summary: "List the streams that the caller may manage", handle: listStreams,

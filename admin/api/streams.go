@@ -5,9 +5,11 @@ import (
 	"iter"
 	"math"
 	"net/http"
+	"strings"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
@@ -73,7 +75,9 @@ func isUserStream(t *metadata.Topic) bool { return t != nil && !t.Internal }
 
 func listStreams(c *call) (response, error) {
 	tenant, namespace := c.params["tenant"], c.params["namespace"]
-	selects, err := c.parseSelection(auth.StreamManage, "stream", c.mayUseStream)
+	selects, err := c.parseSelection(auth.StreamManage, "stream", func(name string) bool {
+		return c.mayUseStream(namespace, name)
+	})
 	if err != nil {
 		return response{}, err
 	}
@@ -89,6 +93,33 @@ func listStreams(c *call) (response, error) {
 			selects(t.Name, c.identity.Grants.Allowed(auth.StreamManage, tenant, namespace, t.Name))
 	})
 	return ok(paginate(p, allowed, func(t *metadata.Topic) []string { return []string{t.Name} },
+		func(t *metadata.Topic) any { return streamOf(t) })), nil
+}
+
+// listTenantStreams lists the streams of all namespaces that the caller may use or manage.
+func listTenantStreams(c *call) (response, error) {
+	search, err := c.query("search")
+	if err != nil {
+		return response{}, err
+	}
+	p, err := c.parsePage("tenant-streams", 2)
+	if err != nil {
+		return response{}, err
+	}
+	var after [2]string
+	copy(after[:], p.after)
+	tenant, grants, search := c.params["tenant"], c.identity.Grants, strings.ToLower(search)
+	inTenant := func(yield func(*metadata.Topic) bool) {
+		c.image.TopicsAfter(tenant, after[0], after[1], func(t *metadata.Topic) bool { return t.Tenant == tenant && yield(t) })
+	}
+	allowed := filter(inTenant, func(t *metadata.Topic) bool {
+		if !isUserStream(t) || !strings.Contains(strings.ToLower(t.FullName()), search) ||
+			grants.DeniedTopic(auth.KafkaDescribe, t.Namespace, t.Name) {
+			return false
+		}
+		return grants.Allowed(auth.StreamManage, tenant, t.Namespace, t.Name) || c.mayUseStream(t.Namespace, t.Name)
+	})
+	return ok(paginate(p, allowed, func(t *metadata.Topic) []string { return []string{t.Namespace, t.Name} },
 		func(t *metadata.Topic) any { return streamOf(t) })), nil
 }
 
@@ -126,14 +157,14 @@ func (c *call) stream(op auth.Action) (*metadata.Topic, error) {
 }
 
 func streamNotFound(namespace, name string) error {
-	return notFound("stream %s does not exist in namespace %s", truncate(name), truncate(namespace))
+	return notFound("stream %s does not exist", truncate(ids.StreamName(namespace, name)))
 }
 
 func getStream(c *call) (response, error) {
 	namespace, name := c.params["namespace"], c.params["stream"]
 	if visible, err := c.boolQuery("visible"); err != nil {
 		return response{}, err
-	} else if visible && c.mayUseStream(name) {
+	} else if visible && c.mayUseStream(namespace, name) {
 		if t := c.image.Topic(c.params["tenant"], namespace, name); isUserStream(t) {
 			return ok(streamOf(t)), nil
 		}

@@ -22,7 +22,7 @@ func TestStreamLifecycle(t *testing.T) {
 	checkJSON(t, r.expect(http.StatusCreated, http.MethodPost, nsPath+"/streams", admin, full), full)
 	checkJSON(t, r.expect(http.StatusOK, http.MethodGet, nsPath+"/streams/full", admin, ""), full)
 	topic := r.c.Image().Topic(acme, "ns", "full")
-	if !topic.Durable || topic.CreatedByKafka || topic.Config.RetentionMs != 60_000 ||
+	if !topic.Durable || topic.KafkaSemantics || topic.Config.RetentionMs != 60_000 ||
 		topic.Consistency != metadata.ConsistencyQuorum || topic.ID[6]>>4 != 4 {
 		t.Errorf("%+v", topic)
 	}
@@ -79,7 +79,7 @@ func TestKafkaTopicsAreStreams(t *testing.T) {
 	r := newFixture(t)
 	r.propose(metadata.CreateTopics{Topics: []metadata.NewTopic{{
 		ID: ids.TopicID{1}, Tenant: acme, Namespace: "ns", Name: "k",
-		Partitions: 2, ReplicationFactor: 1, Durable: true, CreatedByKafka: true,
+		Partitions: 2, ReplicationFactor: 1, Durable: true, KafkaSemantics: true,
 		Overrides: map[string]string{"retention.ms": "1500", "retention.bytes": "-1", "cleanup.policy": "compact"},
 	}}})
 	r.propose(metadata.CreateTopics{Topics: []metadata.NewTopic{metadata.GroupsTopic()}})
@@ -107,7 +107,7 @@ func TestUpdateKeepsTheLimitThatItDoesNotName(t *testing.T) {
 		name := fmt.Sprint("k", i)
 		r.propose(metadata.CreateTopics{Topics: []metadata.NewTopic{{
 			ID: ids.NewTopicID(), Tenant: acme, Namespace: "ns", Name: name, Partitions: 1, ReplicationFactor: 1,
-			Durable: true, CreatedByKafka: true, Overrides: map[string]string{"retention.ms": ms},
+			Durable: true, KafkaSemantics: true, Overrides: map[string]string{"retention.ms": ms},
 		}}})
 		for _, body := range []string{`{"retention":{"max_size_bytes":5}}`, `{"retention":{"max_size_bytes":null}}`} {
 			r.expect(http.StatusOK, http.MethodPatch, nsPath+"/streams/"+name, r.adminToken(acme), body)

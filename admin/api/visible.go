@@ -46,13 +46,13 @@ func (c *call) mayUseNamespace(namespace string) bool {
 	})
 }
 
-// mayUseStream reports whether the caller may read or write a stream in the namespace of the path.
-func (c *call) mayUseStream(name string) bool {
+// mayUseStream reports whether the caller may read or write a stream.
+func (c *call) mayUseStream(namespace, name string) bool {
 	allowed := func(a auth.Action) bool {
-		return c.identity.Grants.Allowed(a, c.params["tenant"], c.params["namespace"], name)
+		return c.identity.Grants.Allowed(a, c.params["tenant"], namespace, name)
 	}
 	return (allowed(auth.StreamSubscribe) || allowed(auth.StreamPublish)) &&
-		!c.identity.Grants.DeniedTopic(auth.KafkaDescribe, c.params["namespace"], name)
+		!c.identity.Grants.DeniedTopic(auth.KafkaDescribe, namespace, name)
 }
 
 // mayUseCache reports whether the caller may read or write a key of a cache in the namespace of the path.

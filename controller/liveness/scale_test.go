@@ -81,7 +81,7 @@ func openLargeCluster(b *testing.B, brokers, topics, shards int) *controller.Con
 	for i := range topics {
 		cmd.Topics = append(cmd.Topics, metadata.NewTopic{
 			ID: ids.NewTopicID(), Tenant: "default", Namespace: "default", Name: fmt.Sprint("t", i),
-			Partitions: int32(shards), ReplicationFactor: 3, Durable: true, CreatedByKafka: true,
+			Partitions: int32(shards), ReplicationFactor: 3, Durable: true, KafkaSemantics: true,
 		})
 		if len(cmd.Topics)*shards >= 2000 {
 			mustPropose(b, c, cmd)

@@ -48,7 +48,7 @@ func newTopics(n int, partitions int32) metadata.CreateTopics {
 	for i := range c.Topics {
 		c.Topics[i] = metadata.NewTopic{
 			ID: randomID(), Tenant: "default", Namespace: "default", Name: fmt.Sprintf("topic-%05d", i),
-			Partitions: partitions, ReplicationFactor: 1, Durable: true, CreatedByKafka: true,
+			Partitions: partitions, ReplicationFactor: 1, Durable: true, KafkaSemantics: true,
 		}
 	}
 	return c

@@ -1446,7 +1446,7 @@ type Topic struct {
 	Namespace         string                 `protobuf:"bytes,3,opt,name=namespace" json:"namespace,omitempty"`
 	Name              string                 `protobuf:"bytes,4,opt,name=name" json:"name,omitempty"`
 	Durable           bool                   `protobuf:"varint,5,opt,name=durable" json:"durable,omitempty"`
-	CreatedByKafka    bool                   `protobuf:"varint,6,opt,name=created_by_kafka,json=createdByKafka" json:"created_by_kafka,omitempty"`
+	KafkaSemantics    bool                   `protobuf:"varint,6,opt,name=kafka_semantics,json=kafkaSemantics" json:"kafka_semantics,omitempty"`
 	Internal          bool                   `protobuf:"varint,7,opt,name=internal" json:"internal,omitempty"`
 	ReplicationFactor int32                  `protobuf:"varint,8,opt,name=replication_factor,json=replicationFactor" json:"replication_factor,omitempty"`
 	Consistency       uint32                 `protobuf:"varint,9,opt,name=consistency" json:"consistency,omitempty"` // 1 leader, 2 quorum
@@ -1526,9 +1526,9 @@ func (x *Topic) GetDurable() bool {
 	return false
 }
 
-func (x *Topic) GetCreatedByKafka() bool {
+func (x *Topic) GetKafkaSemantics() bool {
 	if x != nil {
-		return x.CreatedByKafka
+		return x.KafkaSemantics
 	}
 	return false
 }
@@ -2485,14 +2485,14 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\rsubscriptions\x18\x03 \x01(\x03R\rsubscriptions\x12\x1f\n" +
 	"\vcache_bytes\x18\x04 \x01(\x03R\n" +
 	"cacheBytes\x12#\n" +
-	"\rstorage_bytes\x18\x05 \x01(\x03R\fstorageBytes\"\xcc\x04\n" +
+	"\rstorage_bytes\x18\x05 \x01(\x03R\fstorageBytes\"\xcb\x04\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1c\n" +
 	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x18\n" +
-	"\adurable\x18\x05 \x01(\bR\adurable\x12(\n" +
-	"\x10created_by_kafka\x18\x06 \x01(\bR\x0ecreatedByKafka\x12\x1a\n" +
+	"\adurable\x18\x05 \x01(\bR\adurable\x12'\n" +
+	"\x0fkafka_semantics\x18\x06 \x01(\bR\x0ekafkaSemantics\x12\x1a\n" +
 	"\binternal\x18\a \x01(\bR\binternal\x12-\n" +
 	"\x12replication_factor\x18\b \x01(\x05R\x11replicationFactor\x12 \n" +
 	"\vconsistency\x18\t \x01(\rR\vconsistency\x12\x12\n" +

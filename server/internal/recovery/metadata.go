@@ -151,7 +151,7 @@ func (p *Plan) adoptTopic(img *metadata.Image, id ids.TopicID, count int32, o Op
 		topic = metadata.NewTopic{
 			ID: id, Tenant: o.Tenant, Namespace: ids.DefaultNamespace, CreateNamespace: true,
 			Name:       cmp.Or(o.Names[id], "recovered-"+id.String()),
-			Partitions: count, ReplicationFactor: 1, Durable: true, CreatedByKafka: true,
+			Partitions: count, ReplicationFactor: 1, Durable: true, KafkaSemantics: true,
 			// The original config is unknown, so nothing may be deleted.
 			Overrides: map[string]string{"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"},
 		}

@@ -8138,7 +8138,7 @@ type NewTopic struct {
 	ReplicationFactor *int32                 `protobuf:"varint,7,opt,name=replication_factor,json=replicationFactor" json:"replication_factor,omitempty"`
 	Assignment        []*Brokers             `protobuf:"bytes,8,rep,name=assignment" json:"assignment,omitempty"`
 	Durable           *bool                  `protobuf:"varint,9,opt,name=durable" json:"durable,omitempty"`
-	CreatedByKafka    *bool                  `protobuf:"varint,10,opt,name=created_by_kafka,json=createdByKafka" json:"created_by_kafka,omitempty"`
+	KafkaSemantics    *bool                  `protobuf:"varint,10,opt,name=kafka_semantics,json=kafkaSemantics" json:"kafka_semantics,omitempty"`
 	Internal          *bool                  `protobuf:"varint,11,opt,name=internal" json:"internal,omitempty"`
 	Overrides         map[string]string      `protobuf:"bytes,12,rep,name=overrides" json:"overrides,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields     protoimpl.UnknownFields
@@ -8238,9 +8238,9 @@ func (x *NewTopic) GetDurable() bool {
 	return false
 }
 
-func (x *NewTopic) GetCreatedByKafka() bool {
-	if x != nil && x.CreatedByKafka != nil {
-		return *x.CreatedByKafka
+func (x *NewTopic) GetKafkaSemantics() bool {
+	if x != nil && x.KafkaSemantics != nil {
+		return *x.KafkaSemantics
 	}
 	return false
 }
@@ -9750,7 +9750,7 @@ type Topic struct {
 	Namespace         *string                `protobuf:"bytes,3,opt,name=namespace" json:"namespace,omitempty"`
 	Name              *string                `protobuf:"bytes,4,opt,name=name" json:"name,omitempty"`
 	Durable           *bool                  `protobuf:"varint,5,opt,name=durable" json:"durable,omitempty"`
-	CreatedByKafka    *bool                  `protobuf:"varint,6,opt,name=created_by_kafka,json=createdByKafka" json:"created_by_kafka,omitempty"`
+	KafkaSemantics    *bool                  `protobuf:"varint,6,opt,name=kafka_semantics,json=kafkaSemantics" json:"kafka_semantics,omitempty"`
 	Internal          *bool                  `protobuf:"varint,7,opt,name=internal" json:"internal,omitempty"`
 	Consistency       *uint32                `protobuf:"varint,8,opt,name=consistency" json:"consistency,omitempty"`
 	Reported          *bool                  `protobuf:"varint,9,opt,name=reported" json:"reported,omitempty"`
@@ -9829,9 +9829,9 @@ func (x *Topic) GetDurable() bool {
 	return false
 }
 
-func (x *Topic) GetCreatedByKafka() bool {
-	if x != nil && x.CreatedByKafka != nil {
-		return *x.CreatedByKafka
+func (x *Topic) GetKafkaSemantics() bool {
+	if x != nil && x.KafkaSemantics != nil {
+		return *x.KafkaSemantics
 	}
 	return false
 }
@@ -11907,7 +11907,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\tephemeral\x18\x06 \x01(\bR\tephemeral\"3\n" +
 	"\rNewSigningKey\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
-	"\x04seed\x18\x02 \x01(\fR\x04seed\"\xf2\x03\n" +
+	"\x04seed\x18\x02 \x01(\fR\x04seed\"\xf1\x03\n" +
 	"\bNewTopic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1c\n" +
@@ -11921,9 +11921,9 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\n" +
 	"assignment\x18\b \x03(\v2\x12.felix.rpc.BrokersR\n" +
 	"assignment\x12\x18\n" +
-	"\adurable\x18\t \x01(\bR\adurable\x12(\n" +
-	"\x10created_by_kafka\x18\n" +
-	" \x01(\bR\x0ecreatedByKafka\x12\x1a\n" +
+	"\adurable\x18\t \x01(\bR\adurable\x12'\n" +
+	"\x0fkafka_semantics\x18\n" +
+	" \x01(\bR\x0ekafkaSemantics\x12\x1a\n" +
 	"\binternal\x18\v \x01(\bR\binternal\x12@\n" +
 	"\toverrides\x18\f \x03(\v2\".felix.rpc.NewTopic.OverridesEntryR\toverrides\x1a<\n" +
 	"\x0eOverridesEntry\x12\x10\n" +
@@ -12050,14 +12050,14 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\bsettings\x18\x17 \x01(\v2\x17.felix.rpc.NodeSettingsR\bsettings\"3\n" +
 	"\tQuotaName\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"\xab\x04\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\xaa\x04\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1c\n" +
 	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x18\n" +
-	"\adurable\x18\x05 \x01(\bR\adurable\x12(\n" +
-	"\x10created_by_kafka\x18\x06 \x01(\bR\x0ecreatedByKafka\x12\x1a\n" +
+	"\adurable\x18\x05 \x01(\bR\adurable\x12'\n" +
+	"\x0fkafka_semantics\x18\x06 \x01(\bR\x0ekafkaSemantics\x12\x1a\n" +
 	"\binternal\x18\a \x01(\bR\binternal\x12 \n" +
 	"\vconsistency\x18\b \x01(\rR\vconsistency\x12\x1a\n" +
 	"\breported\x18\t \x01(\bR\breported\x12\x12\n" +
