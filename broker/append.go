@@ -75,10 +75,7 @@ func (s *Shard) Append(in AppendInput) (AppendResult, error) {
 	}
 	s.b.metrics.publishOK.Inc()
 	if !res.Duplicate {
-		size := float64(res.size)
-		s.b.metrics.publishBytes.Add(size)
-		s.tenant.messages.Add(float64(res.Records))
-		s.tenant.bytes.Add(size)
+		s.countPublished(int64(res.Records), int64(res.size))
 		res.ThrottleTime = s.limiters().Charge(res.size, int(res.Records))
 	}
 	return res, nil

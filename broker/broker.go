@@ -89,6 +89,9 @@ func New(opts Options) (*Broker, error) {
 	b.status.summary.Store(&ReplicationSummary{})
 	b.scrubber = scrubber{registry: b.registry, bytesPerSecond: opts.ScrubBytesPerSecond, now: opts.Now, logger: logger}
 	b.status.registerMetrics(opts.Registerer)
+	if opts.Registerer != nil {
+		opts.Registerer.MustRegister(newTopicCollector(b.registry, maxReportedTopics))
+	}
 	b.faults.registerMetrics(opts.Registerer)
 	b.scrubber.registerMetrics(opts.Registerer)
 	return b, nil

@@ -76,7 +76,7 @@ func (b *Broker) compact(ctx context.Context, internal bool) {
 func (b *Broker) reportMaintenance(ctx context.Context, s *localShard, err error) {
 	if err != nil && ctx.Err() == nil {
 		b.metrics.maintenanceFailures.Inc()
-		b.logger.Warn("maintenance failed", zap.String("stream", s.streamName()),
+		s.logger().Warn("maintenance failed",
 			zap.Int32("shard", s.id.Partition), zap.Error(err))
 	}
 }

@@ -139,7 +139,7 @@ func (b *Broker) deleteTopic(t *metadata.Topic) {
 	for _, s := range b.registry.removeTopic(t.ID) {
 		b.metrics.shardsOpen.Dec()
 		if err := s.replica.Delete(); err != nil {
-			b.logger.Error("failed to remove files of deleted shard", zap.String("stream", s.streamName()),
+			s.logger().Error("failed to remove files of deleted shard",
 				zap.Int32("shard", s.id.Partition), zap.Error(err))
 		}
 	}

@@ -115,7 +115,7 @@ func (s *localShard) openLog() (err error) {
 		openErr := errcode.Newf(errcode.StorageFailed, "open: %w", err)
 		if b.faults.openFailures.add(id, openErr, b.opts.Now()) {
 			b.metrics.shardsFailed.Inc()
-			b.logger.Error("failed to open shard", zap.String("stream", s.streamName()), zap.Int32("shard", id.Partition),
+			s.logger().Error("failed to open shard", zap.Int32("shard", id.Partition),
 				zap.Duration("retry_after", openRetryDelay(err)), zap.Error(err))
 		}
 		b.faults.pending.fire()
@@ -123,7 +123,7 @@ func (s *localShard) openLog() (err error) {
 	}
 	if b.faults.openFailures.remove(id) {
 		b.metrics.shardsFailed.Dec()
-		b.logger.Info("shard opened after failures", zap.String("stream", s.streamName()),
+		s.logger().Info("shard opened after failures",
 			zap.Int32("shard", id.Partition))
 	}
 	return nil
@@ -188,13 +188,16 @@ func streamOwner(t *metadata.Topic) budget.Owner {
 	return budget.Owner{Tenant: t.Tenant, User: t.Owner}
 }
 
-func (s *localShard) streamName() string {
-	t := s.topic.Load()
-	return t.Tenant + "/" + t.FullName()
+func (s *localShard) logger() *zap.Logger {
+	t := s.Topic()
+	return s.b.logger.With(zap.String("tenant", t.Tenant), zap.String("stream", t.FullName()))
 }
 
 // label returns "tenant/namespace/stream/partition", for logs and errors.
-func (s *localShard) label() string { return s.streamName() + "/" + s.id.DirName() }
+func (s *localShard) label() string {
+	t := s.Topic()
+	return t.Tenant + "/" + t.FullName() + "/" + s.id.DirName()
+}
 
 const openWorkers = 4
 

@@ -200,9 +200,7 @@ func (p *Publication) countSuccess(m *metrics) {
 		m.publishAccepted.Inc()
 	}
 	if !p.dup {
-		m.publishBytes.Add(float64(p.Bytes))
-		p.Shard.tenant.messages.Add(float64(p.Records))
-		p.Shard.tenant.bytes.Add(float64(p.Bytes))
+		p.Shard.countPublished(int64(p.Records), int64(p.Bytes))
 	}
 }
 

@@ -24,7 +24,10 @@ type topicLogs struct {
 }
 
 // topicShards holds a topic's shards by partition. Shards that are not open are nil.
-type topicShards struct{ shards []atomic.Pointer[localShard] }
+type topicShards struct {
+	shards  []atomic.Pointer[localShard]
+	traffic *topicTraffic
+}
 
 func newRegistry() *registry {
 	return &registry{topics: map[topicLogs]*topicShards{}, busy: map[ids.ShardID]chan struct{}{}}
@@ -68,7 +71,9 @@ func (r *registry) exclusive(id ids.ShardID, f func() error) error {
 func (r *registry) add(s *localShard, partitions int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.growLocked(s.id, partitions).shards[s.id.Partition].Store(s)
+	row := r.growLocked(s.id, partitions)
+	s.traffic = row.traffic
+	row.shards[s.id.Partition].Store(s)
 }
 
 // remove unregisters and returns a shard, or returns nil if it is not open.
@@ -89,8 +94,9 @@ func (r *registry) growLocked(id ids.ShardID, partitions int) *topicShards {
 	if row != nil && len(row.shards) >= need {
 		return row
 	}
-	grown := &topicShards{shards: make([]atomic.Pointer[localShard], need)}
+	grown := &topicShards{shards: make([]atomic.Pointer[localShard], need), traffic: new(topicTraffic)}
 	if row != nil {
+		grown.traffic = row.traffic
 		for i := range row.shards {
 			grown.shards[i].Store(row.shards[i].Load())
 		}

@@ -69,6 +69,7 @@ type localShard struct {
 	log     *log.Log       // nil for an ephemeral stream
 	ring    *ring.Ring     // nil for a durable stream
 	tenant  *tenantMetrics // nil for an internal topic
+	traffic *topicTraffic  // set by registry.add
 	quota   *quota.Limiter // nil unless the node's configuration limits the tenant
 	account *Account       // nil for an internal topic
 	queue   admission.Queue

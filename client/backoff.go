@@ -45,6 +45,9 @@ func (b *backoff) next(err error) time.Duration {
 	if rejected {
 		wait = max(wait, rejection.RetryAfter)
 	}
+	if errors.Is(err, ErrNotFound) {
+		wait = min(wait, notFoundGrace/2)
+	}
 	return wait
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -25,8 +26,16 @@ type Cache struct {
 	scope wire.CacheScope
 }
 
-// Cache returns a handle to a cache in the default namespace. It does not contact the server.
-func (c *Client) Cache(name string) *Cache { return c.CacheIn("", name) }
+// Cache returns a handle to a cache. A cache outside the default namespace is named "namespace/name". It does not
+// contact the server.
+func (c *Client) Cache(name string) *Cache { return c.CacheIn(parseCacheName(name)) }
+
+func parseCacheName(name string) (namespace, cache string) {
+	if namespace, cache, ok := strings.Cut(name, "/"); ok {
+		return namespace, cache
+	}
+	return ids.DefaultNamespace, name
+}
 
 // CacheIn is like Cache for the given namespace.
 func (c *Client) CacheIn(namespace, name string) *Cache {

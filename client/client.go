@@ -404,8 +404,9 @@ func (cn *conn) topology(ctx context.Context) ([]Server, error) {
 	return out, nil
 }
 
-// notFoundGrace is how long not_found errors are retried, because a new stream takes time to reach all servers.
-const notFoundGrace = 5 * time.Second
+// notFoundGrace is how long not_found errors are retried. It can be short, because a server updates its metadata
+// before it reports an unknown name.
+const notFoundGrace = 500 * time.Millisecond
 
 // notFoundTimer tracks how long consecutive attempts have failed with not_found.
 type notFoundTimer struct{ since time.Time }

@@ -23,7 +23,7 @@ type Credentials struct {
 	User   string
 	// Secret is read for every exchange. Use a TokenFile to rotate it while the client runs, or else a StaticToken.
 	Secret TokenSource
-	// Audience is "felix-broker" (the default) for a Client, or "felix-controlplane" for the REST API.
+	// Audience is "felix-broker" (the default) for a Client, or "felix-controlplane" for an Admin.
 	Audience string
 	// CAFile is a PEM file with the CAs that verify the API. Default: the system roots.
 	CAFile string
@@ -59,17 +59,25 @@ func NewRenewingToken(c Credentials) (*RenewingToken, error) {
 	}
 	c.Tenant, c.Audience = cmp.Or(c.Tenant, "default"), cmp.Or(c.Audience, "felix-broker")
 	if c.HTTPClient == nil {
-		conf, err := (&Config{CAFile: c.CAFile}).tlsConfig()
-		if err != nil {
+		var err error
+		if c.HTTPClient, err = newHTTPClient(c.CAFile); err != nil {
 			return nil, err
-		}
-		conf.NextProtos = nil
-		c.HTTPClient = &http.Client{
-			Transport:     &http.Transport{TLSClientConfig: conf, Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true},
-			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		}
 	}
 	return &RenewingToken{credentials: c, exchanging: make(chan struct{}, 1)}, nil
+}
+
+// newHTTPClient returns a client for the REST API that follows no redirect and keeps no idle connection.
+func newHTTPClient(caFile string) (*http.Client, error) {
+	conf, err := (&Config{CAFile: caFile}).tlsConfig()
+	if err != nil {
+		return nil, err
+	}
+	conf.NextProtos = nil
+	return &http.Client{
+		Transport:     &http.Transport{TLSClientConfig: conf, Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true},
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}, nil
 }
 
 // Token returns a valid token. If the server rejects the secret, the error is an *Error with CodeUnauthenticated.

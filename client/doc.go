@@ -1,5 +1,6 @@
 // Package client is the Go client for Felix's native protocol over QUIC or TCP. It publishes to streams,
-// subscribes to them, reads ranges of records and inspects servers.
+// subscribes to them, reads ranges of records and inspects servers. An [Admin] creates, describes and deletes
+// topics and caches.
 //
 // # Getting started
 //

@@ -17,6 +17,7 @@ const (
 	CodeUnauthenticated  Code = "unauthenticated"   // the token is missing or not valid for the tenant
 	CodeForbidden        Code = "forbidden"         // missing permission, or wrong tenant
 	CodeNotFound         Code = "not_found"         // unknown tenant, namespace or stream
+	CodeExists           Code = "exists"            // the topic or cache already exists
 	CodeInvalidRequest   Code = "invalid_request"   // malformed, or not supported by this stream
 	CodeShardUnavailable Code = "shard_unavailable" // no server is serving the shard; see Error.Reason
 	CodeNotLeader        Code = "not_leader"        // the shard's leader is another server with no known address
@@ -93,6 +94,7 @@ var (
 	ErrUnauthenticated  error = &Error{Code: CodeUnauthenticated}
 	ErrForbidden        error = &Error{Code: CodeForbidden}
 	ErrNotFound         error = &Error{Code: CodeNotFound}
+	ErrExists           error = &Error{Code: CodeExists}
 	ErrInvalidRequest   error = &Error{Code: CodeInvalidRequest}
 	ErrShardUnavailable error = &Error{Code: CodeShardUnavailable}
 	ErrOverloaded       error = &Error{Code: CodeOverloaded}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // ShardView is the state of a shard as seen by one server. Unknown offsets are NoOffset. Newer servers may report
@@ -157,6 +158,7 @@ type SubscriptionView struct {
 
 // SubscriptionFilter selects the subscriptions that match all of its non-zero fields.
 type SubscriptionFilter struct {
+	// Stream is a topic name, unless Namespace is set.
 	Namespace, Stream, Principal string
 	// Tenant defaults to the client's tenant. AllTenants disables the tenant filter.
 	Tenant     string
@@ -199,6 +201,9 @@ func (c *Client) Subscriptions(ctx context.Context, addr string, f SubscriptionF
 func (c *Client) filter(f SubscriptionFilter) wire.SubscriptionFilter {
 	var out wire.SubscriptionFilter
 	f.Tenant = cmp.Or(f.Tenant, c.cfg.Tenant)
+	if f.Namespace == "" && f.Stream != "" {
+		f.Namespace, f.Stream = ids.ParseStreamName(f.Stream)
+	}
 	if !f.AllTenants {
 		out.TenantID = wire.Some(f.Tenant)
 	}

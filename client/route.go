@@ -36,8 +36,7 @@ const shardCheckInterval = 30 * time.Second
 // maxShards is the largest shard count accepted from a server.
 const maxShards = 1 << 20
 
-// Shards returns the number of shards in a stream. It returns ErrNotFound if the stream is still unknown after 5
-// seconds of retries.
+// Shards returns the number of shards in a stream. It returns ErrNotFound if the stream does not exist.
 func (c *Client) Shards(ctx context.Context, s Stream) (int, error) {
 	ctx, cancel := c.requestContext(ctx)
 	defer cancel()

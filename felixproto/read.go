@@ -83,7 +83,13 @@ func (st *stream) readPage(p *page, shard *broker.Shard) error {
 	select {
 	case p.s.readSlots <- struct{}{}:
 		defer func() { <-p.s.readSlots }()
-		return p.read(st.c.q.Context(), shard)
+		first, bytes := len(p.out), 0
+		err := p.read(st.c.q.Context(), shard)
+		for i := first; i < len(p.out); i++ {
+			bytes += len(p.out[i].Payload)
+		}
+		shard.CountDelivered(bytes)
+		return err
 	case <-st.c.q.Context().Done():
 		return delivery.ErrClosed
 	}

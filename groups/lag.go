@@ -32,8 +32,8 @@ func newCollector(c *Coordinator) *collector {
 		offsets: prometheus.NewDesc("felix_kafka_group_offsets",
 			"Committed offsets stored for the Kafka groups that this node coordinates.", nil, nil),
 		lag: prometheus.NewDesc("felix_kafka_group_lag",
-			"Consumer lag of a Kafka group in records, summed over the stream's shards whose leader is reachable.",
-			[]string{"tenant", "group", "namespace", "stream"}, nil),
+			"Consumer lag of a Kafka group in records, summed over the topic's partitions whose leader is reachable.",
+			[]string{"tenant", "group", "topic"}, nil),
 		hidden: prometheus.NewDesc("felix_kafka_group_lag_hidden_groups",
 			"Kafka groups whose lag is omitted, fully or partly, because of the series limit.", nil, nil),
 	}
@@ -149,7 +149,7 @@ func (m *collector) collectUserLag(
 		emitted += len(lags)
 		for _, l := range lags {
 			ch <- prometheus.MustNewConstMetric(m.lag, prometheus.GaugeValue, float64(l.records), e.key.Tenant,
-				groupLabel(e.key.Group), l.topic.Namespace, l.topic.Name)
+				groupLabel(e.key.Group), l.topic.FullName())
 		}
 	}
 	return emitted, hidden

@@ -49,7 +49,7 @@ func series(t *testing.T, reg *prometheus.Registry, name string) map[string]floa
 		}
 		for _, m := range f.GetMetric() {
 			var labels []string
-			for _, l := range m.GetLabel() { // sorted by name: group, namespace, stream, tenant
+			for _, l := range m.GetLabel() { // sorted by name: group, tenant, topic
 				labels = append(labels, l.GetValue())
 			}
 			out[strings.Join(labels, " ")] = m.GetGauge().GetValue()
@@ -96,9 +96,9 @@ func TestLag(t *testing.T) {
 	h.mustCommitOffsets(other, map[TopicPartition]int64{{topicA, 1}: 0, {topicB, 3}: 1})
 	h.newStableGroup(Key{Tenant: "t", Group: "no-offsets"})
 	wantSeries(t, reg, lagMetric, map[string]float64{
-		"g default a t":     6, // a/1 has no lag, and a/2 is not open
-		"g default b t":     0, // committed past the high watermark, as after a manual reset
-		"other default a t": 20,
+		"g t a":     6, // a/1 has no lag, and a/2 is not open
+		"g t b":     0, // committed past the high watermark, as after a manual reset
+		"other t a": 20,
 	})
 	wantSeries(t, reg, hiddenMetric, map[string]float64{"": 0})
 	wantSeries(t, reg, "felix_kafka_group_offsets", map[string]float64{"": 6})
@@ -110,7 +110,7 @@ func TestLag(t *testing.T) {
 	wantErr(t, h.deleteGroup(other), nil)
 	h.setImage(h.buildImage(1, topicB)) // same leader epoch, so no reload
 	testutil.Eventually(t, "the deleted topic's offsets are gone", func() bool { return h.offsetOf(testKey, 0) == -1 })
-	wantSeries(t, reg, lagMetric, map[string]float64{"g default b t": 0})
+	wantSeries(t, reg, lagMetric, map[string]float64{"g t b": 0})
 }
 
 // Every scrape reports the same series, the first ones by name within each tenant's part of the limit, and counts the
@@ -119,8 +119,8 @@ func TestLagSeriesLimit(t *testing.T) {
 	marks := map[string]int64{"a/0": 10, "b/0": 10}
 	both := map[TopicPartition]int64{{topicA, 0}: 1, {topicB, 0}: 2}
 	all := []string{
-		"g1 default a t", "g1 default a u", "g1 default b t", "g1 default b u",
-		"g2 default a t", "g2 default b t", "g3 default a t", "g3 default b t",
+		"g1 t a", "g1 u a", "g1 t b", "g1 u b",
+		"g2 t a", "g2 t b", "g3 t a", "g3 t b",
 	}
 	tests := []struct {
 		limit, shown int
@@ -196,7 +196,7 @@ func TestEveryGroupIDHasItsOwnValidLabel(t *testing.T) {
 		h.mustCommitOffsets(Key{Tenant: "t", Group: id}, map[TopicPartition]int64{{topicA, 0}: 4})
 	}
 	got := series(t, reg, lagMetric)
-	if len(got) != len(groups) || got[`"\xff" default a t`] != 6 || len(fmt.Sprint(got)) > 2000 {
+	if len(got) != len(groups) || got[`"\xff" t a`] != 6 || len(fmt.Sprint(got)) > 2000 {
 		t.Errorf("got %v, want %d short series", got, len(groups))
 	}
 }
@@ -211,6 +211,6 @@ func TestOneUserCannotTakeAllLagSeriesOfItsTenant(t *testing.T) {
 		}, func(err error, _ []error) { ch <- err })
 		wantErr(t, receive(t, ch), nil)
 	}
-	wantSeries(t, reg, lagMetric, map[string]float64{"g1 default a t": 9, "g2 default a t": 9, "g4 default a t": 9})
+	wantSeries(t, reg, lagMetric, map[string]float64{"g1 t a": 9, "g2 t a": 9, "g4 t a": 9})
 	wantSeries(t, reg, hiddenMetric, map[string]float64{"": 1})
 }

@@ -18,6 +18,7 @@ type shard interface {
 	// before returning.
 	Commit(now bool)
 	BeginVerification(producerID int64, epoch int16) (v broker.Verification, needed bool)
+	CountDelivered(bytes int)
 	confirmer
 	shardWaiter
 	shardReader

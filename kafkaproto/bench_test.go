@@ -24,6 +24,8 @@ func (s *stubShard) Append(broker.AppendInput) (broker.AppendResult, error) {
 	return broker.AppendResult{Base: 5, Next: 6, AppendTime: -1, Records: 1}, nil
 }
 
+func (*stubShard) CountDelivered(int) {}
+
 func (s *stubShard) Bounds() broker.Bounds {
 	return broker.Bounds{LastStable: 6, HighWatermark: 6, End: 6, Epoch: 3}
 }

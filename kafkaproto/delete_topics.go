@@ -6,6 +6,7 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 // DeleteTopics, versions 0 to 6.
@@ -102,7 +103,7 @@ func (c *call) resolveDeleteTarget(d deleteTarget, duplicate bool) (broker.Topic
 		if err != nil {
 			return broker.TopicName{}, errNoTopic
 		}
-		if isReservedTopic(namespace, stream) {
+		if metadata.IsReservedTopic(namespace, stream) {
 			return broker.TopicName{}, errInternalTopic
 		}
 		// As in Kafka, a caller that may describe the topic learns that it is missing, even if it may not delete it.

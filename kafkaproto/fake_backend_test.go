@@ -366,6 +366,8 @@ func (s *fakeShard) CancelWait(w *broker.Waiter) bool {
 	return ok
 }
 
+func (*fakeShard) CountDelivered(int) {}
+
 func (s *fakeShard) Bounds() broker.Bounds {
 	s.mu.Lock()
 	defer s.mu.Unlock()

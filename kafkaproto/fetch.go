@@ -376,6 +376,7 @@ func (f *fetchOp) recordMetrics(read int) {
 				var n int
 				n, p.next = scanChunk(chunk)
 				records += n
+				p.shard.CountDelivered(chunk.Len())
 			}
 		}
 		m.fetchRecords.Add(float64(records))

@@ -169,7 +169,7 @@ func (m *metadataBuilder) autoCreateTopics(req *kmsg.MetadataRequest) {
 		}
 		name := *req.Topics[i].Topic
 		namespace, stream, err := splitTopicName(name)
-		if err != nil || isReservedTopic(namespace, stream) || image.Topic(caller.Tenant, namespace, stream) != nil {
+		if err != nil || metadata.IsReservedTopic(namespace, stream) || image.Topic(caller.Tenant, namespace, stream) != nil {
 			continue
 		}
 		if !mayDescribe(caller, namespace, stream) || !caller.MayCreateTopic(namespace, stream) {

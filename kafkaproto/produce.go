@@ -316,7 +316,7 @@ func (c *conn) lookupProduceTopic(
 	}
 	topic := image.Topic(caller.Tenant, namespace, stream)
 	switch {
-	case topic != nil && topic.Internal, isReservedTopic(namespace, stream):
+	case topic != nil && topic.Internal, metadata.IsReservedTopic(namespace, stream):
 		return nil, errInternalTopic
 	case !visible(topic):
 		return nil, errNoTopic

@@ -10,7 +10,7 @@ import (
 
 // topicByName returns a topic of the tenant, or nil.
 func (s *Server) topicByName(image *metadata.Image, tenant, namespace, stream string) *metadata.Topic {
-	if isReservedTopic(namespace, stream) {
+	if metadata.IsReservedTopic(namespace, stream) {
 		if stream == metadata.GroupsKafkaName {
 			return s.offsetsTopic(image, tenant)
 		}

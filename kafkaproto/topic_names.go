@@ -18,21 +18,10 @@ func splitTopicName(topic string) (namespace, stream string, err error) {
 
 // topicNameOf is like ids.TopicName, but also returns "" for a stream that uses the name of an internal topic.
 func topicNameOf(t *metadata.Topic) string {
-	if !t.Internal && isReservedTopic(t.Namespace, t.Name) {
+	if !t.Internal && metadata.IsReservedTopic(t.Namespace, t.Name) {
 		return ""
 	}
 	return ids.TopicName(t.Namespace, t.Name)
-}
-
-// isReservedTopic reports whether a name belongs to one of Kafka's internal topics, which clients cannot create or
-// change.
-func isReservedTopic(namespace, stream string) bool {
-	switch stream {
-	case metadata.GroupsKafkaName, "__transaction_state", "__share_group_state", "__cluster_metadata":
-		return namespace == ids.DefaultNamespace
-	default:
-		return false
-	}
 }
 
 // visible reports whether t is exposed to Kafka clients, which see only durable, non-internal topics.

@@ -78,3 +78,14 @@ func truncate(s string) string {
 	}
 	return strings.ToValidUTF8(s[:maxBytes], "") + "…"
 }
+
+// IsReservedTopic reports whether a name belongs to one of Kafka's internal topics, which clients cannot create or
+// change.
+func IsReservedTopic(namespace, stream string) bool {
+	switch stream {
+	case GroupsKafkaName, "__transaction_state", "__share_group_state", "__cluster_metadata":
+		return namespace == ids.DefaultNamespace
+	default:
+		return false
+	}
+}

@@ -46,6 +46,7 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 	opts := api.Options{
 		Controller: n.controller, Verifier: n.auth.api, TLS: conf,
 		DefaultReplicationFactor: n.seeder.DefaultReplicationFactor,
+		DefaultPartitions:        n.config.Kafka.DefaultPartitions,
 		MaxConnections:           n.descriptors.httpConnections,
 		Ready:                    func(context.Context) error { return n.controller.Ready() },
 		RPC:                      n.rpc,

@@ -70,6 +70,7 @@ func metricsMarkdown(rows []metricRow) string {
 		{"Kafka transactions", []string{"felix_transactions_"}},
 		{"Storage", []string{"felix_storage_", "felix_log_"}},
 		{"Publish and shards", []string{"felix_publish_", "felix_tenant_", "felix_broker_"}},
+		{"Topics", []string{"felix_topic_"}},
 		{"Metadata", []string{"felix_controller_", "felix_controlplane_", "felix_bootstrap_", "felix_meta_"}},
 		{"Cluster health", []string{"felix_node_count", "felix_node_transitions_", "felix_node_expiry_", "felix_shards_"}},
 		{"Cluster", []string{"felix_peer_", "felix_replica", "felix_shard", "felix_fleet_"}},

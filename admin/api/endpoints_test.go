@@ -145,6 +145,12 @@ var endpoints = map[string]endpoint{
 	"GET /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/queue-groups/{group}/dead-letters": {
 		exists: "ns s g", missing: "ns x g", perm: permStream, ok: 200, absent: 404,
 	},
+	"POST /v1/tenants/{tenant}/namespaces/{namespace}/topics": {
+		exists: "ns", missing: "n2", body: `{"stream":"s"}`, perm: permStream, ok: 409, absent: 201,
+	},
+	"GET /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/configs": {
+		exists: "ns s", missing: "ns s2", perm: permStream, ok: 200, absent: 404,
+	},
 	"PATCH /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}": {
 		exists: "ns s", missing: "ns x", body: `{"delivery":"AtMostOnce"}`, perm: permStream, ok: 200, absent: 404,
 	},
@@ -276,6 +282,8 @@ var tenantRoutes = []struct{ method, path, body string }{
 	{http.MethodGet, "/namespaces/ns/streams/s", ""},
 	{http.MethodGet, "/namespaces/ns/streams/s/queue-groups", ""},
 	{http.MethodGet, "/namespaces/ns/streams/s/queue-groups/g/dead-letters", ""},
+	{http.MethodPost, "/namespaces/ns/topics", `{"stream":"t"}`},
+	{http.MethodGet, "/namespaces/ns/streams/s/configs", ""},
 	{http.MethodPatch, "/namespaces/ns/streams/s", `{"delivery":"AtMostOnce"}`},
 	{http.MethodDelete, "/namespaces/ns/streams/s", ""},
 	{http.MethodPost, "/namespaces/ns/resources", `{"streams":[{"stream":"s"}]}`},

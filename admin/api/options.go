@@ -73,6 +73,8 @@ type Options struct {
 	TLS *tls.Config
 	// DefaultReplicationFactor returns the factor of durable streams and caches that name none. Nil means 1.
 	DefaultReplicationFactor func() int
+	// DefaultPartitions is the partition count of topics that name none. The default is 1.
+	DefaultPartitions int
 	// Ready returns an error if this node cannot serve requests. If Ready is nil, the node is always ready.
 	Ready func(ctx context.Context) error
 	// Reports asks every node about its health. It is optional.
@@ -142,6 +144,7 @@ func (o Options) withDefaults() Options {
 	if o.Ready == nil {
 		o.Ready = func(context.Context) error { return nil }
 	}
+	o.DefaultPartitions = cmp.Or(o.DefaultPartitions, 1)
 	o.MaxConnections = cmp.Or(o.MaxConnections, 1024)
 	o.WriteTimeout = cmp.Or(o.WriteTimeout, 10*time.Second)
 	o.readyTimeout = cmp.Or(o.readyTimeout, 2*time.Second)

@@ -251,6 +251,21 @@ func newAPIRoutes() []route {
 			extraErrors: []int{http.StatusNotFound},
 		},
 		{
+			method: http.MethodPost, path: "/v1/tenants/{tenant}/namespaces/{namespace}/topics",
+			auth: authPathTenant, perm: "stream.manage on the stream",
+			summary: "Create a stream as a Kafka client would, with its namespace", handle: createTopic,
+			request:     apitypes.TopicRequest{},
+			responses:   map[int]any{http.StatusCreated: apitypes.Stream{}},
+			extraErrors: []int{http.StatusConflict},
+		},
+		{
+			method: http.MethodGet, path: "/v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/configs",
+			auth: authPathTenant, perm: "stream.manage on the stream",
+			summary: "Get a stream's Kafka topic configs", handle: getTopicConfigs,
+			responses:   map[int]any{http.StatusOK: apitypes.TopicConfigs{}},
+			extraErrors: []int{http.StatusNotFound},
+		},
+		{
 			method: http.MethodPatch, path: "/v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}",
 			auth: authPathTenant, perm: "stream.manage on the stream",
 			summary: "Update a stream's retention, consistency, delivery or replication factor", handle: patchStream,

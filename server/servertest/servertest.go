@@ -135,12 +135,19 @@ func (s *Server) ClientConfig() client.Config {
 	return client.Config{Addrs: []string{s.addrs.Native}, CAFile: s.CAFile(), Token: client.TokenFile(s.files().Token())}
 }
 
-// CreateStream creates a durable stream in the default namespace. Kafka clients see it as a topic of the same name.
-// With three replicas, it has Quorum consistency.
+// AdminConfig returns a configuration for [client.NewAdmin].
+func (s *Server) AdminConfig() client.AdminConfig {
+	return client.AdminConfig{
+		URLs: []string{"http://" + s.addrs.API}, Token: client.TokenFile(s.files().APIToken()), HTTPClient: httpClient(s.t),
+	}
+}
+
+// CreateStream creates a durable stream with the given Kafka topic name. With three replicas, it has Quorum consistency.
 func (s *Server) CreateStream(name string, shards int) client.Stream {
 	s.t.Helper()
-	s.CallAPI(http.MethodPost, "/v1/tenants/default/namespaces/default/streams",
-		map[string]any{"stream": name, "shards": shards, "durable": true, "consistency": "Auto"})
+	admin, err := client.NewAdmin(s.AdminConfig())
+	s.check(err)
+	s.check(admin.CreateTopic(s.t.Context(), name, client.TopicOptions{Partitions: shards}))
 	return client.Stream{Name: name}
 }
 

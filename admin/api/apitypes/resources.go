@@ -78,6 +78,20 @@ type StreamRequest struct {
 	Routing           *string    `json:"routing,omitempty" jsonschema:"enum=modulo,enum=jump_hash" jsonschema_description:"How record keys map to shards. Immutable."`
 }
 
+// TopicRequest is a request to create a durable stream with the defaults and semantics of a Kafka topic.
+type TopicRequest struct {
+	Stream            string            `json:"stream" jsonschema_description:"The name within the namespace."`
+	Shards            *int64            `json:"shards,omitempty" jsonschema:"minimum=1,maximum=100000" jsonschema_description:"Defaults to kafka.default_partitions."`
+	ReplicationFactor *int64            `json:"replication_factor,omitempty" jsonschema:"minimum=1,maximum=7" jsonschema_description:"Defaults to default_replication_factor."`
+	Configs           map[string]string `json:"configs,omitempty" jsonschema_description:"Kafka topic configs."`
+}
+
+// TopicConfigs holds a stream's Kafka topic configs.
+type TopicConfigs struct {
+	Effective map[string]string `json:"effective" jsonschema_description:"Every config, including defaults."`
+	Overrides map[string]string `json:"overrides,omitempty" jsonschema_description:"The configs that are set on the stream."`
+}
+
 // StreamPatch is a request to update a stream. Nil fields are left unchanged.
 type StreamPatch struct {
 	ReplicationFactor *int64 `json:"replication_factor,omitempty" jsonschema:"minimum=1,maximum=7" jsonschema_description:"Can only be raised. The new replicas are copied in the background."`

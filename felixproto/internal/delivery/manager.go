@@ -26,6 +26,7 @@ var ErrClosed = errcode.New(errcode.NotLeader, "felixproto: the subscription is 
 // Shard is the subset of [broker.Shard] that delivery uses. Subscriptions share a hub if their Shards are equal, so a
 // hub never spans two leadership terms.
 type Shard interface {
+	CountDelivered(bytes int)
 	Bounds() broker.Bounds
 	Read(
 		ctx context.Context, from ids.Offset, maxBytes int, minOneBatch bool, dst []broker.Chunk,

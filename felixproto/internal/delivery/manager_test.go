@@ -33,6 +33,8 @@ type fakeShard struct {
 	waiter  *broker.Waiter
 }
 
+func (*fakeShard) CountDelivered(int) {}
+
 func (s *fakeShard) Bounds() broker.Bounds {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -81,7 +81,7 @@ type Subscription struct {
 func (m *Manager) NewSubscription(out transport.SendStream, start ids.Offset, p Params) *Subscription {
 	s := &Subscription{Params: p, m: m, replayEnd: start, running: true, w: eventWriter{
 		opts: &m.opts, out: out, flags: p.Flags, metrics: m.metrics.forTenant(p.Topic.Tenant), position: start,
-		tcp: p.Conn.IsTCP(),
+		tcp: p.Conn.IsTCP(), shard: p.Shard,
 		reservation: budget.Reservation{
 			Owner: p.Owner, Conn: p.ConnID,
 			OnStall: func() { _ = out.SetWriteDeadline(time.Unix(1, 0)) }, // interrupts the blocked write

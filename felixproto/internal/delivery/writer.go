@@ -35,6 +35,7 @@ var directBuffers = sync.Pool{New: func() any { return new(directBuffer) }}
 // eventWriter adds per-subscriber headers to frames and writes them to an event stream. Only its atomic fields may be
 // used concurrently.
 type eventWriter struct {
+	shard   Shard
 	opts    *Options
 	out     transport.SendStream
 	tcp     bool
@@ -186,6 +187,7 @@ func (w *eventWriter) tryWriteDirect(f *frame, inBurst bool) bool {
 func (w *eventWriter) recordWritten(end ids.Offset, events, bytes int) {
 	w.metrics.messages.Add(float64(events))
 	w.metrics.bytes.Add(float64(bytes))
+	w.shard.CountDelivered(bytes)
 	w.writtenEnd.Store(int64(end))
 }
 
