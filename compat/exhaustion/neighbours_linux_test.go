@@ -193,7 +193,7 @@ func (n *target) checkQuietUsers(r resource, when string) {
 	}
 	n.checkConsole(n.signIn("admin"))
 	n.createUser(name)
-	n.felixctl("stream", "create", name)
+	n.felixctl("topic", "create", name, "--controlplane-url", n.apiURL())
 	if r.check != nil {
 		r.check(n, name)
 	}

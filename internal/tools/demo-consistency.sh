@@ -23,7 +23,7 @@ retry() {
 
 # field NODE NAME: prints a field of a node's entry in the ready file.
 field() { tr '{' '\n' <"$dir/ready.json" | sed -nE "/\"id\":\"$1\"/s/.*\"$2\":\"?([^\",]*).*/\1/p"; }
-leader_of() { felixctl shard ls -o json | awk -F'"' -v s="$1" '$2 == "stream" {n = $4} $2 == "leader" && n == s {print $4}'; }
+leader_of() { felixctl shard ls -o json | awk -F'"' -v s="$1" '$2 == "topic" {n = $4} $2 == "leader" && n == s {print $4}'; }
 has_records() { [[ -n $(felixctl sub "$1" --exit) ]]; }
 is_down() { [[ $(felixctl node info "$1" -o json) == *'"down"'* ]]; }
 
@@ -45,7 +45,8 @@ show() {
 step '1. Start three nodes, and create a Leader stream and a Quorum stream with three replicas each.'
 felix cluster --nodes 3 --data-dir "$dir" --free-ports --ready-file "$dir/ready.json" >"$dir/cluster.log" 2>&1 &
 retry test -f "$dir/ready.json"
-felixctl stream create leader --consistency leader >/dev/null
+# --routing creates a native stream, whose leader commits alone. A Kafka topic would wait for its followers.
+felixctl stream create leader --consistency leader --routing modulo >/dev/null
 node=$(leader_of leader)
 for i in {1..9}; do # placement rotates over the nodes, and both streams need the same leader
   quorum=quorum-$i

@@ -39,7 +39,7 @@ type backupSummary struct {
 	ID         string `json:"id"`
 	ClusterID  string `json:"cluster_id"`
 	Logs       int    `json:"logs"`
-	Bytes      int64  `json:"bytes"`
+	Bytes      int64  `json:"size_bytes"`
 	AddedBytes int64  `json:"added_bytes"`
 }
 

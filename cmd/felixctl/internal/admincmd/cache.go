@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"strconv"
 	"strings"
@@ -78,16 +79,17 @@ func (a *app) cacheCreateCommand() *cobra.Command {
 		Example: "  felixctl cache create sessions --shards 4",
 		Long:    "Create a cache. If it already exists, the command succeeds only if its settings match.",
 	}
+	cli.AliasFlags(create, map[string]string{"partitions": "shards", "replicas": "replication"})
 	fl := create.Flags()
 	fl.IntVar(&in.Shards, "shards", 1, "number of shards; cannot be changed later")
 	fl.IntVar(&in.ReplicationFactor, "replication", 0,
 		"number of replicas, chosen by the server if unset")
 	fl.BoolVar(&in.Durable, "durable", true, "store the cache on disk; false keeps it in memory, with eviction")
 	fl.StringVar(&in.DisplayName, "display-name", "", "human-readable name")
-	registerInitialLevel(create, &consistency)
+	cli.RegisterInitialLevel(create, &consistency)
 	create.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		var err error
-		if in.Consistency, err = initialLevels.parse("consistency", consistency); err != nil {
+		if in.Consistency, err = cli.InitialLevels.Parse("consistency", consistency); err != nil {
 			return err
 		}
 		in.Cache = args[0]
@@ -137,13 +139,13 @@ func explainCacheConflict(ctx context.Context, c *cli.ControlClient, err error, 
 		}
 	}
 	requested.ReplicationFactor = cmp.Or(requested.ReplicationFactor, existing.ReplicationFactor)
-	requested.Consistency = resolveLevel(requested.Consistency, requested.ReplicationFactor)
+	requested.Consistency = cli.ResolveLevel(requested.Consistency, requested.ReplicationFactor)
 	return withDifferences(err, diffFields(fields(existing), fields(requested)))
 }
 
 func (a *app) cacheSetCommand() *cobra.Command {
 	var display, consistency string
-	var factor factorFlags
+	var factor cli.FactorFlags
 	set := &cobra.Command{
 		Use: "set NAME", Short: "Change a cache's display name, consistency or replication factor",
 		Args:              cli.ExactArgs(1),
@@ -151,22 +153,22 @@ func (a *app) cacheSetCommand() *cobra.Command {
 		Example:           "  felixctl cache set sessions --display-name 'Shop sessions'",
 	}
 	set.Flags().StringVar(&display, "display-name", "", "human-readable name")
-	registerLevel(set, &consistency)
-	factor.register(set)
+	cli.RegisterLevel(set, &consistency)
+	factor.Register(set)
 	set.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
-		patch := apitypes.CachePatch{ReplicationFactor: factor.requested(set)}
+		patch := apitypes.CachePatch{ReplicationFactor: factor.Requested(set)}
 		if set.Flags().Changed("display-name") {
 			patch.DisplayName = &display
 		}
 		if set.Flags().Changed("consistency") {
-			level, err := consistencies.parse("consistency", consistency)
+			level, err := cli.Consistencies.Parse("consistency", consistency)
 			if err != nil {
 				return err
 			}
 			patch.Consistency = &level
 		}
 		if patch == (apitypes.CachePatch{}) {
-			return cli.UsageErrorf("nothing to change: specify --display-name, --consistency or --replication")
+			return cli.UsageErrorf("nothing to change: specify --display-name, --consistency or --replicas")
 		}
 		before, err := getCache(ctx, c, args[0])
 		if err != nil {
@@ -181,7 +183,7 @@ func (a *app) cacheSetCommand() *cobra.Command {
 			return err
 		}
 		of := apitypes.ShardName{TenantID: after.TenantID, Namespace: after.Namespace, Kind: "cache", Stream: args[0]}
-		return a.followReplication(ctx, c, factor, of, after.Consistency)
+		return factor.Follow(ctx, c, of, after.Consistency)
 	})
 	return set
 }
@@ -190,7 +192,7 @@ func mutableCacheFields(c apitypes.Cache) [][]string {
 	return [][]string{
 		{"display_name", c.DisplayName},
 		{"consistency", c.Consistency},
-		{"replication_factor", strconv.Itoa(c.ReplicationFactor)},
+		{"replicas", strconv.Itoa(c.ReplicationFactor)},
 	}
 }
 
@@ -206,4 +208,46 @@ func (a *app) cacheRemoveCommand() *cobra.Command {
 		Short: "Delete caches, including their keys and counters", Args: cli.OneToNArgs(0),
 		ValidArgsFunction: a.completeCaches(true), RunE: r.run(a), Example: "  felixctl cache rm sessions --yes",
 	}
+}
+
+// FieldChange holds the old and new value of one field.
+type FieldChange struct {
+	Field  string `json:"name"`
+	Before string `json:"before"`
+	After  string `json:"after"`
+}
+
+// printChanges prints the changed fields, with a notice if there are none.
+func (a *app) printChanges(changes []FieldChange) error {
+	rows := make([][]string, len(changes))
+	for i, ch := range changes {
+		rows[i] = []string{ch.Field, ch.Before, ch.After}
+	}
+	if len(changes) == 0 {
+		a.Infof("no changes: the settings already have these values")
+	}
+	return a.PrintResult(changes, []string{"NAME", "BEFORE", "AFTER"}, rows)
+}
+
+// diffFields returns the fields whose values differ. before and after must hold name-value pairs in the same order.
+func diffFields(before, after [][]string) []FieldChange {
+	out := []FieldChange{}
+	for i, row := range before {
+		if i < len(after) && row[1] != after[i][1] {
+			out = append(out, FieldChange{row[0], row[1], after[i][1]})
+		}
+	}
+	return out
+}
+
+// withDifferences appends the existing and requested value of each differing field to err.
+func withDifferences(err error, changes []FieldChange) error {
+	var parts []string
+	for _, ch := range changes {
+		parts = append(parts, fmt.Sprintf("%s is %s (requested %s)", ch.Field, ch.Before, ch.After))
+	}
+	if len(parts) == 0 {
+		return err
+	}
+	return cli.WithMessage(cli.ExitStatusOf(err), err, err.Error()+": "+strings.Join(parts, "; "))
 }

@@ -35,7 +35,7 @@ type ClusterStatus struct {
 		Faulty          int                    `json:"faulty"` // offline, read-only or damaged
 		Faults          []apitypes.ShardFault  `json:"faults,omitempty"`
 		Examples        []apitypes.Replication `json:"examples"` // a few unhealthy shards, offline ones first
-	} `json:"shards"`
+	} `json:"partitions"`
 	Moves  int  `json:"moves"`
 	Paused bool `json:"placement_paused"`
 	// Problems describes the nodes' own problems and a few stalled moves, each with its remedy.
@@ -118,8 +118,8 @@ func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus
 	s.Moves, s.Paused = len(moves.Items), moves.Paused
 	for _, m := range moves.Items {
 		if m.Remedy != "" && len(s.Problems) < maxStatusExamples {
-			s.Problems = append(s.Problems, fmt.Sprintf("the move of shard %d of %s/%s/%s is stalled (%s); %s",
-				m.Shard, m.TenantID, m.Namespace, m.Stream, m.Problem, m.Remedy))
+			s.Problems = append(s.Problems, fmt.Sprintf("the move of shard %d of %s in tenant %s is stalled (%s); %s",
+				m.Shard, cli.NameOf(m.ShardName), m.TenantID, m.Problem, m.Remedy))
 		}
 	}
 	sh := &s.Shards

@@ -21,7 +21,7 @@ type app struct {
 // Commands returns the commands that use the control API.
 func Commands(shared *cli.App) []*cobra.Command {
 	a := &app{App: shared}
-	inNamespaces := a.WithNamespaceFlag(a.streamCommand(), a.cacheCommand(), a.shardCommand())
+	inNamespaces := a.WithNamespaceFlag(a.cacheCommand(), a.shardCommand())
 	return cli.ForServer(cli.ControlServer,
 		append(inNamespaces, a.tenantCommand(), a.namespaceCommand(), a.nodeCommand(), a.rbacCommand(), a.keyCommand(),
 			a.userCommand(), a.issuerCommand(), a.quotaCommand(), a.usageCommand(),
@@ -61,7 +61,7 @@ func lookupError(kind, name string, err error) error {
 
 // deleteSpec defines the rm command for one kind of resource.
 type deleteSpec struct {
-	kind string // such as "stream"
+	kind string // such as "cache"
 	path func(c *cli.ControlClient, name string) string
 	// describe checks that the resource exists and returns text for the confirmation prompt, such as "and its records".
 	describe func(ctx context.Context, c *cli.ControlClient, name string) (string, error)

@@ -11,38 +11,68 @@ import (
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/units"
 )
 
-// parseShard converts the arguments TENANT NAMESPACE NAME SHARD.
-func parseShard(args []string, cache bool) (s apitypes.ShardName, err error) {
-	s = apitypes.ShardName{TenantID: args[0], Namespace: args[1], Stream: args[2], Kind: "stream"}
-	if cache {
-		s.Kind = "cache"
+// shardArgs validates the arguments TENANT [NAMESPACE] NAME SHARD, followed by extra more.
+func shardArgs(extra int) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if n := len(args) - extra; n < 3 || n > 4 || slices.Contains(args, "") {
+			return cli.UsageErrorf("usage: %s", cmd.UseLine())
+		}
+		return nil
 	}
+}
+
+// parseShard converts the arguments TENANT [NAMESPACE] NAME SHARD. NAMESPACE has the effect of --namespace.
+func parseShard(
+	ctx context.Context, c *cli.ControlClient, args []string, cache bool,
+) (s apitypes.ShardName, err error) {
+	if len(args) == 3 {
+		args = []string{args[0], ids.DefaultNamespace, args[1], args[2]}
+	}
+	s = apitypes.ShardName{TenantID: args[0], Namespace: args[1], Stream: args[2], Kind: "cache"}
 	if s.Shard, err = strconv.Atoi(args[3]); err != nil {
 		return s, cli.UsageErrorf("invalid shard %q: must be a number", args[3])
 	}
-	return s, nil
+	if cache {
+		return s, nil
+	}
+	name, err := cli.ParseStream(s.Namespace, s.Stream)
+	if s.TenantID == c.Tenant && s.Namespace == c.App.Namespace { // the streams of other tenants are not visible
+		name, err = c.App.ResolveStream(ctx, s.Stream)
+	}
+	s.Kind, s.Namespace, s.Stream = "stream", name.Namespace, name.Stream
+	return s, err
+}
+
+// shardPath returns the end of a URL that identifies s.
+func shardPath(s apitypes.ShardName) string {
+	path := cli.JoinPath(s.TenantID, s.Namespace, s.Stream, strconv.Itoa(s.Shard))
+	if s.Kind == "cache" {
+		path += "?kind=cache"
+	}
+	return path
 }
 
 func (a *app) placementMoveCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "move TENANT NAMESPACE NAME SHARD NODE", Short: "Move a shard to a broker", Args: cli.ExactArgs(5),
+		Use: "move TENANT [NAMESPACE] NAME SHARD NODE", Short: "Move a shard to a broker", Args: shardArgs(1),
 		Long: `Make NODE the leader of a shard. If it has no replica, it replaces the leader's. Later rebalances leave the
 shard where it is. An in-memory shard loses its contents.`,
-		Example: "  felixctl placement move default default orders 3 node-4",
+		Example: "  felixctl placement move default shop.orders 3 node-4",
 	}
 	flags, cache := addMoveFlags(cmd), cmd.Flags().Bool("cache", false, "NAME is a cache")
 	source := cmd.Flags().String("from", "", "replace the replica on this `node` instead of the leader's")
 	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
-		s, err := parseShard(args, *cache)
+		s, err := parseShard(ctx, c, args[:len(args)-1], *cache)
 		if err != nil {
 			return err
 		}
 		req := apitypes.MoveRequest{
 			TenantID: s.TenantID, Namespace: s.Namespace, Stream: s.Stream, Shard: new(int64(s.Shard)), Kind: &s.Kind,
-			Destination: args[4], Source: *source, DryRun: flags.dryRun,
+			Destination: args[len(args)-1], Source: *source, DryRun: flags.dryRun,
 		}
 		var res apitypes.MoveResult
 		if err := c.Do(ctx, http.MethodPost, cli.JoinPath("v1", "shard-moves"), req, &res); err != nil {
@@ -60,7 +90,8 @@ shard where it is. An in-memory shard loses its contents.`,
 			}
 			state = "has moved"
 		}
-		return a.PrintDone(res, "shard %d of %s %s to %s", s.Shard, s.Stream, state, plannedReplicas(&res.Assignment))
+		return a.PrintDone(res, "shard %d of %s %s to %s", s.Shard, cli.NameOf(s),
+			state, plannedReplicas(&res.Assignment))
 	})
 	return cmd
 }
@@ -97,23 +128,24 @@ func (a *app) followMove(ctx context.Context, c *cli.ControlClient, s apitypes.S
 
 func (a *app) placementCancelCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "cancel TENANT NAMESPACE NAME SHARD", Short: "Cancel a move and restore the original replicas",
+		Use: "cancel TENANT [NAMESPACE] NAME SHARD", Short: "Cancel a move and restore the original replicas",
 		Long: `Cancel a move and restore the shard's original replicas. A drain or a lost node starts the move again, unless
 placement is paused.`,
-		Args: cli.ExactArgs(4), Example: "  felixctl placement cancel default default orders 3",
+		Args: shardArgs(0), Example: "  felixctl placement cancel default shop.orders 3",
 	}
 	cache := cmd.Flags().Bool("cache", false, "NAME is a cache")
 	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
-		s, err := parseShard(args, *cache)
+		s, err := parseShard(ctx, c, args, *cache)
 		if err != nil {
 			return err
 		}
 		var res apitypes.MoveResult
-		path := cli.JoinPath(append([]string{"v1", "shard-moves"}, args...)...) + "?kind=" + s.Kind
+		path := "/v1/shard-moves" + shardPath(s)
 		if err := c.Do(ctx, http.MethodDelete, path, nil, &res); err != nil {
 			return cli.WithOp("cancel move", err)
 		}
-		return a.PrintDone(res, "shard %d of %s returns to %s", s.Shard, s.Stream, plannedReplicas(&res.Assignment))
+		return a.PrintDone(res, "shard %d of %s returns to %s", s.Shard, cli.NameOf(s),
+			plannedReplicas(&res.Assignment))
 	})
 	return cmd
 }
@@ -127,7 +159,7 @@ func (a *app) placementThrottleCommand() *cobra.Command {
 		Use: "throttle RATE", Short: "Limit the rate at which each broker copies to new replicas and replaced disks",
 		Args: cli.ExactArgs(1), Example: "  felixctl placement throttle 50MiB\n  felixctl placement throttle default",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
-			rate, err := parseLimit("rate", args[0], units.Bytes)
+			rate, err := cli.ParseLimit("rate", args[0], units.Bytes)
 			if err != nil {
 				return cli.UsageErrorf("invalid rate %q: must be a size such as 50MiB, or default", args[0])
 			}

@@ -16,7 +16,7 @@ import (
 
 // shardCells returns the table cells that identify a shard, followed by more.
 func shardCells(s apitypes.ShardName, more ...string) []string {
-	return append([]string{s.TenantID, s.Namespace, s.Kind, s.Stream, strconv.Itoa(s.Shard)}, more...)
+	return append([]string{s.TenantID, s.Namespace, s.Kind, cli.NameOf(s), strconv.Itoa(s.Shard)}, more...)
 }
 
 // shardHeader returns the table header that matches shardCells, followed by more.

@@ -75,7 +75,7 @@ func progressBar(done, total int) string {
 }
 
 func awaitNextPoll(ctx context.Context) error {
-	if await.Sleep(ctx, replicationPollInterval) != nil {
+	if await.Sleep(ctx, cli.ReplicationPollInterval) != nil {
 		return cli.InterruptedErrorf("stopped waiting; moves that were requested continue: see felixctl placement moves")
 	}
 	return nil

@@ -84,7 +84,7 @@ func (a *app) quotaSetCommand() *cobra.Command {
 		cmd.Flags().Func(name, usage, func(s string) (err error) {
 			if s == "unlimited" {
 				*limit = new(int64)
-			} else if *limit, err = parseLimit(name, s, accepted); err != nil || *limit == nil {
+			} else if *limit, err = cli.ParseLimit(name, s, accepted); err != nil || *limit == nil {
 				return cli.UsageErrorf("expected \"unlimited\" or a positive integer (sizes accept units such as MB and GiB)")
 			}
 			return nil

@@ -7,75 +7,20 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
-	"github.com/felixlog/felix/internal/await"
 )
-
-const replicationPollInterval = 250 * time.Millisecond
 
 const reusedOffsetsWarning = "new records reuse the lost offsets, so a consumer group that had read further would " +
 	"skip them: run felixctl group reset-offsets before the producers resume"
 
-// factorFlags are the flags that raise the replication factor of a stream or cache.
-type factorFlags struct {
-	factor int64
-	wait   bool
-}
-
-func (f *factorFlags) register(cmd *cobra.Command) {
-	cmd.Flags().Int64Var(&f.factor, "replication", 0, "raise the number of replicas")
-	cmd.Flags().BoolVar(&f.wait, "wait", true, "with --replication, show progress until the new replicas are in sync")
-}
-
-// requested returns the value of --replication, or nil if it was not given.
-func (f *factorFlags) requested(cmd *cobra.Command) *int64 {
-	if !cmd.Flags().Changed("replication") {
-		return nil
-	}
-	return &f.factor
-}
-
-// followReplication reports progress until every shard of a stream or cache has the requested number of replicas.
-func (a *app) followReplication(
-	ctx context.Context, c *cli.ControlClient, f factorFlags, name apitypes.ShardName, consistency string,
-) error {
-	if f.factor >= 3 && consistency == "Leader" {
-		a.Infof("the consistency level is leader: use --consistency quorum to fail over during writes")
-	}
-	for last := -1; f.factor > 0 && f.wait; {
-		shards, err := c.Shards(ctx, name)
-		if err != nil {
-			a.Warnf("cannot show progress, but replication continues: %v", err)
-			return ctx.Err()
-		}
-		done := 0
-		for _, s := range shards {
-			if len(s.Target) == 0 && len(s.Replicas) >= int(f.factor) {
-				done++
-			}
-		}
-		if done != last && len(shards) > 0 {
-			a.Infof("%d of %d shards have %d replicas", done, len(shards), f.factor)
-		}
-		if last = done; done == len(shards) {
-			break
-		}
-		if await.Sleep(ctx, replicationPollInterval) != nil {
-			return cli.InterruptedErrorf("stopped waiting; replication continues: see felixctl cluster status")
-		}
-	}
-	return nil
-}
-
 func (a *app) placementAbandonCommand() *cobra.Command {
 	var cache, all, dryRun bool
 	abandon := &cobra.Command{
-		Use:   "abandon {TENANT NAMESPACE NAME SHARD | --all}",
+		Use:   "abandon {TENANT [NAMESPACE] NAME SHARD | --all}",
 		Short: "Bring offline shards back by giving up lost records",
 		Long: `Bring an offline shard back with the furthest log of its live replicas, or with an empty log if it has none.
 It permanently loses the acknowledged records that exist only on other replicas or in replaced data directories.
@@ -83,13 +28,13 @@ The command changes nothing without --yes.
 
 --all selects every shard that cannot return without this command, including those that store consumer groups and
 transactions. It first lists them with the replicas that each would keep and lose.`,
-		Example: "  felixctl placement abandon default default orders 3 --yes\n" +
+		Example: "  felixctl placement abandon default shop.orders 3 --yes\n" +
 			"  felixctl placement abandon --all --dry-run",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if all {
 				return cli.NoArgs(cmd, args)
 			}
-			return cli.ExactArgs(4)(cmd, args)
+			return shardArgs(0)(cmd, args)
 		},
 	}
 	abandon.Flags().BoolVar(&cache, "cache", false, "NAME is a cache")
@@ -105,24 +50,23 @@ transactions. It first lists them with the replicas that each would keep and los
 		case !yes:
 			return cli.UsageErrorf("abandoning a shard loses records: confirm with --yes")
 		}
-		s, err := abandonShard(ctx, c, cache, args...)
+		shard, err := parseShard(ctx, c, args, cache)
+		if err != nil {
+			return err
+		}
+		s, err := abandonShard(ctx, c, shard)
 		if err != nil {
 			return cli.WithOp("abandon shard", err)
 		}
 		a.Warnf(reusedOffsetsWarning)
-		return a.PrintDone(s, "node %s now leads shard %d of %s", s.Leader, s.Shard, s.Stream)
+		return a.PrintDone(s, "node %s now leads shard %d of %s", s.Leader, s.Shard, cli.NameOf(s.ShardName))
 	})
 	return abandon
 }
 
-// abandonShard abandons the shard with the given tenant, namespace, name and index.
-func abandonShard(ctx context.Context, c *cli.ControlClient, cache bool, shard ...string) (apitypes.Assignment, error) {
-	path := cli.JoinPath(append([]string{"v1", "placement", "abandon"}, shard...)...)
-	if cache {
-		path += "?kind=cache"
-	}
+func abandonShard(ctx context.Context, c *cli.ControlClient, shard apitypes.ShardName) (apitypes.Assignment, error) {
 	var s apitypes.Assignment
-	err := c.Do(ctx, http.MethodPost, path, nil, &s)
+	err := c.Do(ctx, http.MethodPost, "/v1/placement/abandon"+shardPath(shard), nil, &s)
 	return s, err
 }
 
@@ -148,11 +92,11 @@ func (a *app) abandonAll(ctx context.Context, c *cli.ControlClient, yes, dryRun 
 	}
 	abandoned := 0
 	for _, s := range shards {
-		_, err := abandonShard(ctx, c, s.Kind == "cache", s.TenantID, s.Namespace, s.Stream, strconv.Itoa(s.Shard))
+		_, err := abandonShard(ctx, c, s.ShardName)
 		if e, ok := errors.AsType[*cli.APIError](err); ok && e.Code == "not_stranded" {
 			continue // a replica has returned in the meantime
 		} else if err != nil {
-			return cli.WithOp(fmt.Sprintf("abandon shard %d of %s", s.Shard, s.Stream), err)
+			return cli.WithOp(fmt.Sprintf("abandon shard %d of %s", s.Shard, cli.NameOf(s.ShardName)), err)
 		}
 		abandoned++
 	}

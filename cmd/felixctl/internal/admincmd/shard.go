@@ -23,23 +23,34 @@ only when they are given as flags.`,
 		Example: "  felixctl shard ls --name orders\n  felixctl shard ls --leader node-1 -o json",
 	}
 	list.Flags().StringVar(&leader, "leader", "", "list only shards led by this node")
-	list.Flags().StringVar(&name, "name", "", "list only shards of this stream or cache")
+	list.Flags().StringVar(&name, "name", "", "list only shards of this topic or cache")
 	cli.Must(list.RegisterFlagCompletionFunc("leader", a.completeNodes()))
 	list.RunE = func(cmd *cobra.Command, args []string) error {
 		flag := cmd.Flags().Changed
 		return a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
+			var stream cli.StreamName
+			if name != "" {
+				var err error
+				if stream, err = cli.ParseStream(a.Namespace, name); err != nil {
+					return err
+				}
+			}
 			l := a.NewListWriter("TENANT", "NAMESPACE", "KIND", "NAME", "SHARD", "LEADER", "REPLICAS", "GENERATION",
 				"STATE", "IN SYNC")
 			for s, err := range cli.ListItems[apitypes.Assignment](ctx, c, cli.ShardsPath(c), filterQuery("leader", leader)) {
 				if err != nil {
 					return err
 				}
-				if name != "" && s.Stream != name || flag("tenant") && s.TenantID != a.Tenant || flag("namespace") &&
+				named := s.Namespace == stream.Namespace && s.Stream == stream.Stream
+				if s.Kind == "cache" {
+					named = s.Stream == name
+				}
+				if name != "" && !named || flag("tenant") && s.TenantID != a.Tenant || flag("namespace") &&
 					s.Namespace != a.Namespace {
 					continue
 				}
-				err := l.Add(s, s.TenantID, s.Namespace, s.Kind, s.Stream, strconv.Itoa(s.Shard), cli.OrDash(s.Leader),
-					cli.JoinCommas(s.Replicas),
+				err := l.Add(s, s.TenantID, s.Namespace, s.Kind, cli.NameOf(s.ShardName), strconv.Itoa(s.Shard),
+					cli.OrDash(s.Leader), cli.JoinCommas(s.Replicas),
 					strconv.FormatInt(s.Generation, 10), shardState(&s), cli.OrDash(cli.JoinCommas(s.InSync)))
 				if err != nil {
 					return err

@@ -12,6 +12,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 func (a *app) userExplainCommand() *cobra.Command {
@@ -88,12 +89,9 @@ func explain(
 func kafkaEquivalent(p auth.Permission) (_ auth.Permission, exists bool) {
 	op, exists := map[auth.Action]auth.Action{auth.StreamPublish: auth.KafkaWrite, auth.StreamSubscribe: auth.KafkaRead}[p.Action]
 	o := exampleOf(p).Object
-	topic := o.Namespace + "." + o.Name
-	if o.Namespace == "default" && !strings.Contains(o.Name, ".") {
-		topic = o.Name
-	}
+	topic := ids.TopicName(o.Namespace, o.Name)
 	acl := auth.Permission{Action: op, Object: auth.Object{Kind: auth.KafkaTopicObject, Tenant: o.Tenant, Leaf: topic}}
-	return acl, exists && o.Kind == auth.StreamObject
+	return acl, exists && o.Kind == auth.StreamObject && topic != ""
 }
 
 // exampleOf replaces the wildcards of p, because a decision concerns one resource.

@@ -16,7 +16,7 @@ import (
 
 const grantHelp = `A grant has the form ACTION[,ACTION...]:OBJECT. In an object, * matches any name.
 
-  stream.publish, stream.subscribe, stream.manage   [NAMESPACE/]STREAM
+  stream.publish, stream.subscribe, stream.manage   TOPIC or NAMESPACE/STREAM
   cache.read, cache.write, cache.manage             [NAMESPACE/]CACHE
   cache.read, cache.write                           NAMESPACE/CACHE/KEY or NAMESPACE/CACHE/PREFIX*
   group.consume, group.manage                       NAMESPACE/STREAM/GROUP, a queue group
@@ -35,6 +35,13 @@ func (a *app) parseGrants(tenant string, grants []string) (list []auth.Permissio
 		}
 		for action := range strings.SplitSeq(actions, ",") {
 			qualified := qualifyObject(tenant, a.Namespace, action, object)
+			if strings.HasPrefix(qualified, "stream:") && !strings.ContainsAny(object, ":/") {
+				name, err := cli.ParseStream(a.Namespace, object)
+				if err != nil {
+					return nil, err
+				}
+				qualified = "stream:" + tenant + "/" + name.Namespace + "/" + name.Stream
+			}
 			p, err := auth.ParsePermission(action + ":" + qualified)
 			if err != nil {
 				return nil, cli.UsageErrorf("grant %q: %w%s", grant, err, cli.ActionsHint(action))

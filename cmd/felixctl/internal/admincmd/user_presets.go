@@ -35,13 +35,12 @@ func addPresetFlags(cmd *cobra.Command) *presets {
 func (p *presets) grants() (list []string) {
 	// A stream permission also applies to the native protocol, but only an ACL can express most prefixes.
 	topic := func(name, streamAction, kafkaAction string) string {
-		ns, stream, ok := ids.CutNamespace(name)
+		_, stream, ok := ids.CutNamespace(name)
+		wholeNamespace := ok && stream == auth.Any
 		switch {
 		case name == auth.Any:
 			return streamAction + ":*/*"
-		case ok && (stream == auth.Any || !strings.HasSuffix(name, auth.Any)):
-			return streamAction + ":" + ns + "/" + stream
-		case strings.HasSuffix(name, auth.Any):
+		case strings.HasSuffix(name, auth.Any) && !wholeNamespace:
 			return kafkaAction + ":topic/" + name
 		default:
 			return streamAction + ":" + name

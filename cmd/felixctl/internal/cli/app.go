@@ -29,6 +29,9 @@ type App struct {
 	errMu sync.Mutex // serializes writes to standard error
 	Settings
 	Context ContextSettings // the context in effect, or nil
+
+	Control     *App // settings for the control API of the command's cluster, or nil if it is unknown
+	ControlOnly bool // a command marked by WithControlFallback must not use the Kafka listener
 }
 
 // WantsJSON reports whether --json or -o json was given.

@@ -1,7 +1,7 @@
 package cli
 
 import (
-	"errors"
+	"cmp"
 	"slices"
 	"strings"
 
@@ -101,12 +101,6 @@ func (a *App) FlagError(cmd *cobra.Command, err error) error {
 		a.asJSON = a.asJSON || isJSON || word == OutputJSON && i > 0 &&
 			(a.Proc.Args[i-1] == "-o" || a.Proc.Args[i-1] == "--output")
 	}
-	var unknown *pflag.NotExistError
-	if errors.As(err, &unknown) && ServerOf(cmd) == KafkaServer &&
-		(unknown.GetSpecifiedName() == "n" || unknown.GetSpecifiedName() == "namespace") {
-		return UsageErrorf("%w: Kafka commands take the namespace as a topic prefix, as in shop.orders (see %s --help)",
-			err, cmd.CommandPath())
-	}
 	return UsageErrorf("%w (see %s --help)", err, cmd.CommandPath())
 }
 
@@ -165,4 +159,12 @@ func ServerOf(cmd *cobra.Command) ServerKind {
 		}
 	}
 	return NoServer
+}
+
+// AliasFlags makes cmd accept each key of aliases as another name for the flag that it maps to.
+func AliasFlags(cmd *cobra.Command, aliases map[string]string) {
+	next := cmd.Flags().GetNormalizeFunc()
+	cmd.Flags().SetNormalizeFunc(func(f *pflag.FlagSet, name string) pflag.NormalizedName {
+		return next(f, cmp.Or(aliases[name], name))
+	})
 }

@@ -1,11 +1,14 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
 )
 
 // CompleteFlag registers a fixed list of shell completions for a flag of cmd.
@@ -37,7 +40,7 @@ func (a *App) listNames(cmd *cobra.Command, path func(*ControlClient) string, fi
 	if a.ResolveSettings(cmd) != nil {
 		return nil
 	}
-	c, err := a.NewControlClient()
+	c, err := cmp.Or(a.Control, a).NewControlClient()
 	if err != nil {
 		return nil
 	}
@@ -48,7 +51,11 @@ func (a *App) listNames(cmd *cobra.Command, path func(*ControlClient) string, fi
 		if err != nil {
 			break
 		}
-		if name, ok := item[field].(string); ok {
+		name, ok := item[field].(string)
+		if namespace, _ := item["namespace"].(string); field == "stream" {
+			name, ok = NameOf(apitypes.ShardName{Namespace: namespace, Stream: name}), a.Selects(namespace)
+		}
+		if ok {
 			names = append(names, name)
 		}
 	}

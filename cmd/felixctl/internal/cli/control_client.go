@@ -354,8 +354,8 @@ func ListItems[T any](ctx context.Context, c *ControlClient, path string, query 
 	}
 }
 
-// StreamsPath returns the URL path of the streams in the configured namespace.
-func StreamsPath(c *ControlClient) string { return c.NamespacePath("streams") }
+// StreamsPath returns the URL path of the streams in the configured tenant.
+func StreamsPath(c *ControlClient) string { return c.TenantPath("streams") }
 
 // TenantsPath returns the URL path of the tenant list.
 func TenantsPath(*ControlClient) string { return JoinPath("v1", "tenants") }

@@ -11,7 +11,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/felixlog/felix/admin/kafka"
-	"github.com/felixlog/felix/internal/ids"
 )
 
 // Exit statuses, as documented in docs/reference/felixctl.md.
@@ -154,23 +153,4 @@ func WithOp(op string, err error) error {
 		return nil
 	}
 	return WithMessage(ExitStatusOf(err), err, op+": "+err.Error())
-}
-
-// DottedNameHint returns a hint if name is in the default namespace and Kafka clients would interpret it as
-// NAMESPACE.STREAM. Otherwise it returns "".
-func DottedNameHint(namespace, name string) string {
-	space, stream, ok := ids.CutNamespace(name)
-	if !ok || namespace != ids.DefaultNamespace {
-		return ""
-	}
-	return fmt.Sprintf("the Kafka topic name %s refers to stream %s in namespace %s (%s -n %s)", name, stream, space,
-		stream, space)
-}
-
-// WithNotFoundHint appends hint to a not-found error. It returns other errors unchanged.
-func WithNotFoundHint(err error, hint string) error {
-	if hint == "" || err == nil || ExitStatusOf(err) != ExitNotFound {
-		return err
-	}
-	return WithMessage(ExitNotFound, err, err.Error()+"; "+hint)
 }

@@ -20,7 +20,7 @@ func (a *App) PrintResult(v any, header []string, rows [][]string) error {
 	if !a.WantsJSON() {
 		return a.PrintTable(header, rows)
 	}
-	text, err := EncodeJSON(v, "", "  ")
+	text, err := encodeResult(v, "")
 	if err != nil {
 		return err
 	}
@@ -191,7 +191,7 @@ func (l *ListWriter) Add(v any, cells ...string) error {
 		l.app.Progressf(&l.lastProgress, "%d so far", l.n)
 		return l.writeRows()
 	}
-	text, err := EncodeJSON(v, "  ", "  ")
+	text, err := encodeResult(v, "  ")
 	if err != nil {
 		return err
 	}

@@ -151,8 +151,7 @@ var settingTable = []setting{
 	},
 }
 
-// namespaceSetting defines --namespace. The flag is not global, because Kafka commands take the namespace from the
-// topic name.
+// namespaceSetting defines --namespace. Only commands that name topics or caches have the flag.
 var namespaceSetting = setting{
 	"namespace", "FELIX_NAMESPACE", "namespace", func(s *Settings) *string { return &s.Namespace },
 	"namespace to use; defaults to \"" + ids.DefaultNamespace + "\"",
@@ -167,9 +166,9 @@ var alternativeTokenFlag = map[string]string{
 
 // AddGlobalFlags registers the flags that all commands share.
 func (a *App) AddGlobalFlags(root *cobra.Command) {
-	f := root.PersistentFlags()
+	f, shorthands := root.PersistentFlags(), map[string]string{"brokers": "b"}
 	for _, s := range settingTable {
-		f.StringVar(s.field(&a.Settings), s.flag, "", s.usage+" ("+s.envVar+")")
+		f.StringVarP(s.field(&a.Settings), s.flag, shorthands[s.flag], "", s.usage+" ("+s.envVar+")")
 	}
 	f.BoolVar(&a.useTLS, "tls", false, "use TLS for Kafka commands; implied by --ca-file and --server-name")
 	f.StringVarP(&a.output, "output", "o", outputTable, "output `format`: table or json")
@@ -231,6 +230,10 @@ func (a *App) ResolveSettings(cmd *cobra.Command) error {
 	}
 	if c == nil {
 		c = a.developmentContext(cmd, env)
+	}
+	a.pairControl(cmd, server, env, c)
+	if a.ControlOnly {
+		server = ControlServer
 	}
 	return a.ApplyContext(cmd, server, c)
 }

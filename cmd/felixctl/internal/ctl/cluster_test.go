@@ -52,7 +52,7 @@ func TestPlacement(t *testing.T) {
 	operator := "--controlplane-token=" + mintToken(t, dev, nil, "node.manage:cluster:*")
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "orders", "--shards", "2", c})
 	expectRun(t, cli.ExitOK, "", []string{"placement", "replication", c},
-		"default  default    stream  orders  1      node-1  1 of 1")
+		"default  default    stream  orders          1      node-1  1 of 1")
 	if got := decode[[]apitypes.Replication](t, expectRun(t, cli.ExitOK, "", []string{"placement", "replication", "--under-replicated", "--json", c})); len(got) != 0 {
 		t.Errorf("got %+v", got)
 	}
@@ -126,7 +126,7 @@ func TestOperateCluster(t *testing.T) {
 	}
 	await("stream create orders --shards 3 --replication 1")
 	await("stream set orders --replication 3 --consistency quorum", "3 of 3 shards have 3 replicas")
-	await("stream describe orders", "IN SYNC", "node-3")
+	await("stream describe orders --shards", "IN SYNC", "node-3")
 	await("cache create kv --shards 3 --replication 3 --consistency quorum")
 	for _, key := range []string{"a", "b", "c", "d"} {
 		await("cache put kv " + key + " value-" + key)
@@ -140,7 +140,8 @@ func TestOperateCluster(t *testing.T) {
 	await("cache watch kv d --current --count 1", "value-d")
 	await("counter get kv n", "0")
 	await("cluster status", "offline           0", "node-3: unavailable", "restart the unavailable node", "orders")
-	await("stream create degraded -o json", `"Quorum"`)
+	await("stream create degraded")
+	await("stream describe degraded", "consistency  quorum")
 	nodes[1].Kill()
 	await("cluster status", "not ready", "OFFLINE (no majority)")
 }

@@ -146,3 +146,26 @@ func TestConsumeInterruptedBeforeTheEnd(t *testing.T) {
 	c.interrupt()
 	c.wait(cli.ExitInterrupted, "1 record")
 }
+
+func TestConsumeAsGroupCommitsOnlyPrintedRecords(t *testing.T) {
+	t.Parallel()
+	b := newServer(t).brokersFlag()
+	run := runner(t, b)
+	consume := func(flags, want string) {
+		t.Helper()
+		if got := run(cli.ExitOK, "consume t -g g "+flags).out; got != want {
+			t.Errorf("%s: got %q, want %q", flags, got, want)
+		}
+	}
+	expectRun(t, cli.ExitOK, "a\nb\nc\nd\n", []string{"produce", "t", b})
+	consume("--from 1 --count 1", "b\n")
+	consume("--from 1 --exit", "c\nd\n")
+	run(cli.ExitOK, "produce t e")
+	running := startCommand(t, nil, "consume", "t", "--group", "g", b)
+	running.out.wait(t, "e\n")
+	running.interrupt()
+	running.wait(cli.ExitOK)
+	consume("--exit", "")
+	run(cli.ExitOK, "group describe g", "Empty")
+	run(cli.ExitUsage, "consume t -g g --grep a", "skip records")
+}

@@ -92,7 +92,7 @@ func TestContextLifecycle(t *testing.T) {
 	}
 	expectRun(t, cli.ExitUsage, "", []string{"context", "ls", c}, "line 2: unknown key colour")
 	expectRun(t, cli.ExitUsage, "", []string{"context", "add", "dev", "--tenant", "t", c}, "unknown key colour")
-	expectRun(t, cli.ExitUsage, "", []string{"stream", "ls", c}, "unknown key colour")
+	expectRun(t, cli.ExitUsage, "", []string{"cache", "ls", c}, "unknown key colour")
 	expectRun(t, cli.ExitOK, "", []string{"version", c}, "felixctl")
 }
 
@@ -123,6 +123,6 @@ func TestContextValidate(t *testing.T) {
 		[]string{"context", "add", "mine", "--from", filepath.Join(dev, "felixctl.toml"), "-n", "shop", "--use", file},
 		"made it current")
 	expectRun(t, cli.ExitOK, "", []string{"context", "validate", file}, "kafka")
-	expectRun(t, cli.ExitNotFound, "", []string{"stream", "ls", file}, "namespace shop does not exist")
-	expectRun(t, cli.ExitOK, "", []string{"stream", "ls", "-n", "default", file}, "STREAM")
+	expectRun(t, cli.ExitNotFound, "", []string{"cache", "ls", file}, "namespace shop does not exist")
+	expectRun(t, cli.ExitOK, "", []string{"cache", "ls", "-n", "default", file}, "CACHE")
 }

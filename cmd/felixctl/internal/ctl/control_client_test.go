@@ -25,7 +25,7 @@ func TestControlAPIConnectionErrors(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const managing = "stream.manage:stream:default/default/*"
+	const managing = "cache.manage:cache:default/default/*"
 	old := mintToken(t, dev,
 		func(c *auth.Claims) { c.Issued, c.Expires = time.Now().Add(-2*time.Hour), time.Now().Add(-time.Hour) },
 		managing)
@@ -51,10 +51,10 @@ func TestControlAPIConnectionErrors(t *testing.T) {
 		},
 		{
 			"missing_permission",
-			[]string{"--controlplane-token", mintToken(t, dev, nil, "cache.manage:cache:default/default/*")},
-			cli.ExitRejected, "requires permission stream.manage",
+			[]string{"--controlplane-token", mintToken(t, dev, nil, "stream.manage:stream:default/default/*")},
+			cli.ExitRejected, "requires permission cache.manage",
 		},
-		{"has_permission", []string{"--controlplane-token", mintToken(t, dev, nil, managing)}, cli.ExitOK, "STREAM"},
+		{"has_permission", []string{"--controlplane-token", mintToken(t, dev, nil, managing)}, cli.ExitOK, "CACHE"},
 		{
 			"missing_file",
 			[]string{"--controlplane-token-file", filepath.Join(dev, "none")},
@@ -75,7 +75,7 @@ func TestControlAPIConnectionErrors(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			got := expectRun(t, tt.status, "", append([]string{"stream", "ls", c}, tt.args...), tt.want)
+			got := expectRun(t, tt.status, "", append([]string{"cache", "ls", c}, tt.args...), tt.want)
 			if strings.Contains(got.err, "secret") {
 				t.Errorf("error message leaks the token: %s", got.err)
 			}
@@ -85,7 +85,7 @@ func TestControlAPIConnectionErrors(t *testing.T) {
 			if got.out != "" {
 				t.Errorf("failed command wrote %q to standard output", got.out)
 			}
-			wantErrorJSON(t, runCtl(t, "", nil, append([]string{"stream", "ls", c, "--json"}, tt.args...)...),
+			wantErrorJSON(t, runCtl(t, "", nil, append([]string{"cache", "ls", c, "--json"}, tt.args...)...),
 				tt.status)
 		})
 	}
@@ -93,7 +93,7 @@ func TestControlAPIConnectionErrors(t *testing.T) {
 		"no control API token", "data/dev/felixctl.toml")
 }
 
-// TestListPaginates lists 10,000 streams and checks that output starts before the last page is requested.
+// TestListPaginates lists 10,000 caches and checks that output starts before the last page is requested.
 func TestListPaginates(t *testing.T) {
 	const total = 10_000
 	var requests int
@@ -102,12 +102,12 @@ func TestListPaginates(t *testing.T) {
 		from, _ := strconv.Atoi(r.URL.Query().Get("cursor"))
 		limit, err := strconv.Atoi(r.URL.Query().Get("limit"))
 		if err != nil || r.Header.Get("Authorization") != "Bearer x" ||
-			r.URL.Path != "/v1/tenants/t/namespaces/default/streams" {
+			r.URL.Path != "/v1/tenants/t/namespaces/default/caches" {
 			t.Errorf("got %s", r.URL)
 		}
-		items := []apitypes.Stream{}
+		items := []apitypes.Cache{}
 		for i := from; i < min(from+limit, total); i++ {
-			items = append(items, apitypes.Stream{Stream: fmt.Sprintf("s%05d", i), Shards: 1})
+			items = append(items, apitypes.Cache{Cache: fmt.Sprintf("s%05d", i), Shards: 1})
 		}
 		page := map[string]any{"items": items}
 		if from+limit < total {
@@ -115,15 +115,15 @@ func TestListPaginates(t *testing.T) {
 		}
 		_ = json.NewEncoder(w).Encode(page)
 	})
-	got := expectRun(t, cli.ExitOK, "", append([]string{"stream", "ls"}, flags...), "s00000", "s09999")
+	got := expectRun(t, cli.ExitOK, "", append([]string{"cache", "ls"}, flags...), "s00000", "s09999")
 	if n := strings.Count(got.out, "\n"); n != total+1 || requests != total/cli.PageLimit ||
-		strings.Count(got.out, "STREAM") != 1 {
+		strings.Count(got.out, "CACHE") != 1 {
 		t.Errorf("got %d lines after %d requests", n, requests)
 	}
-	if list := decode[[]apitypes.Stream](t, expectRun(t, cli.ExitOK, "", append([]string{"stream", "ls", "--json"}, flags...))); len(list) != total {
+	if list := decode[[]apitypes.Cache](t, expectRun(t, cli.ExitOK, "", append([]string{"cache", "ls", "--json"}, flags...))); len(list) != total {
 		t.Errorf("got %d", len(list))
 	}
-	expectRun(t, cli.ExitOK, "", append(append([]string{"__complete", "stream", "info"}, flags...), "s0999"),
+	expectRun(t, cli.ExitOK, "", append(append([]string{"__complete", "cache", "info"}, flags...), "s0999"),
 		"s09990\n", "s09999\n")
 
 	// Closing standard output stops the command without an error.
@@ -132,7 +132,7 @@ func TestListPaginates(t *testing.T) {
 		requests = 0
 		status := Main(t.Context(),
 			cli.Process{
-				Args: append([]string{"stream", "ls", "-o", form}, flags...), Out: &brokenPipeWriter{after: 1},
+				Args: append([]string{"cache", "ls", "-o", form}, flags...), Out: &brokenPipeWriter{after: 1},
 				Err: &errs,
 			})
 		if status != cli.ExitOK || errs.String() != "" || requests > 2 {

@@ -66,6 +66,14 @@ func expectRun(t *testing.T, status int, in string, args []string, parts ...stri
 	return got
 }
 
+// runner returns a function that calls expectRun with the words of a command line, followed by flags.
+func runner(t *testing.T, flags ...string) func(status int, line string, parts ...string) runResult {
+	return func(status int, line string, parts ...string) runResult {
+		t.Helper()
+		return expectRun(t, status, "", append(strings.Fields(line), flags...), parts...)
+	}
+}
+
 // decode parses a command's standard output as JSON.
 func decode[T any](t *testing.T, r runResult) T {
 	t.Helper()

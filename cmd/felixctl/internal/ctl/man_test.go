@@ -18,11 +18,11 @@ func TestManPages(t *testing.T) {
 	if err != nil || len(files) != got.Pages || got.Pages < 30 {
 		t.Fatalf("got %d files, %d pages, %v", len(files), got.Pages, err)
 	}
-	page, err := os.ReadFile(filepath.Join(dir, "felixctl-stream-create.1"))
+	page, err := os.ReadFile(filepath.Join(dir, "felixctl-topic-create.1"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, part := range []string{`.TH "FELIXCTL\-STREAM\-CREATE" "1"`, ".SH EXIT STATUS", `\-\-shards`, ".BR felixctl\\-stream (1)"} {
+	for _, part := range []string{`.TH "FELIXCTL\-TOPIC\-CREATE" "1"`, ".SH EXIT STATUS", `\-\-shards`, ".BR felixctl\\-topic (1)"} {
 		if !strings.Contains(string(page), part) {
 			t.Errorf("no %q in the page", part)
 		}

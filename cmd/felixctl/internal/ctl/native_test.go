@@ -23,7 +23,7 @@ func TestTopologyInspectAndBench(t *testing.T) {
 		len(view.Brokers) != 1 {
 		t.Errorf("got %+v", view)
 	}
-	expectRun(t, cli.ExitNotFound, "", []string{"topology", "none", c}, "felixctl: no stream none")
+	expectRun(t, cli.ExitNotFound, "", []string{"topology", "none", c}, "felixctl: topic \"none\" does not exist")
 
 	expectRun(t, cli.ExitOK, "", []string{"pub", "scratch", "x", c})
 	expectRun(t, cli.ExitOK, "", []string{"inspect", "shard", "scratch", c}, "role        leader", "serving     yes",
@@ -47,7 +47,7 @@ func TestTopologyInspectAndBench(t *testing.T) {
 			t.Errorf("got %+v", r)
 		}
 	}
-	expectRun(t, cli.ExitNotFound, "", []string{"bench", "ingest", "none", c}, "no stream none")
+	expectRun(t, cli.ExitNotFound, "", []string{"bench", "ingest", "none", c}, "topic \"none\" does not exist")
 }
 
 // TestNativeConnectionErrors checks the exit status and message for invalid tokens and connection settings.

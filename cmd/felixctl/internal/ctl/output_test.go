@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -36,6 +37,7 @@ var allCommandsScript = []string{
 	"bench fanout s# --records 5 --warmup 1 --fanout 2",
 	"topic create k#", "topic list", "topic describe k#", "topic config k# --set retention.ms=90000",
 	"produce k# hello", "consume k# --exit", "txn list",
+	"topic add-partitions k# --num 1", "topic trim k# --before end --yes",
 	"backup create DIR/b", "backup ls DIR/b", "backup verify DIR/b", "backup prune DIR/b --keep 1 --yes",
 	"group reset-offsets g# --topic k# --to-earliest --execute", "group list", "group describe g#",
 	"group delete-offsets g# --topic k# --yes",
@@ -63,6 +65,9 @@ var testedSeparately = []string{
 	"placement move", "placement cancel", "placement throttle", "placement rebalance",
 	"controller rm", "key activate", "key rm", "placement pause", "placement resume", "node rm", "placement abandon",
 }
+
+// synonymField matches JSON fields that should be topic, partition(s), replicas, leader_epoch, size_bytes or value.
+var synonymField = regexp.MustCompile(`"(stream|shards?|replication(_factor)?|generation|bytes|size|payload\w*)":`)
 
 // fullDiskWriter fails every write with ENOSPC.
 type fullDiskWriter struct{}
@@ -102,6 +107,9 @@ func TestEveryCommandInEveryOutputMode(t *testing.T) {
 				}
 				if form == "json" && found.Name() != "completions" && !isJSON(out.String()) {
 					t.Errorf("%s: got %q", line, out.String())
+				}
+				if field := synonymField.FindString(out.String()); field != "" {
+					t.Errorf("%s prints %s, for which other commands use another name", line, field)
 				}
 				if form == "full" && !strings.Contains(errs.String(), "no space left") {
 					t.Errorf("%s: got %q", line, errs.String())
@@ -145,7 +153,7 @@ func TestConfirmation(t *testing.T) {
 		{"other", "orders\n", true, true, cli.ExitFailure, "not confirmed"},
 		{"no_terminal_in", "y\n", false, true, cli.ExitUsage, "pass --yes"},
 		{"no_terminal_out", "y\n", true, false, cli.ExitUsage, "pass --yes"},
-		{"yes", "y\n", true, true, cli.ExitOK, "Permanently delete stream orders and its records (1 shard)? [y/N]"},
+		{"yes", "y\n", true, true, cli.ExitOK, "Permanently delete orders (0 records)? [y/N]"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var out, errs bytes.Buffer

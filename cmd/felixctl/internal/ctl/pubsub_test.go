@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/cmd/felixctl/internal/admincmd"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/nativecmd"
 	"github.com/felixlog/felix/internal/testutil"
@@ -53,11 +52,11 @@ func TestPubAndSub(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", []string{"pub", "orders", "--file", file, "--whole", "--idempotent=false", c},
 		"1 record")
 	expectRun(t, cli.ExitOK, "", []string{"pub", "orders", "--file", file, "--key", "k", c}, "2 records")
-	expectRun(t, cli.ExitNotFound, "", []string{"pub", "none", "x", c}, "felixctl stream create")
+	expectRun(t, cli.ExitNotFound, "", []string{"pub", "none", "x", c}, "felixctl topic create")
 	expectRun(t, cli.ExitUsage, "", []string{"pub", "orders", "--file", file + "2", c}, "--file")
 
 	sum := decode[struct {
-		Stream    string
+		Stream    string `json:"topic"`
 		Published int
 		Offsets   []nativecmd.PublishedRange
 	}](t, expectRun(t, cli.ExitOK, "", []string{"pub", "orders", "x", "--count", "5", "--json", c}))
@@ -116,22 +115,18 @@ func TestPubAndSub(t *testing.T) {
 	}
 	expectRun(t, cli.ExitOK, "\xff\x00", []string{"pub", "orders", "--whole", c})
 	expectRun(t, cli.ExitOK, "", []string{"sub", "orders", "--from", "-1", "--shard", "0", "-e", "--json", c},
-		`"payload_base64":"/wA="`)
+		`"value_base64":"/wA="`)
 
 	expectRun(t, cli.ExitNotFound, "", []string{"sub", "none", c},
-		"felixctl: no stream none in namespace default: see felixctl stream ls, "+
-			"or create it with felixctl stream create none\n")
+		"felixctl: topic \"none\" does not exist: see felixctl topic list, "+
+			"or create it with felixctl topic create none\n")
 	expectRun(t, cli.ExitNotFound, "", []string{"pub", "none", "x", "-n", "shop", c},
-		"no stream none in namespace shop: see felixctl stream ls -n shop, ",
-		"felixctl stream create none -n shop")
+		"does not exist",
+		"felixctl topic create shop.none")
 	expectRun(t, cli.ExitNotFound, "", []string{"sub", "orders", "--shard", "7", c}, "no shard 7 (shard count: 3)")
 	expectRun(t, cli.ExitUsage, "", []string{"sub", "orders", "--from", "0", c}, "select one with --shard")
 	expectRun(t, cli.ExitRejected, "", []string{"sub", "orders", "--from", "999", "--shard", "0", c},
 		"offset 999 is out of range", "--from latest")
-	expectRun(t, cli.ExitOK, "", []string{"stream", "info", "orders", "--shards", c}, "NEXT OFFSET")
-	if list := decode[admincmd.StreamInfo](t, expectRun(t, cli.ExitOK, "", []string{"stream", "info", "orders", "--shards", "--json", c})).ShardList; list[0].Next == nil || *list[0].First != 0 {
-		t.Errorf("got %+v", list)
-	}
 	expectRun(t, cli.ExitOK, "", []string{"__complete", "sub", c, "or"}, "orders\n")
 	expectRun(t, cli.ExitOK, "", []string{"__complete", "pub", c, ""}, "orders\n")
 }

@@ -15,7 +15,7 @@ func TestTopicLifecycle(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", []string{"topic", "list", b}, "NAME")
 	expectRun(t, cli.ExitOK, "", []string{"topic", "create", "orders", "-p", "3", "-c", "retention.ms=60000", b},
 		"orders", "3", "created")
-	expectRun(t, cli.ExitRejected, "", []string{"topic", "create", "orders", b}, "--if-not-exists")
+	expectRun(t, cli.ExitRejected, "", []string{"topic", "create", "orders", "-p2", b}, "--if-not-exists")
 	expectRun(t, cli.ExitOK, "", []string{"topic", "create", "orders", "--if-not-exists", b}, "exists")
 	expectRun(t, cli.ExitRejected, "", []string{"topic", "create", "bad", "-c", "no.such.config=1", b},
 		"INVALID_CONFIG")
@@ -28,11 +28,10 @@ func TestTopicLifecycle(t *testing.T) {
 	}
 	infos := decode[[]kafkacmd.TopicInfo](t,
 		expectRun(t, cli.ExitOK, "", []string{"topic", "describe", "orders", "--json", b}))
-	if len(infos) != 1 || len(infos[0].Partitions) != 3 || infos[0].Config["retention.ms"] != "60000" ||
-		infos[0].Partitions[2].End != 0 {
+	if len(infos) != 1 || len(infos[0].Partitions) != 3 || infos[0].Partitions[2].End != 0 {
 		t.Errorf("got %+v", infos)
 	}
-	expectRun(t, cli.ExitOK, "", []string{"topic", "describe", "orders", b}, "HIGH WATERMARK", "retention.ms=60000")
+	expectRun(t, cli.ExitOK, "", []string{"topic", "describe", "orders", b}, "HIGH WATERMARK", "1 min, set on topic")
 
 	expectRun(t, cli.ExitOK, "", []string{"topic", "config", "orders", b}, "retention.ms", "topic")
 	expectRun(t, cli.ExitOK, "", []string{"topic", "config", "orders", "--all", b}, "cleanup.policy", "default")
@@ -64,7 +63,7 @@ func TestTopicIDsAndServerErrors(t *testing.T) {
 	if _, err := ids.ParseTopicID(id); err != nil {
 		t.Errorf("create: %v", err)
 	}
-	expectRun(t, cli.ExitOK, "", []string{"topic", "describe", "orders", b}, "id     "+id)
+	expectRun(t, cli.ExitOK, "", []string{"topic", "describe", "orders", b}, id)
 	infos := decode[[]kafkacmd.TopicInfo](t,
 		expectRun(t, cli.ExitOK, "", []string{"topic", "describe", "orders", "-o", "json", b}))
 	rows := decode[[]kafkacmd.TopicRow](t, expectRun(t, cli.ExitOK, "", []string{"topic", "list", "-o", "json", b}))
@@ -72,7 +71,7 @@ func TestTopicIDsAndServerErrors(t *testing.T) {
 		t.Errorf("topic ID differs between commands: %s, %+v, %+v", id, infos[0], rows[0])
 	}
 
-	if got := expectRun(t, cli.ExitRejected, "", []string{"topic", "create", "orders", b}, "failed"); strings.Contains(got.out, " 0 ") {
+	if got := expectRun(t, cli.ExitRejected, "", []string{"topic", "create", "many", "-r3", b}, "failed"); strings.Contains(got.out, " 0 ") {
 		t.Errorf("failed create shows a partition count of 0: %s", got.out)
 	}
 	expectRun(t, cli.ExitNotFound, "", []string{"topic", "delete", "orders", "none", "--yes", b}, "nothing was deleted",
@@ -132,4 +131,82 @@ func TestTopicCreateConfigFlag(t *testing.T) {
 	}
 	expectRun(t, cli.ExitUsage, "", []string{"topic", "create", "t", "--set", "x"}, "expected name=value")
 	expectRun(t, cli.ExitUsage, "", []string{"--config", file, "topic", "create", "t"}, "context file")
+}
+
+func TestTopicCommandsAgreeAcrossEndpoints(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	control := []string{
+		"--controlplane-url=http://" + s.Addrs().API, "--controlplane-token-file=" + s.devDir() + "/api-token",
+	}
+	for name, flags := range map[string][]string{
+		"kafka": {"-b", s.Addrs().Kafka}, "control": control, "both": {s.configFlag()},
+		"no_listener": append([]string{"-b", unusedAddr(t)}, control...),
+	} {
+		t.Run(name, func(t *testing.T) {
+			run := runner(t, append(flags, "-n", name)...)
+			run(cli.ExitOK, "stream create t --shards 3 --replication 1 --retention-secs 25h", name+".t", "created")
+			run(cli.ExitOK, "topic create t --partitions 3 --replicas 1 -c retention.ms=90000000", "exists")
+			run(cli.ExitRejected, "topic create t -p 2", "partitions is 3 (requested 2)")
+			run(cli.ExitOK, "stream ls", name+".t  3")
+			run(cli.ExitOK, "stream info t", "25 h, set on topic", "consistency  leader")
+			run(cli.ExitOK, "stream set t --retention-bytes 1GiB --consistency quorum")
+			run(cli.ExitOK, "topic set t --retention-secs default", "7 d, cluster default")
+			run(cli.ExitOK, "topic config t", "7 d, cluster default", "1.0 GiB per partition, set on topic", "quorum")
+			run(cli.ExitUsage, "stream rm t", "permanently delete "+name+".t")
+			run(cli.ExitOK, "stream rm t --yes", "deleted")
+			run(cli.ExitNotFound, "stream show t", "topic create "+name+".t")
+		})
+	}
+}
+
+func TestInMemoryTopicUsesOnlyItsOwnControlAPI(t *testing.T) {
+	t.Parallel()
+	run := runner(t, newServer(t).configFlag())
+	run(cli.ExitOK, "topic create live.cars --durable=false", "created")
+	run(cli.ExitOK, "topic create live.cars --durable=false", "exists")
+	run(cli.ExitRejected, "topic create live.cars", "durable is false")
+	run(cli.ExitOK, "topic list", "live.cars", "in memory")
+	run(cli.ExitOK, "topic describe live.cars", "node-1")
+	run(cli.ExitUsage, "topic trim live.cars --before end", "durable stream")
+	other := newServer(t).brokersFlag()
+	run(cli.ExitNotFound, "topic delete live.cars --yes "+other)
+	run(cli.ExitUsage, "topic create more --durable=false "+other, "requires the control API")
+	run(cli.ExitOK, "topic delete live.cars --yes", "deleted")
+}
+
+func TestRetentionOnACompactedTopicIsReportedAsIneffective(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	run := runner(t, s.configFlag())
+	for _, line := range []string{
+		"topic create t -c cleanup.policy=compact --retention-secs 1h", "stream set t --retention-bytes 1GB",
+		"topic config t --set retention.ms=5000", "topic set t -c segment.ms=60000 --unset retention.ms --replication 1",
+		"topic set t --retention-secs 2h --controlplane-url=http://" + s.Addrs().API,
+	} {
+		run(cli.ExitOK, line, "have no effect")
+	}
+	run(cli.ExitOK, "produce t v --key k")
+	run(cli.ExitRejected, "topic trim t --before end --yes", "cleanup.policy")
+}
+
+func TestAddPartitionsAndTrim(t *testing.T) {
+	t.Parallel()
+	run := runner(t, newServer(t).brokersFlag())
+	run(cli.ExitOK, "topic create t")
+	run(cli.ExitUsage, "topic add-partitions t --count 3 --num 1")
+	run(cli.ExitOK, "topic add-partitions t --count 2", "2 partitions", "keys may move")
+	run(cli.ExitRejected, "topic add-partitions t --count 2", "already has")
+	run(cli.ExitOK, "topic add-partitions t --num 1", "3 partitions")
+	for _, record := range []string{"a -p0", "b -p0", "c -p0", "d -p1"} {
+		run(cli.ExitOK, "produce t "+record)
+	}
+	run(cli.ExitUsage, "topic trim t --yes", "--before")
+	run(cli.ExitRejected, "topic trim t --before 2 --yes", "partition 1 of t ends at offset 1")
+	run(cli.ExitNotFound, "topic trim t --before 2 -p 9 --yes")
+	run(cli.ExitOK, "topic trim t --before 1h", "no records")
+	run(cli.ExitOK, "topic trim-prefix t --before 2 --partition 0 --yes", "trimmed")
+	run(cli.ExitUsage, "topic trim t --before end", "offsets 2 to 2 of partition 0, offsets 0 to 0 of partition 1 from t")
+	run(cli.ExitOK, "topic trim t --before 2200-01-01T00:00:00Z --yes", "trimmed")
+	run(cli.ExitUsage, "topic delete t", "(0 records)")
 }

@@ -73,7 +73,7 @@ func TestUsageReleaseFreesAnAccountOnAllNodes(t *testing.T) {
 	await(cli.ExitOK, releaseUser+",--yes", "queue group shard 3 kept: has jobs in flight or was polled")
 
 	cluster.Nodes[2].Kill()
-	await(cli.ExitFailure, releaseUser+",--force,--yes", "omits 1 unavailable shard", "of default/jobs")
+	await(cli.ExitFailure, releaseUser+",--force,--yes", "omits 1 unavailable shard", "of jobs")
 	cluster.Nodes[2].Restart()
 	await(cli.ExitOK, releaseUser+",--force,--yes", "queue group shard 1 deleted")
 	for _, a := range decode[[]apitypes.Account](t, await(cli.ExitOK, "usage,ls,--json")) {

@@ -24,8 +24,8 @@ type app struct{ *cli.App }
 // Commands returns the commands that use the Kafka protocol.
 func Commands(shared *cli.App) []*cobra.Command {
 	a := &app{shared}
-	return cli.ForServer(cli.KafkaServer, a.topicCommand(), a.groupCommand(), a.produceCommand(), a.consumeCommand(),
-		a.txnCommand())
+	withTopics := a.WithNamespaceFlag(a.topicCommand(), a.groupCommand(), a.produceCommand(), a.consumeCommand())
+	return cli.ForServer(cli.KafkaServer, append(withTopics, a.txnCommand())...)
 }
 
 // connect creates a Kafka client and checks that a broker responds within --timeout. The caller must close the client.

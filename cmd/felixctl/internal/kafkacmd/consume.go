@@ -17,7 +17,7 @@ const readCommitted, readUncommitted = "read_committed", "read_uncommitted"
 // consumeFlags holds the flags of the consume command.
 type consumeFlags struct {
 	from, format, key, grep string
-	isolation               string
+	isolation, group        string
 	partitions              []int32
 	count                   int64
 	exit, hasKey            bool // hasKey is true if --key was given, even as ""
@@ -29,7 +29,10 @@ func (a *app) consumeCommand() *cobra.Command {
 		Use: "consume TOPIC", Short: "Read records from a topic", Args: cli.OneToNArgs(1),
 		Long: `Print the records of a topic, starting at --from. The command runs until it is interrupted or has printed
 --count records. With --exit it stops at the end offsets the topic had when the command started, and
-status 0 means that all records up to there were read. It never joins a group or commits offsets.
+status 0 means that all records up to there were read.
+
+With --group it joins a consumer group, reads the partitions assigned to it and commits the records that it
+has printed. --from then applies only to partitions without a committed offset.
 
 If the server becomes unreachable, the command retries: for --timeout with --exit, otherwise forever.
 If the server reports corrupt data or a storage error, the command exits with status 4.
@@ -39,6 +42,7 @@ template with %t topic, %p partition, %o offset, %k key, %s value, %K key size, 
 %T Unix milliseconds, %d RFC 3339 time, %h headers, \n and \t.`,
 		Example: `  felixctl consume greetings --exit
   felixctl consume orders --from -10 --format '%p:%o %k=%s\n'
+  felixctl consume orders --group billing --count 10
   felixctl consume orders --from @15m --grep error -o json`,
 		ValidArgsFunction: a.completeTopic,
 	}
@@ -47,6 +51,7 @@ template with %t topic, %p partition, %o offset, %k key, %s value, %K key size, 
 		"start position: earliest, latest, an offset, -N (last N per partition) or @TIME")
 	fl.Int64VarP(&f.count, "count", "c", 0, "stop after this many records; 0 means no limit")
 	fl.Int32SliceVarP(&f.partitions, "partition", "p", nil, "read only these partitions")
+	fl.StringVarP(&f.group, "group", "g", "", "join this consumer group and commit the printed records")
 	fl.BoolVarP(&f.exit, "exit", "e", false, "stop at the current end of the topic")
 	fl.StringVar(&f.format, "format", "raw", "record format: raw, offsets, json or a template")
 	fl.StringVarP(&f.key, "key", "k", "", "print only records with this key")
@@ -61,7 +66,11 @@ template with %t topic, %p partition, %o offset, %k key, %s value, %K key size, 
 		if f.format, err = recordio.ResolveFormat(a.App, cmd, f.format); err != nil {
 			return err
 		}
-		return a.consume(cmd.Context(), &f, args[0])
+		topic, err := a.resolveTopic(cmd.Context(), args[0])
+		if err != nil {
+			return err
+		}
+		return a.consume(cmd.Context(), &f, topic)
 	}
 	return consume
 }
@@ -77,6 +86,10 @@ func (a *app) consume(ctx context.Context, f *consumeFlags, topic string) error 
 	if f.count < 0 {
 		return cli.UsageErrorf("--count must not be negative")
 	}
+	filtered := f.hasKey || f.grep != "" || len(f.partitions) > 0
+	if f.group != "" && filtered {
+		return cli.UsageErrorf("--group cannot be combined with --key, --grep or --partition, which skip records")
+	}
 	printer, err := recordio.NewFormatter(f.format, a.Proc.OutTerminal)
 	if err != nil {
 		return err
@@ -88,7 +101,7 @@ func (a *app) consume(ctx context.Context, f *consumeFlags, topic string) error 
 	if err := r.start(ctx, from); err != nil {
 		return err
 	}
-	defer r.client.Close()
+	defer r.client.CloseAllowingRebalance()
 	r.monitor.SetReporting(true)
 	defer r.monitor.SetReporting(false)
 	err = r.run(ctx)

@@ -29,6 +29,7 @@ type consumer struct {
 	monitor *recordio.ConnMonitor
 	topic   string
 	print   recordio.Formatter
+	member  membership
 
 	ends          map[int32]int64 // with --exit, the end offset of each unfinished partition
 	next          map[int32]int64 // next offset to read, by partition
@@ -70,9 +71,13 @@ func (r *consumer) start(ctx context.Context, from logpos.Position) error {
 	if r.flags.isolation == readCommitted {
 		isolation = kgo.ReadCommitted()
 	}
-	r.client, err = r.app.connect(setup, kgo.KeepControlRecords(), kgo.KeepRetryableFetchErrors(),
+	opts := []kgo.Opt{kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{r.topic: offsets})}
+	if r.flags.group != "" && !r.done() {
+		opts = r.groupOptions()
+	}
+	r.client, err = r.app.connect(setup, append(opts, kgo.KeepControlRecords(), kgo.KeepRetryableFetchErrors(),
 		kgo.FetchMaxWait(recordio.PollInterval(r.app.Timeout)), kgo.FetchIsolationLevel(isolation),
-		kgo.WithHooks(r.monitor, r), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{r.topic: offsets}))
+		kgo.WithHooks(r.monitor, r))...)
 	return err
 }
 
@@ -82,26 +87,19 @@ func (r *consumer) plan(ctx context.Context, c *kafka.Client, from logpos.Positi
 	if err != nil {
 		return nil, err
 	}
-	all, err := c.LogRanges(ctx, []string{r.topic})
+	ranges, err := selectRanges(ctx, c, details[r.topic], r.flags.partitions)
 	if err != nil {
 		return nil, err
-	}
-	for _, p := range r.flags.partitions {
-		if _, ok := details[r.topic].Partitions[p]; !ok {
-			return nil, cli.NotFoundErrorf("topic %s has no partition %d (partition count: %d)", r.topic, p,
-				len(details[r.topic].Partitions))
-		}
-	}
-	ranges := map[kafka.Partition]kafka.LogRange{}
-	for key, s := range all {
-		if len(r.flags.partitions) == 0 || slices.Contains(r.flags.partitions, key.Index) {
-			ranges[key] = s
-		}
 	}
 	r.stopAtOpenTransactions(ctx, c, ranges)
 	starts, err := c.ResolvePosition(ctx, from, r.topic, ranges)
 	if err != nil {
 		return nil, err
+	}
+	if r.flags.group != "" {
+		if err := r.resumeFromCommitted(ctx, c, starts, ranges); err != nil {
+			return nil, err
+		}
 	}
 	offsets := map[int32]kgo.Offset{}
 	for p, at := range starts {
@@ -141,7 +139,7 @@ func (r *consumer) run(ctx context.Context) error {
 	for !r.done() {
 		fetches := r.poll(ctx)
 		// Print the records first, because they precede any error in the same response.
-		if err := r.printAll(fetches, out); err != nil {
+		if err := r.printAll(ctx, fetches, out); err != nil {
 			return err
 		}
 		if err := ctx.Err(); err != nil {
@@ -149,6 +147,10 @@ func (r *consumer) run(ctx context.Context) error {
 		}
 		if err := r.handleFetchErrors(ctx, fetches); err != nil {
 			return err
+		}
+		r.client.AllowRebalance()
+		if r.flags.exit && r.flags.group != "" {
+			r.followAssignment()
 		}
 		if r.flags.exit && !r.done() {
 			if err := r.checkIdle(ctx); err != nil {
@@ -165,11 +167,15 @@ func (r *consumer) poll(ctx context.Context) kgo.Fetches {
 	return r.client.PollFetches(wait)
 }
 
-func (r *consumer) printAll(fetches kgo.Fetches, out *bufio.Writer) error {
+func (r *consumer) printAll(ctx context.Context, fetches kgo.Fetches, out *bufio.Writer) error {
 	var line []byte
+	var consumed []*kgo.Record // includes transaction markers, so that the group's lag reaches zero
 	for it := fetches.RecordIter(); !it.Done() && !r.done(); {
 		rec := it.Next()
 		r.next[rec.Partition] = rec.Offset + 1
+		if r.flags.group != "" && r.inRange(rec) {
+			consumed = append(consumed, rec)
+		}
 		if !r.accept(rec) {
 			continue
 		}
@@ -181,6 +187,12 @@ func (r *consumer) printAll(fetches kgo.Fetches, out *bufio.Writer) error {
 	}
 	if err := out.Flush(); err != nil {
 		return err
+	}
+	if err := r.commit(ctx, consumed); err != nil {
+		if r.flags.exit || r.flags.count > 0 {
+			return err
+		}
+		r.app.Warnf("%v: the group may receive these records again", err)
 	}
 	if fetches.NumRecords() > 0 {
 		r.markProgress() // after the flush, so that slow output does not count toward --timeout
@@ -207,7 +219,9 @@ func (r *consumer) handleFetchErrors(ctx context.Context, fetches kgo.Fetches) e
 			continue // the poll timed out
 		}
 		where := fmt.Sprintf("read %s partition %d at offset %d", r.topic, e.Partition, r.next[e.Partition])
-		if _, unfinished := r.ends[e.Partition]; r.flags.exit && !unfinished {
+		if _, ok := errors.AsType[*kgo.ErrGroupSession](e.Err); ok {
+			where = "consume as group " + r.flags.group
+		} else if _, unfinished := r.ends[e.Partition]; r.flags.exit && !unfinished {
 			continue // this partition is finished
 		}
 		if !isTransient(e.Err) {
@@ -239,6 +253,13 @@ func (r *consumer) handleFetchErrors(ctx context.Context, fetches kgo.Fetches) e
 func isTransient(err error) bool {
 	if errors.Is(err, kerr.CorruptMessage) || errors.Is(err, kerr.KafkaStorageError) {
 		return false
+	}
+	if _, ok := errors.AsType[*kgo.ErrGroupSession](err); ok {
+		// The client rejoins after an outage or an expired session.
+		expired := errors.Is(err, kerr.UnknownMemberID) || errors.Is(err, kerr.IllegalGeneration)
+		if expired || cli.ExitStatusOf(err) == cli.ExitUnreachable {
+			return true
+		}
 	}
 	return kerr.IsRetriable(err) || kgo.IsRetryableBrokerErr(err) || errors.Is(err, context.DeadlineExceeded)
 }
@@ -319,14 +340,15 @@ func (r *consumer) verifyEndOffsets(ctx context.Context) error {
 	return nil
 }
 
+// inRange reports whether rec precedes the offset at which --exit stops.
+func (r *consumer) inRange(rec *kgo.Record) bool {
+	return !r.flags.exit || rec.Offset < r.ends[rec.Partition]
+}
+
 // accept reports whether rec should be printed. It counts every in-range data record as read, even if --key or --grep
 // filters it out.
 func (r *consumer) accept(rec *kgo.Record) bool {
-	end, bounded := r.ends[rec.Partition]
-	if r.flags.exit && (!bounded || rec.Offset >= end) {
-		return false
-	}
-	if rec.Attrs.IsControl() {
+	if !r.inRange(rec) || rec.Attrs.IsControl() {
 		return false
 	}
 	r.read++

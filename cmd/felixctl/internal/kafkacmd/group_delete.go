@@ -108,7 +108,7 @@ provided that none of them is subscribed to those topics.`,
 	del.Flags().StringArrayVar(&topics, "topic", nil,
 		"`topic` to select, as NAME or NAME:0,1,2 for specific partitions (repeatable)")
 	del.RunE = func(cmd *cobra.Command, args []string) error {
-		sc, err := parseScope(topics)
+		sc, err := a.resolveScope(cmd.Context(), topics)
 		if err != nil {
 			return err
 		}

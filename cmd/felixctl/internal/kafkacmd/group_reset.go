@@ -145,7 +145,7 @@ func (f *resetFlags) target(fl *pflag.FlagSet, now time.Time) (kafka.ResetTarget
 }
 
 func (a *app) resetOffsets(ctx context.Context, group string, f *resetFlags, t kafka.ResetTarget) error {
-	sc, err := parseScope(f.topics)
+	sc, err := a.resolveScope(ctx, f.topics)
 	if err != nil {
 		return err
 	}

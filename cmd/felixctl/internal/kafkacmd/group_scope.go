@@ -2,6 +2,7 @@ package kafkacmd
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,6 +15,21 @@ import (
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 )
+
+// resolveScope is like parseScope, but first resolves each topic name.
+func (a *app) resolveScope(ctx context.Context, list []string) (kafka.Scope, error) {
+	list = slices.Clone(list)
+	for i, text := range list {
+		if name, _, _ := strings.Cut(text, ":"); name != "" {
+			topic, err := a.resolveTopic(ctx, name)
+			if err != nil {
+				return nil, err
+			}
+			list[i] = topic + text[len(name):]
+		}
+	}
+	return parseScope(list)
+}
 
 // parseScope parses --topic values of the form NAME or NAME:0,1,2. A bare NAME overrides partition lists for that
 // topic.

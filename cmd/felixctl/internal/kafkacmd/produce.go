@@ -53,7 +53,11 @@ may or may not have been written.`,
 	cli.CompleteFlag(produce, "acks", "all", "1", "0")
 	produce.RunE = func(cmd *cobra.Command, args []string) error {
 		f.HasKey = cmd.Flags().Changed("key")
-		return a.produce(cmd, f, args)
+		topic, err := a.resolveTopic(cmd.Context(), args[0])
+		if err != nil {
+			return err
+		}
+		return a.produce(cmd, f, append([]string{topic}, args[1:]...))
 	}
 	return produce
 }
@@ -137,11 +141,11 @@ const defaultBatchBytes = 1_000_012
 func (a *app) maxBatchBytes(ctx context.Context, c *kafka.Client, topic string) int32 {
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
-	configs, err := describeConfigs(ctx, c, []string{topic})
+	configs, err := describeConfigs(ctx, c, topic)
 	if err != nil {
 		return 0 // the topic may not exist yet, or permission may be missing
 	}
-	for _, e := range configs[topic] {
+	for _, e := range configs {
 		if n, err := strconv.ParseInt(e.Value, 10, 64); e.Name == "max.message.bytes" && err == nil && n >= 512 {
 			return int32(min(n, recordio.MaxKafkaRecordBytes))
 		}

@@ -1,74 +1,179 @@
 package kafkacmd
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"math"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/units"
 )
 
-// configEntry is one topic config value and its source.
+// Names of topic configs.
+const (
+	configMaxAge      = "retention.ms"
+	configMaxSize     = "retention.bytes"
+	configCleanup     = "cleanup.policy"
+	configConsistency = "felix.consistency"
+)
+
+// Sources of a config value.
+const sourceTopic, sourceCluster = "set on topic", "cluster default"
+
+// configEntry is the effective value of a topic config and its source.
 type configEntry struct {
-	Name       string `json:"name"`
-	Value      string `json:"value"`
-	Source     string `json:"source"` // topic, broker or default
-	SetOnTopic bool   `json:"set_on_topic"`
-	Secret     bool   `json:"sensitive,omitempty"`
+	Name   string `json:"name"`
+	Value  string `json:"value"`
+	Source string `json:"source"`
+	Secret bool   `json:"sensitive,omitempty"`
 }
 
-// ConfigChange holds the old and new value of a config changed by "topic config".
-type ConfigChange struct {
-	Topic string `json:"topic"`
-	Name  string `json:"name"`
-	Old   string `json:"old"`
-	New   string `json:"new"`
+// configList holds the configs of one topic, sorted by name.
+type configList []configEntry
+
+func newConfigList(configs []kadm.Config) (list configList) {
+	for _, c := range configs {
+		e := configEntry{Name: c.Key, Value: c.MaybeValue(), Source: sourceCluster, Secret: c.Sensitive}
+		if c.Source.String() == "DYNAMIC_TOPIC_CONFIG" {
+			e.Source = sourceTopic
+		}
+		list = append(list, e)
+	}
+	slices.SortFunc(list, func(x, y configEntry) int { return strings.Compare(x.Name, y.Name) })
+	return list
+}
+
+// get returns the named config, or the zero value.
+func (l configList) get(name string) configEntry {
+	if i := slices.IndexFunc(l, func(e configEntry) bool { return e.Name == name }); i >= 0 {
+		return l[i]
+	}
+	return configEntry{}
+}
+
+// configLabels names the configs that are shown even if they have their default value.
+var configLabels = map[string]string{
+	configMaxAge: "max age", configMaxSize: "max size", configCleanup: "cleanup", configConsistency: "consistency",
+}
+
+// notable returns the configs that are set on the topic or have a label.
+func (l configList) notable() configList {
+	return slices.DeleteFunc(slices.Clone(l), func(e configEntry) bool {
+		return e.Source != sourceTopic && configLabels[e.Name] == ""
+	})
+}
+
+// ignores reports whether e is a retention limit that the cleanup policy does not apply.
+func (l configList) ignores(e configEntry) bool {
+	isLimit := e.Name == configMaxAge || e.Name == configMaxSize
+	return isLimit && e.Value != "-1" && l.get(configCleanup).Value == "compact"
+}
+
+// effective formats the effect of e and its source, as in "7 d, cluster default".
+func (l configList) effective(e configEntry) string {
+	text := cli.OrDash(e.Value)
+	n, err := strconv.ParseInt(e.Value, 10, 64)
+	switch {
+	case err != nil:
+	case l.ignores(e):
+		return "unlimited, because the topic is only compacted"
+	case n == math.MaxInt64, n == -1 && strings.HasPrefix(e.Name, "retention."):
+		text = "unlimited"
+	case n <= 0:
+	case strings.HasSuffix(e.Name, ".ms"):
+		text = units.FormatLimit(&n, milliseconds)
+	case e.Name == configMaxSize:
+		text = cli.FormatBytes(n) + " per partition"
+	case strings.HasSuffix(e.Name, ".bytes"):
+		text = cli.FormatBytes(n)
+	}
+	return text + ", " + e.Source
+}
+
+var milliseconds = []units.Unit{
+	{Suffix: " ms", Factor: 1},
+	{Suffix: " s", Factor: 1e3},
+	{Suffix: " min", Factor: 60e3},
+	{Suffix: " h", Factor: 3600e3},
+	{Suffix: " d", Factor: 86400e3},
+}
+
+func (a *app) warnIfCompacted(name cli.StreamName, l configList) {
+	if slices.ContainsFunc(l, func(e configEntry) bool { return e.Source == sourceTopic && l.ignores(e) }) {
+		a.Warnf("age and size limits have no effect on %s, because it is only compacted: "+
+			"apply them with felixctl topic set %[1]s -c cleanup.policy=compact,delete", name)
+	}
+}
+
+// describeConfigs returns the configuration of a Kafka topic.
+func describeConfigs(ctx context.Context, c *kafka.Client, topic string) (configList, error) {
+	responses, err := c.Admin.DescribeTopicConfigs(ctx, topic)
+	r, missing := responses.On(topic, nil)
+	return newConfigList(r.Configs), kafka.Wrap("read configuration of "+topic, cmp.Or(err, missing, r.Err), r.ErrMessage)
+}
+
+func (a *topicAdmin) configs(ctx context.Context, t *topic) (configList, error) {
+	if t.detail == nil {
+		return streamConfigs(t.stream), nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	defer cancel()
+	list, err := describeConfigs(ctx, a.kafka, t.detail.Topic)
+	for i, e := range list {
+		if e.Name == configConsistency && e.Value == "" { // the default depends on the number of replicas
+			_, replicas := t.counts()
+			level := cli.ResolveLevel(apitypes.ConsistencyAuto, replicas)
+			if t.stream != nil {
+				level = t.stream.Consistency
+			}
+			list[i].Value = strings.ToLower(level)
+		}
+	}
+	return list, err
 }
 
 func (a *app) topicConfigCommand() *cobra.Command {
-	var set, unset []string
-	var all bool
-	config := &cobra.Command{
+	var f configFlags
+	cmd := &cobra.Command{
 		Use: "config NAME", Short: "Show or change a topic's configuration", Args: configArgs,
-		Long: `Show the configs set on a topic, or all effective configs with --all. With --set or --unset, change the
-configs and print their old and new values.`,
-		Example: `  felixctl topic config orders --all
-  felixctl topic config orders --set retention.ms=3600000 --unset cleanup.policy`,
-		ValidArgsFunction: a.completeTopics,
+		Long: `Show a topic's retention, consistency and overridden configs, each with its effective value and source.
+Flags that change a config work as in felixctl topic set.`,
+		Example: "  felixctl topic config orders --all", ValidArgsFunction: a.completeTopic,
+		PreRunE: func(*cobra.Command, []string) error { return f.parse(cli.Consistencies) },
 	}
-	config.Flags().StringArrayVar(&set, "set", nil, "set a topic config as `name=value` (repeatable)")
-	config.Flags().StringArrayVar(&unset, "unset", nil,
-		"reset the config with this `name` to the server's default (repeatable)")
-	config.Flags().BoolVar(&all, "all", false, "include default values")
-	config.RunE = func(cmd *cobra.Command, args []string) error {
-		changes, err := parseChanges(set, unset)
+	f.registerUpdate(cmd, &a.ConfigPath)
+	all := cmd.Flags().Bool("all", false, "show every config")
+	cmd.RunE = a.withTopic(func(ctx context.Context, a *topicAdmin, t *topic) error {
+		if len(f.changes) > 0 {
+			return a.update(ctx, t, f.changes, nil)
+		}
+		a.addStream(ctx, t)
+		list, err := a.configs(ctx, t)
 		if err != nil {
 			return err
 		}
-		ctx, cancel := context.WithTimeout(cmd.Context(), a.Timeout)
-		defer cancel()
-		c, err := a.connect(ctx)
-		if err != nil {
-			return err
+		if !*all {
+			list = list.notable()
 		}
-		defer c.Close()
-		if _, err := lookupTopics(ctx, c, args); err != nil {
-			return err
+		var rows [][]string
+		for _, e := range list {
+			rows = append(rows, []string{e.Name, e.Value, list.effective(e)})
 		}
-		before, err := describeConfigs(ctx, c, args)
-		if err != nil {
-			return err
-		}
-		if len(changes) == 0 {
-			return a.printConfigs(before[args[0]], all)
-		}
-		return a.changeConfigs(ctx, c, args[0], changes, before[args[0]])
-	}
-	return config
+		a.warnIfCompacted(t.name, list)
+		return a.PrintResult(list, []string{"NAME", "VALUE", "IN EFFECT"}, rows)
+	})
+	return cmd
 }
 
 // configArgs requires exactly one topic name. It suggests --set if name=value is passed as a positional argument.
@@ -81,105 +186,132 @@ func configArgs(cmd *cobra.Command, args []string) error {
 	return cli.OneToNArgs(1)(cmd, args)
 }
 
-// parseChanges converts the --set and --unset values to config alterations, sorted by name.
-func parseChanges(set, unset []string) ([]kadm.AlterConfig, error) {
-	values, err := parseConfigs(set)
-	if err != nil {
-		return nil, err
+func (a *app) topicSetCommand() *cobra.Command {
+	var f configFlags
+	var factor cli.FactorFlags
+	cmd := &cobra.Command{
+		Use: "set NAME", Short: "Change a topic's retention, consistency, replicas or configs", Args: configArgs,
+		Example: "  felixctl topic set orders --retention-secs 1d --consistency quorum\n" +
+			"  felixctl topic set orders -c max.message.bytes=4000000 --reset cleanup.policy",
+		ValidArgsFunction: a.completeTopic,
 	}
-	var out []kadm.AlterConfig
-	for name, v := range values {
-		out = append(out, kadm.AlterConfig{Op: kadm.SetConfig, Name: name, Value: v})
-	}
-	for _, name := range unset {
-		if _, both := values[name]; both || strings.Contains(name, "=") {
-			return nil, cli.UsageErrorf("invalid --unset %q: expected a config name that is not also passed to --set",
-				name)
+	f.registerUpdate(cmd, &a.ConfigPath)
+	factor.Register(cmd)
+	cmd.PreRunE = func(*cobra.Command, []string) error {
+		if err := f.parse(cli.Consistencies); err != nil || len(f.changes) > 0 || factor.Requested(cmd) != nil {
+			return err
 		}
-		out = append(out, kadm.AlterConfig{Op: kadm.DeleteConfig, Name: name})
+		return cli.UsageErrorf("nothing to change: specify --retention-secs, --retention-bytes, --replicas, " +
+			"--consistency, --set or --reset")
 	}
-	slices.SortFunc(out, func(x, y kadm.AlterConfig) int { return strings.Compare(x.Name, y.Name) })
-	return out, nil
+	cmd.RunE = a.withTopic(func(ctx context.Context, a *topicAdmin, t *topic) error {
+		replicas := factor.Requested(cmd)
+		if err := a.update(ctx, t, f.changes, replicas); err != nil || replicas == nil {
+			return err
+		}
+		s := t.stream
+		of := apitypes.ShardName{TenantID: s.TenantID, Namespace: s.Namespace, Kind: "stream", Stream: s.Stream}
+		return factor.Follow(ctx, a.control, of, s.Consistency)
+	})
+	return cmd
 }
 
-// describeConfigs returns the configuration of each topic, sorted by name.
-func describeConfigs(ctx context.Context, c *kafka.Client, topics []string) (map[string][]configEntry, error) {
-	responses, err := c.Admin.DescribeTopicConfigs(ctx, topics...)
-	if err != nil {
-		return nil, kafka.Wrap("read configuration", err, "")
-	}
-	out := map[string][]configEntry{}
-	for _, r := range responses {
-		if r.Err != nil {
-			return nil, kafka.Wrap("read configuration of "+r.Name, r.Err, r.ErrMessage)
-		}
-		for _, e := range r.Configs {
-			entry := configEntry{Name: e.Key, Value: e.MaybeValue(), Source: "broker", Secret: e.Sensitive}
-			switch e.Source.String() {
-			case "DYNAMIC_TOPIC_CONFIG":
-				entry.Source, entry.SetOnTopic = "topic", true
-			case "DEFAULT_CONFIG":
-				entry.Source = "default"
-			}
-			out[r.Name] = append(out[r.Name], entry)
-		}
-		slices.SortFunc(out[r.Name], func(x, y configEntry) int { return strings.Compare(x.Name, y.Name) })
-	}
-	return out, nil
+// ConfigChange holds the old and new value of a config changed by "topic set".
+type ConfigChange struct {
+	Topic string `json:"topic"`
+	Name  string `json:"name"`
+	Old   string `json:"before"`
+	New   string `json:"after"`
 }
 
-// printConfigs prints the configs that are set on the topic. If all is set, it includes the defaults.
-func (a *app) printConfigs(entries []configEntry, all bool) error {
-	shown := []configEntry{}
-	var rows [][]string
-	for _, e := range entries {
-		if !all && !e.SetOnTopic {
-			continue
-		}
-		shown = append(shown, e)
-		rows = append(rows, []string{e.Name, e.Value, e.Source})
-	}
-	if len(shown) == 0 {
-		a.Infof("the topic has no config overrides; use --all to show defaults")
-		if !a.WantsJSON() {
-			return nil // skip the header of an empty table
-		}
-	}
-	return a.PrintResult(shown, []string{"NAME", "VALUE", "SOURCE"}, rows)
-}
-
-func (a *app) changeConfigs(
-	ctx context.Context, c *kafka.Client, topic string, changes []kadm.AlterConfig, before []configEntry,
-) error {
-	responses, err := c.Admin.AlterTopicConfigs(ctx, changes, topic)
-	if err != nil {
-		return kafka.Wrap("change configuration", err, "")
-	}
-	for _, r := range responses {
-		if r.Err != nil {
-			return kafka.Wrap("change configuration of "+topic, r.Err, r.ErrMessage)
-		}
-	}
-	after, err := describeConfigs(ctx, c, []string{topic})
+// update changes the configs of t, and its number of replicas unless that is nil. It prints the old and new values.
+func (a *topicAdmin) update(ctx context.Context, t *topic, changes configChanges, replicas *int64) error {
+	before, err := a.configs(ctx, t)
 	if err != nil {
 		return err
 	}
-	value := func(list []configEntry, name string) string {
-		for _, e := range list {
-			if e.Name == name {
-				return e.Value
-			}
-		}
-		return ""
+	_, oldReplicas := t.counts()
+	if err := a.alter(ctx, t, changes, replicas); err != nil {
+		return err
 	}
-	out := make([]ConfigChange, 0, len(changes))
+	after, err := a.awaitConfigs(ctx, t, changes)
+	if err != nil {
+		return err
+	}
+	var out []ConfigChange
 	var rows [][]string
-	for _, ch := range changes {
-		line := ConfigChange{
-			Topic: topic, Name: ch.Name, Old: value(before, ch.Name), New: value(after[topic], ch.Name),
-		}
-		out = append(out, line)
-		rows = append(rows, []string{line.Name, line.Old, line.New})
+	add := func(name, from, to, effect string) {
+		out = append(out, ConfigChange{Topic: t.name.String(), Name: name, Old: from, New: to})
+		rows = append(rows, []string{name, from, to, effect})
 	}
-	return a.PrintResult(out, []string{"NAME", "BEFORE", "AFTER"}, rows)
+	for _, e := range after {
+		old := before.get(e.Name)
+		if _, requested := changes[e.Name]; requested || e.Name == configConsistency && e != old {
+			add(e.Name, old.Value, e.Value, after.effective(e))
+		}
+	}
+	if replicas != nil {
+		add("replicas", fmt.Sprint(oldReplicas), fmt.Sprint(*replicas), "")
+	}
+	a.warnIfCompacted(t.name, after)
+	return a.PrintResult(out, []string{"NAME", "BEFORE", "AFTER", "IN EFFECT"}, rows)
+}
+
+// alter applies the changes in one request if either protocol can express them all.
+func (a *topicAdmin) alter(ctx context.Context, t *topic, changes configChanges, replicas *int64) error {
+	if t.detail != nil && replicas == nil {
+		return a.alterConfigs(ctx, t.detail.Topic, changes)
+	}
+	if err := a.requireControl("--replicas"); err != nil {
+		return err
+	}
+	patch, err := streamPatch(changes)
+	if err == nil {
+		patch.ReplicationFactor = replicas
+		return a.patchStream(ctx, t, patch)
+	} else if t.detail == nil {
+		return err
+	}
+	if err := a.alterConfigs(ctx, t.detail.Topic, changes); err != nil {
+		return err
+	}
+	err = a.patchStream(ctx, t, apitypes.StreamPatch{ReplicationFactor: replicas})
+	return cli.WithOp("changed the configs, but not the replicas", err)
+}
+
+func (a *topicAdmin) alterConfigs(ctx context.Context, topic string, changes configChanges) error {
+	var list []kadm.AlterConfig
+	for name, value := range changes {
+		op := kadm.SetConfig
+		if value == nil {
+			op = kadm.DeleteConfig
+		}
+		list = append(list, kadm.AlterConfig{Op: op, Name: name, Value: value})
+	}
+	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	defer cancel()
+	responses, err := a.kafka.Admin.AlterTopicConfigs(ctx, list, topic)
+	r, missing := responses.On(topic, nil)
+	return kafka.Wrap("change configuration of "+topic, cmp.Or(err, missing, r.Err), r.ErrMessage)
+}
+
+// awaitConfigs returns the configs of t after a change, which may take a moment to reach the responding broker. It
+// gives up waiting without an error, because the server may have normalized a value.
+func (a *topicAdmin) awaitConfigs(ctx context.Context, t *topic, changes configChanges) (configList, error) {
+	stale := func(e configEntry) bool {
+		value, changed := changes[e.Name]
+		if value == nil {
+			return changed && e.Source == sourceTopic
+		}
+		return e.Value != *value
+	}
+	for retries := 10; ; retries-- {
+		list, err := a.configs(ctx, t)
+		if err != nil || retries == 0 || !slices.ContainsFunc(list, stale) {
+			return list, err
+		}
+		if err := await.Sleep(ctx, 50*time.Millisecond); err != nil {
+			return nil, err
+		}
+	}
 }

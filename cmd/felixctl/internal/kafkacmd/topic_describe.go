@@ -1,10 +1,10 @@
 package kafkacmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -17,90 +17,113 @@ import (
 
 // TopicInfo is the output of "topic describe" for one topic.
 type TopicInfo struct {
-	Name       string            `json:"name"`
-	ID         string            `json:"id"`
-	IDBase64   string            `json:"id_base64"` // the encoding used by Kafka's tools
-	Internal   bool              `json:"internal"`
-	Config     map[string]string `json:"config"` // topic-level overrides only
-	Partitions []PartitionInfo   `json:"partitions"`
+	Name       string          `json:"topic"`
+	ID         string          `json:"id,omitempty"`
+	IDBase64   string          `json:"id_base64,omitempty"` // the encoding used by Kafka's tools
+	Internal   bool            `json:"internal"`
+	Durable    bool            `json:"durable"`
+	Replicas   int             `json:"replicas"`
+	Routing    string          `json:"routing,omitempty"`
+	Configs    configList      `json:"configs"` // as in "topic config"
+	Partitions []PartitionInfo `json:"partitions"`
 }
 
 // PartitionInfo describes one partition in the output of "topic describe". Unknown numbers are -1.
 type PartitionInfo struct {
 	Partition int32   `json:"partition"`
 	Leader    int32   `json:"leader"`
+	Node      string  `json:"node_id,omitempty"` // of the leader
 	Epoch     int32   `json:"leader_epoch"`
 	Replicas  []int32 `json:"replicas"`
 	InSync    []int32 `json:"in_sync"`
 	Start     int64   `json:"log_start_offset"`
 	End       int64   `json:"high_watermark"`
-	Bytes     int64   `json:"bytes"`
+	Bytes     int64   `json:"size_bytes"`
 	Error     string  `json:"error,omitempty"`
 }
 
 func (a *app) topicDescribeCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: "describe NAME...", Aliases: []string{"info"},
-		Short: "Show a topic's partitions, offsets and configuration", Args: cli.OneToNArgs(0),
-		Example:           "  felixctl topic describe orders",
-		ValidArgsFunction: a.completeTopics,
-		RunE: func(cmd *cobra.Command, names []string) error {
-			ctx, cancel := context.WithTimeout(cmd.Context(), a.Timeout)
-			defer cancel()
-			c, err := a.connect(ctx)
-			if err != nil {
+	cmd := &cobra.Command{
+		Use: "describe NAME...", Aliases: []string{"info", "show"},
+		Short: "Show a topic's settings, partitions, offsets and sizes", Args: cli.OneToNArgs(0),
+		Example: "  felixctl topic describe orders", ValidArgsFunction: a.completeTopics,
+	}
+	nodes := cmd.Flags().Bool("shards", false,
+		"also show the node that leads each partition; requires the control API and node.view on the cluster")
+	cmd.RunE = a.withTopicAdmin(func(ctx context.Context, a *topicAdmin, args []string) error {
+		topics, err := a.find(ctx, args)
+		if err != nil {
+			return err
+		}
+		infos := make([]TopicInfo, len(topics))
+		for i, t := range topics {
+			if infos[i], err = a.describe(ctx, t); err != nil {
 				return err
 			}
-			defer c.Close()
-			infos, err := describeTopics(ctx, c, names)
-			if err != nil {
-				return err
-			}
-			if a.WantsJSON() {
-				return a.PrintResult(infos, nil, nil)
-			}
-			for i, info := range infos {
-				if err := a.printTopic(info, i > 0); err != nil {
-					return err
+			if *nodes || t.detail == nil {
+				if err := a.addNodes(ctx, t.name, infos[i].Partitions); err != nil && *nodes {
+					a.Warnf("cannot show nodes: %v", err)
 				}
 			}
-			return nil
-		},
-	}
-}
-
-func describeTopics(ctx context.Context, c *kafka.Client, names []string) ([]TopicInfo, error) {
-	details, err := lookupTopics(ctx, c, names)
-	if err != nil {
-		return nil, err
-	}
-	ranges, err := c.LogRanges(ctx, names)
-	if err != nil {
-		return nil, err
-	}
-	sizes := partitionSizes(ctx, c, details)
-	configs, err := describeConfigs(ctx, c, names)
-	if err != nil {
-		return nil, err
-	}
-	infos := make([]TopicInfo, 0, len(names))
-	for _, t := range details.Sorted() {
-		id := ids.TopicID(t.ID)
-		info := TopicInfo{
-			Name: t.Topic, ID: id.String(), IDBase64: id.Base64(), Internal: t.IsInternal, Config: map[string]string{},
-			Partitions: []PartitionInfo{},
 		}
-		for _, e := range configs[t.Topic] {
-			if e.SetOnTopic {
-				info.Config[e.Name] = e.Value
+		if a.WantsJSON() {
+			return a.PrintResult(infos, nil, nil)
+		}
+		for i, info := range infos {
+			if err := a.printTopic(info, i > 0); err != nil {
+				return err
 			}
 		}
-		for _, p := range t.Partitions.Sorted() {
-			info.Partitions = append(info.Partitions, describePartition(p, ranges, sizes))
-		}
-		infos = append(infos, info)
+		return nil
+	})
+	return cmd
+}
+
+func (a *topicAdmin) describe(ctx context.Context, t *topic) (TopicInfo, error) {
+	a.addStream(ctx, t)
+	configs, err := a.configs(ctx, t)
+	if err != nil {
+		return TopicInfo{}, err
 	}
-	return infos, nil
+	partitions, replicas := t.counts()
+	info := TopicInfo{
+		Name: t.name.String(), Durable: t.durable(), Replicas: replicas, Routing: t.routing(),
+		Configs: configs.notable(),
+	}
+	if t.detail == nil {
+		for p := range int32(partitions) {
+			info.Partitions = append(info.Partitions,
+				PartitionInfo{Partition: p, Leader: -1, Epoch: -1, Start: -1, End: -1, Bytes: -1})
+		}
+		return info, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	defer cancel()
+	ranges, err := a.kafka.LogRanges(ctx, []string{info.Name})
+	if err != nil {
+		return info, err
+	}
+	sizes := partitionSizes(ctx, a.kafka, kadm.TopicDetails{info.Name: *t.detail})
+	id := ids.TopicID(t.detail.ID)
+	info.ID, info.IDBase64, info.Internal = id.String(), id.Base64(), t.detail.IsInternal
+	for _, p := range t.detail.Partitions.Sorted() {
+		info.Partitions = append(info.Partitions, describePartition(p, ranges, sizes))
+	}
+	return info, nil
+}
+
+// addNodes adds the node name of each partition's leader.
+func (a *topicAdmin) addNodes(ctx context.Context, name cli.StreamName, partitions []PartitionInfo) error {
+	if err := a.requireControl("--shards"); err != nil {
+		return err
+	}
+	shards, err := a.control.StreamShards(ctx, a.control.Tenant, name.Namespace, name.Stream)
+	for _, s := range shards {
+		if s.Shard < len(partitions) {
+			partitions[s.Shard].Node, partitions[s.Shard].Epoch = s.Leader, int32(s.Generation)
+		}
+	}
+	return err
 }
 
 func describePartition(
@@ -126,23 +149,32 @@ func describePartition(
 }
 
 func (a *app) printTopic(info TopicInfo, separator bool) error {
-	fields := [][]string{{"topic", info.Name}, {"id", info.ID}}
-	for _, k := range slices.Sorted(maps.Keys(info.Config)) {
-		fields = append(fields, []string{"config", k + "=" + info.Config[k]})
+	fields := slices.DeleteFunc([][]string{
+		{"topic", info.Name},
+		{"id", info.ID},
+		{"partitions", fmt.Sprint(len(info.Partitions))},
+		{"replicas", fmt.Sprint(info.Replicas)},
+		{"durable", cli.YesNo(info.Durable)},
+		{"routing", info.Routing},
+	}, func(field []string) bool { return field[1] == "" })
+	for _, e := range info.Configs {
+		fields = append(fields, []string{cmp.Or(configLabels[e.Name], e.Name), info.Configs.effective(e)})
 	}
 	if err := errors.Join(a.PrintSeparator(separator), a.PrintFields(fields), a.PrintSeparator(true)); err != nil {
 		return err
 	}
 	header := []string{"PARTITION", "LEADER", "EPOCH", "REPLICAS", "IN SYNC", "START", "HIGH WATERMARK", "SIZE"}
 	rows, failures := make([][]string, len(info.Partitions)), make([]string, len(info.Partitions))
+	nodes := make([]string, len(rows))
 	for i, p := range info.Partitions {
 		rows[i] = []string{
 			fmt.Sprint(p.Partition), cli.IntOrDash(int64(p.Leader)), cli.IntOrDash(int64(p.Epoch)),
-			cli.JoinCommas(p.Replicas), cli.JoinCommas(p.InSync),
+			cli.OrDash(cli.JoinCommas(p.Replicas)), cli.OrDash(cli.JoinCommas(p.InSync)),
 			cli.IntOrDash(p.Start), cli.IntOrDash(p.End), cli.FormatBytes(p.Bytes),
 		}
-		failures[i] = p.Error
+		nodes[i], failures[i] = p.Node, p.Error
 	}
+	header, rows = cli.WithOptionalColumn(header, rows, "NODE", nodes)
 	header, rows = cli.WithOptionalColumn(header, rows, "ERROR", failures)
 	return a.PrintTable(header, rows)
 }

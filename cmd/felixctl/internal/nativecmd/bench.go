@@ -35,7 +35,7 @@ const (
 // the delivery (latency and fanout).
 type BenchResult struct {
 	Bench       string  `json:"bench"`
-	Stream      string  `json:"stream"`
+	Stream      string  `json:"topic"`
 	Records     int     `json:"records"`
 	Bytes       int     `json:"record_bytes"`
 	Concurrency int     `json:"concurrency"`
@@ -88,15 +88,15 @@ func (a *app) benchSubcommand(
 			return err
 		}
 		return a.withConn(func(ctx context.Context, n *Conn, args []string) error {
-			b := &benchRun{flags: f, stream: n.StreamRef(args[0]), start: time.Now()}
+			s, _, err := n.findStream(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			b := &benchRun{flags: f, stream: s, start: time.Now()}
 			_, _ = rand.Read(b.id[:]) // never fails
 			b.result = BenchResult{
 				Bench: name, Stream: b.stream.String(), Bytes: f.size, Concurrency: f.concurrency, Fanout: f.fanout,
 			}
-			if _, err := n.shardCount(ctx, b.stream); err != nil {
-				return err
-			}
-			var err error
 			if b.publisher, err = n.NewPublisher(b.stream, client.PublisherOptions{AckOnCommit: true, DeliveryTimeout: a.Timeout}); err != nil {
 				return n.WrapError(ctx, "publish to "+b.stream.String(), err)
 			}

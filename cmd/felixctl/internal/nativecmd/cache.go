@@ -34,7 +34,7 @@ func AddCacheCommands(shared *cli.App, root *cobra.Command) {
 // cacheJSON is the JSON form of an entry or change. A value that is not valid UTF-8 goes in ValueBase64.
 type cacheJSON struct {
 	Event       client.CacheEventKind `json:"event,omitempty"`
-	Shard       *uint32               `json:"shard,omitempty"`
+	Shard       *uint32               `json:"partition,omitempty"`
 	Key         string                `json:"key"`
 	Value       *string               `json:"value,omitempty"`
 	ValueBase64 string                `json:"value_base64,omitempty"`

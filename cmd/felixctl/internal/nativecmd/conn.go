@@ -18,7 +18,6 @@ import (
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
-	"github.com/felixlog/felix/internal/ids"
 )
 
 const (
@@ -105,9 +104,15 @@ func (n *Conn) Disconnect() {
 	_ = n.Close()
 }
 
-// StreamRef qualifies a stream name with the configured namespace.
-func (n *Conn) StreamRef(name string) client.Stream {
-	return client.Stream{Namespace: n.app.Namespace, Name: name}
+// findStream resolves a stream argument, and returns the stream and its number of shards.
+func (n *Conn) findStream(ctx context.Context, arg string) (client.Stream, int, error) {
+	name, err := n.app.ResolveStream(ctx, arg)
+	if err != nil {
+		return client.Stream{}, 0, err
+	}
+	s := client.Stream{Namespace: name.Namespace, Name: name.Stream}
+	count, err := n.shardCount(ctx, s)
+	return s, count, err
 }
 
 // shardCount returns the number of shards in a stream. It reports a nonexistent stream after streamLookupTimeout.
@@ -119,14 +124,7 @@ func (n *Conn) shardCount(ctx context.Context, s client.Stream) (int, error) {
 		count, err = n.Shards(ctx, s) // the server is only slow, so retry with the full timeout
 	}
 	if errors.Is(err, client.ErrNotFound) {
-		in := ""
-		if s.Namespace != ids.DefaultNamespace {
-			in = " -n " + s.Namespace
-		}
-		err = cli.NotFoundErrorf("no stream %s in namespace %s: see felixctl stream ls%s, "+
-			"or create it with felixctl stream create %[1]s%[3]s",
-			s.Name, s.Namespace, in)
-		return 0, cli.WithNotFoundHint(err, cli.DottedNameHint(s.Namespace, s.Name))
+		return 0, cli.StreamName{Namespace: s.Namespace, Stream: s.Name}.NotFound()
 	}
 	return count, n.WrapError(ctx, "stream "+s.String(), err)
 }
@@ -185,7 +183,7 @@ func (n *Conn) serverError(op string, serverErr *client.Error) error {
 	status, hint := cli.ExitRejected, ""
 	switch serverErr.Code {
 	case client.CodeNotFound:
-		status, hint = cli.ExitNotFound, "see felixctl stream ls, or create it with felixctl stream create"
+		status, hint = cli.ExitNotFound, "see felixctl topic list, or create it with felixctl topic create"
 	case client.CodeUnauthenticated:
 		hint = cli.TokenHint(n.token, auth.AudienceBroker, n.tenant)
 	case client.CodeForbidden:

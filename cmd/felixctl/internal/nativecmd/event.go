@@ -12,13 +12,13 @@ import (
 // EventJSON is the JSON form of a record printed by sub. A payload that is not valid UTF-8 goes in PayloadBase64. The
 // offset and timestamps are null for in-memory streams.
 type EventJSON struct {
-	Stream        string  `json:"stream"`
-	Shard         int32   `json:"shard"`
+	Stream        string  `json:"topic"`
+	Shard         int32   `json:"partition"`
 	Offset        *int64  `json:"offset"`
 	Timestamp     *string `json:"timestamp"`
 	TimestampMs   *int64  `json:"timestamp_ms"`
-	Payload       *string `json:"payload,omitempty"`
-	PayloadBase64 *string `json:"payload_base64,omitempty"`
+	Payload       *string `json:"value,omitempty"`
+	PayloadBase64 *string `json:"value_base64,omitempty"`
 }
 
 // appendEvent appends r to dst as one line of EventJSON.

@@ -45,7 +45,7 @@ type ShardView struct {
 	Serving    bool           `json:"serving"`
 	Reason     string         `json:"reason,omitempty"` // set if Serving is false
 	Detail     string         `json:"detail,omitempty"`
-	Generation *int64         `json:"generation"`
+	Generation *int64         `json:"leader_epoch"`
 	Leader     string         `json:"leader"`
 	Tail       *int64         `json:"tail"`
 	Committed  *int64         `json:"committed"`
@@ -81,8 +81,7 @@ func (a *app) inspectShardCommand() *cobra.Command {
 	}
 	inspect.Flags().Uint32Var(&shard, "shard", 0, "shard number")
 	inspect.RunE = a.withConn(func(ctx context.Context, n *Conn, args []string) error {
-		s := n.StreamRef(args[0])
-		total, err := n.shardCount(ctx, s)
+		s, total, err := n.findStream(ctx, args[0])
 		if err != nil {
 			return err
 		}
@@ -189,9 +188,8 @@ type BrokerSubs struct {
 // SubRow describes one subscription, as reported by its broker.
 type SubRow struct {
 	Tenant       string `json:"tenant_id"`
-	Namespace    string `json:"namespace"`
-	Stream       string `json:"stream"`
-	Shard        uint32 `json:"shard"`
+	Stream       string `json:"topic"`
+	Shard        uint32 `json:"partition"`
 	Subscriber   uint64 `json:"subscriber_id"`
 	Subscription uint64 `json:"subscription_id"`
 	Connection   string `json:"connection"`
@@ -202,7 +200,7 @@ type SubRow struct {
 	Dropped      int64  `json:"dropped"`
 	Position     *int64 `json:"position"`
 	Tail         int64  `json:"tail"`
-	Behind       *int64 `json:"behind"`
+	Behind       *int64 `json:"lag"`
 	AgeMs        int64  `json:"age_ms"`
 }
 
@@ -221,7 +219,11 @@ func (a *app) inspectSubsCommand() *cobra.Command {
 	inspect.RunE = a.withConn(func(ctx context.Context, n *Conn, args []string) error {
 		filter := client.SubscriptionFilter{Dropping: dropping}
 		if len(args) == 1 {
-			filter.Namespace, filter.Stream = a.Namespace, args[0]
+			name, err := a.ResolveStream(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			filter.Namespace, filter.Stream = name.Namespace, name.Stream
 		}
 		if shard >= 0 {
 			only := uint32(min(shard, 1<<31))
@@ -268,7 +270,7 @@ func (n *Conn) brokerNames(ctx context.Context) (map[string]string, error) {
 
 func newSubRow(v *client.SubscriptionView) SubRow {
 	r := SubRow{
-		Tenant: v.Tenant, Namespace: v.Stream.Namespace, Stream: v.Stream.Name, Shard: v.Shard,
+		Tenant: v.Tenant, Stream: v.Stream.String(), Shard: v.Shard,
 		Subscriber:   v.SubscriberID,
 		Subscription: v.SubscriptionID, Connection: v.Peer, Principal: v.Principal, Policy: v.Policy, Queued: v.Depth,
 		Capacity: v.Capacity,
@@ -283,7 +285,7 @@ func newSubRow(v *client.SubscriptionView) SubRow {
 
 func (r *SubRow) cells(node string) []string {
 	return []string{
-		node, fmt.Sprintf("%s/%d", client.Stream{Namespace: r.Namespace, Name: r.Stream}, r.Shard),
+		node, fmt.Sprintf("%s/%d", r.Stream, r.Shard),
 		strconv.FormatUint(r.Subscriber, 10),
 		cli.OrDash(r.Connection),
 		cli.OrDash(r.Principal), r.Policy, fmt.Sprintf("%d/%d", r.Queued, r.Capacity), strconv.FormatInt(r.Dropped, 10),

@@ -86,8 +86,8 @@ type publisher struct {
 }
 
 func (n *Conn) pub(ctx context.Context, f *pubFlags, o client.PublisherOptions, args []string) error {
-	s := n.StreamRef(args[0])
-	if _, err := n.shardCount(ctx, s); err != nil {
+	s, _, err := n.findStream(ctx, args[0])
+	if err != nil {
 		return err
 	}
 	p, err := n.NewPublisher(s, o)
@@ -197,7 +197,7 @@ func (w *publisher) send(readCtx, sendCtx context.Context, line []byte, onAck fu
 // PublishedRange is the range of offsets that pub wrote to one shard. The offsets are nil if the server did not report
 // them.
 type PublishedRange struct {
-	Shard   int32  `json:"shard"`
+	Shard   int32  `json:"partition"`
 	Records int    `json:"records"`
 	First   *int64 `json:"first_offset"`
 	Last    *int64 `json:"last_offset"`
@@ -224,7 +224,7 @@ func (w *publisher) report(failure error) error {
 	}
 	if w.app.WantsJSON() {
 		out := map[string]any{
-			"stream": w.acks.Topic, "published": n, "unacknowledged": pending, "offsets": ranges,
+			"topic": w.acks.Topic, "published": n, "unacknowledged": pending, "offsets": ranges,
 			"without_offset": noOffset,
 		}
 		if noOffset > 0 {

@@ -36,8 +36,7 @@ func (a *app) queueCommand() *cobra.Command {
 func (a *app) withQueue(cmd *cobra.Command, work func(context.Context, *queueTarget, []string) error) *cobra.Command {
 	cmd.ValidArgsFunction = a.completeStream
 	cmd.RunE = a.withConn(func(ctx context.Context, n *Conn, args []string) error {
-		s := n.StreamRef(args[0])
-		count, err := n.shardCount(ctx, s)
+		s, count, err := n.findStream(ctx, args[0])
 		if err != nil {
 			return err
 		}
@@ -52,7 +51,7 @@ func (a *app) withQueue(cmd *cobra.Command, work func(context.Context, *queueTar
 
 // QueueRow describes a queue group on one shard. Position is -1 if the group has not used the shard.
 type QueueRow struct {
-	Shard       uint32 `json:"shard"`
+	Shard       uint32 `json:"partition"`
 	Position    int64  `json:"position"`
 	End         int64  `json:"end"`
 	InFlight    int64  `json:"in_flight"`

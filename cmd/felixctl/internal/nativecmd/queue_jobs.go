@@ -11,14 +11,16 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
 )
 
 // JobRow describes a record of a work queue. Only queue poll sets Attempts and Value.
 type JobRow struct {
-	Shard    uint32 `json:"shard"`
-	Offset   int64  `json:"offset"`
-	Attempts int    `json:"attempts,omitempty"`
-	Value    []byte `json:"value_base64,omitempty"`
+	Shard       uint32  `json:"partition"`
+	Offset      int64   `json:"offset"`
+	Attempts    int     `json:"attempts,omitempty"`
+	Value       *string `json:"value,omitempty"`
+	ValueBase64 string  `json:"value_base64,omitempty"` // replaces a Value that is not UTF-8
 }
 
 func (r JobRow) id() string { return fmt.Sprintf("%d:%d", r.Shard, r.Offset) }
@@ -51,7 +53,8 @@ visibility timeout unless you acknowledge it with felixctl queue ack.`,
 				return q.wrapError(ctx, shard, err)
 			}
 			for _, j := range jobs {
-				row := JobRow{j.Shard, j.Offset, j.Attempts, j.Value}
+				row := JobRow{Shard: j.Shard, Offset: j.Offset, Attempts: j.Attempts}
+				row.Value, row.ValueBase64 = recordio.TextOrBase64(j.Value)
 				if err := list.Add(row, row.id(), strconv.Itoa(j.Attempts), cli.EscapeUnprintable(string(j.Value))); err != nil {
 					return err
 				}

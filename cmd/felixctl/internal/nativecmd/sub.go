@@ -100,12 +100,16 @@ func (a *app) sub(ctx context.Context, f *subFlags, name string) error {
 		return err
 	}
 	defer n.Disconnect()
+	s, total, err := n.findStream(ctx, name)
+	if err != nil {
+		return err
+	}
 	r := &subscriber{
-		Conn: n, flags: f, stream: n.StreamRef(name), print: printer, out: bufio.NewWriterSize(a.Proc.Out, 64<<10),
+		Conn: n, flags: f, stream: s, print: printer, out: bufio.NewWriterSize(a.Proc.Out, 64<<10),
 		lastProgress: time.Now(),
 	}
 	n.monitor.SetReporting(true)
-	err = r.run(ctx, plan)
+	err = r.run(ctx, plan, total)
 	n.monitor.SetReporting(false)
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		err = nil // an interrupt is the normal way to stop an unbounded read
@@ -163,11 +167,7 @@ func (f *subFlags) parse(now time.Time) (p subPlan, err error) {
 // run prints the records that plan selects. It subscribes if it may have to wait for new records, and uses range reads
 // otherwise. A subscription cannot detect the end of a range whose last offset holds no event, such as a leader change
 // marker.
-func (r *subscriber) run(ctx context.Context, plan subPlan) error {
-	total, err := r.shardCount(ctx, r.stream)
-	if err != nil {
-		return err
-	}
+func (r *subscriber) run(ctx context.Context, plan subPlan, total int) error {
 	shards, err := r.flags.selectShards(r.stream, total)
 	if err != nil {
 		return err

@@ -8,14 +8,15 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // OwnerRow describes the leader of one shard. Replicas and State are set only if the control API is available.
 type OwnerRow struct {
-	Shard       int      `json:"shard"`
+	Shard       int      `json:"partition"`
 	Leader      string   `json:"leader"`
 	Addr        string   `json:"addr"`
-	Generation  int64    `json:"generation"`
+	Generation  int64    `json:"leader_epoch"`
 	Unavailable string   `json:"unavailable,omitempty"` // reason the shard is not being served
 	Replicas    []string `json:"replicas,omitzero"`
 	State       string   `json:"state,omitempty"`
@@ -29,10 +30,9 @@ type BrokerRow struct {
 
 // TopologyView is the output of the topology command.
 type TopologyView struct {
-	Stream    string      `json:"stream"`
-	Namespace string      `json:"namespace"`
-	Shards    []OwnerRow  `json:"shards"`
-	Brokers   []BrokerRow `json:"brokers"`
+	Stream  string      `json:"topic"`
+	Shards  []OwnerRow  `json:"partitions"`
+	Brokers []BrokerRow `json:"brokers"`
 }
 
 func (a *app) topologyCommand() *cobra.Command {
@@ -54,15 +54,15 @@ token with sufficient permissions is configured, also show each shard's replicas
 }
 
 func (n *Conn) topology(ctx context.Context, name string) (*TopologyView, error) {
-	s := n.StreamRef(name)
-	if _, err := n.shardCount(ctx, s); err != nil {
+	s, _, err := n.findStream(ctx, name)
+	if err != nil {
 		return nil, err
 	}
 	owners, err := n.Owners(ctx, s)
 	if err != nil {
 		return nil, n.WrapError(ctx, "stream "+s.String(), err)
 	}
-	view := &TopologyView{Stream: name, Namespace: n.app.Namespace, Brokers: []BrokerRow{}}
+	view := &TopologyView{Stream: s.String(), Brokers: []BrokerRow{}}
 	for _, o := range owners {
 		view.Shards = append(view.Shards, OwnerRow{
 			Shard: int(o.Shard), Leader: o.NodeID, Addr: o.Addr, Generation: int64(o.Generation),
@@ -91,7 +91,8 @@ func (a *app) addAssignments(ctx context.Context, n *Conn, view *TopologyView) b
 		return false
 	}
 	defer c.Close()
-	shards, err := c.StreamShards(ctx, n.tenant, view.Namespace, view.Stream)
+	namespace, stream := ids.ParseStreamName(view.Stream)
+	shards, err := c.StreamShards(ctx, n.tenant, namespace, stream)
 	if err != nil {
 		a.Warnf("cannot show replicas and shard states: %v", err)
 		return false

@@ -1,4 +1,4 @@
-package admincmd
+package cli
 
 import (
 	"testing"
@@ -6,7 +6,7 @@ import (
 
 func TestEnumParseIgnoresCaseAndSeparators(t *testing.T) {
 	for _, s := range []string{"JumpHash", "jump-hash", "jump_hash", "JUMPHASH"} {
-		if got, err := routings.parse("routing", s); err != nil || got != "jump_hash" {
+		if got, err := (Enum{"modulo", "jump_hash"}).Parse("routing", s); err != nil || got != "jump_hash" {
 			t.Errorf("%s: got %s, %v", s, got, err)
 		}
 	}

@@ -1,18 +1,10 @@
-package admincmd
+package cli
 
 import (
 	"testing"
 
 	"github.com/felixlog/felix/internal/units"
 )
-
-func TestFormatSeconds(t *testing.T) {
-	for seconds, want := range map[int64]string{0: "0s", 1: "1s", 60: "1m", 3600: "1h", 86400: "1d", 90061: "1d1h1m1s", 604800: "7d"} {
-		if got := formatSeconds(seconds); got != want {
-			t.Errorf("%d: got %s, want %s", seconds, got, want)
-		}
-	}
-}
 
 func TestParseLimit(t *testing.T) {
 	for _, tt := range []struct {
@@ -34,12 +26,12 @@ func TestParseLimit(t *testing.T) {
 		{"9223372036854775807w", units.Seconds, 0},
 		{"92233720368547758070", units.Bytes, 0},
 	} {
-		n, err := parseLimit("flag", tt.text, tt.units)
+		n, err := ParseLimit("flag", tt.text, tt.units)
 		if (err != nil) != (tt.want == 0) || err == nil && *n != tt.want {
 			t.Errorf("%s: got %v, %v, want %d", tt.text, n, err, tt.want)
 		}
 	}
-	if n, err := parseLimit("flag", "default", units.Bytes); n != nil || err != nil {
+	if n, err := ParseLimit("flag", "default", units.Bytes); n != nil || err != nil {
 		t.Errorf("default: got %v, %v", n, err)
 	}
 }

@@ -1,0 +1,109 @@
+package cli
+
+import (
+	"context"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/units"
+)
+
+// This file holds the flags that topics and caches share.
+
+// ReplicationPollInterval is the time between checks on replicas that are being copied.
+const ReplicationPollInterval = 250 * time.Millisecond
+
+// Valid values of --consistency when changing and when creating a resource.
+var (
+	Consistencies = Enum{"Leader", "Quorum"}
+	InitialLevels = Enum{apitypes.ConsistencyAuto, "Leader", "Quorum"}
+)
+
+// RegisterInitialLevel registers the --consistency flag of a create command.
+func RegisterInitialLevel(create *cobra.Command, level *string) {
+	create.Flags().StringVar(level, "consistency", "auto",
+		"acknowledgement `level` for writes: leader, quorum, or auto for quorum with three or more replicas")
+	InitialLevels.RegisterCompletion(create, "consistency")
+}
+
+// RegisterLevel registers the --consistency flag of a set command.
+func RegisterLevel(set *cobra.Command, level *string) {
+	set.Flags().StringVar(level, "consistency", "", "acknowledgement `level` for writes: leader or quorum")
+	Consistencies.RegisterCompletion(set, "consistency")
+}
+
+// ResolveLevel returns the consistency level that a create request results in.
+func ResolveLevel(level string, replicas int) string {
+	switch {
+	case level != apitypes.ConsistencyAuto:
+		return level
+	case replicas >= 3:
+		return "Quorum"
+	default:
+		return "Leader"
+	}
+}
+
+// ParseLimit parses the value of a flag with units.ParseLimit.
+func ParseLimit(flag, s string, accepted []units.Unit) (*int64, error) {
+	n, err := units.ParseLimit(s, accepted)
+	if err != nil {
+		return nil, UsageErrorf("invalid --%s %q: %w", flag, s, err)
+	}
+	return n, nil
+}
+
+// FactorFlags are the flags that raise the replication factor of a stream or cache.
+type FactorFlags struct {
+	factor int64
+	wait   bool
+}
+
+// Register adds the flags to cmd.
+func (f *FactorFlags) Register(cmd *cobra.Command) {
+	AliasFlags(cmd, map[string]string{"replication": "replicas"})
+	cmd.Flags().Int64Var(&f.factor, "replicas", 0, "raise the number of replicas (alias --replication)")
+	cmd.Flags().BoolVar(&f.wait, "wait", true, "with --replicas, show progress until the new replicas are in sync")
+}
+
+// Requested returns the value of --replicas, or nil if it was not given.
+func (f *FactorFlags) Requested(cmd *cobra.Command) *int64 {
+	if !cmd.Flags().Changed("replicas") {
+		return nil
+	}
+	return &f.factor
+}
+
+// Follow reports progress until every shard of a stream or cache has the requested number of replicas.
+func (f *FactorFlags) Follow(ctx context.Context, c *ControlClient, name apitypes.ShardName, consistency string) error {
+	a := c.App
+	if f.factor >= 3 && consistency == "Leader" {
+		a.Infof("the consistency level is leader: use --consistency quorum to fail over during writes")
+	}
+	for last := -1; f.factor > 0 && f.wait; {
+		shards, err := c.Shards(ctx, name)
+		if err != nil {
+			a.Warnf("cannot show progress, but replication continues: %v", err)
+			return ctx.Err()
+		}
+		done := 0
+		for _, s := range shards {
+			if len(s.Target) == 0 && len(s.Replicas) >= int(f.factor) {
+				done++
+			}
+		}
+		if done != last && len(shards) > 0 {
+			a.Infof("%d of %d shards have %d replicas", done, len(shards), f.factor)
+		}
+		if last = done; done == len(shards) {
+			break
+		}
+		if await.Sleep(ctx, ReplicationPollInterval) != nil {
+			return InterruptedErrorf("stopped waiting; replication continues: see felixctl cluster status")
+		}
+	}
+	return nil
+}

@@ -1,0 +1,82 @@
+package kafkacmd
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync/atomic"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/felixlog/felix/admin/kafka"
+)
+
+// membership holds the state of "consume --group".
+type membership struct {
+	starts   map[int32]int64         // for partitions without a committed offset; immutable after joining
+	assigned atomic.Pointer[[]int32] // nil during a rebalance; used only with --exit
+}
+
+// resumeFromCommitted replaces the start offsets of the partitions for which the group has committed an offset.
+func (r *consumer) resumeFromCommitted(
+	ctx context.Context, c *kafka.Client, starts map[int32]int64, ranges map[kafka.Partition]kafka.LogRange,
+) error {
+	committed, err := c.Admin.FetchOffsets(ctx, r.flags.group)
+	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
+		return kafka.Wrap("read the offsets of group "+r.flags.group, err, "")
+	}
+	for key, s := range ranges {
+		if o, ok := committed.Lookup(r.topic, key.Index); ok && o.Err == nil && o.At >= 0 {
+			starts[key.Index] = max(o.At, s.Start)
+		}
+	}
+	r.member.starts = starts
+	return nil
+}
+
+// groupOptions returns the client options for joining the group.
+func (r *consumer) groupOptions() []kgo.Opt {
+	balancers := []kgo.GroupBalancer{kgo.RangeBalancer(), kgo.RoundRobinBalancer(), kgo.StickyBalancer()}
+	if !r.flags.exit { // --exit needs its whole assignment at once, which a cooperative rebalance does not provide
+		balancers = append(balancers, kgo.CooperativeStickyBalancer())
+	}
+	revoke := func(context.Context, *kgo.Client, map[string][]int32) { r.member.assigned.Store(nil) }
+	type offsets = map[string]map[int32]kgo.Offset
+	return []kgo.Opt{
+		kgo.ConsumerGroup(r.flags.group), kgo.ConsumeTopics(r.topic), kgo.Balancers(balancers...),
+		kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
+		kgo.OnPartitionsRevoked(revoke), kgo.OnPartitionsLost(revoke),
+		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, assigned map[string][]int32) {
+			r.member.assigned.Store(new(slices.Clone(assigned[r.topic])))
+		}),
+		kgo.AdjustFetchOffsetsFn(func(_ context.Context, committed offsets) (offsets, error) {
+			for p, o := range committed[r.topic] {
+				if start, ok := r.member.starts[p]; ok && o.EpochOffset().Offset < 0 {
+					committed[r.topic][p] = kgo.NewOffset().At(start)
+				}
+			}
+			return committed, nil
+		}),
+	}
+}
+
+// commit commits the offsets after the printed records, even if the command has been interrupted.
+func (r *consumer) commit(ctx context.Context, printed []*kgo.Record) error {
+	if len(printed) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.app.Timeout)
+	defer cancel()
+	return kafka.Wrap("commit the offsets of group "+r.flags.group, r.client.CommitRecords(ctx, printed...), "")
+}
+
+// followAssignment keeps --exit from waiting for the partitions of other members, and from timing out in a rebalance.
+func (r *consumer) followAssignment() {
+	if assigned := r.member.assigned.Load(); assigned != nil {
+		maps.DeleteFunc(r.ends, func(p int32, _ int64) bool { return !slices.Contains(*assigned, p) })
+	} else if _, err := r.monitor.Unreachable(); err == nil && r.lastFetchErr == nil {
+		r.markProgress()
+	}
+}

@@ -1,0 +1,195 @@
+package kafkacmd
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/admin/kafka"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// TopicRow is one entry in the output of "topic list". Unknown numbers are -1.
+type TopicRow struct {
+	Name       string `json:"topic"`
+	ID         string `json:"id,omitempty"`
+	Partitions int    `json:"partitions"`
+	Replicas   int    `json:"replicas"`
+	Durable    bool   `json:"durable"`
+	Records    int64  `json:"records"`
+	Bytes      int64  `json:"size_bytes"`
+
+	Failed []FailedPartition `json:"failed,omitempty"`
+}
+
+// FailedPartition identifies a partition for which the server returned an error.
+type FailedPartition struct {
+	Partition int32  `json:"partition"`
+	Error     string `json:"error"`
+}
+
+func (a *app) topicListCommand() *cobra.Command {
+	var internal bool
+	list := &cobra.Command{
+		Use: "list", Aliases: []string{"ls"}, Short: "List topics", Args: cli.NoArgs,
+		Example: "  felixctl topic list -o json",
+		Long:    "List topics with their offset count and disk usage. A compacted topic may have fewer records than offsets.",
+	}
+	list.Flags().BoolVar(&internal, "internal", false, "include internal topics")
+	list.RunE = a.withTopicAdmin(func(ctx context.Context, a *topicAdmin, _ []string) error {
+		rows, err := a.listKafka(ctx, internal)
+		if err != nil {
+			return err
+		}
+		if rows, err = a.appendStreams(ctx, rows); err != nil {
+			if a.kafka == nil {
+				return err
+			}
+			a.Warnf("cannot list the streams that Kafka clients do not see: %v", err)
+		}
+		slices.SortFunc(rows, func(x, y TopicRow) int { return strings.Compare(x.Name, y.Name) })
+		return a.printTopics(rows)
+	})
+	return list
+}
+
+func (a *topicAdmin) listKafka(ctx context.Context, internal bool) ([]TopicRow, error) {
+	if a.kafka == nil {
+		return []TopicRow{}, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	defer cancel()
+	details, err := a.kafka.Admin.ListTopicsWithInternal(ctx)
+	if err != nil {
+		return nil, kafka.Wrap("list topics", err, "")
+	}
+	if !internal {
+		details.FilterInternal()
+	}
+	maps.DeleteFunc(details, func(name string, _ kadm.TopicDetail) bool { return a.hides(name) })
+	return summarizeTopics(ctx, a.kafka, details)
+}
+
+// hides reports whether --namespace excludes a topic from lists.
+func (a *app) hides(name string) bool {
+	namespace, _ := ids.ParseStreamName(name)
+	return !a.Selects(namespace)
+}
+
+// appendStreams appends the streams that only the control API lists. It returns the rows even if it fails.
+func (a *topicAdmin) appendStreams(ctx context.Context, rows []TopicRow) ([]TopicRow, error) {
+	if a.control == nil {
+		return rows, nil
+	}
+	listed := map[string]bool{}
+	for _, r := range rows {
+		listed[r.Name] = true
+	}
+	for s, err := range cli.ListItems[apitypes.Stream](ctx, a.control, cli.StreamsPath(a.control), nil) {
+		if err != nil {
+			return rows, err
+		}
+		if name := ids.StreamName(s.Namespace, s.Stream); !listed[name] && !a.hides(name) {
+			rows = append(rows, TopicRow{
+				Name: name, Partitions: s.Shards, Replicas: s.ReplicationFactor, Durable: s.Durable,
+				Records: -1, Bytes: -1,
+			})
+		}
+	}
+	return rows, nil
+}
+
+// printTopics prints the topic list. It marks topics with failed partitions and prints their errors to standard error.
+func (a *app) printTopics(rows []TopicRow) error {
+	header := []string{"NAME", "PARTITIONS", "REPLICAS", "OFFSETS", "SIZE"}
+	states := make([]string, len(rows))
+	table := make([][]string, len(rows))
+	for i, r := range rows {
+		table[i] = []string{
+			r.Name, fmt.Sprint(r.Partitions), fmt.Sprint(r.Replicas), cli.IntOrDash(r.Records),
+			cli.FormatBytes(r.Bytes),
+		}
+		if !r.Durable {
+			states[i] = "in memory"
+		}
+		if len(r.Failed) > 0 {
+			states[i] = fmt.Sprintf("%d of %d failed", len(r.Failed), r.Partitions)
+		}
+	}
+	header, table = cli.WithOptionalColumn(header, table, "STATE", states)
+	err := a.PrintResult(rows, header, table)
+	for _, r := range rows {
+		for _, f := range r.Failed {
+			a.Infof("%s partition %d: %s", r.Name, f.Partition, f.Error)
+		}
+	}
+	return err
+}
+
+// summarizeTopics fetches the offsets and disk usage of the topics and returns one row per topic, sorted by name.
+func summarizeTopics(ctx context.Context, c *kafka.Client, details kadm.TopicDetails) ([]TopicRow, error) {
+	rows := make([]TopicRow, 0, len(details))
+	if len(details) == 0 {
+		return rows, nil
+	}
+	ranges, err := c.LogRanges(ctx, details.Names())
+	if err != nil {
+		return nil, err
+	}
+	sizes := partitionSizes(ctx, c, details)
+	for _, t := range details.Sorted() {
+		row := TopicRow{
+			Name: t.Topic, ID: ids.TopicID(t.ID).String(), Partitions: len(t.Partitions),
+			Replicas: t.Partitions.NumReplicas(), Durable: true, Bytes: -1,
+		}
+		for _, p := range t.Partitions.Numbers() {
+			s := ranges[kafka.Partition{Topic: t.Topic, Index: p}]
+			if s.Err != nil {
+				row.Failed = append(row.Failed, FailedPartition{Partition: p, Error: s.Err.Error()})
+			}
+			row.Records += s.End - s.Start
+		}
+		if len(row.Failed) > 0 {
+			row.Records = -1 // a partial sum would be misleading
+		} else if sizes != nil {
+			row.Bytes = 0
+			for p := range t.Partitions {
+				row.Bytes += sizes[kafka.Partition{Topic: t.Topic, Index: p}]
+			}
+		}
+		rows = append(rows, row)
+	}
+	return rows, nil
+}
+
+// partitionSizes returns the size in bytes of each partition on its leader, or nil if DescribeLogDirs is unsupported or
+// denied, or if a partition's leader did not respond.
+func partitionSizes(
+	ctx context.Context, c *kafka.Client, details kadm.TopicDetails,
+) map[kafka.Partition]int64 {
+	sets := map[int32]kadm.TopicsSet{}
+	details.EachPartition(func(p kadm.PartitionDetail) {
+		if set := sets[p.Leader]; p.Leader >= 0 {
+			set.Add(p.Topic, p.Partition)
+			sets[p.Leader] = set
+		}
+	})
+	out := map[kafka.Partition]int64{}
+	for leader, set := range sets {
+		dirs, err := c.Admin.DescribeBrokerLogDirs(ctx, leader, set)
+		if err != nil || dirs.Error() != nil {
+			return nil
+		}
+		dirs.EachPartition(func(p kadm.DescribedLogDirPartition) {
+			out[kafka.Partition{Topic: p.Topic, Index: p.Partition}] += p.Size
+		})
+	}
+	return out
+}
