@@ -78,9 +78,9 @@ func (f *FactorFlags) Requested(cmd *cobra.Command) *int64 {
 }
 
 // Follow reports progress until every shard of a stream or cache has the requested number of replicas.
-func (f *FactorFlags) Follow(ctx context.Context, c *ControlClient, name apitypes.ShardName, consistency string) error {
+func (f *FactorFlags) Follow(ctx context.Context, c *ControlClient, name apitypes.ShardName, level string) error {
 	a := c.App
-	if f.factor >= 3 && consistency == "Leader" {
+	if f.factor >= 3 && level == "Leader" {
 		a.Infof("the consistency level is leader: use --consistency quorum to fail over during writes")
 	}
 	for last := -1; f.factor > 0 && f.wait; {

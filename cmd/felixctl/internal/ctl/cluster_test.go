@@ -31,9 +31,9 @@ func TestNodesShardsAndStatus(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", []string{"node", "info", "node-1", c}, "lifecycle    live")
 	expectRun(t, cli.ExitNotFound, "", []string{"node", "info", "node-9", c}, "felixctl node ls")
 
-	shards := decode[[]apitypes.Assignment](t,
+	shards := decode[[]map[string]any](t,
 		expectRun(t, cli.ExitOK, "", []string{"shard", "ls", "--name", "orders", "--leader", "node-1", "--json", c}))
-	if len(shards) != 2 || shards[1].Shard != 1 || shards[1].State != "active" {
+	if len(shards) != 2 || shards[1]["partition"] != 1.0 || shards[1]["state"] != "active" {
 		t.Errorf("got %+v", shards)
 	}
 	expectRun(t, cli.ExitOK, "", []string{"shard", "ls", c}, "default  default    stream  pairs   0")

@@ -119,7 +119,8 @@ func TestFailedPartitionIsShown(t *testing.T) {
 	if !strings.Contains(got.out, "1 of 1 failed") || strings.Contains(got.out, "0 B") {
 		t.Errorf("got a listing that hides the failure: %s", got.out)
 	}
-	expectRun(t, cli.ExitUsage, "", []string{"topic", "delete", "orders", s.brokersFlag()}, "all records of 1 partition")
+	expectRun(t, cli.ExitUsage, "", []string{"topic", "delete", "orders", s.brokersFlag()},
+		"all records of 1 partition")
 	rows := decode[[]kafkacmd.TopicRow](t,
 		expectRun(t, cli.ExitOK, "", []string{"topic", "list", "-o", "json", s.brokersFlag()}))
 	if len(rows) != 1 || len(rows[0].Failed) != 1 || rows[0].Failed[0].Partition != 0 ||

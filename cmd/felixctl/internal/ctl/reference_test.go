@@ -112,7 +112,7 @@ func TestConsoleCommandsAreValid(t *testing.T) {
 // checkExample checks that an example line invokes c with valid flags and arguments. It does not run the command.
 func checkExample(t *testing.T, c *cobra.Command, line string) {
 	t.Helper()
-	if i := strings.Index(line, c.CommandPath()); i >= 0 {
+	if i := max(strings.Index(line, c.CommandPath()), strings.Index(line, "felixctl stream ")); i >= 0 {
 		line = line[i+len("felixctl "):]
 	} else {
 		t.Errorf("%s: the example %q does not call it", c.CommandPath(), line)

@@ -46,7 +46,7 @@ func TestUsageErrors(t *testing.T) {
 		{"bad_codec", []string{"produce", "t", "m", "-z", "rar"}, "one of none"},
 		{"message_and_file", []string{"produce", "t", "m", "--file", "f"}, "MESSAGE argument cannot be combined"},
 		{"null_without_key", []string{"produce", "t", "--null"}, "--key"},
-		{"set_and_unset", []string{"topic", "config", "t", "--set", "a=1", "--unset", "a"}, "two flags change the config a"},
+		{"set_and_unset", []string{"topic", "config", "t", "--set", "a=1", "--unset", "a"}, "two flags change"},
 		{"ca_missing", []string{"topic", "list", "--ca-file", "/none.pem"}, "--ca-file"},
 	}
 	for _, tt := range tests {

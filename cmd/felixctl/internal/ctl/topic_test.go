@@ -181,7 +181,8 @@ func TestRetentionOnACompactedTopicIsReportedAsIneffective(t *testing.T) {
 	run := runner(t, s.configFlag())
 	for _, line := range []string{
 		"topic create t -c cleanup.policy=compact --retention-secs 1h", "stream set t --retention-bytes 1GB",
-		"topic config t --set retention.ms=5000", "topic set t -c segment.ms=60000 --unset retention.ms --replication 1",
+		"topic config t --set retention.ms=5000",
+		"topic set t -c segment.ms=60000 --unset retention.ms --replication 1",
 		"topic set t --retention-secs 2h --controlplane-url=http://" + s.Addrs().API,
 	} {
 		run(cli.ExitOK, line, "have no effect")
@@ -206,7 +207,8 @@ func TestAddPartitionsAndTrim(t *testing.T) {
 	run(cli.ExitNotFound, "topic trim t --before 2 -p 9 --yes")
 	run(cli.ExitOK, "topic trim t --before 1h", "no records")
 	run(cli.ExitOK, "topic trim-prefix t --before 2 --partition 0 --yes", "trimmed")
-	run(cli.ExitUsage, "topic trim t --before end", "offsets 2 to 2 of partition 0, offsets 0 to 0 of partition 1 from t")
+	run(cli.ExitUsage, "topic trim t --before end",
+		"offsets 2 to 2 of partition 0, offsets 0 to 0 of partition 1 from t")
 	run(cli.ExitOK, "topic trim t --before 2200-01-01T00:00:00Z --yes", "trimmed")
 	run(cli.ExitUsage, "topic delete t", "(0 records)")
 }

@@ -120,7 +120,8 @@ func (a *app) warnIfCompacted(name cli.StreamName, l configList) {
 func describeConfigs(ctx context.Context, c *kafka.Client, topic string) (configList, error) {
 	responses, err := c.Admin.DescribeTopicConfigs(ctx, topic)
 	r, missing := responses.On(topic, nil)
-	return newConfigList(r.Configs), kafka.Wrap("read configuration of "+topic, cmp.Or(err, missing, r.Err), r.ErrMessage)
+	err = cmp.Or(err, missing, r.Err)
+	return newConfigList(r.Configs), kafka.Wrap("read configuration of "+topic, err, r.ErrMessage)
 }
 
 func (a *topicAdmin) configs(ctx context.Context, t *topic) (configList, error) {

@@ -40,7 +40,8 @@ func (a *app) topicListCommand() *cobra.Command {
 	list := &cobra.Command{
 		Use: "list", Aliases: []string{"ls"}, Short: "List topics", Args: cli.NoArgs,
 		Example: "  felixctl topic list -o json",
-		Long:    "List topics with their offset count and disk usage. A compacted topic may have fewer records than offsets.",
+		Long: "List topics with their offset count and disk usage. " +
+			"A compacted topic may have fewer records than offsets.",
 	}
 	list.Flags().BoolVar(&internal, "internal", false, "include internal topics")
 	list.RunE = a.withTopicAdmin(func(ctx context.Context, a *topicAdmin, _ []string) error {

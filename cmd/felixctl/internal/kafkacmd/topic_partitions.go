@@ -23,8 +23,8 @@ import (
 func (a *app) topicAddPartitionsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "add-partitions NAME", Short: "Add partitions to a topic", Args: cli.ExactArgs(1),
-		Long: `Add partitions to a topic. Existing records stay where they are, but new records with the same key may go to
-another partition. Partitions cannot be removed.`,
+		Long: `Add partitions to a topic. Existing records stay where they are, but new records with the same key may
+go to another partition. Partitions cannot be removed.`,
 		Example: "  felixctl topic add-partitions orders --count 8", ValidArgsFunction: a.completeTopic,
 	}
 	count := cmd.Flags().Int32("count", 0, "new total number of partitions")
@@ -70,8 +70,8 @@ type TrimResult struct {
 func (a *app) topicTrimCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "trim NAME", Aliases: []string{"trim-prefix"}, Short: "Delete the oldest records of a topic",
-		Long: `Permanently delete the records before an offset or a time. The command lists the offsets that it will delete
-from each partition, and asks for confirmation. The remaining records keep their offsets.`,
+		Long: `Permanently delete the records before an offset or a time. The command lists the offsets that it
+will delete from each partition, and asks for confirmation. The remaining records keep their offsets.`,
 		Example: "  felixctl topic trim orders --before 1000 --partition 0\n" +
 			"  felixctl topic trim orders --before 2026-01-31T12:00:00Z\n" +
 			"  felixctl topic trim orders --before end --yes",
@@ -156,7 +156,8 @@ func (a *topicAdmin) trim(ctx context.Context, plan []TrimResult) error {
 	var parts []string
 	for _, r := range plan {
 		offsets.AddOffset(r.Topic, r.Partition, r.Start, -1)
-		parts = append(parts, fmt.Sprintf("offsets %d to %d of partition %d", r.Start-r.Records, r.Start-1, r.Partition))
+		parts = append(parts,
+			fmt.Sprintf("offsets %d to %d of partition %d", r.Start-r.Records, r.Start-1, r.Partition))
 	}
 	if err := a.Confirm("permanently delete " + strings.Join(parts, ", ") + " from " + plan[0].Topic); err != nil {
 		return err
