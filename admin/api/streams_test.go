@@ -3,6 +3,7 @@ package api
 import (
 	"fmt"
 	"net/http"
+	"strings"
 	"testing"
 
 	"github.com/felixlog/felix/internal/ids"
@@ -189,4 +190,55 @@ func TestInMemoryDataCannotBeReplicated(t *testing.T) {
 			r.expect(http.StatusBadRequest, http.MethodPatch, path+"/m", admin, "{"+field+"}")
 		}
 	}
+}
+
+func TestTenantStreamListSpansNamespaces(t *testing.T) {
+	const path = "/v1/tenants/acme/streams"
+	r := newFixture(t)
+	for tenant, names := range map[string][]string{
+		acme: {"ns.orders", "ns.secret", "shop.orders", "x.y/z"}, ops: {"ns.foreign"},
+	} {
+		for _, name := range names {
+			namespace, stream := ids.ParseStreamName(name)
+			base, token := "/v1/tenants/"+tenant+"/namespaces", r.adminToken(tenant)
+			r.do(http.MethodPost, base, token, `{"namespace":"`+namespace+`"}`)
+			r.expect(http.StatusCreated, http.MethodPost, base+"/"+namespace+"/streams", token, `{"stream":"`+stream+`"}`)
+		}
+	}
+	// check follows the cursors. In want, a bar separates the pages.
+	check := func(token, query, want string) {
+		t.Helper()
+		var got []string
+		for cursor := ""; len(got) < 10; got = append(got, "|") {
+			res := r.expect(http.StatusOK, http.MethodGet, path+"?"+query+cursor, token, "")
+			for _, item := range res.body["items"].([]any) {
+				s := item.(map[string]any)
+				got = append(got, ids.StreamName(s["namespace"].(string), s["stream"].(string)))
+			}
+			next, _ := res.body["next_cursor"].(string)
+			if next == "" {
+				break
+			}
+			cursor = "&cursor=" + next
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("%q: got %v, want %s", query, got, want)
+		}
+	}
+	admin := r.adminToken(acme)
+	check(admin, "limit=2", "ns.orders ns.secret | shop.orders x.y/z")
+	check(admin, "limit=1&search=orders", "ns.orders | shop.orders")
+	check(admin, "search=P.Ord", "shop.orders")
+	user := r.token(acme, "stream.subscribe:stream:acme/ns/secret", "stream.publish:stream:acme/shop/*")
+	check(user, "", "ns.secret shop.orders")
+	check(r.token(acme, "cache.read:cache:acme/ns/*"), "", "")
+	if res := r.do(http.MethodGet, path, r.adminToken(ops), ""); res.status != 401 && res.status != 403 {
+		t.Errorf("another tenant's token: got %s", res)
+	}
+	r.expect(http.StatusBadRequest, http.MethodGet, path+"?cursor=x", admin, "")
+
+	r.expect(http.StatusCreated, http.MethodPost, rulesPath+"policies", r.rbacAdminToken(acme),
+		policyJSON("user:*", "kafka-topic:acme/ns.s*", "deny kafka.describe"))
+	check(admin, "", "ns.orders shop.orders x.y/z")
+	check(user, "", "shop.orders")
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/oauth"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
@@ -160,6 +161,15 @@ func (r *request) admin() (*kadm.Client, error) {
 		return nil, err
 	}
 	return kadm.NewClient(kafka), nil
+}
+
+// callSeed sends a Kafka request to the seed broker. That is normally this node, so the next page shows the change.
+func callSeed[T any](r *request, send func(context.Context, kmsg.Requestor) (*T, error)) (*T, error) {
+	kafka, err := r.kafka()
+	if err != nil {
+		return nil, err
+	}
+	return send(r.ctx, kafka.SeedBrokers()[0])
 }
 
 func (r *request) newKafkaClient(extra ...kgo.Opt) (*kgo.Client, error) {

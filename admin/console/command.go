@@ -34,7 +34,7 @@ func (c command) on(name string, set bool) command {
 	return c
 }
 
-// scoped adds the request's namespace to c, unless it is felixctl's default.
+// scoped adds the request's namespace to a cache command, unless it is felixctl's default.
 func (r *request) scoped(c command) command {
 	if r.namespace() == "default" {
 		return c

@@ -25,10 +25,11 @@ func TestCommandIsQuotedForAShell(t *testing.T) {
 const sampleForm = "ns=shop&stream=orders&cache=sessions&group=billing&id=id-1&name=new&user=ann&subject=user:ann" +
 	"&shards=3&replicas=3&replication=3&consistency=Quorum&max_age=7d&max_size=1GiB&key=k&value=5&shard=1&headers=a=b" +
 	"&ttl=1m&delta=2&to=earliest&topic=orders&time=2026-01-31&offset=7&job=1:7&positions=0:5&destination=node-2" +
-	"&source=node-1&role=role:a&roles=role:a&member=user:ann&allow=stream.subscribe&object=cluster:*"
+	"&source=node-1&role=role:a&roles=role:a&member=user:ann&allow=stream.subscribe&object=cluster:*" +
+	"&config=retention.ms&before=7"
 
 var sampleVariants = []string{
-	"", "protocol=Kafka&ephemeral=on&memory=on&kind=cache&to=latest&start=oldest&q=text", "to=offset&start=offset",
+	"", "protocol=Kafka&ephemeral=on&memory=on&kind=cache&to=latest&start=oldest&q=text", "to=offset&start=offset&before=end",
 	"to=shift&start=time&topic=&shards=",
 }
 

@@ -101,7 +101,7 @@ func downloadJob(r *request) error {
 	}
 	record, err := r.readJob(c, job.Shard, job.Offset)
 	if err == nil {
-		r.attach(fmt.Sprintf("%s-%d-%d", r.path("stream"), job.Shard, job.Offset), record.Value)
+		r.attach(fmt.Sprintf("%s-%d-%d", streamName(r), job.Shard, job.Offset), record.Value)
 	}
 	return err
 }

@@ -14,6 +14,7 @@ import (
 var templateFuncs = template.FuncMap{
 	"link":     link,
 	"asset":    func(name string) string { return Root + "/static/" + name + "?v=" + assetVersion() },
+	"owner":    ownerName,
 	"icon":     icon,
 	"count":    func(n any) string { return formatCount(toInt(n)) },
 	"bytes":    func(n any) string { return formatBytes(toInt(n)) },

@@ -9,7 +9,6 @@ import (
 
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/internal/ids"
 )
 
 func groupScreens() []screen {
@@ -49,14 +48,6 @@ func (r *request) groupAdmin() (*kafka.Client, error) {
 	}
 	context.AfterFunc(r.ctx, conn.Close)
 	return kafka.New(conn), nil
-}
-
-// topicLink returns the page of the stream that Kafka clients know as topic.
-func topicLink(topic string) string {
-	if namespace, stream, ok := ids.CutNamespace(topic); ok {
-		return link("streams", namespace, stream)
-	}
-	return link("streams", ids.DefaultNamespace, topic)
 }
 
 // group is a Kafka group with its lag. A lag of -1 is unknown.

@@ -35,7 +35,11 @@ func moveActions() map[string]action {
 
 // movedShard returns the tenant, namespace, name and number of the shard in the form.
 func (r *request) movedShard() []string {
-	return []string{cmp.Or(r.value("tenant"), r.tenant()), r.namespace(), r.value("name"), cmp.Or(r.value("shard"), "0")}
+	namespace, name := r.namespace(), r.value("name")
+	if r.value("kind") != "cache" {
+		namespace, name = parseTypedName(r, name)
+	}
+	return []string{cmp.Or(r.value("tenant"), r.tenant()), namespace, name, cmp.Or(r.value("shard"), "0")}
 }
 
 func (r *request) moveCommand(name string) command {
@@ -76,8 +80,8 @@ func startMove(r *request) (outcome, error) {
 		TenantID: shard[0], Namespace: shard[1], Stream: shard[2], Shard: &number,
 		Kind: new(cmp.Or(r.value("kind"), "stream")), Destination: r.value("destination"), Source: r.value("source"),
 	}
-	return outcome{message: fmt.Sprintf("Started to move shard %d of %s to %s.", number, in.Stream, in.Destination)},
-		r.rest(http.MethodPost, apiPath("shard-moves"), in, nil)
+	message := fmt.Sprintf("Started to move shard %d of %s to %s.", number, r.value("name"), in.Destination)
+	return outcome{message: message}, r.rest(http.MethodPost, apiPath("shard-moves"), in, nil)
 }
 
 func cancelMove(r *request) (outcome, error) {

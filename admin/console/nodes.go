@@ -19,7 +19,7 @@ func nodeScreens() []screen {
 		return func(r *request) command { return felixctl("node", name).arg(id(r)).on("yes", yes) }
 	}
 	return []screen{
-		{path: "/nodes", section: "nodes", template: "nodes", load: func(r *request) (any, error) { return r.listNodes() }},
+		{path: "/nodes", section: "nodes", template: "nodes", load: loadNodes},
 		{
 			path: "/nodes/{id}", section: "nodes", template: "node", load: loadNode,
 			actions: map[string]action{
@@ -40,6 +40,8 @@ func nodeScreens() []screen {
 type member struct {
 	apitypes.NodeHealth
 	apitypes.PlacedNode // zero unless it is a broker
+
+	Disk diskUsage
 }
 
 // State returns the lifecycle, corrected by the node's own response. The metadata lags while a lease runs out, and
@@ -87,12 +89,20 @@ func (r *request) listNodes() ([]member, error) {
 	}
 	byID := map[string]member{}
 	for _, b := range brokers {
-		byID[b.Node.NodeID] = member{apitypes.NodeHealth{NodeID: b.Node.NodeID, Zone: b.Node.Spec.Zone}, b}
+		byID[b.Node.NodeID] = member{apitypes.NodeHealth{NodeID: b.Node.NodeID, Zone: b.Node.Spec.Zone}, b, diskUsage{}}
 	}
 	for _, h := range health.Nodes {
-		byID[h.NodeID] = member{h, byID[h.NodeID].PlacedNode}
+		byID[h.NodeID] = member{NodeHealth: h, PlacedNode: byID[h.NodeID].PlacedNode}
 	}
 	return slices.SortedFunc(maps.Values(byID), func(a, b member) int { return strings.Compare(a.NodeID, b.NodeID) }), nil
+}
+
+func loadNodes(r *request) (any, error) {
+	members, err := r.listNodes()
+	if err == nil {
+		measureDisks(r, members)
+	}
+	return members, err
 }
 
 type nodePage struct {
@@ -113,6 +123,7 @@ func loadNode(r *request) (any, error) {
 	if i < 0 {
 		return nil, notFound("Node %s does not exist.", id)
 	}
+	measureDisks(r, members[i:i+1])
 	page := nodePage{member: members[i], MayManage: r.grants().AllowedNode(auth.NodeManage, id)}
 	total, _ := r.number("of", 0) // a malformed total only affects the progress bar
 	page.Total = max(total, page.Remaining())

@@ -145,19 +145,20 @@ func (o *overview) checkShards(report *apitypes.ReplicationPage) {
 	if len(report.Faults) > 0 {
 		f := report.Faults[0]
 		o.add(levelBad, fmt.Sprintf("Storage faults: %s, such as shard %d of %s on %s (%s).",
-			plural(int64(report.Faulty), "replica"), f.Shard, f.Stream, f.Node, f.Fault), "Check that node's disk and log.")
+			plural(int64(report.Faulty), "replica"), f.Shard, ownerName(f.ShardName), f.Node, f.Fault),
+			"Check that node's disk and log.")
 	}
 }
 
 // ownersOf names the first few streams and caches that the shards belong to.
 func ownersOf(shards []apitypes.ShardName) string {
-	const maxNames, systemTenant = 3, "$system"
+	const maxNames = 3
 	var names []string
 	for _, s := range slices.Backward(shards) { // the internal topics are listed first
 		if s.TenantID == systemTenant {
 			s.Stream = "the internal " + s.Stream + " log"
 		}
-		names = append(names, s.Stream)
+		names = append(names, ownerName(s))
 	}
 	if names = slices.Compact(names); len(names) > maxNames {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNames], ", "), len(names)-maxNames)
@@ -178,7 +179,7 @@ func (o *overview) checkMoves(r *request) {
 	}
 	if i := slices.IndexFunc(moves.Items, func(m apitypes.Move) bool { return m.Problem != "" }); i >= 0 {
 		m := moves.Items[i]
-		o.add(levelWarn, fmt.Sprintf("The move of shard %d of %s is not progressing.", m.Shard, m.Stream),
+		o.add(levelWarn, fmt.Sprintf("The move of shard %d of %s is not progressing.", m.Shard, ownerName(m.ShardName)),
 			strings.TrimSpace(sentence(m.Problem)+" "+sentence(m.Remedy)))
 	}
 	if moves.Paused {

@@ -52,7 +52,10 @@ func TestSecuredClusterIsUsableThroughOneNodeAndShowsAFailover(t *testing.T) {
 	b.await("/streams/default/orders/shards", "<td>node-1</td>", "<td>node-2</td>", "<td>node-3</td>")
 	b.await("/", "3 of 3", "certificate of node-2 is valid only until")
 
+	b.await("/nodes/node-3", "volume is used", " free</small>")
 	cluster.Nodes[2].Kill()
+	b.await("/nodes/node-3", "requires a running broker")
+	b.await("/nodes", " free</small>")
 	b.await("/", "node-3 is not responding", "Under-replicated: ", "Shard 0: down", "Shard 1: down", "Shard 2: down")
 	b.await("/streams/default/orders", "value-0", "value-1", "value-2")
 }

@@ -35,6 +35,15 @@ func unavailable(format string, args ...any) error {
 	return &problem{http.StatusServiceUnavailable, fmt.Sprintf(format, args...)}
 }
 
+// kafkaError returns the error in a Kafka response with the broker's message, or nil.
+func kafkaError(code int16, message *string) error {
+	err := kerr.ErrorForCode(code)
+	if err == nil || message == nil || statusOf(err) == http.StatusForbidden {
+		return err
+	}
+	return &problem{statusOf(err), *message}
+}
+
 // statusOf returns the HTTP status for an error of the console or of any front end.
 func statusOf(err error) int {
 	if p, ok := errors.AsType[*problem](err); ok {

@@ -26,9 +26,9 @@ func headerLines(r *request) (lines []string) {
 }
 
 func publishCommand(r *request) command {
-	c := r.scoped(felixctl("pub").arg(streamName(r)))
+	c := felixctl("pub").arg(streamName(r))
 	if r.value("protocol") == protocolKafka {
-		c = felixctl("produce").arg(topicName(r.namespace(), streamName(r))).flag("partition", r.value("shard"))
+		c = felixctl("produce").arg(streamName(r)).flag("partition", r.value("shard"))
 		for _, line := range headerLines(r) {
 			c = c.flag("header", line)
 		}

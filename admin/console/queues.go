@@ -11,6 +11,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // queueStreamsPerPage limits the streams that the list of queues queries. There is no index of queue groups.
@@ -21,10 +22,7 @@ func queueScreens() []screen {
 	name := func(r *request) string { return r.path("group") }
 	return []screen{
 		{path: "/queues", section: "queues", template: "queues", load: loadQueues},
-		{path: "/queues/open", section: "queues", serve: func(r *request) error {
-			r.redirect(link("queues", r.namespace(), r.value("stream"), r.value("group")))
-			return nil
-		}},
+		{path: "/queues/open", section: "queues", serve: openQueue},
 		{
 			path: path, section: "queues", template: "queue",
 			load: func(r *request) (any, error) { return r.describeQueue() },
@@ -49,12 +47,24 @@ func queueScreens() []screen {
 	}
 }
 
+func openQueue(r *request) error {
+	defer r.limitTime()()
+	s, err := findStream(r, r.value("stream"))
+	if err == nil {
+		r.redirect(link("queues", s.Namespace, s.Stream, r.value("group")))
+	}
+	return err
+}
+
 // queue is a queue group with its state on each shard.
 type queue struct {
 	Namespace, Stream, Group string
 	Shards                   []apitypes.QueueGroup
 	MayManage                bool
 }
+
+// StreamName returns the name of the queue's stream.
+func (q queue) StreamName() string { return ids.StreamName(q.Namespace, q.Stream) }
 
 // Link returns the queue's page.
 func (q queue) Link() string { return link("queues", q.Namespace, q.Stream, q.Group) }
@@ -98,9 +108,9 @@ type queueList struct {
 }
 
 func loadQueues(r *request) (any, error) {
-	query := url.Values{"visible": {"true"}, "limit": {strconv.Itoa(queueStreamsPerPage)}, "search": {r.value("stream")}}
+	query := url.Values{"limit": {strconv.Itoa(queueStreamsPerPage)}, "search": {r.value("stream")}}
 	var streams apitypes.Page[apitypes.Stream]
-	if err := r.getPage(r.namespacePath("streams"), query, &streams); err != nil {
+	if err := r.getPage(r.tenantPath("streams"), query, &streams); err != nil {
 		return nil, err
 	}
 	list := queueList{Streams: len(streams.Items), NextCursor: streams.NextCursor}
@@ -110,7 +120,7 @@ func loadQueues(r *request) (any, error) {
 		if statusOf(err) == http.StatusForbidden {
 			list.Denied++
 		} else if err != nil {
-			list.Problems = append(list.Problems, streams.Items[i].Stream+": "+err.Error())
+			list.Problems = append(list.Problems, nameOf(streams.Items[i])+": "+err.Error())
 		}
 	}
 	list.Queues = slices.Concat(found...)
@@ -162,7 +172,7 @@ func (r *request) queueLink() string {
 }
 
 func (r *request) queueCommand(name string) command {
-	return r.scoped(felixctl("queue", name).arg(r.path("stream")).arg(r.path("group")))
+	return felixctl("queue", name).arg(streamName(r)).arg(r.path("group"))
 }
 
 func (r *request) queue() (*client.Queue, error) {
@@ -195,7 +205,7 @@ func (r *request) describeQueue() (queue, error) {
 		return err
 	})
 	if err == nil && !slices.ContainsFunc(q.Shards, func(s apitypes.QueueGroup) bool { return s.Position >= 0 }) {
-		err = notFound("Stream %s has no queue group %s. The first poll creates a group.", q.Stream, q.Group)
+		err = notFound("Stream %s has no queue group %s. The first poll creates a group.", q.StreamName(), q.Group)
 	}
 	return q, err
 }
@@ -213,6 +223,5 @@ func deleteQueue(r *request) (outcome, error) {
 		_, err := handle.Delete(r.ctx, uint32(i))
 		return err
 	})
-	next := link("queues") + "?ns=" + url.QueryEscape(q.Namespace)
-	return outcome{message: "Deleted queue group " + q.Group + ".", next: next}, err
+	return outcome{message: "Deleted queue group " + q.Group + ".", next: link("queues")}, err
 }

@@ -86,17 +86,6 @@ func (r *request) namespaces() (names []string, err error) {
 	return names, err
 }
 
-// topicName returns the Kafka name of a stream, or "" if dots in the names would make it that of another stream.
-func topicName(namespace, stream string) string {
-	if _, _, prefixed := ids.CutNamespace(stream); namespace == ids.DefaultNamespace && !prefixed {
-		return stream
-	}
-	if namespace == ids.DefaultNamespace || strings.Contains(namespace, ".") {
-		return ""
-	}
-	return namespace + "." + stream
-}
-
 // isBackground reports whether a script sent the request.
 func (r *request) isBackground() bool {
 	return r.http.Header.Get("HX-Request") != "" || r.http.Header.Get("Accept") == eventStreamType

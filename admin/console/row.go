@@ -44,7 +44,7 @@ type rowLayout struct {
 }
 
 func (r *request) rowLayout(limit int) rowLayout {
-	return rowLayout{link("streams", r.namespace(), streamName(r)), r.value("view"), limit}
+	return rowLayout{link("streams", r.namespace(), r.path("stream")), r.value("view"), limit}
 }
 
 func (l rowLayout) newRow(rec *record) row {

@@ -202,7 +202,7 @@ func planQueueSeek(r *request, q queue) ([]*kafka.ResetRow, error) {
 	var rows []*kafka.ResetRow
 	for _, s := range q.Shards {
 		if shards == nil || slices.Contains(shards, int32(s.Shard)) {
-			rows = append(rows, &kafka.ResetRow{Topic: q.Stream, Partition: int32(s.Shard), Old: s.Position})
+			rows = append(rows, &kafka.ResetRow{Topic: q.StreamName(), Partition: int32(s.Shard), Old: s.Position})
 		}
 	}
 	if len(rows) < len(shards) {

@@ -9,6 +9,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 const (
@@ -58,7 +59,7 @@ type recordSource interface {
 
 // hasTopic reports whether s is available through the Kafka protocol.
 func (r *request) hasTopic(s apitypes.Stream) bool {
-	return s.Durable && topicName(s.Namespace, s.Stream) != "" && r.console.opts.HasKafka()
+	return s.Durable && ids.TopicName(s.Namespace, s.Stream) != "" && r.console.opts.HasKafka()
 }
 
 // source returns a reader for s. It prefers the Kafka protocol, which also delivers keys and headers.
@@ -66,7 +67,7 @@ func (r *request) source(s apitypes.Stream) (recordSource, error) {
 	if r.hasTopic(s) {
 		kafka, err := r.kafka()
 		return &kafkaSource{
-			client: kafka, topic: topicName(s.Namespace, s.Stream), nodeName: r.console.opts.NodeName,
+			client: kafka, topic: ids.TopicName(s.Namespace, s.Stream), nodeName: r.console.opts.NodeName,
 			large: r.console.largeBatch, maxDecodedBytes: r.console.opts.MaxDecodedBytes,
 		}, err
 	}

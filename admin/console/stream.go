@@ -3,10 +3,8 @@ package console
 import (
 	"cmp"
 	"maps"
-	"net/http"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
@@ -19,20 +17,19 @@ type streamPage struct {
 	Tab  string
 	Body any // depends on Tab
 
-	Link                  string
-	Topic                 string // empty if Kafka clients cannot use the stream
-	MayPublish, MayManage bool
-	TailCommand           string
+	Name, Link                     string
+	Topic                          string // empty if Kafka clients cannot use the stream
+	MayPublish, MayManage          bool
+	MayConfigure, MayGrow, MayTrim bool // false without a topic
+	TailCommand                    string
 
 	EffectiveAge, EffectiveSize string
 }
 
-func streamName(r *request) string { return r.path("stream") }
-
 func (r *request) loadStream(tab string) (*streamPage, error) {
-	namespace, name := r.namespace(), streamName(r)
+	namespace, name := r.namespace(), r.path("stream")
 	p := &streamPage{
-		Tab: tab, Link: link("streams", namespace, name),
+		Tab: tab, Name: streamName(r), Link: link("streams", namespace, name),
 		MayPublish: r.grants().Allowed(auth.StreamPublish, r.tenant(), namespace, name),
 		MayManage:  r.grants().Allowed(auth.StreamManage, r.tenant(), namespace, name),
 	}
@@ -40,12 +37,26 @@ func (r *request) loadStream(tab string) (*streamPage, error) {
 		return nil, err
 	}
 	if r.hasTopic(p.Stream) {
-		p.Topic = topicName(namespace, name)
+		p.Topic = p.Name
+		p.MayConfigure = r.grants().AllowedTopic(auth.KafkaAlterConfigs, namespace, name)
+		p.MayGrow = r.grants().AllowedTopic(auth.KafkaAlter, namespace, name)
+		p.MayTrim = r.grants().AllowedTopic(auth.KafkaDelete, namespace, name)
 	}
 	p.EffectiveAge, p.EffectiveSize = effectiveLimits(p.Stream)
 	p.TailCommand = readCommand(r, p).String()
 	return p, nil
 }
+
+// loadTopic is like loadStream, for an operation that requires the Kafka protocol.
+func loadTopic(r *request, tab string) (*streamPage, error) {
+	page, err := r.loadStream(tab)
+	if err == nil && page.Topic == "" {
+		return nil, invalid("This operation requires a stream that Kafka clients can use.")
+	}
+	return page, err
+}
+
+func topicCommand(r *request, name string) command { return felixctl("topic", name).arg(streamName(r)) }
 
 func loadTab(tab string) func(*request) (any, error) {
 	return func(r *request) (any, error) { return r.loadStream(tab) }
@@ -72,6 +83,7 @@ func (s shardState) IsLagging(node string) bool { return slices.Contains(s.Laggi
 
 type shardList struct {
 	Shards     []shardState
+	Usage      topicUsage
 	NextCursor string
 }
 
@@ -91,6 +103,9 @@ func loadShards(r *request) (any, error) {
 	}
 	first, err := parseShard(cmp.Or(r.value("cursor"), "0"), len(shards))
 	list := shardList{Shards: shards[first:]}
+	if page.Topic != "" {
+		list.Usage = measureTopics(r, page.Topic)[page.Topic]
+	}
 	if len(list.Shards) > shardsPerPage {
 		list.Shards, list.NextCursor = list.Shards[:shardsPerPage], strconv.Itoa(int(first)+shardsPerPage)
 	}
@@ -143,64 +158,4 @@ func loadConsumers(r *request) (any, error) {
 	}
 	page.Body = list
 	return page, nil
-}
-
-// changed returns a field's value if it differs from the one that the form was loaded with, and otherwise "".
-func changed(r *request, field, ifCleared string) string {
-	if r.value(field) == r.value("old_"+field) {
-		return ""
-	}
-	return cmp.Or(r.value(field), ifCleared)
-}
-
-func configureCommand(r *request) command {
-	return r.scoped(felixctl("stream", "set").arg(streamName(r)).
-		flag("replication", changed(r, "replicas", "")).
-		flag("consistency", strings.ToLower(changed(r, "consistency", ""))).
-		flag("retention-secs", changed(r, "max_age", "default")).
-		flag("retention-bytes", changed(r, "max_size", "default")))
-}
-
-// configureStream sends only the changed settings, so that it does not undo a concurrent change of the others.
-func configureStream(r *request) (outcome, error) {
-	patch, err := parseStreamSettings(r)
-	if err != nil {
-		return outcome{}, err
-	}
-	var changes []string
-	isChanged := func(field, label string) bool {
-		if changed(r, field, "default") == "" {
-			return false
-		}
-		if old := r.value("old_" + field); old != "" {
-			label += " from " + old
-		}
-		changes = append(changes, label+" to "+cmp.Or(r.value(field), "default"))
-		return true
-	}
-	if !isChanged("replicas", "the replicas") {
-		patch.ReplicationFactor = nil
-	}
-	if !isChanged("consistency", "the consistency") {
-		patch.Consistency = nil
-	}
-	patch.Retention.MaxAgeSeconds.Present = isChanged("max_age", "the maximum age")
-	patch.Retention.MaxSizeBytes.Present = isChanged("max_size", "the maximum size")
-	if !patch.Retention.MaxAgeSeconds.Present && !patch.Retention.MaxSizeBytes.Present {
-		patch.Retention = nil
-	}
-	if len(changes) == 0 {
-		return outcome{}, invalid("No setting was changed.")
-	}
-	err = r.rest(http.MethodPatch, r.namespacePath("streams", streamName(r)), patch, nil)
-	return outcome{message: "Changed " + strings.Join(changes, ", ") + "."}, err
-}
-
-func deleteStreamCommand(r *request) command {
-	return r.scoped(felixctl("stream", "rm").arg(streamName(r)).on("yes", true))
-}
-
-func deleteStream(r *request) (outcome, error) {
-	err := r.rest(http.MethodDelete, r.namespacePath("streams", streamName(r)), nil, nil)
-	return outcome{message: "Deleted the stream " + streamName(r) + ".", next: link("streams") + "?ns=" + r.namespace()}, err
 }

@@ -2,17 +2,19 @@ package console
 
 import (
 	"cmp"
-	"context"
+	"math"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/units"
 )
 
@@ -36,71 +38,60 @@ func streamScreens() []screen {
 		path: streamPath + "/publish", section: "streams", template: "stream", load: loadTab("publish"),
 		actions: map[string]action{"publish": {command: publishCommand, run: publish}},
 	}, {
-		path: streamPath + "/settings", section: "streams", template: "stream", load: loadTab("settings"),
+		path: streamPath + "/settings", section: "streams", template: "stream", load: loadSettings,
 		actions: map[string]action{
-			"configure": {command: configureCommand, run: configureStream},
-			"delete":    {command: deleteStreamCommand, confirm: streamName, run: deleteStream},
+			"configure":    {command: configureCommand, run: configureStream},
+			"delete":       {command: deleteStreamCommand, confirm: streamName, run: deleteStream},
+			"set-config":   {command: setConfigCommand, run: setConfig},
+			"reset-config": {command: resetConfigCommand, run: resetConfig},
+			"add-shards":   {command: addShardsCommand, run: addShards},
 		},
+	}, {
+		path: streamPath + "/trim", section: "streams", template: "stream", load: loadTrim,
+		actions: map[string]action{"trim": {command: trimCommand, confirm: streamName, run: trim}},
+	}, {
+		path: "/streams/{name}", section: "streams", serve: openStream,
 	}}
 }
 
 type streamList struct {
-	Streams    []streamRow
-	NextCursor string
-	MayCreate  bool
+	Streams     []streamRow
+	NextCursor  string
+	MayCreate   bool
+	MaySeeSizes bool
 }
 
 type streamRow struct {
 	apitypes.Stream
-	Limits  string
-	Records int64 // -1 if unknown
+	Name, Limits string
+	Usage        topicUsage
+	Compacted    bool
 }
 
 func listStreams(r *request) (any, error) {
-	query := url.Values{"visible": {"true"}, "limit": {strconv.Itoa(pageSize)}, "search": {r.value("search")}}
-	if cursor := r.value("cursor"); cursor != "" {
-		query.Set("cursor", cursor)
-	}
+	query := url.Values{"limit": {strconv.Itoa(pageSize)}, "search": {r.value("search")}}
 	var page apitypes.Page[apitypes.Stream]
-	err := r.get(r.namespacePath("streams")+"?"+query.Encode(), &page)
-	if err != nil && statusOf(err) != http.StatusForbidden { // the user may have access to another namespace
+	if err := r.getPage(r.tenantPath("streams"), query, &page); err != nil {
 		return nil, err
 	}
-	list := streamList{NextCursor: page.NextCursor}
-	list.MayCreate = r.hasAny(auth.StreamManage)
-	counts := r.countRecords(page.Items)
+	list := streamList{
+		NextCursor: page.NextCursor, MayCreate: r.hasAny(auth.StreamManage),
+		MaySeeSizes: r.grants().AllowedKafka(auth.KafkaDescribe, auth.KafkaClusterObject, auth.KafkaClusterName),
+	}
+	var topics []string
 	for _, s := range page.Items {
-		list.Streams = append(list.Streams, streamRow{s, formatRetention(s), counts(s)})
+		if r.hasTopic(s) {
+			topics = append(topics, nameOf(s))
+		}
+	}
+	configs, _ := describeConfigs(r, topics, configCleanup) // the result can be partial
+	usage := measureTopics(r, topics...)
+	for _, s := range page.Items {
+		name := nameOf(s)
+		list.Streams = append(list.Streams,
+			streamRow{s, name, formatRetention(s), usage[name], configs[name].hasPolicy("compact")})
 	}
 	return list, nil
-}
-
-// countRecords returns a function that reports the length of each stream's offset ranges, or -1.
-func (r *request) countRecords(streams []apitypes.Stream) func(apitypes.Stream) int64 {
-	var topics []string
-	for _, s := range streams {
-		if r.hasTopic(s) && r.grants().Allowed(auth.StreamSubscribe, s.TenantID, s.Namespace, s.Stream) {
-			topics = append(topics, topicName(s.Namespace, s.Stream))
-		}
-	}
-	var starts, ends kadm.ListedOffsets
-	if admin, err := r.admin(); err == nil && len(topics) > 0 {
-		ctx, cancel := context.WithTimeout(r.ctx, detailTimeout)
-		defer cancel()
-		starts, _ = admin.ListStartOffsets(ctx, topics...) // the results can be partial
-		ends, _ = admin.ListEndOffsets(ctx, topics...)
-	}
-	return func(s apitypes.Stream) (total int64) {
-		for shard := range int32(s.Shards) { //nolint:gosec // the API limits the number of shards
-			start, hasStart := starts.Lookup(topicName(s.Namespace, s.Stream), shard)
-			end, hasEnd := ends.Lookup(start.Topic, shard)
-			if !hasStart || !hasEnd || start.Err != nil || end.Err != nil {
-				return -1
-			}
-			total += end.Offset - start.Offset
-		}
-		return total
-	}
 }
 
 // effectiveLimits describes the age and size limits that apply to s. They are empty for an in-memory stream.
@@ -109,7 +100,7 @@ func effectiveLimits(s apitypes.Stream) (age, size string) {
 	if e == nil {
 		return "", ""
 	}
-	formatSeconds := func(n int64) string { return units.FormatLimit(&n, units.Seconds) }
+	formatSeconds := func(n int64) string { return parseConfig(configMaxAge, secondsAsMillis(n)).Readable() }
 	return units.DescribeLimit(s.Retention.MaxAgeSeconds, e.MaxAgeSeconds, formatSeconds),
 		units.DescribeLimit(s.Retention.MaxSizeBytes, e.MaxSizeBytes, formatBytes)
 }
@@ -125,12 +116,20 @@ func formatRetention(s apitypes.Stream) string {
 	}
 }
 
+// chosenConsistency returns the level in the create form as a topic config, or "" for the default.
+func chosenConsistency(r *request) string {
+	if r.value("consistency") == apitypes.ConsistencyAuto {
+		return ""
+	}
+	return strings.ToLower(r.value("consistency"))
+}
+
 func createStreamCommand(r *request) command {
-	return r.scoped(felixctl("stream", "create").arg(r.value("name")).
-		flag("shards", r.value("shards")).flag("replication", r.value("replicas")).
-		flag("consistency", strings.ToLower(r.value("consistency"))).
+	return felixctl("topic", "create").arg(r.value("name")).
+		flag("partitions", r.value("shards")).flag("replicas", r.value("replicas")).
+		flag("consistency", chosenConsistency(r)).
 		flag("retention-secs", r.value("max_age")).flag("retention-bytes", r.value("max_size")).
-		on("durable=false", r.value("ephemeral") != ""))
+		on("durable=false", r.value("ephemeral") != "")
 }
 
 func createStream(r *request) (outcome, error) {
@@ -138,20 +137,82 @@ func createStream(r *request) (outcome, error) {
 	if err != nil {
 		return outcome{}, err
 	}
+	namespace, stream := ids.ParseStreamName(r.value("name"))
+	if !ids.ValidName(namespace) || slices.Contains([]string{"", ".", ".."}, stream) || !ids.ValidNameChars(stream) {
+		return outcome{}, invalid("Enter a name with only letters, digits, dots, hyphens and underscores.")
+	}
+	s := apitypes.Stream{Namespace: namespace, Stream: stream, Durable: r.value("ephemeral") == ""}
+	if r.hasTopic(s) {
+		err = createTopic(r, nameOf(s), settings)
+	} else {
+		err = createNativeStream(r, s, settings)
+	}
+	return outcome{message: "Created the stream " + nameOf(s) + ".", next: link("streams", namespace, stream)}, err
+}
+
+// parseCount parses a field with a number from 1 to limit. It returns -1, Kafka's "default", if the field is empty.
+func parseCount[T int16 | int32](r *request, field string, limit T) (T, error) {
+	n, err := r.number(field, -1)
+	if err == nil && r.value(field) != "" && (n < 1 || n > int64(limit)) {
+		err = invalid("The number of %s is out of range.", field)
+	}
+	return T(n), err
+}
+
+// createTopic uses the Kafka protocol, because the REST API has other defaults and fixes the number of shards.
+func createTopic(r *request, name string, settings apitypes.StreamPatch) (err error) {
+	topic := kmsg.CreateTopicsRequestTopic{Topic: name}
+	if topic.NumPartitions, err = parseCount[int32](r, "shards", math.MaxInt32); err != nil {
+		return err
+	}
+	if topic.ReplicationFactor, err = parseCount[int16](r, "replicas", math.MaxInt16); err != nil {
+		return err
+	}
+	set := func(config, value string) {
+		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: config, Value: &value})
+	}
+	if seconds := settings.Retention.MaxAgeSeconds.Value; seconds != nil {
+		set(configMaxAge, secondsAsMillis(*seconds))
+	}
+	if size := settings.Retention.MaxSizeBytes.Value; size != nil {
+		set(configMaxSize, strconv.FormatInt(*size, 10))
+	}
+	if level := chosenConsistency(r); level != "" {
+		set(configConsistency, level)
+	}
+	req := kmsg.NewPtrCreateTopicsRequest()
+	req.Topics = []kmsg.CreateTopicsRequestTopic{topic}
+	resp, err := callSeed(r, req.RequestWith)
+	if err != nil {
+		return err
+	}
+	return kafkaError(resp.Topics[0].ErrorCode, resp.Topics[0].ErrorMessage)
+}
+
+func secondsAsMillis(n int64) string { return strconv.FormatInt(min(n, math.MaxInt64/1000)*1000, 10) }
+
+// createNativeStream uses the REST API. Like createTopic, it creates a missing namespace.
+func createNativeStream(r *request, s apitypes.Stream, settings apitypes.StreamPatch) error {
 	shards, err := r.number("shards", 1)
 	if err != nil {
-		return outcome{}, err
+		return err
 	}
-	name := r.value("name")
-	err = r.rest(http.MethodPost, r.namespacePath("streams"), apitypes.StreamRequest{
-		Stream: name, Shards: &shards, Durable: r.value("ephemeral") == "",
-		ReplicationFactor: settings.ReplicationFactor,
+	path, limits := r.tenantPath("namespaces", s.Namespace, "streams"), settings.Retention
+	in := apitypes.StreamRequest{
+		Stream: s.Stream, Shards: &shards, Durable: s.Durable, ReplicationFactor: settings.ReplicationFactor,
 		Retention: &apitypes.Retention{
-			MaxAgeSeconds: settings.Retention.MaxAgeSeconds.Value, MaxSizeBytes: settings.Retention.MaxSizeBytes.Value,
+			MaxAgeSeconds: limits.MaxAgeSeconds.Value, MaxSizeBytes: limits.MaxSizeBytes.Value,
 		},
 		Consistency: cmp.Or(settings.Consistency, new(apitypes.ConsistencyAuto)),
-	}, nil)
-	return outcome{message: "Created the stream " + name + ".", next: link("streams", r.namespace(), name)}, err
+	}
+	if err := r.rest(http.MethodPost, path, in, nil); statusOf(err) != http.StatusNotFound {
+		return err
+	}
+	err = r.rest(http.MethodPost, r.tenantPath("namespaces"), apitypes.NamespaceRequest{Namespace: s.Namespace}, nil)
+	if err != nil {
+		return err
+	}
+	return r.rest(http.MethodPost, path, in, nil)
 }
 
 // parseStreamSettings parses the fields that can also be changed later.

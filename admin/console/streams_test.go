@@ -23,25 +23,49 @@ func TestFailedFormKeepsItsInput(t *testing.T) {
 		want(http.StatusUnprocessableEntity, `value="<b>x"`, `value="7"`, "data-open", "only letters").without("<b>x")
 }
 
-func TestStreamIsCreatedConfiguredAndDeleted(t *testing.T) {
+func TestStreamIsCreatedGrownAndDeletedByItsTopicName(t *testing.T) {
 	t.Parallel()
-	node := servertest.Start(t)
-	node.CallAPI(http.MethodPost, "/v1/tenants/default/namespaces", apitypes.NamespaceRequest{Namespace: "shop"})
-	b, path := signInByLink(t, node), "/streams/shop/orders"
-	b.post("/streams?ns=shop", "action", "create", "name", "orders", "shards", "3", "max_age", "36h").
-		want(http.StatusOK, "3 shards", "felixctl stream create orders --shards 3 --retention-secs 36h --namespace shop")
+	b, path := signInByLink(t, servertest.Start(t)), "/streams/shop/orders"
+	b.post("/streams", "action", "create", "name", "shop.orders", "shards", "3", "max_age", "36h").
+		want(http.StatusOK, "<h1>shop.orders", "3 shards", "topic create shop.orders --partitions 3 --retention-secs 36h")
+	b.post("/streams", "action", "create", "name", "shop.orders").want(http.StatusUnprocessableEntity, "already exists")
 	b.post(path+"/publish", "action", "publish", "protocol", "Kafka", "shard", "2", "key", "k1", "value", "it's", "headers", "trace=t1").
 		want(http.StatusOK, "shard 2 at offset", "<dt>trace</dt><dd>t1</dd>",
 			`felixctl produce shop.orders 'it'\''s' --partition 2 --header trace=t1 --key k1`)
+	b.await("/streams?search=p.ord", ">shop.orders<", "36 h", `<td class="num">1</td>`, " B</td>").without(">0 B<")
+	b.await("/", ">shop.orders</a>")
+
+	grow := []string{"action", "add-shards", "old_shards", "3", "shards", "2"}
+	b.post(path+"/settings", grow...).want(http.StatusOK, "Shard 4", "topic add-partitions shop.orders --count 2")
+	b.post(path+"/settings", grow...).want(http.StatusUnprocessableEntity, "now has 5 shards", "Keys move")
+
+	b.await(path+"/settings", "deletes shop.orders, with 1 record (", " B) in 5 shards")
+	b.post(path+"/settings", "action", "delete", "confirm", "orders").
+		want(http.StatusUnprocessableEntity, "Type shop.orders to confirm")
+	b.post(path+"/settings", "action", "delete", "confirm", "shop.orders", "show_command", "1").
+		want(http.StatusOK, "topic delete shop.orders --yes")
+	b.post(path+"/settings", "action", "delete", "confirm", "shop.orders").
+		want(http.StatusOK, "Deleted the stream shop.orders", "No streams yet")
+	b.get(path).want(http.StatusNotFound, "does not exist")
+}
+
+func TestStreamsWithoutATopicAreCreatedAndConfigured(t *testing.T) {
+	t.Parallel()
+	b, path := signInByLink(t, servertest.Start(t)), "/streams/eu.shop/orders"
+	b.post("/streams", "action", "create", "name", "live.orders", "ephemeral", "on").
+		want(http.StatusOK, "<h1>live.orders", "in memory")
+	b.post("/streams", "action", "create", "name", "eu.shop/orders", "max_age", "36h").
+		want(http.StatusOK, "<h1>eu.shop/orders")
+	b.get("/streams/live.orders").want(http.StatusOK, "<h1>live.orders")
+	b.get("/streams/orders").want(http.StatusNotFound, "eu.shop/orders or live.orders")
+	b.get("/queues/open?stream=eu.shop.orders&group=g").want(http.StatusNotFound, "full name: eu.shop/orders.")
+	b.get("/queues/open?ns=eu.shop&stream=orders&group=g").want(http.StatusNotFound, "eu.shop/orders has no queue")
+	b.get(path+"/trim").want(http.StatusBadRequest, "Kafka clients")
 	b.post(path+"/settings", "action", "configure", "old_max_age", "36h", "max_age", "36h", "max_size", "1GiB").
 		want(http.StatusOK, "maximum size to 1GiB", `name="max_age" value="36h"`, `name="max_size" value="1GiB"`)
 	// This form was loaded before the size limit was set, and must not undo it.
 	b.post(path+"/settings", "action", "configure", "old_max_age", "36h", "max_age", "").
-		want(http.StatusOK, `placeholder="1w (default)"`, `name="max_size" value="1GiB"`)
-	b.post(path+"/settings", "action", "delete", "confirm", "order").want(http.StatusUnprocessableEntity, "Type orders to confirm")
-	b.post(path+"/settings", "action", "delete", "confirm", "orders", "show_command", "1").want(http.StatusOK, "stream rm orders --yes")
-	b.post(path+"/settings", "action", "delete", "confirm", "orders").want(http.StatusOK, "Deleted the stream", "No streams yet")
-	b.get(path).want(http.StatusNotFound, "does not exist")
+		want(http.StatusOK, `placeholder="7 d (default)"`, `name="max_size" value="1GiB"`)
 }
 
 // The Kafka listener of a development node lets anonymous clients do everything.
@@ -56,6 +80,10 @@ func TestUserHasOnlyItsOwnPermissions(t *testing.T) {
 		"stream.subscribe:stream:default/default/orders", "stream.publish:stream:default/default/inbox"))
 	b.get("/").want(http.StatusOK, "node.view").without("Shards on nodes")
 	b.get("/streams").want(http.StatusOK, "/default/orders", "/default/inbox").without("payroll", `data-dialog="create"`)
+	b.get("/streams").want(http.StatusOK, "Sizes require").without(" B</td>")
+	b.get("/nodes").want(http.StatusForbidden)
+	b.get("/streams/default/orders/settings").want(http.StatusOK, "retention.ms").without(">Edit<", "/trim", "add-shards")
+	b.get("/streams/default/inbox/settings").want(http.StatusOK, "configs are not available").without("retention.ms")
 	b.get("/streams/default/payroll").want(http.StatusForbidden)
 	b.get("/streams/default/orders").want(http.StatusOK, "orders-value").without("/publish")
 	b.get("/streams/default/inbox").want(http.StatusOK, "permission").without("inbox-value")
@@ -71,8 +99,13 @@ func TestUserHasOnlyItsOwnPermissions(t *testing.T) {
 		{"/streams/default/orders/publish", "action", "publish", "value", "x"},
 		{"/streams/default/orders/settings", "action", "configure", "max_age", "1s"},
 		{"/streams/default/orders/settings", "action", "delete", "confirm", "orders"},
+		{"/streams/default/orders/settings", "action", "set-config", "config", "retention.ms", "value", "1"},
+		{"/streams/default/orders/settings", "action", "reset-config", "config", "retention.ms"},
+		{"/streams/default/orders/settings", "action", "add-shards", "old_shards", "1", "shards", "1"},
+		{"/streams/default/orders/trim", "action", "trim", "confirm", "orders", "positions", "0:1"},
 	} {
-		b.post(form[0], form[1:]...).want(http.StatusUnprocessableEntity, `role="alert"`)
+		b.post(form[0], form[1:]...).want(http.StatusUnprocessableEntity, `role="alert"`).
+			href(`role="alert">[^<]*(permission)`)
 	}
 	b.get("/streams/default/orders").want(http.StatusOK, "1 record of about 1,")
 }

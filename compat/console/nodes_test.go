@@ -13,7 +13,7 @@ func TestNodeCanBeDrainedAndRemoved(t *testing.T) {
 	last := c.Nodes[3].ID
 	p := c.admin(t)
 	p.click("Nodes")
-	p.seeRow(last, "live", "broker", "ago")
+	p.seeRow(last, "live", "broker", "ago", "used,", "free")
 	p.screenshot("nodes")
 
 	p.click(last)

@@ -1,0 +1,260 @@
+package console
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/internal/units"
+)
+
+const (
+	configMaxAge      = "retention.ms"
+	configMaxSize     = "retention.bytes"
+	configCleanup     = "cleanup.policy"
+	configConsistency = "felix.consistency"
+)
+
+// commonConfigs are listed first, in this order.
+var commonConfigs = []string{
+	configMaxAge, configMaxSize, configCleanup, configConsistency, "min.insync.replicas", "max.message.bytes",
+	"compression.type",
+}
+
+var millisecondUnits = []units.Unit{
+	{Factor: 1},
+	{Suffix: "ms", Factor: 1},
+	{Suffix: "s", Factor: 1000},
+	{Suffix: "m", Factor: 60_000},
+	{Suffix: "min", Factor: 60_000},
+	{Suffix: "h", Factor: 3_600_000},
+	{Suffix: "d", Factor: 86_400_000},
+}
+
+// topicConfig is the effective value of a topic config.
+type topicConfig struct {
+	Name, Value, Doc string
+	IsSet            bool   // on the topic itself
+	Warning          string // why it has no effect
+}
+
+// units returns the units that the value may be entered in, or nil.
+func (c topicConfig) units() []units.Unit {
+	switch {
+	case strings.HasSuffix(c.Name, ".ms"):
+		return millisecondUnits
+	case strings.HasSuffix(c.Name, ".bytes"):
+		return units.Bytes
+	default:
+		return nil
+	}
+}
+
+func (c topicConfig) isRetentionLimit() bool {
+	return c.Name == configMaxAge || c.Name == configMaxSize
+}
+
+// unlimited returns the value that means "no limit".
+func (c topicConfig) unlimited() string {
+	if c.isRetentionLimit() {
+		return "-1"
+	}
+	return strconv.FormatInt(math.MaxInt64, 10)
+}
+
+// Input returns the exact value as the form accepts it, such as "7d".
+func (c topicConfig) Input() string {
+	switch n, _ := strconv.ParseInt(c.Value, 10, 64); {
+	case c.Value == c.unlimited():
+		return "unlimited"
+	case n > 0 && c.units() != nil:
+		return units.FormatLimit(&n, c.units())
+	default:
+		return c.Value
+	}
+}
+
+// Readable returns the value for display, such as "7 d". A size may be rounded.
+func (c topicConfig) Readable() string {
+	n, _ := strconv.ParseInt(c.Value, 10, 64)
+	text := c.Input()
+	switch unit := strings.TrimLeft(text, "0123456789"); {
+	case n <= 0 || c.units() == nil || unit == text:
+		return cmp.Or(text, "none")
+	case unit == "B":
+		return formatBytes(n)
+	default:
+		return strings.TrimSuffix(text, unit) + " " + unit
+	}
+}
+
+// Source describes where the value comes from.
+func (c topicConfig) Source() string {
+	if c.IsSet {
+		return "set on this topic"
+	}
+	return "cluster default"
+}
+
+// MayDelete reports whether changing the config can delete records.
+func (c topicConfig) MayDelete() bool { return c.isRetentionLimit() || c.Name == configCleanup }
+
+// Hint describes the accepted units.
+func (c topicConfig) Hint() string {
+	switch {
+	case c.units() == nil:
+		return ""
+	case strings.HasSuffix(c.Name, ".ms"):
+		return "Enter milliseconds, or a duration such as 12h or 7d."
+	default:
+		return "Enter bytes, or a size such as 500MB or 1GiB."
+	}
+}
+
+// parseConfig is the inverse of Input. It leaves other text unchanged, because the broker validates it.
+func parseConfig(name, input string) topicConfig {
+	c := topicConfig{Name: name, Value: input}
+	if input == "unlimited" {
+		c.Value = c.unlimited()
+	} else if c.units() != nil {
+		if n, _ := units.ParseLimit(strings.ReplaceAll(input, " ", ""), c.units()); n != nil {
+			c.Value = strconv.FormatInt(*n, 10)
+		}
+	}
+	return c
+}
+
+// topicConfigs holds the configs of one topic.
+type topicConfigs []topicConfig
+
+// Find returns the named config, or nil.
+func (all topicConfigs) Find(name string) *topicConfig {
+	if i := slices.IndexFunc(all, func(c topicConfig) bool { return c.Name == name }); i >= 0 {
+		return &all[i]
+	}
+	return nil
+}
+
+func (all topicConfigs) hasPolicy(policy string) bool {
+	c := all.Find(configCleanup)
+	return c != nil && slices.Contains(strings.Split(c.Value, ","), policy)
+}
+
+// OnlyCompacted reports whether the topic is compacted, and neither retention nor trimming applies to it.
+func (all topicConfigs) OnlyCompacted() bool {
+	return all.hasPolicy("compact") && !all.hasPolicy("delete")
+}
+
+// Main returns the common configs, followed by the others that are set on the topic.
+func (all topicConfigs) Main() (list topicConfigs) {
+	for _, name := range commonConfigs {
+		if c := all.Find(name); c != nil {
+			list = append(list, *c)
+		}
+	}
+	return append(list, all.uncommon(true)...)
+}
+
+// Rest returns the configs that Main omits.
+func (all topicConfigs) Rest() topicConfigs { return all.uncommon(false) }
+
+func (all topicConfigs) uncommon(isSet bool) topicConfigs {
+	return slices.DeleteFunc(slices.Clone(all), func(c topicConfig) bool {
+		return c.IsSet != isSet || slices.Contains(commonConfigs, c.Name)
+	})
+}
+
+func newTopicConfigs(described []kmsg.DescribeConfigsResponseResourceConfig) (all topicConfigs) {
+	for _, c := range described {
+		all = append(all, topicConfig{
+			Name: c.Name, Value: *cmp.Or(c.Value, new("")), Doc: *cmp.Or(c.Documentation, new("")),
+			IsSet: c.Source == kmsg.ConfigSourceDynamicTopicConfig,
+		})
+	}
+	for i, c := range all {
+		switch {
+		case !c.isRetentionLimit() || c.Value == c.unlimited() || all.hasPolicy("delete"):
+		case all.hasPolicy("compact"):
+			all[i].Warning = "This limit has no effect, because the topic is compacted. " +
+				"To apply it, set cleanup.policy to compact,delete."
+		default:
+			all[i].Warning = "This limit has no effect, because cleanup.policy does not include delete."
+		}
+	}
+	return all
+}
+
+// describeConfigs returns the named configs of each topic, or all of them without names. If some topics fail, it
+// returns the others with the first error.
+func describeConfigs(r *request, topics []string, names ...string) (map[string]topicConfigs, error) {
+	defer r.limitTimeTo(detailTimeout)()
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	req.IncludeDocumentation = len(names) == 0
+	for _, topic := range topics {
+		req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
+			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic, ConfigNames: names,
+		})
+	}
+	resp, err := callSeed(r, req.RequestWith)
+	if err != nil {
+		return nil, err
+	}
+	configs := map[string]topicConfigs{}
+	for _, res := range resp.Resources {
+		configs[res.ResourceName] = newTopicConfigs(res.Configs)
+		err = cmp.Or(err, kafkaError(res.ErrorCode, res.ErrorMessage))
+	}
+	return configs, err
+}
+
+func setConfigCommand(r *request) command {
+	c := parseConfig(r.value("config"), r.value("value"))
+	return topicCommand(r, "set").flag("config", c.Name+"="+c.Value)
+}
+
+func setConfig(r *request) (outcome, error) {
+	c := parseConfig(r.value("config"), r.value("value"))
+	if _, err := strconv.ParseInt(c.Value, 10, 64); err != nil && c.units() != nil {
+		return outcome{}, invalid("%s", c.Hint())
+	}
+	return alterConfig(r, "Set", kmsg.IncrementalAlterConfigOpSet, &c.Value)
+}
+
+func resetConfigCommand(r *request) command {
+	return topicCommand(r, "set").flag("reset", r.value("config"))
+}
+
+func resetConfig(r *request) (outcome, error) {
+	return alterConfig(r, "Reset", kmsg.IncrementalAlterConfigOpDelete, nil)
+}
+
+// alterConfig changes the config in the form, and reports its new effective value.
+func alterConfig(r *request, verb string, op kmsg.IncrementalAlterConfigOp, value *string) (outcome, error) {
+	page, err := loadTopic(r, "settings")
+	if err != nil {
+		return outcome{}, err
+	}
+	name := r.value("config")
+	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
+	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: page.Topic,
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Op: op, Value: value}},
+	}}
+	resp, err := callSeed(r, req.RequestWith)
+	if err == nil {
+		err = kafkaError(resp.Resources[0].ErrorCode, resp.Resources[0].ErrorMessage)
+	}
+	if err != nil {
+		return outcome{}, err
+	}
+	message := verb + " " + name + "."
+	configs, _ := describeConfigs(r, []string{page.Topic}) // the change has succeeded in any case
+	if c := configs[page.Topic].Find(name); c != nil && c.Value != "" {
+		message = strings.TrimSpace(verb + " " + name + " to " + c.Readable() + ". " + c.Warning)
+	}
+	return outcome{message: message, next: page.Link + "/settings"}, nil
+}
