@@ -5,6 +5,7 @@ import (
 	"iter"
 	"math"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
@@ -96,31 +97,39 @@ func listStreams(c *call) (response, error) {
 		func(t *metadata.Topic) any { return streamOf(t) })), nil
 }
 
-// listTenantStreams lists the streams of all namespaces that the caller may use or manage.
+// listTenantStreams lists the streams of all namespaces that the caller may use or manage, by topic name.
 func listTenantStreams(c *call) (response, error) {
 	search, err := c.query("search")
 	if err != nil {
 		return response{}, err
 	}
-	p, err := c.parsePage("tenant-streams", 2)
+	p, err := c.parsePage("tenant-streams", 1)
 	if err != nil {
 		return response{}, err
 	}
-	var after [2]string
-	copy(after[:], p.after)
-	tenant, grants, search := c.params["tenant"], c.identity.Grants, strings.ToLower(search)
-	inTenant := func(yield func(*metadata.Topic) bool) {
-		c.image.TopicsAfter(tenant, after[0], after[1], func(t *metadata.Topic) bool { return t.Tenant == tenant && yield(t) })
+	// The image is ordered by namespace, which would list every topic without a prefix under "default".
+	type namedTopic struct {
+		name  string
+		topic *metadata.Topic
 	}
-	allowed := filter(inTenant, func(t *metadata.Topic) bool {
-		if !isUserStream(t) || !strings.Contains(strings.ToLower(t.FullName()), search) ||
-			grants.DeniedTopic(auth.KafkaDescribe, t.Namespace, t.Name) {
+	var found []namedTopic
+	tenant, grants, search := c.params["tenant"], c.identity.Grants, strings.ToLower(search)
+	c.image.TopicsOf(tenant, func(t *metadata.Topic) bool {
+		if name := t.FullName(); isUserStream(t) && strings.Contains(strings.ToLower(name), search) {
+			found = append(found, namedTopic{name, t})
+		}
+		return true
+	})
+	slices.SortFunc(found, func(a, b namedTopic) int { return strings.Compare(a.name, b.name) })
+	allowed := filter(itemsAfter(found, p, func(n namedTopic) string { return n.name }), func(n namedTopic) bool {
+		t := n.topic
+		if grants.DeniedTopic(auth.KafkaDescribe, t.Namespace, t.Name) {
 			return false
 		}
 		return grants.Allowed(auth.StreamManage, tenant, t.Namespace, t.Name) || c.mayUseStream(t.Namespace, t.Name)
 	})
-	return ok(paginate(p, allowed, func(t *metadata.Topic) []string { return []string{t.Namespace, t.Name} },
-		func(t *metadata.Topic) any { return streamOf(t) })), nil
+	return ok(paginate(p, allowed, func(n namedTopic) []string { return []string{n.name} },
+		func(n namedTopic) any { return streamOf(n.topic) })), nil
 }
 
 // streamsAfter iterates, in name order, over a namespace's streams after p's cursor.

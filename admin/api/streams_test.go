@@ -196,13 +196,14 @@ func TestTenantStreamListSpansNamespaces(t *testing.T) {
 	const path = "/v1/tenants/acme/streams"
 	r := newFixture(t)
 	for tenant, names := range map[string][]string{
-		acme: {"ns.orders", "ns.secret", "shop.orders", "x.y/z"}, ops: {"ns.foreign"},
+		acme: {"ns.orders", "ns.secret", "plain", "shop.orders", "x.y/z"}, ops: {"ns.foreign"},
 	} {
 		for _, name := range names {
 			namespace, stream := ids.ParseStreamName(name)
 			base, token := "/v1/tenants/"+tenant+"/namespaces", r.adminToken(tenant)
 			r.do(http.MethodPost, base, token, `{"namespace":"`+namespace+`"}`)
-			r.expect(http.StatusCreated, http.MethodPost, base+"/"+namespace+"/streams", token, `{"stream":"`+stream+`"}`)
+			r.expect(http.StatusCreated, http.MethodPost, base+"/"+namespace+"/streams", token,
+				`{"stream":"`+stream+`"}`)
 		}
 	}
 	// check follows the cursors. In want, a bar separates the pages.
@@ -226,7 +227,7 @@ func TestTenantStreamListSpansNamespaces(t *testing.T) {
 		}
 	}
 	admin := r.adminToken(acme)
-	check(admin, "limit=2", "ns.orders ns.secret | shop.orders x.y/z")
+	check(admin, "limit=2", "ns.orders ns.secret | plain shop.orders | x.y/z")
 	check(admin, "limit=1&search=orders", "ns.orders | shop.orders")
 	check(admin, "search=P.Ord", "shop.orders")
 	user := r.token(acme, "stream.subscribe:stream:acme/ns/secret", "stream.publish:stream:acme/shop/*")
@@ -239,6 +240,6 @@ func TestTenantStreamListSpansNamespaces(t *testing.T) {
 
 	r.expect(http.StatusCreated, http.MethodPost, rulesPath+"policies", r.rbacAdminToken(acme),
 		policyJSON("user:*", "kafka-topic:acme/ns.s*", "deny kafka.describe"))
-	check(admin, "", "ns.orders shop.orders x.y/z")
+	check(admin, "", "ns.orders plain shop.orders x.y/z")
 	check(user, "", "shop.orders")
 }

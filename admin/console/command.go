@@ -20,8 +20,12 @@ func (c command) arg(value string) command {
 
 // flag adds a flag with a value, unless the value is empty.
 func (c command) flag(name, value string) command {
+	dashes := "--"
+	if len(name) == 1 {
+		dashes = "-"
+	}
 	if value != "" {
-		c.flags = append(slices.Clip(c.flags), "--"+name, value)
+		c.flags = append(slices.Clip(c.flags), dashes+name, value)
 	}
 	return c
 }

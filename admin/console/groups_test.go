@@ -24,7 +24,7 @@ func TestGroupPageFollowsItsCoordinator(t *testing.T) {
 	coordinator := cluster.Node(fmt.Sprint("node-", id))
 	b := signInByLink(t, cluster.Nodes[(slices.Index(cluster.Nodes, coordinator)+1)%3])
 
-	b.await("/groups/g", fmt.Sprintf("%s (broker %d)", coordinator.ID(), id))
+	b.await("/groups/g", fmt.Sprintf("%s</strong> <small>broker %d", coordinator.ID(), id))
 	coordinator.Kill()
 	b.await("/groups/g", "Coordinator", "orders")
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 func moveActions() map[string]action {
@@ -43,8 +44,11 @@ func (r *request) movedShard() []string {
 }
 
 func (r *request) moveCommand(name string) command {
-	c := felixctl("placement", name)
-	for _, arg := range r.movedShard() {
+	c, args := felixctl("placement", name), r.movedShard()
+	if r.value("kind") != "cache" {
+		args = []string{args[0], ids.StreamName(args[1], args[2]), args[3]}
+	}
+	for _, arg := range args {
 		c = c.arg(arg)
 	}
 	return c.on("cache", r.value("kind") == "cache")

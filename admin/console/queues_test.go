@@ -13,7 +13,8 @@ import (
 
 func TestQueues(t *testing.T) {
 	node, ctx := servertest.Start(t), t.Context()
-	b, c, stream := signInByLink(t, node), connect(t, node), node.CreateStream("jobs", 2)
+	b, c, stream := signInByLink(t, node), connect(t, node), client.Stream{Name: "mail.jobs"}
+	b.post("/streams", "action", "create", "name", stream.Name, "shards", "2").want(http.StatusOK)
 	var dead []string
 	for shard := range uint32(2) {
 		must[client.Ack](t)(c.PublishIfTo(ctx, stream, shard, 0, nil, slices.Repeat([][]byte{[]byte("job")}, 20)...))
@@ -25,7 +26,7 @@ func TestQueues(t *testing.T) {
 			dead = append(dead, fmt.Sprintf("%d:%d", shard, job.Offset))
 		}
 	}
-	const path = "/queues/default/jobs/a%2Fb"
+	const path = "/queues/mail/jobs/a%2Fb"
 
 	t.Run("dead letters of all shards are paged", func(t *testing.T) {
 		if got, pages := b.collect(path+"/dead-letters", `name="job" value="([\d:]+)"`); !slices.Equal(got, dead) || pages != 2 {
@@ -48,8 +49,10 @@ func TestQueues(t *testing.T) {
 		}
 	})
 	t.Run("a group is opened by name", func(*testing.T) {
-		b.get("/queues/open?stream=jobs&group=a/b").want(http.StatusOK, "<h1>a/b")
-		b.get("/queues/open?stream=jobs&group=c").want(http.StatusNotFound, "has no queue group c")
+		b.get("/queues?stream=l.jo").want(http.StatusOK, path, ">mail.jobs<")
+		b.get("/queues/open?stream=mail.jobs&group=a/b").
+			want(http.StatusOK, "<h1>a/b", "queue delete mail.jobs a/b --yes")
+		b.get("/queues/open?stream=mail.jobs&group=c").want(http.StatusNotFound, "has no queue group c")
 	})
 	t.Run("deletion requires the name", func(*testing.T) {
 		b.post(path, "action", "delete", "confirm", "a").want(http.StatusUnprocessableEntity, "Type a/b to confirm")

@@ -185,12 +185,12 @@ func TestHostileRecordsAreEscapedAndTruncated(t *testing.T) {
 func TestStreamsWithoutAKafkaNameUseTheNativeProtocol(t *testing.T) {
 	t.Parallel()
 	node := servertest.Start(t)
-	node.CreateStream("orders.v1", 2)
+	node.CallAPI(http.MethodPost, streamsPath, map[string]any{"stream": "orders.v1", "shards": 2, "durable": true})
 	node.CallAPI(http.MethodPost, streamsPath, map[string]any{"stream": "positions"})
 	b := signInByLink(t, node)
 	for _, name := range []string{"orders.v1", "positions"} {
 		path := "/streams/default/" + name
-		publishValues(t, node, name, []byte("first-value"))
+		publishValues(t, node, "default/"+name, []byte("first-value"))
 		tail := b.listen(path + "/tail/events")
 		tail.until("Live")
 		b.post(path+"/publish", "action", "publish", "value", "second-value").

@@ -39,14 +39,21 @@ func parseTypedName(r *request, name string) (namespace, stream string) {
 	return ids.ParseStreamName(name)
 }
 
-// findStream returns the stream with exactly this name. If there is none, the error lists the streams that the user may
-// have meant, such as shop.orders and eu.orders for "orders".
+// findStream returns the stream with exactly this name. If there is none, the error lists the streams that the user
+// may have meant, such as shop.orders and eu.orders for "orders".
 func findStream(r *request, name string) (s apitypes.Stream, _ error) {
 	namespace, stream := parseTypedName(r, name)
 	if namespace == "" || stream == "" {
 		return s, invalid("Enter a stream name, such as shop.orders.")
 	}
 	err := r.get(r.tenantPath("namespaces", namespace, "streams", stream)+"?visible=true", &s)
+	if err == nil && stream != name && !strings.Contains(name, "/") {
+		// The REST API can create a stream with the same dotted name in the default namespace.
+		if r.get(r.tenantPath("namespaces", ids.DefaultNamespace, "streams", name)+"?visible=true", nil) == nil {
+			return s, invalid("The name %s is ambiguous. Use %s/%s or %s.",
+				name, namespace, stream, ids.StreamName(ids.DefaultNamespace, name))
+		}
+	}
 	if status := statusOf(err); status != http.StatusNotFound && status != http.StatusForbidden {
 		return s, err
 	}

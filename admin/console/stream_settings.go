@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math"
 	"net/http"
-	"strconv"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -70,23 +69,19 @@ func (s streamSettings) Contents() string {
 }
 
 func addShardsCommand(r *request) command {
-	return topicCommand(r, "add-partitions").flag("count", cmp.Or(r.value("shards"), "1"))
+	return topicCommand(r, "add-partitions").flag("count", cmp.Or(r.value("shards"), "2")) // the lowest total
 }
 
-// addShards adds to the number of shards that the form was loaded with, so that submitting it twice adds them once.
+// addShards raises the number of shards to the total in the form.
 func addShards(r *request) (outcome, error) {
 	page, err := loadTopic(r, "settings")
 	if err != nil {
 		return outcome{}, err
 	}
-	added, err := parseCount[int32](r, "shards", math.MaxInt32/2)
+	total, err := parseCount[int32](r, "shards", math.MaxInt32)
 	if err != nil {
 		return outcome{}, err
 	}
-	if r.value("old_shards") != strconv.Itoa(page.Shards) {
-		return outcome{}, invalid("The stream now has %s. Submit again to add more.", plural(int64(page.Shards), "shard"))
-	}
-	total := int32(page.Shards) + max(added, 1) //nolint:gosec // the controller limits the number of shards
 	req := kmsg.NewPtrCreatePartitionsRequest()
 	req.Topics = []kmsg.CreatePartitionsRequestTopic{{Topic: page.Topic, Count: total}}
 	resp, err := callSeed(r, req.RequestWith)

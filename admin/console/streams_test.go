@@ -27,7 +27,8 @@ func TestStreamIsCreatedGrownAndDeletedByItsTopicName(t *testing.T) {
 	t.Parallel()
 	b, path := signInByLink(t, servertest.Start(t)), "/streams/shop/orders"
 	b.post("/streams", "action", "create", "name", "shop.orders", "shards", "3", "max_age", "36h").
-		want(http.StatusOK, "<h1>shop.orders", "3 shards", "topic create shop.orders --partitions 3 --retention-secs 36h")
+		want(http.StatusOK, "<h1>shop.orders", "3 shards",
+			"topic create shop.orders --partitions 3 --retention-secs 36h")
 	b.post("/streams", "action", "create", "name", "shop.orders").want(http.StatusUnprocessableEntity, "already exists")
 	b.post(path+"/publish", "action", "publish", "protocol", "Kafka", "shard", "2", "key", "k1", "value", "it's", "headers", "trace=t1").
 		want(http.StatusOK, "shard 2 at offset", "<dt>trace</dt><dd>t1</dd>",
@@ -35,9 +36,9 @@ func TestStreamIsCreatedGrownAndDeletedByItsTopicName(t *testing.T) {
 	b.await("/streams?search=p.ord", ">shop.orders<", "36 h", `<td class="num">1</td>`, " B</td>").without(">0 B<")
 	b.await("/", ">shop.orders</a>")
 
-	grow := []string{"action", "add-shards", "old_shards", "3", "shards", "2"}
-	b.post(path+"/settings", grow...).want(http.StatusOK, "Shard 4", "topic add-partitions shop.orders --count 2")
-	b.post(path+"/settings", grow...).want(http.StatusUnprocessableEntity, "now has 5 shards", "Keys move")
+	grow := []string{"action", "add-shards", "shards", "5"}
+	b.post(path+"/settings", grow...).want(http.StatusOK, "Shard 4", "topic add-partitions shop.orders --count 5")
+	b.post(path+"/settings", grow...).want(http.StatusUnprocessableEntity, "already has 5", "Keys move")
 
 	b.await(path+"/settings", "deletes shop.orders, with 1 record (", " B) in 5 shards")
 	b.post(path+"/settings", "action", "delete", "confirm", "orders").
@@ -60,6 +61,9 @@ func TestStreamsWithoutATopicAreCreatedAndConfigured(t *testing.T) {
 	b.get("/streams/orders").want(http.StatusNotFound, "eu.shop/orders or live.orders")
 	b.get("/queues/open?stream=eu.shop.orders&group=g").want(http.StatusNotFound, "full name: eu.shop/orders.")
 	b.get("/queues/open?ns=eu.shop&stream=orders&group=g").want(http.StatusNotFound, "eu.shop/orders has no queue")
+	b.post("/streams", "action", "create", "name", "default/live.orders").want(http.StatusOK, "<h1>default/live.orders")
+	b.get("/streams/live.orders").want(http.StatusBadRequest, "ambiguous", "live/orders or default/live.orders")
+	b.get("/streams/live%2Forders").want(http.StatusOK, "<h1>live.orders")
 	b.get(path+"/trim").want(http.StatusBadRequest, "Kafka clients")
 	b.post(path+"/settings", "action", "configure", "old_max_age", "36h", "max_age", "36h", "max_size", "1GiB").
 		want(http.StatusOK, "maximum size to 1GiB", `name="max_age" value="36h"`, `name="max_size" value="1GiB"`)
@@ -82,7 +86,8 @@ func TestUserHasOnlyItsOwnPermissions(t *testing.T) {
 	b.get("/streams").want(http.StatusOK, "/default/orders", "/default/inbox").without("payroll", `data-dialog="create"`)
 	b.get("/streams").want(http.StatusOK, "Sizes require").without(" B</td>")
 	b.get("/nodes").want(http.StatusForbidden)
-	b.get("/streams/default/orders/settings").want(http.StatusOK, "retention.ms").without(">Edit<", "/trim", "add-shards")
+	b.get("/streams/default/orders/settings").want(http.StatusOK, "retention.ms").
+		without(">Edit<", "/trim", "add-shards")
 	b.get("/streams/default/inbox/settings").want(http.StatusOK, "configs are not available").without("retention.ms")
 	b.get("/streams/default/payroll").want(http.StatusForbidden)
 	b.get("/streams/default/orders").want(http.StatusOK, "orders-value").without("/publish")
@@ -101,7 +106,7 @@ func TestUserHasOnlyItsOwnPermissions(t *testing.T) {
 		{"/streams/default/orders/settings", "action", "delete", "confirm", "orders"},
 		{"/streams/default/orders/settings", "action", "set-config", "config", "retention.ms", "value", "1"},
 		{"/streams/default/orders/settings", "action", "reset-config", "config", "retention.ms"},
-		{"/streams/default/orders/settings", "action", "add-shards", "old_shards", "1", "shards", "1"},
+		{"/streams/default/orders/settings", "action", "add-shards", "shards", "2"},
 		{"/streams/default/orders/trim", "action", "trim", "confirm", "orders", "positions", "0:1"},
 	} {
 		b.post(form[0], form[1:]...).want(http.StatusUnprocessableEntity, `role="alert"`).

@@ -213,7 +213,7 @@ func describeConfigs(r *request, topics []string, names ...string) (map[string]t
 
 func setConfigCommand(r *request) command {
 	c := parseConfig(r.value("config"), r.value("value"))
-	return topicCommand(r, "set").flag("config", c.Name+"="+c.Value)
+	return topicCommand(r, "set").flag("c", c.Name+"="+c.Value)
 }
 
 func setConfig(r *request) (outcome, error) {

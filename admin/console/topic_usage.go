@@ -91,14 +91,15 @@ func measureTopics(r *request, topics ...string) map[string]topicUsage {
 	}
 	var wg sync.WaitGroup
 	for id, led := range byLeader {
-		if id >= 0 {
-			wg.Go(func() {
-				leader := kafka.Broker(int(id))
-				led.offsets(ctx, leader, earliestOffset, func(t string, p int32, n int64) { usage[t].shards[p].Start = n })
-				led.offsets(ctx, leader, latestOffset, func(t string, p int32, n int64) { usage[t].shards[p].End = n })
-				led.sizes(ctx, leader, func(t string, p int32, n int64) { usage[t].shards[p].Bytes = n })
-			})
+		if id < 0 {
+			continue
 		}
+		wg.Go(func() {
+			leader := kafka.Broker(int(id))
+			led.offsets(ctx, leader, earliestOffset, func(t string, p int32, n int64) { usage[t].shards[p].Start = n })
+			led.offsets(ctx, leader, latestOffset, func(t string, p int32, n int64) { usage[t].shards[p].End = n })
+			led.sizes(ctx, leader, func(t string, p int32, n int64) { usage[t].shards[p].Bytes = n })
+		})
 	}
 	wg.Wait()
 	return usage

@@ -106,7 +106,8 @@ func newTrimRow(shard int32, s shardUsage, before string) (trimRow, error) {
 	case err != nil || offset < 0:
 		return trimRow{}, invalid("Enter an offset, or %s to delete all records.", trimToEnd)
 	case offset > s.End:
-		return trimRow{}, invalid("Shard %d ends at offset %d. Enter a lower offset, or select another shard.", shard, s.End)
+		return trimRow{}, invalid("Shard %d ends at offset %d. Enter a lower offset, or select another shard.",
+			shard, s.End)
 	default:
 		return trimRow{s, shard, max(offset, s.Start)}, nil
 	}

@@ -55,8 +55,8 @@ func TestDrainWithoutASpareNodeIsRejected(t *testing.T) {
 }
 
 func TestShardMoveCanBeStartedAndCancelled(t *testing.T) {
-	shared.run(t, "felixctl stream create archive --replication 1; seq 100 | felixctl pub archive")
-	before := shared.run(t, "felixctl shard ls --name archive -o json")
+	shared.run(t, "felixctl stream create logs.archive --replication 1; seq 100 | felixctl pub logs.archive")
+	before := shared.run(t, "felixctl shard ls --name logs.archive -o json")
 	destination := shared.Nodes[0].ID
 	if strings.Contains(before, destination) {
 		destination = shared.Nodes[1].ID
@@ -65,17 +65,17 @@ func TestShardMoveCanBeStartedAndCancelled(t *testing.T) {
 	p := shared.admin(t)
 	p.open("/moves")
 	p.click("Move a shard")
-	p.fill("name", "archive", "destination", destination)
+	p.fill("name", "logs.archive", "destination", destination)
 	p.submit()
-	p.seeRow("archive", destination, "operator")
+	p.seeRow("logs.archive", destination, "operator")
 	p.screenshot("moves")
-	p.clickInRow("archive", "Cancel move")
+	p.clickInRow("logs.archive", "Cancel move")
 	p.submit()
-	p.see("felixctl placement cancel default default archive 0")
+	p.see("felixctl placement cancel default logs.archive 0")
 	p.click("Resume")
 	p.submit()
 	p.see("No shards are moving", "Placement automatic")
-	if after := shared.run(t, "felixctl shard ls --name archive -o json"); strings.Contains(after, destination) {
+	if after := shared.run(t, "felixctl shard ls --name logs.archive -o json"); strings.Contains(after, destination) {
 		t.Errorf("the shard has moved: %s", after)
 	}
 }

@@ -20,7 +20,7 @@ const mutations = `
 /streams/default/tickets/settings        delete    confirm=tickets
 /streams/default/tickets/settings        set-config config=retention.ms value=1h
 /streams/default/tickets/settings        reset-config config=retention.ms
-/streams/default/tickets/settings        add-shards old_shards=1 shards=1
+/streams/default/tickets/settings        add-shards shards=2
 /streams/default/tickets/trim?before=5   trim      confirm=tickets positions=0:5
 /groups/support                          delete    confirm=support
 /groups/support/reset?to=latest          apply     confirm=support

@@ -42,7 +42,7 @@ func TestStreamIsCreatedChangedAndDeleted(t *testing.T) {
 	p.clickInRow("retention.bytes", "Edit")
 	p.fill("value", "1GiB")
 	p.submit()
-	p.seeIn("#flash", "felixctl topic set billing.invoices --config retention.bytes=1073741824")
+	p.seeIn("#flash", "felixctl topic set billing.invoices -c retention.bytes=1073741824")
 	p.seeRow("retention.bytes", "1 GiB, set on this topic")
 	p.screenshot("stream-settings")
 	p.clickInRow("retention.ms", "Reset")
