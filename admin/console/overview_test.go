@@ -52,10 +52,17 @@ func TestSecuredClusterIsUsableThroughOneNodeAndShowsAFailover(t *testing.T) {
 	b.await("/streams/default/orders/shards", "<td>node-1</td>", "<td>node-2</td>", "<td>node-3</td>")
 	b.await("/", "3 of 3", "certificate of node-2 is valid only until")
 
+	b.post("/streams", "action", "create", "name", "single", "shards", "3", "replicas", "1").want(http.StatusOK)
+	b.await("/streams?search=single", ">0 B<")
 	b.await("/nodes/node-3", "volume is used", " free</small>")
 	cluster.Nodes[2].Kill()
 	b.await("/nodes/node-3", "requires a running broker")
 	b.await("/nodes", " free</small>")
 	b.await("/", "node-3 is not responding", "Under-replicated: ", "Shard 0: down", "Shard 1: down", "Shard 2: down")
 	b.await("/streams/default/orders", "value-0", "value-1", "value-2")
+
+	// An offline shard makes the totals of its own stream unknown.
+	b.await("/streams", ">single<", " B</td>").without(">0 B<")
+	b.await("/streams/default/single/trim?before=end", "is unavailable")
+	b.await("/streams/default/single/settings", "with all its records")
 }
