@@ -20,8 +20,12 @@ func (c command) arg(value string) command {
 
 // flag adds a flag with a value, unless the value is empty.
 func (c command) flag(name, value string) command {
+	dashes := "--"
+	if len(name) == 1 {
+		dashes = "-"
+	}
 	if value != "" {
-		c.flags = append(slices.Clip(c.flags), "--"+name, value)
+		c.flags = append(slices.Clip(c.flags), dashes+name, value)
 	}
 	return c
 }
@@ -34,7 +38,7 @@ func (c command) on(name string, set bool) command {
 	return c
 }
 
-// scoped adds the request's namespace to c, unless it is felixctl's default.
+// scoped adds the request's namespace to a cache command, unless it is felixctl's default.
 func (r *request) scoped(c command) command {
 	if r.namespace() == "default" {
 		return c

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
@@ -184,16 +185,16 @@ func TestHostileRecordsAreEscapedAndTruncated(t *testing.T) {
 func TestStreamsWithoutAKafkaNameUseTheNativeProtocol(t *testing.T) {
 	t.Parallel()
 	node := servertest.Start(t)
-	node.CreateStream("orders.v1", 2)
+	node.CallAPI(http.MethodPost, streamsPath, map[string]any{"stream": "orders.v1", "shards": 2, "durable": true})
 	node.CallAPI(http.MethodPost, streamsPath, map[string]any{"stream": "positions"})
 	b := signInByLink(t, node)
 	for _, name := range []string{"orders.v1", "positions"} {
 		path := "/streams/default/" + name
-		publishValues(t, node, name, []byte("first-value"))
+		publishValues(t, node, "default/"+name, []byte("first-value"))
 		tail := b.listen(path + "/tail/events")
 		tail.until("Live")
 		b.post(path+"/publish", "action", "publish", "value", "second-value").
-			want(http.StatusOK, "felixctl pub "+name+" second-value")
+			want(http.StatusOK, "felixctl pub "+ids.StreamName("default", name)+" second-value")
 		tail.until("second-value").without("first-value")
 		b.await(b.await(path, "first-value", "second-value").href(`href="([^"]*/value)"`), "second-value")
 		b.get(path+"/shards").want(http.StatusOK, "online", "node-1")
