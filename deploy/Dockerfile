@@ -14,7 +14,10 @@ COPY --from=build /src/bin/felix /src/bin/felixctl /usr/local/bin/
 COPY --from=build --chown=65532:65532 /empty /var/lib/felix
 COPY --from=build --chown=65532:65532 /empty /etc/felix
 USER 65532:65532
-ENV FELIX_CONFIG=/etc/felix/felix.yml FELIX_DATA_DIR=/var/lib/felix FELIX_METRICS_LISTEN=0.0.0.0:8080
+# While /etc/felix is empty, the image runs an open development node. felixctl finds that node through HOME.
+ENV FELIX_IMAGE_CONFIG_DIR=/etc/felix FELIX_DATA_DIR=/var/lib/felix FELIX_METRICS_LISTEN=0.0.0.0:8080 HOME=/var/lib/felix
+VOLUME /var/lib/felix
+HEALTHCHECK --interval=2s --start-period=60s CMD ["felix", "probe", "http://127.0.0.1:8080/ready"]
 EXPOSE 9092 5000/udp 5000/tcp 8443 5001 8080
 ENTRYPOINT ["felix"]
 CMD ["serve"]

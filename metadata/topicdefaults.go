@@ -40,13 +40,16 @@ func (c SetTopicDefaults) Apply(current map[string]string) (map[string]string, e
 // NodeDefaults returns the default topic config from this node's own settings.
 func (m *Image) NodeDefaults() *kafkaconfig.TopicConfig { return m.nodeDefaults }
 
-// DefaultsFor returns the config that t's overrides apply to. Internal topics ignore cluster-wide defaults, so that a
-// size limit or cleanup policy cannot break the server's own logs.
+// DefaultsFor returns the config that t's overrides apply to. Internal topics follow only the node's storage settings,
+// so that a size limit or cleanup policy cannot break the server's own logs.
 func (m *Image) DefaultsFor(t *Topic) *kafkaconfig.TopicConfig {
-	if t.Internal {
-		return m.nodeDefaults
+	if !t.Internal {
+		return m.defaults
 	}
-	return m.defaults
+	c, node := kafkaconfig.DefaultTopicConfig(), m.nodeDefaults
+	c.SegmentBytes, c.Preallocate = node.SegmentBytes, node.Preallocate
+	c.RetentionMs, c.RetentionBytes = node.RetentionMs, node.RetentionBytes
+	return c
 }
 
 // TopicDefaults returns the cluster-wide topic defaults by broker config name. The caller must not modify the map.

@@ -1,11 +1,14 @@
 package server
 
 import (
+	"cmp"
 	"errors"
 	"net/http"
 	"os"
 	"strings"
 	"time"
+
+	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/admin/console"
 	"github.com/felixlog/felix/admin/console/brokers"
@@ -72,14 +75,18 @@ func (n *Node) consoleDeveloper() *console.Developer {
 	}
 	shared, linkFile := devmode.Files{Dir: n.config.DevDir()}, devmode.Files{Dir: n.config.LocalDevDir()}.ConsoleLink()
 	return &console.Developer{
-		Tenant: n.config.Kafka.AnonymousTenant, LinkFile: linkFile,
+		Tenant: n.config.Kafka.AnonymousTenant, LinkFile: linkFile, LinkInLog: n.config.Open,
 		Tokens: func() (string, string, error) {
 			api, apiErr := os.ReadFile(shared.APIToken())
 			broker, brokerErr := os.ReadFile(shared.Token())
 			return strings.TrimSpace(string(api)), strings.TrimSpace(string(broker)), errors.Join(apiErr, brokerErr)
 		},
 		PublishLink: func(path string) error {
-			return datadir.WriteFileNoSync(linkFile, []byte(n.listeners.apiURL()+path+"\n"), 0o600)
+			link := cmp.Or(strings.TrimRight(n.config.Console.URL, "/"), n.listeners.apiURL()) + path
+			if n.config.Open { // the image has no tool that could print the file
+				n.logger.Info("next single-use console link", zap.String("url", link))
+			}
+			return datadir.WriteFileNoSync(linkFile, []byte(link+"\n"), 0o600)
 		},
 	}
 }

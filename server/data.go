@@ -37,6 +37,11 @@ func (d *dataDir) open(reg prometheus.Registerer, now time.Time) (fresh bool, er
 	if d.lock, err = datadir.Acquire(d.config.DataDir); err != nil {
 		return false, err
 	}
+	if d.config.Development {
+		if err := datadir.CheckDevelopment(d.config.DataDir); err != nil {
+			return false, err
+		}
+	}
 	if err := d.openReserve(reg); err != nil {
 		return false, err
 	}
@@ -46,7 +51,10 @@ func (d *dataDir) open(reg prometheus.Registerer, now time.Time) (fresh bool, er
 	if err := d.member.Load(); err != nil {
 		return false, err
 	}
-	return datadir.CheckOwner(d.config.DataDir, d.config.NodeID)
+	if fresh, err = datadir.CheckOwner(d.config.DataDir, d.config.NodeID); err != nil || d.config.Development {
+		return fresh, err
+	}
+	return fresh, datadir.MarkProduction(d.config.DataDir)
 }
 
 // openReserve opens the disk reserve. It must precede the first write, because on a full volume it frees the space that

@@ -6,13 +6,20 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/devlink"
+	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/devmode"
 )
 
 // startDevMode writes the development credentials and starts renewing them. The listeners must already be bound.
 func (n *Node) startDevMode(ctx context.Context, now func() time.Time) error {
 	issuer := devmode.NewIssuer(&n.config, n.seeder.DevKeyring(), now)
-	if err := issuer.WriteFiles(ctx, devmode.Addresses(n.listeners.addrs), n.config.API.BootstrapToken); err != nil {
+	addrs := devmode.Addresses(n.listeners.addrs)
+	for _, l := range n.listeners.kafka {
+		if l.Name == config.ToolsListener {
+			addrs.Kafka = l.Advertise
+		}
+	}
+	if err := issuer.WriteFiles(ctx, addrs, n.config.API.BootstrapToken); err != nil {
 		return fmt.Errorf("write development credentials: %w", err)
 	}
 	n.services.stopTokenRenewal = n.tasks.start(ctx, func(ctx context.Context) { issuer.Renew(ctx, n.logger) })
@@ -23,8 +30,13 @@ func (n *Node) startDevMode(ctx context.Context, now func() time.Time) error {
 func (n *Node) announceDevMode(p Process) (unlink func()) {
 	c, addrs := &n.config, n.Addrs()
 	standalone := c.Development && c.SharedDevDir == ""
-	linked := standalone && devlink.Create(p.Environ, addrs.API, devmode.Files{Dir: c.DevDir()}.FelixctlConfig())
-	if standalone && c.LogFormat == "text" {
+	linked := standalone &&
+		devlink.Create(p.Environ, config.Dialable(addrs.API), devmode.Files{Dir: c.DevDir()}.FelixctlConfig())
+	switch {
+	case !standalone || c.LogFormat != "text":
+	case c.Open:
+		devmode.PrintOpenBanner(p.Out, Version, c)
+	default:
 		devmode.PrintBanner(p.Out, Version, devmode.Addresses(addrs), c, linked)
 	}
 	return func() {

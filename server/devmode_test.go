@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/metadata"
@@ -357,5 +359,26 @@ func TestDevelopmentBootstrap(t *testing.T) {
 	startTestNode(t, dir, "FELIX_KAFKA_SASL_PLAIN_USERS=acme:secret", "FELIX_KAFKA_TLS=false")
 	if _, err := os.Stat(path); !os.IsNotExist(err) {
 		t.Errorf("the bootstrap file was not removed: %v", err)
+	}
+}
+
+func TestProductionDirectoryNeverStartsInDevMode(t *testing.T) {
+	dir := t.TempDir()
+	if err := startTestNode(t, dir, "FELIX_KAFKA_SASL_PLAIN_USERS=acme:secret").Close(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	_, err := openNode(t.Context(), loadTestConfig(t, dir).Config, nodeOptions{Logger: zap.NewNop()})
+	if err == nil || !strings.Contains(err.Error(), "outside development mode") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestKafkaVariablesDoNotApplyToInternalTopics(t *testing.T) {
+	n := startTestNode(t, t.TempDir(), "FELIX_IMAGE_CONFIG_DIR="+t.TempDir(), "KAFKA_LISTENERS=PLAINTEXT://127.0.0.1:0",
+		"KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://kafka:9092", "KAFKA_MESSAGE_MAX_BYTES=100")
+	image := n.controller.Image()
+	user, internal := image.Defaults(), image.DefaultsFor(&metadata.Topic{Internal: true})
+	if user.MaxMessageBytes != 100 || internal.MaxMessageBytes == 100 {
+		t.Errorf("the limit is %d for topics and %d for internal topics", user.MaxMessageBytes, internal.MaxMessageBytes)
 	}
 }

@@ -26,6 +26,8 @@ type Developer struct {
 	PublishLink func(path string) error
 	// LinkFile is where PublishLink stores the link.
 	LinkFile string
+	// LinkInLog reports that PublishLink also writes the link to the log of a container.
+	LinkInLog bool
 }
 
 // linkIssuer holds the code of the single-use sign-in link.
@@ -78,6 +80,7 @@ type signInPage struct {
 	Error              string
 	Provider           string // host of the identity provider, if there is one
 	LinkFile           string
+	LinkInLog          bool
 }
 
 func (r *request) renderSignIn(err error) {
@@ -90,7 +93,7 @@ func (r *request) renderSignIn(err error) {
 		p.Provider = issuer.Host
 	}
 	if opts.Developer != nil {
-		p.LinkFile = opts.Developer.LinkFile
+		p.LinkFile, p.LinkInLog = opts.Developer.LinkFile, opts.Developer.LinkInLog
 	}
 	r.render(statusOf(err), &view{request: r, Data: p})
 }

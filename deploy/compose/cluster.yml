@@ -9,6 +9,8 @@ x-container: &container
 
 x-node: &node
   <<: *container
+  # Naming the file makes a missing mount an error. Without it, the image would run an open development node.
+  command: [serve, --config=/etc/felix/felix.yml]
   depends_on:
     init: {condition: service_completed_successfully}
   restart: unless-stopped

@@ -16,6 +16,7 @@ import (
 	"github.com/felixlog/felix/internal/objectstore"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
+	"github.com/felixlog/felix/server/internal/datadir"
 	"github.com/felixlog/felix/server/internal/recovery"
 )
 
@@ -52,7 +53,10 @@ the same settings as felix serve. For a cluster, run it on every node with the s
 		}
 		progress := backup.NewProgress(func(line string) { _, _ = fmt.Fprintln(p.Err, line) })
 		r.Repository = &backup.Repository{Store: store, Progress: progress}
-		if err = runRestore(cmd.Context(), r, *id, p); err == nil && l.Config.Postgres.Enabled() {
+		if err = runRestore(cmd.Context(), r, *id, p); err == nil && !l.Config.Development {
+			err = datadir.MarkProduction(r.Dir)
+		}
+		if err == nil && l.Config.Postgres.Enabled() {
 			_, err = fmt.Fprintf(p.Out, "Before you start the nodes, run felix postgres import on %s with an empty database.\n",
 				slices.Min(r.Controllers))
 		}

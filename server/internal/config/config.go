@@ -48,6 +48,9 @@ type Config struct {
 	// cluster setting is configured, or when SharedDevDir is.
 	Development  bool
 	SharedDevDir string
+	// Open is development mode on all interfaces, which the container image uses if it has no configuration.
+	Open           bool
+	TopicOverrides map[string]string // defaults of topic configs from Kafka's variables, in open mode
 }
 
 // KafkaConfig configures the Kafka listener.

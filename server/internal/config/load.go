@@ -41,7 +41,7 @@ type Sources struct {
 // Loaded is the result of Load: a configuration, the source of each value, and warnings.
 type Loaded struct {
 	Config Config
-	// Origins maps each setting name to the source of its value: "default", "development mode",
+	// Origins maps each setting name to the source of its value: "default", "development mode", "open mode",
 	// "file PATH", "environment NAME", "flag --NAME" or "setting NAME" (an override).
 	Origins map[string]string
 	// DevModeDisabledBy is the source that turned development mode off, such as "flag --node-id". It is empty in
@@ -81,9 +81,40 @@ func Load(src Sources) (*Loaded, error) {
 	}
 	l.DevModeDisabledBy = devModeDisabledBy(table, src, env, values, path)
 	l.Config.Development = l.DevModeDisabledBy == ""
+	// development_dir overrides access settings, so with it development mode does not show that there are none.
+	l.Config.Open = env[imageEnv] != "" && path == "" && l.Config.Development && !sharesDevDir(table, src, env, values)
+	var open openDefaults
+	if l.Config.Open {
+		if open, err = newOpenDefaults(src.Environ); err != nil {
+			return nil, err
+		}
+	}
+	err = l.bind(table, func(s setting) (string, string) {
+		text, origin := s.resolve(src, env, values, path, l.Config.Development)
+		if v, ok := open.settings[s.Key]; ok && (origin == "default" || origin == "development mode") {
+			return v.text, v.origin
+		}
+		return text, origin
+	})
+	if err != nil {
+		return nil, err
+	}
+	l.deriveDefaults()
+	l.Warnings = append(l.warnings(), unknownVariableWarnings(env, table)...)
+	l.fitMemoryBudget()
+	if !l.Config.Open {
+		l.Warnings = append(l.Warnings, unusedListenerWarnings(src.Environ)...)
+	} else if err := open.apply(l); err != nil {
+		return nil, err
+	}
+	return l, l.validate()
+}
+
+// bind parses the value of every setting and records its source.
+func (l *Loaded) bind(table []setting, resolve func(setting) (text, origin string)) error {
 	var bad []error
 	for _, s := range table {
-		text, origin := s.resolve(src, env, values, path, l.Config.Development)
+		text, origin := resolve(s)
 		if err := s.bind(&l.Config).set(text); err != nil {
 			if s.Secret {
 				err = fmt.Errorf("%s (%s): %w", s.name(), origin, err)
@@ -94,13 +125,7 @@ func Load(src Sources) (*Loaded, error) {
 		}
 		l.Origins[s.name()] = origin
 	}
-	if err := errors.Join(bad...); err != nil {
-		return nil, err
-	}
-	l.deriveDefaults()
-	l.Warnings = append(l.warnings(), unknownVariableWarnings(env, table)...)
-	l.fitMemoryBudget()
-	return l, l.validate()
+	return errors.Join(bad...)
 }
 
 // resolve returns the setting's value and its source. An empty environment variable counts as unset, as in most
@@ -148,8 +173,7 @@ var accessEnvPrefixes = []string{
 // access or cluster setting, a non-loopback client address, or any client address in a file, which may describe a
 // production node behind a local proxy. The development_dir setting overrides all of these.
 func devModeDisabledBy(table []setting, src Sources, env, file map[string]string, path string) string {
-	shared := table[slices.IndexFunc(table, func(s setting) bool { return s.Key == developmentDirKey })]
-	if dir, _ := shared.resolve(src, env, file, path, false); dir != "" {
+	if sharesDevDir(table, src, env, file) {
 		return ""
 	}
 	for _, s := range table {
@@ -172,10 +196,16 @@ func devModeDisabledBy(table []setting, src Sources, env, file map[string]string
 	return ""
 }
 
+func sharesDevDir(table []setting, src Sources, env, file map[string]string) bool {
+	shared := table[slices.IndexFunc(table, func(s setting) bool { return s.Key == developmentDirKey })]
+	dir, _ := shared.resolve(src, env, file, "", false)
+	return dir != ""
+}
+
 // readConfigFile returns the contents and path of the configuration file, or an empty path if there is none. An
 // explicitly named file must exist.
 func readConfigFile(src Sources, env map[string]string) (text []byte, path string, err error) {
-	named := cmp.Or(src.ConfigFile, env[FileEnv], env[legacyFileEnv])
+	named := cmp.Or(src.ConfigFile, env[FileEnv], env[legacyFileEnv], mountedConfig(env[imageEnv]))
 	path = cmp.Or(named, defaultConfigFile)
 	text, err = src.ReadFile(path)
 	switch {

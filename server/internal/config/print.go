@@ -3,6 +3,8 @@ package config
 import (
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -18,6 +20,9 @@ func (l *Loaded) Print(w io.Writer) error {
 	if envOnlyValues := l.envOnlyValues(); len(envOnlyValues) > 0 {
 		const line = "# These settings are not allowed in a file. Set them in the environment: %s\n"
 		fmt.Fprintf(&b, line, strings.Join(envOnlyValues, " "))
+	}
+	for _, name := range slices.Sorted(maps.Keys(l.Config.TopicOverrides)) {
+		fmt.Fprintf(&b, "# Kafka's variables set the topic default %s=%s\n", name, l.Config.TopicOverrides[name])
 	}
 	group := ""
 	for _, s := range settings() {

@@ -164,7 +164,7 @@ func (c *Config) listenerProblem(l KafkaListener) string {
 		return "uses SSL, which authenticates clients by certificate: set kafka.client_ca, or use SASL_SSL"
 	case l.TLS && c.TLS.RequireCert && c.TLS.CertFile == "":
 		return "needs tls.cert, because tls.require_cert is set"
-	case !l.TLS && !c.AllowInsecure && !IsLoopback(l.Listen):
+	case !l.TLS && !c.AllowInsecure && !c.Open && !IsLoopback(l.Listen):
 		return "is reachable from other machines and does not use TLS: bind 127.0.0.1, or pass --allow-insecure"
 	}
 	return ""

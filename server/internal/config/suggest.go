@@ -8,7 +8,7 @@ import (
 
 // unknownVariableWarnings returns a warning, with suggested names, for each FELIX_ variable that is not a setting.
 func unknownVariableWarnings(env map[string]string, table []setting) []string {
-	known := []string{FileEnv, legacyFileEnv}
+	known := []string{FileEnv, legacyFileEnv, imageEnv}
 	for _, s := range table {
 		known = append(known, s.variables()...)
 	}

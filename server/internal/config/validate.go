@@ -74,7 +74,7 @@ func (l *Loaded) validateTLS() []error {
 	if (c.TLS.APICertFile == "") != (c.TLS.APIKeyFile == "") {
 		errs.addf("api_tls_cert and api_tls_key must be set together")
 	}
-	if c.APIListen != "" && c.TLS.APICertFile == "" && !c.AllowInsecure && !IsLoopback(c.APIListen) {
+	if c.APIListen != "" && c.TLS.APICertFile == "" && !c.AllowInsecure && !c.Open && !IsLoopback(c.APIListen) {
 		errs.addf("api_bind %s is reachable from other machines and sends tokens in clear text without api_tls_cert: "+
 			"set it, bind 127.0.0.1, or pass --allow-insecure", c.APIListen)
 	}
@@ -216,7 +216,9 @@ func (l *Loaded) warnings() []string {
 			warn("%s has no effect: storage.fsync_mode is %s", key, c.Storage.SyncMode)
 		}
 	}
-	out = append(out, c.Kafka.namedListenerWarnings()...)
+	if !c.Open { // which has one warning for all listeners
+		out = append(out, c.Kafka.namedListenerWarnings()...)
+	}
 	out = append(out, c.API.warnings()...)
 	out = append(out, c.Cluster.warnings()...)
 	for _, s := range settings() {

@@ -47,6 +47,22 @@ func PrintBanner(w io.Writer, version string, a Addresses, c *config.Config, lin
 	_, _ = io.WriteString(w, b.String()) // the banner is best effort
 }
 
+// PrintOpenBanner is like PrintBanner for the development container.
+func PrintOpenBanner(w io.Writer, version string, c *config.Config) {
+	var b strings.Builder
+	line := func(format string, args ...any) { _, _ = fmt.Fprintf(&b, format+"\n", args...) }
+	line("\n  Felix %s is running in development mode, open to anyone who can reach it.", version)
+	line("  To keep its data, mount a volume on %s.\n", c.DataDir)
+	for _, l := range c.Kafka.Listeners() {
+		if l.Name != config.ToolsListener {
+			line("    Kafka     %s   (listener %s on %s, no authentication)", l.Advertise, l.Name, l.Listen)
+		}
+	}
+	line("    native    %s   (CA certificate and token in %s)", config.Dialable(c.NativeListen), c.DevDir())
+	line("\n%s  Run felixctl with:\n    docker exec CONTAINER felixctl topic list\n", ConsoleLines(c))
+	_, _ = io.WriteString(w, b.String()) // the banner is best effort
+}
+
 // ConsoleLines returns the banner's paragraph with a node's sign-in link, or "" if the node has no console.
 func ConsoleLines(c *config.Config) string {
 	link, err := os.ReadFile(Files{c.LocalDevDir()}.ConsoleLink())

@@ -1,0 +1,277 @@
+package config
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/felixlog/felix/metadata/kafkaconfig"
+)
+
+// Open mode is development mode on all interfaces, configured by the variables of Kafka's images. It applies only in
+// the container image, and only if nothing suggests that the node is meant to be secured. See docs/guides/docker.md.
+const (
+	// imageEnv is set by the container image. It names the directory on which a configuration is mounted.
+	imageEnv = "FELIX_IMAGE_CONFIG_DIR"
+	// ToolsListener is a Kafka listener on loopback for felixctl, because the addresses that the other listeners
+	// advertise may work only outside the container.
+	ToolsListener = "FELIXCTL"
+
+	openOrigin      = "open mode"
+	productionGuide = "docs/guides/production.md"
+)
+
+// mountedConfig returns the configuration file in the image's directory, or "" if that directory is empty. Any entry
+// counts, so that a wrong or partial mount is an error and does not open the node.
+func mountedConfig(dir string) string {
+	if entries, err := os.ReadDir(dir); len(entries) == 0 && (err == nil || errors.Is(err, fs.ErrNotExist)) {
+		return ""
+	}
+	return filepath.Join(dir, "felix.yml")
+}
+
+// kafkaEquivalents maps Kafka's broker configs to settings. Those that are defaults of topic configs are not listed.
+var kafkaEquivalents = map[string]string{
+	"auto.create.topics.enable":           "kafka.auto_create_topics",
+	"broker.rack":                         "zone",
+	"default.replication.factor":          "default_replication_factor",
+	"group.initial.rebalance.delay.ms":    "kafka.group_initial_rebalance_delay_ms",
+	"group.max.session.timeout.ms":        "kafka.group_max_session_timeout_ms",
+	"group.max.size":                      "kafka.group_max_size",
+	"group.min.session.timeout.ms":        "kafka.group_min_session_timeout_ms",
+	"log.retention.check.interval.ms":     "storage.retention_interval_seconds",
+	"max.connections":                     "kafka.max_connections",
+	"max.connections.per.ip":              "kafka.max_connections_per_ip",
+	"num.partitions":                      "kafka.default_partitions",
+	"offset.metadata.max.bytes":           "kafka.offset_metadata_max_bytes",
+	"offsets.commit.timeout.ms":           "kafka.offsets_commit_timeout_ms",
+	"offsets.retention.check.interval.ms": "kafka.offsets_retention_check_interval_ms",
+	"offsets.retention.minutes":           "kafka.offsets_retention_minutes",
+	"producer.id.expiration.ms":           "storage.producer_expiry_seconds",
+	"socket.request.max.bytes":            "kafka.max_request_bytes",
+	"transaction.max.timeout.ms":          "kafka.transaction_max_timeout_ms",
+	"transactional.id.expiration.ms":      "kafka.transactional_id_expiration_ms",
+}
+
+// topicDefaultSettings maps topic configs to the settings that hold their defaults.
+var topicDefaultSettings = map[string]string{
+	"preallocate": "storage.preallocate", "retention.bytes": "storage.retention_bytes",
+	"retention.ms": "storage.retention_seconds", "segment.bytes": "storage.segment_bytes",
+}
+
+// kafkaListenerConfigs lists the broker configs that define the listeners of clients.
+var kafkaListenerConfigs = []string{"listeners", "advertised.listeners", "listener.security.protocol.map"}
+
+type variable struct{ name, value string }
+
+// kafkaVariables holds the KAFKA_ and KAFKA_CFG_ variables by broker config name.
+type kafkaVariables map[string]variable
+
+// readKafkaVariables returns an error, in addition to the result, if the two spellings of a variable differ.
+func readKafkaVariables(environ []string) (kafkaVariables, error) {
+	vars, errs := kafkaVariables{}, errorList{}
+	for _, kv := range environ {
+		name, value, _ := strings.Cut(kv, "=")
+		key, ok := strings.CutPrefix(name, "KAFKA_")
+		if value = strings.TrimSpace(value); !ok || value == "" {
+			continue
+		}
+		key = strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(key, "CFG_"), "_", "."))
+		if other, seen := vars[key]; seen && other.name != name && other.value != value {
+			errs.addf("%s and %s give one setting different values: unset one of them", other.name, name)
+		}
+		vars[key] = variable{name, value}
+	}
+	return vars, errors.Join(errs...)
+}
+
+// unusedListenerWarnings returns one warning if Kafka's listener variables are set outside open mode.
+func unusedListenerWarnings(environ []string) []string {
+	vars, _ := readKafkaVariables(environ) // none is used, so a conflict does not matter
+	var names []string
+	for _, key := range kafkaListenerConfigs {
+		if v, ok := vars[key]; ok {
+			names = append(names, v.name)
+		}
+	}
+	if names == nil {
+		return nil
+	}
+	return []string{"ignoring " + strings.Join(names, ", ") + ": only the development container reads Kafka's " +
+		"variables; use kafka.listeners, as in " + productionGuide}
+}
+
+// sourcedValue is the text of a setting and its source.
+type sourcedValue struct{ text, origin string }
+
+// openDefaults holds the defaults of open mode. Felix's own flags and variables override them.
+type openDefaults struct {
+	settings      map[string]sourcedValue // by key
+	topicDefaults map[string]string       // by broker config name
+	warnings      []string
+}
+
+func newOpenDefaults(environ []string) (openDefaults, error) {
+	o := openDefaults{topicDefaults: map[string]string{}, settings: map[string]sourcedValue{
+		"kafka.listen": {"", openOrigin}, "quic_bind": {"0.0.0.0:5000", openOrigin},
+		"api_bind": {"0.0.0.0:8443", openOrigin},
+	}}
+	vars, err := readKafkaVariables(environ)
+	errs := errorList{err, o.addListeners(vars)}
+	var ignored []string
+	for _, key := range slices.Sorted(maps.Keys(vars)) {
+		v := vars[key]
+		topicConfig, _ := kafkaconfig.TopicConfigBySynonym(key)
+		switch setting := kafkaEquivalents[key]; {
+		case slices.Contains(kafkaListenerConfigs, key):
+		case key == "authorizer.class.name":
+			errs = append(errs, securityError(v.name+" enables ACLs"))
+		case setting != "":
+			o.settings[setting] = sourcedValue{convertKafkaValue(setting, v.value), "environment " + v.name}
+		case topicConfig != nil && topicConfig.Inapplicable() == "":
+			change := kafkaconfig.ConfigChange{Name: key, Op: kafkaconfig.ConfigSet, Value: v.value}
+			if err := kafkaconfig.ChangeDefault(o.topicDefaults, change); err != nil {
+				errs.addf("%s: %w", v.name, err)
+			}
+		default:
+			ignored = append(ignored, v.name)
+		}
+	}
+	if ignored != nil {
+		o.warnings = append(o.warnings, "these variables do not apply to Felix: "+strings.Join(ignored, ", "))
+	}
+	if v := vars["controller.quorum.voters"]; strings.Contains(v.value, ",") {
+		o.warnings = append(o.warnings, v.name+" lists several nodes, but development containers do not form a "+
+			"cluster: run only one, or see "+productionGuide)
+	}
+	return o, errors.Join(errs...)
+}
+
+// convertKafkaValue converts milliseconds for a setting in seconds, rounding up. The setting rejects an invalid value.
+func convertKafkaValue(setting, value string) string {
+	if ms, err := strconv.ParseInt(value, 10, 64); err == nil && ms > 0 && strings.HasSuffix(setting, "_seconds") {
+		return strconv.FormatInt((ms-1)/1000+1, 10)
+	}
+	return value
+}
+
+func securityError(cause string) error {
+	return fmt.Errorf("%s, but the development container has no TLS, authentication or ACLs for Kafka clients: "+
+		"remove it, or set up a secured node as in %s", cause, productionGuide)
+}
+
+// listeners parses the variables of Kafka's listeners, and applies their defaults.
+func (vars kafkaVariables) listeners() (listen, advertised, protocols PerListener, _ error) {
+	var errs errorList
+	parse := func(into *PerListener, key, separator string, check func(string) error) {
+		if err := bindPerListener(into, separator, check).set(vars[key].value); err != nil {
+			errs.addf("%s: %w", vars[key].name, err)
+		}
+	}
+	parse(&listen, "listeners", "://", checkAddr)
+	parse(&advertised, "advertised.listeners", "://", checkAddr)
+	parse(&protocols, "listener.security.protocol.map", ":", func(s string) error {
+		return checkProtocol(strings.ToUpper(strings.TrimSpace(s)))
+	})
+	if listen == nil && advertised == nil {
+		advertised = PerListener{{"PLAINTEXT", "127.0.0.1:9092"}}
+	}
+	derive := listen == nil // as Confluent's image does
+	for _, l := range advertised {
+		if derive {
+			listen = append(listen, listenerValue{l.name, ":" + portOf(l.value)})
+		} else if listen.get(l.name) == "" {
+			errs.addf("%s has the listener %s, which %s lacks", vars["advertised.listeners"].name, l.name,
+				vars["listeners"].name)
+		}
+	}
+	return listen, advertised, protocols, errors.Join(errs...)
+}
+
+// addListeners converts Kafka's listeners to named listeners, without those of KRaft controllers.
+func (o *openDefaults) addListeners(vars kafkaVariables) error {
+	listen, advertised, protocols, err := vars.listeners()
+	if err != nil {
+		return err
+	}
+	controllers := strings.Split(strings.ToUpper(strings.ReplaceAll(vars["controller.listener.names"].value, " ", "")), ",")
+	var binds, advertises, security []string
+	for _, l := range listen {
+		protocol := strings.ToUpper(strings.TrimSpace(cmp.Or(protocols.get(l.name), l.name)))
+		switch kind, known := securityProtocols[protocol]; {
+		case known && !kind.Anonymous:
+			return securityError("the Kafka listener " + l.name + " uses " + protocol)
+		case slices.Contains(controllers, l.name):
+			continue
+		case !known:
+			// Assuming PLAINTEXT could open a listener that is meant to be secured.
+			return fmt.Errorf("the Kafka listener %s has no protocol: add %[1]s:PLAINTEXT to "+
+				"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", l.name)
+		}
+		addr, err := withHostname(cmp.Or(advertised.get(l.name), l.value))
+		if err != nil {
+			return err
+		}
+		binds, advertises = append(binds, l.name+"://"+l.value), append(advertises, l.name+"://"+addr)
+		security = append(security, l.name+":PLAINTEXT")
+	}
+	if binds == nil {
+		return errors.New("this container has only controller listeners: remove it, because Felix needs no separate controller")
+	}
+	set := func(key string, entries []string) {
+		o.settings[key] = sourcedValue{strings.Join(entries, ","), openOrigin}
+	}
+	set("kafka.listeners", append(binds, ToolsListener+"://127.0.0.1:0"))
+	set("kafka.advertised_listeners", advertises)
+	set("kafka.listener_security_protocol_map", append(security, ToolsListener+":PLAINTEXT"))
+	return nil
+}
+
+// withHostname replaces a missing or wildcard host in addr by the name of the container.
+func withHostname(addr string) (string, error) {
+	host, port, err := net.SplitHostPort(addr)
+	if err == nil && (host == "" || net.ParseIP(host).IsUnspecified()) {
+		host, err = os.Hostname()
+	}
+	return net.JoinHostPort(host, port), err
+}
+
+// apply stores the topic defaults and the warnings in l, which must have all its settings.
+func (o *openDefaults) apply(l *Loaded) (err error) {
+	c := &l.Config
+	if c.TopicOverrides, err = kafkaconfig.DefaultsAsOverrides(o.topicDefaults); err != nil {
+		return err
+	}
+	for name, setting := range topicDefaultSettings {
+		if l.Origins[setting] != "default" {
+			delete(c.TopicOverrides, name)
+		}
+	}
+	defaults, err := c.topicDefaults()
+	if err != nil {
+		return fmt.Errorf("KAFKA_ variables: %w", err)
+	}
+	l.Warnings = append(l.Warnings, "this development container is open: anyone who can reach its Kafka ports can read "+
+		"and change every topic; for TLS and authentication, see "+productionGuide)
+	l.Warnings = append(l.Warnings, o.warnings...)
+	// Compose files often give Kafka a limit far above their needs, which should not stop a small container.
+	const requestKey = "kafka.max_request_bytes"
+	if l.Origins[requestKey] == o.settings[requestKey].origin && c.Kafka.MaxRequestBytes > c.MemoryBudgetBytes/2 {
+		c.Kafka.MaxRequestBytes = c.MemoryBudgetBytes / 2
+		l.Warnings = append(l.Warnings, fmt.Sprintf("%s is lowered to %d to fit the container's memory", requestKey,
+			c.Kafka.MaxRequestBytes))
+	}
+	if int64(defaults.MaxMessageBytes) > c.Kafka.MaxRequestBytes {
+		l.Warnings = append(l.Warnings, fmt.Sprintf("messages cannot exceed the request limit of %d bytes: raise "+
+			"KAFKA_SOCKET_REQUEST_MAX_BYTES or the container's memory", c.Kafka.MaxRequestBytes))
+	}
+	return nil
+}

@@ -1,0 +1,136 @@
+package config
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// loadInImage loads space-separated variables as the container image would, with dir as its configuration directory.
+func loadInImage(dir, variables string) (*Loaded, error) {
+	return Load(Sources{Environ: append(strings.Fields(variables), imageEnv+"="+dir)})
+}
+
+func TestOpenModeFollowsKafkaListeners(t *testing.T) {
+	host, _ := os.Hostname()
+	for variables, want := range map[string]string{
+		"": "PLAINTEXT :9092 127.0.0.1:9092",
+		"KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://kafka:29092,host://localhost:9092 " +
+			"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=HOST:PLAINTEXT,SSL:SSL": "PLAINTEXT :29092 kafka:29092 HOST :9092 localhost:9092",
+		"KAFKA_CFG_LISTENERS=PLAINTEXT://:9092,CTL://:9093 KAFKA_CFG_CONTROLLER_LISTENER_NAMES=CTL": "PLAINTEXT :9092 " +
+			host + ":9092",
+	} {
+		l, err := loadInImage(t.TempDir(), variables)
+		if err != nil || !l.Config.Open || !l.Config.Development || l.Config.APIListen != "0.0.0.0:8443" {
+			t.Fatalf("%s: got %+v, %v", variables, l, err)
+		}
+		var got []string
+		for _, k := range l.Config.Kafka.Listeners() {
+			if k.Name != ToolsListener {
+				got = append(got, k.Name, k.Listen, k.Advertise)
+			}
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("%s: got %q, want %q", variables, got, want)
+		}
+	}
+}
+
+func TestOpenModeAppliesBrokerConfigs(t *testing.T) {
+	l, err := loadInImage(t.TempDir(), "KAFKA_NUM_PARTITIONS=3 KAFKA_CFG_MESSAGE_MAX_BYTES=5000000 "+
+		"KAFKA_LOG_RETENTION_HOURS=2 KAFKA_LOG_RETENTION_CHECK_INTERVAL_MS=1500 KAFKA_AUTO_CREATE_TOPICS_ENABLE=False "+
+		"KAFKA_LOG_RETENTION_BYTES=1 FELIX_DURABLE_RETENTION_BYTES=9 KAFKA_HEAP_OPTS=secret KAFKA_NODE_ID=1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, topic := &l.Config, l.Config.TopicDefaults()
+	if c.Kafka.DefaultPartitions != 3 || c.Kafka.AutoCreateTopics || c.Storage.RetentionInterval != 2*time.Second ||
+		topic.MaxMessageBytes != 5_000_000 || topic.RetentionMs != 7_200_000 || topic.RetentionBytes != 9 {
+		t.Errorf("got %+v with %+v", c, topic)
+	}
+	if len(l.Warnings) != 2 || !strings.HasSuffix(l.Warnings[1], ": KAFKA_HEAP_OPTS, KAFKA_NODE_ID") {
+		t.Errorf("got warnings %q", l.Warnings)
+	}
+	for _, key := range kafkaEquivalents {
+		if !slices.ContainsFunc(settings(), func(s setting) bool { return s.Key == key }) {
+			t.Errorf("%s is not a setting", key)
+		}
+	}
+}
+
+func TestOpenModeAcceptsKafkasLargestLimits(t *testing.T) {
+	l, err := loadInImage(t.TempDir(), "FELIX_MEMORY_BUDGET_BYTES=64Mi KAFKA_SOCKET_REQUEST_MAX_BYTES=2147483647 "+
+		"KAFKA_MESSAGE_MAX_BYTES=2147483647 KAFKA_MAX_CONNECTIONS=2147483647 KAFKA_MAX_CONNECTIONS_PER_IP=2147483647 "+
+		"KAFKA_GROUP_MAX_SIZE=2147483647 KAFKA_LOG_FLUSH_INTERVAL_MESSAGES=9223372036854775807 KAFKA_LOG_RETENTION_MS=-1 "+
+		"KAFKA_GROUP_MIN_SESSION_TIMEOUT_MS=100")
+	if err != nil || l.Config.Kafka.MaxRequestBytes != 32<<20 {
+		t.Errorf("got %+v, %v", l, err)
+	}
+}
+
+func TestOpenModeRejectsSecurityAndBadValues(t *testing.T) {
+	for variables, want := range map[string]string{
+		"KAFKA_LISTENERS=PLAINTEXT://:9092,SSL://:9093":                                       productionGuide,
+		"KAFKA_ADVERTISED_LISTENERS=sasl_plaintext://k:9092":                                  productionGuide,
+		"KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:SASL_SSL":                         productionGuide,
+		"KAFKA_LISTENERS=PLAINTEXT://:9092,SSL://:9093 KAFKA_CONTROLLER_LISTENER_NAMES=SSL":   productionGuide,
+		"KAFKA_CFG_AUTHORIZER_CLASS_NAME=StandardAuthorizer":                                  productionGuide,
+		"KAFKA_LISTENERS=SSL://:9092 KAFKA_CFG_LISTENERS=PLAINTEXT://:9092":                   "different values",
+		"KAFKA_LISTENERS=PLAINTEXT://:9092 KAFKA_ADVERTISED_LISTENERS=OTHER://localhost:9093": "lacks",
+		"KAFKA_LISTENERS=SECURE://:9092":                                                      "has no protocol",
+		"KAFKA_LISTENERS=9092":                                                                "KAFKA_LISTENERS",
+		"KAFKA_MESSAGE_MAX_BYTES=big":                                                         "KAFKA_MESSAGE_MAX_BYTES",
+		"KAFKA_NUM_PARTITIONS=0":                                                              "KAFKA_NUM_PARTITIONS",
+	} {
+		if _, err := loadInImage(t.TempDir(), variables); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", variables, err, want)
+		}
+	}
+}
+
+func TestConfiguredImageIsNotOpen(t *testing.T) {
+	dirWith := func(name string) string {
+		dir := t.TempDir()
+		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return dir
+	}
+	if _, err := loadInImage(dirWith("ca.pem"), ""); err == nil {
+		t.Error("a mount without felix.yml was accepted")
+	}
+	empty, mounted := t.TempDir(), dirWith("felix.yml")
+	for _, c := range [][2]string{
+		{"", ""},
+		{mounted, ""},
+		{empty, "FELIX_CONFIG=" + mounted + "/felix.yml"},
+		{empty, "FELIX_NODE_ID=n"},
+		{empty, "FELIX_TLS_CRET=typo"},
+		{empty, "FELIX_DEVELOPMENT_DIR=shared"},
+	} {
+		l, err := loadInImage(c[0], c[1]+" KAFKA_LISTENERS=SSL://:1 KAFKA_ADVERTISED_LISTENERS=x KAFKA_NUM_PARTITIONS=3")
+		if l == nil {
+			t.Fatal(c, err)
+		}
+		if l.Config.Open || l.Config.Kafka.DefaultPartitions != 1 ||
+			strings.Count(strings.Join(l.Warnings, "\n"), "ignoring KAFKA_") != 1 {
+			t.Errorf("%q: open is %v, with warnings %q", c, l.Config.Open, l.Warnings)
+		}
+	}
+}
+
+func FuzzKafkaListenerVariables(f *testing.F) {
+	f.Add("A://:1,C://h:2", "A://h:1", "A:PLAINTEXT,C:SSL")
+	f.Fuzz(func(t *testing.T, listeners, advertised, protocols string) {
+		o, err := newOpenDefaults([]string{
+			"KAFKA_LISTENERS=" + listeners, "KAFKA_ADVERTISED_LISTENERS=" + advertised,
+			"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=" + protocols,
+		})
+		if err == nil && o.settings["kafka.advertised_listeners"].text == "" {
+			t.Error("accepted without a listener")
+		}
+	})
+}
