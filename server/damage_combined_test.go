@@ -89,7 +89,7 @@ func (f *damageFixture) testCommitBeyondEnd(t *testing.T) {
 	dir := copyDir(t, f.dir)
 	f.damage(t, dir, "journal", "removed")
 	f.damage(t, dir, "shards/{late}", "removed")
-	const want = `group "readers" committed offset 7 of default/default/late/0, which ends at 0`
+	const want = `group "readers" committed offset 7 of default/late/0, which ends at 0`
 	for range 2 { // the second run has nothing to repair
 		out := wantCommand(t, command.ExitOK, "log", "repair", dir, "--yes")
 		if !strings.Contains(out, want) || strings.Count(out, "committed offset") != 1 {

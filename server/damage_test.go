@@ -312,7 +312,7 @@ func (f *damageFixture) testOfflineIsVisible(t *testing.T) {
 	dir := copyDir(t, f.dir)
 	f.damage(t, dir, "shards/{active}/0", "removed")
 	f.damage(t, dir, "shards/{groups}/*/*.log", "flipped")
-	if out := wantCommand(t, command.ExitCorrupt, "log", "verify", dir); !strings.Contains(out, "default/default/active/0") {
+	if out := wantCommand(t, command.ExitCorrupt, "log", "verify", dir); !strings.Contains(out, "default/active/0") {
 		t.Errorf("verify does not name the missing partition:\n%s", out)
 	}
 	n := startFixtureNode(t, dir)

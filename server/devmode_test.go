@@ -232,6 +232,7 @@ func TestLeavingDevModeRevokesTokens(t *testing.T) {
 				t.Fatal(err)
 			}
 			// Returning to development mode creates a new key.
+			noError(t, os.Remove(filepath.Join(dir, "production")))
 			n = startTestNode(t, dir)
 			if _, err := n.auth.broker.Verify(t.Context(), "default", readToken(t, files.Token())); err != nil {
 				t.Errorf("after returning to development mode: %v", auth.DetailOf(err))

@@ -40,7 +40,7 @@ func PrintBanner(w io.Writer, version string, a Addresses, c *config.Config, lin
 			"bin/felixctl topic list%[2]s", a.Kafka, brokersFlag(a.Kafka))
 	}
 	if a.Native != "" && a.API != "" { // the native protocol does not auto-create streams
-		line("%s    bin/felixctl stream create payments", files.ExportLine(linked))
+		line("%s    bin/felixctl topic create payments", files.ExportLine(linked))
 		line("    bin/felixctl pub payments hello\n    bin/felixctl sub payments --exit")
 	}
 	line("\n  Press Ctrl-C to shut down gracefully.\n")
