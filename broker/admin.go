@@ -311,7 +311,7 @@ func (a *Admin) AlterGroupConfig(
 	if !caller.AllowedGroup(GroupAlterConfigs, cmd.Group) {
 		return errcode.Newf(errcode.UnauthorizedGroup, "kafka.alter_configs permission is required on the group")
 	}
-	cmd.Tenant = caller.Tenant
+	cmd.Tenant, cmd.Topic = caller.Tenant, ids.TopicID{} // the permission does not cover the settings of a queue
 	if validateOnly {
 		_, err := cmd.Resolve(a.metadata.Image())
 		return err

@@ -186,6 +186,7 @@ func (s *projectionSim) startProcess(id ids.BrokerID) {
 			Logger: zap.NewNop(), Now: now,
 		}),
 		queues: queue.New(queue.Options{
+			Image:      b.Image,
 			Visibility: 300 * time.Millisecond, MaxAttempts: simMaxAttempts, Now: now,
 			Host:   b.Projections(),
 			Stream: func(t *metadata.Topic, partition int32) (queue.Stream, error) { return b.Shard(t, partition) },

@@ -189,6 +189,11 @@ func (s *Shard) Available(from ids.Offset, limit int) int {
 	return s.store.Available(from, hw, limit)
 }
 
+// AvailableBelow is like Available for the committed records from offset from up to end.
+func (s *Shard) AvailableBelow(from, end ids.Offset, limit int) int {
+	return s.store.Available(from, end, max(limit, 0))
+}
+
 // OffsetForTime finds the first record below the high watermark whose timestamp is ts milliseconds or later.
 func (s *Shard) OffsetForTime(_ context.Context, ts int64) (TimeOffset, bool, error) {
 	found, ok, err := s.store.OffsetForTime(ts, s.term.ReadLimit())

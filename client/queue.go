@@ -102,9 +102,12 @@ func (q *Queue) Extend(ctx context.Context, j Job, d time.Duration) (time.Durati
 	return time.Duration(min(a.VisibleMillis, millisRoundedUp(d))) * time.Millisecond, nil
 }
 
-// DeadLetter makes a job a dead letter without using its remaining attempts.
+// DeadLetter makes a job a dead letter without using its remaining attempts. It returns ErrStaleClaim if the job has
+// been delivered again.
 func (q *Queue) DeadLetter(ctx context.Context, j Job) error {
-	return q.update(ctx, false, &wire.GroupDeadLetter{GroupScope: q.scope(j.Shard), Offset: uint64(j.Offset)})
+	return q.update(ctx, false, &wire.GroupDeadLetter{
+		GroupScope: q.scope(j.Shard), Offset: uint64(j.Offset), Attempts: uint32(j.Attempts),
+	})
 }
 
 // DeadLetters returns the offsets of a shard's oldest 100,000 dead letters. Use Client.Read to get their values.

@@ -16,8 +16,8 @@ import (
 
 // A log entry starts with a format byte. A snapshot starts with snapshotMagic and a format byte. See FORMAT.md.
 const (
-	entryFormat    = 3
-	snapshotFormat = 6
+	entryFormat    = 4
+	snapshotFormat = 7
 	snapshotMagic  = "FLXMETA\n"
 )
 

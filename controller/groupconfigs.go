@@ -3,6 +3,7 @@ package controller
 import (
 	"github.com/felixlog/felix/controller/internal/metadatapb"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
 
@@ -12,7 +13,7 @@ func setGroupConfig(b *metadata.Builder, cmd metadata.SetGroupConfig) error {
 	if err != nil {
 		return err
 	}
-	if c.IsSet() && !m.GroupConfig(c.Tenant, c.Group).IsSet() && m.RuleBytes()+c.Bytes() > metadata.MaxRuleBytes {
+	if c.IsSet() && !c.In(m).IsSet() && m.RuleBytes()+c.Bytes() > metadata.MaxRuleBytes {
 		return errcode.Newf(errcode.LimitExceeded, "no space for more group configs; delete unused ones")
 	}
 	b.PutGroupConfig(c)
@@ -21,19 +22,21 @@ func setGroupConfig(b *metadata.Builder, cmd metadata.SetGroupConfig) error {
 
 func encodeGroupConfig(c *metadata.GroupConfig) *metadatapb.GroupConfig {
 	return &metadatapb.GroupConfig{
-		Tenant: c.Tenant, Group: c.Group, Owner: c.Owner,
-		SessionTimeoutMs: c.SessionTimeoutMs, HeartbeatIntervalMs: c.HeartbeatIntervalMs,
+		Tenant: c.Tenant, Group: c.Group, Owner: c.Owner, Topic: c.Topic[:], Values: c.Values,
 	}
 }
 
 func (a *deltaApplier) groupConfigs(d *metadatapb.Delta) {
+	topicOf := func(c *metadatapb.GroupConfig) (id ids.TopicID) {
+		a.check(copy(id[:], c.Topic) == len(id), "invalid topic ID in a group config")
+		return id
+	}
 	for _, c := range d.RemovedGroupConfigs {
-		a.b.PutGroupConfig(&metadata.GroupConfig{Tenant: c.Tenant, Group: c.Group})
+		a.b.PutGroupConfig(&metadata.GroupConfig{Tenant: c.Tenant, Topic: topicOf(c), Group: c.Group})
 	}
 	for _, c := range d.GroupConfigs {
 		a.b.PutGroupConfig(&metadata.GroupConfig{
-			Tenant: c.Tenant, Group: c.Group, Owner: c.Owner,
-			SessionTimeoutMs: c.SessionTimeoutMs, HeartbeatIntervalMs: c.HeartbeatIntervalMs,
+			Tenant: c.Tenant, Group: c.Group, Owner: c.Owner, Topic: topicOf(c), Values: c.Values,
 		})
 	}
 }

@@ -44,7 +44,7 @@ func (st *stream) handleQueueRequest(ctx context.Context, m wire.GroupRequest) {
 		response, err := describeQueue(ctx, q, m)
 		st.respond(response, st.c.s.opts.Router.AwaitRedirect(ctx, shard.ID(), err))
 	default:
-		response, err := updateQueue(ctx, q, m)
+		response, err := st.updateQueue(ctx, q, shard, m)
 		if err == nil && queueAction(m) == auth.GroupManage {
 			st.c.s.opts.Audit.Changed(st.sess.actor(), wire.TypeOf(m), groupObject(m).String())
 		}
@@ -97,7 +97,9 @@ func (sess *session) openQueue(m wire.GroupRequest) (q queue.Queue, shard *broke
 }
 
 // updateQueue runs a request that changes a group. The response is valid only if the error is nil.
-func updateQueue(ctx context.Context, q queue.Queue, m wire.GroupRequest) (wire.Message, error) {
+func (st *stream) updateQueue(
+	ctx context.Context, q queue.Queue, shard *broker.Shard, m wire.GroupRequest,
+) (wire.Message, error) {
 	ok := &wire.CacheOK{RequestID: m.Scope().RequestID}
 	switch m := m.(type) {
 	case *wire.GroupAck:
@@ -111,9 +113,10 @@ func updateQueue(ctx context.Context, q queue.Queue, m wire.GroupRequest) (wire.
 	case *wire.GroupNack:
 		return ok, q.Nack(ctx, clampOffset(m.Offset), m.Attempts, clampMillis(m.DelayMillis))
 	case *wire.GroupDeadLetter:
-		return ok, q.DeadLetter(ctx, clampOffset(m.Offset))
+		return ok, q.DeadLetter(ctx, clampOffset(m.Offset), m.Attempts, st.c.id)
 	case *wire.GroupRedrive:
-		return ok, q.Redrive(ctx, clampOffset(m.Offset))
+		memory := st.newReservation(func() { st.out.CancelWrite(streamNoError) })
+		return ok, q.Redrive(ctx, clampOffset(m.Offset), &queueReader{st: st, shard: shard, memory: memory})
 	case *wire.GroupDiscard:
 		return ok, q.Discard(ctx, clampOffset(m.Offset))
 	case *wire.GroupExtend:

@@ -84,7 +84,9 @@ func TestConsumerTimeoutsAndExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t, func(o *Options) { o.OffsetRetention = 5 * time.Minute })
 		h.changeImage(func(b *metadata.Builder) {
-			b.PutGroupConfig(&metadata.GroupConfig{Tenant: "t", Group: "g", SessionTimeoutMs: 1_200_000})
+			b.PutGroupConfig(&metadata.GroupConfig{Tenant: "t", Group: "g", Values: map[string]string{
+				"consumer.session.timeout.ms": "1200000",
+			}})
 		})
 		h.mustCommit(testKey, 7)
 		a, b := h.beginHandover()

@@ -141,6 +141,8 @@ func groupAPIs() []api {
 		{key: 47, name: "OffsetDelete", min: 0, max: 0, flexible: noVersion, handle: handleOffsetDelete},
 		{key: 68, name: "ConsumerGroupHeartbeat", min: 0, max: 1, flexible: 0, handle: handleConsumerGroupHeartbeat},
 		{key: 69, name: "ConsumerGroupDescribe", min: 0, max: 1, flexible: 0, handle: handleConsumerGroupDescribe},
+		{key: 78, name: "ShareFetch", min: 1, max: 2, flexible: 0, handle: handleShareFetch},
+		{key: 79, name: "ShareAcknowledge", min: 1, max: 2, flexible: 0, handle: handleShareAcknowledge},
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/metadata"
-	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // configSourceGroup is Kafka's DYNAMIC_GROUP_CONFIG.
@@ -32,23 +31,29 @@ func (d *configDescriber) describeGroup(
 	if err != nil {
 		return err
 	}
-	for _, s := range d.image.GroupConfig(key.Tenant, key.Group).Settings() {
+	config, node := d.image.GroupConfig(key.Tenant, key.Group), d.c.srv.queueDefaults()
+	nodeDefaults := map[string]int{
+		metadata.ShareDeliveryLimit: node.MaxAttempts, metadata.ShareMaxRecordLocks: node.MaxInFlight,
+		metadata.ShareLockDurationMs: int(node.Visibility.Milliseconds()),
+	}
+	for _, s := range config.Settings() {
 		if !configRequested(requested.ConfigNames, s.Name) {
 			continue
 		}
+		value, def := config.Values[s.Name], cmp.Or(s.Default, strconv.Itoa(nodeDefaults[s.Name]))
 		synonyms := []configSynonym{
-			{Name: s.Name, Value: new(strconv.Itoa(int(*s.Value))), Source: configSourceGroup},
-			{Name: "group." + s.Name, Value: new(strconv.Itoa(int(s.Default))), Source: kmsg.ConfigSourceDefaultConfig},
+			{Name: s.Name, Value: &value, Source: configSourceGroup},
+			{Name: "group." + s.Name, Value: &def, Source: kmsg.ConfigSourceDefaultConfig},
 		}
 		cfg := kmsg.NewDescribeConfigsResponseResourceConfig()
-		if cfg.IsDefault = *s.Value == 0; cfg.IsDefault {
+		if cfg.IsDefault = value == ""; cfg.IsDefault {
 			synonyms = synonyms[1:]
 		}
 		cfg.Name, cfg.Value, cfg.Source = s.Name, synonyms[0].Value, synonyms[0].Source
 		if d.synonyms {
 			cfg.ConfigSynonyms = synonyms
 		}
-		d.setTypeAndDoc(&cfg, kafkaconfig.TypeInt, s.Doc)
+		d.setTypeAndDoc(&cfg, s.Type, s.Doc)
 		out.Configs = append(out.Configs, cfg)
 	}
 	return nil

@@ -52,7 +52,9 @@ func handleListConfigResources(c *call) {
 	}
 	if wanted(kmsg.ConfigResourceTypeGroupConfig) {
 		for g := range image.GroupConfigs(c.caller().Tenant) {
-			add(kmsg.ConfigResourceTypeGroupConfig, g.Group)
+			if g.Topic.IsZero() {
+				add(kmsg.ConfigResourceTypeGroupConfig, g.Group)
+			}
 		}
 	}
 	if wanted(kmsg.ConfigResourceTypeBroker) {

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
@@ -32,6 +33,8 @@ type Options struct {
 	// Groups is the group coordinator. If it is nil, the group APIs are disabled and FindCoordinator returns an
 	// error.
 	Groups Groups
+	// Queues holds the records and locks of share groups.
+	Queues *queue.Service
 	// Transactions is the transaction service. If it is nil, transactional IDs are rejected.
 	Transactions Transactions
 	// SyncMetadata waits until this node has the controller's latest metadata. It is nil on a standalone node.

@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 	"go.uber.org/zap"
 	"golang.org/x/sync/singleflight"
 
@@ -39,6 +41,7 @@ type Server struct {
 	listingSlots   *budget.Pool   // see withListingSlot
 
 	sessions    *fetchSessionCache
+	shares      *shareSessions
 	autoCreates singleflight.Group // deduplicates concurrent auto-creation of a topic
 	wakes       wakeDispatcher
 
@@ -94,6 +97,7 @@ func newServer(opts Options, n backend) (*Server, error) {
 		delayedMemory:  opts.Memory.Share(budget.DelayedRequests),
 		listingSlots:   newListingSlots(&opts),
 		sessions:       newFetchSessionCache(maxFetchSessions, opts.Memory.Share(budget.FetchSessions), opts.Now),
+		shares:         newShareSessions(opts.Queues, opts.Memory.Share(budget.FetchSessions)),
 		listeners:      map[net.Listener]struct{}{},
 		connLimit: connlimit.New(connlimit.Options{
 			Max: opts.MaxConnections, MaxPerIP: opts.MaxConnectionsPerAddress, ExemptLoopback: true,
@@ -106,6 +110,9 @@ func newServer(opts Options, n backend) (*Server, error) {
 	s.serving, s.stopServing = context.WithCancel(s.ctx)
 	s.wakes.started = time.Now()
 	s.metrics = newMetrics(opts.Registerer, s.apis, s.sessions.len)
+	promauto.With(opts.Registerer).NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "felix_kafka_share_sessions", Help: "Open sessions of share consumers.",
+	}, func() float64 { return float64(s.shares.len()) })
 	return s, nil
 }
 
@@ -232,6 +239,7 @@ func (s *Server) startConn(c *conn) rejectReason {
 
 // removeConn unregisters a closed connection.
 func (s *Server) removeConn(c *conn) {
+	s.shares.closeConn(c)
 	s.mu.Lock()
 	s.conns.Remove(&c.node)
 	c.limit.Release()

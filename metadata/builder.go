@@ -192,7 +192,10 @@ func (b *Builder) PutTopic(t *Topic) error {
 func (b *Builder) ReplaceTopic(old, t *Topic) { b.replace(old, t) }
 
 // DeleteTopic removes an existing topic. For a client-requested deletion, also call RecordDeletions.
-func (b *Builder) DeleteTopic(t *Topic) { b.replace(t, nil) }
+func (b *Builder) DeleteTopic(t *Topic) {
+	b.deleteQueueConfigs(t)
+	b.replace(t, nil)
+}
 
 // RecordDeletions appends to the list of deleted topic IDs, which lets a node that was offline remove their files.
 // Only the latest MaxDeletedTopicIDs are kept.

@@ -3,105 +3,90 @@ package metadata
 import (
 	"cmp"
 	"iter"
+	"maps"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 	"unicode/utf8"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
-const (
-	defaultGroupSessionMs   = 45_000
-	defaultGroupHeartbeatMs = 5_000
-	maxGroupConfigMs        = 1_800_000
-	maxConfiguredGroupBytes = 1024
-)
+const maxConfiguredGroupBytes = 1024
 
-// GroupConfig holds the configs of a Kafka consumer group (KIP-848). It is independent of whether the group exists.
-// Zero fields are unset. A stored GroupConfig is immutable.
+// GroupConfig holds the configs of a Kafka group (KIP-848, KIP-932), or the settings of a queue. It is independent of
+// whether the group exists. A stored GroupConfig is immutable.
 type GroupConfig struct {
-	Tenant, Group                         string
-	SessionTimeoutMs, HeartbeatIntervalMs int32
+	Tenant, Group string
+	Topic         ids.TopicID       // the stream of a queue; zero for a Kafka group
+	Values        map[string]string // by the names in Settings, in canonical form
 
 	Owner string `rpc:"-"` // see Builder.ActAs
 }
 
-// GroupSetting is one config of a group.
-type GroupSetting struct {
-	Name, Doc    string
-	Value        *int32 // the field of the GroupConfig
-	Default, Min int32
-}
-
-// Settings lists c's configs.
-func (c *GroupConfig) Settings() []GroupSetting {
-	return []GroupSetting{
-		{
-			Name: "consumer.heartbeat.interval.ms", Doc: "Interval between a member's heartbeats.",
-			Value: &c.HeartbeatIntervalMs, Default: defaultGroupHeartbeatMs, Min: 100,
-		},
-		{
-			Name: "consumer.session.timeout.ms", Doc: "Time without a heartbeat after which a member is removed.",
-			Value: &c.SessionTimeoutMs, Default: defaultGroupSessionMs, Min: 6000,
-		},
-	}
-}
-
 // IsSet reports whether any config is set.
-func (c *GroupConfig) IsSet() bool { return c.SessionTimeoutMs != 0 || c.HeartbeatIntervalMs != 0 }
+func (c *GroupConfig) IsSet() bool { return len(c.Values) > 0 }
 
-// SessionTimeout returns the effective session timeout.
-func (c *GroupConfig) SessionTimeout() time.Duration {
-	return time.Duration(cmp.Or(c.SessionTimeoutMs, defaultGroupSessionMs)) * time.Millisecond
+// Bytes returns the config's size, as counted toward MaxRuleBytes. It allows for every value, so that changing a config
+// never needs more space.
+func (c *GroupConfig) Bytes() int {
+	const valueBytes = 64
+	return textBytes(c.Tenant, c.Group) + valueBytes*len(c.Settings())
 }
-
-// HeartbeatInterval returns the effective heartbeat interval.
-func (c *GroupConfig) HeartbeatInterval() time.Duration {
-	return time.Duration(cmp.Or(c.HeartbeatIntervalMs, defaultGroupHeartbeatMs)) * time.Millisecond
-}
-
-// Bytes returns the config's size, as counted toward MaxRuleBytes.
-func (c *GroupConfig) Bytes() int { return textBytes(c.Tenant, c.Group) }
 
 func (c *GroupConfig) compareKey(o *GroupConfig) int {
-	return compareNames(c.Tenant, o.Tenant, c.Group, o.Group)
+	return cmp.Or(strings.Compare(c.Tenant, o.Tenant), c.Topic.Compare(o.Topic), strings.Compare(c.Group, o.Group))
 }
 
 func (c *GroupConfig) change(ch kafkaconfig.ConfigChange) error {
-	settings := c.Settings()
-	i := slices.IndexFunc(settings, func(s GroupSetting) bool { return s.Name == ch.Name })
-	if i < 0 && ch.Op == kafkaconfig.ConfigDelete {
-		return nil // an unknown config is never set
-	} else if i < 0 {
+	s := c.setting(ch.Name)
+	switch {
+	case ch.Op == kafkaconfig.ConfigDelete:
+		delete(c.Values, ch.Name)
+		return nil
+	case s.Name == "":
 		return errcode.Newf(errcode.InvalidConfig, "unknown group config %.128q", ch.Name)
+	case ch.Op != kafkaconfig.ConfigSet:
+		return errcode.Newf(errcode.InvalidConfig, "%s is not a list", s.Name)
 	}
-	s := settings[i]
-	n, err := strconv.ParseInt(strings.TrimSpace(ch.Value), 10, 32)
-	if ch.Op == kafkaconfig.ConfigDelete {
-		n = 0
-	} else if ch.Op != kafkaconfig.ConfigSet || err != nil || n < int64(s.Min) || n > maxGroupConfigMs {
-		return errcode.Newf(errcode.InvalidConfig, "set %s to a number from %d to %d", s.Name, s.Min, maxGroupConfigMs)
+	value, err := s.parse(strings.TrimSpace(ch.Value))
+	if err != nil {
+		return errcode.Newf(errcode.InvalidConfig, "invalid value %.64q for %s: %w", ch.Value, s.Name, err)
 	}
-	*s.Value = int32(n)
+	c.Values[s.Name] = strings.Clone(value)
 	return nil
 }
 
-// GroupConfig returns a group's configs. It never returns nil.
+// GroupConfig returns a Kafka group's configs. It never returns nil.
 func (m *Image) GroupConfig(tenant, group string) *GroupConfig {
-	unset := &GroupConfig{Tenant: tenant, Group: group}
-	if c, ok := m.groupConfigs.get(unset); ok {
-		return c
-	}
-	return unset
+	return (&GroupConfig{Tenant: tenant, Group: group}).In(m)
 }
 
-// GroupConfigs iterates over the tenant's groups that have a config set.
+// QueueConfig returns the settings of a group's queue on t. It never returns nil.
+func QueueConfig(m *Image, t *Topic, group string) *GroupConfig {
+	return (&GroupConfig{Tenant: t.Tenant, Topic: t.ID, Group: group}).In(m)
+}
+
+// In returns the config in m that has c's tenant, topic and group, or an empty one.
+func (c *GroupConfig) In(m *Image) *GroupConfig {
+	if stored, ok := m.groupConfigs.get(c); ok {
+		return stored
+	}
+	return &GroupConfig{Tenant: c.Tenant, Topic: c.Topic, Group: c.Group}
+}
+
+// GroupConfigs iterates over the tenant's Kafka groups and queues that have a config set.
 func (m *Image) GroupConfigs(tenant string) iter.Seq[*GroupConfig] {
 	from := m.groupConfigs.from(&GroupConfig{Tenant: tenant}, true)
 	return takeWhile(from, func(c *GroupConfig) bool { return c.Tenant == tenant })
+}
+
+func (b *Builder) deleteQueueConfigs(t *Topic) {
+	from := b.m.groupConfigs.from(&GroupConfig{Tenant: t.Tenant, Topic: t.ID}, true)
+	for _, c := range slices.Collect(takeWhile(from, func(c *GroupConfig) bool { return c.Topic == t.ID })) {
+		deleteRule(b, &b.m.groupConfigs, c)
+	}
 }
 
 // PutGroupConfig replaces a group's configs. It removes the entry if none is set.
@@ -117,7 +102,8 @@ func (b *Builder) PutGroupConfig(c *GroupConfig) {
 type SetGroupConfig struct {
 	Tenant, Group string
 	Changes       []kafkaconfig.ConfigChange
-	Replace       bool // unset the configs that Changes omits
+	Replace       bool        // unset the configs that Changes omits
+	Topic         ids.TopicID // see GroupConfig
 }
 
 func (SetGroupConfig) command() {}
@@ -128,16 +114,22 @@ func (s SetGroupConfig) Resolve(m *Image) (*GroupConfig, error) {
 		return nil, errcode.Newf(errcode.InvalidRequest, "the group id must be 1 to %d bytes of UTF-8",
 			maxConfiguredGroupBytes)
 	}
-	c := GroupConfig{Tenant: s.Tenant, Group: s.Group}
+	if t := m.TopicByID(s.Topic); !s.Topic.IsZero() && (t == nil || t.Tenant != s.Tenant) {
+		return nil, errcode.New(errcode.UnknownTopicID, "the queue's stream does not exist")
+	}
+	c := GroupConfig{Tenant: s.Tenant, Topic: s.Topic, Group: s.Group, Values: map[string]string{}}
 	if !s.Replace {
-		c = *m.GroupConfig(s.Tenant, s.Group)
+		old := c.In(m)
+		c.Owner = old.Owner
+		maps.Copy(c.Values, old.Values)
 	}
 	for _, ch := range s.Changes {
 		if err := c.change(ch); err != nil {
 			return nil, err
 		}
 	}
-	if c.HeartbeatInterval() >= c.SessionTimeout() {
+	tooSlow := c.HeartbeatInterval() >= c.SessionTimeout() || c.ShareHeartbeatInterval() >= c.ShareSessionTimeout()
+	if s.Topic.IsZero() && tooSlow {
 		return nil, errcode.Newf(errcode.InvalidConfig, "the heartbeat interval must be less than the session timeout")
 	}
 	return &c, nil

@@ -21,7 +21,7 @@ func (n *Node) serveKafka(now func() time.Time) (err error) {
 	opts := kafkaproto.Options{
 		Memory: n.memory, Audit: n.auth.audit, MaxSessionLifetime: k.MaxSessionLifetime,
 		Broker: n.broker, Pool: n.pool, Logger: n.rootLogger, Registerer: n.registry, Groups: n.services.groups,
-		AutoCreate: k.AutoCreateTopics, Transactions: n.services.txns,
+		AutoCreate: k.AutoCreateTopics, Transactions: n.services.txns, Queues: n.services.queues,
 		MaxConnections:           n.descriptors.kafkaConnections,
 		MaxConnectionsPerAddress: cmp.Or(k.MaxConnectionsPerIP, -1),
 		AuthTimeout:              k.AuthTimeout,

@@ -27,7 +27,6 @@ func (n *Node) serveNative(ctx context.Context, now func() time.Time) error {
 	if err != nil {
 		return fmt.Errorf("QUIC stateless reset key: %w", err)
 	}
-	n.services.queues = n.newQueueService(now)
 	commitTimeout := max(broker.DefaultAckWait, n.config.QuorumTimeout+500*time.Millisecond)
 	routing := route.Options{
 		Broker: n.broker, Sync: n.controller.Sync, Verify: n.auth.broker.Verify, Caller: broker.CallerOf,

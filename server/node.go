@@ -196,10 +196,8 @@ func (n *Node) serveCalls(ctx context.Context) {
 		Broker: n.broker, Transactions: n.services.txns.Coordinator,
 		Groups: n.services.groups, Queues: n.services.queues,
 	}.Serve(n.rpc))
-	if n.services.queues != nil {
-		n.tasks.run(ctx, n.services.queues.Run)
-		n.tasks.onStop(n.queueLister().Serve(n.services.queues, n.broker.Files().HasLog, n.broker.Term))
-	}
+	n.tasks.run(ctx, n.services.queues.Run)
+	n.tasks.onStop(n.queueLister().Serve(n.services.queues, n.broker.Files().HasLog, n.broker.Term))
 }
 
 // measureUsage adds this node's quota usage to report.
@@ -301,6 +299,7 @@ func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOpti
 		return err
 	}
 	n.liveness.startHeartbeats(ctx, &n.tasks, n.broker)
+	n.services.queues = n.newQueueService(opts.Now)
 	if len(n.listeners.kafka) > 0 {
 		if err := n.openGroups(ctx, opts.Now); err != nil {
 			return err

@@ -17,7 +17,7 @@ import (
 func (n *Node) newQueueService(now func() time.Time) *queue.Service {
 	c := &n.config.Queues
 	return queue.New(queue.Options{
-		Host:       n.broker.Projections(),
+		Host: n.broker.Projections(), Image: n.broker.Image,
 		Stream:     func(t *metadata.Topic, p int32) (queue.Stream, error) { return n.broker.Shard(t, p) },
 		Visibility: c.Visibility, MaxVisibility: c.MaxVisibility, MaxWait: c.MaxWait,
 		MaxAttempts: c.MaxAttempts, MaxInFlight: c.MaxInFlight,
@@ -26,15 +26,15 @@ func (n *Node) newQueueService(now func() time.Time) *queue.Service {
 }
 
 // queueLister implements api.Queues.
-type queueLister struct{ queue.Lister }
+type queueLister struct{ queue.Remote }
 
 func (n *Node) queueLister() queueLister {
-	return queueLister{queue.Lister{Client: leader.Client{RPC: n.rpc, Image: n.controller.Image}}}
+	return queueLister{queue.Remote{Client: leader.Client{RPC: n.rpc, Image: n.controller.Image}}}
 }
 
 // Groups implements api.Queues.
 func (l queueLister) Groups(ctx context.Context, shard ids.ShardID) (list []apitypes.QueueGroup, _ error) {
-	groups, err := l.Lister.Groups(ctx, shard)
+	groups, err := l.Remote.Groups(ctx, shard)
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
 		g := groups[name]
 		list = append(list, apitypes.QueueGroup{

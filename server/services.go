@@ -44,10 +44,10 @@ type services struct {
 	kafka   *kafkaproto.Server  // nil if disabled
 	router  *route.Router       // nil if the native listener is disabled
 	caches  *service.Caches     // nil if the native listener is disabled
-	queues  *queue.Service      // nil if the native listener is disabled
-	native  *felixproto.Server  // nil if disabled
-	api     *api.Server         // nil if the API and bootstrap listeners are disabled
-	console *console.Console    // nil if it or the API listener is disabled
+	queues  *queue.Service
+	native  *felixproto.Server // nil if disabled
+	api     *api.Server        // nil if the API and bootstrap listeners are disabled
+	console *console.Console   // nil if it or the API listener is disabled
 
 	stopTxns          func() // stops the orphan check
 	stopMetadataWatch func() // nil until the watch starts

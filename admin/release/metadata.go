@@ -38,7 +38,11 @@ func (all *items) addMetadata(m *metadata.Image, tenant, user string) {
 		add(q.Owner, "client quota", name, "use kafka-configs.sh")
 	}
 	for c := range m.GroupConfigs(tenant) {
-		add(c.Owner, "group config", c.Group, "use kafka-configs.sh")
+		if t := m.TopicByID(c.Topic); t != nil {
+			add(c.Owner, "queue settings", t.FullName()+"/"+c.Group, "use felixctl queue set")
+		} else {
+			add(c.Owner, "group config", c.Group, "use kafka-configs.sh")
+		}
 	}
 	for l := range m.Logins(tenant) {
 		add(l.Owner, "login", l.Principal, "revoke the principal")

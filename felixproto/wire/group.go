@@ -127,6 +127,8 @@ func (m *GroupExtend) codeFields(c *coder) {
 type GroupDeadLetter struct {
 	GroupScope
 	Offset uint64
+	// Attempts identifies the delivery attempt that failed. It is an extension, and 0 if the client does not send it.
+	Attempts uint32
 }
 
 func (*GroupDeadLetter) wireType() string { return "group_dead_letter" }
@@ -134,6 +136,7 @@ func (*GroupDeadLetter) wireType() string { return "group_dead_letter" }
 func (m *GroupDeadLetter) codeFields(c *coder) {
 	m.codeGroupScope(c)
 	num(c, "offset", &m.Offset)
+	numOmitZero(c, "attempts", &m.Attempts)
 }
 
 // GroupDeadLetters is a request to list the group's dead letters. The response is GroupDeadLetterList.

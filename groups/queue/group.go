@@ -10,6 +10,7 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/deadline"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 type jobState uint8
@@ -30,6 +31,12 @@ type job struct {
 	state    jobState
 	holder   Consumer // valid while claimed or reserved
 	timer    deadline.Entry[job]
+
+	// These describe the latest delivery.
+	maxAttempts  uint32           // from the Queue.Defaults of its consumer, or 0; stored
+	deliverySize uint32           // number of jobs
+	suspects     *suspectDelivery // while the job is claimed as a suspect
+	previous     uint64           // the connection of the delivery before it
 }
 
 // group is one queue group on one shard.
@@ -46,6 +53,10 @@ type group struct {
 	jobs  map[ids.Offset]*job
 	dead  map[ids.Offset]struct{}
 
+	own        metadata.QueueSettings // cached from the metadata with version ownVersion
+	ownVersion uint64
+	capped     bool // a poll may be waiting for the in-flight limit
+
 	ready       []ids.Offset // ascending
 	skipped     int64        // number of offsets directly below next that had no record
 	peakEntries int          // the most jobs and dead letters since the last shrink
@@ -53,6 +64,14 @@ type group struct {
 	idleMembers deadline.Queue[member]
 	readSlot    chan struct{} // semaphore that stops concurrent polls from reading the same records
 	changed     await.Signal  // makes the waiting polls check for records again
+}
+
+// settings returns the settings in effect for a handle with the given defaults.
+func (g *group) settings(defaults metadata.QueueSettings) metadata.QueueSettings {
+	if image := g.m.s.opts.Image(); image.Version() != g.ownVersion {
+		g.own, g.ownVersion = metadata.QueueConfig(image, g.m.topic, g.name).QueueSettings(), image.Version()
+	}
+	return g.m.s.resolve(g.own, defaults)
 }
 
 func (g *group) inFlight() int { return len(g.jobs) - len(g.ready) }
@@ -81,6 +100,7 @@ func (g *group) ensureJob(offset ids.Offset) *job {
 // setState changes j's state and stops its timer.
 func (g *group) setState(j *job, to jobState) {
 	g.m.timers.Remove(&j.timer)
+	g.endDelivery(j)
 	i, listed := slices.BinarySearch(g.ready, j.offset)
 	switch {
 	case to == ready && !listed:
@@ -94,10 +114,16 @@ func (g *group) setState(j *job, to jobState) {
 	j.state = to
 }
 
+func (g *group) endDelivery(j *job) {
+	g.m.s.suspects.release(j.suspects)
+	j.suspects = nil
+}
+
 func (g *group) setTimer(j *job, d time.Duration) { g.m.timers.Set(j, &j.timer, g.m.tx.Now().Add(d)) }
 
 func (g *group) removeJob(j *job) {
-	if g.inFlight() >= g.m.s.opts.MaxInFlight {
+	if g.capped {
+		g.capped = false
 		g.changed.Broadcast()
 	}
 	g.setState(j, claimed) // removes it from the ready list and the timers
@@ -133,7 +159,21 @@ func (g *group) finish(j *job) {
 	g.put(jobRecord, j.offset, nil)
 }
 
-func (g *group) exhausted(j *job) bool { return int64(j.attempts) >= int64(g.m.s.opts.MaxAttempts) }
+// maxAttempts returns the limit of j's latest delivery.
+func (g *group) maxAttempts(j *job) int {
+	return g.settings(metadata.QueueSettings{MaxAttempts: int(j.maxAttempts)}).MaxAttempts
+}
+
+func (g *group) exhausted(j *job) bool { return int(j.attempts) >= g.maxAttempts(j) }
+
+// fail releases j after a failed delivery. A delay of 0 selects the queue's backoff.
+func (g *group) fail(j *job, delay time.Duration) {
+	const maxDoublings = 10
+	if delay == 0 {
+		delay = g.settings(metadata.QueueSettings{}).Backoff << min(j.attempts-1, maxDoublings)
+	}
+	g.release(j, min(delay, g.m.s.opts.MaxVisibility))
+}
 
 // release makes j ready after delay, or makes it a dead letter if it has no attempts left.
 func (g *group) release(j *job, delay time.Duration) {

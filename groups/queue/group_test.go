@@ -43,7 +43,7 @@ func TestDeadLettersOfDeletedRecordsAreDiscardedOnlyWhenMemoryIsLow(t *testing.T
 	memory := budget.New(1 << 20)
 	run(t, Options{Memory: memory}, 3, func(ctx context.Context, h *harness) {
 		h.wantPoll(upTo(3), "0/1 1/1 2/1")
-		h.ok(h.DeadLetter(ctx, 0), h.DeadLetter(ctx, 1), h.DeadLetter(ctx, 2), h.Term().AdvanceStart(2))
+		h.ok(h.DeadLetter(ctx, 0, 0, 0), h.DeadLetter(ctx, 1, 0, 0), h.DeadLetter(ctx, 2, 0, 0), h.Term().AdvanceStart(2))
 		h.s.shards.EachLoaded((*machine).trim)
 		h.equal(results(h.DeadLetters(ctx)), "[[0 1 2] <nil>]")
 		rest := memory.Available()

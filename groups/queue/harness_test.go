@@ -22,6 +22,7 @@ type harness struct {
 	opts          Options
 	stream, state *projectiontest.Log
 	reader        fakeReader
+	image         *metadata.Image
 	epochEnds     map[ids.LeaderEpoch]ids.Offset
 }
 
@@ -47,6 +48,7 @@ func run(t *testing.T, opts Options, records int, test func(context.Context, *ha
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		h := &harness{t: t, opts: opts, stream: projectiontest.NewLog(), state: projectiontest.NewLog(), reader: fakeReader{}}
+		h.image, h.opts.Image = metadata.NewImage(nil), func() *metadata.Image { return h.image }
 		h.opts.Visibility = time.Second
 		h.Queue = h.open(h.state)
 		h.publish(records)
@@ -66,7 +68,7 @@ func (h *harness) open(state *projectiontest.Log) Queue {
 	h.opts.Registerer = nil // metrics can be registered only once
 	opts.Host = projectiontest.NewHost(1, true, func(ids.ShardID) (*replica.Term, error) { return state.Term() })
 	opts.Stream = func(*metadata.Topic, int32) (Stream, error) { return h, nil }
-	q, err := New(opts).Queue(ids.ShardID{}, "g")
+	q, err := New(opts).Queue(ids.ShardID{Topic: ids.TopicID{1}}, "g")
 	h.ok(err)
 	return q
 }
@@ -87,7 +89,7 @@ func (h *harness) snapshot(q Queue) string {
 		for name, g := range m.groups {
 			jobs := map[ids.Offset]string{}
 			for offset, j := range g.jobs {
-				jobs[offset] = fmt.Sprint(j.attempts, j.redriven)
+				jobs[offset] = fmt.Sprint(j.attempts, j.redriven, j.maxAttempts)
 			}
 			groups[name] = fmt.Sprint(g.next, jobs, g.dead)
 		}

@@ -22,13 +22,14 @@ const (
 
 // machine holds the queue groups of one shard. It implements projection.Machine.
 type machine struct {
-	s      *Service
-	stream Stream
-	topic  *metadata.Topic // as of the load; only its names are used
-	tx     *projection.Tx  // nil during the replay
-	groups map[string]*group
-	timers deadline.Queue[job] // claimed and delayed jobs
-	key    []byte              // scratch space
+	s       *Service
+	stream  Stream
+	topic   *metadata.Topic // as of the load; only its names are used
+	tx      *projection.Tx  // nil during the replay
+	groups  map[string]*group
+	timers  deadline.Queue[job] // claimed and delayed jobs
+	trimmed ids.Offset          // no job is below this offset
+	key     []byte              // scratch space
 }
 
 // bounds reports the last stable offset as the high watermark, because records of open transactions are not jobs yet.
@@ -98,6 +99,9 @@ func (g *group) setUser(user string) {
 
 func (m *machine) removeGroup(g *group) {
 	delete(m.groups, g.name)
+	for _, j := range g.jobs {
+		g.endDelivery(j)
+	}
 	g.memory.Release(g.memory.Used())
 	g.changed.Broadcast()
 }
@@ -132,10 +136,12 @@ func (m *machine) Deadline() time.Time { return m.timers.Next() }
 // Tick releases the jobs whose claim or delay has ended.
 func (m *machine) Tick(tx *projection.Tx) {
 	for j := m.timers.PopExpired(tx.Now()); j != nil; j = m.timers.PopExpired(tx.Now()) {
-		if j.state != delayed {
+		if j.state == delayed {
+			j.group.release(j, 0)
+		} else {
 			m.s.metrics.expired.Inc()
+			j.group.fail(j, 0)
 		}
-		j.group.release(j, 0)
 		tx.Split()
 	}
 }

@@ -16,6 +16,8 @@ type Consumer struct {
 	Principal  string
 	Name       string // empty for an anonymous consumer
 	Connection uint64 // higher for a newer connection
+	// ShareSession identifies a Kafka share consumer, for which the other fields are zero.
+	ShareSession uint64
 }
 
 type memberID struct{ principal, name string }
@@ -54,8 +56,8 @@ func (g *group) reclaim(c Consumer) error {
 		if !held || j.holder.memberID() != c.memberID() || j.holder.Connection >= c.Connection {
 			continue
 		}
-		if g.exhausted(j) {
-			g.deadLetter(j)
+		if j.maxDelivery(g.maxAttempts(j)) > 0 { // a suspect must not return with the other jobs
+			g.release(j, 0)
 			g.m.tx.Split()
 			continue
 		}

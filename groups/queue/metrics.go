@@ -16,10 +16,7 @@ func newMetrics(s *Service) *metrics {
 	gauge := func(name, help string, value func(*group) int64) {
 		f.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 { return float64(s.sum(value)) })
 	}
-	gauge("felix_group_lag", "Unfinished records, summed over the loaded queue groups.", func(g *group) int64 {
-		b := g.m.bounds()
-		return int64(max(b.HighWatermark-max(g.next, b.Start), 0)) + int64(len(g.jobs))
-	})
+	gauge("felix_group_lag", "Unfinished records, summed over the loaded queue groups.", (*group).lag)
 	gauge("felix_group_in_flight", "Queue records that are claimed or delayed.",
 		func(g *group) int64 { return int64(g.inFlight()) })
 	gauge("felix_group_dead_letters", "Dead letters of the loaded queue groups.",

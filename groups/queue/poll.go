@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"reflect"
 	"slices"
 	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 )
 
@@ -28,13 +30,16 @@ type Span struct {
 	// Records are all the records from From up to Next. Next equals From until the span is read.
 	Records []Record
 	Next    ids.Offset
+	// Extra is the number of records beyond maxRecords that the Reader may add to complete a batch.
+	Extra int
 
 	fresh bool // the span starts at the cursor, so it has no jobs
 }
 
 // Reader reads the stream for a poll. The front end implements it, because it owns the memory for responses.
 type Reader interface {
-	// Read fills spans in order, with at most maxRecords in total. It may stop early, but must make progress.
+	// Read fills spans in order, with at most maxRecords in total. It may stop early, but must make progress
+	// unless the response already has records.
 	Read(spans []Span, maxRecords int) error
 	// Discard reports that no record of the last Read is used.
 	Discard()
@@ -42,131 +47,212 @@ type Reader interface {
 
 // PollRequest holds the arguments of Poll. The service caps MaxRecords, Wait and Visibility.
 type PollRequest struct {
-	Reader     Reader
-	MaxRecords int
-	Wait       time.Duration
-	Visibility time.Duration // 0 selects Options.Visibility
-	Consumer   Consumer
-	Reclaim    bool // redeliver the claims of Consumer's older connections first
+	Reader       Reader
+	MaxRecords   int
+	Wait         time.Duration
+	Visibility   time.Duration // 0 selects the queue's setting
+	Consumer     Consumer
+	Reclaim      bool // redeliver the claims of Consumer's older connections first
+	MustExist    bool // fail with ErrNoGroup instead of creating the group
+	WholeBatches bool // round the number of new records up to a batch; see Span.Extra
 }
 
 // plan lists the records that a poll should read or, if there are none, the events to wait for.
 type plan struct {
 	spans      []Span
 	maxRecords int
+	settings   metadata.QueueSettings
+	suspects   bool // the ready jobs in spans are suspects
 
-	changed <-chan struct{}
-	until   ids.Offset // high watermark to wait for
-	capped  bool       // the group has reached Options.MaxInFlight
+	unblocked <-chan struct{} // see suspectTable.held
+	changed   <-chan struct{}
+	until     ids.Offset // high watermark to wait for
+	capped    bool       // the group has reached its in-flight limit
 }
-
-// errGroupGone ends a poll whose group was deleted or reloaded.
-var errGroupGone = errors.New("queue: the group was deleted or reloaded")
 
 // Poll claims records, creating the group if necessary. It returns reclaimed records first, then other redeliveries,
 // then new records. The result is empty if none becomes available before req.Wait passes or ctx ends.
 func (q Queue) Poll(ctx context.Context, req PollRequest) ([]Record, error) {
-	opts := &q.s.opts
-	req.MaxRecords = min(req.MaxRecords, maxPollRecords)
-	req.Visibility = min(cmp.Or(req.Visibility, opts.Visibility), opts.MaxVisibility)
-	var g *group
-	err := q.do(ctx, func(m *machine) (err error) {
-		if g, err = m.ensureGroup(q.name, q.User); err == nil && req.Reclaim && req.Consumer.Name != "" {
-			err = g.reclaim(req.Consumer)
-		}
-		return err
-	})
+	p, err := q.NewPoller(ctx, req)
 	if err != nil {
 		return nil, err
 	}
-	waitCtx, cancel := context.WithTimeout(ctx, min(req.Wait, opts.MaxWait))
+	waitCtx, cancel := context.WithTimeout(ctx, min(req.Wait, q.s.opts.MaxWait))
 	defer cancel()
-	for req.MaxRecords > 0 && ctx.Err() == nil {
-		var p plan
-		records, committed, err := q.tryPoll(ctx, g, &req, &p)
-		if err == nil && len(records) > 0 {
-			if err := <-committed; err != nil {
+	for req.MaxRecords > 0 {
+		records, err := p.Claim(ctx, req.MaxRecords)
+		switch {
+		case len(records) > 0:
+			if err := p.Committed(); err != nil {
 				return nil, err
 			}
 			return records, nil
-		}
-		req.Reader.Discard()
-		if errors.Is(err, errGroupGone) || ctx.Err() != nil {
+		case errors.Is(err, ErrNoGroup) || ctx.Err() != nil:
 			return nil, nil
-		}
-		var trimmed *errcode.RangeError
-		if err != nil && (!errors.As(err, &trimmed) || trimmed.Requested >= trimmed.Start) {
+		case err != nil:
 			return nil, err
-		}
-		if len(p.spans) == 0 && !p.wait(waitCtx, g.m.stream.Term()) {
-			if p.capped {
-				q.s.metrics.capped.Inc()
-			}
-			break
+		case !Wait(waitCtx, p):
+			return nil, nil
 		}
 	}
 	return nil, nil
 }
 
-// tryPoll fills p, reads its spans and claims the records. The caller must wait for committed before delivering them.
-func (q Queue) tryPoll(
-	ctx context.Context, g *group, req *PollRequest, p *plan,
-) (records []Record, committed <-chan error, err error) {
-	select {
-	case g.readSlot <- struct{}{}:
-		defer func() { <-g.readSlot }()
-	case <-ctx.Done():
-		return nil, nil, ctx.Err()
-	}
-	err = q.do(ctx, func(m *machine) error {
-		if m.groups[q.name] != g {
-			return errGroupGone
-		}
-		return g.plan(req, p)
-	})
-	if err != nil || len(p.spans) == 0 {
-		return nil, nil, err
-	}
-	if err := cmp.Or(req.Reader.Read(p.spans, p.maxRecords), ctx.Err()); err != nil {
-		return nil, nil, err
-	}
-	err = q.do(ctx, func(m *machine) error {
-		if m.groups[q.name] != g {
-			return errGroupGone
-		}
-		for _, span := range p.spans {
-			records = slices.Grow(records, len(span.Records))
-			if span.fresh {
-				records = g.claimFresh(records, span, req)
-			} else {
-				records = g.claimAgain(records, span, req)
-			}
-		}
-		committed = m.commitResult()
-		return nil
-	})
-	return records, committed, err
+// Poller is a poll in steps, so that one request can wait for the queues of several shards. It is not safe for
+// concurrent use.
+type Poller struct {
+	q         Queue
+	g         *group
+	req       PollRequest
+	plan      plan // of the latest Claim
+	committed <-chan error
 }
 
-// wait blocks until records may be available. It returns false if ctx or the term ends first.
-func (p *plan) wait(ctx context.Context, term *replica.Term) bool {
-	if ctx.Err() != nil {
-		return false
+// NewPoller starts a poll. It ignores req.MaxRecords and req.Wait.
+func (q Queue) NewPoller(ctx context.Context, req PollRequest) (*Poller, error) {
+	p := &Poller{q: q, req: req}
+	return p, q.do(ctx, func(m *machine) (err error) {
+		if req.MustExist && m.groups[q.name] == nil {
+			return ErrNoGroup
+		}
+		if p.g, err = m.ensureGroup(q.name, q.User); err == nil && req.Reclaim && req.Consumer.Name != "" {
+			err = p.g.reclaim(req.Consumer)
+		}
+		return err
+	})
+}
+
+// Claim claims the records that are available now, up to maxRecords. The caller must call Committed before it delivers
+// them.
+func (p *Poller) Claim(ctx context.Context, maxRecords int) ([]Record, error) {
+	for {
+		records, err := p.tryClaim(ctx, min(maxRecords, maxPollRecords))
+		if err == nil && len(records) > 0 {
+			return records, nil
+		}
+		p.req.Reader.Discard()
+		if err != nil && !isTrimmed(err) {
+			return nil, err
+		}
+		// Otherwise the spans had no records or have changed during the read, and there may be more after them.
+		if spans := p.plan.spans; err == nil && (len(spans) == 0 || spans[0].Next == spans[0].From) {
+			return nil, nil
+		}
 	}
-	appended := make(chan error, 1)
-	w := &replica.Waiter{Until: p.until, Level: replica.Stable, Notify: func(err error) { appended <- err }}
-	if waiting, err := term.Await(w); !waiting {
-		return err == nil
-	}
-	defer term.CancelWait(w)
+}
+
+// Committed waits until the attempt counts of the records that Claim returned are committed.
+func (p *Poller) Committed() error { return <-p.committed }
+
+func isTrimmed(err error) bool {
+	outside, ok := errors.AsType[*errcode.RangeError](err)
+	return ok && outside.Requested < outside.Start
+}
+
+func (p *Poller) do(ctx context.Context, request func() error) error {
+	return p.q.do(ctx, func(m *machine) error {
+		if m.groups[p.q.name] != p.g {
+			return ErrNoGroup
+		}
+		return request()
+	})
+}
+
+// tryClaim makes a plan, reads its spans and claims the records.
+func (p *Poller) tryClaim(ctx context.Context, maxRecords int) (records []Record, err error) {
 	select {
-	case err := <-appended:
-		return err == nil
-	case <-p.changed:
-		return true
+	case p.g.readSlot <- struct{}{}:
+		defer func() { <-p.g.readSlot }()
 	case <-ctx.Done():
-		return false
+		return nil, ctx.Err()
 	}
+	if err := p.do(ctx, func() error { return p.makePlan(maxRecords) }); err != nil || len(p.plan.spans) == 0 {
+		return nil, err
+	}
+	if err := cmp.Or(p.req.Reader.Read(p.plan.spans, p.plan.maxRecords), ctx.Err()); err != nil {
+		return nil, err
+	}
+	err = p.do(ctx, func() error {
+		records = p.claimSpans()
+		p.committed = p.g.m.commitResult()
+		return nil
+	})
+	return records, err
+}
+
+// delivery describes the claims of one response.
+type delivery struct {
+	consumer          Consumer
+	visibility        time.Duration
+	maxAttempts, size uint32
+	suspects          *suspectDelivery
+}
+
+func (p *Poller) claimSpans() []Record {
+	g, s := p.g, p.q.s
+	d := delivery{
+		consumer: p.req.Consumer, maxAttempts: uint32(p.q.Defaults.MaxAttempts),
+		visibility: min(cmp.Or(p.req.Visibility, p.plan.settings.Visibility), s.opts.MaxVisibility),
+	}
+	if p.plan.suspects {
+		if d.suspects = s.suspects.acquire(suspectKeyOf(g, d.consumer)); d.suspects == nil {
+			return nil // the consumer has got suspects from another shard during the read
+		}
+		defer s.suspects.release(d.suspects)
+	}
+	for _, span := range p.plan.spans {
+		d.size += uint32(len(span.Records))
+	}
+	records := make([]Record, 0, d.size)
+	for _, span := range p.plan.spans {
+		if span.fresh {
+			records = g.claimFresh(records, span, &d)
+		} else {
+			records = g.claimAgain(records, span, &d)
+		}
+	}
+	s.metrics.delivered.Add(float64(len(records)))
+	return records
+}
+
+// Wait blocks until one of the pollers may have records. The latest Claim of each must have been empty. Wait returns
+// false if ctx or a shard's term ends first.
+func Wait(ctx context.Context, pollers ...*Poller) bool {
+	if ctx.Err() == nil && wait(ctx, pollers) {
+		return true
+	}
+	if i := slices.IndexFunc(pollers, func(p *Poller) bool { return p.plan.capped }); i >= 0 {
+		pollers[i].q.s.metrics.capped.Inc()
+	}
+	return false
+}
+
+func wait(ctx context.Context, pollers []*Poller) bool {
+	receive := func(channel any) reflect.SelectCase {
+		return reflect.SelectCase{Dir: reflect.SelectRecv, Chan: reflect.ValueOf(channel)}
+	}
+	appended := make(chan bool, len(pollers))
+	notify := func(err error) { appended <- err == nil }
+	cases := []reflect.SelectCase{receive(appended), receive(ctx.Done())}
+	waiters := make([]replica.Waiter, len(pollers))
+	registered := 0
+	defer func() {
+		for i := range registered {
+			pollers[i].g.m.stream.Term().CancelWait(&waiters[i])
+		}
+	}()
+	for i, p := range pollers {
+		waiters[i] = replica.Waiter{Until: p.plan.until, Level: replica.Stable, Notify: notify}
+		if waiting, err := p.g.m.stream.Term().Await(&waiters[i]); !waiting {
+			return err == nil
+		}
+		registered++
+		cases = append(cases, receive(p.plan.changed), receive(p.plan.unblocked))
+	}
+	if chosen, value, _ := reflect.Select(cases); chosen == 0 {
+		return value.Bool()
+	}
+	return ctx.Err() == nil
 }
 
 // add plans the redelivery of up to limit offsets and returns their number.
@@ -183,43 +269,36 @@ func (p *plan) add(offsets []ids.Offset, limit int) int {
 	return len(offsets)
 }
 
-func (g *group) plan(req *PollRequest, p *plan) error {
-	b := g.m.bounds()
-	g.skipTrimmed(b.Start, req.Consumer)
-	capacity := max(g.m.s.opts.MaxInFlight-g.inFlight(), 0)
-	left := min(req.MaxRecords-p.add(g.reservedFor(req.Consumer), req.MaxRecords), capacity)
-	left -= p.add(g.ready, left)
-	if left > 0 && g.next < b.HighWatermark {
+func (p *Poller) makePlan(maxRecords int) error {
+	// maxExtraRecords limits Span.Extra, so that a huge batch does not go to one consumer.
+	const maxExtraRecords = 4 * maxPollRecords
+	g, c := p.g, p.req.Consumer
+	if g.next < g.m.trimmed {
+		g.skipTo(g.m.trimmed)
+		g.putCursor(g.m.trimmed)
+	}
+	p.plan = plan{settings: g.settings(p.q.Defaults)}
+	next := &p.plan
+	capacity := max(next.settings.MaxInFlight-g.inFlight(), 0)
+	left := min(maxRecords-next.add(g.reservedFor(c), maxRecords), capacity)
+	retries := next.add(g.selectReady(next, c, left), left)
+	if end := g.m.bounds().HighWatermark; left > retries && g.next < end && !next.suspects {
 		if g.memory.Admit(jobBytes) {
-			p.spans = append(p.spans, Span{From: g.next, Next: g.next, End: b.HighWatermark, fresh: true})
-			p.maxRecords += int(max(min(int64(left), g.memory.Available()/jobBytes), 1))
-		} else if len(p.spans) == 0 {
+			limit := int(max(min(int64(capacity-retries), g.memory.Available()/jobBytes), 1))
+			span, n := Span{From: g.next, Next: g.next, End: end, fresh: true}, min(left-retries, limit)
+			if p.req.WholeBatches {
+				span.Extra = min(limit-n, maxExtraRecords)
+			}
+			next.spans, next.maxRecords = append(next.spans, span), next.maxRecords+n
+		} else if len(next.spans) == 0 {
 			return errMemoryFull
 		}
 	}
-	p.changed, p.until, p.capped = g.changed.Next(), g.next+1, capacity == 0
-	if p.capped {
-		p.until = replica.Never
+	next.changed, next.until, next.capped = g.changed.Next(), g.next+1, capacity == 0
+	if next.capped {
+		next.until, g.capped = replica.Never, true
 	}
 	return nil
-}
-
-// skipTrimmed finishes the records below the log start offset that a poll by c would otherwise read.
-func (g *group) skipTrimmed(start ids.Offset, c Consumer) {
-	for _, o := range g.reservedFor(c) {
-		if o < start {
-			g.setState(g.jobs[o], ready)
-		}
-	}
-	for len(g.ready) > 0 && g.ready[0] < start {
-		g.finish(g.jobs[g.ready[0]])
-		g.m.s.metrics.skipped.Inc()
-		g.m.tx.Split()
-	}
-	if g.next < start {
-		g.skipTo(start)
-		g.putCursor(start)
-	}
 }
 
 // skipTo advances the cursor in memory over offsets that have no record.
@@ -230,8 +309,8 @@ func (g *group) skipTo(offset ids.Offset) {
 }
 
 // claimFresh appends the first deliveries of span's records to dst.
-func (g *group) claimFresh(dst []Record, span Span, req *PollRequest) []Record {
-	if g.next != span.From || span.Next == span.From { // moved by a seek, or not read
+func (g *group) claimFresh(dst []Record, span Span, d *delivery) []Record {
+	if g.next != span.From || span.From < g.m.trimmed || span.Next == span.From { // moved, deleted or not read
 		return dst
 	}
 	for _, r := range span.Records {
@@ -241,7 +320,7 @@ func (g *group) claimFresh(dst []Record, span Span, req *PollRequest) []Record {
 			g.deadLetter(g.ensureJob(r.Offset))
 			continue
 		}
-		r.Attempts = g.claim(g.ensureJob(r.Offset), req)
+		r.Attempts = g.claim(g.ensureJob(r.Offset), d)
 		dst = append(dst, r)
 	}
 	g.skipTo(span.Next)
@@ -250,7 +329,7 @@ func (g *group) claimFresh(dst []Record, span Span, req *PollRequest) []Record {
 }
 
 // claimAgain appends the redeliveries of span's records to dst, omitting jobs that changed during the read.
-func (g *group) claimAgain(dst []Record, span Span, req *PollRequest) []Record {
+func (g *group) claimAgain(dst []Record, span Span, d *delivery) []Record {
 	records := span.Records
 	for o := span.From; o < span.Next; o++ {
 		var r *Record
@@ -258,14 +337,14 @@ func (g *group) claimAgain(dst []Record, span Span, req *PollRequest) []Record {
 			r, records = &records[0], records[1:]
 		}
 		switch j := g.jobs[o]; {
-		case j == nil || j.state != ready && !j.isReservedFor(req.Consumer):
+		case j == nil || j.state != ready && !j.isReservedFor(d.consumer):
 		case r == nil: // removed by compaction
 			g.finish(j)
 			g.m.s.metrics.skipped.Inc()
 		case r.Undeliverable:
 			g.deadLetter(j)
 		default:
-			r.Attempts = g.claim(j, req)
+			r.Attempts = g.claim(j, d)
 			dst = append(dst, *r)
 			g.m.s.metrics.redelivered.Inc()
 		}
@@ -274,12 +353,15 @@ func (g *group) claimAgain(dst []Record, span Span, req *PollRequest) []Record {
 }
 
 // claim starts a delivery of j and returns its attempt number.
-func (g *group) claim(j *job, req *PollRequest) uint32 {
+func (g *group) claim(j *job, d *delivery) uint32 {
 	g.setState(j, claimed)
-	g.setTimer(j, req.Visibility)
-	j.holder = req.Consumer
+	g.setTimer(j, d.visibility)
+	j.previous, j.holder = j.holder.Connection, d.consumer
+	j.maxAttempts, j.deliverySize, j.suspects = d.maxAttempts, d.size, d.suspects
+	if d.suspects != nil {
+		d.suspects.refs++
+	}
 	j.attempts++
 	g.putJob(j)
-	g.m.s.metrics.delivered.Inc()
 	return j.attempts
 }

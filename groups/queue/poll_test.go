@@ -88,7 +88,7 @@ func TestCompactedRecordsAreSkipped(t *testing.T) {
 func TestReusedOffsetsAreDelivered(t *testing.T) {
 	run(t, Options{}, 4, func(ctx context.Context, h *harness) {
 		h.wantPoll(upTo(9), "0/1 1/1 2/1 3/1")
-		h.ok(h.Ack(ctx, 1), h.DeadLetter(ctx, 2))
+		h.ok(h.Ack(ctx, 1), h.DeadLetter(ctx, 2, 0, 0))
 		// A power failure removed offsets 1 to 3, and the next epoch wrote other records there.
 		h.epochEnds = map[ids.LeaderEpoch]ids.Offset{h.stream.Replica.Epoch(): 1}
 		h.stream.Lead()
@@ -100,7 +100,7 @@ func TestReusedOffsetsAreDelivered(t *testing.T) {
 
 func TestReclaim(t *testing.T) {
 	as := func(principal string, connection uint64, n int) PollRequest {
-		return PollRequest{MaxRecords: n, Reclaim: true, Consumer: Consumer{principal, "w", connection}}
+		return PollRequest{MaxRecords: n, Reclaim: true, Consumer: Consumer{principal, "w", connection, 0}}
 	}
 	run(t, Options{}, 4, func(_ context.Context, h *harness) {
 		h.wantPoll(as("ann", 1, 4), "0/1 1/1 2/1 3/1")

@@ -20,7 +20,7 @@ const (
 
 const keyPrefixBytes = 9
 
-var valueBytes = map[recordType]int{cursorRecord: 12, jobRecord: 5, deadLetterRecord: 0}
+var valueBytes = map[recordType]int{cursorRecord: 12, jobRecord: 7, deadLetterRecord: 0}
 
 // put writes a record for a change that the caller makes in memory.
 func (g *group) put(t recordType, offset ids.Offset, value []byte) {
@@ -38,11 +38,12 @@ func (g *group) putCursor(next ids.Offset) {
 }
 
 func (g *group) putJob(j *job) {
-	var value [5]byte
+	var value [7]byte
 	binary.BigEndian.PutUint32(value[:], j.attempts)
 	if j.redriven {
 		value[4] = 1
 	}
+	binary.BigEndian.PutUint16(value[5:], uint16(j.maxAttempts))
 	g.put(jobRecord, j.offset, value[:])
 }
 
@@ -51,7 +52,7 @@ func (m *machine) Apply(tx *projection.Tx, r *projection.Record) error {
 	if tx != nil {
 		return nil
 	}
-	if len(r.Key) <= keyPrefixBytes || len(r.Key) > keyPrefixBytes+maxGroupNameBytes {
+	if len(r.Key) <= keyPrefixBytes || len(r.Key) > keyPrefixBytes+MaxGroupNameBytes {
 		return fmt.Errorf("invalid queue record key of %d bytes", len(r.Key))
 	}
 	t, offset, name := recordType(r.Key[0]), ids.Offset(binary.BigEndian.Uint64(r.Key[1:])), r.Key[keyPrefixBytes:]
@@ -79,6 +80,7 @@ func (m *machine) Apply(tx *projection.Tx, r *projection.Record) error {
 	case jobRecord:
 		j := g.ensureJob(offset)
 		j.attempts, j.redriven = binary.BigEndian.Uint32(r.Value), r.Value[4] != 0
+		j.maxAttempts = uint32(binary.BigEndian.Uint16(r.Value[5:]))
 	case deadLetterRecord:
 		g.setDead(offset, true)
 	case userRecord:

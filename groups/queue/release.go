@@ -41,29 +41,37 @@ func (s *Service) Release(ctx context.Context, shard ids.ShardID, r *budget.Rele
 }
 
 // Run periodically finishes the jobs whose records were deleted, until ctx is done. They would otherwise count against
-// Options.MaxInFlight until their claims end, and against Options.Memory until the group is polled. It also
+// the in-flight limit and Options.Memory until the shard's next request. It also
 // discards the dead letters of such records if their account is almost full.
 func (s *Service) Run(ctx context.Context) {
 	await.Every(ctx, trimInterval, func() { s.shards.EachLoaded((*machine).trim) })
 }
 
-func (m *machine) trim(tx *projection.Tx) {
+// trimJobs finishes the jobs below the log start offset.
+func (m *machine) trimJobs() {
 	start := m.bounds().Start
-	if start == 0 {
+	if start <= m.trimmed {
 		return
 	}
+	m.trimmed = start
 	for _, g := range m.groups {
 		for _, j := range g.jobs {
 			if j.offset < start {
 				g.finish(j)
 				m.s.metrics.skipped.Inc()
-				tx.Split()
+				m.tx.Split()
 			}
 		}
+	}
+}
+
+func (m *machine) trim(*projection.Tx) {
+	m.trimJobs()
+	for _, g := range m.groups {
 		// A dead letter without its record is only a notice of the failure, which is kept while there is memory for it.
 		if len(g.dead) > 0 && m.accountOf(g.user).Low() {
 			before := len(g.dead)
-			g.discardRange(0, start)
+			g.discardRange(0, m.trimmed)
 			m.s.metrics.evicted.Add(float64(before - len(g.dead)))
 		}
 	}

@@ -57,7 +57,8 @@ func (q Queue) Ack(ctx context.Context, offsets ...ids.Offset) error {
 	})
 }
 
-// Nack releases a record for redelivery after delay. A nonzero attempt restricts it to that delivery.
+// Nack releases a record for redelivery after delay, or after the queue's backoff if that is 0. A nonzero
+// attempt restricts it to that delivery.
 func (q Queue) Nack(ctx context.Context, offset ids.Offset, attempt uint32, delay time.Duration) error {
 	return q.updateJob(ctx, offset, func(g *group, j *job) error {
 		switch {
@@ -65,7 +66,7 @@ func (q Queue) Nack(ctx context.Context, offset ids.Offset, attempt uint32, dela
 		case attempt != 0 && !j.isClaimed(attempt):
 			return ErrClaimLost
 		case j.state == claimed || j.state == reserved:
-			g.release(j, min(delay, q.s.opts.MaxVisibility))
+			g.fail(j, delay)
 		}
 		return nil
 	})
@@ -90,11 +91,17 @@ func (q Queue) Extend(ctx context.Context, offset ids.Offset, attempt uint32, d 
 	return d, err
 }
 
-// DeadLetter finishes a record and lists it as a dead letter.
-func (q Queue) DeadLetter(ctx context.Context, offset ids.Offset) error {
+// DeadLetter finishes a record and lists it as a dead letter. It fails with ErrClaimLost if the record has been
+// delivered again: after the given attempt or, if that is 0, after its delivery to the given connection.
+func (q Queue) DeadLetter(ctx context.Context, offset ids.Offset, attempt uint32, connection uint64) error {
 	return q.updateJob(ctx, offset, func(g *group, j *job) error {
-		if j == nil {
+		switch {
+		case j == nil:
 			return errFinished
+		case attempt != 0 && attempt != j.attempts:
+			return ErrClaimLost
+		case attempt == 0 && j.previous == connection && j.holder.Connection != connection:
+			return ErrClaimLost
 		}
 		g.deadLetter(j)
 		return nil
@@ -138,9 +145,21 @@ func (q Queue) Discard(ctx context.Context, offset ids.Offset) error {
 	})
 }
 
-// Redrive makes a dead letter ready for delivery, with its attempts reset.
-func (q Queue) Redrive(ctx context.Context, offset ids.Offset) error {
+// Redrive makes a dead letter ready for delivery, with its attempts reset. It fails if reader no longer finds the record.
+func (q Queue) Redrive(ctx context.Context, offset ids.Offset, reader Reader) error {
+	if err := q.updateDeadLetter(ctx, offset, func(*group) error { return nil }); err != nil {
+		return err
+	}
+	spans := []Span{{From: offset, Next: offset, End: offset + 1}}
+	err := reader.Read(spans, 1)
+	reader.Discard()
+	if err != nil && !isTrimmed(err) {
+		return err
+	}
 	return q.updateDeadLetter(ctx, offset, func(g *group) error {
+		if len(spans[0].Records) == 0 || offset < g.m.trimmed {
+			return errRecordGone
+		}
 		if offset < g.next && g.jobs[offset] == nil { // otherwise a seek has already scheduled it
 			if !g.memory.Admit(jobBytes) {
 				return errMemoryFull
@@ -193,12 +212,19 @@ type Info struct {
 	InFlight      int // claimed or delayed
 	Ready         int // waiting for redelivery
 	DeadLetters   int
+	Lag           int64 // unfinished records, including those that were never delivered
+	OldestUnixMs  int64 // timestamp of the first unfinished record, or 0 if it is unknown
+}
+
+func (g *group) lag() int64 {
+	b := g.m.bounds()
+	return int64(max(b.HighWatermark-max(g.next, b.Start), 0)) + int64(len(g.jobs))
 }
 
 func (g *group) info() Info {
 	return Info{
 		Position: g.position(), HighWatermark: g.m.bounds().HighWatermark,
-		InFlight: g.inFlight(), Ready: len(g.ready), DeadLetters: len(g.dead),
+		InFlight: g.inFlight(), Ready: len(g.ready), DeadLetters: len(g.dead), Lag: g.lag(),
 	}
 }
 

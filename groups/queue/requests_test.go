@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestAcksAndAttemptsSurviveRestart(t *testing.T) {
@@ -15,7 +16,7 @@ func TestAcksAndAttemptsSurviveRestart(t *testing.T) {
 		h.equal(h.Ack(ctx, 4), errNotDelivered)
 		h.equal(h.Ack(ctx, 5), errPastEnd)
 		h.ok(h.Ack(ctx, 3), h.Ack(ctx, 0), h.Ack(ctx, 0))
-		h.equal(h.info(), Info{Position: 1, HighWatermark: 5, InFlight: 2})
+		h.equal(h.info(), Info{Position: 1, HighWatermark: 5, InFlight: 2, Lag: 3})
 		h.restart()
 		h.ok(h.Ack(ctx, 1))
 		h.wantPoll(upTo(9), "2/2 4/1")
@@ -44,18 +45,18 @@ func TestExtendAndDelay(t *testing.T) {
 func TestDeadLetters(t *testing.T) {
 	run(t, Options{MaxAttempts: 2}, 3, func(ctx context.Context, h *harness) {
 		h.wantPoll(upTo(3), "0/1 1/1 2/1")
-		h.ok(h.Nack(ctx, 0, 0, 0), h.DeadLetter(ctx, 1), h.Ack(ctx, 2))
-		h.equal(h.DeadLetter(ctx, 2), errFinished)
-		h.equal(h.Redrive(ctx, 2), errNotDeadLetter)
+		h.ok(h.Nack(ctx, 0, 0, 0), h.DeadLetter(ctx, 1, 0, 0), h.Ack(ctx, 2))
+		h.equal(h.DeadLetter(ctx, 2, 0, 0), errFinished)
+		h.equal(h.Redrive(ctx, 2, h.reader), errNotDeadLetter)
 		h.wantPoll(upTo(3), "0/2")
 		time.Sleep(time.Second)
 		h.equal(results(h.DeadLetters(ctx)), "[[0 1] <nil>]")
-		h.ok(h.Redrive(ctx, 0), h.Discard(ctx, 1))
+		h.ok(h.Redrive(ctx, 0, h.reader), h.Discard(ctx, 1))
 		h.restart()
-		h.equal(h.info(), Info{Position: 3, HighWatermark: 3, Ready: 1})
+		h.equal(h.info(), Info{Position: 3, HighWatermark: 3, Ready: 1, Lag: 1})
 		h.wantPoll(upTo(3), "0/1")
 		h.wantAfter(time.Second, "0/2")
-		h.ok(h.Nack(ctx, 0, 2, 0), h.Redrive(ctx, 0), h.Ack(ctx, 0))
+		h.ok(h.Nack(ctx, 0, 2, 0), h.Redrive(ctx, 0, h.reader), h.Ack(ctx, 0))
 		h.restart()
 		h.equal(h.info(), Info{Position: 3, HighWatermark: 3})
 	})
@@ -69,13 +70,13 @@ func TestSeekAndDelete(t *testing.T) {
 		h.publish(2)
 		h.equal(results(h.Seek(ctx, Latest, true)), results(1, false, nil))
 		h.wantPoll(upTo(9), "1/1 2/1")
-		h.ok(h.DeadLetter(ctx, 1))
+		h.ok(h.DeadLetter(ctx, 1, 0, 0))
 		h.equal(results(h.Seek(ctx, Earliest, false)), results(0, true, nil))
 		h.equal(h.Ack(ctx, 2), errNotDelivered)
 		h.wantPoll(upTo(9), "0/1 1/1 2/1")
 		h.equal(results(h.Seek(ctx, 2, false)), results(2, true, nil))
 		h.ok(h.Ack(ctx, 0))
-		h.equal(h.info(), Info{Position: 2, HighWatermark: 3, DeadLetters: 1})
+		h.equal(h.info(), Info{Position: 2, HighWatermark: 3, DeadLetters: 1, Lag: 1})
 		h.equal(results(h.Delete(ctx)), results(true, nil))
 		h.restart()
 		h.equal(results(h.Delete(ctx)), results(false, nil))
@@ -100,7 +101,58 @@ func TestAckOfSeveralOffsetsIsAtomic(t *testing.T) {
 func TestDeadLettersArePaged(t *testing.T) {
 	run(t, Options{}, 3, func(ctx context.Context, h *harness) {
 		h.wantPoll(upTo(3), "0/1 1/1 2/1")
-		h.ok(h.DeadLetter(ctx, 0), h.DeadLetter(ctx, 1), h.DeadLetter(ctx, 2))
+		h.ok(h.DeadLetter(ctx, 0, 0, 0), h.DeadLetter(ctx, 1, 0, 0), h.DeadLetter(ctx, 2, 0, 0))
 		h.equal(results(h.DeadLettersFrom(ctx, 1, 1)), "[[1] <nil>]")
+	})
+}
+
+func TestStaleRejectFails(t *testing.T) {
+	run(t, Options{}, 1, func(ctx context.Context, h *harness) {
+		h.wantPoll(PollRequest{MaxRecords: 1, Consumer: Consumer{Connection: 1}}, "0/1")
+		h.wantPoll(PollRequest{MaxRecords: 1, Consumer: Consumer{Connection: 2}, Wait: time.Minute}, "0/2")
+		h.equal(h.DeadLetter(ctx, 0, 1, 3), ErrClaimLost)
+		h.equal(h.DeadLetter(ctx, 0, 0, 1), ErrClaimLost)
+		h.ok(h.DeadLetter(ctx, 0, 0, 2))
+	})
+}
+
+func TestDeletedRecordsAreNeitherRedrivenNorInFlight(t *testing.T) {
+	run(t, Options{MaxInFlight: 2}, 5, func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(9), "0/1 1/1")
+		h.ok(h.DeadLetter(ctx, 0, 1, 0), h.DeadLetter(ctx, 1, 1, 0))
+		h.wantPoll(upTo(9), "2/1 3/1")
+		h.reader[0] = true
+		h.equal(h.Redrive(ctx, 0, h.reader), errRecordGone)
+		h.ok(h.Term().AdvanceStart(4))
+		h.equal(h.Redrive(ctx, 1, h.reader), errRecordGone)
+		h.wantPoll(upTo(9), "4/1")
+		h.equal(h.info().DeadLetters, 2)
+	})
+}
+
+func TestQueueSettingsOverrideDefaults(t *testing.T) {
+	run(t, Options{}, 2, func(ctx context.Context, h *harness) {
+		b := metadata.NewBuilder(h.image)
+		b.PutGroupConfig(&metadata.GroupConfig{Topic: h.rt.ID().Topic, Group: "g", Values: map[string]string{
+			metadata.QueueMaxAttempts: "3", metadata.QueueMaxInFlight: "1",
+			metadata.QueueVisibilityMs: "2000", metadata.QueueBackoffMs: "5000",
+		}})
+		h.image, h.Defaults = b.Build(1), metadata.QueueSettings{MaxAttempts: 1, MaxInFlight: 9, Visibility: time.Hour}
+		h.wantPoll(upTo(9), "0/1")
+		h.ok(h.Nack(ctx, 0, 1, 0))
+		h.wantAfter(5*time.Second, "0/2")
+		h.wantAfter(12*time.Second, "0/3")
+		h.wantAfter(2*time.Second, "1/1")
+	})
+}
+
+func TestAttemptLimitOfFailedDeliverySurvivesRestart(t *testing.T) {
+	run(t, Options{MaxAttempts: 1}, 2, func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(1), "0/1")
+		h.Defaults.MaxAttempts = 3
+		h.wantPoll(asSession(1, 1), "1/1")
+		h.restart()
+		h.equal(results(h.DeadLetters(ctx)), "[[0] <nil>]")
+		h.equal(h.info().Ready, 1)
 	})
 }

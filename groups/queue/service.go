@@ -18,8 +18,10 @@ import (
 // MaxListedDeadLetters limits the result of Queue.DeadLetters.
 const MaxListedDeadLetters = 100_000
 
+// MaxGroupNameBytes limits the name of a group.
+const MaxGroupNameBytes = 255
+
 const (
-	maxGroupNameBytes  = 255
 	maxGroupsPerShard  = 1000
 	maxPollRecords     = 1000
 	maxConcurrentLoads = 4
@@ -31,11 +33,13 @@ type Stream interface {
 	EndOfEpoch(ids.LeaderEpoch) (ids.LeaderEpoch, ids.Offset)
 }
 
-// Options configures a Service. Host and Stream are required.
+// Options configures a Service. Host, Stream and Image are required.
 type Options struct {
 	Host *projection.Host // runs the state logs
 	// Stream returns a shard that this node leads, and opens it if necessary.
 	Stream func(t *metadata.Topic, partition int32) (Stream, error)
+	// Image returns the metadata with the settings of queues, which override the defaults below.
+	Image func() *metadata.Image
 
 	Visibility    time.Duration // default duration of a claim
 	MaxVisibility time.Duration // limit for claims and delays, at least Visibility
@@ -62,9 +66,10 @@ func (o Options) WithDefaults() Options {
 // Service serves the queue groups of this node's shards. A shard's state log is created by its first request. The
 // service stops with its host.
 type Service struct {
-	opts    Options
-	metrics *metrics
-	shards  *projection.Shards[*machine]
+	opts     Options
+	metrics  *metrics
+	shards   *projection.Shards[*machine]
+	suspects suspectTable
 }
 
 // New returns a Service that is registered with Options.Host. It does no I/O and starts no goroutines.
@@ -72,7 +77,7 @@ func New(opts Options) *Service {
 	opts = opts.WithDefaults()
 	opts.Memory = cmp.Or(opts.Memory, budget.New(budget.Unlimited))
 	opts.Logger = cmp.Or(opts.Logger, zap.NewNop()).Named("queue")
-	s := &Service{opts: opts}
+	s := &Service{opts: opts, suspects: suspectTable{deliveries: map[suspectKey]*suspectDelivery{}}}
 	s.shards = projection.Register(opts.Host, projection.Options[*machine]{
 		Selects: func(_ *metadata.Topic, kind ids.LogKind) bool { return kind == ids.QueueLog },
 		Model:   projection.RunAhead, New: s.newMachine,
@@ -100,6 +105,8 @@ func (s *Service) newMachine(r *projection.Runtime[*machine], t *metadata.Topic,
 type Queue struct {
 	// User is the budget.Owner.User that is charged for a group that Poll or Seek creates. It may be empty.
 	User string
+	// Defaults apply to this handle's deliveries, where the queue has no setting of its own.
+	Defaults metadata.QueueSettings
 
 	s    *Service
 	rt   *projection.Runtime[*machine]
@@ -108,7 +115,7 @@ type Queue struct {
 
 // Queue returns a handle to a group, which need not exist. The caller must authorize the request first.
 func (s *Service) Queue(shard ids.ShardID, group string) (Queue, error) {
-	if group == "" || len(group) > maxGroupNameBytes {
+	if group == "" || len(group) > MaxGroupNameBytes {
 		return Queue{}, errGroupName
 	}
 	return s.newHandle(shard, group)
@@ -119,6 +126,29 @@ func (s *Service) newHandle(shard ids.ShardID, group string) (Queue, error) {
 	return Queue{s: s, rt: rt, name: group}, err
 }
 
+// Defaults returns the settings of a queue that has none of its own.
+func (s *Service) Defaults() metadata.QueueSettings {
+	o := &s.opts
+	return metadata.QueueSettings{MaxAttempts: o.MaxAttempts, MaxInFlight: o.MaxInFlight, Visibility: o.Visibility}
+}
+
+// resolve completes a queue's own settings with the defaults of a handle and then of the node.
+func (s *Service) resolve(own, defaults metadata.QueueSettings) metadata.QueueSettings {
+	out := own.Or(defaults).Or(s.Defaults())
+	out.Visibility = min(out.Visibility, s.opts.MaxVisibility)
+	return out
+}
+
+// Settings returns the settings in effect for this handle.
+func (q Queue) Settings() metadata.QueueSettings {
+	var own metadata.QueueSettings
+	image := q.s.opts.Image()
+	if t := image.TopicByID(q.rt.ID().Topic); t != nil {
+		own = metadata.QueueConfig(image, t, q.name).QueueSettings()
+	}
+	return q.s.resolve(own, q.Defaults)
+}
+
 // do runs request under the runtime's lock, loading the state if necessary. It does not wait for a commit.
 func (q Queue) do(ctx context.Context, request func(*machine) error) error {
 	return q.rt.LoadAndDo(ctx, func(m *machine, tx *projection.Tx) error {
@@ -126,22 +156,30 @@ func (q Queue) do(ctx context.Context, request func(*machine) error) error {
 			return err
 		}
 		m.Tick(tx) // the timer may be late
+		m.trimJobs()
 		return request(m)
 	})
 }
 
 // commit is like do, but also waits until all state that request saw or wrote is committed, even if it failed.
 func (q Queue) commit(ctx context.Context, request func(*machine) error) error {
+	return q.start(ctx, request)()
+}
+
+// start is like commit, but leaves the wait to result, which must be called once.
+func (q Queue) start(ctx context.Context, request func(*machine) error) (result func() error) {
 	var committed <-chan error
 	err := q.do(ctx, func(m *machine) error {
 		err := request(m)
 		committed = m.commitResult()
 		return err
 	})
-	if committed == nil {
-		return err
+	return func() error {
+		if committed == nil {
+			return err
+		}
+		return cmp.Or(<-committed, err)
 	}
-	return cmp.Or(<-committed, err)
 }
 
 // commitResult returns a channel that receives the outcome of all writes so far, within the runtime's commit timeout.

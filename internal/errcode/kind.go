@@ -113,6 +113,13 @@ const (
 	UnreleasedInstanceID
 	UnsupportedAssignor
 	StaleMemberEpoch
+
+	// Share groups (KIP-932).
+
+	InvalidRecordState
+	ShareSessionNotFound
+	InvalidShareSessionEpoch
+	ShareSessionLimitReached
 	kindCount
 )
 
@@ -208,6 +215,10 @@ var table = [kindCount]Info{
 	UnreleasedInstanceID:         {"unreleased_instance_id", 111, false},
 	UnsupportedAssignor:          {"unsupported_assignor", 112, false},
 	StaleMemberEpoch:             {"stale_member_epoch", 113, false},
+	InvalidRecordState:           {"invalid_record_state", 121, false},
+	ShareSessionNotFound:         {"share_session_not_found", 122, true},
+	InvalidShareSessionEpoch:     {"invalid_share_session_epoch", 123, true},
+	ShareSessionLimitReached:     {"share_session_limit_reached", 133, true},
 	GroupSubscribedToTopic:       {"group_subscribed_to_topic", 86, false},
 	ResourceNotFound:             {"resource_not_found", 91, false},
 	SecurityDisabled:             {"security_disabled", 54, false},

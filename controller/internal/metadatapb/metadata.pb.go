@@ -2249,14 +2249,14 @@ func (x *Grouping) GetOwner() string {
 
 // The configs of a Kafka consumer group. Zero means unset.
 type GroupConfig struct {
-	state               protoimpl.MessageState `protogen:"open.v1"`
-	Tenant              string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
-	Group               string                 `protobuf:"bytes,2,opt,name=group" json:"group,omitempty"`
-	SessionTimeoutMs    int32                  `protobuf:"varint,3,opt,name=session_timeout_ms,json=sessionTimeoutMs" json:"session_timeout_ms,omitempty"`
-	HeartbeatIntervalMs int32                  `protobuf:"varint,4,opt,name=heartbeat_interval_ms,json=heartbeatIntervalMs" json:"heartbeat_interval_ms,omitempty"`
-	Owner               string                 `protobuf:"bytes,140,opt,name=owner" json:"owner,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
+	Group         string                 `protobuf:"bytes,2,opt,name=group" json:"group,omitempty"`
+	Topic         []byte                 `protobuf:"bytes,3,opt,name=topic" json:"topic,omitempty"` // all zero for a Kafka group
+	Values        map[string]string      `protobuf:"bytes,4,rep,name=values" json:"values,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Owner         string                 `protobuf:"bytes,140,opt,name=owner" json:"owner,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GroupConfig) Reset() {
@@ -2303,18 +2303,18 @@ func (x *GroupConfig) GetGroup() string {
 	return ""
 }
 
-func (x *GroupConfig) GetSessionTimeoutMs() int32 {
+func (x *GroupConfig) GetTopic() []byte {
 	if x != nil {
-		return x.SessionTimeoutMs
+		return x.Topic
 	}
-	return 0
+	return nil
 }
 
-func (x *GroupConfig) GetHeartbeatIntervalMs() int32 {
+func (x *GroupConfig) GetValues() map[string]string {
 	if x != nil {
-		return x.HeartbeatIntervalMs
+		return x.Values
 	}
-	return 0
+	return nil
 }
 
 func (x *GroupConfig) GetOwner() string {
@@ -2570,13 +2570,16 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\tR\x04user\x12\x12\n" +
 	"\x04role\x18\x03 \x01(\tR\x04role\x12\x15\n" +
-	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\"\xb4\x01\n" +
+	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\"\xe4\x01\n" +
 	"\vGroupConfig\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
-	"\x05group\x18\x02 \x01(\tR\x05group\x12,\n" +
-	"\x12session_timeout_ms\x18\x03 \x01(\x05R\x10sessionTimeoutMs\x122\n" +
-	"\x15heartbeat_interval_ms\x18\x04 \x01(\x05R\x13heartbeatIntervalMs\x12\x15\n" +
-	"\x05owner\x18\x8c\x01 \x01(\tR\x05ownerBAZ8github.com/felixlog/felix/controller/internal/metadatapb\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
+	"\x05group\x18\x02 \x01(\tR\x05group\x12\x14\n" +
+	"\x05topic\x18\x03 \x01(\fR\x05topic\x12?\n" +
+	"\x06values\x18\x04 \x03(\v2'.felix.metadata.GroupConfig.ValuesEntryR\x06values\x12\x15\n" +
+	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\x1a9\n" +
+	"\vValuesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01BAZ8github.com/felixlog/felix/controller/internal/metadatapb\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_controller_internal_metadatapb_metadata_proto_rawDescOnce sync.Once
@@ -2590,7 +2593,7 @@ func file_controller_internal_metadatapb_metadata_proto_rawDescGZIP() []byte {
 	return file_controller_internal_metadatapb_metadata_proto_rawDescData
 }
 
-var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_controller_internal_metadatapb_metadata_proto_goTypes = []any{
 	(*Delta)(nil),           // 0: felix.metadata.Delta
 	(*Node)(nil),            // 1: felix.metadata.Node
@@ -2615,6 +2618,7 @@ var file_controller_internal_metadatapb_metadata_proto_goTypes = []any{
 	(*GroupConfig)(nil),     // 20: felix.metadata.GroupConfig
 	nil,                     // 21: felix.metadata.Delta.TopicDefaultsEntry
 	nil,                     // 22: felix.metadata.Topic.OverridesEntry
+	nil,                     // 23: felix.metadata.GroupConfig.ValuesEntry
 }
 var file_controller_internal_metadatapb_metadata_proto_depIdxs = []int32{
 	21, // 0: felix.metadata.Delta.topic_defaults:type_name -> felix.metadata.Delta.TopicDefaultsEntry
@@ -2650,11 +2654,12 @@ var file_controller_internal_metadatapb_metadata_proto_depIdxs = []int32{
 	13, // 30: felix.metadata.Topic.partitions:type_name -> felix.metadata.Partition
 	14, // 31: felix.metadata.Partition.replaced:type_name -> felix.metadata.Replacement
 	13, // 32: felix.metadata.PartitionUpdate.partition:type_name -> felix.metadata.Partition
-	33, // [33:33] is the sub-list for method output_type
-	33, // [33:33] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	23, // 33: felix.metadata.GroupConfig.values:type_name -> felix.metadata.GroupConfig.ValuesEntry
+	34, // [34:34] is the sub-list for method output_type
+	34, // [34:34] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_controller_internal_metadatapb_metadata_proto_init() }
@@ -2668,7 +2673,7 @@ func file_controller_internal_metadatapb_metadata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_controller_internal_metadatapb_metadata_proto_rawDesc), len(file_controller_internal_metadatapb_metadata_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   23,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -211,6 +211,15 @@ func schemaOf(key int16) (requestSchema, bool) {
 		return requestSchema{0, []field{list(i8()).since(1)}}, true
 	case 75: // DescribeTopicPartitions
 		return requestSchema{0, []field{array(text()), i32(), nullableStruct(text(), i32())}}, true
+	case 78: // ShareFetch
+		return requestSchema{0, []field{
+			text(), text(), i32(), i32(), i32(), i32(), i32(), i32(), i8().since(2), boolean().since(2),
+			array(uuid(), array(i32(), array(i64(), i64(), list(i8())))), array(uuid(), list(i32())),
+		}}, true
+	case 79: // ShareAcknowledge
+		return requestSchema{0, []field{
+			text(), text(), i32(), boolean().since(2), array(uuid(), array(i32(), array(i64(), i64(), list(i8())))),
+		}}, true
 	default:
 		return requestSchema{}, false
 	}

@@ -1,0 +1,51 @@
+package queue
+
+import (
+	"context"
+	"math"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/internal/ids"
+)
+
+func asSession(id uint64, n int) PollRequest {
+	return PollRequest{MaxRecords: n, Consumer: Consumer{ShareSession: id}}
+}
+
+func (h *harness) acknowledge(session uint64, first, last ids.Offset, types ...int8) error {
+	return h.Acknowledge(h.t.Context(), Consumer{ShareSession: session}, []AckRange{{first, last, types}})()
+}
+
+func TestAcknowledgeRequiresEveryJobToBeHeld(t *testing.T) {
+	run(t, Options{}, 7, func(ctx context.Context, h *harness) {
+		h.wantPoll(asSession(1, 5), "0/1 1/1 2/1 3/1 4/1")
+		h.wantPoll(asSession(2, 1), "5/1")
+		h.equal(h.acknowledge(1, 0, 5, AckAccept), errNotHolder)
+		h.equal(h.acknowledge(2, 5, 6, AckAccept), errNotDelivered)
+		h.equal(h.acknowledge(1, 0, math.MaxInt64, AckAccept), errPastEnd)
+		for _, types := range [][]int8{nil, {5}, {-1}, {AckAccept, AckAccept}} {
+			h.equal(h.acknowledge(1, 0, 2, types...), errMalformedAcks)
+		}
+		time.Sleep(time.Second / 2)
+		h.ok(h.acknowledge(1, 0, 4, AckReject, AckAccept, AckRelease, AckGap, AckRenew))
+		h.ok(h.acknowledge(2, 0, 1, AckReject)) // below the position
+		h.equal(h.acknowledge(1, 3, 3, AckAccept), errNotHolder)
+		time.Sleep(time.Second / 2)
+		h.equal(h.acknowledge(2, 5, 5, AckAccept), errNotHolder)
+		h.ok(h.acknowledge(1, 4, 4, AckAccept), h.Redrive(ctx, 0, h.reader))
+		h.wantPoll(asSession(2, 9), "0/1 2/2 5/2 6/1")
+		h.ok(h.acknowledge(2, 2, 2, AckAccept), h.acknowledge(2, 0, 6, AckAccept))
+		h.equal(h.info(), Info{Position: 7, HighWatermark: 7})
+	})
+}
+
+func TestAbandonReleasesOnlyThatConsumersJobs(t *testing.T) {
+	run(t, Options{}, 3, func(_ context.Context, h *harness) {
+		h.wantPoll(asSession(1, 1), "0/1")
+		h.wantPoll(asSession(2, 1), "1/1")
+		h.wantPoll(asSession(1, 1), "2/1")
+		h.s.Abandon(h.rt.ID(), "g", Consumer{ShareSession: 1})
+		h.wantPoll(upTo(9), "0/2 2/2")
+	})
+}

@@ -1,0 +1,180 @@
+package queue
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/felixlog/felix/broker/route/leader"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/replica"
+)
+
+const remoteTimeout = 10 * time.Second
+
+var (
+	groupsMethod      = rpc.NewMethod[ids.ShardID, map[string]Info]("Queues.Groups", rpc.Control)
+	deadLettersMethod = rpc.NewMethod[deadLetterQuery, []ids.Offset]("Queues.DeadLetters", rpc.Control)
+	describeMethod    = rpc.NewMethod[queueRef, Info]("Queues.Describe", rpc.Control)
+	seekMethod        = rpc.NewMethod[queueSeek, ids.Offset]("Queues.Seek", rpc.Control)
+	deleteMethod      = rpc.NewMethod[queueRef, struct{}]("Queues.Delete", rpc.Control)
+
+	errUnknownShard = errcode.New(errcode.UnknownShard, "queue: no such partition")
+)
+
+type deadLetterQuery struct {
+	Shard ids.ShardID
+	Group string
+	From  ids.Offset
+	Limit int
+}
+
+type queueRef struct {
+	Shard ids.ShardID
+	Group string
+}
+
+type queueSeek struct {
+	Shard       ids.ShardID
+	Group, User string
+	To          ids.Offset
+}
+
+// Remote reaches the queues of a shard on its leader, which may be this node. The caller must authorize the request.
+type Remote struct{ leader.Client }
+
+// Serve lets every node reach the queues that s hosts. hasLog and term describe the logs of this node.
+func (l Remote) Serve(
+	s *Service, hasLog func(ids.ShardID) bool, term func(ids.ShardID) (*replica.Term, error),
+) (stop func()) {
+	h := remoteHandler{l, s, hasLog, term}
+	stops := []func(){
+		groupsMethod.Handle(l.RPC, h.groups), deadLettersMethod.Handle(l.RPC, h.deadLetters),
+		describeMethod.Handle(l.RPC, h.describe), seekMethod.Handle(l.RPC, h.seek), deleteMethod.Handle(l.RPC, h.delete),
+	}
+	return func() {
+		for _, stop := range stops {
+			stop()
+		}
+	}
+}
+
+type remoteHandler struct {
+	remote Remote
+	s      *Service
+	hasLog func(ids.ShardID) bool
+	term   func(ids.ShardID) (*replica.Term, error)
+}
+
+// hasState reports whether a shard has a state log. Most have none, and opening an empty one would waste memory.
+func (h remoteHandler) hasState(shard ids.ShardID) (bool, error) {
+	if err := h.remote.checkShard(shard); err != nil {
+		return false, err
+	}
+	// Only a serving leader is sure to have the log if it exists, so check that first.
+	_, err := h.term(shard)
+	return err == nil && h.hasLog(shard.WithKind(ids.QueueLog)), err
+}
+
+func (h remoteHandler) queue(shard ids.ShardID, group string) (Queue, error) {
+	if err := h.remote.checkShard(shard); err != nil {
+		return Queue{}, err
+	}
+	return h.s.Queue(shard, group)
+}
+
+func (h remoteHandler) groups(ctx context.Context, _ ids.NodeID, shard ids.ShardID) (map[string]Info, error) {
+	if ok, err := h.hasState(shard); !ok {
+		return nil, err
+	}
+	return h.s.Groups(ctx, shard)
+}
+
+func (h remoteHandler) deadLetters(ctx context.Context, _ ids.NodeID, r deadLetterQuery) ([]ids.Offset, error) {
+	q, err := h.queue(r.Shard, r.Group)
+	if err != nil {
+		return nil, err
+	}
+	return q.DeadLettersFrom(ctx, r.From, max(r.Limit, 0))
+}
+
+func (h remoteHandler) describe(ctx context.Context, _ ids.NodeID, r queueRef) (Info, error) {
+	if ok, err := h.hasState(r.Shard); !ok {
+		return Info{Position: ids.NoOffset}, err
+	}
+	q, err := h.queue(r.Shard, r.Group)
+	if err != nil {
+		return Info{}, err
+	}
+	return q.Describe(ctx)
+}
+
+func (h remoteHandler) seek(ctx context.Context, _ ids.NodeID, r queueSeek) (position ids.Offset, _ error) {
+	q, err := h.queue(r.Shard, r.Group)
+	if err == nil {
+		q.User = r.User
+		position, _, err = q.Seek(ctx, r.To, false)
+	}
+	return position, err
+}
+
+func (h remoteHandler) delete(ctx context.Context, _ ids.NodeID, r queueRef) (none struct{}, _ error) {
+	if ok, err := h.hasState(r.Shard); !ok {
+		return none, err
+	}
+	q, err := h.queue(r.Shard, r.Group)
+	if err == nil {
+		_, err = q.Delete(ctx)
+	}
+	return none, err
+}
+
+// Describe is Queue.Describe on the shard's leader. If the group does not exist, only Position is valid.
+func (l Remote) Describe(ctx context.Context, shard ids.ShardID, group string) (Info, error) {
+	return callLeader(ctx, l, describeMethod, shard, queueRef{shard, group})
+}
+
+// Seek is Queue.Seek on the shard's leader. A new group is charged to user.
+func (l Remote) Seek(ctx context.Context, shard ids.ShardID, group, user string, to ids.Offset) (ids.Offset, error) {
+	return callLeader(ctx, l, seekMethod, shard, queueSeek{shard, group, user, to})
+}
+
+// Delete is Queue.Delete on the shard's leader.
+func (l Remote) Delete(ctx context.Context, shard ids.ShardID, group string) error {
+	_, err := callLeader(ctx, l, deleteMethod, shard, queueRef{shard, group})
+	return err
+}
+
+// Groups is Service.Groups on the shard's leader.
+func (l Remote) Groups(ctx context.Context, shard ids.ShardID) (map[string]Info, error) {
+	return callLeader(ctx, l, groupsMethod, shard, shard)
+}
+
+// DeadLetters is Queue.DeadLettersFrom on the shard's leader.
+func (l Remote) DeadLetters(
+	ctx context.Context, shard ids.ShardID, group string, from ids.Offset, limit int,
+) ([]ids.Offset, error) {
+	return callLeader(ctx, l, deadLettersMethod, shard, deadLetterQuery{shard, group, from, limit})
+}
+
+func (l Remote) checkShard(shard ids.ShardID) error {
+	t := l.Image().TopicByID(shard.Topic)
+	if t == nil || shard.Kind != ids.RecordLog || shard.Partition < 0 || int(shard.Partition) >= len(t.Partitions) {
+		return errUnknownShard
+	}
+	return nil
+}
+
+func callLeader[Req, Resp any](
+	ctx context.Context, l Remote, m *rpc.Method[Req, Resp], shard ids.ShardID, req Req,
+) (Resp, error) {
+	ctx, cancel := context.WithTimeout(ctx, remoteTimeout)
+	defer cancel()
+	resp, err := leader.Call(ctx, l.Client, m, shard, req)
+	if errors.Is(err, rpc.ErrNoHandler) {
+		err = errcode.New(errcode.NotLeader, "the shard's leader is restarting")
+	}
+	return resp, err
+}

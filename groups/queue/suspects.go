@@ -1,0 +1,108 @@
+package queue
+
+import (
+	"sync"
+
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// A job that crashes its worker uses up an attempt of every job that the worker holds. To keep the others from becoming
+// dead letters with it, a job that has used half of its attempts is a suspect, and two rules isolate it:
+//
+//   - As in Kafka's share groups, each delivery of suspects is half as large as the one before, and a job's last attempt
+//     is delivered alone.
+//   - A consumer holds one delivery of suspects at a time, on all shards of this node. Otherwise a worker with several
+//     handlers would collect them again with several polls.
+
+// maxDelivery returns the most jobs that j's next delivery may have, or 0 if j is not a suspect.
+func (j *job) maxDelivery(maxAttempts int) int {
+	switch attempts := int(j.attempts); {
+	case attempts > 0 && attempts+1 >= maxAttempts:
+		return 1
+	case attempts >= max(2, (maxAttempts+1)/2):
+		return max(int(j.deliverySize)/2, 1)
+	default:
+		return 0
+	}
+}
+
+// selectReady returns up to limit ready jobs that may be delivered together. It sets p.suspects and p.unblocked.
+func (g *group) selectReady(p *plan, c Consumer, limit int) (offsets []ids.Offset) {
+	if len(g.ready) == 0 {
+		return nil
+	}
+	p.unblocked = g.m.s.suspects.held(suspectKeyOf(g, c))
+	for _, o := range g.ready {
+		size := g.jobs[o].maxDelivery(p.settings.MaxAttempts)
+		suspect := size > 0
+		if suspect && p.unblocked != nil {
+			continue
+		}
+		if suspect {
+			limit = min(limit, size)
+		}
+		mixes := len(offsets) > 0 && suspect != p.suspects
+		if mixes || len(offsets) >= limit {
+			break
+		}
+		offsets, p.suspects = append(offsets, o), suspect
+	}
+	return offsets
+}
+
+// suspectKey identifies a consumer of a group.
+type suspectKey struct {
+	group    string
+	consumer Consumer
+}
+
+func suspectKeyOf(g *group, c Consumer) suspectKey { return suspectKey{g.name, c} }
+
+// suspectDelivery is a delivery of suspects that is in progress. The lock of its shard guards refs.
+type suspectDelivery struct {
+	key  suspectKey
+	refs int           // the jobs that are still claimed, and the poll that is claiming them
+	done chan struct{} // closed when refs reaches 0
+}
+
+// suspectTable holds the deliveries of suspects on this node. mu is a leaf lock.
+type suspectTable struct {
+	mu         sync.Mutex
+	deliveries map[suspectKey]*suspectDelivery
+}
+
+// held returns a channel that is closed when the consumer's delivery ends, or nil if it has none.
+func (t *suspectTable) held(key suspectKey) <-chan struct{} {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if d := t.deliveries[key]; d != nil {
+		return d.done
+	}
+	return nil
+}
+
+// acquire starts a delivery with one reference. It returns nil if the consumer already has one.
+func (t *suspectTable) acquire(key suspectKey) *suspectDelivery {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.deliveries[key] != nil {
+		return nil
+	}
+	d := &suspectDelivery{key: key, refs: 1, done: make(chan struct{})}
+	t.deliveries[key] = d
+	return d
+}
+
+// release drops a reference to d, which may be nil.
+func (t *suspectTable) release(d *suspectDelivery) {
+	if d == nil {
+		return
+	}
+	if d.refs--; d.refs > 0 {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.deliveries, d.key)
+	close(d.done)
+}

@@ -1,0 +1,352 @@
+package kafkaproto
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/felixlog/felix/groups/queue"
+	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// ShareFetch (KIP-932), versions 1 and 2, flexible.
+//
+//	2  acquire mode (KIP-1206), lock renewal (KIP-1222)
+//
+// The request applies its acknowledgements, as ShareAcknowledge does, and then acquires records in the partitions of its
+// session. The response has the stored batches of these records. While the handler waits for records, the connection
+// reads no other request, as in Kafka.
+//
+// Differences from Kafka: only committed records are delivered. The fetch responds as soon as it has one record,
+// whatever MinBytes is. BatchSize has no effect, because each record has its own lock.
+
+const (
+	// recordLimitMode is the acquire mode in which MaxRecords is not rounded up to the end of a batch.
+	recordLimitMode = 1
+	// maxShareFetchBytes limits the batches in a response, other than the first.
+	maxShareFetchBytes = 4 << 20
+	// maxConcurrentStarts limits the partitions whose queues one fetch loads or creates at a time.
+	maxConcurrentStarts = 16
+)
+
+var (
+	errAcksInFirstFetch = errcode.New(errcode.InvalidRequest, "a fetch that opens a session cannot acknowledge records")
+	errRenewalFetches   = errcode.New(errcode.InvalidRequest,
+		"MaxBytes, MinBytes, MaxRecords and MaxWaitMs must be 0 in a fetch that renews locks")
+	errAcquireMode = errcode.New(errcode.InvalidRequest, "unknown acquire mode")
+)
+
+// shareFetch is the state of a ShareFetch request.
+type shareFetch struct {
+	*shareRequest
+	req      *kmsg.ShareFetchRequest
+	fetched  []*sharePart // the partitions of the session
+	progress shareProgress
+	quota    *fetchQuota // nil if the tenant has no client quotas
+	space    shareSpace
+	charged  int64 // response memory for the batches, until the response is encoded
+}
+
+func handleShareFetch(c *call) {
+	req := c.req.(*kmsg.ShareFetchRequest)
+	resp := c.emptyResponse().(*kmsg.ShareFetchResponse)
+	wait, cancel := context.WithTimeout(c.context(), min(time.Duration(req.MaxWaitMillis)*time.Millisecond, maxFetchWait))
+	defer cancel()
+	defer context.AfterFunc(c.srv.serving, cancel)()
+
+	r, err := newShareRequest(c, req.GroupID, req.MemberID)
+	f := &shareFetch{shareRequest: r, req: req}
+	responses := c.conn.memory.Load().responses
+	defer func() { responses.Release(f.charged) }()
+	if err == nil {
+		err = f.updateSession(cancel)
+	}
+	if errors.Is(err, errShareSessions) {
+		c.srv.peerLog.Warn("share session rejected", zap.String("principal", c.caller().Principal), zap.Error(err))
+		c.conn.mute(min(time.Duration(req.MaxWaitMillis)*time.Millisecond, maxThrottle)) // clients retry at once
+	}
+	if err == nil {
+		f.startAcks(req.IsRenewAck)
+		resp.ThrottleMillis = c.throttle(f.throttleTime())
+		if req.ShareSessionEpoch != finalSessionEpoch && req.MaxRecords > 0 && resp.ThrottleMillis == 0 {
+			f.fetch(wait)
+		}
+		f.awaitAcks()
+		if req.ShareSessionEpoch == finalSessionEpoch {
+			c.srv.shares.close(f.session)
+		}
+		f.encode(resp)
+	}
+	resp.ErrorCode, resp.ErrorMessage = c.errorFields(err)
+	c.reply(resp)
+}
+
+// parse validates the request, adds its partitions to f.parts and returns them.
+func (f *shareFetch) parse() (named []ids.ShardID, _ error) {
+	req := f.req
+	switch {
+	case req.IsRenewAck && req.MaxBytes|req.MinBytes|req.MaxRecords|req.MaxWaitMillis != 0:
+		return nil, errRenewalFetches
+	case req.ShareAcquireMode < 0 || req.ShareAcquireMode > recordLimitMode:
+		return nil, errAcquireMode
+	}
+	for _, t := range req.Topics {
+		if err := f.reserve(len(t.Partitions)); err != nil {
+			return nil, err
+		}
+		for _, in := range t.Partitions {
+			p := f.part(ids.ShardID{Topic: t.TopicID, Partition: in.Partition})
+			p.named, named = true, append(named, p.id)
+			for _, b := range in.AcknowledgementBatches {
+				p.addAcks(b.FirstOffset, b.LastOffset, b.AcknowledgeTypes)
+			}
+			if req.ShareSessionEpoch == 0 && len(p.acks) > 0 {
+				return nil, errAcksInFirstFetch
+			}
+		}
+	}
+	return named, nil
+}
+
+// updateSession opens or advances the session and applies the request's changes to its partitions.
+func (f *shareFetch) updateSession(cancel context.CancelFunc) error {
+	named, err := f.parse()
+	if err != nil {
+		return err
+	}
+	sessions := f.c.srv.shares
+	if f.req.ShareSessionEpoch == 0 {
+		f.session = sessions.open(f.key, f.c.conn)
+	} else if f.session, err = sessions.advance(f.key, f.req.ShareSessionEpoch); err != nil {
+		return err
+	}
+	forgotten := map[ids.ShardID]bool{}
+	for _, t := range f.req.ForgottenTopicsData {
+		for _, p := range t.Partitions {
+			forgotten[ids.ShardID{Topic: t.TopicID, Partition: p}] = true
+		}
+	}
+	var partitions []ids.ShardID
+	partitions, f.progress = sessions.beginFetch(f.session, cancel)
+	err = f.reserve(len(partitions))
+	partitions = mergePartitions(partitions, named, forgotten)
+	if err := cmp.Or(err, sessions.setPartitions(f.session, partitions)); err != nil {
+		sessions.close(f.session)
+		return err
+	}
+	for _, id := range partitions {
+		f.fetched = append(f.fetched, f.part(id))
+	}
+	return nil
+}
+
+// throttleTime returns the time until the client is within its fetch quota.
+func (f *shareFetch) throttleTime() time.Duration {
+	if f.c.image().Quotas(f.c.caller().Tenant) == nil {
+		return 0
+	}
+	f.quota = &fetchQuota{caller: *f.c.caller(), client: string(f.c.clientID)}
+	return f.quota.charge(f.c.srv, 0)
+}
+
+// fetch acquires records and waits for their delivery counts to be committed. It waits for records until wait is done.
+func (f *shareFetch) fetch(wait context.Context) {
+	f.openPollers()
+	if !f.claim() && wait.Err() == nil {
+		f.awaitRecords(wait)
+	}
+	var delivered []ids.ShardID
+	for _, p := range f.fetched {
+		if len(p.acquired) > 0 {
+			delivered, p.err = append(delivered, p.id), p.poller.Committed()
+		}
+	}
+	f.progress.failed = len(f.fetched) - len(f.pollers())
+	open := f.c.srv.shares.endFetch(f.session, delivered, f.progress)
+	for _, p := range f.fetched {
+		if p.err != nil || !open {
+			p.acquired = nil
+		}
+		if errcode.Of(p.err) == errcode.LimitExceeded { // clients show only the code
+			f.c.srv.peerLog.Warn("share fetch rejected", zap.String("group", f.key.group), zap.Error(p.err))
+		}
+	}
+}
+
+func (f *shareFetch) openPollers() {
+	var starts errgroup.Group
+	starts.SetLimit(maxConcurrentStarts)
+	for _, p := range f.fetched {
+		switch {
+		case f.open(p) != nil:
+		case p.named && len(p.acks) == 0:
+			// The partition is new to the session, so its queue may have to be created, which takes a commit.
+			starts.Go(func() error {
+				p.err = f.openPoller(p)
+				return nil
+			})
+		default:
+			p.err = f.openPoller(p)
+		}
+	}
+	_ = starts.Wait() // the errors are in the partitions
+}
+
+// openPoller creates p's queue at the group's start position, unless it exists.
+func (f *shareFetch) openPoller(p *sharePart) (err error) {
+	ctx := f.c.context()
+	p.reader = shareReader{ctx: ctx, shard: p.shard, space: &f.space}
+	req := queue.PollRequest{
+		Reader: &p.reader, Consumer: f.session.consumer, MustExist: true,
+		WholeBatches: f.req.ShareAcquireMode != recordLimitMode,
+	}
+	if p.poller, err = p.queue.NewPoller(ctx, req); !errors.Is(err, queue.ErrNoGroup) {
+		return err
+	}
+	// Another broker may have just confirmed a change of the start position, and missing it would skip records for good.
+	config := f.config
+	if sync := f.c.srv.opts.SyncMetadata; sync != nil {
+		ctx, cancel := context.WithTimeout(ctx, syncTimeout)
+		defer cancel()
+		_ = sync(ctx) // without controllers, the local metadata is the best that is known
+		config = f.c.image().GroupConfig(config.Tenant, config.Group)
+	}
+	to, start := queue.Latest, config.ShareStart()
+	if start.Earliest {
+		to = queue.Earliest
+	} else if start.MaxAge > 0 {
+		to = p.shard.Bounds().LastStable // before the search, so that no newer record is skipped
+		found, ok, err := p.shard.OffsetForTime(ctx, f.c.srv.opts.Now().Add(-start.MaxAge).UnixMilli())
+		if err != nil {
+			return err
+		} else if ok {
+			to = min(to, found.Offset)
+		}
+	}
+	if _, _, err := p.queue.Seek(ctx, to, true); errcode.Of(err) == errcode.InvalidRequest {
+		return queue.ErrNoGroup // retention has overtaken the search; the next fetch repeats it
+	} else if err != nil {
+		return err
+	}
+	p.poller, err = p.queue.NewPoller(ctx, req)
+	return err
+}
+
+// pollers returns the pollers of the partitions that have no error.
+func (f *shareFetch) pollers() (list []*queue.Poller) {
+	for _, p := range f.fetched {
+		if p.err == nil {
+			list = append(list, p.poller)
+		}
+	}
+	return list
+}
+
+// awaitRecords claims records as soon as a partition has some.
+func (f *shareFetch) awaitRecords(ctx context.Context) {
+	conn, caller := f.c.conn, f.c.caller()
+	// Do not hold request memory while waiting, because other clients need it.
+	delayed, bytes := conn.memory.Load().delayed, conn.in.memory.Bytes()
+	if bytes > 0 && !delayed.TryAcquire(bytes) {
+		conn.mute(unparkedFetchPause)
+		return
+	}
+	defer delayed.Release(bytes)
+	f.c.srv.requestMemory.Release(&conn.in.memory)
+	for {
+		pollers := f.pollers()
+		if len(f.fetched)-len(pollers) > f.progress.failed {
+			return // report a new error at once, but do not let a lasting one make the client spin
+		}
+		if f.space.limit == 0 { // no response memory
+			_ = await.Sleep(ctx, unparkedFetchPause)
+			return
+		}
+		// A delivery to a client that has gone would use up an attempt. A change of permissions replaces the caller,
+		// and the next fetch is authorized anew.
+		if !queue.Wait(ctx, pollers...) || conn.clientGone() || !conn.refreshIdentity() || f.c.caller() != caller ||
+			f.claim() {
+			return
+		}
+	}
+}
+
+// claim tries each partition once, and reports whether it has acquired records.
+func (f *shareFetch) claim() bool {
+	maxBytes := min(max(int(f.req.MaxBytes), 1), maxShareFetchBytes)
+	if f.quota != nil {
+		maxBytes = f.quota.limitBytes(f.c.image(), maxBytes)
+	}
+	memory := f.c.conn.memory.Load().responses
+	f.space = shareSpace{limit: int(acquireUpTo(memory, int64(maxBytes), minShareReadBytes))}
+	first, left := f.progress.first, int(f.req.MaxRecords)
+	for n := 0; n < len(f.fetched) && left > 0 && f.space.used < f.space.limit; n++ {
+		i := (first + n) % len(f.fetched)
+		p := f.fetched[i]
+		if p.err != nil {
+			continue
+		}
+		var records []queue.Record
+		records, p.err = p.poller.Claim(f.c.context(), left)
+		if len(records) > 0 {
+			p.acquired, left, f.progress.first = acquiredRanges(records), left-len(records), i+1
+		}
+		if f.space.full {
+			break // the next fetch starts no later than this partition, so its batch cannot starve
+		}
+	}
+	// Correct the charge to the actual size. An oversized first batch may exceed the budget.
+	f.charged = int64(f.space.used)
+	memory.Charge(f.charged - int64(f.space.limit))
+	return f.space.used > 0
+}
+
+func acquiredRanges(records []queue.Record) (ranges []kmsg.ShareFetchResponseTopicPartitionAcquiredRecord) {
+	for i := range records {
+		offset, count := int64(records[i].Offset), int16(min(records[i].Attempts, math.MaxInt16))
+		if n := len(ranges); n > 0 && ranges[n-1].LastOffset+1 == offset && ranges[n-1].DeliveryCount == count {
+			ranges[n-1].LastOffset = offset
+			continue
+		}
+		ranges = append(ranges, kmsg.ShareFetchResponseTopicPartitionAcquiredRecord{
+			FirstOffset: offset, LastOffset: offset, DeliveryCount: count,
+		})
+	}
+	return ranges
+}
+
+// encode adds the partitions that the request named, and those with records or an error.
+func (f *shareFetch) encode(resp *kmsg.ShareFetchResponse) {
+	unchanged := func(p *sharePart) bool { return !p.named && p.err == nil && len(p.acquired) == 0 }
+	for _, p := range slices.DeleteFunc(f.sortedParts(), unchanged) {
+		if n := len(resp.Topics); n == 0 || resp.Topics[n-1].TopicID != p.id.Topic {
+			resp.Topics = append(resp.Topics, kmsg.ShareFetchResponseTopic{TopicID: p.id.Topic})
+		}
+		out := kmsg.ShareFetchResponseTopicPartition{Partition: p.id.Partition, Records: []byte{}}
+		if !errors.Is(p.err, queue.ErrNoGroup) { // the next fetch creates the queue again
+			out.ErrorCode, out.ErrorMessage = f.partitionError(p.err)
+		}
+		out.AcknowledgeErrorCode, out.AcknowledgeErrorMessage = f.partitionError(p.ackErr)
+		out.CurrentLeader.LeaderID, out.CurrentLeader.LeaderEpoch = f.leaderOf(p)
+		if len(p.acquired) > 0 {
+			out.Records, out.AcquiredRecords = p.reader.batches, p.acquired
+			p.shard.CountDelivered(len(out.Records))
+		}
+		t := &resp.Topics[len(resp.Topics)-1]
+		t.Partitions = append(t.Partitions, out)
+	}
+	resp.NodeEndpoints, resp.AcquisitionLockTimeoutMillis = f.endpoints(), f.lockTimeoutMillis()
+	f.c.srv.metrics.fetchBytes.Add(float64(f.space.used))
+	if f.quota != nil {
+		f.quota.charge(f.c.srv, f.space.used) // any excess throttles the next fetch
+	}
+}

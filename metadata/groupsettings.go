@@ -1,0 +1,206 @@
+package metadata
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/felixlog/felix/metadata/kafkaconfig"
+)
+
+// Names of a queue's own settings.
+const (
+	QueueMaxAttempts  = "max_attempts"
+	QueueMaxInFlight  = "max_in_flight"
+	QueueVisibilityMs = "visibility_ms"
+	QueueBackoffMs    = "backoff_ms"
+)
+
+// Names of the Kafka group configs whose defaults are the node's queue settings.
+const (
+	ShareDeliveryLimit  = "share.delivery.count.limit"
+	ShareMaxRecordLocks = "share.partition.max.record.locks"
+	ShareLockDurationMs = "share.record.lock.duration.ms"
+)
+
+const (
+	consumerHeartbeatMs = "consumer.heartbeat.interval.ms"
+	consumerSessionMs   = "consumer.session.timeout.ms"
+	shareHeartbeatMs    = "share.heartbeat.interval.ms"
+	shareSessionMs      = "share.session.timeout.ms"
+	shareOffsetReset    = "share.auto.offset.reset"
+	shareRenewEnable    = "share.renew.acknowledge.enable"
+
+	maxSessionMs     = 1_800_000
+	maxClaimMs       = 43_200_000
+	maxQueueAttempts = 10_000
+	maxQueueInFlight = 1_000_000
+)
+
+// GroupSetting defines one config of a Kafka group or a queue.
+type GroupSetting struct {
+	Name, Doc string
+	Type      kafkaconfig.ConfigType
+	Default   string // empty if a setting of the node is the default
+
+	parse func(value string) (canonical string, _ error)
+}
+
+var queueSettings = []GroupSetting{
+	intSetting(QueueBackoffMs, "", 1, maxClaimMs, "Delay after a job's first failed delivery. It doubles each time."),
+	intSetting(QueueMaxAttempts, "", 1, maxQueueAttempts, "Deliveries before a job becomes a dead letter."),
+	intSetting(QueueMaxInFlight, "", 1, maxQueueInFlight, "Claimed and delayed jobs in each shard."),
+	intSetting(QueueVisibilityMs, "", 100, maxClaimMs, "Time after which an unacknowledged job is delivered again."),
+}
+
+var kafkaGroupSettings = []GroupSetting{
+	intSetting(consumerHeartbeatMs, "5000", 100, maxSessionMs, "Interval between a member's heartbeats."),
+	intSetting(consumerSessionMs, "45000", 6000, maxSessionMs, "Time without a heartbeat after which a member is removed."),
+	{
+		Name: shareOffsetReset, Type: kafkaconfig.TypeString, Default: "latest",
+		Doc: "Where a share group starts in a new partition: latest, earliest or by_duration:PnDTnHnMn.nS.",
+		parse: func(value string) (string, error) {
+			_, err := parseShareStart(value)
+			return value, err
+		},
+	},
+	intSetting(ShareDeliveryLimit, "", 1, maxQueueAttempts, "Deliveries before a record becomes a dead letter."),
+	intSetting(shareHeartbeatMs, "5000", 100, maxSessionMs, "Interval between a share consumer's heartbeats."),
+	enumSetting("share.isolation.level", kafkaconfig.TypeString, "Share groups always read committed records.",
+		"read_committed"),
+	intSetting(ShareMaxRecordLocks, "", 1, maxQueueInFlight, "Records of a partition that can be acquired at a time."),
+	intSetting(ShareLockDurationMs, "", 100, maxClaimMs, "Time after which an acquired record is delivered again."),
+	enumSetting(shareRenewEnable, kafkaconfig.TypeBoolean, "Whether consumers may renew their locks.", "true", "false"),
+	intSetting(shareSessionMs, "45000", 6000, maxSessionMs, "Time without a heartbeat after which a member is removed."),
+}
+
+func intSetting(name, def string, low, high int, doc string) GroupSetting {
+	parse := func(value string) (string, error) {
+		n, err := strconv.Atoi(value)
+		if err != nil || n < low || n > high {
+			return "", fmt.Errorf("use a number from %d to %d", low, high)
+		}
+		return strconv.Itoa(n), nil
+	}
+	return GroupSetting{Name: name, Doc: doc, Type: kafkaconfig.TypeInt, Default: def, parse: parse}
+}
+
+// enumSetting defines a setting whose default is the first of values.
+func enumSetting(name string, typ kafkaconfig.ConfigType, doc string, values ...string) GroupSetting {
+	parse := func(value string) (string, error) {
+		if value = strings.ToLower(value); !slices.Contains(values, value) {
+			return "", fmt.Errorf("use %s", strings.Join(values, " or "))
+		}
+		return value, nil
+	}
+	return GroupSetting{Name: name, Doc: doc, Type: typ, Default: values[0], parse: parse}
+}
+
+// Settings lists the configs that c can have, sorted by name. The caller must not modify the slice.
+func (c *GroupConfig) Settings() []GroupSetting {
+	if c.Topic.IsZero() {
+		return kafkaGroupSettings
+	}
+	return queueSettings
+}
+
+// setting returns the zero GroupSetting if the name is unknown.
+func (c *GroupConfig) setting(name string) GroupSetting {
+	for _, s := range c.Settings() {
+		if s.Name == name {
+			return s
+		}
+	}
+	return GroupSetting{}
+}
+
+func (c *GroupConfig) number(name string) int {
+	n, _ := strconv.Atoi(cmp.Or(c.Values[name], c.setting(name).Default, "0")) // stored values are valid
+	return n
+}
+
+func (c *GroupConfig) duration(name string) time.Duration {
+	return time.Duration(c.number(name)) * time.Millisecond
+}
+
+// SessionTimeout returns the effective session timeout of a consumer group.
+func (c *GroupConfig) SessionTimeout() time.Duration { return c.duration(consumerSessionMs) }
+
+// HeartbeatInterval returns the effective heartbeat interval of a consumer group.
+func (c *GroupConfig) HeartbeatInterval() time.Duration { return c.duration(consumerHeartbeatMs) }
+
+// ShareSessionTimeout returns the effective session timeout of a share group.
+func (c *GroupConfig) ShareSessionTimeout() time.Duration { return c.duration(shareSessionMs) }
+
+// ShareHeartbeatInterval returns the effective heartbeat interval of a share group.
+func (c *GroupConfig) ShareHeartbeatInterval() time.Duration { return c.duration(shareHeartbeatMs) }
+
+// AllowsRenewal reports whether share consumers may renew their locks (KIP-1222).
+func (c *GroupConfig) AllowsRenewal() bool { return c.Values[shareRenewEnable] != "false" }
+
+// QueueSettings holds the limits of a queue. Zero fields are unset.
+type QueueSettings struct {
+	MaxAttempts int           // deliveries before a job becomes a dead letter
+	MaxInFlight int           // claimed and delayed jobs in each shard
+	Visibility  time.Duration // duration of a claim
+	Backoff     time.Duration // delay after a job's first failed delivery; it doubles with each further one
+}
+
+// Or returns s with its unset fields taken from defaults.
+func (s QueueSettings) Or(defaults QueueSettings) QueueSettings {
+	return QueueSettings{
+		MaxAttempts: cmp.Or(s.MaxAttempts, defaults.MaxAttempts), MaxInFlight: cmp.Or(s.MaxInFlight, defaults.MaxInFlight),
+		Visibility: cmp.Or(s.Visibility, defaults.Visibility), Backoff: cmp.Or(s.Backoff, defaults.Backoff),
+	}
+}
+
+// QueueSettings returns the limits that are set on a queue, or for the share consumers of a Kafka group.
+func (c *GroupConfig) QueueSettings() QueueSettings {
+	if c.Topic.IsZero() {
+		return QueueSettings{
+			MaxAttempts: c.number(ShareDeliveryLimit), MaxInFlight: c.number(ShareMaxRecordLocks),
+			Visibility: c.duration(ShareLockDurationMs),
+		}
+	}
+	return QueueSettings{
+		MaxAttempts: c.number(QueueMaxAttempts), MaxInFlight: c.number(QueueMaxInFlight),
+		Visibility: c.duration(QueueVisibilityMs), Backoff: c.duration(QueueBackoffMs),
+	}
+}
+
+// ShareStart is where a share group starts in a partition that has no queue of its name. The zero value is the end.
+type ShareStart struct {
+	Earliest bool
+	MaxAge   time.Duration // if positive, the group starts at the first record that is no older
+}
+
+// ShareStart returns the effective value of share.auto.offset.reset.
+func (c *GroupConfig) ShareStart() ShareStart {
+	start, _ := parseShareStart(cmp.Or(c.Values[shareOffsetReset], "latest")) // stored values are valid
+	return start
+}
+
+// byDuration matches the ISO 8601 durations that Java's Duration accepts, without signs. The digits are limited so that
+// the sum cannot overflow.
+var byDuration = regexp.MustCompile(
+	`^by_duration:(?i)P(?:(\d{1,4})D)?(?:T(?:(\d{1,5})H)?(?:(\d{1,7})M)?(?:(\d{1,9}(?:\.\d{1,9})?)S)?)?$`)
+
+func parseShareStart(value string) (start ShareStart, _ error) {
+	if value == "latest" || value == "earliest" {
+		return ShareStart{Earliest: value == "earliest"}, nil
+	}
+	match := byDuration.FindStringSubmatch(value)
+	if match == nil || strings.Join(match[1:], "") == "" {
+		return start, errors.New("use latest, earliest, or a duration such as by_duration:PT1H")
+	}
+	for i, unit := range []time.Duration{24 * time.Hour, time.Hour, time.Minute, time.Second} {
+		n, _ := strconv.ParseFloat(cmp.Or(match[i+1], "0"), 64) // the pattern admits only numbers
+		start.MaxAge += time.Duration(n * float64(unit))
+	}
+	return start, nil
+}
