@@ -2,6 +2,7 @@ package api
 
 import (
 	"cmp"
+	"strings"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
@@ -52,5 +53,6 @@ func getTopicConfigs(c *call) (response, error) {
 	for _, d := range kafkaconfig.TopicConfigs() {
 		out.Effective[d.Name] = d.Value(t.Config)
 	}
+	out.Effective[metadata.ConfigConsistency] = strings.ToLower(consistencyName(t.Consistency))
 	return ok(out), nil
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/felixlog/felix/internal/logpos"
 )
@@ -107,11 +108,9 @@ func (c *Client) ResolvePosition(
 ) (map[int32]int64, error) {
 	out := map[int32]int64{}
 	var at kadm.ListedOffsets
+	var lookupErr error // it may concern only partitions that are not in ranges
 	if p.Kind == logpos.FromTime {
-		var err error
-		if at, err = c.Admin.ListOffsetsAfterMilli(ctx, p.Value, topic); err != nil && len(at) == 0 {
-			return nil, Wrap("look up offsets by time", err, "")
-		}
+		at, lookupErr = c.Admin.ListOffsetsAfterMilli(ctx, p.Value, topic)
 	}
 	for key, s := range ranges {
 		if s.Err != nil {
@@ -129,10 +128,13 @@ func (c *Client) ResolvePosition(
 			offset = s.End - p.Value
 		case logpos.FromTime:
 			found, ok := at.Lookup(topic, key.Index)
-			if ok && found.Err != nil {
+			if !ok { // taking the end instead would make a trim delete the whole partition
+				found.Err = cmp.Or[error](lookupErr, kerr.LeaderNotAvailable)
+			}
+			if found.Err != nil {
 				return nil, Wrap("look up offsets by time in "+topic, found.Err, "")
 			}
-			if offset = s.End; ok && found.Offset >= 0 {
+			if offset = s.End; found.Offset >= 0 {
 				offset = found.Offset
 			}
 		}

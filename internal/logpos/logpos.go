@@ -33,6 +33,10 @@ func ParseTime(s string, now time.Time) (ms int64, ok bool) {
 	if d, err := time.ParseDuration(strings.TrimPrefix(s, "-")); err == nil {
 		return now.Add(-d).UnixMilli(), true
 	}
+	if text, ok := strings.CutSuffix(strings.TrimPrefix(s, "-"), "d"); ok {
+		days, err := strconv.ParseUint(text, 10, 14)
+		return now.Add(-time.Duration(days) * 24 * time.Hour).UnixMilli(), err == nil
+	}
 	for _, layout := range []string{time.RFC3339Nano, "2006-01-02T15:04:05", "2006-01-02T15:04", "2006-01-02"} {
 		if t, err := time.ParseInLocation(layout, s, now.Location()); err == nil {
 			return t.UnixMilli(), true

@@ -166,6 +166,9 @@ func TestConsumeAsGroupCommitsOnlyPrintedRecords(t *testing.T) {
 	running.interrupt()
 	running.wait(cli.ExitOK)
 	consume("--exit", "")
+	consume("-g new --from latest --exit", "")
+	run(cli.ExitOK, "produce t f")
+	consume("-g new --from latest --exit", "f\n")
 	run(cli.ExitOK, "group describe g", "Empty")
 	run(cli.ExitUsage, "consume t -g g --grep a", "skip records")
 }

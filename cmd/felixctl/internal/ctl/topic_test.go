@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/kafkacmd"
 	"github.com/felixlog/felix/internal/ids"
@@ -153,6 +154,7 @@ func TestTopicCommandsAgreeAcrossEndpoints(t *testing.T) {
 			run(cli.ExitOK, "stream set t --retention-bytes 1GiB --consistency quorum")
 			run(cli.ExitOK, "topic set t --retention-secs default", "7 d, cluster default")
 			run(cli.ExitOK, "topic config t", "7 d, cluster default", "1.0 GiB per partition, set on topic", "quorum")
+			runner(t, s.configFlag())(cli.ExitOK, "topic add-partitions "+name+".t --num 1 --yes")
 			run(cli.ExitUsage, "stream rm t", "permanently delete "+name+".t")
 			run(cli.ExitOK, "stream rm t --yes", "deleted")
 			run(cli.ExitNotFound, "stream show t", "topic create "+name+".t")
@@ -211,4 +213,14 @@ func TestAddPartitionsAndTrim(t *testing.T) {
 		"offsets 2 to 2 of partition 0, offsets 0 to 0 of partition 1 from t")
 	run(cli.ExitOK, "topic trim t --before 2200-01-01T00:00:00Z --yes", "trimmed")
 	run(cli.ExitUsage, "topic delete t", "(0 records)")
+}
+
+func TestTokenOfAnotherTenantNeverDeletesTheAnonymousTenantsTopic(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	run := runner(t, s.brokersFlag())
+	run(cli.ExitOK, "topic create orders")
+	token := mintToken(t, s.devDir(), func(c *auth.Claims) { c.Tenant = "acme" }, "tenant.manage:tenant:acme")
+	run(cli.ExitRejected, "topic rm orders -y --controlplane-url=http://"+s.Addrs().API+" --controlplane-token="+token)
+	run(cli.ExitOK, "topic describe orders")
 }

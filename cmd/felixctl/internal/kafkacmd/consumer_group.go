@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -27,10 +28,18 @@ func (r *consumer) resumeFromCommitted(
 	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		return kafka.Wrap("read the offsets of group "+r.flags.group, err, "")
 	}
+	var skipped kadm.Offsets
 	for key, s := range ranges {
 		if o, ok := committed.Lookup(r.topic, key.Index); ok && o.Err == nil && o.At >= 0 {
 			starts[key.Index] = max(o.At, s.Start)
+		} else if o.Err == nil && starts[key.Index] == s.End {
+			skipped.AddOffset(r.topic, key.Index, s.End, -1)
 		}
+	}
+	// Without a commit, the next run would start at the new end and miss the records in between. It fails if the group
+	// has members, which then read those records.
+	if len(skipped) > 0 {
+		_, _ = c.Admin.CommitOffsets(ctx, r.flags.group, skipped)
 	}
 	r.member.starts = starts
 	return nil

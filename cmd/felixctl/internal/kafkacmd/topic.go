@@ -70,7 +70,9 @@ func (a *app) withTopicAdmin(work func(context.Context, *topicAdmin, []string) e
 			}
 			defer admin.control.Close()
 		}
-		if !a.ControlOnly {
+		// Without SASL the listener chooses the tenant, which may have another topic of the same name.
+		otherTenant := admin.control != nil && admin.control.Tenant != cmp.Or(a.Tenant, cli.DevelopmentTenant)
+		if !a.ControlOnly && !otherTenant {
 			admin.kafka, err = a.connect(cmd.Context())
 			switch {
 			case err == nil:
@@ -145,7 +147,8 @@ func (a *topicAdmin) addStream(ctx context.Context, t *topic) {
 }
 
 func kafkaRequiredError(feature string) error {
-	return cli.UsageErrorf("%s requires the Kafka listener (--brokers) and a durable stream with a topic name", feature)
+	return cli.UsageErrorf("%s requires the Kafka listener, with credentials for the same tenant, "+
+		"and a durable stream with a topic name", feature)
 }
 
 // resolveTopic returns the Kafka topic that an argument names.

@@ -231,6 +231,9 @@ func (a *topicAdmin) update(ctx context.Context, t *topic, changes configChanges
 	if err != nil {
 		return err
 	}
+	if err := a.confirmRetention(t, before, changes); err != nil {
+		return err
+	}
 	_, oldReplicas := t.counts()
 	if err := a.alter(ctx, t, changes, replicas); err != nil {
 		return err
@@ -256,6 +259,27 @@ func (a *topicAdmin) update(ctx context.Context, t *topic, changes configChanges
 	}
 	a.warnIfCompacted(t.name, after)
 	return a.PrintResult(out, []string{"NAME", "BEFORE", "AFTER", "IN EFFECT"}, rows)
+}
+
+// confirmRetention asks on a terminal before a retention limit is lowered. A script needs no --yes, as with Kafka's tools.
+func (a *topicAdmin) confirmRetention(t *topic, before configList, changes configChanges) error {
+	for _, name := range []string{configMaxAge, configMaxSize} {
+		if changes[name] == nil {
+			continue
+		}
+		if !t.durable() {
+			a.Warnf("%s has no effect on an in-memory stream", name)
+			continue
+		}
+		from, _ := strconv.ParseInt(before.get(name).Value, 10, 64)
+		to, err := strconv.ParseInt(*changes[name], 10, 64)
+		lowers := err == nil && to >= 0 && (from < 0 || to < from)
+		if lowers && a.Proc.InTerminal && a.Proc.OutTerminal {
+			return a.Confirm(fmt.Sprintf("lower %s of %s to %d, and permanently delete the records beyond that",
+				name, t.name, to))
+		}
+	}
+	return nil
 }
 
 // alter applies the changes in one request if either protocol can express them all.

@@ -93,6 +93,32 @@ func (a *topicAdmin) patchStream(ctx context.Context, t *topic, patch apitypes.S
 	return cli.WithOp("change topic "+t.name.String(), err)
 }
 
+func optionalCount(n int64) *int64 {
+	if n == serverDefault {
+		return nil
+	}
+	return &n
+}
+
+// createTopicByAPI creates the same topic as CreateTopics would.
+func (a *topicAdmin) createTopicByAPI(ctx context.Context, name cli.StreamName, f *createFlags) (CreateResult, error) {
+	req := apitypes.TopicRequest{
+		Stream: name.Stream, Configs: map[string]string{},
+		Shards: optionalCount(int64(f.partitions)), ReplicationFactor: optionalCount(int64(f.replicas)),
+	}
+	for config, value := range f.changes {
+		req.Configs[config] = *value
+	}
+	var s apitypes.Stream
+	err := a.control.Do(ctx, http.MethodPost, a.control.TenantPath("namespaces", name.Namespace, "topics"), req, &s)
+	if alreadyExists(err) {
+		return CreateResult{}, kerr.TopicAlreadyExists
+	}
+	a.warnIfCompacted(name, streamConfigs(&s))
+	result := CreateResult{Partitions: s.Shards, Replicas: s.ReplicationFactor}
+	return result, cli.WithOp("create topic "+name.String(), err)
+}
+
 // createStream creates a stream, and its namespace if necessary. Like CreateTopics, it returns
 // kerr.TopicAlreadyExists if the name is in use.
 func (a *topicAdmin) createStream(ctx context.Context, name cli.StreamName, f *createFlags) (CreateResult, error) {
@@ -109,12 +135,7 @@ func (a *topicAdmin) createStream(ctx context.Context, name cli.StreamName, f *c
 			MaxAgeSeconds: patch.Retention.MaxAgeSeconds.Value, MaxSizeBytes: patch.Retention.MaxSizeBytes.Value,
 		},
 	}
-	if f.partitions != serverDefault {
-		req.Shards = new(int64(f.partitions))
-	}
-	if f.replicas != serverDefault {
-		req.ReplicationFactor = new(int64(f.replicas))
-	}
+	req.Shards, req.ReplicationFactor = optionalCount(int64(f.partitions)), optionalCount(int64(f.replicas))
 	if f.routing != "" {
 		req.Routing = &f.routing
 	}

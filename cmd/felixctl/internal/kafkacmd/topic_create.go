@@ -124,8 +124,11 @@ func (a *topicAdmin) createAll(ctx context.Context, names []cli.StreamName, f *c
 }
 
 func (a *topicAdmin) create(ctx context.Context, name cli.StreamName, f *createFlags) (CreateResult, error) {
-	if a.kafka == nil || !f.durable || f.routing != "" || name.Topic() == "" {
+	if !f.durable || f.routing != "" || name.Topic() == "" {
 		return a.createStream(ctx, name, f)
+	}
+	if a.kafka == nil {
+		return a.createTopicByAPI(ctx, name, f)
 	}
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
