@@ -50,7 +50,7 @@ type PollOptions struct {
 	MaxJobs int
 	// Wait is how long to wait for a job, up to the server's limit. Default: do not wait.
 	Wait time.Duration
-	// Visibility is how long the jobs stay claimed. Default: the server's, 30 s.
+	// Visibility is how long the jobs stay claimed. Default: the queue's setting.
 	Visibility time.Duration
 	// Consumer is an optional name that is unique to this process and stable across its restarts. After it
 	// reconnects, a named consumer receives its unfinished jobs again without waiting for their visibility timeout.
@@ -59,16 +59,24 @@ type PollOptions struct {
 
 // Poll claims jobs from a shard. An empty result means that none were available.
 func (q *Queue) Poll(ctx context.Context, shard uint32, o PollOptions) ([]Job, error) {
+	jobs, _, err := q.poll(ctx, shard, o)
+	return jobs, err
+}
+
+// queueTimes holds a queue's settings. A field is 0 if the queue or the server does not have it.
+type queueTimes struct{ visibility, backoff time.Duration }
+
+func (q *Queue) poll(ctx context.Context, shard uint32, o PollOptions) ([]Job, queueTimes, error) {
 	m := &wire.GroupPoll{
 		GroupScope: q.scope(shard), MaxRecords: uint32(min(max(o.MaxJobs, 1), math.MaxInt32)),
-		WaitMillis: millisRoundedUp(o.Wait), VisibilityMillis: millisRoundedUp(o.Visibility),
+		WaitMillis: millisRoundedUp(o.Wait), VisibilityMillis: millisRoundedUp(o.Visibility), Details: true,
 	}
 	if o.Consumer != "" {
 		m.Consumer, m.Reclaim = wire.Some(o.Consumer), true
 	}
 	a, err := queueRequest[*wire.GroupRecords](ctx, q, true, m)
 	if err != nil {
-		return nil, err
+		return nil, queueTimes{}, err
 	}
 	jobs := make([]Job, len(a.Records))
 	for i, r := range a.Records {
@@ -77,11 +85,12 @@ func (q *Queue) Poll(ctx context.Context, shard uint32, o PollOptions) ([]Job, e
 			Time: time.UnixMicro(clampInt64(r.TimestampMicros.Value)), SkippedBefore: clampInt64(r.SkippedBefore),
 		}
 	}
-	return jobs, nil
+	millis := func(n uint64) time.Duration { return time.Duration(min(n, math.MaxInt32)) * time.Millisecond }
+	return jobs, queueTimes{millis(a.VisibilityMillis), millis(a.BackoffMillis)}, nil
 }
 
-// Nack releases a job for redelivery after delay. After its last attempt, the job becomes a dead letter instead.
-// Nack returns ErrStaleClaim if this delivery has already ended.
+// Nack releases a job for redelivery after delay, or after the queue's backoff if delay is 0. After its last attempt, the
+// job becomes a dead letter instead. Nack returns ErrStaleClaim if this delivery has already ended.
 func (q *Queue) Nack(ctx context.Context, j Job, delay time.Duration) error {
 	return q.update(ctx, false, &wire.GroupNack{
 		GroupScope: q.scope(j.Shard), Offset: uint64(j.Offset), Attempts: uint32(j.Attempts),
@@ -174,17 +183,22 @@ type QueueInfo struct {
 	// InFlight counts claimed and delayed jobs, and Ready counts jobs that are waiting for redelivery.
 	InFlight, Ready int64
 	DeadLetters     int64
+	// Lag counts the unfinished records, including those that were never delivered.
+	Lag int64
+	// OldestUnixMs is the timestamp of the first unfinished record, or 0.
+	OldestUnixMs int64
 }
 
 // Describe returns the group's state on a shard. It does not create the group.
 func (q *Queue) Describe(ctx context.Context, shard uint32) (QueueInfo, error) {
-	a, err := queueRequest[*wire.GroupInfo](ctx, q, true, &wire.GroupDescribe{GroupScope: q.scope(shard)})
+	a, err := queueRequest[*wire.GroupInfo](ctx, q, true, &wire.GroupDescribe{GroupScope: q.scope(shard), Details: true})
 	if err != nil {
 		return QueueInfo{}, err
 	}
 	return QueueInfo{
 		Position: optionalOffset(a.Committed), End: clampInt64(a.Tail), InFlight: clampInt64(a.InFlight),
 		Ready: clampInt64(a.Owed), DeadLetters: clampInt64(a.DeadLetters),
+		Lag: clampInt64(a.Lag), OldestUnixMs: clampInt64(a.OldestUnixMillis),
 	}, nil
 }
 

@@ -227,3 +227,32 @@ func TestQueueSkipsGenerationStart(t *testing.T) {
 		}
 	})
 }
+
+func TestWorkRetriesOutlastAnOutage(t *testing.T) {
+	for backoffMs, want := range map[any]time.Duration{nil: 75 * time.Second, 30_000: 90 * time.Second} {
+		memnet.Run(t, want.String(), func(t *testing.T) {
+			s := startServer(t)
+			stream := s.CreateStream("jobs", 1)
+			s.CallAPI("PATCH", streamsPath+"/jobs/queue-groups/g/settings", map[string]any{"backoff_ms": backoffMs})
+			s.Restart()
+			c := s.connect()
+			ctx, stop := context.WithTimeout(testContext(t), 2*want)
+			defer stop()
+			p, err := c.NewPublisher(stream, client.PublisherOptions{})
+			must(t, err)
+			_, err = p.Publish(ctx, client.Record{})
+			must(t, err)
+			start := time.Now()
+			must(t, c.Queue(stream, "g").Work(ctx, client.WorkOptions{}, func(context.Context, client.Job) error {
+				if time.Since(start) < time.Minute {
+					return errors.New("the database is down")
+				}
+				stop()
+				return nil
+			}))
+			if got := time.Since(start); got < want || got > want+3*time.Second {
+				t.Errorf("the job finished after %v, want %v", got, want)
+			}
+		})
+	}
+}

@@ -26,9 +26,10 @@ type WorkOptions struct {
 	// Prefetch is the number of extra jobs to claim ahead of the handlers. It speeds up very short jobs. Other workers
 	// cannot receive a prefetched job, and it loses an attempt if this process dies. Default: 0.
 	Prefetch int
-	// Visibility is how long a job stays claimed after this process dies. Default: 30 s.
+	// Visibility is how long a job stays claimed after this process dies. Default: the queue's setting.
 	Visibility time.Duration
-	// RetryDelay is the delay after a job's first failure. It doubles with each further attempt. Default: 1 s.
+	// RetryDelay is the delay after a job's first failure. It doubles with each further attempt. Default: the
+	// queue's backoff, or else 5 s, with which five attempts outlast an outage of a minute.
 	RetryDelay time.Duration
 	// DrainTimeout is how long handlers may continue after Work's context ends. Default: 30 s.
 	DrainTimeout time.Duration
@@ -54,7 +55,6 @@ func (q *Queue) Work(ctx context.Context, o WorkOptions, handle JobHandler) erro
 	if o.Concurrency < 0 || o.Prefetch < 0 || o.Visibility < 0 || o.RetryDelay < 0 || o.DrainTimeout < 0 {
 		return errors.New("felix: WorkOptions: values must not be negative")
 	}
-	o.Visibility, o.RetryDelay = cmp.Or(o.Visibility, 30*time.Second), cmp.Or(o.RetryDelay, time.Second)
 	jobCtx, abort := context.WithCancel(context.WithoutCancel(ctx))
 	defer abort()
 	ctx, stop := context.WithCancel(ctx)
@@ -152,16 +152,18 @@ func (w *worker) pollShard(ctx, pollCtx, jobCtx context.Context, shard uint32, s
 			}
 			runtime.Gosched() // let the other jobs of the same ack batch release their slots
 		}
-		jobs, err := w.q.Poll(pollCtx, shard, PollOptions{
+		jobs, times, err := w.q.poll(pollCtx, shard, PollOptions{
 			MaxJobs: (cap(w.slots) - len(w.slots) + (w.opts.Prefetch+1)/2) / shards, Wait: workerPollWait,
 			Visibility: w.opts.Visibility, Consumer: w.opts.Consumer,
 		})
 		if err != nil {
 			w.handleRequestError(ctx, err)
 		}
+		times.visibility = cmp.Or(w.opts.Visibility, times.visibility, 30*time.Second)
+		times.backoff = cmp.Or(w.opts.RetryDelay, times.backoff, 5*time.Second)
 		claims := make([]*claim, len(jobs))
 		for i, job := range jobs {
-			claims[i] = w.newClaim(jobCtx, job)
+			claims[i] = w.newClaim(jobCtx, job, times)
 		}
 		for _, c := range claims {
 			w.slots <- struct{}{}
@@ -173,20 +175,21 @@ func (w *worker) pollShard(ctx, pollCtx, jobCtx context.Context, shard uint32, s
 
 // claim is a job that the worker has received but not finished.
 type claim struct {
+	queueTimes
 	job    Job
 	ctx    context.Context //nolint:containedctx // ends with the claim
 	end    context.CancelCauseFunc
 	extend *time.Timer // starts keepClaimed; counted in worker.wg
 }
 
-func (w *worker) newClaim(ctx context.Context, job Job) *claim {
-	c := &claim{job: job}
+func (w *worker) newClaim(ctx context.Context, job Job, times queueTimes) *claim {
+	c := &claim{job: job, queueTimes: times}
 	c.ctx, c.end = context.WithCancelCause(ctx)
-	interval := min(w.opts.Visibility/3, firstExtension)
+	interval := min(c.visibility/3, firstExtension)
 	w.wg.Add(1)
 	c.extend = time.AfterFunc(interval, func() {
 		defer w.wg.Done()
-		c.end(w.keepClaimed(c.ctx, c.job, interval))
+		c.end(w.keepClaimed(c.ctx, c.job, c.visibility, interval))
 	})
 	return c
 }
@@ -211,7 +214,7 @@ func (w *worker) run(ctx context.Context, c *claim) {
 	case errors.Is(failure, ErrDeadLetter):
 		err = w.q.DeadLetter(ctx, job)
 	default:
-		err = w.q.Nack(ctx, job, w.opts.RetryDelay<<min(max(job.Attempts-1, 0), 10))
+		err = w.q.Nack(ctx, job, c.backoff<<min(max(job.Attempts-1, 0), 10))
 	}
 	if err := errors.Join(failure, err); err != nil {
 		w.report(fmt.Errorf("job %d:%d, attempt %d: %w", job.Shard, job.Offset, job.Attempts, err))
@@ -219,9 +222,9 @@ func (w *worker) run(ctx context.Context, c *claim) {
 }
 
 // keepClaimed extends a job's claim until ctx ends or the claim is lost, and returns the reason.
-func (w *worker) keepClaimed(ctx context.Context, job Job, interval time.Duration) error {
+func (w *worker) keepClaimed(ctx context.Context, job Job, visibility, interval time.Duration) error {
 	for wait := time.Duration(0); await.Sleep(ctx, wait) == nil; wait = interval {
-		switch granted, err := w.q.Extend(ctx, job, w.opts.Visibility); {
+		switch granted, err := w.q.Extend(ctx, job, visibility); {
 		case err == nil:
 			interval = granted / 3
 		case errors.Is(err, ErrStaleClaim), errors.Is(err, ErrClosed):

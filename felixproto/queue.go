@@ -154,6 +154,9 @@ func describeQueue(ctx context.Context, q queue.Queue, m *wire.GroupDescribe) (w
 		RequestID: m.RequestID, Tail: uint64(info.HighWatermark), InFlight: uint64(info.InFlight),
 		Owed: uint64(info.Ready), DeadLetters: uint64(info.DeadLetters),
 	}
+	if m.Details {
+		response.Lag, response.OldestUnixMillis = uint64(info.Lag), uint64(info.OldestUnixMs)
+	}
 	if info.Position != ids.NoOffset {
 		response.Committed = wire.Some(uint64(info.Position))
 	}

@@ -36,6 +36,11 @@ func (st *stream) handleGroupPoll(
 		Consumer: queue.Consumer{Principal: st.sess.identity.Principal, Name: m.Consumer.Value, Connection: st.c.id},
 	})
 	response := &wire.GroupRecords{RequestID: m.RequestID, Records: make([]wire.GroupRecord, len(records))}
+	if m.Details {
+		s := q.Settings()
+		response.VisibilityMillis = uint64(s.Visibility.Milliseconds())
+		response.BackoffMillis = uint64(s.Backoff.Milliseconds())
+	}
 	for i, r := range records {
 		out := &response.Records[i]
 		out.Offset, out.Payload, out.Attempts = uint64(r.Offset), r.Payload, r.Attempts

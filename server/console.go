@@ -82,8 +82,9 @@ func (n *Node) consoleDeveloper() *console.Developer {
 			return strings.TrimSpace(string(api)), strings.TrimSpace(string(broker)), errors.Join(apiErr, brokerErr)
 		},
 		PublishLink: func(path string) error {
-			link := cmp.Or(strings.TrimRight(n.config.Console.URL, "/"), n.listeners.apiURL()) + path
+			link := n.listeners.apiURL() + path
 			if n.config.Open { // the image has no tool that could print the file
+				link = cmp.Or(strings.TrimRight(n.config.Console.URL, "/"), n.listeners.apiURL()) + path
 				n.logger.Info("next single-use console link", zap.String("url", link))
 			}
 			return datadir.WriteFileNoSync(linkFile, []byte(link+"\n"), 0o600)

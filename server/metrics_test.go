@@ -74,7 +74,7 @@ func metricsMarkdown(rows []metricRow) string {
 		{"Metadata", []string{"felix_controller_", "felix_controlplane_", "felix_bootstrap_", "felix_meta_"}},
 		{"Cluster health", []string{"felix_node_count", "felix_node_transitions_", "felix_node_expiry_", "felix_shards_"}},
 		{"Cluster", []string{"felix_peer_", "felix_replica", "felix_shard", "felix_fleet_"}},
-		{"Work queues", []string{"felix_group_"}},
+		{"Work queues", []string{"felix_group_", "felix_queue_"}},
 		{"Web console", []string{"felix_console_"}},
 		{"Native protocol and process", []string{"felix_"}},
 	}

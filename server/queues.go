@@ -39,7 +39,7 @@ func (l queueLister) Groups(ctx context.Context, shard ids.ShardID) (list []apit
 		g := groups[name]
 		list = append(list, apitypes.QueueGroup{
 			Shard: int(shard.Partition), Group: name, Position: int64(g.Position), End: int64(g.HighWatermark),
-			InFlight: g.InFlight, ToRetry: g.Ready, DeadLetters: g.DeadLetters,
+			InFlight: g.InFlight, ToRetry: g.Ready, DeadLetters: g.DeadLetters, Lag: g.Lag, OldestUnixMs: g.OldestUnixMs,
 		})
 	}
 	return list, err

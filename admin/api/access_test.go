@@ -61,10 +61,14 @@ func TestAuthorizationMatrix(t *testing.T) {
 					r.token(other, "tenant.manage:tenant:other", "stream.publish:stream:other/*/*"), body)
 				r.expect(foreign[rt.auth], rt.method, path, r.rbacAdminToken(other), body)
 				r.expect(foreign[rt.auth], rt.method, path, r.token(other, permTenant, permRBACView, permPolicy, permAssign), body)
+				if e.perm == "" { // the response has only what the caller may see
+					continue
+				}
 				r.expect(403, rt.method, path, exact(r), body)
 				// All other permissions combined must not be sufficient.
 				others := slices.DeleteFunc(slices.Clone(all), func(perm string) bool {
-					return perm == e.perm || rt.auth == authTenantOrOperator && perm == permOperator ||
+					return perm == e.perm || e.perm == permQueues && perm == permStream ||
+						rt.auth == authTenantOrOperator && perm == permOperator ||
 						strings.HasPrefix(perm, "rbac.view:") &&
 							strings.HasPrefix(e.perm, "rbac.view:") ||
 						rt.operationID() == "listNamespaces" && strings.HasPrefix(perm, "ns.manage:") ||

@@ -27,6 +27,7 @@ const (
 	permNS         = "ns.manage:namespace:acme/ns"
 	permN2         = "ns.manage:namespace:acme/n2"
 	permStream     = "stream.manage:stream:acme/ns/s"
+	permQueues     = "group.manage:stream:acme/ns/s"
 	permCache      = "cache.manage:cache:acme/ns/c"
 	permRBACView   = "rbac.view:stream:acme/ns/s"
 	permPolicy     = "rbac.policy.manage:stream:acme/ns/s"
@@ -130,6 +131,7 @@ var endpoints = map[string]endpoint{
 		exists: "ns", missing: "n9", perm: permNS, ok: 204, absent: 404,
 	},
 
+	"GET /v1/tenants/{tenant}/streams": {ok: 200},
 	"GET /v1/tenants/{tenant}/namespaces/{namespace}/streams": {
 		exists: "ns", missing: "n2", perm: permStream, ok: 200, absent: 404,
 	},
@@ -144,6 +146,12 @@ var endpoints = map[string]endpoint{
 	},
 	"GET /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/queue-groups/{group}/dead-letters": {
 		exists: "ns s g", missing: "ns x g", perm: permStream, ok: 200, absent: 404,
+	},
+	"GET /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/queue-groups/{group}/settings": {
+		exists: "ns s g", missing: "ns x g", perm: permQueues, ok: 200, absent: 404,
+	},
+	"PATCH /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/queue-groups/{group}/settings": {
+		exists: "ns s g", missing: "ns x g", body: `{}`, perm: permQueues, ok: 200, absent: 404,
 	},
 	"POST /v1/tenants/{tenant}/namespaces/{namespace}/topics": {
 		exists: "ns", missing: "n2", body: `{"stream":"s"}`, perm: permStream, ok: 409, absent: 201,
@@ -282,6 +290,8 @@ var tenantRoutes = []struct{ method, path, body string }{
 	{http.MethodGet, "/namespaces/ns/streams/s", ""},
 	{http.MethodGet, "/namespaces/ns/streams/s/queue-groups", ""},
 	{http.MethodGet, "/namespaces/ns/streams/s/queue-groups/g/dead-letters", ""},
+	{http.MethodGet, "/namespaces/ns/streams/s/queue-groups/g/settings", ""},
+	{http.MethodPatch, "/namespaces/ns/streams/s/queue-groups/g/settings", `{}`},
 	{http.MethodPost, "/namespaces/ns/topics", `{"stream":"t"}`},
 	{http.MethodGet, "/namespaces/ns/streams/s/configs", ""},
 	{http.MethodPatch, "/namespaces/ns/streams/s", `{"delivery":"AtMostOnce"}`},

@@ -84,7 +84,7 @@ func toAPIError(err error) *apiError {
 	case errcode.InvalidReplicationFactor, errcode.EligibleLeadersNotAvailable:
 		// Out-of-range values are rejected before proposing, so this means that too few nodes are live.
 		return newError(http.StatusConflict, codeUnplaceable, "%s", err)
-	case errcode.PolicyViolation:
+	case errcode.PolicyViolation, errcode.LimitExceeded:
 		return newError(http.StatusConflict, codeLimitExceeded, "%s", err)
 	case errcode.TopicExists:
 		return newError(http.StatusConflict, codeExists, "%s", err)

@@ -87,6 +87,8 @@ type Options struct {
 	Usage func(ctx context.Context, tenant string) (usage metadata.TenantUsage, partial bool)
 	// Queues serves the queue listings. If it is nil, they are unavailable.
 	Queues Queues
+	// QueueDefaults holds the settings of a queue that has none of its own.
+	QueueDefaults metadata.QueueSettings
 	// MoveLimits applies to moves that are started through this server.
 	MoveLimits metadata.MoveLimits
 	// Lost returns the brokers that have been down long enough to be replaced. It is optional.

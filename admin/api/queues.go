@@ -41,6 +41,21 @@ func queueRoutes() []route {
 			responses:   map[int]any{http.StatusOK: apitypes.Page[apitypes.DeadLetter]{}},
 			extraErrors: []int{http.StatusNotFound, http.StatusServiceUnavailable},
 		},
+		{
+			method: http.MethodGet, path: path + "/{group}/settings",
+			auth: authPathTenant, perm: "group.consume or group.manage on the queue",
+			summary: "Get a queue's settings", handle: getQueueSettings,
+			responses:   map[int]any{http.StatusOK: apitypes.QueueSettings{}},
+			extraErrors: []int{http.StatusNotFound},
+		},
+		{
+			method: http.MethodPatch, path: path + "/{group}/settings",
+			auth: authPathTenant, perm: "group.manage on the queue",
+			summary: "Change a queue's settings; null restores a default", handle: patchQueueSettings,
+			request:     apitypes.QueueSettingsPatch{},
+			responses:   map[int]any{http.StatusOK: apitypes.QueueSettings{}},
+			extraErrors: []int{http.StatusNotFound, http.StatusConflict},
+		},
 	}
 }
 

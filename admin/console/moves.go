@@ -46,7 +46,7 @@ func (r *request) movedShard() []string {
 func (r *request) moveCommand(name string) command {
 	c, args := felixctl("placement", name), r.movedShard()
 	if r.value("kind") != "cache" {
-		args = []string{args[0], ids.StreamName(args[1], args[2]), args[3]}
+		args = []string{args[0], ids.StreamName(args[1], cmp.Or(args[2], "NAME")), args[3]}
 	}
 	for _, arg := range args {
 		c = c.arg(arg)

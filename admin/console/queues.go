@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
@@ -25,7 +26,7 @@ func queueScreens() []screen {
 		{path: "/queues/open", section: "queues", serve: openQueue},
 		{
 			path: path, section: "queues", template: "queue",
-			load: func(r *request) (any, error) { return r.describeQueue() },
+			load: loadQueue,
 			actions: map[string]action{"delete": {
 				command: func(r *request) command { return r.queueCommand("delete").on("yes", true) },
 				confirm: name, run: deleteQueue,
@@ -61,6 +62,8 @@ type queue struct {
 	Namespace, Stream, Group string
 	Shards                   []apitypes.QueueGroup
 	MayManage                bool
+	Settings                 []apitypes.SettingRow
+	SetCommand               string
 }
 
 // StreamName returns the name of the queue's stream.
@@ -69,25 +72,36 @@ func (q queue) StreamName() string { return ids.StreamName(q.Namespace, q.Stream
 // Link returns the queue's page.
 func (q queue) Link() string { return link("queues", q.Namespace, q.Stream, q.Group) }
 
-// Lag returns the number of records from the group's position to the end of a shard. It includes finished records
-// that follow an unfinished one. It is -1 if the group has not used the shard.
+// Lag returns the number of unfinished records in a shard. It is -1 if the group has not used the shard.
 func (queue) Lag(s apitypes.QueueGroup) int64 {
 	if s.Position == client.NoOffset {
 		return -1
 	}
-	return s.End - s.Position
+	return s.Lag
 }
 
 type queueTotals struct {
 	Lag                            int64
 	InFlight, ToRetry, DeadLetters int
+	oldestUnixMs                   int64
+}
+
+// OldestAge returns the age of the oldest unfinished record.
+func (t queueTotals) OldestAge() string {
+	if t.oldestUnixMs == 0 {
+		return "–"
+	}
+	return formatDuration(max(time.Since(time.UnixMilli(t.oldestUnixMs)), 0))
 }
 
 // Total adds up the shards that the group has used.
 func (q queue) Total() (t queueTotals) {
 	for _, s := range q.Shards {
 		if s.Position != client.NoOffset {
-			t = queueTotals{t.Lag + q.Lag(s), t.InFlight + s.InFlight, t.ToRetry + s.ToRetry, t.DeadLetters + s.DeadLetters}
+			t = queueTotals{
+				t.Lag + q.Lag(s), t.InFlight + s.InFlight, t.ToRetry + s.ToRetry, t.DeadLetters + s.DeadLetters,
+				s.Older(t.oldestUnixMs),
+			}
 		}
 	}
 	return t
@@ -199,13 +213,22 @@ func (r *request) describeQueue() (queue, error) {
 	err = tryInParallel(stream.Shards, func(i int) error {
 		info, err := handle.Describe(r.ctx, uint32(i))
 		q.Shards[i] = apitypes.QueueGroup{
-			Shard: i, Position: info.Position, End: info.End,
+			Shard: i, Position: info.Position, End: info.End, Lag: info.Lag, OldestUnixMs: info.OldestUnixMs,
 			InFlight: int(info.InFlight), ToRetry: int(info.Ready), DeadLetters: int(info.DeadLetters),
 		}
 		return err
 	})
 	if err == nil && !slices.ContainsFunc(q.Shards, func(s apitypes.QueueGroup) bool { return s.Position >= 0 }) {
 		err = notFound("Stream %s has no queue group %s. The first poll creates a group.", q.StreamName(), q.Group)
+	}
+	return q, err
+}
+
+func loadQueue(r *request) (any, error) {
+	q, err := r.describeQueue()
+	var s apitypes.QueueSettings
+	if err == nil && r.get(r.namespacePath("streams", q.Stream, "queue-groups", q.Group, "settings"), &s) == nil {
+		q.Settings, q.SetCommand = s.Rows(), r.queueCommand("set").flag("max-attempts", "10").String()
 	}
 	return q, err
 }

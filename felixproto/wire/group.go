@@ -43,6 +43,8 @@ type GroupPoll struct {
 	// VisibilityMillis is the time until the claims expire, or 0 for the server's default. It requires
 	// FeatureGroupClaimControl.
 	VisibilityMillis uint64
+	// Details asks for the fields of the response that are extensions.
+	Details bool
 }
 
 func (*GroupPoll) wireType() string { return "group_poll" }
@@ -54,6 +56,7 @@ func (m *GroupPoll) codeFields(c *coder) {
 	c.strOpt("consumer", &m.Consumer)
 	c.booleanOmitZero("reclaim", &m.Reclaim)
 	numOmitZero(c, "visibility_ms", &m.VisibilityMillis)
+	c.booleanOmitZero("details", &m.Details)
 }
 
 // GroupAck is a request to mark a claimed record as processed. The response is CacheOK.
@@ -194,11 +197,16 @@ func (m *GroupSeek) codeFields(c *coder) {
 // GroupDescribe is a request for the group's position and counters. The response is GroupInfo.
 type GroupDescribe struct {
 	GroupScope
+	// Details asks for the fields of the response that are extensions.
+	Details bool
 }
 
 func (*GroupDescribe) wireType() string { return "group_describe" }
 
-func (m *GroupDescribe) codeFields(c *coder) { m.codeGroupScope(c) }
+func (m *GroupDescribe) codeFields(c *coder) {
+	m.codeGroupScope(c)
+	c.booleanOmitZero("details", &m.Details)
+}
 
 // GroupDelete is a request to delete the group. The response is GroupDeleted.
 type GroupDelete struct {
@@ -213,6 +221,8 @@ func (m *GroupDelete) codeFields(c *coder) { m.codeGroupScope(c) }
 type GroupRecords struct {
 	Records   []GroupRecord
 	RequestID uint64
+	// VisibilityMillis and BackoffMillis are the queue's settings. They require GroupPoll.Details.
+	VisibilityMillis, BackoffMillis uint64
 }
 
 // GroupRecord is one claimed record.
@@ -250,6 +260,8 @@ func (m *GroupRecords) codeFields(c *coder) {
 		numOpt(c, "timestamp_micros", &r.TimestampMicros)
 	})
 	num(c, "request_id", &m.RequestID)
+	numOmitZero(c, "visibility_ms", &m.VisibilityMillis)
+	numOmitZero(c, "backoff_ms", &m.BackoffMillis)
 }
 
 // GroupExtended is the response to GroupExtend.
@@ -305,6 +317,9 @@ type GroupInfo struct {
 	Owed        uint64
 	DeadLetters uint64
 	RequestID   uint64
+	// Lag counts the unfinished records, the first of which has the timestamp OldestUnixMillis. They require
+	// GroupDescribe.Details.
+	Lag, OldestUnixMillis uint64
 }
 
 func (*GroupInfo) wireType() string { return "group_info" }
@@ -316,6 +331,8 @@ func (m *GroupInfo) codeFields(c *coder) {
 	num(c, "owed", &m.Owed)
 	num(c, "dead_letters", &m.DeadLetters)
 	num(c, "request_id", &m.RequestID)
+	numOmitZero(c, "lag", &m.Lag)
+	numOmitZero(c, "oldest_unix_ms", &m.OldestUnixMillis)
 }
 
 // GroupDeleted is the response to GroupDelete.

@@ -14,4 +14,5 @@
 // # Locking
 //
 // A poll acquires its group's read slot before the runtime's lock, and reads the stream with only the slot held.
+// suspectTable.mu is a leaf lock.
 package queue

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/felixlog/felix/internal/await"
@@ -64,6 +65,8 @@ type group struct {
 	idleMembers deadline.Queue[member]
 	readSlot    chan struct{} // semaphore that stops concurrent polls from reading the same records
 	changed     await.Signal  // makes the waiting polls check for records again
+
+	oldest atomic.Pointer[offsetTime] // cached by status.complete
 }
 
 // settings returns the settings in effect for a handle with the given defaults.

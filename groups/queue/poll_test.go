@@ -38,6 +38,8 @@ func TestInFlightLimit(t *testing.T) {
 			got[f.GetName()] = f.GetMetric()[0].GetCounter().GetValue() + f.GetMetric()[0].GetGauge().GetValue()
 		}
 		h.equal(results(got["felix_group_polls_capped_total"], got["felix_group_in_flight"], got["felix_group_lag"]), "[1 2 4]")
+		h.equal(results(got["felix_queue_in_flight"], got["felix_queue_lag"]), "[2 4]")
+		h.equal(int64(got["felix_queue_oldest_job_age_seconds"]), int64(time.Since(time.UnixMilli(1)).Seconds()))
 		time.AfterFunc(time.Millisecond, func() { h.ok(h.Ack(ctx, 1)) })
 		h.wantAfter(time.Millisecond, "2/1")
 	})

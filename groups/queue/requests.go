@@ -234,25 +234,31 @@ func (s *Service) Groups(ctx context.Context, shard ids.ShardID) (map[string]Inf
 	if err != nil {
 		return nil, err
 	}
-	groups := map[string]Info{}
-	return groups, q.commit(ctx, func(m *machine) error {
-		for name, g := range m.groups {
-			groups[name] = g.info()
+	var found []status
+	err = q.commit(ctx, func(m *machine) error {
+		for _, g := range m.groups {
+			found = append(found, g.status())
 		}
 		return nil
 	})
+	groups := map[string]Info{}
+	for _, s := range found {
+		groups[s.g.name] = s.complete(ctx)
+	}
+	return groups, err
 }
 
 // Describe returns the group's state without creating the group.
-func (q Queue) Describe(ctx context.Context) (info Info, err error) {
-	err = q.commit(ctx, func(m *machine) error {
-		info = Info{Position: ids.NoOffset, HighWatermark: m.bounds().HighWatermark}
+func (q Queue) Describe(ctx context.Context) (Info, error) {
+	var s status
+	err := q.commit(ctx, func(m *machine) error {
+		s.Info = Info{Position: ids.NoOffset, HighWatermark: m.bounds().HighWatermark}
 		if g := m.groups[q.name]; g != nil {
-			info = g.info()
+			s = g.status()
 		}
 		return nil
 	})
-	return info, err
+	return s.complete(ctx), err
 }
 
 // Delete removes the group and its dead letters.

@@ -77,6 +77,9 @@ func New(opts Options) *Service {
 	opts = opts.WithDefaults()
 	opts.Memory = cmp.Or(opts.Memory, budget.New(budget.Unlimited))
 	opts.Logger = cmp.Or(opts.Logger, zap.NewNop()).Named("queue")
+	if opts.Now == nil {
+		opts.Now = time.Now
+	}
 	s := &Service{opts: opts, suspects: suspectTable{deliveries: map[suspectKey]*suspectDelivery{}}}
 	s.shards = projection.Register(opts.Host, projection.Options[*machine]{
 		Selects: func(_ *metadata.Topic, kind ids.LogKind) bool { return kind == ids.QueueLog },
@@ -90,6 +93,9 @@ func New(opts Options) *Service {
 		Memory: opts.Memory, LoadSlots: make(chan struct{}, maxConcurrentLoads), Logger: opts.Logger, Now: opts.Now,
 	})
 	s.metrics = newMetrics(s)
+	if opts.Registerer != nil {
+		opts.Registerer.MustRegister(newCollector(s))
+	}
 	return s
 }
 

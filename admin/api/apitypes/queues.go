@@ -1,5 +1,11 @@
 package apitypes
 
+import (
+	"cmp"
+	"strconv"
+	"time"
+)
+
 // QueueGroup is the state of a queue group on one shard.
 type QueueGroup struct {
 	Shard int    `json:"shard"`
@@ -11,6 +17,57 @@ type QueueGroup struct {
 	InFlight    int   `json:"in_flight"`
 	ToRetry     int   `json:"to_retry"`
 	DeadLetters int   `json:"dead_letters"`
+	// Lag counts the unfinished records, including those that were never delivered.
+	Lag int64 `json:"lag"`
+	// OldestUnixMs is the timestamp of the first unfinished record, or 0.
+	OldestUnixMs int64 `json:"oldest_unix_ms,omitzero"`
+}
+
+// Older returns the earlier of g.OldestUnixMs and unixMs, ignoring one that is 0.
+func (g QueueGroup) Older(unixMs int64) int64 {
+	return min(cmp.Or(g.OldestUnixMs, unixMs), cmp.Or(unixMs, g.OldestUnixMs))
+}
+
+// QueueLimits holds the values of a queue's settings. Zero fields are unset.
+type QueueLimits struct {
+	MaxAttempts  int64 `json:"max_attempts,omitzero"`
+	MaxInFlight  int64 `json:"max_in_flight,omitzero"`
+	VisibilityMs int64 `json:"visibility_ms,omitzero"`
+	BackoffMs    int64 `json:"backoff_ms,omitzero"`
+}
+
+// QueueSettings holds the settings of one group on one stream.
+type QueueSettings struct {
+	Effective QueueLimits `json:"effective" jsonschema_description:"Includes the node's defaults, but not Kafka group configs."`
+	Overrides QueueLimits `json:"overrides" jsonschema_description:"The settings that the queue has of its own."`
+}
+
+// SettingRow is a setting in a form for display.
+type SettingRow struct{ Name, Value, Source string }
+
+// Rows returns the effective settings with their sources.
+func (s QueueSettings) Rows() []SettingRow {
+	row := func(name, value string, override int64) SettingRow {
+		if override == 0 {
+			return SettingRow{name, value, "node default"}
+		}
+		return SettingRow{name, value, "set on this queue"}
+	}
+	millis := func(ms int64) string { return (time.Duration(ms) * time.Millisecond).String() }
+	e, own := s.Effective, s.Overrides
+	return []SettingRow{
+		row("max attempts", strconv.FormatInt(e.MaxAttempts, 10), own.MaxAttempts),
+		row("max in flight", strconv.FormatInt(e.MaxInFlight, 10)+" per shard", own.MaxInFlight),
+		row("visibility", millis(e.VisibilityMs), own.VisibilityMs), row("backoff", millis(e.BackoffMs), own.BackoffMs),
+	}
+}
+
+// QueueSettingsPatch changes the settings that it names. Null restores a default.
+type QueueSettingsPatch struct {
+	MaxAttempts  LimitPatch `json:"max_attempts,omitzero"`
+	MaxInFlight  LimitPatch `json:"max_in_flight,omitzero"`
+	VisibilityMs LimitPatch `json:"visibility_ms,omitzero"`
+	BackoffMs    LimitPatch `json:"backoff_ms,omitzero"`
 }
 
 // DeadLetter identifies a record that a queue group has stopped delivering.

@@ -4,6 +4,8 @@ import (
 	"math"
 	"strconv"
 	"time"
+
+	"github.com/felixlog/felix/metadata"
 )
 
 // QueuesConfig configures work queues.
@@ -48,4 +50,9 @@ func queueSettings() []setting {
 			bind:    func(c *Config) binding { return bindInt(&c.Queues.MaxInFlight, 1, 1_000_000) },
 		},
 	}
+}
+
+// Defaults returns the settings of a queue that has none of its own.
+func (c *QueuesConfig) Defaults() metadata.QueueSettings {
+	return metadata.QueueSettings{MaxAttempts: c.MaxAttempts, MaxInFlight: c.MaxInFlight, Visibility: c.Visibility}
 }

@@ -1,6 +1,7 @@
 package nativecmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -26,9 +27,33 @@ func (q *queueTarget) wrapError(ctx context.Context, shard uint32, err error) er
 	return q.conn.WrapError(ctx, fmt.Sprintf("%s, shard %d", q.name, shard), err)
 }
 
+// exists reports whether any shard has the group.
+func (q *queueTarget) exists(ctx context.Context) (bool, error) {
+	for _, shard := range q.shards {
+		if info, err := q.Describe(ctx, shard); err != nil {
+			return false, q.wrapError(ctx, shard, err)
+		} else if info.Position != client.NoOffset {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// warnIfNew warns before a command creates the group, because its name may be mistyped.
+func (a *app) warnIfNew(ctx context.Context, q *queueTarget) {
+	if exists, err := q.exists(ctx); err == nil && !exists { // the command itself reports an error
+		a.Warnf("%s does not exist, so this creates it: see felixctl queue ls for the others", q.name)
+	}
+}
+
+func (q *queueTarget) notFound() error {
+	return cli.NotFoundErrorf("%s does not exist: see felixctl queue ls", q.name)
+}
+
 func (a *app) queueCommand() *cobra.Command {
 	commands := append(a.queueJobCommands(), a.queuePollCommand(), a.queueDescribeCommand(),
-		a.queueDeadLettersCommand(), a.queueSeekCommand(), a.queueDeleteCommand())
+		a.queueDeadLettersCommand(), a.queueSeekCommand(), a.queueDeleteCommand(), a.queueListCommand(),
+		a.queueSetCommand())
 	return cli.ParentCommand("queue", "Consume a stream as a work queue and manage dead letters", nil, commands...)
 }
 
@@ -51,12 +76,14 @@ func (a *app) withQueue(cmd *cobra.Command, work func(context.Context, *queueTar
 
 // QueueRow describes a queue group on one shard. Position is -1 if the group has not used the shard.
 type QueueRow struct {
-	Shard       uint32 `json:"partition"`
-	Position    int64  `json:"position"`
-	End         int64  `json:"end"`
-	InFlight    int64  `json:"in_flight"`
-	Ready       int64  `json:"ready"`
-	DeadLetters int64  `json:"dead_letters"`
+	Shard        uint32 `json:"partition"`
+	Position     int64  `json:"position"`
+	End          int64  `json:"end"`
+	InFlight     int64  `json:"in_flight"`
+	Ready        int64  `json:"ready"`
+	DeadLetters  int64  `json:"dead_letters"`
+	Lag          int64  `json:"lag"`
+	OldestUnixMs int64  `json:"oldest_unix_ms,omitempty"`
 }
 
 func (a *app) queueDescribeCommand() *cobra.Command {
@@ -74,15 +101,19 @@ func (a *app) printQueue(ctx context.Context, q *queueTarget) error {
 			return q.wrapError(ctx, shard, err)
 		}
 		exists = exists || info.Position != client.NoOffset
-		view[i] = QueueRow{shard, info.Position, info.End, info.InFlight, info.Ready, info.DeadLetters}
+		view[i] = QueueRow{
+			shard, info.Position, info.End, info.InFlight, info.Ready, info.DeadLetters, info.Lag, info.OldestUnixMs,
+		}
 		for _, n := range []int64{int64(shard), info.Position, info.End, info.InFlight, info.Ready, info.DeadLetters} {
 			rows[i] = append(rows[i], cli.IntOrDash(n))
 		}
+		rows[i] = append(rows[i], cli.IntOrDash(info.Lag), formatAge(info.OldestUnixMs))
 	}
 	if !exists {
-		return cli.NotFoundErrorf("%s does not exist", q.name)
+		return q.notFound()
 	}
-	return a.PrintResult(view, []string{"SHARD", "POSITION", "END", "IN-FLIGHT", "TO-RETRY", "DEAD-LETTERS"}, rows)
+	return a.PrintResult(view,
+		[]string{"SHARD", "POSITION", "END", "IN-FLIGHT", "TO-RETRY", "DEAD-LETTERS", "LAG", "OLDEST"}, rows)
 }
 
 func (a *app) queueDeadLettersCommand() *cobra.Command {
@@ -90,6 +121,9 @@ func (a *app) queueDeadLettersCommand() *cobra.Command {
 		Use: "dead-letters STREAM GROUP", Short: "List a queue group's dead letters as SHARD:OFFSET",
 		Args: cli.ExactArgs(2), Example: "  felixctl queue dead-letters emails senders",
 	}, func(ctx context.Context, q *queueTarget, _ []string) error {
+		if exists, err := q.exists(ctx); !exists {
+			return cmp.Or(err, q.notFound())
+		}
 		list := a.NewListWriter("JOB")
 		for _, shard := range q.shards {
 			offsets, err := q.DeadLetters(ctx, shard)
@@ -118,6 +152,7 @@ which can be repeated. All claims end, and dead letters are kept.`,
 		if err != nil {
 			return err
 		}
+		a.warnIfNew(ctx, q)
 		position := strings.Join(args, " ")
 		if err := a.Confirm("move " + q.name + " to " + position); err != nil {
 			return err
@@ -167,7 +202,7 @@ func (a *app) queueDeleteCommand() *cobra.Command {
 			deleted = deleted || existed
 		}
 		if !deleted {
-			return cli.NotFoundErrorf("%s does not exist", q.name)
+			return q.notFound()
 		}
 		return a.PrintDone(map[string]bool{"deleted": true}, "deleted %s", q.name)
 	})

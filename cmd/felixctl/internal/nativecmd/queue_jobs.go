@@ -46,6 +46,7 @@ visibility timeout unless you acknowledge it with felixctl queue ack.`,
 		if o.MaxJobs < 1 || o.Visibility < 0 {
 			return cli.UsageErrorf("--count and --visibility must be positive")
 		}
+		a.warnIfNew(ctx, q)
 		list := a.NewListWriter("JOB", "ATTEMPTS", "VALUE")
 		for _, shard := range q.shards {
 			jobs, err := q.Poll(ctx, shard, o)
@@ -66,12 +67,13 @@ visibility timeout unless you acknowledge it with felixctl queue ack.`,
 		return list.Finish()
 	})
 	cmd.Flags().IntVar(&o.MaxJobs, "count", 1, "maximum number of jobs to claim")
-	cmd.Flags().DurationVar(&o.Visibility, "visibility", 0, "how long the jobs stay claimed; 0 uses the server's setting")
+	cmd.Flags().DurationVar(&o.Visibility, "visibility", 0, "how long the jobs stay claimed; 0 uses the queue's setting")
 	return cmd
 }
 
 // queueJobCommands returns the commands that act on one job.
 func (a *app) queueJobCommands() []*cobra.Command {
+	var attempt int
 	command := func(name, short, done string, act func(context.Context, *queueTarget, client.Job) error) *cobra.Command {
 		return a.withQueue(&cobra.Command{
 			Use: name + " STREAM GROUP SHARD:OFFSET", Short: short, Args: cli.ExactArgs(3),
@@ -81,6 +83,7 @@ func (a *app) queueJobCommands() []*cobra.Command {
 			if err != nil {
 				return err
 			}
+			job.Attempts = attempt
 			if err := act(ctx, q, job); err != nil {
 				return q.wrapError(ctx, job.Shard, err)
 			}
@@ -91,12 +94,15 @@ func (a *app) queueJobCommands() []*cobra.Command {
 	nack := command("nack", "Release a job for another attempt", "released",
 		func(ctx context.Context, q *queueTarget, j client.Job) error { return q.Nack(ctx, j, delay) })
 	nack.Flags().DurationVar(&delay, "delay", 0, "time until the job can be delivered again")
+	reject := command("reject", "Make a job a dead letter", "rejected",
+		func(ctx context.Context, q *queueTarget, j client.Job) error { return q.DeadLetter(ctx, j) })
+	for _, cmd := range []*cobra.Command{nack, reject} {
+		cmd.Flags().IntVar(&attempt, "attempt", 0, "fail if the job was delivered again after this attempt, which poll prints")
+	}
 	return []*cobra.Command{
-		nack,
+		nack, reject,
 		command("ack", "Finish a job", "acknowledged",
 			func(ctx context.Context, q *queueTarget, j client.Job) error { return q.Ack(ctx, j) }),
-		command("reject", "Make a job a dead letter", "rejected",
-			func(ctx context.Context, q *queueTarget, j client.Job) error { return q.DeadLetter(ctx, j) }),
 		command("redrive", "Return a dead letter to the queue with its attempts reset", "requeued",
 			func(ctx context.Context, q *queueTarget, j client.Job) error {
 				return q.Redrive(ctx, j.Shard, j.Offset)

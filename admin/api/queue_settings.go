@@ -1,0 +1,79 @@
+package api
+
+import (
+	"strconv"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
+)
+
+// queueInPath returns the stream of the queue in the path, if the caller may perform one of actions on that queue and
+// no ACL denies op on its group.
+func queueInPath(c *call, op auth.Action, actions ...auth.Action) (*metadata.Topic, error) {
+	tenant, namespace, stream, group := c.params["tenant"], c.params["namespace"], c.params["stream"], c.params["group"]
+	allowed, grants := false, c.identity.Grants
+	for _, a := range actions {
+		allowed = allowed || grants.AllowedGroup(a, tenant, namespace, stream, group)
+	}
+	if !allowed || grants.Denied(op, auth.KafkaGroupObject, group) {
+		return nil, c.forbid(actions[0], "group:"+tenant+"/"+truncate(namespace)+"/"+truncate(stream)+"/"+truncate(group))
+	}
+	t := c.image.Topic(tenant, namespace, stream)
+	if !isUserStream(t) {
+		return nil, streamNotFound(namespace, stream)
+	}
+	return t, nil
+}
+
+func getQueueSettings(c *call) (response, error) {
+	t, err := queueInPath(c, auth.KafkaDescribeConfigs, auth.GroupConsume, auth.GroupManage)
+	if err != nil {
+		return response{}, err
+	}
+	return ok(queueSettingsOf(c, c.image, t)), nil
+}
+
+func queueSettingsOf(c *call, image *metadata.Image, t *metadata.Topic) apitypes.QueueSettings {
+	limits := func(s metadata.QueueSettings) apitypes.QueueLimits {
+		return apitypes.QueueLimits{
+			MaxAttempts: int64(s.MaxAttempts), MaxInFlight: int64(s.MaxInFlight),
+			VisibilityMs: s.Visibility.Milliseconds(), BackoffMs: s.Backoff.Milliseconds(),
+		}
+	}
+	own := metadata.QueueConfig(image, t, c.params["group"]).QueueSettings()
+	return apitypes.QueueSettings{Overrides: limits(own), Effective: limits(own.Or(c.server.opts.QueueDefaults))}
+}
+
+func patchQueueSettings(c *call) (response, error) {
+	var req apitypes.QueueSettingsPatch
+	if err := c.readBody(&req); err != nil {
+		return response{}, err
+	}
+	t, err := queueInPath(c, auth.KafkaAlterConfigs, auth.GroupManage)
+	if err != nil {
+		return response{}, err
+	}
+	cmd := metadata.SetGroupConfig{Tenant: t.Tenant, Topic: t.ID, Group: c.params["group"]}
+	add := func(name string, p apitypes.LimitPatch) {
+		change := kafkaconfig.ConfigChange{Name: name, Op: kafkaconfig.ConfigDelete}
+		if p.Value != nil {
+			change.Op, change.Value = kafkaconfig.ConfigSet, strconv.FormatInt(*p.Value, 10)
+		}
+		if p.Present {
+			cmd.Changes = append(cmd.Changes, change)
+		}
+	}
+	add(metadata.QueueMaxAttempts, req.MaxAttempts)
+	add(metadata.QueueMaxInFlight, req.MaxInFlight)
+	add(metadata.QueueVisibilityMs, req.VisibilityMs)
+	add(metadata.QueueBackoffMs, req.BackoffMs)
+	if !t.Durable && len(cmd.Changes) > 0 {
+		return response{}, badRequest("the stream is in memory only; a queue requires a durable stream")
+	}
+	if _, err := c.propose(cmd); err != nil {
+		return response{}, err
+	}
+	return ok(queueSettingsOf(c, c.server.opts.Controller.Image(), t)), nil
+}

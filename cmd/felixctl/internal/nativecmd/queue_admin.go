@@ -1,0 +1,189 @@
+package nativecmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+)
+
+// withControlAPI completes a queue command that uses the control API instead of the native protocol.
+func (a *app) withControlAPI(
+	cmd *cobra.Command, work func(context.Context, *cli.ControlClient, []string) error,
+) *cobra.Command {
+	cli.ForServer(cli.ControlServer, cmd)
+	cmd.GroupID, cmd.ValidArgsFunction = "", a.completeStream
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		c, err := a.NewControlClient()
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		return work(cmd.Context(), c, args)
+	}
+	return cmd
+}
+
+// QueueSummary is one entry in the output of "queue ls".
+type QueueSummary struct {
+	Topic        string `json:"topic"`
+	Group        string `json:"group"`
+	Lag          int64  `json:"lag"`
+	OldestUnixMs int64  `json:"oldest_unix_ms,omitempty"`
+	InFlight     int    `json:"in_flight"`
+	DeadLetters  int    `json:"dead_letters"`
+}
+
+// formatAge formats the age of a timestamp, which is 0 if there is none.
+func formatAge(unixMs int64) string {
+	if unixMs == 0 {
+		return "-"
+	}
+	return max(time.Since(time.UnixMilli(unixMs)), 0).Round(time.Second).String()
+}
+
+// queuesOf returns a stream's queues by group.
+func queuesOf(ctx context.Context, c *cli.ControlClient, name cli.StreamName) (map[string]QueueSummary, error) {
+	queues := map[string]QueueSummary{}
+	for g, err := range cli.ListItems[apitypes.QueueGroup](ctx, c, c.StreamPath(name)+"/queue-groups", nil) {
+		if err != nil {
+			return nil, cli.WithOp("list the queues of "+name.String(), err)
+		}
+		q := queues[g.Group]
+		queues[g.Group] = QueueSummary{
+			Topic: name.String(), Group: g.Group, Lag: q.Lag + g.Lag, OldestUnixMs: g.Older(q.OldestUnixMs),
+			InFlight: q.InFlight + g.InFlight, DeadLetters: q.DeadLetters + g.DeadLetters,
+		}
+	}
+	return queues, nil
+}
+
+// selectStreams returns the stream in args, or all durable streams if there is none.
+func (a *app) selectStreams(ctx context.Context, c *cli.ControlClient, args []string) (names []cli.StreamName, _ error) {
+	if len(args) > 0 {
+		name, err := a.ResolveStream(ctx, args[0])
+		return []cli.StreamName{name}, err
+	}
+	for s, err := range cli.ListItems[apitypes.Stream](ctx, c, cli.StreamsPath(c), nil) {
+		if err != nil {
+			return nil, err
+		}
+		if s.Durable && a.Selects(s.Namespace) {
+			names = append(names, cli.StreamName{Namespace: s.Namespace, Stream: s.Stream})
+		}
+	}
+	return names, nil
+}
+
+func (a *app) queueListCommand() *cobra.Command {
+	return a.withControlAPI(&cobra.Command{
+		Use: "ls [STREAM]", Aliases: []string{"list"}, Short: "List queues with their lag, oldest job and dead letters",
+		Long: `List queues, including those of Kafka share groups, with their lag, the age of their oldest job and their
+dead letters. It uses the control API and requires stream.manage.`,
+		Args: cli.OptionalArg, Example: "  felixctl queue ls",
+	}, func(ctx context.Context, c *cli.ControlClient, args []string) error {
+		names, failed := a.selectStreams(ctx, c, args)
+		if failed != nil {
+			return failed
+		}
+		list, lastProgress := a.NewListWriter("TOPIC", "GROUP", "LAG", "OLDEST", "IN-FLIGHT", "DEAD-LETTERS"), time.Now()
+		for i, name := range names {
+			queues, err := queuesOf(ctx, c, name)
+			if ctx.Err() != nil {
+				return ctx.Err()
+			}
+			failed = cmp.Or(failed, err) // list the other streams, and fail at the end
+			for _, group := range slices.Sorted(maps.Keys(queues)) {
+				q := queues[group]
+				if err := list.Add(q, q.Topic, cli.EscapeUnprintable(group), cli.IntOrDash(q.Lag),
+					formatAge(q.OldestUnixMs), strconv.Itoa(q.InFlight), strconv.Itoa(q.DeadLetters)); err != nil {
+					return err
+				}
+			}
+			a.Progressf(&lastProgress, "%d of %d topics", i+1, len(names))
+		}
+		return cmp.Or(list.Finish(), failed)
+	})
+}
+
+// limitFlag is a pflag.Value for a queue's setting: a number or duration, or "default".
+type limitFlag struct {
+	patch      *apitypes.LimitPatch
+	isDuration bool
+}
+
+// Set implements pflag.Value.
+func (f limitFlag) Set(text string) error {
+	if *f.patch = (apitypes.LimitPatch{Present: true}); text == "default" {
+		return nil
+	}
+	n, err := strconv.ParseInt(text, 10, 64)
+	if f.isDuration {
+		var d time.Duration
+		d, err = time.ParseDuration(text)
+		n = d.Milliseconds()
+	}
+	if f.patch.Value = &n; err != nil || n <= 0 {
+		return errors.New("use a positive " + f.Type() + `, or "default"`)
+	}
+	return nil
+}
+
+// String implements pflag.Value.
+func (limitFlag) String() string { return "" }
+
+// Type implements pflag.Value.
+func (f limitFlag) Type() string {
+	if f.isDuration {
+		return "duration"
+	}
+	return "number"
+}
+
+func (a *app) queueSetCommand() *cobra.Command {
+	var patch apitypes.QueueSettingsPatch
+	cmd := a.withControlAPI(&cobra.Command{
+		Use: "set STREAM GROUP", Aliases: []string{"config"}, Short: "Show or change a queue's settings",
+		Long: `Change a queue's settings, or show them if no flag is given. The value "default" removes a setting. The
+settings apply to native workers and Kafka share consumers. Changing them requires group.manage on the queue.`,
+		Args: cli.ExactArgs(2), Example: "  felixctl queue set emails senders --max-attempts 10 --backoff 30s",
+	}, func(ctx context.Context, c *cli.ControlClient, args []string) error {
+		name, err := a.ResolveStream(ctx, args[0])
+		if err != nil {
+			return err
+		}
+		method, body := http.MethodGet, any(nil)
+		if patch != (apitypes.QueueSettingsPatch{}) {
+			method, body = http.MethodPatch, patch
+		}
+		var s apitypes.QueueSettings
+		path := c.StreamPath(name) + cli.JoinPath("queue-groups", args[1], "settings")
+		if err := c.Do(ctx, method, path, body, &s); err != nil {
+			return err
+		}
+		if queues, err := queuesOf(ctx, c, name); err == nil && queues[args[1]].Group == "" {
+			a.Warnf("%s has no queue group %q yet: see felixctl queue ls %[1]s", name, args[1])
+		}
+		var fields [][]string
+		for _, row := range s.Rows() {
+			fields = append(fields, []string{row.Name, fmt.Sprintf("%s, %s", row.Value, row.Source)})
+		}
+		return a.PrintObject(s, fields)
+	})
+	f := cmd.Flags()
+	f.Var(limitFlag{patch: &patch.MaxAttempts}, "max-attempts", "deliveries before a job becomes a dead letter")
+	f.Var(limitFlag{patch: &patch.MaxInFlight}, "max-in-flight", "claimed and delayed jobs in each shard")
+	f.Var(limitFlag{&patch.VisibilityMs, true}, "visibility", "how long a job stays claimed, such as 90s")
+	f.Var(limitFlag{&patch.BackoffMs, true}, "backoff", "delay after a job's first failure; it doubles with each attempt")
+	return cmd
+}
