@@ -9,7 +9,7 @@ replicas: 3
 env: {}
 
 storage:
-  size: 100Gi
+  size: 100Gi # to change it later, see "Grow the disks" in deploy/README.md
   className: "" # empty selects the default class
 
 # Felix derives its memory budget from the memory limit.
@@ -25,6 +25,15 @@ onePodPerMachine: true
 nodeSelector: {}
 tolerations: []
 podAnnotations: {}
+
+# Serves Kafka clients outside Kubernetes, with TLS and SASL, through one LoadBalancer Service for each pod.
+external:
+  enabled: false
+  domain: "" # required; clients reach pod RELEASE-N at RELEASE-N.DOMAIN, which its certificate must include
+  port: 9094
+  sourceRanges: [] # required; the networks of the clients, such as 10.0.0.0/8
+  api: false # also serves the control API and the console, on port 8443
+  annotations: {} # for every Service, such as your cloud's annotation for an internal load balancer
 
 # Only the nodes reach each other's peer port. The lists hold NetworkPolicyPeer objects, and an empty one admits no pod.
 networkPolicy:

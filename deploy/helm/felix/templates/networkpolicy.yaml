@@ -27,6 +27,17 @@ spec:
         - {port: 5000, protocol: TCP}
         - {port: 8443, protocol: TCP}
     {{- end }}
+    {{- if .Values.external.enabled }}
+    - from:
+        {{- range .Values.external.sourceRanges }}
+        - ipBlock: {cidr: {{ quote . }}}
+        {{- end }}
+      ports:
+        - {port: 9094, protocol: TCP}
+        {{- if .Values.external.api }}
+        - {port: 8443, protocol: TCP}
+        {{- end }}
+    {{- end }}
     {{- with .Values.networkPolicy.metrics }}
     - from: {{ toJson . }}
       ports:

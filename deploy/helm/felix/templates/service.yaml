@@ -5,7 +5,7 @@ metadata:
   labels: {{- include "felix.labels" . | nindent 4 }}
 spec:
   clusterIP: None
-  # The nodes must find each other before any of them is ready.
+  # The nodes must find each other before any of them is ready. A node that is still copying also leads shards.
   publishNotReadyAddresses: true
   selector: {{- include "felix.labels" . | nindent 4 }}
   ports:

@@ -56,12 +56,21 @@ spec:
             # Native clients follow redirects only to IP addresses.
             - name: FELIX_CLIENT_ADVERTISE_ADDR
               value: $(POD_IP):5000
+            {{- if .Values.external.enabled }}
+            - name: FELIX_KAFKA_LISTENERS
+              value: EXTERNAL://:9094
+            - name: FELIX_KAFKA_ADVERTISED_LISTENERS
+              value: EXTERNAL://$(POD_NAME).{{ .Values.external.domain }}:{{ .Values.external.port }}
+            {{- end }}
             {{- range $name, $value := .Values.env }}
             - name: {{ $name }}
               value: {{ quote $value }}
             {{- end }}
           ports:
             - {name: kafka, containerPort: 9092}
+            {{- if .Values.external.enabled }}
+            - {name: kafka-external, containerPort: 9094}
+            {{- end }}
             - {name: native, containerPort: 5000, protocol: UDP}
             - {name: native-tcp, containerPort: 5000, protocol: TCP}
             - {name: api, containerPort: 8443}
