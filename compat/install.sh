@@ -127,6 +127,11 @@ if ! PATH=$PWD/.cache/deploy/bin:$PATH hash helm docker-compose 2>/dev/null; the
   rm -rf .cache/deploy
   micromamba create -q -y -p "$PWD/.cache/deploy" --override-channels -c conda-forge kubernetes-helm=4 docker-compose=5
 fi
+if [ ! -x .cache/podman/bin/podman ]; then
+  rm -rf .cache/podman
+  micromamba create -q -y -p "$PWD/.cache/podman" --override-channels -c conda-forge \
+    podman=5 crun aardvark-dns actionlint
+fi
 # Unpack promtool, because installing Debian 12's package would start a server. Later releases package it separately.
 if ! PATH=$PWD/.cache/deploy/bin:$PATH hash promtool 2>/dev/null; then
   [ -n "$apt_updated" ] || apt-get update -qq

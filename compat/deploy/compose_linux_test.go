@@ -67,7 +67,7 @@ func testCompose(t *testing.T, file string) {
 	})
 	for name := range nodes {
 		s := project.Services[name]
-		s.Entrypoint = s.Healthcheck.Test[1:]
+		s.Entrypoint, s.Command = s.Healthcheck.Test[1:], nil
 		await(t, "", e.argv(s.container(e))...)
 	}
 	config := e.volume("config")

@@ -30,7 +30,8 @@ func TestMain(m *testing.M) {
 	if cmp.Or(os.Getenv("PEER"), "felix") != "felix" {
 		return
 	}
-	path := filepath.Join(harness.ModuleDir(), ".cache/deploy/bin") + ":" + os.Getenv("PATH") + ":/usr/sbin"
+	cache := filepath.Join(harness.ModuleDir(), ".cache")
+	path := cache + "/deploy/bin:" + cache + "/podman/bin:" + os.Getenv("PATH") + ":/usr/sbin"
 	if err := cmp.Or(netns.Isolate(), os.Setenv("PATH", path), os.Setenv("NO_PROXY", "*")); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)

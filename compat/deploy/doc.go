@@ -1,2 +1,3 @@
-// Package deploy tests the files in the repository's deploy directory without a container engine.
+// Package deploy tests the files in the repository's deploy directory. TestImage uses Podman and needs root. The
+// other tests need no container engine.
 package deploy

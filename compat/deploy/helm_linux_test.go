@@ -17,7 +17,12 @@ import (
 	"github.com/felixlog/felix/compat/harness/netns"
 )
 
-const chart = deployDir + "helm/felix"
+const (
+	chart          = deployDir + "helm/felix"
+	externalDomain = "kafka.example.com"
+	externalAccess = "--set=external.enabled=true,external.port=443,external.sourceRanges={10.0.0.0/8}," +
+		"external.domain=" + externalDomain
+)
 
 type statefulSet struct {
 	Replicas    int
@@ -59,9 +64,9 @@ type httpGet struct {
 
 func (g httpGet) url(ip string) string { return fmt.Sprintf("http://%s:%d%s", ip, g.Port, g.Path) }
 
-func renderChart(t *testing.T) (set statefulSet) {
+func renderChart(t *testing.T, values string) (set statefulSet) {
 	var doc struct{ Spec any }
-	rendered := run(t, "helm", "template", "felix", chart, "--set=image=felix,env.FELIX_LOG_FORMAT=json",
+	rendered := run(t, "helm", "template", "felix", chart, "--set=image=felix,env.FELIX_LOG_FORMAT=json", values,
 		"--kube-version=1.30.0", "--show-only=templates/statefulset.yaml")
 	check(t, yaml.Unmarshal([]byte(rendered), &doc))
 	text, err := json.Marshal(doc.Spec) // JSON field names match without regard to case
@@ -106,8 +111,8 @@ func (p podSpec) container(e *engine, name, ip string) container {
 
 func TestHelmChart(t *testing.T) {
 	run(t, "helm", "lint", "--strict", chart, "--set=image=felix,podMonitor.enabled=true,podMonitor.labels.a=b",
-		"--set=storage.className=fast,onePodPerMachine=false")
-	e, set := newEngine(t), renderChart(t)
+		"--set=storage.className=fast,onePodPerMachine=false,external.annotations.a=b", externalAccess)
+	e, set := newEngine(t), renderChart(t, "--set=external.enabled=false")
 	hosts := regexp.MustCompile(`(?m)^felix init (.*)`).FindStringSubmatch(read(t, deployDir+"README.md"))[1]
 	ctl, spec := e.provision(strings.Fields(hosts)...), set.Template.Spec
 	ip := func(i int) string { return fmt.Sprint(netns.Subnet, 20+i) }
@@ -136,16 +141,98 @@ func TestHelmChart(t *testing.T) {
 	await(t, "  healthy", e.argv(ctl, "--controlplane-url", "https://localhost:8443", "cluster", "status")...)
 }
 
+type serviceSpec struct {
+	PublishNotReadyAddresses bool `yaml:"publishNotReadyAddresses"`
+	Selector                 map[string]string
+	Ports                    []struct {
+		Port       string
+		TargetPort string `yaml:"targetPort"`
+	}
+}
+
+// renderServices returns the Services by the pod that they select. The one for all pods has the key "".
+func renderServices(t *testing.T, values string) map[string]serviceSpec {
+	services := map[string]serviceSpec{}
+	for text := range strings.SplitSeq(run(t, "helm", "template", "felix", chart, "--set=image=felix", values), "---") {
+		if strings.Contains(text, "\nkind: Service\n") {
+			var doc struct{ Spec serviceSpec }
+			check(t, yaml.Unmarshal([]byte(text), &doc))
+			services[doc.Spec.Selector["statefulset.kubernetes.io/pod-name"]] = doc.Spec
+		}
+	}
+	return services
+}
+
+func TestHelmServicesIncludeUnreadyPods(t *testing.T) {
+	for values, want := range map[string]int{"--set=replicas=3": 1, externalAccess + ",replicas=4": 5} {
+		services := renderServices(t, values)
+		if len(services) != want {
+			t.Errorf("with %s: got %d Services, want %d", values, len(services), want)
+		}
+		for pod, s := range services {
+			if !s.PublishNotReadyAddresses {
+				t.Errorf("the Service for %q omits pods that are not ready", pod)
+			}
+		}
+	}
+}
+
+func TestHelmExternalAccessNeedsDomainAndSources(t *testing.T) {
+	for _, value := range []string{"domain=a", "sourceRanges[0]=10.0.0.0/8"} {
+		expectFailure(t, "external access needs",
+			"helm template felix "+chart+" '--set=image=felix,external.enabled=true,external."+value+"'")
+	}
+}
+
+func TestHelmExternalAccess(t *testing.T) {
+	e, set, services := newEngine(t), renderChart(t, externalAccess), renderServices(t, externalAccess)
+	// The guide runs felix init a second time, to add the external names to the certificates.
+	var ctl container
+	guide := strings.NewReplacer("\\\n", "", "'", "").Replace(read(t, deployDir+"README.md"))
+	for _, m := range regexp.MustCompile(`(?m)^felix init (.*)`).FindAllStringSubmatch(guide, -1) {
+		ctl = e.provision(strings.Fields(m[1])...)
+	}
+	var hosts []byte
+	for i := range set.Replicas {
+		name, ip, loadBalancer := fmt.Sprint("felix-", i), fmt.Sprint(netns.Subnet, 30+i), fmt.Sprint("127.0.1.", 1+i)
+		e.addHost(name+"."+set.ServiceName+".default.svc", ip)
+		e.start(set.Template.Spec.container(e, name, ip))
+		for _, p := range services[name].Ports {
+			forward(t, loadBalancer+":"+p.Port, ip+":"+p.TargetPort)
+		}
+		hosts = fmt.Appendln(hosts, loadBalancer, name+"."+externalDomain)
+	}
+	await(t, "  healthy", e.argv(ctl, "cluster", "status")...)
+	await(t, "", e.argv(ctl, "stream", "create", "orders", "--shards=3")...)
+
+	// kcat can resolve only the external names, and verifies them.
+	config := e.volume("workstation")
+	check(t, os.WriteFile(config+"/hosts", hosts, 0o644))
+	run(t, "mount", "--bind", config+"/hosts", "/etc/hosts")
+	defer run(t, "umount", "/etc/hosts")
+	kcat := "kcat -b felix-0." + externalDomain + ":443 -t orders -X security.protocol=SASL_SSL " +
+		"-X ssl.endpoint.identification.algorithm=https -X ssl.ca.location=" + config + "/ca.pem " +
+		"-X sasl.mechanism=PLAIN -X sasl.username=admin -X sasl.password=$(cat " + config + "/admin.secret)"
+	sh(t, "for p in 0 1 2; do echo $p | "+kcat+" -P -p $p; done")
+	expectOutput(t, "0\n1\n2\n", kcat+" -C -c 3 | sort")
+}
+
 func TestHelmNetworkPolicy(t *testing.T) {
 	const (
 		nodes     = "[map[podSelector:map[matchLabels:map[app.kubernetes.io/instance:felix app.kubernetes.io/name:felix]]]]"
 		anyPod    = "[map[namespaceSelector:map[]]]"
 		neighbors = "[map[podSelector:map[]]]"
+		outside   = "[map[ipBlock:map[cidr:10.0.0.0/8]]]"
+		closed    = `networkPolicy={"clients":[],"metrics":[]}`
+		external  = closed + `,external={"enabled":true,"domain":"a","sourceRanges":["10.0.0.0/8"]}`
 	)
 	for values, want := range map[string]map[int]string{
-		`{}`: {5001: nodes, 5000: nodes + nodes + anyPod + anyPod, 9092: anyPod, 8443: anyPod, 8080: neighbors},
-
-		`{"clients":[],"metrics":[]}`: {5001: nodes, 5000: nodes + nodes},
+		`networkPolicy={}`: {
+			5001: nodes, 5000: nodes + nodes + anyPod + anyPod, 9092: anyPod, 8443: anyPod, 8080: neighbors,
+		},
+		closed:                          {5001: nodes, 5000: nodes + nodes},
+		external:                        {5001: nodes, 5000: nodes + nodes, 9094: outside},
+		external + ",external.api=true": {5001: nodes, 5000: nodes + nodes, 9094: outside, 8443: outside},
 	} {
 		var policy struct {
 			Spec struct {
@@ -155,7 +242,7 @@ func TestHelmNetworkPolicy(t *testing.T) {
 				}
 			}
 		}
-		rendered := run(t, "helm", "template", "felix", chart, "--set=image=felix", "--set-json=networkPolicy="+values,
+		rendered := run(t, "helm", "template", "felix", chart, "--set=image=felix", "--set-json="+values,
 			"--show-only=templates/networkpolicy.yaml")
 		check(t, yaml.Unmarshal([]byte(rendered), &policy))
 		sources := map[int]string{}

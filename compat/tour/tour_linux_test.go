@@ -39,6 +39,7 @@ start() {
   until [[ -e ready ]]; do kill -0 $node; sleep 0.05; done
 }
 make() { case $1 in run) start serve ;; cluster) start cluster --nodes 3 ;; test) ;; *) false ;; esac; }
+docker() { :; } # compat/deploy runs the container
 hello() {
   HOME=$BUILD_HOME go -C "$ROOT" build -o "$PWD/hello" "$PWD/hello.go"
   ./hello >hello.log 2>&1 &

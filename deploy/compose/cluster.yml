@@ -7,6 +7,12 @@ x-container: &container
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
 
+# These containers run no node, so they need neither the image's health check nor its data volume.
+x-tool: &tool
+  <<: *container
+  healthcheck: {disable: true}
+  tmpfs: [/var/lib/felix]
+
 x-node: &node
   <<: *container
   # Naming the file makes a missing mount an error. Without it, the image would run an open development node.
@@ -27,7 +33,7 @@ x-config: &config {type: volume, source: config, target: /etc/felix, read_only: 
 services:
   # Writes the configuration and secrets once. Later runs renew the certificates.
   init:
-    <<: *container
+    <<: *tool
     command:
       - init
       - --dir=/etc/felix
@@ -77,7 +83,7 @@ services:
         ipv4_address: ${SUBNET:-172.28.3}.13
 
   felixctl:
-    <<: *container
+    <<: *tool
     profiles: [tools]
     entrypoint: [felixctl, --config=/etc/felix/felixctl.toml]
     volumes: ["config:/etc/felix:ro"]

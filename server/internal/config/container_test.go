@@ -134,3 +134,15 @@ func FuzzKafkaListenerVariables(f *testing.F) {
 		}
 	})
 }
+
+func TestKafkaEquivalentsAreDocumented(t *testing.T) {
+	page, err := os.ReadFile("../../../docs/reference/server-properties.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for config, setting := range kafkaEquivalents {
+		if row := "| `" + config + "` | `" + setting + "`"; !strings.Contains(string(page), row) {
+			t.Errorf("the page lacks the row %s |", row)
+		}
+	}
+}
