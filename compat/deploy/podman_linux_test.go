@@ -13,7 +13,7 @@ import (
 	"github.com/felixlog/felix/compat/harness/netns"
 )
 
-// podmanConfig lets Podman run without systemd, also inside another container. Its argument is the installation prefix.
+// podmanConfig lets Podman run without systemd, even in a container. Its argument is the installation prefix.
 const podmanConfig = `[engine]
 runtime = "crun"
 runtimes = {crun = ["%[1]s/bin/crun"]}
