@@ -22,6 +22,7 @@ helper_binaries_dir = ["%[1]s/lib/podman", "%[1]s/libexec/podman", "%[1]s/bin"]
 cgroup_manager = "cgroupfs"
 events_logger = "file"
 lock_type = "file"
+exit_command_delay = 0 # by default, a process outlives each exec by five minutes
 
 [network]
 firewall_driver = "nftables"
