@@ -35,6 +35,9 @@ func (c *Coordinator) List(tenant string, incarnation uint64, yield func(Listing
 }
 
 func (e *groupEntry) listing() Listing {
+	if e.share != nil {
+		return Listing{Group: e.key.Group, ProtocolType: shareType, State: e.share.State(), Type: shareType}
+	}
 	if e.consumer != nil {
 		return Listing{Group: e.key.Group, ProtocolType: consumerType, State: e.consumer.State(), Type: "consumer"}
 	}
@@ -49,6 +52,9 @@ func (c *Coordinator) Describe(k Key) (Description, error) {
 		if e == nil {
 			return ErrGroupNotFound
 		}
+		if e.share != nil {
+			return errShareGroup
+		}
 		if e.consumer != nil {
 			return errNotClassicGroup
 		}
@@ -59,7 +65,7 @@ func (c *Coordinator) Describe(k Key) (Description, error) {
 }
 
 // Delete deletes an empty group and its committed offsets, and calls done once the deletion is committed. It fails
-// with ErrGroupNotFound, ErrNonEmptyGroup or a write error.
+// with ErrGroupNotFound, ErrNonEmptyGroup or a write error. Use ChangeShare for a share group.
 func (c *Coordinator) Delete(k Key, done func(error)) {
 	err := c.do(k, func(s *shard) error {
 		e := s.findLocked(k)
@@ -68,6 +74,9 @@ func (c *Coordinator) Delete(k Key, done func(error)) {
 		}
 		if !e.empty() {
 			return ErrNonEmptyGroup
+		}
+		if e.share != nil {
+			return ErrNotAvailable // it was created or loaded after the caller checked the type, so the client retries
 		}
 		s.deleteGroupLocked(e)
 		s.tx.Reply(func(err error) { done(clientError(err)) })

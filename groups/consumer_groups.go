@@ -61,14 +61,17 @@ func (c *Coordinator) ConsumerHeartbeat(r *ConsumerHeartbeatRequest, done func(C
 }
 
 func (c *Coordinator) validateHeartbeat(r *ConsumerHeartbeatRequest) error {
-	tooLong := func(s string) bool { return len(s) > maxNameBytes }
-	switch {
-	case strings.TrimSpace(r.Group) == "":
+	if strings.TrimSpace(r.Group) == "" {
 		return errcode.Newf(errcode.InvalidRequest, "the group id must not be empty")
-	case slices.ContainsFunc(append([]string{r.Group, r.ID, r.InstanceID, r.RackID}, r.Topics...), tooLong):
+	}
+	return cmp.Or(checkNames(r.Group, r.ID, r.InstanceID, r.RackID), checkNames(r.Topics...), r.Validate())
+}
+
+func checkNames(names ...string) error {
+	if slices.ContainsFunc(names, func(s string) bool { return len(s) > maxNameBytes }) {
 		return errcode.Newf(errcode.InvalidRequest, "names must not exceed %d bytes", maxNameBytes)
 	}
-	return r.Validate()
+	return nil
 }
 
 // matchRegex sets r.Match if the member's regex subscription is new or out of date. Matching scans all of the
@@ -103,6 +106,9 @@ func (s *shard) consumerHeartbeatLocked(r *ConsumerHeartbeatRequest, done func(C
 	e, err := s.getOrCreateLocked(r.Key, r.User)
 	if err != nil {
 		return err
+	}
+	if e.share != nil {
+		return errShareGroup
 	}
 	res, err := s.stepHeartbeatLocked(e, &r.Heartbeat)
 	s.applyEffectsLocked(e, &effects{})
@@ -141,8 +147,11 @@ func (c *Coordinator) consumerEnv(e *groupEntry, now time.Time) *consumer.Env {
 	}
 }
 
-// checkCommit validates an offset commit to a group of either type.
+// checkCommit validates an offset commit to a group of any type.
 func (e *groupEntry) checkCommit(now time.Time, r *CommitRequest) error {
+	if e.share != nil {
+		return errShareGroup
+	}
 	if e.consumer == nil {
 		return e.g.checkCommit(now, r.MemberID, r.InstanceID, r.Generation)
 	}
@@ -177,6 +186,9 @@ func (c *Coordinator) DescribeConsumer(k Key) (ConsumerDescription, error) {
 		e := s.findLocked(k)
 		if e == nil {
 			return ErrGroupNotFound
+		}
+		if e.share != nil {
+			return errShareGroup
 		}
 		g := e.consumer
 		if g == nil {

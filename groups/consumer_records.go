@@ -51,20 +51,22 @@ func (s *shard) dropConsumerLocked(e *groupEntry) {
 	e.consumer = nil
 }
 
-// replayConsumer keeps the latest record of a member or of the header for restoreConsumer.
-func (e *groupEntry) replayConsumer(member string, value []byte) {
+// memberRecords holds the latest replayed records of a consumer or share group, by member ID. The header has ID "".
+type memberRecords map[string][]byte
+
+func (r *memberRecords) replay(member string, value []byte) {
 	if value == nil {
-		delete(e.consumerRecords, member)
+		delete(*r, member)
 		return
 	}
-	if e.consumerRecords == nil {
-		e.consumerRecords = map[string][]byte{}
+	if *r == nil {
+		*r = memberRecords{}
 	}
-	e.consumerRecords[member] = bytes.Clone(value)
+	(*r)[member] = bytes.Clone(value)
 }
 
 // restoreConsumer builds a consumer group from its replayed records.
-func restoreConsumer(env *consumer.Env, records map[string][]byte) (*consumer.Group, error) {
+func restoreConsumer(env *consumer.Env, records memberRecords) (*consumer.Group, error) {
 	header, err := parseConsumerHeader(records[""])
 	if err != nil {
 		return nil, err

@@ -1,6 +1,7 @@
 // Package groups implements the coordinator for Kafka's consumer groups: membership, rebalances, assignments
 // and committed offsets. This comment describes the classic protocol; see package consumer for KIP-848. Both types of
 // group share one ID space, and a group keeps its offsets when it changes type.
+// Share groups (package share) are in the same ID space, but have no offsets here and never change type.
 //
 // Each group is a pure state machine with no clock, lock, goroutine or I/O. A step takes the current time and
 // produces responses, deadlines and write requests as values. The [Coordinator] drives the state machines and stores

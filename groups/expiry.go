@@ -60,6 +60,10 @@ func (s *shard) expireGroupLocked(e *groupEntry) {
 	if e.removed || s.hasPendingLocked(e) || s.txns.offsets[e.key] != nil {
 		return
 	}
+	if e.share != nil {
+		s.expireShareLocked(e)
+		return
+	}
 	expired := s.expiredOffsetsLocked(e, s.tx.Now())
 	s.c.metrics.offsetsExpired.Add(float64(len(expired)))
 	if len(expired) == len(e.offsets) && e.idle() {

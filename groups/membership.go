@@ -20,6 +20,9 @@ func (c *Coordinator) Join(r *JoinRequest, done func(*JoinResult)) {
 		if err != nil {
 			return err
 		}
+		if e.share != nil {
+			return ErrInconsistentProtocol
+		}
 		if e.consumer != nil {
 			if !e.empty() {
 				return s.joinConsumerLocked(e, r, done)

@@ -288,6 +288,9 @@ func (s *shard) deleteOffsetsLocked(k Key, list []TopicPartition, done func(erro
 	if e == nil {
 		return ErrGroupNotFound
 	}
+	if e.share != nil {
+		return errShareGroup
+	}
 	if err := checkOffsetKeys(k, len(list)); err != nil {
 		return err
 	}

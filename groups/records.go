@@ -38,6 +38,7 @@ const (
 	kindConsumer = 8 // the header or a member of a consumer group
 
 	kindTxnOffset = 16 // an offset in an open transaction
+	kindShare     = 32 // the header or a member of a share group
 )
 
 // Limits on the lengths in a decoded record. They are far above anything that the coordinator accepts.
@@ -108,7 +109,7 @@ func appendTxnOffsetKey(dst []byte, k Key, topic ids.TopicID, partition int32, p
 type recordKey struct {
 	kind      byte
 	groupID   []byte // encoded by appendGroupID
-	member    []byte // empty for the header of a consumer group
+	member    []byte // empty for the header of a consumer or share group
 	topic     ids.TopicID
 	partition int32
 	producer  int64
@@ -119,7 +120,7 @@ func parseKey(b []byte) (k recordKey, err error) {
 	if len(b) < 2 {
 		return k, errBadRecord
 	}
-	knownKind := slices.Contains([]byte{kindGroup, kindOffset, kindUser, kindConsumer, kindTxnOffset}, b[1])
+	knownKind := slices.Contains([]byte{kindGroup, kindOffset, kindUser, kindConsumer, kindTxnOffset, kindShare}, b[1])
 	if !knownKind || b[0] != keyVersion && b[0] != incarnationKeyVersion {
 		return k, errUnknownRecord
 	}
@@ -131,7 +132,7 @@ func parseKey(b []byte) (k recordKey, err error) {
 		r.incarnation()
 	}
 	k.groupID = b[2 : len(b)-len(r.b)]
-	if k.kind == kindConsumer {
+	if k.kind == kindConsumer || k.kind == kindShare {
 		k.member = r.bytes(maxStoredName)
 	}
 	if k.kind == kindOffset || k.kind == kindTxnOffset {

@@ -163,6 +163,7 @@ func FuzzParseKey(f *testing.F) {
 		f.Add(appendGroupKey(nil, k))
 		f.Add(appendOffsetKey(nil, k, topicA, 3))
 		f.Add(appendConsumerKey(nil, k, "m1"))
+		f.Add(appendShareKey(nil, k, "m1"))
 		f.Add(appendTxnOffsetKey(nil, k, topicA, 3, 24))
 	}
 	f.Add([]byte{1, 2, 0x80})
@@ -183,6 +184,10 @@ func FuzzParseKey(f *testing.F) {
 			encoded = appendOffsetKey(nil, group, k.topic, k.partition)
 		case kindConsumer:
 			encoded = appendConsumerKey(nil, group, string(k.member))
+		case kindShare:
+			encoded = appendShareKey(nil, group, string(k.member))
+		case kindUser:
+			encoded = appendUserKey(nil, group)
 		case kindTxnOffset:
 			encoded = appendTxnOffsetKey(nil, group, k.topic, k.partition, k.producer)
 		default:

@@ -9,6 +9,7 @@ import (
 )
 
 // Release deletes a shard's groups that are charged to r.Owner, with their offsets, and waits for the commit.
+// The queues of a share group have their own owners, and are released with the other queues.
 func (c *Coordinator) Release(ctx context.Context, id ids.ShardID, r *budget.Release) error {
 	owned := func(e *groupEntry) bool { return e != nil && r.Selects(e.key.Tenant, e.account.user) }
 	list := func(s *shard) (keys []Key) {

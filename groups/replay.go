@@ -39,11 +39,13 @@ func (s *shard) Apply(tx *projection.Tx, r *projection.Record) error {
 	case k.kind == kindUser:
 		err = s.replayUser(e, r.Value)
 	case k.kind == kindConsumer:
-		e.replayConsumer(string(k.member), r.Value)
+		e.consumerRecords.replay(string(k.member), r.Value)
+	case k.kind == kindShare:
+		e.shareRecords.replay(string(k.member), r.Value)
 	default:
 		e.hasRecord, e.replayed = r.Value != nil, append(e.replayed[:0], r.Value...)
 	}
-	if tx == nil && !e.hasRecord && !e.hasUserRecord && len(e.consumerRecords) == 0 && len(e.offsets) == 0 {
+	if tx == nil && !e.hasRecord && !e.hasUserRecord && len(e.consumerRecords)+len(e.shareRecords)+len(e.offsets) == 0 {
 		s.removeLocked(e)
 	}
 	return err
@@ -111,7 +113,13 @@ func (s *shard) restoreGroups(now time.Time) error {
 				return fmt.Errorf("consumer group %q of tenant %q: %w", e.key.Group, e.key.Tenant, err)
 			}
 		}
-		e.replayed, e.consumerRecords = nil, nil
+		if len(e.shareRecords) > 0 {
+			var err error
+			if e.share, err = restoreShare(s.c.shareEnv(e, now), e.shareRecords); err != nil {
+				return fmt.Errorf("share group %q of tenant %q: %w", e.key.Group, e.key.Tenant, err)
+			}
+		}
+		e.replayed, e.consumerRecords, e.shareRecords = nil, nil, nil
 	}
 	return nil
 }

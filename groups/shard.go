@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/groups/share"
 	"github.com/felixlog/felix/internal/deadline"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica"
@@ -52,14 +53,40 @@ type groupEntry struct {
 
 	// consumer is set while the group uses the consumer protocol. g is then empty and has no record.
 	consumer        *consumer.Group
-	consumerRecords map[string][]byte // by member ID, until Start decodes them
+	consumerRecords memberRecords // until Start decodes them
+
+	// share is set for a share group, which never changes type. g is then empty, and there are no offsets.
+	share        *share.Group
+	shareRecords memberRecords // until Start decodes them
 
 	timeout deadline.Entry[groupEntry] // in shard.deadlines
 }
 
-// empty reports whether the group, of either type, is in the Empty state.
+// assignedGroup is a consumer group or a share group, whose partitions the coordinator assigns.
+type assignedGroup interface {
+	Size() int
+	Bytes() int
+	Deadline() time.Time
+	Expire(now time.Time) int
+}
+
+// assigned returns nil for a classic group.
+func (e *groupEntry) assigned() assignedGroup {
+	switch {
+	case e.consumer != nil:
+		return e.consumer
+	case e.share != nil:
+		return e.share
+	}
+	return nil
+}
+
+// empty reports whether the group, of any type, is in the Empty state.
 func (e *groupEntry) empty() bool {
-	return e.g.state == stateEmpty && (e.consumer == nil || e.consumer.Size() == 0)
+	if g := e.assigned(); g != nil {
+		return g.Size() == 0
+	}
+	return e.g.state == stateEmpty
 }
 
 // idle reports whether the group has no members, pending member IDs or pending writes of its record.
@@ -75,7 +102,7 @@ func (s *shard) hasPendingLocked(e *groupEntry) bool {
 
 // storedLocked reports whether the log has, or may soon have, records for e.
 func (s *shard) storedLocked(e *groupEntry) bool {
-	return e.hasRecord || e.hasUserRecord || e.consumer != nil || len(e.offsets) > 0 || s.hasPendingLocked(e)
+	return e.hasRecord || e.hasUserRecord || e.assigned() != nil || len(e.offsets) > 0 || s.hasPendingLocked(e)
 }
 
 // respondLocked sends responses after the lock is released.
@@ -168,9 +195,12 @@ func (s *shard) applyEffectsLocked(e *groupEntry, fx *effects) {
 			s.downgradeLocked(e)
 		}
 	}
+	if e.share != nil {
+		s.queueShareChangesLocked(e)
+	}
 	bytes := e.g.bytes
 	at, due := e.g.deadline()
-	if g := e.consumer; g != nil {
+	if g := e.assigned(); g != nil {
 		bytes, at, due = g.Bytes(), g.Deadline(), g.Size() > 0
 	}
 	e.setMemoryUsageLocked(bytes)
@@ -197,8 +227,8 @@ func (s *shard) Tick(tx *projection.Tx) {
 	}
 	for _, e := range expired {
 		var fx effects
-		if e.consumer != nil {
-			s.c.metrics.memberTimeouts.Add(float64(e.consumer.Expire(tx.Now())))
+		if g := e.assigned(); g != nil {
+			s.c.metrics.memberTimeouts.Add(float64(g.Expire(tx.Now())))
 		} else {
 			e.g.expire(tx.Now(), &fx)
 		}

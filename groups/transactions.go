@@ -104,7 +104,7 @@ func (s *shard) checkTxnCommitLocked(r *TxnCommitRequest, markers uint64) error 
 		return ErrIllegalGeneration
 	case e == nil && !s.c.admitGroup(a, r.Key):
 		return ErrTooManyGroups
-	case e != nil && (r.Generation >= 0 || r.MemberID != ""):
+	case e != nil && (r.Generation >= 0 || r.MemberID != "" || e.share != nil):
 		err := e.checkCommit(s.tx.Now(), &r.CommitRequest)
 		if errcode.Of(err) == errcode.StaleMemberEpoch { // producers do not know this code
 			return ErrIllegalGeneration

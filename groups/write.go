@@ -68,6 +68,11 @@ func (s *shard) deleteGroupLocked(e *groupEntry) {
 			s.tx.Put(appendUserKey(nil, e.key), nil)
 		}
 		s.dropConsumerLocked(e)
+		if e.share != nil {
+			for _, id := range append(e.share.MemberIDs(), "") {
+				s.queueShareLocked(e, id, nil)
+			}
+		}
 		s.tx.ReloadIfRejected()
 	}
 	for _, tp := range s.txns.partitions(e.key) {

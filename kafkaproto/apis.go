@@ -141,8 +141,16 @@ func groupAPIs() []api {
 		{key: 47, name: "OffsetDelete", min: 0, max: 0, flexible: noVersion, handle: handleOffsetDelete},
 		{key: 68, name: "ConsumerGroupHeartbeat", min: 0, max: 1, flexible: 0, handle: handleConsumerGroupHeartbeat},
 		{key: 69, name: "ConsumerGroupDescribe", min: 0, max: 1, flexible: 0, handle: handleConsumerGroupDescribe},
+		{key: 76, name: "ShareGroupHeartbeat", min: 1, max: 1, flexible: 0, handle: handleShareGroupHeartbeat},
+		{key: 77, name: "ShareGroupDescribe", min: 1, max: 1, flexible: 0, handle: handleShareGroupDescribe},
 		{key: 78, name: "ShareFetch", min: 1, max: 2, flexible: 0, handle: handleShareFetch},
 		{key: 79, name: "ShareAcknowledge", min: 1, max: 2, flexible: 0, handle: handleShareAcknowledge},
+		{
+			key: 90, name: "DescribeShareGroupOffsets", min: 0, max: 1, flexible: 0,
+			handle: handleDescribeShareGroupOffsets,
+		},
+		{key: 91, name: "AlterShareGroupOffsets", min: 0, max: 0, flexible: 0, handle: handleAlterShareGroupOffsets},
+		{key: 92, name: "DeleteShareGroupOffsets", min: 0, max: 0, flexible: 0, handle: handleDeleteShareGroupOffsets},
 	}
 }
 

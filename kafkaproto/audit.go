@@ -73,7 +73,7 @@ func (c *call) isChange() bool {
 	case kmsg.CreateTopics, kmsg.CreatePartitions, kmsg.AlterConfigs, kmsg.IncrementalAlterConfigs, kmsg.AlterClientQuotas:
 		return !reflect.ValueOf(c.req).Elem().FieldByName("ValidateOnly").Bool()
 	case kmsg.DeleteTopics, kmsg.DeleteRecords, kmsg.DeleteGroups, kmsg.OffsetDelete, kmsg.ElectLeaders,
-		kmsg.AlterPartitionAssignments, kmsg.WriteTxnMarkers:
+		kmsg.AlterPartitionAssignments, kmsg.WriteTxnMarkers, kmsg.AlterShareGroupOffsets, kmsg.DeleteShareGroupOffsets:
 		return true
 	default:
 		return false
@@ -119,7 +119,8 @@ type responseItem struct {
 
 // objectFields maps the response fields that name a resource to the prefix of its name in the audit log.
 var objectFields = map[string]string{
-	"Group": "group:", "Key": "group:", "Topic": "topic:", "ResourceName": "config:", "User": metadata.UserPrefix,
+	"Group": "group:", "GroupID": "group:", "Key": "group:",
+	"Topic": "topic:", "ResourceName": "config:", "User": metadata.UserPrefix,
 }
 
 // walk visits the struct v and the structs in its slices. item describes the enclosing struct.

@@ -81,6 +81,7 @@ type Groups interface {
 	groupMembers
 	groupOffsets
 	groupAdmin
+	shareGroups
 }
 
 // groupMembers is the membership and rebalancing part of Groups.
@@ -110,6 +111,14 @@ type groupAdmin interface {
 	Describe(k groups.Key) (groups.Description, error)
 	DescribeConsumer(k groups.Key) (groups.ConsumerDescription, error)
 	Delete(k groups.Key, done func(error))
+}
+
+// shareGroups is the part of Groups for share groups.
+type shareGroups interface {
+	ShareHeartbeat(r *groups.ShareHeartbeatRequest, done func(groups.ConsumerHeartbeatResult))
+	DescribeShare(k groups.Key) (groups.ShareDescription, error)
+	ShareTopics(k groups.Key) ([]ids.TopicID, error)
+	ChangeShare(r *groups.ShareChange) error
 }
 
 // brokerAdapter adapts a broker and its parts to the backend and adminBackend interfaces.

@@ -16,6 +16,9 @@ import (
 //
 // A group without members is deleted together with its offsets. The response has one result per distinct group and is
 // sent when all deletions are durable.
+//
+// Differences from Kafka: deleting a share group also requires Read on its topics, because native workers may use the
+// queues that it deletes.
 
 func handleDeleteGroups(c *call) {
 	req := c.req.(*kmsg.DeleteGroupsRequest)
@@ -33,6 +36,9 @@ func handleDeleteGroups(c *call) {
 		out.Group = name
 		key, err := c.authorizeGroup(name, broker.GroupManage)
 		if err != nil {
+			out.ErrorCode = c.errorCode(err)
+		} else if _, err := c.srv.opts.Groups.ShareTopics(key); err == nil {
+			_, err = deleteQueues(c, &groups.ShareChange{Key: key, Kind: groups.DeleteShareGroup})
 			out.ErrorCode = c.errorCode(err)
 		} else {
 			keys, indexes = append(keys, key), append(indexes, len(resp.Groups))

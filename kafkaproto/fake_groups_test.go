@@ -117,6 +117,20 @@ func (*fakeGroups) ConsumerHeartbeat(_ *groups.ConsumerHeartbeatRequest, done fu
 
 func (*fakeGroups) CheckMemberEpoch(groups.Key, string, int32) error { return nil }
 
+func (*fakeGroups) ShareHeartbeat(_ *groups.ShareHeartbeatRequest, done func(groups.ConsumerHeartbeatResult)) {
+	done(groups.ConsumerHeartbeatResult{Err: groups.ErrGroupNotFound})
+}
+
+func (*fakeGroups) DescribeShare(groups.Key) (groups.ShareDescription, error) {
+	return groups.ShareDescription{}, groups.ErrGroupNotFound
+}
+
+func (*fakeGroups) ShareTopics(groups.Key) ([]ids.TopicID, error) {
+	return nil, groups.ErrGroupNotFound
+}
+
+func (*fakeGroups) ChangeShare(*groups.ShareChange) error { return groups.ErrGroupNotFound }
+
 func (*fakeGroups) DescribeConsumer(groups.Key) (groups.ConsumerDescription, error) {
 	return groups.ConsumerDescription{}, groups.ErrGroupNotFound
 }

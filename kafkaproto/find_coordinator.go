@@ -22,15 +22,15 @@ import (
 // A group's coordinator is the leader of the group's shard of the internal groups topic. The request requires
 // permission to consume from or manage the group. The empty string is a valid group name.
 //
-// Differences from Kafka: share groups are not supported yet, and groups and transactions can be unavailable.
+// Differences from Kafka: there is no share coordinator, and groups and transactions can be unavailable.
 // Such keys get TRANSACTIONAL_ID_AUTHORIZATION_FAILED or GROUP_AUTHORIZATION_FAILED with an explanation. Clients report
 // these errors, whereas they would wait silently if the API were missing.
 
 var (
 	errNoGroups = errcode.New(errcode.UnauthorizedGroup,
 		"this server does not serve consumer groups: assign partitions manually, without a group id")
-	errNoShareGroups = errcode.New(errcode.UnauthorizedGroup,
-		"this server does not serve share groups yet: use a consumer group")
+	errNoShareCoordinator = errcode.New(errcode.UnauthorizedGroup,
+		"this server has no share coordinator: each partition's leader stores the state of share groups")
 	errKeyType       = errcode.New(errcode.InvalidRequest, "unknown coordinator key type")
 	errNoCoordinator = errcode.New(errcode.CoordinatorNotAvailable, "the coordinator's shard has no reachable leader")
 )
@@ -78,7 +78,7 @@ func (c *call) findCoordinator(image *metadata.Image, keyType int8, key string) 
 	case keyType == 2 && c.version >= 6 && c.srv.opts.Groups == nil:
 		return metadata.Node{}, errNoGroups
 	case keyType == 2 && c.version >= 6:
-		return metadata.Node{}, errNoShareGroups
+		return metadata.Node{}, errNoShareCoordinator
 	default:
 		return metadata.Node{}, errKeyType
 	}

@@ -35,6 +35,8 @@ type Options struct {
 	Groups Groups
 	// Queues holds the records and locks of share groups.
 	Queues *queue.Service
+	// RemoteQueues reaches the queues of share groups on the leaders of their partitions.
+	RemoteQueues queue.Remote
 	// Transactions is the transaction service. If it is nil, transactional IDs are rejected.
 	Transactions Transactions
 	// SyncMetadata waits until this node has the controller's latest metadata. It is nil on a standalone node.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups/queue"
+	"github.com/felixlog/felix/groups/share"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
@@ -23,11 +24,9 @@ import (
 // succeed or fail together, and are committed before the response is sent. The caller needs Read on the group and on
 // the topic. As in Kafka, the leader checks neither membership nor assignment.
 
-const maxShareMemberBytes = 36
-
 var (
 	errShareIDs = errcode.Newf(errcode.InvalidRequest, "the group ID must have 1 to %d bytes, and the member ID 1 to %d",
-		queue.MaxGroupNameBytes, maxShareMemberBytes)
+		queue.MaxGroupNameBytes, share.MaxMemberIDBytes)
 	errUndeclaredRenewal = errcode.New(errcode.InvalidRequest, "a renewal requires IsRenewAck")
 	errRenewalDisabled   = errcode.New(errcode.InvalidRecordState, "share.renew.acknowledge.enable is false for the group")
 )
@@ -130,7 +129,7 @@ func newShareRequest(c *call, group, member *string) (*shareRequest, error) {
 		return r, err
 	}
 	if key.group == "" || len(key.group) > queue.MaxGroupNameBytes ||
-		key.member == "" || len(key.member) > maxShareMemberBytes {
+		key.member == "" || len(key.member) > share.MaxMemberIDBytes {
 		return r, errShareIDs
 	}
 	return r, nil

@@ -22,6 +22,7 @@ func (n *Node) serveKafka(now func() time.Time) (err error) {
 		Memory: n.memory, Audit: n.auth.audit, MaxSessionLifetime: k.MaxSessionLifetime,
 		Broker: n.broker, Pool: n.pool, Logger: n.rootLogger, Registerer: n.registry, Groups: n.services.groups,
 		AutoCreate: k.AutoCreateTopics, Transactions: n.services.txns, Queues: n.services.queues,
+		RemoteQueues:             n.queueLister().Remote,
 		MaxConnections:           n.descriptors.kafkaConnections,
 		MaxConnectionsPerAddress: cmp.Or(k.MaxConnectionsPerIP, -1),
 		AuthTimeout:              k.AuthTimeout,

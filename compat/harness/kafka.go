@@ -122,6 +122,8 @@ func (k *kafkaServer) properties(keystore string) map[string]string {
 		"log.dirs":                                            k.DataDir(),
 		"offsets.topic.num.partitions":                        "4",
 		"transaction.state.log.num.partitions":                "4",
+		"share.coordinator.state.topic.num.partitions":        "4",
+		"group.share.min.record.lock.duration.ms":             "1000",
 		"authorizer.class.name":                               "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 		"super.users":                                         "User:ANONYMOUS",
 		"log.cleaner.backoff.ms":                              "200",

@@ -205,12 +205,14 @@ func schemaOf(key int16) (requestSchema, bool) {
 			text(), text(), i32(), text(), text(), i32(), list(text()), text().since(1), text(),
 			array(uuid(), list(i32())),
 		}}, true
-	case 69: // ConsumerGroupDescribe
+	case 69, 77: // ConsumerGroupDescribe, ShareGroupDescribe
 		return requestSchema{0, []field{list(text()), boolean()}}, true
 	case 74: // ListConfigResources
 		return requestSchema{0, []field{list(i8()).since(1)}}, true
 	case 75: // DescribeTopicPartitions
 		return requestSchema{0, []field{array(text()), i32(), nullableStruct(text(), i32())}}, true
+	case 76: // ShareGroupHeartbeat
+		return requestSchema{0, []field{text(), text(), i32(), text(), list(text())}}, true
 	case 78: // ShareFetch
 		return requestSchema{0, []field{
 			text(), text(), i32(), i32(), i32(), i32(), i32(), i32(), i8().since(2), boolean().since(2),
@@ -220,6 +222,12 @@ func schemaOf(key int16) (requestSchema, bool) {
 		return requestSchema{0, []field{
 			text(), text(), i32(), boolean().since(2), array(uuid(), array(i32(), array(i64(), i64(), list(i8())))),
 		}}, true
+	case 90: // DescribeShareGroupOffsets
+		return requestSchema{0, []field{array(text(), array(text(), list(i32())))}}, true
+	case 91: // AlterShareGroupOffsets
+		return requestSchema{0, []field{text(), array(text(), array(i32(), i64()))}}, true
+	case 92: // DeleteShareGroupOffsets
+		return requestSchema{0, []field{text(), array(text())}}, true
 	default:
 		return requestSchema{}, false
 	}

@@ -1,0 +1,90 @@
+package groups
+
+import (
+	"encoding/binary"
+
+	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/groups/share"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// queueShareLocked is queueConsumerLocked for a share group.
+func (s *shard) queueShareLocked(e *groupEntry, member string, value []byte) {
+	s.key = appendShareKey(s.key[:0], e.key, member)
+	s.tx.Put(s.key, value)
+	s.tx.ReloadIfRejected()
+}
+
+// queueShareChangesLocked queues the records that the last step of e's share group changed.
+func (s *shard) queueShareChangesLocked(e *groupEntry) {
+	header, members := e.share.TakeChanges()
+	if header {
+		s.queueUserLocked(e)
+		s.queueShareLocked(e, "", encodeShareHeader(e.share.Header))
+	}
+	for _, id := range members {
+		var value []byte
+		if m := e.share.Member(id); m != nil {
+			value = encodeShareMember(m)
+		}
+		s.queueShareLocked(e, id, value)
+	}
+}
+
+// restoreShare builds a share group from its replayed records.
+func restoreShare(env *consumer.Env, records memberRecords) (*share.Group, error) {
+	header, err := parseShareHeader(records[""])
+	if err != nil {
+		return nil, err
+	}
+	var members []share.Profile
+	for id, value := range records {
+		if id == "" {
+			continue
+		}
+		m, err := parseShareMember(id, value)
+		if err != nil {
+			return nil, err
+		}
+		members = append(members, m)
+	}
+	return share.Load(env, header, members), nil
+}
+
+func appendShareKey(dst []byte, k Key, member string) []byte {
+	return appendBytes(appendGroupID(append(dst, versionOf(k), kindShare), k), member)
+}
+
+func encodeShareHeader(h share.Header) []byte {
+	appendID := func(dst []byte, id ids.TopicID) []byte { return append(dst, id[:]...) }
+	dst := binary.AppendUvarint(appendInt32([]byte{valueVersion}, h.Epoch), h.TopicsHash)
+	return appendList(appendList(dst, h.Used, appendID), h.Deleting, appendID)
+}
+
+func parseShareHeader(b []byte) (h share.Header, err error) {
+	r := &decoder{b: b}
+	if err := r.version(); err != nil {
+		return h, err
+	}
+	readID := func() (id ids.TopicID) {
+		copy(id[:], r.take(len(id)))
+		return id
+	}
+	h.Epoch, h.TopicsHash, h.Used, h.Deleting = r.int32(), r.uvarint(), readList(r, readID), readList(r, readID)
+	return h, r.end()
+}
+
+func encodeShareMember(m *share.Profile) []byte {
+	dst := appendBytes(appendBytes(appendBytes([]byte{valueVersion}, m.RackID), m.ClientID), m.ClientHost)
+	return appendInt32(appendInt32(appendList(dst, m.Topics, appendBytes), m.Epoch), m.PreviousEpoch)
+}
+
+func parseShareMember(id string, b []byte) (m share.Profile, err error) {
+	r := &decoder{b: b}
+	if err := r.version(); err != nil {
+		return m, err
+	}
+	m.ID, m.RackID, m.ClientID, m.ClientHost = id, r.string(), r.string(), r.string()
+	m.Topics, m.Epoch, m.PreviousEpoch = readList(r, r.string), r.int32(), r.int32()
+	return m, r.end()
+}
