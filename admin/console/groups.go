@@ -68,6 +68,9 @@ type groupTopic struct {
 }
 
 func (r *request) describeGroup(c *kafka.Client, described kafka.Group) group {
+	if described.IsShare() {
+		return group{Group: described, Lag: -1}
+	}
 	offsets, err := c.GroupOffsets(r.ctx, described)
 	if err != nil {
 		return group{Group: described, Lag: -1, Error: messageOf(err)}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
@@ -27,4 +28,15 @@ func TestGroupPageFollowsItsCoordinator(t *testing.T) {
 	b.await("/groups/g", fmt.Sprintf("%s</strong> <small>broker %d", coordinator.ID(), id))
 	coordinator.Kill()
 	b.await("/groups/g", "Coordinator", "orders")
+}
+
+func TestShareGroupPagesPointToQueues(t *testing.T) {
+	node := servertest.Start(t)
+	conn := must[*kgo.Client](t)(kgo.NewClient(kgo.SeedBrokers(node.Addrs().Kafka)))
+	defer conn.Close()
+	join := kmsg.ShareGroupHeartbeatRequest{GroupID: "g", MemberID: "worker-1", SubscribedTopicNames: []string{"jobs"}}
+	must[*kmsg.ShareGroupHeartbeatResponse](t)(join.RequestWith(t.Context(), conn))
+	b := signInByLink(t, node)
+	b.await("/groups", "<td>share</td>", "see work queues")
+	b.await("/groups/g", "This is a share group", "worker-1")
 }

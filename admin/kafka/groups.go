@@ -29,7 +29,7 @@ const (
 type GroupRow struct {
 	Group        string `json:"group"`
 	State        string `json:"state"`
-	Type         string `json:"type"` // only classic and consumer groups can be described
+	Type         string `json:"type"` // only classic, consumer and share groups can be described
 	ProtocolType string `json:"protocol_type"`
 	Members      int    `json:"members"`
 	Coordinator  int32  `json:"coordinator"`
@@ -53,8 +53,7 @@ func (c *Client) ListGroups(ctx context.Context, states ...string) ([]GroupRow, 
 func (c *Client) groupRows(ctx context.Context, listed kadm.ListedGroups, states []string) ([]GroupRow, error) {
 	var names []string
 	for name, g := range listed {
-		if g.GroupType == "" || strings.EqualFold(g.GroupType, groupTypeClassic) ||
-			strings.EqualFold(g.GroupType, groupTypeConsumer) {
+		if canDescribe(g.GroupType) {
 			names = append(names, name)
 		}
 	}
@@ -83,11 +82,16 @@ func (c *Client) groupRows(ctx context.Context, listed kadm.ListedGroups, states
 	return rows, nil
 }
 
-// Group is a description of a group that is common to the classic and KIP-848 protocols.
+// canDescribe reports whether Groups supports a listed type. Old brokers report no type.
+func canDescribe(groupType string) bool {
+	return slices.Contains([]string{"", groupTypeClassic, groupTypeConsumer, GroupTypeShare}, strings.ToLower(groupType))
+}
+
+// Group is a description of a group that is common to all protocols.
 type Group struct {
 	Name         string
 	State        string
-	Type         string // classic or consumer
+	Type         string // classic, consumer or share
 	ProtocolType string // "consumer" for consumers; empty if the group only stores offsets
 	Protocol     string // the assignor; empty until one is selected
 	Coordinator  Coordinator
@@ -119,7 +123,7 @@ type TopicPartitions struct {
 }
 
 // Groups describes the named groups, omitting those that do not exist. DescribeGroups reports a KIP-848 group in the
-// same way as a nonexistent one, so such groups are retried with ConsumerGroupDescribe.
+// same way as a nonexistent one, so such groups are retried with ConsumerGroupDescribe, and then ShareGroupDescribe.
 func (c *Client) Groups(ctx context.Context, names []string) (map[string]Group, error) {
 	out := map[string]Group{}
 	if len(names) == 0 {
@@ -158,7 +162,7 @@ func (c *Client) Groups(ctx context.Context, names []string) (map[string]Group, 
 			return nil, Wrap("look up group "+g.Group, g.Err, "")
 		}
 	}
-	return out, nil
+	return out, c.addShareGroups(ctx, out, others)
 }
 
 // Group describes one group and returns an error if it does not exist.
@@ -178,10 +182,9 @@ func (c *Client) Group(ctx context.Context, name string) (Group, error) {
 // unsupported type.
 func (c *Client) UndescribedGroupError(ctx context.Context, name string) error {
 	listed, err := c.Admin.ListGroups(ctx)
-	if g, ok := listed[name]; err == nil && ok && g.GroupType != "" &&
-		!strings.EqualFold(g.GroupType, groupTypeClassic) && !strings.EqualFold(g.GroupType, groupTypeConsumer) {
-		return rejectedf("group %q has type %s: only %s and %s groups are supported", name, g.GroupType,
-			groupTypeClassic, groupTypeConsumer)
+	if g, ok := listed[name]; err == nil && ok && !canDescribe(g.GroupType) {
+		return rejectedf("group %q has type %s: only %s, %s and %s groups are supported", name, g.GroupType,
+			groupTypeClassic, groupTypeConsumer, GroupTypeShare)
 	}
 	return notFoundf("group %q does not exist: see felixctl group list", name)
 }
@@ -200,6 +203,7 @@ func FormatGroupNames(names []string) string {
 const (
 	keyListGroups            = 16
 	keyConsumerGroupDescribe = 69 // KIP-848
+	keyShareGroupDescribe    = 77 // KIP-932
 )
 
 // SupportsAPI reports whether any broker supports the API key. It assumes support if no broker responds.

@@ -55,6 +55,9 @@ func (c *Client) PlanReset(ctx context.Context, group string, scope Scope, targe
 		return nil, err
 	}
 	v, exists := views[group]
+	if v.IsShare() {
+		return nil, rejectedf("group %q is a share group: move its queues with felixctl queue seek", group)
+	}
 	if err := v.RequireEmpty("reset its offsets"); err != nil {
 		return nil, err
 	}

@@ -41,7 +41,7 @@ func newShareMember(t *testing.T) *shareMember {
 
 // newShareQueue returns a member with an open session, after producing one batch of n records.
 func newShareQueue(t *testing.T, n int) *shareMember {
-	m := newShareMember(t).join().open()
+	m := newShareMember(t).open()
 	m.add(n)
 	return m
 }
@@ -73,12 +73,10 @@ func (m *shareMember) join() *shareMember {
 	return m
 }
 
-// open fetches until the partition is ready, which fixes the group's start offset.
+// open starts a new group at offset 0, joins it and opens a session.
 func (m *shareMember) open() *shareMember {
-	await(m.t, "the start offset", func() bool {
-		m.send(m.fetchRequest(1))
-		return m.offsets(1).StartOffset >= 0
-	})
+	await(m.t, "the start offset", func() bool { return m.alterOffset(0) == 0 && m.offsets(1).StartOffset == 0 })
+	m.join().send(m.fetchRequest(1))
 	return m
 }
 

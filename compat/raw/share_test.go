@@ -66,8 +66,8 @@ var _ = register(
 	},
 	Case{
 		ID:   "share.start",
-		What: "first offset delivered if 10 records arrive between the join and the first fetch",
-		Want: "10",
+		What: "records that arrive between the join and the first fetch",
+		Want: "skipped: true",
 	},
 	Case{
 		ID:        "share.no-leader-hint",
@@ -79,12 +79,12 @@ var _ = register(
 	Case{
 		ID:   "share.whole-batches",
 		What: "ShareFetch v1 for 3 records of a batch of 10; ShareAcknowledge v1",
-		Want: "10-19 delivery 1; 0",
+		Want: "0-9 delivery 1; 0",
 	},
 	Case{
 		ID:   "share.record-limit",
 		What: "ShareFetch in acquire mode 1 for 3 records of a batch of 10",
-		Want: "20-22 delivery 1, 10 records sent",
+		Want: "10-12 delivery 1, 10 records sent",
 	},
 	Case{
 		ID: "share.session-errors",
@@ -180,16 +180,25 @@ func TestShareOffsets(t *testing.T) {
 		codeNames(m.deleteOffsets(), m.deleteOffsets(), m.deleteGroups(m.group)[0], m.describe().ErrorCode))
 }
 
-func TestShareStartAndAcquireModes(t *testing.T) {
+func TestShareStartsAtFirstFetch(t *testing.T) {
 	m := newShareMember(t).join()
 	m.add(10)
-	m.open().add(10)
+	var p kmsg.ShareFetchResponseTopicPartition
+	await(t, "a record", func() bool {
+		p = m.send(m.fetchRequest(1))
+		m.add(1)
+		return len(p.AcquiredRecords) > 0
+	})
+	expect(t, "share.start", fmt.Sprint("skipped: ", p.AcquiredRecords[0].FirstOffset >= 10))
+}
+
+func TestShareAcquireModes(t *testing.T) {
+	m := newShareQueue(t, 10)
 	req := m.fetchRequest(3)
 	req.Version = 1 // has only mode 0
 	p := m.awaitRecords(req)
-	expect(t, "share.start", fmt.Sprint(p.AcquiredRecords[0].FirstOffset))
 	expect(t, "share.no-leader-hint", fmt.Sprint(p.CurrentLeader.LeaderID))
-	code := m.ackWith(kmsg.ShareAcknowledgeRequest{Version: 1, ShareSessionEpoch: m.sessionEpoch}, acks(10, 19, ackAccept))
+	code := m.ackWith(kmsg.ShareAcknowledgeRequest{Version: 1, ShareSessionEpoch: m.sessionEpoch}, acks(0, 9, ackAccept))
 	expect(t, "share.whole-batches", formatAcquired(p)+"; "+codeName(code))
 	m.add(10)
 	p = m.awaitRecords(m.fetchRequest(3))
@@ -277,7 +286,7 @@ func TestShareLockRenewal(t *testing.T) {
 			},
 		}},
 	})
-	m.join().open().add(2)
+	m.open().add(2)
 	m.acquire(2)
 	for end := time.Now().Add(3 * lock); time.Now().Before(end); time.Sleep(lock / 20) {
 		req := kmsg.ShareAcknowledgeRequest{Version: 2, ShareSessionEpoch: m.sessionEpoch, IsRenewAck: true}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
@@ -252,4 +253,17 @@ func TestResetOffsetsOnFelix(t *testing.T) {
 	if got := committedText(t, b, "file"); got != "orders/0:7-3 orders/1:2-8 orders/2:4-6" {
 		t.Errorf("got %s", got)
 	}
+}
+
+func TestGroupCommandsOnShareGroup(t *testing.T) {
+	addr, flag := startNodeWithRecords(t)
+	cl := newKafkaClient(t, addr)
+	defer cl.Close()
+	if _, err := cl.Request(t.Context(), &kmsg.AlterShareGroupOffsetsRequest{GroupID: "workers"}); err != nil {
+		t.Fatal(err)
+	}
+	run := runner(t, flag)
+	run(cli.ExitOK, "group list", "workers", "share")
+	run(cli.ExitOK, "group describe workers", "share, simple", "felixctl queue ls")
+	run(cli.ExitOK, "group delete workers --yes", "deleted")
 }

@@ -30,11 +30,12 @@ func (a *app) groupDeleteCommand() *cobra.Command {
 				return err
 			}
 			defer c.Close()
-			if err := a.checkDeletable(ctx, c, names); err != nil {
+			contents, err := a.checkDeletable(ctx, c, names)
+			if err != nil {
 				return err
 			}
 			groups := cli.EscapeUnprintable(kafka.FormatGroupNames(names))
-			if err := a.Confirm("permanently delete " + groups + " and all committed offsets"); err != nil {
+			if err := a.Confirm("permanently delete " + groups + " and all " + contents); err != nil {
 				return err
 			}
 			ctx, cancel := context.WithTimeout(ctx, a.Timeout)
@@ -48,14 +49,16 @@ func (a *app) groupDeleteCommand() *cobra.Command {
 	}
 }
 
-// checkDeletable returns an error if any of the groups does not exist or has members.
-func (a *app) checkDeletable(ctx context.Context, c *kafka.Client, names []string) error {
+// checkDeletable returns an error if any of the groups does not exist or has members. Otherwise it names the data that
+// will be deleted with them.
+func (a *app) checkDeletable(ctx context.Context, c *kafka.Client, names []string) (contents string, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
 	views, err := c.Groups(ctx, names)
 	if err != nil {
-		return err
+		return "", err
 	}
+	contents = "committed offsets"
 	for _, name := range names {
 		v, ok := views[name]
 		if !ok {
@@ -67,10 +70,13 @@ func (a *app) checkDeletable(ctx context.Context, c *kafka.Client, names []strin
 			if len(names) > 1 {
 				a.Infof("nothing was deleted")
 			}
-			return err
+			return "", err
+		}
+		if v.IsShare() {
+			contents = "offsets, queues and dead letters"
 		}
 	}
-	return nil
+	return contents, nil
 }
 
 // reportGroupsDeleted prints the deletion result for each group. cause is the error reported for groups missing from

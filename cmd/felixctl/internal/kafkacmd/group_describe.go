@@ -99,7 +99,7 @@ func describeGroups(
 		if parts.members {
 			info.Members = v.Members
 		}
-		if parts.offsets {
+		if parts.offsets && !v.IsShare() {
 			if info.Offsets, err = c.GroupOffsets(ctx, v); err != nil {
 				return nil, err
 			}
@@ -142,6 +142,10 @@ func (a *app) printGroup(info GroupInfo, parts groupSections, several, separator
 		if err := a.PrintSeparator(parts.offsets); err != nil {
 			return err
 		}
+	}
+	if parts.offsets && info.Type == kafka.GroupTypeShare {
+		a.Infof("a share group's positions and lag are those of its queues: see felixctl queue ls")
+		return nil
 	}
 	if parts.offsets {
 		return a.printOffsets(info)
