@@ -11,10 +11,14 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// queueConsumerLocked queues a record of e's consumer group: a member's, or the header if member is "". A nil value
-// is a tombstone. The state machine cannot undo a step, so a rejected write reloads the shard.
-func (s *shard) queueConsumerLocked(e *groupEntry, member string, value []byte) {
-	s.key = appendConsumerKey(s.key[:0], e.key, member)
+// queueMemberLocked queues a record of e's consumer or share group: a member's, or the header if member is "". A nil
+// value is a tombstone. The state machine cannot undo a step, so a rejected write reloads the shard.
+func (s *shard) queueMemberLocked(e *groupEntry, member string, value []byte) {
+	if e.share != nil {
+		s.key = appendShareKey(s.key[:0], e.key, member)
+	} else {
+		s.key = appendConsumerKey(s.key[:0], e.key, member)
+	}
 	s.tx.Put(s.key, value)
 	s.tx.ReloadIfRejected()
 }
@@ -25,7 +29,7 @@ func (s *shard) queueConsumerChangesLocked(e *groupEntry) {
 	header, members := g.TakeChanges()
 	if header {
 		s.queueUserLocked(e)
-		s.queueConsumerLocked(e, "", appendConsumerHeader(nil, g.Header))
+		s.queueMemberLocked(e, "", appendConsumerHeader(nil, g.Header))
 		if g.AssignmentEpoch == g.Epoch {
 			s.c.metrics.assignments.Inc()
 		}
@@ -35,7 +39,7 @@ func (s *shard) queueConsumerChangesLocked(e *groupEntry) {
 		if m := g.Member(id); m != nil {
 			value = encodeConsumerMember(m)
 		}
-		s.queueConsumerLocked(e, id, value)
+		s.queueMemberLocked(e, id, value)
 	}
 }
 
@@ -45,9 +49,9 @@ func (s *shard) dropConsumerLocked(e *groupEntry) {
 		return
 	}
 	for _, m := range e.consumer.Members() {
-		s.queueConsumerLocked(e, m.ID, nil)
+		s.queueMemberLocked(e, m.ID, nil)
 	}
-	s.queueConsumerLocked(e, "", nil)
+	s.queueMemberLocked(e, "", nil)
 	e.consumer = nil
 }
 

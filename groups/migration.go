@@ -33,7 +33,7 @@ func (s *shard) upgradeLocked(env *consumer.Env, e *groupEntry, r *consumer.Hear
 	e.g, e.consumer, e.hasRecord = newGroup(e.key, &e.limits), g, false
 	for _, m := range g.Members() {
 		if m.Classic != nil {
-			s.queueConsumerLocked(e, m.ID, encodeConsumerMember(m))
+			s.queueMemberLocked(e, m.ID, encodeConsumerMember(m))
 		}
 	}
 	return res, nil

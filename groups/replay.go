@@ -45,7 +45,8 @@ func (s *shard) Apply(tx *projection.Tx, r *projection.Record) error {
 	default:
 		e.hasRecord, e.replayed = r.Value != nil, append(e.replayed[:0], r.Value...)
 	}
-	if tx == nil && !e.hasRecord && !e.hasUserRecord && len(e.consumerRecords)+len(e.shareRecords)+len(e.offsets) == 0 {
+	if tx == nil && !e.hasRecord && !e.hasUserRecord &&
+		len(e.consumerRecords)+len(e.shareRecords)+len(e.offsets) == 0 {
 		s.removeLocked(e)
 	}
 	return err

@@ -140,7 +140,7 @@ func (c *Coordinator) DescribeShare(k Key) (d ShareDescription, err error) {
 	return d, err
 }
 
-// ShareTopics returns the read-only list of topics on which a share group may have queues. It fails like DescribeShare.
+// ShareTopics returns the read-only topics on which a share group may have queues. It fails like DescribeShare.
 func (c *Coordinator) ShareTopics(k Key) (topics []ids.TopicID, err error) {
 	err = c.visitShare(k, func(_ *shard, e *groupEntry) { topics = e.share.Used })
 	return topics, err

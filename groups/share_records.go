@@ -8,26 +8,19 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// queueShareLocked is queueConsumerLocked for a share group.
-func (s *shard) queueShareLocked(e *groupEntry, member string, value []byte) {
-	s.key = appendShareKey(s.key[:0], e.key, member)
-	s.tx.Put(s.key, value)
-	s.tx.ReloadIfRejected()
-}
-
 // queueShareChangesLocked queues the records that the last step of e's share group changed.
 func (s *shard) queueShareChangesLocked(e *groupEntry) {
 	header, members := e.share.TakeChanges()
 	if header {
 		s.queueUserLocked(e)
-		s.queueShareLocked(e, "", encodeShareHeader(e.share.Header))
+		s.queueMemberLocked(e, "", encodeShareHeader(e.share.Header))
 	}
 	for _, id := range members {
 		var value []byte
 		if m := e.share.Member(id); m != nil {
 			value = encodeShareMember(m)
 		}
-		s.queueShareLocked(e, id, value)
+		s.queueMemberLocked(e, id, value)
 	}
 }
 

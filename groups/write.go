@@ -70,7 +70,7 @@ func (s *shard) deleteGroupLocked(e *groupEntry) {
 		s.dropConsumerLocked(e)
 		if e.share != nil {
 			for _, id := range append(e.share.MemberIDs(), "") {
-				s.queueShareLocked(e, id, nil)
+				s.queueMemberLocked(e, id, nil)
 			}
 		}
 		s.tx.ReloadIfRejected()

@@ -73,7 +73,8 @@ func (c *call) isChange() bool {
 	case kmsg.CreateTopics, kmsg.CreatePartitions, kmsg.AlterConfigs, kmsg.IncrementalAlterConfigs, kmsg.AlterClientQuotas:
 		return !reflect.ValueOf(c.req).Elem().FieldByName("ValidateOnly").Bool()
 	case kmsg.DeleteTopics, kmsg.DeleteRecords, kmsg.DeleteGroups, kmsg.OffsetDelete, kmsg.ElectLeaders,
-		kmsg.AlterPartitionAssignments, kmsg.WriteTxnMarkers, kmsg.AlterShareGroupOffsets, kmsg.DeleteShareGroupOffsets:
+		kmsg.AlterPartitionAssignments, kmsg.WriteTxnMarkers,
+		kmsg.AlterShareGroupOffsets, kmsg.DeleteShareGroupOffsets:
 		return true
 	default:
 		return false

@@ -16,8 +16,8 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// DescribeShareGroupOffsets, versions 0 and 1; AlterShareGroupOffsets and DeleteShareGroupOffsets, version 0 (KIP-932).
-// All are flexible.
+// DescribeShareGroupOffsets, versions 0 and 1; AlterShareGroupOffsets and DeleteShareGroupOffsets, version 0
+// (KIP-932). All are flexible.
 //
 //	1  lag (KIP-1226)
 //
@@ -93,7 +93,8 @@ func handleDescribeShareGroupOffsets(c *call) {
 
 // describeShareOffsets describes the given topics or, if they are nil, those that the group uses.
 func describeShareOffsets(
-	c *call, topics []kmsg.DescribeShareGroupOffsetsRequestGroupTopic, out *kmsg.DescribeShareGroupOffsetsResponseGroup,
+	c *call, topics []kmsg.DescribeShareGroupOffsetsRequestGroupTopic,
+	out *kmsg.DescribeShareGroupOffsetsResponseGroup,
 ) error {
 	key, err := c.authorizeGroup(out.GroupID, broker.GroupDescribe)
 	if err == nil && topics == nil {

@@ -84,7 +84,8 @@ func (c *Client) groupRows(ctx context.Context, listed kadm.ListedGroups, states
 
 // canDescribe reports whether Groups supports a listed type. Old brokers report no type.
 func canDescribe(groupType string) bool {
-	return slices.Contains([]string{"", groupTypeClassic, groupTypeConsumer, GroupTypeShare}, strings.ToLower(groupType))
+	supported := []string{"", groupTypeClassic, groupTypeConsumer, GroupTypeShare}
+	return slices.Contains(supported, strings.ToLower(groupType))
 }
 
 // Group is a description of a group that is common to all protocols.

@@ -66,6 +66,10 @@ func (d *aclComparison) randomProbes() []probe {
 	existing, doomed := []string{pick(c, aclTopics...)}, []string{pick(c, doomedTopic, "ab-missing")}
 	group, id := pick(c, aclGroups...), pick(c, aclTxnIDs...)
 	ofGroup, ofID := fields{"Group": group, "Groups": group}, fields{"TransactionalID": id, "TransactionalIDs": id}
+	ofShare := fields{
+		"GroupID": group, "GroupIDs": group, "MemberEpoch": 1, "ShareSessionEpoch": 1,
+		"SubscribedTopicNames": topics[0],
+	}
 	batch := raw.NewBatch(time.Now().UnixMilli(), raw.Values("x")...)
 	plain := batch.Encode()
 	batch.Idempotent(1<<40, 0, 0).Attributes |= 0x10 // transactional
@@ -120,6 +124,13 @@ func (d *aclComparison) randomProbes() []probe {
 		{key: kmsg.OffsetFetch, topics: topics, values: ofGroup.with(fields{"MemberID": nil})},
 		{key: kmsg.OffsetFetch, variant: "of all", minVersion: 2, values: ofGroup.with(fields{"MemberID": nil}), lists: true},
 		{key: kmsg.OffsetDelete, topics: doomed, values: ofGroup},
+		{key: kmsg.ShareGroupHeartbeat, values: ofShare},
+		{key: kmsg.ShareGroupDescribe, values: ofShare},
+		{key: kmsg.ShareFetch, values: ofShare},
+		{key: kmsg.ShareAcknowledge, values: ofShare},
+		{key: kmsg.DescribeShareGroupOffsets, values: ofShare},
+		{key: kmsg.AlterShareGroupOffsets, values: ofShare},
+		{key: kmsg.DeleteShareGroupOffsets, values: ofShare},
 
 		{
 			key: kmsg.FindCoordinator, variant: "of a transaction", minVersion: 1,

@@ -198,7 +198,8 @@ func TestShareAcquireModes(t *testing.T) {
 	req.Version = 1 // has only mode 0
 	p := m.awaitRecords(req)
 	expect(t, "share.no-leader-hint", fmt.Sprint(p.CurrentLeader.LeaderID))
-	code := m.ackWith(kmsg.ShareAcknowledgeRequest{Version: 1, ShareSessionEpoch: m.sessionEpoch}, acks(0, 9, ackAccept))
+	code := m.ackWith(kmsg.ShareAcknowledgeRequest{Version: 1, ShareSessionEpoch: m.sessionEpoch},
+		acks(0, 9, ackAccept))
 	expect(t, "share.whole-batches", formatAcquired(p)+"; "+codeName(code))
 	m.add(10)
 	p = m.awaitRecords(m.fetchRequest(3))

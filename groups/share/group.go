@@ -1,8 +1,3 @@
-// Package share implements the membership of a Kafka share group (KIP-932) as a state machine without clocks, locks or
-// I/O. The group's positions and record locks are in package queue, on the leaders of the partitions.
-//
-// Members do not own partitions, so nothing is revoked and an assignment applies at once. Assignments are a function of
-// the members and their topics, and are not stored. The group's epoch increases whenever either changes.
 package share
 
 import (
@@ -197,8 +192,8 @@ func (g *Group) indexSubscriptions() {
 
 // Assignment returns a member's partitions. The caller must call Refresh first.
 //
-// Each topic is cut into slots, which go to its subscribers in round-robin order. A partition has at least two adjacent
-// slots, so that one slow member cannot stall it, and there is at least one slot for each member.
+// Each topic is cut into slots, which go to its subscribers in round-robin order. A partition has at least two
+// adjacent slots, so that one slow member cannot stall it, and there is at least one slot for each member.
 func (g *Group) Assignment(id string) consumer.Partitions {
 	var list []ids.ShardID
 	for _, name := range g.members[id].Topics {

@@ -39,8 +39,8 @@ func (g *Group) BeginSeek(env *consumer.Env, topics []ids.TopicID) error {
 	return nil
 }
 
-// BeginDeletion returns those of topics that an empty group uses, sorted. Other changes fail until EndChange, and joins
-// fail until these topics are forgotten.
+// BeginDeletion returns those of topics that an empty group uses, sorted. Other changes fail until EndChange, and
+// joins fail until these topics are forgotten.
 func (g *Group) BeginDeletion(topics []ids.TopicID) ([]ids.TopicID, error) {
 	if g.changing {
 		return nil, errChanging
