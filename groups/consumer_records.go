@@ -11,10 +11,14 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// queueConsumerLocked queues a record of e's consumer group: a member's, or the header if member is "". A nil value
-// is a tombstone. The state machine cannot undo a step, so a rejected write reloads the shard.
-func (s *shard) queueConsumerLocked(e *groupEntry, member string, value []byte) {
-	s.key = appendConsumerKey(s.key[:0], e.key, member)
+// queueMemberLocked queues a record of e's consumer or share group: a member's, or the header if member is "". A nil
+// value is a tombstone. The state machine cannot undo a step, so a rejected write reloads the shard.
+func (s *shard) queueMemberLocked(e *groupEntry, member string, value []byte) {
+	if e.share != nil {
+		s.key = appendShareKey(s.key[:0], e.key, member)
+	} else {
+		s.key = appendConsumerKey(s.key[:0], e.key, member)
+	}
 	s.tx.Put(s.key, value)
 	s.tx.ReloadIfRejected()
 }
@@ -25,7 +29,7 @@ func (s *shard) queueConsumerChangesLocked(e *groupEntry) {
 	header, members := g.TakeChanges()
 	if header {
 		s.queueUserLocked(e)
-		s.queueConsumerLocked(e, "", appendConsumerHeader(nil, g.Header))
+		s.queueMemberLocked(e, "", appendConsumerHeader(nil, g.Header))
 		if g.AssignmentEpoch == g.Epoch {
 			s.c.metrics.assignments.Inc()
 		}
@@ -35,7 +39,7 @@ func (s *shard) queueConsumerChangesLocked(e *groupEntry) {
 		if m := g.Member(id); m != nil {
 			value = encodeConsumerMember(m)
 		}
-		s.queueConsumerLocked(e, id, value)
+		s.queueMemberLocked(e, id, value)
 	}
 }
 
@@ -45,26 +49,28 @@ func (s *shard) dropConsumerLocked(e *groupEntry) {
 		return
 	}
 	for _, m := range e.consumer.Members() {
-		s.queueConsumerLocked(e, m.ID, nil)
+		s.queueMemberLocked(e, m.ID, nil)
 	}
-	s.queueConsumerLocked(e, "", nil)
+	s.queueMemberLocked(e, "", nil)
 	e.consumer = nil
 }
 
-// replayConsumer keeps the latest record of a member or of the header for restoreConsumer.
-func (e *groupEntry) replayConsumer(member string, value []byte) {
+// memberRecords holds the latest replayed records of a consumer or share group, by member ID. The header has ID "".
+type memberRecords map[string][]byte
+
+func (r *memberRecords) replay(member string, value []byte) {
 	if value == nil {
-		delete(e.consumerRecords, member)
+		delete(*r, member)
 		return
 	}
-	if e.consumerRecords == nil {
-		e.consumerRecords = map[string][]byte{}
+	if *r == nil {
+		*r = memberRecords{}
 	}
-	e.consumerRecords[member] = bytes.Clone(value)
+	(*r)[member] = bytes.Clone(value)
 }
 
 // restoreConsumer builds a consumer group from its replayed records.
-func restoreConsumer(env *consumer.Env, records map[string][]byte) (*consumer.Group, error) {
+func restoreConsumer(env *consumer.Env, records memberRecords) (*consumer.Group, error) {
 	header, err := parseConsumerHeader(records[""])
 	if err != nil {
 		return nil, err
