@@ -61,7 +61,7 @@ func (s *shard) expireGroupLocked(e *groupEntry) {
 		return
 	}
 	if e.share != nil {
-		s.expireShareLocked(e)
+		expireShareLocked(s, e)
 		return
 	}
 	expired := s.expiredOffsetsLocked(e, s.tx.Now())

@@ -225,7 +225,7 @@ func (c *Coordinator) ChangeShare(r *ShareChange) error {
 
 // expireShareLocked deletes an empty share group only after all of its topics. Queues do not expire, and Kafka's tools
 // find them through the group.
-func (s *shard) expireShareLocked(e *groupEntry) {
+func expireShareLocked(s *shard, e *groupEntry) {
 	img := s.c.opts.Image()
 	e.share.Forget(func(id ids.TopicID) bool { return img.TopicByID(id) == nil && img.WasDeleted(id) })
 	if e.share.Unused() {
