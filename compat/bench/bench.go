@@ -78,6 +78,7 @@ var benchmarks = []benchmark{
 	{"native-idle", (*bench).nativeIdle, false},
 	{"cache", (*bench).keyValueCache, false},
 	{"queue", (*bench).workQueue, false},
+	{"share", (*bench).shareGroup, true},
 }
 
 // flags returns the command-line flags, which set the options of b.
