@@ -69,6 +69,9 @@ the same settings as felix serve. For a cluster, run it on every node with the s
 func newRestore(c *config.Config, name string, brokers []string) (*recovery.Restore, error) {
 	r := &recovery.Restore{Dir: c.DataDir, Node: ids.NodeID(c.NodeID), Defaults: c.TopicDefaults(), Name: name}
 	switch {
+	case c.Open:
+		return nil, errors.New("without a configuration, the image would serve the restored records to anyone: mount " +
+			"the node's configuration, or set FELIX_IMAGE_CONFIG_DIR to an empty value if they need no protection")
 	case !c.Cluster.Enabled() && len(brokers) > 0:
 		return nil, errors.New("--brokers requires the settings of a cluster member")
 	case !c.Cluster.Enabled():

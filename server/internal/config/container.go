@@ -42,7 +42,6 @@ func mountedConfig(dir string) string {
 var kafkaEquivalents = map[string]string{
 	"auto.create.topics.enable":           "kafka.auto_create_topics",
 	"broker.rack":                         "zone",
-	"default.replication.factor":          "default_replication_factor",
 	"group.initial.rebalance.delay.ms":    "kafka.group_initial_rebalance_delay_ms",
 	"group.max.session.timeout.ms":        "kafka.group_max_session_timeout_ms",
 	"group.max.size":                      "kafka.group_max_size",
@@ -68,7 +67,9 @@ var topicDefaultSettings = map[string]string{
 }
 
 // kafkaListenerConfigs lists the broker configs that define the listeners of clients.
-var kafkaListenerConfigs = []string{"listeners", "advertised.listeners", "listener.security.protocol.map"}
+var kafkaListenerConfigs = []string{
+	"listeners", "advertised.listeners", "listener.security.protocol.map", "advertised.host.name", "advertised.port",
+}
 
 type variable struct{ name, value string }
 
@@ -131,7 +132,7 @@ func newOpenDefaults(environ []string) (openDefaults, error) {
 		v := vars[key]
 		topicConfig, _ := kafkaconfig.TopicConfigBySynonym(key)
 		switch setting := kafkaEquivalents[key]; {
-		case slices.Contains(kafkaListenerConfigs, key):
+		case slices.Contains(kafkaListenerConfigs, key), key == "controller.listener.names":
 		case key == "authorizer.class.name":
 			errs = append(errs, securityError(v.name+" enables ACLs"))
 		case setting != "":
@@ -163,6 +164,31 @@ func convertKafkaValue(setting, value string) string {
 	return value
 }
 
+// kafkaConfigFiles lists where the images of Apache, Confluent and Bitnami read a mounted configuration.
+var kafkaConfigFiles = []string{
+	"/mnt/shared/config/server.properties", "/etc/kafka/server.properties", "/bitnami/kafka/config/server.properties",
+}
+
+// checkImage reports the mistakes after which the image would be healthy but not what its user expects.
+func (l *Loaded) checkImage(readFile func(string) ([]byte, error)) error {
+	switch c := &l.Config; {
+	case c.Open:
+		for _, path := range kafkaConfigFiles {
+			if _, err := readFile(path); !errors.Is(err, fs.ErrNotExist) { // it may enable TLS or SASL
+				return fmt.Errorf("%s would be ignored: remove its mount and use KAFKA_ variables, or see %s", path,
+					productionGuide)
+			}
+		}
+	case c.Development:
+		l.Warnings = append(l.Warnings, "the published ports will not work, because a development node with a "+
+			"configuration listens only on the container's loopback: use variables instead, or see "+productionGuide)
+	case !c.Cluster.Enabled() && len(c.Kafka.Listeners()) == 0 && c.NativeListen+c.APIListen == "":
+		return fmt.Errorf("the node has no listener for clients%s: remove that setting and use "+
+			"KAFKA_ADVERTISED_LISTENERS, or see %s", l.devModeHint(), productionGuide)
+	}
+	return nil
+}
+
 func securityError(cause string) error {
 	return fmt.Errorf("%s, but the development container has no TLS, authentication or ACLs for Kafka clients: "+
 		"remove it, or set up a secured node as in %s", cause, productionGuide)
@@ -182,7 +208,9 @@ func (vars kafkaVariables) listeners() (listen, advertised, protocols PerListene
 		return checkProtocol(strings.ToUpper(strings.TrimSpace(s)))
 	})
 	if listen == nil && advertised == nil {
-		advertised = PerListener{{"PLAINTEXT", "127.0.0.1:9092"}}
+		host, port := cmp.Or(vars["advertised.host.name"].value, "127.0.0.1"), vars["advertised.port"].value
+		listen = PerListener{{"PLAINTEXT", ":9092"}}
+		advertised = PerListener{{"PLAINTEXT", net.JoinHostPort(host, cmp.Or(port, "9092"))}}
 	}
 	derive := listen == nil // as Confluent's image does
 	for _, l := range advertised {

@@ -18,6 +18,7 @@ func TestOpenModeFollowsKafkaListeners(t *testing.T) {
 	host, _ := os.Hostname()
 	for variables, want := range map[string]string{
 		"": "PLAINTEXT :9092 127.0.0.1:9092",
+		"KAFKA_ADVERTISED_HOST_NAME=kafka KAFKA_DEFAULT_REPLICATION_FACTOR=3": "PLAINTEXT :9092 kafka:9092",
 		"KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://kafka:29092,host://localhost:9092 " +
 			"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=HOST:PLAINTEXT,SSL:SSL": "PLAINTEXT :29092 kafka:29092 HOST :9092 localhost:9092",
 		"KAFKA_CFG_LISTENERS=PLAINTEXT://:9092,CTL://:9093 KAFKA_CFG_CONTROLLER_LISTENER_NAMES=CTL": "PLAINTEXT :9092 " +
@@ -83,11 +84,24 @@ func TestOpenModeRejectsSecurityAndBadValues(t *testing.T) {
 		"KAFKA_LISTENERS=SECURE://:9092":                                                      "has no protocol",
 		"KAFKA_LISTENERS=9092":                                                                "KAFKA_LISTENERS",
 		"KAFKA_MESSAGE_MAX_BYTES=big":                                                         "KAFKA_MESSAGE_MAX_BYTES",
+		"FELIX_KAFKA_ADVERTISE_ADDR=kafka:9092":                                               "no listener",
 		"KAFKA_NUM_PARTITIONS=0":                                                              "KAFKA_NUM_PARTITIONS",
 	} {
 		if _, err := loadInImage(t.TempDir(), variables); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", variables, err, want)
 		}
+	}
+}
+
+func TestOpenModeRejectsMountedServerProperties(t *testing.T) {
+	_, err := Load(Sources{Environ: []string{imageEnv + "=" + t.TempDir()}, ReadFile: func(path string) ([]byte, error) {
+		if path == kafkaConfigFiles[0] {
+			return nil, nil
+		}
+		return noFile(path)
+	}})
+	if err == nil || !strings.Contains(err.Error(), kafkaConfigFiles[0]) {
+		t.Errorf("got %v", err)
 	}
 }
 

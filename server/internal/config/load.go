@@ -107,7 +107,10 @@ func Load(src Sources) (*Loaded, error) {
 	} else if err := open.apply(l); err != nil {
 		return nil, err
 	}
-	return l, l.validate()
+	if env[imageEnv] != "" {
+		err = l.checkImage(src.ReadFile)
+	}
+	return l, errors.Join(err, l.validate())
 }
 
 // bind parses the value of every setting and records its source.
