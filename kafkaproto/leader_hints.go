@@ -69,7 +69,14 @@ func appendEndpoints(dst []byte, nodes []metadata.Node) []byte {
 	if len(nodes) == 0 {
 		return append(dst, 0)
 	}
-	content := wire.AppendUvarint(nil, len(nodes)+1)
+	content := appendEndpointArray(nil, nodes)
+	dst = append(dst, 1, 0)
+	dst = wire.AppendUvarint(dst, len(content))
+	return append(dst, content...)
+}
+
+func appendEndpointArray(content []byte, nodes []metadata.Node) []byte {
+	content = wire.AppendUvarint(content, len(nodes)+1)
 	for i := range nodes {
 		n := &nodes[i]
 		content = wire.AppendInt32(content, int32(n.Broker))
@@ -82,7 +89,5 @@ func appendEndpoints(dst []byte, nodes []metadata.Node) []byte {
 		}
 		content = append(content, 0)
 	}
-	dst = append(dst, 1, 0)
-	dst = wire.AppendUvarint(dst, len(content))
-	return append(dst, content...)
+	return content
 }

@@ -69,9 +69,7 @@ func handleShareAcknowledge(c *call) {
 		t := &resp.Topics[len(resp.Topics)-1]
 		t.Partitions = append(t.Partitions, out)
 	}
-	for _, e := range r.endpoints() {
-		resp.NodeEndpoints = append(resp.NodeEndpoints, kmsg.ShareAcknowledgeResponseNodeEndpoint(e))
-	}
+	resp.NodeEndpoints = r.endpoints()
 	resp.AcquisitionLockTimeoutMillis = r.lockTimeoutMillis()
 	c.reply(resp)
 }
@@ -235,10 +233,10 @@ func (r *shareRequest) leaderOf(p *sharePart) (leader, epoch int32) {
 }
 
 // endpoints returns the addresses of the brokers that leaderOf has named.
-func (r *shareRequest) endpoints() (list []kmsg.ShareFetchResponseNodeEndpoint) {
+func (r *shareRequest) endpoints() (list []kmsg.ShareAcknowledgeResponseNodeEndpoint) {
 	for i := range r.hints.nodes {
 		n := &r.hints.nodes[i]
-		e := kmsg.ShareFetchResponseNodeEndpoint{NodeID: int32(n.Broker), Host: n.KafkaHost, Port: n.KafkaPort}
+		e := kmsg.ShareAcknowledgeResponseNodeEndpoint{NodeID: int32(n.Broker), Host: n.KafkaHost, Port: n.KafkaPort}
 		if n.Rack != "" {
 			e.Rack = &n.Rack
 		}

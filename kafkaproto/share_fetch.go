@@ -14,8 +14,10 @@ import (
 
 	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/internal/await"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/kafkaproto/internal/wire"
 )
 
 // ShareFetch (KIP-932), versions 1 and 2, flexible.
@@ -53,20 +55,18 @@ type shareFetch struct {
 	progress shareProgress
 	quota    *fetchQuota // nil if the tenant has no client quotas
 	space    shareSpace
-	charged  int64 // response memory for the batches, until the response is encoded
+	memory   *budget.Budget
+	charged  int64 // to memory, for the batches
 }
 
 func handleShareFetch(c *call) {
 	req := c.req.(*kmsg.ShareFetchRequest)
-	resp := c.emptyResponse().(*kmsg.ShareFetchResponse)
 	wait, cancel := context.WithTimeout(c.context(), min(time.Duration(req.MaxWaitMillis)*time.Millisecond, maxFetchWait))
 	defer cancel()
 	defer context.AfterFunc(c.srv.serving, cancel)()
 
 	r, err := newShareRequest(c, req.GroupID, req.MemberID)
-	f := &shareFetch{shareRequest: r, req: req}
-	responses := c.conn.memory.Load().responses
-	defer func() { responses.Release(f.charged) }()
+	f := &shareFetch{shareRequest: r, req: req, memory: c.conn.memory.Load().responses}
 	if err == nil {
 		err = f.updateSession(cancel)
 	}
@@ -74,20 +74,22 @@ func handleShareFetch(c *call) {
 		c.srv.peerLog.Warn("share session rejected", zap.String("principal", c.caller().Principal), zap.Error(err))
 		c.conn.mute(min(time.Duration(req.MaxWaitMillis)*time.Millisecond, maxThrottle)) // clients retry at once
 	}
-	if err == nil {
-		f.startAcks(req.IsRenewAck)
-		resp.ThrottleMillis = c.throttle(f.throttleTime())
-		if req.ShareSessionEpoch != finalSessionEpoch && req.MaxRecords > 0 && resp.ThrottleMillis == 0 {
-			f.fetch(wait)
-		}
-		f.awaitAcks()
-		if req.ShareSessionEpoch == finalSessionEpoch {
-			c.srv.shares.close(f.session)
-		}
-		f.encode(resp)
+	if err != nil {
+		resp := c.emptyResponse().(*kmsg.ShareFetchResponse)
+		resp.ErrorCode, resp.ErrorMessage = c.errorFields(err)
+		c.reply(resp)
+		return
 	}
-	resp.ErrorCode, resp.ErrorMessage = c.errorFields(err)
-	c.reply(resp)
+	f.startAcks(req.IsRenewAck)
+	throttleMs := c.throttle(f.throttleTime())
+	if req.ShareSessionEpoch != finalSessionEpoch && req.MaxRecords > 0 && throttleMs == 0 {
+		f.fetch(wait)
+	}
+	f.awaitAcks()
+	if req.ShareSessionEpoch == finalSessionEpoch {
+		c.srv.shares.close(f.session)
+	}
+	f.respond(throttleMs)
 }
 
 // parse validates the request, adds its partitions to f.parts and returns them.
@@ -173,7 +175,8 @@ func (f *shareFetch) fetch(wait context.Context) {
 	f.progress.failed = len(f.fetched) - len(f.pollers())
 	open := f.c.srv.shares.endFetch(f.session, delivered, f.progress)
 	for _, p := range f.fetched {
-		if p.err != nil || !open {
+		if len(p.acquired) > 0 && (p.err != nil || !open) {
+			p.reader.Discard()
 			p.acquired = nil
 		}
 		if errcode.Of(p.err) == errcode.LimitExceeded { // clients show only the code
@@ -286,8 +289,7 @@ func (f *shareFetch) claim() bool {
 	if f.quota != nil {
 		maxBytes = f.quota.limitBytes(f.c.image(), maxBytes)
 	}
-	memory := f.c.conn.memory.Load().responses
-	f.space = shareSpace{limit: int(acquireUpTo(memory, int64(maxBytes), minShareReadBytes))}
+	f.space = shareSpace{limit: int(acquireUpTo(f.memory, int64(maxBytes), minShareReadBytes))}
 	first, left := f.progress.first, int(f.req.MaxRecords)
 	for n := 0; n < len(f.fetched) && left > 0 && f.space.used < f.space.limit; n++ {
 		i := (first + n) % len(f.fetched)
@@ -305,8 +307,8 @@ func (f *shareFetch) claim() bool {
 		}
 	}
 	// Correct the charge to the actual size. An oversized first batch may exceed the budget.
-	f.charged = int64(f.space.used)
-	memory.Charge(f.charged - int64(f.space.limit))
+	f.charged = int64(f.space.retained)
+	f.memory.Charge(f.charged - int64(f.space.limit))
 	return f.space.used > 0
 }
 
@@ -324,29 +326,64 @@ func acquiredRanges(records []queue.Record) (ranges []kmsg.ShareFetchResponseTop
 	return ranges
 }
 
-// encode adds the partitions that the request named, and those with records or an error.
-func (f *shareFetch) encode(resp *kmsg.ShareFetchResponse) {
+// respond sends the partitions that the request named, and those with records or an error. It does not use kmsg, which
+// would copy the batches.
+func (f *shareFetch) respond(throttleMs int32) {
+	c, r := f.c, newResponse()
+	var topics [][]*sharePart
 	unchanged := func(p *sharePart) bool { return !p.named && p.err == nil && len(p.acquired) == 0 }
 	for _, p := range slices.DeleteFunc(f.sortedParts(), unchanged) {
-		if n := len(resp.Topics); n == 0 || resp.Topics[n-1].TopicID != p.id.Topic {
-			resp.Topics = append(resp.Topics, kmsg.ShareFetchResponseTopic{TopicID: p.id.Topic})
+		if n := len(topics); n == 0 || topics[n-1][0].id.Topic != p.id.Topic {
+			topics = append(topics, nil)
 		}
-		out := kmsg.ShareFetchResponseTopicPartition{Partition: p.id.Partition, Records: []byte{}}
-		if !errors.Is(p.err, queue.ErrNoGroup) { // the next fetch creates the queue again
-			out.ErrorCode, out.ErrorMessage = f.partitionError(p.err)
-		}
-		out.AcknowledgeErrorCode, out.AcknowledgeErrorMessage = f.partitionError(p.ackErr)
-		out.CurrentLeader.LeaderID, out.CurrentLeader.LeaderEpoch = f.leaderOf(p)
-		if len(p.acquired) > 0 {
-			out.Records, out.AcquiredRecords = p.reader.batches, p.acquired
-			p.shard.CountDelivered(len(out.Records))
-		}
-		t := &resp.Topics[len(resp.Topics)-1]
-		t.Partitions = append(t.Partitions, out)
+		topics[len(topics)-1] = append(topics[len(topics)-1], p)
 	}
-	resp.NodeEndpoints, resp.AcquisitionLockTimeoutMillis = f.endpoints(), f.lockTimeoutMillis()
-	f.c.srv.metrics.fetchBytes.Add(float64(f.space.used))
+	r.begin(c.correlationID, c.api, c.version)
+	r.head = f.appendError(wire.AppendInt32(r.head, throttleMs), nil)
+	r.head = wire.AppendArrayLen(wire.AppendInt32(r.head, f.lockTimeoutMillis()), len(topics), true)
+	for _, parts := range topics {
+		r.head = wire.AppendArrayLen(append(r.head, parts[0].id.Topic[:]...), len(parts), true)
+		for _, p := range parts {
+			f.encodePartition(r, p)
+		}
+		r.head = wire.AppendEmptyTags(r.head, true)
+	}
+	r.head = wire.AppendEmptyTags(appendEndpointArray(r.head, f.hints.nodes), true)
+	r.memory, r.charge = f.memory, f.charged
+	c.srv.metrics.fetchBytes.Add(float64(f.space.used))
 	if f.quota != nil {
-		f.quota.charge(f.c.srv, f.space.used) // any excess throttles the next fetch
+		f.quota.charge(c.srv, f.space.used) // any excess throttles the next fetch
+	}
+	c.recordMetric()
+	c.conn.completeEncoded(c.api, c.slot, r)
+}
+
+func (f *shareFetch) appendError(dst []byte, err error) []byte {
+	code, message := f.partitionError(err)
+	if dst = wire.AppendInt16(dst, code); message == nil {
+		return wire.AppendNullString(dst, true)
+	}
+	return wire.AppendErrorMessage(dst, *message, true)
+}
+
+// encodePartition passes the ownership of p's batches to r.
+func (f *shareFetch) encodePartition(r *response, p *sharePart) {
+	if errors.Is(p.err, queue.ErrNoGroup) {
+		p.err = nil // the next fetch creates the queue again
+	}
+	r.head = f.appendError(f.appendError(wire.AppendInt32(r.head, p.id.Partition), p.err), p.ackErr)
+	leader, epoch := f.leaderOf(p)
+	r.head = wire.AppendEmptyTags(wire.AppendInt32(wire.AppendInt32(r.head, leader), epoch), true)
+	r.head = wire.AppendUvarint(r.head, p.reader.bytes+1)
+	r.splice(p.reader.batches)
+	r.head = wire.AppendArrayLen(r.head, len(p.acquired), true)
+	for _, a := range p.acquired {
+		r.head = wire.AppendInt64(wire.AppendInt64(r.head, a.FirstOffset), a.LastOffset)
+		r.head = wire.AppendEmptyTags(wire.AppendInt16(r.head, a.DeliveryCount), true)
+		f.c.srv.metrics.fetchRecords.Add(float64(a.LastOffset - a.FirstOffset + 1))
+	}
+	r.head = wire.AppendEmptyTags(r.head, true)
+	if p.reader.bytes > 0 {
+		p.shard.CountDelivered(p.reader.bytes)
 	}
 }

@@ -2,7 +2,6 @@ package kafkaproto
 
 import (
 	"context"
-	"slices"
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups/queue"
@@ -19,6 +18,7 @@ const (
 // shareSpace counts the bytes of the batches in a ShareFetch response.
 type shareSpace struct {
 	used, limit int
+	retained    int  // size of the chunks that contain the batches
 	full        bool // a batch did not fit
 }
 
@@ -30,9 +30,11 @@ type shareReader struct {
 	shard *broker.Shard
 	space *shareSpace
 
-	batches []byte
-	spans   []queue.Span // those that are not filled yet, in ascending order
-	left    int          // records to add
+	batches         []broker.Chunk
+	bytes, retained int // this reader's part of space
+
+	spans []queue.Span // those that are not filled yet, in ascending order
+	left  int          // records to add
 }
 
 // Read implements queue.Reader.
@@ -44,7 +46,7 @@ func (r *shareReader) Read(spans []queue.Span, maxRecords int) error {
 		chunks, _, err := broker.CommittedView{Shard: r.shard}.Read(r.ctx, span.Next, size+minShareReadBytes, true, nil)
 		for _, c := range chunks {
 			if err == nil {
-				err = r.addBatches(c.Data)
+				err = r.addBatches(c)
 			}
 			c.Ref.Release()
 		}
@@ -60,8 +62,9 @@ func (r *shareReader) Read(spans []queue.Span, maxRecords int) error {
 
 func (r *shareReader) wantsMore() bool { return len(r.spans) > 0 && r.left > 0 && !r.space.full }
 
-func (r *shareReader) addBatches(data []byte) error {
-	for len(data) > 0 && r.wantsMore() {
+func (r *shareReader) addBatches(c broker.Chunk) error {
+	keptEnd := -1 // position in c after the last batch that was kept
+	for data := c.Data; len(data) > 0 && r.wantsMore(); {
 		h, batch, rest, err := recordbatch.Next(data)
 		if err != nil {
 			return err
@@ -78,15 +81,35 @@ func (r *shareReader) addBatches(data []byte) error {
 		}
 		// The first batch is sent whatever its size. No record is acquired unless its batch is in the response, because
 		// the client would acknowledge it as a gap.
-		if r.space.used > 0 && r.space.used+len(batch) > r.space.limit {
+		if r.space.used > 0 && (r.space.used+len(batch) > r.space.limit || r.space.retained > 2*maxShareFetchBytes) {
 			r.space.full = true
 			break
 		}
-		r.batches = append(r.batches, batch...)
-		r.space.used += len(batch)
+		end := len(c.Data) - len(rest)
+		r.keep(c, keptEnd, end-len(batch), end)
+		keptEnd = end
 		r.addRecords(ids.Offset(h.NextOffset()))
 	}
 	return nil
+}
+
+// keep adds c.Data[from:end] to the response without copying it. Adjacent batches become one chunk.
+func (r *shareReader) keep(c broker.Chunk, previousEnd, from, end int) {
+	r.bytes += end - from
+	r.space.used += end - from
+	if previousEnd < 0 {
+		r.retained += len(c.Data)
+		r.space.retained += len(c.Data)
+	}
+	if from == previousEnd {
+		last := &r.batches[len(r.batches)-1]
+		last.Data = c.Data[from-len(last.Data) : end]
+		return
+	}
+	if c.Ref != nil {
+		c.Ref.Retain()
+	}
+	r.batches = append(r.batches, broker.Chunk{Data: c.Data[from:end], Ref: c.Ref})
 }
 
 // skipTo passes over the offsets below end, which have no record.
@@ -104,7 +127,9 @@ func (r *shareReader) addRecords(end ids.Offset) {
 	for ; len(r.spans) > 0 && r.left > 0; r.spans = r.spans[1:] {
 		span := &r.spans[0]
 		n := max(min(int(min(end, span.End)-span.Next), r.left+span.Extra), 0)
-		span.Records = slices.Grow(span.Records, n)
+		if span.Records == nil { // allow for the rest of the last batch
+			span.Records = make([]queue.Record, 0, min(int(span.End-span.Next), r.left+n))
+		}
 		for range n {
 			span.Records = append(span.Records, queue.Record{Offset: span.Next})
 			span.Next++
@@ -117,6 +142,10 @@ func (r *shareReader) addRecords(end ids.Offset) {
 
 // Discard implements queue.Reader.
 func (r *shareReader) Discard() {
-	r.space.used -= len(r.batches)
-	r.batches = nil
+	for _, c := range r.batches {
+		c.Ref.Release()
+	}
+	r.space.used -= r.bytes
+	r.space.retained -= r.retained
+	r.batches, r.bytes, r.retained = nil, 0, 0
 }

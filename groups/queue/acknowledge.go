@@ -63,7 +63,7 @@ func (q Queue) Acknowledge(ctx context.Context, c Consumer, ranges []AckRange) (
 		if !g.holdsAll(c, ranges, acks) {
 			return errNotHolder
 		}
-		for _, a := range acks {
+		for i, a := range acks {
 			switch a.ackType {
 			case AckGap:
 				g.finish(a.job)
@@ -78,7 +78,9 @@ func (q Queue) Acknowledge(ctx context.Context, c Consumer, ranges []AckRange) (
 			case AckRenew:
 				g.setTimer(a.job, g.settings(q.Defaults).Visibility)
 			}
-			m.tx.Split() // a crash may then apply only some, but none of them has been confirmed
+			if (i+1)%maxPollRecords == 0 {
+				m.split() // a crash may then apply only some, but none of them has been confirmed
+			}
 		}
 		return nil
 	})
@@ -148,12 +150,12 @@ func (j *job) isHeldBy(c Consumer) bool { return j.state == claimed && j.holder 
 // its consumers becomes a dead letter. It does not block.
 func (s *Service) Abandon(shard ids.ShardID, group string, c Consumer) {
 	// A shard that is not loaded has no claims.
-	_ = s.shards.Do(shard.WithKind(ids.QueueLog), func(m *machine, tx *projection.Tx) error {
+	_ = s.shards.Do(shard.WithKind(ids.QueueLog), func(m *machine, _ *projection.Tx) error {
 		if g := m.groups[group]; g != nil {
 			for _, j := range g.jobs {
 				if j.isHeldBy(c) {
 					g.fail(j, 0)
-					tx.Split()
+					m.split()
 				}
 			}
 		}

@@ -25,16 +25,14 @@ const (
 
 // job is a record that a group has delivered or redriven, but not finished.
 type job struct {
-	group    *group
-	offset   ids.Offset
-	attempts uint32
-	redriven bool // the job does not affect the group's position
-	state    jobState
-	holder   Consumer // valid while claimed or reserved
-	timer    deadline.Entry[job]
+	storedJob
+	group  *group
+	offset ids.Offset
+	state  jobState
+	holder Consumer // valid while claimed or reserved
+	timer  deadline.Entry[job]
 
 	// These describe the latest delivery.
-	maxAttempts  uint32           // from the Queue.Defaults of its consumer, or 0; stored
 	deliverySize uint32           // number of jobs
 	suspects     *suspectDelivery // while the job is claimed as a suspect
 	previous     uint64           // the connection of the delivery before it
@@ -60,6 +58,7 @@ type group struct {
 
 	ready       []ids.Offset // ascending
 	skipped     int64        // number of offsets directly below next that had no record
+	chargedJobs int          // see chargeJobs
 	peakEntries int          // the most jobs and dead letters since the last shrink
 	members     map[memberID]*member
 	idleMembers deadline.Queue[member]
@@ -95,9 +94,14 @@ func (g *group) ensureJob(offset ids.Offset) *job {
 	if j == nil {
 		j = &job{group: g, offset: offset}
 		g.jobs[offset] = j
-		g.memory.Charge(jobBytes)
 	}
 	return j
+}
+
+// chargeJobs updates the memory that the jobs are charged. Doing so for each job would contend on the shared budget.
+func (g *group) chargeJobs() {
+	g.memory.Charge(int64(len(g.jobs)-g.chargedJobs) * jobBytes)
+	g.chargedJobs = len(g.jobs)
 }
 
 // setState changes j's state and stops its timer.
@@ -131,7 +135,6 @@ func (g *group) removeJob(j *job) {
 	}
 	g.setState(j, claimed) // removes it from the ready list and the timers
 	delete(g.jobs, j.offset)
-	g.memory.Release(jobBytes)
 	g.shrink()
 }
 
@@ -159,7 +162,7 @@ func (g *group) setDead(offset ids.Offset, dead bool) {
 
 func (g *group) finish(j *job) {
 	g.removeJob(j)
-	g.put(jobRecord, j.offset, nil)
+	g.saveJob(j.offset)
 }
 
 // maxAttempts returns the limit of j's latest delivery.
@@ -208,7 +211,7 @@ func (g *group) discardRange(from, end ids.Offset) {
 	for offset := range g.dead {
 		if from <= offset && offset < end {
 			g.discard(offset)
-			g.m.tx.Split()
+			g.m.split()
 		}
 	}
 }
@@ -223,7 +226,7 @@ func (g *group) seek(to ids.Offset) {
 		} else {
 			g.finish(j)
 		}
-		g.m.tx.Split()
+		g.m.split()
 	}
 	g.skipped = 0
 	g.changed.Broadcast()

@@ -29,7 +29,11 @@ type machine struct {
 	groups  map[string]*group
 	timers  deadline.Queue[job] // claimed and delayed jobs
 	trimmed ids.Offset          // no job is below this offset
-	key     []byte              // scratch space
+	changed block               // see saveJob
+
+	// Scratch space.
+	key   []byte
+	value [bitmapBytes + blockOffsets*runBytes]byte
 }
 
 // bounds reports the last stable offset as the high watermark, because records of open transactions are not jobs yet.
@@ -120,11 +124,12 @@ func (m *machine) Start(tx *projection.Tx) error {
 			g.putCursor(end)
 		}
 		for _, j := range g.jobs {
-			if tx.Split(); j.offset >= g.next {
+			if j.offset >= g.next {
 				g.finish(j)
 			} else {
 				g.release(j, 0)
 			}
+			m.split()
 		}
 	}
 	return nil
@@ -142,7 +147,7 @@ func (m *machine) Tick(tx *projection.Tx) {
 			m.s.metrics.expired.Inc()
 			j.group.fail(j, 0)
 		}
-		tx.Split()
+		m.split()
 	}
 }
 

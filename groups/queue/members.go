@@ -58,7 +58,7 @@ func (g *group) reclaim(c Consumer) error {
 		}
 		if j.maxDelivery(g.maxAttempts(j)) > 0 { // a suspect must not return with the other jobs
 			g.release(j, 0)
-			g.m.tx.Split()
+			g.m.split()
 			continue
 		}
 		j.state, j.holder = reserved, c // the timer keeps running

@@ -182,16 +182,17 @@ func (p *Poller) tryClaim(ctx context.Context, maxRecords int) (records []Record
 
 // delivery describes the claims of one response.
 type delivery struct {
-	consumer          Consumer
-	visibility        time.Duration
-	maxAttempts, size uint32
-	suspects          *suspectDelivery
+	consumer    Consumer
+	visibility  time.Duration
+	maxAttempts uint16
+	size        uint32
+	suspects    *suspectDelivery
 }
 
 func (p *Poller) claimSpans() []Record {
 	g, s := p.g, p.q.s
 	d := delivery{
-		consumer: p.req.Consumer, maxAttempts: uint32(p.q.Defaults.MaxAttempts),
+		consumer: p.req.Consumer, maxAttempts: uint16(p.q.Defaults.MaxAttempts),
 		visibility: min(cmp.Or(p.req.Visibility, p.plan.settings.Visibility), s.opts.MaxVisibility),
 	}
 	if p.plan.suspects {
@@ -203,7 +204,7 @@ func (p *Poller) claimSpans() []Record {
 	for _, span := range p.plan.spans {
 		d.size += uint32(len(span.Records))
 	}
-	records := make([]Record, 0, d.size)
+	records := p.plan.spans[0].Records[:0] // filters the first span in place
 	for _, span := range p.plan.spans {
 		if span.fresh {
 			records = g.claimFresh(records, span, &d)
@@ -314,7 +315,9 @@ func (g *group) claimFresh(dst []Record, span Span, d *delivery) []Record {
 		return dst
 	}
 	for _, r := range span.Records {
-		g.skipTo(r.Offset)
+		if r.Offset > g.next {
+			g.skipTo(r.Offset)
+		}
 		r.SkippedBefore, g.skipped, g.next = g.skipped, 0, r.Offset+1
 		if r.Undeliverable {
 			g.deadLetter(g.ensureJob(r.Offset))
@@ -362,6 +365,6 @@ func (g *group) claim(j *job, d *delivery) uint32 {
 		d.suspects.refs++
 	}
 	j.attempts++
-	g.putJob(j)
+	g.saveJob(j.offset)
 	return j.attempts
 }

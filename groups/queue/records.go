@@ -20,11 +20,12 @@ const (
 
 const keyPrefixBytes = 9
 
-var valueBytes = map[recordType]int{cursorRecord: 12, jobRecord: 7, deadLetterRecord: 0}
+var valueBytes = map[recordType]int{cursorRecord: 12, deadLetterRecord: 0}
 
 // put writes a record for a change that the caller makes in memory.
 func (g *group) put(t recordType, offset ids.Offset, value []byte) {
 	m := g.m
+	m.flush()
 	m.key = append(binary.BigEndian.AppendUint64(append(m.key[:0], byte(t)), uint64(offset)), g.name...)
 	m.tx.Put(m.key, value)
 }
@@ -37,16 +38,6 @@ func (g *group) putCursor(next ids.Offset) {
 	g.put(cursorRecord, 0, value[:])
 }
 
-func (g *group) putJob(j *job) {
-	var value [7]byte
-	binary.BigEndian.PutUint32(value[:], j.attempts)
-	if j.redriven {
-		value[4] = 1
-	}
-	binary.BigEndian.PutUint16(value[5:], uint16(j.maxAttempts))
-	g.put(jobRecord, j.offset, value[:])
-}
-
 // Apply implements projection.Machine. It acts only during the replay, because requests change the state themselves.
 func (m *machine) Apply(tx *projection.Tx, r *projection.Record) error {
 	if tx != nil {
@@ -57,14 +48,14 @@ func (m *machine) Apply(tx *projection.Tx, r *projection.Record) error {
 	}
 	t, offset, name := recordType(r.Key[0]), ids.Offset(binary.BigEndian.Uint64(r.Key[1:])), r.Key[keyPrefixBytes:]
 	size, fixed := valueBytes[t]
-	valid := t == userRecord || fixed && (r.Value == nil || len(r.Value) == size)
+	valid := t == userRecord || t == jobRecord || fixed && (r.Value == nil || len(r.Value) == size)
 	if !valid || offset < 0 {
 		return fmt.Errorf("unknown queue record: type %d, offset %d, value of %d bytes", t, offset, len(r.Value))
 	}
 	g := m.groups[string(name)]
 	if r.Value == nil {
 		if g != nil {
-			g.applyTombstone(t, offset)
+			return g.applyTombstone(t, offset)
 		}
 		return nil
 	}
@@ -78,9 +69,7 @@ func (m *machine) Apply(tx *projection.Tx, r *projection.Record) error {
 			return fmt.Errorf("invalid queue cursor %d", g.next)
 		}
 	case jobRecord:
-		j := g.ensureJob(offset)
-		j.attempts, j.redriven = binary.BigEndian.Uint32(r.Value), r.Value[4] != 0
-		j.maxAttempts = uint32(binary.BigEndian.Uint16(r.Value[5:]))
+		return block{g, offset}.apply(r.Value)
 	case deadLetterRecord:
 		g.setDead(offset, true)
 	case userRecord:
@@ -89,17 +78,16 @@ func (m *machine) Apply(tx *projection.Tx, r *projection.Record) error {
 	return nil
 }
 
-func (g *group) applyTombstone(t recordType, offset ids.Offset) {
+func (g *group) applyTombstone(t recordType, offset ids.Offset) error {
 	switch t {
 	case cursorRecord:
 		g.m.removeGroup(g)
 	case jobRecord:
-		if j := g.jobs[offset]; j != nil {
-			g.removeJob(j)
-		}
+		return block{g, offset}.apply(nil)
 	case deadLetterRecord:
 		g.setDead(offset, false)
 	case userRecord:
 		g.setUser("")
 	}
+	return nil
 }

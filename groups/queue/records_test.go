@@ -12,6 +12,7 @@ func FuzzApply(f *testing.F) {
 	for t, size := range []int{0, 12, 5, 0, 1, 0} {
 		f.Add([]byte{byte(t), 0, 0, 0, 0, 0, 0, 0, 0, 'g'}, make([]byte, size))
 	}
+	f.Add([]byte{2, 0, 0, 0, 0, 0, 0, 0, 64, 'g'}, []byte{0, 0, 0, 0, 0, 0, 0, 5, 2, 1, 0, 5, 0, 0, 0, 1})
 	f.Fuzz(func(t *testing.T, key, value []byte) {
 		s := New(Options{Host: projectiontest.NewHost(1, true, nil)})
 		m := &machine{s: s, topic: new(metadata.Topic), groups: map[string]*group{}}

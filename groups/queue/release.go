@@ -59,7 +59,7 @@ func (m *machine) trimJobs() {
 			if j.offset < start {
 				g.finish(j)
 				m.s.metrics.skipped.Inc()
-				m.tx.Split()
+				m.split()
 			}
 		}
 	}

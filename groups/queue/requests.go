@@ -167,7 +167,7 @@ func (q Queue) Redrive(ctx context.Context, offset ids.Offset, reader Reader) er
 			j := g.ensureJob(offset)
 			j.redriven = true
 			g.setState(j, ready)
-			g.putJob(j)
+			g.saveJob(j.offset)
 		}
 		g.discard(offset)
 		return nil

@@ -161,6 +161,7 @@ func (q Queue) do(ctx context.Context, request func(*machine) error) error {
 		if err := tx.CheckCapacity(); err != nil {
 			return err
 		}
+		defer m.flush()
 		m.Tick(tx) // the timer may be late
 		m.trimJobs()
 		return request(m)
@@ -190,6 +191,7 @@ func (q Queue) start(ctx context.Context, request func(*machine) error) (result 
 
 // commitResult returns a channel that receives the outcome of all writes so far, within the runtime's commit timeout.
 func (m *machine) commitResult() <-chan error {
+	m.flush()
 	result := make(chan error, 1)
 	m.tx.Reply(func(err error) { result <- err })
 	return result
