@@ -209,7 +209,8 @@ func (a *Admin) do(ctx context.Context, call apiCall) (err error) {
 		// A proxy would resolve ".." in the path, and the request would then delete the namespace.
 		if name == "" || name == "." || name == ".." || !ids.ValidNameChars(name) {
 			return &Error{Code: CodeInvalidRequest, Class: ClassFatal, Message: fmt.Sprintf(
-				"invalid name %q: use letters, digits, '.', '_' and '-'", name)}
+				"invalid name %q: use letters, digits, '.', '_' and '-'", name,
+			)}
 		}
 	}
 	token, err := a.cfg.Token.Token(ctx)

@@ -1,9 +1,10 @@
 package kafkaproto
 
 import (
-	"github.com/felixlog/felix/internal/ids"
 	"strings"
 	"testing"
+
+	"github.com/felixlog/felix/internal/ids"
 )
 
 func TestTopicNameRoundTrip(t *testing.T) {

@@ -188,7 +188,8 @@ func (c *GroupConfig) ShareStart() ShareStart {
 // byDuration matches the ISO 8601 durations that Java's Duration accepts, without signs. The digits are limited so that
 // the sum cannot overflow.
 var byDuration = regexp.MustCompile(
-	`^by_duration:(?i)P(?:(\d{1,4})D)?(?:T(?:(\d{1,5})H)?(?:(\d{1,7})M)?(?:(\d{1,9}(?:\.\d{1,9})?)S)?)?$`)
+	`^by_duration:(?i)P(?:(\d{1,4})D)?(?:T(?:(\d{1,5})H)?(?:(\d{1,7})M)?(?:(\d{1,9}(?:\.\d{1,9})?)S)?)?$`,
+)
 
 func parseShareStart(value string) (start ShareStart, _ error) {
 	if value == "latest" || value == "earliest" {

@@ -156,7 +156,8 @@ func TestShareMembership(t *testing.T) {
 		do[*kmsg.JoinGroupResponse](m.client, newMember(t, m.group).joinRequest()).ErrorCode,
 		m.heartbeat(m.group, m.id, nil, 1), m.newConsumer(m.group, m.topic).beat().ErrorCode,
 		m.describeConsumerGroup(1, m.group).ErrorCode,
-		m.commit(commitRequest(9, m.group, m.topic, map[int32]int64{0: 0}))[0], offsetDelete))
+		m.commit(commitRequest(9, m.group, m.topic, map[int32]int64{0: 0}))[0], offsetDelete,
+	))
 	m.group = newStableGroup(t, 1, nil)[0].group
 	expect(t, "share.other-type", codeNames(m.beat(0).ErrorCode, m.describe().ErrorCode, m.alterOffset(0)))
 	m.group = strings.Repeat("g", 256)
