@@ -16,8 +16,9 @@ const (
 
 var jobStream = client.Stream{Name: "jobs"}
 
-// queueWorkload publishes jobs to a Quorum stream and runs two competing workers per shard.
+// queueWorkload publishes jobs to a Quorum stream and runs two competing native workers per shard.
 type queueWorkload struct {
+	shareConsumers int // Kafka share consumers in the same group
 	counters
 
 	queue               *client.Queue
@@ -30,6 +31,11 @@ func (w *queueWorkload) start(ctx context.Context, d *deployment) error {
 		return err
 	}
 	w.queue = d.clients[0].Queue(jobStream, queueGroup)
+	if w.shareConsumers > 0 {
+		if err := w.startShareConsumers(ctx, d); err != nil {
+			return err
+		}
+	}
 	p, err := d.clients[0].NewPublisher(jobStream, client.PublisherOptions{})
 	if err != nil {
 		return err
@@ -51,6 +57,10 @@ func (w *queueWorkload) start(ctx context.Context, d *deployment) error {
 	return nil
 }
 
+func alwaysFails(offset int64) bool { return offset%10 == 0 }
+
+func isAbandoned(offset int64, attempt int) bool { return offset%10 == 1 && attempt == 1 }
+
 // work polls once. Of every ten jobs, one always fails and one is abandoned at its first attempt.
 func (w *queueWorkload) work(ctx context.Context, q *client.Queue, shard uint32) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
@@ -63,9 +73,9 @@ func (w *queueWorkload) work(ctx context.Context, q *client.Queue, shard uint32)
 	for _, j := range jobs {
 		c.delivered(j.Offset, j.Attempts, polled)
 		switch {
-		case j.Offset%10 == 0:
+		case alwaysFails(j.Offset):
 			_ = q.Nack(ctx, j, 0) // if this fails, the claim expires
-		case j.Offset%10 == 1 && j.Attempts == 1, ctx.Err() != nil:
+		case isAbandoned(j.Offset, j.Attempts), ctx.Err() != nil:
 		default:
 			err := q.Ack(ctx, j)
 			c.acked(j.Offset, time.Now(), err)
@@ -108,5 +118,9 @@ func (w *queueWorkload) finish(ctx context.Context) (string, error) {
 		}
 		return nil
 	})
-	return fmt.Sprintf("%d jobs with %d dead letters", jobs, dead), err
+	var shared int64
+	for shard := range int32(queueShards) {
+		shared += w.progress()[shareCounter(shard)]
+	}
+	return fmt.Sprintf("%d jobs with %d dead letters, %d acknowledged by share consumers", jobs, dead, shared), err
 }

@@ -34,7 +34,7 @@ func newWorkloads(nodes int) map[string]workload {
 		"rf2":      &streamWorkload{name: "rf2", replicas: 2, agents: []openAgent{driver.Franz}},
 		"offsets":  &offsetWorkload{},
 		"cache":    &cacheWorkload{name: "cache"},
-		"queue":    &queueWorkload{},
+		"queue":    &queueWorkload{shareConsumers: 2},
 		"transfer": &transferWorkload{},
 		"owners":   &ownerWorkload{},
 
