@@ -1,0 +1,121 @@
+package queues
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/compat/harness"
+)
+
+const (
+	java      = "java"
+	franz     = "franz-go"
+	confluent = "confluent-kafka"
+	native    = "native"
+
+	// workerEnv makes the test binary run the named client's worker.
+	workerEnv = "QUEUE_WORKER"
+	devDirEnv = "QUEUE_WORKER_CREDENTIALS"
+
+	poison        = "poison"
+	workTime      = 20 * time.Millisecond
+	maxFetchBytes = 64 << 10
+)
+
+var allClients = []string{java, franz, confluent, native}
+
+// startWorker starts a process that runs until the test ends. outcome is "accept" or "reject".
+func (q *queue) startWorker(name, outcome string) *harness.Process {
+	dir, argv, addrs := harness.ModuleDir(), []string{os.Args[0]}, q.kafkaAddrs
+	switch name {
+	case java:
+		argv = []string{
+			"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
+			"-cp", dir + "/bin/java:" + harness.KafkaJars() + "/*", "io.felixlog.compat.ShareWorker",
+		}
+	case confluent:
+		argv = []string{dir + "/.cache/venv/bin/python", dir + "/clients/python/share_worker.py"}
+	case native:
+		addrs = q.nativeAddrs
+	}
+	p, err := harness.Command{
+		Argv: append(argv, strings.Join(addrs, ","), q.topic, q.group, outcome),
+		Env:  []string{workerEnv + "=" + name, devDirEnv + "=" + q.devDir}, LogPath: q.history.file.Name(),
+	}.Start()
+	must(q.t, err)
+	q.t.Cleanup(func() { must(q.t, p.Kill()) })
+	return p
+}
+
+func report(event, name string, id jobID, attempt int, value []byte) {
+	fmt.Println(event, name, id.partition, id.offset, attempt, crc32.ChecksumIEEE(value))
+	if string(value) == poison {
+		os.Exit(1)
+	}
+}
+
+func connect(ctx context.Context, addrs []string, devDir string) (*client.Client, error) {
+	return client.Connect(ctx, client.Config{
+		Addrs: addrs, CAFile: filepath.Join(devDir, "ca.pem"), Token: client.TokenFile(filepath.Join(devDir, "token")),
+		Transport: client.TransportTCP, // detects a killed node at once
+	})
+}
+
+func runNativeWorker(ctx context.Context, addrs []string, topic, group string, reject bool) error {
+	c, err := connect(ctx, addrs, os.Getenv(devDirEnv))
+	if err != nil {
+		return err
+	}
+	q := c.Queue(client.Stream{Name: topic}, group)
+	return q.Work(ctx, client.WorkOptions{Concurrency: 16}, func(ctx context.Context, j client.Job) error {
+		report("delivered", native, jobID{int32(j.Shard), j.Offset}, j.Attempts, j.Value)
+		if reject {
+			return client.ErrDeadLetter
+		}
+		return harness.Sleep(ctx, workTime)
+	})
+}
+
+func runFranzWorker(ctx context.Context, addrs []string, topic, group string, reject bool) error {
+	var failed sync.Map // partitions whose current acknowledgements have failed
+	cl, err := kgo.NewClient(kgo.SeedBrokers(addrs...), kgo.ShareGroup(group), kgo.ConsumeTopics(topic),
+		kgo.ShareMaxRecords(50), kgo.FetchMaxBytes(maxFetchBytes), kgo.FetchMaxWait(200*time.Millisecond),
+		kgo.MetadataMinAge(100*time.Millisecond),
+		kgo.ShareAckCallback(func(_ *kgo.Client, results kgo.ShareAckResults) {
+			for _, r := range results {
+				if r.Err != nil {
+					failed.Store(r.Partition, true)
+				}
+			}
+		}))
+	status := kgo.AckAccept
+	if reject {
+		status = kgo.AckReject
+	}
+	for err == nil {
+		records := cl.PollFetches(ctx).Records()
+		for _, r := range records {
+			report("delivered", franz, idOf(r), int(r.DeliveryCount()), r.Value)
+		}
+		err = harness.Sleep(ctx, workTime)
+		cl.MarkAcks(status, records...)
+		err = errors.Join(err, cl.FlushAcks(ctx))
+		for _, r := range records {
+			if _, ok := failed.Load(r.Partition); !ok && err == nil {
+				report("confirmed", franz, idOf(r), int(r.DeliveryCount()), r.Value)
+			}
+		}
+		failed.Clear()
+	}
+	return err
+}
