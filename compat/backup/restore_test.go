@@ -14,6 +14,9 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
+// queueSettings is the felixctl command that shows or changes the settings of the workload's queue.
+const queueSettings = "queue set " + topic + " " + group
+
 type cluster struct {
 	*harness.Cluster
 	t *testing.T
@@ -39,7 +42,7 @@ func (c cluster) ctl(ctx context.Context, command string) []byte {
 
 type summary struct {
 	ID    string
-	Bytes int64
+	Bytes int64 `json:"size_bytes"`
 	Added int64 `json:"added_bytes"`
 }
 
@@ -74,6 +77,7 @@ func TestRestoreDestroyedCluster(t *testing.T) {
 	location, c := startS3(ctx, t), startCluster(ctx, t, 3)
 	c.ctl(ctx, fmt.Sprintf("stream create %s --shards %d --consistency quorum", topic, shards))
 	c.ctl(ctx, "cache create "+cacheName+" --consistency quorum")
+	c.ctl(ctx, queueSettings+" --max-attempts 17")
 	load := startWorkload(ctx, c)
 	beforeFirst := load.advance(ctx)
 	first := c.backUp(ctx, location)

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -162,6 +163,9 @@ func check(ctx context.Context, c cluster, want ledger) {
 	eventually(ctx, t, func() (err error) { queue, err = cl.queue.Describe(ctx, 0); return err })
 	if queue.DeadLetters < want.deadLetters || queue.Position > end {
 		t.Errorf("the queue is %+v, want %d dead letters and no position after %d", queue, want.deadLetters, end)
+	}
+	if settings := c.ctl(ctx, queueSettings); !bytes.Contains(settings, []byte("17")) {
+		t.Errorf("the queue's attempt limit was lost:\n%s", settings)
 	}
 	var sum int64
 	eventually(ctx, t, func() (err error) { sum, err = cl.cache.Counter(ctx, "hits"); return err })
