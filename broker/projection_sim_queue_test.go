@@ -158,9 +158,9 @@ func TestQueueStateSurvivesFailover(t *testing.T) {
 		c.converge()
 		old := open()
 		wantPoll(old, 0, 1, 2, 3)
-		s.must(old.DeadLetter(ctx, 1))
-		s.must(old.DeadLetter(ctx, 2))
-		s.must(old.Redrive(ctx, 1))
+		s.must(old.DeadLetter(ctx, 1, 1, 0))
+		s.must(old.DeadLetter(ctx, 2, 1, 0))
+		s.must(old.Redrive(ctx, 1, offsetReader{}))
 
 		s.hosts[1].stale.Store(s.Image())
 		s.hosts[1].state.Store(partitioned)
@@ -173,7 +173,7 @@ func TestQueueStateSurvivesFailover(t *testing.T) {
 			t.Errorf("got dead letters %v, %v, want offset 2", dead, err)
 		}
 		s.must(q.Ack(ctx, 0))
-		s.must(q.Redrive(ctx, 2))
+		s.must(q.Redrive(ctx, 2, offsetReader{}))
 		wantPoll(q, 1, 2, 3)
 	})
 }
@@ -200,10 +200,10 @@ func TestQueueRequiresLeadershipAndLease(t *testing.T) {
 		}
 		q := open(1)
 		c.await("the first poll", func() bool { return poll(q) == nil })
-		s.must(q.DeadLetter(ctx, 1))
+		s.must(q.DeadLetter(ctx, 1, 1, 0))
 
 		c.nodes[1].leaseAge.Store(int64(testLease))
-		for i, err := range []error{q.Nack(ctx, 0, 1, 0), poll(q), q.Ack(ctx, 0), q.Redrive(ctx, 1)} {
+		for i, err := range []error{q.Nack(ctx, 0, 1, 0), poll(q), q.Ack(ctx, 0), q.Redrive(ctx, 1, offsetReader{})} {
 			if err == nil || outcomeUnknown(err) {
 				t.Errorf("request %d without a lease: got %v, want a rejection", i, err)
 			}

@@ -96,7 +96,7 @@ func TestQueueStateLogIsCompacted(t *testing.T) {
 	}
 	noError(t, n.client.ProduceSync(ctx, records...).FirstErr())
 	q := n.connectQueue(t, "default", client.TokenFile(n.data.path("dev/token")), strings.Repeat("g", 255))
-	for range 17 { // enough to fill one segment
+	for range 32 { // enough to fill one segment
 		_, pollErr := q.Poll(ctx, 0, client.PollOptions{MaxJobs: len(records)})
 		_, seekErr := q.Seek(ctx, 0, client.Earliest())
 		noError(t, pollErr, seekErr)

@@ -3,12 +3,14 @@ package queue
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/felixlog/felix/broker/route/leader"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 )
 
@@ -21,7 +23,8 @@ var (
 	seekMethod        = rpc.NewMethod[queueSeek, ids.Offset]("Queues.Seek", rpc.Control)
 	deleteMethod      = rpc.NewMethod[queueRef, struct{}]("Queues.Delete", rpc.Control)
 
-	errUnknownShard = errcode.New(errcode.UnknownShard, "queue: no such partition")
+	errNotCoordinator = errcode.New(errcode.NotCoordinator, "queue: the sender is not a group coordinator")
+	errUnknownShard   = errcode.New(errcode.UnknownShard, "queue: no such partition")
 )
 
 type deadLetterQuery struct {
@@ -111,7 +114,21 @@ func (h remoteHandler) describe(ctx context.Context, _ ids.NodeID, r queueRef) (
 	return q.Describe(ctx)
 }
 
-func (h remoteHandler) seek(ctx context.Context, _ ids.NodeID, r queueSeek) (position ids.Offset, _ error) {
+// isCoordinator reports whether a node leads a shard of the groups topic. That excludes a broker that has no business
+// with groups, and the delayed call of a failed coordinator, which could reset a queue that has members again.
+func (h remoteHandler) isCoordinator(id ids.NodeID) bool {
+	image := h.remote.Image()
+	t := image.TopicByID(metadata.GroupsTopicID)
+	return t != nil && slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool {
+		node, ok := image.Node(p.Leader)
+		return ok && node.ID == id
+	})
+}
+
+func (h remoteHandler) seek(ctx context.Context, from ids.NodeID, r queueSeek) (position ids.Offset, _ error) {
+	if !h.isCoordinator(from) {
+		return 0, errNotCoordinator
+	}
 	q, err := h.queue(r.Shard, r.Group)
 	if err == nil {
 		q.User = r.User
@@ -120,7 +137,10 @@ func (h remoteHandler) seek(ctx context.Context, _ ids.NodeID, r queueSeek) (pos
 	return position, err
 }
 
-func (h remoteHandler) delete(ctx context.Context, _ ids.NodeID, r queueRef) (none struct{}, _ error) {
+func (h remoteHandler) delete(ctx context.Context, from ids.NodeID, r queueRef) (none struct{}, _ error) {
+	if !h.isCoordinator(from) {
+		return none, errNotCoordinator
+	}
 	if ok, err := h.hasState(r.Shard); !ok {
 		return none, err
 	}

@@ -45,6 +45,8 @@ var access = map[string]role{
 	"catch-up/1":                broker, // likewise
 	"Transactions.Enlist":       broker, // only partitions of which the sender has a replica
 	"Transactions.WriteMarkers": broker, // only if the sender has a replica of a coordinator's shard
+	"Queues.Seek":               broker, // only if the sender coordinates groups
+	"Queues.Delete":             broker, // likewise
 
 	// These change nothing, and return no records, private keys or tokens.
 	"Controller.Feed":      broker, // the metadata without signing keys and logins
@@ -59,6 +61,7 @@ var access = map[string]role{
 	"Broker.Usage":         broker,
 	"Broker.Watermarks":    broker,
 	"Transactions.Resolve": broker,
+	"Queues.Describe":      broker,
 	"Queues.Groups":        broker,
 	"Queues.DeadLetters":   broker, // offsets only
 	"Console.Activity":     broker,

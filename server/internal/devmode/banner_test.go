@@ -29,11 +29,11 @@ func TestPrintBanner(t *testing.T) {
 			[]string{
 				"native    127.0.0.1:5000   (QUIC; CA certificate data/dev/ca.pem, token data/dev/token)\n",
 				"API       http://127.0.0.1:8443   (token data/dev/api-token)\n",
-				"export FELIX_CLI_CONFIG=data/dev/felixctl.toml\n", "bin/felixctl stream create ",
+				"export FELIX_CLI_CONFIG=data/dev/felixctl.toml\n", "bin/felixctl topic create ",
 			},
 			"https://",
 		},
-		{"no_api", Addresses{Kafka: "127.0.0.1:9092", Native: "127.0.0.1:5000"}, []string{"kcat"}, "stream create"},
+		{"no_api", Addresses{Kafka: "127.0.0.1:9092", Native: "127.0.0.1:5000"}, []string{"kcat"}, "topic create"},
 		{"no_kafka", Addresses{Native: "127.0.0.1:5000"}, []string{"native    127.0.0.1:5000"}, "kcat"},
 		{"metrics_off", Addresses{Kafka: "127.0.0.1:9092"}, []string{"metrics   off\n"}, "http://"},
 		{
@@ -77,7 +77,7 @@ func TestBannerDoesNotConflictWithTour(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	made := regexp.MustCompile(`(?:stream create |"stream": ")([a-z]+)`).FindAllStringSubmatch(out.String(), -1)
+	made := regexp.MustCompile(`(?:topic create |"stream": ")([a-z]+)`).FindAllStringSubmatch(out.String(), -1)
 	if len(made) == 0 {
 		t.Errorf("got %s, want a command that creates a stream", out.String())
 	}
