@@ -63,6 +63,13 @@ func (q *Queue) Poll(ctx context.Context, shard uint32, o PollOptions) ([]Job, e
 	return jobs, err
 }
 
+// Join creates the group on a shard as a first poll would, but claims no job. Unlike Create, it requires only the
+// permission to consume.
+func (q *Queue) Join(ctx context.Context, shard uint32) error {
+	_, err := queueRequest[*wire.GroupRecords](ctx, q, true, &wire.GroupPoll{GroupScope: q.scope(shard)})
+	return err
+}
+
 // queueTimes holds a queue's settings. A field is 0 if the queue or the server does not have it.
 type queueTimes struct{ visibility, backoff time.Duration }
 

@@ -80,6 +80,9 @@ func (queue) Lag(s apitypes.QueueGroup) int64 {
 	return s.Lag
 }
 
+// Finished returns the number of offsets in a shard that need no further delivery.
+func (queue) Finished(s apitypes.QueueGroup) int64 { return s.End - s.Lag }
+
 type queueTotals struct {
 	Lag                            int64
 	InFlight, ToRetry, DeadLetters int

@@ -72,6 +72,7 @@ func (q Queue) Acknowledge(ctx context.Context, c Consumer, ranges []AckRange) (
 				g.finish(a.job)
 				q.s.metrics.acked.Inc()
 			case AckRelease:
+				a.job.nacked = true
 				g.fail(a.job, 0)
 			case AckReject:
 				g.deadLetter(a.job)

@@ -33,6 +33,7 @@ type job struct {
 	timer  deadline.Entry[job]
 
 	// These describe the latest delivery.
+	nacked       bool             // the consumer ended it
 	deliverySize uint32           // number of jobs
 	suspects     *suspectDelivery // while the job is claimed as a suspect
 	previous     uint64           // the connection of the delivery before it

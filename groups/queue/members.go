@@ -68,6 +68,14 @@ func (g *group) reclaim(c Consumer) error {
 	return nil
 }
 
+// reclaimerOf returns the newest connection that has reclaimed the jobs of c's name, or 0.
+func (g *group) reclaimerOf(c Consumer) uint64 {
+	if mem := g.members[c.memberID()]; mem != nil {
+		return mem.latest.Connection
+	}
+	return 0
+}
+
 // reservedFor returns the offsets that are reserved for c, and marks c as active.
 func (g *group) reservedFor(c Consumer) []ids.Offset {
 	mem := g.members[c.memberID()]

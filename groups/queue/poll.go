@@ -63,12 +63,15 @@ type plan struct {
 	maxRecords int
 	settings   metadata.QueueSettings
 	suspects   bool // the ready jobs in spans are suspects
+	exclusive  bool // the delivery must be in the suspectTable
 
 	unblocked <-chan struct{} // see suspectTable.held
 	changed   <-chan struct{}
 	until     ids.Offset // high watermark to wait for
 	capped    bool       // the group has reached its in-flight limit
 }
+
+var errSuperseded = errors.New("queue: the consumer has a newer connection")
 
 // Poll claims records, creating the group if necessary. It returns reclaimed records first, then other redeliveries,
 // then new records. The result is empty if none becomes available before req.Wait passes or ctx ends.
@@ -87,7 +90,7 @@ func (q Queue) Poll(ctx context.Context, req PollRequest) ([]Record, error) {
 				return nil, err
 			}
 			return records, nil
-		case errors.Is(err, ErrNoGroup) || ctx.Err() != nil:
+		case errors.Is(err, ErrNoGroup) || errors.Is(err, errSuperseded) || ctx.Err() != nil:
 			return nil, nil
 		case err != nil:
 			return nil, err
@@ -104,7 +107,8 @@ type Poller struct {
 	q         Queue
 	g         *group
 	req       PollRequest
-	plan      plan // of the latest Claim
+	plan      plan   // of the latest Claim
+	reclaimer uint64 // group.reclaimerOf the consumer when the poll began
 	committed <-chan error
 }
 
@@ -117,6 +121,9 @@ func (q Queue) NewPoller(ctx context.Context, req PollRequest) (*Poller, error) 
 		}
 		if p.g, err = m.ensureGroup(q.name, q.User); err == nil && req.Reclaim && req.Consumer.Name != "" {
 			err = p.g.reclaim(req.Consumer)
+		}
+		if err == nil {
+			p.reclaimer = p.g.reclaimerOf(req.Consumer)
 		}
 		return err
 	})
@@ -153,6 +160,10 @@ func (p *Poller) do(ctx context.Context, request func() error) error {
 	return p.q.do(ctx, func(m *machine) error {
 		if m.groups[p.q.name] != p.g {
 			return ErrNoGroup
+		}
+		// The consumer has restarted, so a delivery to its old connection would only use up an attempt.
+		if p.g.reclaimerOf(p.req.Consumer) > max(p.reclaimer, p.req.Consumer.Connection) {
+			return errSuperseded
 		}
 		return request()
 	})
@@ -195,7 +206,7 @@ func (p *Poller) claimSpans() []Record {
 		consumer: p.req.Consumer, maxAttempts: uint16(p.q.Defaults.MaxAttempts),
 		visibility: min(cmp.Or(p.req.Visibility, p.plan.settings.Visibility), s.opts.MaxVisibility),
 	}
-	if p.plan.suspects {
+	if p.plan.exclusive {
 		if d.suspects = s.suspects.acquire(suspectKeyOf(g, d.consumer)); d.suspects == nil {
 			return nil // the consumer has got suspects from another shard during the read
 		}
@@ -272,7 +283,7 @@ func (p *plan) add(offsets []ids.Offset, limit int) int {
 
 func (p *Poller) makePlan(maxRecords int) error {
 	// maxExtraRecords limits Span.Extra, so that a huge batch does not go to one consumer.
-	const maxExtraRecords = 4 * maxPollRecords
+	const maxExtraRecords = maxPollRecords
 	g, c := p.g, p.req.Consumer
 	if g.next < g.m.trimmed {
 		g.skipTo(g.m.trimmed)
@@ -282,7 +293,7 @@ func (p *Poller) makePlan(maxRecords int) error {
 	next := &p.plan
 	capacity := max(next.settings.MaxInFlight-g.inFlight(), 0)
 	left := min(maxRecords-next.add(g.reservedFor(c), maxRecords), capacity)
-	retries := next.add(g.selectReady(next, c, left), left)
+	retries := next.add(p.selectReady(left), left)
 	if end := g.m.bounds().HighWatermark; left > retries && g.next < end && !next.suspects {
 		if g.memory.Admit(jobBytes) {
 			limit := int(max(min(int64(capacity-retries), g.memory.Available()/jobBytes), 1))
@@ -365,6 +376,7 @@ func (g *group) claim(j *job, d *delivery) uint32 {
 		d.suspects.refs++
 	}
 	j.attempts++
+	j.nacked = false
 	g.saveJob(j.offset)
 	return j.attempts
 }

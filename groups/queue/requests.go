@@ -66,6 +66,7 @@ func (q Queue) Nack(ctx context.Context, offset ids.Offset, attempt uint32, dela
 		case attempt != 0 && !j.isClaimed(attempt):
 			return ErrClaimLost
 		case j.state == claimed || j.state == reserved:
+			j.nacked = true
 			g.fail(j, delay)
 		}
 		return nil

@@ -12,7 +12,8 @@ import (
 //   - As in Kafka's share groups, each delivery of suspects is half as large as the one before, and a job's last attempt
 //     is delivered alone.
 //   - A consumer holds one delivery of suspects at a time, on all shards of this node. Otherwise a worker with several
-//     handlers would collect them again with several polls.
+//     handlers would collect them again with several polls. A nack shows that the worker survived, so a nacked
+//     job is exempt, and a backlog that failed during an outage is still processed concurrently.
 
 // maxDelivery returns the most jobs that j's next delivery may have, or 0 if j is not a suspect.
 func (j *job) maxDelivery(maxAttempts int) int {
@@ -26,26 +27,29 @@ func (j *job) maxDelivery(maxAttempts int) int {
 	}
 }
 
-// selectReady returns up to limit ready jobs that may be delivered together. It sets p.suspects and p.unblocked.
-func (g *group) selectReady(p *plan, c Consumer, limit int) (offsets []ids.Offset) {
+// selectReady returns up to limit ready jobs that may be delivered together, and describes them in the plan.
+func (p *Poller) selectReady(limit int) (offsets []ids.Offset) {
+	g, next := p.g, &p.plan
 	if len(g.ready) == 0 {
 		return nil
 	}
-	p.unblocked = g.m.s.suspects.held(suspectKeyOf(g, c))
+	next.unblocked = g.m.s.suspects.held(suspectKeyOf(g, p.req.Consumer))
 	for _, o := range g.ready {
-		size := g.jobs[o].maxDelivery(p.settings.MaxAttempts)
+		j := g.jobs[o]
+		size := j.maxDelivery(next.settings.MaxAttempts)
 		suspect := size > 0
-		if suspect && p.unblocked != nil {
+		exclusive := suspect && !j.nacked
+		if exclusive && next.unblocked != nil {
 			continue
 		}
 		if suspect {
 			limit = min(limit, size)
 		}
-		mixes := len(offsets) > 0 && suspect != p.suspects
+		mixes := len(offsets) > 0 && suspect != next.suspects
 		if mixes || len(offsets) >= limit {
 			break
 		}
-		offsets, p.suspects = append(offsets, o), suspect
+		offsets, next.suspects, next.exclusive = append(offsets, o), suspect, next.exclusive || exclusive
 	}
 	return offsets
 }

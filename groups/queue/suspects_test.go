@@ -64,3 +64,24 @@ func TestHeldSuspectDelaysOnlyItsConsumersOtherSuspects(t *testing.T) {
 		h.equal(len(h.s.suspects.deliveries), 0)
 	})
 }
+
+func TestNackedSuspectsAreProcessedConcurrently(t *testing.T) {
+	run(t, Options{MaxAttempts: 2}, 2, func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(9), "0/1 1/1")
+		h.ok(h.Nack(ctx, 0, 1, 0), h.Nack(ctx, 1, 1, 0))
+		h.wantPoll(upTo(9), "0/2")
+		h.wantPoll(upTo(9), "1/2")
+		h.ok(h.Ack(ctx, 0, 1))
+	})
+}
+
+func TestPendingPollOfRestartedConsumerGetsNoJob(t *testing.T) {
+	run(t, Options{MaxAttempts: 2}, 2, func(_ context.Context, h *harness) {
+		old := PollRequest{MaxRecords: 9, Wait: time.Minute, Reclaim: true, Consumer: Consumer{Name: "w", Connection: 1}}
+		h.wantPoll(old, "0/1 1/1")
+		time.AfterFunc(time.Millisecond, func() {
+			h.wantPoll(PollRequest{Reclaim: true, Consumer: Consumer{Name: "w", Connection: 2}}, "")
+		})
+		h.wantPoll(old, "")
+	})
+}

@@ -39,3 +39,13 @@ func TestQueueCommands(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", queue("delete", "--yes"))
 	expectRun(t, cli.ExitNotFound, "", queue("delete", "--yes"))
 }
+
+func TestFirstPollCreatesQueueOnEveryShard(t *testing.T) {
+	t.Parallel()
+	run := runner(t, newServer(t).configFlag())
+	run(cli.ExitOK, "topic create jobs --partitions 2")
+	run(cli.ExitOK, "produce jobs a --partition 0")
+	run(cli.ExitOK, "produce jobs b --partition 1")
+	run(cli.ExitOK, "queue poll jobs workers")
+	run(cli.ExitOK, "queue ls", "workers  2")
+}

@@ -40,10 +40,12 @@ func (q *queueTarget) exists(ctx context.Context) (bool, error) {
 }
 
 // warnIfNew warns before a command creates the group, because its name may be mistyped.
-func (a *app) warnIfNew(ctx context.Context, q *queueTarget) {
+func (a *app) warnIfNew(ctx context.Context, q *queueTarget) (isNew bool) {
 	if exists, err := q.exists(ctx); err == nil && !exists { // the command itself reports an error
 		a.Warnf("%s does not exist, so this creates it: see felixctl queue ls for the others", q.name)
+		return true
 	}
+	return false
 }
 
 func (q *queueTarget) notFound() error {

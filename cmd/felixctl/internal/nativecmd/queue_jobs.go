@@ -46,7 +46,13 @@ visibility timeout unless you acknowledge it with felixctl queue ack.`,
 		if o.MaxJobs < 1 || o.Visibility < 0 {
 			return cli.UsageErrorf("--count and --visibility must be positive")
 		}
-		a.warnIfNew(ctx, q)
+		isNew := a.warnIfNew(ctx, q)
+		// A shard without the group would show no lag, and a share consumer would start at its end.
+		for i := 0; isNew && i < len(q.shards); i++ {
+			if err := q.Join(ctx, q.shards[i]); err != nil {
+				return q.wrapError(ctx, q.shards[i], err)
+			}
+		}
 		list := a.NewListWriter("JOB", "ATTEMPTS", "VALUE")
 		for _, shard := range q.shards {
 			jobs, err := q.Poll(ctx, shard, o)
