@@ -7,6 +7,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/server/servertest"
 )
@@ -53,6 +56,23 @@ func TestQueues(t *testing.T) {
 		b.get("/queues/open?stream=mail.jobs&group=a/b").
 			want(http.StatusOK, "<h1>a/b", "queue delete mail.jobs a/b --yes")
 		b.get("/queues/open?stream=mail.jobs&group=c").want(http.StatusNotFound, "has no queue group c")
+	})
+	t.Run("the lag is that of Kafka's tools", func(t *testing.T) {
+		q := c.Queue(stream, "a/b")
+		if err := q.Ack(ctx, must[[]client.Job](t)(q.Poll(ctx, 0, client.PollOptions{MaxJobs: 2}))[1]); err != nil {
+			t.Fatal(err)
+		}
+		conn := must[*kgo.Client](t)(kgo.NewClient(kgo.SeedBrokers(node.Addrs().Kafka)))
+		defer conn.Close()
+		req := kmsg.DescribeShareGroupOffsetsRequest{Groups: []kmsg.DescribeShareGroupOffsetsRequestGroup{{
+			GroupID: "a/b",
+			Topics:  []kmsg.DescribeShareGroupOffsetsRequestGroupTopic{{Topic: stream.Name, Partitions: []int32{0, 1}}},
+		}}}
+		got := must[*kmsg.DescribeShareGroupOffsetsResponse](t)(req.RequestWith(ctx, conn)).Groups[0].Topics[0].Partitions
+		if got[0].Lag != 4 || got[1].Lag != 5 {
+			t.Errorf("got %+v, want lags of 4 and 5", got)
+		}
+		b.get(path).want(http.StatusOK, "Total lag</span><strong>9<", "Oldest job")
 	})
 	t.Run("deletion requires the name", func(*testing.T) {
 		b.post(path, "action", "delete", "confirm", "a").want(http.StatusUnprocessableEntity, "Type a/b to confirm")

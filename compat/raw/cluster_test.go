@@ -165,7 +165,7 @@ func (c *testCluster) checkLag() {
 		topic := c.newTopic("1", id)
 		c.produce(topic, raw.NewBatch(now(), raw.Values("a", "b", "c")...).Idempotent(c.any().producerID(), 0, 0).Encode())
 		c.commit(&member{group: "g", generation: -1}, topic, 1)
-		series = append(series, fmt.Sprintf(`stream=%q,tenant="default"} 2`, strings.TrimPrefix(topic, "raw.")))
+		series = append(series, fmt.Sprintf(`tenant="default",topic=%q} 2`, topic))
 	}
 	c.expectEventually("cluster.lag", func() string {
 		page := metricsText(c.t, c.nodes[c.coordinator("g")])
