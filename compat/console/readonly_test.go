@@ -85,7 +85,7 @@ func TestReadOnlyUserSeesDataAndChangesNothing(t *testing.T) {
 	p.screenshot("forbidden")
 
 	const state = `felixctl stream info tickets -o json; felixctl group describe support -o json
-		felixctl queue describe tickets agents; felixctl cache keys prices; felixctl cache get prices apple
+		felixctl queue describe tickets agents -o json; felixctl cache keys prices; felixctl cache get prices apple
 		felixctl user show viewer; felixctl user ls; felixctl stream ls; felixctl cache ls`
 	before := shared.run(t, state)
 	for line := range strings.Lines(strings.TrimSpace(mutations)) {
