@@ -5,17 +5,18 @@ import (
 	"time"
 )
 
-// batch is a group of records with the same key that are sent in one publish frame.
+// batch is a group of records that are sent in one publish frame.
 type batch struct {
-	key           []byte
-	hasKey        bool // distinguishes an empty key from no key
-	explicitShard bool // the request specifies the shard instead of letting the server hash the key
-	sealed        bool // no more records may be added
-	count         int
-	encoded       []byte    // length-prefixed payloads
-	promises      []promise // one per record, or a single one for PublishBatch
-	cost          int       // bytes charged to the publisher's budget
-	enqueuedAt    time.Time // when the first record was enqueued
+	// whole means that the payloads are encoded records, and that the frame names the shard. For an upstream server they
+	// are values, and the server routes them by their common key.
+	whole      bool
+	key        []byte // nil if whole is set or there is no key
+	sealed     bool   // no more records may be added
+	count      int
+	encoded    []byte    // length-prefixed payloads
+	promises   []promise // one per record, or a single one for PublishBatch
+	cost       int       // bytes charged to the publisher's budget
+	enqueuedAt time.Time // when the first record was enqueued
 
 	requestID    uint64 // unique within the current QUIC stream
 	sentAt       time.Time
@@ -42,15 +43,16 @@ const (
 // the deadline of the first.
 const appendWindowDivisor = 16
 
-// canAppend reports whether a record can join the batch. The batch must be unsent, have the same key and stay within
-// its limits. size is the length of the record's value, including its length prefix.
-func (b *batch) canAppend(key []byte, explicitShard bool, size int, p *Publisher) bool {
-	return !b.sealed && !b.hasSequence && b.state == batchPending && b.hasKey == (key != nil) &&
-		b.explicitShard == explicitShard && bytes.Equal(b.key, key) &&
-		b.count < p.opts.MaxBatchRecords && len(b.encoded)+size <= p.opts.MaxBatchBytes &&
-		p.fits(key, len(b.encoded)+size, b.count+1, explicitShard) &&
+// canAppend reports whether the record of c can join the batch. The batch must be unsent and stay within its limits.
+func (b *batch) canAppend(c *publishCall, p *Publisher) bool {
+	if !b.whole && ((b.key == nil) != (c.key == nil) || !bytes.Equal(b.key, c.key)) {
+		return false
+	}
+	return !b.sealed && !c.sealed && !b.hasSequence && b.state == batchPending && b.whole == c.whole &&
+		b.count < p.opts.MaxBatchRecords && len(b.encoded)+c.size <= p.opts.MaxBatchBytes &&
+		p.fits(b.key, len(b.encoded)+c.size, b.count+1) &&
 		time.Since(b.enqueuedAt) <= p.opts.DeliveryTimeout/appendWindowDivisor
 }
 
 // retainedBytes estimates the memory that the batch holds while it is in the free list.
-func (b *batch) retainedBytes() int64 { return int64(cap(b.encoded) + cap(b.key) + 16*cap(b.promises)) }
+func (b *batch) retainedBytes() int64 { return int64(cap(b.encoded) + 16*cap(b.promises)) }

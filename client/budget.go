@@ -17,9 +17,9 @@ func newBudget(limit int) budget {
 	return budget{limit: limit, sem: semaphore.NewWeighted(int64(limit))}
 }
 
-// cost returns the bytes to acquire for one publish call whose encoded values total size bytes. A call that exceeds the
-// limit takes the whole budget.
-func (b *budget) cost(key []byte, size int) int { return min(size+len(key)+callOverhead, b.limit) }
+// cost returns the bytes to acquire for one publish call whose encoded records total size bytes. A call that exceeds
+// the limit takes the whole budget.
+func (b *budget) cost(size int) int { return min(size+callOverhead, b.limit) }
 
 // acquire reserves bytes, waiting until ctx or publisherCtx is done. If try is set, it returns ErrBufferFull instead
 // of waiting.

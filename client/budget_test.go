@@ -18,7 +18,7 @@ func TestBackpressure(t *testing.T) {
 		f := newFakeServer(t, "n1")
 		f.onPublish = func(int, *wire.BinaryPublish) publishFault { return publishFault{noAck: true} }
 		c := f.connect()
-		p, err := c.NewPublisher(testStream, client.PublisherOptions{MaxBufferedBytes: 9 * (100 + 4 + 64)})
+		p, err := c.NewPublisher(testStream, client.PublisherOptions{MaxBufferedBytes: 9 * (100 + 8 + 64)})
 		must(t, err)
 		ctx := testContext(t)
 		out := newPublishResults()

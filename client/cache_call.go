@@ -28,7 +28,7 @@ func cacheRequest[A wire.Message](
 	ctx context.Context, cache *Cache, key string, isRead bool, m wire.Message,
 ) (a A, err error) {
 	c, frame := cache.c, wire.AppendMessage(make([]byte, 0, cacheRequestBytes(key, m)), m)
-	if len(frame) > c.cfg.MaxFrameBytes {
+	if len(frame) > wire.DefaultMaxFrameBytes {
 		return a, fmt.Errorf("%w: a request of %d bytes as JSON", ErrTooLarge, len(frame))
 	}
 	call := cacheCall{callClass{scope: cache.scope, isRead: isRead}, frame, time.Now().Add(c.cfg.RequestTimeout)}

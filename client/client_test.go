@@ -34,7 +34,7 @@ func TestPublishSubscribe(t *testing.T) {
 					must(t, err)
 					const n = 500
 					for i := range n {
-						must(t, p.PublishAsync(ctx, client.Record{Value: []byte(recordValue(i))},
+						must(t, p.PublishAsync(ctx, client.Record{Key: []byte("k"), Value: []byte(recordValue(i))},
 							func(_ client.Ack, err error) {
 								if err != nil {
 									t.Error(err)
@@ -329,11 +329,7 @@ func TestOversizedRecordsAndInvalidOptionsAreRejected(t *testing.T) {
 	if _, err := p.Publish(ctx, client.Record{Key: make([]byte, 70_000)}); !errors.Is(err, client.ErrTooLarge) {
 		t.Errorf("got %v", err)
 	}
-	// This record exceeds only the server's limit. The publisher keeps working after the rejection.
-	if _, err := p.Publish(ctx, client.Record{Value: make([]byte, 13_000_000)}); !errors.Is(err, client.ErrInvalidRequest) {
-		t.Errorf("got %v", err)
-	}
-	big := make([]byte, 11_000_000)
+	big := make([]byte, 12_000_000)
 	ack, err := p.Publish(ctx, client.Record{Value: big})
 	must(t, err)
 	sub, err := c.Subscribe(ctx, stream, client.SubscribeOptions{Start: client.FromOffset(ack.Offset)})
@@ -344,7 +340,7 @@ func TestOversizedRecordsAndInvalidOptionsAreRejected(t *testing.T) {
 	must(t, sub.Close())
 	must(t, p.Close(ctx))
 	for _, o := range []client.PublisherOptions{
-		{Ack: client.AckNone}, {Guarantee: 7}, {Partitioner: 2}, {MaxInFlight: -1}, {DeliveryTimeout: -1},
+		{Ack: client.AckNone}, {Guarantee: 7}, {Partitioner: 3}, {MaxInFlight: -1}, {DeliveryTimeout: -1},
 	} {
 		if _, err := c.NewPublisher(stream, o); err == nil {
 			t.Errorf("invalid options accepted: %+v", o)

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"unicode/utf8"
 
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
 // PublishIf appends values as one batch if the shard's next offset equals expected. Among concurrent writers that
-// expect the same offset, exactly one succeeds. key may be nil. The server responds after the write.
+// expect the same offset, exactly one succeeds. The shard is ShardOf(key), and key may be nil. A nil value is stored as
+// an empty one. The server responds after the write.
 //
 // If expected directly follows this client's latest PublishIf, Commit or State.AsOf on the shard, the write also fails
 // if the server has lost earlier records since then, even if other records have brought it back to the same offset.
@@ -42,6 +44,13 @@ func (c *Client) publishIf(ctx context.Context, s Stream, explicitShard *uint32,
 	}
 	ctx, cancel := c.requestContext(ctx)
 	defer cancel()
+	r, err := c.route(ctx, s)
+	if err != nil {
+		return Ack{}, err
+	}
+	if explicitShard == nil && r.murmur2 {
+		explicitShard = new(r.partition(StreamPartitioner, key))
+	}
 	shard, err := c.shardFor(ctx, s, key, explicitShard)
 	if err != nil {
 		return Ack{}, err
@@ -127,8 +136,14 @@ func optionalShard(shard *uint32) wire.Opt[uint32] {
 // changeOverhead is an upper bound on the JSON size of a Change, excluding its key and value.
 const changeOverhead = 64
 
+// errNotUTF8 rejects a name that JSON cannot carry. Replacing the invalid bytes would merge different names.
+func errNotUTF8(name string) error {
+	return &Error{Code: CodeInvalidRequest, Class: ClassFatal, Message: name + " must be valid UTF-8"}
+}
+
 // Change sets or deletes one key of an entity's state.
 type Change struct {
+	// Key must be valid UTF-8.
 	Key string
 	// Value is the key's new value.
 	Value []byte
@@ -138,7 +153,8 @@ type Change struct {
 
 // Commit is an event about an entity, together with the changes it makes to that entity's key-value state.
 type Commit struct {
-	// EntityKey identifies the entity and selects the shard, like Record.Key.
+	// EntityKey identifies the entity and becomes the record's key. It selects the shard by NativeHash, whatever the
+	// stream's partitioner; see Client.EntityShardOf.
 	EntityKey []byte
 	// Event is the record value delivered to subscribers.
 	Event []byte
@@ -162,6 +178,9 @@ func (c *Client) Commit(ctx context.Context, s Stream, commit Commit) (Ack, erro
 	s = s.withDefaults()
 	bodyBytes := jsonBytes(len(commit.Event), 1)
 	for _, ch := range commit.Changes {
+		if !utf8.ValidString(ch.Key) {
+			return Ack{}, errNotUTF8("a state key")
+		}
 		bodyBytes += changeOverhead + 6*len(ch.Key) + jsonBytes(len(ch.Value), 1)
 	}
 	if !c.fitsMessage(s, commit.EntityKey, bodyBytes) {
@@ -223,6 +242,9 @@ func (c *Client) StateIn(ctx context.Context, s Stream, shard uint32, entityKey 
 }
 
 func (c *Client) state(ctx context.Context, s Stream, explicitShard *uint32, entityKey []byte, key string) (State, error) {
+	if !utf8.ValidString(key) {
+		return State{}, errNotUTF8("a state key")
+	}
 	s = s.withDefaults()
 	ctx, cancel := c.requestContext(ctx)
 	defer cancel()

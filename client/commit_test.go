@@ -165,3 +165,16 @@ func TestConditionalWrites(t *testing.T) {
 		t.Errorf("the stream holds %q", got)
 	}
 }
+
+func TestStateKeysAndGroupNamesMustBeUTF8(t *testing.T) {
+	s, ctx := startServer(t), testContext(t)
+	c, stream := s.connect(), s.CreateStream("state", 1)
+	_, writeErr := c.Commit(ctx, stream, client.Commit{Changes: []client.Change{{Key: "\xff\x01"}}})
+	_, readErr := c.State(ctx, stream, nil, "\xfe\x01")
+	_, groupErr := c.Queue(stream, "\xff").Poll(ctx, 0, client.PollOptions{})
+	for _, err := range []error{writeErr, readErr, groupErr} {
+		if !errors.Is(err, client.ErrInvalidRequest) {
+			t.Errorf("got %v", err)
+		}
+	}
+}

@@ -13,7 +13,6 @@ import (
 
 	"github.com/quic-go/quic-go"
 
-	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/udp"
 )
 
@@ -51,8 +50,6 @@ type Config struct {
 	// them, so an unread shard never blocks another. Over TCP it is the socket's receive buffer, which only
 	// Linux applies and net.core.rmem_max limits. Default: 1 MiB.
 	StreamWindowBytes int
-	// MaxFrameBytes is the largest frame accepted from a server. Default and maximum: 16 MiB.
-	MaxFrameBytes int
 
 	// MTUDiscovery grows QUIC packets from 1,232 to at most 1,452 bytes, which saves CPU time. Enable it only on a network
 	// with a fixed MTU: if the path MTU shrinks, open connections stall.
@@ -81,7 +78,6 @@ func (c Config) withDefaults() Config {
 	c.Connections = cmp.Or(c.Connections, 1)
 	c.SubscriptionsPerConnection = cmp.Or(c.SubscriptionsPerConnection, 64)
 	c.StreamWindowBytes = cmp.Or(c.StreamWindowBytes, 1<<20)
-	c.MaxFrameBytes = cmp.Or(c.MaxFrameBytes, wire.DefaultMaxFrameBytes)
 	c.IdleTimeout = cmp.Or(c.IdleTimeout, 6*time.Second)
 	c.DialTimeout = cmp.Or(c.DialTimeout, 5*time.Second)
 	c.RequestTimeout = cmp.Or(c.RequestTimeout, 30*time.Second)
@@ -103,9 +99,8 @@ func (c *Config) validate() error {
 		return fmt.Errorf("felix: unknown transport %q: use auto, quic or tcp", c.Transport)
 	case c.CAFile != "" && c.RootCAs != nil:
 		return errors.New("felix: Config.CAFile and Config.RootCAs are mutually exclusive")
-	case c.Connections < 1 || c.StreamWindowBytes < 1<<12 || c.MaxFrameBytes < 1<<12 ||
-		c.MaxFrameBytes > wire.DefaultMaxFrameBytes:
-		return errors.New("felix: Config: Connections, StreamWindowBytes or MaxFrameBytes out of bounds")
+	case c.Connections < 1 || c.StreamWindowBytes < 1<<12:
+		return errors.New("felix: Config: Connections or StreamWindowBytes out of bounds")
 	case c.SubscriptionsPerConnection < 1 || c.SubscriptionsPerConnection > maxSubscriptionsPerConn:
 		return fmt.Errorf("felix: Config.SubscriptionsPerConnection must be 1 to %d", maxSubscriptionsPerConn)
 	case c.IdleTimeout < 0 || c.DialTimeout < 0 || c.RequestTimeout < 0 || c.BackoffMin < 0 || c.BackoffMax < c.BackoffMin:

@@ -121,7 +121,7 @@ var (
 	ErrDeliveryTimeout = errors.New("felix: delivery timed out")
 	// ErrBufferFull means that Publisher.TryPublish did not enqueue the record because the buffer is full.
 	ErrBufferFull = errors.New("felix: publish buffer is full")
-	// ErrTooLarge means that a record or batch exceeds the frame size limit.
+	// ErrTooLarge means that a record or batch exceeds a size limit; see Record.
 	ErrTooLarge = errors.New("felix: record too large")
 	// ErrProtocol means that the server violated the protocol.
 	ErrProtocol = errors.New("felix: protocol violation by the server")

@@ -32,7 +32,7 @@ type fakeServer struct {
 
 	mu     mutex
 	tokens map[string]bool // accepted tokens; nil accepts all
-	// supportsExplicitShard enables publishes to an explicit shard. Set it before connecting.
+	// supportsExplicitShard also enables publishes of whole records. Set it before connecting.
 	supportsExplicitShard bool
 	shards                uint32
 	owners                []wire.ShardOwner
@@ -45,10 +45,9 @@ type fakeServer struct {
 	// onPublish, if set, chooses the fault for the nth publish. It runs with mu held.
 	onPublish func(n int, p *wire.BinaryPublish) publishFault
 	// onRequest, if set, sees each JSON request first and returns true if it handled it.
-	onRequest     func(st *fakeStream, m wire.Message) bool
-	publishes     int
-	jsonPublishes int
-	gate          chan struct{} // hooks can block on it until the test closes it
+	onRequest func(st *fakeStream, m wire.Message) bool
+	publishes int
+	gate      chan struct{} // hooks can block on it until the test closes it
 }
 
 // mutex replaces sync.Mutex where a hook blocks with the lock held. Waiting for a sync.Mutex would stop fake time.
@@ -172,7 +171,7 @@ func (st *fakeStream) serve() {
 				st.f.t.Errorf("the client sent a bad publish: %v", err)
 				return
 			}
-			st.f.handlePublish(st, &p, false)
+			st.f.handlePublish(st, &p)
 			continue
 		}
 		m, err := wire.ParseRequest(payload)
@@ -205,7 +204,7 @@ func (f *fakeServer) handleAuth(st *fakeStream, m *wire.Auth) bool {
 	resp := &wire.AuthOK{ServerFlags: wire.KnownFlags, PublishWindow: wire.Some[uint32](256)}
 	features := wire.Features(0x1_F42FFA23)
 	if f.supportsExplicitShard {
-		features |= wire.FeatureExplicitShard
+		features |= wire.FeatureExplicitShard | wire.FeatureRecords
 	}
 	resp.SetFeatures(features, m.Features())
 	st.send(resp)
@@ -223,7 +222,11 @@ func (f *fakeServer) handleMessage(st *fakeStream, m wire.Message) {
 	case *wire.Topology:
 		st.send(&wire.TopologyView{})
 	case *wire.StreamShards:
-		st.send(&wire.StreamShardsView{Shards: shards, RequestID: m.RequestID})
+		view := &wire.StreamShardsView{Shards: shards, RequestID: m.RequestID}
+		if f.supportsExplicitShard {
+			view.Partitioner = view.Routing.String()
+		}
+		st.send(view)
 	case *wire.ShardOwners:
 		if owners == nil {
 			for i := range shards {
@@ -237,40 +240,19 @@ func (f *fakeServer) handleMessage(st *fakeStream, m wire.Message) {
 		id := f.lastID
 		f.mu.Unlock()
 		st.send(&wire.ProducerInitOK{RequestID: m.RequestID, ProducerID: id})
-	case *wire.PublishBatch:
-		f.handleJSONPublish(st, m.Shard, &wire.BinaryPublish{
-			RequestID: m.RequestID.Value, Ack: m.Ack, Key: m.Key,
-			Payloads: m.Payloads,
-		})
-	case *wire.PublishIdempotent:
-		f.handleJSONPublish(st, m.Shard, &wire.BinaryPublish{
-			RequestID: m.RequestID, Ack: wire.AckPerBatch, Key: m.Key, Payloads: m.Payloads,
-			Idempotent: true, ProducerID: m.ProducerID, Sequence: m.Sequence,
-		})
 	default:
 		st.send(&wire.Unsupported{RequestType: wire.TypeOf(m)})
 	}
 }
 
-// handleJSONPublish handles a JSON publish, which the client must use only with an explicit shard.
-func (f *fakeServer) handleJSONPublish(st *fakeStream, shard wire.Opt[uint32], p *wire.BinaryPublish) {
-	f.mu.Lock()
-	if !f.supportsExplicitShard || !shard.Set {
-		f.t.Errorf("unexpected JSON publish to shard %+v", shard)
-	}
-	f.mu.Unlock()
-	f.handlePublish(st, p, true)
-}
-
-// handlePublish applies the onPublish hook, stores the batch with deduplication and responds, in JSON if inJSON is
-// set.
-func (f *fakeServer) handlePublish(st *fakeStream, p *wire.BinaryPublish, inJSON bool) {
+// handlePublish applies the onPublish hook, stores the batch with deduplication and responds.
+func (f *fakeServer) handlePublish(st *fakeStream, p *wire.BinaryPublish) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	n := f.publishes
 	f.publishes++
-	if inJSON {
-		f.jsonPublishes++
+	if p.Whole != f.supportsExplicitShard {
+		f.t.Errorf("got a publish with the flags %v", p.Flags())
 	}
 	var v publishFault
 	if f.onPublish != nil {
@@ -292,7 +274,7 @@ func (f *fakeServer) handlePublish(st *fakeStream, p *wire.BinaryPublish, inJSON
 	case v.disconnect:
 		_ = st.conn.CloseWithError(7, "cut")
 	case v.noAck || p.Ack == wire.AckNone && !p.Idempotent:
-	case p.Idempotent || inJSON:
+	case p.Idempotent:
 		st.send(resp)
 	default:
 		st.write(wire.AppendPublishAck(nil, binaryAck(resp), wire.KnownFlags))
@@ -335,6 +317,9 @@ func (f *fakeServer) applyLocked(p *wire.BinaryPublish) wire.Message {
 	}
 	at := uint64(len(f.log))
 	for payload := range p.Payloads.All() {
+		if p.Whole {
+			_, payload, _, _ = new(wire.RecordDecoder).Decode(payload)
+		}
 		f.log = append(f.log, append([]byte(nil), payload...))
 	}
 	return &wire.PublishOK{RequestID: p.RequestID, Offset: wire.Some(at)}

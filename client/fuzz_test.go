@@ -43,8 +43,7 @@ func FuzzPublishResponses(f *testing.F) {
 	f.Fuzz(func(t *testing.T, guarantee uint8, stream []byte) {
 		const records = 6
 		sw := newTestWriter(PublisherOptions{Guarantee: Guarantee(guarantee % 3), MaxBatchRecords: 2})
-		// Half of the inputs use explicit shards, and in a third the server does not support them.
-		sw.mixed, sw.supportsExplicitShard = guarantee/3%2 == 1, guarantee/6%3 != 0
+		sw.mixed = guarantee/3%2 == 1
 		age := time.Duration(guarantee/18) * 20 * time.Second // simulated time before each response
 		var notified []int
 		for i := range records {
@@ -53,17 +52,7 @@ func FuzzPublishResponses(f *testing.F) {
 		var first uint64
 		fill := func() bool {
 			_, err := sw.encodeReady(&first)
-			if errors.Is(err, errReopen) {
-				return false
-			}
-			if err != nil {
-				if sw.supportsExplicitShard || sw.sent > 0 {
-					t.Fatalf("%d batches are in flight: %v", sw.sent, err)
-				}
-				sw.handleStreamLoss(err)
-				sw.handleStreamError(err)
-			}
-			return true
+			return !errors.Is(err, errReopen)
 		}
 		fill()
 		in := bytes.NewReader(stream)
@@ -125,16 +114,17 @@ func newTestWriter(o PublisherOptions) *testWriter {
 
 type testWriter struct {
 	*shardWriter
-	mixed bool // records with odd values use an explicit shard
+	mixed bool // records with odd values use the format of an upstream server
 }
 
 func (sw *testWriter) mustAdd(value []byte, done func(Ack, error)) {
-	size := len(value) + lengthPrefixBytes
-	if err := sw.p.budget.acquire(context.Background(), context.Background(), sw.p.budget.cost(nil, size),
+	c := publishCall{records: []wire.Record{{Value: value}}, whole: !sw.mixed || value[0]%2 == 0}
+	c.size = c.records[0].Size() + lengthPrefixBytes
+	if err := sw.p.budget.acquire(context.Background(), context.Background(), sw.p.budget.cost(c.size),
 		false); err != nil {
 		panic(err)
 	}
-	sw.add(nil, value, sw.mixed && value[0]%2 == 1, size, promise{done: done})
+	sw.add(&c, promise{done: done})
 }
 
 // FuzzEventStream feeds arbitrary frames to a shardReader. Delivered offsets must be strictly increasing.

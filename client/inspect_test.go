@@ -16,7 +16,7 @@ func TestInspect(t *testing.T) {
 	must(t, err)
 	p, err := c.NewPublisher(stream, client.PublisherOptions{})
 	must(t, err)
-	_, err = p.Publish(ctx, client.Record{Value: []byte("v")})
+	_, err = p.Publish(ctx, client.Record{Value: []byte("v"), Shard: new(uint32)})
 	must(t, err)
 	must(t, p.Close(ctx))
 	for _, addr := range []string{"", s.Addrs().Native} {

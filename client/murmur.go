@@ -3,7 +3,7 @@ package client
 import "encoding/binary"
 
 // KafkaShardOf returns the partition that Kafka's default partitioner, and the Murmur2 partitioner, choose for key.
-// shards must be positive. For the native hash, see Client.ShardOf.
+// shards must be positive. For the shard in a given stream, see Client.ShardOf.
 func KafkaShardOf(key []byte, shards int) uint32 {
 	return (murmur2(key) & 0x7FFFFFFF) % uint32(shards)
 }

@@ -9,32 +9,50 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
-// Partitioner selects the shard for records that do not set Record.Shard.
+// Partitioner maps keys to shards. With any of them, records without a key go to each shard in turn, a batch at a time,
+// so they have no order unless the stream has one shard.
 type Partitioner uint8
 
 const (
-	// NativeHash (the default) routes keys with the native protocol's hash (see Client.ShardOf). Records without a
-	// key go to shard 0.
-	NativeHash Partitioner = iota
-	// Murmur2 routes keys like Kafka's default partitioner (see KafkaShardOf), so that native and Kafka producers
-	// agree on each key's shard. Records without a key stick to a random shard for one full batch (KIP-794). It
-	// requires server support for explicit shards, and sends JSON frames, which are a third larger.
+	// StreamPartitioner (the default) is the one that the stream was created with. That is Murmur2 for a topic.
+	StreamPartitioner Partitioner = iota
+	// NativeHash is the hash that upstream's Python and Rust clients use on every stream.
+	NativeHash
+	// Murmur2 is the default partitioner of Kafka's Java client; see KafkaShardOf.
 	Murmur2
 )
 
-// stickyPartitioner chooses shards for keyless records under Murmur2.
+const (
+	// stickyTime is how long keyless records go to one shard, unless they fill a batch sooner. It does not depend on
+	// when a batch is sent, because a slow shard would then get the most records (KIP-794).
+	stickyTime = time.Millisecond
+	// offlineTTL is how long after a lookup keyless records avoid a shard that was offline.
+	offlineTTL = 10 * time.Second
+)
+
+// stickyPartitioner chooses shards for keyless records, in round-robin order from a random start.
 type stickyPartitioner struct {
-	mu             sync.Mutex
-	shard          uint32 // guarded by mu
-	bytes, records int    // guarded by mu: remaining allowance before switching shards
+	mu             sync.Mutex // guards the other fields
+	shard          uint32
+	since          time.Time
+	bytes, records int // remaining allowance before switching shards
 }
 
 // choose returns the shard for the given number of records and encoded bytes.
-func (s *stickyPartitioner) choose(shards uint32, bytes, records int, o *PublisherOptions) uint32 {
+func (s *stickyPartitioner) choose(r *route, bytes, records int, o *PublisherOptions) uint32 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.bytes < bytes || s.records < records || s.shard >= shards {
-		s.shard, s.bytes, s.records = rand.Uint32N(shards), o.MaxBatchBytes, o.MaxBatchRecords
+	if s.bytes < bytes || s.records < records || s.shard >= r.shards || time.Since(s.since) >= stickyTime {
+		if s.since.IsZero() {
+			s.shard = rand.Uint32N(r.shards)
+		}
+		s.since, s.bytes, s.records = time.Now(), o.MaxBatchBytes, o.MaxBatchRecords
+		for range r.shards {
+			s.shard = (s.shard + 1) % r.shards
+			if !r.offline[s.shard] || s.since.Sub(r.fetchedAt) > offlineTTL {
+				break
+			}
+		}
 	}
 	s.bytes -= bytes
 	s.records -= records
@@ -42,8 +60,7 @@ func (s *stickyPartitioner) choose(shards uint32, bytes, records int, o *Publish
 }
 
 // routeTTL is how long a cached shard count is trusted, like Kafka's metadata.max.age.ms. If the stream grows
-// meanwhile, explicit shards stay valid and the server routes other records by the new count. Only idempotent
-// publishers, whose sequences are per shard, get an error that reveals the change.
+// meanwhile, keys stay on their old shards.
 const routeTTL = 5 * time.Minute
 
 // ackNoneRouteTTL replaces routeTTL for AckNone publishers, which get no error when a shard moves.
@@ -51,9 +68,6 @@ const ackNoneRouteTTL = 20 * time.Second
 
 // jsonFrameOverhead is an upper bound on the size of a JSON publish, excluding names, key and payloads.
 const jsonFrameOverhead = 512
-
-// maxJSONPayloadBytes returns the space available for payloads in a JSON publish with the given key.
-func (p *Publisher) maxJSONPayloadBytes(key []byte) int { return p.c.maxJSONBodyBytes(p.stream, key) }
 
 // maxJSONBodyBytes returns the space left in a JSON frame after the stream's names and the key. Escaping can expand
 // each byte of a name to six.
@@ -72,6 +86,11 @@ func jsonBytes(encoded, count int) int {
 
 // errExplicitShardUnsupported means that the server would ignore a request's explicit shard.
 var errExplicitShardUnsupported = &Error{Code: CodeUnsupported, Class: ClassFatal, Message: "the server does not support explicit shards"}
+
+// errRecordsUnsupported means that a publish needs whole records, which an upstream server lacks.
+var errRecordsUnsupported = &Error{
+	Code: CodeUnsupported, Class: ClassFatal, Message: "the server does not support headers, Record.Shard or Murmur2",
+}
 
 func errNoShard(s Stream) error {
 	return &Error{Code: CodeInvalidRequest, Class: ClassFatal, Message: "the stream " + s.String() + " has no such shard"}

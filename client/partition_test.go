@@ -73,63 +73,63 @@ func TestMurmur2Partitioner(t *testing.T) {
 	}
 }
 
-// Keyless records stay on one shard for a full batch and eventually use all shards.
-func TestStickyShards(t *testing.T) {
-	s := startServer(t)
-	c := s.connect()
-	ctx := testContext(t)
-	const shards, batches = 2, 40
-	stream := s.createStream("sticky", shards, true)
-	for _, tc := range []struct {
-		name  string
+func TestClientFollowsTheStoredPartitioner(t *testing.T) {
+	s, ctx := startServer(t), testContext(t)
+	const shards = 5
+	topic, stream := s.CreateStream("topic", shards), s.createStream("stream", shards, true)
+	s.Restart()
+	c, key := s.connect(), []byte("customer-8")
+	kafka, native := client.KafkaShardOf(key, shards), wire.ShardOf(key, shards, wire.MappingModulo)
+	if kafka == native {
+		t.Fatal("the key does not tell the partitioners apart")
+	}
+	for stream, want := range map[client.Stream]uint32{topic: kafka, stream: native} {
+		p, err := c.NewPublisher(stream, client.PublisherOptions{})
+		must(t, err)
+		if ack, err := p.Publish(ctx, client.Record{Key: key}); ack.Shard != want || err != nil {
+			t.Errorf("%v: published to %+v, %v, want shard %d", stream, ack, err, want)
+		}
+		_, err = c.PublishIf(ctx, stream, 1, key, nil) // only that shard has a record
+		must(t, err)
+		entity, err := c.EntityShardOf(ctx, stream, key)
+		must(t, err)
+		if ack, err := c.Commit(ctx, stream, client.Commit{EntityKey: key}); ack.Shard != native || entity != native {
+			t.Errorf("%v: committed to %+v, %v, for an entity in shard %d", stream, ack, err, entity)
+		}
+	}
+}
+
+func TestKeylessBatchesRotateOverAvailableShards(t *testing.T) {
+	for name, tc := range map[string]struct {
 		o     client.PublisherOptions
-		value int // bytes
+		pause time.Duration
 		run   int // consecutive records expected on one shard
 	}{
-		{"records", client.PublisherOptions{MaxBatchRecords: 5}, 10, 5},
-		{"bytes", client.PublisherOptions{MaxBatchBytes: 100}, 21, 4}, // including length prefixes
-		{"each", client.PublisherOptions{Ack: client.AckMessage}, 10, 1},
-		{"larger_than_a_batch", client.PublisherOptions{MaxBatchBytes: 100}, 200, 1},
+		"records": {client.PublisherOptions{MaxBatchRecords: 5}, 0, 5},
+		"bytes":   {client.PublisherOptions{MaxBatchBytes: 100}, 0, 4},
+		"each":    {client.PublisherOptions{Ack: client.AckMessage}, 0, 1},
+		"slow":    {client.PublisherOptions{}, time.Millisecond, 1},
 	} {
-		t.Run(tc.name, func(t *testing.T) {
-			tc.o.Partitioner = client.Murmur2
-			p, err := c.NewPublisher(stream, tc.o)
+		memnet.Run(t, name, func(t *testing.T) {
+			f, ctx := newFakeServer(t, "n1"), testContext(t)
+			f.supportsExplicitShard, f.shards = true, 3
+			f.owners = []wire.ShardOwner{{Shard: 0}, {Shard: 1}, {Shard: 2, Unavailable: wire.ReasonOwnerUnavailable}}
+			p, err := f.connect().NewPublisher(testStream, tc.o)
 			must(t, err)
-			var seen []uint32
-			for i := range batches * tc.run {
-				ack, err := p.Publish(ctx, client.Record{Value: make([]byte, tc.value)})
-				must(t, err)
-				if len(seen) > 0 && i%tc.run != 0 && seen[len(seen)-1] != ack.Shard {
-					t.Fatalf("record %d is on shard %d, but its batch started on shard %d", i, ack.Shard, seen[len(seen)-1])
-				}
-				seen = append(seen, ack.Shard)
+			got := make([]int, 6*tc.run)
+			for i := range got {
+				done := func(a client.Ack, _ error) { got[i] = int(a.Shard) }
+				must(t, p.PublishAsync(ctx, client.Record{Value: make([]byte, 18)}, done))
+				time.Sleep(tc.pause)
 			}
 			must(t, p.Close(ctx))
-			slices.Sort(seen)
-			if got := slices.Compact(seen); !slices.Equal(got, []uint32{0, 1}) {
-				t.Errorf("%d batches used shards %v", batches, got)
+			for i, shard := range got {
+				if shard != (got[0]+i/tc.run)%2 {
+					t.Fatalf("got the shards %v", got)
+				}
 			}
 		})
 	}
-	p, err := c.NewPublisher(stream, client.PublisherOptions{Partitioner: client.Murmur2, MaxBatchRecords: 3})
-	must(t, err)
-	on := map[uint32]bool{}
-	for range batches {
-		ack, err := p.PublishBatch(ctx, nil, []byte("a"), []byte("b"), []byte("c"), []byte("d"))
-		must(t, err)
-		b, err := c.Bounds(ctx, stream, ack.Shard)
-		if err != nil || b.End != ack.Offset+4 {
-			t.Fatalf("a batch of 4 at %+v, bounds %+v, %v", ack, b, err)
-		}
-		on[ack.Shard] = true
-	}
-	if len(on) != shards {
-		t.Errorf("%d batches used shards %v", batches, on)
-	}
-	if ack, err := p.PublishBatch(ctx, nil); err != nil || ack.Offset != client.NoOffset {
-		t.Errorf("an empty batch: %+v, %v", ack, err)
-	}
-	must(t, p.Close(ctx))
 }
 
 // Records with and without an explicit shard can be mixed and stay in order.
@@ -152,11 +152,8 @@ func TestExplicitShards(t *testing.T) {
 			shard = uint32(i) % shards
 			r.Shard = &shard
 		}
-		if i%7 == 0 {
+		if i%7 == 0 && r.Shard != nil {
 			r.Key = nil
-			if r.Shard == nil {
-				shard = 0
-			}
 		}
 		wantOffset := int64(len(want[shard]))
 		want[shard] = append(want[shard], recordValue(i))
@@ -194,73 +191,27 @@ func TestExplicitShards(t *testing.T) {
 	must(t, p.Close(ctx))
 }
 
-// The frame limit accounts for the larger JSON encoding of explicit shard publishes.
-func TestExplicitShardSizeLimit(t *testing.T) {
+func TestUpstreamServerGetsOnlyWhatItCanStore(t *testing.T) {
 	memnet.Test(t, func(t *testing.T) {
-		f := newFakeServer(t, "n1")
-		f.supportsExplicitShard = true
-		ctx := testContext(t)
-		p, err := f.connect().NewPublisher(testStream, client.PublisherOptions{Partitioner: client.Murmur2})
-		must(t, err)
-		key := make([]byte, 60_000)
-		if _, err := p.Publish(ctx, client.Record{Key: key, Value: make([]byte, 12_600_000)}); !errors.Is(err,
-			client.ErrTooLarge) {
-			t.Errorf("got %v", err)
+		f, ctx := newFakeServer(t, "n1"), testContext(t)
+		c := f.connect()
+		for i, tc := range []struct {
+			partitioner client.Partitioner
+			record      client.Record
+			want        error
+		}{
+			{client.StreamPartitioner, client.Record{Key: []byte("k")}, nil},
+			{client.StreamPartitioner, client.Record{Shard: new(uint32)}, client.ErrUnsupported},
+			{client.StreamPartitioner, client.Record{Headers: []client.Header{{}}}, client.ErrUnsupported},
+			{client.Murmur2, client.Record{Key: []byte("k")}, client.ErrUnsupported},
+		} {
+			p, err := c.NewPublisher(testStream, client.PublisherOptions{Partitioner: tc.partitioner})
+			must(t, err)
+			if _, err := p.Publish(ctx, tc.record); !errors.Is(err, tc.want) || len(f.stored()) != 1 {
+				t.Errorf("case %d: got %v, and %d stored records", i, err, len(f.stored()))
+			}
 		}
-		if _, err := p.PublishBatch(ctx, key, make([]byte, 7_000_000), make([]byte, 7_000_000)); !errors.Is(err,
-			client.ErrTooLarge) {
-			t.Errorf("got %v", err)
-		}
-		if _, err := p.PublishBatch(ctx, key, make([]byte, 1_000_000), nil, []byte("a")); err != nil {
-			t.Error(err)
-		}
-		must(t, p.Close(ctx))
 	})
-}
-
-// If the server does not support explicit shards, only the records that use one fail.
-func TestExplicitShardPublishUnsupported(t *testing.T) {
-	for _, g := range []client.Guarantee{client.Idempotent, client.AtLeastOnce, client.AtMostOnce} {
-		memnet.Run(t, fmt.Sprint(g), func(t *testing.T) {
-			f := newFakeServer(t, "n1")
-			c := f.connect()
-			ctx := testContext(t)
-			p, err := c.NewPublisher(testStream, client.PublisherOptions{Guarantee: g, MaxBatchRecords: 2})
-			must(t, err)
-			const n = 30
-			out := newPublishResults()
-			var want []string
-			for i := range n {
-				r := client.Record{Value: fmt.Append(nil, i)}
-				if i%5 == 2 {
-					r.Shard = new(uint32)
-				} else {
-					want = append(want, fmt.Sprint(i))
-				}
-				must(t, p.PublishAsync(ctx, r, out.callback(i)))
-			}
-			must(t, p.Close(ctx))
-			if got := f.stored(); !slices.Equal(got, want) {
-				t.Errorf("stored %q, want %q", got, want)
-			}
-			for i := range n {
-				if _, failed := out.errs[i]; failed != (i%5 == 2) || failed &&
-					!errors.Is(out.errs[i], client.ErrUnsupported) {
-					t.Errorf("record %d: %v", i, out.errs[i])
-				}
-			}
-			if !slices.IsSorted(out.order) {
-				t.Errorf("completion order %v", out.order)
-			}
-			p, err = c.NewPublisher(testStream, client.PublisherOptions{Guarantee: g, Partitioner: client.Murmur2})
-			must(t, err)
-			_, err = p.Publish(ctx, client.Record{Key: []byte("k")})
-			if !errors.Is(err, client.ErrUnsupported) || errors.Is(err, client.ErrOutcomeUnknown) {
-				t.Errorf("got %v", err)
-			}
-			must(t, p.Close(ctx))
-		})
-	}
 }
 
 // A publisher discovers added shards through its periodic route refresh.
@@ -312,26 +263,4 @@ func TestPublisherDiscoversAddedShards(t *testing.T) {
 			must(t, p.Close(context.WithoutCancel(ctx)))
 		})
 	}
-}
-
-// If shards are added while an idempotent publisher has a stale route, the Ack reports the shard that the server
-// chose.
-func TestAckShardAfterShardsAdded(t *testing.T) {
-	memnet.Test(t, func(t *testing.T) {
-		const shards = 10
-		key, ctx := []byte("foobar"), testContext(t)
-		f := newFakeServer(t, "n1")
-		c := f.connect()
-		p, err := c.NewPublisher(testStream, client.PublisherOptions{})
-		must(t, err)
-		_, err = p.Publish(ctx, client.Record{Key: key})
-		must(t, err)
-		f.withLock(func() { f.shards = shards })
-		f.forgetProducers() // the key's new shard has no producer state
-		want := wire.ShardOf(key, shards, wire.MappingModulo)
-		if ack, err := p.Publish(ctx, client.Record{Key: key}); err != nil || ack.Shard != want {
-			t.Errorf("got %+v, %v, want shard %d", ack, err, want)
-		}
-		must(t, p.Close(ctx))
-	})
 }

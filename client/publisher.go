@@ -11,22 +11,8 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
-// Record is one record to publish.
-type Record struct {
-	// Key selects the shard through PublisherOptions.Partitioner. Kafka consumers see it; native subscribers do not.
-	// Nil means no key, which differs from an empty key. The maximum is 65,535 bytes.
-	Key []byte
-	// Value is the payload. It is copied, so the caller may reuse it when the call returns.
-	Value []byte
-	// Shard, if set, overrides the partitioner. It is not retained after the call. Explicit shards require server
-	// support and are sent as JSON frames, which are a third larger.
-	Shard *uint32
-}
-
 // Ack reports where a record was stored.
 type Ack struct {
-	// Shard is the record's shard. For up to 5 minutes after shards are added to a stream, a non-idempotent publisher
-	// may report the shard for the old count.
 	Shard uint32
 	// Offset is the offset of the record, or of the first record of a batch. It is NoOffset on an ephemeral stream,
 	// with AckNone, and if the server acknowledges before writing (FELIX_ACK_ON_COMMIT=0).
@@ -61,13 +47,12 @@ type Publisher struct {
 	draining chan struct{} // AckNone only: closed by Close once all records are sent
 	drain    sync.Once     // closes draining
 
-	route       atomic.Pointer[route]
-	autoRefresh bool // refresh the route periodically, because no error would reveal that it is stale
-	routeTTL    time.Duration
-	refreshing  atomic.Bool    // a route refresh is running
-	lookups     sync.WaitGroup // route refreshes; separate from wg so that they cannot delay a graceful Close
-	sticky      stickyPartitioner
-	freeBytes   atomic.Int64 // total size of the writers' free lists
+	route      atomic.Pointer[route]
+	routeTTL   time.Duration
+	refreshing atomic.Bool    // a route refresh is running
+	lookups    sync.WaitGroup // route refreshes; separate from wg so that they cannot delay a graceful Close
+	sticky     stickyPartitioner
+	freeBytes  atomic.Int64 // total size of the writers' free lists
 
 	mu          sync.Mutex
 	closed      bool                    // guarded by mu: no new writers
@@ -86,8 +71,7 @@ func (c *Client) NewPublisher(s Stream, o PublisherOptions) (*Publisher, error) 
 		return nil, errors.New("felix: a stream needs a name of at most 65,535 bytes")
 	}
 	p := &Publisher{
-		c: c, stream: s.withDefaults(), opts: o, autoRefresh: o.Guarantee != Idempotent || o.Partitioner == Murmur2,
-		routeTTL: routeTTL, writers: map[uint32]*shardWriter{},
+		c: c, stream: s.withDefaults(), opts: o, routeTTL: routeTTL, writers: map[uint32]*shardWriter{},
 	}
 	if o.Ack == AckNone {
 		p.routeTTL = ackNoneRouteTTL
@@ -131,7 +115,12 @@ func (p *Publisher) PublishBatchTo(ctx context.Context, shard uint32, key []byte
 
 func (p *Publisher) publishBatch(ctx context.Context, shard *uint32, key []byte, values [][]byte) (Ack, error) {
 	w := p.c.newWaiter()
-	if err := p.enqueueBatch(ctx, shard, key, values, promise{w: w}); err != nil {
+	records := make([]wire.Record, len(values))
+	for i, v := range values {
+		records[i] = wire.Record{Key: key, Value: v}
+	}
+	c := publishCall{key: key, shard: shard, records: records, sealed: true}
+	if err := p.enqueueCall(ctx, &c, false, promise{w: w}); err != nil {
 		w.recycle()
 		return Ack{}, err
 	}
@@ -227,70 +216,59 @@ const lengthPrefixBytes = 4
 const callOverhead = 64
 
 // fits reports whether count payloads with a total length-prefixed size of size fit in one frame.
-func (p *Publisher) fits(key []byte, size, count int, explicitShard bool) bool {
-	if explicitShard && jsonBytes(size, count) > p.maxJSONPayloadBytes(key) {
-		return false
-	}
+func (p *Publisher) fits(key []byte, size, count int) bool {
 	return len(key) <= maxNameBytes && size <= p.maxPayloadBytes(key) && count <= wire.MaxPayloads
 }
 
-// usesExplicitShard reports whether the request must specify the shard because the server's hash does not apply.
-func (p *Publisher) usesExplicitShard(shard *uint32) bool {
-	return shard != nil || p.opts.Partitioner == Murmur2
+// publishCall holds the records of one call, which have the same key and get one result.
+type publishCall struct {
+	key     []byte
+	shard   *uint32
+	records []wire.Record
+	sealed  bool // the records need a batch of their own
+
+	// enqueueCall sets these fields.
+	size  int  // encoded as whole records, with length prefixes
+	whole bool // see batch.whole
 }
 
-// enqueue adds a record to its shard's queue. If try is set, it fails instead of waiting for buffer space.
 func (p *Publisher) enqueue(ctx context.Context, r *Record, try bool, done promise) error {
+	c := publishCall{key: r.Key, shard: r.Shard, records: []wire.Record{{Key: r.Key, Value: r.Value, Headers: r.Headers}}}
+	return p.enqueueCall(ctx, &c, try, done)
+}
+
+// enqueueCall adds records to their shard's queue. If try is set, it fails instead of waiting for buffer space.
+func (p *Publisher) enqueueCall(ctx context.Context, c *publishCall, try bool, done promise) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx) // the fast path below does not check ctx
 	}
-	size, explicitShard := len(r.Value)+lengthPrefixBytes, p.usesExplicitShard(r.Shard)
-	if !p.fits(r.Key, size, 1, explicitShard) {
-		return fmt.Errorf("%w: value of %d bytes with a %d-byte key", ErrTooLarge, len(r.Value), len(r.Key))
+	for i := range c.records {
+		// The server would reject the whole batch, with the records of other calls.
+		if fault := c.records[i].CheckLimits(); fault != wire.FaultNone {
+			return fmt.Errorf("%w: %s", ErrTooLarge, fault.Text())
+		}
+		c.size += lengthPrefixBytes + c.records[i].Size()
 	}
-	sw, err := p.writerFor(ctx, r.Key, r.Shard, size, 1)
+	if !p.fits(c.key, c.size, len(c.records)) {
+		return fmt.Errorf("%w: batch of %d bytes with a %d-byte key", ErrTooLarge, c.size, len(c.key))
+	}
+	sw, err := p.writerFor(ctx, c)
 	if err != nil {
 		return err
 	}
-	cost := p.budget.cost(r.Key, size)
+	cost := p.budget.cost(c.size)
 	if err := p.budget.acquire(ctx, p.ctx, cost, try); err != nil {
 		return err
 	}
-	if !sw.add(r.Key, r.Value, explicitShard, size, done) {
+	if !sw.add(c, done) {
 		p.budget.release(cost)
 		return ErrClosed
 	}
 	return nil
 }
 
-func (p *Publisher) enqueueBatch(ctx context.Context, shard *uint32, key []byte, values [][]byte, done promise) error {
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	size, explicitShard := 0, p.usesExplicitShard(shard)
-	for _, v := range values {
-		size += lengthPrefixBytes + len(v)
-	}
-	if !p.fits(key, size, len(values), explicitShard) {
-		return fmt.Errorf("%w: batch of %d bytes with a %d-byte key", ErrTooLarge, size, len(key))
-	}
-	sw, err := p.writerFor(ctx, key, shard, size, len(values))
-	if err != nil {
-		return err
-	}
-	cost := p.budget.cost(key, size)
-	if err := p.budget.acquire(ctx, p.ctx, cost, false); err != nil {
-		return err
-	}
-	if !sw.addBatch(key, values, explicitShard, size, done) {
-		p.budget.release(cost)
-		return ErrClosed
-	}
-	return nil
-}
-
-// writerFor chooses the shard for a publish call and returns its writer.
-func (p *Publisher) writerFor(ctx context.Context, key []byte, explicitShard *uint32, size, records int) (*shardWriter, error) {
+// writerFor chooses the encoding and the shard for a publish call, and returns the shard's writer.
+func (p *Publisher) writerFor(ctx context.Context, c *publishCall) (*shardWriter, error) {
 	if p.closing.Load() {
 		return nil, ErrClosed
 	}
@@ -301,10 +279,8 @@ func (p *Publisher) writerFor(ctx context.Context, key []byte, explicitShard *ui
 			return nil, err
 		}
 	}
-	if p.autoRefresh {
-		p.maybeRefresh(r)
-	}
-	shard, err := p.chooseShard(ctx, r, key, explicitShard, size, records)
+	c.whole = r.whole
+	shard, err := p.chooseShard(ctx, r, c)
 	if err != nil {
 		return nil, err
 	}
@@ -315,31 +291,35 @@ func (p *Publisher) writerFor(ctx context.Context, key []byte, explicitShard *ui
 }
 
 // chooseShard validates an explicit shard, or applies the partitioner if there is none.
-func (p *Publisher) chooseShard(ctx context.Context, r *route, key []byte, explicitShard *uint32, size, records int) (uint32, error) {
+func (p *Publisher) chooseShard(ctx context.Context, r *route, c *publishCall) (uint32, error) {
 	switch {
-	case explicitShard != nil:
-		if *explicitShard >= r.shards {
+	case !r.whole:
+		hasHeaders := len(c.records) > 0 && len(c.records[0].Headers) > 0
+		if hasHeaders || c.shard != nil || p.opts.Partitioner == Murmur2 {
+			return 0, errRecordsUnsupported
+		}
+		return r.shardOf(c.key), nil
+	case c.shard != nil:
+		if *c.shard >= r.shards {
 			p.c.invalidateRoute(p.stream) // shards may have been added
 			var err error
 			if r, err = p.loadRoute(ctx); err != nil {
 				return 0, err
 			}
-			if *explicitShard >= r.shards {
+			if *c.shard >= r.shards {
 				return 0, errNoShard(p.stream)
 			}
 		}
-		return *explicitShard, nil
-	case p.opts.Partitioner == NativeHash:
-		return r.shardOf(key), nil
-	case key != nil:
-		return KafkaShardOf(key, int(r.shards)), nil
+		return *c.shard, nil
+	case c.key != nil || r.shards == 1:
+		return r.partition(p.opts.Partitioner, c.key), nil
 	}
-	return p.sticky.choose(r.shards, size, records, &p.opts), nil
+	return p.sticky.choose(r, c.size, len(c.records), &p.opts), nil
 }
 
 // maybeRefresh refreshes the route if it is older than its TTL.
-func (p *Publisher) maybeRefresh(r *route) {
-	if time.Since(r.fetchedAt) > p.routeTTL {
+func (p *Publisher) maybeRefresh() {
+	if r := p.route.Load(); r != nil && time.Since(r.fetchedAt) > p.routeTTL {
 		p.refresh(r)
 	}
 }

@@ -24,7 +24,7 @@ const (
 type AckMode uint8
 
 const (
-	// AckBatch (the default) batches consecutive queued records with the same key and acknowledges each batch.
+	// AckBatch (the default) batches each shard's queued records and acknowledges each batch.
 	AckBatch AckMode = iota
 	// AckMessage sends and acknowledges each record separately.
 	AckMessage
@@ -37,10 +37,10 @@ const (
 type PublisherOptions struct {
 	Guarantee Guarantee
 	Ack       AckMode
-	// Partitioner selects the shard for records that do not set Record.Shard. Default: NativeHash.
+	// Partitioner selects the shard for records that do not set Record.Shard. Default: StreamPartitioner.
 	Partitioner Partitioner
-	// MaxBufferedBytes limits the size of unacknowledged records, including keys and 64 bytes per call. At the limit,
-	// Publish and PublishAsync block and TryPublish fails. Default: 8 MiB.
+	// MaxBufferedBytes limits the size of unacknowledged records, including keys, headers and 64 bytes per call. At the
+	// limit, Publish and PublishAsync block and TryPublish fails. Default: 8 MiB.
 	MaxBufferedBytes int
 	// MaxBatchBytes and MaxBatchRecords limit automatic batching. A batch never exceeds one frame. Defaults: 256 KiB
 	// and 10,000.

@@ -6,6 +6,7 @@ import (
 	"math"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	"github.com/felixlog/felix/felixproto/wire"
 )
@@ -35,7 +36,9 @@ func (c *Client) Queue(s Stream, group string) *Queue {
 type Job struct {
 	Shard  uint32
 	Offset int64
-	Value  []byte
+	// Key and Value are nil if they are null.
+	Key, Value []byte
+	Headers    []Header
 	// Time is the record's timestamp.
 	Time time.Time
 	// Attempts is the number of deliveries, including this one.
@@ -78,6 +81,9 @@ func (q *Queue) poll(ctx context.Context, shard uint32, o PollOptions) ([]Job, q
 		GroupScope: q.scope(shard), MaxRecords: uint32(min(max(o.MaxJobs, 1), math.MaxInt32)),
 		WaitMillis: millisRoundedUp(o.Wait), VisibilityMillis: millisRoundedUp(o.Visibility), Details: true,
 	}
+	if !utf8.ValidString(o.Consumer) {
+		return nil, queueTimes{}, errNotUTF8("a consumer name")
+	}
 	if o.Consumer != "" {
 		m.Consumer, m.Reclaim = wire.Some(o.Consumer), true
 	}
@@ -86,9 +92,14 @@ func (q *Queue) poll(ctx context.Context, shard uint32, o PollOptions) ([]Job, q
 		return nil, queueTimes{}, err
 	}
 	jobs := make([]Job, len(a.Records))
+	d := newPayloadDecoder(a.Whole, len(a.Records))
 	for i, r := range a.Records {
+		key, value, headers, err := d.decode(r.Payload)
+		if err != nil {
+			return nil, queueTimes{}, err
+		}
 		jobs[i] = Job{
-			Shard: shard, Offset: clampInt64(r.Offset), Value: r.Payload, Attempts: int(r.Attempts),
+			Shard: shard, Offset: clampInt64(r.Offset), Key: key, Value: value, Headers: headers, Attempts: int(r.Attempts),
 			Time: time.UnixMicro(clampInt64(r.TimestampMicros.Value)), SkippedBefore: clampInt64(r.SkippedBefore),
 		}
 	}
@@ -227,6 +238,9 @@ func (q *Queue) update(ctx context.Context, idempotent bool, m wire.GroupRequest
 // queueRequest sends m to its shard's leader with retries, and expects a response of type A. idempotent allows retries
 // when the outcome is unknown.
 func queueRequest[A wire.Message](ctx context.Context, q *Queue, idempotent bool, m wire.GroupRequest) (a A, err error) {
+	if !utf8.ValidString(q.group) {
+		return a, errNotUTF8("a group name")
+	}
 	timeout := q.c.cfg.RequestTimeout
 	if poll, ok := m.(*wire.GroupPoll); ok {
 		timeout += time.Duration(min(poll.WaitMillis, math.MaxInt32)) * time.Millisecond

@@ -418,7 +418,7 @@ func isApplicationError(err error) bool {
 
 // readFrame reads and handles one frame. It returns read errors unwrapped.
 func (r *shardReader) readFrame(in io.Reader) error {
-	h, payload, err := wire.ReadFrame(in, r.buf, r.s.c.cfg.MaxFrameBytes)
+	h, payload, err := wire.ReadFrame(in, r.buf, wire.DefaultMaxFrameBytes)
 	if err != nil {
 		return err
 	}
@@ -532,20 +532,30 @@ func (r *shardReader) decode(b *wire.EventBatch, d *delivery) error {
 	if durable && b.BaseOffset+uint64(b.Count()) > uint64(clampInt64(b.BaseOffset+uint64(b.Count()))) {
 		return fmt.Errorf("%w: offset overflow", ErrProtocol)
 	}
+	payloads := newPayloadDecoder(b.Flags.Has(wire.FlagRecords), b.Count())
 	for ev := range b.All() {
-		e := Event{Shard: r.shard, Offset: NoOffset, Value: ev.Payload}
+		if durable && int64(ev.Offset) < r.next {
+			continue // already delivered
+		}
+		d.events = append(d.events, Event{})
+		e := &d.events[len(d.events)-1]
+		e.Shard, e.Offset = r.shard, NoOffset
 		if b.Flags.Has(wire.FlagTimestamps) {
 			e.Time = time.UnixMicro(clampInt64(ev.TimestampMicros))
 		}
 		if durable {
 			e.Offset = int64(ev.Offset)
-			if e.Offset < r.next {
-				continue // already delivered
-			}
 			e.SkippedBefore = e.Offset - r.next
 			r.next = e.Offset + 1
 		}
-		d.events = append(d.events, e)
+		if payloads.tooLarge(ev.Payload) {
+			d.tooLarge = append(d.tooLarge, len(d.events)-1)
+			continue
+		}
+		var err error
+		if e.Key, e.Value, e.Headers, err = payloads.decode(ev.Payload); err != nil {
+			return err
+		}
 	}
 	r.justSubscribed = false
 	return nil

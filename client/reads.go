@@ -63,7 +63,9 @@ type ReadOptions struct {
 // StoredRecord is one record of a Page.
 type StoredRecord struct {
 	Offset int64
-	Value  []byte
+	// Key and Value are nil if they are null.
+	Key, Value []byte
+	Headers    []Header
 	// Time is when the shard's leader wrote the record.
 	Time time.Time
 }
@@ -72,6 +74,8 @@ type StoredRecord struct {
 type Page struct {
 	// Records are in offset order.
 	Records []StoredRecord
+	// TooLarge has the offsets of the records that were left out, in order; see RecordTooLargeError.
+	TooLarge []int64
 	// Next is the offset at which to continue. It can skip offsets that hold no record. If the page is empty and Next
 	// equals From, nothing is committed there yet.
 	Next int64
@@ -99,18 +103,26 @@ func (c *Client) Read(ctx context.Context, s Stream, shard uint32, o ReadOptions
 	if err != nil {
 		return Page{}, withShard(err, shard)
 	}
-	page := Page{Records: make([]StoredRecord, len(a.Records)), Next: clampInt64(a.NextOffset)}
+	page := Page{Records: make([]StoredRecord, 0, len(a.Records)), Next: clampInt64(a.NextOffset)}
 	next := o.From
-	for i, r := range a.Records {
+	d := newPayloadDecoder(a.Whole, len(a.Records))
+	for _, r := range a.Records {
 		offset := clampInt64(r.Offset)
 		if offset < next {
 			return Page{}, fmt.Errorf("%w: got offset %d, want at least %d", ErrProtocol, offset, next)
 		}
-		page.Records[i] = StoredRecord{
-			Offset: offset, Value: r.Payload,
-			Time: time.UnixMicro(clampInt64(r.TimestampMicros)),
-		}
 		next = offset + 1
+		if d.tooLarge(r.Payload) {
+			page.TooLarge = append(page.TooLarge, offset)
+			continue
+		}
+		key, value, headers, err := d.decode(r.Payload)
+		if err != nil {
+			return Page{}, err
+		}
+		page.Records = append(page.Records, StoredRecord{
+			Offset: offset, Key: key, Value: value, Headers: headers, Time: time.UnixMicro(clampInt64(r.TimestampMicros)),
+		})
 	}
 	if page.Next < next {
 		return Page{}, fmt.Errorf("%w: next page starts at %d, want at least %d", ErrProtocol, page.Next, next)
@@ -119,7 +131,7 @@ func (c *Client) Read(ctx context.Context, s Stream, shard uint32, o ReadOptions
 }
 
 // Records iterates over a range of a shard by calling Read repeatedly. It stops at o.To, at the high watermark or
-// after an error.
+// after an error other than *RecordTooLargeError.
 func (c *Client) Records(ctx context.Context, s Stream, shard uint32, o ReadOptions) iter.Seq2[StoredRecord, error] {
 	return func(yield func(StoredRecord, error) bool) {
 		for {
@@ -128,10 +140,8 @@ func (c *Client) Records(ctx context.Context, s Stream, shard uint32, o ReadOpti
 				yield(StoredRecord{}, err)
 				return
 			}
-			for _, r := range page.Records {
-				if !yield(r, nil) {
-					return
-				}
+			if !page.each(shard, yield) {
+				return
 			}
 			if page.Next <= o.From || (o.To > 0 || o.hasTo) && page.Next >= o.To {
 				return
@@ -139,6 +149,21 @@ func (c *Client) Records(ctx context.Context, s Stream, shard uint32, o ReadOpti
 			o.From = page.Next
 		}
 	}
+}
+
+// each yields the page's records, and an error for each one that is too large, in offset order. It returns false if
+// yield does.
+func (p Page) each(shard uint32, yield func(StoredRecord, error) bool) (more bool) {
+	for more = true; more && len(p.Records)+len(p.TooLarge) > 0; {
+		if len(p.Records) == 0 || len(p.TooLarge) > 0 && p.TooLarge[0] < p.Records[0].Offset {
+			more = yield(StoredRecord{}, &RecordTooLargeError{Shard: shard, Offset: p.TooLarge[0]})
+			p.TooLarge = p.TooLarge[1:]
+		} else {
+			more = yield(p.Records[0], nil)
+			p.Records = p.Records[1:]
+		}
+	}
+	return more
 }
 
 // OffsetForTime returns the offset of the shard's first retained record written at or after t, or NoOffset if there

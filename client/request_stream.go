@@ -2,6 +2,7 @@ package client
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -120,7 +121,7 @@ func (rs *requestStream) write(ctx context.Context, b []byte) error {
 
 // readFrame returns the next frame. The payload is valid until the next call.
 func (rs *requestStream) readFrame(ctx context.Context) (wire.Flags, []byte, error) {
-	h, payload, err := wire.ReadFrame(rs.in, rs.buf, rs.cn.c.cfg.MaxFrameBytes)
+	h, payload, err := wire.ReadFrame(rs.in, rs.buf, wire.DefaultMaxFrameBytes)
 	if err != nil {
 		return 0, nil, rs.cn.wrapIOError(ctx, err)
 	}
@@ -128,16 +129,21 @@ func (rs *requestStream) readFrame(ctx context.Context) (wire.Flags, []byte, err
 	return h.Flags, payload, nil
 }
 
-// readMessage reads and parses a JSON frame.
+// readMessage reads and parses a response.
 func (rs *requestStream) readMessage(ctx context.Context) (wire.Message, error) {
 	flags, payload, err := rs.readFrame(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if flags != 0 {
-		return nil, fmt.Errorf("%w: expected a JSON message, got flags %v", ErrProtocol, flags)
+	var m wire.Message
+	switch flags {
+	case 0:
+		m, err = wire.ParseReply(payload)
+	case wire.FlagRecords:
+		m, err = wire.ParseBinaryReply(bytes.Clone(payload)) // the records outlive the read buffer
+	default:
+		err = fmt.Errorf("expected a response, got flags %v", flags)
 	}
-	m, err := wire.ParseReply(payload)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrProtocol, err)
 	}

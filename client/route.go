@@ -14,20 +14,37 @@ type route struct {
 	shards    uint32
 	mapping   wire.Mapping
 	owners    []string // leader address by shard; empty if unknown
+	offline   []bool   // by shard
 	fetchedAt time.Time
+	whole     bool // the server supports whole records; an upstream server does not
+	murmur2   bool // the stream's partitioner is Kafka's instead of mapping
 }
 
 func newRoute(shards uint32, mapping wire.Mapping, owners []Owner) *route {
 	r := &route{shards: shards, mapping: mapping, owners: make([]string, shards), fetchedAt: time.Now()}
+	r.offline = make([]bool, shards)
 	for _, o := range owners {
-		if _, bad := netip.ParseAddrPort(o.Addr); bad == nil && o.Shard < shards {
+		if o.Shard >= shards {
+			continue
+		}
+		r.offline[o.Shard] = o.Unavailable != ""
+		if _, bad := netip.ParseAddrPort(o.Addr); bad == nil {
 			r.owners[o.Shard] = o.Addr
 		}
 	}
 	return r
 }
 
-// shardOf returns the shard that key hashes to.
+// partition returns the shard that p assigns to key, or 0 for a nil key.
+func (r *route) partition(p Partitioner, key []byte) uint32 {
+	kafka := p == Murmur2 || p == StreamPartitioner && r.murmur2
+	if kafka && key != nil && r.shards > 1 {
+		return KafkaShardOf(key, int(r.shards))
+	}
+	return r.shardOf(key)
+}
+
+// shardOf returns the shard to which the server routes key if a request names no shard.
 func (r *route) shardOf(key []byte) uint32 { return wire.ShardOf(key, r.shards, r.mapping) }
 
 // shardCheckInterval is how often subscriptions and workers check for added shards.
@@ -47,16 +64,25 @@ func (c *Client) Shards(ctx context.Context, s Stream) (int, error) {
 	return int(r.shards), nil
 }
 
-// ShardOf returns the shard that the native hash assigns to key. A nil key means no key, and differs from an empty
-// key.
+// ShardOf returns the shard that the stream's partitioner assigns to key. For a nil key it returns 0, the shard that
+// PublishIf uses.
 func (c *Client) ShardOf(ctx context.Context, s Stream, key []byte) (uint32, error) {
+	return c.shardOf(ctx, s, StreamPartitioner, key)
+}
+
+// EntityShardOf returns the shard that Commit and State use for an entity. They always apply NativeHash.
+func (c *Client) EntityShardOf(ctx context.Context, s Stream, entityKey []byte) (uint32, error) {
+	return c.shardOf(ctx, s, NativeHash, append([]byte{}, entityKey...))
+}
+
+func (c *Client) shardOf(ctx context.Context, s Stream, p Partitioner, key []byte) (uint32, error) {
 	ctx, cancel := c.requestContext(ctx)
 	defer cancel()
 	r, err := c.route(ctx, s.withDefaults())
 	if err != nil {
 		return 0, err
 	}
-	return r.shardOf(key), nil
+	return r.partition(p, key), nil
 }
 
 // Owner describes the leader of a shard.
@@ -187,6 +213,7 @@ func (c *Client) fetchRoute(ctx context.Context, s Stream) (*route, error) {
 		return nil, err
 	}
 	r := newRoute(view.Shards, view.Routing, owners)
+	r.whole, r.murmur2 = view.Partitioner != "", view.Partitioner == wire.PartitionerMurmur2
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.routes) >= maxRoutes {

@@ -126,14 +126,14 @@ func TestRecordsAreRoutedByKey(t *testing.T) {
 		}
 		p, err := c.NewPublisher(stream, client.PublisherOptions{})
 		must(t, err)
-		for _, key := range [][]byte{nil, {}, []byte("a"), []byte("customer-0"), []byte("customer-1"), {0, 255}} {
+		for _, key := range [][]byte{{}, []byte("a"), []byte("customer-0"), []byte("customer-1"), {0, 255}} {
 			ack, err := p.Publish(ctx, client.Record{Key: key, Value: []byte("v")})
 			must(t, err)
 			want, err := c.ShardOf(ctx, stream, key)
 			must(t, err)
 			b, err := c.Bounds(ctx, stream, ack.Shard)
 			must(t, err)
-			if ack.Shard != want || b.End != ack.Offset+1 || key == nil && ack.Shard != 0 {
+			if ack.Shard != want || b.End != ack.Offset+1 {
 				t.Errorf("key %q: published at %+v, belongs to shard %d with bounds %+v", key, ack, want, b)
 			}
 		}

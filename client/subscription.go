@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -56,8 +57,8 @@ type SubscribeOptions struct {
 	FollowLag bool
 	// Timestamps enables Event.Time.
 	Timestamps bool
-	// ReuseBuffers saves an allocation and a copy per frame. Event.Value is then valid only until the next call to
-	// Next or NextBatch.
+	// ReuseBuffers saves an allocation and a copy per frame. The key, value and headers of an event are then valid only
+	// until the next call to Next or NextBatch.
 	ReuseBuffers bool
 }
 
@@ -86,8 +87,10 @@ type Event struct {
 	SkippedBefore int64
 	// Time is when the leader wrote the record. It is set only for durable streams with SubscribeOptions.Timestamps.
 	Time time.Time
-	// Value is the payload. The caller may retain it unless SubscribeOptions.ReuseBuffers is set.
-	Value []byte
+	// Key and Value are nil if they are null. The caller may retain them and Headers unless
+	// SubscribeOptions.ReuseBuffers is set.
+	Key, Value []byte
+	Headers    []Header
 }
 
 // Subscription reads events from the shards of one stream. Next, NextBatch and Events must not be called concurrently
@@ -112,11 +115,12 @@ type Subscription struct {
 
 // delivery is a batch of events or an error, passed from a shardReader to the subscriber.
 type delivery struct {
-	r      *shardReader
-	events []Event
-	buf    []byte // backs the event values
-	err    error
-	final  bool // err is terminal; io.EOF ends only this shard
+	r        *shardReader
+	events   []Event
+	tooLarge []int  // indexes of the events that are still to be reported as a RecordTooLargeError
+	buf      []byte // backs the event values
+	err      error
+	final    bool // err is terminal; io.EOF ends only this shard
 }
 
 // ShardState is a subscription's progress on one shard.
@@ -272,40 +276,48 @@ func (s *Subscription) abort() {
 
 // Next returns the next event. Events of one shard are in order; different shards are interleaved.
 //
-// After a *LaggedError, a *GapError, a *TruncatedError or a context error, the caller may continue. All other errors
-// are terminal and are returned by every later call:
+// After a *LaggedError, a *GapError, a *TruncatedError, a *RecordTooLargeError or a context error, the caller may
+// continue. All other errors are terminal and are returned by every later call:
 //   - io.EOF if the server gracefully ended the subscription on every shard
 //   - *CursorError if retention deleted the next event
 //   - ErrNotFound or ErrReplaced if the stream was deleted
 //   - ErrClosed, or a non-retriable server error
 func (s *Subscription) Next(ctx context.Context) (Event, error) {
-	for s.current == nil || s.pos >= len(s.current.events) {
-		if err := s.receive(ctx); err != nil {
-			return Event{}, err
-		}
+	events, err := s.next(ctx, 1)
+	if err != nil {
+		return Event{}, err
 	}
-	e := s.current.events[s.pos]
-	s.pos++
-	if e.Offset != NoOffset {
-		s.current.r.delivered.Store(e.Offset + 1)
-	}
-	return e, nil
+	return events[0], nil
 }
 
 // NextBatch returns one or more consecutive events from a single shard. The slice is valid until the next call to
 // Next or NextBatch. Errors are as for Next.
 func (s *Subscription) NextBatch(ctx context.Context) ([]Event, error) {
+	return s.next(ctx, math.MaxInt)
+}
+
+// next returns up to limit events of the current delivery, and advances their shard's position.
+func (s *Subscription) next(ctx context.Context, limit int) (_ []Event, err error) {
 	for s.current == nil || s.pos >= len(s.current.events) {
 		if err := s.receive(ctx); err != nil {
 			return nil, err
 		}
 	}
-	events := s.current.events[s.pos:]
-	s.pos = len(s.current.events)
-	if last := events[len(events)-1]; last.Offset != NoOffset {
-		s.current.r.delivered.Store(last.Offset + 1)
+	d := s.current
+	n := min(limit, len(d.events)-s.pos)
+	if len(d.tooLarge) > 0 {
+		n = min(n, d.tooLarge[0]-s.pos)
 	}
-	return events, nil
+	events := d.events[s.pos : s.pos+n : s.pos+n]
+	if n == 0 {
+		err = &RecordTooLargeError{Shard: d.r.shard, Offset: d.events[s.pos].Offset}
+		d.tooLarge, n = d.tooLarge[1:], 1
+	}
+	s.pos += n
+	if last := d.events[s.pos-1].Offset; last != NoOffset {
+		d.r.delivered.Store(last + 1)
+	}
+	return events, err
 }
 
 // receive waits for the next delivery.
@@ -343,8 +355,8 @@ func (s *Subscription) receive(ctx context.Context) error {
 	return s.err
 }
 
-// Events iterates over the results of Next. It continues after a LaggedError, GapError or TruncatedError, and stops
-// after a terminal error or when ctx is done. io.EOF ends the iteration without being yielded.
+// Events iterates over the results of Next. It stops after a terminal error or when ctx is done. io.EOF ends
+// the iteration without being yielded.
 func (s *Subscription) Events(ctx context.Context) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		for {

@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"encoding/binary"
 	"fmt"
 	"testing"
 
@@ -71,6 +72,44 @@ func BenchmarkSubscribe(b *testing.B) {
 				at++
 			}
 			must(b, sub.Close())
+		})
+	}
+}
+
+// BenchmarkRecordShapes measures publishing and replaying 256-byte values, alone and with a distinct key and two headers.
+func BenchmarkRecordShapes(b *testing.B) {
+	s, ctx := startServer(b), b.Context()
+	c := s.connect()
+	value := make([]byte, 256)
+	headers := []client.Header{{Key: "trace", Value: make([]byte, 16)}, {Key: "type", Value: []byte("order")}}
+	for name, r := range map[string]client.Record{
+		"value": {Value: value}, "whole": {Value: value, Key: make([]byte, 8), Headers: headers},
+	} {
+		stream, n := s.createStream(name, 1, true), uint64(0)
+		p, err := c.NewPublisher(stream, client.PublisherOptions{})
+		must(b, err)
+		b.Run("publish_"+name, func(b *testing.B) {
+			for range b.N {
+				if n++; r.Key != nil {
+					binary.BigEndian.PutUint64(r.Key, n)
+				}
+				if err := p.PublishAsync(ctx, r, nil); err != nil {
+					b.Fatal(err)
+				}
+			}
+			must(b, p.Flush(ctx))
+		})
+		b.Run("deliver_"+name, func(b *testing.B) {
+			for left := uint64(b.N); left > 0 && n > 0; left -= min(left, n) {
+				sub, err := c.Subscribe(ctx, stream, client.SubscribeOptions{Start: client.Earliest()})
+				must(b, err)
+				for range min(left, n) {
+					if _, err := sub.Next(ctx); err != nil {
+						b.Fatal(err)
+					}
+				}
+				must(b, sub.Close())
+			}
 		})
 	}
 }

@@ -24,30 +24,29 @@ type shardWriter struct {
 	shard uint32
 	wake  chan struct{} // signals the run goroutine to check the queue
 
-	mu                    sync.Mutex // guards the fields in this group
-	closed                bool
-	backing               []*batch // backing array of queue
-	head                  int      // number of vacated slots at the front of backing
-	queue                 []*batch // backing[head:]
-	sent                  int      // number of queued batches sent on the current stream
-	rewind                bool     // stop sending; rewind when all responses have arrived
-	resetProducer         bool     // get a new producer ID at the next rewind
-	leaderMoved           bool     // look up the leader again at the next rewind
-	probe                 bool     // the last response was a rejection, so send one batch at a time
-	reopen                bool     // the current stream must be replaced
-	supportsExplicitShard bool     // the server supports publishes to an explicit shard
-	producerID            uint64   // 0 if not yet assigned
-	nextSequence          uint64
-	retryAt               time.Time     // nothing is sent before this time
-	window                int           // maximum batches in flight
-	backoff               backoff       // for consecutive rejections
-	leaderHint            string        // leader address from the last redirect
-	free                  []*batch      // batches for reuse
-	enqueued              uint64        // total promises enqueued
-	completed             uint64        // total promises completed
-	flushWaiters          []flushWaiter // ordered by target
-	completions           *[]completion // to be delivered after mu is released; nil if none
-	notifying             bool          // a goroutine is delivering completions
+	mu            sync.Mutex // guards the fields in this group
+	closed        bool
+	backing       []*batch // backing array of queue
+	head          int      // number of vacated slots at the front of backing
+	queue         []*batch // backing[head:]
+	sent          int      // number of queued batches sent on the current stream
+	rewind        bool     // stop sending; rewind when all responses have arrived
+	resetProducer bool     // get a new producer ID at the next rewind
+	leaderMoved   bool     // look up the leader again at the next rewind
+	probe         bool     // the last response was a rejection, so send one batch at a time
+	reopen        bool     // the current stream must be replaced
+	producerID    uint64   // 0 if not yet assigned
+	nextSequence  uint64
+	retryAt       time.Time     // nothing is sent before this time
+	window        int           // maximum batches in flight
+	backoff       backoff       // for consecutive rejections
+	leaderHint    string        // leader address from the last redirect
+	free          []*batch      // batches for reuse
+	enqueued      uint64        // total promises enqueued
+	completed     uint64        // total promises completed
+	flushWaiters  []flushWaiter // ordered by target
+	completions   *[]completion // to be delivered after mu is released; nil if none
+	notifying     bool          // a goroutine is delivering completions
 
 	// The remaining fields are owned by the run goroutine. leaderAddr is the leader that was known when the stream
 	// opened.
@@ -77,25 +76,28 @@ func newShardWriter(p *Publisher, shard uint32) *shardWriter {
 	}
 }
 
-// add enqueues one record, appending it to the last batch if possible. It returns false if the writer is closed.
-func (sw *shardWriter) add(key, value []byte, explicitShard bool, size int, done promise) bool {
+// add enqueues the records of c, in the last batch if possible. It returns false if the writer is closed.
+func (sw *shardWriter) add(c *publishCall, done promise) bool {
 	sw.mu.Lock()
 	if sw.closed {
 		sw.mu.Unlock()
 		return false
 	}
 	var b *batch
-	if n := len(sw.queue); n > sw.sent {
-		if last := sw.queue[n-1]; last.canAppend(key, explicitShard, size, sw.p) {
-			b = last
+	if n := len(sw.queue); n > sw.sent && sw.queue[n-1].canAppend(c, sw.p) {
+		b = sw.queue[n-1]
+	} else {
+		b = sw.newBatchLocked(c)
+	}
+	for i := range c.records {
+		if b.whole {
+			b.encoded = wire.AppendRecord(b.encoded, &c.records[i])
+		} else {
+			b.encoded = wire.AppendPayload(b.encoded, c.records[i].Value)
 		}
 	}
-	if b == nil {
-		b = sw.newBatchLocked(key, explicitShard)
-	}
-	b.encoded = wire.AppendPayload(b.encoded, value)
-	b.count++
-	b.cost += sw.p.budget.cost(key, size)
+	b.count += len(c.records)
+	b.cost += sw.p.budget.cost(c.size)
 	b.promises = append(b.promises, done)
 	sw.enqueued++
 	sw.mu.Unlock()
@@ -103,35 +105,16 @@ func (sw *shardWriter) add(key, value []byte, explicitShard bool, size int, done
 	return true
 }
 
-// addBatch enqueues values as one sealed batch. It returns false if the writer is closed.
-func (sw *shardWriter) addBatch(key []byte, values [][]byte, explicitShard bool, size int, done promise) bool {
-	sw.mu.Lock()
-	if sw.closed {
-		sw.mu.Unlock()
-		return false
-	}
-	b := sw.newBatchLocked(key, explicitShard)
-	for _, v := range values {
-		b.encoded = wire.AppendPayload(b.encoded, v)
-	}
-	b.count, b.cost, b.sealed = len(values), sw.p.budget.cost(key, size), true
-	b.promises = append(b.promises, done)
-	sw.enqueued++
-	sw.mu.Unlock()
-	sw.signal()
-	return true
-}
-
-func (sw *shardWriter) newBatchLocked(key []byte, explicitShard bool) *batch {
+func (sw *shardWriter) newBatchLocked(c *publishCall) *batch {
 	b := new(batch)
 	if n := len(sw.free); n > 0 {
 		b = sw.free[n-1]
 		sw.free = sw.free[:n-1]
 		sw.p.freeBytes.Add(-b.retainedBytes())
 	}
-	b.key, b.hasKey, b.explicitShard, b.enqueuedAt = append(b.key[:0], key...), key != nil, explicitShard, time.Now()
-	if b.hasKey && b.key == nil {
-		b.key = []byte{} // an empty key and a nil key route differently
+	b.whole, b.sealed, b.enqueuedAt = c.whole, c.sealed, time.Now()
+	if !c.whole && c.key != nil {
+		b.key = append([]byte{}, c.key...)
 	}
 	sw.backing = append(sw.backing, b)
 	sw.queue = sw.backing[sw.head:]
@@ -151,7 +134,7 @@ func (sw *shardWriter) recycleLocked(b *batch) {
 		return
 	}
 	clear(b.promises)
-	*b = batch{key: b.key[:0], encoded: b.encoded[:0], promises: b.promises[:0]}
+	*b = batch{encoded: b.encoded[:0], promises: b.promises[:0]}
 	sw.free = append(sw.free, b)
 }
 
@@ -321,7 +304,6 @@ func (sw *shardWriter) initStream(ctx context.Context, rs *requestStream, produc
 	sw.mu.Lock()
 	defer sw.mu.Unlock()
 	sw.producerID, sw.reopen = producer, false
-	sw.supportsExplicitShard = rs.auth.Features().Has(wire.FeatureExplicitShard)
 	sw.window = min(window, sw.p.opts.MaxInFlight)
 	return nil
 }
@@ -395,6 +377,7 @@ func (sw *shardWriter) sendLoop(ctx context.Context, rs *requestStream) error {
 			return err
 		}
 		if sw.buf != nil {
+			sw.p.maybeRefresh() // no error reveals that shards were added
 			// A server that stops reading would block this write, and the ack timeout is not checked while it blocks.
 			_ = rs.q.SetWriteDeadline(time.Now().Add(sw.attemptTimeout(sw.p.opts.AckTimeout)))
 			if err := rs.write(ctx, *sw.buf); err != nil {
@@ -429,8 +412,7 @@ func (sw *shardWriter) sendLoop(ctx context.Context, rs *requestStream) error {
 const maxWriteBytes = 256 << 10
 
 // encodeReady expires overdue batches and encodes those that can be sent into buf. checkAfter is the time until the
-// next deadline, or 0 if there is none. An error means that the current stream cannot send the next batch; nothing is
-// in flight in that case.
+// next deadline, or 0 if there is none. The only error is errReopen.
 func (sw *shardWriter) encodeReady(lastRequestID *uint64) (checkAfter time.Duration, err error) {
 	if sw.buf != nil && cap(*sw.buf) <= 4*maxWriteBytes {
 		bufferPool.Put(sw.buf)
@@ -458,12 +440,6 @@ func (sw *shardWriter) encodeReady(lastRequestID *uint64) (checkAfter time.Durat
 	}
 	for !sw.rewind && sw.sent < min(len(sw.queue), window) && (sw.buf == nil || len(*sw.buf) < maxWriteBytes) {
 		b := sw.queue[sw.sent]
-		if b.explicitShard && !sw.supportsExplicitShard && b.state != batchDone {
-			if sw.sent == 0 {
-				return 0, errExplicitShardUnsupported
-			}
-			break // wait for the earlier batches first
-		}
 		sw.sent++
 		if b.state == batchDone {
 			continue // it stays queued only to keep completions in order

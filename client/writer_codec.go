@@ -15,10 +15,7 @@ func (sw *shardWriter) appendFrameLocked(dst []byte, b *batch) []byte {
 	p := wire.BinaryPublish{
 		RequestID: b.requestID, Ack: wire.AckPerBatch, TenantID: sw.p.names[0], Namespace: sw.p.names[1],
 		Stream:   sw.p.names[2],
-		Payloads: payloads,
-	}
-	if b.hasKey {
-		p.Key = b.key
+		Payloads: payloads, Key: b.key, Whole: b.whole, Shard: sw.shard,
 	}
 	switch sw.p.opts.Ack {
 	case AckBatch: // already set
@@ -34,38 +31,12 @@ func (sw *shardWriter) appendFrameLocked(dst []byte, b *batch) []byte {
 		}
 		p.Idempotent, p.ProducerID, p.Sequence = true, sw.producerID, b.sequence
 	}
-	var (
-		out     []byte
-		tooLong error
-	)
-	if b.explicitShard {
-		out = sw.appendJSONPublish(dst, &p)
-	} else {
-		out, tooLong = wire.AppendBinaryPublish(dst, &p)
-	}
+	out, tooLong := wire.AppendBinaryPublish(dst, &p)
 	if err = errors.Join(err, tooLong); err != nil {
 		// Unreachable, because enqueue checks sizes. Fail the batch instead of losing it silently.
 		b.state, b.err = batchDone, err
 	}
 	return out
-}
-
-// appendJSONPublish appends a publish to an explicit shard. It uses JSON because the binary format has no shard
-// field.
-func (sw *shardWriter) appendJSONPublish(dst []byte, p *wire.BinaryPublish) []byte {
-	scope, shard := sw.p.c.scope(sw.p.stream), wire.Some(sw.shard)
-	if p.Idempotent {
-		return wire.AppendMessage(dst, &wire.PublishIdempotent{
-			StreamScope: scope, Payloads: p.Payloads, Key: p.Key, RequestID: p.RequestID, ProducerID: p.ProducerID,
-			Sequence: p.Sequence,
-			Shard:    shard,
-		})
-	}
-	m := &wire.PublishBatch{StreamScope: scope, Payloads: p.Payloads, Key: p.Key, Ack: p.Ack, Shard: shard}
-	if p.Ack != wire.AckNone {
-		m.RequestID = wire.Some(p.RequestID)
-	}
-	return wire.AppendMessage(dst, m)
 }
 
 // parseAck decodes a binary or JSON publish response. rejection is the server's error for that publish; err means

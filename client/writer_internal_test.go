@@ -1,8 +1,6 @@
 package client
 
 import (
-	"context"
-	"strings"
 	"testing"
 	"time"
 
@@ -77,54 +75,14 @@ func TestFreeListLimit(t *testing.T) {
 	}
 }
 
-// The size estimate for JSON publishes is never below the actual frame size.
-func TestJSONFrameSizeEstimate(t *testing.T) {
-	const largest = 12_000_000
-	for _, tc := range []struct {
-		name    string
-		key     int // bytes
-		stream  string
-		values  []int // bytes each
-		batches int
-	}{
-		{"empty", 0, "s", []int{0, 0, 0}, 1},
-		{"short", 1, "s", []int{1, 2, 3, 4, 5}, 1},
-		{"largest", 60_000, "s", []int{largest}, 1},
-		{"together", 65_535, "s", []int{6_000_000, 6_000_000, 6_000_000, 300_000}, 2},
-		{"names", 10, strings.Repeat("\x01", 65_535), []int{100}, 1},
-		{"many", 0, "s", make([]int, 10_000), 1},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			sw := newTestWriter(PublisherOptions{MaxBatchBytes: 1 << 30, MaxBufferedBytes: 1 << 30, Partitioner: Murmur2})
-			sw.supportsExplicitShard, sw.p.stream.Name = true, tc.stream
-			key := make([]byte, tc.key)
-			for _, n := range tc.values {
-				size := n + lengthPrefixBytes
-				if !sw.p.fits(key, size, 1, true) {
-					t.Fatalf("a record of %d bytes does not fit", n)
-				}
-				if err := sw.p.budget.acquire(context.Background(), context.Background(), sw.p.budget.cost(key, size),
-					false); err != nil {
-					t.Fatal(err)
-				}
-				sw.add(key, make([]byte, n), true, size, promise{})
-			}
-			if len(sw.queue) != tc.batches {
-				t.Fatalf("%d batches, want %d", len(sw.queue), tc.batches)
-			}
-			for _, b := range sw.queue {
-				frame := sw.appendFrameLocked(nil, b)
-				bound := wire.DefaultMaxFrameBytes - sw.p.maxJSONPayloadBytes(key) + jsonBytes(len(b.encoded), b.count)
-				if n := len(frame) - wire.HeaderSize; n > bound || n > wire.DefaultMaxFrameBytes {
-					t.Errorf("frame has %d bytes, estimated %d", n, bound)
-				}
-				m, err := wire.ParseRequest(frame[wire.HeaderSize:])
-				p, ok := m.(*wire.PublishIdempotent)
-				if err != nil || !ok || p.Payloads.Count() != b.count || p.Shard != wire.Some(sw.shard) ||
-					len(p.Key) != tc.key || p.Key == nil {
-					t.Errorf("%T, %v", m, err)
-				}
-			}
-		})
+func TestRecordsWithDifferentKeysShareABatchOnlyIfWhole(t *testing.T) {
+	for whole, want := range map[bool]int{true: 1, false: 4} {
+		sw := newTestWriter(PublisherOptions{})
+		for _, key := range [][]byte{nil, {}, {1}, {1}, {2}} {
+			sw.add(&publishCall{key: key, records: []wire.Record{{Key: key}}, whole: whole}, promise{})
+		}
+		if len(sw.queue) != want {
+			t.Errorf("whole %v: got %d batches, want %d", whole, len(sw.queue), want)
+		}
 	}
 }

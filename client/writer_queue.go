@@ -23,7 +23,7 @@ func (sw *shardWriter) handleAck(request uint64, offset int64, rejection error) 
 	}
 	b := sw.queue[index]
 	if rejection == nil {
-		b.state, b.ack, b.err = batchDone, Ack{Shard: sw.shardOf(b), Offset: offset}, nil
+		b.state, b.ack, b.err = batchDone, Ack{Shard: sw.shard, Offset: offset}, nil
 		sw.backoff.failures, sw.probe = 0, false
 	} else {
 		sw.handleRejectionLocked(index, rejection)
@@ -36,19 +36,6 @@ func (sw *shardWriter) handleAck(request uint64, offset int64, rejection error) 
 	}
 	sw.signal()
 	return nil
-}
-
-// shardOf returns the shard that the server routed b to. It differs from the writer's shard if shards were added
-// after b was enqueued.
-func (sw *shardWriter) shardOf(b *batch) uint32 {
-	r := sw.p.route.Load()
-	if b.explicitShard || r == nil {
-		return sw.shard
-	}
-	if !b.hasKey {
-		return r.shardOf(nil)
-	}
-	return r.shardOf(b.key)
 }
 
 // handleRejectionLocked decides whether to retry or fail the rejected batch queue[index].
@@ -78,7 +65,7 @@ func (sw *shardWriter) handleRejectionLocked(index int, err error) {
 	case sw.p.opts.Guarantee != AtMostOnce && shouldRetry(err, true):
 		sw.retryLocked(b, err)
 	default:
-		if b.explicitShard && errors.Is(err, ErrInvalidRequest) {
+		if b.whole && errors.Is(err, ErrInvalidRequest) {
 			// The stream may have been recreated with fewer shards.
 			sw.p.c.invalidateRoute(sw.p.stream)
 			sw.p.route.Store(nil)
@@ -305,7 +292,7 @@ func (sw *shardWriter) flushed() chan struct{} {
 func (sw *shardWriter) completeSent() {
 	sw.mu.Lock()
 	for _, b := range sw.queue[:sw.sent] {
-		b.state, b.ack, b.err = batchDone, Ack{Shard: sw.shardOf(b), Offset: NoOffset}, nil
+		b.state, b.ack, b.err = batchDone, Ack{Shard: sw.shard, Offset: NoOffset}, nil
 	}
 	sw.removeDoneLocked()
 	sw.unlockAndNotify()
@@ -383,15 +370,13 @@ func (sw *shardWriter) expireLocked() {
 func (sw *shardWriter) handleStreamError(err error) {
 	var rejection *Error
 	fatal := errors.As(err, &rejection) && rejection.Class == ClassFatal && !needsNewToken(err)
-	// This error affects only batches with an explicit shard.
-	explicitOnly := errors.Is(err, errExplicitShardUnsupported)
 	sw.mu.Lock()
 	sw.leaderHint = ""
 	sw.p.c.maybeFailOver(err)
 	sw.p.c.invalidateRoute(sw.p.stream)
 	sw.sent = len(sw.queue) // makes rewindLocked process every batch
 	for _, b := range sw.queue {
-		if b.state == batchDone || explicitOnly && !b.explicitShard {
+		if b.state == batchDone {
 			continue
 		}
 		b.state, b.err = batchRetry, err

@@ -123,18 +123,13 @@ func TestPublishFaults(t *testing.T) {
 			} {
 				memnet.Run(t, fmt.Sprintf("%s_%d_%s", fault.name, g, name), func(t *testing.T) {
 					f := newFakeServer(t, "n1")
-					f.onPublish, f.supportsExplicitShard = fault.do, true
+					f.onPublish, f.supportsExplicitShard = fault.do, partitioner == client.Murmur2
 					out := publishAll(t, f.connect(), n,
 						client.PublisherOptions{
 							Guarantee: g, MaxBatchRecords: 2, MaxInFlight: maxInFlight,
 							Partitioner: partitioner,
 						})
 					checkGuarantee(t, f, out, n, g, fault.definite)
-					f.mu.Lock()
-					defer f.mu.Unlock()
-					if want := f.publishes * int(partitioner); f.jsonPublishes != want {
-						t.Errorf("%d of %d publishes had an explicit shard, want %d", f.jsonPublishes, f.publishes, want)
-					}
 				})
 			}
 		}

@@ -167,7 +167,7 @@ func (a *deltaApplier) topic(t *metadatapb.Topic) *metadata.Topic {
 		Consistency:       decodeEnum(a, t.Consistency, metadata.ConsistencyQuorum),
 		Kind:              decodeEnum(a, t.Kind, metadata.KindQueue),
 		Delivery:          decodeEnum(a, t.Delivery, metadata.AtMostOnce),
-		Routing:           decodeEnum(a, t.Routing, metadata.RoutingJumpHash),
+		Routing:           decodeEnum(a, t.Routing, metadata.RoutingMurmur2),
 		Reported:          t.Reported,
 		Overrides:         t.Overrides,
 		Owner:             t.Owner,

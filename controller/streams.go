@@ -97,7 +97,7 @@ func checkNewStream(n *metadata.NewStream) error {
 	case n.ReplicationFactor < 1 || n.ReplicationFactor > metadata.MaxStreamReplicas:
 		return errcode.Newf(errcode.InvalidReplicationFactor, "replication factor must be 1 to %d, got %d",
 			metadata.MaxStreamReplicas, n.ReplicationFactor)
-	case n.Kind > metadata.KindQueue || n.Delivery > metadata.AtMostOnce || n.Routing > metadata.RoutingJumpHash ||
+	case n.Kind > metadata.KindQueue || n.Delivery > metadata.AtMostOnce || n.Routing > metadata.RoutingMurmur2 ||
 		n.Consistency > metadata.ConsistencyQuorum:
 		return errcode.Newf(errcode.Internal, "stream %.64q has an invalid kind, delivery, routing or consistency",
 			n.Name)

@@ -34,6 +34,9 @@ func (s *state) createTopic(b *metadata.Builder, n *metadata.NewTopic) (*metadat
 		ID: n.ID, Tenant: n.Tenant, Namespace: n.Namespace, Name: n.Name,
 		Durable: n.Durable, KafkaSemantics: n.KafkaSemantics, Internal: n.Internal, Overrides: overrides,
 	}
+	if n.KafkaSemantics {
+		t.Routing = metadata.RoutingMurmur2
+	}
 	if len(n.Assignment) > 0 {
 		t.Partitions, err = s.assignManually(b.Current(), n.Assignment, 0)
 	} else {

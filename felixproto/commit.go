@@ -13,7 +13,7 @@ import (
 )
 
 // handleCommit appends an event and its state changes as one record, so readers see both or neither. The changes are
-// stored in a record header, which native subscribers do not receive.
+// stored in a record header.
 func (pub *publisher) handleCommit(m *wire.Commit) error {
 	r := publishRequest{
 		id: m.RequestID, format: ackCommit, tenant: []byte(m.TenantID), namespace: []byte(m.Namespace),

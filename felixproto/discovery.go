@@ -66,7 +66,7 @@ func (sess *session) discoverTopic(tenant, namespace, name string) (*metadata.To
 	return topic, nil
 }
 
-func (sess *session) handleStreamShards(m *wire.StreamShards) (wire.Message, error) {
+func (sess *session) handleStreamShards(m *wire.StreamShards, features wire.Features) (wire.Message, error) {
 	topic, err := sess.discoverTopic(m.TenantID, m.Namespace, m.Stream)
 	if err != nil {
 		return nil, err
@@ -76,6 +76,9 @@ func (sess *session) handleStreamShards(m *wire.StreamShards) (wire.Message, err
 		view.Shards = uint32(len(topic.Partitions))
 		if topic.Routing == metadata.RoutingJumpHash {
 			view.Routing = wire.MappingJumpHash
+		}
+		if features.Has(wire.FeatureRecords) {
+			view.Partitioner = topic.Routing.String()
 		}
 	}
 	return view, nil

@@ -38,7 +38,7 @@ func (st *stream) handleMessage(ctx context.Context, payload []byte) error {
 	case *wire.Topology:
 		st.respond(st.sess.handleTopology())
 	case *wire.StreamShards:
-		st.respond(st.sess.handleStreamShards(m))
+		st.respond(st.sess.handleStreamShards(m, st.features))
 	case *wire.ShardOwners:
 		st.handleShardOwners(ctx, m)
 	case *wire.CacheShards:

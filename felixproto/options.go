@@ -122,8 +122,8 @@ const (
 	connLimitFactor = 4
 )
 
-// MaxRecordBytes is the maximum size of a record.
-const MaxRecordBytes = 12_000_000
+// MaxRecordBytes is the maximum size of a record's value.
+const MaxRecordBytes = wire.MaxValueBytes
 
 func (o Options) withDefaults() Options {
 	o.MaxConnections = cmp.Or(o.MaxConnections, math.MaxInt)

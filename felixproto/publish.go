@@ -53,6 +53,8 @@ type publishRequest struct {
 	key                       []byte           // nil if there is no key
 	shard                     wire.Opt[uint32] // if set, overrides routing by key
 	payloads                  wire.Payloads
+	whole                     bool // the payloads are encoded records, which the parser has validated
+	recordBytes               int  // see wire.BinaryPublish.RecordBytes
 	idempotent                bool
 	producer, sequence        uint64
 	expected                  ids.Offset               // offset required by a conditional publish, or NoOffset
@@ -132,7 +134,7 @@ func (pub *publisher) publish(r *publishRequest) error {
 	}
 	p.Caller, p.Shard, p.Mode = pub.st.sess.caller, shard, mode
 	p.Wait = mode == broker.FireAndForget && pub.c.s.opts.IngressWait
-	p.Records, p.Bytes = r.payloads.Count(), r.payloads.Bytes()+r.payloads.Count()*len(r.key)+len(r.header.Value)
+	p.Records, p.Bytes = r.payloads.Count(), r.dataBytes()
 	p.Arrived = startTime
 	p.Expected, p.needsHistory = r.expected, r.history.Set
 	p.Producer, p.Sequence = r.producer, r.sequence
@@ -158,7 +160,7 @@ func (sess *session) publishTarget(r *publishRequest) (*metadata.Topic, int32, e
 	if (r.format == ackConditional || r.format == ackCommit) && !topic.Durable {
 		return nil, 0, invalidRequest("the stream is in memory only; conditional publishes and commits require a durable stream")
 	}
-	if n := maxPayloadSize(r.payloads); n > MaxRecordBytes {
+	if !r.whole && maxPayloadSize(r.payloads) > MaxRecordBytes {
 		return nil, 0, invalidRequest("a record exceeds the maximum record size")
 	}
 	partition, err := choosePartition(topic, r.shard, r.key)
@@ -207,16 +209,19 @@ func (pub *publisher) publishMode(r *publishRequest, topic *metadata.Topic) brok
 func (pub *publisher) buildBatch(r *publishRequest) (*buf.Ref, error) {
 	size := r.maxBatchBytes()
 	if size > broker.MaxPublishBatch { // a long key with many tiny records can expand a small frame enormously
-		return nil, invalidRequest("the batch is too large because its key is stored in every record")
+		return nil, invalidRequest("the batch is too large when stored with a key in every record: send fewer records")
 	}
 	ref := pub.c.s.opts.Pool.Get(size)
 	var b recordbatch.Builder
 	b.Reset(ref.Bytes()[:0], recordbatch.BuilderOptions{SkipChecksum: true})
 	now := pub.c.s.opts.Now().UnixMilli()
 	for payload := range r.payloads.All() {
-		if r.header.Key != nil {
+		switch {
+		case r.whole:
+			b.AppendBody(now, payload)
+		case r.header.Key != nil:
 			b.Append(now, r.key, payload, r.header)
-		} else {
+		default:
 			b.Append(now, r.key, payload)
 		}
 	}
@@ -231,6 +236,14 @@ func (pub *publisher) buildBatch(r *publishRequest) (*buf.Ref, error) {
 	}
 	ref.Shrink(len(built))
 	return ref, nil
+}
+
+// dataBytes returns the size that quotas and metrics count.
+func (r *publishRequest) dataBytes() int {
+	if r.whole {
+		return r.recordBytes
+	}
+	return r.payloads.Bytes() + r.payloads.Count()*len(r.key) + len(r.header.Value)
 }
 
 // maxBatchBytes returns an upper limit on the size of the encoded batch, counting the key once per record.
@@ -362,11 +375,15 @@ func (pub *publisher) handleBinaryPublish(flags wire.Flags, payload []byte) erro
 		if flags.Has(wire.FlagIdempotent) {
 			r.format = ackIdempotent
 		}
+		if flags.Has(wire.FlagRecords) {
+			err = &requestError{code: wire.CodeInvalidRequest, reason: bad.Fault.String(), message: bad.Fault.Text()}
+		}
 		return pub.rejectPublish(&r, err)
 	}
 	r := publishRequest{
 		id: p.RequestID, tenant: p.TenantID, namespace: p.Namespace, stream: p.Stream, key: p.Key, payloads: p.Payloads,
 		idempotent: p.Idempotent, producer: p.ProducerID, sequence: p.Sequence, expected: ids.NoOffset,
+		whole: p.Whole, recordBytes: p.RecordBytes, shard: wire.Opt[uint32]{Value: p.Shard, Set: p.Whole},
 	}
 	switch {
 	case p.Idempotent:

@@ -36,6 +36,7 @@ func (st *stream) handleGroupPoll(
 		Consumer: queue.Consumer{Principal: st.sess.identity.Principal, Name: m.Consumer.Value, Connection: st.c.id},
 	})
 	response := &wire.GroupRecords{RequestID: m.RequestID, Records: make([]wire.GroupRecord, len(records))}
+	response.Whole = st.features.Has(wire.FeatureRecords)
 	if m.Details {
 		s := q.Settings()
 		response.VisibilityMillis = uint64(s.Visibility.Milliseconds())
@@ -44,10 +45,10 @@ func (st *stream) handleGroupPoll(
 	for i, r := range records {
 		out := &response.Records[i]
 		out.Offset, out.Payload, out.Attempts = uint64(r.Offset), r.Payload, r.Attempts
-		if st.features.Has(wire.FeatureGroupSkipped) {
+		if response.Whole || st.features.Has(wire.FeatureGroupSkipped) {
 			out.SkippedBefore = uint64(r.SkippedBefore)
 		}
-		if st.features.Has(wire.FeatureRecordTimestamps) {
+		if response.Whole || st.features.Has(wire.FeatureRecordTimestamps) {
 			out.TimestampMicros = wire.Some(r.TimestampMicros)
 		}
 	}
@@ -64,7 +65,10 @@ type queueReader struct {
 // Read implements queue.Reader.
 func (r *queueReader) Read(spans []queue.Span, maxRecords int) error {
 	size := min(maxReadBytes, max(r.shard.Available(spans[0].From, maxReadBytes), delivery.PageBytes))
-	p := page{s: r.st.c.s, recordsLeft: maxRecords, bytesLeft: size, reservedBytes: size}
+	p := page{
+		s: r.st.c.s, shard: r.shard.ID(), whole: r.st.features.Has(wire.FeatureRecords),
+		recordsLeft: maxRecords, bytesLeft: size, reservedBytes: size,
+	}
 	cost := memoryPerPayloadByte*int64(size) + memoryPerRecord*int64(maxRecords)
 	if err := r.st.reserveResponseMemory(r.memory, cost); err != nil {
 		return err
@@ -96,7 +100,7 @@ func (r *queueReader) readSpan(p *page, span *queue.Span) error {
 	for i, rec := range p.out[first:] {
 		span.Records[i] = queue.Record{
 			Offset: ids.Offset(rec.Offset), Payload: rec.Payload, TimestampMicros: rec.TimestampMicros,
-			Undeliverable: len(rec.Payload) > MaxRecordBytes,
+			Undeliverable: rec.Payload == nil,
 		}
 	}
 	for ; p.next < min(p.undecodableEnd, p.end) && p.recordsLeft > 0; p.next++ {

@@ -3,6 +3,7 @@ package felixproto
 import (
 	"context"
 	"math"
+	"slices"
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/felixproto/internal/delivery"
@@ -34,8 +35,8 @@ func (st *stream) handleStreamRead(m *wire.StreamRead, memory *budget.Reservatio
 		return nil, st.sess.confirmCursorError(shard, err)
 	}
 	p := page{
-		s: st.c.s, next: from, end: max(from, b.LastStable),
-		recordsLeft: st.c.s.opts.RecordsPerRead, bytesLeft: maxReadBytes,
+		s: st.c.s, shard: shard.ID(), next: from, end: max(from, b.LastStable),
+		whole: st.features.Has(wire.FeatureRecords), recordsLeft: st.c.s.opts.RecordsPerRead, bytesLeft: maxReadBytes,
 	}
 	if m.End.Set {
 		p.end = min(p.end, clampOffset(m.End.Value))
@@ -58,12 +59,18 @@ func (st *stream) handleStreamRead(m *wire.StreamRead, memory *budget.Reservatio
 			return nil, toCursorError(err, m.From)
 		}
 	}
-	return &wire.StreamRecords{RequestID: m.RequestID, NextOffset: uint64(p.next), Records: p.out}, nil
+	if !p.whole {
+		// JSON cannot describe a record that is too large. The client sees a gap, as in a subscription.
+		p.out = slices.DeleteFunc(p.out, func(r wire.StreamRecord) bool { return r.Payload == nil })
+	}
+	return &wire.StreamRecords{RequestID: m.RequestID, NextOffset: uint64(p.next), Records: p.out, Whole: p.whole}, nil
 }
 
 // page accumulates the records of a stream_read response.
 type page struct {
 	s           *Server
+	shard       ids.ShardID
+	whole       bool       // payloads are encoded records instead of values
 	next        ids.Offset // next offset to read
 	end         ids.Offset // exclusive
 	recordsLeft int
@@ -71,7 +78,7 @@ type page struct {
 	// If the first record is larger than reservedBytes, reading stops and neededBytes is set to its size.
 	reservedBytes int
 	neededBytes   int
-	out           []wire.StreamRecord
+	out           []wire.StreamRecord // the payload is nil exactly if the record is too large
 	full          bool
 	// If reading fails because a batch cannot be decoded, undecodableEnd is the offset after that batch.
 	undecodableEnd ids.Offset
@@ -155,22 +162,28 @@ func (p *page) addBatch(batch []byte) error {
 		if offset < p.next {
 			continue
 		}
-		if offset >= p.end || p.recordsLeft == 0 || len(p.out) > 0 && len(r.Record.Value) > p.bytesLeft {
+		payload, fits := delivery.Payload(&r.Record, p.whole, MaxRecordBytes)
+		if offset >= p.end || p.recordsLeft == 0 || len(p.out) > 0 && len(payload) > p.bytesLeft {
 			p.full = true
 			p.next = min(offset, p.end)
 			return nil
 		}
-		if len(p.out) == 0 && len(r.Record.Value) > p.reservedBytes {
-			p.full, p.neededBytes = true, len(r.Record.Value)
+		if len(p.out) == 0 && len(payload) > p.reservedBytes {
+			p.full, p.neededBytes = true, len(payload)
 			p.next = offset
 			return nil
 		}
+		if fits {
+			payload = append([]byte{}, payload...)
+		} else {
+			p.s.delivery.ReportTooLarge(p.shard, offset)
+		}
 		p.out = append(p.out, wire.StreamRecord{
-			Offset: uint64(offset), Payload: append([]byte(nil), r.Record.Value...),
+			Offset: uint64(offset), Payload: payload,
 			TimestampMicros: delivery.TimestampMicros(r.Record.Timestamp),
 		})
 		p.recordsLeft--
-		p.bytesLeft = max(p.bytesLeft-len(r.Record.Value), 0)
+		p.bytesLeft = max(p.bytesLeft-len(payload), 0)
 		p.next = offset + 1
 	}
 	return r.Err()

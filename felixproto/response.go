@@ -174,9 +174,9 @@ func (st *stream) replyError(err error) {
 	st.reply(&wire.Error{Failure: st.failure(err)})
 }
 
-// reply sends a JSON response.
+// reply sends a response.
 func (st *stream) reply(m wire.Message) {
-	st.send(wire.AppendMessage(nil, m))
+	st.send(wire.AppendReply(nil, m))
 }
 
 // respond sends m, or an error response if err is not nil. The stream stays open.

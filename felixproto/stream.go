@@ -138,6 +138,9 @@ func (st *stream) handleNextFrame(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if h.Flags.Has(wire.FlagRecords) && !st.features.Has(wire.FeatureRecords) {
+		return &wire.DecodeError{Fault: wire.FaultFlags, Action: wire.EndStream}
+	}
 	switch layout, _ := h.Flags.Layout(); layout {
 	case wire.LayoutJSON:
 		return st.handleMessage(ctx, payload)

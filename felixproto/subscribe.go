@@ -110,6 +110,9 @@ func (st *stream) deliveryParams(
 		p.Flags = st.flags & (wire.FlagOffsets | wire.FlagSkipped | wire.FlagTimestamps)
 		p.NotifyLag = p.Flags.Has(wire.FlagOffsets) && st.features.Has(wire.FeatureSubscriptionLagged)
 	}
+	if st.features.Has(wire.FeatureRecords) {
+		p.Flags |= wire.FlagRecords
+	}
 	if m.QueueCapacity.Set {
 		p.Capacity = min(max(int(m.QueueCapacity.Value), 1), max(maxQueueCapacity, c.s.opts.QueueCapacity))
 	}

@@ -54,12 +54,15 @@ type Routing uint8
 const (
 	RoutingModulo   Routing = 0 // hash % shards
 	RoutingJumpHash Routing = 1 // jump consistent hashing
+	// RoutingMurmur2 is Kafka's default partitioner, which clients apply. Where the server routes a key, it uses
+	// RoutingModulo, because upstream's clients group and number their batches by that hash.
+	RoutingMurmur2 Routing = 2
 )
 
 // String returns the name used by the control API.
 func (r Routing) String() string { return enumName(routings, r) }
 
-var routings = []string{RoutingModulo: "modulo", RoutingJumpHash: "jump_hash"}
+var routings = []string{RoutingModulo: "modulo", RoutingJumpHash: "jump_hash", RoutingMurmur2: "murmur2"}
 
 // ParseRouting is the inverse of Routing.String.
 func ParseRouting(s string) (Routing, error) { return parseEnum[Routing]("routing", routings, s) }

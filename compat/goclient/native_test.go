@@ -48,7 +48,9 @@ func (s *nativeClient) publish(t *testing.T, name string, key []byte, values ...
 	for i, v := range values {
 		list[i] = []byte(v)
 	}
-	ack, err := p.PublishBatch(timeoutContext(t), key, list...)
+	shard, err := s.c.ShardOf(timeoutContext(t), stream(name), key) // 0 without a key, as for the Kafka client
+	must(t, err)
+	ack, err := p.PublishBatchTo(timeoutContext(t), shard, key, list...)
 	must(t, err)
 	return position{ack.Shard, ack.Offset}
 }

@@ -167,3 +167,28 @@ func TestSubscriberReadsCompressedKafkaBatches(t *testing.T) {
 		})
 	}
 }
+
+// The client does not know a topic's partitioner, so the server must keep routing its keys by the native hash.
+func TestKeysKeepTheirOrderOnATopic(t *testing.T) {
+	const keys, rounds = 8, 5
+	forEachAPI(t, func(t *testing.T, a *agent) {
+		stream := suite.server.createDurable(t, 4)
+		a.call(t, "subscribe_sharded", request{"client": "dev", "subscription": stream, "stream": stream, "start": "earliest"})
+		for i := range byte(keys * rounds) {
+			a.call(t, "publish", request{"client": "dev", "stream": stream, "key": []byte{i % keys}, "payloads": [][]byte{{i}}})
+		}
+		events := a.call(t, "next_sharded", request{"subscription": stream, "count": keys * rounds, "timeout": 20}).Events
+		if len(events) != keys*rounds {
+			t.Fatalf("got %d events", len(events))
+		}
+		last := map[byte]*event{}
+		for _, e := range events {
+			key := e.Payload[0] % keys
+			if prev := last[key]; prev != nil && (prev.Shard != e.Shard || prev.Payload[0]+keys != e.Payload[0]) {
+				t.Errorf("key %d: %+v follows %+v", key, e, prev)
+			}
+			last[key] = e
+		}
+		a.call(t, "close", request{"subscription": stream})
+	})
+}

@@ -52,7 +52,13 @@ type StreamShardsView struct {
 	RequestID uint64
 	// Routing is written only if it is not MappingModulo.
 	Routing Mapping
+	// Partitioner is how publishers that name the shard map keys: PartitionerMurmur2, or the name of Routing. It is set
+	// exactly if FeatureRecords was negotiated.
+	Partitioner string
 }
+
+// PartitionerMurmur2 is the name of Kafka's default partitioner.
+const PartitionerMurmur2 = "murmur2"
 
 func (*StreamShardsView) wireType() string { return "stream_shards_view" }
 
@@ -67,6 +73,7 @@ func (m *StreamShardsView) codeFields(c *coder) {
 	if !c.encoding && name == mappingNames[MappingJumpHash] {
 		m.Routing = MappingJumpHash
 	}
+	c.strOmitZero("partitioner", &m.Partitioner)
 }
 
 // CacheShards is a request for a cache's shard count. The response is CacheShardsView.

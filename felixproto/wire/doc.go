@@ -3,8 +3,8 @@
 // docs/reference/native-protocol.md.
 //
 // To receive, call [ReadFrame] and use [Flags.Layout] to choose a parser: [ParseRequest] or [ParseReply] for JSON, or
-// [ParseBinaryPublish], [ParsePublishAck] or [ParseEventBatch]. To send, append complete frames with [AppendMessage],
-// [AppendBinaryPublish], [AppendPublishAck] or [AppendEventBatch].
+// [ParseBinaryPublish], [ParsePublishAck], [ParseEventBatch] or [ParseBinaryReply]. To send, append complete frames with
+// [AppendMessage], [AppendReply], [AppendBinaryPublish], [AppendPublishAck] or [AppendEventBatch].
 //
 // # Invariants
 //

@@ -14,24 +14,29 @@ type Fault uint8
 
 // Decoding faults.
 const (
-	FaultNone         Fault = iota
-	FaultMagic              // wrong magic number
-	FaultVersion            // unsupported frame version
-	FaultTooLarge           // the frame exceeds the size limit
-	FaultFlags              // unknown flag or invalid flag combination
-	FaultShortHeader        // the stream ended inside a header
-	FaultTruncated          // a length or count exceeds the input, or the stream ended inside a payload
-	FaultTrailing           // extra bytes after a binary payload
-	FaultTooMany            // a count above its limit
-	FaultUTF8               // text that is not UTF-8
-	FaultValue              // invalid value in a binary field
-	FaultJSON               // not a JSON object
-	FaultTooDeep            // JSON nested too deep, or too many keys in one object
-	FaultDuplicateKey       // duplicate key in a JSON object
-	FaultType               // the "type" field is missing or invalid
-	FaultMissing            // a required field is missing or null
-	FaultField              // a JSON field has the wrong type or an invalid value
-	FaultExclusive          // mutually exclusive fields are both set, or both missing when one is required
+	FaultNone            Fault = iota
+	FaultMagic                 // wrong magic number
+	FaultVersion               // unsupported frame version
+	FaultTooLarge              // the frame exceeds the size limit
+	FaultFlags                 // unknown flag or invalid flag combination
+	FaultShortHeader           // the stream ended inside a header
+	FaultTruncated             // a length or count exceeds the input, or the stream ended inside a payload
+	FaultTrailing              // extra bytes after a binary payload
+	FaultTooMany               // a count above its limit
+	FaultUTF8                  // text that is not UTF-8
+	FaultValue                 // invalid value in a binary field
+	FaultJSON                  // not a JSON object
+	FaultTooDeep               // JSON nested too deep, or too many keys in one object
+	FaultDuplicateKey          // duplicate key in a JSON object
+	FaultType                  // the "type" field is missing or invalid
+	FaultMissing               // a required field is missing or null
+	FaultField                 // a JSON field has the wrong type or an invalid value
+	FaultExclusive             // mutually exclusive fields are both set, or both missing when one is required
+	FaultRecord                // a payload is not an encoded Record
+	FaultKeyTooLarge           // above MaxKeyBytes
+	FaultValueTooLarge         // above MaxValueBytes
+	FaultTooManyHeaders        // above MaxHeaders
+	FaultHeadersTooLarge       // above MaxHeaderBytes
 	faultCount
 )
 
@@ -54,6 +59,12 @@ var faultNames = [faultCount]string{
 	FaultMissing:      "missing",
 	FaultField:        "field",
 	FaultExclusive:    "exclusive",
+
+	FaultRecord:          "malformed_record",
+	FaultKeyTooLarge:     "key_too_large",
+	FaultValueTooLarge:   "value_too_large",
+	FaultTooManyHeaders:  "too_many_headers",
+	FaultHeadersTooLarge: "headers_too_large",
 }
 
 var faultTexts = [faultCount]string{
@@ -75,6 +86,12 @@ var faultTexts = [faultCount]string{
 	FaultMissing:      "missing field",
 	FaultField:        "invalid field",
 	FaultExclusive:    "conflicting or missing fields",
+
+	FaultRecord:          "malformed record",
+	FaultKeyTooLarge:     "a key exceeds 65,535 bytes",
+	FaultValueTooLarge:   "a value exceeds 12,000,000 bytes",
+	FaultTooManyHeaders:  "a record has more than 1,024 headers",
+	FaultHeadersTooLarge: "the headers of a record exceed 1 MiB",
 }
 
 // String returns the fault's name in snake case.
@@ -83,6 +100,14 @@ func (f Fault) String() string {
 		return "unknown"
 	}
 	return faultNames[f]
+}
+
+// Text describes the fault for a user.
+func (f Fault) Text() string {
+	if f >= faultCount {
+		return ""
+	}
+	return faultTexts[f]
 }
 
 // Action tells a receiver what to do with a stream after a decoding error.
@@ -120,9 +145,7 @@ func (e *DecodeError) Error() string {
 	if e.Type != "" {
 		b.WriteString(e.Type + ": ")
 	}
-	if e.Fault < faultCount {
-		b.WriteString(faultTexts[e.Fault])
-	}
+	b.WriteString(e.Fault.Text())
 	if e.Field != "" {
 		b.WriteString(": " + e.Field)
 	}

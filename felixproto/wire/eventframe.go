@@ -144,7 +144,7 @@ type Event struct {
 	Offset uint64
 	// TimestampMicros is the append time in Unix microseconds. It is valid only with FlagTimestamps.
 	TimestampMicros uint64
-	// Payload aliases the parsed frame.
+	// Payload aliases the parsed frame. With FlagRecords, it is input for a RecordDecoder.
 	Payload []byte
 }
 

@@ -36,7 +36,7 @@ func TestBadEventBatches(t *testing.T) {
 		{"missing_timestamps", 0x4004, plain, FaultTruncated},
 		{"skipped_without_offsets", 0x0804, plain, FaultFlags},
 		{"both_forms", 0x0006, plain, FaultFlags},
-		{"unknown_flag", 0x8004, plain, FaultFlags},
+		{"flag_of_a_publish", 0x8044, plain, FaultFlags},
 		{"a_publish", 0x0001, plain, FaultFlags},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -44,6 +44,9 @@ const (
 	FeatureStreamDeleted Features = 0x2_0000_0000
 	// FeatureExplicitShard lets JSON publishes, Commit and StateGet specify a shard instead of routing by key.
 	FeatureExplicitShard Features = 0x8_0000_0000
+	// FeatureRecords enables FlagRecords and StreamShardsView.Partitioner. It is an extension, so its bit is far from
+	// those that upstream has assigned.
+	FeatureRecords Features = 0x1_0000_0000_0000
 )
 
 // Has reports whether f includes all bits of other.

@@ -20,15 +20,18 @@ const (
 	FlagAckOffset        Flags = 0x1000 // successful ack: offset of the first record
 	FlagPublisher        Flags = 0x2000 // events: principal that published the batch
 	FlagTimestamps       Flags = 0x4000 // events: append time before each event
+	// FlagRecords makes each payload of a publish or an event batch an encoded Record. Alone, it selects LayoutReply.
+	// It is valid only on a stream that has negotiated FeatureRecords.
+	FlagRecords Flags = 0x8000
 
-	// KnownFlags is the set of all flags that this package supports.
+	// KnownFlags is the set of flags that Auth and AuthOK can offer.
 	KnownFlags Flags = 0x7FFF
 	// LegacyFlags is the set of flags that every peer supports without negotiation.
 	LegacyFlags Flags = 0x0007
 
-	optionalPublishFlags = FlagAcked | FlagKeyed | FlagIdempotent
+	optionalPublishFlags = FlagAcked | FlagKeyed | FlagIdempotent | FlagRecords
 	optionalAckFlags     = FlagAckOwner | FlagAckCode | FlagAckDetail | FlagAckOffset
-	optionalEventFlags   = FlagOffsets | FlagSkipped | FlagPublisher | FlagTimestamps
+	optionalEventFlags   = FlagOffsets | FlagSkipped | FlagPublisher | FlagTimestamps | FlagRecords
 )
 
 // Layout is the encoding of a frame's payload.
@@ -40,20 +43,24 @@ const (
 	LayoutPublish                  // ParseBinaryPublish
 	LayoutPublishAck               // ParsePublishAck
 	LayoutEvents                   // ParseEventBatch
+	LayoutReply                    // ParseBinaryReply
 )
 
 // Has reports whether f includes all bits of other.
 func (f Flags) Has(other Flags) bool { return f&other == other }
 
-// Layout returns the payload layout that f selects. It returns false if f has an unknown bit, mixes layouts, lacks a
-// flag that another requires, or combines an error code with an offset.
+// Layout returns the payload layout that f selects. It returns false if f mixes layouts, lacks a flag that another
+// requires, or has two flags that exclude each other.
 func (f Flags) Layout() (Layout, bool) {
 	switch {
 	case f == 0:
 		return LayoutJSON, true
+	case f == FlagRecords:
+		return LayoutReply, true
 	case f.Has(FlagPublishBatch):
+		both := f.Has(FlagKeyed | FlagRecords)
 		idempotent := f.Has(FlagIdempotent) && !f.Has(FlagAcked)
-		return LayoutPublish, f&^(FlagPublishBatch|optionalPublishFlags) == 0 && !idempotent
+		return LayoutPublish, f&^(FlagPublishBatch|optionalPublishFlags) == 0 && !idempotent && !both
 	case f.Has(FlagPublishAck):
 		detail := f.Has(FlagAckDetail) && !f.Has(FlagAckCode)
 		both := f.Has(FlagAckCode | FlagAckOffset)

@@ -12,6 +12,10 @@ func TestFlags(t *testing.T) {
 		LayoutPublish:    {0x0001: true, 0x0041: true, 0x0009: true, 0x0049: true, 0x0109: true, 0x0149: true},
 		LayoutPublishAck: {},
 		LayoutEvents:     {},
+		LayoutReply:      {0x8000: true},
+	}
+	for _, f := range []Flags{0x8001, 0x8009, 0x8109} {
+		legal[LayoutPublish][f] = true
 	}
 	for _, owner := range []Flags{0, 0x0080} {
 		for _, parts := range []Flags{0, 0x0200, 0x0600, 0x1000} {
@@ -22,6 +26,7 @@ func TestFlags(t *testing.T) {
 		for _, offsets := range []Flags{0, 0x0020, 0x0820} {
 			for _, more := range []Flags{0, 0x2000, 0x4000, 0x6000} {
 				legal[LayoutEvents][base|offsets|more] = true
+				legal[LayoutEvents][base|offsets|more|0x8000] = true
 			}
 		}
 	}

@@ -33,7 +33,7 @@ func TestBadHeaders(t *testing.T) {
 		{"one_byte_too_large", good, 40, FaultTooLarge, EndStream},
 		{"largest_length", patch(8, 255, 255, 255, 255), DefaultMaxFrameBytes, FaultTooLarge, EndStream},
 		{"over_the_limit_before_auth", patch(8, 0, 1, 0, 1), PreAuthMaxFrameBytes, FaultTooLarge, EndStream},
-		{"unknown_flag", patch(6, 0x80), 100, FaultFlags, EndStream},
+		{"flag_of_another_layout", patch(6, 0x40), 100, FaultFlags, EndStream},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			_, err := ParseHeader(tc.header, tc.max)
@@ -45,8 +45,8 @@ func TestBadHeaders(t *testing.T) {
 	if h, err := ParseHeader(good, 41); err != nil || h != (Header{Flags: 9, Length: 41}) {
 		t.Errorf("good header: %+v, %v", h, err)
 	}
-	if h, err := ParseHeader(patch(6, 0x80), 41); err == nil || h.Length != 41 {
-		t.Errorf("header with unknown flags must still report its length: %+v, %v", h, err)
+	if h, err := ParseHeader(patch(6, 0x40), 41); err == nil || h.Length != 41 {
+		t.Errorf("header with invalid flags must still report its length: %+v, %v", h, err)
 	}
 }
 

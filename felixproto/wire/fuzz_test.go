@@ -60,6 +60,9 @@ func FuzzReadFrame(f *testing.F) {
 }
 
 func FuzzBinaryPublish(f *testing.F) {
+	whole := BinaryPublish{Whole: true, Shard: 3, Payloads: Payloads{1, AppendRecord(nil, &sampleRecords[3])}}
+	wholeFrame, _ := AppendBinaryPublish(nil, &whole)
+	f.Add(uint16(whole.Flags()), wholeFrame[HeaderSize:])
 	for _, v := range readVectors(f) {
 		if v.Kind != "" {
 			f.Add(uint16(v.Flags), unhex(f, v.PayloadHex))

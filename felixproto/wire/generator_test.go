@@ -134,6 +134,10 @@ func (r generator) message(m Message) {
 		}
 	}
 	switch m := m.(type) {
+	case *StreamRecords:
+		m.Whole = false // not part of the JSON form
+	case *GroupRecords:
+		m.Whole = false
 	case *Extension:
 		m.Body = [][]byte{nil, []byte(`{"a":[1,2.50,"x"]}`), []byte(`12345678901234567890123`), []byte(`"s"`)}[r.IntN(4)]
 	case *Publish:

@@ -223,6 +223,8 @@ type GroupRecords struct {
 	RequestID uint64
 	// VisibilityMillis and BackoffMillis are the queue's settings. They require GroupPoll.Details.
 	VisibilityMillis, BackoffMillis uint64
+	// Whole means that each payload is an encoded Record. See AppendReply.
+	Whole bool
 }
 
 // GroupRecord is one claimed record.

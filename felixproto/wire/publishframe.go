@@ -26,6 +26,7 @@ const maxLen16 = math.MaxUint16
 //   - with FlagAcked: u64 request ID, u8 ack mode
 //   - with FlagIdempotent: u64 producer ID, u64 sequence
 //   - with FlagKeyed: u16 length and key
+//   - with FlagRecords: u32 shard
 //   - tenant, namespace and stream, each with a u16 length prefix
 //   - u32 count, then each payload with a u32 length prefix
 type BinaryPublish struct {
@@ -46,6 +47,11 @@ type BinaryPublish struct {
 	Stream    []byte
 	// Payloads may be empty.
 	Payloads Payloads
+	// Whole means that each payload is an encoded Record, and that Shard replaces Key.
+	Whole bool
+	Shard uint32
+	// RecordBytes is the total size of the keys, values and headers. The parser sets it if Whole is true.
+	RecordBytes int
 }
 
 // Flags returns the frame flags implied by p's fields.
@@ -57,7 +63,9 @@ func (p *BinaryPublish) Flags() Flags {
 	if p.Idempotent {
 		f |= FlagIdempotent
 	}
-	if p.Key != nil {
+	if p.Whole {
+		f |= FlagRecords
+	} else if p.Key != nil {
 		f |= FlagKeyed
 	}
 	return f
@@ -85,7 +93,9 @@ func AppendBinaryPublish(dst []byte, p *BinaryPublish) ([]byte, error) {
 		dst = binary.BigEndian.AppendUint64(dst, p.ProducerID)
 		dst = binary.BigEndian.AppendUint64(dst, p.Sequence)
 	}
-	if p.Key != nil {
+	if p.Whole {
+		dst = binary.BigEndian.AppendUint32(dst, p.Shard)
+	} else if p.Key != nil {
 		dst = appendBytes16(dst, p.Key)
 	}
 	dst = appendBytes16(dst, p.TenantID)
@@ -127,11 +137,17 @@ func ParseBinaryPublish(flags Flags, b []byte) (BinaryPublish, error) {
 	if flags.Has(FlagKeyed) {
 		p.Key = r.bytes16()
 	}
+	if flags.Has(FlagRecords) {
+		p.Whole, p.Shard = true, r.u32()
+	}
 	p.TenantID = r.text16()
 	p.Namespace = r.text16()
 	p.Stream = r.text16()
 	if r.fault == FaultNone {
 		p.Payloads, r.fault = parsePayloads(r.b)
+	}
+	if r.fault == FaultNone && p.Whole {
+		p.RecordBytes, r.fault = validateRecords(p.Payloads)
 	}
 	if r.fault == FaultNone {
 		return p, nil

@@ -54,7 +54,7 @@ func TestBadPublishes(t *testing.T) {
 		{"trailing_byte", 0x0001, append(bytes.Clone(plain), 0), FaultTrailing, EndStream},
 		{"trailing_byte_acked", 0x0049, append(bytes.Clone(good), 0), FaultTrailing, Continue},
 		{"idempotent_unacked", 0x0101, plain, FaultFlags, EndStream},
-		{"unknown_flag", 0x8001, plain, FaultFlags, EndStream},
+		{"key_with_whole_records", 0x8041, plain, FaultFlags, EndStream},
 		{"not_a_publish", 0x0004, plain, FaultFlags, EndStream},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -33,6 +33,8 @@ type StreamRecords struct {
 	// NextOffset is where the next page begins.
 	NextOffset uint64
 	RequestID  uint64
+	// Whole means that each payload is an encoded Record. See AppendReply.
+	Whole bool
 }
 
 // StreamRecord is one record of a page.

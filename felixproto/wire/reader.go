@@ -58,6 +58,16 @@ func (r *reader) u64() uint64 {
 	return 0
 }
 
+// count reads a u32 number of items, and checks that the input can hold that many of at least minBytes each.
+func (r *reader) count(minBytes int) int {
+	n := r.u32()
+	if int64(n) > int64(len(r.b)/minBytes) {
+		r.fail(FaultTruncated)
+		return 0
+	}
+	return int(n)
+}
+
 // bytes16 reads a byte string with a u16 length prefix.
 func (r *reader) bytes16() []byte { return r.next(int(r.u16())) }
 

@@ -102,26 +102,38 @@ func (b *Builder) Size() int {
 // Append copies a record into the batch at the next offset. A nil key, value or header value is encoded as null. If
 // the size or timestamp delta overflows, Build returns the error.
 func (b *Builder) Append(timestamp int64, key, value []byte, headers ...RecordHeader) {
-	if b.err != nil {
-		return
+	if to, delta := b.beginRecord(timestamp); b.err == nil {
+		*to, b.err = AppendRecord(*to, delta, b.header.RecordCount, key, value, headers)
+		b.endRecord(timestamp)
 	}
+}
+
+// AppendBody is like Append for a key, value and headers in the format of Record.Body. It does not validate them.
+func (b *Builder) AppendBody(timestamp int64, body []byte) {
+	if to, delta := b.beginRecord(timestamp); b.err == nil {
+		*to = appendBody(*to, delta, b.header.RecordCount, body)
+		b.endRecord(timestamp)
+	}
+}
+
+// beginRecord returns the buffer and the timestamp delta for the next record, or sets b.err.
+func (b *Builder) beginRecord(timestamp int64) (to *[]byte, delta int64) {
 	h := &b.header
 	if h.RecordCount == 0 {
 		h.BaseTimestamp = timestamp
 	}
-	delta := timestamp - h.BaseTimestamp
+	delta = timestamp - h.BaseTimestamp
 	if (delta < 0) != (timestamp < h.BaseTimestamp) || h.RecordCount == math.MaxInt32 {
 		b.err = ErrTooLarge
-		return
 	}
-	to := &b.dst
 	if b.scratch != nil {
-		to = &b.scratch.b
+		return &b.scratch.b, delta
 	}
-	*to, b.err = AppendRecord(*to, delta, h.RecordCount, key, value, headers)
-	if b.err != nil {
-		return
-	}
+	return &b.dst, delta
+}
+
+func (b *Builder) endRecord(timestamp int64) {
+	h := &b.header
 	h.RecordCount++
 	h.LastOffsetDelta++
 	if !b.o.LogAppendTime {

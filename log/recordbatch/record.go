@@ -36,6 +36,9 @@ func (r *Record) Headers() HeaderIterator {
 // RawHeaders returns the record's headers in wire format, without the leading count.
 func (r *Record) RawHeaders() []byte { return r.headers }
 
+// Body returns the record's key, value and headers in wire format.
+func (r *Record) Body() []byte { return r.raw[r.body:] }
+
 // Size returns the uncompressed size of the record, including its length prefix.
 func (r *Record) Size() int { return len(r.raw) }
 
@@ -279,7 +282,10 @@ func AppendRecord(
 
 // appendWithDeltas appends the encoding of r with new timestamp and offset deltas.
 func (r *Record) appendWithDeltas(dst []byte, timestampDelta int64, offsetDelta int32) []byte {
-	body := r.raw[r.body:]
+	return appendBody(dst, timestampDelta, offsetDelta, r.Body())
+}
+
+func appendBody(dst []byte, timestampDelta int64, offsetDelta int32, body []byte) []byte {
 	size := 1 + varintSize(timestampDelta) + varintSize(int64(offsetDelta)) + len(body)
 	dst = appendVarint(dst, int64(size))
 	dst = append(dst, 0) // attributes

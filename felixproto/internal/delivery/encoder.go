@@ -21,14 +21,14 @@ var errEventTooLarge = errcode.New(errcode.BatchTooLarge, "felixproto: record ex
 // frameEncoder converts stored record batches to event frames. It keeps its position in the log between calls. It is
 // not safe for concurrent use.
 type frameEncoder struct {
-	opts       *Options
-	memory     *budget.Budget // charged for each finished frame; may be nil
-	timestamps bool           // also encode the form with timestamps
-	maxBytes   int            // maximum size of a frame that holds more than one event
-	encoded    prometheus.Counter
+	opts     *Options
+	memory   *budget.Budget // charged for each finished frame; may be nil
+	format   wire.Flags     // a subset of formatFlags
+	maxBytes int            // maximum size of a frame that holds more than one event
+	encoded  prometheus.Counter
 	// decompressSlots, if not nil, is a semaphore that is held while a batch is decompressed.
 	decompressSlots chan struct{}
-	// onUndeliverable is called for corrupt and oversized records, which are skipped.
+	// onUndeliverable is called for corrupt and oversized records.
 	onUndeliverable func(ids.Offset, error)
 	// reserve, if not nil, reserves memory for each event. If it returns false, encoding stops before that event and
 	// neededBytes is set to the event's size.
@@ -43,9 +43,9 @@ type frameEncoder struct {
 	// firstFrameEvents, if not 0, limits the events in the next frame, so that a partly written frame can be reproduced.
 	firstFrameEvents int
 
-	current            *frame       // the frame being built, or nil
-	plain, timestamped pooledBuffer // the events of current
-	out                []*frame     // frames finished by the running encode call
+	current *frame       // the frame being built, or nil
+	events  pooledBuffer // the events of current
+	out     []*frame     // frames finished by the running encode call
 }
 
 // seek positions the encoder at offset from.
@@ -149,27 +149,28 @@ func (e *frameEncoder) addRecords(h recordbatch.Header, batch []byte) error {
 
 // addRecord appends r to the current frame or a new one. It returns false if it skipped r or stopped before it.
 func (e *frameEncoder) addRecord(r *recordbatch.Record, firstInBatch bool) bool {
-	offset, size := ids.Offset(r.Offset), lengthBytes+len(r.Value)
-	needed := size
-	if e.timestamps {
-		needed += timestampBytes + size
-	}
+	whole := e.format.Has(wire.FlagRecords)
+	payload, fits := Payload(r, whole, e.opts.MaxRecordBytes)
+	offset, size := ids.Offset(r.Offset), wire.EventSize(e.format, len(payload))
 	switch {
 	case offset < e.next || offset < e.prevEnd: // already encoded, or out of order in a malformed batch
 		return false
-	case len(r.Value) > e.opts.MaxRecordBytes:
+	case !fits && !whole: // only whole records have a placeholder
 		e.onUndeliverable(offset, errEventTooLarge)
 		return false
 	case e.stopOffset > 0 && offset >= e.stopOffset:
 		e.next = e.stopOffset
 		return false
-	case e.reserve != nil && !e.reserve(needed):
-		e.neededBytes, e.next = needed, offset
+	case e.reserve != nil && !e.reserve(size):
+		e.neededBytes, e.next = size, offset
 		return false
+	}
+	if !fits {
+		e.onUndeliverable(offset, errEventTooLarge)
 	}
 	f := e.current
 	if f == nil || f.end() != offset || f.count >= e.opts.EventsPerFrame || f.count == e.firstFrameEvents ||
-		e.plain.len+size > e.maxBytes {
+		e.events.len+size > e.maxBytes {
 		e.finishFrame()
 		f = &frame{base: offset, skipped: int64(offset - e.prevEnd), memory: e.memory}
 		f.refs.Store(1)
@@ -179,12 +180,8 @@ func (e *frameEncoder) addRecord(r *recordbatch.Record, firstInBatch bool) bool 
 		f.batches++
 	}
 	f.count++
-	f.reservedBytes += needed
-	f.payloadBytes += len(r.Value)
-	e.plain.appendEvent(e.opts.Pool, 0, 0, r.Value)
-	if e.timestamps {
-		e.timestamped.appendEvent(e.opts.Pool, wire.FlagTimestamps, TimestampMicros(r.Timestamp), r.Value)
-	}
+	f.payloadBytes += len(payload)
+	e.events.appendEvent(e.opts.Pool, e.format, TimestampMicros(r.Timestamp), payload)
 	e.prevEnd = offset + 1
 	return true
 }
@@ -197,7 +194,7 @@ func (e *frameEncoder) finishFrame() {
 	}
 	e.current, e.firstFrameEvents = nil, 0
 	f.batches = max(f.batches, 1)
-	f.plain, f.timestamped = e.plain.detach(), e.timestamped.detach()
+	f.encoded = e.events.detach()
 	if f.memory != nil {
 		f.memory.Charge(f.memoryBytes())
 		e.pageBytes += f.memoryBytes()
@@ -208,3 +205,16 @@ func (e *frameEncoder) finishFrame() {
 
 // TimestampMicros converts a record timestamp from milliseconds to microseconds. A missing timestamp becomes 0.
 func TimestampMicros(millis int64) uint64 { return uint64(max(millis, 0)) * 1000 }
+
+// Payload returns the bytes that a native reader gets for r: its value, or an encoded wire.Record if whole is set. It
+// returns nil and false if r is too large.
+func Payload(r *recordbatch.Record, whole bool, maxValueBytes int) (payload []byte, fits bool) {
+	payload = r.Value
+	if whole {
+		payload = r.Body()
+	}
+	if len(r.Value) > maxValueBytes || len(payload) > wire.MaxRecordBytes {
+		return nil, false
+	}
+	return payload, true
+}

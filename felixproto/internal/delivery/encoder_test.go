@@ -20,20 +20,21 @@ func FuzzFrameEncoder(f *testing.F) {
 			f.Fatal(err)
 		}
 		f.Add(built, int64(9))
+		f.Add(built, int64(10))
 	}
 	m := newTestManager(nil)
 	m.opts.EventsPerFrame, m.opts.BytesPerFrame, m.opts.MaxRecordBytes = 3, 200, 100
 	f.Fuzz(func(t *testing.T, chunk []byte, from int64) {
 		end := ids.Offset(max(from, 0))
 		e := m.newEncoder(ids.ShardID{}, end)
-		e.timestamps = true
+		e.format = wire.FlagRecords * wire.Flags(from&1)
 		for _, fr := range e.encode(nil, chunk) {
 			if fr.base < end || fr.count < 1 || fr.count > 3 || fr.skipped < 0 {
 				t.Fatalf("invalid frame after offset %d: base %d, count %d, skipped %d", end, fr.base, fr.count,
 					fr.skipped)
 			}
 			for k := range fr.count {
-				events, count := fr.events(fr.base+ids.Offset(k), false)
+				events, count := fr.events(fr.base+ids.Offset(k), e.format)
 				if p, err := wire.NewPayloads(count, events); err != nil || p.Count() != fr.count-k {
 					t.Fatalf("parse %d events from index %d: %v", count, k, err)
 				}

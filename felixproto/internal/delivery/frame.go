@@ -10,38 +10,34 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// Sizes of the fields that precede each event's payload.
-const (
-	lengthBytes    = 4
-	timestampBytes = 8
-)
+// formatFlags are the flags that affect the encoding of each event. The others affect only a frame's header.
+const formatFlags = wire.FlagTimestamps | wire.FlagRecords
+
+// lengthBytes is the size of the length that precedes each event's payload.
+const lengthBytes = 4
 
 // frame is a sequence of encoded events with contiguous offsets, without a header. It is immutable and reference
-// counted, so all live subscriptions of a shard can share it.
+// counted, so all live subscriptions of a hub can share it.
 type frame struct {
 	refs   atomic.Int32
 	memory *budget.Budget // the tenant budget charged for the frame; nil for a replayed frame
 
-	base          ids.Offset // offset of the first event
-	count         int        // number of events
-	skipped       int64      // number of offsets without an event directly before base
-	batches       int        // number of record batches that start in the frame, but at least 1
-	payloadBytes  int
-	reservedBytes int // total passed to frameEncoder.reserve for the events
-
-	plain       *buf.Ref // the events without timestamps
-	timestamped *buf.Ref // the events with timestamps; nil unless a subscriber requested them
+	base         ids.Offset // offset of the first event
+	count        int        // number of events
+	skipped      int64      // number of offsets without an event directly before base
+	batches      int        // number of record batches that start in the frame, but at least 1
+	payloadBytes int
+	encoded      *buf.Ref
 }
 
 // end returns the offset after the frame's last event.
 func (f *frame) end() ids.Offset { return f.base + ids.Offset(f.count) }
 
-// release drops one reference. Dropping the last one frees the frame's buffers.
+// release drops one reference. Dropping the last one frees the frame's buffer.
 func (f *frame) release() {
 	if f.refs.Add(-1) == 0 {
 		f.memory.Release(f.memoryBytes())
-		f.plain.Release()
-		f.timestamped.Release()
+		f.encoded.Release()
 	}
 }
 
@@ -53,23 +49,15 @@ func releaseFrames(frames []*frame) {
 	clear(frames)
 }
 
-// memoryBytes returns the total capacity of the frame's buffers.
-func (f *frame) memoryBytes() int64 {
-	if f.timestamped == nil {
-		return int64(f.plain.Cap())
-	}
-	return int64(f.plain.Cap() + f.timestamped.Cap())
-}
+// memoryBytes returns the capacity of the frame's buffer.
+func (f *frame) memoryBytes() int64 { return int64(f.encoded.Cap()) }
 
-// events returns the encoded events at or after offset from, and their number.
-func (f *frame) events(from ids.Offset, timestamps bool) (events []byte, count int) {
-	ref, prefix := f.plain, 0
-	if timestamps {
-		ref, prefix = f.timestamped, timestampBytes
-	}
-	events, count = ref.Bytes(), f.count
+// events returns the encoded events at or after offset from, and their number. flags must have the frame's format.
+func (f *frame) events(from ids.Offset, flags wire.Flags) (events []byte, count int) {
+	events, count = f.encoded.Bytes(), f.count
+	prefix := wire.EventSize(flags, 0)
 	for range from - f.base {
-		n := prefix + lengthBytes + int(binary.BigEndian.Uint32(events[prefix:]))
+		n := prefix + int(binary.BigEndian.Uint32(events[prefix-lengthBytes:]))
 		events, count = events[n:], count-1
 	}
 	return events, count

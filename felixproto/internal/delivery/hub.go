@@ -8,16 +8,25 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
 
+// hubKey identifies the subscriptions that can share frames.
+type hubKey struct {
+	shard  Shard
+	format wire.Flags
+}
+
+func (s *Subscription) hubKey() hubKey { return hubKey{s.Shard, s.Flags & formatFlags} }
+
 // hub fans out one shard's newly committed records to its live subscriptions. It buffers no records: when the high
 // watermark advances it reads the log from its own position, so a delayed hub loses nothing.
 type hub struct {
+	hubKey
 	m     *Manager
-	shard Shard
 	id    ids.ShardID
 	topic *metadata.Topic
 
@@ -31,8 +40,6 @@ type hub struct {
 	woken   bool       // wake was called while running, so run must read again
 	waiting bool       // waiter is registered with the shard
 	retired bool       // the hub was removed from the manager and cannot be joined
-	// wantTimestamps is set once a subscriber requests timestamps, and hasTimestamps once all future frames have them.
-	wantTimestamps, hasTimestamps bool
 }
 
 // join adds s to its shard's hub. It returns false if s must first replay more of the log, and ErrClosed if s is
@@ -41,7 +48,7 @@ func (m *Manager) join(s *Subscription) (joined bool, err error) {
 	h := m.lockHub(s)
 	defer h.mu.Unlock()
 	h.skipToEndIfUnusedLocked()
-	if h.next > s.replayEnd || s.w.timestamps() && !h.requestTimestampsLocked() {
+	if h.next > s.replayEnd {
 		return false, nil
 	}
 	if !s.becomeLive(h) {
@@ -70,27 +77,28 @@ func (m *Manager) lockHub(s *Subscription) *hub {
 func (m *Manager) getOrCreateHub(s *Subscription) *hub {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if h := m.hubs[s.Shard]; h != nil {
+	if h := m.hubs[s.hubKey()]; h != nil {
 		return h
 	}
 	if m.tenantMemory[s.Topic.Tenant] == nil {
 		m.tenantMemory[s.Topic.Tenant] = m.opts.QueueMemory.Child(budget.Unlimited)
 	}
-	h := &hub{m: m, shard: s.Shard, id: s.ShardID, topic: s.Topic, next: s.Shard.Bounds().HighWatermark}
+	h := &hub{m: m, hubKey: s.hubKey(), id: s.ShardID, topic: s.Topic, next: s.Shard.Bounds().HighWatermark}
 	h.encoder = m.newEncoder(h.id, h.next)
+	h.encoder.format = h.format
 	h.encoder.decompressSlots = m.decompressSlots
 	h.encoder.memory = m.tenantMemory[s.Topic.Tenant]
 	h.waiter.Notify = h.wake
-	m.hubs[h.shard] = h
+	m.hubs[h.hubKey] = h
 	return h
 }
 
 // retireUnusedHub removes a shard's hub if it is idle and has no subscriptions. Such a hub remains when a subscription
 // closes during replay.
-func (m *Manager) retireUnusedHub(shard Shard) {
+func (m *Manager) retireUnusedHub(key hubKey) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if h := m.hubs[shard]; h != nil {
+	if h := m.hubs[key]; h != nil {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		if !h.running {
@@ -109,14 +117,6 @@ func (h *hub) skipToEndIfUnusedLocked() {
 		h.next = end
 		h.encoder.seek(end)
 	}
-}
-
-// requestTimestampsLocked makes the hub encode timestamps. It returns false while a page without them may still be in
-// progress.
-func (h *hub) requestTimestampsLocked() bool {
-	h.wantTimestamps = true
-	h.hasTimestamps = h.hasTimestamps || !h.running
-	return h.hasTimestamps
 }
 
 // remove detaches s from the hub and retires the hub if no subscriptions remain.
@@ -148,7 +148,7 @@ func (h *hub) retireIfEmptyLocked() {
 		return
 	}
 	h.retired = true
-	delete(h.m.hubs, h.shard)
+	delete(h.m.hubs, h.hubKey)
 	h.waiting = h.waiting && !h.shard.CancelWait(&h.waiter)
 }
 
@@ -187,9 +187,6 @@ func (h *hub) run() {
 // readPage encodes the next page of the log. If an ephemeral stream has overwritten the hub's position, it skips to
 // the oldest record. On a durable stream that case is an error, which ends the subscriptions.
 func (h *hub) readPage() ([]*frame, error) {
-	h.mu.Lock()
-	h.hasTimestamps, h.encoder.timestamps = h.wantTimestamps, h.wantTimestamps
-	h.mu.Unlock()
 	frames, err := h.encoder.readPage(context.Background(), h.shard) // no single subscriber may cancel it
 	if start, ok := logStartOf(err); ok && !h.topic.Durable {
 		h.m.metrics.overrun.Inc()

@@ -23,8 +23,8 @@ const PageBytes = 256 << 10
 // ErrClosed reports that a subscription or its connection was closed.
 var ErrClosed = errcode.New(errcode.NotLeader, "felixproto: the subscription is closed")
 
-// Shard is the subset of [broker.Shard] that delivery uses. Subscriptions share a hub if their Shards are equal, so a
-// hub never spans two leadership terms.
+// Shard is the subset of [broker.Shard] that delivery uses. Subscriptions share a hub only if their Shards are equal,
+// so a hub never spans two leadership terms.
 type Shard interface {
 	CountDelivered(bytes int)
 	Bounds() broker.Bounds
@@ -48,7 +48,7 @@ type Options struct {
 	WriteBytes      int // maximum size of one write to a QUIC stream
 	EventsPerFrame  int // maximum number of events in a frame
 	BytesPerFrame   int // maximum size of a frame that holds more than one event
-	MaxRecordBytes  int // larger records are skipped
+	MaxRecordBytes  int // records with larger values are not sent
 	MaxDecodedBytes int // maximum size of a decompressed batch
 
 	Logger     *zap.Logger
@@ -67,7 +67,7 @@ type Manager struct {
 	decompressSlots chan struct{}
 
 	mu           sync.Mutex // guards the fields below
-	hubs         map[Shard]*hub
+	hubs         map[hubKey]*hub
 	tenantMemory map[string]*budget.Budget // children of QueueMemory; never pruned, because tenants are few
 }
 
@@ -80,7 +80,7 @@ func NewManager(opts Options) *Manager {
 			TenantPercent: 50, ConnPercent: 25, Stall: replayStall,
 		}),
 		decompressSlots: make(chan struct{}, runtime.GOMAXPROCS(0)),
-		hubs:            map[Shard]*hub{},
+		hubs:            map[hubKey]*hub{},
 		tenantMemory:    map[string]*budget.Budget{},
 	}
 }
@@ -102,12 +102,19 @@ func (m *Manager) Stats() Stats {
 func (m *Manager) newEncoder(shard ids.ShardID, from ids.Offset) frameEncoder {
 	return frameEncoder{
 		opts: &m.opts, maxBytes: m.opts.BytesPerFrame, encoded: m.metrics.encoded, prevEnd: from, next: from,
-		onUndeliverable: func(offset ids.Offset, err error) {
-			m.metrics.undeliverable.Inc()
-			m.opts.Logger.Error("record cannot be delivered to native readers",
-				zap.Stringer("shard", shard), zap.Int64("offset", int64(offset)), zap.Error(err))
-		},
+		onUndeliverable: func(offset ids.Offset, err error) { m.reportUndeliverable(shard, offset, err) },
 	}
+}
+
+// ReportTooLarge counts and logs a record for which Payload returned false.
+func (m *Manager) ReportTooLarge(shard ids.ShardID, offset ids.Offset) {
+	m.reportUndeliverable(shard, offset, errEventTooLarge)
+}
+
+func (m *Manager) reportUndeliverable(shard ids.ShardID, offset ids.Offset, err error) {
+	m.metrics.undeliverable.Inc()
+	m.opts.PeerLogger.Error("record cannot be delivered to native readers",
+		zap.Stringer("shard", shard), zap.Int64("offset", int64(offset)), zap.Error(err))
 }
 
 // logStartOf returns the log start offset if err reports a read below it.

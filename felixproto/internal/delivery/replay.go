@@ -38,7 +38,7 @@ type replayer struct {
 
 func (s *Subscription) newReplayer(from ids.Offset) *replayer {
 	r := &replayer{sub: s, encoder: s.m.newEncoder(s.ShardID, from)}
-	r.encoder.timestamps, r.encoder.reserve = s.w.timestamps(), r.reserve
+	r.encoder.format, r.encoder.reserve = s.Flags&formatFlags, r.reserve
 	if !s.Topic.Durable {
 		// Keep frames small enough to finish from partialFrame.unsent, because the records may be overwritten.
 		r.encoder.maxBytes = maxUnsentBytes - maxHeaderBytes
@@ -85,7 +85,7 @@ func (r *replayer) trySendPage() error {
 		return err
 	}
 	if r.partial != nil {
-		needed = r.partial.reservedBytes
+		needed = r.partial.eventBytes
 	} else if err := s.History.Update(s.w.writeChunks); err != nil { // now, when no revocation can interrupt the write
 		return err
 	}
@@ -158,7 +158,7 @@ func (r *replayer) matchesPartial(frames []*frame) bool {
 	if len(frames) == 0 || frames[0].base != p.start || frames[0].count != p.count {
 		return false
 	}
-	events, _ := frames[0].events(p.start, w.timestamps())
+	events, _ := frames[0].events(p.start, w.flags)
 	return len(w.appendHeader(nil, frames[0], p.start, len(events)))+len(events) == p.totalBytes
 }
 

@@ -46,7 +46,7 @@ type Params struct {
 	Topic     *metadata.Topic
 	Shard     Shard
 	ShardID   ids.ShardID
-	Flags     wire.Flags // optional event fields to send: offsets, skipped count, timestamps
+	Flags     wire.Flags // optional event fields to send: offsets, skipped count, timestamps, whole records
 	NotifyLag bool       // end with subscription_lagged instead of dropping silently; durable streams only
 	Capacity  int        // maximum number of record batches in the queue
 	OnClose   func()     // called once, when the subscription closes
@@ -197,7 +197,7 @@ func (s *Subscription) run() {
 	if err != nil {
 		s.abort(err)
 	}
-	s.m.retireUnusedHub(s.Shard) // replay may have created a hub after Close
+	s.m.retireUnusedHub(s.hubKey()) // replay may have created a hub after Close
 }
 
 // finalMessage returns the message that explains why the shard can no longer be read, or nil if there is none.
@@ -288,7 +288,7 @@ func (s *Subscription) Close() {
 	if h != nil {
 		h.remove(s)
 	} else {
-		s.m.retireUnusedHub(s.Shard)
+		s.m.retireUnusedHub(s.hubKey())
 	}
 	s.OnClose()
 	s.m.metrics.disconnected.Inc()

@@ -58,7 +58,6 @@ type frameInfo struct {
 	count                  int        // number of events
 	eventBytes, totalBytes int        // size without and with the header
 	skipped                int64      // see frame.skipped
-	reservedBytes          int        // see frame.reservedBytes
 }
 
 // partialFrame records how much of a frame was written before its memory was revoked.
@@ -67,9 +66,6 @@ type partialFrame struct {
 	sentBytes int
 	unsent    []byte // a copy of the next bytes to write, at most maxUnsentBytes
 }
-
-// timestamps reports whether the subscriber receives event timestamps.
-func (w *eventWriter) timestamps() bool { return w.flags.Has(wire.FlagTimestamps) }
 
 // writeFrames writes the events at or after offset from, omitting the first skipBytes of output. It coalesces small
 // frames and blocks on flow control. If the reservation is revoked, it returns the frame at which it stopped.
@@ -91,7 +87,7 @@ func (w *eventWriter) writeFrames(frames []*frame, from ids.Offset, skipBytes in
 	b := ref.Bytes()[:0]
 	for _, f := range frames {
 		start := max(f.base, from)
-		events, count := f.events(start, w.timestamps())
+		events, count := f.events(start, w.flags)
 		if len(b) > 0 && len(b)+maxHeaderBytes+len(events) > cap(b) {
 			if partial, err := w.flush(b, nil, skipBytes); partial != nil || err != nil {
 				return partial, err
@@ -101,7 +97,7 @@ func (w *eventWriter) writeFrames(frames []*frame, from ids.Offset, skipBytes in
 		headerAt := len(b)
 		b = w.appendHeader(b, f, start, len(events))
 		w.buffered = append(w.buffered, frameInfo{
-			start: start, prevPosition: w.position, count: count, skipped: f.skipped, reservedBytes: f.reservedBytes,
+			start: start, prevPosition: w.position, count: count, skipped: f.skipped,
 			eventBytes: len(events), totalBytes: len(b) - headerAt + len(events),
 		})
 		w.position = f.end()
@@ -166,7 +162,7 @@ func (w *eventWriter) writeChunks(b []byte) (total int, err error) {
 // tryWriteDirect writes a small frame without blocking, which avoids starting a writer goroutine. It returns false if
 // the frame must be queued instead. inBurst is true if more frames follow at once, so that queueing saves system calls.
 func (w *eventWriter) tryWriteDirect(f *frame, inBurst bool) bool {
-	events, count := f.events(f.base, w.timestamps())
+	events, count := f.events(f.base, w.flags)
 	size := maxHeaderBytes + len(events)
 	if len(events) > maxDirectFrameBytes || w.hasDropped.Load() ||
 		w.tcp && inBurst || !w.tcp && w.directBytes+size > maxDirectBytes {

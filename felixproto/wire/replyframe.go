@@ -1,0 +1,103 @@
+package wire
+
+import (
+	"encoding/binary"
+	"slices"
+)
+
+// The first byte of a payload with LayoutReply.
+const (
+	replyStreamRecords = 1
+	replyGroupRecords  = 2
+)
+
+// Sizes of the fields before each record of a reply, and an upper limit for the rest of its frame.
+const (
+	streamRecordPrefix = 8 + 8 + payloadPrefix
+	groupRecordPrefix  = 8 + 8 + 8 + 4 + payloadPrefix
+	maxReplyOverhead   = HeaderSize + 32
+)
+
+// AppendReply appends a response as a complete frame. It uses LayoutReply for StreamRecords and GroupRecords that have
+// Whole set, and is otherwise like AppendMessage.
+func AppendReply(dst []byte, m Message) []byte {
+	if page, ok := m.(*StreamRecords); ok && page.Whole {
+		return page.appendBinary(dst)
+	}
+	if jobs, ok := m.(*GroupRecords); ok && jobs.Whole {
+		return jobs.appendBinary(dst)
+	}
+	return AppendMessage(dst, m)
+}
+
+func (m *StreamRecords) appendBinary(dst []byte) []byte {
+	start, size := len(dst), maxReplyOverhead
+	for i := range m.Records {
+		size += streamRecordPrefix + len(m.Records[i].Payload)
+	}
+	dst = append(BeginFrame(slices.Grow(dst, size), FlagRecords), replyStreamRecords)
+	dst = binary.BigEndian.AppendUint32(appendUint64s(dst, m.RequestID, m.NextOffset), uint32(len(m.Records)))
+	for _, r := range m.Records {
+		dst = AppendPayload(appendUint64s(dst, r.Offset, r.TimestampMicros), r.Payload)
+	}
+	EndFrame(dst[start:])
+	return dst
+}
+
+func (m *GroupRecords) appendBinary(dst []byte) []byte {
+	start, size := len(dst), maxReplyOverhead
+	for i := range m.Records {
+		size += groupRecordPrefix + len(m.Records[i].Payload)
+	}
+	dst = append(BeginFrame(slices.Grow(dst, size), FlagRecords), replyGroupRecords)
+	dst = appendUint64s(dst, m.RequestID, m.VisibilityMillis, m.BackoffMillis)
+	dst = binary.BigEndian.AppendUint32(dst, uint32(len(m.Records)))
+	for _, r := range m.Records {
+		dst = appendUint64s(dst, r.Offset, r.TimestampMicros.Value, r.SkippedBefore)
+		dst = AppendPayload(binary.BigEndian.AppendUint32(dst, r.Attempts), r.Payload)
+	}
+	EndFrame(dst[start:])
+	return dst
+}
+
+func appendUint64s(dst []byte, values ...uint64) []byte {
+	for _, v := range values {
+		dst = binary.BigEndian.AppendUint64(dst, v)
+	}
+	return dst
+}
+
+// ParseBinaryReply parses a payload with LayoutReply into *StreamRecords or *GroupRecords. Their payloads alias b, and
+// are input for a RecordDecoder. Errors are DecodeErrors with the action EndStream.
+func ParseBinaryReply(b []byte) (Message, error) {
+	var m Message
+	r := reader{b: b}
+	switch r.u8() {
+	case replyStreamRecords:
+		page := &StreamRecords{Whole: true, RequestID: r.u64(), NextOffset: r.u64()}
+		page.Records = make([]StreamRecord, r.count(streamRecordPrefix))
+		for i := range page.Records {
+			page.Records[i] = StreamRecord{Offset: r.u64(), TimestampMicros: r.u64(), Payload: r.next(r.count(1))}
+		}
+		m = page
+	case replyGroupRecords:
+		jobs := &GroupRecords{Whole: true, RequestID: r.u64(), VisibilityMillis: r.u64(), BackoffMillis: r.u64()}
+		jobs.Records = make([]GroupRecord, r.count(groupRecordPrefix))
+		for i := range jobs.Records {
+			jobs.Records[i] = GroupRecord{
+				Offset: r.u64(), TimestampMicros: Some(r.u64()), SkippedBefore: r.u64(), Attempts: r.u32(),
+				Payload: r.next(r.count(1)),
+			}
+		}
+		m = jobs
+	default:
+		r.fail(FaultValue)
+	}
+	if len(r.b) > 0 {
+		r.fail(FaultTrailing)
+	}
+	if r.fault != FaultNone {
+		return nil, &DecodeError{Fault: r.fault, Action: EndStream}
+	}
+	return m, nil
+}
