@@ -46,7 +46,7 @@ func TestAdminManagesTopicByKafkaName(t *testing.T) {
 
 	p, err := c.NewPublisher(client.Stream{Name: name}, client.PublisherOptions{})
 	must(t, err)
-	_, err = p.Publish(ctx, client.Record{Value: []byte("paid")})
+	_, err = p.Publish(ctx, client.Record{Value: []byte("paid"), Shard: new(uint32)})
 	must(t, errors.Join(err, p.Close(ctx)))
 	page, err := c.Read(ctx, client.Stream{Namespace: "payments", Name: "authorized.v1"}, 0, client.ReadOptions{})
 	if err != nil || len(page.Records) != 1 {
