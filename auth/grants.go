@@ -21,6 +21,7 @@ type Grants struct {
 	caches     [actionEnd]*scope
 	groups     [actionEnd][]Object
 	keys       [actionEnd][]Object
+	subjects   []Permission
 	nodes      map[string]actionSet
 
 	allow, deny []aclIndex // none is empty
@@ -29,7 +30,7 @@ type Grants struct {
 }
 
 // actionSet is a bit set of actions.
-type actionSet uint32
+type actionSet uint64
 
 func (s actionSet) has(a Action) bool { return a < actionEnd && s&(1<<a) != 0 }
 
@@ -89,6 +90,8 @@ func NewGrants(tenant string, list []Permission) *Grants {
 			g.groups[p.Action] = append(g.groups[p.Action], o)
 		case KafkaTopicObject, KafkaGroupObject, KafkaTxnObject, KafkaClusterObject, KafkaTokenObject, KafkaUserObject:
 			acls = append(acls, Rule{Permission: p})
+		case SubjectObject:
+			g.subjects = append(g.subjects, p)
 		case ClusterObject:
 			g.onCluster |= 1 << p.Action
 		case NodeObject:
@@ -258,6 +261,8 @@ func (g *Grants) Allows(p Permission) bool {
 		return false
 	case o.IsKafka():
 		return g.appliesTo(o.Tenant, a) && g.AllowedKafka(a, o.Kind, o.Leaf)
+	case o.Kind == SubjectObject:
+		return g.AllowedSubject(a, o.Tenant, o.Leaf)
 	case o.Kind == ClusterObject:
 		return g.AllowedCluster(a)
 	case o.Kind == NodeObject:

@@ -53,6 +53,9 @@ const (
 	KafkaDescribeTokens
 	KafkaTwoPhaseCommit
 	KafkaAll
+	SchemaRead
+	SchemaWrite
+	SchemaManage
 	actionEnd
 )
 
@@ -95,6 +98,9 @@ var actions = [actionEnd]struct {
 	KafkaDescribeTokens:  {"kafka.describe_tokens", kafkaKinds},
 	KafkaTwoPhaseCommit:  {"kafka.two_phase_commit", kafkaKinds},
 	KafkaAll:             {"kafka.all", kafkaKinds},
+	SchemaRead:           {"schema.read", 1 << SubjectObject},
+	SchemaWrite:          {"schema.write", 1 << SubjectObject},
+	SchemaManage:         {"schema.manage", 1 << SubjectObject},
 }
 
 // String returns the action's name as used in policies and tokens, or "" for an invalid action.
@@ -134,6 +140,7 @@ const (
 	KafkaClusterObject // the tenant, as a Kafka cluster
 	KafkaTokenObject   // a delegation token; no request depends on it
 	KafkaUserObject    // the owner of delegation tokens; likewise
+	SubjectObject      // a schema registry's subject or a prefix, in Leaf
 )
 
 // kindSet is a bit set of object kinds.
@@ -147,7 +154,7 @@ var kindByPrefix = map[string]ObjectKind{
 	"group":   GroupObject,
 	"cluster": ClusterObject, "node": NodeObject, "kafka-topic": KafkaTopicObject, "kafka-group": KafkaGroupObject,
 	"kafka-txn": KafkaTxnObject, "kafka-cluster": KafkaClusterObject, "kafka-token": KafkaTokenObject,
-	"kafka-user": KafkaUserObject,
+	"kafka-user": KafkaUserObject, "subject": SubjectObject,
 }
 
 // Any is the wildcard that matches every name in one segment of an object. It is not a valid name itself.
@@ -199,6 +206,8 @@ func (o Object) String() string {
 		return "kafka-token:" + o.kafkaPattern()
 	case KafkaUserObject:
 		return "kafka-user:" + o.kafkaPattern()
+	case SubjectObject:
+		return "subject:" + o.kafkaPattern()
 	default:
 		return ""
 	}
@@ -217,7 +226,7 @@ func ParseObject(s string) (Object, error) {
 	word, rest, ok := strings.Cut(s, ":")
 	kind, known := kindByPrefix[word]
 	if !ok || !known {
-		return bad("must start with tenant:, namespace:, stream:, cache:, group:, kafka-TYPE:, cluster: or node:")
+		return bad("must start with tenant:, namespace:, stream:, cache:, group:, subject:, kafka-TYPE:, cluster: or node:")
 	}
 	o, problem := Object{Kind: kind}, ""
 	switch kind {
@@ -239,7 +248,8 @@ func ParseObject(s string) (Object, error) {
 	case NodeObject:
 		o.Name = rest
 		problem = checkNames(rest)
-	case KafkaTopicObject, KafkaGroupObject, KafkaTxnObject, KafkaClusterObject, KafkaTokenObject, KafkaUserObject:
+	case KafkaTopicObject, KafkaGroupObject, KafkaTxnObject, KafkaClusterObject, KafkaTokenObject, KafkaUserObject,
+		SubjectObject:
 		problem = o.parseKafka(rest)
 	case KeyObject: // has no prefix of its own; see parseCache
 	}

@@ -21,6 +21,7 @@ func TestActionNames(t *testing.T) {
 		"kafka.describe_configs", "kafka.alter_configs",
 		"kafka.cluster_action", "kafka.idempotent_write", "kafka.create_tokens", "kafka.describe_tokens",
 		"kafka.two_phase_commit", "kafka.all",
+		"schema.read", "schema.write", "schema.manage",
 	}
 	var got []string
 	for a := StreamPublish; a < actionEnd; a++ {

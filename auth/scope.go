@@ -39,14 +39,15 @@ func (o Object) Contains(b Object) bool {
 	case TenantObject:
 		return true
 	case NamespaceObject:
-		return namespace && b.Kind != TenantObject
+		return namespace && b.Kind != TenantObject && b.Kind != SubjectObject
 	case StreamObject:
 		return name && (b.Kind == StreamObject || b.Kind == GroupObject)
 	case CacheObject:
 		return name && (b.Kind == CacheObject || b.Kind == KeyObject)
 	case GroupObject:
 		return b.Kind == GroupObject && name && (o.Leaf == Any || o.Leaf == b.Leaf)
-	case KafkaTopicObject, KafkaGroupObject, KafkaTxnObject, KafkaClusterObject, KafkaTokenObject, KafkaUserObject:
+	case KafkaTopicObject, KafkaGroupObject, KafkaTxnObject, KafkaClusterObject, KafkaTokenObject, KafkaUserObject,
+		SubjectObject:
 		return b.Kind == o.Kind && o.Prefix && len(b.Leaf) >= len(o.Leaf) && b.Leaf[:len(o.Leaf)] == o.Leaf
 	case KeyObject:
 		return b.Kind == KeyObject && name && o.Prefix && len(b.Leaf) >= len(o.Leaf) &&

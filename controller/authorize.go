@@ -99,6 +99,6 @@ func maySend(m *metadata.Image, from ids.NodeID, cmd metadata.Command) (allowed,
 func isCoordinatorTopic(t metadata.NewTopic) bool {
 	replicas := t.ReplicationFactor
 	t.ReplicationFactor = 1
-	return replicas <= metadata.GroupsReplicationFactor &&
-		(reflect.DeepEqual(t, metadata.GroupsTopic()) || reflect.DeepEqual(t, metadata.TransactionsTopic()))
+	want, known := metadata.CoordinatorTopic(t.ID)
+	return known && replicas <= metadata.GroupsReplicationFactor && reflect.DeepEqual(t, want)
 }

@@ -86,11 +86,16 @@ func (f *ForwardedChanges) authenticate(
 	case c.Certificates != "":
 		return f.verifyChain([]byte(c.Certificates))
 	}
+	return v.anonymous(f.Anonymous, tenant)
+}
+
+// anonymous returns the identity of a tenant's anonymous clients, if allowed is their caller.
+func (v *Authenticator) anonymous(allowed *Caller, tenant string) (id Identity, _ error) {
 	t := v.Image().Tenant(tenant)
-	if f.Anonymous == nil || f.Anonymous.Tenant != tenant || t == nil {
-		return id, errcode.New(errcode.AuthenticationFailed, "this controller does not allow anonymous clients")
+	if allowed == nil || allowed.Tenant != tenant || t == nil {
+		return id, errcode.New(errcode.AuthenticationFailed, "this node does not allow anonymous clients")
 	}
-	id.Caller = *f.Anonymous
+	id.Caller = *allowed
 	id.Caller.Incarnation = t.Incarnation
 	return id, nil
 }

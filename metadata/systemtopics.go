@@ -55,6 +55,18 @@ func TransactionsTopic() NewTopic {
 	return t
 }
 
+// SchemasTopicID is the fixed ID of the internal topic that stores the schema registry.
+var SchemasTopicID = ids.TopicID{0x66, 0x65, 0x6c, 0x69, 0x78, 0x00, 0x80, 0x00, 0x80, 0x00, 's', 'c', 'h', 'e', 'm', 'a'}
+
+// SchemasTopic returns the definition of the schemas topic. It is created and replicated like the transactions topic.
+func SchemasTopic() NewTopic {
+	t := GroupsTopic() // for its compaction settings
+	t.ID, t.Name, t.Partitions = SchemasTopicID, "schemas", 1
+	// If a power failure lost a schema but not its records, their ID would be given to another schema.
+	t.Overrides["flush.messages"] = "1"
+	return t
+}
+
 // hasFixedID reports whether t is the topic of a built-in service. Their IDs share a prefix that is too long for a
 // random ID to have.
 func hasFixedID(t *Topic) bool {
@@ -62,12 +74,24 @@ func hasFixedID(t *Topic) bool {
 	return [prefixBytes]byte(t.ID[:]) == [prefixBytes]byte(TransactionsTopicID[:])
 }
 
-// IsCoordinatorTopic reports whether id is the groups topic or the transactions topic.
-func IsCoordinatorTopic(id ids.TopicID) bool { return id == GroupsTopicID || id == TransactionsTopicID }
+// CoordinatorTopic returns the definition of the groups, transactions or schemas topic. It returns false for other IDs.
+func CoordinatorTopic(id ids.TopicID) (NewTopic, bool) {
+	for _, t := range []NewTopic{GroupsTopic(), TransactionsTopic(), SchemasTopic()} {
+		if t.ID == id {
+			return t, true
+		}
+	}
+	return NewTopic{}, false
+}
 
-// CoordinatorTopics returns the groups topic and the transactions topic, if they exist.
+// IsCoordinatorTopic reports whether CoordinatorTopic knows id.
+func IsCoordinatorTopic(id ids.TopicID) bool {
+	return id == GroupsTopicID || id == TransactionsTopicID || id == SchemasTopicID
+}
+
+// CoordinatorTopics returns the groups, transactions and schemas topics, if they exist.
 func (m *Image) CoordinatorTopics() (list []*Topic) {
-	for _, id := range []ids.TopicID{GroupsTopicID, TransactionsTopicID} {
+	for _, id := range []ids.TopicID{GroupsTopicID, TransactionsTopicID, SchemasTopicID} {
 		if t := m.TopicByID(id); t != nil {
 			list = append(list, t)
 		}

@@ -15,8 +15,8 @@ import (
 const (
 	// minDescriptors is the lowest RLIMIT_NOFILE that a node accepts.
 	minDescriptors = 128
-	// httpListeners counts the API, bootstrap and metrics listeners.
-	httpListeners = 3
+	// httpListeners counts the API, bootstrap, metrics and schema registry listeners.
+	httpListeners = 4
 	// maxHTTPConnections is the connection limit of each HTTP listener if there are enough descriptors.
 	maxHTTPConnections = 1024
 )

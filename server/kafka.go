@@ -108,10 +108,19 @@ func (n *Node) authorizeBrokers(now func() time.Time) error {
 	if n.peers == nil || !n.config.HasRole(config.RoleController) {
 		return nil
 	}
+	f, err := forwardedChanges(n, now)
+	if err == nil {
+		n.controller.SetAuthorizer(f.Apply)
+	}
+	return err
+}
+
+// forwardedChanges returns the authenticator for the clients of other nodes.
+func forwardedChanges(n *Node, now func() time.Time) (*kafkaproto.ForwardedChanges, error) {
 	k := &n.config.Kafka
 	var clients tls.Config
 	if err := certs.RequireClientCA(&clients, cmp.Or(k.ClientCAFile, n.config.TLS.ClientCAFile)); err != nil {
-		return fmt.Errorf("kafka.client_ca: %w", err)
+		return nil, fmt.Errorf("kafka.client_ca: %w", err)
 	}
 	f := &kafkaproto.ForwardedChanges{
 		Authenticator:        n.auth.kafka(k, n.controller.Image),
@@ -125,6 +134,5 @@ func (n *Node) authorizeBrokers(now func() time.Time) error {
 	if k.AnonymousTenant != "" {
 		f.Anonymous = anonymousCaller(k)
 	}
-	n.controller.SetAuthorizer(f.Apply)
-	return nil
+	return f, nil
 }

@@ -9,6 +9,8 @@ import (
 	"net/netip"
 	"strings"
 
+	"go.uber.org/zap"
+
 	"github.com/felixlog/felix/felixproto"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
@@ -17,16 +19,18 @@ import (
 // listeners holds the client and API sockets, which are bound before the servers exist. A disabled listener is nil.
 type listeners struct {
 	config *config.Config
+	logger *zap.Logger
 	addrs  Addresses
 
 	kafka          []kafkaListener
 	native         *felixproto.Listener
 	api, bootstrap net.Listener
+	schemas        net.Listener
 }
 
 // bind binds every listener, or none if one fails.
 func (ls *listeners) bind(ctx context.Context) error {
-	for _, bind := range []func(context.Context) error{ls.bindKafka, ls.bindNative, ls.bindAPI} {
+	for _, bind := range []func(context.Context) error{ls.bindKafka, ls.bindNative, ls.bindAPI, ls.bindSchemas} {
 		if err := bind(ctx); err != nil {
 			return errors.Join(err, ls.closeClients(), ls.closeAPI())
 		}
@@ -37,6 +41,7 @@ func (ls *listeners) bind(ctx context.Context) error {
 // closeClients and closeAPI release the ports after a failed startup.
 func (ls *listeners) closeClients() (err error) {
 	ls.native.Close()
+	err = closeListener(ls.schemas)
 	for _, l := range ls.kafka {
 		err = errors.Join(err, closeListener(l.socket))
 	}
@@ -152,7 +157,7 @@ func (ls *listeners) clientAddrs() (addrs []string) {
 	for _, l := range ls.kafka {
 		addrs = append(addrs, l.Advertise)
 	}
-	return append(addrs, ls.addrs.Native, ls.config.Native.Advertise)
+	return append(addrs, ls.addrs.Native, ls.config.Native.Advertise, ls.addrs.SchemaRegistry)
 }
 
 func closeListener(ln net.Listener) error {

@@ -101,7 +101,7 @@ func openNode(ctx context.Context, c config.Config, opts nodeOptions) (*Node, er
 	n.certs = certs.Store{Config: &n.config, Metrics: certs.NewMetrics(n.registry), Logger: n.logger, Now: opts.Now}
 	n.data = dataDir{config: &n.config, logger: n.logger, member: datadir.Member{Config: &n.config, Logger: n.logger}}
 	n.services = services{config: &n.config, logger: n.logger, registry: n.registry, metrics: n.metrics}
-	n.listeners.config, n.liveness.logger = &n.config, n.logger
+	n.listeners.config, n.listeners.logger, n.liveness.logger = &n.config, n.logger, n.logger
 	n.initMemory(ctx)
 	if err := n.open(ctx, opts); err != nil {
 		return nil, errors.Join(err, n.abortStartup(ctx))
@@ -288,7 +288,7 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions) error {
 	n.startCatalog(ctx)
 	n.data.watchSpace(ctx, &n.tasks) // before any record is accepted
 	if !n.config.HasRole(config.RoleBroker) {
-		return nil
+		return openSchemas(n, opts.Now)
 	}
 	return n.startBroker(ctx, self, opts)
 }
@@ -315,6 +315,9 @@ func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOpti
 		if err := n.serveNative(ctx, opts.Now); err != nil {
 			return err
 		}
+	}
+	if err := openSchemas(n, opts.Now); err != nil {
+		return err
 	}
 	s := &n.services
 	s.stopMetadataWatch = n.tasks.start(ctx, func(ctx context.Context) { s.watchMetadata(ctx, n.broker) })

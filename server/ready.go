@@ -19,6 +19,8 @@ type Addresses struct {
 	Bootstrap string `json:"bootstrap,omitempty"`
 	Metrics   string `json:"metrics,omitempty"`
 
+	SchemaRegistry string `json:"schema_registry,omitempty"`
+
 	// KafkaListeners holds the named Kafka listeners as "NAME://host:port,...". Without kafka.listen, Kafka is the
 	// first of them.
 	KafkaListeners string `json:"kafka_listeners,omitempty"`

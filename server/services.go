@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/http"
 	"sync"
 	"time"
 
@@ -48,6 +49,9 @@ type services struct {
 	native  *felixproto.Server // nil if disabled
 	api     *api.Server        // nil if the API and bootstrap listeners are disabled
 	console *console.Console   // nil if it or the API listener is disabled
+	schemas *http.Server       // nil if the schema registry's listener is disabled
+	// localSchemas is the registry's API for this process. It requires a token.
+	localSchemas http.Handler
 
 	stopTxns          func() // stops the orphan check
 	stopMetadataWatch func() // nil until the watch starts
@@ -121,6 +125,7 @@ func (s *services) close(ctx context.Context) (failed error) {
 // closeCoordinators stops the coordinators while the broker can still write. It must run before the Kafka drain,
 // which would otherwise wait for members blocked in a rebalance.
 func (s *services) closeCoordinators(ctx context.Context) {
+	s.closeSchemas(ctx)
 	if s.stopTokenRenewal != nil {
 		s.stopTokenRenewal() // the token files stay valid until they expire
 	}

@@ -112,8 +112,8 @@ func (c *creation) loadPrevious(ctx context.Context, id, clusterID string) error
 	return err
 }
 
-// copyCluster copies the state logs, the records and then the metadata. Each refers only to offsets and epochs that
-// are copied later, so no reference is ahead of its target.
+// copyCluster copies the state logs, the records, the schemas and then the metadata. Each refers only to offsets, IDs
+// and epochs that are copied later, so no reference is ahead of its target.
 func (c *creation) copyCluster(ctx context.Context, first Catalog) (*Manifest, error) {
 	copies := map[LogID]*Log{}
 	if err := c.copyLogs(ctx, first.State, "group, queue and cache logs", copies, Cut{}); err != nil {
@@ -132,6 +132,11 @@ func (c *creation) copyCluster(ctx context.Context, first Catalog) (*Manifest, e
 			last, snapshot, err = c.metadata(ctx)
 		}
 	}
+	if err == nil && len(last.Schemas) > 0 {
+		if err = c.copyLogs(ctx, last.Schemas, "schema logs", copies, Cut{}); err == nil {
+			last, snapshot, err = c.metadata(ctx)
+		}
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -139,7 +144,7 @@ func (c *creation) copyCluster(ctx context.Context, first Catalog) (*Manifest, e
 		return nil, errors.New("the control API addresses belong to different clusters")
 	}
 	m := &Manifest{Version: FormatVersion, ID: c.id, ClusterID: last.ClusterID}
-	for _, id := range slices.Concat(last.State, last.Records, last.Transactions) {
+	for _, id := range slices.Concat(last.State, last.Records, last.Transactions, last.Schemas) {
 		if l, listed := copies[id]; listed && l == nil {
 			return nil, fmt.Errorf("log %s was reported as deleted, but it exists", id)
 		} else if listed && l.End > 0 {

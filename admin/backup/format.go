@@ -18,7 +18,7 @@ import (
 
 const (
 	// FormatVersion also covers the formats of the metadata and the records in a backup.
-	FormatVersion = 3
+	FormatVersion = 4
 
 	manifestDir = "backups/"
 	dataDir     = "data/"

@@ -5,7 +5,7 @@ import "testing"
 const (
 	sampleObject = `"name":"data/20260101T000000.000Z/` +
 		`e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855","bytes":5`
-	sampleManifest = `{"version":3,"id":"20260101T000000.000Z","cluster_id":"c","metadata":{` + sampleObject + `},"logs":[` +
+	sampleManifest = `{"version":4,"id":"20260101T000000.000Z","cluster_id":"c","metadata":{` + sampleObject + `},"logs":[` +
 		`{"id":"01000000-0000-0000-0000-000000000000/3.queue","start":3,"base":2,"base_epoch":1,"producers":{` +
 		sampleObject + `},"end":9,"epoch":4,"purged_end":6,"chunks":[{` + sampleObject + `,"end":9}]}]}` + "\n"
 )

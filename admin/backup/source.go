@@ -26,6 +26,8 @@ type Catalog struct {
 	Records []LogID `json:"records"`
 	// Transactions lists the coordinators' logs.
 	Transactions []LogID `json:"transactions,omitempty"`
+	// Schemas lists the log of the schema registry, to which records refer.
+	Schemas []LogID `json:"schemas,omitempty"`
 }
 
 // Cut holds an end offset for each log that can take part in a transaction. Below these offsets, every transaction has

@@ -157,7 +157,8 @@ func shardsByLeader(m *metadata.Image, tenant string) map[ids.BrokerID][]ids.Sha
 	}
 	servesKafka := slices.ContainsFunc(m.Nodes(), func(n metadata.Node) bool { return n.KafkaHost != "" })
 	for _, t := range m.CoordinatorTopics() {
-		if t.ID != metadata.GroupsTopicID || servesKafka { // otherwise no node loads the groups
+		// Without a Kafka listener, no node loads the groups. Schemas are never released, because records need them.
+		if t.ID == metadata.TransactionsTopicID || t.ID == metadata.GroupsTopicID && servesKafka {
 			add(t)
 		}
 	}

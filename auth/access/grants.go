@@ -57,7 +57,7 @@ func MayManagePrincipal(m *metadata.Image, g *auth.Grants, tenant, principal str
 		if r.Object.IsKafka() { // tenant.manage implies every operation, but not the management of ACLs
 			return r.Object.Kind == auth.KafkaClusterObject && !r.Deny && !g.MayManageACLs()
 		}
-		return r.Action != auth.GroupConsume && r.Action != auth.GroupManage &&
+		return r.Action != auth.GroupConsume && r.Action != auth.GroupManage && r.Object.Kind != auth.SubjectObject &&
 			!g.Holds(r.Permission) && !g.MayGrant(r.Permission)
 	}
 	return g.AllowedTenant(auth.TenantManage, tenant) &&

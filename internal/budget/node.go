@@ -64,6 +64,7 @@ const (
 	DelayedRequests
 	NativeFrames
 	PublishQueue
+	SchemaRequests
 	KafkaResponses
 	SubscriberQueues
 	Replay
@@ -72,6 +73,7 @@ const (
 	CommittedOffsets
 	Queues
 	DurableCaches
+	Schemas
 	Metadata
 	MemoryCaches
 	EntityState
@@ -95,6 +97,7 @@ var components = [NumComponents]struct {
 	DelayedRequests:   {"delayed_requests", requests},
 	NativeFrames:      {"native_frames", requests},
 	PublishQueue:      {"publish_queue", requests},
+	SchemaRequests:    {"schema_requests", requests},
 	KafkaResponses:    {"kafka_responses", responses},
 	SubscriberQueues:  {"subscriber_queues", responses},
 	Replay:            {"replay", responses},
@@ -103,6 +106,7 @@ var components = [NumComponents]struct {
 	CommittedOffsets:  {"committed_offsets", state},
 	Queues:            {"queues", state},
 	DurableCaches:     {"durable_caches", state},
+	Schemas:           {"schemas", state},
 	Metadata:          {"metadata", metadata},
 	MemoryCaches:      {"memory_caches", evictable},
 	EntityState:       {"entity_state", evictable},
@@ -134,7 +138,7 @@ func (c Component) minLimit(total int64) int64 {
 		// Clients do not retry the errors of the following components, and producers expire early near their limit. A
 		// full cache or a burst of buffers must cause neither.
 		return total / 100 * 4
-	case GroupMembers, Queues:
+	case GroupMembers, Queues, Schemas:
 		return total / 100 * 2
 	default:
 		return 0

@@ -17,10 +17,10 @@ import (
 
 const (
 	// protocol is both the ALPN name and the version in a hello.
-	protocol       = protocolPrefix + "4"
+	protocol       = protocolPrefix + "5"
 	protocolPrefix = "felix-internal/"
 	// previousProtocol is not supported. TLS still accepts it, so that both nodes can report why they cannot connect.
-	previousProtocol = protocolPrefix + "3"
+	previousProtocol = protocolPrefix + "4"
 	maxHelloBytes    = 4 << 10
 )
 

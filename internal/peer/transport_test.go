@@ -78,7 +78,7 @@ func TestHandshakeChecksBothEnds(t *testing.T) {
 }
 
 func TestPreviousProtocolIsRejectedWithAnExplanation(t *testing.T) {
-	const previous, want = "felix-internal/3", "incompatible releases: node old uses the peer protocol felix-internal/3"
+	const previous, want = "felix-internal/4", "incompatible releases: node old uses the peer protocol felix-internal/4"
 	ca := testcert.NewCA()
 	issue := func(name string) *tls.Certificate {
 		return &ca.Issue(x509.Certificate{DNSNames: []string{name}, NotAfter: time.Now().Add(time.Hour)}).TLS

@@ -34,6 +34,7 @@ var access = map[string]role{
 	"API.Relay":       broker,
 	"Streams.Publish": broker,
 	"Caches.Execute":  broker,
+	"Schemas.Execute": broker,
 	"console-kafka":   broker,
 	// A command concerns the sender, or carries a client's credential. See controller.maySend.
 	"Controller.Propose": broker,

@@ -23,11 +23,13 @@ const (
 	Forwarding Lane = "forwarding"
 	// Transactions carries calls whose number also depends on clients, but which must not wait for Forwarding.
 	Transactions Lane = "transactions"
+	// Schemas carries requests to the schema registry, which can wait seconds for a parser.
+	Schemas Lane = "schemas"
 	// Bulk carries responses of several megabytes.
 	Bulk Lane = "bulk"
 )
 
-var lanes = []Lane{Control, Liveness, Forwarding, Transactions, Bulk}
+var lanes = []Lane{Control, Liveness, Forwarding, Transactions, Schemas, Bulk}
 
 // The first byte of a response.
 const (

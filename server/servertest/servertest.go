@@ -53,7 +53,9 @@ func Start(t testing.TB, options ...Option) *Server {
 	t.Helper()
 	const freePort = "127.0.0.1:0"
 	s := &Server{t: t, opts: server.Options{DataDir: t.TempDir(), Settings: map[string]string{}}}
-	s.setListeners(server.Addresses{Kafka: freePort, Native: freePort, API: freePort, Metrics: freePort})
+	s.setListeners(server.Addresses{
+		Kafka: freePort, Native: freePort, API: freePort, Metrics: freePort, SchemaRegistry: freePort,
+	})
 	s.Configure(options...)
 	s.Restart()
 	t.Cleanup(s.Stop)
@@ -64,6 +66,7 @@ func Start(t testing.TB, options ...Option) *Server {
 func (s *Server) setListeners(a server.Addresses) {
 	m := s.opts.Settings
 	m["kafka.listen"], m["quic_bind"], m["api_bind"], m["metrics_bind"] = a.Kafka, a.Native, a.API, a.Metrics
+	m["schema_registry.listen"] = a.SchemaRegistry
 }
 
 // Stop shuts the node down gracefully and keeps its data. It does nothing if the node is already stopped.

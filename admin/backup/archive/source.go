@@ -68,6 +68,8 @@ func backupCatalog(img *metadata.Image) backup.Catalog {
 			case !t.Durable:
 			case t.ID == metadata.TransactionsTopicID:
 				catalog.Transactions = append(catalog.Transactions, backup.LogID{ShardID: id})
+			case t.ID == metadata.SchemasTopicID:
+				catalog.Schemas = append(catalog.Schemas, backup.LogID{ShardID: id})
 			case t.Internal:
 				catalog.State = append(catalog.State, backup.LogID{ShardID: id})
 			default:

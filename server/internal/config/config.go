@@ -10,10 +10,11 @@ import (
 // Config is a node's validated configuration, as returned by Load. The settings table defines the name, default,
 // range and meaning of each field.
 type Config struct {
-	NodeID        string
-	Roles         []string
-	DataDir       string
-	MetricsListen string // address for metrics, probes and profiles; "" disables them
+	NodeID               string
+	Roles                []string
+	DataDir              string
+	SchemaRegistryListen string // "" disables the listener
+	MetricsListen        string // address for metrics, probes and profiles; "" disables them
 
 	ReadyFile     string
 	AllowInsecure bool

@@ -290,6 +290,7 @@ func TestLoadRejectsInvalidSettings(t *testing.T) {
 			"for the native listener",
 		},
 		{"api_cert_without_key", Sources{Environ: []string{"FELIX_CONTROLPLANE_TLS_CERT=c"}}, "must be set together"},
+		{"schema_registry_open", Sources{Environ: []string{"FELIX_SCHEMA_REGISTRY_LISTEN=0.0.0.0:8081"}}, "lacks TLS"},
 		{"api_open", Sources{Environ: []string{"FELIX_CONTROLPLANE_BIND=0.0.0.0:8443"}}, "clear text"},
 		{"quota_burst", Sources{Environ: []string{"FELIX_TENANT_PUBLISH_BURST_MS=0"}}, "outside"},
 	}

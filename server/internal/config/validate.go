@@ -41,6 +41,7 @@ func (l *Loaded) validate() error {
 	errs = append(errs, l.validateTLS()...)
 	errs = append(errs, c.API.validate(c.AllowInsecure)...)
 	errs = append(errs, c.Console.validate()...)
+	errs = append(errs, c.validateSchemaRegistry()...)
 	errs = append(errs, c.validateAdmin()...)
 	errs = append(errs, l.validateNames()...)
 	errs = append(errs, l.validatePorts()...)
@@ -241,6 +242,7 @@ func (l *Loaded) validatePorts() []error {
 		{"kafka.listen", c.Kafka.Listen},
 		{"native.listen", c.NativeListen},
 		{"api_bind", c.APIListen},
+		{"schema_registry.listen", c.SchemaRegistryListen},
 	} {
 		if portOf(client.addr) == peer {
 			errs = append(errs, fmt.Errorf("peer_bind and %s are both on port %s: use different ports", client.name, peer))

@@ -20,7 +20,8 @@ const MaxLocalNodes = 9
 
 // firstPorts holds the default ports of the first node. Each further node uses the next port.
 var firstPorts = map[string]int{
-	"kafka.listen": 9092, "quic_bind": 5000, "api_bind": 8443, "metrics_bind": 8080, "peer_bind": 5101,
+	"kafka.listen": 9092, "quic_bind": 5000, "api_bind": 8443, "metrics_bind": 8180, "peer_bind": 5101,
+	"schema_registry.listen": 8081,
 }
 
 // Local describes a development cluster on one machine. A node's certificates and configuration are outside its data

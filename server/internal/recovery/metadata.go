@@ -143,11 +143,8 @@ func (p *Plan) adoptTopic(img *metadata.Image, id ids.TopicID, count int32, o Op
 			Topics: []metadata.NewPartitions{{Topic: metadata.TopicRef{ID: id}, Count: count}},
 		})
 	}
-	topic := metadata.GroupsTopic()
-	if id == metadata.TransactionsTopicID {
-		topic = metadata.TransactionsTopic()
-	}
-	if id != topic.ID {
+	topic, builtIn := metadata.CoordinatorTopic(id)
+	if !builtIn {
 		topic = metadata.NewTopic{
 			ID: id, Tenant: o.Tenant, Namespace: ids.DefaultNamespace, CreateNamespace: true,
 			Name:       cmp.Or(o.Names[id], "recovered-"+id.String()),

@@ -121,6 +121,9 @@ func (p *Plan) planLog(r *log.ShardReport, used *usage) error {
 	if len(lost) > 0 && r.Shard.Topic == metadata.TransactionsTopicID {
 		text += ". These held transaction state: an affected transaction is aborted wherever it is still open"
 	}
+	if len(lost) > 0 && r.Shard.Topic == metadata.SchemasTopicID {
+		text += ". These held schemas: import the missing ones before producers start, or their IDs may be reused"
+	}
 	if len(lost) > 0 && r.Shard.Kind == ids.QueueLog {
 		text += ". These held queue state: a queue group may repeat or skip jobs until you rewind it with felixctl queue seek"
 	}

@@ -131,11 +131,20 @@ func (s *Seeder) awaitFoundingBrokers(ctx context.Context) int {
 // EnsureTransactionsTopic creates the internal topic for transaction state if it does not exist. The controller
 // adds any missing replicas later.
 func (s *Seeder) EnsureTransactionsTopic(ctx context.Context) error {
+	return s.ensureTopic(ctx, metadata.TransactionsTopic())
+}
+
+// EnsureSchemasTopic is like EnsureTransactionsTopic for the schema registry.
+func (s *Seeder) EnsureSchemasTopic(ctx context.Context) error {
+	return s.ensureTopic(ctx, metadata.SchemasTopic())
+}
+
+func (s *Seeder) ensureTopic(ctx context.Context, topic metadata.NewTopic) error {
 	image := s.Image()
-	if image.TopicByID(metadata.TransactionsTopicID) != nil {
+	if image.TopicByID(topic.ID) != nil {
 		return nil
 	}
-	topic, brokers := metadata.TransactionsTopic(), 0
+	brokers := 0
 	for _, node := range image.Nodes() {
 		if node.Eligible() && node.KafkaHost != "" {
 			brokers++

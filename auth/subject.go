@@ -1,0 +1,19 @@
+package auth
+
+import "slices"
+
+// AllowedSubject reports whether a is allowed on a subject of the schema registry, or on all subjects if the name is
+// empty. tenant.manage allows every action on them.
+func (g *Grants) AllowedSubject(a Action, tenant, subject string) bool {
+	if !g.appliesTo(tenant, a) || !actions[a].on.has(SubjectObject) {
+		return false
+	}
+	want := Object{Kind: SubjectObject, Tenant: tenant, Leaf: subject, Prefix: subject == ""}
+	return g.onTenant.has(TenantManage) ||
+		slices.ContainsFunc(g.subjects, func(p Permission) bool { return p.Action == a && p.Object.Contains(want) })
+}
+
+// AllowedAnySubject reports whether some action is allowed on some subject.
+func (g *Grants) AllowedAnySubject(tenant string) bool {
+	return g.appliesTo(tenant, SchemaRead) && (g.onTenant.has(TenantManage) || len(g.subjects) > 0)
+}

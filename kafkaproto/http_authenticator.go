@@ -1,0 +1,133 @@
+package kafkaproto
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"strings"
+	"sync"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/access"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
+)
+
+// maxCachedPasswords is the size at which the cache of an HTTPAuthenticator is emptied.
+const maxCachedPasswords = 4096
+
+var errNoCredential = errcode.New(errcode.AuthenticationFailed,
+	"send a user and its secret with Basic authentication, or a Bearer token")
+
+// HTTPAuthenticator accepts the clients of a Kafka listener over HTTP. Basic authentication stands for SASL PLAIN, and
+// a Bearer token for OAUTHBEARER. It is safe for concurrent use.
+type HTTPAuthenticator struct {
+	users    *Authenticator
+	listener Listener
+	salt     string
+
+	mu sync.Mutex
+	// keys maps the salted hash of a verified name and password to its SCRAM client key, which is slow to derive. The key
+	// is checked for every request, so a revocation applies at once.
+	keys map[[sha256.Size]byte]string
+}
+
+// NewHTTPAuthenticator returns an authenticator for users. l decides about anonymous clients and certificates.
+func NewHTTPAuthenticator(users *Authenticator, l Listener) *HTTPAuthenticator {
+	return &HTTPAuthenticator{users: users, listener: l, salt: rand.Text(), keys: map[[sha256.Size]byte]string{}}
+}
+
+// Authenticate implements schemas.Authenticator.
+func (a *HTTPAuthenticator) Authenticate(
+	r *http.Request, from netip.Addr,
+) (_ *auth.Identity, _ metadata.ClientCredential, err error) {
+	var id Identity
+	claimed := &auth.Identity{Address: from}
+	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	hasCertificate := r.TLS != nil && len(r.TLS.VerifiedChains) > 0
+	switch user, password, isBasic := r.BasicAuth(); {
+	case isBasic:
+		at := a.users.attempt(from, user)
+		claimed.Tenant, claimed.Principal = at.Tenant, metadata.UserPrefix+at.User
+		id, err = a.verifyPassword(r.Context(), from, user, password)
+	case strings.EqualFold(scheme, "Bearer"):
+		claimed.Tenant = r.Header.Get("Target-Sr-Cluster")
+		id, err = a.users.VerifyToken(r.Context(), claimed.Tenant, token)
+	case scheme != "":
+		err = errNoCredential
+	case a.listener.VerifyCertificate != nil && hasCertificate:
+		id, err = a.listener.VerifyCertificate(r.TLS.PeerCertificates[0])
+		for _, cert := range r.TLS.PeerCertificates {
+			id.credential.Certificates += string(cert.Raw)
+		}
+	case a.listener.Anonymous != nil:
+		id, err = a.users.anonymous(a.listener.Anonymous, a.listener.Anonymous.Tenant)
+	default:
+		return nil, id.credential, errNoCredential
+	}
+	if err == nil && scheme != "" && a.listener.BindCertificates &&
+		(!hasCertificate || id.source().CheckCertificate(r.TLS.PeerCertificates[0]) != nil) {
+		err = errcode.New(errcode.AuthenticationFailed, "the client certificate was issued to a different principal")
+	}
+	if err != nil {
+		return claimed, metadata.ClientCredential{}, err
+	}
+	id.credential.Address = from.String()
+	return id.withGrants(from), id.credential, nil
+}
+
+func (a *HTTPAuthenticator) verifyPassword(
+	ctx context.Context, from netip.Addr, user, password string,
+) (id Identity, err error) {
+	hash, at := sha256.Sum256(fmt.Appendf(nil, "%s %q %q", a.salt, user, password)), a.users.attempt(from, user)
+	a.mu.Lock()
+	key, cached := a.keys[hash]
+	a.mu.Unlock()
+	if cached {
+		// If a cached password bypassed the limit, a throttled client could still tell right guesses from wrong ones.
+		err = a.users.Users.LimitGuesses(ctx, at, func() (err error) {
+			id.Source, err = a.users.Users.VerifyClientKey(at, key)
+			return err
+		})
+		id.credential.User, id.credential.ClientKey = at.User, key
+		if !errors.Is(err, access.ErrBadCredentials) {
+			return id, err
+		}
+	}
+	id, err = a.users.VerifyPlain(ctx, from, user, password)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	delete(a.keys, hash)
+	if err == nil && id.credential.ClientKey != "" {
+		if len(a.keys) >= maxCachedPasswords {
+			clear(a.keys)
+		}
+		a.keys[hash] = id.credential.ClientKey
+	}
+	return id, err
+}
+
+// withGrants returns the identity at an address. An anonymous client or one with a static password has full access to
+// its tenant's data.
+func (id *Identity) withGrants(from netip.Addr) *auth.Identity {
+	who := id.source()
+	if id.Source == nil {
+		all := auth.Permission{Action: auth.TenantManage, Object: auth.Object{Kind: auth.TenantObject, Tenant: who.Tenant}}
+		who.Grants = auth.NewGrants(who.Tenant, []auth.Permission{all})
+	}
+	return who.From(from)
+}
+
+// Identify checks a credential that the HTTPAuthenticator of any node has returned.
+func (f *ForwardedChanges) Identify(ctx context.Context, tenant string, c metadata.ClientCredential) (*auth.Identity, error) {
+	from, _ := netip.ParseAddr(c.Address) // only the sender knows it
+	id, err := f.authenticate(ctx, from, tenant, &c)
+	if err != nil {
+		return nil, err
+	}
+	return id.withGrants(from), nil
+}

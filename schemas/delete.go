@@ -1,0 +1,82 @@
+package schemas
+
+func deleteSubject(c *call) (any, error) {
+	list, err := c.findSubject(true)
+	live, permanent := c.versions(subjectKey(c.subject), false), c.flag("permanent")
+	switch {
+	case err != nil:
+		return nil, err
+	case permanent && len(live) > 0:
+		return nil, newError(codeSubjectNotDeleted, "subject %q must be soft-deleted first", c.subject)
+	case !permanent && len(live) == 0:
+		return nil, newError(codeSubjectDeleted, "subject %q is already soft-deleted", c.subject)
+	case !permanent:
+		list = live
+	}
+	return mapped(list, version.number), c.deleteVersions(list, permanent)
+}
+
+func deleteVersion(c *call) (any, error) {
+	permanent := c.flag("permanent")
+	v, err := c.findVersion(permanent || !c.wantsLatest())
+	switch {
+	case err != nil:
+		return nil, err
+	case permanent && !v.Deleted:
+		return nil, newError(codeVersionNotDeleted, "version %d of subject %q must be soft-deleted first", v.number(), c.subject)
+	case !permanent && v.Deleted:
+		return nil, newError(codeVersionDeleted, "version %d of subject %q is already soft-deleted", v.number(), c.subject)
+	}
+	return v.number(), c.deleteVersions([]version{v}, permanent)
+}
+
+// deleteVersions deletes versions of the request's subject.
+func (c *call) deleteVersions(list []version, permanent bool) error {
+	if err := c.checkWritable(); err != nil {
+		return err
+	}
+	deleting := map[key]bool{}
+	for _, v := range list {
+		deleting[v.key] = true
+	}
+	// The ID of a soft-deleted version still resolves. Such a version therefore keeps its schema and its references from
+	// a permanent delete, but not from a soft one.
+	used := map[int32]bool{}
+	staysInUse := func(id int32) bool {
+		if _, known := used[id]; !known {
+			used[id] = c.usedOutside(id, deleting, permanent)
+		}
+		return used[id]
+	}
+	for _, v := range list {
+		for referrer := range c.search(byReference(v.key)) {
+			if staysInUse(referrer.number()) {
+				return newError(codeReferenced, "schema %d refers to version %d of subject %q: delete it first",
+					referrer.number(), v.number(), c.subject)
+			}
+		}
+		if !permanent {
+			c.changes = append(c.changes, change{v.key, &value{User: v.User, ID: v.ID, Deleted: true}})
+			continue
+		}
+		c.delete(v.key)
+		if !staysInUse(v.ID) {
+			c.delete(schemaKey(v.ID))
+		}
+	}
+	if permanent && len(list) == len(c.versions(subjectKey(c.subject), true)) {
+		c.delete(settingKey(kindLevel, c.subject))
+		c.delete(settingKey(kindMode, c.subject))
+	}
+	return nil
+}
+
+// usedOutside reports whether a version that is not in the given set has an ID.
+func (r *registry) usedOutside(id int32, set map[key]bool, withDeleted bool) bool {
+	for v := range r.uses(id, withDeleted) {
+		if !set[v.key] {
+			return true
+		}
+	}
+	return false
+}

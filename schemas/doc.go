@@ -1,0 +1,18 @@
+// Package schemas is a schema registry with the REST API of Confluent's. Each tenant has its own subjects and IDs. The
+// state of all tenants is a projection of one internal shard; see FORMAT.md and docs/reference/schema-registry.md.
+//
+// Any node authenticates a request and relays it to that shard's leader, which authenticates it again. The leader runs
+// the request on an immutable snapshot of the tenant's registry, so parsing holds no lock. It then commits the
+// resulting records if the registry is unchanged, and otherwise runs the request again.
+//
+// # Invariants
+//
+//   - Requests are linearizable, and the records of one request are committed together.
+//   - A generated ID is above every ID that the tenant has ever had.
+//   - A schema is stored exactly as long as a version has its ID, even a soft-deleted one.
+//   - Every reference of a stored schema names a stored version. That version is older, so there are no cycles.
+//
+// # Locking
+//
+// A tenant's writer slot is acquired before a worker slot or the projection's lock. Those two are never held together.
+package schemas
