@@ -13,7 +13,7 @@ const Module = "github.com/felixlog/felix"
 // also import its own packages and the leaf libraries in internal. A package belongs to its nearest listed ancestor.
 var allowedImports = map[string][]string{
 	"cmd/felix":    {"server"},
-	"cmd/felixctl": {"client", "auth", "admin/api/apitypes", "admin/backup", "admin/kafka"},
+	"cmd/felixctl": {"client", "auth", "admin/api/apitypes", "admin/backup", "admin/kafka", "schemas/format"},
 	"client":       {"felixproto/wire", "felixproto/transport"},
 
 	"server": {
@@ -32,7 +32,7 @@ var allowedImports = map[string][]string{
 	"admin/release":         {"admin/api/apitypes", "groups", "txn", "broker", "broker/route/leader", "metadata"},
 	"admin/console/brokers": {"admin/console", "client", "metadata"},
 	// The console is a client of the front ends, so it cannot bypass their authorization.
-	"admin/console": {"admin/api/apitypes", "admin/kafka", "client", "auth", "log/recordbatch"},
+	"admin/console": {"admin/api/apitypes", "admin/kafka", "client", "auth", "log/recordbatch", "schemas/format"},
 
 	"kafkaproto": {"groups", "txn", "broker", "log/recordbatch", "metadata", "auth"},
 	"felixproto": {
@@ -43,6 +43,7 @@ var allowedImports = map[string][]string{
 	"groups":        {"broker/route/leader", "replica", "log/recordbatch", "metadata"},
 	"txn":           {"broker/route/leader", "replica", "log/recordbatch", "metadata"},
 	"cache":         {"replica", "log/recordbatch", "metadata"},
+	"schemas":       {"schemas/format", "broker/route/leader", "replica", "log/recordbatch", "metadata"},
 	"cache/service": {"cache", "broker", "metadata", "auth"},
 
 	"broker":              {"broker/route/leader", "replica", "log", "log/recordbatch", "metadata", "auth"},
@@ -61,6 +62,7 @@ var allowedImports = map[string][]string{
 	"felixproto/transport": {},
 	"felixproto/wire":      {},
 	"log/recordbatch":      {},
+	"schemas/format":       {},
 
 	"internal": {}, // leaf libraries
 }

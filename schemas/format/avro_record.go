@@ -1,0 +1,188 @@
+package format
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"math"
+	"slices"
+	"strconv"
+
+	"github.com/twmb/avro"
+)
+
+var errMalformed = errors.New("the record is truncated or does not match the schema")
+
+func (s *avroSchema) encode(data []byte, _ string) ([]byte, error) {
+	var v any
+	if err := s.compiled.DecodeJSON(data, &v, avro.TaggedUnions(), avro.RejectUnknownKeys()); err != nil {
+		return nil, err
+	}
+	return s.compiled.Encode(v)
+}
+
+func (s *avroSchema) decode(payload []byte) ([]byte, error) {
+	d := avroDecoder{in: payload}
+	d.value(s.root, 0)
+	if !d.require(len(d.in) == 0) {
+		return nil, d.err
+	}
+	return d.out, nil
+}
+
+// avroDecoder converts Avro's binary encoding to JSON. Every value adds output, so the output limit also limits time.
+type avroDecoder struct {
+	in, out []byte
+	err     error
+}
+
+// require records an error unless ok, and reports whether decoding can continue.
+func (d *avroDecoder) require(ok bool) bool {
+	if !ok {
+		d.err = cmp.Or(d.err, errMalformed)
+	}
+	return d.err == nil
+}
+
+func (d *avroDecoder) long() int64 {
+	v, n := binary.Varint(d.in)
+	if d.require(n > 0) {
+		d.in = d.in[n:]
+	}
+	return v
+}
+
+func (d *avroDecoder) read(n int64) (b []byte) {
+	if d.require(n >= 0 && n <= int64(len(d.in))) {
+		b, d.in = d.in[:n], d.in[n:]
+	}
+	return b
+}
+
+func (d *avroDecoder) value(t *avroType, depth int) {
+	switch {
+	case d.err != nil:
+		return
+	case depth > maxRecursion:
+		d.err = tooLarge(maxRecursion, "levels of nesting")
+		return
+	case len(d.out) > maxDecodedBytes:
+		d.err = tooLarge(maxDecodedBytes, "bytes of JSON")
+		return
+	}
+	switch t.kind {
+	case "null":
+		d.out = append(d.out, "null"...)
+	case "boolean":
+		if b := d.read(1); d.err == nil {
+			d.out = strconv.AppendBool(d.out, b[0] == 1)
+		}
+	case "int", "long":
+		n := d.long()
+		d.require(t.kind == "long" || n == int64(int32(n)))
+		d.out = strconv.AppendInt(d.out, n, 10)
+	case "float":
+		if b := d.read(4); d.err == nil {
+			d.float(float64(math.Float32frombits(binary.LittleEndian.Uint32(b))), 32)
+		}
+	case "double":
+		if b := d.read(8); d.err == nil {
+			d.float(math.Float64frombits(binary.LittleEndian.Uint64(b)), 64)
+		}
+	case "string":
+		d.out = appendJSON(d.out, string(d.read(d.long())))
+	case "bytes":
+		d.bytes(t, d.read(d.long()))
+	case "fixed":
+		d.bytes(t, d.read(int64(t.number("size"))))
+	case "enum":
+		symbols, i := as[[]any](t.attributes["symbols"]), d.long()
+		if d.require(i >= 0 && i < int64(len(symbols))) {
+			d.out = appendJSON(d.out, symbols[i])
+		}
+	case "record":
+		d.out = append(d.out, '{')
+		for _, f := range t.fields {
+			d.member(f.name, f.typ, depth)
+		}
+		d.out = closeJSON(d.out, '}')
+	case "union":
+		d.union(t, depth)
+	case "array":
+		d.blocks('[', ']', func() {
+			d.value(t.element, depth+1)
+			d.out = append(d.out, ',')
+		})
+	case "map":
+		d.blocks('{', '}', func() { d.member(string(d.read(d.long())), t.element, depth) })
+	}
+}
+
+func (d *avroDecoder) member(name string, t *avroType, depth int) {
+	if d.err == nil {
+		d.out = append(appendJSON(d.out, name), ':')
+		d.value(t, depth+1)
+		d.out = append(d.out, ',')
+	}
+}
+
+// union prints an optional value plainly. Other unions name their branch, so that encode selects the same one.
+func (d *avroDecoder) union(t *avroType, depth int) {
+	i := d.long()
+	if !d.require(i >= 0 && i < int64(len(t.branches))) {
+		return
+	}
+	isNull := func(b *avroType) bool { return b.kind == "null" }
+	branch, optional := t.branches[i], len(t.branches) == 2 && slices.ContainsFunc(t.branches, isNull)
+	if optional || isNull(branch) {
+		d.value(branch, depth+1)
+		return
+	}
+	d.out = append(d.out, '{')
+	d.member(branch.label(), branch, depth)
+	d.out = closeJSON(d.out, '}')
+}
+
+func (d *avroDecoder) blocks(opening, closing byte, item func()) {
+	d.out = append(d.out, opening)
+	for n := d.long(); n != 0 && d.err == nil; n = d.long() {
+		if n < 0 {
+			n = -n
+			d.long() // the block's size in bytes
+		}
+		for ; n > 0 && d.err == nil; n-- {
+			item()
+		}
+	}
+	d.out = closeJSON(d.out, closing)
+}
+
+func (d *avroDecoder) float(f float64, bits int) {
+	switch size := math.Abs(f); {
+	case math.IsNaN(f):
+		d.out = append(d.out, `"NaN"`...)
+	case math.IsInf(f, 1):
+		d.out = append(d.out, `"Infinity"`...)
+	case math.IsInf(f, -1):
+		d.out = append(d.out, `"-Infinity"`...)
+	case size >= 1e-6 && size < 1e21:
+		d.out = strconv.AppendFloat(d.out, f, 'f', -1, bits)
+	default:
+		d.out = strconv.AppendFloat(d.out, f, 'g', -1, bits)
+	}
+}
+
+// bytes prints a decimal as a number, and other bytes as one code point each.
+func (d *avroDecoder) bytes(t *avroType, b []byte) {
+	if t.isDecimal() && len(b) > 0 && len(b) <= maxDigits {
+		if scale := t.number("scale"); scale >= 0 && scale <= maxDigits {
+			d.out = append(d.out, avro.RatFromBytes(b, scale).FloatString(scale)...)
+			return
+		}
+	}
+	runes := make([]rune, len(b))
+	for i, c := range b {
+		runes[i] = rune(c)
+	}
+	d.out = appendJSON(d.out, string(runes))
+}

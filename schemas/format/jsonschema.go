@@ -1,0 +1,155 @@
+package format
+
+import (
+	"bytes"
+	"errors"
+	"net/url"
+	"regexp"
+	"slices"
+	"sync"
+	"unicode/utf8"
+
+	"github.com/santhosh-tekuri/jsonschema/v6"
+)
+
+const (
+	maxJSONObjects  = 5000
+	maxJSONBooleans = 5000 // a boolean can be a schema too
+	maxPathBytes    = 2048 // the compiler stores and compares the path of each subschema
+	jsonRootURL     = "registry://schemas/.root"
+)
+
+type jsonSchema struct{ root *jsonschema.Schema }
+
+func parseJSONSchema(text string, refs []Source) (*Schema, error) {
+	var counts jsonCounts
+	sources := append(slices.Clone(refs), Source{jsonRootURL, text})
+	documents := make([]any, len(sources))
+	for i, source := range sources {
+		var err error
+		if documents[i], err = readJSON(source.Text, maxDepth); err != nil {
+			return nil, err
+		}
+		if err := counts.add(documents[i], len(source.Name)); err != nil {
+			return nil, err
+		}
+	}
+	// A reference's name is relative to the document that uses it, which is one of the later sources.
+	loader, bases := jsonLoader{}, []string{jsonRootURL}
+	for i, source := range slices.Backward(sources) {
+		for _, base := range bases {
+			if location := resolveURL(base, source.Name); loader[location] == nil {
+				loader[location] = documents[i]
+			}
+		}
+		base := resolveURL(bases[min(1, len(bases)-1)], source.Name)
+		for _, key := range []string{"id", "$id"} {
+			base = resolveURL(base, as[string](as[map[string]any](documents[i])[key]))
+		}
+		bases = append(bases, base)
+	}
+	compiler := jsonschema.NewCompiler()
+	compiler.DefaultDraft(jsonschema.Draft7)
+	compiler.UseLoader(loader)
+	compiler.UseRegexpEngine(newPattern)
+	root, err := compiler.Compile(jsonRootURL)
+	if err != nil {
+		return nil, err
+	}
+	compact, err := compactJSON([]byte(text))
+	text = string(compact)
+	normalized := string(appendJSON(nil, documents[len(refs)]))
+	return &Schema{typ: JSON, text: text, normalized: normalized, serialized: text, codec: &jsonSchema{root}}, err
+}
+
+// resolveURL returns ref relative to base, without a fragment. It returns ref if either is not a URL.
+func resolveURL(base, ref string) string {
+	u, err := url.Parse(base)
+	if err == nil {
+		u, err = u.Parse(ref)
+	}
+	if err != nil {
+		return ref
+	}
+	u.Fragment = ""
+	return u.String()
+}
+
+// jsonLoader replaces the library's loader, which reads local files.
+type jsonLoader map[string]any
+
+func (l jsonLoader) Load(location string) (any, error) {
+	if document, ok := l[location]; ok {
+		return document, nil
+	}
+	return nil, errors.New("no reference has this name")
+}
+
+type jsonCounts struct{ objects, booleans int }
+
+func (c *jsonCounts) add(v any, pathBytes int) error {
+	switch v := v.(type) {
+	case bool:
+		c.booleans++
+	case []any:
+		for _, item := range v {
+			if err := c.add(item, pathBytes+1); err != nil {
+				return err
+			}
+		}
+	case map[string]any:
+		c.objects++
+		pathBytes += len(as[string](v["$id"])) + len(as[string](v["id"]))
+		for key, item := range v {
+			if err := c.add(item, pathBytes+1+len(key)); err != nil {
+				return err
+			}
+		}
+	}
+	switch {
+	case c.objects > maxJSONObjects:
+		return tooLarge(maxJSONObjects, "objects")
+	case c.booleans > maxJSONBooleans:
+		return tooLarge(maxJSONBooleans, "booleans")
+	case pathBytes > maxPathBytes:
+		return tooLarge(maxPathBytes, "bytes in a path")
+	}
+	return nil
+}
+
+// pattern compiles on first use, because a short expression can need megabytes. An expression that Go does not
+// support, such as a lookahead, matches every string.
+type pattern struct {
+	source  string
+	compile func() (*regexp.Regexp, error)
+}
+
+func newPattern(source string) (jsonschema.Regexp, error) {
+	return &pattern{source, sync.OnceValues(func() (*regexp.Regexp, error) { return regexp.Compile(source) })}, nil
+}
+
+func (p *pattern) String() string { return p.source }
+
+func (p *pattern) MatchString(s string) bool {
+	re, err := p.compile()
+	return err != nil || re.MatchString(s)
+}
+
+// decode does not validate against the schema, which can take exponential time.
+func (*jsonSchema) decode(payload []byte) ([]byte, error) {
+	if !utf8.Valid(payload) {
+		return nil, errors.New("the record is not valid UTF-8")
+	}
+	return compactJSON(payload)
+}
+
+func (s *jsonSchema) encode(data []byte, _ string) ([]byte, error) {
+	v, err := jsonschema.UnmarshalJSON(bytes.NewReader(data))
+	if err != nil {
+		return nil, err
+	}
+	if err := s.root.Validate(v); err != nil {
+		return nil, err
+	}
+	return s.decode(data)
+}

@@ -1,0 +1,135 @@
+package format
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/dynamicpb"
+)
+
+const maxRecordMessages = 100000
+
+// wireBudget limits the cost of an encoded message before it is unmarshalled.
+type wireBudget struct {
+	messages  int
+	nameBytes int // estimates the output and work that the schema adds to the input
+}
+
+// scan charges for b. It leaves syntax errors to the unmarshaller. m is nil for an unknown field, which may be a
+// custom option that is unmarshalled later.
+func (w *wireBudget) scan(b []byte, m protoreflect.MessageDescriptor, depth int) error {
+	if depth > maxDepth {
+		return tooLarge(maxDepth, "levels of nesting")
+	}
+	if m != nil {
+		w.messages--
+		w.nameBytes -= m.Fields().Len()
+	}
+	for w.messages >= 0 && w.nameBytes >= 0 {
+		number, wireType, n := protowire.ConsumeField(b)
+		if n < 0 {
+			return nil
+		}
+		_, _, tagBytes := protowire.ConsumeTag(b)
+		value := b[tagBytes:n]
+		b = b[n:]
+		if wireType == protowire.BytesType {
+			value, _ = protowire.ConsumeBytes(value)
+		}
+		nested := wireType == protowire.BytesType || wireType == protowire.StartGroupType
+		var child protoreflect.MessageDescriptor
+		w.nameBytes -= 8
+		if m != nil {
+			if f := m.Fields().ByNumber(number); f != nil {
+				w.nameBytes -= fieldCost(f, len(value))
+				child = f.Message()
+				nested = nested && child != nil
+			}
+		}
+		if nested {
+			if err := w.scan(value, child, depth+1); err != nil {
+				return err
+			}
+		}
+	}
+	return fmt.Errorf("%w: the Protobuf message has too many values", ErrTooLarge)
+}
+
+func fieldCost(f protoreflect.FieldDescriptor, valueBytes int) int {
+	cost := len(f.Name())
+	if oneof := f.ContainingOneof(); oneof != nil {
+		cost += oneof.Fields().Len() // setting one field clears the others
+	}
+	switch {
+	case f.Enum() != nil:
+		cost += valueBytes * maxNameBytes / 4
+	case f.Message() == nil && kindGroup(f.Kind()) != protoreflect.BytesKind:
+		cost += valueBytes * 8
+	}
+	return cost
+}
+
+func (s *protoSchema) decode(payload []byte) ([]byte, error) {
+	// Message indexes use the same zigzag varints as Avro. An empty list selects the first message.
+	d := avroDecoder{in: payload}
+	count, messages := d.long(), s.file.Messages()
+	var m protoreflect.MessageDescriptor
+	for range max(count, 1) {
+		var i int64
+		if count > 0 {
+			i = d.long()
+		}
+		if !d.require(count >= 0 && i >= 0 && i < int64(messages.Len())) {
+			return nil, errors.New("the record's message indexes match no message in the schema")
+		}
+		m = messages.Get(int(i))
+		messages = m.Messages()
+	}
+	budget := wireBudget{messages: maxRecordMessages, nameBytes: maxDecodedBytes}
+	if err := budget.scan(d.in, m, 0); err != nil {
+		return nil, err
+	}
+	// Extensions and the contents of Any would bypass the budget, so they are not resolved.
+	message, noTypes := dynamicpb.NewMessage(m), &protoregistry.Types{}
+	if err := (proto.UnmarshalOptions{Resolver: noTypes}).Unmarshal(d.in, message); err != nil {
+		return nil, err
+	}
+	data, err := protojson.MarshalOptions{UseProtoNames: true, Resolver: noTypes}.Marshal(message)
+	if err != nil {
+		return nil, err
+	}
+	return compactJSON(data)
+}
+
+func (s *protoSchema) encode(data []byte, name string) ([]byte, error) {
+	messages := s.file.Messages()
+	if name == "" && messages.Len() > 0 {
+		name = string(messages.Get(0).Name())
+	}
+	relative := strings.TrimPrefix(strings.TrimPrefix(name, "."), string(s.file.Package())+".")
+	parts := strings.Split(relative, ".")
+	indexes := binary.AppendVarint(nil, int64(len(parts)))
+	var m protoreflect.MessageDescriptor
+	for _, part := range parts {
+		if m = messages.ByName(protoreflect.Name(part)); m == nil {
+			return nil, fmt.Errorf("the schema has no message %q", name)
+		}
+		indexes, messages = binary.AppendVarint(indexes, int64(m.Index())), m.Messages()
+	}
+	if slices.Equal(indexes, []byte{2, 0}) {
+		indexes = []byte{0} // the short form for the first message
+	}
+	message := dynamicpb.NewMessage(m)
+	if err := protojson.Unmarshal(data, message); err != nil {
+		return nil, err
+	}
+	return proto.MarshalOptions{Deterministic: true}.MarshalAppend(indexes, message)
+}
