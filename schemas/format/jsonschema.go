@@ -2,7 +2,9 @@ package format
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
+	"fmt"
 	"net/url"
 	"regexp"
 	"slices"
@@ -13,10 +15,13 @@ import (
 )
 
 const (
-	maxJSONObjects  = 5000
-	maxJSONBooleans = 5000 // a boolean can be a schema too
-	maxPathBytes    = 2048 // the compiler stores and compares the path of each subschema
-	jsonRootURL     = "registry://schemas/.root"
+	maxJSONObjects     = 5000
+	maxJSONBooleans    = 5000 // a boolean can be a schema too
+	maxPathBytes       = 2048 // the compiler stores and compares the path of each subschema
+	maxJSONValues      = 50000
+	maxSchemaPathBytes = 384 << 10 // of all subschemas; the compiler compares each pair
+	maxValuePathBytes  = 2 << 20   // of all values; each can cause an error that quotes its path
+	jsonRootURL        = "registry://schemas/.root"
 )
 
 type jsonSchema struct{ root *jsonschema.Schema }
@@ -35,11 +40,11 @@ func parseJSONSchema(text string, refs []Source) (*Schema, error) {
 		}
 	}
 	// A reference's name is relative to the document that uses it, which is one of the later sources.
-	loader, bases := jsonLoader{}, []string{jsonRootURL}
+	loader, bases := &jsonLoader{documents: map[string]any{}}, []string{jsonRootURL}
 	for i, source := range slices.Backward(sources) {
 		for _, base := range bases {
-			if location := resolveURL(base, source.Name); loader[location] == nil {
-				loader[location] = documents[i]
+			if location := resolveURL(base, source.Name); loader.documents[location] == nil {
+				loader.documents[location] = documents[i]
 			}
 		}
 		base := resolveURL(bases[min(1, len(bases)-1)], source.Name)
@@ -54,7 +59,7 @@ func parseJSONSchema(text string, refs []Source) (*Schema, error) {
 	compiler.UseRegexpEngine(newPattern)
 	root, err := compiler.Compile(jsonRootURL)
 	if err != nil {
-		return nil, err
+		return nil, cmp.Or(loader.limitErr, err)
 	}
 	compact, err := compactJSON([]byte(text))
 	text = string(compact)
@@ -76,21 +81,30 @@ func resolveURL(base, ref string) string {
 }
 
 // jsonLoader replaces the library's loader, which reads local files.
-type jsonLoader map[string]any
+type jsonLoader struct {
+	documents map[string]any
+	counts    jsonCounts
+	limitErr  error
+}
 
-func (l jsonLoader) Load(location string) (any, error) {
-	if document, ok := l[location]; ok {
-		return document, nil
+func (l *jsonLoader) Load(location string) (any, error) {
+	if document, ok := l.documents[location]; ok {
+		// A document is compiled once for each of its URLs, so count it each time.
+		l.limitErr = l.counts.add(document, len(location))
+		return document, l.limitErr
 	}
 	return nil, errors.New("no reference has this name")
 }
 
-type jsonCounts struct{ objects, booleans int }
+type jsonCounts struct{ objects, booleans, values, schemaPathBytes, valuePathBytes int }
 
 func (c *jsonCounts) add(v any, pathBytes int) error {
+	c.values++
+	c.valuePathBytes += pathBytes
 	switch v := v.(type) {
 	case bool:
 		c.booleans++
+		c.schemaPathBytes += pathBytes
 	case []any:
 		for _, item := range v {
 			if err := c.add(item, pathBytes+1); err != nil {
@@ -99,6 +113,7 @@ func (c *jsonCounts) add(v any, pathBytes int) error {
 		}
 	case map[string]any:
 		c.objects++
+		c.schemaPathBytes += pathBytes
 		pathBytes += len(as[string](v["$id"])) + len(as[string](v["id"]))
 		for key, item := range v {
 			if err := c.add(item, pathBytes+1+len(key)); err != nil {
@@ -111,6 +126,10 @@ func (c *jsonCounts) add(v any, pathBytes int) error {
 		return tooLarge(maxJSONObjects, "objects")
 	case c.booleans > maxJSONBooleans:
 		return tooLarge(maxJSONBooleans, "booleans")
+	case c.values > maxJSONValues:
+		return tooLarge(maxJSONValues, "values")
+	case c.schemaPathBytes > maxSchemaPathBytes, c.valuePathBytes > maxValuePathBytes:
+		return fmt.Errorf("%w: the schema has too many deeply nested values or long names", ErrTooLarge)
 	case pathBytes > maxPathBytes:
 		return tooLarge(maxPathBytes, "bytes in a path")
 	}

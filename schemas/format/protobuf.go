@@ -26,7 +26,10 @@ const (
 	maxProtoElements = 10000 // declarations and option values, including those of references
 )
 
-type protoSchema struct{ file protoreflect.FileDescriptor }
+type protoSchema struct {
+	file  protoreflect.FileDescriptor
+	types *protoregistry.Types // resolves Any
+}
 
 func parseProtobuf(text string, refs []Source) (*Schema, error) {
 	file, err := compileProto(text, refs)
@@ -55,7 +58,7 @@ func parseProtobuf(text string, refs []Source) (*Schema, error) {
 	raw, err := proto.MarshalOptions{Deterministic: true}.Marshal(descriptor)
 	return &Schema{
 		typ: Protobuf, text: printed, normalized: printed,
-		serialized: base64.StdEncoding.EncodeToString(raw), codec: &protoSchema{file},
+		serialized: base64.StdEncoding.EncodeToString(raw), codec: &protoSchema{file, messageTypes(file)},
 	}, err
 }
 

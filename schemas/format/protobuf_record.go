@@ -10,6 +10,8 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protopath"
+	"google.golang.org/protobuf/reflect/protorange"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/dynamicpb"
@@ -63,6 +65,50 @@ func (w *wireBudget) scan(b []byte, m protoreflect.MessageDescriptor, depth int)
 	return fmt.Errorf("%w: the Protobuf message has too many values", ErrTooLarge)
 }
 
+// scanAny charges for the contents of each Any in root, before the traversal unmarshals them.
+func (w *wireBudget) scanAny(root protoreflect.Message, types *protoregistry.Types) error {
+	const anyName = "google.protobuf.Any"
+	if t, _ := types.FindMessageByName(anyName); t == nil {
+		return nil
+	}
+	return protorange.Options{Resolver: types}.Range(root, func(path protopath.Values) error {
+		m, ok := path.Index(-1).Value.Interface().(protoreflect.Message)
+		if !ok || m.Descriptor().FullName() != anyName {
+			return nil
+		}
+		fields := m.Descriptor().Fields()
+		t, _ := types.FindMessageByURL(m.Get(fields.ByNumber(1)).String())
+		if t == nil {
+			return nil // printing reports the unknown type
+		}
+		value := m.Get(fields.ByNumber(2)).Bytes()
+		w.nameBytes -= len(value)
+		return w.scan(value, t.Descriptor(), path.Len())
+	}, nil)
+}
+
+// messageTypes returns the messages of root and its transitive imports.
+func messageTypes(root protoreflect.FileDescriptor) *protoregistry.Types {
+	types := &protoregistry.Types{}
+	var register func(protoreflect.MessageDescriptors)
+	register = func(messages protoreflect.MessageDescriptors) {
+		for i := range messages.Len() {
+			_ = types.RegisterMessage(dynamicpb.NewMessageType(messages.Get(i))) // the compiler rejected duplicates
+			register(messages.Get(i).Messages())
+		}
+	}
+	files := []protoreflect.FileDescriptor{root}
+	for i := 0; i < len(files); i++ {
+		register(files[i].Messages())
+		for j := range files[i].Imports().Len() {
+			if file := files[i].Imports().Get(j).FileDescriptor; !slices.Contains(files, file) {
+				files = append(files, file)
+			}
+		}
+	}
+	return types
+}
+
 func fieldCost(f protoreflect.FieldDescriptor, valueBytes int) int {
 	cost := len(f.Name())
 	if oneof := f.ContainingOneof(); oneof != nil {
@@ -97,12 +143,15 @@ func (s *protoSchema) decode(payload []byte) ([]byte, error) {
 	if err := budget.scan(d.in, m, 0); err != nil {
 		return nil, err
 	}
-	// Extensions and the contents of Any would bypass the budget, so they are not resolved.
-	message, noTypes := dynamicpb.NewMessage(m), &protoregistry.Types{}
-	if err := (proto.UnmarshalOptions{Resolver: noTypes}).Unmarshal(d.in, message); err != nil {
+	// Extensions would bypass the budget, so types has none.
+	message, types := dynamicpb.NewMessage(m), s.types
+	if err := (proto.UnmarshalOptions{Resolver: types}).Unmarshal(d.in, message); err != nil {
 		return nil, err
 	}
-	data, err := protojson.MarshalOptions{UseProtoNames: true, Resolver: noTypes}.Marshal(message)
+	if err := budget.scanAny(message, types); err != nil {
+		return nil, err
+	}
+	data, err := protojson.MarshalOptions{UseProtoNames: true, Resolver: types}.Marshal(message)
 	if err != nil {
 		return nil, err
 	}
@@ -128,7 +177,7 @@ func (s *protoSchema) encode(data []byte, name string) ([]byte, error) {
 		indexes = []byte{0} // the short form for the first message
 	}
 	message := dynamicpb.NewMessage(m)
-	if err := protojson.Unmarshal(data, message); err != nil {
+	if err := (protojson.UnmarshalOptions{Resolver: s.types}).Unmarshal(data, message); err != nil {
 		return nil, err
 	}
 	return proto.MarshalOptions{Deterministic: true}.MarshalAppend(indexes, message)

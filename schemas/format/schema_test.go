@@ -1,0 +1,310 @@
+package format
+
+import (
+	"encoding/base64"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/encoding/prototext"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/descriptorpb"
+)
+
+const proto3 = `syntax="proto3"; package p; `
+
+func message(body string) string  { return proto3 + "message M {" + body + "}" }
+func record(fields string) string { return `{"type":"record","name":"n.R","fields":[` + fields + `]}` }
+func closed(p string) string      { return `{"additionalProperties":false,"properties":{` + p + `}}` }
+
+func decimal(precision, scale int) string {
+	return fmt.Sprintf(`{"type":"bytes","logicalType":"decimal","precision":%d,"scale":%d}`, precision, scale)
+}
+
+// series repeats template with @ replaced by 1 to n, and ~ by the number before.
+func series(n int, template string) string {
+	var b strings.Builder
+	for i := range n {
+		b.WriteString(strings.ReplaceAll(strings.ReplaceAll(template, "@", strconv.Itoa(i+1)), "~", strconv.Itoa(i)))
+	}
+	return b.String()
+}
+
+func avroDiamond(attributes string) string {
+	return `[{"type":"record","name":"R0","fields":[]}` + series(50, `,{"type":"record","name":"R@","fields":[
+		{"name":"a","type":"R~"`+attributes+`},{"name":"b","type":"R~"`+attributes+`}]}`) + `]`
+}
+
+func descriptor(t *testing.T, text string) string {
+	t.Helper()
+	var file descriptorpb.FileDescriptorProto
+	if err := prototext.Unmarshal([]byte(text), &file); err != nil {
+		t.Fatal(err)
+	}
+	raw, _ := proto.Marshal(&file)
+	return base64.StdEncoding.EncodeToString(raw)
+}
+
+// mustParse also checks that each printed form parses to itself.
+func mustParse(t testing.TB, typ Type, text string, refs ...Source) *Schema {
+	t.Helper()
+	parse := func(text string) *Schema {
+		s, err := Parse(typ, text, refs)
+		if err != nil {
+			t.Fatalf("%s: %v", text, err)
+		}
+		return s
+	}
+	s := parse(text)
+	n := parse(s.Normalized())
+	for _, pair := range [][2]string{
+		{parse(s.Text()).Text(), s.Text()},
+		{parse(s.Serialized()).Text(), s.Text()},
+		{n.Text(), s.Normalized()},
+		{n.Normalized(), s.Normalized()},
+	} {
+		if pair[0] != pair[1] {
+			t.Fatalf("got %s, want %s", pair[0], pair[1])
+		}
+	}
+	return s
+}
+
+func TestTextIsIdentity(t *testing.T) {
+	for _, c := range []struct {
+		typ   Type
+		a, b  string
+		equal bool
+	}{
+		{Avro, `{"type": "int"}`, `"int"`, true},
+		{Avro, record(""), `{"fields":[],"namespace":"n","name":"R","type":"record"}`, true},
+		{Avro, `{"type":"int","logicalType":"date"}`, `"int"`, false},
+		{Avro, `{"type":"int","x":9007199254740993}`, `{"type":"int","x":9007199254740992}`, false},
+		{JSON, `{ "pattern": "(?=a)" }`, `{"pattern":"(?=a)"}`, true},
+		{Protobuf, message("M a_b=1;"), descriptor(t, `name:"x" package:"p" syntax:"proto3" message_type{name:"M"
+			field{name:"a_b" number:1 label:1 type:11 type_name:".p.M"}}`), true},
+		{Protobuf, message("M a_b=1;"), message(`.p.M a_b=1 [json_name="aB"]; // c` + "\n"), true},
+		{Protobuf, message("M a=1;"), message("M a=1 [deprecated=true];"), false},
+		{Protobuf, message("map<string,M> a=1;"), message(`repeated AEntry a=1;
+			message AEntry {option map_entry=true; string key=1; M value=2;}`), true},
+		{Protobuf, proto3 + "message A{} message B{}", proto3 + "message B{} message A{}", false},
+		{Protobuf, message("oneof o {M b=2;} M a=1;"), message("M a=1; oneof o {M b=2;}"), false},
+		{Protobuf, "enum E {B=2; A=1;}", "enum E {A=1; B=2;}", false},
+	} {
+		t.Run(string(c.typ), func(t *testing.T) {
+			if a, b := mustParse(t, c.typ, c.a).Text(), mustParse(t, c.typ, c.b).Text(); (a == b) != c.equal {
+				t.Errorf("want equal=%v:\n%s\n%s", c.equal, a, b)
+			}
+		})
+	}
+}
+
+func TestCompatibility(t *testing.T) {
+	const enum = `{"type":"enum","name":"E","symbols":`
+	for _, c := range []struct {
+		typ               Type
+		before, after     string
+		backward, forward bool
+	}{
+		{Avro, `"int"`, `"long"`, true, false},
+		{Avro, `"int"`, `["null","double"]`, true, false},
+		{Avro, decimal(4, 2), decimal(6, 2), true, false},
+		{Avro, decimal(4, 2), decimal(4, 1), false, false},
+		{Avro, enum + `["A"]}`, enum + `["A","B"]}`, true, false},
+		{Avro, enum + `["A"],"default":"A"}`, enum + `["A","B"]}`, true, true},
+		{Avro, record(""), record(`{"name":"a","type":"int"}`), false, true},
+		{Avro, record(""), record(`{"name":"a","type":["null","R"],"default":null}`), true, true},
+		{Avro, record(`{"name":"a","type":"int"}`), record(`{"name":"b","aliases":["a"],"type":"int"}`), true, false},
+		{Protobuf, "package a;", "package b;", false, false},
+		{Protobuf, message(""), message("message N{}"), true, false},
+		{Protobuf, message(""), message("map<string,M> a=1;"), true, true},
+		{Protobuf, "message M{}", "message M{required bool a=1;}", false, false},
+		{Protobuf, message("M a=1; message N{}"), message("N a=1; message N{}"), false, false},
+		{Protobuf, message("int32 a=1;"), message("repeated int32 a=1;"), false, false},
+		{Protobuf, message("string a=1;"), message("repeated bytes a=1;"), true, true},
+		{Protobuf, message("int32 a=1;"), message("optional bool b=1;"), true, true},
+		{Protobuf, message("int32 a=1;"), message("sint32 a=1;"), false, false},
+		{Protobuf, message("oneof o{M a=1;}"), message("oneof o{M a=1; M b=2;}"), true, false},
+		{Protobuf, message("M a=1; M b=2;"), message("oneof o{M a=1; M b=2;}"), false, true},
+		{JSON, `{"type":"integer"}`, `{"type":"number"}`, true, false},
+		{JSON, `{"exclusiveMinimum":1}`, `{"minimum":1}`, true, false},
+		{JSON, `{"maxLength":1}`, `{"maxLength":2}`, true, false},
+		{JSON, `{"multipleOf":4}`, `{"multipleOf":2}`, true, false},
+		{JSON, `{"const":1}`, `{"enum":[1,2]}`, true, false},
+		{JSON, `{"pattern":"a"}`, `{"pattern":"b"}`, false, false},
+		{JSON, `{"required":["a"]}`, `{}`, true, false},
+		{JSON, `{"dependencies":{"a":["b"]}}`, `{}`, true, false},
+		{JSON, `{}`, `{"required":["a"],"properties":{"a":{"default":1}}}`, true, true},
+		{JSON, `{"items":{"type":"null"}}`, `{"items":[{"type":"null"}]}`, true, false},
+		{JSON, `{"type":"null"}`, `{"oneOf":[{"type":"string"},{"type":"null"}]}`, true, false},
+		{JSON, `{"type":["null","string"]}`, `{"anyOf":[{"type":"string"},{"type":"null"}]}`, true, true},
+		{JSON, `{"allOf":[{"minimum":1},{"maximum":2}]}`, `{"minimum":1}`, true, false},
+		{JSON, `{}`, `{"properties":{"a":{"type":"null"}}}`, false, true},
+		{JSON, closed(""), closed(`"a":{"$ref":"#"}`), true, false},
+	} {
+		t.Run(string(c.typ), func(t *testing.T) {
+			a, b := mustParse(t, c.typ, c.before), mustParse(t, c.typ, c.after)
+			backward, forward, self := b.CanRead(a), a.CanRead(b), append(a.CanRead(a), b.CanRead(b)...)
+			if (len(backward) == 0) != c.backward || (len(forward) == 0) != c.forward || len(self) > 0 {
+				t.Errorf("%+v: backward %q, forward %q, self %q", c, backward, forward, self)
+			}
+		})
+	}
+}
+
+var samples = []struct {
+	typ        Type
+	text, json string
+	refs       []Source
+}{
+	{Avro, record(`{"name":"z","type":["null","R"]}`), `{"z":{"z":null}}`, nil},
+	{Avro, `{"type":"array","items":["int","long","bytes","float"]}`, `[{"long":1},{"bytes":"ÿ"},{"float":"NaN"}]`, nil},
+	{Avro, decimal(6, 2), `-12.50`, nil},
+	{Avro, `["null",` + decimal(6, 2) + `]`, `12.50`, nil},
+	{Avro, `["null",{"type":"long","logicalType":"timestamp-millis"}]`, `1700000000000`, nil},
+	{Avro, `{"type":"fixed","name":"U","size":16,"logicalType":"uuid"}`, `"0123456789abcdef"`, nil},
+	{Avro, `{"type":"map","values":"n.R"}`, `{"a":{}}`, []Source{{"r", record("")}, {"r", record("")}}},
+	{Avro, record(`{"name":"a","type":"E"},{"name":"b","type":"E"}`), `{"a":"A","b":"A"}`, []Source{
+		{"E", `{"type":"enum","name":"E","symbols":["A"]}`},
+	}},
+	{Protobuf, message("map<string,M> a=1; oneof o{M b=2;} optional int64 c=3;"), `{"a":{"k":{}},"c":"1"}`, nil},
+	{Protobuf, `message M {message A{} optional group G=1 {optional int32 a=1 [default=3];}
+		extensions 5 to 9; reserved 3;} extend M {optional M x=5;} service S {rpc F(M) returns (M);}`, `{}`, nil},
+	{Protobuf, proto3 + `import "a/b.proto"; import "google/type/datetime.proto"; import "confluent/meta.proto";
+		import "google/protobuf/duration.proto"; import "confluent/type/decimal.proto"; option java_package="x";
+		message W {M m=1; google.protobuf.Duration d=2; google.type.DateTime t=3; confluent.type.Decimal x=4
+		[(confluent.field_meta)={params:[{key:"b",value:"1"},{key:"a",value:"2"}], doc:"d"}];}`,
+		`{"m":{},"d":"1s"}`, []Source{{"a/b.proto", message("")}}},
+	{Protobuf, `import "google/protobuf/any.proto"; message M {optional google.protobuf.Any a=1;}`, `{"a":{"@type":"x/M"}}`, nil},
+	{JSON, `{"$ref":"a/b.json"}`, `1`, []Source{{"c.json", `{}`}, {"a/b.json", `{"$ref":"c.json"}`}}},
+	{JSON, `{"$id":"http://example.com/a","items":{"$ref":"b"}}`, `[1]`, []Source{{"b", `{}`}}},
+}
+
+func TestRecordRoundTrip(t *testing.T) {
+	for _, c := range samples {
+		t.Run(string(c.typ), func(t *testing.T) {
+			s := mustParse(t, c.typ, c.text, c.refs...)
+			payload, err := s.Encode([]byte(c.json), "")
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got, err := s.Decode(payload); string(got) != c.json {
+				t.Errorf("got %s, %v; want %s", got, err, c.json)
+			}
+		})
+	}
+}
+
+func TestMessageIndexesCountMapEntries(t *testing.T) {
+	s := mustParse(t, Protobuf, message("enum E{X=0;} message Z{} oneof o{M c=3;} map<string,M> a=1; message A{}"))
+	for name, want := range map[string]string{"": "\x00", "p.M.Z": "\x04\x00\x00", "M.A": "\x04\x00\x04"} {
+		if got, err := s.Encode([]byte("{}"), name); string(got) != want {
+			t.Errorf("%s: got %x, %v", name, got, err)
+		}
+	}
+}
+
+func TestInvalidSchemas(t *testing.T) {
+	for _, c := range []struct {
+		typ       Type
+		text      string
+		tolerated bool
+	}{
+		{Avro, record(`{"name":"a-b","type":"int"}`), true},
+		{Avro, record(`{"name":"a","type":"int","default":null}`), true},
+		{Avro, `"Unknown"`, false},
+		{Protobuf, `import "default";`, false},
+		{Protobuf, `import "/dev/null";`, false},
+		{JSON, `{"$ref":"file:///dev/zero"}`, false},
+		{JSON, `{"$ref":"http://example.com/a"}`, false},
+		{JSON, `{"type":"record"}`, false},
+	} {
+		_, err := Parse(c.typ, c.text, nil)
+		_, lenientErr := ParseLenient(c.typ, c.text, nil)
+		if err == nil || errors.Is(err, ErrTooLarge) || (lenientErr == nil) != c.tolerated {
+			t.Errorf("%s: %v; lenient: %v", c.text, err, lenientErr)
+		}
+	}
+}
+
+func TestHostileSchemas(t *testing.T) {
+	for name, c := range map[string]struct {
+		typ  Type
+		text string
+		want error
+	}{
+		"oversized":       {Avro, strings.Repeat(" ", MaxBytes+1), ErrTooLarge},
+		"deep Avro":       {Avro, series(9999, "["), ErrTooLarge},
+		"Avro diamond":    {Avro, avroDiamond(""), nil},
+		"Avro defaults":   {Avro, avroDiamond(`,"default":{}`), ErrTooLarge},
+		"deep text":       {Protobuf, series(99, `message M{/*}*/ reserved '}"}';`), ErrTooLarge},
+		"deep option":     {Protobuf, "option (a)" + series(99, ".a") + "=1;", ErrTooLarge},
+		"deep descriptor": {Protobuf, descriptor(t, "message_type{"+series(99, "nested_type{")+series(100, "}")), ErrTooLarge},
+		"wide message":    {Protobuf, message(series(maxProtoElements, "M a@=@;")), ErrTooLarge},
+		"deep JSON":       {JSON, series(99, `{"not":`), ErrTooLarge},
+		"wide JSON":       {JSON, `{"anyOf":[{}` + series(5000, ",{}") + "]}", ErrTooLarge},
+		"long paths":      {JSON, closed(`"` + series(1900, "a") + `":{"anyOf":[{}` + series(4000, ",{}") + "]}"), ErrTooLarge},
+		"exponent":        {JSON, `{"minimum":1e999999}`, ErrTooLarge},
+		"cycle":           {JSON, `{"$ref":"#"}`, nil},
+		"JSON diamond":    {JSON, `{"$ref":"#/d50","d0":{}` + series(50, `,"d@":{"anyOf":[{"$ref":"#/d~"},{"$ref":"#/d~"}]}`) + "}", nil},
+	} {
+		s, err := Parse(c.typ, c.text, nil)
+		if !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, want %v", name, err, c.want)
+		} else if err == nil && len(s.CanRead(s)) > 0 {
+			t.Errorf("%s: %q", name, s.CanRead(s))
+		}
+	}
+}
+
+func TestHostileRecords(t *testing.T) {
+	for _, c := range []struct {
+		typ     Type
+		text    string
+		payload []byte
+	}{
+		{Avro, `{"type":"array","items":"null"}`, binary.AppendVarint(nil, 1<<60)},
+		{Avro, record(`{"name":"a","type":"R"}`), nil},
+		{Avro, avroDiamond(""), []byte{100}},
+		{Protobuf, message("repeated M a=1;"), []byte("\x00" + strings.Repeat("\x0a\x00", 1<<20))},
+	} {
+		if _, err := mustParse(t, c.typ, c.text).Decode(c.payload); !errors.Is(err, ErrTooLarge) {
+			t.Errorf("%.80s: %v", c.text, err)
+		}
+	}
+}
+
+func FuzzParse(f *testing.F) {
+	for _, c := range samples {
+		f.Add(c.text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		for _, typ := range []Type{Avro, Protobuf, JSON} {
+			if s, err := Parse(typ, text, nil); err == nil {
+				s.CanRead(mustParse(t, typ, text))
+			}
+		}
+	})
+}
+
+func FuzzDecode(f *testing.F) {
+	var schemas []*Schema
+	for _, c := range samples {
+		s := mustParse(f, c.typ, c.text, c.refs...)
+		payload, _ := s.Encode([]byte(c.json), "")
+		f.Add(payload)
+		schemas = append(schemas, s)
+	}
+	f.Fuzz(func(t *testing.T, payload []byte) {
+		for _, s := range schemas {
+			// Decode would hide a panic.
+			if got, err := s.codec.decode(payload); err == nil && !json.Valid(got) {
+				t.Errorf("invalid JSON %q", got)
+			}
+		}
+	})
+}
