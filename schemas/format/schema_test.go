@@ -292,6 +292,7 @@ func FuzzParse(f *testing.F) {
 }
 
 func FuzzDecode(f *testing.F) {
+	f.Add([]byte("\x00\n\x05\n\x010\b0")) // panics inside the Protobuf library
 	var schemas []*Schema
 	for _, c := range samples {
 		s := mustParse(f, c.typ, c.text, c.refs...)
@@ -301,8 +302,7 @@ func FuzzDecode(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, payload []byte) {
 		for _, s := range schemas {
-			// Decode would hide a panic.
-			if got, err := s.codec.decode(payload); err == nil && !json.Valid(got) {
+			if got, err := s.Decode(payload); err == nil && !json.Valid(got) {
 				t.Errorf("invalid JSON %q", got)
 			}
 		}
