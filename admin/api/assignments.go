@@ -43,7 +43,7 @@ func assignmentOf(m *metadata.Image, s shard) apitypes.Assignment {
 	if b.Offline != "" {
 		b.State = "assigning"
 	}
-	if t.Routing != metadata.RoutingModulo {
+	if t.Routing == metadata.RoutingJumpHash {
 		b.Routing = t.Routing.String()
 	}
 	return b

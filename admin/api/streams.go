@@ -21,12 +21,12 @@ func streamOf(t *metadata.Topic) apitypes.Stream {
 		TenantID: t.Tenant, Namespace: t.Namespace, Stream: t.Name, Kind: t.Kind.String(), Shards: len(t.Partitions),
 		ReplicationFactor: t.ReplicationFactor, Retention: retentionOf(t.Retention()),
 		Consistency: consistencyName(t.Consistency),
-		Delivery:    t.Delivery.String(), Durable: t.Durable,
+		Delivery:    t.Delivery.String(), Durable: t.Durable, Partitioner: t.Routing.String(),
 	}
 	if t.Durable {
 		b.EffectiveRetention = effectiveRetention(t.Config)
 	}
-	if t.Routing != metadata.RoutingModulo {
+	if t.Routing == metadata.RoutingJumpHash {
 		b.Routing = t.Routing.String()
 	}
 	return b

@@ -16,10 +16,10 @@ func TestStreamLifecycle(t *testing.T) {
 	r.expect(http.StatusNotFound, http.MethodGet, nsPath+"/streams/s", admin, "")
 	checkJSON(t, r.expect(http.StatusCreated, http.MethodPost, nsPath+"/streams", admin, `{"stream":"s"}`), `{
 		"tenant_id":"acme","namespace":"ns","stream":"s","kind":"Stream","shards":1,"replication_factor":1,"retention":{},
-		"consistency":"Leader","delivery":"AtLeastOnce","durable":false}`)
+		"consistency":"Leader","delivery":"AtLeastOnce","durable":false,"partitioner":"modulo"}`)
 	full := `{"tenant_id":"acme","namespace":"ns","stream":"full","kind":"Queue","shards":4,"replication_factor":1,
 		"effective_retention":{"max_age_seconds":60,"max_size_bytes":1048576},
-		"retention":{"max_age_seconds":60,"max_size_bytes":1048576},"consistency":"Quorum","delivery":"AtMostOnce","durable":true,"routing":"jump_hash"}`
+		"retention":{"max_age_seconds":60,"max_size_bytes":1048576},"consistency":"Quorum","delivery":"AtMostOnce","durable":true,"routing":"jump_hash","partitioner":"jump_hash"}`
 	checkJSON(t, r.expect(http.StatusCreated, http.MethodPost, nsPath+"/streams", admin, full), full)
 	checkJSON(t, r.expect(http.StatusOK, http.MethodGet, nsPath+"/streams/full", admin, ""), full)
 	topic := r.c.Image().Topic(acme, "ns", "full")
@@ -56,7 +56,7 @@ func TestStreamLifecycle(t *testing.T) {
 		`{"retention":{"max_age_seconds":5},"consistency":"Leader","delivery":"AtLeastOnce"}`)
 	checkJSON(t, changed, `{"tenant_id":"acme","namespace":"ns","stream":"full","kind":"Queue","shards":4,"replication_factor":1,
 		"effective_retention":{"max_age_seconds":5,"max_size_bytes":1048576},
-		"retention":{"max_age_seconds":5,"max_size_bytes":1048576},"consistency":"Leader","delivery":"AtLeastOnce","durable":true,"routing":"jump_hash"}`)
+		"retention":{"max_age_seconds":5,"max_size_bytes":1048576},"consistency":"Leader","delivery":"AtLeastOnce","durable":true,"routing":"jump_hash","partitioner":"jump_hash"}`)
 	r.expect(http.StatusOK, http.MethodPatch, path, admin, `{"retention":{"max_age_seconds":null,"max_size_bytes":null}}`)
 	if got := r.c.Image().Topic(acme, "ns", "full").Retention(); got != (metadata.Retention{}) {
 		t.Errorf("retention %+v after it was reset", got)
@@ -86,7 +86,7 @@ func TestKafkaTopicsAreStreams(t *testing.T) {
 	r.propose(metadata.CreateTopics{Topics: []metadata.NewTopic{metadata.GroupsTopic()}})
 	want := `{"tenant_id":"acme","namespace":"ns","stream":"k","kind":"Stream","shards":2,"replication_factor":1,"retention":{"max_age_seconds":2},
 		"effective_retention":{"max_age_seconds":-1,"max_size_bytes":-1},
-		"consistency":"Leader","delivery":"AtLeastOnce","durable":true}`
+		"consistency":"Leader","delivery":"AtLeastOnce","durable":true,"partitioner":"murmur2"}`
 	checkJSON(t, r.expect(http.StatusOK, http.MethodGet, nsPath+"/streams/k", r.adminToken(acme), ""), want)
 	if got := r.c.Image().Topic(acme, "ns", "k").Overrides["cleanup.policy"]; got != "compact" {
 		t.Errorf("cleanup.policy %q", got)

@@ -83,6 +83,9 @@ func (r *request) readJob(c *client.Client, shard uint32, offset int64) (client.
 	if len(page.Records) > 0 {
 		return page.Records[0], nil
 	}
+	if len(page.TooLarge) > 0 {
+		return client.StoredRecord{}, invalid("This record is too large for the native protocol. Use a Kafka client.")
+	}
 	if _, outOfRange := errors.AsType[*client.CursorError](err); err == nil || outOfRange {
 		err = notFound("Retention or compaction has deleted this record.")
 	}

@@ -28,7 +28,8 @@ const (
 func digestOf(value []byte) string { return fmt.Sprintf("%.12x", sha256.Sum256(value)) }
 
 func recordOf(e *client.Event) *record {
-	return &record{shard: int32(e.Shard), offset: client.NoOffset, value: nonNil(e.Value)} //nolint:gosec // small
+	shard := int32(e.Shard) //nolint:gosec // small
+	return &record{shard: shard, offset: client.NoOffset, key: e.Key, value: e.Value, headers: headersOf(e.Headers)}
 }
 
 func (l rowLayout) newMemoryRow(e *client.Event) row {

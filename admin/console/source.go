@@ -158,17 +158,20 @@ func (n *nativeSource) read(
 		size += len(stored.Value)
 	}
 	for _, stored := range page.Records {
-		if !visit(&record{shard: s.Shard, offset: stored.Offset, time: stored.Time, value: nonNil(stored.Value)}) {
+		rec := &record{
+			shard: s.Shard, offset: stored.Offset, time: stored.Time,
+			key: stored.Key, value: stored.Value, headers: headersOf(stored.Headers),
+		}
+		if !visit(rec) {
 			return stored.Offset + 1, size, nil
 		}
 	}
 	return page.Next, size, nil
 }
 
-// nonNil converts a native payload, which cannot be null.
-func nonNil(b []byte) []byte {
-	if b == nil {
-		return []byte{}
+func headersOf(native []client.Header) (headers []header) {
+	for _, h := range native {
+		headers = append(headers, header{name: []byte(h.Key), value: h.Value})
 	}
-	return b
+	return headers
 }

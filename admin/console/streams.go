@@ -203,7 +203,7 @@ func createNativeStream(r *request, s apitypes.Stream, settings apitypes.StreamP
 		Retention: &apitypes.Retention{
 			MaxAgeSeconds: limits.MaxAgeSeconds.Value, MaxSizeBytes: limits.MaxSizeBytes.Value,
 		},
-		Consistency: cmp.Or(settings.Consistency, new(apitypes.ConsistencyAuto)),
+		Consistency: cmp.Or(settings.Consistency, new(apitypes.ConsistencyAuto)), Routing: new("murmur2"),
 	}
 	if err := r.rest(http.MethodPost, path, in, nil); statusOf(err) != http.StatusNotFound {
 		return err

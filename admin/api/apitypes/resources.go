@@ -14,7 +14,8 @@ type Stream struct {
 	Consistency       string    `json:"consistency" jsonschema:"enum=Leader,enum=Quorum"`
 	Delivery          string    `json:"delivery" jsonschema:"enum=AtLeastOnce,enum=AtMostOnce"`
 	Durable           bool      `json:"durable"`
-	Routing           string    `json:"routing,omitempty" jsonschema:"enum=modulo,enum=jump_hash" jsonschema_description:"Omitted for modulo."`
+	Routing           string    `json:"routing,omitempty" jsonschema:"enum=modulo,enum=jump_hash" jsonschema_description:"How the server routes keys. Omitted for modulo."`
+	Partitioner       string    `json:"partitioner" jsonschema:"enum=modulo,enum=jump_hash,enum=murmur2" jsonschema_description:"How the Go client and felixctl map keys to shards."`
 
 	EffectiveRetention *EffectiveRetention `json:"effective_retention,omitempty" jsonschema_description:"The limits in effect, including defaults and topic configs. Omitted for an in-memory stream."`
 }
@@ -75,7 +76,7 @@ type StreamRequest struct {
 	Delivery          *string    `json:"delivery,omitempty" jsonschema:"enum=AtLeastOnce,enum=AtMostOnce" jsonschema_description:"Informational. Defaults to AtLeastOnce."`
 	Durable           bool       `json:"durable,omitempty" jsonschema_description:"Stores records on disk instead of only in memory. Immutable. Defaults to false."`
 	Region            *string    `json:"region,omitempty" jsonschema:"minLength=1" jsonschema_description:"Has no effect. Only local is accepted."`
-	Routing           *string    `json:"routing,omitempty" jsonschema:"enum=modulo,enum=jump_hash" jsonschema_description:"How record keys map to shards. Immutable."`
+	Routing           *string    `json:"routing,omitempty" jsonschema:"enum=modulo,enum=jump_hash,enum=murmur2" jsonschema_description:"The partitioner, which maps keys to shards. Immutable. Defaults to modulo. Java's Kafka producer uses murmur2."`
 }
 
 // TopicRequest is a request to create a durable stream with the defaults and semantics of a Kafka topic.
