@@ -262,10 +262,10 @@ func (e *engine) provision(hosts ...string) container {
 func (e *engine) exercise(ctl container, restart func()) {
 	await(e.t, "  healthy", e.argv(ctl, "cluster", "status")...)
 	await(e.t, "", e.argv(ctl, "stream", "create", "orders", "--shards=3", "--consistency=quorum")...)
-	await(e.t, "", e.argv(ctl, "pub", "orders", "from-native")...)
+	await(e.t, "", e.argv(ctl, "pub", "--protocol=native", "orders", "from-native")...)
 	await(e.t, "", append([]string{"sh", "-c", `echo from-kafka | "$@"`, "sh"}, e.argv(ctl, "produce", "orders")...)...)
 	restart()
 	await(e.t, "  healthy", e.argv(ctl, "cluster", "status")...)
-	await(e.t, "from-kafka", e.argv(ctl, "sub", "orders", "--exit")...)
+	await(e.t, "from-kafka", e.argv(ctl, "sub", "--protocol=native", "orders", "--exit")...)
 	await(e.t, "from-native", e.argv(ctl, "consume", "orders", "--exit")...)
 }

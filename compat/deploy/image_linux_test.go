@@ -136,7 +136,7 @@ func testKafkaEnvironments(t *testing.T) {
 				"--network=apps --network-alias="+c.host+" -p 127.0.0.1:"+c.hostPort+":"+c.hostPort)
 			exchangeRecords(t, "apps", c.host+":"+c.internalPort, "localhost:"+c.hostPort)
 			expectOutput(t, "outside", execFelixctl+"consume orders --exit")
-			expectOutput(t, "outside", execFelixctl+"sub orders --exit")
+			expectOutput(t, "outside", execFelixctl+"sub --protocol native orders --exit")
 			expectOutput(t, c.ignored, "podman logs felix 2>&1 | grep 'do not apply'")
 		})
 	}

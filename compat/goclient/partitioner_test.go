@@ -32,7 +32,7 @@ func TestDefaultProducersPutEachKeyInOneShard(t *testing.T) {
 			"java", "-cp", harness.KafkaJars() + "/*", "org.apache.kafka.tools.ConsoleProducer", "--topic", name,
 			"--bootstrap-server", shared.nodes[0].Addr(), "--property", "parse.key=true",
 		},
-		{felix + "ctl", "pub", name, "--key-delim", "\t", "--config", shared.devFile("felixctl.toml")},
+		{felix + "ctl", "pub", name, "--protocol=native", "--key-delim", "\t", "--config", shared.devFile("felixctl.toml")},
 		{felix + "ctl", "produce", name, "--key-delim", "\t", "-b", shared.nodes[0].Addr()},
 	} {
 		cmd := exec.CommandContext(ctx, args[0], args[1:]...)

@@ -123,13 +123,13 @@ func TestLoginWithIdentityProvider(t *testing.T) {
 	alice.fails("user ls", "requires permission tenant.manage")
 	admin.run("issuer revoke %s alice", issuer)
 	alice.fails("stream ls", "run felixctl login")
-	alice.fails("pub orders rejected", "run felixctl login")
+	alice.fails("pub --protocol native orders rejected", "run felixctl login")
 
 	oldKey := admin.run("key create")
 	admin.run("key activate %s", oldKey)
 	alice.login("--device", "alice", "logged in")
-	alice.run("pub orders first")
-	events := startWithOutput(t, alice.command("sub orders --from earliest"))
+	alice.run("pub --protocol native orders first")
+	events := startWithOutput(t, alice.command("sub --protocol native orders --from earliest"))
 	awaitMatch(t, events, "first")
 
 	// The login survives the loss of the provider, a new signing key and commands that race to refresh it.
@@ -143,7 +143,7 @@ func TestLoginWithIdentityProvider(t *testing.T) {
 		wg.Go(func() { alice.run("stream ls") })
 	}
 	wg.Wait()
-	alice.run("pub orders second")
+	alice.run("pub --protocol native orders second")
 	awaitMatch(t, events, "second")
 }
 

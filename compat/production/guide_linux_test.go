@@ -76,19 +76,19 @@ func (s *site) awaitSecret(credential string) {
 }
 
 func (s *site) expectLockedOut(credential string) {
-	s.expectRejected("felixctl pub orders x" + credential)
+	s.expectRejected("felixctl pub --protocol native orders x" + credential)
 	s.expectRejected("felixctl topic list" + credential)
 }
 
 func (s *site) checkLeastPrivilege(properties string) {
-	s.run("felixctl stream create payroll; felixctl pub orders from-native" + asShop)
+	s.run("felixctl stream create payroll; felixctl pub --protocol native orders from-native" + asShop)
 	s.run(`echo "` + strings.ReplaceAll(properties, "SECRET", "$(cat shop.secret)") + `" > kcat.conf`)
 	s.run("echo from-kcat | timeout 60 kcat -F kcat.conf -P -t orders")
-	for _, read := range []string{"timeout 60 kcat -F kcat.conf -C -t orders -e", "felixctl sub orders --exit" + asShop} {
+	for _, read := range []string{"timeout 60 kcat -F kcat.conf -C -t orders -e", "felixctl sub --protocol native orders --exit" + asShop} {
 		s.eventually(read + " > read; grep from-native read; grep from-kcat read")
 	}
 	for _, command := range []string{
-		"pub payroll x", "sub payroll --exit", "consume payroll --exit", "topic delete orders --yes", "user create x", "node ls",
+		"pub --protocol native payroll x", "sub --protocol native payroll --exit", "consume payroll --exit", "topic delete orders --yes", "user create x", "node ls",
 	} {
 		s.expectRejected("felixctl " + command + asShop)
 	}
@@ -119,7 +119,7 @@ func (s *site) expectStopped(workers []*worker) {
 	}
 	s.await(func() error {
 		before := total()
-		s.run("seq -f %g:x 30 | felixctl pub orders --key-delim :; felixctl consume orders --exit")
+		s.run("seq -f %g:x 30 | felixctl pub --protocol native orders --key-delim :; felixctl consume orders --exit")
 		if total() != before {
 			return errors.New("the revoked application is still working")
 		}

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"context"
 
 	"github.com/spf13/cobra"
 
@@ -74,4 +75,43 @@ func (a *App) pairControl(cmd *cobra.Command, server ServerKind, env environ, c 
 	case brokers == url && sameIdentity && control.HasCredential(auth.AudienceControlPlane):
 		a.Control = control
 	}
+}
+
+// Listeners returns the settings for each listener that a native command may use. At least one is not nil. As in
+// pairControl, two addresses belong to one cluster only if they have the same source.
+func (a *App) Listeners(cmd *cobra.Command) (kafka, native *App, err error) {
+	env, flagged := parseEnviron(a.Proc.Environ), cmd.Flags().Changed("brokers")
+	nativeSource := sourceOf(flagged, env["FELIX_BROKERS"], a.Context["brokers"])
+	kafkaSource := sourceOf(flagged, env["FELIX_KAFKA_BROKERS"]+env["FELIX_BROKERS"], a.Context["kafka_brokers"])
+	hasCredential := a.HasCredential(auth.AudienceBroker)
+	if hasCredential && nativeSource >= kafkaSource {
+		native = a
+	}
+	if nativeSource > kafkaSource {
+		return nil, a, nil
+	}
+	kafka = &App{Proc: a.Proc, Settings: a.Settings}
+	kafka.pairControl(cmd, KafkaServer, env, a.Context)
+	err = kafka.ApplyContext(cmd, KafkaServer, a.Context)
+	if err == nil && kafka.Tenant == "" && hasCredential && !a.isDevelopmentIdentity(cmd.Context()) {
+		// Without SASL the listener chooses the tenant, which may have another topic of the same name.
+		err = UsageErrorf("the Kafka listener would ignore your tenant and user: set kafka_security to use SASL")
+	}
+	if err != nil && native != nil {
+		return nil, native, nil
+	}
+	return kafka, native, err
+}
+
+func (a *App) isDevelopmentIdentity(ctx context.Context) bool {
+	tokens, err := a.TokenProvider(auth.AudienceBroker)
+	if err != nil || a.User != "" || a.LoginFile != "" {
+		return false
+	}
+	token, err := tokens.Token(ctx)
+	if err != nil {
+		return false
+	}
+	tenant, err := a.ResolveTenant(token)
+	return err == nil && tenant == DevelopmentTenant
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/http"
+	"strconv"
 	"strings"
 	"time"
 
@@ -25,6 +26,9 @@ func (n StreamName) Topic() string { return ids.TopicName(n.Namespace, n.Stream)
 
 // NotFound returns the error for a stream that does not exist.
 func (n StreamName) NotFound() error {
+	if _, err := strconv.Atoi(n.Namespace); err == nil {
+		return NotFoundErrorf("topic %q does not exist: -n selects a namespace; to limit records, use --count", n)
+	}
 	return NotFoundErrorf("topic %q does not exist: see felixctl topic list, "+
 		"or create it with felixctl topic create %[1]s", n)
 }
@@ -58,8 +62,8 @@ func (a *App) ResolveStream(ctx context.Context, name string) (StreamName, error
 		return n, err
 	}
 	literal := StreamName{Namespace: ids.DefaultNamespace, Stream: name}
-	if a.Control.probeStream(ctx, literal) == ExitOK {
-		if a.Control.probeStream(ctx, n) == ExitNotFound {
+	if _, err := a.Control.ProbeStream(ctx, literal); err == nil {
+		if _, err := a.Control.ProbeStream(ctx, n); err != nil && ExitStatusOf(err) == ExitNotFound {
 			return n, NotFoundErrorf("topic %q does not exist: did you mean the stream %s?", name, literal)
 		}
 		return n, UsageErrorf("%s is ambiguous: write %s/%s for the Kafka topic, or %s",
@@ -68,19 +72,16 @@ func (a *App) ResolveStream(ctx context.Context, name string) (StreamName, error
 	return n, nil
 }
 
-// probeStream returns the exit status of fetching a stream from the control API.
-func (a *App) probeStream(ctx context.Context, n StreamName) int {
+// ProbeStream fetches a stream from the control API, with a short timeout.
+func (a *App) ProbeStream(ctx context.Context, n StreamName) (*apitypes.Stream, error) {
 	c, err := a.NewControlClient()
 	if err != nil {
-		return ExitStatusOf(err)
+		return nil, err
 	}
 	defer c.Close()
 	ctx, cancel := context.WithTimeout(ctx, ambiguityTimeout)
 	defer cancel()
-	if _, err := c.Stream(ctx, n); err != nil {
-		return ExitStatusOf(err)
-	}
-	return ExitOK
+	return c.Stream(ctx, n)
 }
 
 // StreamPath returns the URL path of a stream.

@@ -48,6 +48,6 @@ func TestStreamWithoutTopicNameNeedsASlash(t *testing.T) {
 	run(cli.ExitOK, "topic list", "\na.b ", "\ndefault/a.b ")
 	run(cli.ExitOK, "produce a/b x")
 	run(cli.ExitOK, "pub default/a.b x")
-	run(cli.ExitUsage, "produce default/a.b x", "cannot name")
+	run(cli.ExitUsage, "produce default/a.b x --protocol kafka", "cannot name")
 	run(cli.ExitOK, "topic delete a/b default/a.b --yes")
 }

@@ -91,7 +91,7 @@ func TestNativeConnectionErrors(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			args := append([]string{"pub", "orders", "x", c}, tt.args...)
+			args := append([]string{"pub", "orders", "x", native, c}, tt.args...)
 			got := expectRun(t, tt.status, "", args, tt.want)
 			if strings.Contains(got.err, "secret") || got.out != "" {
 				t.Errorf("got %+v", got)
@@ -102,7 +102,7 @@ func TestNativeConnectionErrors(t *testing.T) {
 			wantErrorJSON(t, runCtl(t, "", nil, append(args, "--json")...), tt.status)
 		})
 	}
-	expectRun(t, cli.ExitUsage, "", []string{"sub", "orders"}, "no broker token", "data/dev/felixctl.toml")
+	expectRun(t, cli.ExitUsage, "", []string{"sub", "orders", native}, "no broker token", "data/dev/felixctl.toml")
 	expectRun(t, cli.ExitOK, "", []string{"sub", "orders", "--exit", "--token", reading, c})
 	expectRun(t, cli.ExitOK, "", []string{"sub", "orders", "--exit", "--transport", "tcp", c})
 	expectRun(t, cli.ExitRejected, "", []string{"inspect", "shard", "orders", "--token", reading, c}, "inspect shard")
@@ -115,9 +115,9 @@ func TestNativeUsageErrors(t *testing.T) {
 		args []string
 		want string
 	}{
-		"no_stream":       {[]string{"pub"}, "STREAM is missing: felixctl pub STREAM [MESSAGE]"},
+		"no_stream":       {[]string{"pub"}, "TOPIC is missing: felixctl produce TOPIC [MESSAGE]"},
 		"three_arguments": {[]string{"pub", "s", "a", "b"}, "unexpected argument"},
-		"bad_ack":         {[]string{"pub", "s", "m", "--ack", "some"}, "must be all or none"},
+		"bad_ack":         {[]string{"pub", "s", "m", "--ack", "some"}, "one of all, 1, 0"},
 		"idempotent_without_acks": {
 			[]string{"pub", "s", "m", "--ack", "none", "--idempotent"}, "--idempotent requires acknowledgements",
 		},
@@ -137,7 +137,6 @@ func TestNativeUsageErrors(t *testing.T) {
 		"bad_time":       {[]string{"sub", "s", "--from", "@noon"}, "invalid time"},
 		"negative_count": {[]string{"sub", "s", "--count", "-1"}, "must not be negative"},
 		"negative_shard": {[]string{"sub", "s", "--shard", "-1"}, "must not be negative"},
-		"keys":           {[]string{"sub", "s", "--format", "%k"}, "felixctl consume"},
 		"bad_format":     {[]string{"sub", "s", "--format", "%x"}, "unknown"},
 		"unknown_format": {[]string{"sub", "s", "--format", "yaml"}, "one of raw, offsets, json"},
 		"small_records":  {[]string{"bench", "ingest", "s", "--bytes", "3"}, "--bytes must be"},
@@ -165,8 +164,7 @@ func TestWrongListenerHint(t *testing.T) {
 	expectRun(t, cli.ExitUnreachable, "", []string{"topic", "list", "--brokers", s.Addrs().Native, c},
 		"that is the native listener", "the Kafka listener, at "+s.Addrs().Kafka)
 	expectRun(t, cli.ExitUnreachable, "",
-		[]string{"sub", "positions", "--brokers", s.Addrs().Kafka, "--timeout", "500ms", c},
+		[]string{"sub", "positions", native, "--brokers", s.Addrs().Kafka, "--timeout", "500ms", c},
 		"that is the Kafka listener", "the native listener, at "+s.Addrs().Native)
-	expectRun(t, cli.ExitNotFound, "", []string{"produce", "positions", "x", c}, "in-memory stream",
-		"felixctl pub and sub")
+	expectRun(t, cli.ExitUsage, "", []string{"produce", "positions", "x", "-z", "zstd", c}, "in-memory stream")
 }

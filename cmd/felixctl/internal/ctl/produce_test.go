@@ -137,7 +137,7 @@ func TestProduceAndConsume(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", []string{"produce", "pairs", "hello", "-k", "c", "-H", "h=x", b}, "1 record to pairs")
 	expectRun(t, cli.ExitOK, "", []string{"produce", "pairs", "--null", "-k", "d", b}, "1 record")
 	expectRun(t, cli.ExitOK, "two\nlines", []string{"produce", "pairs", "--whole", "--acks", "1", b}, "1 record")
-	expectRun(t, cli.ExitOK, "", []string{"produce", "acks0", "x", "--acks", "0", b}, "offset unknown")
+	expectRun(t, cli.ExitOK, "", []string{"produce", "acks0", "x", "--acks", "0", b}, "no offset")
 	expectRun(t, cli.ExitUsage, "nokey\n", []string{"produce", "pairs", "--key-delim", ":", b}, "nokey")
 
 	sum := decode[struct {

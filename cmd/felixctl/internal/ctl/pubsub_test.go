@@ -2,7 +2,6 @@ package ctl
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -14,58 +13,62 @@ import (
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/nativecmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
-// TestSubPrintsWaitingNotice checks that sub without --from prints a notice on a terminal that it skips existing
-// records.
-func TestSubPrintsWaitingNotice(t *testing.T) {
-	c, _ := startDevNode(t)
-	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "orders", c})
-	expectRun(t, cli.ExitOK, "", []string{"pub", "orders", "old", c})
-	ctx, interrupt := context.WithCancel(t.Context())
-	defer interrupt()
-	errs, out, status := newSyncBuffer(), newSyncBuffer(), make(chan int, 1)
-	go func() {
-		status <- Main(ctx, cli.Process{Args: []string{"sub", "orders", c}, Out: out, Err: errs, ErrTerminal: true})
-	}()
-	errs.wait(t, "waiting for new records; use --from earliest to read existing records\n")
-	expectRun(t, cli.ExitOK, "", []string{"pub", "orders", "new", c})
-	out.wait(t, "new\n")
-	interrupt()
-	if got := <-status; got != cli.ExitOK || out.String() != "new\n" {
-		t.Errorf("got status %d, %q", got, out)
+func TestProtocolsWriteTheSameRecords(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	run := runner(t, s.configFlag())
+	for _, name := range []string{"murmur2", "modulo", "jump_hash"} {
+		run(cli.ExitOK, "topic create -p 7 --routing "+name+" "+name)
+		s.Stop()
+		s.Restart()
+		run(cli.ExitOK, "topic describe -o json "+name, `"routing": "`+name)
+		for i, protocol := range []string{"kafka", "native"} {
+			run(cli.ExitOK, "produce --null -k anna -H h=x --protocol "+protocol+" "+name, fmt.Sprint("offset ", i))
+		}
+		for _, protocol := range []string{"kafka", "native"} {
+			run(cli.ExitOK, "consume -e --format %k,%S,%h; --protocol "+protocol+" "+name, "anna,-1,h=x;anna,-1,h=x;")
+		}
 	}
+	run(cli.ExitOK, "queue poll modulo workers", "anna", "h=x")
+	run(cli.ExitOK, "consume modulo -e -b "+s.Addrs().Native)
+	run(cli.ExitUsage, "consume modulo -g g --until latest", "requires Kafka")
+	run(cli.ExitNotFound, "consume modulo -n 5", "--count")
 }
+
+const native = "--protocol=native"
 
 func TestPubAndSub(t *testing.T) {
 	t.Parallel()
 	c, dev := startDevNode(t)
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "orders", "--shards", "3", c})
-	expectRun(t, cli.ExitOK, "", []string{"pub", "orders", "hello", c}, "1 record to orders", "shard 0: offset 0")
-	expectRun(t, cli.ExitOK, "a:1\nb:2\na:3\n", []string{"pub", "orders", "--key-delim", ":", c}, "3 records to orders")
-	expectRun(t, cli.ExitUsage, "nokey\n", []string{"pub", "orders", "--key-delim", ":", c}, "nokey")
+	expectRun(t, cli.ExitOK, "", []string{"pub", "orders", native, "hello", "-p0", c}, "1 record to orders", "partition 0: offset 0")
+	expectRun(t, cli.ExitOK, "a:1\nb:2\na:3\n", []string{"pub", "orders", native, "--key-delim", ":", c}, "3 records to orders")
+	expectRun(t, cli.ExitUsage, "nokey\n", []string{"pub", "orders", native, "--key-delim", ":", c}, "nokey")
 	file := filepath.Join(dev, "lines")
 	if err := os.WriteFile(file, []byte("two\nlines"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	expectRun(t, cli.ExitOK, "", []string{"pub", "orders", "--file", file, "--whole", "--idempotent=false", c},
+	expectRun(t, cli.ExitOK, "", []string{"pub", "orders", native, "--file", file, "--whole", "--idempotent=false", c},
 		"1 record")
-	expectRun(t, cli.ExitOK, "", []string{"pub", "orders", "--file", file, "--key", "k", c}, "2 records")
-	expectRun(t, cli.ExitNotFound, "", []string{"pub", "none", "x", c}, "felixctl topic create")
-	expectRun(t, cli.ExitUsage, "", []string{"pub", "orders", "--file", file + "2", c}, "--file")
+	expectRun(t, cli.ExitOK, "", []string{"pub", "orders", native, "--file", file, "--key", "k", c}, "2 records")
+	expectRun(t, cli.ExitNotFound, "", []string{"pub", "none", native, "x", c}, "felixctl topic create")
+	expectRun(t, cli.ExitUsage, "", []string{"pub", "orders", native, "--file", file + "2", c}, "--file")
 
 	sum := decode[struct {
 		Stream    string `json:"topic"`
 		Published int
-		Offsets   []nativecmd.PublishedRange
-	}](t, expectRun(t, cli.ExitOK, "", []string{"pub", "orders", "x", "--count", "5", "--json", c}))
+		Offsets   []recordio.PublishedRange
+	}](t, expectRun(t, cli.ExitOK, "", []string{"pub", "orders", native, "x", "-p0", "--count", "5", "--json", c}))
 	if sum.Stream != "orders" || sum.Published != 5 || len(sum.Offsets) != 1 || sum.Offsets[0].Records != 5 ||
 		*sum.Offsets[0].Last-*sum.Offsets[0].First != 4 {
 		t.Errorf("got %+v", sum)
 	}
 
-	all := expectRun(t, cli.ExitOK, "", []string{"sub", "orders", "--exit", c}).out
+	all := expectRun(t, cli.ExitOK, "", []string{"sub", "orders", native, "--exit", c}).out
 	for line, n := range map[string]int{"hello\n": 1, "1\n": 1, "2\n": 1, "3\n": 1, "two\nlines\n": 2, "x\n": 5} {
 		if got := strings.Count(all, line); got != n {
 			t.Errorf("got %d of %q in %q", got, line, all)
@@ -75,10 +78,10 @@ func TestPubAndSub(t *testing.T) {
 		t.Error("records with the same key were reordered")
 	}
 	for _, exit := range []string{"--exit=true", "--exit=false"} {
-		expectRun(t, cli.ExitRejected, "", []string{"sub", "orders", "--from", "999999999", "--shard", "0", exit, c},
+		expectRun(t, cli.ExitRejected, "", []string{"sub", "orders", native, "--from", "999999999", "--shard", "0", exit, c},
 			"offset 999999999", "--from latest")
 	}
-	expectRun(t, cli.ExitOK, "", []string{"sub", "orders", "--exit", "--grep", "hel", "--format", "offsets", c},
+	expectRun(t, cli.ExitOK, "", []string{"sub", "orders", native, "--exit", "--grep", "hel", "--format", "offsets", c},
 		"0:0\thello\n", "1 of 12 records matched")
 	for name, tt := range map[string]struct {
 		args []string
@@ -95,37 +98,37 @@ func TestPubAndSub(t *testing.T) {
 		"before": {[]string{"--from", "earliest", "--until", "@2001-01-01"}, ""},
 		"now":    {[]string{"--from", "@2001-01-01", "--until", "latest", "--shard", "0", "--count", "1"}, "hello\n"},
 	} {
-		if got := expectRun(t, cli.ExitOK, "", append([]string{"sub", "orders", c}, tt.args...)).out; got != tt.want {
+		if got := expectRun(t, cli.ExitOK, "", append([]string{"sub", "orders", native, c}, tt.args...)).out; got != tt.want {
 			t.Errorf("%s: got %q, want %q", name, got, tt.want)
 		}
 	}
 	// --exit stops at the current end even if --until is in the future.
-	soon := startCommand(t, strings.NewReader(""), "sub", "orders", "--exit", "--shard", "0", "--until", "@2101-01-01",
+	soon := startCommand(t, strings.NewReader(""), "sub", "orders", native, "--exit", "--shard", "0", "--until", "@2101-01-01",
 		"--grep", "hello", c)
 	soon.wait(cli.ExitOK)
 	if got := soon.out.String(); got != "hello\n" {
 		t.Errorf("--exit with a future --until: got %q", got)
 	}
-	var event nativecmd.EventJSON
+	var event recordio.RecordJSON
 	line := expectRun(t, cli.ExitOK, "",
-		[]string{"sub", "orders", "-e", "--shard", "0", "--count", "1", "-o", "json", c}).out
-	if err := json.Unmarshal([]byte(line), &event); err != nil || *event.Payload != "hello" || *event.Offset != 0 ||
+		[]string{"sub", "orders", native, "-e", "--shard", "0", "--count", "1", "-o", "json", c}).out
+	if err := json.Unmarshal([]byte(line), &event); err != nil || *event.Value != "hello" || *event.Offset != 0 ||
 		event.Timestamp == nil || strings.Count(line, "\n") != 1 {
 		t.Errorf("got %q, %v", line, err)
 	}
-	expectRun(t, cli.ExitOK, "\xff\x00", []string{"pub", "orders", "--whole", c})
-	expectRun(t, cli.ExitOK, "", []string{"sub", "orders", "--from", "-1", "--shard", "0", "-e", "--json", c},
+	expectRun(t, cli.ExitOK, "\xff\x00", []string{"pub", "orders", native, "--whole", "-p0", c})
+	expectRun(t, cli.ExitOK, "", []string{"sub", "orders", native, "--from", "-1", "--shard", "0", "-e", "--json", c},
 		`"value_base64":"/wA="`)
 
-	expectRun(t, cli.ExitNotFound, "", []string{"sub", "none", c},
+	expectRun(t, cli.ExitNotFound, "", []string{"sub", "none", native, c},
 		"felixctl: topic \"none\" does not exist: see felixctl topic list, "+
 			"or create it with felixctl topic create none\n")
-	expectRun(t, cli.ExitNotFound, "", []string{"pub", "none", "x", "-n", "shop", c},
+	expectRun(t, cli.ExitNotFound, "", []string{"pub", "none", native, "x", "-n", "shop", c},
 		"does not exist",
 		"felixctl topic create shop.none")
-	expectRun(t, cli.ExitNotFound, "", []string{"sub", "orders", "--shard", "7", c}, "no shard 7 (shard count: 3)")
-	expectRun(t, cli.ExitUsage, "", []string{"sub", "orders", "--from", "0", c}, "select one with --shard")
-	expectRun(t, cli.ExitRejected, "", []string{"sub", "orders", "--from", "999", "--shard", "0", c},
+	expectRun(t, cli.ExitNotFound, "", []string{"sub", "orders", native, "--shard", "7", c}, "no shard 7 (shard count: 3)")
+	expectRun(t, cli.ExitUsage, "", []string{"sub", "orders", native, "--from", "0", c}, "select one with --shard")
+	expectRun(t, cli.ExitRejected, "", []string{"sub", "orders", native, "--from", "999", "--shard", "0", c},
 		"offset 999 is out of range", "--from latest")
 	expectRun(t, cli.ExitOK, "", []string{"__complete", "sub", c, "or"}, "orders\n")
 	expectRun(t, cli.ExitOK, "", []string{"__complete", "pub", c, ""}, "orders\n")
@@ -137,7 +140,7 @@ func TestStreamInMemory(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "mem", "--durable=false", c})
 	expectRun(t, cli.ExitOK, "", []string{"pub", "mem", "x", c}, "no offset: in-memory streams have no offsets")
 	expectRun(t, cli.ExitOK, "", []string{"pub", "mem", "y", "--ack", "none", "--json", c}, `"first_offset": null`,
-		`"without_offset": 1`, "--ack none")
+		`"without_offset": 1`, "--acks 0")
 	expectRun(t, cli.ExitOK, "", []string{"sub", "mem", "--from", "earliest", "--count", "1", "--json", c},
 		`"offset":null,"timestamp":null`)
 	expectRun(t, cli.ExitOK, "",
@@ -163,17 +166,17 @@ func TestSubFollows(t *testing.T) {
 	t.Parallel()
 	c, _ := startDevNode(t)
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "live", c})
-	expectRun(t, cli.ExitOK, "", []string{"pub", "live", "old", c})
+	expectRun(t, cli.ExitOK, "", []string{"pub", "live", native, "old", c})
 	nothing := strings.NewReader("")
-	counted, endless := startCommand(t, nothing, "sub", "live", "--count", "2", c),
-		startCommand(t, nothing, "sub", "live", c)
+	counted, endless := startCommand(t, nothing, "sub", "live", native, "--from=latest", "--count", "2", c),
+		startCommand(t, nothing, "sub", "live", native, "--from=latest", c)
 	testutil.Eventually(t, "two subscriptions", func() bool { return len(listSubscriptions(t, c)) == 2 })
 	expectRun(t, cli.ExitOK, "", []string{"inspect", "subs", c}, "live/0", "p:developer", "BEHIND")
 	expectRun(t, cli.ExitOK, "", []string{"inspect", "subs", "live", "--shard", "0", c}, "live/0")
 	if got := decode[[]nativecmd.BrokerSubs](t, expectRun(t, cli.ExitOK, "", []string{"inspect", "subs", "--dropping", "--json", c})); len(got[0].Subscriptions) != 0 {
 		t.Errorf("got %+v", got)
 	}
-	expectRun(t, cli.ExitOK, "one\ntwo\nthree\n", []string{"pub", "live", c})
+	expectRun(t, cli.ExitOK, "one\ntwo\nthree\n", []string{"pub", "live", native, c})
 	counted.wait(cli.ExitOK)
 	endless.out.wait(t, "three\n")
 	endless.interrupt()
@@ -182,16 +185,16 @@ func TestSubFollows(t *testing.T) {
 		endless.err.String() != "" {
 		t.Errorf("got %q, %q, %q", counted.out, endless.out, endless.err)
 	}
-	unfinished := startCommand(t, nothing, "sub", "live", "--from", "earliest", "--count", "100", c)
+	unfinished := startCommand(t, nothing, "sub", "live", native, "--from", "earliest", "--count", "100", c)
 	unfinished.out.wait(t, "old\none\ntwo\nthree\n")
 	unfinished.interrupt()
 	unfinished.wait(cli.ExitInterrupted, "4 records read")
 	until := fmt.Sprintf("@%d", time.Now().Add(2*time.Second).UnixMilli())
-	if got := expectRun(t, cli.ExitOK, "", []string{"sub", "live", "--from", "earliest", "--until", until, c}).out; got != "old\none\ntwo\nthree\n" {
+	if got := expectRun(t, cli.ExitOK, "", []string{"sub", "live", native, "--from", "earliest", "--until", until, c}).out; got != "old\none\ntwo\nthree\n" {
 		t.Errorf("got %q", got)
 	}
 	var errs bytes.Buffer
-	args := []string{"sub", "live", "--from", "earliest", c}
+	args := []string{"sub", "live", native, "--from", "earliest", c}
 	if status := Main(t.Context(), cli.Process{Args: args, Out: &brokenPipeWriter{}, Err: &errs}); status != cli.ExitOK || errs.Len() > 0 {
 		t.Errorf("closed output: got status %d, %q, want a silent exit", status, errs.String())
 	}
@@ -204,12 +207,12 @@ func TestPubInterrupted(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "orders", c})
 	in, feed := io.Pipe()
 	defer func() { _ = feed.Close() }()
-	pub := startCommand(t, in, "pub", "orders", c)
+	pub := startCommand(t, in, "pub", "orders", native, c)
 	if _, err := feed.Write([]byte("one\n")); err != nil {
 		t.Fatal(err)
 	}
 	testutil.Eventually(t, "the record is stored", func() bool {
-		return expectRun(t, cli.ExitOK, "", []string{"sub", "orders", "--exit", c}).out == "one\n"
+		return expectRun(t, cli.ExitOK, "", []string{"sub", "orders", native, "--exit", c}).out == "one\n"
 	})
 	pub.interrupt()
 	pub.wait(cli.ExitInterrupted, "1 record acknowledged")
@@ -222,14 +225,14 @@ func TestSubResumesAfterRestart(t *testing.T) {
 	s := newServer(t)
 	config := s.configFlag()
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "orders", config})
-	expectRun(t, cli.ExitOK, "", []string{"pub", "orders", "one", config})
-	c := startCommand(t, strings.NewReader(""), "sub", "orders", "--from", "earliest", config)
+	expectRun(t, cli.ExitOK, "", []string{"pub", "orders", native, "one", config})
+	c := startCommand(t, strings.NewReader(""), "sub", "orders", native, "--from", "earliest", config)
 	c.out.wait(t, "one\n")
 	s.Stop()
 	c.err.wait(t, "the server at "+s.Addrs().Native+" is unreachable")
 	s.Restart()
 	c.err.wait(t, "reconnected to the server")
-	expectRun(t, cli.ExitOK, "", []string{"pub", "orders", "two", "--timeout", "60s", config})
+	expectRun(t, cli.ExitOK, "", []string{"pub", "orders", native, "two", "--timeout", "60s", config})
 	c.out.wait(t, "two\n")
 	c.interrupt()
 	c.wait(cli.ExitOK)
@@ -243,7 +246,7 @@ func TestPubReportsOutage(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "orders", config})
 	in, feed := io.Pipe()
 	defer func() { _ = feed.Close() }()
-	c := startCommand(t, in, "pub", "orders", "--timeout", "3s", config)
+	c := startCommand(t, in, "pub", "orders", native, "--timeout", "3s", config)
 	write := func(line string) {
 		t.Helper()
 		if _, err := io.WriteString(feed, line); err != nil {
@@ -252,7 +255,7 @@ func TestPubReportsOutage(t *testing.T) {
 	}
 	write("one\n")
 	testutil.Eventually(t, "the record is stored", func() bool {
-		return expectRun(t, cli.ExitOK, "", []string{"sub", "orders", "--exit", config}).out == "one\n"
+		return expectRun(t, cli.ExitOK, "", []string{"sub", "orders", native, "--exit", config}).out == "one\n"
 	})
 	s.Stop()
 	c.err.wait(t, "the server at "+s.Addrs().Native+" is unreachable")

@@ -41,7 +41,7 @@ func TestQuotasApplyAcrossTheCluster(t *testing.T) {
 	await(cli.ExitOK, "quota set default --cache-bytes 100", "")
 	await(cli.ExitOK, "quota ls", cli.FormatBytes(105)+" of "+cli.FormatBytes(100)+" (full)")
 
-	await(cli.ExitRejected, "pub small x", "tenant default has reached its storage_bytes quota")
+	await(cli.ExitRejected, "pub small x --protocol native", "tenant default has reached its storage_bytes quota")
 	await(cli.ExitRejected, "produce small", "quota")
 	testutil.EventuallyWithin(t, time.Minute, "the cache is full", func() bool {
 		await(cli.ExitOK, "cache put prices b 1", "")
@@ -53,7 +53,7 @@ func TestQuotasApplyAcrossTheCluster(t *testing.T) {
 
 	await(cli.ExitOK, "stream rm large --yes", "")
 	await(cli.ExitOK, "cache del prices a", "")
-	await(cli.ExitOK, "pub small x", "")
+	await(cli.ExitOK, "pub small x --protocol native", "")
 	await(cli.ExitOK, "produce small", "")
 	await(cli.ExitOK, "cache put prices b 22", "")
 	await(cli.ExitOK, "quota rm default", "")

@@ -11,6 +11,7 @@ import (
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/kafkacmd"
 	"github.com/felixlog/felix/cmd/felixctl/internal/nativecmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
 )
 
 // app adds this package's commands to the shared CLI state.
@@ -48,6 +49,7 @@ func (a *app) root() *cobra.Command {
   Admin commands    --controlplane-url and --controlplane-token-file
   Kafka commands    --brokers, plus --tenant and --token-file if the listener requires SASL
 
+produce and consume work with either the native or the Kafka listener.
 Instead of tokens, --user and --secret-file work for all commands.
 Flags override environment variables, which override the saved context (see felixctl context add).
 Without a context, felixctl uses your development node if it runs on the default ports.
@@ -70,6 +72,10 @@ Exit status: 0 success, 1 other failure, 2 invalid arguments or settings, 3 serv
 	)
 	root.SetHelpCommandGroupID(string(cli.NoServer))
 	root.AddCommand(kafkacmd.Commands(a.App)...)
+	records := &recordio.Commands{
+		App: a.App, Kafka: kafkacmd.Protocol{}, Native: nativecmd.Protocol{}, Complete: kafkacmd.CompleteTopic(a.App),
+	}
+	root.AddCommand(records.List()...)
 	root.AddCommand(admincmd.Commands(a.App)...)
 	root.AddCommand(cli.ForServer(cli.ControlServer, a.loginCommand())...)
 	root.AddCommand(nativecmd.Commands(a.App)...)

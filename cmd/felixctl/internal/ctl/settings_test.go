@@ -115,7 +115,7 @@ func TestSettingPrecedence(t *testing.T) {
 			},
 		},
 		{
-			"kafka_context", nil, []string{"consume", "s"}, cli.Settings{
+			"kafka_context", nil, []string{"group", "describe", "s"}, cli.Settings{
 				Brokers: "ctx:2", Namespace: "ctx-ns", ControlURL: "http://ctx", ControlToken: "ctx-token",
 			},
 		},
@@ -134,7 +134,7 @@ func TestSettingPrecedence(t *testing.T) {
 		{
 			"kafka_environment",
 			[]string{"FELIX_BROKERS=env:1", "FELIX_KAFKA_BROKERS=env:2"},
-			[]string{"consume", "s"},
+			[]string{"group", "describe", "s"},
 			cli.Settings{Brokers: "env:2", Namespace: "ctx-ns", ControlURL: "http://ctx", ControlToken: "ctx-token"},
 		},
 		{

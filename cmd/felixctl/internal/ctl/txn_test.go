@@ -61,7 +61,7 @@ func TestSubFromLastCountsRecordsAndNotOffsets(t *testing.T) {
 		}
 	}
 	sub := func(from, stop string) string {
-		return expectRun(t, cli.ExitOK, "", []string{"sub", "payments", "--from", from, stop, s.configFlag()}).out
+		return expectRun(t, cli.ExitOK, "", []string{"sub", "payments", native, "--from", from, stop, s.configFlag()}).out
 	}
 	testutil.Eventually(t, "the last commit", func() bool { return sub("earliest", "--exit") == "a\nb\nc\nd\n" })
 	for from, want := range map[string]string{"-1": "d\n", "-3": "b\nc\nd\n", "-5": "a\nb\nc\nd\n"} {

@@ -24,9 +24,12 @@ type app struct{ *cli.App }
 // Commands returns the commands that use the Kafka protocol.
 func Commands(shared *cli.App) []*cobra.Command {
 	a := &app{shared}
-	withTopics := a.WithNamespaceFlag(a.topicCommand(), a.groupCommand(), a.produceCommand(), a.consumeCommand())
+	withTopics := a.WithNamespaceFlag(a.topicCommand(), a.groupCommand())
 	return cli.ForServer(cli.KafkaServer, append(withTopics, a.txnCommand())...)
 }
+
+// CompleteTopic returns the shell completion of a topic name.
+func CompleteTopic(a *cli.App) cobra.CompletionFunc { return (&app{a}).completeTopic }
 
 // connect creates a Kafka client and checks that a broker responds within --timeout. The caller must close the client.
 func (a *app) connect(ctx context.Context, extra ...kgo.Opt) (*kafka.Client, error) {
@@ -84,6 +87,13 @@ func (a *app) completeKafka(
 ) ([]string, cobra.ShellCompDirective) {
 	if a.ResolveSettings(cmd) != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+	if cli.ServerOf(cmd) == cli.NativeServer { // produce and consume
+		settings, _, err := a.Listeners(cmd)
+		if err != nil || settings == nil {
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+		a = &app{settings}
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), a.Timeout)
 	defer cancel()

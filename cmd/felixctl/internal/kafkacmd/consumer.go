@@ -1,8 +1,6 @@
 package kafkacmd
 
 import (
-	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -24,17 +22,15 @@ import (
 // consumer holds the state of one consume command.
 type consumer struct {
 	app     *app
-	flags   *consumeFlags
+	flags   *recordio.Printer
 	client  *kafka.Client
 	monitor *recordio.ConnMonitor
 	topic   string
-	print   recordio.Formatter
 	member  membership
 
-	ends          map[int32]int64 // with --exit, the end offset of each unfinished partition
-	next          map[int32]int64 // next offset to read, by partition
-	leaders       map[int32]int32 // leader broker ID, by partition
-	read, printed int64
+	ends    map[int32]int64 // with --exit, the end offset of each unfinished partition
+	next    map[int32]int64 // next offset to read, by partition
+	leaders map[int32]int32 // leader broker ID, by partition
 
 	lastRecordTime time.Time     // when records last arrived, or when reading started
 	fetchBaseline  map[int32]int // fetch counts per broker at the last record or error
@@ -45,6 +41,17 @@ type consumer struct {
 	// skipped is set if records arrived after markProgress. The client does not deliver those that were aborted.
 	skipped atomic.Bool
 }
+
+// NewReader implements recordio.Protocol.
+func (Protocol) NewReader(ctx context.Context, t recordio.Target, f *recordio.Printer) (recordio.Reader, error) {
+	r := &consumer{
+		app: &app{t.App}, flags: f, topic: t.Name.Topic(), monitor: t.Monitor,
+		ends: map[int32]int64{}, next: map[int32]int64{}, leaders: map[int32]int32{},
+	}
+	return r, r.start(ctx, f.From)
+}
+
+func (r *consumer) Close() { r.client.CloseAllowingRebalance() }
 
 // OnFetchBatchRead implements kgo.HookFetchBatchRead.
 func (r *consumer) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _ int32, m kgo.FetchBatchMetrics) {
@@ -68,11 +75,11 @@ func (r *consumer) start(ctx context.Context, from logpos.Position) error {
 		return err
 	}
 	isolation := kgo.ReadUncommitted()
-	if r.flags.isolation == readCommitted {
+	if r.flags.Isolation == recordio.ReadCommitted {
 		isolation = kgo.ReadCommitted()
 	}
 	opts := []kgo.Opt{kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{r.topic: offsets})}
-	if r.flags.group != "" && !r.done() {
+	if r.flags.Group != "" && !r.done() {
 		opts = r.groupOptions()
 	}
 	r.client, err = r.app.connect(setup, append(opts, kgo.KeepControlRecords(), kgo.KeepRetryableFetchErrors(),
@@ -87,7 +94,7 @@ func (r *consumer) plan(ctx context.Context, c *kafka.Client, from logpos.Positi
 	if err != nil {
 		return nil, err
 	}
-	ranges, err := selectRanges(ctx, c, details[r.topic], r.flags.partitions)
+	ranges, err := selectRanges(ctx, c, details[r.topic], r.flags.Partitions)
 	if err != nil {
 		return nil, err
 	}
@@ -96,7 +103,7 @@ func (r *consumer) plan(ctx context.Context, c *kafka.Client, from logpos.Positi
 	if err != nil {
 		return nil, err
 	}
-	if r.flags.group != "" {
+	if r.flags.Group != "" {
 		if err := r.resumeFromCommitted(ctx, c, starts, ranges); err != nil {
 			return nil, err
 		}
@@ -104,7 +111,7 @@ func (r *consumer) plan(ctx context.Context, c *kafka.Client, from logpos.Positi
 	offsets := map[int32]kgo.Offset{}
 	for p, at := range starts {
 		end := ranges[kafka.Partition{Topic: r.topic, Index: p}].End
-		if r.flags.exit && at >= end {
+		if r.flags.Exit && at >= end {
 			continue // already at the end
 		}
 		offsets[p] = kgo.NewOffset().At(at)
@@ -119,7 +126,7 @@ func (r *consumer) plan(ctx context.Context, c *kafka.Client, from logpos.Positi
 func (r *consumer) stopAtOpenTransactions(
 	ctx context.Context, c *kafka.Client, ranges map[kafka.Partition]kafka.LogRange,
 ) {
-	if r.flags.isolation != readCommitted {
+	if r.flags.Isolation != recordio.ReadCommitted {
 		return
 	}
 	stable, _ := c.Admin.ListCommittedOffsets(ctx, r.topic)
@@ -132,14 +139,13 @@ func (r *consumer) stopAtOpenTransactions(
 	}
 }
 
-// run polls and prints records until --count or --exit is satisfied, ctx is canceled or a fatal error occurs.
-func (r *consumer) run(ctx context.Context) error {
-	out := bufio.NewWriterSize(r.app.Proc.Out, 64<<10)
+// Run polls and prints records until --count or --exit is satisfied, ctx is canceled or a fatal error occurs.
+func (r *consumer) Run(ctx context.Context) error {
 	r.markProgress()
 	for !r.done() {
 		fetches := r.poll(ctx)
 		// Print the records first, because they precede any error in the same response.
-		if err := r.printAll(ctx, fetches, out); err != nil {
+		if err := r.printAll(ctx, fetches); err != nil {
 			return err
 		}
 		if err := ctx.Err(); err != nil {
@@ -149,10 +155,10 @@ func (r *consumer) run(ctx context.Context) error {
 			return err
 		}
 		r.client.AllowRebalance()
-		if r.flags.exit && r.flags.group != "" {
+		if r.flags.Exit && r.flags.Group != "" {
 			r.followAssignment()
 		}
-		if r.flags.exit && !r.done() {
+		if r.flags.Exit && !r.done() {
 			if err := r.checkIdle(ctx); err != nil {
 				return err
 			}
@@ -167,29 +173,26 @@ func (r *consumer) poll(ctx context.Context) kgo.Fetches {
 	return r.client.PollFetches(wait)
 }
 
-func (r *consumer) printAll(ctx context.Context, fetches kgo.Fetches, out *bufio.Writer) error {
-	var line []byte
+func (r *consumer) printAll(ctx context.Context, fetches kgo.Fetches) error {
 	var consumed []*kgo.Record // includes transaction markers, so that the group's lag reaches zero
 	for it := fetches.RecordIter(); !it.Done() && !r.done(); {
 		rec := it.Next()
 		r.next[rec.Partition] = rec.Offset + 1
-		if r.flags.group != "" && r.inRange(rec) {
+		if r.flags.Group != "" && r.inRange(rec) {
 			consumed = append(consumed, rec)
 		}
-		if !r.accept(rec) {
+		if !r.inRange(rec) || rec.Attrs.IsControl() {
 			continue
 		}
-		line = r.print(line[:0], rec)
-		if _, err := out.Write(line); err != nil {
+		if err := r.flags.Print(rec); err != nil {
 			return err
 		}
-		r.printed++
 	}
-	if err := out.Flush(); err != nil {
+	if err := r.flags.Out.Flush(); err != nil {
 		return err
 	}
 	if err := r.commit(ctx, consumed); err != nil {
-		if r.flags.exit || r.flags.count > 0 {
+		if r.flags.Exit || r.flags.Count > 0 {
 			return err
 		}
 		r.app.Warnf("%v: the group may receive these records again", err)
@@ -198,7 +201,7 @@ func (r *consumer) printAll(ctx context.Context, fetches kgo.Fetches, out *bufio
 		r.markProgress() // after the flush, so that slow output does not count toward --timeout
 	}
 	for p, end := range r.ends {
-		if r.flags.exit && r.next[p] >= end {
+		if r.flags.Exit && r.next[p] >= end {
 			delete(r.ends, p)
 		}
 	}
@@ -220,8 +223,8 @@ func (r *consumer) handleFetchErrors(ctx context.Context, fetches kgo.Fetches) e
 		}
 		where := fmt.Sprintf("read %s partition %d at offset %d", r.topic, e.Partition, r.next[e.Partition])
 		if _, ok := errors.AsType[*kgo.ErrGroupSession](e.Err); ok {
-			where = "consume as group " + r.flags.group
-		} else if _, unfinished := r.ends[e.Partition]; r.flags.exit && !unfinished {
+			where = "consume as group " + r.flags.Group
+		} else if _, unfinished := r.ends[e.Partition]; r.flags.Exit && !unfinished {
 			continue // this partition is finished
 		}
 		if !isTransient(e.Err) {
@@ -342,24 +345,10 @@ func (r *consumer) verifyEndOffsets(ctx context.Context) error {
 
 // inRange reports whether rec precedes the offset at which --exit stops.
 func (r *consumer) inRange(rec *kgo.Record) bool {
-	return !r.flags.exit || rec.Offset < r.ends[rec.Partition]
-}
-
-// accept reports whether rec should be printed. It counts every in-range data record as read, even if --key or --grep
-// filters it out.
-func (r *consumer) accept(rec *kgo.Record) bool {
-	if !r.inRange(rec) || rec.Attrs.IsControl() {
-		return false
-	}
-	r.read++
-	if r.flags.hasKey && (rec.Key == nil || string(rec.Key) != r.flags.key) {
-		return false
-	}
-	text := []byte(r.flags.grep)
-	return len(text) == 0 || bytes.Contains(rec.Value, text) || bytes.Contains(rec.Key, text)
+	return !r.flags.Exit || rec.Offset < r.ends[rec.Partition]
 }
 
 // done reports whether --count or --exit is satisfied.
 func (r *consumer) done() bool {
-	return r.flags.count > 0 && r.printed >= r.flags.count || r.flags.exit && len(r.ends) == 0
+	return r.flags.Done() || r.flags.Exit && len(r.ends) == 0
 }

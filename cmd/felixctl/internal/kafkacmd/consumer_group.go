@@ -24,9 +24,9 @@ type membership struct {
 func (r *consumer) resumeFromCommitted(
 	ctx context.Context, c *kafka.Client, starts map[int32]int64, ranges map[kafka.Partition]kafka.LogRange,
 ) error {
-	committed, err := c.Admin.FetchOffsets(ctx, r.flags.group)
+	committed, err := c.Admin.FetchOffsets(ctx, r.flags.Group)
 	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
-		return kafka.Wrap("read the offsets of group "+r.flags.group, err, "")
+		return kafka.Wrap("read the offsets of group "+r.flags.Group, err, "")
 	}
 	var skipped kadm.Offsets
 	for key, s := range ranges {
@@ -39,7 +39,7 @@ func (r *consumer) resumeFromCommitted(
 	// Without a commit, the next run would start at the new end and miss the records in between. It fails if the group
 	// has members, which then read those records.
 	if len(skipped) > 0 {
-		_, _ = c.Admin.CommitOffsets(ctx, r.flags.group, skipped)
+		_, _ = c.Admin.CommitOffsets(ctx, r.flags.Group, skipped)
 	}
 	r.member.starts = starts
 	return nil
@@ -48,13 +48,13 @@ func (r *consumer) resumeFromCommitted(
 // groupOptions returns the client options for joining the group.
 func (r *consumer) groupOptions() []kgo.Opt {
 	balancers := []kgo.GroupBalancer{kgo.RangeBalancer(), kgo.RoundRobinBalancer(), kgo.StickyBalancer()}
-	if !r.flags.exit { // --exit needs its whole assignment at once, which a cooperative rebalance does not provide
+	if !r.flags.Exit { // --exit needs its whole assignment at once, which a cooperative rebalance does not provide
 		balancers = append(balancers, kgo.CooperativeStickyBalancer())
 	}
 	revoke := func(context.Context, *kgo.Client, map[string][]int32) { r.member.assigned.Store(nil) }
 	type offsets = map[string]map[int32]kgo.Offset
 	return []kgo.Opt{
-		kgo.ConsumerGroup(r.flags.group), kgo.ConsumeTopics(r.topic), kgo.Balancers(balancers...),
+		kgo.ConsumerGroup(r.flags.Group), kgo.ConsumeTopics(r.topic), kgo.Balancers(balancers...),
 		kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
 		kgo.OnPartitionsRevoked(revoke), kgo.OnPartitionsLost(revoke),
 		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, assigned map[string][]int32) {
@@ -78,7 +78,7 @@ func (r *consumer) commit(ctx context.Context, printed []*kgo.Record) error {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.app.Timeout)
 	defer cancel()
-	return kafka.Wrap("commit the offsets of group "+r.flags.group, r.client.CommitRecords(ctx, printed...), "")
+	return kafka.Wrap("commit the offsets of group "+r.flags.Group, r.client.CommitRecords(ctx, printed...), "")
 }
 
 // followAssignment keeps --exit from waiting for the partitions of other members, and from timing out in a rebalance.

@@ -1,6 +1,7 @@
 package kafkacmd
 
 import (
+	"bufio"
 	"io"
 	"strings"
 	"testing"
@@ -30,9 +31,11 @@ func newTestConsumer(t *testing.T, at, end int64) *consumer {
 		},
 	}
 	r := &consumer{
-		app: a, flags: &consumeFlags{exit: true}, topic: "orders", monitor: recordio.NewConnMonitor(a.App),
-		print: func(dst []byte, _ *kgo.Record) []byte { return dst },
-		ends:  map[int32]int64{0: end}, next: map[int32]int64{0: at}, leaders: map[int32]int32{},
+		app: a, topic: "orders", monitor: recordio.NewConnMonitor(a.App),
+		flags: &recordio.Printer{
+			Exit: true, Out: bufio.NewWriter(io.Discard), Format: func(dst []byte, _ *kgo.Record) []byte { return dst },
+		},
+		ends: map[int32]int64{0: end}, next: map[int32]int64{0: at}, leaders: map[int32]int32{},
 	}
 	seed, err := a.connect(t.Context(), kgo.DefaultProduceTopic("orders"))
 	if err != nil {
@@ -60,13 +63,13 @@ func newTestConsumer(t *testing.T, at, end int64) *consumer {
 func TestConsumerStopsAtCompactedTail(t *testing.T) {
 	r := newTestConsumer(t, 2, 2)
 	r.next[0] = 1 // as if the record at 1 had been compacted away
-	if err := r.run(t.Context()); err != nil || r.read != 0 || len(r.ends) != 0 {
-		t.Errorf("got %v, %d records, unfinished %v", err, r.read, r.ends)
+	if err := r.Run(t.Context()); err != nil || r.flags.Read != 0 || len(r.ends) != 0 {
+		t.Errorf("got %v, %d records, unfinished %v", err, r.flags.Read, r.ends)
 	}
 }
 
 func TestConsumerReportsTruncation(t *testing.T) {
-	err := newTestConsumer(t, 0, 5).run(t.Context())
+	err := newTestConsumer(t, 0, 5).Run(t.Context())
 	if err == nil || !strings.Contains(err.Error(), "truncated to offset 2 from 5") ||
 		cli.ExitStatusOf(err) != cli.ExitFailure {
 		t.Errorf("got %v, want a data loss error", err)
@@ -86,7 +89,7 @@ func TestConsumerDoesNotStopEarlyAfterALeaderChange(t *testing.T) {
 		t.Errorf("with unread records: done %v, error %v", r.done(), err)
 	}
 	r.next[0] = 2
-	if err := r.run(t.Context()); err != nil || !r.done() {
+	if err := r.Run(t.Context()); err != nil || !r.done() {
 		t.Errorf("at the end: done %v, error %v", r.done(), err)
 	}
 }

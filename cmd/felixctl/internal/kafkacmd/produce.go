@@ -3,134 +3,105 @@ package kafkacmd
 import (
 	"context"
 	"errors"
-	"maps"
-	"slices"
+	"fmt"
 	"strconv"
-	"strings"
 	"sync/atomic"
 
-	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/admin/kafka"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
+	"github.com/felixlog/felix/internal/routing"
 )
 
-// produceFlags holds the flags of the produce command.
-type produceFlags struct {
-	recordio.InputFlags
-	compression, acks string
-	headers           []string
-	partition         int32
+// Protocol implements recordio.Protocol for the Kafka listener.
+type Protocol struct{}
+
+// producer implements recordio.Writer.
+type producer struct {
+	app    *app
+	client *kafka.Client
+	acks   *recordio.AckTracker
 }
 
-func (a *app) produceCommand() *cobra.Command {
-	f := produceFlags{InputFlags: recordio.InputFlags{MaxRecordBytes: recordio.MaxKafkaRecordBytes}}
-	produce := &cobra.Command{
-		Use: "produce TOPIC [MESSAGE]", Short: "Write records to a topic", Args: cli.OneToNArgs(2),
-		Long: `Write MESSAGE as one record, or write one record per line of standard input or --file. With the default
---acks all, each record is written exactly once and in order within its partition. The command exits
-when all records are acknowledged.
-
-If the server becomes unreachable, the command retries until --timeout passes without an acknowledgement.
-On interrupt it reports the number of unacknowledged records and exits with status 130. Those records
-may or may not have been written.`,
-		Example: `  felixctl produce greetings hello --key anna
-  printf 'a:1\nb:2\n' | felixctl produce pairs --key-delim :
-  felixctl produce images --file cat.png --whole`,
-		ValidArgsFunction: a.completeTopic,
-	}
-	fl := produce.Flags()
-	f.Register(fl)
-	fl.StringArrayVarP(&f.headers, "header", "H", nil, "add a `name=value` header to every record (repeatable)")
-	fl.Int32VarP(&f.partition, "partition", "p", -1,
-		"partition to write to; -1 partitions by key, or picks any partition if there is no key")
-	fl.BoolVar(&f.Null, "null", false, "write a null value (a tombstone in a compacted topic); requires --key")
-	fl.StringVarP(&f.compression, "compression", "z", "none", "compression codec: none, gzip, snappy, lz4 or zstd")
-	fl.StringVar(&f.acks, "acks", "all", "required acknowledgements: all, 1 (leader only) or 0 (none)")
-	cli.CompleteFlag(produce, "compression", slices.Sorted(maps.Keys(codecs))...)
-	cli.CompleteFlag(produce, "acks", "all", "1", "0")
-	produce.RunE = func(cmd *cobra.Command, args []string) error {
-		f.HasKey = cmd.Flags().Changed("key")
-		topic, err := a.resolveTopic(cmd.Context(), args[0])
-		if err != nil {
-			return err
-		}
-		return a.produce(cmd, f, append([]string{topic}, args[1:]...))
-	}
-	return produce
-}
-
-var codecs = map[string]kgo.CompressionCodec{
-	"none": kgo.NoCompression(), "gzip": kgo.GzipCompression(), "snappy": kgo.SnappyCompression(),
-	"lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression(),
-}
-
-// options validates the flags and returns the corresponding producer options.
-func (f *produceFlags) options(topic string, hasMessage bool) ([]kgo.Opt, error) {
-	codec, ok := codecs[f.compression]
-	switch {
-	case !ok:
-		return nil, cli.UsageErrorf("invalid --compression %q: must be one of none, gzip, snappy, lz4, zstd",
-			f.compression)
-	case f.Null && (!f.HasKey || f.File != "" || f.Whole):
-		return nil, cli.UsageErrorf("--null requires --key and cannot be combined with --file or --whole")
-	}
-	if err := f.Validate(hasMessage); err != nil {
-		return nil, err
-	}
+func producerOptions(t recordio.Target, f *recordio.ProduceFlags) []kgo.Opt {
 	opts := []kgo.Opt{
-		kgo.DefaultProduceTopic(topic), kgo.AllowAutoTopicCreation(), kgo.ProducerBatchCompression(codec),
-		kgo.ProducerLinger(0),
+		kgo.DefaultProduceTopic(t.Name.Topic()), kgo.AllowAutoTopicCreation(), kgo.ProducerLinger(0),
+		kgo.ProducerBatchCompression(recordio.Codecs[f.Compression]), kgo.WithHooks(t.Monitor),
+		kgo.RequiredAcks(map[string]kgo.Acks{"all": kgo.AllISRAcks(), "1": kgo.LeaderAck(), "0": kgo.NoAck()}[f.Acks]),
 	}
-	if f.partition >= 0 {
+	if f.Acks != "all" || !f.Idempotent {
+		opts = append(opts, kgo.DisableIdempotentWrite())
+	}
+	routes := map[string]func([]byte, uint32) uint32{routingModulo: routing.Modulo, routingJumpHash: routing.Jump}
+	if f.Partition >= 0 {
 		opts = append(opts, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	} else if route, ok := routes[t.Partitioner]; ok {
+		hash := func(key []byte, n int) int { return int(route(key, uint32(n))) }
+		opts = append(opts, kgo.RecordPartitioner(kgo.StickyKeyPartitioner(hash)))
 	}
-	switch f.acks {
-	case "all":
-	case "1":
-		opts = append(opts, kgo.RequiredAcks(kgo.LeaderAck()), kgo.DisableIdempotentWrite())
-	case "0":
-		opts = append(opts, kgo.RequiredAcks(kgo.NoAck()), kgo.DisableIdempotentWrite())
-	default:
-		return nil, cli.UsageErrorf("invalid --acks %q: must be one of all, 1, 0", f.acks)
-	}
-	return opts, nil
+	return opts
 }
 
-func (a *app) produce(cmd *cobra.Command, f produceFlags, args []string) error {
-	opts, err := f.options(args[0], len(args) > 1)
-	if err != nil {
-		return err
-	}
-	headers, err := parseHeaders(f.headers)
-	if err != nil {
-		return err
-	}
-	ctx := cmd.Context()
-	monitor := recordio.NewConnMonitor(a.App)
+// NewWriter implements recordio.Protocol.
+func (Protocol) NewWriter(
+	ctx context.Context, t recordio.Target, f *recordio.ProduceFlags, acks *recordio.AckTracker,
+) (recordio.Writer, error) {
+	a := &app{t.App}
 	var batch atomic.Int32
 	batch.Store(defaultBatchBytes)
 	c, err := a.connect(ctx,
-		append(opts, kgo.WithHooks(monitor),
-			kgo.ProducerBatchMaxBytesFn(func(string) int32 { return batch.Load() }))...)
+		append(producerOptions(t, f), kgo.ProducerBatchMaxBytesFn(func(string) int32 { return batch.Load() }))...)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer c.Close()
-	if limit := a.maxBatchBytes(ctx, c, args[0]); limit > 0 {
+	if limit := a.maxBatchBytes(ctx, c, t.Name.Topic()); limit > 0 {
 		batch.Store(limit) // must precede the first record, because the client reads the limit only once
 	}
-	if err := f.checkPartition(ctx, a, c, args[0]); err != nil {
-		return err
+	if err := a.checkPartition(ctx, c, t.Name.Topic(), f.Partition); err != nil {
+		c.Close()
+		return nil, err
 	}
-	w := &producer{
-		client: c, flags: &f, headers: headers, monitor: monitor, app: a,
-		acks: recordio.NewAckTracker(args[0], f.acks == "0"),
+	return &producer{app: a, client: c, acks: acks}, nil
+}
+
+func (w *producer) Write(ctx context.Context, r *kgo.Record) { w.client.Produce(ctx, r, w.onAck) }
+func (w *producer) Finish(ctx context.Context) error         { return w.client.Flush(ctx) }
+func (w *producer) Close()                                   { w.client.Close() }
+
+func (w *producer) Diagnose(ctx context.Context, prefix string) error {
+	// The producer silently retries errors such as KAFKA_STORAGE_ERROR. ListOffsets exposes them.
+	probeCtx, cancel := context.WithTimeout(ctx, min(w.app.Timeout, recordio.InterruptGrace))
+	defer cancel()
+	ranges, err := w.client.LogRanges(probeCtx, []string{w.acks.Topic})
+	if err != nil {
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		return cli.UnreachableErrorf("%s: the server at %s is not responding and may be overloaded", prefix,
+			w.app.Brokers)
 	}
-	err = w.run(ctx, args[1:])
-	return errors.Join(w.report(err), err)
+	for _, key := range kafka.SortedPartitions(ranges) {
+		if err := ranges[key].Err; err != nil {
+			return kafka.Wrap(fmt.Sprintf("%s: partition %d", prefix, key.Index), err, "")
+		}
+	}
+	return fmt.Errorf("%s, although the server at %s is responding: "+
+		"check felixctl cluster status for a full disk, or try a longer --timeout", prefix, w.app.Brokers)
+}
+
+// onAck is the produce callback. It records the outcome of one record.
+func (w *producer) onAck(r *kgo.Record, err error) {
+	if err != nil {
+		var message string
+		if errors.Is(err, kerr.PolicyViolation) { // the client library drops the server's message
+			message = "a storage quota or another policy rejected the record: see felixctl quota ls"
+		}
+		err = kafka.Wrap("produce to "+w.acks.Topic, err, message)
+	}
+	w.acks.Complete(r.Partition, r.Offset, err)
 }
 
 // defaultBatchBytes is the batch size limit used when the topic's max.message.bytes is unknown. It fits Kafka's
@@ -155,8 +126,8 @@ func (a *app) maxBatchBytes(ctx context.Context, c *kafka.Client, topic string) 
 
 // checkPartition returns an error if --partition is out of range. A nonexistent topic is accepted, because producing
 // may auto-create it.
-func (f *produceFlags) checkPartition(ctx context.Context, a *app, c *kafka.Client, topic string) error {
-	if f.partition < 0 {
+func (a *app) checkPartition(ctx context.Context, c *kafka.Client, topic string, partition int32) error {
+	if partition < 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
@@ -166,21 +137,9 @@ func (f *produceFlags) checkPartition(ctx context.Context, a *app, c *kafka.Clie
 		return kafka.Wrap("look up topics", err, "")
 	}
 	t, ok := details[topic]
-	if _, has := t.Partitions[f.partition]; ok && t.Err == nil && !has {
-		return cli.NotFoundErrorf("topic %s has no partition %d (partition count: %d)", topic, f.partition,
+	if _, has := t.Partitions[partition]; ok && t.Err == nil && !has {
+		return cli.NotFoundErrorf("topic %s has no partition %d (partition count: %d)", topic, partition,
 			len(t.Partitions))
 	}
 	return nil
-}
-
-func parseHeaders(list []string) ([]kgo.RecordHeader, error) {
-	out := make([]kgo.RecordHeader, 0, len(list))
-	for _, kv := range list {
-		k, v, ok := strings.Cut(kv, "=")
-		if !ok || k == "" {
-			return nil, cli.UsageErrorf("invalid --header %q: expected name=value", kv)
-		}
-		out = append(out, kgo.RecordHeader{Key: k, Value: []byte(v)})
-	}
-	return out, nil
 }

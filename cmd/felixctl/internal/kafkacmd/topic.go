@@ -50,12 +50,12 @@ func (t *topic) counts() (partitions, replicas int) {
 
 func (t *topic) durable() bool { return t.detail != nil || t.stream.Durable }
 
-// routing returns the native routing scheme, or "" if it is unknown.
+// routing returns the stored partitioner, or "" if it is unknown.
 func (t *topic) routing() string {
 	if t.stream == nil {
 		return ""
 	}
-	return cmp.Or(t.stream.Routing, routingModulo)
+	return cmp.Or(t.stream.Partitioner, t.stream.Routing, routingModulo)
 }
 
 type runFunc = func(*cobra.Command, []string) error
@@ -155,7 +155,7 @@ func kafkaRequiredError(feature string) error {
 func (a *app) resolveTopic(ctx context.Context, arg string) (string, error) {
 	name, err := a.ResolveStream(ctx, arg)
 	if err == nil && name.Topic() == "" {
-		err = cli.UsageErrorf("Kafka clients cannot name the stream %s: use felixctl pub and sub", name)
+		err = cli.UsageErrorf("Kafka clients cannot name the stream %s", name)
 	}
 	return name.Topic(), err
 }

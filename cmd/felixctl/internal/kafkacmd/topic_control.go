@@ -136,9 +136,7 @@ func (a *topicAdmin) createStream(ctx context.Context, name cli.StreamName, f *c
 		},
 	}
 	req.Shards, req.ReplicationFactor = optionalCount(int64(f.partitions)), optionalCount(int64(f.replicas))
-	if f.routing != "" {
-		req.Routing = &f.routing
-	}
+	req.Routing = new(cmp.Or(f.routing, routingMurmur2))
 	var s apitypes.Stream
 	c, path := a.control, a.control.TenantPath("namespaces", name.Namespace, "streams")
 	status, err := c.DoWithStatus(ctx, http.MethodPost, path, req, &s)

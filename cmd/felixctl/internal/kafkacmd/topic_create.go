@@ -18,11 +18,13 @@ import (
 )
 
 const (
-	serverDefault = -1 // for --partitions and --replicas
-	routingModulo = "modulo"
+	serverDefault   = -1 // for --partitions and --replicas
+	routingModulo   = "modulo"
+	routingJumpHash = "jump_hash"
+	routingMurmur2  = "murmur2"
 )
 
-var routings = cli.Enum{routingModulo, "jump_hash"}
+var routings = cli.Enum{routingModulo, routingJumpHash, routingMurmur2}
 
 // createFlags holds the flags of "topic create".
 type createFlags struct {
@@ -62,7 +64,7 @@ the requested settings.`,
 	fl.BoolVar(&f.durable, "durable", true,
 		"store records on disk; --durable=false keeps only recent records, in memory, for native clients")
 	fl.StringVar(&f.routing, "routing", "",
-		"how native clients map keys to partitions: modulo or jump-hash; fixes the number of partitions")
+		"partitioner for keys: murmur2 (the default), or modulo or jump-hash, which fix the number of partitions")
 	fl.BoolVar(&f.ifNotExists, "if-not-exists", false, "succeed even if the topic exists with other settings")
 	f.register(cmd, &a.ConfigPath)
 	cli.RegisterInitialLevel(cmd, &f.consistency)
@@ -124,7 +126,7 @@ func (a *topicAdmin) createAll(ctx context.Context, names []cli.StreamName, f *c
 }
 
 func (a *topicAdmin) create(ctx context.Context, name cli.StreamName, f *createFlags) (CreateResult, error) {
-	if !f.durable || f.routing != "" || name.Topic() == "" {
+	if !f.durable || cmp.Or(f.routing, routingMurmur2) != routingMurmur2 || name.Topic() == "" {
 		return a.createStream(ctx, name, f)
 	}
 	if a.kafka == nil {
@@ -168,7 +170,7 @@ func (a *topicAdmin) compareExisting(
 	compare("partitions", f.partitions != serverDefault, r.Partitions, int(f.partitions))
 	compare("replicas", f.replicas != serverDefault, r.Replicas, int(f.replicas))
 	compare("durable", true, t.durable(), f.durable)
-	compare("routing", f.routing != "", t.routing(), f.routing)
+	compare("routing", f.routing != "" && t.stream != nil, t.routing(), f.routing)
 	for _, name := range slices.Sorted(maps.Keys(f.changes)) {
 		compare(name, true, configs.get(name).Value, *f.changes[name])
 	}

@@ -44,12 +44,16 @@ type app struct{ *cli.App }
 func Commands(shared *cli.App) []*cobra.Command {
 	a := &app{shared}
 	return cli.ForServer(cli.NativeServer,
-		a.WithNamespaceFlag(a.pubCommand(), a.subCommand(), a.topologyCommand(), a.inspectCommand(),
+		a.WithNamespaceFlag(a.topologyCommand(), a.inspectCommand(),
 			a.queueCommand(), a.benchCommand())...)
 }
 
 // Dial connects and authenticates to the native listener. The caller must call Disconnect.
 func Dial(ctx context.Context, a *cli.App) (*Conn, error) {
+	return dial(ctx, a, recordio.NewConnMonitor(a))
+}
+
+func dial(ctx context.Context, a *cli.App, monitor *recordio.ConnMonitor) (*Conn, error) {
 	seeds, err := cli.ParseSeeds(a.Brokers, cli.NativePort)
 	if err != nil {
 		return nil, err
@@ -61,7 +65,7 @@ func Dial(ctx context.Context, a *cli.App) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	n := &Conn{app: a, monitor: recordio.NewConnMonitor(a)}
+	n := &Conn{app: a, monitor: monitor}
 	if n.token, err = tokens.Token(ctx); err != nil {
 		return nil, err
 	}

@@ -14,13 +14,12 @@ import (
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
 )
 
-// JobRow describes a record of a work queue. Only queue poll sets Attempts and Value.
+// JobRow describes a record of a work queue. Only queue poll sets Attempts and Content.
 type JobRow struct {
-	Shard       uint32  `json:"partition"`
-	Offset      int64   `json:"offset"`
-	Attempts    int     `json:"attempts,omitempty"`
-	Value       *string `json:"value,omitempty"`
-	ValueBase64 string  `json:"value_base64,omitempty"` // replaces a Value that is not UTF-8
+	Shard    uint32 `json:"partition"`
+	Offset   int64  `json:"offset"`
+	Attempts int    `json:"attempts,omitempty"`
+	*recordio.Content
 }
 
 func (r JobRow) id() string { return fmt.Sprintf("%d:%d", r.Shard, r.Offset) }
@@ -53,7 +52,7 @@ visibility timeout unless you acknowledge it with felixctl queue ack.`,
 				return q.wrapError(ctx, q.shards[i], err)
 			}
 		}
-		list := a.NewListWriter("JOB", "ATTEMPTS", "VALUE")
+		list := a.NewListWriter("JOB", "ATTEMPTS", "KEY", "HEADERS", "VALUE")
 		for _, shard := range q.shards {
 			jobs, err := q.Poll(ctx, shard, o)
 			if err != nil {
@@ -61,8 +60,13 @@ visibility timeout unless you acknowledge it with felixctl queue ack.`,
 			}
 			for _, j := range jobs {
 				row := JobRow{Shard: j.Shard, Offset: j.Offset, Attempts: j.Attempts}
-				row.Value, row.ValueBase64 = recordio.TextOrBase64(j.Value)
-				if err := list.Add(row, row.id(), strconv.Itoa(j.Attempts), cli.EscapeUnprintable(string(j.Value))); err != nil {
+				row.Content = new(recordio.ContentOf(newRecord(j.Key, j.Value, j.Headers)))
+				var headers []string
+				for _, h := range j.Headers {
+					headers = append(headers, h.Key+"="+string(h.Value))
+				}
+				if err := list.Add(row, row.id(), strconv.Itoa(j.Attempts), cli.EscapeUnprintable(string(j.Key)),
+					cli.EscapeUnprintable(strings.Join(headers, ",")), cli.EscapeUnprintable(string(j.Value))); err != nil {
 					return err
 				}
 			}

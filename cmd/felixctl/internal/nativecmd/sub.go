@@ -1,17 +1,12 @@
 package nativecmd
 
 import (
-	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"io"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
-	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/client"
@@ -20,172 +15,45 @@ import (
 	"github.com/felixlog/felix/internal/logpos"
 )
 
-// subFlags holds the flags of the sub command.
-type subFlags struct {
-	from, until, format, grep string
-	shards                    []int32
-	count                     int64
-	exit                      bool
-}
-
-func (a *app) subCommand() *cobra.Command {
-	var f subFlags
-	sub := &cobra.Command{
-		Use: "sub STREAM", Aliases: []string{"subscribe"}, Short: "Read new or stored records from a stream",
-		Args:              cli.ExactArgs(1),
-		ValidArgsFunction: a.completeStream,
-		Long: `Print the records of a stream, starting with new records or at --from. The command runs until it is
-interrupted, has printed --count records or reaches --until. With --exit it reads each shard in turn up
-to its current end. After an outage it resumes a durable stream without gaps or duplicates. Reading does
-not modify the stream.
-
-Positions: earliest, latest, an offset, -N (last N per shard) or @TIME. TIME is a date, an RFC 3339 time,
-Unix milliseconds, or a duration before now. In-memory streams have no offsets, so they support only
-earliest and latest, and do not support --exit.
-
-Formats: raw (the value), offsets (SHARD:OFFSET and the value), json (one object per line), or a template
-with %t stream, %p shard, %o offset, %s value, %S value size, %T Unix milliseconds, %d RFC 3339 time,
-\n and \t. The native protocol does not deliver keys; use felixctl consume to see them.`,
-		Example: `  felixctl sub orders --from earliest
-  felixctl sub orders --from -10 --exit --format '%p:%o %s\n'
-  felixctl sub orders --from @2h --until @1h --grep error -o json`,
-	}
-	fl := sub.Flags()
-	fl.StringVar(&f.from, "from", "",
-		"start position: earliest, latest, an offset, -N (last N per shard) or @TIME; defaults to latest, "+
-			"or earliest with --exit")
-	fl.StringVar(&f.until, "until", "", "stop before this position: an offset, @TIME or latest")
-	fl.Int64VarP(&f.count, "count", "c", 0, "stop after this many records; 0 means no limit")
-	fl.Int32SliceVar(&f.shards, "shard", nil, "read only these shards")
-	fl.BoolVarP(&f.exit, "exit", "e", false, "stop at the current end of the stream")
-	fl.StringVar(&f.format, "format", "raw", "record format: raw, offsets, json or a template")
-	fl.StringVar(&f.grep, "grep", "", "print only records whose value contains this text")
-	places := []string{"earliest", "latest"}
-	cli.CompleteFlag(sub, "from", places...)
-	cli.CompleteFlag(sub, "until", places[1:]...)
-	cli.CompleteFlag(sub, "format", "raw", "offsets", "json")
-	sub.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		if f.format, err = recordio.ResolveFormat(a.App, cmd, f.format); err != nil {
-			return err
-		}
-		return a.sub(cmd.Context(), &f, args[0])
-	}
-	return sub
-}
-
-// subscriber holds the state of one sub command.
+// subscriber implements recordio.Reader.
 type subscriber struct {
 	*Conn
-	flags        *subFlags
+	flags        *recordio.Printer
 	stream       client.Stream
-	print        recordio.Formatter
-	out          *bufio.Writer
-	line         []byte
-	read         int64
-	shown        int64
+	shardTotal   int
 	lastProgress time.Time
 }
 
-func (a *app) sub(ctx context.Context, f *subFlags, name string) error {
-	plan, err := f.parse(time.Now())
-	if err != nil {
-		return err
-	}
-	printer, err := newEventFormatter(f.format, a.Proc.OutTerminal)
-	if err != nil {
-		return err
-	}
-	n, err := Dial(ctx, a.App)
-	if err != nil {
-		return err
-	}
-	defer n.Disconnect()
-	s, total, err := n.findStream(ctx, name)
-	if err != nil {
-		return err
-	}
-	r := &subscriber{
-		Conn: n, flags: f, stream: s, print: printer, out: bufio.NewWriterSize(a.Proc.Out, 64<<10),
-		lastProgress: time.Now(),
-	}
-	n.monitor.SetReporting(true)
-	err = r.run(ctx, plan, total)
-	n.monitor.SetReporting(false)
-	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
-		err = nil // an interrupt is the normal way to stop an unbounded read
-		if f.exit || f.count > 0 || f.until != "" {
-			err = cli.InterruptedErrorf("interrupted before the end: %d record%s read", r.read, cli.Plural(r.read))
-		}
-	}
-	if f.grep != "" {
-		a.Infof("%d of %d records matched", r.shown, r.read)
-	}
-	return err
+// NewReader implements recordio.Protocol.
+func (Protocol) NewReader(ctx context.Context, t recordio.Target, f *recordio.Printer) (recordio.Reader, error) {
+	n, s, total, err := openStream(ctx, t)
+	return &subscriber{Conn: n, flags: f, stream: s, shardTotal: total, lastProgress: time.Now()}, err
 }
 
-// subPlan holds the parsed --from and --until positions.
-type subPlan struct {
-	from, until logpos.Position
-	hasUntil    bool
-}
+func (r *subscriber) Close() { r.Disconnect() }
 
-func (f *subFlags) parse(now time.Time) (p subPlan, err error) {
-	from := f.from
-	if from == "" {
-		if from = "latest"; f.exit {
-			from = "earliest"
-		}
-	}
-	if p.from, err = recordio.ParsePosition(from, now); err != nil {
-		return p, err
-	}
-	if f.count < 0 {
-		return p, cli.UsageErrorf("--count must not be negative")
-	}
-	for _, s := range f.shards {
-		if s < 0 {
-			return p, cli.UsageErrorf("--shard must not be negative")
-		}
-	}
-	if f.until == "" {
-		return p, nil
-	}
-	p.hasUntil = true
-	if p.until, err = recordio.ParsePosition(f.until, now); err != nil {
-		return p, err
-	}
-	if p.until.Kind == logpos.FromEarliest || p.until.Kind == logpos.FromLast {
-		return p, cli.UsageErrorf("invalid --until %q: use an offset, @TIME or latest", f.until)
-	}
-	if p.from.Kind == p.until.Kind && (p.from.Kind == logpos.FromOffset || p.from.Kind == logpos.FromTime) &&
-		p.until.Value < p.from.Value {
-		return p, cli.UsageErrorf("--until %s is before --from %s", f.until, from)
-	}
-	return p, nil
-}
-
-// run prints the records that plan selects. It subscribes if it may have to wait for new records, and uses range reads
+// Run prints the selected records. It subscribes if it may have to wait for new records, and uses range reads
 // otherwise. A subscription cannot detect the end of a range whose last offset holds no event, such as a leader change
 // marker.
-func (r *subscriber) run(ctx context.Context, plan subPlan, total int) error {
-	shards, err := r.flags.selectShards(r.stream, total)
+func (r *subscriber) Run(ctx context.Context) error {
+	shards, err := selectShards(r.flags, r.stream, r.shardTotal)
 	if err != nil {
 		return err
 	}
-	endsInFuture := plan.hasUntil && plan.until.Kind == logpos.FromTime && plan.until.Value > time.Now().UnixMilli()
-	if endsInFuture && !r.flags.exit {
-		bounded, cancel := context.WithDeadlineCause(ctx, time.UnixMilli(plan.until.Value), errUntilReached)
+	endsInFuture := r.flags.HasUntil && r.flags.Until.Kind == logpos.FromTime && r.flags.Until.Value > time.Now().UnixMilli()
+	if endsInFuture && !r.flags.Exit {
+		bounded, cancel := context.WithDeadlineCause(ctx, time.UnixMilli(r.flags.Until.Value), errUntilReached)
 		defer cancel()
-		err := r.follow(bounded, plan, shards)
+		err := r.follow(bounded, shards)
 		if errors.Is(err, errUntilReached) {
 			return nil
 		}
 		return err
 	}
-	if r.flags.exit || plan.hasUntil && plan.until.Kind != logpos.FromOffset {
-		return r.readAll(ctx, plan, shards)
+	if r.flags.Exit || r.flags.HasUntil && r.flags.Until.Kind != logpos.FromOffset {
+		return r.readAll(ctx, shards)
 	}
-	return r.follow(ctx, plan, shards)
+	return r.follow(ctx, shards)
 }
 
 // errUntilReached is the cancellation cause when the clock reaches the --until time.
@@ -193,9 +61,9 @@ var errUntilReached = errors.New("reached the --until time")
 
 // selectShards returns the shards named by --shard, or all shards. An absolute --from or --until offset requires a
 // single shard.
-func (f *subFlags) selectShards(s client.Stream, total int) ([]uint32, error) {
+func selectShards(f *recordio.Printer, s client.Stream, total int) ([]uint32, error) {
 	var out []uint32
-	for _, shard := range f.shards {
+	for _, shard := range f.Partitions {
 		if int(shard) >= total {
 			return nil, cli.NotFoundErrorf("stream %s has no shard %d (shard count: %d)", s, shard, total)
 		}
@@ -203,16 +71,16 @@ func (f *subFlags) selectShards(s client.Stream, total int) ([]uint32, error) {
 			out = append(out, uint32(shard))
 		}
 	}
-	if len(f.shards) == 0 {
+	if len(f.Partitions) == 0 {
 		for shard := range total {
 			out = append(out, uint32(shard))
 		}
 	}
-	if from, err := strconv.ParseInt(f.from, 10, 64); err == nil && from >= 0 && len(out) > 1 {
+	if from := f.From.Value; f.From.Kind == logpos.FromOffset && len(out) > 1 {
 		return nil, cli.UsageErrorf("--from %d applies to a single shard, but %s has %d: select one with --shard", from,
 			s, total)
 	}
-	if until, err := strconv.ParseInt(f.until, 10, 64); err == nil && until >= 0 && len(out) > 1 {
+	if until := f.Until.Value; f.HasUntil && f.Until.Kind == logpos.FromOffset && len(out) > 1 {
 		return nil, cli.UsageErrorf("--until %d applies to a single shard, but %s has %d: select one with --shard",
 			until, s, total)
 	}
@@ -220,43 +88,38 @@ func (f *subFlags) selectShards(s client.Stream, total int) ([]uint32, error) {
 }
 
 // printRecord prints rec if it matches --grep, and reports whether --count has been reached.
-func (r *subscriber) printRecord(rec *kgo.Record) (done bool, err error) {
-	r.read++
-	if r.flags.grep == "" || bytes.Contains(rec.Value, []byte(r.flags.grep)) {
-		r.line = r.print(r.line[:0], rec)
-		if _, err := r.out.Write(r.line); err != nil {
-			return true, err
-		}
-		r.shown++
-	}
-	return r.flags.count > 0 && r.shown >= r.flags.count, nil
+func (r *subscriber) printRecord(shard uint32, offset int64, at time.Time, rec *kgo.Record) (done bool, err error) {
+	rec.Topic, rec.Partition, rec.Offset, rec.Timestamp = r.stream.String(), int32(shard), offset, at
+	err = r.flags.Print(rec)
+	return r.flags.Done(), err
 }
 
-// record converts a native event to the kgo.Record that formatters accept.
-func (r *subscriber) record(shard uint32, offset int64, value []byte, at time.Time) *kgo.Record {
-	if value == nil {
-		value = []byte{}
+// newRecord converts the content of a native record to the kgo.Record that formatters accept.
+func newRecord(key, value []byte, headers []client.Header) *kgo.Record {
+	rec := &kgo.Record{Key: key, Value: value}
+	for _, h := range headers {
+		rec.Headers = append(rec.Headers, kgo.RecordHeader(h))
 	}
-	return &kgo.Record{Topic: r.stream.String(), Partition: int32(shard), Offset: offset, Value: value, Timestamp: at}
+	return rec
 }
 
 // follow subscribes to the shards and prints events until --count or --until is reached or the subscription ends.
-func (r *subscriber) follow(ctx context.Context, plan subPlan, shards []uint32) error {
+func (r *subscriber) follow(ctx context.Context, shards []uint32) error {
 	o := client.SubscribeOptions{FollowLag: true, Timestamps: true, ReuseBuffers: true}
 	// Otherwise the subscription also reads added shards, to which an offset would not apply.
-	if len(r.flags.shards) > 0 || plan.from.Kind == logpos.FromOffset || plan.until.Kind == logpos.FromOffset {
+	if len(r.flags.Partitions) > 0 || r.flags.From.Kind == logpos.FromOffset || r.flags.Until.Kind == logpos.FromOffset {
 		o.Shards = shards
 	}
 	op := "subscribe to " + r.stream.String()
-	switch plan.from.Kind {
+	switch r.flags.From.Kind {
 	case logpos.FromEarliest:
 		o.Start = client.Earliest()
 	case logpos.FromLatest:
 		o.Start = client.Latest()
 	case logpos.FromTime:
-		o.Start = client.Since(time.UnixMilli(plan.from.Value))
+		o.Start = client.Since(time.UnixMilli(r.flags.From.Value))
 	case logpos.FromOffset:
-		o.Start = client.FromOffset(plan.from.Value)
+		o.Start = client.FromOffset(r.flags.From.Value)
 	case logpos.FromLast:
 		o.Offsets = map[uint32]int64{}
 		for _, shard := range shards {
@@ -264,7 +127,7 @@ func (r *subscriber) follow(ctx context.Context, plan subPlan, shards []uint32) 
 			if err != nil {
 				return err
 			}
-			if o.Offsets[shard], err = r.startOfLast(ctx, shard, b, plan.from.Value); err != nil {
+			if o.Offsets[shard], err = r.startOfLast(ctx, shard, b, r.flags.From.Value); err != nil {
 				return err
 			}
 		}
@@ -274,14 +137,18 @@ func (r *subscriber) follow(ctx context.Context, plan subPlan, shards []uint32) 
 		return r.WrapError(ctx, op, err)
 	}
 	defer func() { _ = s.Close() }()
-	if r.flags.from == "" && r.app.Proc.ErrTerminal {
-		r.app.Infof("waiting for new records; use --from earliest to read existing records")
-	}
 	for {
 		events, err := s.NextBatch(ctx)
 		var gap *client.GapError
 		var truncated *client.TruncatedError
+		var large *client.RecordTooLargeError
 		switch {
+		case errors.As(err, &large):
+			r.app.Warnf("%v", err)
+			if r.flags.HasUntil && r.flags.Until.Kind == logpos.FromOffset && large.Offset >= r.flags.Until.Value-1 {
+				return nil
+			}
+			continue
 		case errors.As(err, &gap):
 			r.app.Warnf("shard %d: records of this in-memory stream may have been missed while disconnected", gap.Shard)
 			continue
@@ -290,24 +157,24 @@ func (r *subscriber) follow(ctx context.Context, plan subPlan, shards []uint32) 
 				truncated.Shard, truncated.ResumeFrom, truncated.Position-1)
 			continue
 		case errors.Is(err, io.EOF):
-			return r.out.Flush()
+			return r.flags.Out.Flush()
 		case err != nil:
-			return errors.Join(r.out.Flush(), r.WrapError(ctx, op, err))
+			return errors.Join(r.flags.Out.Flush(), r.WrapError(ctx, op, err))
 		}
 		for i := range events {
 			e := &events[i]
-			if plan.hasUntil && plan.until.Kind == logpos.FromOffset && e.Offset >= plan.until.Value {
-				return r.out.Flush()
+			if r.flags.HasUntil && r.flags.Until.Kind == logpos.FromOffset && e.Offset >= r.flags.Until.Value {
+				return r.flags.Out.Flush()
 			}
-			done, err := r.printRecord(r.record(e.Shard, e.Offset, e.Value, e.Time))
+			done, err := r.printRecord(e.Shard, e.Offset, e.Time, newRecord(e.Key, e.Value, e.Headers))
 			if err != nil {
 				return err
 			}
-			if done || plan.hasUntil && plan.until.Kind == logpos.FromOffset && e.Offset == plan.until.Value-1 {
-				return r.out.Flush()
+			if done || r.flags.HasUntil && r.flags.Until.Kind == logpos.FromOffset && e.Offset == r.flags.Until.Value-1 {
+				return r.flags.Out.Flush()
 			}
 		}
-		if err := r.out.Flush(); err != nil {
+		if err := r.flags.Out.Flush(); err != nil {
 			return err
 		}
 	}
@@ -333,7 +200,9 @@ func (r *subscriber) startOfLast(ctx context.Context, shard uint32, b client.Bou
 		from := max(b.Start, to-width)
 		var offsets []int64
 		for rec, err := range r.Records(ctx, r.stream, shard, client.ReadOptions{From: from, To: to}) {
-			if err != nil {
+			if large, ok := errors.AsType[*client.RecordTooLargeError](err); ok {
+				rec.Offset = large.Offset
+			} else if err != nil {
 				return 0, r.WrapError(ctx, "read "+r.stream.String(), err)
 			}
 			offsets = append(offsets, rec.Offset)
@@ -347,9 +216,9 @@ func (r *subscriber) startOfLast(ctx context.Context, shard uint32, b client.Bou
 }
 
 // readAll prints the planned range of each shard in turn. It never waits for new records.
-func (r *subscriber) readAll(ctx context.Context, plan subPlan, shards []uint32) error {
+func (r *subscriber) readAll(ctx context.Context, shards []uint32) error {
 	for _, shard := range shards {
-		from, to, err := r.offsetRange(ctx, plan, shard)
+		from, to, err := r.offsetRange(ctx, shard)
 		if err != nil {
 			return err
 		}
@@ -358,31 +227,34 @@ func (r *subscriber) readAll(ctx context.Context, plan subPlan, shards []uint32)
 		}
 		done, err := r.readShard(ctx, shard, from, to)
 		if err != nil || done {
-			return errors.Join(r.out.Flush(), err)
+			return errors.Join(r.flags.Out.Flush(), err)
 		}
 	}
-	return r.out.Flush()
+	return r.flags.Out.Flush()
 }
 
 // readShard prints the records with offsets in [from, to). done reports that the command should stop, because --count
 // was reached or printing failed.
 func (r *subscriber) readShard(ctx context.Context, shard uint32, from, to int64) (done bool, err error) {
 	for rec, err := range r.Records(ctx, r.stream, shard, client.ReadOptions{From: from, To: to}) {
-		if err != nil {
+		if _, ok := errors.AsType[*client.RecordTooLargeError](err); ok {
+			r.app.Warnf("%v", err)
+			continue
+		} else if err != nil {
 			return false, r.WrapError(ctx, "read "+r.stream.String(), err)
 		}
-		done, err := r.printRecord(r.record(shard, rec.Offset, rec.Value, rec.Time))
+		done, err := r.printRecord(shard, rec.Offset, rec.Time, newRecord(rec.Key, rec.Value, rec.Headers))
 		if err != nil || done {
 			return true, err
 		}
-		r.app.Progressf(&r.lastProgress, "%d record%s read, shard %d at offset %d of %d", r.read, cli.Plural(r.read),
+		r.app.Progressf(&r.lastProgress, "%s read, shard %d at offset %d of %d", cli.CountNoun(int(r.flags.Read), "record"),
 			shard, rec.Offset, to)
 	}
 	return false, nil
 }
 
-// offsetRange resolves plan to the half-open offset range [from, to) of one shard.
-func (r *subscriber) offsetRange(ctx context.Context, plan subPlan, shard uint32) (from, to int64, err error) {
+// offsetRange resolves the flags to the half-open offset range [from, to) of one shard.
+func (r *subscriber) offsetRange(ctx context.Context, shard uint32) (from, to int64, err error) {
 	b, err := r.bounds(ctx, shard)
 	if err != nil {
 		return 0, 0, err
@@ -407,34 +279,19 @@ func (r *subscriber) offsetRange(ctx context.Context, plan subPlan, shard uint32
 		}
 		return b.End, nil
 	}
-	if from, err = resolve(plan.from); err != nil {
+	if from, err = resolve(r.flags.From); err != nil {
 		return 0, 0, err
 	}
-	if plan.from.Kind == logpos.FromOffset && from > b.End {
+	if r.flags.From.Kind == logpos.FromOffset && from > b.End {
 		return 0, 0, cli.RejectedErrorf("read %s: shard %d: offset %d is past the end: start at the end offset, %d, "+
 			"or use --from latest",
 			r.stream, shard, from, b.End)
 	}
-	if to = b.End; plan.hasUntil {
-		if to, err = resolve(plan.until); err != nil {
+	if to = b.End; r.flags.HasUntil {
+		if to, err = resolve(r.flags.Until); err != nil {
 			return 0, 0, err
 		}
 		to = min(to, b.End)
 	}
 	return from, to, nil
-}
-
-// newEventFormatter returns a formatter for native events. It uses EventJSON for JSON output and rejects the key and
-// header verbs.
-func newEventFormatter(format string, terminal bool) (recordio.Formatter, error) {
-	if format == "json" {
-		return appendEvent, nil
-	}
-	for _, verb := range []string{"%k", "%K", "%h"} {
-		if strings.Contains(strings.ReplaceAll(format, "%%", ""), verb) {
-			return nil, cli.UsageErrorf("--format: %s is not supported because native events have no keys or "+
-				"headers: use felixctl consume", verb)
-		}
-	}
-	return recordio.NewFormatter(format, terminal)
 }

@@ -1,3 +1,3 @@
-// Package recordio holds the code shared by the commands that write records (produce and pub) and read them (consume
-// and sub): input parsing, output formats, log positions, acknowledgement tracking and outage warnings.
+// Package recordio implements produce and consume: flags, the choice of protocol, input parsing, output formats,
+// acknowledgement tracking and outage warnings. Packages kafkacmd and nativecmd each provide a Protocol.
 package recordio

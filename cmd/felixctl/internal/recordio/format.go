@@ -143,13 +143,18 @@ func nullableLen(b []byte) int64 {
 	return int64(len(b))
 }
 
-// recordJSON is the JSON form of a Kafka record. Keys and values that are not valid UTF-8 go in the base64 fields.
-type recordJSON struct {
-	Topic       string       `json:"topic"`
-	Partition   int32        `json:"partition"`
-	Offset      int64        `json:"offset"`
-	Timestamp   string       `json:"timestamp"`
-	TimestampMs int64        `json:"timestamp_ms"`
+// RecordJSON is the JSON form of a record. The offset and timestamps are null for in-memory streams.
+type RecordJSON struct {
+	Topic       string  `json:"topic"`
+	Partition   int32   `json:"partition"`
+	Offset      *int64  `json:"offset"`
+	Timestamp   *string `json:"timestamp"`
+	TimestampMs *int64  `json:"timestamp_ms"`
+	Content
+}
+
+// Content is the JSON form of a key, value and headers. Data that is not valid UTF-8 goes in the base64 fields.
+type Content struct {
 	Key         *string      `json:"key"`
 	KeyBase64   string       `json:"key_base64,omitempty"`
 	Value       *string      `json:"value"`
@@ -163,16 +168,25 @@ type headerJSON struct {
 	ValueBase64 string  `json:"value_base64,omitempty"`
 }
 
-func appendJSON(dst []byte, r *kgo.Record) []byte {
-	out := recordJSON{
-		Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, TimestampMs: r.Timestamp.UnixMilli(),
-		Timestamp: r.Timestamp.UTC().Format(time.RFC3339Nano), Headers: make([]headerJSON, len(r.Headers)),
-	}
+// ContentOf returns the JSON form of r's key, value and headers.
+func ContentOf(r *kgo.Record) Content {
+	out := Content{Headers: make([]headerJSON, len(r.Headers))}
 	out.Key, out.KeyBase64 = TextOrBase64(r.Key)
 	out.Value, out.ValueBase64 = TextOrBase64(r.Value)
 	for i, h := range r.Headers {
 		out.Headers[i].Name = h.Key
 		out.Headers[i].Value, out.Headers[i].ValueBase64 = TextOrBase64(h.Value)
+	}
+	return out
+}
+
+func appendJSON(dst []byte, r *kgo.Record) []byte {
+	out := RecordJSON{Topic: r.Topic, Partition: r.Partition, Content: ContentOf(r)}
+	if r.Offset >= 0 {
+		out.Offset = &r.Offset
+	}
+	if !r.Timestamp.IsZero() {
+		out.Timestamp, out.TimestampMs = new(r.Timestamp.UTC().Format(time.RFC3339Nano)), new(r.Timestamp.UnixMilli())
 	}
 	line, _ := cli.EncodeJSON(out, "", "") // encoding strings and numbers cannot fail
 	return append(dst, line...)

@@ -14,14 +14,10 @@ import (
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 )
 
-// Limits on the input read for one record: the native frame size and Kafka's default maximum request size. Servers
-// may enforce lower limits.
-const (
-	MaxNativeRecordBytes = 16 << 20
-	MaxKafkaRecordBytes  = 100 << 20
-)
+// MaxKafkaRecordBytes is Kafka's default maximum request size. It limits the input read for one record.
+const MaxKafkaRecordBytes = 100 << 20
 
-// InputFlags holds the flags shared by produce and pub, which select the record source and keys.
+// InputFlags holds the flags that select the record source and keys.
 type InputFlags struct {
 	MaxRecordBytes      int
 	key, keyDelim, File string

@@ -1,0 +1,179 @@
+package recordio
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/logpos"
+)
+
+// Reader reads a topic over one protocol.
+type Reader interface {
+	// Run passes the selected records to a Printer.
+	Run(ctx context.Context) error
+	Close()
+}
+
+// Values of --isolation.
+const ReadCommitted, readUncommitted = "read_committed", "read_uncommitted"
+
+// Printer holds the flags of the consume command, and filters, counts and prints its records.
+type Printer struct {
+	From, Until      logpos.Position
+	HasUntil, Exit   bool
+	Isolation, Group string
+	Partitions       []int32
+	Count            int64
+
+	from, until, format, key, grep string
+	hasKey                         bool // --key was given, even as ""
+
+	Out           *bufio.Writer
+	Format        Formatter
+	Read, printed int64
+}
+
+// Print writes rec to Out if it matches --key and --grep.
+func (f *Printer) Print(rec *kgo.Record) error {
+	f.Read++
+	if f.hasKey && (rec.Key == nil || string(rec.Key) != f.key) {
+		return nil
+	}
+	if text := []byte(f.grep); !bytes.Contains(rec.Value, text) && !bytes.Contains(rec.Key, text) {
+		return nil
+	}
+	f.printed++
+	_, err := f.Out.Write(f.Format(f.Out.AvailableBuffer(), rec))
+	return err
+}
+
+// Done reports whether --count has been reached.
+func (f *Printer) Done() bool { return f.Count > 0 && f.printed >= f.Count }
+
+func (a *Commands) consumeCommand() *cobra.Command {
+	var f Printer
+	consume := &cobra.Command{
+		Use: "consume TOPIC", Short: "Read records from a topic (alias sub)", Args: cli.OneToNArgs(1),
+		Long: `Print the records of a topic, starting at --from. The command runs until it is interrupted or has printed
+--count records. With --exit it stops at the end offsets the topic had when the command started, and
+status 0 means that all records up to there were read.
+
+With --group it joins a consumer group, reads the partitions assigned to it and commits the records that it
+has printed. --from then applies only to partitions without a committed offset.
+
+If the server becomes unreachable, the command retries: for --timeout with --exit, otherwise forever.
+If the server reports corrupt data or a storage error, the command exits with status 4.
+A record that is too large for the native protocol is reported on standard error and skipped.
+
+TIME is a date, an RFC 3339 time, Unix milliseconds, or a duration before now. In-memory streams have no
+offsets, so they support only --from earliest and latest, without --exit.
+
+Formats: raw (the value), offsets (PARTITION:OFFSET and the value), json (one object per line), or a
+template with %t topic, %p partition, %o offset, %k key, %s value, %K key size, %S value size,
+%T Unix milliseconds, %d RFC 3339 time, %h headers, \n and \t.`,
+		Example: `  felixctl consume greetings --exit
+  felixctl consume orders --from -10 --format '%p:%o %k=%s\n'
+  felixctl consume orders --group billing --count 10
+  felixctl consume orders --from @15m --grep error -o json`,
+		Aliases: []string{"sub", "subscribe"},
+	}
+	fl := consume.Flags()
+	fl.StringVar(&f.from, "from", "earliest",
+		"start position: earliest, latest, an offset, -N (last N per partition) or @TIME")
+	fl.StringVar(&f.until, "until", "", "stop before this position: an offset, @TIME or latest (native only)")
+	fl.Int64VarP(&f.Count, "count", "c", 0, "stop after this many records; 0 means no limit")
+	fl.Int32SliceVarP(&f.Partitions, "partition", "p", nil, "read only these partitions (alias --shard)")
+	fl.StringVarP(&f.Group, "group", "g", "", "join this consumer group and commit the printed records (Kafka only)")
+	fl.BoolVarP(&f.Exit, "exit", "e", false, "stop at the current end of the topic")
+	fl.StringVar(&f.format, "format", "raw", "record format: raw, offsets, json or a template")
+	fl.StringVarP(&f.key, "key", "k", "", "print only records with this key")
+	fl.StringVar(&f.grep, "grep", "", "print only records whose key or value contains this text")
+	fl.StringVar(&f.Isolation, "isolation", ReadCommitted,
+		"read_committed, or read_uncommitted to include open and aborted transactions (Kafka only)")
+	cli.CompleteFlag(consume, "isolation", ReadCommitted, readUncommitted)
+	cli.CompleteFlag(consume, "format", "raw", "offsets", "json")
+	cli.CompleteFlag(consume, "from", "earliest", "latest")
+	consume.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		f.hasKey = cmd.Flags().Changed("key")
+		if f.format, err = ResolveFormat(a.App, cmd, f.format); err != nil {
+			return err
+		}
+		return a.consume(cmd, &f, args[0])
+	}
+	return consume
+}
+
+func (f *Printer) parse(now time.Time) (err error) {
+	if f.From, err = ParsePosition(f.from, now); err != nil {
+		return err
+	}
+	if f.Isolation != ReadCommitted && f.Isolation != readUncommitted {
+		return cli.UsageErrorf("--isolation must be %s or %s", ReadCommitted, readUncommitted)
+	}
+	if f.Count < 0 {
+		return cli.UsageErrorf("--count must not be negative")
+	}
+	filtered := f.hasKey || f.grep != "" || len(f.Partitions) > 0
+	if f.Group != "" && filtered {
+		return cli.UsageErrorf("--group cannot be combined with --key, --grep or --partition, which skip records")
+	}
+	if len(f.Partitions) > 0 && slices.Min(f.Partitions) < 0 {
+		return cli.UsageErrorf("--partition must not be negative")
+	}
+	if f.until == "" {
+		return nil
+	}
+	f.HasUntil = true
+	if f.Until, err = ParsePosition(f.until, now); err != nil {
+		return err
+	}
+	if f.Until.Kind == logpos.FromEarliest || f.Until.Kind == logpos.FromLast {
+		return cli.UsageErrorf("invalid --until %q: use an offset, @TIME or latest", f.until)
+	}
+	if f.From.Kind == f.Until.Kind && (f.From.Kind == logpos.FromOffset || f.From.Kind == logpos.FromTime) &&
+		f.Until.Value < f.From.Value {
+		return cli.UsageErrorf("--until %s is before --from %s", f.until, f.from)
+	}
+	return nil
+}
+
+func (a *Commands) consume(cmd *cobra.Command, f *Printer, topic string) (err error) {
+	if err := f.parse(time.Now()); err != nil {
+		return err
+	}
+	if f.Format, err = NewFormatter(f.format, a.Proc.OutTerminal); err != nil {
+		return err
+	}
+	f.Out = bufio.NewWriterSize(a.Proc.Out, 64<<10)
+	ctx := cmd.Context()
+	var r Reader
+	t, err := a.open(cmd, topic, func(p Protocol, t Target) (err error) {
+		r, err = p.NewReader(ctx, t, f)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	t.Monitor.SetReporting(true)
+	defer t.Monitor.SetReporting(false)
+	err = r.Run(ctx)
+	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
+		err = nil // an interrupt is the normal way to stop an unbounded read
+		if f.Exit || f.Count > 0 || f.HasUntil {
+			err = cli.InterruptedErrorf("interrupted before the end: %d record%s read", f.Read, cli.Plural(f.Read))
+		}
+	}
+	if f.grep != "" || f.hasKey {
+		a.Infof("%d of %d records matched", f.printed, f.Read)
+	}
+	return err
+}

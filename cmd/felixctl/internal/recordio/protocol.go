@@ -1,0 +1,134 @@
+package recordio
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+)
+
+// Target is a topic, with the settings for one listener.
+type Target struct {
+	*cli.App
+	Name        cli.StreamName
+	Partitioner string // empty if unknown
+	Monitor     *ConnMonitor
+}
+
+// Protocol opens topics through one listener.
+type Protocol interface {
+	NewWriter(context.Context, Target, *ProduceFlags, *AckTracker) (Writer, error)
+	NewReader(context.Context, Target, *Printer) (Reader, error)
+}
+
+// Commands implements produce and consume.
+type Commands struct {
+	*cli.App
+	Kafka, Native Protocol
+	Complete      cobra.CompletionFunc
+}
+
+// List returns the commands.
+func (a *Commands) List() []*cobra.Command {
+	list := a.WithNamespaceFlag(a.produceCommand(), a.consumeCommand())
+	for _, cmd := range list {
+		cmd.Long += `
+
+The command uses Kafka for a topic that the control API reports as durable or missing, and otherwise the native
+protocol. If that listener is not configured for your tenant, or cannot open the topic, it uses the other one.
+--brokers may name either listener. --protocol, --transport or a flag of only one protocol fixes the choice.`
+		cmd.ValidArgsFunction = a.Complete
+		cmd.Flags().String("protocol", "auto", "protocol to use: auto, kafka or native")
+		cli.CompleteFlag(cmd, "protocol", "auto", "kafka", "native")
+		cli.AliasFlags(cmd, map[string]string{"shard": "partition", "ack": "acks"})
+	}
+	return cli.ForServer(cli.NativeServer, list...)
+}
+
+// requiredProtocols returns a flag that requires Kafka and a flag that requires the native protocol, or "" for none.
+func requiredProtocols(cmd *cobra.Command) (kafka, native string, _ error) {
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		given := "--" + f.Name + " " + f.Value.String()
+		switch {
+		case f.Value.String() == f.DefValue:
+		case f.Name == "group", f.Name == "isolation", f.Name == "compression", given == "--acks 1",
+			given == "--protocol kafka":
+			kafka = given
+		case f.Name == "until", f.Name == "transport", given == "--protocol native":
+			native = given
+		}
+	})
+	if p := cmd.Flag("protocol").Value.String(); p != "auto" && p != "kafka" && p != "native" {
+		return "", "", cli.UsageErrorf("invalid --protocol %q: must be one of auto, kafka, native", p)
+	}
+	if kafka != "" && native != "" {
+		return "", "", cli.UsageErrorf("%s requires Kafka, but %s requires the native protocol", kafka, native)
+	}
+	return kafka, native, nil
+}
+
+// open calls try with each usable protocol, in order of preference, until it succeeds.
+func (a *Commands) open(cmd *cobra.Command, arg string, try func(Protocol, Target) error) (t Target, err error) {
+	kafkaFlag, nativeFlag, err := requiredProtocols(cmd)
+	if err != nil {
+		return t, err
+	}
+	var kafka *cli.App
+	native := a.App
+	if nativeFlag == "" {
+		if kafka, native, err = a.Listeners(cmd); err != nil {
+			return t, err
+		}
+	}
+	first := cmp.Or(native, kafka)
+	if t.Name, err = first.ResolveStream(cmd.Context(), arg); err != nil {
+		return t, err
+	}
+	// A single address is tried with Kafka first, because QUIC detects a wrong port only by a timeout.
+	isTopic, preferKafka := t.Name.Topic() != "", kafka != nil && kafka.Brokers == a.Brokers
+	if kafka != nil && first.Control != nil {
+		s, err := first.Control.ProbeStream(cmd.Context(), t.Name)
+		if err == nil {
+			isTopic, t.Partitioner = isTopic && s.Durable, s.Partitioner
+		}
+		preferKafka = preferKafka || err == nil || cli.ExitStatusOf(err) == cli.ExitNotFound
+	}
+	order := []*cli.App{native, kafka}
+	switch {
+	case !isTopic && (kafkaFlag != "" || native == nil):
+		return t, cli.UsageErrorf("Kafka clients cannot name %s, or it is an in-memory stream: "+
+			"use the native listener, without flags that require Kafka", t.Name)
+	case kafkaFlag != "" && kafka == nil:
+		return t, cli.UsageErrorf("%s requires the Kafka listener, with credentials for the same tenant", kafkaFlag)
+	case kafkaFlag != "":
+		order = order[1:]
+	case !isTopic:
+		order = order[:1]
+	case preferKafka:
+		slices.Reverse(order)
+	}
+	protocols := map[*cli.App]Protocol{kafka: a.Kafka, native: a.Native}
+	for _, app := range order {
+		if app == nil {
+			continue
+		}
+		t.App, t.Monitor = app, NewConnMonitor(app)
+		failure := try(protocols[app], t)
+		if failure == nil {
+			a.Brokers = app.Brokers // for error messages
+			return t, nil
+		}
+		if err == nil || cli.ExitStatusOf(err) == cli.ExitUnreachable {
+			err = app.ExplainError(cmd.Context(), failure)
+		}
+		// A denial is final, so that a listener without SASL does not override the token's permissions.
+		if cli.ExitStatusOf(failure) == cli.ExitRejected && app == native {
+			break
+		}
+	}
+	return t, err
+}
