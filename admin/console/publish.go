@@ -26,9 +26,9 @@ func headerLines(r *request) (lines []string) {
 }
 
 func publishCommand(r *request) command {
-	c := felixctl("pub").arg(streamName(r))
+	c := felixctl("produce").arg(streamName(r))
 	if r.value("protocol") == protocolKafka {
-		c = felixctl("produce").arg(streamName(r)).flag("partition", r.value("shard"))
+		c = c.flag("partition", r.value("shard"))
 		for _, line := range headerLines(r) {
 			c = c.flag("header", line)
 		}

@@ -76,7 +76,7 @@ func loadRecords(r *request) (any, error) {
 
 // readCommand returns the felixctl command that prints the selected records.
 func readCommand(r *request, page *streamPage) command {
-	c := felixctl("sub").arg(streamName(r)).flag("shard", r.value("shard"))
+	c := felixctl("consume").arg(streamName(r)).flag("shard", r.value("shard"))
 	if page.Topic != "" {
 		c = felixctl("consume").arg(page.Topic).flag("partition", r.value("shard"))
 	}

@@ -194,7 +194,7 @@ func TestStreamsWithoutAKafkaNameUseTheNativeProtocol(t *testing.T) {
 		tail := b.listen(path + "/tail/events")
 		tail.until("Live")
 		b.post(path+"/publish", "action", "publish", "value", "second-value").
-			want(http.StatusOK, "felixctl pub "+ids.StreamName("default", name)+" second-value")
+			want(http.StatusOK, "felixctl produce "+ids.StreamName("default", name)+" second-value")
 		tail.until("second-value").without("first-value")
 		b.await(b.await(path, "first-value", "second-value").href(`href="([^"]*/value)"`), "second-value")
 		b.get(path+"/shards").want(http.StatusOK, "online", "node-1")
