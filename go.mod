@@ -38,6 +38,8 @@ require (
 	golang.org/x/sys v0.50.0
 )
 
+require github.com/twmb/franz-go/pkg/sr v1.9.0
+
 require (
 	github.com/bufbuild/protocompile v0.14.1
 	github.com/dustin/go-humanize v1.0.1 // indirect

@@ -13,12 +13,12 @@ const Module = "github.com/felixlog/felix"
 // also import its own packages and the leaf libraries in internal. A package belongs to its nearest listed ancestor.
 var allowedImports = map[string][]string{
 	"cmd/felix":    {"server"},
-	"cmd/felixctl": {"client", "auth", "admin/api/apitypes", "admin/backup", "admin/kafka", "schemas/format"},
+	"cmd/felixctl": {"client", "auth", "admin/api/apitypes", "admin/backup", "admin/kafka", "schemas/serde", "schemas/format"},
 	"client":       {"felixproto/wire", "felixproto/transport"},
 
 	"server": {
 		"admin/api", "admin/api/apitypes", "admin/backup", "admin/backup/archive", "admin/console",
-		"admin/console/brokers", "admin/health", "admin/release", "kafkaproto", "felixproto",
+		"admin/console/brokers", "admin/health", "admin/release", "kafkaproto", "felixproto", "schemas",
 		"groups", "txn", "cache", "cache/service", "broker", "broker/route/leader", "log", "log/recordbatch",
 		"controller", "metadata", "auth",
 		"client", // server/servertest returns a client configuration
@@ -32,7 +32,9 @@ var allowedImports = map[string][]string{
 	"admin/release":         {"admin/api/apitypes", "groups", "txn", "broker", "broker/route/leader", "metadata"},
 	"admin/console/brokers": {"admin/console", "client", "metadata"},
 	// The console is a client of the front ends, so it cannot bypass their authorization.
-	"admin/console": {"admin/api/apitypes", "admin/kafka", "client", "auth", "log/recordbatch", "schemas/format"},
+	"admin/console": {
+		"admin/api/apitypes", "admin/kafka", "client", "auth", "log/recordbatch", "schemas/serde", "schemas/format",
+	},
 
 	"kafkaproto": {"groups", "txn", "broker", "log/recordbatch", "metadata", "auth"},
 	"felixproto": {
@@ -43,7 +45,7 @@ var allowedImports = map[string][]string{
 	"groups":        {"broker/route/leader", "replica", "log/recordbatch", "metadata"},
 	"txn":           {"broker/route/leader", "replica", "log/recordbatch", "metadata"},
 	"cache":         {"replica", "log/recordbatch", "metadata"},
-	"schemas":       {"schemas/format", "broker/route/leader", "replica", "log/recordbatch", "metadata"},
+	"schemas":       {"schemas/format", "broker", "broker/route/leader", "replica", "metadata", "auth"},
 	"cache/service": {"cache", "broker", "metadata", "auth"},
 
 	"broker":              {"broker/route/leader", "replica", "log", "log/recordbatch", "metadata", "auth"},
@@ -62,6 +64,7 @@ var allowedImports = map[string][]string{
 	"felixproto/transport": {},
 	"felixproto/wire":      {},
 	"log/recordbatch":      {},
+	"schemas/serde":        {"schemas/format"},
 	"schemas/format":       {},
 
 	"internal": {}, // leaf libraries

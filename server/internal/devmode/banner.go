@@ -34,6 +34,11 @@ func PrintBanner(w io.Writer, version string, a Addresses, c *config.Config, lin
 	if a.API != "" {
 		line("    API       http://%s   (token %s)", config.Dialable(a.API), files.APIToken())
 	}
+	if a.SchemaRegistry != "" {
+		line("    schemas   http://%s   (schema registry, no authentication)", config.Dialable(a.SchemaRegistry))
+	} else if c.SchemaRegistryListen != "" {
+		line("    schemas   off, because %s is in use; see --schema-registry-listen", c.SchemaRegistryListen)
+	}
 	line("    metrics   %s\n\n%s  Try it in another terminal:", metrics, ConsoleLines(c))
 	if a.Kafka != "" {
 		line("    echo hello | kcat -b %[1]s -P -t greetings\n    kcat -b %[1]s -C -t greetings -e\n    "+
@@ -59,6 +64,9 @@ func PrintOpenBanner(w io.Writer, version string, c *config.Config) {
 		}
 	}
 	line("    native    %s   (CA certificate and token in %s)", config.Dialable(c.NativeListen), c.DevDir())
+	if c.SchemaRegistryListen != "" {
+		line("    schemas   http://%s   (schema registry, no authentication)", config.Dialable(c.SchemaRegistryListen))
+	}
 	line("\n%s  Run felixctl with:\n    docker exec CONTAINER felixctl topic list\n", ConsoleLines(c))
 	_, _ = io.WriteString(w, b.String()) // the banner is best effort
 }

@@ -1,0 +1,189 @@
+package serde
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/sr"
+
+	"github.com/felixlog/felix/schemas/format"
+)
+
+// The record headers that can identify the schemas of the key and the value.
+const (
+	KeyHeader   = "__key_schema_id"
+	ValueHeader = "__value_schema_id"
+)
+
+const (
+	idPrefixBytes   = 1 + 4
+	guidPrefixBytes = 1 + 16
+	// maxCacheBytes is the total size of schema texts at which a Decoder empties its cache. An entry counts as at least
+	// minEntryBytes.
+	maxCacheBytes = 2 << 20
+	minEntryBytes = 1 << 10
+	// failureTTL is how long a failed lookup is not repeated.
+	failureTTL = 10 * time.Second
+)
+
+// Decoded is a key or value that names a schema.
+type Decoded struct {
+	ID   string      // the schema's ID or GUID
+	Type format.Type // empty if the schema could not be loaded
+	JSON []byte      // nil if Err is set
+	Err  error
+}
+
+// Decoder decodes records and caches their schemas. It is not safe for concurrent use.
+type Decoder struct {
+	client     *sr.Client
+	cache      map[string]cached
+	cacheBytes int
+	outage     cached // the latest failure that was not specific to one schema
+}
+
+type cached struct {
+	schema   *format.Schema
+	err      error
+	loadedAt time.Time
+}
+
+func (c cached) isValid() bool {
+	return c.schema != nil || c.err != nil && time.Since(c.loadedAt) < failureTTL
+}
+
+// NewDecoder returns a Decoder that reads schemas with client.
+func NewDecoder(client *sr.Client) *Decoder {
+	return &Decoder{client: client, cache: map[string]cached{}}
+}
+
+// split returns the ID or GUID that data or its header names, or "" if there is none, and the encoded value.
+func split(data, header []byte) (id string, isGUID bool, payload []byte) {
+	if data != nil && len(header) >= idPrefixBytes {
+		data = slices.Concat(header, data) // the header ends with Protobuf's message indexes
+	}
+	switch {
+	case data != nil && len(header) >= guidPrefixBytes && header[0] == 1:
+		g := header[1:]
+		return fmt.Sprintf("%x-%x-%x-%x-%x", g[:4], g[4:6], g[6:8], g[8:10], g[10:16]), true, data[guidPrefixBytes:]
+	case len(data) >= idPrefixBytes && data[0] == 0:
+		// A small integer also starts with zeros, but no schema has the ID 0.
+		if n := int32(binary.BigEndian.Uint32(data[1:])); n > 0 {
+			return strconv.Itoa(int(n)), false, data[idPrefixBytes:]
+		}
+	}
+	return "", false, nil
+}
+
+// Decode decodes a key or value. header is the record's last KeyHeader or ValueHeader, or nil. It returns nil if
+// neither names a schema.
+func (d *Decoder) Decode(ctx context.Context, data, header []byte) *Decoded {
+	id, isGUID, payload := split(data, header)
+	if id == "" {
+		return nil
+	}
+	c := d.lookUp(ctx, id, isGUID)
+	if c.err != nil {
+		return &Decoded{ID: id, Err: c.err}
+	}
+	out := &Decoded{ID: id, Type: c.schema.Type()}
+	if json, err := c.schema.Decode(payload); err != nil {
+		out.Err = fmt.Errorf("schema %s cannot decode the record: %w", id, err)
+	} else {
+		out.JSON = json
+	}
+	return out
+}
+
+func (d *Decoder) lookUp(ctx context.Context, id string, isGUID bool) cached {
+	if c := d.cache[id]; c.isValid() {
+		return c
+	}
+	if d.outage.isValid() {
+		return d.outage
+	}
+	path := "/schemas/ids/"
+	if isGUID {
+		path = "/schemas/guids/"
+	}
+	var stored sr.Schema
+	c := cached{err: d.client.Do(ctx, "GET", path+id, nil, &stored), loadedAt: time.Now()}
+	if e, ok := errors.AsType[*sr.ResponseError](c.err); c.err != nil && (!ok || e.StatusCode >= 500) {
+		d.outage = c
+	}
+	l := loader{client: d.client}
+	if c.err == nil {
+		c.schema, c.err = l.parse(ctx, stored)
+	}
+	if d.cacheBytes > maxCacheBytes {
+		clear(d.cache)
+		d.cacheBytes = 0
+	}
+	d.cache[id] = c
+	d.cacheBytes += max(l.bytes, minEntryBytes)
+	return c
+}
+
+// loader fetches the references of one schema.
+type loader struct {
+	client  *sr.Client
+	seen    []sr.SchemaReference
+	sources []format.Source
+	bytes   int
+}
+
+func (l *loader) parse(ctx context.Context, s sr.Schema) (*format.Schema, error) {
+	if err := l.addReferences(ctx, s); err != nil {
+		return nil, err
+	}
+	return format.ParseLenient(format.Type(s.Type.String()), s.Schema, l.sources)
+}
+
+func (l *loader) addReferences(ctx context.Context, s sr.Schema) error {
+	l.bytes += len(s.Schema)
+	for _, ref := range s.References {
+		if slices.Contains(l.seen, ref) {
+			continue
+		}
+		l.seen = append(l.seen, ref)
+		if len(l.seen) > format.MaxReferences || l.bytes > format.MaxBytes {
+			return fmt.Errorf("the schema's references are %w", format.ErrTooLarge)
+		}
+		target, err := l.client.SchemaByVersion(sr.WithParams(ctx, sr.ShowDeleted), ref.Subject, ref.Version)
+		if err == nil {
+			err = l.addReferences(ctx, target.Schema)
+		}
+		if err != nil {
+			return err
+		}
+		l.sources = append(l.sources, format.Source{Name: ref.Name, Text: target.Schema.Schema})
+	}
+	return nil
+}
+
+// Encoder encodes JSON with one schema. It is safe for concurrent use.
+type Encoder struct {
+	prefix []byte
+	schema *format.Schema
+}
+
+// NewEncoder returns an Encoder for a version of a subject, or for the latest one if version is -1.
+func NewEncoder(ctx context.Context, client *sr.Client, subject string, version int) (*Encoder, error) {
+	stored, err := client.SchemaByVersion(ctx, subject, version)
+	if err != nil {
+		return nil, err
+	}
+	schema, err := (&loader{client: client}).parse(ctx, stored.Schema)
+	return &Encoder{binary.BigEndian.AppendUint32([]byte{0}, uint32(stored.ID)), schema}, err
+}
+
+// Encode is like format.Schema.Encode, but the result starts with the schema's ID.
+func (e *Encoder) Encode(json []byte, message string) ([]byte, error) {
+	payload, err := e.schema.Encode(json, message)
+	return slices.Concat(e.prefix, payload), err
+}
