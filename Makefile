@@ -86,7 +86,7 @@ test: ## Run the quick test suite and the fuzz corpora, with fixed seeds. It nee
 	$(GO) test $(TESTFLAGS) $(QUICK) -p $(JOBS) -parallel $(JOBS) -run '$(RUN)' ./...
 
 # These are slow with the race detector and have little concurrency of their own, so only verify-race includes them.
-NO_RACE = /cmd/felixctl/internal/ctl$$|/wire$$|/recordbatch$$|/internal/pattern$$|/internal/archtest$$
+NO_RACE = /cmd/felixctl/internal/ctl$$|/wire$$|/format$$|/recordbatch$$|/internal/pattern$$|/internal/archtest$$
 
 .PHONY: test-race
 test-race: ## Run the quick test suite with the race detector. It needs a C compiler.
@@ -198,7 +198,7 @@ fuzz: ## Run every fuzz target in turn for FUZZTIME each: make fuzz FUZZTIME=10m
 compat: build ## Run real clients and applications against a server: make compat PEER=felix|kafka|host:port.
 	compat/install.sh
 	cd compat && PEER='$(PEER)' $(GO) test -count=1 -timeout 30m -run '$(RUN)' ./raw/... ./clients/...
-	cd compat && PEER='$(PEER)' $(GO) test -count=1 -timeout 30m -p 1 -run '$(RUN)' ./streams/... ./connect/... ./native/... ./goclient/... ./queues/... ./exhaustion/... ./production/... ./tour/... ./deploy/... ./backup/... ./console/...
+	cd compat && PEER='$(PEER)' $(GO) test -count=1 -timeout 30m -p 1 -run '$(RUN)' ./streams/... ./connect/... ./native/... ./goclient/... ./queues/... ./schemas/... ./exhaustion/... ./production/... ./tour/... ./deploy/... ./backup/... ./console/...
 	cd compat && $(GO) test -count=1 -timeout 30m -run '$(RUN)' ./postgres/...
 
 .PHONY: bench

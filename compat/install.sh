@@ -115,6 +115,10 @@ install_jars() { # install_jars DIRECTORY POM
 }
 install_jars .cache/connectors connect/pom.xml
 
+# --- schemas: clients of the schema registry ---
+install_node schemas/node
+install_jars .cache/schemas schemas/pom.xml
+
 # --- the Flink campaign: installed only by "install.sh flink" ---
 if [ "${1:-}" = flink ]; then
   install_jars .cache/flink streams/flink/pom.xml

@@ -18,6 +18,7 @@ type clusterReadyFile struct {
 		ID                                  any
 		PID                                 int
 		Config, Kafka, Native, API, Metrics string
+		SchemaRegistry                      string `json:"schema_registry"`
 	}
 }
 
@@ -59,7 +60,9 @@ func (c *Cluster) startFelix(ctx context.Context) (err error) {
 	for _, r := range ready.Nodes {
 		n := &Node{
 			ID: fmt.Sprint(r.ID), Config: r.Config, command: command,
-			addrs: map[string]string{"kafka": r.Kafka, "native": r.Native, "api": r.API, "metrics": r.Metrics},
+			addrs: map[string]string{
+				"kafka": r.Kafka, "native": r.Native, "api": r.API, "metrics": r.Metrics, "schema-registry": r.SchemaRegistry,
+			},
 		}
 		n.readyFile = filepath.Join(c.dir, n.ID+".ready.json")
 		n.command.Argv = []string{bin, "serve", "--config", n.Config, "--ready-file", n.readyFile}
@@ -85,7 +88,7 @@ func (c *Cluster) AddBrokers(ctx context.Context, count int) error {
 		if out, err := issue.CombinedOutput(); err != nil {
 			return fmt.Errorf("felix init: %w: %s", err, out)
 		}
-		listeners := []string{"kafka", "native", "api", "metrics", "peer"}
+		listeners := []string{"kafka", "native", "api", "metrics", "peer", "schema-registry"}
 		ports, err := FreePorts(len(listeners))
 		if err != nil {
 			return err

@@ -67,7 +67,7 @@ func (f *felixServer) Start(ctx context.Context) error {
 	if err := os.RemoveAll(readyFile); err != nil {
 		return err
 	}
-	listeners := map[string]string{}
+	listeners := map[string]string{"schema-registry": cmp.Or(f.addrs["schema_registry"], "127.0.0.1:0")}
 	for _, name := range []string{"kafka", "native", "api", "metrics"} {
 		listeners[name] = cmp.Or(f.addrs[name], "127.0.0.1:0")
 	}

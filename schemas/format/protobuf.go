@@ -194,7 +194,7 @@ func (l *protoLoader) load(source Source) (result protocompile.SearchResult, err
 }
 
 // prepare limits qualified names. It also interprets the map_entry option, which Java clients write and the compiler
-// accepts only in descriptors.
+// accepts only in descriptors, and adds the JSON names that generated code omits from its descriptors.
 func (l *protoLoader) prepare(messages []*descriptorpb.DescriptorProto, scopeBytes int) error {
 	if scopeBytes > maxNameBytes {
 		return tooLarge(maxNameBytes, "bytes in a name")
@@ -207,11 +207,27 @@ func (l *protoLoader) prepare(messages []*descriptorpb.DescriptorProto, scopeByt
 				break
 			}
 		}
+		for _, f := range m.Field {
+			if f.JsonName == nil {
+				f.JsonName = new(defaultJSONName(f.GetName()))
+			}
+		}
 		if err := l.prepare(m.NestedType, scopeBytes+1+len(m.GetName())); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// defaultJSONName converts a field's name to camel case.
+func defaultJSONName(name string) string {
+	words := strings.Split(name, "_")
+	for i, word := range words {
+		if i > 0 && word != "" {
+			words[i] = strings.ToUpper(word[:1]) + word[1:]
+		}
+	}
+	return strings.Join(words, "")
 }
 
 // scan checks the limits of text. Protobuf's comments and strings end where Go's do.

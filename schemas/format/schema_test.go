@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"strconv"
 	"strings"
 	"testing"
@@ -307,4 +308,36 @@ func FuzzDecode(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestDescriptorWithoutJSONNamesEqualsItsText(t *testing.T) {
+	want := mustParse(t, Protobuf, `syntax = "proto3"; message M { int64 order_id = 1; map<string, M> sub_items = 2; }`)
+	raw, _ := base64.StdEncoding.DecodeString(want.Serialized())
+	var file descriptorpb.FileDescriptorProto
+	if err := proto.Unmarshal(raw, &file); err != nil {
+		t.Fatal(err)
+	}
+	for _, f := range append(file.MessageType[0].Field, file.MessageType[0].NestedType[0].Field...) {
+		f.JsonName = nil
+	}
+	raw, _ = proto.Marshal(&file)
+	if got := mustParse(t, Protobuf, base64.StdEncoding.EncodeToString(raw)); got.Text() != want.Text() {
+		t.Errorf("got %s, want %s", got.Text(), want.Text())
+	}
+}
+
+// The registry stores digests of these texts, so a library that prints them differently would break its lookups.
+func TestTextsNeverChange(t *testing.T) {
+	var all strings.Builder
+	for _, s := range []*Schema{
+		mustParse(t, Avro, record(`{"type":["null",{"type":"int"}],"name":"a","default":null}`)),
+		mustParse(t, JSON, closed(`"b": {}, "a": {"maximum": 1.0}`)),
+		mustParse(t, Protobuf, `syntax = "proto3"; package p; option go_package = "q"; enum E { Z = 0; }
+			message M { optional E e = 1 [deprecated = true]; oneof o { M m = 2; } map<string, M> n = 3; reserved 4; }`),
+	} {
+		all.WriteString(s.Text() + s.Normalized())
+	}
+	if sum := crc32.ChecksumIEEE([]byte(all.String())); sum != 0x4957e6ab {
+		t.Errorf("the checksum is %#x:\n%s", sum, &all)
+	}
 }

@@ -36,6 +36,7 @@ func newInitCommand(p Process) *cobra.Command {
 	flags.StringVar(&d.KeyFile, "tls-key", "", "`file` with the private key of --tls-cert")
 	flags.StringVar(&d.CAFile, "tls-ca", "", "`file` with the CA of --tls-cert, unless it is a public one")
 	flags.StringVar(&d.PostgresURLFile, "postgres-url-file", "", "`file` with the URL of a database for the metadata")
+	flags.BoolVar(&d.SchemaRegistry, "schema-registry", false, "serve the schema registry on port 8081")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if _, err := config.SetFlagsFromEnvironment(flags, p.Environ); err != nil {
 			return usageError(err)

@@ -26,6 +26,10 @@ nodeSelector: {}
 tolerations: []
 podAnnotations: {}
 
+# Serves the schema registry on port 8081 of each pod, with the TLS and users of the Kafka listener.
+schemaRegistry:
+  enabled: false
+
 # Serves Kafka clients outside Kubernetes, with TLS and SASL, through one LoadBalancer Service for each pod.
 external:
   enabled: false

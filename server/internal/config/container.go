@@ -123,7 +123,7 @@ type openDefaults struct {
 func newOpenDefaults(environ []string) (openDefaults, error) {
 	o := openDefaults{topicDefaults: map[string]string{}, settings: map[string]sourcedValue{
 		"kafka.listen": {"", openOrigin}, "quic_bind": {"0.0.0.0:5000", openOrigin},
-		"api_bind": {"0.0.0.0:8443", openOrigin},
+		"api_bind": {"0.0.0.0:8443", openOrigin}, "schema_registry.listen": {"0.0.0.0:8081", openOrigin},
 	}}
 	vars, err := readKafkaVariables(environ)
 	errs := errorList{err, o.addListeners(vars)}

@@ -159,6 +159,9 @@ func (s setting) resolve(src Sources, env, file map[string]string, path string, 
 // deriveDefaults computes the defaults that depend on other settings.
 func (l *Loaded) deriveDefaults() {
 	l.deriveClusterDefaults()
+	if l.Config.Cluster.Enabled() && !l.isExplicit("schema_registry.listen") {
+		l.Config.SchemaRegistryListen = "" // the nodes of a development cluster would compete for the default port
+	}
 	l.Config.Postgres.deriveBackend()
 }
 

@@ -59,6 +59,9 @@ secret_file = %q
 server_name = %q
 `, addrs("", nativePort), addrs("", kafkaPort), addrs("https://", apiPort),
 		config.DefaultAdminTenant, config.DefaultAdminUser, adminSecretFile, cmp.Or(own.serverName, "localhost"))
+	if d.servesSchemas(controllers[0]) {
+		text = fmt.Appendf(text, "schema_registry = %q\n", addrs("https://", schemasPort))
+	}
 	if d.has(caFile) {
 		text = fmt.Appendf(text, "ca_file = %q\ncontrolplane_ca_file = %[1]q\n", caFile)
 	}

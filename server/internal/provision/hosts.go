@@ -17,10 +17,11 @@ import (
 )
 
 const (
-	peerPort   = "5001"
-	kafkaPort  = "9092"
-	nativePort = "5000"
-	apiPort    = "8443"
+	peerPort    = "5001"
+	kafkaPort   = "9092"
+	nativePort  = "5000"
+	apiPort     = "8443"
+	schemasPort = "8081"
 
 	controllersFile = "controllers.txt"
 )
@@ -57,6 +58,8 @@ type Deployment struct {
 	CertFile, KeyFile, CAFile string
 	// PostgresURLFile, if set, holds the URL of the database in which the controllers store the metadata.
 	PostgresURLFile string
+	// SchemaRegistry enables the schema registry on the hosts that are added.
+	SchemaRegistry bool
 }
 
 func (d Deployment) path(parts ...string) string {
@@ -92,6 +95,12 @@ func (d Deployment) Add(hosts []Host) error {
 		return fmt.Errorf("%s describes the single node %s@%s: to change that, move %s and %s aside, and name all nodes",
 			d.Dir, controllers[0].Node, controllers[0].Name, d.path(controllersFile), d.ConfigFile(controllers[0]))
 	}
+	for _, h := range hosts {
+		if d.SchemaRegistry && d.has(h.Node, "felix.yml") && !d.servesSchemas(h) {
+			return fmt.Errorf("%s already exists: set schema_registry.listen to %s in it, and repeat this command",
+				d.ConfigFile(h), h.bindAddr(schemasPort))
+		}
+	}
 	if err := errors.Join(d.createAdminSecret(), writeFiles(d.Dir, own.files)); err != nil {
 		return err
 	}
@@ -101,6 +110,12 @@ func (d Deployment) Add(hosts []Host) error {
 		}
 	}
 	return d.writeContext(controllers, own)
+}
+
+// servesSchemas reports whether a host's configuration file enables the schema registry.
+func (d Deployment) servesSchemas(h Host) bool {
+	l, err := config.Load(config.Sources{ConfigFile: d.ConfigFile(h)})
+	return err == nil && l.Config.SchemaRegistryListen != ""
 }
 
 func (d Deployment) isStandalone(controllers []Host) bool {
@@ -194,6 +209,9 @@ func (d Deployment) settings(h Host, controllers []Host) Settings {
 	s["kafka.listen"], s["kafka.advertise_addr"] = h.bindAddr(kafkaPort), h.addr(kafkaPort)
 	s["quic_bind"], s["client_advertise_addr"] = h.bindAddr(nativePort), h.addr(nativePort)
 	s["api_bind"] = h.bindAddr(apiPort)
+	if d.SchemaRegistry {
+		s["schema_registry.listen"] = h.bindAddr(schemasPort)
+	}
 	s["tls.cert"], s["tls.key"] = filepath.Join(dir, serverCertFile), filepath.Join(dir, serverKeyFile)
 	s["api_tls_cert"], s["api_tls_key"] = s["tls.cert"], s["tls.key"]
 	return s

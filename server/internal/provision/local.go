@@ -102,6 +102,9 @@ func (l Local) chooseAddr(ctx context.Context, key string, port int, taken map[i
 		if err = tryBind(ctx, addr, key == "quic_bind"); err == nil {
 			return addr, nil
 		}
+		if !l.FreePorts && key == "schema_registry.listen" {
+			return addr, nil // the node starts without it, and tries again at each start
+		}
 		if !l.FreePorts {
 			return "", fmt.Errorf("%w: stop the program that uses it, or pass --free-ports", err)
 		}

@@ -26,6 +26,9 @@ spec:
         - {port: 5000, protocol: UDP}
         - {port: 5000, protocol: TCP}
         - {port: 8443, protocol: TCP}
+        {{- if $.Values.schemaRegistry.enabled }}
+        - {port: 8081, protocol: TCP}
+        {{- end }}
     {{- end }}
     {{- if .Values.external.enabled }}
     - from:

@@ -13,4 +13,7 @@ spec:
     - {name: native, port: 5000, protocol: UDP}
     - {name: native-tcp, port: 5000, protocol: TCP}
     - {name: api, port: 8443}
+    {{- if .Values.schemaRegistry.enabled }}
+    - {name: schemas, port: 8081}
+    {{- end }}
     - {name: peer, port: 5001}

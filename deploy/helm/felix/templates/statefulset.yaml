@@ -56,6 +56,10 @@ spec:
             # Native clients follow redirects only to IP addresses.
             - name: FELIX_CLIENT_ADVERTISE_ADDR
               value: $(POD_IP):5000
+            {{- if .Values.schemaRegistry.enabled }}
+            - name: FELIX_SCHEMA_REGISTRY_LISTEN
+              value: 0.0.0.0:8081
+            {{- end }}
             {{- if .Values.external.enabled }}
             - name: FELIX_KAFKA_LISTENERS
               value: EXTERNAL://:9094
@@ -74,6 +78,9 @@ spec:
             - {name: native, containerPort: 5000, protocol: UDP}
             - {name: native-tcp, containerPort: 5000, protocol: TCP}
             - {name: api, containerPort: 8443}
+            {{- if .Values.schemaRegistry.enabled }}
+            - {name: schemas, containerPort: 8081}
+            {{- end }}
             - {name: peer, containerPort: 5001}
             - {name: metrics, containerPort: 8080}
           # A pod on a new disk is not ready until it has copied its shards, so no update or drain stops the next one.
