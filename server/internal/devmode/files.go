@@ -126,6 +126,7 @@ func (d *Issuer) felixctlConfig(nodes ...Addresses) []byte {
 		set("kafka_brokers", a.Kafka)
 		set("kafka_security", "plaintext")
 	}
+	set("schema_registry", a.SchemaRegistry)
 	set("tenant", d.tenant)
 	set("namespace", ids.DefaultNamespace)
 	set("token_file", path(d.files.Token()))
@@ -164,7 +165,7 @@ func WriteClusterConfig(c *config.Config, nodes []Addresses) error {
 	return datadir.WriteFileNoSync(d.files.FelixctlConfig(), d.felixctlConfig(nodes...), 0o600)
 }
 
-// joinAddresses returns the nodes' client addresses as comma-separated lists. API addresses become URLs.
+// joinAddresses returns the nodes' client addresses as comma-separated lists. HTTP addresses become URLs.
 func joinAddresses(nodes []Addresses) (all Addresses) {
 	add := func(list *string, scheme, addr string) {
 		if addr != "" {
@@ -175,6 +176,7 @@ func joinAddresses(nodes []Addresses) (all Addresses) {
 		add(&all.Kafka, "", a.Kafka)
 		add(&all.Native, "", a.Native)
 		add(&all.API, "http://", a.API)
+		add(&all.SchemaRegistry, "http://", a.SchemaRegistry)
 	}
 	return all
 }

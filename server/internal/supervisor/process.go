@@ -19,6 +19,8 @@ type node struct {
 	API     string `json:"api"`
 	Metrics string `json:"metrics"`
 
+	SchemaRegistry string `json:"schema_registry,omitempty"`
+
 	logFile, readyFile string
 	cmd                *exec.Cmd
 }

@@ -116,7 +116,9 @@ func (s *supervisor) announce() error {
 	}
 	var addrs []devmode.Addresses
 	for _, n := range s.running {
-		addrs = append(addrs, devmode.Addresses{Kafka: n.Kafka, Native: n.Native, API: n.API})
+		addrs = append(addrs, devmode.Addresses{
+			Kafka: n.Kafka, Native: n.Native, API: n.API, SchemaRegistry: n.SchemaRegistry,
+		})
 	}
 	if err := devmode.WriteClusterConfig(&first.Config, addrs); err != nil {
 		return err

@@ -21,6 +21,7 @@ const grantHelp = `A grant has the form ACTION[,ACTION...]:OBJECT. In an object,
   cache.read, cache.write                           NAMESPACE/CACHE/KEY or NAMESPACE/CACHE/PREFIX*
   group.consume, group.manage                       NAMESPACE/STREAM/GROUP, a queue group
   kafka.read, kafka.write, kafka.all, ...           topic/NAME, group/NAME, txn/ID (or a PREFIX*), or cluster
+  schema.read, schema.write, schema.manage          SUBJECT or PREFIX*
   ns.manage                                         NAMESPACE
   node.view, node.manage                            cluster:*
 
@@ -68,6 +69,8 @@ func qualifyObject(tenant, namespace, action, object string) string {
 	kind, _, _ := strings.Cut(action, ".")
 	segments := strings.Split(object, "/")
 	switch {
+	case kind == "schema" && !strings.HasPrefix(object, "subject:"): // a subject may contain colons and slashes
+		return "subject:" + tenant + "/" + object
 	case strings.Contains(segments[0], ":"):
 		return object
 	case kind == "kafka" && object == "cluster":

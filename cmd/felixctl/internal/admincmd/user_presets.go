@@ -15,11 +15,16 @@ const presetHelp = `These flags stand for the permissions that common applicatio
   --producer TOPIC                  write to a topic
   --consumer TOPIC --group GROUP    read a topic in a Kafka consumer group
   --transactional-id ID             run transactions
+  --schema-reader SUBJECT           read the schemas of a subject, such as orders-value
+  --schema-writer SUBJECT           read and register them
   --streams APPLICATION_ID          use the group, internal topics and transactional IDs of a Kafka Streams
                                     application; add --consumer and --producer for its inputs and outputs`
 
 // presets holds the flags in presetHelp.
-type presets struct{ producer, consumer, groups, transactionalIDs, streams []string }
+type presets struct {
+	producer, consumer, groups, transactionalIDs, streams []string
+	schemaReader, schemaWriter                            []string
+}
 
 func addPresetFlags(cmd *cobra.Command) *presets {
 	p, f := new(presets), cmd.Flags()
@@ -28,6 +33,8 @@ func addPresetFlags(cmd *cobra.Command) *presets {
 	f.StringArrayVar(&p.groups, "group", nil, "Kafka consumer group to join (repeatable)")
 	f.StringArrayVar(&p.transactionalIDs, "transactional-id", nil, "transactional ID to use (repeatable)")
 	f.StringArrayVar(&p.streams, "streams", nil, "application.id of a Kafka Streams application (repeatable)")
+	f.StringArrayVar(&p.schemaReader, "schema-reader", nil, "subject whose schemas to read (repeatable)")
+	f.StringArrayVar(&p.schemaWriter, "schema-writer", nil, "subject whose schemas to read and register (repeatable)")
 	return p
 }
 
@@ -60,6 +67,12 @@ func (p *presets) grants() (list []string) {
 	}
 	for _, id := range p.streams {
 		list = append(list, "kafka.read:group/"+id, "kafka.all:topic/"+id+"-*", "kafka.write:txn/"+id+"-*")
+	}
+	for _, subject := range p.schemaReader {
+		list = append(list, "schema.read:"+subject)
+	}
+	for _, subject := range p.schemaWriter {
+		list = append(list, "schema.read,schema.write:"+subject)
 	}
 	return list
 }

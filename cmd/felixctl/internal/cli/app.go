@@ -28,7 +28,8 @@ type App struct {
 	Proc  Process
 	errMu sync.Mutex // serializes writes to standard error
 	Settings
-	Context ContextSettings // the context in effect, or nil
+	Context         ContextSettings // the context in effect, or nil
+	implicitContext bool            // the user selected no context
 
 	Control     *App // settings for the control API of the command's cluster, or nil if it is unknown
 	ControlOnly bool // a command marked by WithControlFallback must not use the Kafka listener

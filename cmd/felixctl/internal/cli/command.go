@@ -130,10 +130,11 @@ type ServerKind string
 
 // Endpoints. NoServer marks local commands.
 const (
-	NoServer      ServerKind = "none"
-	KafkaServer   ServerKind = "kafka"
-	NativeServer  ServerKind = "native"
-	ControlServer ServerKind = "control"
+	NoServer       ServerKind = "none"
+	KafkaServer    ServerKind = "kafka"
+	NativeServer   ServerKind = "native"
+	ControlServer  ServerKind = "control"
+	RegistryServer ServerKind = "registry"
 )
 
 // serverAnnotation is the cobra annotation key that stores a command's ServerKind.

@@ -23,7 +23,7 @@ var contextKeys = []string{
 	"brokers", "kafka_brokers", "kafka_security", "tenant", "namespace", "token", "token_file", "controlplane_url",
 	"controlplane_token",
 	"controlplane_token_file", "controlplane_ca_file", "ca_file", "client_cert_file", "client_key_file", "server_name",
-	"user", "secret", "secret_file", "login_file", "transport",
+	"user", "secret", "secret_file", "login_file", "transport", "schema_registry",
 }
 
 // Values of kafka_security, which selects SASL and TLS for the Kafka listener independently of the other listeners.

@@ -46,6 +46,8 @@ type Settings struct {
 	ControlTokenFile string
 	controlCAFile    string
 
+	RegistryURL string
+
 	output  string
 	asJSON  bool
 	yes     bool
@@ -57,6 +59,7 @@ const (
 	defaultKafkaBrokers  = "127.0.0.1:9092"
 	defaultNativeBrokers = "127.0.0.1:5000"
 	defaultControlURL    = "http://" + devlink.DefaultAPI
+	defaultRegistryURL   = "http://127.0.0.1:8081"
 )
 
 // setting defines a string setting by its flag, environment variable and context key. key is empty if the setting does
@@ -149,6 +152,11 @@ var settingTable = []setting{
 		func(s *Settings) *string { return &s.controlCAFile },
 		"PEM file of CA certificates for verifying the control API",
 	},
+	{
+		"schema-registry", "FELIX_SCHEMA_REGISTRY", "schema_registry",
+		func(s *Settings) *string { return &s.RegistryURL },
+		"schema registry `URL`, or several separated by commas",
+	},
 }
 
 // namespaceSetting defines --namespace. Only commands that name topics or caches have the flag.
@@ -229,7 +237,7 @@ func (a *App) ResolveSettings(cmd *cobra.Command) error {
 		return err
 	}
 	if c == nil {
-		c = a.developmentContext(cmd, env)
+		c, a.implicitContext = a.developmentContext(cmd, env), true
 	}
 	a.pairControl(cmd, server, env, c)
 	if a.ControlOnly {

@@ -15,6 +15,7 @@ import (
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/kafkacmd"
 	"github.com/felixlog/felix/cmd/felixctl/internal/nativecmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/schemacmd"
 )
 
 func (a *app) contextCommand() *cobra.Command {
@@ -40,6 +41,7 @@ type contextRow struct {
 	KafkaBrokers    string `json:"kafka_brokers"`
 	KafkaSecurity   string `json:"kafka_security,omitempty"`
 	ControlPlaneURL string `json:"controlplane_url"`
+	SchemaRegistry  string `json:"schema_registry,omitempty"`
 	Tenant          string `json:"tenant"`
 	User            string `json:"user,omitempty"`
 	Namespace       string `json:"namespace"`
@@ -59,6 +61,7 @@ func newContextRow(f *cli.ContextFile, name string) contextRow {
 	return contextRow{
 		Name: name, Current: name == f.Current, Brokers: c["brokers"], KafkaBrokers: c["kafka_brokers"],
 		KafkaSecurity:   c["kafka_security"],
+		SchemaRegistry:  cli.RedactURLs(c["schema_registry"]),
 		ControlPlaneURL: c["controlplane_url"], Tenant: c["tenant"], User: c["user"], Namespace: c["namespace"],
 		Token:        token("token", "token_file"),
 		ControlToken: token("controlplane_token", "controlplane_token_file"), File: f.Path,
@@ -281,6 +284,9 @@ func (a *app) validate(cmd *cobra.Command, c cli.ContextSettings) error {
 		{cli.ControlServer, "controlplane_url", admincmd.Probe},
 		{cli.NativeServer, "brokers", nativecmd.Probe},
 		{cli.KafkaServer, "kafka_brokers", kafkacmd.Probe},
+		{cli.RegistryServer, "schema_registry", func(_ context.Context, probe *cli.App) (string, string, error) {
+			return schemacmd.Probe(cmd, probe)
+		}},
 	}
 	rows, table := []checkRow{}, [][]string{}
 	var failed error
@@ -291,8 +297,14 @@ func (a *app) validate(cmd *cobra.Command, c cli.ContextSettings) error {
 		probe := &cli.App{Proc: a.Proc, Settings: a.Settings}
 		err := probe.ApplyContext(cmd, check.server, c)
 		row := checkRow{Server: string(check.server), Address: c[check.key], OK: true}
+		if check.server == cli.RegistryServer {
+			row.Address = cli.RedactURLs(row.Address)
+		}
 		if err == nil {
 			row.Address, row.Result, err = check.try(cmd.Context(), probe)
+		}
+		if errors.Is(err, cli.ErrNoRegistry) { // a flag or variable names another cluster
+			continue
 		}
 		if err != nil {
 			err = probe.ExplainError(cmd.Context(), err)

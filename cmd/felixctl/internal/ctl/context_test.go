@@ -102,7 +102,7 @@ func TestContextValidate(t *testing.T) {
 		"token accepted for tenant default until",
 		"using the listener's default tenant")
 	rows := decode[[]checkRow](t, expectRun(t, cli.ExitOK, "", []string{"context", "validate", "dev", "--json", c}))
-	if len(rows) != 3 || !rows[0].OK || !rows[1].OK || !rows[2].OK {
+	if len(rows) != 4 || !rows[0].OK || !rows[1].OK || !rows[2].OK || !rows[3].OK {
 		t.Errorf("got %+v", rows)
 	}
 	got := expectRun(t, cli.ExitRejected, "",

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -18,7 +19,7 @@ import (
 )
 
 // allCommandsScript runs every command, ordered so that each finds the resources it needs. "#" is replaced by the round
-// number, DIR by a temporary directory and DEV by the node's dev directory.
+// number, DIR by a temporary directory, DEV by the node's dev directory and URL by its schema registry.
 var allCommandsScript = []string{
 	"version", "completions bash", "man --out-dir DIR", "token mint --key DEV/signing-key.pem", "token show DEV/token",
 	"context ls", "context current", "context validate", "context add c# --kafka-brokers 127.0.0.1:1",
@@ -54,6 +55,8 @@ var allCommandsScript = []string{
 	"user rotate u#", "user rotate u# --finish", "user rm u# --yes",
 	"issuer add https://i#.example --audience a", "issuer ls", "issuer principal https://i#.example s",
 	"issuer revoke https://i#.example s", "issuer rm https://i#.example --yes",
+	"schema register v# DIR/s.avsc", "schema check v# DIR/s.avsc", "schema ls", "schema show v#",
+	"schema compatibility v# --set full", "schema mode", "schema import URL", "schema rm v# --permanent --yes",
 	"key create", "key ls", "topic delete k# --yes", "stream rm s# --yes",
 }
 
@@ -79,14 +82,14 @@ func (fullDiskWriter) Write([]byte) (int, error) {
 
 // TestEveryCommandInEveryOutputMode runs each command with text output, JSON output, a closed pipe and a full disk.
 func TestEveryCommandInEveryOutputMode(t *testing.T) {
-	config, dev := startDevNode(t)
-	dir := t.TempDir()
+	s := newServer(t)
+	config, dev, dir := s.configFlag(), s.devDir(), filepath.Dir(schemaFile(t, "s.avsc", `"int"`))
 	var called []string
 	for round, form := range []string{"text", "json", "closed", "full"} {
 		t.Run(form, func(t *testing.T) {
 			for _, line := range allCommandsScript {
 				args := strings.Fields(strings.NewReplacer("#", strconv.Itoa(round), "DIR", dir, "DEV",
-					dev).Replace(line))
+					dev, "URL", s.registryURL()).Replace(line))
 				found, _, err := (&app{&cli.App{}}).root().Find(args)
 				if err != nil {
 					t.Fatal(err)

@@ -47,7 +47,7 @@ func commandsDocument() string {
 	for c := range visibleCommands(root) {
 		own := pflag.NewFlagSet("", pflag.ContinueOnError)
 		c.NonInheritedFlags().VisitAll(func(f *pflag.Flag) {
-			if f.Name != "help" && f.Name != "version" && root.PersistentFlags().Lookup(f.Name) != f {
+			if f.Name != "help" && root.PersistentFlags().Lookup(f.Name) != f {
 				own.AddFlag(f)
 			}
 		})

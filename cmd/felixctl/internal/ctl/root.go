@@ -12,6 +12,7 @@ import (
 	"github.com/felixlog/felix/cmd/felixctl/internal/kafkacmd"
 	"github.com/felixlog/felix/cmd/felixctl/internal/nativecmd"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
+	"github.com/felixlog/felix/cmd/felixctl/internal/schemacmd"
 )
 
 // app adds this package's commands to the shared CLI state.
@@ -48,6 +49,7 @@ func (a *app) root() *cobra.Command {
   Native commands   --brokers and --token-file
   Admin commands    --controlplane-url and --controlplane-token-file
   Kafka commands    --brokers, plus --tenant and --token-file if the listener requires SASL
+  Schema commands   --schema-registry, with the credentials and TLS settings of Kafka commands
 
 produce and consume work with either the native or the Kafka listener.
 Instead of tokens, --user and --secret-file work for all commands.
@@ -68,10 +70,12 @@ Exit status: 0 success, 1 other failure, 2 invalid arguments or settings, 3 serv
 		&cobra.Group{ID: string(cli.NativeServer), Title: "Native commands:"},
 		&cobra.Group{ID: string(cli.ControlServer), Title: "Admin commands (control API):"},
 		&cobra.Group{ID: string(cli.KafkaServer), Title: "Kafka commands:"},
+		&cobra.Group{ID: string(cli.RegistryServer), Title: "Schema commands:"},
 		&cobra.Group{ID: string(cli.NoServer), Title: "Local commands:"},
 	)
 	root.SetHelpCommandGroupID(string(cli.NoServer))
 	root.AddCommand(kafkacmd.Commands(a.App)...)
+	root.AddCommand(schemacmd.Commands(a.App)...)
 	records := &recordio.Commands{
 		App: a.App, Kafka: kafkacmd.Protocol{}, Native: nativecmd.Protocol{}, Complete: kafkacmd.CompleteTopic(a.App),
 	}

@@ -33,7 +33,8 @@ func newTestConsumer(t *testing.T, at, end int64) *consumer {
 	r := &consumer{
 		app: a, topic: "orders", monitor: recordio.NewConnMonitor(a.App),
 		flags: &recordio.Printer{
-			Exit: true, Out: bufio.NewWriter(io.Discard), Format: func(dst []byte, _ *kgo.Record) []byte { return dst },
+			Exit: true, Out: bufio.NewWriter(io.Discard),
+			Format: func(dst []byte, _ *recordio.Record) []byte { return dst },
 		},
 		ends: map[int32]int64{0: end}, next: map[int32]int64{0: at}, leaders: map[int32]int32{},
 	}

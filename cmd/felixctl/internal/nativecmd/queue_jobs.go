@@ -36,15 +36,22 @@ func parseJob(text string) (client.Job, error) {
 
 func (a *app) queuePollCommand() *cobra.Command {
 	var o client.PollOptions
-	cmd := a.withQueue(&cobra.Command{
+	var decoder recordio.Decoder
+	cmd := &cobra.Command{
 		Use: "poll STREAM GROUP", Short: "Claim and print the next available jobs",
 		Long: `Claim and print the next available jobs, without waiting for new ones. Each job is delivered again after the
 visibility timeout unless you acknowledge it with felixctl queue ack.`,
 		Args: cli.ExactArgs(2), Example: "  felixctl queue poll emails senders --count 10",
-	}, func(ctx context.Context, q *queueTarget, _ []string) error {
+	}
+	decoder.Register(cmd.Flags())
+	a.withQueue(cmd, func(ctx context.Context, q *queueTarget, _ []string) error {
 		if o.MaxJobs < 1 || o.Visibility < 0 {
 			return cli.UsageErrorf("--count and --visibility must be positive")
 		}
+		if err := decoder.Open(a.App, cmd, !a.WantsJSON()); err != nil {
+			return err
+		}
+		defer decoder.Close()
 		isNew := a.warnIfNew(ctx, q)
 		// A shard without the group would show no lag, and a share consumer would start at its end.
 		for i := 0; isNew && i < len(q.shards); i++ {
@@ -60,13 +67,16 @@ visibility timeout unless you acknowledge it with felixctl queue ack.`,
 			}
 			for _, j := range jobs {
 				row := JobRow{Shard: j.Shard, Offset: j.Offset, Attempts: j.Attempts}
-				row.Content = new(recordio.ContentOf(newRecord(j.Key, j.Value, j.Headers)))
+				stored := newRecord(j.Key, j.Value, j.Headers)
+				stored.Partition, stored.Offset = int32(j.Shard), j.Offset
+				rec := decoder.Decode(stored)
+				row.Content = new(recordio.ContentOf(rec))
 				var headers []string
 				for _, h := range j.Headers {
 					headers = append(headers, h.Key+"="+string(h.Value))
 				}
-				if err := list.Add(row, row.id(), strconv.Itoa(j.Attempts), cli.EscapeUnprintable(string(j.Key)),
-					cli.EscapeUnprintable(strings.Join(headers, ",")), cli.EscapeUnprintable(string(j.Value))); err != nil {
+				if err := list.Add(row, row.id(), strconv.Itoa(j.Attempts), cli.EscapeUnprintable(string(rec.Key)),
+					cli.EscapeUnprintable(strings.Join(headers, ",")), cli.EscapeUnprintable(string(rec.Value))); err != nil {
 					return err
 				}
 			}

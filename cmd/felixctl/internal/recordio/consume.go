@@ -35,14 +35,16 @@ type Printer struct {
 
 	from, until, format, key, grep string
 	hasKey                         bool // --key was given, even as ""
+	decoder                        Decoder
 
 	Out           *bufio.Writer
 	Format        Formatter
 	Read, printed int64
 }
 
-// Print writes rec to Out if it matches --key and --grep.
-func (f *Printer) Print(rec *kgo.Record) error {
+// Print decodes a record and writes it to Out if it matches --key and --grep.
+func (f *Printer) Print(stored *kgo.Record) error {
+	rec := f.decoder.Decode(stored)
 	f.Read++
 	if f.hasKey && (rec.Key == nil || string(rec.Key) != f.key) {
 		return nil
@@ -73,6 +75,9 @@ If the server becomes unreachable, the command retries: for --timeout with --exi
 If the server reports corrupt data or a storage error, the command exits with status 4.
 A record that is too large for the native protocol is reported on standard error and skipped.
 
+With a schema registry, keys and values that carry a schema ID are decoded to JSON before they are filtered
+and formatted. If that fails, they are printed as stored.
+
 TIME is a date, an RFC 3339 time, Unix milliseconds, or a duration before now. In-memory streams have no
 offsets, so they support only --from earliest and latest, without --exit.
 
@@ -86,6 +91,7 @@ template with %t topic, %p partition, %o offset, %k key, %s value, %K key size, 
 		Aliases: []string{"sub", "subscribe"},
 	}
 	fl := consume.Flags()
+	f.decoder.Register(fl)
 	fl.StringVar(&f.from, "from", "earliest",
 		"start position: earliest, latest, an offset, -N (last N per partition) or @TIME")
 	fl.StringVar(&f.until, "until", "", "stop before this position: an offset, @TIME or latest (native only)")
@@ -152,6 +158,10 @@ func (a *Commands) consume(cmd *cobra.Command, f *Printer, topic string) (err er
 	if f.Format, err = NewFormatter(f.format, a.Proc.OutTerminal); err != nil {
 		return err
 	}
+	if err := f.decoder.Open(a.App, cmd, f.format != cli.OutputJSON); err != nil {
+		return err
+	}
+	defer f.decoder.Close()
 	f.Out = bufio.NewWriterSize(a.Proc.Out, 64<<10)
 	ctx := cmd.Context()
 	var r Reader

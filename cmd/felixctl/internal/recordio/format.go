@@ -8,13 +8,12 @@ import (
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 )
 
 // Formatter appends the printed form of r to dst and returns the extended slice.
-type Formatter func(dst []byte, r *kgo.Record) []byte
+type Formatter func(dst []byte, r *Record) []byte
 
 // ResolveFormat returns the record format to use. -o json implies --format json and conflicts with any other --format.
 func ResolveFormat(a *cli.App, cmd *cobra.Command, format string) (string, error) {
@@ -31,7 +30,7 @@ func ResolveFormat(a *cli.App, cmd *cobra.Command, format string) (string, error
 // NewFormatter returns the formatter for a --format value: raw, offsets, json or a template. If terminal is true, the
 // formatter escapes unprintable bytes in records.
 func NewFormatter(format string, terminal bool) (Formatter, error) {
-	value := func(dst []byte, r *kgo.Record) []byte {
+	value := func(dst []byte, r *Record) []byte {
 		if terminal {
 			return append(dst, cli.EscapeUnprintable(string(r.Value))...)
 		}
@@ -39,9 +38,9 @@ func NewFormatter(format string, terminal bool) (Formatter, error) {
 	}
 	switch format {
 	case "raw":
-		return func(dst []byte, r *kgo.Record) []byte { return append(value(dst, r), '\n') }, nil
+		return func(dst []byte, r *Record) []byte { return append(value(dst, r), '\n') }, nil
 	case "offsets":
-		return func(dst []byte, r *kgo.Record) []byte {
+		return func(dst []byte, r *Record) []byte {
 			dst = strconv.AppendInt(dst, int64(r.Partition), 10)
 			dst = append(dst, ':')
 			dst = append(dst, cli.IntOrDash(r.Offset)...)
@@ -65,7 +64,7 @@ func NewFormatter(format string, terminal bool) (Formatter, error) {
 func parseTemplate(format string, terminal bool) (Formatter, error) {
 	var parts []Formatter
 	literal := func(s string) Formatter {
-		return func(dst []byte, _ *kgo.Record) []byte { return append(dst, s...) }
+		return func(dst []byte, _ *Record) []byte { return append(dst, s...) }
 	}
 	for i := 0; i < len(format); i++ {
 		c := format[i]
@@ -89,13 +88,13 @@ func parseTemplate(format string, terminal bool) (Formatter, error) {
 		}
 		if terminal {
 			raw := verb
-			verb = func(dst []byte, r *kgo.Record) []byte {
+			verb = func(dst []byte, r *Record) []byte {
 				return append(dst, cli.EscapeUnprintable(string(raw(nil, r)))...)
 			}
 		}
 		parts = append(parts, verb)
 	}
-	return func(dst []byte, r *kgo.Record) []byte {
+	return func(dst []byte, r *Record) []byte {
 		for _, p := range parts {
 			dst = p(dst, r)
 		}
@@ -104,26 +103,26 @@ func parseTemplate(format string, terminal bool) (Formatter, error) {
 }
 
 var templateVerbs = map[byte]Formatter{
-	't': func(dst []byte, r *kgo.Record) []byte { return append(dst, r.Topic...) },
-	'p': func(dst []byte, r *kgo.Record) []byte { return strconv.AppendInt(dst, int64(r.Partition), 10) },
-	'o': func(dst []byte, r *kgo.Record) []byte { return strconv.AppendInt(dst, r.Offset, 10) },
-	'k': func(dst []byte, r *kgo.Record) []byte { return append(dst, r.Key...) },
-	's': func(dst []byte, r *kgo.Record) []byte { return append(dst, r.Value...) },
-	'K': func(dst []byte, r *kgo.Record) []byte { return strconv.AppendInt(dst, nullableLen(r.Key), 10) },
-	'S': func(dst []byte, r *kgo.Record) []byte { return strconv.AppendInt(dst, nullableLen(r.Value), 10) },
-	'T': func(dst []byte, r *kgo.Record) []byte {
+	't': func(dst []byte, r *Record) []byte { return append(dst, r.Topic...) },
+	'p': func(dst []byte, r *Record) []byte { return strconv.AppendInt(dst, int64(r.Partition), 10) },
+	'o': func(dst []byte, r *Record) []byte { return strconv.AppendInt(dst, r.Offset, 10) },
+	'k': func(dst []byte, r *Record) []byte { return append(dst, r.Key...) },
+	's': func(dst []byte, r *Record) []byte { return append(dst, r.Value...) },
+	'K': func(dst []byte, r *Record) []byte { return strconv.AppendInt(dst, nullableLen(r.Key), 10) },
+	'S': func(dst []byte, r *Record) []byte { return strconv.AppendInt(dst, nullableLen(r.Value), 10) },
+	'T': func(dst []byte, r *Record) []byte {
 		if r.Timestamp.IsZero() { // in-memory streams have no timestamps
 			return append(dst, "-1"...)
 		}
 		return strconv.AppendInt(dst, r.Timestamp.UnixMilli(), 10)
 	},
-	'd': func(dst []byte, r *kgo.Record) []byte {
+	'd': func(dst []byte, r *Record) []byte {
 		if r.Timestamp.IsZero() {
 			return append(dst, '-')
 		}
 		return r.Timestamp.UTC().AppendFormat(dst, time.RFC3339Nano)
 	},
-	'h': func(dst []byte, r *kgo.Record) []byte {
+	'h': func(dst []byte, r *Record) []byte {
 		for i, h := range r.Headers {
 			if i > 0 {
 				dst = append(dst, ',')
@@ -132,7 +131,7 @@ var templateVerbs = map[byte]Formatter{
 		}
 		return dst
 	},
-	'%': func(dst []byte, _ *kgo.Record) []byte { return append(dst, '%') },
+	'%': func(dst []byte, _ *Record) []byte { return append(dst, '%') },
 }
 
 // nullableLen returns len(b), or -1 if b is nil.
@@ -160,6 +159,8 @@ type Content struct {
 	Value       *string      `json:"value"`
 	ValueBase64 string       `json:"value_base64,omitempty"`
 	Headers     []headerJSON `json:"headers"`
+	KeySchema   *SchemaJSON  `json:"key_schema,omitempty"`
+	ValueSchema *SchemaJSON  `json:"value_schema,omitempty"`
 }
 
 type headerJSON struct {
@@ -169,8 +170,8 @@ type headerJSON struct {
 }
 
 // ContentOf returns the JSON form of r's key, value and headers.
-func ContentOf(r *kgo.Record) Content {
-	out := Content{Headers: make([]headerJSON, len(r.Headers))}
+func ContentOf(r *Record) Content {
+	out := Content{Headers: make([]headerJSON, len(r.Headers)), KeySchema: r.keySchema, ValueSchema: r.valueSchema}
 	out.Key, out.KeyBase64 = TextOrBase64(r.Key)
 	out.Value, out.ValueBase64 = TextOrBase64(r.Value)
 	for i, h := range r.Headers {
@@ -180,7 +181,7 @@ func ContentOf(r *kgo.Record) Content {
 	return out
 }
 
-func appendJSON(dst []byte, r *kgo.Record) []byte {
+func appendJSON(dst []byte, r *Record) []byte {
 	out := RecordJSON{Topic: r.Topic, Partition: r.Partition, Content: ContentOf(r)}
 	if r.Offset >= 0 {
 		out.Offset = &r.Offset

@@ -59,7 +59,7 @@ func TestFormats(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if diff := cmp.Diff(tt.want, string(f(nil, tt.record))); diff != "" {
+			if diff := cmp.Diff(tt.want, string(f(nil, &Record{Record: *tt.record}))); diff != "" {
 				t.Error(diff)
 			}
 		})

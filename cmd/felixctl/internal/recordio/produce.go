@@ -35,6 +35,8 @@ type ProduceFlags struct {
 	Partition         int32
 	Idempotent        bool
 	headers           []string
+
+	keySchema, valueSchema fieldEncoder
 }
 
 func (a *Commands) produceCommand() *cobra.Command {
@@ -52,11 +54,14 @@ On interrupt it reports the number of unacknowledged records and exits with stat
 may or may not have been written.`,
 		Example: `  felixctl produce greetings hello --key anna
   printf 'a:1\nb:2\n' | felixctl produce pairs --key-delim :
+  felixctl produce orders '{"item": "tea"}' --schema orders-value
   felixctl produce images --file cat.png --whole`,
 		Aliases: []string{"pub", "publish"},
 	}
 	fl := produce.Flags()
 	f.Register(fl)
+	f.valueSchema.register(fl, "schema", "value")
+	f.keySchema.register(fl, "key-schema", "key")
 	fl.StringArrayVarP(&f.headers, "header", "H", nil, "add a `name=value` header to every record (repeatable)")
 	fl.Int32VarP(&f.Partition, "partition", "p", -1,
 		"partition to write to; -1 partitions by key, or picks any partition if there is no key")
@@ -88,6 +93,8 @@ func (f *ProduceFlags) parse(cmd *cobra.Command, hasMessage bool) error {
 			f.Compression)
 	case f.Null && (!f.HasKey || f.File != "" || f.Whole):
 		return cli.UsageErrorf("--null requires --key and cannot be combined with --file or --whole")
+	case f.keySchema.subject != "" && !f.HasKey && f.keyDelim == "":
+		return cli.UsageErrorf("--key-schema requires --key or --key-delim")
 	case f.Acks != "all" && f.Acks != "1" && f.Acks != "0":
 		return cli.UsageErrorf("invalid --acks %q: must be one of all, 1, 0", f.Acks)
 	case f.Acks != "all" && f.Idempotent && cmd.Flags().Changed("idempotent"):
@@ -115,6 +122,11 @@ func (a *Commands) produce(cmd *cobra.Command, f *ProduceFlags, args []string) (
 	w := &producer{flags: f, lastProgress: time.Now()}
 	if w.headers, err = parseHeaders(f.headers); err != nil {
 		return err
+	}
+	for _, e := range []*fieldEncoder{&f.keySchema, &f.valueSchema} {
+		if err := e.load(cmd.Context(), a.App, cmd); err != nil {
+			return err
+		}
 	}
 	t, err := a.open(cmd, args[0], func(p Protocol, t Target) (err error) {
 		w.acks = NewAckTracker(t.Name.String(), f.Acks == "0")
@@ -220,6 +232,12 @@ func (w *producer) send(readCtx, sendCtx context.Context, line []byte, null bool
 	}
 	if line == nil && !null {
 		line = []byte{}
+	}
+	if key, err = w.flags.keySchema.encode(key); err != nil {
+		return err
+	}
+	if line, err = w.flags.valueSchema.encode(line); err != nil {
+		return err
 	}
 	for range w.flags.Count {
 		switch {

@@ -1,0 +1,194 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/sr"
+
+	"github.com/felixlog/felix/auth"
+)
+
+// ErrNoRegistry means that no schema registry is known to belong to the command's cluster.
+var ErrNoRegistry = UsageErrorf("no schema registry is configured for this cluster: pass --schema-registry, or set " +
+	"schema_registry in the context that names the brokers")
+
+// Registry is a client of a schema registry. The caller must close it.
+type Registry struct {
+	*sr.Client
+	transport *http.Transport
+}
+
+// Close closes the client's idle connections.
+func (r *Registry) Close() { r.transport.CloseIdleConnections() }
+
+// OpenRegistry returns a client for the registry of the command's cluster, or ErrNoRegistry. It sends no request.
+func (a *App) OpenRegistry(cmd *cobra.Command) (*Registry, error) {
+	env, flagged, c := parseEnviron(a.Proc.Environ), cmd.Flags().Changed, a.Context
+	registry := sourceOf(flagged("schema-registry"), env["FELIX_SCHEMA_REGISTRY"], c["schema_registry"])
+	cluster := sourceOf(flagged("brokers") || flagged("controlplane-url"),
+		env["FELIX_BROKERS"]+env["FELIX_KAFKA_BROKERS"]+env["FELIX_CONTROLPLANE_URL"],
+		c["brokers"]+c["kafka_brokers"]+c["controlplane_url"])
+	switch {
+	case cluster > registry: // the same ID means another schema in another cluster
+		return nil, ErrNoRegistry
+	case registry == fromFlag && a.RegistryURL == "":
+		return nil, ErrNoRegistry
+	case registry > fromContext && a.implicitContext: // see developmentContext
+		c = nil
+	}
+	// kafka_security selects only the TLS settings. The registry honors credentials even if it accepts anonymous clients.
+	identity, kafka := &App{Proc: a.Proc, Settings: a.Settings}, &App{Proc: a.Proc, Settings: a.Settings}
+	identity.mergeSources(cmd, RegistryServer, c)
+	c, err := kafka.kafkaContext(c)
+	if err != nil {
+		return nil, err
+	}
+	kafka.mergeSources(cmd, KafkaServer, c)
+	conf := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: kafka.ServerName}
+	if err := LoadTLSFiles(conf, kafka.CAFile, "ca-file", kafka.ClientCertFile, kafka.ClientKeyFile); err != nil {
+		return nil, err
+	}
+	return a.NewRegistry(cmp.Or(a.RegistryURL, defaultRegistryURL), conf, func(req *http.Request) error {
+		return identity.authenticateToRegistry(req, req.URL.Scheme == "https" && len(conf.Certificates) > 0)
+	})
+}
+
+func (a *App) authenticateToRegistry(req *http.Request, hasCertificate bool) error {
+	if req.URL.User != nil {
+		return nil // net/http sends it
+	}
+	if !a.HasCredential(auth.AudienceBroker) {
+		otherTenant := cmp.Or(a.Tenant, DevelopmentTenant) != DevelopmentTenant
+		if !hasCertificate && (otherTenant || a.HasCredential(auth.AudienceControlPlane)) {
+			return UsageErrorf("the schema registry would ignore your tenant: pass --user or --token-file")
+		}
+		return nil
+	}
+	user, secret, err := a.KafkaLogin()
+	if err != nil {
+		return err
+	}
+	if a.User != "" && a.Token == "" && a.TokenFile == "" {
+		req.SetBasicAuth(user, secret)
+		return nil
+	}
+	tenant, err := a.ResolveTenant(secret)
+	req.Header.Set("Authorization", "Bearer "+secret)
+	req.Header.Set("Target-Sr-Cluster", tenant)
+	return err
+}
+
+// NewRegistry returns a client for comma-separated URLs. Its only credentials come from the arguments.
+func (a *App) NewRegistry(list string, conf *tls.Config, authenticate func(*http.Request) error) (*Registry, error) {
+	urls, err := parseRegistryURLs(list)
+	if err != nil {
+		return nil, err
+	}
+	var addresses []string
+	for _, u := range urls {
+		addresses = append(addresses, u.String())
+	}
+	dialer := net.Dialer{Timeout: a.AttemptTimeout(len(urls))}
+	r := &Registry{transport: &http.Transport{
+		Proxy: http.ProxyFromEnvironment, DialContext: dialer.DialContext,
+		TLSClientConfig: conf, TLSHandshakeTimeout: dialer.Timeout,
+	}}
+	var warn sync.Once
+	r.Client, err = sr.NewClient(sr.URLs(addresses...), sr.UserAgent("felixctl"), sr.HTTPClient(&http.Client{
+		Transport: busyRetrier{r.transport}, Timeout: a.Timeout,
+		// Do not follow redirects, which could leak the credential to another server.
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}), sr.PreReq(func(req *http.Request) error {
+		err := authenticate(req)
+		hasSecret := req.URL.User != nil || req.Header.Get("Authorization") != ""
+		if hasSecret && req.URL.Scheme == "http" && !isLoopback(req.URL.Hostname()) {
+			warn.Do(func() { a.Warnf("sending the credential to %s in clear text: use https", req.URL.Host) })
+		}
+		return err
+	}))
+	return r, err
+}
+
+func parseRegistryURLs(list string) (urls []*url.URL, _ error) {
+	for text := range strings.SplitSeq(list, ",") {
+		u, err := url.Parse(strings.TrimSpace(text))
+		if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" ||
+			strings.Contains(u.Path, "@") || u.RawQuery+u.Fragment != "" {
+			// Omit the text, which may contain a secret.
+			return nil, UsageErrorf("invalid schema registry URL: expected http(s)://[USER:SECRET@]HOST:PORT, with " +
+				"USER and SECRET percent-encoded")
+		}
+		urls = append(urls, u)
+	}
+	return urls, nil
+}
+
+// RedactURLs returns comma-separated registry URLs without their secrets, or "" if one is invalid.
+func RedactURLs(list string) string {
+	urls, _ := parseRegistryURLs(list)
+	var out []string
+	for _, u := range urls {
+		out = append(out, u.Redacted())
+	}
+	return strings.Join(out, ",")
+}
+
+// busyRetrier repeats a request that gets the status 429, with exponential backoff.
+type busyRetrier struct{ next http.RoundTripper }
+
+// RoundTrip implements http.RoundTripper.
+func (b busyRetrier) RoundTrip(req *http.Request) (*http.Response, error) {
+	for delay := 100 * time.Millisecond; ; delay *= 2 {
+		resp, err := b.next.RoundTrip(req)
+		if err != nil || resp.StatusCode != http.StatusTooManyRequests || delay > 4*time.Second {
+			return resp, err
+		}
+		_ = resp.Body.Close()
+		select {
+		case <-req.Context().Done():
+			return nil, req.Context().Err()
+		case <-time.After(delay):
+		}
+		if req.GetBody != nil {
+			req = req.Clone(req.Context())
+			if req.Body, err = req.GetBody(); err != nil {
+				return nil, err
+			}
+		}
+	}
+}
+
+// RegistryError gives an error of a Registry its exit status and a message for the user. It returns other errors
+// unchanged.
+func RegistryError(err error) error {
+	if known, ok := errors.AsType[*StatusError](err); ok {
+		return known
+	}
+	if e, ok := errors.AsType[*url.Error](err); ok && !errors.Is(err, context.Canceled) {
+		// Drop the cause, because ExplainError would attribute a timeout to the brokers.
+		return UnreachableErrorf("cannot reach the schema registry: %s", e.Error())
+	}
+	e, ok := errors.AsType[*sr.ResponseError](err)
+	switch {
+	case !ok:
+		return err
+	case e.StatusCode == http.StatusServiceUnavailable:
+		return UnreachableErrorf("the schema registry is unavailable: %.200s", e.Error())
+	case e.ErrorCode == 0:
+		return RejectedErrorf("%s returned status %d, which is not a schema registry's response: %.100q", e.URL,
+			e.StatusCode, e.Raw)
+	case e.StatusCode == http.StatusNotFound:
+		return WithStatus(ExitNotFound, err)
+	}
+	return WithStatus(ExitRejected, err)
+}

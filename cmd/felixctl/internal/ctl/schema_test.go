@@ -1,0 +1,165 @@
+package ctl
+
+import (
+	"cmp"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+)
+
+const itemSchema = `{"type":"record","name":"Item","fields":[{"name":"n","type":"int"}]}`
+
+func (s *testServer) registryURL() string { return "http://" + s.Addrs().SchemaRegistry }
+
+// registryProxy returns the URL of a proxy for the node's registry. If intercept returns a status, the request fails.
+func (s *testServer) registryProxy(t *testing.T, intercept func(*http.Request) int) string {
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: s.Addrs().SchemaRegistry})
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if status := intercept(r); status != 0 {
+			w.WriteHeader(status)
+			return
+		}
+		proxy.ServeHTTP(w, r)
+	}))
+	t.Cleanup(server.Close)
+	return server.URL
+}
+
+func schemaFile(t *testing.T, name, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), name)
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func TestSchemaImportCopiesARegistry(t *testing.T) {
+	source, target := newServer(t), newServer(t)
+	from, to := runner(t, source.configFlag()), runner(t, target.configFlag())
+	item, text := schemaFile(t, "s.avsc", itemSchema), schemaFile(t, "s.avsc", `"string"`)
+	for _, line := range []string{
+		"compatibility --set none", "register z/item " + schemaFile(t, "s.avsc", `"int"`), "register z/item " + item,
+		"register z/item " + text, "rm z/item --version 1 --permanent -y", "rm z/item --version 3 -y",
+		"register a --reference Item=z/item:2 " + schemaFile(t, "s.avsc", `["null","Item"]`),
+		"register p2 " + schemaFile(t, "s.proto", `syntax="proto3"; message M {}`),
+		"register p1 --reference m.proto=p2 " + schemaFile(t, "s.proto", `import "m.proto"; message N {optional M m=1;}`),
+		"rm p1 -y", "rm p2 -y", "register j " + schemaFile(t, "s.json", `{"type":"object"}`), "register same " + item,
+		"compatibility a --set full-transitive",
+	} {
+		from(cli.ExitOK, "schema "+line)
+	}
+	command := "schema import " + source.registryProxy(t, func(r *http.Request) int {
+		if r.Header.Get("Authorization") != "" {
+			t.Error("the source received a credential")
+		}
+		return 0
+	})
+	wantEqual := func() {
+		t.Helper()
+		for _, line := range []string{"ls", "ls --deleted", "ls z/item --deleted", "compatibility", "compatibility a", "mode"} {
+			line = "schema --json " + line
+			to(cli.ExitOK, line, from(cli.ExitOK, line).out)
+		}
+	}
+	var deletes atomic.Int32
+	failing := target.registryProxy(t, func(r *http.Request) int {
+		if r.Method != http.MethodDelete {
+			return 0
+		}
+		return map[int32]int{1: http.StatusTooManyRequests, 3: http.StatusServiceUnavailable}[deletes.Add(1)]
+	})
+	to(cli.ExitUnreachable, command+" --schema-registry "+failing, "IMPORT mode")
+	to(cli.ExitOK, command, "imported 2 versions of 6 subjects (5 already present)")
+	wantEqual()
+	to(cli.ExitOK, "schema show --id 4 --json", `"guid"`, `"subject": "z/item"`)
+
+	for _, line := range []string{"rm a -y", "rm z/item -y", "compatibility a --reset"} {
+		from(cli.ExitOK, "schema "+line)
+	}
+	to(cli.ExitOK, command, "imported 0 versions")
+	wantEqual()
+
+	to(cli.ExitOK, "schema register own "+schemaFile(t, "s.avsc", `"long"`), "schema 8 ")
+	from(cli.ExitOK, "schema register early "+item)
+	from(cli.ExitOK, "schema register late "+schemaFile(t, "s.avsc", `"float"`))
+	to(cli.ExitRejected, command, "version 1 of late has ID 8, which is another schema")
+
+	foreign := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		io.WriteString(w, cmp.Or(map[string]string{
+			"/subjects": `[":.eu:s","s"]`, "/subjects/s/versions": "[1]", "/config/s": `{"alias":"t"}`,
+			"/subjects/s/versions/1": `{"id":99,"schema":"{","metadata":{"tags":{"f":["PII"]}},"ruleSet":{"new":[{}]}}`,
+		}[r.URL.Path], "{}"))
+	}))
+	defer foreign.Close()
+	to(cli.ExitRejected, "schema import "+foreign.URL, "5 problems", "context", "alias", "metadata", "ruleSet")
+	to(cli.ExitNotFound, "schema show early")
+	to(cli.ExitOK, "schema mode", "READWRITE")
+}
+
+func TestRecordsWithSchemas(t *testing.T) {
+	s := newServer(t)
+	run := runner(t, s.configFlag())
+	run(cli.ExitOK, "schema register a "+schemaFile(t, "s.avsc", itemSchema))
+	run(cli.ExitOK, "schema register j "+schemaFile(t, "s.json", `{"type":"string"}`))
+	run(cli.ExitOK, "schema register p "+schemaFile(t, "s.proto", `syntax="proto3"; message A {} message B {int32 b=1;}`))
+	run(cli.ExitRejected, "schema check a "+schemaFile(t, "s.avsc", `"int"`), "incompatible")
+	run(cli.ExitUsage, "schema rm a", "--yes")
+	run(cli.ExitNotFound, "schema rm a --version 0 --yes")
+	run(cli.ExitOK, "topic create t --partitions 1")
+	run(cli.ExitOK, "produce t plain")
+	run(cli.ExitOK, `produce t {"n":7} --schema a --key "k" --key-schema j`)
+	run(cli.ExitOK, `produce t {"b":8} --schema p --schema-message B --schema-version 1`)
+	run(cli.ExitOK, "produce t \x00\x00\x00\x00\x63? --count 2")
+	run(cli.ExitUsage, `produce t {"n":"x"} --schema a`, "cannot encode")
+	run(cli.ExitNotFound, "produce t 1 --schema a --schema-version 2")
+
+	for _, line := range []string{"consume t -c 5", "consume t -c 5 --protocol native", "queue poll t q --count 5"} {
+		if got := run(cli.ExitOK, line, `{"n":7}`, `{"b":8}`); strings.Count(got.err, "schema 99 not found") != 1 {
+			t.Errorf("%s: got %q, want one warning", line, got.err)
+		}
+	}
+	run(cli.ExitOK, `consume t -e --key "k" --grep "n":7`, "1 of 5")
+	run(cli.ExitOK, "consume t -e --json", `"key_schema":{"id":"2","type":"JSON"}`, `"error":"schema 99 not found"`)
+	unused := " --schema-registry " + s.registryProxy(t, func(r *http.Request) int {
+		t.Errorf("unexpected request for %s", r.URL)
+		return 0
+	})
+	run(cli.ExitOK, "consume t -c 1"+unused)
+	for _, flags := range []string{"--no-decode" + unused, s.brokersFlag(), "--schema-registry http://" + unusedAddr(t)} {
+		run(cli.ExitOK, "consume t -c 2 "+flags, "\x00\x00\x00\x00\x01\x0e")
+	}
+	run(cli.ExitUsage, "schema rm a --yes "+s.brokersFlag(), "--schema-registry")
+}
+
+// The development listener accepts anonymous clients, so each denial proves that felixctl sent the identity.
+func TestRegistryCredentials(t *testing.T) {
+	s := newServer(t)
+	run := runner(t, s.configFlag())
+	register := "schema register a:b/c " + schemaFile(t, "s.avsc", `"int"`)
+	secret := strings.TrimSpace(run(cli.ExitOK, "user create u --schema-reader *").out)
+	token := run(cli.ExitOK, "token mint --allow schema.read:subject:default/a* --key "+s.devDir()+"/signing-key.pem").out
+	inURL := " --schema-registry http://" + unusedAddr(t) + ",http://default%2Fu:" + secret + "@" + s.Addrs().SchemaRegistry
+	for _, flags := range []string{" --user u --secret " + secret, " --token " + token, inURL} {
+		run(cli.ExitRejected, register+flags, "schema.write")
+	}
+	run(cli.ExitRejected, register+" --tenant other")
+	runner(t)(cli.ExitUsage, register+" --tenant other --schema-registry "+s.registryURL(), "ignore your tenant")
+	run(cli.ExitRejected, "user explain u --schema-writer a:b/*", "has schema.read", "'subject:default/a:b/*' schema.write")
+	run(cli.ExitOK, "user grant u --schema-writer a:b/*")
+	run(cli.ExitOK, register+inURL)
+	for _, line := range []string{"context add c --json" + inURL, "context validate c"} {
+		if got := run(cli.ExitOK, line, s.Addrs().SchemaRegistry); strings.Contains(got.out, secret) {
+			t.Errorf("the secret is in %s", got.out)
+		}
+	}
+}

@@ -1,0 +1,26 @@
+package tour
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/felixlog/felix/internal/testutil"
+)
+
+const schemasPrelude = `make run
+pip() { :; }
+python3() { "$ROOT/compat/.cache/venv/bin/python" "$@"; }
+`
+
+func TestSchemaGuideWorks(t *testing.T) {
+	page := testutil.ReadFile(t, "../../docs/guides/schemas.md")
+	page = regexp.MustCompile("(?s)```python\n(.*?)```").ReplaceAllString(page, "```sh\ncat >producer.py <<'EOF'\n${1}EOF\n```")
+	// The node imports its own registry. The tests of felixctl use a second one.
+	out := run(t, schemasPrelude+scriptOf(strings.ReplaceAll(page, "old-registry", "127.0.0.1")))
+	for _, want := range []string{`{"item":"tea"}`, "version 2 of orders-value", `"count":2`, "FULL", "2 already present"} {
+		if !strings.Contains(out, want) {
+			t.Errorf("no %q in the output", want)
+		}
+	}
+}
