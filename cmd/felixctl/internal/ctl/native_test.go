@@ -25,7 +25,7 @@ func TestTopologyInspectAndBench(t *testing.T) {
 	}
 	expectRun(t, cli.ExitNotFound, "", []string{"topology", "none", c}, "felixctl: topic \"none\" does not exist")
 
-	expectRun(t, cli.ExitOK, "", []string{"pub", "scratch", "x", c})
+	expectRun(t, cli.ExitOK, "", []string{"pub", "scratch", "x", "--partition", "0", c})
 	expectRun(t, cli.ExitOK, "", []string{"inspect", "shard", "scratch", c}, "role        leader", "serving     yes",
 		"committed   1")
 	shards := decode[[]nativecmd.ShardView](t,
