@@ -12,6 +12,7 @@ import (
 func TestDenialsApplyToTheBrowsersAddressOnEveryProtocol(t *testing.T) {
 	node := servertest.Start(t)
 	node.CreateStream("orders", 1)
+	node.CallAPI(http.MethodPost, streamsPath, map[string]any{"stream": "orders-in-memory"})
 	b := signIn(t, node, "team", createUser(t, node, "team", "ns.manage:namespace:default/default"))
 	deny := func(host string) {
 		for _, action := range []string{"kafka.write", "kafka.delete"} {
@@ -19,15 +20,15 @@ func TestDenialsApplyToTheBrowsersAddressOnEveryProtocol(t *testing.T) {
 				apitypes.Policy{Subject: "user:*", Object: "kafka-topic:default/ord*", Action: "deny " + action + " from " + host})
 		}
 	}
-	publish := func(protocol string) page {
-		return b.post("/streams/default/orders/publish", "action", "publish", "value", "x", "protocol", protocol)
+	publish := func(stream string) page {
+		return b.post("/streams/default/"+stream+"/publish", "action", "publish", "value", "x")
 	}
 	deny("10.0.0.7")
-	publish("Kafka").want(http.StatusOK, "Published")
-	publish("").want(http.StatusOK, "Published")
+	publish("orders").want(http.StatusOK, "Published")
+	publish("orders-in-memory").want(http.StatusOK, "Published")
 	deny("127.0.0.1")
-	publish("Kafka").want(http.StatusUnprocessableEntity, "You do not have the permission")
-	publish("").want(http.StatusUnprocessableEntity, "An ACL denies")
+	publish("orders").want(http.StatusUnprocessableEntity, "You do not have the permission")
+	publish("orders-in-memory").want(http.StatusUnprocessableEntity, "An ACL denies")
 	b.post("/streams/default/orders/settings", "action", "delete", "confirm", "orders").
 		want(http.StatusUnprocessableEntity, "denies")
 }

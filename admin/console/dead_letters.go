@@ -8,20 +8,13 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/felixlog/felix/client"
 )
 
 const deadLettersPerPage = 20
 
-type deadLetter struct {
-	Shard   uint32
-	Offset  int64
-	Time    time.Time
-	Payload payload
-	Error   string // why there is no payload
-}
+type deadLetter struct{ row }
 
 // ID returns the job's name in felixctl.
 func (d deadLetter) ID() string { return fmt.Sprintf("%d:%d", d.Shard, d.Offset) }
@@ -65,31 +58,32 @@ func loadDeadLetters(r *request) (any, error) {
 		}
 		first, _ := slices.BinarySearch(offsets, from.Offset)
 		for _, offset := range offsets[first:] {
-			letter := deadLetter{Shard: shard, Offset: offset}
+			letter := deadLetter{row{Shard: int32(shard), Offset: offset}}
 			if len(list.Letters) == deadLettersPerPage {
 				list.NextCursor = letter.ID()
 				break
 			}
-			record, err := r.readJob(c, shard, offset) // one at a time, because a record may be large
-			letter.Time, letter.Payload, letter.Error = record.Time, newPayload(record.Value, "", previewBytes), messageOf(err)
+			rec, err := r.readJob(c, shard, offset) // one at a time, because a record may be large
+			if err != nil {
+				letter.Error = messageOf(err)
+			} else {
+				letter.row = r.rowLayout(previewBytes).newRow(rec)
+			}
 			list.Letters = append(list.Letters, letter)
 		}
 	}
 	return list, nil
 }
 
-func (r *request) readJob(c *client.Client, shard uint32, offset int64) (client.StoredRecord, error) {
+func (r *request) readJob(c *client.Client, shard uint32, offset int64) (*record, error) {
 	page, err := c.Read(r.ctx, r.queueStream(), shard, client.ReadOptions{From: offset, To: offset + 1})
-	if len(page.Records) > 0 {
-		return page.Records[0], nil
-	}
-	if len(page.TooLarge) > 0 {
-		return client.StoredRecord{}, invalid("This record is too large for the native protocol. Use a Kafka client.")
+	for rec := range recordsOf(int32(shard), page) {
+		return rec, rec.err
 	}
 	if _, outOfRange := errors.AsType[*client.CursorError](err); err == nil || outOfRange {
 		err = notFound("Retention or compaction has deleted this record.")
 	}
-	return client.StoredRecord{}, err
+	return nil, err
 }
 
 func downloadJob(r *request) error {
@@ -102,9 +96,9 @@ func downloadJob(r *request) error {
 	if err != nil {
 		return err
 	}
-	record, err := r.readJob(c, job.Shard, job.Offset)
+	rec, err := r.readJob(c, job.Shard, job.Offset)
 	if err == nil {
-		r.attach(fmt.Sprintf("%s-%d-%d", streamName(r), job.Shard, job.Offset), record.Value)
+		r.attach(fmt.Sprintf("%s-%d-%d", streamName(r), job.Shard, job.Offset), rec.value)
 	}
 	return err
 }

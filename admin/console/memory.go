@@ -1,7 +1,6 @@
 package console
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -25,16 +24,27 @@ const (
 )
 
 // digestOf identifies a record of an in-memory stream.
-func digestOf(value []byte) string { return fmt.Sprintf("%.12x", sha256.Sum256(value)) }
+func digestOf(rec *record) string {
+	parts := [][]byte{rec.key, rec.value}
+	for _, h := range rec.headers {
+		parts = append(parts, h.name, h.value)
+	}
+	hash := sha256.New()
+	for _, part := range parts {
+		hash.Write(fmt.Appendf(nil, "%t %d:", part == nil, len(part)))
+		hash.Write(part)
+	}
+	return fmt.Sprintf("%.12x", hash.Sum(nil))
+}
 
 func recordOf(e *client.Event) *record {
 	shard := int32(e.Shard) //nolint:gosec // small
 	return &record{shard: shard, offset: client.NoOffset, key: e.Key, value: e.Value, headers: headersOf(e.Headers)}
 }
 
-func (l rowLayout) newMemoryRow(e *client.Event) row {
-	out := l.newRow(recordOf(e))
-	out.digest = digestOf(e.Value)
+func (l rowLayout) newMemoryRow(rec *record) row {
+	out := l.newRow(rec)
+	out.digest = digestOf(rec)
 	return out
 }
 
@@ -73,7 +83,7 @@ func nextEvents(ctx context.Context, sub *client.Subscription, wait time.Duratio
 }
 
 // replay calls visit for the records that the server still holds, until visit returns false.
-func (r *request) replay(stream apitypes.Stream, shard string, visit func(*client.Event) bool) error {
+func (r *request) replay(stream apitypes.Stream, shard string, visit func(*record) bool) error {
 	release, err := r.acquireRead(r.ctx)
 	if err != nil {
 		return err
@@ -91,7 +101,7 @@ func (r *request) replay(stream apitypes.Stream, shard string, visit func(*clien
 			return err
 		}
 		for i := range events {
-			if limit--; !visit(&events[i]) {
+			if limit--; !visit(recordOf(&events[i])) {
 				return nil
 			}
 		}
@@ -101,10 +111,10 @@ func (r *request) replay(stream apitypes.Stream, shard string, visit func(*clien
 
 // browseMemory fills list with the newest records of an in-memory stream that contain the search text.
 func (r *request) browseMemory(stream apitypes.Stream, list *recordList) error {
-	layout, text := r.rowLayout(previewBytes), []byte(r.raw("q"))
-	err := r.replay(stream, r.value("shard"), func(e *client.Event) bool {
-		if list.Scanned++; bytes.Contains(e.Value, text) {
-			list.Rows = append(list.Rows[max(0, len(list.Rows)+1-pageSize):], layout.newMemoryRow(e))
+	layout, match := r.rowLayout(previewBytes), containing([]byte(r.raw("q")))
+	err := r.replay(stream, r.value("shard"), func(rec *record) bool {
+		if list.Scanned++; match(rec) {
+			list.Rows = append(list.Rows[max(0, len(list.Rows)+1-pageSize):], layout.newMemoryRow(rec))
 		}
 		return true
 	})
@@ -114,9 +124,9 @@ func (r *request) browseMemory(stream apitypes.Stream, list *recordList) error {
 
 func (r *request) findInMemory(stream apitypes.Stream, shard int32, digest string, use func(*record)) error {
 	missing := notFound("This record is no longer in the stream's memory.")
-	err := r.replay(stream, fmt.Sprint(shard), func(e *client.Event) bool {
-		if digestOf(e.Value) == digest {
-			use(recordOf(e))
+	err := r.replay(stream, fmt.Sprint(shard), func(rec *record) bool {
+		if digestOf(rec) == digest {
+			use(rec)
 			missing = nil
 		}
 		return missing != nil

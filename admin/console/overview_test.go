@@ -43,7 +43,7 @@ func TestSecuredClusterIsUsableThroughOneNodeAndShowsAFailover(t *testing.T) {
 	b.post("/streams", "action", "create", "name", "positions", "shards", "3", "ephemeral", "on").want(http.StatusOK)
 	b.post("/streams", "action", "create", "name", "orders", "shards", "3", "consistency", "Quorum").want(http.StatusOK)
 	for shard := range 3 {
-		b.post("/streams/default/orders/publish", "action", "publish", "protocol", "Kafka", "shard", fmt.Sprint(shard),
+		b.post("/streams/default/orders/publish", "action", "publish", "shard", fmt.Sprint(shard),
 			"value", fmt.Sprint("value-", shard)).want(http.StatusOK, "Published")
 	}
 	b.post("/streams/default/positions/publish", "action", "publish", "value", "in-memory").want(http.StatusOK, "Published")

@@ -8,10 +8,11 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/routing"
 )
 
-// protocolKafka is a value of the publish form's "protocol" field. The protocols map keys to shards differently.
-const protocolKafka = "Kafka"
+// keyHashes holds the partitioners that differ from the Kafka client's default, murmur2.
+var keyHashes = map[string]func([]byte, uint32) uint32{"modulo": routing.Modulo, "jump_hash": routing.Jump}
 
 // publishValue returns the value to publish. Browsers send the line breaks of a text area as CRLF.
 func publishValue(r *request) string { return r.textArea("value") }
@@ -26,12 +27,9 @@ func headerLines(r *request) (lines []string) {
 }
 
 func publishCommand(r *request) command {
-	c := felixctl("produce").arg(streamName(r))
-	if r.value("protocol") == protocolKafka {
-		c = c.flag("partition", r.value("shard"))
-		for _, line := range headerLines(r) {
-			c = c.flag("header", line)
-		}
+	c := felixctl("produce").arg(streamName(r)).flag("partition", r.value("shard"))
+	for _, line := range headerLines(r) {
+		c = c.flag("header", line)
 	}
 	c = c.flag("key", r.raw("key"))
 	switch value := publishValue(r); {
@@ -44,20 +42,41 @@ func publishCommand(r *request) command {
 	}
 }
 
+// parseRecord returns the record in the publish form.
+func parseRecord(r *request, shards int) (client.Record, error) {
+	rec := client.Record{Value: []byte(publishValue(r))}
+	if r.raw("key") != "" {
+		rec.Key = []byte(r.raw("key"))
+	}
+	for _, line := range headerLines(r) {
+		name, value, ok := strings.Cut(line, "=")
+		if !ok || name == "" {
+			return rec, invalid("Write each header as name=value, on its own line.")
+		}
+		rec.Headers = append(rec.Headers, client.Header{Key: name, Value: []byte(value)})
+	}
+	if r.value("shard") == "" {
+		return rec, nil
+	}
+	shard, err := parseShard(r.value("shard"), shards)
+	rec.Shard = new(uint32(shard))
+	return rec, err
+}
+
 func publish(r *request) (outcome, error) {
 	page, err := r.loadStream("publish")
 	if err != nil {
 		return outcome{}, err
 	}
-	var key []byte
-	if r.raw("key") != "" {
-		key = []byte(r.raw("key"))
+	rec, err := parseRecord(r, page.Shards)
+	if err != nil {
+		return outcome{}, err
 	}
 	send := r.publishNative
-	if r.value("protocol") == protocolKafka {
+	if page.Topic != "" {
 		send = r.produce
 	}
-	ack, err := send(page, key, []byte(publishValue(r)))
+	ack, err := send(page, rec)
 	if ack.Offset == client.NoOffset {
 		return outcome{message: fmt.Sprintf("Published a record to shard %d.", ack.Shard), next: page.Link}, err
 	}
@@ -66,7 +85,7 @@ func publish(r *request) (outcome, error) {
 	}, err
 }
 
-func (r *request) publishNative(page *streamPage, key, value []byte) (client.Ack, error) {
+func (r *request) publishNative(page *streamPage, rec client.Record) (client.Ack, error) {
 	native, err := r.nativeFor(auth.KafkaWrite, nativeName(page.Stream))
 	if err != nil {
 		return client.Ack{}, err
@@ -80,28 +99,22 @@ func (r *request) publishNative(page *streamPage, key, value []byte) (client.Ack
 		return client.Ack{}, err
 	}
 	defer func() { _ = publisher.Close(r.ctx) }() // Publish reports the outcome
-	return publisher.Publish(r.ctx, client.Record{Key: key, Value: value})
+	return publisher.Publish(r.ctx, rec)
 }
 
 // produce uses a new client, because closing it is the only way to stop the retries of an idempotent producer.
-func (r *request) produce(page *streamPage, key, value []byte) (ack client.Ack, err error) {
-	if page.Topic == "" {
-		return ack, invalid("Kafka clients cannot use this stream.")
-	}
-	rec := &kgo.Record{Topic: page.Topic, Key: key, Value: value}
-	for _, line := range headerLines(r) {
-		name, value, ok := strings.Cut(line, "=")
-		if !ok || name == "" {
-			return ack, invalid("Write each header as name=value, on its own line.")
-		}
-		rec.Headers = append(rec.Headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
+func (r *request) produce(page *streamPage, in client.Record) (ack client.Ack, err error) {
+	rec := &kgo.Record{Topic: page.Topic, Key: in.Key, Value: in.Value}
+	for _, h := range in.Headers {
+		rec.Headers = append(rec.Headers, kgo.RecordHeader{Key: h.Key, Value: h.Value})
 	}
 	opts := []kgo.Opt{kgo.ProducerBatchMaxBytes(2 * maxFormBytes), kgo.ProducerBatchCompression(kgo.NoCompression())}
-	if shard := r.value("shard"); shard != "" {
-		if rec.Partition, err = parseShard(shard, page.Shards); err != nil {
-			return ack, err
-		}
+	if in.Shard != nil {
+		rec.Partition = int32(*in.Shard)
 		opts = append(opts, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	} else if route, ok := keyHashes[page.Partitioner]; ok {
+		hash := func(key []byte, shards int) int { return int(route(key, uint32(shards))) }
+		opts = append(opts, kgo.RecordPartitioner(kgo.StickyKeyPartitioner(hash)))
 	}
 	producer, err := r.newKafkaClient(opts...)
 	if err != nil {

@@ -45,7 +45,7 @@ func (r *request) findRecord(stream apitypes.Stream, use func(*record)) error {
 	_, _, err = r.read(r.ctx, src, s, offset, 1, func(rec *record) bool {
 		if rec.offset == offset {
 			use(rec)
-			missing = nil
+			missing = rec.err
 		}
 		return false
 	})

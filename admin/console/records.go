@@ -238,7 +238,7 @@ func (s *scanner) merge(ctx context.Context) (rows []row) {
 	for size := int64(0); len(rows) < pageSize && size < pageBytes; {
 		var best *cursor
 		for _, c := range s.cursors {
-			if len(c.rows) > 0 && (best == nil || c.rows[0].Time.Before(best.rows[0].Time) != s.backward) {
+			if len(c.rows) > 0 && (best == nil || s.precedes(&c.rows[0], &best.rows[0])) {
 				best = c
 			}
 		}
@@ -252,4 +252,12 @@ func (s *scanner) merge(ctx context.Context) (rows []row) {
 		}
 	}
 	return rows
+}
+
+// precedes orders the rows of different shards. An unreadable record has no time, and must not hold back its shard.
+func (s *scanner) precedes(a, b *row) bool {
+	if a.Error != "" || b.Error != "" {
+		return a.Error != ""
+	}
+	return a.Time.Before(b.Time) != s.backward
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/routing"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
@@ -193,14 +194,23 @@ func TestStreamsWithoutAKafkaNameUseTheNativeProtocol(t *testing.T) {
 		publishValues(t, node, "default/"+name, []byte("first-value"))
 		tail := b.listen(path + "/tail/events")
 		tail.until("Live")
-		b.post(path+"/publish", "action", "publish", "value", "second-value").
+		b.post(path+"/publish", "action", "publish", "value", "second-value", "shard", "0", "headers", "a=b").
 			want(http.StatusOK, "felixctl produce "+ids.StreamName("default", name)+" second-value")
-		tail.until("second-value").without("first-value")
+		tail.until("second-value").want(http.StatusOK, "<dt>a</dt><dd>b</dd>").without("first-value")
 		b.await(b.await(path, "first-value", "second-value").href(`href="([^"]*/value)"`), "second-value")
 		b.get(path+"/shards").want(http.StatusOK, "online", "node-1")
 	}
 	b.get("/streams/default/orders.v1?start=time&time=1h").want(http.StatusOK, "first-value", "second-value")
 	b.await("/streams/default/positions?q=first", "1 of the 2 recent records").without("second-value")
+
+	// A key has the same shard on both protocols.
+	for _, name := range []string{"keyed", "keyed.v1"} {
+		node.CallAPI(http.MethodPost, streamsPath, map[string]any{"stream": name, "shards": 3, "durable": true})
+		for _, key := range []string{"a", "b", "c"} {
+			b.post("/streams/default/"+name+"/publish", "action", "publish", "key", key).
+				want(http.StatusOK, fmt.Sprintf("to shard %d at", routing.Modulo([]byte(key), 3)))
+		}
+	}
 }
 
 func TestSearchReportsWhatItScannedAndContinues(t *testing.T) {

@@ -29,6 +29,7 @@ type row struct {
 	Shard  int32
 	Offset int64 // negative in an in-memory stream
 	Time   time.Time
+	Error  string // why the record could not be read
 
 	layout     rowLayout
 	digest     string // identifies a record without an offset
@@ -49,7 +50,7 @@ func (r *request) rowLayout(limit int) rowLayout {
 
 func (l rowLayout) newRow(rec *record) row {
 	out := row{
-		Shard: rec.shard, Offset: rec.offset, Time: rec.time, layout: l,
+		Shard: rec.shard, Offset: rec.offset, Time: rec.time, Error: messageOf(rec.err), layout: l,
 		key: newExcerpt(rec.key, l.limit/4), value: newExcerpt(rec.value, l.limit),
 	}
 	for _, h := range rec.headers {

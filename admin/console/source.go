@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"iter"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -28,7 +29,10 @@ type record struct {
 	time       time.Time // zero if unknown
 	key, value []byte
 	headers    []header
+	err        error // why only the position is known
 }
+
+var errRecordTooLarge = invalid("This record is too large for the native protocol. Use a Kafka client.")
 
 type header struct{ name, value []byte }
 
@@ -62,7 +66,7 @@ func (r *request) hasTopic(s apitypes.Stream) bool {
 	return s.Durable && ids.TopicName(s.Namespace, s.Stream) != "" && r.console.opts.HasKafka()
 }
 
-// source returns a reader for s. It prefers the Kafka protocol, which also delivers keys and headers.
+// source returns a reader for s. It prefers the Kafka protocol, which also describes replicas and reads any record.
 func (r *request) source(s apitypes.Stream) (recordSource, error) {
 	if r.hasTopic(s) {
 		kafka, err := r.kafka()
@@ -155,22 +159,37 @@ func (n *nativeSource) read(
 		return from, 0, err
 	}
 	for _, stored := range page.Records {
-		size += len(stored.Value)
+		size += len(stored.Key) + len(stored.Value)
 	}
-	for _, stored := range page.Records {
-		rec := &record{
-			shard: s.Shard, offset: stored.Offset, time: stored.Time,
-			key: stored.Key, value: stored.Value, headers: headersOf(stored.Headers),
-		}
+	for rec := range recordsOf(s.Shard, page) {
 		if !visit(rec) {
-			return stored.Offset + 1, size, nil
+			return rec.offset + 1, size, nil
 		}
 	}
 	return page.Next, size, nil
 }
 
+// recordsOf returns the records of a page in offset order, including placeholders for those that were too large.
+func recordsOf(shard int32, page client.Page) iter.Seq[*record] {
+	return func(yield func(*record) bool) {
+		for stored, omitted := page.Records, page.TooLarge; len(stored)+len(omitted) > 0; {
+			rec := &record{shard: shard}
+			if len(omitted) > 0 && (len(stored) == 0 || omitted[0] < stored[0].Offset) {
+				rec.offset, rec.err, omitted = omitted[0], errRecordTooLarge, omitted[1:]
+			} else {
+				s := &stored[0]
+				rec.offset, rec.time, rec.key, rec.value = s.Offset, s.Time, s.Key, s.Value
+				rec.headers, stored = headersOf(s.Headers), stored[1:]
+			}
+			if !yield(rec) {
+				return
+			}
+		}
+	}
+}
+
 func headersOf(native []client.Header) (headers []header) {
-	for _, h := range native {
+	for _, h := range native[:min(len(native), maxHeaders)] {
 		headers = append(headers, header{name: []byte(h.Key), value: h.Value})
 	}
 	return headers

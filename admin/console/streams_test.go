@@ -30,7 +30,7 @@ func TestStreamIsCreatedGrownAndDeletedByItsTopicName(t *testing.T) {
 		want(http.StatusOK, "<h1>shop.orders", "3 shards",
 			"topic create shop.orders --partitions 3 --retention-secs 36h")
 	b.post("/streams", "action", "create", "name", "shop.orders").want(http.StatusUnprocessableEntity, "already exists")
-	b.post(path+"/publish", "action", "publish", "protocol", "Kafka", "shard", "2", "key", "k1", "value", "it's", "headers", "trace=t1").
+	b.post(path+"/publish", "action", "publish", "shard", "2", "key", "k1", "value", "it's", "headers", "trace=t1").
 		want(http.StatusOK, "shard 2 at offset", "<dt>trace</dt><dd>t1</dd>",
 			`felixctl produce shop.orders 'it'\''s' --partition 2 --header trace=t1 --key k1`)
 	b.await("/streams?search=p.ord", ">shop.orders<", "36 h", `<td class="num">1</td>`, " B</td>").without(">0 B<")
@@ -100,7 +100,6 @@ func TestUserHasOnlyItsOwnPermissions(t *testing.T) {
 	tail.until("[error]").want(http.StatusOK, "permission").without("inbox-value")
 	for _, form := range [][]string{
 		{"/streams", "action", "create", "name", "new"},
-		{"/streams/default/orders/publish", "action", "publish", "value", "x", "protocol", "Kafka"},
 		{"/streams/default/orders/publish", "action", "publish", "value", "x"},
 		{"/streams/default/orders/settings", "action", "configure", "max_age", "1s"},
 		{"/streams/default/orders/settings", "action", "delete", "confirm", "orders"},

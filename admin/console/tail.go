@@ -144,7 +144,7 @@ func (r *request) tailMemory(stream apitypes.Stream, send func([]row, tailStatus
 			}
 			status.Sampled = len(rows)+len(events) > tailRecords
 			for i := range min(len(events), tailRecords-len(rows)) {
-				rows = append(rows, layout.newMemoryRow(&events[i]))
+				rows = append(rows, layout.newMemoryRow(recordOf(&events[i])))
 			}
 		}
 		if status.Sampled {

@@ -12,7 +12,7 @@ func TestTrimDeletesOnlyThePreviewedRecords(t *testing.T) {
 	b, path := signInByLink(t, servertest.Start(t)), "/streams/shop/orders"
 	publish := func(value string, shards ...string) {
 		for _, shard := range shards {
-			b.post(path+"/publish", "action", "publish", "protocol", "Kafka", "shard", shard, "value", value).
+			b.post(path+"/publish", "action", "publish", "shard", shard, "value", value).
 				want(http.StatusOK)
 		}
 	}
