@@ -53,8 +53,9 @@ func (n *Node) openConsole(b *brokers.Client, now func() time.Time) (_ http.Hand
 		return nil, nil
 	}
 	n.services.console, err = console.New(console.Options{
-		API:    http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.services.api.ServeHTTP(w, r) }),
-		Verify: n.auth.api.Verify, DialKafka: b.DialKafka, NativeConfig: b.NativeConfig,
+		API:     http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.services.api.ServeHTTP(w, r) }),
+		Schemas: n.services.localSchemas,
+		Verify:  n.auth.api.Verify, DialKafka: b.DialKafka, NativeConfig: b.NativeConfig,
 		HasKafka: b.HasKafka, NodeName: b.NodeName, Activity: b.Activity,
 		URL: c.URL, Developer: n.consoleDeveloper(), MaxDecodedBytes: n.maxStoredDecodedBytes(),
 		OIDC: console.OIDCOptions{

@@ -47,7 +47,8 @@ func sampleRequest(variant string) *request {
 
 // TestConsoleCommandsAreValid in cmd/felixctl parses the file that this test checks.
 func TestShownCommandsAreListed(t *testing.T) {
-	commands := map[string]bool{}
+	schema := &schemaPage{schemaVersion: schemaVersion{Subject: "orders-value", Version: 2}}
+	commands := map[string]bool{schemaList{}.Command(): true, schema.Command(): true}
 	for _, variant := range sampleVariants {
 		r := sampleRequest(variant)
 		for _, s := range allScreens() {

@@ -39,6 +39,8 @@ var assets embed.FS
 type Options struct {
 	// API serves REST requests in process.
 	API http.Handler
+	// Schemas serves the requests of the schema registry in process.
+	Schemas http.Handler
 	// Verify verifies a token for the REST API.
 	Verify func(ctx context.Context, tenant, token string) (*auth.Identity, error)
 	// DialKafka connects to KafkaSeed or a broker's advertised address. The connection must require OAUTHBEARER,
@@ -82,6 +84,8 @@ type Console struct {
 	reads, transfers *budget.Pool   // slots for reading records, and for downloads and large forms
 	largeBatch       chan struct{}  // semaphore for decompressing a large batch; it requires a slot of reads
 	streams          *budget.Budget // counts event streams
+	schemaLoads      *budget.Pool   // slots for fetching and parsing a schema
+	schemaMemory     *budget.Budget // counts the text of cached schemas
 	rejections       *zap.Logger
 }
 
@@ -94,6 +98,7 @@ func New(opts Options) (*Console, error) {
 	c := &Console{opts: opts, url: external, metrics: newMetrics(opts.Registerer)}
 	c.reads, c.transfers = newSlots(maxReads), newSlots(maxTransfers)
 	c.largeBatch, c.streams = make(chan struct{}, 1), budget.New(maxEventStreams)
+	c.schemaLoads, c.schemaMemory = newSlots(maxSchemaLoads), budget.New(maxCachedSchemaBytes)
 	c.rejections = logsample.New(opts.Logger, 1, budget.RejectionWindow)
 	c.sessions = newSessionStore(c.metrics)
 	c.handler = sync.OnceValue(c.routes)

@@ -25,6 +25,8 @@ type scanner struct {
 	maxBytes int32              // of one read
 	match    func(*record) bool // selects the records to return; nil selects all
 	cursors  []*cursor
+
+	incomplete bool // a search has rejected a record that it could not read or decode
 }
 
 // cursor is a scanner's state in one shard. A position lies between two records: position n precedes offset n.

@@ -19,6 +19,18 @@ type deadLetter struct{ row }
 // ID returns the job's name in felixctl.
 func (d deadLetter) ID() string { return fmt.Sprintf("%d:%d", d.Shard, d.Offset) }
 
+// fill decodes rec into d. It uses a read slot to limit the memory for decoding.
+func (d *deadLetter) fill(r *request, rec *record) error {
+	r.schemas.resolve(r.ctx, rec)
+	release, err := r.acquireRead(r.ctx)
+	if err != nil {
+		return err
+	}
+	defer release()
+	d.row = r.rowLayout(previewBytes).newRow(rec)
+	return nil
+}
+
 func parseJob(text string) (client.Job, error) {
 	before, after, _ := strings.Cut(text, ":")
 	shard, shardErr := strconv.ParseUint(before, 10, 32)
@@ -64,11 +76,10 @@ func loadDeadLetters(r *request) (any, error) {
 				break
 			}
 			rec, err := r.readJob(c, shard, offset) // one at a time, because a record may be large
-			if err != nil {
-				letter.Error = messageOf(err)
-			} else {
-				letter.row = r.rowLayout(previewBytes).newRow(rec)
+			if err == nil {
+				err = letter.fill(r, rec)
 			}
+			letter.Error = messageOf(err)
 			list.Letters = append(list.Letters, letter)
 		}
 	}

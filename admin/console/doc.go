@@ -1,8 +1,8 @@
 // Package console serves the web console under /console on the API listener.
 //
-// The console is a client of the REST, Kafka and native front ends. It sends each request with the signed-in user's
-// tokens and has no credentials of its own, so the front ends decide what the user may do. The tokens stay in the
-// node's memory, and the browser holds only a random session ID.
+// The console is a client of the REST, Kafka and native front ends and of the schema registry. It sends each request
+// with the signed-in user's tokens and has no credentials of its own, so the front ends decide what the user may do.
+// The tokens stay in the node's memory, and the browser holds only a random session ID.
 //
 // Pages are rendered on the server. A form posts to the URL of its page, which is rendered again if the action fails.
 // The content security policy allows only the embedded scripts and styles.

@@ -12,20 +12,21 @@ import (
 )
 
 var templateFuncs = template.FuncMap{
-	"link":     link,
-	"asset":    func(name string) string { return Root + "/static/" + name + "?v=" + assetVersion() },
-	"owner":    ownerName,
-	"icon":     icon,
-	"count":    func(n any) string { return formatCount(toInt(n)) },
-	"bytes":    func(n any) string { return formatBytes(toInt(n)) },
-	"plural":   func(n any, noun string) string { return plural(toInt(n), noun) },
-	"add":      func(a, b any) int64 { return toInt(a) + toInt(b) },
-	"duration": formatDuration,
-	"time":     func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05.000 MST") },
-	"second":   func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 MST") },
-	"join":     strings.Join,
-	"list":     func(items ...any) []any { return items },
-	"payload":  func(b []byte) payload { return newPayload(b, "", previewBytes) },
+	"link":       link,
+	"asset":      func(name string) string { return Root + "/static/" + name + "?v=" + assetVersion() },
+	"schemaLink": schemaLink,
+	"owner":      ownerName,
+	"icon":       icon,
+	"count":      func(n any) string { return formatCount(toInt(n)) },
+	"bytes":      func(n any) string { return formatBytes(toInt(n)) },
+	"plural":     func(n any, noun string) string { return plural(toInt(n), noun) },
+	"add":        func(a, b any) int64 { return toInt(a) + toInt(b) },
+	"duration":   formatDuration,
+	"time":       func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05.000 MST") },
+	"second":     func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 MST") },
+	"join":       strings.Join,
+	"list":       func(items ...any) []any { return items },
+	"payload":    func(b []byte) payload { return newPayload(b, "", previewBytes) },
 	"json": func(v any) (string, error) {
 		text, err := json.Marshal(v)
 		return string(text), err

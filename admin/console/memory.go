@@ -95,13 +95,14 @@ func (r *request) replay(stream apitypes.Stream, shard string, visit func(*recor
 	}
 	defer func() { _ = sub.Close() }()
 	limit, deadline := replayRecords*len(sub.Shards()), time.Now().Add(replayTimeout)
-	for wait := replayFirstWait; limit > 0 && time.Now().Before(deadline); wait = replayIdleWait {
+	inTime := func() bool { return time.Now().Before(deadline.Add(r.schemas.timeWaited())) }
+	for wait := replayFirstWait; limit > 0 && inTime(); wait = replayIdleWait {
 		events, err := nextEvents(r.ctx, sub, wait)
 		if len(events) == 0 {
 			return err
 		}
 		for i := range events {
-			if limit--; !visit(recordOf(&events[i])) {
+			if limit--; !visit(recordOf(&events[i])) || !inTime() {
 				return nil
 			}
 		}
@@ -113,7 +114,7 @@ func (r *request) replay(stream apitypes.Stream, shard string, visit func(*recor
 func (r *request) browseMemory(stream apitypes.Stream, list *recordList) error {
 	layout, match := r.rowLayout(previewBytes), containing([]byte(r.raw("q")))
 	err := r.replay(stream, r.value("shard"), func(rec *record) bool {
-		if list.Scanned++; match(rec) {
+		if list.Scanned++; match(r.schemas.resolve(r.ctx, rec)) {
 			list.Rows = append(list.Rows[max(0, len(list.Rows)+1-pageSize):], layout.newMemoryRow(rec))
 		}
 		return true
@@ -126,7 +127,7 @@ func (r *request) findInMemory(stream apitypes.Stream, shard int32, digest strin
 	missing := notFound("This record is no longer in the stream's memory.")
 	err := r.replay(stream, fmt.Sprint(shard), func(rec *record) bool {
 		if digestOf(rec) == digest {
-			use(rec)
+			use(r.schemas.resolve(r.ctx, rec))
 			missing = nil
 		}
 		return missing != nil

@@ -28,6 +28,15 @@ type payload struct {
 	Size      int
 	Null      bool
 	Truncated bool
+	Schema    schemaLabel
+}
+
+// schemaLabel describes the schema that a key or value names.
+type schemaLabel struct {
+	ID      string // empty if it names none
+	Format  string // empty if the schema could not be loaded
+	Error   string // why the payload is not decoded
+	Decoded bool
 }
 
 // newPayload formats the first limit bytes of b. If view is empty, or b is not the JSON that it asks for, the content

@@ -25,6 +25,7 @@ type request struct {
 	http    *http.Request
 	ctx     context.Context //nolint:containedctx // request-scoped; also done when the session ends
 	stream  *eventStream    // set by events
+	schemas schemaCache
 
 	// These fields are zero before sign-in.
 	session  *session

@@ -9,18 +9,41 @@ import (
 
 // excerpt is a copy of the start of a key or value.
 type excerpt struct {
-	head []byte
-	size int
+	head   []byte
+	size   int // as stored
+	schema schemaLabel
 }
 
 // newExcerpt copies one byte more than limit, so that newPayload can find the start of a split character.
 func newExcerpt(b []byte, limit int) excerpt {
-	return excerpt{bytes.Clone(b[:min(len(b), limit+1)]), len(b)}
+	return excerpt{head: bytes.Clone(b[:min(len(b), limit+1)]), size: len(b)}
+}
+
+// decodedExcerpt is like newExcerpt, but prefers the JSON form unless a raw view is selected. e may be nil.
+func (l rowLayout) decodedExcerpt(raw []byte, e *encoded, limit int) excerpt {
+	if e == nil {
+		return newExcerpt(raw, limit)
+	}
+	shown, label := raw, schemaLabel{ID: e.id}
+	if l.view != viewText && l.view != viewHex && !e.failed() {
+		shown, label.Decoded = e.decode(), true
+	}
+	if e.schema != nil {
+		label.Format = formatNames[e.schema.Type()]
+	}
+	label.Error = messageOf(e.err)
+	out := newExcerpt(shown, limit)
+	out.size, out.schema = len(raw), label
+	return out
 }
 
 func (e excerpt) payload(view string, limit int) payload {
 	p := newPayload(e.head, view, limit)
-	p.Size = e.size
+	if e.schema.Decoded && p.View != viewJSON { // a scalar, or truncated
+		p = newPayload(e.head, viewText, limit)
+		p.View = viewJSON
+	}
+	p.Size, p.Schema = e.size, e.schema
 	return p
 }
 
@@ -51,7 +74,8 @@ func (r *request) rowLayout(limit int) rowLayout {
 func (l rowLayout) newRow(rec *record) row {
 	out := row{
 		Shard: rec.shard, Offset: rec.offset, Time: rec.time, Error: messageOf(rec.err), layout: l,
-		key: newExcerpt(rec.key, l.limit/4), value: newExcerpt(rec.value, l.limit),
+		key:   l.decodedExcerpt(rec.key, rec.encodedKey, l.limit/4),
+		value: l.decodedExcerpt(rec.value, rec.encodedValue, l.limit),
 	}
 	for _, h := range rec.headers {
 		limit := l.headerLimit(len(rec.headers))

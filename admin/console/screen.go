@@ -41,6 +41,7 @@ func allScreens() []screen {
 		overviewScreens(),
 		streamScreens(),
 		recordScreens(),
+		schemaScreens(),
 		groupScreens(),
 		queueScreens(),
 		transactionScreens(),
@@ -56,6 +57,8 @@ func (c *Console) signedIn(s *screen) http.HandlerFunc {
 		ctx, cancel := context.WithCancel(hr.Context())
 		defer cancel()
 		r := &request{console: c, screen: s, writer: w, http: hr, ctx: ctx}
+		r.schemas.request = r
+		defer r.schemas.expire(0)
 		err := r.authenticate()
 		if err == nil {
 			defer context.AfterFunc(r.session.ctx, cancel)()

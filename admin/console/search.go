@@ -25,16 +25,20 @@ type searchProgress struct {
 	Records, Bytes int64
 	Offsets, Total int64 // covered, and in the searched range
 	Elapsed        time.Duration
+	Incomplete     bool // see scanner.incomplete
 	Finished       bool
 	Continue       string // URL of the rest of the search, if there is one
 	Failure        shardFailure
 }
 
-// containing returns a function that reports whether a record's key, value or headers contain text.
+// containing returns a function that reports whether a record's key, value or headers contain text, as stored or
+// decoded.
 func containing(text []byte) func(*record) bool {
 	inHeader := func(h header) bool { return bytes.Contains(h.name, text) || bytes.Contains(h.value, text) }
 	return func(rec *record) bool {
-		return bytes.Contains(rec.value, text) || bytes.Contains(rec.key, text) || slices.ContainsFunc(rec.headers, inHeader)
+		return bytes.Contains(rec.value, text) || bytes.Contains(rec.key, text) ||
+			slices.ContainsFunc(rec.headers, inHeader) ||
+			bytes.Contains(rec.encodedValue.decode(), text) || bytes.Contains(rec.encodedKey.decode(), text)
 	}
 }
 
@@ -92,7 +96,14 @@ func (r *request) newSearch() (*scanner, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.maxBytes, s.match = searchReadBytes, containing([]byte(r.raw("q")))
+	contains := containing([]byte(r.raw("q")))
+	s.maxBytes, s.match = searchReadBytes, func(rec *record) bool {
+		if contains(rec) {
+			return true
+		}
+		s.incomplete = s.incomplete || rec.err != nil || rec.encodedKey.failed() || rec.encodedValue.failed()
+		return false
+	}
 	for _, c := range s.cursors {
 		c.span = 256
 	}
@@ -100,7 +111,7 @@ func (r *request) newSearch() (*scanner, error) {
 }
 
 func (r *request) searchProgress(s *scanner) searchProgress {
-	p := searchProgress{Failure: s.failure()}
+	p := searchProgress{Failure: s.failure(), Incomplete: s.incomplete}
 	for _, c := range s.cursors {
 		p.Records, p.Bytes = p.Records+c.records, p.Bytes+c.bytes
 		p.Offsets += max(c.position-c.first, c.first-c.position)

@@ -30,6 +30,8 @@ type record struct {
 	key, value []byte
 	headers    []header
 	err        error // why only the position is known
+
+	encodedKey, encodedValue *encoded // set by schemaCache; nil without a schema ID
 }
 
 var errRecordTooLarge = invalid("This record is too large for the native protocol. Use a Kafka client.")
@@ -79,9 +81,38 @@ func (r *request) source(s apitypes.Stream) (recordSource, error) {
 	return &nativeSource{client: native, stream: s}, err
 }
 
-// read is recordSource.read within the node's limits.
+// read is recordSource.read within the node's limits, for records with their schemas attached.
+//
+// A read holds a slot, and possibly the node's only large batch, so it must not wait for the registry. It ends at the
+// first record whose schema is missing. Before that, it collects the IDs of the next records to save further reads.
 func (r *request) read(
 	ctx context.Context, src recordSource, s *shardState, from int64, maxBytes int32, visit func(*record) bool,
+) (next int64, size int, err error) {
+	r.schemas.expire(schemaCacheTTL)
+	for {
+		var missing []string
+		var skipped []int64
+		next, size, err = readOnce(ctx, r, src, s, from, maxBytes, func(rec *record) bool {
+			missing = r.schemas.attach(rec, missing)
+			if len(missing) == 0 {
+				return visit(rec)
+			}
+			skipped = append(skipped, rec.offset)
+			return len(skipped) < pageSize
+		})
+		if len(missing) == 0 {
+			return next, size, err
+		}
+		r.schemas.load(ctx, missing)
+		if skipped[0] > from {
+			return skipped[0], size, nil
+		}
+	}
+}
+
+func readOnce(
+	ctx context.Context, r *request, src recordSource, s *shardState, from int64, maxBytes int32,
+	visit func(*record) bool,
 ) (next int64, size int, err error) {
 	release, err := r.acquireRead(ctx)
 	if err != nil {
@@ -90,7 +121,8 @@ func (r *request) read(
 	defer release()
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	next, size, err = src.read(ctx, s, from, maxBytes, visit)
+	// The timeout also limits decoding, which can expand a few bytes to megabytes.
+	next, size, err = src.read(ctx, s, from, maxBytes, func(rec *record) bool { return visit(rec) && ctx.Err() == nil })
 	r.console.metrics.readBytes.Add(float64(size))
 	return next, size, err
 }

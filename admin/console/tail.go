@@ -144,7 +144,13 @@ func (r *request) tailMemory(stream apitypes.Stream, send func([]row, tailStatus
 			}
 			status.Sampled = len(rows)+len(events) > tailRecords
 			for i := range min(len(events), tailRecords-len(rows)) {
-				rows = append(rows, layout.newMemoryRow(recordOf(&events[i])))
+				rec := r.schemas.resolve(r.ctx, recordOf(&events[i]))
+				release, err := r.acquireRead(r.ctx) // limits the memory for decoding
+				if err != nil {
+					return err
+				}
+				rows = append(rows, layout.newMemoryRow(rec))
+				release()
 			}
 		}
 		if status.Sampled {
