@@ -29,7 +29,7 @@ const sampleForm = "ns=shop&stream=orders&cache=sessions&group=billing&id=id-1&n
 	"&config=retention.ms&before=7"
 
 var sampleVariants = []string{
-	"", "protocol=Kafka&ephemeral=on&memory=on&kind=cache&to=latest&start=oldest&q=text",
+	"", "ephemeral=on&memory=on&kind=cache&to=latest&start=oldest&q=text",
 	"to=offset&start=offset&before=end",
 	"to=shift&start=time&topic=&shards=",
 }
@@ -47,7 +47,8 @@ func sampleRequest(variant string) *request {
 
 // TestConsoleCommandsAreValid in cmd/felixctl parses the file that this test checks.
 func TestShownCommandsAreListed(t *testing.T) {
-	commands := map[string]bool{}
+	schema := &schemaPage{schemaVersion: schemaVersion{Subject: "orders-value", Version: 2}}
+	commands := map[string]bool{schemaList{}.Command(): true, schema.Command(): true}
 	for _, variant := range sampleVariants {
 		r := sampleRequest(variant)
 		for _, s := range allScreens() {

@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"iter"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -28,7 +29,12 @@ type record struct {
 	time       time.Time // zero if unknown
 	key, value []byte
 	headers    []header
+	err        error // why only the position is known
+
+	encodedKey, encodedValue *encoded // set by schemaCache; nil without a schema ID
 }
+
+var errRecordTooLarge = invalid("This record is too large for the native protocol. Use a Kafka client.")
 
 type header struct{ name, value []byte }
 
@@ -62,7 +68,7 @@ func (r *request) hasTopic(s apitypes.Stream) bool {
 	return s.Durable && ids.TopicName(s.Namespace, s.Stream) != "" && r.console.opts.HasKafka()
 }
 
-// source returns a reader for s. It prefers the Kafka protocol, which also delivers keys and headers.
+// source returns a reader for s. It prefers the Kafka protocol, which also describes replicas and reads any record.
 func (r *request) source(s apitypes.Stream) (recordSource, error) {
 	if r.hasTopic(s) {
 		kafka, err := r.kafka()
@@ -75,9 +81,38 @@ func (r *request) source(s apitypes.Stream) (recordSource, error) {
 	return &nativeSource{client: native, stream: s}, err
 }
 
-// read is recordSource.read within the node's limits.
+// read is recordSource.read within the node's limits, for records with their schemas attached.
+//
+// A read holds a slot, and possibly the node's only large batch, so it must not wait for the registry. It ends at the
+// first record whose schema is missing. Before that, it collects the IDs of the next records to save further reads.
 func (r *request) read(
 	ctx context.Context, src recordSource, s *shardState, from int64, maxBytes int32, visit func(*record) bool,
+) (next int64, size int, err error) {
+	r.schemas.expire(schemaCacheTTL)
+	for {
+		var missing []string
+		var skipped []int64
+		next, size, err = readOnce(ctx, r, src, s, from, maxBytes, func(rec *record) bool {
+			missing = r.schemas.attach(rec, missing)
+			if len(missing) == 0 {
+				return visit(rec)
+			}
+			skipped = append(skipped, rec.offset)
+			return len(skipped) < pageSize
+		})
+		if len(missing) == 0 {
+			return next, size, err
+		}
+		r.schemas.load(ctx, missing)
+		if skipped[0] > from {
+			return skipped[0], size, nil
+		}
+	}
+}
+
+func readOnce(
+	ctx context.Context, r *request, src recordSource, s *shardState, from int64, maxBytes int32,
+	visit func(*record) bool,
 ) (next int64, size int, err error) {
 	release, err := r.acquireRead(ctx)
 	if err != nil {
@@ -86,7 +121,8 @@ func (r *request) read(
 	defer release()
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	next, size, err = src.read(ctx, s, from, maxBytes, visit)
+	// The timeout also limits decoding, which can expand a few bytes to megabytes.
+	next, size, err = src.read(ctx, s, from, maxBytes, func(rec *record) bool { return visit(rec) && ctx.Err() == nil })
 	r.console.metrics.readBytes.Add(float64(size))
 	return next, size, err
 }
@@ -155,22 +191,37 @@ func (n *nativeSource) read(
 		return from, 0, err
 	}
 	for _, stored := range page.Records {
-		size += len(stored.Value)
+		size += len(stored.Key) + len(stored.Value)
 	}
-	for _, stored := range page.Records {
-		rec := &record{
-			shard: s.Shard, offset: stored.Offset, time: stored.Time,
-			key: stored.Key, value: stored.Value, headers: headersOf(stored.Headers),
-		}
+	for rec := range recordsOf(s.Shard, page) {
 		if !visit(rec) {
-			return stored.Offset + 1, size, nil
+			return rec.offset + 1, size, nil
 		}
 	}
 	return page.Next, size, nil
 }
 
+// recordsOf returns the records of a page in offset order, including placeholders for those that were too large.
+func recordsOf(shard int32, page client.Page) iter.Seq[*record] {
+	return func(yield func(*record) bool) {
+		for stored, omitted := page.Records, page.TooLarge; len(stored)+len(omitted) > 0; {
+			rec := &record{shard: shard}
+			if len(omitted) > 0 && (len(stored) == 0 || omitted[0] < stored[0].Offset) {
+				rec.offset, rec.err, omitted = omitted[0], errRecordTooLarge, omitted[1:]
+			} else {
+				s := &stored[0]
+				rec.offset, rec.time, rec.key, rec.value = s.Offset, s.Time, s.Key, s.Value
+				rec.headers, stored = headersOf(s.Headers), stored[1:]
+			}
+			if !yield(rec) {
+				return
+			}
+		}
+	}
+}
+
 func headersOf(native []client.Header) (headers []header) {
-	for _, h := range native {
+	for _, h := range native[:min(len(native), maxHeaders)] {
 		headers = append(headers, header{name: []byte(h.Key), value: h.Value})
 	}
 	return headers
