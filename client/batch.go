@@ -11,6 +11,7 @@ type batch struct {
 	// are values, and the server routes them by their common key.
 	whole      bool
 	key        []byte // nil if whole is set or there is no key
+	keyed      bool   // the records have keys
 	sealed     bool   // no more records may be added
 	count      int
 	encoded    []byte    // length-prefixed payloads
@@ -45,7 +46,8 @@ const appendWindowDivisor = 16
 
 // canAppend reports whether the record of c can join the batch. The batch must be unsent and stay within its limits.
 func (b *batch) canAppend(c *publishCall, p *Publisher) bool {
-	if !b.whole && ((b.key == nil) != (c.key == nil) || !bytes.Equal(b.key, c.key)) {
+	// A compacted topic rejects a record without a key, which must not fail those that have one.
+	if b.keyed != (c.key != nil) || !b.whole && !bytes.Equal(b.key, c.key) {
 		return false
 	}
 	return !b.sealed && !c.sealed && !b.hasSequence && b.state == batchPending && b.whole == c.whole &&

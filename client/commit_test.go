@@ -178,3 +178,22 @@ func TestStateKeysAndGroupNamesMustBeUTF8(t *testing.T) {
 		}
 	}
 }
+
+func TestForwardingAnEventDoesNotRepeatItsChanges(t *testing.T) {
+	s, ctx := startServer(t), testContext(t)
+	c, stream := s.connect(), s.CreateStream("state", 1)
+	for _, value := range []string{"old", "new"} {
+		_, err := c.Commit(ctx, stream, client.Commit{Changes: []client.Change{{Key: "k", Value: []byte(value)}}})
+		must(t, err)
+	}
+	page, err := c.Read(ctx, stream, 0, client.ReadOptions{})
+	must(t, err)
+	p, err := c.NewPublisher(stream, client.PublisherOptions{})
+	must(t, err)
+	first := page.Records[0]
+	_, err = p.Publish(ctx, client.Record{Key: first.Key, Value: first.Value, Headers: first.Headers})
+	must(t, err)
+	if got, err := c.State(ctx, stream, nil, "k"); string(got.Value) != "new" {
+		t.Errorf("got %q, %v", got.Value, err)
+	}
+}

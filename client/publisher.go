@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -233,6 +234,9 @@ type publishCall struct {
 }
 
 func (p *Publisher) enqueue(ctx context.Context, r *Record, try bool, done promise) error {
+	if slices.ContainsFunc(r.Headers, isCommitHeader) {
+		r.Headers = slices.DeleteFunc(slices.Clone(r.Headers), isCommitHeader)
+	}
 	c := publishCall{key: r.Key, shard: r.Shard, records: []wire.Record{{Key: r.Key, Value: r.Value, Headers: r.Headers}}}
 	return p.enqueueCall(ctx, &c, try, done)
 }

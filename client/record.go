@@ -13,7 +13,8 @@ type Record struct {
 	Key []byte
 	// Value is the payload, of at most 12,000,000 bytes. Nil is a null value, which deletes the key in a compacted topic.
 	Value []byte
-	// Headers are limited to 1,024, with 1 MiB in total.
+	// Headers are limited to 1,024, with 1 MiB in total. The header "felix.commit", which holds the state changes of
+	// a Commit, is omitted, so that forwarding an event does not apply them again.
 	Headers []Header
 	// Shard, if set, overrides the partitioner.
 	Shard *uint32
@@ -22,6 +23,8 @@ type Record struct {
 // Header is a record header, with a Key string and a Value that is nil if it is null. Headers keep their order, and keys
 // may repeat.
 type Header = wire.RecordHeader
+
+func isCommitHeader(h Header) bool { return h.Key == "felix.commit" }
 
 // RecordTooLargeError reports a record that exceeds the limits of the native protocol. Only Kafka clients can write and
 // read such a record. Reading continues after it. The error matches ErrTooLarge.

@@ -112,7 +112,7 @@ func (sw *shardWriter) newBatchLocked(c *publishCall) *batch {
 		sw.free = sw.free[:n-1]
 		sw.p.freeBytes.Add(-b.retainedBytes())
 	}
-	b.whole, b.sealed, b.enqueuedAt = c.whole, c.sealed, time.Now()
+	b.whole, b.keyed, b.sealed, b.enqueuedAt = c.whole, c.key != nil, c.sealed, time.Now()
 	if !c.whole && c.key != nil {
 		b.key = append([]byte{}, c.key...)
 	}

@@ -76,7 +76,7 @@ func TestFreeListLimit(t *testing.T) {
 }
 
 func TestRecordsWithDifferentKeysShareABatchOnlyIfWhole(t *testing.T) {
-	for whole, want := range map[bool]int{true: 1, false: 4} {
+	for whole, want := range map[bool]int{true: 2, false: 4} { // keyless records never share one
 		sw := newTestWriter(PublisherOptions{})
 		for _, key := range [][]byte{nil, {}, {1}, {1}, {2}} {
 			sw.add(&publishCall{key: key, records: []wire.Record{{Key: key}}, whole: whole}, promise{})

@@ -127,6 +127,14 @@ func (d *configDescriber) describeTopic(
 		d.setTypeAndDoc(&cfg, def.Type, def.Doc)
 		out.Configs = append(out.Configs, cfg)
 	}
+	// Kafka clients assume murmur2, so only another partitioner is worth reporting.
+	const partitioner = "felix.partitioner"
+	if t.Routing != metadata.RoutingMurmur2 && !t.Internal && configRequested(requested.ConfigNames, partitioner) {
+		out.Configs = append(out.Configs, kmsg.DescribeConfigsResponseResourceConfig{
+			Name: partitioner, Value: new(t.Routing.String()), ReadOnly: true, IsDefault: true,
+			Source: kmsg.ConfigSourceDefaultConfig, ConfigType: kmsg.ConfigTypeString,
+		})
+	}
 	return nil
 }
 

@@ -118,6 +118,10 @@ func TestRestoreRejectsBadInputAndCanBeRepeated(t *testing.T) {
 	if value, err := f.cache(restored).Get(t.Context(), "key"); err != nil || string(value) != "value" {
 		t.Errorf("got %q, %v after the restore", value, err)
 	}
+	stream := restored.CallAPI(http.MethodGet, "/v1/tenants/default/namespaces/default/streams/empty", nil)
+	if !strings.Contains(string(stream), "murmur2") {
+		t.Errorf("the partitioner was not restored: %s", stream)
+	}
 }
 
 // transact begins a transaction that writes value to both partitions of orders and commits offset for a group.

@@ -32,7 +32,9 @@ func TestProtocolsWriteTheSameRecords(t *testing.T) {
 		for _, protocol := range []string{"kafka", "native"} {
 			run(cli.ExitOK, "consume -e --format %k,%S,%h; --protocol "+protocol+" "+name, "anna,-1,h=x;anna,-1,h=x;")
 		}
+		run(cli.ExitOK, "produce -k anna -b "+s.Addrs().Kafka+" "+name+" v", "offset 2") // without the control API
 	}
+	run(cli.ExitNotFound, "pub typo v")
 	run(cli.ExitOK, "queue poll modulo workers", "anna", "h=x")
 	run(cli.ExitOK, "consume modulo -e -b "+s.Addrs().Native)
 	run(cli.ExitUsage, "consume modulo -g g --until latest", "requires Kafka")

@@ -1,6 +1,7 @@
 package kafkacmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/admin/kafka"
+	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
 	"github.com/felixlog/felix/internal/routing"
@@ -26,7 +28,7 @@ type producer struct {
 	acks   *recordio.AckTracker
 }
 
-func producerOptions(t recordio.Target, f *recordio.ProduceFlags) []kgo.Opt {
+func producerOptions(t *recordio.Target, f *recordio.ProduceFlags) []kgo.Opt {
 	opts := []kgo.Opt{
 		kgo.DefaultProduceTopic(t.Name.Topic()), kgo.AllowAutoTopicCreation(), kgo.ProducerLinger(0),
 		kgo.ProducerBatchCompression(recordio.Codecs[f.Compression]), kgo.WithHooks(t.Monitor),
@@ -35,14 +37,26 @@ func producerOptions(t recordio.Target, f *recordio.ProduceFlags) []kgo.Opt {
 	if f.Acks != "all" || !f.Idempotent {
 		opts = append(opts, kgo.DisableIdempotentWrite())
 	}
-	routes := map[string]func([]byte, uint32) uint32{routingModulo: routing.Modulo, routingJumpHash: routing.Jump}
 	if f.Partition >= 0 {
 		opts = append(opts, kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	} else if route, ok := routes[t.Partitioner]; ok {
-		hash := func(key []byte, n int) int { return int(route(key, uint32(n))) }
-		opts = append(opts, kgo.RecordPartitioner(kgo.StickyKeyPartitioner(hash)))
+	} else {
+		// Unlike the default partitioner, this one moves keyless records to another partition with each batch.
+		opts = append(opts, kgo.RecordPartitioner(kgo.StickyKeyPartitioner(func(key []byte, n int) int {
+			return int(partitionOf(t.Partitioner, key, n))
+		})))
 	}
 	return opts
+}
+
+func partitionOf(partitioner string, key []byte, n int) uint32 {
+	switch partitioner {
+	case routingModulo:
+		return routing.Modulo(key, uint32(n))
+	case routingJumpHash:
+		return routing.Jump(key, uint32(n))
+	default:
+		return client.KafkaShardOf(key, n)
+	}
 }
 
 // NewWriter implements recordio.Protocol.
@@ -53,11 +67,13 @@ func (Protocol) NewWriter(
 	var batch atomic.Int32
 	batch.Store(defaultBatchBytes)
 	c, err := a.connect(ctx,
-		append(producerOptions(t, f), kgo.ProducerBatchMaxBytesFn(func(string) int32 { return batch.Load() }))...)
+		append(producerOptions(&t, f), kgo.ProducerBatchMaxBytesFn(func(string) int32 { return batch.Load() }))...)
 	if err != nil {
 		return nil, err
 	}
-	if limit := a.maxBatchBytes(ctx, c, t.Name.Topic()); limit > 0 {
+	limit, partitioner := a.writeSettings(ctx, c, t.Name.Topic())
+	t.Partitioner = cmp.Or(t.Partitioner, partitioner)
+	if limit > 0 {
 		batch.Store(limit) // must precede the first record, because the client reads the limit only once
 	}
 	if err := a.checkPartition(ctx, c, t.Name.Topic(), f.Partition); err != nil {
@@ -108,20 +124,23 @@ func (w *producer) onAck(r *kgo.Record, err error) {
 // default.
 const defaultBatchBytes = 1_000_012
 
-// maxBatchBytes returns the topic's max.message.bytes, capped at the maximum request size, or 0 if it is unknown.
-func (a *app) maxBatchBytes(ctx context.Context, c *kafka.Client, topic string) int32 {
+// writeSettings returns the topic's max.message.bytes, capped at the maximum request size, and its partitioner. Each is
+// zero if it is unknown.
+func (a *app) writeSettings(ctx context.Context, c *kafka.Client, topic string) (limit int32, partitioner string) {
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
 	configs, err := describeConfigs(ctx, c, topic)
 	if err != nil {
-		return 0 // the topic may not exist yet, or permission may be missing
+		return 0, "" // the topic may not exist yet, or permission may be missing
 	}
 	for _, e := range configs {
 		if n, err := strconv.ParseInt(e.Value, 10, 64); e.Name == "max.message.bytes" && err == nil && n >= 512 {
-			return int32(min(n, recordio.MaxKafkaRecordBytes))
+			limit = int32(min(n, recordio.MaxKafkaRecordBytes))
+		} else if e.Name == "felix.partitioner" {
+			partitioner = e.Value
 		}
 	}
-	return 0
+	return limit, partitioner
 }
 
 // checkPartition returns an error if --partition is out of range. A nonexistent topic is accepted, because producing

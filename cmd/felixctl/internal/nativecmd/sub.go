@@ -22,6 +22,7 @@ type subscriber struct {
 	stream       client.Stream
 	shardTotal   int
 	lastProgress time.Time
+	skipped      int // records that were too large
 }
 
 // NewReader implements recordio.Protocol.
@@ -51,7 +52,10 @@ func (r *subscriber) Run(ctx context.Context) error {
 		return err
 	}
 	if r.flags.Exit || r.flags.HasUntil && r.flags.Until.Kind != logpos.FromOffset {
-		return r.readAll(ctx, shards)
+		if err = r.readAll(ctx, shards); err == nil && r.skipped > 0 {
+			err = cli.RejectedErrorf("skipped %s: use --protocol kafka", cli.CountNoun(r.skipped, "large record"))
+		}
+		return err
 	}
 	return r.follow(ctx, shards)
 }
@@ -145,6 +149,7 @@ func (r *subscriber) follow(ctx context.Context, shards []uint32) error {
 		switch {
 		case errors.As(err, &large):
 			r.app.Warnf("%v", err)
+			r.skipped++
 			if r.flags.HasUntil && r.flags.Until.Kind == logpos.FromOffset && large.Offset >= r.flags.Until.Value-1 {
 				return nil
 			}
@@ -239,6 +244,7 @@ func (r *subscriber) readShard(ctx context.Context, shard uint32, from, to int64
 	for rec, err := range r.Records(ctx, r.stream, shard, client.ReadOptions{From: from, To: to}) {
 		if _, ok := errors.AsType[*client.RecordTooLargeError](err); ok {
 			r.app.Warnf("%v", err)
+			r.skipped++
 			continue
 		} else if err != nil {
 			return false, r.WrapError(ctx, "read "+r.stream.String(), err)

@@ -45,7 +45,7 @@ func (a *Commands) produceCommand() *cobra.Command {
 --acks all, each record is written exactly once and in order within its partition. The command exits
 when all records are acknowledged. Over Kafka, the server may create a missing topic.
 
-Keys follow the topic's partitioner. Over Kafka without the control API, murmur2 is assumed.
+Keys follow the topic's partitioner. Over Kafka, murmur2 is assumed if you may not read the topic's configs.
 
 If the server becomes unreachable, the command retries until --timeout passes without an acknowledgement.
 On interrupt it reports the number of unacknowledged records and exits with status 130. Those records

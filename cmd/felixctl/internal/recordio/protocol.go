@@ -38,8 +38,8 @@ func (a *Commands) List() []*cobra.Command {
 	for _, cmd := range list {
 		cmd.Long += `
 
-The command uses Kafka for a topic that the control API reports as durable or missing, and otherwise the native
-protocol. If that listener is not configured for your tenant, or cannot open the topic, it uses the other one.
+As produce or consume, the command prefers Kafka. As pub or sub, it prefers the native protocol. It uses the other
+one if that listener is not configured for your tenant, is unreachable or cannot serve the topic.
 --brokers may name either listener. --protocol, --transport or a flag of only one protocol fixes the choice.`
 		cmd.ValidArgsFunction = a.Complete
 		cmd.Flags().String("protocol", "auto", "protocol to use: auto, kafka or native")
@@ -88,14 +88,12 @@ func (a *Commands) open(cmd *cobra.Command, arg string, try func(Protocol, Targe
 	if t.Name, err = first.ResolveStream(cmd.Context(), arg); err != nil {
 		return t, err
 	}
-	// A single address is tried with Kafka first, because QUIC detects a wrong port only by a timeout.
-	isTopic, preferKafka := t.Name.Topic() != "", kafka != nil && kafka.Brokers == a.Brokers
+	isTopic := t.Name.Topic() != ""
+	preferKafka := cmd.CalledAs() == cmd.Name()
 	if kafka != nil && first.Control != nil {
-		s, err := first.Control.ProbeStream(cmd.Context(), t.Name)
-		if err == nil {
+		if s, err := first.Control.ProbeStream(cmd.Context(), t.Name); err == nil {
 			isTopic, t.Partitioner = isTopic && s.Durable, s.Partitioner
 		}
-		preferKafka = preferKafka || err == nil || cli.ExitStatusOf(err) == cli.ExitNotFound
 	}
 	order := []*cli.App{native, kafka}
 	switch {
@@ -125,8 +123,10 @@ func (a *Commands) open(cmd *cobra.Command, arg string, try func(Protocol, Targe
 		if err == nil || cli.ExitStatusOf(err) == cli.ExitUnreachable {
 			err = app.ExplainError(cmd.Context(), failure)
 		}
-		// A denial is final, so that a listener without SASL does not override the token's permissions.
-		if cli.ExitStatusOf(failure) == cli.ExitRejected && app == native {
+		// The native listener knows every stream, and a listener without SASL must not override its denial. An address
+		// at which Kafka has responded is not a native one.
+		responded := cli.ExitStatusOf(failure) != cli.ExitUnreachable
+		if responded && (app == native || app.Brokers == a.Brokers) {
 			break
 		}
 	}
