@@ -34,7 +34,7 @@ func (r *Registry) Close() { r.transport.CloseIdleConnections() }
 // OpenRegistry returns a client for the registry of the command's cluster, or ErrNoRegistry. It sends no request.
 func (a *App) OpenRegistry(cmd *cobra.Command) (*Registry, error) {
 	env, flagged, c := parseEnviron(a.Proc.Environ), cmd.Flags().Changed, a.Context
-	registry := sourceOf(flagged("schema-registry"), env["FELIX_SCHEMA_REGISTRY"], c["schema_registry"])
+	registry := sourceOf(flagged("schema-registry"), env["FELIX_SCHEMA_REGISTRY_URL"], c["schema_registry"])
 	cluster := sourceOf(flagged("brokers") || flagged("controlplane-url"),
 		env["FELIX_BROKERS"]+env["FELIX_KAFKA_BROKERS"]+env["FELIX_CONTROLPLANE_URL"],
 		c["brokers"]+c["kafka_brokers"]+c["controlplane_url"])

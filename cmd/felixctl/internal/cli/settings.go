@@ -153,7 +153,7 @@ var settingTable = []setting{
 		"PEM file of CA certificates for verifying the control API",
 	},
 	{
-		"schema-registry", "FELIX_SCHEMA_REGISTRY", "schema_registry",
+		"schema-registry", "FELIX_SCHEMA_REGISTRY_URL", "schema_registry",
 		func(s *Settings) *string { return &s.RegistryURL },
 		"schema registry `URL`, or several separated by commas",
 	},
