@@ -18,8 +18,11 @@ var wholeRecords = []client.Record{
 	{Key: []byte{}, Value: []byte{}},
 	{Key: []byte("\xff\x00")},
 	{Key: []byte("k"), Value: []byte("v"), Headers: []client.Header{
-		{Key: "null"}, {Key: "empty", Value: []byte{}}, {Key: "", Value: []byte("unnamed")},
-		{Key: "repeated", Value: []byte("2")}, {Key: "repeated", Value: []byte("1")},
+		{Key: "null"},
+		{Key: "empty", Value: []byte{}},
+		{Key: "", Value: []byte("unnamed")},
+		{Key: "repeated", Value: []byte("2")},
+		{Key: "repeated", Value: []byte("1")},
 	}},
 	{Headers: []client.Header{{Key: "other", Value: []byte("\xfe")}}},
 }
@@ -141,7 +144,9 @@ func TestRecordAboveALimitIsNotEnqueued(t *testing.T) {
 	must(t, err)
 	large := make([]byte, 12_000_001)
 	for i, r := range []client.Record{
-		{Key: large[:1<<16]}, {Value: large}, {Headers: make([]client.Header, 1025)},
+		{Key: large[:1<<16]},
+		{Value: large},
+		{Headers: make([]client.Header, 1025)},
 		{Headers: []client.Header{{Key: "h", Value: large[:1<<20]}}},
 	} {
 		if err := p.PublishAsync(t.Context(), r, nil); !errors.Is(err, client.ErrTooLarge) {

@@ -147,9 +147,12 @@ func TestAPI(t *testing.T) {
 func TestLevelsCompareTheRightVersions(t *testing.T) {
 	// Avro promotes int to long to double.
 	histories := [][3]string{
-		{"$int", "$long", "$double"}, {"$string", "$long", "$double"},
-		{"$double", "$long", "$int"}, {"$string", "$long", "$int"},
-		{"$long", "$long", schemaField(`["long"]`)}, {"$string", "$long", schemaField(`["long"]`)},
+		{"$int", "$long", "$double"},
+		{"$string", "$long", "$double"},
+		{"$double", "$long", "$int"},
+		{"$string", "$long", "$int"},
+		{"$long", "$long", schemaField(`["long"]`)},
+		{"$string", "$long", schemaField(`["long"]`)},
 	}
 	for level, passes := range map[string]string{
 		"NONE": "yyyyyy", "BACKWARD": "yy--yy", "BACKWARD_TRANSITIVE": "y---y-", "FORWARD": "--yyyy",

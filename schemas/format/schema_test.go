@@ -20,7 +20,8 @@ const proto3 = `syntax="proto3"; package p; `
 
 func message(body string) string  { return proto3 + "message M {" + body + "}" }
 func record(fields string) string { return `{"type":"record","name":"n.R","fields":[` + fields + `]}` }
-func closed(p string) string      { return `{"additionalProperties":false,"properties":{` + p + `}}` }
+
+func closed(p string) string { return `{"additionalProperties":false,"properties":{` + p + `}}` }
 
 func decimal(precision, scale int) string {
 	return fmt.Sprintf(`{"type":"bytes","logicalType":"decimal","precision":%d,"scale":%d}`, precision, scale)
@@ -175,11 +176,14 @@ var samples = []struct {
 	{Protobuf, message("map<string,M> a=1; oneof o{M b=2;} optional int64 c=3;"), `{"a":{"k":{}},"c":"1"}`, nil},
 	{Protobuf, `message M {message A{} optional group G=1 {optional int32 a=1 [default=3];}
 		extensions 5 to 9; reserved 3;} extend M {optional M x=5;} service S {rpc F(M) returns (M);}`, `{}`, nil},
-	{Protobuf, proto3 + `import "a/b.proto"; import "google/type/datetime.proto"; import "confluent/meta.proto";
+	{
+		Protobuf, proto3 + `import "a/b.proto"; import "google/type/datetime.proto"; import "confluent/meta.proto";
 		import "google/protobuf/duration.proto"; import "confluent/type/decimal.proto"; option java_package="x";
 		message W {M m=1; google.protobuf.Duration d=2; google.type.DateTime t=3; confluent.type.Decimal x=4
 		[(confluent.field_meta)={params:[{key:"b",value:"1"},{key:"a",value:"2"}], doc:"d"}];}`,
-		`{"m":{},"d":"1s"}`, []Source{{"a/b.proto", message("")}}},
+		`{"m":{},"d":"1s"}`,
+		[]Source{{"a/b.proto", message("")}},
+	},
 	{Protobuf, `import "google/protobuf/any.proto"; message M {optional google.protobuf.Any a=1;}`, `{"a":{"@type":"x/M"}}`, nil},
 	{JSON, `{"$ref":"a/b.json"}`, `1`, []Source{{"c.json", `{}`}, {"a/b.json", `{"$ref":"c.json"}`}}},
 	{JSON, `{"$id":"http://example.com/a","items":{"$ref":"b"}}`, `[1]`, []Source{{"b", `{}`}}},
