@@ -174,10 +174,10 @@ func (st *stream) listDeadLetters(
 	if err := st.reserveResponseMemory(memory, memoryPerOffset*int64(count)); err != nil {
 		return nil, err
 	}
-	offsets, err := q.DeadLetters(ctx)
-	response := &wire.GroupDeadLetterList{RequestID: m.RequestID, Offsets: make([]uint64, len(offsets))}
-	for i, o := range offsets {
-		response.Offsets[i] = uint64(o)
+	letters, err := q.DeadLetters(ctx, 0, count)
+	response := &wire.GroupDeadLetterList{RequestID: m.RequestID, Offsets: make([]uint64, len(letters))}
+	for i, l := range letters {
+		response.Offsets[i] = uint64(l.Offset)
 	}
 	return response, err
 }

@@ -84,6 +84,7 @@ func (r *queueReader) Read(spans []queue.Span, maxRecords int) error {
 
 func (r *queueReader) readSpan(p *page, span *queue.Span) error {
 	first := len(p.out)
+	p.span = span
 	for p.next, p.end = span.From, span.End; ; p.reservedBytes = p.neededBytes {
 		p.neededBytes, p.full, p.undecodableEnd = 0, false, 0
 		if err := r.st.readPage(p, r.shard); err != nil && p.undecodableEnd <= span.From {

@@ -8,6 +8,7 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/felixproto/internal/delivery"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -70,9 +71,10 @@ func (st *stream) handleStreamRead(m *wire.StreamRead, memory *budget.Reservatio
 type page struct {
 	s           *Server
 	shard       ids.ShardID
-	whole       bool       // payloads are encoded records instead of values
-	next        ids.Offset // next offset to read
-	end         ids.Offset // exclusive
+	span        *queue.Span // nil unless the page is for a poll
+	whole       bool        // payloads are encoded records instead of values
+	next        ids.Offset  // next offset to read
+	end         ids.Offset  // exclusive
 	recordsLeft int
 	bytesLeft   int // the first record may exceed this
 	// If the first record is larger than reservedBytes, reading stops and neededBytes is set to its size.
@@ -107,6 +109,9 @@ func (p *page) read(ctx context.Context, shard *broker.Shard) error {
 	for p.next < p.end && !p.full {
 		from := p.next
 		maxBytes := min(p.bytesLeft+pageOverhead, delivery.PageBytes)
+		if p.end == p.next+1 {
+			maxBytes = 1 // the batch of one job, which is returned whole
+		}
 		chunks, _, err := broker.CommittedView{Shard: shard}.Read(ctx, p.next, maxBytes, true, nil)
 		for _, c := range chunks {
 			if err == nil {
@@ -160,6 +165,13 @@ func (p *page) addBatch(batch []byte) error {
 	for r.Next() {
 		offset := ids.Offset(r.Record.Offset)
 		if offset < p.next {
+			continue
+		}
+		if offset < p.end && p.span.Withhold(&r.Record) {
+			p.next, p.full = offset+1, p.span.Full()
+			if p.full {
+				return nil
+			}
 			continue
 		}
 		payload, fits := delivery.Payload(&r.Record, p.whole, MaxRecordBytes)

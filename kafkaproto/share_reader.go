@@ -22,9 +22,8 @@ type shareSpace struct {
 	full        bool // a batch did not fit
 }
 
-// shareReader implements queue.Reader for one partition of a ShareFetch. It keeps the stored batches, each once, and
-// takes the offsets from their headers. It does not decode them, so it also returns offsets that compaction has removed
-// from within a batch. Clients acknowledge those as gaps.
+// shareReader implements queue.Reader for one partition of a ShareFetch. It keeps the stored batches, each once. It can
+// return offsets that compaction has removed from within a batch, which clients acknowledge as gaps.
 type shareReader struct {
 	ctx   context.Context //nolint:containedctx // scoped to the request
 	shard *broker.Shard
@@ -60,7 +59,9 @@ func (r *shareReader) Read(spans []queue.Span, maxRecords int) error {
 	return nil
 }
 
-func (r *shareReader) wantsMore() bool { return len(r.spans) > 0 && r.left > 0 && !r.space.full }
+func (r *shareReader) wantsMore() bool {
+	return len(r.spans) > 0 && r.left > 0 && !r.space.full && !r.spans[0].Full()
+}
 
 func (r *shareReader) addBatches(c broker.Chunk) error {
 	keptEnd := -1 // position in c after the last batch that was kept
@@ -85,10 +86,12 @@ func (r *shareReader) addBatches(c broker.Chunk) error {
 			r.space.full = true
 			break
 		}
-		end := len(c.Data) - len(rest)
-		r.keep(c, keptEnd, end-len(batch), end)
-		keptEnd = end
-		r.addRecords(ids.Offset(h.NextOffset()))
+		wanted := r.left
+		r.addRecords(&h, batch)
+		if end := len(c.Data) - len(rest); r.left < wanted { // otherwise all its records are withheld
+			r.keep(c, keptEnd, end-len(batch), end)
+			keptEnd = end
+		}
 	}
 	return nil
 }
@@ -122,19 +125,15 @@ func (r *shareReader) skipTo(end ids.Offset) {
 	}
 }
 
-// addRecords adds the wanted offsets of a batch that ends at end.
-func (r *shareReader) addRecords(end ids.Offset) {
+// addRecords adds the wanted offsets of a batch.
+func (r *shareReader) addRecords(h *recordbatch.Header, batch []byte) {
 	for ; len(r.spans) > 0 && r.left > 0; r.spans = r.spans[1:] {
 		span := &r.spans[0]
-		n := max(min(int(min(end, span.End)-span.Next), r.left+span.Extra), 0)
 		if span.Records == nil { // allow for the rest of the last batch
-			span.Records = make([]queue.Record, 0, min(int(span.End-span.Next), r.left+n))
+			span.Records = make([]queue.Record, 0, min(int(span.End-span.Next), r.left+min(span.Extra, int(h.RecordCount))))
 		}
-		for range n {
-			span.Records = append(span.Records, queue.Record{Offset: span.Next})
-			span.Next++
-		}
-		if r.left -= n; span.Next < span.End {
+		r.left -= span.AddBatch(h, batch, r.left+span.Extra)
+		if span.Next < span.End {
 			return
 		}
 	}

@@ -179,7 +179,7 @@ func (n *Node) serveCalls(ctx context.Context) {
 	h := &health.Node{
 		ID: n.rpc.Self().ID, Version: Version, IsController: n.config.HasRole(config.RoleController),
 		Controller: n.controller, Agreement: n.agreement, Heartbeats: n.liveness.options.Metrics,
-		Broker: n.broker, Agent: n.liveness.agent, Memory: n.memory,
+		Broker: n.broker, Agent: n.liveness.agent, Memory: n.memory, Queues: n.services.queues,
 	}
 	if n.admin != nil {
 		n.admin.faults, n.admin.diskFull, n.admin.problem = h.Faults, n.data.reserve.Full, h.Problem
@@ -197,7 +197,8 @@ func (n *Node) serveCalls(ctx context.Context) {
 		Groups: n.services.groups, Queues: n.services.queues,
 	}.Serve(n.rpc))
 	n.tasks.run(ctx, n.services.queues.Run)
-	n.tasks.onStop(n.queueLister().Serve(n.services.queues, n.broker.Files().HasLog, n.broker.Term))
+	n.tasks.onStop(n.queueLister().Serve(n.services.queues, n.broker.Files().HasLog, n.broker.Term),
+		n.queueLister().ServeCopies(n.appendDeadLetters))
 }
 
 // measureUsage adds this node's quota usage to report.

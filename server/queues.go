@@ -7,9 +7,11 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/broker/route/leader"
 	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 )
@@ -17,12 +19,37 @@ import (
 func (n *Node) newQueueService(now func() time.Time) *queue.Service {
 	c := &n.config.Queues
 	return queue.New(queue.Options{
-		Host: n.broker.Projections(), Image: n.broker.Image,
+		Host: n.broker.Projections(), Image: n.broker.Image, Publish: n.queueLister().Publish,
 		Stream:     func(t *metadata.Topic, p int32) (queue.Stream, error) { return n.broker.Shard(t, p) },
 		Visibility: c.Visibility, MaxVisibility: c.MaxVisibility, MaxWait: c.MaxWait,
-		MaxAttempts: c.MaxAttempts, MaxInFlight: c.MaxInFlight,
-		Memory: n.memory.Share(budget.Queues), Logger: n.rootLogger, Registerer: n.registry, Now: now,
+		MaxAttempts: c.MaxAttempts, MaxInFlight: c.MaxInFlight, MaxDecodedBytes: n.maxStoredDecodedBytes(),
+		Memory: n.memory.Share(budget.Queues), Logger: n.rootLogger, Registerer: n.registry,
+		Now: now, ClusterNow: n.clock.Now,
 	})
+}
+
+// appendDeadLetters writes a batch to a dead-letter topic as a producer with acks=all would.
+func (n *Node) appendDeadLetters(ctx context.Context, t *metadata.Topic, partition int32, batch []byte) error {
+	shard, err := n.broker.Shard(t, partition)
+	if err != nil {
+		return err
+	}
+	res, err := shard.Append(broker.AppendInput{Records: batch, ZstdAllowed: true, RequireAll: true})
+	if err != nil {
+		return err
+	}
+	done := make(chan error, 1)
+	w := &broker.Waiter{Until: res.Next, Level: res.Level, Notify: func(err error) { done <- err }}
+	if waiting, err := shard.Wait(w); !waiting {
+		return err
+	}
+	defer shard.CancelWait(w)
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return errcode.New(errcode.Unacknowledged, "timed out waiting for the replicas")
+	}
 }
 
 // queueLister implements api.Queues.
@@ -40,6 +67,21 @@ func (l queueLister) Groups(ctx context.Context, shard ids.ShardID) (list []apit
 		list = append(list, apitypes.QueueGroup{
 			Shard: int(shard.Partition), Group: name, Position: int64(g.Position), End: int64(g.HighWatermark),
 			InFlight: g.InFlight, ToRetry: g.Ready, DeadLetters: g.DeadLetters, Lag: g.Lag, OldestUnixMs: g.OldestUnixMs,
+			Waiting: g.Waiting, Removed: g.Removed, Warnings: g.Warnings,
+		})
+	}
+	return list, err
+}
+
+// DeadLetters implements api.Queues.
+func (l queueLister) DeadLetters(
+	ctx context.Context, shard ids.ShardID, group string, from ids.Offset, limit int,
+) (list []apitypes.DeadLetter, _ error) {
+	letters, err := l.Remote.DeadLetters(ctx, shard, group, from, limit)
+	for _, d := range letters {
+		list = append(list, apitypes.DeadLetter{
+			Shard: int(shard.Partition), Offset: int64(d.Offset),
+			Reason: d.Reason.String(), Attempts: d.Attempts, UnixMs: d.UnixMs, Copied: d.Copied,
 		})
 	}
 	return list, err

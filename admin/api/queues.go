@@ -19,7 +19,9 @@ type Queues interface {
 	// Groups returns the shard's groups in name order.
 	Groups(ctx context.Context, shard ids.ShardID) ([]apitypes.QueueGroup, error)
 	// DeadLetters returns the first limit dead letters at or after from. An unknown group has none.
-	DeadLetters(ctx context.Context, shard ids.ShardID, group string, from ids.Offset, limit int) ([]ids.Offset, error)
+	DeadLetters(
+		ctx context.Context, shard ids.ShardID, group string, from ids.Offset, limit int,
+	) ([]apitypes.DeadLetter, error)
 }
 
 func queueRoutes() []route {
@@ -86,7 +88,7 @@ func listDeadLetters(c *call) (response, error) {
 	key := func(d apitypes.DeadLetter) []string {
 		return []string{strconv.Itoa(d.Shard), strconv.FormatInt(d.Offset, 10)}
 	}
-	read := func(shard ids.ShardID, after string, limit int) (letters []apitypes.DeadLetter, _ error) {
+	read := func(shard ids.ShardID, after string, limit int) ([]apitypes.DeadLetter, error) {
 		var from ids.Offset
 		if after != "" {
 			last, err := strconv.ParseInt(after, 10, 64)
@@ -95,11 +97,7 @@ func listDeadLetters(c *call) (response, error) {
 			}
 			from = ids.Offset(last + 1)
 		}
-		offsets, err := c.server.opts.Queues.DeadLetters(c.ctx, shard, group, from, limit)
-		for _, o := range offsets {
-			letters = append(letters, apitypes.DeadLetter{Shard: int(shard.Partition), Offset: int64(o)})
-		}
-		return letters, err
+		return c.server.opts.Queues.DeadLetters(c.ctx, shard, group, from, limit)
 	}
 	return listQueueState(c, t, "dead-letters", key, read)
 }

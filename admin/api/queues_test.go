@@ -17,8 +17,11 @@ func (q fakeQueues) Groups(_ context.Context, id ids.ShardID) ([]apitypes.QueueG
 	return []apitypes.QueueGroup{{Shard: int(id.Partition), Group: "a"}, {Shard: int(id.Partition), Group: "b"}}, q.err
 }
 
-func (q fakeQueues) DeadLetters(_ context.Context, _ ids.ShardID, _ string, from ids.Offset, n int) ([]ids.Offset, error) {
-	return []ids.Offset{0, 1}[from:min(int(from)+n, 2)], q.err
+func (q fakeQueues) DeadLetters(
+	_ context.Context, id ids.ShardID, _ string, from ids.Offset, n int,
+) ([]apitypes.DeadLetter, error) {
+	shard := int(id.Partition)
+	return []apitypes.DeadLetter{{Shard: shard}, {Shard: shard, Offset: 1}}[from:min(int(from)+n, 2)], q.err
 }
 
 func TestQueueListings(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/agreement"
 	"github.com/felixlog/felix/controller/liveness"
+	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
@@ -32,13 +33,14 @@ type Node struct {
 	Agreement    *agreement.Checker
 	Heartbeats   *liveness.Metrics
 	Broker       *broker.Broker  // nil without the broker role
+	Queues       *queue.Service  // likewise
 	Agent        *liveness.Agent // nil on a standalone node and without the broker role
 }
 
 // Serve lets every node ask about this node's health.
 func (n *Node) Serve(e *rpc.Endpoint) (stop func()) {
-	stopReports := reportMethod.Handle(e, func(context.Context, ids.NodeID, rpc.Empty) (api.NodeReport, error) {
-		return n.report(), nil
+	stopReports := reportMethod.Handle(e, func(ctx context.Context, _ ids.NodeID, _ rpc.Empty) (api.NodeReport, error) {
+		return n.report(ctx), nil
 	})
 	stopAccounts := accountsMethod.Handle(e, n.accounts)
 	stopVersions := imageVersionMethod.Handle(e, n.imageVersion)
@@ -103,7 +105,7 @@ func (n *Node) Problem() string {
 	}
 }
 
-func (n *Node) report() api.NodeReport {
+func (n *Node) report(ctx context.Context) api.NodeReport {
 	leadership, _ := n.Controller.Leadership()
 	r := api.NodeReport{
 		Node: n.ID, Responding: true, Version: n.Version,
@@ -115,6 +117,7 @@ func (n *Node) report() api.NodeReport {
 	if n.Broker == nil {
 		return r
 	}
+	r.Notices = append(r.Notices, n.Queues.Warnings(ctx)...)
 	r.HeartbeatAge = n.Heartbeats.HeartbeatAge()
 	r.DiskFull = n.Broker.Health().DiskFull()
 	if problem := n.diskProblem(); problem != "" {

@@ -56,7 +56,7 @@ func (q Queue) Acknowledge(ctx context.Context, c Consumer, ranges []AckRange) (
 	}
 	return q.start(ctx, func(m *machine) error {
 		g := m.groups[q.name]
-		if err := m.checkDelivered(g, ranges[len(ranges)-1].Last); err != nil {
+		if err := m.checkPassed(g, ranges[len(ranges)-1].Last); err != nil {
 			return err
 		}
 		acks := g.findJobs(ranges)
@@ -75,7 +75,7 @@ func (q Queue) Acknowledge(ctx context.Context, c Consumer, ranges []AckRange) (
 				a.job.nacked = true
 				g.fail(a.job, 0)
 			case AckReject:
-				g.deadLetter(a.job)
+				g.deadLetter(a.job, Rejected)
 			case AckRenew:
 				g.setTimer(a.job, g.settings(q.Defaults).Visibility)
 			}

@@ -23,6 +23,15 @@ type storedJob struct {
 	redriven    bool   // the job does not affect the group's position
 }
 
+func (j storedJob) encode(dst []byte) []byte {
+	dst = binary.BigEndian.AppendUint16(appendBool(dst, j.redriven), j.maxAttempts)
+	return binary.BigEndian.AppendUint32(dst, j.attempts)
+}
+
+func decodeJob(b []byte) storedJob {
+	return storedJob{binary.BigEndian.Uint32(b[3:]), binary.BigEndian.Uint16(b[1:]), b[0] != 0}
+}
+
 // block identifies the record with the jobs of g from offset base on.
 type block struct {
 	g    *group
@@ -30,7 +39,7 @@ type block struct {
 }
 
 // saveJob stores the job at offset, or its absence. The write waits for flush, so that consecutive changes to one block
-// share it. Every other record flushes first, which keeps the log in the order of the changes.
+// share it. A split flushes first, which keeps the batches in the order of the changes.
 func (g *group) saveJob(offset ids.Offset) {
 	if b := (block{g, offset - offset%blockOffsets}); b != g.m.changed {
 		g.m.flush()
@@ -65,11 +74,7 @@ func (b block) encode(value []byte) []byte {
 			continue
 		}
 		if bitmap == 0 || j.storedJob != run {
-			run, value = j.storedJob, append(value, 0, 0)
-			if run.redriven {
-				value[len(value)-1] = 1
-			}
-			value = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint16(value, run.maxAttempts), run.attempts)
+			run, value = j.storedJob, j.encode(append(value, 0))
 		}
 		value[len(value)-runBytes]++
 		bitmap |= 1 << i
@@ -99,7 +104,7 @@ func (b block) apply(value []byte) error {
 		}
 	}
 	for ; len(value) > 0 && int(value[0]) <= bits.OnesCount64(bitmap); value = value[runBytes:] {
-		run := storedJob{binary.BigEndian.Uint32(value[4:]), binary.BigEndian.Uint16(value[2:]), value[1] != 0}
+		run := decodeJob(value[1:])
 		for range value[0] {
 			b.g.ensureJob(b.base + ids.Offset(bits.TrailingZeros64(bitmap))).storedJob = run
 			bitmap &= bitmap - 1

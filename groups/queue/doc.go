@@ -6,13 +6,14 @@
 //
 // # Invariants
 //
-//   - An offset below the cursor is finished unless it has a job. No job is at or above the cursor.
+//   - An offset below the cursor is finished unless it has a job or a waiting job. It never has both, and
+//     neither is at or above the cursor.
 //   - A delivery's attempt count is committed before the consumer receives the record.
 //   - The machine runs ahead of its log. Every response waits for the commit, and a rejected append causes a reload.
-//   - Claims, delays and consumer names are not stored. After a load, every job is ready for delivery.
+//   - Claims and consumer names are not stored. After a load, every job that is not waiting is ready for delivery.
 //
 // # Locking
 //
 // A poll acquires its group's read slot before the runtime's lock, and reads the stream with only the slot held.
-// suspectTable.mu is a leaf lock.
+// suspectTable.mu and warningCache.mu are leaf locks.
 package queue

@@ -12,6 +12,7 @@ import (
 	"github.com/felixlog/felix/internal/deadline"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/replica/projection"
 )
 
 type jobState uint8
@@ -19,11 +20,10 @@ type jobState uint8
 const (
 	claimed  jobState = iota // held by a consumer until the timer expires
 	reserved                 // claimed, and waiting for redelivery to the consumer's new connection
-	delayed                  // nacked, and ready when the timer expires
 	ready                    // listed in group.ready
 )
 
-// job is a record that a group has delivered or redriven, but not finished.
+// job is a record that a group has delivered or is about to deliver. See also waitingJob.
 type job struct {
 	storedJob
 	group  *group
@@ -48,23 +48,25 @@ type group struct {
 	usedAt time.Time // of the latest poll or seek, or else of the load
 
 	// Stored state.
-	next  ids.Offset      // the cursor: the first offset that was never delivered
-	epoch ids.LeaderEpoch // of the stream when next was written
-	jobs  map[ids.Offset]*job
-	dead  map[ids.Offset]struct{}
+	next    ids.Offset      // the cursor: the first offset that was never delivered
+	epoch   ids.LeaderEpoch // of the stream when next was written
+	jobs    map[ids.Offset]*job
+	waiting *schedule
+	dead    deadLetters
+	removed removals
 
 	own        metadata.QueueSettings // cached from the metadata with version ownVersion
 	ownVersion uint64
 	capped     bool // a poll may be waiting for the in-flight limit
 
-	ready       []ids.Offset // ascending
-	skipped     int64        // number of offsets directly below next that had no record
-	chargedJobs int          // see chargeJobs
-	peakEntries int          // the most jobs and dead letters since the last shrink
-	members     map[memberID]*member
-	idleMembers deadline.Queue[member]
-	readSlot    chan struct{} // semaphore that stops concurrent polls from reading the same records
-	changed     await.Signal  // makes the waiting polls check for records again
+	ready        []ids.Offset // ascending
+	skipped      int64        // number of offsets directly below next that had no record
+	chargedBytes int64        // see chargeJobs
+	peakEntries  int          // the most jobs since the last shrink
+	members      map[memberID]*member
+	idleMembers  deadline.Queue[member]
+	readSlot     chan struct{} // semaphore that stops concurrent polls from reading the same records
+	changed      await.Signal  // makes the waiting polls check for records again
 
 	oldest atomic.Pointer[offsetTime] // cached by status.complete
 }
@@ -77,6 +79,18 @@ func (g *group) settings(defaults metadata.QueueSettings) metadata.QueueSettings
 	return g.m.s.resolve(g.own, defaults)
 }
 
+// update runs change under the runtime's lock, unless g has been deleted or unloaded.
+func (g *group) update(change func()) error {
+	return g.m.s.shards.Do(g.m.shard.WithKind(ids.QueueLog), func(m *machine, _ *projection.Tx) error {
+		if m.groups[g.name] != g {
+			return ErrNoGroup
+		}
+		change()
+		m.flush()
+		return nil
+	})
+}
+
 func (g *group) inFlight() int { return len(g.jobs) - len(g.ready) }
 
 // position returns the offset below which every record is finished or redriven.
@@ -85,6 +99,11 @@ func (g *group) position() ids.Offset {
 	for _, j := range g.jobs {
 		if !j.redriven {
 			position = min(position, j.offset)
+		}
+	}
+	for offset, w := range g.waiting.from(0) {
+		if !w.redriven {
+			return min(position, offset)
 		}
 	}
 	return position
@@ -101,8 +120,10 @@ func (g *group) ensureJob(offset ids.Offset) *job {
 
 // chargeJobs updates the memory that the jobs are charged. Doing so for each job would contend on the shared budget.
 func (g *group) chargeJobs() {
-	g.memory.Charge(int64(len(g.jobs)-g.chargedJobs) * jobBytes)
-	g.chargedJobs = len(g.jobs)
+	if bytes := int64(len(g.jobs))*jobBytes + g.waiting.bytes; bytes != g.chargedBytes {
+		g.memory.Charge(bytes - g.chargedBytes)
+		g.chargedBytes = bytes
+	}
 }
 
 // setState changes j's state and stops its timer.
@@ -140,25 +161,14 @@ func (g *group) removeJob(j *job) {
 }
 
 // shrink reallocates the group's collections once they are mostly empty. A map keeps its peak size, but the budget is
-// charged only for current entries. A loop over one of the maps may still delete its current entry.
+// charged only for current entries. A loop over the jobs may still delete its current entry.
 func (g *group) shrink() {
 	const minEntries = 32
-	n := len(g.jobs) + len(g.dead)
+	n := len(g.jobs)
 	if g.peakEntries = max(g.peakEntries, n); g.peakEntries > max(4*n, minEntries) {
-		g.jobs, g.dead = maps.Collect(maps.All(g.jobs)), maps.Collect(maps.All(g.dead))
+		g.jobs = maps.Collect(maps.All(g.jobs))
 		g.ready, g.peakEntries = append([]ids.Offset(nil), g.ready...), n
 	}
-}
-
-func (g *group) setDead(offset ids.Offset, dead bool) {
-	before := len(g.dead)
-	if dead {
-		g.dead[offset] = struct{}{}
-	} else {
-		delete(g.dead, offset)
-	}
-	g.memory.Charge(int64(len(g.dead)-before) * deadLetterBytes)
-	g.shrink()
 }
 
 func (g *group) finish(j *job) {
@@ -186,34 +196,11 @@ func (g *group) fail(j *job, delay time.Duration) {
 func (g *group) release(j *job, delay time.Duration) {
 	switch {
 	case g.exhausted(j):
-		g.deadLetter(j)
+		g.deadLetter(j, AttemptsExhausted)
 	case delay > 0:
-		g.setState(j, delayed)
-		g.setTimer(j, delay)
+		g.delay(j, delay)
 	default:
 		g.setState(j, ready)
-	}
-}
-
-func (g *group) deadLetter(j *job) {
-	g.setDead(j.offset, true)
-	g.put(deadLetterRecord, j.offset, []byte{})
-	g.finish(j)
-	g.m.s.metrics.deadLettered.Inc()
-}
-
-func (g *group) discard(offset ids.Offset) {
-	g.setDead(offset, false)
-	g.put(deadLetterRecord, offset, nil)
-}
-
-// discardRange deletes the dead letters in [from, end).
-func (g *group) discardRange(from, end ids.Offset) {
-	for offset := range g.dead {
-		if from <= offset && offset < end {
-			g.discard(offset)
-			g.m.split()
-		}
 	}
 }
 
@@ -223,12 +210,13 @@ func (g *group) seek(to ids.Offset) {
 	g.putCursor(to)
 	for _, j := range g.jobs {
 		if j.redriven && j.offset < to {
-			g.deadLetter(j) // otherwise it would be neither delivered nor listed
+			g.deadLetter(j, SkippedBySeek) // otherwise it would be neither delivered nor listed
 		} else {
 			g.finish(j)
 		}
 		g.m.split()
 	}
+	g.dropWaiting(0, math.MaxInt64, to)
 	g.skipped = 0
 	g.changed.Broadcast()
 }
@@ -236,7 +224,10 @@ func (g *group) seek(to ids.Offset) {
 // delete removes the group and queues tombstones for all its records.
 func (g *group) delete() {
 	g.seek(0)
-	g.discardRange(0, math.MaxInt64)
+	g.discardWhere(func(DeadLetter) bool { return true })
+	if g.removed != (removals{}) {
+		g.put(removalsRecord, 0, nil)
+	}
 	if g.user != "" {
 		g.put(userRecord, 0, nil)
 	}

@@ -24,11 +24,11 @@ func TestFinishedJobsFreeTheirMemory(t *testing.T) {
 			defer m.removeGroup(g)
 			for o := range ids.Offset(jobs) {
 				g.setState(g.ensureJob(o), ready)
-				g.setDead(o, true)
+				g.setDead(DeadLetter{Offset: o})
 			}
 			for o := range ids.Offset(jobs - 1) {
 				g.removeJob(g.jobs[o])
-				g.setDead(o, false)
+				g.removeDead(o)
 			}
 			retained = heapBytes() - before
 			return nil
@@ -44,12 +44,12 @@ func TestDeadLettersOfDeletedRecordsAreDiscardedOnlyWhenMemoryIsLow(t *testing.T
 	run(t, Options{Memory: memory}, 3, func(ctx context.Context, h *harness) {
 		h.wantPoll(upTo(3), "0/1 1/1 2/1")
 		h.ok(h.DeadLetter(ctx, 0, 0, 0), h.DeadLetter(ctx, 1, 0, 0), h.DeadLetter(ctx, 2, 0, 0), h.Term().AdvanceStart(2))
-		h.s.shards.EachLoaded((*machine).trim)
-		h.equal(results(h.DeadLetters(ctx)), "[[0 1 2] <nil>]")
+		h.s.shards.EachLoaded((*machine).maintain)
+		h.equal(results(h.deadOffsets(0, 100)), "[[0 1 2] <nil>]")
 		rest := memory.Available()
 		memory.Charge(rest)
 		defer memory.Release(rest)
-		h.s.shards.EachLoaded((*machine).trim)
-		h.equal(results(h.DeadLetters(ctx)), "[[2] <nil>]")
+		h.s.shards.EachLoaded((*machine).maintain)
+		h.equal(results(h.deadOffsets(0, 100)), "[[2] <nil>]")
 	})
 }

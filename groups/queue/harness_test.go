@@ -43,6 +43,31 @@ func (compacted fakeReader) Read(spans []Span, maxRecords int) error {
 	return nil
 }
 
+// Read implements Reader with the stored batches, except for the compacted offsets of h.reader.
+func (h *harness) Read(spans []Span, maxRecords int) error {
+	for i := range spans {
+		for s := &spans[i]; s.Next < s.End && maxRecords > 0 && !s.Full(); {
+			if h.reader[s.Next] {
+				s.Next++
+				continue
+			}
+			chunks, _, err := h.Term().Reader(replica.ReadOptions{}).Read(h.t.Context(), s.Next, 1, true, nil)
+			if err != nil {
+				return err
+			}
+			header, batch, _, _ := recordbatch.Next(chunks[0].Data)
+			maxRecords -= s.AddBatch(&header, batch, maxRecords)
+			chunks[0].Ref.Release()
+		}
+	}
+	return nil
+}
+
+// storedReader is the Reader of harness.Read.
+type storedReader struct{ *harness }
+
+func (storedReader) Discard() {}
+
 // run calls test in a synctest bubble, with a visibility timeout of one second and a stream of the given length.
 func run(t *testing.T, opts Options, records int, test func(context.Context, *harness)) {
 	t.Helper()
@@ -75,6 +100,9 @@ func (h *harness) open(state *projectiontest.Log) Queue {
 
 func (h *harness) Term() *replica.Term { return h.stream.Replica.Term() }
 
+// Available assumes 100 bytes for each record.
+func (h *harness) Available(from ids.Offset, _ int) int { return 100 * int(h.Term().Bounds().End-from) }
+
 func (h *harness) EndOfEpoch(e ids.LeaderEpoch) (ids.LeaderEpoch, ids.Offset) {
 	if end, ok := h.epochEnds[e]; ok {
 		return e, end
@@ -91,7 +119,10 @@ func (h *harness) snapshot(q Queue) string {
 			for offset, j := range g.jobs {
 				jobs[offset] = fmt.Sprint(j.attempts, j.redriven, j.maxAttempts)
 			}
-			groups[name] = fmt.Sprint(g.next, jobs, g.dead)
+			for offset, w := range g.waiting.from(0) {
+				jobs[offset] += fmt.Sprint(w.storedJob, w.dueMs, w.delaySeconds)
+			}
+			groups[name] = fmt.Sprint(g.next, jobs, g.dead.Values(), g.removed)
 		}
 		return nil
 	}))
@@ -131,7 +162,7 @@ func (h *harness) equal(got, want any) {
 // wantPoll polls and expects a list of "offset/attempts", with "+n" after a record that follows n skipped offsets.
 func (h *harness) wantPoll(req PollRequest, want string) {
 	h.t.Helper()
-	req.Reader = h.reader
+	req.Reader = storedReader{h}
 	records, err := h.Poll(h.t.Context(), req)
 	h.ok(err)
 	got := make([]string, len(records))
@@ -156,6 +187,14 @@ func (h *harness) info() Info {
 	info, err := h.Describe(h.t.Context())
 	h.ok(err)
 	return info
+}
+
+func (h *harness) deadOffsets(from ids.Offset, limit int) (offsets []ids.Offset, _ error) {
+	letters, err := h.DeadLetters(h.t.Context(), from, limit)
+	for _, l := range letters {
+		offsets = append(offsets, l.Offset)
+	}
+	return offsets, err
 }
 
 // results collects the results of a call for harness.equal.

@@ -17,17 +17,18 @@ const (
 	groupBytes      = 1024
 	memberBytes     = 512
 	jobBytes        = 256
-	deadLetterBytes = 32
+	deadLetterBytes = 96
 )
 
 // machine holds the queue groups of one shard. It implements projection.Machine.
 type machine struct {
 	s       *Service
+	shard   ids.ShardID // of the stream
 	stream  Stream
-	topic   *metadata.Topic // as of the load; only its names are used
+	topic   *metadata.Topic // as of the load; only its ID and names are used
 	tx      *projection.Tx  // nil during the replay
 	groups  map[string]*group
-	timers  deadline.Queue[job] // claimed and delayed jobs
+	timers  deadline.Queue[job] // claimed jobs
 	trimmed ids.Offset          // no job is below this offset
 	changed block               // see saveJob
 
@@ -50,7 +51,7 @@ func (m *machine) accountOf(user string) *budget.Budget {
 func (m *machine) addGroup(name string) *group {
 	g := &group{
 		m: m, name: name, epoch: ids.NoEpoch, memory: m.accountOf("").Child(budget.Unlimited),
-		jobs: map[ids.Offset]*job{}, dead: map[ids.Offset]struct{}{}, members: map[memberID]*member{},
+		jobs: map[ids.Offset]*job{}, waiting: newSchedule(), members: map[memberID]*member{},
 		readSlot: make(chan struct{}, 1),
 	}
 	g.memory.Charge(groupBytes)
@@ -67,6 +68,9 @@ func (m *machine) ensureGroup(name, user string) (*group, error) {
 		}
 		g = m.addGroup(name)
 		g.putCursor(0)
+		if m.trimmed > 0 {
+			g.putRemovals(removals{end: m.trimmed})
+		}
 		if user != "" {
 			g.setUser(user)
 			g.put(userRecord, 0, []byte(user))
@@ -119,34 +123,33 @@ func (m *machine) Start(tx *projection.Tx) error {
 		if _, epochEnd := m.stream.EndOfEpoch(g.epoch); epochEnd != ids.NoOffset {
 			end = min(end, epochEnd)
 		}
-		g.discardRange(end, math.MaxInt64)
+		g.discardWhere(func(l DeadLetter) bool { return l.Offset >= end })
 		if g.next > end {
 			g.putCursor(end)
 		}
+		g.dropWaiting(g.next, math.MaxInt64, 0)
 		for _, j := range g.jobs {
-			if j.offset >= g.next {
+			// A job is also waiting only if a repair has dropped state records.
+			if _, waiting := g.waiting.get(j.offset); waiting || j.offset >= g.next {
 				g.finish(j)
 			} else {
 				g.release(j, 0)
 			}
 			m.split()
 		}
+		g.scheduleCopy()
 	}
 	return nil
 }
 
-// Deadline returns when the next claim or delay ends.
+// Deadline returns when the next claim ends.
 func (m *machine) Deadline() time.Time { return m.timers.Next() }
 
-// Tick releases the jobs whose claim or delay has ended.
+// Tick releases the jobs whose claim has ended.
 func (m *machine) Tick(tx *projection.Tx) {
 	for j := m.timers.PopExpired(tx.Now()); j != nil; j = m.timers.PopExpired(tx.Now()) {
-		if j.state == delayed {
-			j.group.release(j, 0)
-		} else {
-			m.s.metrics.expired.Inc()
-			j.group.fail(j, 0)
-		}
+		m.s.metrics.expired.Inc()
+		j.group.fail(j, 0)
 		m.split()
 	}
 }

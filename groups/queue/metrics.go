@@ -9,6 +9,8 @@ import (
 
 type metrics struct {
 	delivered, redelivered, acked, expired, deadLettered, evicted, skipped, capped, failures prometheus.Counter
+
+	removed, copied prometheus.Counter
 }
 
 func newMetrics(s *Service) *metrics {
@@ -17,10 +19,10 @@ func newMetrics(s *Service) *metrics {
 		f.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 { return float64(s.sum(value)) })
 	}
 	gauge("felix_group_lag", "Unfinished records, summed over the loaded queue groups.", (*group).lag)
-	gauge("felix_group_in_flight", "Queue records that are claimed or delayed.",
+	gauge("felix_group_in_flight", "Queue records that are claimed.",
 		func(g *group) int64 { return int64(g.inFlight()) })
 	gauge("felix_group_dead_letters", "Dead letters of the loaded queue groups.",
-		func(g *group) int64 { return int64(len(g.dead)) })
+		func(g *group) int64 { return int64(g.dead.Len()) })
 	counter := func(name, help string) prometheus.Counter {
 		return f.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
 	}
@@ -31,7 +33,9 @@ func newMetrics(s *Service) *metrics {
 		expired:      counter("felix_group_claims_expired_total", "Claims that reached their visibility timeout."),
 		deadLettered: counter("felix_group_dead_lettered_total", "Queue records that became dead letters."),
 		evicted: counter("felix_group_dead_letters_evicted_total",
-			"Dead letters of deleted records that were discarded because their account was almost full."),
+			"Dead letters of deleted or copied records that were discarded because their account was almost full."),
+		removed:  counter("felix_group_jobs_removed_total", "Unfinished jobs that retention, compaction or a trim deleted."),
+		copied:   counter("felix_group_dead_letters_copied_total", "Dead letters written to a dead-letter topic."),
 		skipped:  counter("felix_group_skipped_total", "Offsets that a queue group skipped because they had no record."),
 		capped:   counter("felix_group_polls_capped_total", "Polls that were empty because of the in-flight limit."),
 		failures: counter("felix_group_storage_failures_total", "Failed loads and writes of queue state."),

@@ -27,19 +27,20 @@ type Record struct {
 // Span is a range of offsets for a Reader to fill.
 type Span struct {
 	From, End ids.Offset
-	// Records are all the records from From up to Next. Next equals From until the span is read.
+	// Records are all the records from From up to Next that are not withheld. Next equals From until the span is read.
 	Records []Record
 	Next    ids.Offset
 	// Extra is the number of records beyond maxRecords that the Reader may add to complete a batch.
 	Extra int
 
-	fresh bool // the span starts at the cursor, so it has no jobs
+	fresh    bool // the span starts at the cursor, so it has no jobs
+	withheld withholding
 }
 
 // Reader reads the stream for a poll. The front end implements it, because it owns the memory for responses.
 type Reader interface {
 	// Read fills spans in order, with at most maxRecords in total. It may stop early, but must make progress
-	// unless the response already has records.
+	// unless the response already has records. It must use Span.Withhold or Span.AddBatch.
 	Read(spans []Span, maxRecords int) error
 	// Discard reports that no record of the last Read is used.
 	Discard()
@@ -68,13 +69,14 @@ type plan struct {
 	unblocked <-chan struct{} // see suspectTable.held
 	changed   <-chan struct{}
 	until     ids.Offset // high watermark to wait for
+	dueMs     int64      // Unix time to wait for, or never
 	capped    bool       // the group has reached its in-flight limit
 }
 
 var errSuperseded = errors.New("queue: the consumer has a newer connection")
 
-// Poll claims records, creating the group if necessary. It returns reclaimed records first, then other redeliveries,
-// then new records. The result is empty if none becomes available before req.Wait passes or ctx ends.
+// Poll claims records, creating the group if necessary. It returns reclaimed records first, then other redeliveries
+// and due jobs, then new records. The result is empty if none arrives before req.Wait passes or ctx ends.
 func (q Queue) Poll(ctx context.Context, req PollRequest) ([]Record, error) {
 	p, err := q.NewPoller(ctx, req)
 	if err != nil {
@@ -140,6 +142,12 @@ func (p *Poller) Claim(ctx context.Context, maxRecords int) ([]Record, error) {
 		p.req.Reader.Discard()
 		if err != nil && !isTrimmed(err) {
 			return nil, err
+		}
+		if n := len(p.plan.spans); err == nil && n > 0 && p.plan.spans[n-1].withheld.records != nil {
+			// Passing over many waiting jobs must not write faster than the state log commits.
+			if err := p.Committed(); err != nil {
+				return nil, err
+			}
 		}
 		// Otherwise the spans had no records or have changed during the read, and there may be more after them.
 		if spans := p.plan.spans; err == nil && (len(spans) == 0 || spans[0].Next == spans[0].From) {
@@ -253,13 +261,20 @@ func wait(ctx context.Context, pollers []*Poller) bool {
 			pollers[i].g.m.stream.Term().CancelWait(&waiters[i])
 		}
 	}()
+	dueMs := int64(never)
 	for i, p := range pollers {
+		dueMs = min(dueMs, p.plan.dueMs)
 		waiters[i] = replica.Waiter{Until: p.plan.until, Level: replica.Stable, Notify: notify}
 		if waiting, err := p.g.m.stream.Term().Await(&waiters[i]); !waiting {
 			return err == nil
 		}
 		registered++
 		cases = append(cases, receive(p.plan.changed), receive(p.plan.unblocked))
+	}
+	if dueMs != never {
+		timer := time.NewTimer(time.UnixMilli(dueMs).Sub(pollers[0].q.s.opts.ClusterNow()))
+		defer timer.Stop()
+		cases = append(cases, receive(timer.C))
 	}
 	if chosen, value, _ := reflect.Select(cases); chosen == 0 {
 		return value.Bool()
@@ -293,11 +308,16 @@ func (p *Poller) makePlan(maxRecords int) error {
 	next := &p.plan
 	capacity := max(next.settings.MaxInFlight-g.inFlight(), 0)
 	left := min(maxRecords-next.add(g.reservedFor(c), maxRecords), capacity)
-	retries := next.add(p.selectReady(left), left)
+	selected := p.selectReady(left)
+	if !next.suspects && g.resumeDue(left-len(selected)) {
+		selected = p.selectReady(left)
+	}
+	retries := next.add(selected, left)
 	if end := g.m.bounds().HighWatermark; left > retries && g.next < end && !next.suspects {
 		if g.memory.Admit(jobBytes) {
 			limit := int(max(min(int64(capacity-retries), g.memory.Available()/jobBytes), 1))
 			span, n := Span{From: g.next, Next: g.next, End: end, fresh: true}, min(left-retries, limit)
+			span.withheld = withholding{nowMs: g.m.s.nowMs(), maxDecodedBytes: g.m.s.opts.MaxDecodedBytes}
 			if p.req.WholeBatches {
 				span.Extra = min(limit-n, maxExtraRecords)
 			}
@@ -307,8 +327,9 @@ func (p *Poller) makePlan(maxRecords int) error {
 		}
 	}
 	next.changed, next.until, next.capped = g.changed.Next(), g.next+1, capacity == 0
+	next.dueMs = g.waiting.nextDueMs()
 	if next.capped {
-		next.until, g.capped = replica.Never, true
+		next.until, next.dueMs, g.capped = replica.Never, never, true
 	}
 	return nil
 }
@@ -320,23 +341,33 @@ func (g *group) skipTo(offset ids.Offset) {
 	g.next = offset
 }
 
+// pass advances the cursor in memory past a record, and returns its Record.SkippedBefore.
+func (g *group) pass(offset ids.Offset) (skipped int64) {
+	if offset > g.next {
+		g.skipTo(offset)
+	}
+	skipped, g.skipped, g.next = g.skipped, 0, offset+1
+	return skipped
+}
+
 // claimFresh appends the first deliveries of span's records to dst.
 func (g *group) claimFresh(dst []Record, span Span, d *delivery) []Record {
 	if g.next != span.From || span.From < g.m.trimmed || span.Next == span.From { // moved, deleted or not read
 		return dst
 	}
+	// The cursor is written last, and without a split, so it never passes a record whose job is not stored.
+	withheld := span.withheld.records
 	for _, r := range span.Records {
-		if r.Offset > g.next {
-			g.skipTo(r.Offset)
-		}
-		r.SkippedBefore, g.skipped, g.next = g.skipped, 0, r.Offset+1
+		withheld = g.withhold(withheld, r.Offset)
+		r.SkippedBefore = g.pass(r.Offset)
 		if r.Undeliverable {
-			g.deadLetter(g.ensureJob(r.Offset))
+			g.addDeadLetter(r.Offset, 0, Undeliverable)
 			continue
 		}
 		r.Attempts = g.claim(g.ensureJob(r.Offset), d)
 		dst = append(dst, r)
 	}
+	g.withhold(withheld, span.Next)
 	g.skipTo(span.Next)
 	g.putCursor(span.Next)
 	return dst
@@ -355,12 +386,15 @@ func (g *group) claimAgain(dst []Record, span Span, d *delivery) []Record {
 		case r == nil: // removed by compaction
 			g.finish(j)
 			g.m.s.metrics.skipped.Inc()
+			g.countRemoved(1)
 		case r.Undeliverable:
-			g.deadLetter(j)
+			g.deadLetter(j, Undeliverable)
 		default:
 			r.Attempts = g.claim(j, d)
 			dst = append(dst, *r)
-			g.m.s.metrics.redelivered.Inc()
+			if r.Attempts > 1 || j.redriven {
+				g.m.s.metrics.redelivered.Inc()
+			}
 		}
 	}
 	return dst

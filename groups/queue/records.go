@@ -16,16 +16,20 @@ const (
 	jobRecord
 	deadLetterRecord
 	userRecord
+	waitingRecord
+	removalsRecord
 )
 
 const keyPrefixBytes = 9
 
-var valueBytes = map[recordType]int{cursorRecord: 12, deadLetterRecord: 0}
+var valueBytes = map[recordType]int{cursorRecord: 12, deadLetterRecord: 14, waitingRecord: 19, removalsRecord: 24}
 
 // put writes a record for a change that the caller makes in memory.
 func (g *group) put(t recordType, offset ids.Offset, value []byte) {
 	m := g.m
-	m.flush()
+	if t == cursorRecord { // a block must not follow the tombstone that deletes its group
+		m.flush()
+	}
 	m.key = append(binary.BigEndian.AppendUint64(append(m.key[:0], byte(t)), uint64(offset)), g.name...)
 	m.tx.Put(m.key, value)
 }
@@ -36,6 +40,37 @@ func (g *group) putCursor(next ids.Offset) {
 	binary.BigEndian.PutUint64(value[:], uint64(g.next))
 	binary.BigEndian.PutUint32(value[8:], uint32(g.epoch))
 	g.put(cursorRecord, 0, value[:])
+}
+
+func appendBool(dst []byte, b bool) []byte {
+	if b {
+		return append(dst, 1)
+	}
+	return append(dst, 0)
+}
+
+func appendInt64(dst []byte, n int64) []byte { return binary.BigEndian.AppendUint64(dst, uint64(n)) }
+
+func decodeInt64(b []byte) int64 { return int64(binary.BigEndian.Uint64(b)) }
+
+// putWaiting stores w, or a tombstone if it is nil.
+func (g *group) putWaiting(offset ids.Offset, w *waitingJob) {
+	var value []byte
+	if w != nil {
+		value = w.encode(binary.BigEndian.AppendUint32(appendInt64(g.m.value[:0], w.dueMs), w.delaySeconds))
+	}
+	g.put(waitingRecord, offset, value)
+}
+
+func (g *group) putDeadLetter(l DeadLetter) {
+	g.setDead(l)
+	value := binary.BigEndian.AppendUint32(appendInt64(g.m.value[:0], l.UnixMs), l.Attempts)
+	g.put(deadLetterRecord, l.Offset, appendBool(append(value, byte(l.Reason)), l.Copied))
+}
+
+func (g *group) putRemovals(r removals) {
+	g.removed = r
+	g.put(removalsRecord, 0, appendInt64(appendInt64(appendInt64(g.m.value[:0], r.count), r.lastMs), int64(r.end)))
 }
 
 // Apply implements projection.Machine. It acts only during the replay, because requests change the state themselves.
@@ -62,18 +97,32 @@ func (m *machine) Apply(tx *projection.Tx, r *projection.Record) error {
 	if g == nil { // compaction can leave a group's cursor after its other records
 		g = m.addGroup(string(name))
 	}
+	return g.apply(t, offset, r.Value)
+}
+
+// apply replays a value whose length is valid.
+func (g *group) apply(t recordType, offset ids.Offset, v []byte) error {
 	switch t {
 	case cursorRecord:
-		g.next, g.epoch = ids.Offset(binary.BigEndian.Uint64(r.Value)), ids.LeaderEpoch(binary.BigEndian.Uint32(r.Value[8:]))
+		g.next, g.epoch = ids.Offset(decodeInt64(v)), ids.LeaderEpoch(binary.BigEndian.Uint32(v[8:]))
 		if g.next < 0 {
 			return fmt.Errorf("invalid queue cursor %d", g.next)
 		}
 	case jobRecord:
-		return block{g, offset}.apply(r.Value)
+		return block{g, offset}.apply(v)
 	case deadLetterRecord:
-		g.setDead(offset, true)
+		if Reason(v[12]) >= numReasons {
+			return fmt.Errorf("unknown dead letter reason %d", v[12])
+		}
+		g.setDead(DeadLetter{offset, decodeInt64(v), binary.BigEndian.Uint32(v[8:]), Reason(v[12]), v[13] != 0})
 	case userRecord:
-		g.setUser(string(r.Value))
+		g.setUser(string(v))
+	case waitingRecord:
+		g.waiting.set(offset,
+			waitingJob{dueMs: decodeInt64(v), delaySeconds: binary.BigEndian.Uint32(v[8:]), storedJob: decodeJob(v[12:])})
+		g.chargeJobs()
+	case removalsRecord:
+		g.removed = removals{decodeInt64(v), decodeInt64(v[8:]), ids.Offset(decodeInt64(v[16:]))}
 	}
 	return nil
 }
@@ -85,7 +134,12 @@ func (g *group) applyTombstone(t recordType, offset ids.Offset) error {
 	case jobRecord:
 		return block{g, offset}.apply(nil)
 	case deadLetterRecord:
-		g.setDead(offset, false)
+		g.removeDead(offset)
+	case waitingRecord:
+		g.waiting.remove(offset)
+		g.chargeJobs()
+	case removalsRecord:
+		g.removed = removals{}
 	case userRecord:
 		g.setUser("")
 	}

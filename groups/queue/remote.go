@@ -18,11 +18,13 @@ const remoteTimeout = 10 * time.Second
 
 var (
 	groupsMethod      = rpc.NewMethod[ids.ShardID, map[string]Info]("Queues.Groups", rpc.Control)
-	deadLettersMethod = rpc.NewMethod[deadLetterQuery, []ids.Offset]("Queues.DeadLetters", rpc.Control)
+	deadLettersMethod = rpc.NewMethod[deadLetterQuery, []DeadLetter]("Queues.DeadLetters", rpc.Control)
 	describeMethod    = rpc.NewMethod[queueRef, Info]("Queues.Describe", rpc.Control)
 	seekMethod        = rpc.NewMethod[queueSeek, ids.Offset]("Queues.Seek", rpc.Control)
 	deleteMethod      = rpc.NewMethod[queueRef, struct{}]("Queues.Delete", rpc.Control)
+	publishMethod     = rpc.NewMethod[Copy, struct{}]("Queues.Publish", rpc.Forwarding)
 
+	errNotSource      = errcode.New(errcode.NotReady, "the leader of the dead-letter topic has different metadata")
 	errNotCoordinator = errcode.New(errcode.NotCoordinator, "queue: the sender is not a group coordinator")
 	errUnknownShard   = errcode.New(errcode.UnknownShard, "queue: no such partition")
 )
@@ -95,12 +97,12 @@ func (h remoteHandler) groups(ctx context.Context, _ ids.NodeID, shard ids.Shard
 	return h.s.Groups(ctx, shard)
 }
 
-func (h remoteHandler) deadLetters(ctx context.Context, _ ids.NodeID, r deadLetterQuery) ([]ids.Offset, error) {
+func (h remoteHandler) deadLetters(ctx context.Context, _ ids.NodeID, r deadLetterQuery) ([]DeadLetter, error) {
 	q, err := h.queue(r.Shard, r.Group)
 	if err != nil {
 		return nil, err
 	}
-	return q.DeadLettersFrom(ctx, r.From, max(r.Limit, 0))
+	return q.DeadLetters(ctx, r.From, max(r.Limit, 0))
 }
 
 func (h remoteHandler) describe(ctx context.Context, _ ids.NodeID, r queueRef) (Info, error) {
@@ -172,10 +174,10 @@ func (l Remote) Groups(ctx context.Context, shard ids.ShardID) (map[string]Info,
 	return callLeader(ctx, l, groupsMethod, shard, shard)
 }
 
-// DeadLetters is Queue.DeadLettersFrom on the shard's leader.
+// DeadLetters is Queue.DeadLetters on the shard's leader.
 func (l Remote) DeadLetters(
 	ctx context.Context, shard ids.ShardID, group string, from ids.Offset, limit int,
-) ([]ids.Offset, error) {
+) ([]DeadLetter, error) {
 	return callLeader(ctx, l, deadLettersMethod, shard, deadLetterQuery{shard, group, from, limit})
 }
 
@@ -197,4 +199,42 @@ func callLeader[Req, Resp any](
 		err = errcode.New(errcode.NotLeader, "the shard's leader is restarting")
 	}
 	return resp, err
+}
+
+// Publish implements Options.Publish.
+func (l Remote) Publish(ctx context.Context, c Copy) error {
+	_, err := callLeader(ctx, l, publishMethod, c.Target, c)
+	return err
+}
+
+// ServeCopies lets every node call Publish for the shards that this node leads. write must wait for the commit.
+func (l Remote) ServeCopies(
+	write func(ctx context.Context, t *metadata.Topic, partition int32, batch []byte) error,
+) (stop func()) {
+	return publishMethod.Handle(l.RPC, func(ctx context.Context, from ids.NodeID, c Copy) (none struct{}, _ error) {
+		target, err := authorizeCopy(l.Image(), from, &c)
+		if err != nil {
+			return none, err
+		}
+		ctx, cancel := context.WithTimeout(ctx, remoteTimeout)
+		defer cancel()
+		return none, write(ctx, target, c.Target.Partition, c.Batch)
+	})
+}
+
+// authorizeCopy returns the topic to write to. There is no client's credential, so a node may write only to the
+// dead-letter topic of a queue that it leads.
+func authorizeCopy(image *metadata.Image, from ids.NodeID, c *Copy) (*metadata.Topic, error) {
+	source, partition := image.TopicByID(c.Source.Topic), c.Source.Partition
+	if source == nil || partition < 0 || int(partition) >= len(source.Partitions) {
+		return nil, errNotSource
+	}
+	if node, ok := image.Node(source.Partitions[partition].Leader); !ok || node.ID != from {
+		return nil, errNotSource
+	}
+	target, err := metadata.DeadLetterTargetOf(image, source, c.Group)
+	if err != nil || target.Topic == nil || targetShard(target.Topic, c.Source) != c.Target {
+		return nil, errNotSource
+	}
+	return target.Topic, nil
 }

@@ -2,15 +2,13 @@ package queue
 
 import (
 	"context"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// updateJob calls change for a delivered offset. j is nil if the record is finished.
+// updateJob calls change for a delivered offset. j is nil if the record is finished or waiting.
 func (q Queue) updateJob(ctx context.Context, offset ids.Offset, change func(g *group, j *job) error) error {
 	return q.commit(ctx, func(m *machine) error {
 		g := m.groups[q.name]
@@ -21,8 +19,19 @@ func (q Queue) updateJob(ctx context.Context, offset ids.Offset, change func(g *
 	})
 }
 
-// checkDelivered returns an error unless offset is below the cursor of g, which may be nil.
+// checkDelivered is like checkPassed, but also rejects a job that is waiting for its first delivery.
 func (m *machine) checkDelivered(g *group, offset ids.Offset) error {
+	if err := m.checkPassed(g, offset); err != nil {
+		return err
+	}
+	if w, waiting := g.waiting.get(offset); waiting && w.attempts == 0 && !w.redriven {
+		return errNotDelivered
+	}
+	return nil
+}
+
+// checkPassed returns an error unless offset is below the cursor of g, which may be nil.
+func (m *machine) checkPassed(g *group, offset ids.Offset) error {
 	switch {
 	case g != nil && offset < g.next:
 		return nil
@@ -50,6 +59,9 @@ func (q Queue) Ack(ctx context.Context, offsets ...ids.Offset) error {
 		for _, offset := range offsets {
 			if j := g.jobs[offset]; j != nil {
 				g.finish(j)
+				q.s.metrics.acked.Inc()
+			} else if _, waiting := g.waiting.get(offset); waiting {
+				g.removeWaiting(offset)
 				q.s.metrics.acked.Inc()
 			}
 		}
@@ -92,89 +104,6 @@ func (q Queue) Extend(ctx context.Context, offset ids.Offset, attempt uint32, d 
 	return d, err
 }
 
-// DeadLetter finishes a record and lists it as a dead letter. It fails with ErrClaimLost if the record has been
-// delivered again: after the given attempt or, if that is 0, after its delivery to the given connection.
-func (q Queue) DeadLetter(ctx context.Context, offset ids.Offset, attempt uint32, connection uint64) error {
-	return q.updateJob(ctx, offset, func(g *group, j *job) error {
-		switch {
-		case j == nil:
-			return errFinished
-		case attempt != 0 && attempt != j.attempts:
-			return ErrClaimLost
-		case attempt == 0 && j.previous == connection && j.holder.Connection != connection:
-			return ErrClaimLost
-		}
-		g.deadLetter(j)
-		return nil
-	})
-}
-
-// DeadLetters returns the offsets of the oldest MaxListedDeadLetters dead letters, in ascending order.
-func (q Queue) DeadLetters(ctx context.Context) ([]ids.Offset, error) {
-	return q.DeadLettersFrom(ctx, 0, MaxListedDeadLetters)
-}
-
-// DeadLettersFrom returns the offsets of the first limit dead letters at or after from, in ascending order.
-func (q Queue) DeadLettersFrom(ctx context.Context, from ids.Offset, limit int) (offsets []ids.Offset, err error) {
-	err = q.commit(ctx, func(m *machine) error {
-		if g := m.groups[q.name]; g != nil {
-			offsets = slices.Collect(maps.Keys(g.dead))
-		}
-		return nil
-	})
-	offsets = slices.DeleteFunc(offsets, func(o ids.Offset) bool { return o < from })
-	slices.Sort(offsets)
-	return offsets[:min(len(offsets), limit)], err
-}
-
-func (q Queue) updateDeadLetter(ctx context.Context, offset ids.Offset, change func(*group) error) error {
-	return q.commit(ctx, func(m *machine) error {
-		if g := m.groups[q.name]; g != nil {
-			if _, ok := g.dead[offset]; ok {
-				return change(g)
-			}
-		}
-		return errNotDeadLetter
-	})
-}
-
-// Discard deletes a dead letter.
-func (q Queue) Discard(ctx context.Context, offset ids.Offset) error {
-	return q.updateDeadLetter(ctx, offset, func(g *group) error {
-		g.discard(offset)
-		return nil
-	})
-}
-
-// Redrive makes a dead letter ready for delivery, with its attempts reset. It fails if reader no longer finds the record.
-func (q Queue) Redrive(ctx context.Context, offset ids.Offset, reader Reader) error {
-	if err := q.updateDeadLetter(ctx, offset, func(*group) error { return nil }); err != nil {
-		return err
-	}
-	spans := []Span{{From: offset, Next: offset, End: offset + 1}}
-	err := reader.Read(spans, 1)
-	reader.Discard()
-	if err != nil && !isTrimmed(err) {
-		return err
-	}
-	return q.updateDeadLetter(ctx, offset, func(g *group) error {
-		if len(spans[0].Records) == 0 || offset < g.m.trimmed {
-			return errRecordGone
-		}
-		if offset < g.next && g.jobs[offset] == nil { // otherwise a seek has already scheduled it
-			if !g.memory.Admit(jobBytes) {
-				return errMemoryFull
-			}
-			j := g.ensureJob(offset)
-			j.redriven = true
-			g.setState(j, ready)
-			g.saveJob(j.offset)
-		}
-		g.discard(offset)
-		return nil
-	})
-}
-
 // Special offsets for Seek.
 const (
 	Latest   ids.Offset = -1 // the high watermark
@@ -210,23 +139,24 @@ func (q Queue) Seek(ctx context.Context, to ids.Offset, ifNew bool) (position id
 type Info struct {
 	Position      ids.Offset // NoOffset if the group does not exist
 	HighWatermark ids.Offset
-	InFlight      int // claimed or delayed
-	Ready         int // waiting for redelivery
+	InFlight      int // claimed
+	Ready         int // redeliveries and delayed jobs that are due
 	DeadLetters   int
 	Lag           int64 // unfinished records, including those that were never delivered
 	OldestUnixMs  int64 // timestamp of the first unfinished record, or 0 if it is unknown
+
+	Waiting  int   // delayed jobs that a poll has reached, and that are not due
+	Removed  int64 // unfinished records that were deleted from the stream since the group was created
+	Uncopied int   // dead letters that have yet to reach the dead-letter topic; 0 if there is no such topic
+	// RetentionPercent is the part of the stream's retention time or size that the unfinished records need, counting a
+	// waiting job at the age when it will be due. From 100 on, retention may delete one.
+	RetentionPercent int
+	Warnings         []string // about retention and the dead-letter topic, each with its remedy
 }
 
 func (g *group) lag() int64 {
 	b := g.m.bounds()
-	return int64(max(b.HighWatermark-max(g.next, b.Start), 0)) + int64(len(g.jobs))
-}
-
-func (g *group) info() Info {
-	return Info{
-		Position: g.position(), HighWatermark: g.m.bounds().HighWatermark,
-		InFlight: g.inFlight(), Ready: len(g.ready), DeadLetters: len(g.dead), Lag: g.lag(),
-	}
+	return int64(max(b.HighWatermark-max(g.next, b.Start), 0)) + int64(len(g.jobs)+g.waiting.count)
 }
 
 // Groups describes all groups of a shard, by name. The caller must authorize the request first.

@@ -50,7 +50,7 @@ func TestDeadLetters(t *testing.T) {
 		h.equal(h.Redrive(ctx, 2, h.reader), errNotDeadLetter)
 		h.wantPoll(upTo(3), "0/2")
 		time.Sleep(time.Second)
-		h.equal(results(h.DeadLetters(ctx)), "[[0 1] <nil>]")
+		h.equal(results(h.deadOffsets(0, 100)), "[[0 1] <nil>]")
 		h.ok(h.Redrive(ctx, 0, h.reader), h.Discard(ctx, 1))
 		h.restart()
 		h.equal(h.info(), Info{Position: 3, HighWatermark: 3, Ready: 1, Lag: 1, OldestUnixMs: 1})
@@ -102,7 +102,7 @@ func TestDeadLettersArePaged(t *testing.T) {
 	run(t, Options{}, 3, func(ctx context.Context, h *harness) {
 		h.wantPoll(upTo(3), "0/1 1/1 2/1")
 		h.ok(h.DeadLetter(ctx, 0, 0, 0), h.DeadLetter(ctx, 1, 0, 0), h.DeadLetter(ctx, 2, 0, 0))
-		h.equal(results(h.DeadLettersFrom(ctx, 1, 1)), "[[1] <nil>]")
+		h.equal(results(h.deadOffsets(1, 1)), "[[1] <nil>]")
 	})
 }
 
@@ -152,7 +152,7 @@ func TestAttemptLimitOfFailedDeliverySurvivesRestart(t *testing.T) {
 		h.Defaults.MaxAttempts = 3
 		h.wantPoll(asSession(1, 1), "1/1")
 		h.restart()
-		h.equal(results(h.DeadLetters(ctx)), "[[0] <nil>]")
+		h.equal(results(h.deadOffsets(0, 100)), "[[0] <nil>]")
 		h.equal(h.info().Ready, 1)
 	})
 }

@@ -3,13 +3,16 @@ package queue
 import (
 	"cmp"
 	"context"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/recordbatch"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
@@ -22,35 +25,42 @@ const MaxListedDeadLetters = 100_000
 const MaxGroupNameBytes = 255
 
 const (
-	maxGroupsPerShard  = 1000
-	maxPollRecords     = 1000
-	maxConcurrentLoads = 4
+	maxGroupsPerShard   = 1000
+	maxPollRecords      = 1000
+	maxConcurrentLoads  = 4
+	maintenanceInterval = 5 * time.Second
 )
 
 // Stream is the shard that groups consume. It is implemented by *broker.Shard.
 type Stream interface {
 	Term() *replica.Term
 	EndOfEpoch(ids.LeaderEpoch) (ids.LeaderEpoch, ids.Offset)
+	Available(from ids.Offset, limit int) (bytes int)
 }
 
-// Options configures a Service. Host, Stream and Image are required.
+// Options configures a Service. Host, Stream and Image are required, and Run requires Publish.
 type Options struct {
 	Host *projection.Host // runs the state logs
 	// Stream returns a shard that this node leads, and opens it if necessary.
 	Stream func(t *metadata.Topic, partition int32) (Stream, error)
 	// Image returns the metadata with the settings of queues, which override the defaults below.
 	Image func() *metadata.Image
+	// Publish appends to a dead-letter topic on any node, and waits for the commit. See Remote.Publish.
+	Publish func(context.Context, Copy) error
 
 	Visibility    time.Duration // default duration of a claim
-	MaxVisibility time.Duration // limit for claims and delays, at least Visibility
+	MaxVisibility time.Duration // limit for claims and nack delays, at least Visibility
 	MaxWait       time.Duration // limit for a poll's wait
 	MaxAttempts   int           // deliveries before a record becomes a dead letter
-	MaxInFlight   int           // claimed and delayed records per group and shard
+	MaxInFlight   int           // claimed records per group and shard
+
+	MaxDecodedBytes int // limit for the decompressed size of a stored batch
 
 	Memory     *budget.Budget
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer
 	Now        func() time.Time
+	ClusterNow func() time.Time // for delays, which other nodes continue; the default is Now
 }
 
 // WithDefaults returns o with a default in each limit that is zero.
@@ -60,6 +70,7 @@ func (o Options) WithDefaults() Options {
 	o.MaxWait = cmp.Or(o.MaxWait, 30*time.Second)
 	o.MaxAttempts = cmp.Or(o.MaxAttempts, 5)
 	o.MaxInFlight = cmp.Or(o.MaxInFlight, 10_000)
+	o.MaxDecodedBytes = cmp.Or(o.MaxDecodedBytes, recordbatch.DefaultMaxDecodedBytes)
 	return o
 }
 
@@ -70,6 +81,8 @@ type Service struct {
 	metrics  *metrics
 	shards   *projection.Shards[*machine]
 	suspects suspectTable
+	copies   chan *copyPass
+	warnings warningCache
 }
 
 // New returns a Service that is registered with Options.Host. It does no I/O and starts no goroutines.
@@ -80,7 +93,11 @@ func New(opts Options) *Service {
 	if opts.Now == nil {
 		opts.Now = time.Now
 	}
+	if opts.ClusterNow == nil {
+		opts.ClusterNow = opts.Now
+	}
 	s := &Service{opts: opts, suspects: suspectTable{deliveries: map[suspectKey]*suspectDelivery{}}}
+	s.copies = make(chan *copyPass, maxQueuedCopies)
 	s.shards = projection.Register(opts.Host, projection.Options[*machine]{
 		Selects: func(_ *metadata.Topic, kind ids.LogKind) bool { return kind == ids.QueueLog },
 		Model:   projection.RunAhead, New: s.newMachine,
@@ -99,12 +116,24 @@ func New(opts Options) *Service {
 	return s
 }
 
+// Run does the work that needs no request, until ctx is done. It copies dead letters, frees the state of deleted
+// records and logs warnings.
+func (s *Service) Run(ctx context.Context) {
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	for range copyWorkers {
+		workers.Go(func() { s.runCopies(ctx) })
+	}
+	workers.Go(func() { await.Every(ctx, warningLogInterval, func() { s.logWarnings(ctx) }) })
+	await.Every(ctx, maintenanceInterval, func() { s.shards.EachLoaded((*machine).maintain) })
+}
+
 func (s *Service) newMachine(r *projection.Runtime[*machine], t *metadata.Topic, _ *replica.Term) (*machine, error) {
 	stream, err := s.opts.Stream(t, r.ID().Partition)
 	if err != nil {
 		return nil, err
 	}
-	return &machine{s: s, stream: stream, topic: t, groups: map[string]*group{}}, nil
+	return &machine{s: s, shard: t.Shard(r.ID().Partition), stream: stream, topic: t, groups: map[string]*group{}}, nil
 }
 
 // Queue is a handle to one group on one shard. Its methods return after their changes are committed.

@@ -27,20 +27,21 @@ type simulation struct {
 
 	mu        sync.Mutex
 	held      []Record
+	due       map[ids.Offset]time.Time
 	attempts  map[ids.Offset][]uint32
 	ackSent   map[ids.Offset]bool
 	confirmed map[ids.Offset]bool
 }
 
 // TestCrashSimulation checks that every job ends acknowledged or as a dead letter, that none is redelivered after a
-// confirmed ack, and that none exceeds its attempts.
+// confirmed ack, and that none exceeds its attempts or arrives early.
 func TestCrashSimulation(t *testing.T) {
 	for _, seed := range testutil.SimSeeds(t, 30, 10) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			run(t, Options{MaxAttempts: simAttempts, MaxInFlight: 8}, 0, func(ctx context.Context, h *harness) {
 				s := &simulation{
 					harness: h, rand: rand.New(rand.NewPCG(seed, 0)), attempts: map[ids.Offset][]uint32{},
-					ackSent: map[ids.Offset]bool{}, confirmed: map[ids.Offset]bool{},
+					ackSent: map[ids.Offset]bool{}, confirmed: map[ids.Offset]bool{}, due: map[ids.Offset]time.Time{},
 				}
 				for range testutil.SimSteps(t, 300) {
 					s.step(ctx)
@@ -54,6 +55,12 @@ func TestCrashSimulation(t *testing.T) {
 
 func (s *simulation) step(ctx context.Context) {
 	switch n := s.rand.IntN(100); {
+	case n < 7:
+		due := time.Now().Add(time.Duration(n) * time.Second)
+		s.mu.Lock()
+		s.due[s.Term().Bounds().End] = due
+		s.mu.Unlock()
+		s.schedule(in(time.Until(due)), "")
 	case n < 15:
 		s.publish(2)
 	case n < 40:
@@ -97,11 +104,14 @@ func (s *simulation) poll(ctx context.Context, req PollRequest) int {
 	s.mu.Lock()
 	confirmed := maps.Clone(s.confirmed)
 	s.mu.Unlock()
-	req.Reader = s.reader
+	req.Reader = storedReader{s.harness}
 	records, _ := s.Poll(ctx, req) // the injected faults cause errors
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, r := range records {
+		if early := time.Until(s.due[r.Offset]); early > 0 {
+			s.t.Errorf("offset %d arrived %v early", r.Offset, early)
+		}
 		earlier := s.attempts[r.Offset]
 		if confirmed[r.Offset] || r.Attempts > simAttempts || slices.Contains(earlier, r.Attempts) {
 			s.t.Errorf("offset %d: got attempt %d after %v; acked: %t", r.Offset, r.Attempts, earlier, confirmed[r.Offset])
@@ -139,7 +149,7 @@ func (s *simulation) finish(ctx context.Context) {
 	for s.poll(ctx, PollRequest{MaxRecords: 1, Wait: time.Minute}) > 0 {
 		s.respond(ctx, true)
 	}
-	dead, err := s.DeadLetters(ctx)
+	dead, err := s.deadOffsets(0, MaxListedDeadLetters)
 	s.ok(err)
 	end := s.Term().Bounds().End
 	s.equal(s.info(), Info{Position: end, HighWatermark: end, DeadLetters: len(dead)})

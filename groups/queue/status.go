@@ -19,16 +19,58 @@ import (
 // status is a group's Info before the oldest job's timestamp has been read, which must happen without the lock.
 type status struct {
 	Info
-	g      *group
-	oldest ids.Offset
+	g            *group
+	oldest       ids.Offset
+	longestDelay uint32 // of the waiting jobs, in seconds
+	removedMs    int64
+	copyProblem  error
 }
 
 func (g *group) status() status {
-	s := status{Info: g.info(), g: g, oldest: max(g.next, g.m.bounds().Start)}
+	b, nowMs := g.m.bounds(), g.m.s.nowMs()
+	s := status{g: g, oldest: min(max(g.next, b.Start), g.waiting.first(0)), removedMs: g.removed.lastMs, Info: Info{
+		Position: g.position(), HighWatermark: b.HighWatermark, InFlight: g.inFlight(), DeadLetters: g.dead.Len(),
+		Lag: g.lag(), Removed: g.removed.count,
+	}}
 	for offset := range g.jobs {
 		s.oldest = min(s.oldest, offset)
 	}
+	for _, w := range g.waiting.from(0) {
+		s.longestDelay = max(s.longestDelay, w.delaySeconds)
+		if w.dueMs > nowMs {
+			s.Waiting++
+		}
+	}
+	s.Ready = len(g.ready) + g.waiting.count - s.Waiting
+	if target, err := g.target(); target.Topic != nil || err != nil {
+		s.Uncopied, s.copyProblem = g.dead.uncopied.Len(), cmp.Or(err, g.dead.copyProblem)
+	}
 	return s
+}
+
+// complete sets the fields that depend on the stream, and returns the Info.
+func (s *status) complete(ctx context.Context) Info {
+	if s.Lag > 0 {
+		s.readOldest(ctx)
+		s.RetentionPercent = s.retentionPercent()
+	}
+	if s.g != nil {
+		s.Warnings = s.warnings(s.g.m.s.nowMs())
+	}
+	return s.Info
+}
+
+// add includes another shard of the same queue in the fields that metrics and warnings use.
+func (s *status) add(o *status) {
+	s.Lag += o.Lag
+	s.InFlight += o.InFlight
+	s.Waiting += o.Waiting
+	s.DeadLetters += o.DeadLetters
+	s.Uncopied += o.Uncopied
+	s.Removed += o.Removed
+	s.OldestUnixMs = min(cmp.Or(s.OldestUnixMs, o.OldestUnixMs), cmp.Or(o.OldestUnixMs, s.OldestUnixMs))
+	s.RetentionPercent, s.removedMs = max(s.RetentionPercent, o.RetentionPercent), max(s.removedMs, o.removedMs)
+	s.copyProblem = cmp.Or(s.copyProblem, o.copyProblem)
 }
 
 type offsetTime struct {
@@ -36,15 +78,12 @@ type offsetTime struct {
 	unixMs int64
 }
 
-// complete returns the Info with OldestUnixMs. It uses the batch's timestamp, and so need not decompress it.
-func (s status) complete(ctx context.Context) Info {
+// readOldest sets OldestUnixMs. It uses the batch's timestamp, and so need not decompress it.
+func (s *status) readOldest(ctx context.Context) {
 	const readBytes = 4 << 10 // enough to pass a few transaction markers
-	if s.Lag == 0 {
-		return s.Info
-	}
 	if known := s.g.oldest.Load(); known != nil && known.offset == s.oldest {
 		s.OldestUnixMs = known.unixMs
-		return s.Info
+		return
 	}
 	const maxReads = 3
 	reader := s.g.m.stream.Term().Reader(replica.ReadOptions{})
@@ -63,88 +102,103 @@ func (s status) complete(ctx context.Context) Info {
 	if s.OldestUnixMs != 0 {
 		s.g.oldest.Store(&offsetTime{s.oldest, s.OldestUnixMs})
 	}
-	return s.Info
 }
 
 const (
 	// maxReportedQueues limits the queues that have metrics of their own on one node.
 	maxReportedQueues = 1000
 	// scrapeReadTime limits the time that one scrape spends on reading timestamps.
-	scrapeReadTime = time.Second
+	scrapeReadTime = 500 * time.Millisecond
 )
 
 // collector reports each queue at scrape time, summed over the shards that this node leads.
 type collector struct {
 	s *Service
 
-	lag, inFlight, deadLetters, age, omitted *prometheus.Desc
+	gauges  map[*prometheus.Desc]func(*status) float64
+	omitted *prometheus.Desc
 }
 
 func newCollector(s *Service) *collector {
-	desc := func(name, help string) *prometheus.Desc {
-		return prometheus.NewDesc(name, help, []string{"tenant", "topic", "group"}, nil)
+	c := &collector{s: s, gauges: map[*prometheus.Desc]func(*status) float64{}}
+	gauge := func(name, help string, value func(*status) float64) {
+		c.gauges[prometheus.NewDesc(name, help, []string{"tenant", "topic", "group"}, nil)] = value
 	}
-	return &collector{
-		s:           s,
-		lag:         desc("felix_queue_lag", "Unfinished records of a queue, in the shards that this node leads."),
-		inFlight:    desc("felix_queue_in_flight", "Jobs of a queue that are claimed or delayed."),
-		deadLetters: desc("felix_queue_dead_letters", "Dead letters of a queue."),
-		age: desc("felix_queue_oldest_job_age_seconds",
-			"Age of a queue's oldest unfinished record by its timestamp, or 0 if there is none."),
-		omitted: prometheus.NewDesc("felix_queue_metrics_omitted",
-			"Queues without metrics of their own. A node reports the 1,000 with the most lag and dead letters.", nil, nil),
-	}
+	gauge("felix_queue_lag", "Unfinished records of a queue, in the shards that this node leads.",
+		func(q *status) float64 { return float64(q.Lag) })
+	gauge("felix_queue_in_flight", "Jobs of a queue that are claimed.",
+		func(q *status) float64 { return float64(q.InFlight) })
+	gauge("felix_queue_waiting", "Delayed jobs of a queue that are not due. The lag includes them.",
+		func(q *status) float64 { return float64(q.Waiting) })
+	gauge("felix_queue_dead_letters", "Dead letters of a queue.",
+		func(q *status) float64 { return float64(q.DeadLetters) })
+	gauge("felix_queue_dead_letters_uncopied", "Dead letters that have yet to reach the queue's dead-letter topic.",
+		func(q *status) float64 { return float64(q.Uncopied) })
+	gauge("felix_queue_removed_jobs", "Unfinished jobs of a queue that retention, compaction or a trim has deleted.",
+		func(q *status) float64 { return float64(q.Removed) })
+	gauge("felix_queue_retention_used_ratio",
+		"Part of the retention time or size that a queue's unfinished and waiting jobs need. From 1 on, they can be deleted.",
+		func(q *status) float64 { return float64(q.RetentionPercent) / 100 })
+	gauge("felix_queue_oldest_job_age_seconds",
+		"Age of a queue's oldest unfinished record by its timestamp, or 0 if there is none.", func(q *status) float64 {
+			now := s.nowMs()
+			return float64(max(now-cmp.Or(q.OldestUnixMs, now), 0) / 1000)
+		})
+	c.omitted = prometheus.NewDesc("felix_queue_metrics_omitted",
+		"Queues without metrics of their own. A node reports the 1,000 with the most lag and dead letters.", nil, nil)
+	return c
 }
 
 // Describe implements prometheus.Collector.
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{c.lag, c.inFlight, c.deadLetters, c.age, c.omitted} {
-		ch <- d
+	ch <- c.omitted
+	for desc := range c.gauges {
+		ch <- desc
 	}
-}
-
-type queueSample struct {
-	labels                     [3]string
-	lag, inFlight, deadLetters int64
-	shards                     []status
 }
 
 // Collect implements prometheus.Collector.
 func (c *collector) Collect(ch chan<- prometheus.Metric) {
-	samples := c.sample()
+	samples := c.s.sample(context.Background())
 	reported := min(len(samples), maxReportedQueues)
 	ch <- prometheus.MustNewConstMetric(c.omitted, prometheus.GaugeValue, float64(len(samples)-reported))
-	ctx, cancel := context.WithTimeout(context.Background(), scrapeReadTime)
-	defer cancel()
-	now := c.s.opts.Now().UnixMilli()
 	for _, q := range samples[:reported] {
-		oldest := now
-		for _, s := range q.shards {
-			oldest = min(oldest, cmp.Or(s.complete(ctx).OldestUnixMs, now))
-		}
-		for desc, value := range map[*prometheus.Desc]int64{
-			c.lag: q.lag, c.inFlight: q.inFlight, c.deadLetters: q.deadLetters, c.age: (now - oldest) / 1000,
-		} {
-			ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(value), q.labels[:]...)
+		for desc, value := range c.gauges {
+			ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value(&q.status), q.labels[:]...)
 		}
 	}
 }
 
+// queueSample is the sum of a queue's shards on this node.
+type queueSample struct {
+	status
+	labels [3]string // tenant, topic and group
+}
+
 // sample returns the loaded queues, starting with those that most need attention.
-func (c *collector) sample() []*queueSample {
-	queues := map[[3]string]*queueSample{}
-	c.s.shards.EachLoaded(func(m *machine, _ *projection.Tx) {
-		for name, g := range m.groups {
-			// A label that is not UTF-8 would fail the scrape.
-			labels := [3]string{m.topic.Tenant, m.topic.FullName(), strings.ToValidUTF8(name, "?")}
-			q, s := cmp.Or(queues[labels], &queueSample{labels: labels}), g.status()
-			q.lag += s.Lag
-			q.inFlight += int64(s.InFlight)
-			q.deadLetters += int64(s.DeadLetters)
-			q.shards, queues[labels] = append(q.shards, s), q
+func (s *Service) sample(ctx context.Context) []*queueSample {
+	var shards []status
+	s.shards.EachLoaded(func(m *machine, _ *projection.Tx) {
+		m.trimJobs()
+		for _, g := range m.groups {
+			shards = append(shards, g.status())
 		}
 	})
+	ctx, cancel := context.WithTimeout(ctx, scrapeReadTime)
+	defer cancel()
+	queues := map[[3]string]*queueSample{}
+	for i := range shards {
+		g := shards[i].g
+		// A label that is not UTF-8 would fail the scrape.
+		labels := [3]string{g.m.topic.Tenant, g.m.topic.FullName(), strings.ToValidUTF8(g.name, "?")}
+		if queues[labels] == nil {
+			queues[labels] = &queueSample{labels: labels}
+		}
+		shards[i].complete(ctx)
+		queues[labels].add(&shards[i])
+	}
 	return slices.SortedFunc(maps.Values(queues), func(a, b *queueSample) int {
-		return cmp.Or(cmp.Compare(b.lag+b.deadLetters, a.lag+a.deadLetters), slices.Compare(a.labels[:], b.labels[:]))
+		return cmp.Or(cmp.Compare(b.Lag+int64(b.DeadLetters), a.Lag+int64(a.DeadLetters)),
+			slices.Compare(a.labels[:], b.labels[:]))
 	})
 }

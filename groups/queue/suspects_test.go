@@ -27,7 +27,7 @@ func TestOnlyTheCrashingJobBecomesADeadLetter(t *testing.T) {
 					for connection := range uint64(50) {
 						h.workOnce(ctx, Consumer{Name: name, Connection: connection + 1})
 					}
-					h.equal(results(h.DeadLetters(ctx)), "[[5] <nil>]")
+					h.equal(results(h.deadOffsets(0, 100)), "[[5] <nil>]")
 					h.equal(h.info().Lag, 0)
 				})
 			})

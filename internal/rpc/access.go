@@ -48,6 +48,7 @@ var access = map[string]role{
 	"Transactions.WriteMarkers": broker, // only if the sender has a replica of a coordinator's shard
 	"Queues.Seek":               broker, // only if the sender coordinates groups
 	"Queues.Delete":             broker, // likewise
+	"Queues.Publish":            broker, // only to the dead-letter topic of a queue that the sender leads
 
 	// These change nothing, and return no records, private keys or tokens.
 	"Controller.Feed":      broker, // the metadata without signing keys and logins
@@ -64,7 +65,7 @@ var access = map[string]role{
 	"Transactions.Resolve": broker,
 	"Queues.Describe":      broker,
 	"Queues.Groups":        broker,
-	"Queues.DeadLetters":   broker, // offsets only
+	"Queues.DeadLetters":   broker, // without their records
 	"Console.Activity":     broker,
 	"Console.Certificate":  broker,
 }

@@ -21,6 +21,12 @@ type QueueGroup struct {
 	Lag int64 `json:"lag"`
 	// OldestUnixMs is the timestamp of the first unfinished record, or 0.
 	OldestUnixMs int64 `json:"oldest_unix_ms,omitzero"`
+	// Waiting counts the delayed jobs that are not due. Lag includes them.
+	Waiting int `json:"waiting"`
+	// Removed counts the unfinished records that were deleted from the stream.
+	Removed int64 `json:"removed"`
+	// Warnings describe problems with retention or the dead-letter topic.
+	Warnings []string `json:"warnings,omitzero"`
 }
 
 // Older returns the earlier of g.OldestUnixMs and unixMs, ignoring one that is 0.
@@ -72,6 +78,12 @@ type QueueSettingsPatch struct {
 
 // DeadLetter identifies a record that a queue group has stopped delivering.
 type DeadLetter struct {
-	Shard  int   `json:"shard"`
-	Offset int64 `json:"offset"`
+	Shard    int    `json:"shard"`
+	Offset   int64  `json:"offset"`
+	Reason   string `json:"reason"`
+	Attempts uint32 `json:"attempts"`
+	// UnixMs is when the job became a dead letter.
+	UnixMs int64 `json:"unix_ms"`
+	// Copied means that a dead-letter topic has it.
+	Copied bool `json:"copied"`
 }

@@ -321,50 +321,6 @@ func (x *Strings) GetValues() []string {
 	return nil
 }
 
-type Offsets struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Values        []int64                `protobuf:"varint,1,rep,packed,name=values" json:"values,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Offsets) Reset() {
-	*x = Offsets{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[7]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Offsets) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Offsets) ProtoMessage() {}
-
-func (x *Offsets) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[7]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Offsets.ProtoReflect.Descriptor instead.
-func (*Offsets) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{7}
-}
-
-func (x *Offsets) GetValues() []int64 {
-	if x != nil {
-		return x.Values
-	}
-	return nil
-}
-
 type Brokers struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ids           []int32                `protobuf:"varint,1,rep,packed,name=ids" json:"ids,omitempty"`
@@ -374,7 +330,7 @@ type Brokers struct {
 
 func (x *Brokers) Reset() {
 	*x = Brokers{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[8]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -386,7 +342,7 @@ func (x *Brokers) String() string {
 func (*Brokers) ProtoMessage() {}
 
 func (x *Brokers) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[8]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -399,7 +355,7 @@ func (x *Brokers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Brokers.ProtoReflect.Descriptor instead.
 func (*Brokers) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{8}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Brokers) GetIds() []int32 {
@@ -420,7 +376,7 @@ type ShardID struct {
 
 func (x *ShardID) Reset() {
 	*x = ShardID{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[9]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -432,7 +388,7 @@ func (x *ShardID) String() string {
 func (*ShardID) ProtoMessage() {}
 
 func (x *ShardID) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[9]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -445,7 +401,7 @@ func (x *ShardID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardID.ProtoReflect.Descriptor instead.
 func (*ShardID) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{9}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ShardID) GetTopic() []byte {
@@ -481,7 +437,7 @@ type Error struct {
 
 func (x *Error) Reset() {
 	*x = Error{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[10]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -493,7 +449,7 @@ func (x *Error) String() string {
 func (*Error) ProtoMessage() {}
 
 func (x *Error) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[10]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -506,7 +462,7 @@ func (x *Error) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Error.ProtoReflect.Descriptor instead.
 func (*Error) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{10}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Error) GetKind() string {
@@ -547,7 +503,7 @@ type ErrorDetail struct {
 
 func (x *ErrorDetail) Reset() {
 	*x = ErrorDetail{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[11]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -559,7 +515,7 @@ func (x *ErrorDetail) String() string {
 func (*ErrorDetail) ProtoMessage() {}
 
 func (x *ErrorDetail) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[11]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -572,7 +528,7 @@ func (x *ErrorDetail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErrorDetail.ProtoReflect.Descriptor instead.
 func (*ErrorDetail) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{11}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ErrorDetail) GetName() string {
@@ -599,7 +555,7 @@ type NotLeaderError struct {
 
 func (x *NotLeaderError) Reset() {
 	*x = NotLeaderError{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[12]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -611,7 +567,7 @@ func (x *NotLeaderError) String() string {
 func (*NotLeaderError) ProtoMessage() {}
 
 func (x *NotLeaderError) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[12]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -624,7 +580,7 @@ func (x *NotLeaderError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotLeaderError.ProtoReflect.Descriptor instead.
 func (*NotLeaderError) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{12}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *NotLeaderError) GetLeader() int32 {
@@ -652,7 +608,7 @@ type RangeError struct {
 
 func (x *RangeError) Reset() {
 	*x = RangeError{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[13]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -664,7 +620,7 @@ func (x *RangeError) String() string {
 func (*RangeError) ProtoMessage() {}
 
 func (x *RangeError) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[13]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -677,7 +633,7 @@ func (x *RangeError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeError.ProtoReflect.Descriptor instead.
 func (*RangeError) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{13}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RangeError) GetRequested() int64 {
@@ -711,7 +667,7 @@ type OverloadError struct {
 
 func (x *OverloadError) Reset() {
 	*x = OverloadError{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[14]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -723,7 +679,7 @@ func (x *OverloadError) String() string {
 func (*OverloadError) ProtoMessage() {}
 
 func (x *OverloadError) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[14]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -736,7 +692,7 @@ func (x *OverloadError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverloadError.ProtoReflect.Descriptor instead.
 func (*OverloadError) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{14}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *OverloadError) GetReason() string {
@@ -763,7 +719,7 @@ type SequenceError struct {
 
 func (x *SequenceError) Reset() {
 	*x = SequenceError{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[15]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -775,7 +731,7 @@ func (x *SequenceError) String() string {
 func (*SequenceError) ProtoMessage() {}
 
 func (x *SequenceError) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[15]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -788,7 +744,7 @@ func (x *SequenceError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SequenceError.ProtoReflect.Descriptor instead.
 func (*SequenceError) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{15}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SequenceError) GetReason() uint32 {
@@ -814,7 +770,7 @@ type OffsetMismatchError struct {
 
 func (x *OffsetMismatchError) Reset() {
 	*x = OffsetMismatchError{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[16]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -826,7 +782,7 @@ func (x *OffsetMismatchError) String() string {
 func (*OffsetMismatchError) ProtoMessage() {}
 
 func (x *OffsetMismatchError) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[16]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -839,7 +795,7 @@ func (x *OffsetMismatchError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OffsetMismatchError.ProtoReflect.Descriptor instead.
 func (*OffsetMismatchError) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{16}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *OffsetMismatchError) GetTail() int64 {
@@ -859,7 +815,7 @@ type ConflictError struct {
 
 func (x *ConflictError) Reset() {
 	*x = ConflictError{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[17]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -871,7 +827,7 @@ func (x *ConflictError) String() string {
 func (*ConflictError) ProtoMessage() {}
 
 func (x *ConflictError) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[17]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -884,7 +840,7 @@ func (x *ConflictError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConflictError.ProtoReflect.Descriptor instead.
 func (*ConflictError) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{17}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ConflictError) GetCode() string {
@@ -912,7 +868,7 @@ type HeartbeatRequest struct {
 
 func (x *HeartbeatRequest) Reset() {
 	*x = HeartbeatRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[18]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -924,7 +880,7 @@ func (x *HeartbeatRequest) String() string {
 func (*HeartbeatRequest) ProtoMessage() {}
 
 func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[18]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -937,7 +893,7 @@ func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*HeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{18}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *HeartbeatRequest) GetIncarnation() uint64 {
@@ -975,7 +931,7 @@ type RaftStatus struct {
 
 func (x *RaftStatus) Reset() {
 	*x = RaftStatus{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[19]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -987,7 +943,7 @@ func (x *RaftStatus) String() string {
 func (*RaftStatus) ProtoMessage() {}
 
 func (x *RaftStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[19]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1000,7 +956,7 @@ func (x *RaftStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaftStatus.ProtoReflect.Descriptor instead.
 func (*RaftStatus) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{19}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RaftStatus) GetAddr() string {
@@ -1055,7 +1011,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[20]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1067,7 +1023,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[20]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1080,7 +1036,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{20}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *JoinRequest) GetAddr() string {
@@ -1108,7 +1064,7 @@ type JoinResponse struct {
 
 func (x *JoinResponse) Reset() {
 	*x = JoinResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[21]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1120,7 +1076,7 @@ func (x *JoinResponse) String() string {
 func (*JoinResponse) ProtoMessage() {}
 
 func (x *JoinResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[21]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1133,7 +1089,7 @@ func (x *JoinResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinResponse.ProtoReflect.Descriptor instead.
 func (*JoinResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{21}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *JoinResponse) GetClusterId() string {
@@ -1170,7 +1126,7 @@ type RelayRequest struct {
 
 func (x *RelayRequest) Reset() {
 	*x = RelayRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[22]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1182,7 +1138,7 @@ func (x *RelayRequest) String() string {
 func (*RelayRequest) ProtoMessage() {}
 
 func (x *RelayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[22]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1195,7 +1151,7 @@ func (x *RelayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayRequest.ProtoReflect.Descriptor instead.
 func (*RelayRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{22}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RelayRequest) GetMethod() string {
@@ -1243,7 +1199,7 @@ type RelayResponse struct {
 
 func (x *RelayResponse) Reset() {
 	*x = RelayResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[23]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1255,7 +1211,7 @@ func (x *RelayResponse) String() string {
 func (*RelayResponse) ProtoMessage() {}
 
 func (x *RelayResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[23]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1268,7 +1224,7 @@ func (x *RelayResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayResponse.ProtoReflect.Descriptor instead.
 func (*RelayResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{23}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RelayResponse) GetStatus() int64 {
@@ -1299,7 +1255,7 @@ type SchemaRequest struct {
 
 func (x *SchemaRequest) Reset() {
 	*x = SchemaRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[24]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1311,7 +1267,7 @@ func (x *SchemaRequest) String() string {
 func (*SchemaRequest) ProtoMessage() {}
 
 func (x *SchemaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[24]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1324,7 +1280,7 @@ func (x *SchemaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SchemaRequest.ProtoReflect.Descriptor instead.
 func (*SchemaRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{24}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SchemaRequest) GetTenant() string {
@@ -1378,7 +1334,7 @@ type AccountQuery struct {
 
 func (x *AccountQuery) Reset() {
 	*x = AccountQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[25]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1390,7 +1346,7 @@ func (x *AccountQuery) String() string {
 func (*AccountQuery) ProtoMessage() {}
 
 func (x *AccountQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[25]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1403,7 +1359,7 @@ func (x *AccountQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccountQuery.ProtoReflect.Descriptor instead.
 func (*AccountQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{25}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *AccountQuery) GetTenant() string {
@@ -1422,7 +1378,7 @@ type AccountList struct {
 
 func (x *AccountList) Reset() {
 	*x = AccountList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[26]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1434,7 +1390,7 @@ func (x *AccountList) String() string {
 func (*AccountList) ProtoMessage() {}
 
 func (x *AccountList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[26]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1447,7 +1403,7 @@ func (x *AccountList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccountList.ProtoReflect.Descriptor instead.
 func (*AccountList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{26}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *AccountList) GetAccounts() []*Account {
@@ -1472,7 +1428,7 @@ type Account struct {
 
 func (x *Account) Reset() {
 	*x = Account{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[27]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1484,7 +1440,7 @@ func (x *Account) String() string {
 func (*Account) ProtoMessage() {}
 
 func (x *Account) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[27]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1497,7 +1453,7 @@ func (x *Account) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Account.ProtoReflect.Descriptor instead.
 func (*Account) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{27}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Account) GetNodeId() string {
@@ -1569,7 +1525,7 @@ type NodeReport struct {
 
 func (x *NodeReport) Reset() {
 	*x = NodeReport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[28]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1581,7 +1537,7 @@ func (x *NodeReport) String() string {
 func (*NodeReport) ProtoMessage() {}
 
 func (x *NodeReport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[28]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1594,7 +1550,7 @@ func (x *NodeReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeReport.ProtoReflect.Descriptor instead.
 func (*NodeReport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{28}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *NodeReport) GetNode() string {
@@ -1693,7 +1649,7 @@ type ReplicaReport struct {
 
 func (x *ReplicaReport) Reset() {
 	*x = ReplicaReport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[29]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1705,7 +1661,7 @@ func (x *ReplicaReport) String() string {
 func (*ReplicaReport) ProtoMessage() {}
 
 func (x *ReplicaReport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[29]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1718,7 +1674,7 @@ func (x *ReplicaReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaReport.ProtoReflect.Descriptor instead.
 func (*ReplicaReport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{29}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ReplicaReport) GetShard() *ShardID {
@@ -1760,7 +1716,7 @@ type UsageTotal struct {
 
 func (x *UsageTotal) Reset() {
 	*x = UsageTotal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[30]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1772,7 +1728,7 @@ func (x *UsageTotal) String() string {
 func (*UsageTotal) ProtoMessage() {}
 
 func (x *UsageTotal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[30]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1785,7 +1741,7 @@ func (x *UsageTotal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageTotal.ProtoReflect.Descriptor instead.
 func (*UsageTotal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{30}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *UsageTotal) GetUsage() map[string]*TenantUsage {
@@ -1818,7 +1774,7 @@ type UsageReport struct {
 
 func (x *UsageReport) Reset() {
 	*x = UsageReport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[31]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1830,7 +1786,7 @@ func (x *UsageReport) String() string {
 func (*UsageReport) ProtoMessage() {}
 
 func (x *UsageReport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[31]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1843,7 +1799,7 @@ func (x *UsageReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageReport.ProtoReflect.Descriptor instead.
 func (*UsageReport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{31}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *UsageReport) GetTenants() map[string]*TenantUsage {
@@ -1862,7 +1818,7 @@ type TenantUsage struct {
 
 func (x *TenantUsage) Reset() {
 	*x = TenantUsage{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[32]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1874,7 +1830,7 @@ func (x *TenantUsage) String() string {
 func (*TenantUsage) ProtoMessage() {}
 
 func (x *TenantUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[32]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1887,7 +1843,7 @@ func (x *TenantUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantUsage.ProtoReflect.Descriptor instead.
 func (*TenantUsage) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{32}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *TenantUsage) GetNamespaces() map[string]*Usage {
@@ -1908,7 +1864,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[33]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1920,7 +1876,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[33]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1933,7 +1889,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{33}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Usage) GetSubscriptions() int64 {
@@ -1966,7 +1922,7 @@ type WatermarkList struct {
 
 func (x *WatermarkList) Reset() {
 	*x = WatermarkList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[34]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1978,7 +1934,7 @@ func (x *WatermarkList) String() string {
 func (*WatermarkList) ProtoMessage() {}
 
 func (x *WatermarkList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[34]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1991,7 +1947,7 @@ func (x *WatermarkList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatermarkList.ProtoReflect.Descriptor instead.
 func (*WatermarkList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{34}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *WatermarkList) GetWatermarks() []*Watermark {
@@ -2012,7 +1968,7 @@ type Watermark struct {
 
 func (x *Watermark) Reset() {
 	*x = Watermark{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[35]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2024,7 +1980,7 @@ func (x *Watermark) String() string {
 func (*Watermark) ProtoMessage() {}
 
 func (x *Watermark) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[35]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2037,7 +1993,7 @@ func (x *Watermark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watermark.ProtoReflect.Descriptor instead.
 func (*Watermark) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{35}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Watermark) GetTopic() []byte {
@@ -2075,7 +2031,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[36]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2087,7 +2043,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[36]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2100,7 +2056,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{36}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Route) GetTopic() []byte {
@@ -2155,7 +2111,7 @@ type PublishRequest struct {
 
 func (x *PublishRequest) Reset() {
 	*x = PublishRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[37]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2167,7 +2123,7 @@ func (x *PublishRequest) String() string {
 func (*PublishRequest) ProtoMessage() {}
 
 func (x *PublishRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[37]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2180,7 +2136,7 @@ func (x *PublishRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishRequest.ProtoReflect.Descriptor instead.
 func (*PublishRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{37}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *PublishRequest) GetRoute() *Route {
@@ -2206,7 +2162,7 @@ type PublishResults struct {
 
 func (x *PublishResults) Reset() {
 	*x = PublishResults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[38]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2218,7 +2174,7 @@ func (x *PublishResults) String() string {
 func (*PublishResults) ProtoMessage() {}
 
 func (x *PublishResults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[38]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2231,7 +2187,7 @@ func (x *PublishResults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishResults.ProtoReflect.Descriptor instead.
 func (*PublishResults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{38}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *PublishResults) GetResults() []*PublishResults_Result {
@@ -2251,7 +2207,7 @@ type CacheRequest struct {
 
 func (x *CacheRequest) Reset() {
 	*x = CacheRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[39]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2263,7 +2219,7 @@ func (x *CacheRequest) String() string {
 func (*CacheRequest) ProtoMessage() {}
 
 func (x *CacheRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[39]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2276,7 +2232,7 @@ func (x *CacheRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheRequest.ProtoReflect.Descriptor instead.
 func (*CacheRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{39}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CacheRequest) GetRoute() *Route {
@@ -2302,7 +2258,7 @@ type CacheOutcomes struct {
 
 func (x *CacheOutcomes) Reset() {
 	*x = CacheOutcomes{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[40]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2314,7 +2270,7 @@ func (x *CacheOutcomes) String() string {
 func (*CacheOutcomes) ProtoMessage() {}
 
 func (x *CacheOutcomes) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[40]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2327,7 +2283,7 @@ func (x *CacheOutcomes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheOutcomes.ProtoReflect.Descriptor instead.
 func (*CacheOutcomes) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{40}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CacheOutcomes) GetOutcomes() []*CacheOutcomes_Outcome {
@@ -2350,7 +2306,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[41]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2362,7 +2318,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[41]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2375,7 +2331,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{41}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ReleaseRequest) GetShard() *ShardID {
@@ -2422,7 +2378,7 @@ type ReleasedItems struct {
 
 func (x *ReleasedItems) Reset() {
 	*x = ReleasedItems{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[42]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2434,7 +2390,7 @@ func (x *ReleasedItems) String() string {
 func (*ReleasedItems) ProtoMessage() {}
 
 func (x *ReleasedItems) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[42]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2447,7 +2403,7 @@ func (x *ReleasedItems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleasedItems.ProtoReflect.Descriptor instead.
 func (*ReleasedItems) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{42}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ReleasedItems) GetItems() []*ReleasedItems_Item {
@@ -2469,7 +2425,7 @@ type Enlistment struct {
 
 func (x *Enlistment) Reset() {
 	*x = Enlistment{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[43]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2481,7 +2437,7 @@ func (x *Enlistment) String() string {
 func (*Enlistment) ProtoMessage() {}
 
 func (x *Enlistment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[43]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2494,7 +2450,7 @@ func (x *Enlistment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlistment.ProtoReflect.Descriptor instead.
 func (*Enlistment) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{43}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Enlistment) GetKey() *Enlistment_Key {
@@ -2535,7 +2491,7 @@ type Enlisted struct {
 
 func (x *Enlisted) Reset() {
 	*x = Enlisted{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[44]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2547,7 +2503,7 @@ func (x *Enlisted) String() string {
 func (*Enlisted) ProtoMessage() {}
 
 func (x *Enlisted) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[44]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2560,7 +2516,7 @@ func (x *Enlisted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlisted.ProtoReflect.Descriptor instead.
 func (*Enlisted) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{44}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Enlisted) GetMissing() []*ShardID {
@@ -2587,7 +2543,7 @@ type MarkerRequest struct {
 
 func (x *MarkerRequest) Reset() {
 	*x = MarkerRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[45]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2599,7 +2555,7 @@ func (x *MarkerRequest) String() string {
 func (*MarkerRequest) ProtoMessage() {}
 
 func (x *MarkerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[45]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2612,7 +2568,7 @@ func (x *MarkerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerRequest.ProtoReflect.Descriptor instead.
 func (*MarkerRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{45}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *MarkerRequest) GetMarker() *MarkerRequest_Marker {
@@ -2638,7 +2594,7 @@ type MarkerResults struct {
 
 func (x *MarkerResults) Reset() {
 	*x = MarkerResults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[46]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2650,7 +2606,7 @@ func (x *MarkerResults) String() string {
 func (*MarkerResults) ProtoMessage() {}
 
 func (x *MarkerResults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[46]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2663,7 +2619,7 @@ func (x *MarkerResults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerResults.ProtoReflect.Descriptor instead.
 func (*MarkerResults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{46}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *MarkerResults) GetErrors() []*Error {
@@ -2684,7 +2640,7 @@ type ResolveRequest struct {
 
 func (x *ResolveRequest) Reset() {
 	*x = ResolveRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[47]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2696,7 +2652,7 @@ func (x *ResolveRequest) String() string {
 func (*ResolveRequest) ProtoMessage() {}
 
 func (x *ResolveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[47]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2709,7 +2665,7 @@ func (x *ResolveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveRequest.ProtoReflect.Descriptor instead.
 func (*ResolveRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{47}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ResolveRequest) GetShard() int32 {
@@ -2743,7 +2699,7 @@ type QueueRef struct {
 
 func (x *QueueRef) Reset() {
 	*x = QueueRef{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2755,7 +2711,7 @@ func (x *QueueRef) String() string {
 func (*QueueRef) ProtoMessage() {}
 
 func (x *QueueRef) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2768,7 +2724,7 @@ func (x *QueueRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueRef.ProtoReflect.Descriptor instead.
 func (*QueueRef) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{48}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *QueueRef) GetShard() *ShardID {
@@ -2797,7 +2753,7 @@ type QueueSeek struct {
 
 func (x *QueueSeek) Reset() {
 	*x = QueueSeek{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2809,7 +2765,7 @@ func (x *QueueSeek) String() string {
 func (*QueueSeek) ProtoMessage() {}
 
 func (x *QueueSeek) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2822,7 +2778,7 @@ func (x *QueueSeek) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSeek.ProtoReflect.Descriptor instead.
 func (*QueueSeek) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{49}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *QueueSeek) GetShard() *ShardID {
@@ -2862,7 +2818,7 @@ type QueueGroups struct {
 
 func (x *QueueGroups) Reset() {
 	*x = QueueGroups{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2874,7 +2830,7 @@ func (x *QueueGroups) String() string {
 func (*QueueGroups) ProtoMessage() {}
 
 func (x *QueueGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2887,7 +2843,7 @@ func (x *QueueGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueGroups.ProtoReflect.Descriptor instead.
 func (*QueueGroups) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{50}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *QueueGroups) GetGroups() map[string]*QueueInfo {
@@ -2898,21 +2854,26 @@ func (x *QueueGroups) GetGroups() map[string]*QueueInfo {
 }
 
 type QueueInfo struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Position      *int64                 `protobuf:"varint,1,opt,name=position" json:"position,omitempty"`
-	HighWatermark *int64                 `protobuf:"varint,2,opt,name=high_watermark,json=highWatermark" json:"high_watermark,omitempty"`
-	InFlight      *int64                 `protobuf:"varint,3,opt,name=in_flight,json=inFlight" json:"in_flight,omitempty"`
-	Ready         *int64                 `protobuf:"varint,4,opt,name=ready" json:"ready,omitempty"`
-	DeadLetters   *int64                 `protobuf:"varint,5,opt,name=dead_letters,json=deadLetters" json:"dead_letters,omitempty"`
-	Lag           *int64                 `protobuf:"varint,6,opt,name=lag" json:"lag,omitempty"`
-	OldestUnixMs  *int64                 `protobuf:"varint,7,opt,name=oldest_unix_ms,json=oldestUnixMs" json:"oldest_unix_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Position         *int64                 `protobuf:"varint,1,opt,name=position" json:"position,omitempty"`
+	HighWatermark    *int64                 `protobuf:"varint,2,opt,name=high_watermark,json=highWatermark" json:"high_watermark,omitempty"`
+	InFlight         *int64                 `protobuf:"varint,3,opt,name=in_flight,json=inFlight" json:"in_flight,omitempty"`
+	Ready            *int64                 `protobuf:"varint,4,opt,name=ready" json:"ready,omitempty"`
+	DeadLetters      *int64                 `protobuf:"varint,5,opt,name=dead_letters,json=deadLetters" json:"dead_letters,omitempty"`
+	Lag              *int64                 `protobuf:"varint,6,opt,name=lag" json:"lag,omitempty"`
+	OldestUnixMs     *int64                 `protobuf:"varint,7,opt,name=oldest_unix_ms,json=oldestUnixMs" json:"oldest_unix_ms,omitempty"`
+	Waiting          *int64                 `protobuf:"varint,8,opt,name=waiting" json:"waiting,omitempty"`
+	Removed          *int64                 `protobuf:"varint,9,opt,name=removed" json:"removed,omitempty"`
+	Uncopied         *int64                 `protobuf:"varint,10,opt,name=uncopied" json:"uncopied,omitempty"`
+	RetentionPercent *int64                 `protobuf:"varint,11,opt,name=retention_percent,json=retentionPercent" json:"retention_percent,omitempty"`
+	Warnings         []string               `protobuf:"bytes,12,rep,name=warnings" json:"warnings,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *QueueInfo) Reset() {
 	*x = QueueInfo{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2924,7 +2885,7 @@ func (x *QueueInfo) String() string {
 func (*QueueInfo) ProtoMessage() {}
 
 func (x *QueueInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2937,7 +2898,7 @@ func (x *QueueInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueInfo.ProtoReflect.Descriptor instead.
 func (*QueueInfo) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{51}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *QueueInfo) GetPosition() int64 {
@@ -2989,6 +2950,229 @@ func (x *QueueInfo) GetOldestUnixMs() int64 {
 	return 0
 }
 
+func (x *QueueInfo) GetWaiting() int64 {
+	if x != nil && x.Waiting != nil {
+		return *x.Waiting
+	}
+	return 0
+}
+
+func (x *QueueInfo) GetRemoved() int64 {
+	if x != nil && x.Removed != nil {
+		return *x.Removed
+	}
+	return 0
+}
+
+func (x *QueueInfo) GetUncopied() int64 {
+	if x != nil && x.Uncopied != nil {
+		return *x.Uncopied
+	}
+	return 0
+}
+
+func (x *QueueInfo) GetRetentionPercent() int64 {
+	if x != nil && x.RetentionPercent != nil {
+		return *x.RetentionPercent
+	}
+	return 0
+}
+
+func (x *QueueInfo) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+type DeadLetter struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Offset        *int64                 `protobuf:"varint,1,opt,name=offset" json:"offset,omitempty"`
+	UnixMs        *int64                 `protobuf:"varint,2,opt,name=unix_ms,json=unixMs" json:"unix_ms,omitempty"`
+	Attempts      *uint32                `protobuf:"varint,3,opt,name=attempts" json:"attempts,omitempty"`
+	Reason        *uint32                `protobuf:"varint,4,opt,name=reason" json:"reason,omitempty"`
+	Copied        *bool                  `protobuf:"varint,5,opt,name=copied" json:"copied,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeadLetter) Reset() {
+	*x = DeadLetter{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeadLetter) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeadLetter) ProtoMessage() {}
+
+func (x *DeadLetter) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
+func (*DeadLetter) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{51}
+}
+
+func (x *DeadLetter) GetOffset() int64 {
+	if x != nil && x.Offset != nil {
+		return *x.Offset
+	}
+	return 0
+}
+
+func (x *DeadLetter) GetUnixMs() int64 {
+	if x != nil && x.UnixMs != nil {
+		return *x.UnixMs
+	}
+	return 0
+}
+
+func (x *DeadLetter) GetAttempts() uint32 {
+	if x != nil && x.Attempts != nil {
+		return *x.Attempts
+	}
+	return 0
+}
+
+func (x *DeadLetter) GetReason() uint32 {
+	if x != nil && x.Reason != nil {
+		return *x.Reason
+	}
+	return 0
+}
+
+func (x *DeadLetter) GetCopied() bool {
+	if x != nil && x.Copied != nil {
+		return *x.Copied
+	}
+	return false
+}
+
+type DeadLetterList struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Values        []*DeadLetter          `protobuf:"bytes,1,rep,name=values" json:"values,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeadLetterList) Reset() {
+	*x = DeadLetterList{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeadLetterList) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeadLetterList) ProtoMessage() {}
+
+func (x *DeadLetterList) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeadLetterList.ProtoReflect.Descriptor instead.
+func (*DeadLetterList) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *DeadLetterList) GetValues() []*DeadLetter {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+type DeadLetterCopy struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Source        *ShardID               `protobuf:"bytes,1,opt,name=source" json:"source,omitempty"`
+	Group         *string                `protobuf:"bytes,2,opt,name=group" json:"group,omitempty"`
+	Target        *ShardID               `protobuf:"bytes,3,opt,name=target" json:"target,omitempty"`
+	Batch         []byte                 `protobuf:"bytes,4,opt,name=batch" json:"batch,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeadLetterCopy) Reset() {
+	*x = DeadLetterCopy{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeadLetterCopy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeadLetterCopy) ProtoMessage() {}
+
+func (x *DeadLetterCopy) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeadLetterCopy.ProtoReflect.Descriptor instead.
+func (*DeadLetterCopy) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{53}
+}
+
+func (x *DeadLetterCopy) GetSource() *ShardID {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *DeadLetterCopy) GetGroup() string {
+	if x != nil && x.Group != nil {
+		return *x.Group
+	}
+	return ""
+}
+
+func (x *DeadLetterCopy) GetTarget() *ShardID {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *DeadLetterCopy) GetBatch() []byte {
+	if x != nil {
+		return x.Batch
+	}
+	return nil
+}
+
 type DeadLetterQuery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Shard         *ShardID               `protobuf:"bytes,1,opt,name=shard" json:"shard,omitempty"`
@@ -3001,7 +3185,7 @@ type DeadLetterQuery struct {
 
 func (x *DeadLetterQuery) Reset() {
 	*x = DeadLetterQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3013,7 +3197,7 @@ func (x *DeadLetterQuery) String() string {
 func (*DeadLetterQuery) ProtoMessage() {}
 
 func (x *DeadLetterQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3026,7 +3210,7 @@ func (x *DeadLetterQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterQuery.ProtoReflect.Descriptor instead.
 func (*DeadLetterQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{52}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *DeadLetterQuery) GetShard() *ShardID {
@@ -3068,7 +3252,7 @@ type BackupRead struct {
 
 func (x *BackupRead) Reset() {
 	*x = BackupRead{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3080,7 +3264,7 @@ func (x *BackupRead) String() string {
 func (*BackupRead) ProtoMessage() {}
 
 func (x *BackupRead) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3093,7 +3277,7 @@ func (x *BackupRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRead.ProtoReflect.Descriptor instead.
 func (*BackupRead) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{53}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *BackupRead) GetLog() *ShardID {
@@ -3127,7 +3311,7 @@ type BackupCut struct {
 
 func (x *BackupCut) Reset() {
 	*x = BackupCut{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3139,7 +3323,7 @@ func (x *BackupCut) String() string {
 func (*BackupCut) ProtoMessage() {}
 
 func (x *BackupCut) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3152,7 +3336,7 @@ func (x *BackupCut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupCut.ProtoReflect.Descriptor instead.
 func (*BackupCut) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{54}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *BackupCut) GetLog() *ShardID {
@@ -3184,7 +3368,7 @@ type NodeActivity struct {
 
 func (x *NodeActivity) Reset() {
 	*x = NodeActivity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3196,7 +3380,7 @@ func (x *NodeActivity) String() string {
 func (*NodeActivity) ProtoMessage() {}
 
 func (x *NodeActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3209,7 +3393,7 @@ func (x *NodeActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity.ProtoReflect.Descriptor instead.
 func (*NodeActivity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{55}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *NodeActivity) GetRecordsIn() float64 {
@@ -3272,7 +3456,7 @@ type FeedRequest struct {
 
 func (x *FeedRequest) Reset() {
 	*x = FeedRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3284,7 +3468,7 @@ func (x *FeedRequest) String() string {
 func (*FeedRequest) ProtoMessage() {}
 
 func (x *FeedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3297,7 +3481,7 @@ func (x *FeedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedRequest.ProtoReflect.Descriptor instead.
 func (*FeedRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{56}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *FeedRequest) GetVersion() uint64 {
@@ -3333,7 +3517,7 @@ type FeedResponse struct {
 
 func (x *FeedResponse) Reset() {
 	*x = FeedResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3345,7 +3529,7 @@ func (x *FeedResponse) String() string {
 func (*FeedResponse) ProtoMessage() {}
 
 func (x *FeedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3358,7 +3542,7 @@ func (x *FeedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedResponse.ProtoReflect.Descriptor instead.
 func (*FeedResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{57}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *FeedResponse) GetMembers() []*Member {
@@ -3398,7 +3582,7 @@ type MemberList struct {
 
 func (x *MemberList) Reset() {
 	*x = MemberList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3410,7 +3594,7 @@ func (x *MemberList) String() string {
 func (*MemberList) ProtoMessage() {}
 
 func (x *MemberList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3423,7 +3607,7 @@ func (x *MemberList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberList.ProtoReflect.Descriptor instead.
 func (*MemberList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{58}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *MemberList) GetMembers() []*Member {
@@ -3444,7 +3628,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3456,7 +3640,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3469,7 +3653,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{59}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Member) GetId() string {
@@ -3505,7 +3689,7 @@ type Leadership struct {
 
 func (x *Leadership) Reset() {
 	*x = Leadership{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3517,7 +3701,7 @@ func (x *Leadership) String() string {
 func (*Leadership) ProtoMessage() {}
 
 func (x *Leadership) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3530,7 +3714,7 @@ func (x *Leadership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leadership.ProtoReflect.Descriptor instead.
 func (*Leadership) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{60}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Leadership) GetLeader() string {
@@ -3574,7 +3758,7 @@ type Proposal struct {
 
 func (x *Proposal) Reset() {
 	*x = Proposal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3586,7 +3770,7 @@ func (x *Proposal) String() string {
 func (*Proposal) ProtoMessage() {}
 
 func (x *Proposal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3599,7 +3783,7 @@ func (x *Proposal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proposal.ProtoReflect.Descriptor instead.
 func (*Proposal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Proposal) GetRequestId() string {
@@ -3651,7 +3835,7 @@ type ClientCredential struct {
 
 func (x *ClientCredential) Reset() {
 	*x = ClientCredential{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3663,7 +3847,7 @@ func (x *ClientCredential) String() string {
 func (*ClientCredential) ProtoMessage() {}
 
 func (x *ClientCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3676,7 +3860,7 @@ func (x *ClientCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientCredential.ProtoReflect.Descriptor instead.
 func (*ClientCredential) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{62}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ClientCredential) GetAddress() string {
@@ -3785,7 +3969,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3797,7 +3981,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3810,7 +3994,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{63}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Command) GetCommand() isCommand_Command {
@@ -4629,7 +4813,7 @@ type AbandonShard struct {
 
 func (x *AbandonShard) Reset() {
 	*x = AbandonShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4641,7 +4825,7 @@ func (x *AbandonShard) String() string {
 func (*AbandonShard) ProtoMessage() {}
 
 func (x *AbandonShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4654,7 +4838,7 @@ func (x *AbandonShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonShard.ProtoReflect.Descriptor instead.
 func (*AbandonShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{64}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *AbandonShard) GetTopic() []byte {
@@ -4681,7 +4865,7 @@ type ActivateSigningKey struct {
 
 func (x *ActivateSigningKey) Reset() {
 	*x = ActivateSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4693,7 +4877,7 @@ func (x *ActivateSigningKey) String() string {
 func (*ActivateSigningKey) ProtoMessage() {}
 
 func (x *ActivateSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4706,7 +4890,7 @@ func (x *ActivateSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateSigningKey.ProtoReflect.Descriptor instead.
 func (*ActivateSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{65}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ActivateSigningKey) GetTenant() string {
@@ -4732,7 +4916,7 @@ type AllocateProducerIDs struct {
 
 func (x *AllocateProducerIDs) Reset() {
 	*x = AllocateProducerIDs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4744,7 +4928,7 @@ func (x *AllocateProducerIDs) String() string {
 func (*AllocateProducerIDs) ProtoMessage() {}
 
 func (x *AllocateProducerIDs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4757,7 +4941,7 @@ func (x *AllocateProducerIDs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocateProducerIDs.ProtoReflect.Descriptor instead.
 func (*AllocateProducerIDs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{66}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *AllocateProducerIDs) GetCount() int32 {
@@ -4783,7 +4967,7 @@ type AlterCredentials struct {
 
 func (x *AlterCredentials) Reset() {
 	*x = AlterCredentials{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4795,7 +4979,7 @@ func (x *AlterCredentials) String() string {
 func (*AlterCredentials) ProtoMessage() {}
 
 func (x *AlterCredentials) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4808,7 +4992,7 @@ func (x *AlterCredentials) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterCredentials.ProtoReflect.Descriptor instead.
 func (*AlterCredentials) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{67}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *AlterCredentials) GetTenant() string {
@@ -4877,7 +5061,7 @@ type AlterPartitions struct {
 
 func (x *AlterPartitions) Reset() {
 	*x = AlterPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4889,7 +5073,7 @@ func (x *AlterPartitions) String() string {
 func (*AlterPartitions) ProtoMessage() {}
 
 func (x *AlterPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4902,7 +5086,7 @@ func (x *AlterPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterPartitions.ProtoReflect.Descriptor instead.
 func (*AlterPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{68}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *AlterPartitions) GetBroker() int32 {
@@ -4929,7 +5113,7 @@ type ChangeACLs struct {
 
 func (x *ChangeACLs) Reset() {
 	*x = ChangeACLs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4941,7 +5125,7 @@ func (x *ChangeACLs) String() string {
 func (*ChangeACLs) ProtoMessage() {}
 
 func (x *ChangeACLs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4954,7 +5138,7 @@ func (x *ChangeACLs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeACLs.ProtoReflect.Descriptor instead.
 func (*ChangeACLs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{69}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ChangeACLs) GetRemove() []*Policy {
@@ -4982,7 +5166,7 @@ type CreateLogin struct {
 
 func (x *CreateLogin) Reset() {
 	*x = CreateLogin{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4994,7 +5178,7 @@ func (x *CreateLogin) String() string {
 func (*CreateLogin) ProtoMessage() {}
 
 func (x *CreateLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5007,7 +5191,7 @@ func (x *CreateLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLogin.ProtoReflect.Descriptor instead.
 func (*CreateLogin) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{70}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *CreateLogin) GetLogin() *Login {
@@ -5042,7 +5226,7 @@ type CreateNamespace struct {
 
 func (x *CreateNamespace) Reset() {
 	*x = CreateNamespace{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5054,7 +5238,7 @@ func (x *CreateNamespace) String() string {
 func (*CreateNamespace) ProtoMessage() {}
 
 func (x *CreateNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5067,7 +5251,7 @@ func (x *CreateNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNamespace.ProtoReflect.Descriptor instead.
 func (*CreateNamespace) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{71}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *CreateNamespace) GetTenant() string {
@@ -5101,7 +5285,7 @@ type CreatePartitions struct {
 
 func (x *CreatePartitions) Reset() {
 	*x = CreatePartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5113,7 +5297,7 @@ func (x *CreatePartitions) String() string {
 func (*CreatePartitions) ProtoMessage() {}
 
 func (x *CreatePartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5126,7 +5310,7 @@ func (x *CreatePartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePartitions.ProtoReflect.Descriptor instead.
 func (*CreatePartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{72}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *CreatePartitions) GetTopics() []*NewPartitions {
@@ -5153,7 +5337,7 @@ type CreateResources struct {
 
 func (x *CreateResources) Reset() {
 	*x = CreateResources{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5165,7 +5349,7 @@ func (x *CreateResources) String() string {
 func (*CreateResources) ProtoMessage() {}
 
 func (x *CreateResources) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5178,7 +5362,7 @@ func (x *CreateResources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResources.ProtoReflect.Descriptor instead.
 func (*CreateResources) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *CreateResources) GetStreams() []*NewStream {
@@ -5204,7 +5388,7 @@ type CreateStreams struct {
 
 func (x *CreateStreams) Reset() {
 	*x = CreateStreams{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5216,7 +5400,7 @@ func (x *CreateStreams) String() string {
 func (*CreateStreams) ProtoMessage() {}
 
 func (x *CreateStreams) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5229,7 +5413,7 @@ func (x *CreateStreams) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateStreams.ProtoReflect.Descriptor instead.
 func (*CreateStreams) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{74}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *CreateStreams) GetStreams() []*NewStream {
@@ -5250,7 +5434,7 @@ type CreateTenant struct {
 
 func (x *CreateTenant) Reset() {
 	*x = CreateTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5262,7 +5446,7 @@ func (x *CreateTenant) String() string {
 func (*CreateTenant) ProtoMessage() {}
 
 func (x *CreateTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5275,7 +5459,7 @@ func (x *CreateTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTenant.ProtoReflect.Descriptor instead.
 func (*CreateTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{75}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *CreateTenant) GetName() string {
@@ -5309,7 +5493,7 @@ type CreateTopics struct {
 
 func (x *CreateTopics) Reset() {
 	*x = CreateTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5321,7 +5505,7 @@ func (x *CreateTopics) String() string {
 func (*CreateTopics) ProtoMessage() {}
 
 func (x *CreateTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5334,7 +5518,7 @@ func (x *CreateTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTopics.ProtoReflect.Descriptor instead.
 func (*CreateTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{76}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *CreateTopics) GetTopics() []*NewTopic {
@@ -5364,7 +5548,7 @@ type CreateUser struct {
 
 func (x *CreateUser) Reset() {
 	*x = CreateUser{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5376,7 +5560,7 @@ func (x *CreateUser) String() string {
 func (*CreateUser) ProtoMessage() {}
 
 func (x *CreateUser) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5389,7 +5573,7 @@ func (x *CreateUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUser.ProtoReflect.Descriptor instead.
 func (*CreateUser) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{77}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *CreateUser) GetUser() *User {
@@ -5439,7 +5623,7 @@ type DeleteCache struct {
 
 func (x *DeleteCache) Reset() {
 	*x = DeleteCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5451,7 +5635,7 @@ func (x *DeleteCache) String() string {
 func (*DeleteCache) ProtoMessage() {}
 
 func (x *DeleteCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5464,7 +5648,7 @@ func (x *DeleteCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCache.ProtoReflect.Descriptor instead.
 func (*DeleteCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{78}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *DeleteCache) GetTenant() string {
@@ -5504,7 +5688,7 @@ type DeleteGrouping struct {
 
 func (x *DeleteGrouping) Reset() {
 	*x = DeleteGrouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5516,7 +5700,7 @@ func (x *DeleteGrouping) String() string {
 func (*DeleteGrouping) ProtoMessage() {}
 
 func (x *DeleteGrouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5529,7 +5713,7 @@ func (x *DeleteGrouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteGrouping.ProtoReflect.Descriptor instead.
 func (*DeleteGrouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *DeleteGrouping) GetGrouping() *Grouping {
@@ -5549,7 +5733,7 @@ type DeleteIssuer struct {
 
 func (x *DeleteIssuer) Reset() {
 	*x = DeleteIssuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5561,7 +5745,7 @@ func (x *DeleteIssuer) String() string {
 func (*DeleteIssuer) ProtoMessage() {}
 
 func (x *DeleteIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5574,7 +5758,7 @@ func (x *DeleteIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteIssuer.ProtoReflect.Descriptor instead.
 func (*DeleteIssuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *DeleteIssuer) GetTenant() string {
@@ -5601,7 +5785,7 @@ type DeleteNamespace struct {
 
 func (x *DeleteNamespace) Reset() {
 	*x = DeleteNamespace{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5613,7 +5797,7 @@ func (x *DeleteNamespace) String() string {
 func (*DeleteNamespace) ProtoMessage() {}
 
 func (x *DeleteNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5626,7 +5810,7 @@ func (x *DeleteNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNamespace.ProtoReflect.Descriptor instead.
 func (*DeleteNamespace) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{81}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *DeleteNamespace) GetTenant() string {
@@ -5652,7 +5836,7 @@ type DeletePolicy struct {
 
 func (x *DeletePolicy) Reset() {
 	*x = DeletePolicy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5664,7 +5848,7 @@ func (x *DeletePolicy) String() string {
 func (*DeletePolicy) ProtoMessage() {}
 
 func (x *DeletePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5677,7 +5861,7 @@ func (x *DeletePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePolicy.ProtoReflect.Descriptor instead.
 func (*DeletePolicy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *DeletePolicy) GetPolicy() *Policy {
@@ -5696,7 +5880,7 @@ type DeleteTenant struct {
 
 func (x *DeleteTenant) Reset() {
 	*x = DeleteTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5708,7 +5892,7 @@ func (x *DeleteTenant) String() string {
 func (*DeleteTenant) ProtoMessage() {}
 
 func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5721,7 +5905,7 @@ func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenant.ProtoReflect.Descriptor instead.
 func (*DeleteTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *DeleteTenant) GetName() string {
@@ -5740,7 +5924,7 @@ type DeleteTopics struct {
 
 func (x *DeleteTopics) Reset() {
 	*x = DeleteTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5752,7 +5936,7 @@ func (x *DeleteTopics) String() string {
 func (*DeleteTopics) ProtoMessage() {}
 
 func (x *DeleteTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5765,7 +5949,7 @@ func (x *DeleteTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTopics.ProtoReflect.Descriptor instead.
 func (*DeleteTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{84}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *DeleteTopics) GetTopics() []*TopicRef {
@@ -5785,7 +5969,7 @@ type DeleteUser struct {
 
 func (x *DeleteUser) Reset() {
 	*x = DeleteUser{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5797,7 +5981,7 @@ func (x *DeleteUser) String() string {
 func (*DeleteUser) ProtoMessage() {}
 
 func (x *DeleteUser) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5810,7 +5994,7 @@ func (x *DeleteUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUser.ProtoReflect.Descriptor instead.
 func (*DeleteUser) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *DeleteUser) GetTenant() string {
@@ -5837,7 +6021,7 @@ type DrainNode struct {
 
 func (x *DrainNode) Reset() {
 	*x = DrainNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5849,7 +6033,7 @@ func (x *DrainNode) String() string {
 func (*DrainNode) ProtoMessage() {}
 
 func (x *DrainNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5862,7 +6046,7 @@ func (x *DrainNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNode.ProtoReflect.Descriptor instead.
 func (*DrainNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *DrainNode) GetId() string {
@@ -5888,7 +6072,7 @@ type FinalizeFeature struct {
 
 func (x *FinalizeFeature) Reset() {
 	*x = FinalizeFeature{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5900,7 +6084,7 @@ func (x *FinalizeFeature) String() string {
 func (*FinalizeFeature) ProtoMessage() {}
 
 func (x *FinalizeFeature) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5913,7 +6097,7 @@ func (x *FinalizeFeature) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeFeature.ProtoReflect.Descriptor instead.
 func (*FinalizeFeature) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{87}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *FinalizeFeature) GetFeature() uint32 {
@@ -5932,7 +6116,7 @@ type FinalizeMetadataVersion struct {
 
 func (x *FinalizeMetadataVersion) Reset() {
 	*x = FinalizeMetadataVersion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5944,7 +6128,7 @@ func (x *FinalizeMetadataVersion) String() string {
 func (*FinalizeMetadataVersion) ProtoMessage() {}
 
 func (x *FinalizeMetadataVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5957,7 +6141,7 @@ func (x *FinalizeMetadataVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeMetadataVersion.ProtoReflect.Descriptor instead.
 func (*FinalizeMetadataVersion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{88}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *FinalizeMetadataVersion) GetVersion() uint32 {
@@ -5981,7 +6165,7 @@ type InitializeTenant struct {
 
 func (x *InitializeTenant) Reset() {
 	*x = InitializeTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5993,7 +6177,7 @@ func (x *InitializeTenant) String() string {
 func (*InitializeTenant) ProtoMessage() {}
 
 func (x *InitializeTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6006,7 +6190,7 @@ func (x *InitializeTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitializeTenant.ProtoReflect.Descriptor instead.
 func (*InitializeTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *InitializeTenant) GetName() string {
@@ -6061,7 +6245,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6073,7 +6257,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6086,7 +6270,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *MoveShards) GetMoves() []*ShardMove {
@@ -6112,7 +6296,7 @@ type PausePlacement struct {
 
 func (x *PausePlacement) Reset() {
 	*x = PausePlacement{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6124,7 +6308,7 @@ func (x *PausePlacement) String() string {
 func (*PausePlacement) ProtoMessage() {}
 
 func (x *PausePlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6137,7 +6321,7 @@ func (x *PausePlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PausePlacement.ProtoReflect.Descriptor instead.
 func (*PausePlacement) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{91}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *PausePlacement) GetPaused() bool {
@@ -6158,7 +6342,7 @@ type PlaceCache struct {
 
 func (x *PlaceCache) Reset() {
 	*x = PlaceCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6170,7 +6354,7 @@ func (x *PlaceCache) String() string {
 func (*PlaceCache) ProtoMessage() {}
 
 func (x *PlaceCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6183,7 +6367,7 @@ func (x *PlaceCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceCache.ProtoReflect.Descriptor instead.
 func (*PlaceCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{92}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *PlaceCache) GetTenant() string {
@@ -6216,7 +6400,7 @@ type PutGrouping struct {
 
 func (x *PutGrouping) Reset() {
 	*x = PutGrouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6228,7 +6412,7 @@ func (x *PutGrouping) String() string {
 func (*PutGrouping) ProtoMessage() {}
 
 func (x *PutGrouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6241,7 +6425,7 @@ func (x *PutGrouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutGrouping.ProtoReflect.Descriptor instead.
 func (*PutGrouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{93}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *PutGrouping) GetGrouping() *Grouping {
@@ -6262,7 +6446,7 @@ type PutIssuer struct {
 
 func (x *PutIssuer) Reset() {
 	*x = PutIssuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6274,7 +6458,7 @@ func (x *PutIssuer) String() string {
 func (*PutIssuer) ProtoMessage() {}
 
 func (x *PutIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6287,7 +6471,7 @@ func (x *PutIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutIssuer.ProtoReflect.Descriptor instead.
 func (*PutIssuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{94}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *PutIssuer) GetTenant() string {
@@ -6320,7 +6504,7 @@ type PutPolicy struct {
 
 func (x *PutPolicy) Reset() {
 	*x = PutPolicy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6332,7 +6516,7 @@ func (x *PutPolicy) String() string {
 func (*PutPolicy) ProtoMessage() {}
 
 func (x *PutPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6345,7 +6529,7 @@ func (x *PutPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutPolicy.ProtoReflect.Descriptor instead.
 func (*PutPolicy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{95}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *PutPolicy) GetPolicy() *Policy {
@@ -6365,7 +6549,7 @@ type PutSigningKey struct {
 
 func (x *PutSigningKey) Reset() {
 	*x = PutSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6377,7 +6561,7 @@ func (x *PutSigningKey) String() string {
 func (*PutSigningKey) ProtoMessage() {}
 
 func (x *PutSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6390,7 +6574,7 @@ func (x *PutSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSigningKey.ProtoReflect.Descriptor instead.
 func (*PutSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *PutSigningKey) GetTenant() string {
@@ -6416,7 +6600,7 @@ type ReassignPartitions struct {
 
 func (x *ReassignPartitions) Reset() {
 	*x = ReassignPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6428,7 +6612,7 @@ func (x *ReassignPartitions) String() string {
 func (*ReassignPartitions) ProtoMessage() {}
 
 func (x *ReassignPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6441,7 +6625,7 @@ func (x *ReassignPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReassignPartitions.ProtoReflect.Descriptor instead.
 func (*ReassignPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ReassignPartitions) GetChanges() []*Reassignment {
@@ -6465,7 +6649,7 @@ type RefreshLogin struct {
 
 func (x *RefreshLogin) Reset() {
 	*x = RefreshLogin{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6477,7 +6661,7 @@ func (x *RefreshLogin) String() string {
 func (*RefreshLogin) ProtoMessage() {}
 
 func (x *RefreshLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6490,7 +6674,7 @@ func (x *RefreshLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshLogin.ProtoReflect.Descriptor instead.
 func (*RefreshLogin) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{98}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *RefreshLogin) GetTenant() string {
@@ -6558,7 +6742,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6570,7 +6754,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6583,7 +6767,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *RegisterNode) GetId() string {
@@ -6702,7 +6886,7 @@ type RemoveNode struct {
 
 func (x *RemoveNode) Reset() {
 	*x = RemoveNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6714,7 +6898,7 @@ func (x *RemoveNode) String() string {
 func (*RemoveNode) ProtoMessage() {}
 
 func (x *RemoveNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6727,7 +6911,7 @@ func (x *RemoveNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNode.ProtoReflect.Descriptor instead.
 func (*RemoveNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{100}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *RemoveNode) GetId() string {
@@ -6761,7 +6945,7 @@ type RevokeNode struct {
 
 func (x *RevokeNode) Reset() {
 	*x = RevokeNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6773,7 +6957,7 @@ func (x *RevokeNode) String() string {
 func (*RevokeNode) ProtoMessage() {}
 
 func (x *RevokeNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6786,7 +6970,7 @@ func (x *RevokeNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeNode.ProtoReflect.Descriptor instead.
 func (*RevokeNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *RevokeNode) GetId() string {
@@ -6813,7 +6997,7 @@ type ReportLostReplicas struct {
 
 func (x *ReportLostReplicas) Reset() {
 	*x = ReportLostReplicas{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6825,7 +7009,7 @@ func (x *ReportLostReplicas) String() string {
 func (*ReportLostReplicas) ProtoMessage() {}
 
 func (x *ReportLostReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6838,7 +7022,7 @@ func (x *ReportLostReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLostReplicas.ProtoReflect.Descriptor instead.
 func (*ReportLostReplicas) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{102}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ReportLostReplicas) GetBroker() int32 {
@@ -6865,7 +7049,7 @@ type RetireSigningKey struct {
 
 func (x *RetireSigningKey) Reset() {
 	*x = RetireSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6877,7 +7061,7 @@ func (x *RetireSigningKey) String() string {
 func (*RetireSigningKey) ProtoMessage() {}
 
 func (x *RetireSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6890,7 +7074,7 @@ func (x *RetireSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireSigningKey.ProtoReflect.Descriptor instead.
 func (*RetireSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{103}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *RetireSigningKey) GetTenant() string {
@@ -6916,7 +7100,7 @@ type RevokePrincipal struct {
 
 func (x *RevokePrincipal) Reset() {
 	*x = RevokePrincipal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6928,7 +7112,7 @@ func (x *RevokePrincipal) String() string {
 func (*RevokePrincipal) ProtoMessage() {}
 
 func (x *RevokePrincipal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6941,7 +7125,7 @@ func (x *RevokePrincipal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokePrincipal.ProtoReflect.Descriptor instead.
 func (*RevokePrincipal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *RevokePrincipal) GetRevocation() *Revocation {
@@ -6961,7 +7145,7 @@ type SetClientQuotas struct {
 
 func (x *SetClientQuotas) Reset() {
 	*x = SetClientQuotas{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6973,7 +7157,7 @@ func (x *SetClientQuotas) String() string {
 func (*SetClientQuotas) ProtoMessage() {}
 
 func (x *SetClientQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6986,7 +7170,7 @@ func (x *SetClientQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClientQuotas.ProtoReflect.Descriptor instead.
 func (*SetClientQuotas) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{105}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *SetClientQuotas) GetChanges() []*QuotaChange {
@@ -7016,7 +7200,7 @@ type SetGroupConfig struct {
 
 func (x *SetGroupConfig) Reset() {
 	*x = SetGroupConfig{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7028,7 +7212,7 @@ func (x *SetGroupConfig) String() string {
 func (*SetGroupConfig) ProtoMessage() {}
 
 func (x *SetGroupConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7041,7 +7225,7 @@ func (x *SetGroupConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetGroupConfig.ProtoReflect.Descriptor instead.
 func (*SetGroupConfig) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{106}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SetGroupConfig) GetTenant() string {
@@ -7089,7 +7273,7 @@ type SetNodeSettings struct {
 
 func (x *SetNodeSettings) Reset() {
 	*x = SetNodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7101,7 +7285,7 @@ func (x *SetNodeSettings) String() string {
 func (*SetNodeSettings) ProtoMessage() {}
 
 func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7114,7 +7298,7 @@ func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeSettings.ProtoReflect.Descriptor instead.
 func (*SetNodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SetNodeSettings) GetId() string {
@@ -7146,7 +7330,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7158,7 +7342,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7171,7 +7355,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *SetQuota) GetScope() *Scope {
@@ -7233,7 +7417,7 @@ type SetTopicConfigs struct {
 
 func (x *SetTopicConfigs) Reset() {
 	*x = SetTopicConfigs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7245,7 +7429,7 @@ func (x *SetTopicConfigs) String() string {
 func (*SetTopicConfigs) ProtoMessage() {}
 
 func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7258,7 +7442,7 @@ func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicConfigs.ProtoReflect.Descriptor instead.
 func (*SetTopicConfigs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SetTopicConfigs) GetTopics() []*TopicConfigChange {
@@ -7286,7 +7470,7 @@ type SetTopicDefaults struct {
 
 func (x *SetTopicDefaults) Reset() {
 	*x = SetTopicDefaults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7298,7 +7482,7 @@ func (x *SetTopicDefaults) String() string {
 func (*SetTopicDefaults) ProtoMessage() {}
 
 func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7311,7 +7495,7 @@ func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicDefaults.ProtoReflect.Descriptor instead.
 func (*SetTopicDefaults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *SetTopicDefaults) GetChanges() []*ConfigChange {
@@ -7344,7 +7528,7 @@ type StartRebalance struct {
 
 func (x *StartRebalance) Reset() {
 	*x = StartRebalance{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7356,7 +7540,7 @@ func (x *StartRebalance) String() string {
 func (*StartRebalance) ProtoMessage() {}
 
 func (x *StartRebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7369,7 +7553,7 @@ func (x *StartRebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRebalance.ProtoReflect.Descriptor instead.
 func (*StartRebalance) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *StartRebalance) GetUnpin() bool {
@@ -7390,7 +7574,7 @@ type StopNode struct {
 
 func (x *StopNode) Reset() {
 	*x = StopNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7402,7 +7586,7 @@ func (x *StopNode) String() string {
 func (*StopNode) ProtoMessage() {}
 
 func (x *StopNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7415,7 +7599,7 @@ func (x *StopNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopNode.ProtoReflect.Descriptor instead.
 func (*StopNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *StopNode) GetBroker() int32 {
@@ -7449,7 +7633,7 @@ type ThrottleMoves struct {
 
 func (x *ThrottleMoves) Reset() {
 	*x = ThrottleMoves{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7461,7 +7645,7 @@ func (x *ThrottleMoves) String() string {
 func (*ThrottleMoves) ProtoMessage() {}
 
 func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7474,7 +7658,7 @@ func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleMoves.ProtoReflect.Descriptor instead.
 func (*ThrottleMoves) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ThrottleMoves) GetBytesPerSecond() int64 {
@@ -7502,7 +7686,7 @@ type ThrottleNode struct {
 
 func (x *ThrottleNode) Reset() {
 	*x = ThrottleNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7514,7 +7698,7 @@ func (x *ThrottleNode) String() string {
 func (*ThrottleNode) ProtoMessage() {}
 
 func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7527,7 +7711,7 @@ func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleNode.ProtoReflect.Descriptor instead.
 func (*ThrottleNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ThrottleNode) GetBroker() int32 {
@@ -7565,7 +7749,7 @@ type UpdateCache struct {
 
 func (x *UpdateCache) Reset() {
 	*x = UpdateCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7577,7 +7761,7 @@ func (x *UpdateCache) String() string {
 func (*UpdateCache) ProtoMessage() {}
 
 func (x *UpdateCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7590,7 +7774,7 @@ func (x *UpdateCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateCache.ProtoReflect.Descriptor instead.
 func (*UpdateCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *UpdateCache) GetTenant() string {
@@ -7650,7 +7834,7 @@ type UpdateStream struct {
 
 func (x *UpdateStream) Reset() {
 	*x = UpdateStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7662,7 +7846,7 @@ func (x *UpdateStream) String() string {
 func (*UpdateStream) ProtoMessage() {}
 
 func (x *UpdateStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7675,7 +7859,7 @@ func (x *UpdateStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStream.ProtoReflect.Descriptor instead.
 func (*UpdateStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *UpdateStream) GetStream() *TopicRef {
@@ -7742,7 +7926,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7754,7 +7938,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7767,7 +7951,7 @@ func (x *Credential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Credential.ProtoReflect.Descriptor instead.
 func (*Credential) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Credential) GetId() string {
@@ -7838,7 +8022,7 @@ type PartitionChange struct {
 
 func (x *PartitionChange) Reset() {
 	*x = PartitionChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7850,7 +8034,7 @@ func (x *PartitionChange) String() string {
 func (*PartitionChange) ProtoMessage() {}
 
 func (x *PartitionChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7863,7 +8047,7 @@ func (x *PartitionChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionChange.ProtoReflect.Descriptor instead.
 func (*PartitionChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *PartitionChange) GetTopic() []byte {
@@ -7959,7 +8143,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7971,7 +8155,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7984,7 +8168,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Login) GetTenant() string {
@@ -8054,7 +8238,7 @@ type NewPartitions struct {
 
 func (x *NewPartitions) Reset() {
 	*x = NewPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8066,7 +8250,7 @@ func (x *NewPartitions) String() string {
 func (*NewPartitions) ProtoMessage() {}
 
 func (x *NewPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8079,7 +8263,7 @@ func (x *NewPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewPartitions.ProtoReflect.Descriptor instead.
 func (*NewPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *NewPartitions) GetTopic() *TopicRef {
@@ -8121,7 +8305,7 @@ type NewStream struct {
 
 func (x *NewStream) Reset() {
 	*x = NewStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8133,7 +8317,7 @@ func (x *NewStream) String() string {
 func (*NewStream) ProtoMessage() {}
 
 func (x *NewStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8146,7 +8330,7 @@ func (x *NewStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewStream.ProtoReflect.Descriptor instead.
 func (*NewStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *NewStream) GetTopicRef() *TopicRef {
@@ -8233,7 +8417,7 @@ type NewCache struct {
 
 func (x *NewCache) Reset() {
 	*x = NewCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8245,7 +8429,7 @@ func (x *NewCache) String() string {
 func (*NewCache) ProtoMessage() {}
 
 func (x *NewCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8258,7 +8442,7 @@ func (x *NewCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewCache.ProtoReflect.Descriptor instead.
 func (*NewCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *NewCache) GetTopicRef() *TopicRef {
@@ -8313,7 +8497,7 @@ type NewSigningKey struct {
 
 func (x *NewSigningKey) Reset() {
 	*x = NewSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8325,7 +8509,7 @@ func (x *NewSigningKey) String() string {
 func (*NewSigningKey) ProtoMessage() {}
 
 func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8338,7 +8522,7 @@ func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSigningKey.ProtoReflect.Descriptor instead.
 func (*NewSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *NewSigningKey) GetId() string {
@@ -8375,7 +8559,7 @@ type NewTopic struct {
 
 func (x *NewTopic) Reset() {
 	*x = NewTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8387,7 +8571,7 @@ func (x *NewTopic) String() string {
 func (*NewTopic) ProtoMessage() {}
 
 func (x *NewTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8400,7 +8584,7 @@ func (x *NewTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewTopic.ProtoReflect.Descriptor instead.
 func (*NewTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *NewTopic) GetId() []byte {
@@ -8498,7 +8682,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8510,7 +8694,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8523,7 +8707,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *User) GetTenant() string {
@@ -8559,7 +8743,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8571,7 +8755,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8584,7 +8768,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *Policy) GetTenant() string {
@@ -8626,7 +8810,7 @@ type Grouping struct {
 
 func (x *Grouping) Reset() {
 	*x = Grouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8638,7 +8822,7 @@ func (x *Grouping) String() string {
 func (*Grouping) ProtoMessage() {}
 
 func (x *Grouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8651,7 +8835,7 @@ func (x *Grouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grouping.ProtoReflect.Descriptor instead.
 func (*Grouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *Grouping) GetTenant() string {
@@ -8687,7 +8871,7 @@ type TopicRef struct {
 
 func (x *TopicRef) Reset() {
 	*x = TopicRef{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8699,7 +8883,7 @@ func (x *TopicRef) String() string {
 func (*TopicRef) ProtoMessage() {}
 
 func (x *TopicRef) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8712,7 +8896,7 @@ func (x *TopicRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicRef.ProtoReflect.Descriptor instead.
 func (*TopicRef) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *TopicRef) GetId() []byte {
@@ -8759,7 +8943,7 @@ type Issuer struct {
 
 func (x *Issuer) Reset() {
 	*x = Issuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8771,7 +8955,7 @@ func (x *Issuer) String() string {
 func (*Issuer) ProtoMessage() {}
 
 func (x *Issuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8784,7 +8968,7 @@ func (x *Issuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issuer.ProtoReflect.Descriptor instead.
 func (*Issuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *Issuer) GetUrl() string {
@@ -8857,7 +9041,7 @@ type ShardMove struct {
 
 func (x *ShardMove) Reset() {
 	*x = ShardMove{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8869,7 +9053,7 @@ func (x *ShardMove) String() string {
 func (*ShardMove) ProtoMessage() {}
 
 func (x *ShardMove) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8882,7 +9066,7 @@ func (x *ShardMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMove.ProtoReflect.Descriptor instead.
 func (*ShardMove) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *ShardMove) GetTopic() []byte {
@@ -8937,7 +9121,7 @@ type MoveLimits struct {
 
 func (x *MoveLimits) Reset() {
 	*x = MoveLimits{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8949,7 +9133,7 @@ func (x *MoveLimits) String() string {
 func (*MoveLimits) ProtoMessage() {}
 
 func (x *MoveLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8962,7 +9146,7 @@ func (x *MoveLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveLimits.ProtoReflect.Descriptor instead.
 func (*MoveLimits) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *MoveLimits) GetCluster() int64 {
@@ -8990,7 +9174,7 @@ type Reassignment struct {
 
 func (x *Reassignment) Reset() {
 	*x = Reassignment{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9002,7 +9186,7 @@ func (x *Reassignment) String() string {
 func (*Reassignment) ProtoMessage() {}
 
 func (x *Reassignment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9015,7 +9199,7 @@ func (x *Reassignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reassignment.ProtoReflect.Descriptor instead.
 func (*Reassignment) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *Reassignment) GetTopic() []byte {
@@ -9050,7 +9234,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9062,7 +9246,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9075,7 +9259,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *Revocation) GetTenant() string {
@@ -9109,7 +9293,7 @@ type QuotaChange struct {
 
 func (x *QuotaChange) Reset() {
 	*x = QuotaChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9121,7 +9305,7 @@ func (x *QuotaChange) String() string {
 func (*QuotaChange) ProtoMessage() {}
 
 func (x *QuotaChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9134,7 +9318,7 @@ func (x *QuotaChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaChange.ProtoReflect.Descriptor instead.
 func (*QuotaChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *QuotaChange) GetEntity() *QuotaEntity {
@@ -9162,7 +9346,7 @@ type ConfigChange struct {
 
 func (x *ConfigChange) Reset() {
 	*x = ConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9174,7 +9358,7 @@ func (x *ConfigChange) String() string {
 func (*ConfigChange) ProtoMessage() {}
 
 func (x *ConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9187,7 +9371,7 @@ func (x *ConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigChange.ProtoReflect.Descriptor instead.
 func (*ConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *ConfigChange) GetName() string {
@@ -9222,7 +9406,7 @@ type NodeSettings struct {
 
 func (x *NodeSettings) Reset() {
 	*x = NodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9234,7 +9418,7 @@ func (x *NodeSettings) String() string {
 func (*NodeSettings) ProtoMessage() {}
 
 func (x *NodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9247,7 +9431,7 @@ func (x *NodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSettings.ProtoReflect.Descriptor instead.
 func (*NodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *NodeSettings) GetRetentionMs() int64 {
@@ -9281,7 +9465,7 @@ type Scope struct {
 
 func (x *Scope) Reset() {
 	*x = Scope{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9293,7 +9477,7 @@ func (x *Scope) String() string {
 func (*Scope) ProtoMessage() {}
 
 func (x *Scope) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9306,7 +9490,7 @@ func (x *Scope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scope.ProtoReflect.Descriptor instead.
 func (*Scope) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *Scope) GetTenant() string {
@@ -9334,7 +9518,7 @@ type TopicConfigChange struct {
 
 func (x *TopicConfigChange) Reset() {
 	*x = TopicConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9346,7 +9530,7 @@ func (x *TopicConfigChange) String() string {
 func (*TopicConfigChange) ProtoMessage() {}
 
 func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9359,7 +9543,7 @@ func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicConfigChange.ProtoReflect.Descriptor instead.
 func (*TopicConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *TopicConfigChange) GetTopic() *TopicRef {
@@ -9393,7 +9577,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9405,7 +9589,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9418,7 +9602,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *Retention) GetMs() int64 {
@@ -9449,7 +9633,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9461,7 +9645,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9474,7 +9658,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{140}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *Result) GetVersion() uint64 {
@@ -9530,7 +9714,7 @@ type QuotaEntity struct {
 
 func (x *QuotaEntity) Reset() {
 	*x = QuotaEntity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9542,7 +9726,7 @@ func (x *QuotaEntity) String() string {
 func (*QuotaEntity) ProtoMessage() {}
 
 func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9555,7 +9739,7 @@ func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaEntity.ProtoReflect.Descriptor instead.
 func (*QuotaEntity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{141}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *QuotaEntity) GetTenant() string {
@@ -9589,7 +9773,7 @@ type RateChange struct {
 
 func (x *RateChange) Reset() {
 	*x = RateChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9601,7 +9785,7 @@ func (x *RateChange) String() string {
 func (*RateChange) ProtoMessage() {}
 
 func (x *RateChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9614,7 +9798,7 @@ func (x *RateChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateChange.ProtoReflect.Descriptor instead.
 func (*RateChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{142}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *RateChange) GetRate() uint32 {
@@ -9643,7 +9827,7 @@ type ItemResult struct {
 
 func (x *ItemResult) Reset() {
 	*x = ItemResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9655,7 +9839,7 @@ func (x *ItemResult) String() string {
 func (*ItemResult) ProtoMessage() {}
 
 func (x *ItemResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9668,7 +9852,7 @@ func (x *ItemResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ItemResult.ProtoReflect.Descriptor instead.
 func (*ItemResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{143}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *ItemResult) GetErr() *Error {
@@ -9730,7 +9914,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9742,7 +9926,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9755,7 +9939,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{144}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *Node) GetId() string {
@@ -9929,7 +10113,7 @@ type QuotaName struct {
 
 func (x *QuotaName) Reset() {
 	*x = QuotaName{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9941,7 +10125,7 @@ func (x *QuotaName) String() string {
 func (*QuotaName) ProtoMessage() {}
 
 func (x *QuotaName) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9954,7 +10138,7 @@ func (x *QuotaName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaName.ProtoReflect.Descriptor instead.
 func (*QuotaName) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{145}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *QuotaName) GetKind() uint32 {
@@ -9994,7 +10178,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10006,7 +10190,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10019,7 +10203,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{146}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *Topic) GetId() []byte {
@@ -10144,7 +10328,7 @@ type Cache struct {
 
 func (x *Cache) Reset() {
 	*x = Cache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10156,7 +10340,7 @@ func (x *Cache) String() string {
 func (*Cache) ProtoMessage() {}
 
 func (x *Cache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10169,7 +10353,7 @@ func (x *Cache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cache.ProtoReflect.Descriptor instead.
 func (*Cache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{147}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *Cache) GetId() []byte {
@@ -10249,7 +10433,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10261,7 +10445,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10274,7 +10458,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{148}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *Partition) GetLeader() int32 {
@@ -10338,7 +10522,7 @@ type Transient struct {
 
 func (x *Transient) Reset() {
 	*x = Transient{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10350,7 +10534,7 @@ func (x *Transient) String() string {
 func (*Transient) ProtoMessage() {}
 
 func (x *Transient) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10363,7 +10547,7 @@ func (x *Transient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transient.ProtoReflect.Descriptor instead.
 func (*Transient) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{149}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *Transient) GetTarget() []int32 {
@@ -10454,7 +10638,7 @@ type Replacement struct {
 
 func (x *Replacement) Reset() {
 	*x = Replacement{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10466,7 +10650,7 @@ func (x *Replacement) String() string {
 func (*Replacement) ProtoMessage() {}
 
 func (x *Replacement) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10479,7 +10663,7 @@ func (x *Replacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replacement.ProtoReflect.Descriptor instead.
 func (*Replacement) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{150}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *Replacement) GetBroker() int32 {
@@ -10513,7 +10697,7 @@ type PublishRequest_Body struct {
 
 func (x *PublishRequest_Body) Reset() {
 	*x = PublishRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10525,7 +10709,7 @@ func (x *PublishRequest_Body) String() string {
 func (*PublishRequest_Body) ProtoMessage() {}
 
 func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10538,7 +10722,7 @@ func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishRequest_Body.ProtoReflect.Descriptor instead.
 func (*PublishRequest_Body) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{37, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{36, 0}
 }
 
 func (x *PublishRequest_Body) GetBatches() [][]byte {
@@ -10565,7 +10749,7 @@ type PublishResults_Result struct {
 
 func (x *PublishResults_Result) Reset() {
 	*x = PublishResults_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10577,7 +10761,7 @@ func (x *PublishResults_Result) String() string {
 func (*PublishResults_Result) ProtoMessage() {}
 
 func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10590,7 +10774,7 @@ func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishResults_Result.ProtoReflect.Descriptor instead.
 func (*PublishResults_Result) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{38, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{37, 0}
 }
 
 func (x *PublishResults_Result) GetErr() *Error {
@@ -10622,7 +10806,7 @@ type CacheRequest_Call struct {
 
 func (x *CacheRequest_Call) Reset() {
 	*x = CacheRequest_Call{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10634,7 +10818,7 @@ func (x *CacheRequest_Call) String() string {
 func (*CacheRequest_Call) ProtoMessage() {}
 
 func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10647,7 +10831,7 @@ func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheRequest_Call.ProtoReflect.Descriptor instead.
 func (*CacheRequest_Call) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{39, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{38, 0}
 }
 
 func (x *CacheRequest_Call) GetOp() uint32 {
@@ -10710,7 +10894,7 @@ type CacheRequest_Body struct {
 
 func (x *CacheRequest_Body) Reset() {
 	*x = CacheRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10722,7 +10906,7 @@ func (x *CacheRequest_Body) String() string {
 func (*CacheRequest_Body) ProtoMessage() {}
 
 func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10735,7 +10919,7 @@ func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheRequest_Body.ProtoReflect.Descriptor instead.
 func (*CacheRequest_Body) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{39, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{38, 1}
 }
 
 func (x *CacheRequest_Body) GetNamespace() string {
@@ -10773,7 +10957,7 @@ type CacheOutcomes_Result struct {
 
 func (x *CacheOutcomes_Result) Reset() {
 	*x = CacheOutcomes_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10785,7 +10969,7 @@ func (x *CacheOutcomes_Result) String() string {
 func (*CacheOutcomes_Result) ProtoMessage() {}
 
 func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10798,7 +10982,7 @@ func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheOutcomes_Result.ProtoReflect.Descriptor instead.
 func (*CacheOutcomes_Result) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{40, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{39, 0}
 }
 
 func (x *CacheOutcomes_Result) GetApplied() bool {
@@ -10854,7 +11038,7 @@ type CacheOutcomes_Outcome struct {
 
 func (x *CacheOutcomes_Outcome) Reset() {
 	*x = CacheOutcomes_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10866,7 +11050,7 @@ func (x *CacheOutcomes_Outcome) String() string {
 func (*CacheOutcomes_Outcome) ProtoMessage() {}
 
 func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10879,7 +11063,7 @@ func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheOutcomes_Outcome.ProtoReflect.Descriptor instead.
 func (*CacheOutcomes_Outcome) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{40, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{39, 1}
 }
 
 func (x *CacheOutcomes_Outcome) GetDone() bool {
@@ -10915,7 +11099,7 @@ type ReleasedItems_Item struct {
 
 func (x *ReleasedItems_Item) Reset() {
 	*x = ReleasedItems_Item{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10927,7 +11111,7 @@ func (x *ReleasedItems_Item) String() string {
 func (*ReleasedItems_Item) ProtoMessage() {}
 
 func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10940,7 +11124,7 @@ func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleasedItems_Item.ProtoReflect.Descriptor instead.
 func (*ReleasedItems_Item) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{42, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{41, 0}
 }
 
 func (x *ReleasedItems_Item) GetKind() string {
@@ -10982,7 +11166,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10994,7 +11178,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11007,7 +11191,7 @@ func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlistment_Key.ProtoReflect.Descriptor instead.
 func (*Enlistment_Key) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{43, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{42, 0}
 }
 
 func (x *Enlistment_Key) GetTenant() string {
@@ -11041,7 +11225,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11053,7 +11237,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11066,7 +11250,7 @@ func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlistment_Producer.ProtoReflect.Descriptor instead.
 func (*Enlistment_Producer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{43, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{42, 1}
 }
 
 func (x *Enlistment_Producer) GetId() int64 {
@@ -11098,7 +11282,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11110,7 +11294,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11123,7 +11307,7 @@ func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerRequest_Marker.ProtoReflect.Descriptor instead.
 func (*MarkerRequest_Marker) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{45, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{44, 0}
 }
 
 func (x *MarkerRequest_Marker) GetProducerId() int64 {
@@ -11185,7 +11369,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11197,7 +11381,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11210,7 +11394,7 @@ func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerRequest_Target.ProtoReflect.Descriptor instead.
 func (*MarkerRequest_Target) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{45, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{44, 1}
 }
 
 func (x *MarkerRequest_Target) GetShard() *ShardID {
@@ -11241,7 +11425,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11253,7 +11437,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11266,7 +11450,7 @@ func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveRequest_Transaction.ProtoReflect.Descriptor instead.
 func (*ResolveRequest_Transaction) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{47, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{46, 0}
 }
 
 func (x *ResolveRequest_Transaction) GetShard() *ShardID {
@@ -11321,7 +11505,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11333,7 +11517,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11346,7 +11530,7 @@ func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity_Bucket.ProtoReflect.Descriptor instead.
 func (*NodeActivity_Bucket) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{55, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{57, 0}
 }
 
 func (x *NodeActivity_Bucket) GetSeconds() float64 {
@@ -11375,7 +11559,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11387,7 +11571,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11400,7 +11584,7 @@ func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proposal_Guard.ProtoReflect.Descriptor instead.
 func (*Proposal_Guard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{63, 0}
 }
 
 func (x *Proposal_Guard) GetTenant() string {
@@ -11448,9 +11632,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\bTopicIDs\x12\x16\n" +
 	"\x06values\x18\x01 \x03(\fR\x06values\"!\n" +
 	"\aStrings\x12\x16\n" +
-	"\x06values\x18\x01 \x03(\tR\x06values\"!\n" +
-	"\aOffsets\x12\x16\n" +
-	"\x06values\x18\x01 \x03(\x03R\x06values\"\x1b\n" +
+	"\x06values\x18\x01 \x03(\tR\x06values\"\x1b\n" +
 	"\aBrokers\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\x05R\x03ids\"Q\n" +
 	"\aShardID\x12\x14\n" +
@@ -11723,7 +11905,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x06groups\x18\x01 \x03(\v2\".felix.rpc.QueueGroups.GroupsEntryR\x06groups\x1aO\n" +
 	"\vGroupsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12*\n" +
-	"\x05value\x18\x02 \x01(\v2\x14.felix.rpc.QueueInfoR\x05value:\x028\x01\"\xdc\x01\n" +
+	"\x05value\x18\x02 \x01(\v2\x14.felix.rpc.QueueInfoR\x05value:\x028\x01\"\xf5\x02\n" +
 	"\tQueueInfo\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\x03R\bposition\x12%\n" +
 	"\x0ehigh_watermark\x18\x02 \x01(\x03R\rhighWatermark\x12\x1b\n" +
@@ -11731,7 +11913,27 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x05ready\x18\x04 \x01(\x03R\x05ready\x12!\n" +
 	"\fdead_letters\x18\x05 \x01(\x03R\vdeadLetters\x12\x10\n" +
 	"\x03lag\x18\x06 \x01(\x03R\x03lag\x12$\n" +
-	"\x0eoldest_unix_ms\x18\a \x01(\x03R\foldestUnixMs\"{\n" +
+	"\x0eoldest_unix_ms\x18\a \x01(\x03R\foldestUnixMs\x12\x18\n" +
+	"\awaiting\x18\b \x01(\x03R\awaiting\x12\x18\n" +
+	"\aremoved\x18\t \x01(\x03R\aremoved\x12\x1a\n" +
+	"\buncopied\x18\n" +
+	" \x01(\x03R\buncopied\x12+\n" +
+	"\x11retention_percent\x18\v \x01(\x03R\x10retentionPercent\x12\x1a\n" +
+	"\bwarnings\x18\f \x03(\tR\bwarnings\"\x89\x01\n" +
+	"\n" +
+	"DeadLetter\x12\x16\n" +
+	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x17\n" +
+	"\aunix_ms\x18\x02 \x01(\x03R\x06unixMs\x12\x1a\n" +
+	"\battempts\x18\x03 \x01(\rR\battempts\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\rR\x06reason\x12\x16\n" +
+	"\x06copied\x18\x05 \x01(\bR\x06copied\"?\n" +
+	"\x0eDeadLetterList\x12-\n" +
+	"\x06values\x18\x01 \x03(\v2\x15.felix.rpc.DeadLetterR\x06values\"\x94\x01\n" +
+	"\x0eDeadLetterCopy\x12*\n" +
+	"\x06source\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x06source\x12\x14\n" +
+	"\x05group\x18\x02 \x01(\tR\x05group\x12*\n" +
+	"\x06target\x18\x03 \x01(\v2\x12.felix.rpc.ShardIDR\x06target\x12\x14\n" +
+	"\x05batch\x18\x04 \x01(\fR\x05batch\"{\n" +
 	"\x0fDeadLetterQuery\x12(\n" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x12\n" +
@@ -12388,13 +12590,14 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\fTransactions\x124\n" +
 	"\x06Enlist\x12\x15.felix.rpc.Enlistment\x1a\x13.felix.rpc.Enlisted\x12B\n" +
 	"\fWriteMarkers\x12\x18.felix.rpc.MarkerRequest\x1a\x18.felix.rpc.MarkerResults\x126\n" +
-	"\aResolve\x12\x19.felix.rpc.ResolveRequest\x1a\x10.felix.rpc.Bytes2\x95\x02\n" +
+	"\aResolve\x12\x19.felix.rpc.ResolveRequest\x1a\x10.felix.rpc.Bytes2\xd4\x02\n" +
 	"\x06Queues\x124\n" +
-	"\x06Groups\x12\x12.felix.rpc.ShardID\x1a\x16.felix.rpc.QueueGroups\x12=\n" +
-	"\vDeadLetters\x12\x1a.felix.rpc.DeadLetterQuery\x1a\x12.felix.rpc.Offsets\x125\n" +
+	"\x06Groups\x12\x12.felix.rpc.ShardID\x1a\x16.felix.rpc.QueueGroups\x12D\n" +
+	"\vDeadLetters\x12\x1a.felix.rpc.DeadLetterQuery\x1a\x19.felix.rpc.DeadLetterList\x125\n" +
 	"\bDescribe\x12\x13.felix.rpc.QueueRef\x1a\x14.felix.rpc.QueueInfo\x12.\n" +
 	"\x04Seek\x12\x14.felix.rpc.QueueSeek\x1a\x10.felix.rpc.Int64\x12/\n" +
-	"\x06Delete\x12\x13.felix.rpc.QueueRef\x1a\x10.felix.rpc.Empty2h\n" +
+	"\x06Delete\x12\x13.felix.rpc.QueueRef\x1a\x10.felix.rpc.Empty\x126\n" +
+	"\aPublish\x12\x19.felix.rpc.DeadLetterCopy\x1a\x10.felix.rpc.Empty2h\n" +
 	"\x06Backup\x12/\n" +
 	"\x04Read\x12\x15.felix.rpc.BackupRead\x1a\x10.felix.rpc.Bytes\x12-\n" +
 	"\x03Cut\x12\x14.felix.rpc.BackupCut\x1a\x10.felix.rpc.Int642s\n" +
@@ -12424,7 +12627,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 173)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 175)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -12433,419 +12636,426 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Bytes)(nil),                      // 4: felix.rpc.Bytes
 	(*TopicIDs)(nil),                   // 5: felix.rpc.TopicIDs
 	(*Strings)(nil),                    // 6: felix.rpc.Strings
-	(*Offsets)(nil),                    // 7: felix.rpc.Offsets
-	(*Brokers)(nil),                    // 8: felix.rpc.Brokers
-	(*ShardID)(nil),                    // 9: felix.rpc.ShardID
-	(*Error)(nil),                      // 10: felix.rpc.Error
-	(*ErrorDetail)(nil),                // 11: felix.rpc.ErrorDetail
-	(*NotLeaderError)(nil),             // 12: felix.rpc.NotLeaderError
-	(*RangeError)(nil),                 // 13: felix.rpc.RangeError
-	(*OverloadError)(nil),              // 14: felix.rpc.OverloadError
-	(*SequenceError)(nil),              // 15: felix.rpc.SequenceError
-	(*OffsetMismatchError)(nil),        // 16: felix.rpc.OffsetMismatchError
-	(*ConflictError)(nil),              // 17: felix.rpc.ConflictError
-	(*HeartbeatRequest)(nil),           // 18: felix.rpc.HeartbeatRequest
-	(*RaftStatus)(nil),                 // 19: felix.rpc.RaftStatus
-	(*JoinRequest)(nil),                // 20: felix.rpc.JoinRequest
-	(*JoinResponse)(nil),               // 21: felix.rpc.JoinResponse
-	(*RelayRequest)(nil),               // 22: felix.rpc.RelayRequest
-	(*RelayResponse)(nil),              // 23: felix.rpc.RelayResponse
-	(*SchemaRequest)(nil),              // 24: felix.rpc.SchemaRequest
-	(*AccountQuery)(nil),               // 25: felix.rpc.AccountQuery
-	(*AccountList)(nil),                // 26: felix.rpc.AccountList
-	(*Account)(nil),                    // 27: felix.rpc.Account
-	(*NodeReport)(nil),                 // 28: felix.rpc.NodeReport
-	(*ReplicaReport)(nil),              // 29: felix.rpc.ReplicaReport
-	(*UsageTotal)(nil),                 // 30: felix.rpc.UsageTotal
-	(*UsageReport)(nil),                // 31: felix.rpc.UsageReport
-	(*TenantUsage)(nil),                // 32: felix.rpc.TenantUsage
-	(*Usage)(nil),                      // 33: felix.rpc.Usage
-	(*WatermarkList)(nil),              // 34: felix.rpc.WatermarkList
-	(*Watermark)(nil),                  // 35: felix.rpc.Watermark
-	(*Route)(nil),                      // 36: felix.rpc.Route
-	(*PublishRequest)(nil),             // 37: felix.rpc.PublishRequest
-	(*PublishResults)(nil),             // 38: felix.rpc.PublishResults
-	(*CacheRequest)(nil),               // 39: felix.rpc.CacheRequest
-	(*CacheOutcomes)(nil),              // 40: felix.rpc.CacheOutcomes
-	(*ReleaseRequest)(nil),             // 41: felix.rpc.ReleaseRequest
-	(*ReleasedItems)(nil),              // 42: felix.rpc.ReleasedItems
-	(*Enlistment)(nil),                 // 43: felix.rpc.Enlistment
-	(*Enlisted)(nil),                   // 44: felix.rpc.Enlisted
-	(*MarkerRequest)(nil),              // 45: felix.rpc.MarkerRequest
-	(*MarkerResults)(nil),              // 46: felix.rpc.MarkerResults
-	(*ResolveRequest)(nil),             // 47: felix.rpc.ResolveRequest
-	(*QueueRef)(nil),                   // 48: felix.rpc.QueueRef
-	(*QueueSeek)(nil),                  // 49: felix.rpc.QueueSeek
-	(*QueueGroups)(nil),                // 50: felix.rpc.QueueGroups
-	(*QueueInfo)(nil),                  // 51: felix.rpc.QueueInfo
-	(*DeadLetterQuery)(nil),            // 52: felix.rpc.DeadLetterQuery
-	(*BackupRead)(nil),                 // 53: felix.rpc.BackupRead
-	(*BackupCut)(nil),                  // 54: felix.rpc.BackupCut
-	(*NodeActivity)(nil),               // 55: felix.rpc.NodeActivity
-	(*FeedRequest)(nil),                // 56: felix.rpc.FeedRequest
-	(*FeedResponse)(nil),               // 57: felix.rpc.FeedResponse
-	(*MemberList)(nil),                 // 58: felix.rpc.MemberList
-	(*Member)(nil),                     // 59: felix.rpc.Member
-	(*Leadership)(nil),                 // 60: felix.rpc.Leadership
-	(*Proposal)(nil),                   // 61: felix.rpc.Proposal
-	(*ClientCredential)(nil),           // 62: felix.rpc.ClientCredential
-	(*Command)(nil),                    // 63: felix.rpc.Command
-	(*AbandonShard)(nil),               // 64: felix.rpc.AbandonShard
-	(*ActivateSigningKey)(nil),         // 65: felix.rpc.ActivateSigningKey
-	(*AllocateProducerIDs)(nil),        // 66: felix.rpc.AllocateProducerIDs
-	(*AlterCredentials)(nil),           // 67: felix.rpc.AlterCredentials
-	(*AlterPartitions)(nil),            // 68: felix.rpc.AlterPartitions
-	(*ChangeACLs)(nil),                 // 69: felix.rpc.ChangeACLs
-	(*CreateLogin)(nil),                // 70: felix.rpc.CreateLogin
-	(*CreateNamespace)(nil),            // 71: felix.rpc.CreateNamespace
-	(*CreatePartitions)(nil),           // 72: felix.rpc.CreatePartitions
-	(*CreateResources)(nil),            // 73: felix.rpc.CreateResources
-	(*CreateStreams)(nil),              // 74: felix.rpc.CreateStreams
-	(*CreateTenant)(nil),               // 75: felix.rpc.CreateTenant
-	(*CreateTopics)(nil),               // 76: felix.rpc.CreateTopics
-	(*CreateUser)(nil),                 // 77: felix.rpc.CreateUser
-	(*DeleteCache)(nil),                // 78: felix.rpc.DeleteCache
-	(*DeleteGrouping)(nil),             // 79: felix.rpc.DeleteGrouping
-	(*DeleteIssuer)(nil),               // 80: felix.rpc.DeleteIssuer
-	(*DeleteNamespace)(nil),            // 81: felix.rpc.DeleteNamespace
-	(*DeletePolicy)(nil),               // 82: felix.rpc.DeletePolicy
-	(*DeleteTenant)(nil),               // 83: felix.rpc.DeleteTenant
-	(*DeleteTopics)(nil),               // 84: felix.rpc.DeleteTopics
-	(*DeleteUser)(nil),                 // 85: felix.rpc.DeleteUser
-	(*DrainNode)(nil),                  // 86: felix.rpc.DrainNode
-	(*FinalizeFeature)(nil),            // 87: felix.rpc.FinalizeFeature
-	(*FinalizeMetadataVersion)(nil),    // 88: felix.rpc.FinalizeMetadataVersion
-	(*InitializeTenant)(nil),           // 89: felix.rpc.InitializeTenant
-	(*MoveShards)(nil),                 // 90: felix.rpc.MoveShards
-	(*PausePlacement)(nil),             // 91: felix.rpc.PausePlacement
-	(*PlaceCache)(nil),                 // 92: felix.rpc.PlaceCache
-	(*PutGrouping)(nil),                // 93: felix.rpc.PutGrouping
-	(*PutIssuer)(nil),                  // 94: felix.rpc.PutIssuer
-	(*PutPolicy)(nil),                  // 95: felix.rpc.PutPolicy
-	(*PutSigningKey)(nil),              // 96: felix.rpc.PutSigningKey
-	(*ReassignPartitions)(nil),         // 97: felix.rpc.ReassignPartitions
-	(*RefreshLogin)(nil),               // 98: felix.rpc.RefreshLogin
-	(*RegisterNode)(nil),               // 99: felix.rpc.RegisterNode
-	(*RemoveNode)(nil),                 // 100: felix.rpc.RemoveNode
-	(*RevokeNode)(nil),                 // 101: felix.rpc.RevokeNode
-	(*ReportLostReplicas)(nil),         // 102: felix.rpc.ReportLostReplicas
-	(*RetireSigningKey)(nil),           // 103: felix.rpc.RetireSigningKey
-	(*RevokePrincipal)(nil),            // 104: felix.rpc.RevokePrincipal
-	(*SetClientQuotas)(nil),            // 105: felix.rpc.SetClientQuotas
-	(*SetGroupConfig)(nil),             // 106: felix.rpc.SetGroupConfig
-	(*SetNodeSettings)(nil),            // 107: felix.rpc.SetNodeSettings
-	(*SetQuota)(nil),                   // 108: felix.rpc.SetQuota
-	(*SetTopicConfigs)(nil),            // 109: felix.rpc.SetTopicConfigs
-	(*SetTopicDefaults)(nil),           // 110: felix.rpc.SetTopicDefaults
-	(*StartRebalance)(nil),             // 111: felix.rpc.StartRebalance
-	(*StopNode)(nil),                   // 112: felix.rpc.StopNode
-	(*ThrottleMoves)(nil),              // 113: felix.rpc.ThrottleMoves
-	(*ThrottleNode)(nil),               // 114: felix.rpc.ThrottleNode
-	(*UpdateCache)(nil),                // 115: felix.rpc.UpdateCache
-	(*UpdateStream)(nil),               // 116: felix.rpc.UpdateStream
-	(*Credential)(nil),                 // 117: felix.rpc.Credential
-	(*PartitionChange)(nil),            // 118: felix.rpc.PartitionChange
-	(*Login)(nil),                      // 119: felix.rpc.Login
-	(*NewPartitions)(nil),              // 120: felix.rpc.NewPartitions
-	(*NewStream)(nil),                  // 121: felix.rpc.NewStream
-	(*NewCache)(nil),                   // 122: felix.rpc.NewCache
-	(*NewSigningKey)(nil),              // 123: felix.rpc.NewSigningKey
-	(*NewTopic)(nil),                   // 124: felix.rpc.NewTopic
-	(*User)(nil),                       // 125: felix.rpc.User
-	(*Policy)(nil),                     // 126: felix.rpc.Policy
-	(*Grouping)(nil),                   // 127: felix.rpc.Grouping
-	(*TopicRef)(nil),                   // 128: felix.rpc.TopicRef
-	(*Issuer)(nil),                     // 129: felix.rpc.Issuer
-	(*ShardMove)(nil),                  // 130: felix.rpc.ShardMove
-	(*MoveLimits)(nil),                 // 131: felix.rpc.MoveLimits
-	(*Reassignment)(nil),               // 132: felix.rpc.Reassignment
-	(*Revocation)(nil),                 // 133: felix.rpc.Revocation
-	(*QuotaChange)(nil),                // 134: felix.rpc.QuotaChange
-	(*ConfigChange)(nil),               // 135: felix.rpc.ConfigChange
-	(*NodeSettings)(nil),               // 136: felix.rpc.NodeSettings
-	(*Scope)(nil),                      // 137: felix.rpc.Scope
-	(*TopicConfigChange)(nil),          // 138: felix.rpc.TopicConfigChange
-	(*Retention)(nil),                  // 139: felix.rpc.Retention
-	(*Result)(nil),                     // 140: felix.rpc.Result
-	(*QuotaEntity)(nil),                // 141: felix.rpc.QuotaEntity
-	(*RateChange)(nil),                 // 142: felix.rpc.RateChange
-	(*ItemResult)(nil),                 // 143: felix.rpc.ItemResult
-	(*Node)(nil),                       // 144: felix.rpc.Node
-	(*QuotaName)(nil),                  // 145: felix.rpc.QuotaName
-	(*Topic)(nil),                      // 146: felix.rpc.Topic
-	(*Cache)(nil),                      // 147: felix.rpc.Cache
-	(*Partition)(nil),                  // 148: felix.rpc.Partition
-	(*Transient)(nil),                  // 149: felix.rpc.Transient
-	(*Replacement)(nil),                // 150: felix.rpc.Replacement
-	nil,                                // 151: felix.rpc.RelayRequest.HeaderEntry
-	nil,                                // 152: felix.rpc.UsageTotal.UsageEntry
-	nil,                                // 153: felix.rpc.UsageTotal.OwnEntry
-	nil,                                // 154: felix.rpc.UsageReport.TenantsEntry
-	nil,                                // 155: felix.rpc.TenantUsage.NamespacesEntry
-	(*PublishRequest_Body)(nil),        // 156: felix.rpc.PublishRequest.Body
-	(*PublishResults_Result)(nil),      // 157: felix.rpc.PublishResults.Result
-	(*CacheRequest_Call)(nil),          // 158: felix.rpc.CacheRequest.Call
-	(*CacheRequest_Body)(nil),          // 159: felix.rpc.CacheRequest.Body
-	(*CacheOutcomes_Result)(nil),       // 160: felix.rpc.CacheOutcomes.Result
-	(*CacheOutcomes_Outcome)(nil),      // 161: felix.rpc.CacheOutcomes.Outcome
-	(*ReleasedItems_Item)(nil),         // 162: felix.rpc.ReleasedItems.Item
-	(*Enlistment_Key)(nil),             // 163: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 164: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 165: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 166: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 167: felix.rpc.ResolveRequest.Transaction
-	nil,                                // 168: felix.rpc.QueueGroups.GroupsEntry
-	(*NodeActivity_Bucket)(nil),        // 169: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 170: felix.rpc.Proposal.Guard
-	nil,                                // 171: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 172: felix.rpc.Topic.OverridesEntry
+	(*Brokers)(nil),                    // 7: felix.rpc.Brokers
+	(*ShardID)(nil),                    // 8: felix.rpc.ShardID
+	(*Error)(nil),                      // 9: felix.rpc.Error
+	(*ErrorDetail)(nil),                // 10: felix.rpc.ErrorDetail
+	(*NotLeaderError)(nil),             // 11: felix.rpc.NotLeaderError
+	(*RangeError)(nil),                 // 12: felix.rpc.RangeError
+	(*OverloadError)(nil),              // 13: felix.rpc.OverloadError
+	(*SequenceError)(nil),              // 14: felix.rpc.SequenceError
+	(*OffsetMismatchError)(nil),        // 15: felix.rpc.OffsetMismatchError
+	(*ConflictError)(nil),              // 16: felix.rpc.ConflictError
+	(*HeartbeatRequest)(nil),           // 17: felix.rpc.HeartbeatRequest
+	(*RaftStatus)(nil),                 // 18: felix.rpc.RaftStatus
+	(*JoinRequest)(nil),                // 19: felix.rpc.JoinRequest
+	(*JoinResponse)(nil),               // 20: felix.rpc.JoinResponse
+	(*RelayRequest)(nil),               // 21: felix.rpc.RelayRequest
+	(*RelayResponse)(nil),              // 22: felix.rpc.RelayResponse
+	(*SchemaRequest)(nil),              // 23: felix.rpc.SchemaRequest
+	(*AccountQuery)(nil),               // 24: felix.rpc.AccountQuery
+	(*AccountList)(nil),                // 25: felix.rpc.AccountList
+	(*Account)(nil),                    // 26: felix.rpc.Account
+	(*NodeReport)(nil),                 // 27: felix.rpc.NodeReport
+	(*ReplicaReport)(nil),              // 28: felix.rpc.ReplicaReport
+	(*UsageTotal)(nil),                 // 29: felix.rpc.UsageTotal
+	(*UsageReport)(nil),                // 30: felix.rpc.UsageReport
+	(*TenantUsage)(nil),                // 31: felix.rpc.TenantUsage
+	(*Usage)(nil),                      // 32: felix.rpc.Usage
+	(*WatermarkList)(nil),              // 33: felix.rpc.WatermarkList
+	(*Watermark)(nil),                  // 34: felix.rpc.Watermark
+	(*Route)(nil),                      // 35: felix.rpc.Route
+	(*PublishRequest)(nil),             // 36: felix.rpc.PublishRequest
+	(*PublishResults)(nil),             // 37: felix.rpc.PublishResults
+	(*CacheRequest)(nil),               // 38: felix.rpc.CacheRequest
+	(*CacheOutcomes)(nil),              // 39: felix.rpc.CacheOutcomes
+	(*ReleaseRequest)(nil),             // 40: felix.rpc.ReleaseRequest
+	(*ReleasedItems)(nil),              // 41: felix.rpc.ReleasedItems
+	(*Enlistment)(nil),                 // 42: felix.rpc.Enlistment
+	(*Enlisted)(nil),                   // 43: felix.rpc.Enlisted
+	(*MarkerRequest)(nil),              // 44: felix.rpc.MarkerRequest
+	(*MarkerResults)(nil),              // 45: felix.rpc.MarkerResults
+	(*ResolveRequest)(nil),             // 46: felix.rpc.ResolveRequest
+	(*QueueRef)(nil),                   // 47: felix.rpc.QueueRef
+	(*QueueSeek)(nil),                  // 48: felix.rpc.QueueSeek
+	(*QueueGroups)(nil),                // 49: felix.rpc.QueueGroups
+	(*QueueInfo)(nil),                  // 50: felix.rpc.QueueInfo
+	(*DeadLetter)(nil),                 // 51: felix.rpc.DeadLetter
+	(*DeadLetterList)(nil),             // 52: felix.rpc.DeadLetterList
+	(*DeadLetterCopy)(nil),             // 53: felix.rpc.DeadLetterCopy
+	(*DeadLetterQuery)(nil),            // 54: felix.rpc.DeadLetterQuery
+	(*BackupRead)(nil),                 // 55: felix.rpc.BackupRead
+	(*BackupCut)(nil),                  // 56: felix.rpc.BackupCut
+	(*NodeActivity)(nil),               // 57: felix.rpc.NodeActivity
+	(*FeedRequest)(nil),                // 58: felix.rpc.FeedRequest
+	(*FeedResponse)(nil),               // 59: felix.rpc.FeedResponse
+	(*MemberList)(nil),                 // 60: felix.rpc.MemberList
+	(*Member)(nil),                     // 61: felix.rpc.Member
+	(*Leadership)(nil),                 // 62: felix.rpc.Leadership
+	(*Proposal)(nil),                   // 63: felix.rpc.Proposal
+	(*ClientCredential)(nil),           // 64: felix.rpc.ClientCredential
+	(*Command)(nil),                    // 65: felix.rpc.Command
+	(*AbandonShard)(nil),               // 66: felix.rpc.AbandonShard
+	(*ActivateSigningKey)(nil),         // 67: felix.rpc.ActivateSigningKey
+	(*AllocateProducerIDs)(nil),        // 68: felix.rpc.AllocateProducerIDs
+	(*AlterCredentials)(nil),           // 69: felix.rpc.AlterCredentials
+	(*AlterPartitions)(nil),            // 70: felix.rpc.AlterPartitions
+	(*ChangeACLs)(nil),                 // 71: felix.rpc.ChangeACLs
+	(*CreateLogin)(nil),                // 72: felix.rpc.CreateLogin
+	(*CreateNamespace)(nil),            // 73: felix.rpc.CreateNamespace
+	(*CreatePartitions)(nil),           // 74: felix.rpc.CreatePartitions
+	(*CreateResources)(nil),            // 75: felix.rpc.CreateResources
+	(*CreateStreams)(nil),              // 76: felix.rpc.CreateStreams
+	(*CreateTenant)(nil),               // 77: felix.rpc.CreateTenant
+	(*CreateTopics)(nil),               // 78: felix.rpc.CreateTopics
+	(*CreateUser)(nil),                 // 79: felix.rpc.CreateUser
+	(*DeleteCache)(nil),                // 80: felix.rpc.DeleteCache
+	(*DeleteGrouping)(nil),             // 81: felix.rpc.DeleteGrouping
+	(*DeleteIssuer)(nil),               // 82: felix.rpc.DeleteIssuer
+	(*DeleteNamespace)(nil),            // 83: felix.rpc.DeleteNamespace
+	(*DeletePolicy)(nil),               // 84: felix.rpc.DeletePolicy
+	(*DeleteTenant)(nil),               // 85: felix.rpc.DeleteTenant
+	(*DeleteTopics)(nil),               // 86: felix.rpc.DeleteTopics
+	(*DeleteUser)(nil),                 // 87: felix.rpc.DeleteUser
+	(*DrainNode)(nil),                  // 88: felix.rpc.DrainNode
+	(*FinalizeFeature)(nil),            // 89: felix.rpc.FinalizeFeature
+	(*FinalizeMetadataVersion)(nil),    // 90: felix.rpc.FinalizeMetadataVersion
+	(*InitializeTenant)(nil),           // 91: felix.rpc.InitializeTenant
+	(*MoveShards)(nil),                 // 92: felix.rpc.MoveShards
+	(*PausePlacement)(nil),             // 93: felix.rpc.PausePlacement
+	(*PlaceCache)(nil),                 // 94: felix.rpc.PlaceCache
+	(*PutGrouping)(nil),                // 95: felix.rpc.PutGrouping
+	(*PutIssuer)(nil),                  // 96: felix.rpc.PutIssuer
+	(*PutPolicy)(nil),                  // 97: felix.rpc.PutPolicy
+	(*PutSigningKey)(nil),              // 98: felix.rpc.PutSigningKey
+	(*ReassignPartitions)(nil),         // 99: felix.rpc.ReassignPartitions
+	(*RefreshLogin)(nil),               // 100: felix.rpc.RefreshLogin
+	(*RegisterNode)(nil),               // 101: felix.rpc.RegisterNode
+	(*RemoveNode)(nil),                 // 102: felix.rpc.RemoveNode
+	(*RevokeNode)(nil),                 // 103: felix.rpc.RevokeNode
+	(*ReportLostReplicas)(nil),         // 104: felix.rpc.ReportLostReplicas
+	(*RetireSigningKey)(nil),           // 105: felix.rpc.RetireSigningKey
+	(*RevokePrincipal)(nil),            // 106: felix.rpc.RevokePrincipal
+	(*SetClientQuotas)(nil),            // 107: felix.rpc.SetClientQuotas
+	(*SetGroupConfig)(nil),             // 108: felix.rpc.SetGroupConfig
+	(*SetNodeSettings)(nil),            // 109: felix.rpc.SetNodeSettings
+	(*SetQuota)(nil),                   // 110: felix.rpc.SetQuota
+	(*SetTopicConfigs)(nil),            // 111: felix.rpc.SetTopicConfigs
+	(*SetTopicDefaults)(nil),           // 112: felix.rpc.SetTopicDefaults
+	(*StartRebalance)(nil),             // 113: felix.rpc.StartRebalance
+	(*StopNode)(nil),                   // 114: felix.rpc.StopNode
+	(*ThrottleMoves)(nil),              // 115: felix.rpc.ThrottleMoves
+	(*ThrottleNode)(nil),               // 116: felix.rpc.ThrottleNode
+	(*UpdateCache)(nil),                // 117: felix.rpc.UpdateCache
+	(*UpdateStream)(nil),               // 118: felix.rpc.UpdateStream
+	(*Credential)(nil),                 // 119: felix.rpc.Credential
+	(*PartitionChange)(nil),            // 120: felix.rpc.PartitionChange
+	(*Login)(nil),                      // 121: felix.rpc.Login
+	(*NewPartitions)(nil),              // 122: felix.rpc.NewPartitions
+	(*NewStream)(nil),                  // 123: felix.rpc.NewStream
+	(*NewCache)(nil),                   // 124: felix.rpc.NewCache
+	(*NewSigningKey)(nil),              // 125: felix.rpc.NewSigningKey
+	(*NewTopic)(nil),                   // 126: felix.rpc.NewTopic
+	(*User)(nil),                       // 127: felix.rpc.User
+	(*Policy)(nil),                     // 128: felix.rpc.Policy
+	(*Grouping)(nil),                   // 129: felix.rpc.Grouping
+	(*TopicRef)(nil),                   // 130: felix.rpc.TopicRef
+	(*Issuer)(nil),                     // 131: felix.rpc.Issuer
+	(*ShardMove)(nil),                  // 132: felix.rpc.ShardMove
+	(*MoveLimits)(nil),                 // 133: felix.rpc.MoveLimits
+	(*Reassignment)(nil),               // 134: felix.rpc.Reassignment
+	(*Revocation)(nil),                 // 135: felix.rpc.Revocation
+	(*QuotaChange)(nil),                // 136: felix.rpc.QuotaChange
+	(*ConfigChange)(nil),               // 137: felix.rpc.ConfigChange
+	(*NodeSettings)(nil),               // 138: felix.rpc.NodeSettings
+	(*Scope)(nil),                      // 139: felix.rpc.Scope
+	(*TopicConfigChange)(nil),          // 140: felix.rpc.TopicConfigChange
+	(*Retention)(nil),                  // 141: felix.rpc.Retention
+	(*Result)(nil),                     // 142: felix.rpc.Result
+	(*QuotaEntity)(nil),                // 143: felix.rpc.QuotaEntity
+	(*RateChange)(nil),                 // 144: felix.rpc.RateChange
+	(*ItemResult)(nil),                 // 145: felix.rpc.ItemResult
+	(*Node)(nil),                       // 146: felix.rpc.Node
+	(*QuotaName)(nil),                  // 147: felix.rpc.QuotaName
+	(*Topic)(nil),                      // 148: felix.rpc.Topic
+	(*Cache)(nil),                      // 149: felix.rpc.Cache
+	(*Partition)(nil),                  // 150: felix.rpc.Partition
+	(*Transient)(nil),                  // 151: felix.rpc.Transient
+	(*Replacement)(nil),                // 152: felix.rpc.Replacement
+	nil,                                // 153: felix.rpc.RelayRequest.HeaderEntry
+	nil,                                // 154: felix.rpc.UsageTotal.UsageEntry
+	nil,                                // 155: felix.rpc.UsageTotal.OwnEntry
+	nil,                                // 156: felix.rpc.UsageReport.TenantsEntry
+	nil,                                // 157: felix.rpc.TenantUsage.NamespacesEntry
+	(*PublishRequest_Body)(nil),        // 158: felix.rpc.PublishRequest.Body
+	(*PublishResults_Result)(nil),      // 159: felix.rpc.PublishResults.Result
+	(*CacheRequest_Call)(nil),          // 160: felix.rpc.CacheRequest.Call
+	(*CacheRequest_Body)(nil),          // 161: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 162: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 163: felix.rpc.CacheOutcomes.Outcome
+	(*ReleasedItems_Item)(nil),         // 164: felix.rpc.ReleasedItems.Item
+	(*Enlistment_Key)(nil),             // 165: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 166: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 167: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 168: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 169: felix.rpc.ResolveRequest.Transaction
+	nil,                                // 170: felix.rpc.QueueGroups.GroupsEntry
+	(*NodeActivity_Bucket)(nil),        // 171: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 172: felix.rpc.Proposal.Guard
+	nil,                                // 173: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 174: felix.rpc.Topic.OverridesEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
-	11,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
-	151, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
-	62,  // 2: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
-	27,  // 3: felix.rpc.AccountList.accounts:type_name -> felix.rpc.Account
-	29,  // 4: felix.rpc.NodeReport.faults:type_name -> felix.rpc.ReplicaReport
-	29,  // 5: felix.rpc.NodeReport.replicas:type_name -> felix.rpc.ReplicaReport
-	9,   // 6: felix.rpc.NodeReport.stalled_moves:type_name -> felix.rpc.ShardID
-	9,   // 7: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
-	152, // 8: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
-	153, // 9: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
-	154, // 10: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
-	155, // 11: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
-	35,  // 12: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
-	36,  // 13: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
-	156, // 14: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
-	157, // 15: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
-	36,  // 16: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
-	159, // 17: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
-	161, // 18: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
-	9,   // 19: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
-	162, // 20: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
-	163, // 21: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	164, // 22: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
-	9,   // 23: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
-	9,   // 24: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	165, // 25: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	166, // 26: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
-	10,  // 27: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	167, // 28: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
-	9,   // 29: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
-	9,   // 30: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
-	168, // 31: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
-	9,   // 32: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
-	9,   // 33: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
-	9,   // 34: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	169, // 35: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
-	59,  // 36: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
-	59,  // 37: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
-	63,  // 38: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	170, // 39: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
-	62,  // 40: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
-	64,  // 41: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
-	65,  // 42: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
-	66,  // 43: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
-	67,  // 44: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
-	68,  // 45: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
-	70,  // 46: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
-	71,  // 47: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
-	72,  // 48: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
-	73,  // 49: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
-	74,  // 50: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
-	75,  // 51: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
-	76,  // 52: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
-	77,  // 53: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
-	78,  // 54: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
-	79,  // 55: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
-	80,  // 56: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
-	81,  // 57: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
-	82,  // 58: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
-	83,  // 59: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
-	84,  // 60: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
-	85,  // 61: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
-	86,  // 62: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
-	87,  // 63: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
-	88,  // 64: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
-	89,  // 65: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
-	90,  // 66: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
-	91,  // 67: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
-	92,  // 68: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
-	93,  // 69: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
-	94,  // 70: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
-	95,  // 71: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
-	96,  // 72: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
-	97,  // 73: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
-	98,  // 74: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
-	99,  // 75: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
-	100, // 76: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
-	102, // 77: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
-	103, // 78: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
-	101, // 79: felix.rpc.Command.revoke_node:type_name -> felix.rpc.RevokeNode
-	104, // 80: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
-	105, // 81: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
-	106, // 82: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
-	107, // 83: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
-	108, // 84: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
-	109, // 85: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
-	110, // 86: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
-	111, // 87: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
-	112, // 88: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
-	113, // 89: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
-	114, // 90: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
-	115, // 91: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
-	116, // 92: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
-	69,  // 93: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
-	117, // 94: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
-	117, // 95: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
-	118, // 96: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
-	126, // 97: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
-	126, // 98: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
-	119, // 99: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
-	120, // 100: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
-	121, // 101: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
-	122, // 102: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
-	121, // 103: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
-	123, // 104: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
-	124, // 105: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
-	125, // 106: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
-	126, // 107: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
-	127, // 108: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
-	126, // 109: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
-	128, // 110: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
-	123, // 111: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
-	126, // 112: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
-	127, // 113: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
-	129, // 114: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
-	130, // 115: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
-	131, // 116: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
-	127, // 117: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
-	129, // 118: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
-	126, // 119: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
-	123, // 120: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
-	132, // 121: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
-	9,   // 122: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
-	133, // 123: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
-	134, // 124: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
-	135, // 125: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
-	136, // 126: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
-	137, // 127: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
-	138, // 128: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
-	135, // 129: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
-	128, // 130: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
-	128, // 131: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
-	8,   // 132: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
-	128, // 133: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
-	139, // 134: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
-	128, // 135: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
-	8,   // 136: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	171, // 137: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
-	117, // 138: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
-	8,   // 139: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
-	141, // 140: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
-	142, // 141: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
-	128, // 142: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
-	135, // 143: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
-	143, // 144: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
-	144, // 145: felix.rpc.Result.node:type_name -> felix.rpc.Node
-	10,  // 146: felix.rpc.Result.err:type_name -> felix.rpc.Error
-	145, // 147: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
-	145, // 148: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
-	10,  // 149: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
-	146, // 150: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
-	147, // 151: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
-	136, // 152: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	172, // 153: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
-	148, // 154: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
-	149, // 155: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
-	150, // 156: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
-	32,  // 157: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
-	32,  // 158: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
-	32,  // 159: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
-	33,  // 160: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
-	10,  // 161: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	158, // 162: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.Call
-	10,  // 163: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	160, // 164: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	9,   // 165: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	9,   // 166: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	51,  // 167: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	18,  // 168: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 169: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
-	0,   // 170: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	20,  // 171: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 172: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	22,  // 173: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
-	24,  // 174: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
-	0,   // 175: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	25,  // 176: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
-	0,   // 177: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
-	6,   // 178: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	30,  // 179: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 180: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	37,  // 181: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	39,  // 182: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	41,  // 183: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
-	43,  // 184: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	45,  // 185: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	47,  // 186: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	9,   // 187: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	52,  // 188: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	48,  // 189: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
-	49,  // 190: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
-	48,  // 191: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
-	53,  // 192: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	54,  // 193: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 194: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 195: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	61,  // 196: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 197: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	56,  // 198: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 199: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 200: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 201: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 202: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 203: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 204: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 205: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	19,  // 206: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	21,  // 207: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 208: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	23,  // 209: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
-	23,  // 210: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
-	28,  // 211: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	26,  // 212: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
-	2,   // 213: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
-	31,  // 214: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 215: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	34,  // 216: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	38,  // 217: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	40,  // 218: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	42,  // 219: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
-	44,  // 220: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	46,  // 221: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 222: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	50,  // 223: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	7,   // 224: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.Offsets
-	51,  // 225: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
-	1,   // 226: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
-	0,   // 227: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
-	4,   // 228: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 229: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 230: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	55,  // 231: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	140, // 232: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 233: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	57,  // 234: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 235: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	58,  // 236: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 237: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	60,  // 238: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 239: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	204, // [204:240] is the sub-list for method output_type
-	168, // [168:204] is the sub-list for method input_type
-	168, // [168:168] is the sub-list for extension type_name
-	168, // [168:168] is the sub-list for extension extendee
-	0,   // [0:168] is the sub-list for field type_name
+	10,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
+	153, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
+	64,  // 2: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
+	26,  // 3: felix.rpc.AccountList.accounts:type_name -> felix.rpc.Account
+	28,  // 4: felix.rpc.NodeReport.faults:type_name -> felix.rpc.ReplicaReport
+	28,  // 5: felix.rpc.NodeReport.replicas:type_name -> felix.rpc.ReplicaReport
+	8,   // 6: felix.rpc.NodeReport.stalled_moves:type_name -> felix.rpc.ShardID
+	8,   // 7: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
+	154, // 8: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
+	155, // 9: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
+	156, // 10: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
+	157, // 11: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
+	34,  // 12: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
+	35,  // 13: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
+	158, // 14: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
+	159, // 15: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
+	35,  // 16: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
+	161, // 17: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	163, // 18: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	8,   // 19: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
+	164, // 20: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
+	165, // 21: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	166, // 22: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	8,   // 23: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
+	8,   // 24: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
+	167, // 25: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	168, // 26: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	9,   // 27: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
+	169, // 28: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	8,   // 29: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
+	8,   // 30: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
+	170, // 31: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	51,  // 32: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
+	8,   // 33: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
+	8,   // 34: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
+	8,   // 35: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
+	8,   // 36: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
+	8,   // 37: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
+	171, // 38: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	61,  // 39: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
+	61,  // 40: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
+	65,  // 41: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
+	172, // 42: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	64,  // 43: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
+	66,  // 44: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
+	67,  // 45: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
+	68,  // 46: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
+	69,  // 47: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
+	70,  // 48: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
+	72,  // 49: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
+	73,  // 50: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
+	74,  // 51: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
+	75,  // 52: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
+	76,  // 53: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
+	77,  // 54: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
+	78,  // 55: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
+	79,  // 56: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
+	80,  // 57: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
+	81,  // 58: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
+	82,  // 59: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
+	83,  // 60: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
+	84,  // 61: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
+	85,  // 62: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
+	86,  // 63: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
+	87,  // 64: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
+	88,  // 65: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
+	89,  // 66: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
+	90,  // 67: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
+	91,  // 68: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
+	92,  // 69: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
+	93,  // 70: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
+	94,  // 71: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
+	95,  // 72: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
+	96,  // 73: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
+	97,  // 74: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
+	98,  // 75: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
+	99,  // 76: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
+	100, // 77: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
+	101, // 78: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
+	102, // 79: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
+	104, // 80: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
+	105, // 81: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
+	103, // 82: felix.rpc.Command.revoke_node:type_name -> felix.rpc.RevokeNode
+	106, // 83: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
+	107, // 84: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
+	108, // 85: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
+	109, // 86: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
+	110, // 87: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
+	111, // 88: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
+	112, // 89: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
+	113, // 90: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
+	114, // 91: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
+	115, // 92: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
+	116, // 93: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
+	117, // 94: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
+	118, // 95: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
+	71,  // 96: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
+	119, // 97: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
+	119, // 98: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
+	120, // 99: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
+	128, // 100: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
+	128, // 101: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
+	121, // 102: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
+	122, // 103: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
+	123, // 104: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
+	124, // 105: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
+	123, // 106: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
+	125, // 107: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
+	126, // 108: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
+	127, // 109: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
+	128, // 110: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
+	129, // 111: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
+	128, // 112: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
+	130, // 113: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
+	125, // 114: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
+	128, // 115: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
+	129, // 116: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
+	131, // 117: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
+	132, // 118: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
+	133, // 119: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
+	129, // 120: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
+	131, // 121: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
+	128, // 122: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
+	125, // 123: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
+	134, // 124: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
+	8,   // 125: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
+	135, // 126: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
+	136, // 127: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
+	137, // 128: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
+	138, // 129: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
+	139, // 130: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
+	140, // 131: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
+	137, // 132: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
+	130, // 133: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
+	130, // 134: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
+	7,   // 135: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
+	130, // 136: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
+	141, // 137: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
+	130, // 138: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
+	7,   // 139: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
+	173, // 140: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	119, // 141: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
+	7,   // 142: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
+	143, // 143: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
+	144, // 144: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
+	130, // 145: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
+	137, // 146: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
+	145, // 147: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
+	146, // 148: felix.rpc.Result.node:type_name -> felix.rpc.Node
+	9,   // 149: felix.rpc.Result.err:type_name -> felix.rpc.Error
+	147, // 150: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
+	147, // 151: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
+	9,   // 152: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
+	148, // 153: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
+	149, // 154: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
+	138, // 155: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
+	174, // 156: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	150, // 157: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
+	151, // 158: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
+	152, // 159: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
+	31,  // 160: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
+	31,  // 161: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
+	31,  // 162: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
+	32,  // 163: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
+	9,   // 164: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
+	160, // 165: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.Call
+	9,   // 166: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	162, // 167: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	8,   // 168: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	8,   // 169: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	50,  // 170: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	17,  // 171: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 172: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
+	0,   // 173: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	19,  // 174: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 175: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	21,  // 176: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
+	23,  // 177: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
+	0,   // 178: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	24,  // 179: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
+	0,   // 180: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
+	6,   // 181: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	29,  // 182: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 183: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	36,  // 184: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	38,  // 185: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	40,  // 186: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
+	42,  // 187: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	44,  // 188: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	46,  // 189: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	8,   // 190: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	54,  // 191: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	47,  // 192: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
+	48,  // 193: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
+	47,  // 194: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
+	53,  // 195: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
+	55,  // 196: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	56,  // 197: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 198: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 199: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	63,  // 200: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 201: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	58,  // 202: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 203: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 204: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 205: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 206: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 207: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 208: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 209: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	18,  // 210: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	20,  // 211: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 212: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	22,  // 213: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
+	22,  // 214: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
+	27,  // 215: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	25,  // 216: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	2,   // 217: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
+	30,  // 218: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 219: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	33,  // 220: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	37,  // 221: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	39,  // 222: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	41,  // 223: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
+	43,  // 224: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	45,  // 225: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 226: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	49,  // 227: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	52,  // 228: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
+	50,  // 229: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
+	1,   // 230: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
+	0,   // 231: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
+	0,   // 232: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
+	4,   // 233: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 234: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 235: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	57,  // 236: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	142, // 237: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 238: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	59,  // 239: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 240: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	60,  // 241: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 242: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	62,  // 243: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 244: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	208, // [208:245] is the sub-list for method output_type
+	171, // [171:208] is the sub-list for method input_type
+	171, // [171:171] is the sub-list for extension type_name
+	171, // [171:171] is the sub-list for extension extendee
+	0,   // [0:171] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
@@ -12853,7 +13063,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 	if File_internal_rpc_internal_rpcpb_rpc_proto != nil {
 		return
 	}
-	file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63].OneofWrappers = []any{
+	file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65].OneofWrappers = []any{
 		(*Command_AbandonShard)(nil),
 		(*Command_ActivateSigningKey)(nil),
 		(*Command_AllocateProducerIds)(nil),
@@ -12914,7 +13124,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   173,
+			NumMessages:   175,
 			NumExtensions: 0,
 			NumServices:   15,
 		},

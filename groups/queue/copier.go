@@ -1,0 +1,288 @@
+package queue
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/replica"
+)
+
+// The leader of a queue's shard copies its dead letters to the dead-letter topic (KIP-1191). A dead letter is committed
+// before it is copied, and is marked as copied only after the copy is committed. The next leader continues with those
+// that are not marked, so each is copied at least once.
+
+const (
+	copyWorkers     = 4
+	maxQueuedCopies = 1024 // groups; the periodic check finds any others
+	maxCopyRecords  = 1000
+	maxCopyBytes    = 512 << 10 // of a batch with more than one record
+	errorHeaders    = "__dlq.errors."
+)
+
+// Copy is a batch for the dead-letter topic of a queue.
+type Copy struct {
+	Source ids.ShardID
+	Group  string
+	Target ids.ShardID
+	Batch  []byte
+}
+
+// target returns g's dead-letter topic in the current metadata. It needs no lock.
+func (g *group) target() (metadata.DeadLetterTarget, error) {
+	return metadata.DeadLetterTargetOf(g.m.s.opts.Image(), g.m.topic, g.name)
+}
+
+// targetShard returns the shard of a dead-letter topic that receives the copies from source, as Kafka chooses it.
+func targetShard(t *metadata.Topic, source ids.ShardID) ids.ShardID {
+	return t.Shard(source.Partition % int32(len(t.Partitions)))
+}
+
+// scheduleCopy passes g to a worker if it has dead letters to copy.
+func (g *group) scheduleCopy() {
+	if g.dead.copying {
+		return
+	}
+	if g.dead.uncopied.Len() == 0 {
+		g.dead.copyProblem = nil
+		return
+	}
+	if target, _ := g.target(); target.Topic == nil { // status reports the error
+		g.dead.copyProblem = nil
+		return
+	}
+	select {
+	case g.m.s.copies <- &copyPass{g: g}:
+		g.dead.copying = true
+	default:
+	}
+}
+
+// copyPass copies the dead letters of a group in offset order.
+type copyPass struct {
+	g       *group
+	next    ids.Offset
+	problem error
+}
+
+func (s *Service) runCopies(ctx context.Context) {
+	for {
+		select {
+		case pass := <-s.copies:
+			pass.run(ctx)
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// run copies a batch, and then lets other groups have a turn.
+func (p *copyPass) run(ctx context.Context) {
+	for p.step(ctx) {
+		select {
+		case p.g.m.s.copies <- p:
+			return
+		default:
+		}
+	}
+	_ = p.g.update(func() { // after an error the group is no longer in use
+		p.g.dead.copying, p.g.dead.copyProblem = false, p.problem
+		if p.problem == nil {
+			p.g.scheduleCopy() // jobs below p.next may have failed meanwhile
+		}
+	})
+}
+
+// step reports whether the pass should continue.
+func (p *copyPass) step(ctx context.Context) bool {
+	g, s := p.g, p.g.m.s
+	letters, err := p.pending()
+	target, _ := g.target()
+	if err != nil {
+		p.problem = err
+	}
+	if err != nil || len(letters) == 0 || target.Topic == nil {
+		return false
+	}
+	b := newCopyBatch(g, target, letters)
+	err = b.send(ctx)
+	letters = letters[:b.count]
+	if err == nil {
+		s.metrics.copied.Add(float64(len(letters)))
+		err = g.update(func() { g.markCopied(letters) })
+	}
+	switch name := target.Topic.FullName(); {
+	case errcode.Of(err) == errcode.BatchTooLarge && len(letters) > 0:
+		// It must not hold up the later ones.
+		p.problem = fmt.Errorf("dead letter %d:%d is too large for %s: raise its max.message.bytes",
+			g.m.shard.Partition, letters[0].Offset, name)
+	case err != nil:
+		p.problem = fmt.Errorf("cannot copy to %s, and will try again: %s", name, errcode.ClientMessage(err))
+		return false
+	}
+	p.next = letters[len(letters)-1].Offset + 1
+	return true
+}
+
+// pending returns the next dead letters to copy, once they are committed.
+func (p *copyPass) pending() (letters []DeadLetter, _ error) {
+	var committed <-chan error
+	err := p.g.update(func() {
+		p.g.dead.uncopied.Ascend(p.next, func(offset ids.Offset) bool {
+			l, _ := p.g.dead.Get(offset)
+			letters = append(letters, l)
+			return len(letters) < maxCopyRecords
+		})
+		committed = p.g.m.commitResult()
+	})
+	if err == nil {
+		err = <-committed
+	}
+	if err != nil {
+		return nil, errors.New(errcode.ClientMessage(err))
+	}
+	return letters, nil
+}
+
+func (g *group) markCopied(letters []DeadLetter) {
+	for _, l := range letters {
+		// It may have been discarded, or have failed again after a redrive, which needs a copy of its own.
+		if current, ok := g.dead.Get(l.Offset); ok && current == l {
+			l.Copied = true
+			g.putDeadLetter(l)
+		}
+	}
+}
+
+// copyBatch builds a batch from as many of its letters as fit, but at least one.
+type copyBatch struct {
+	g       *group
+	target  metadata.DeadLetterTarget
+	letters []DeadLetter // shortened when the batch is full
+	count   int          // of the letters in the batch
+	builder *recordbatch.Builder
+}
+
+func newCopyBatch(g *group, target metadata.DeadLetterTarget, letters []DeadLetter) *copyBatch {
+	builder := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{})
+	return &copyBatch{g: g, target: target, letters: letters, builder: builder}
+}
+
+func (b *copyBatch) done() bool { return b.count == len(b.letters) }
+
+func (b *copyBatch) send(ctx context.Context) error {
+	m, topic := b.g.m, b.target.Topic
+	for !b.done() {
+		if !b.target.CopyRecord {
+			b.add(new(recordbatch.Record))
+		} else if err := b.read(ctx); err != nil {
+			return err
+		}
+	}
+	batch, err := b.builder.Build()
+	limit := int(topic.Config.MaxMessageBytes)
+	if err == nil && len(batch) > limit { // the original may have fit only because it was compressed
+		batch, err = recordbatch.Recompress(nil, batch,
+			recordbatch.RecompressOptions{Codec: recordbatch.CodecZstd, MaxDecodedBytes: len(batch)})
+	}
+	switch {
+	case err != nil:
+		return err
+	case len(batch) > limit:
+		return recordbatch.ErrTooLarge
+	}
+	m.s.opts.Memory.Charge(int64(len(batch)))
+	defer m.s.opts.Memory.Release(int64(len(batch)))
+	return m.s.opts.Publish(ctx, Copy{Source: m.shard, Group: b.g.name, Target: targetShard(topic, m.shard), Batch: batch})
+}
+
+// read adds the next letter, and the others that are in the same batch of the stream.
+func (b *copyBatch) read(ctx context.Context) error {
+	offset := b.letters[b.count].Offset
+	if offset >= b.g.m.bounds().HighWatermark {
+		// A new leader may not know yet that the record is committed. That must not be mistaken for its deletion.
+		return errcode.New(errcode.NotReady, "the record is not readable yet")
+	}
+	chunks, _, err := b.g.m.stream.Term().Reader(replica.ReadOptions{}).ReadCommitted(ctx, offset, 1, true, nil)
+	defer func() {
+		for _, c := range chunks {
+			c.Ref.Release()
+		}
+	}()
+	switch {
+	case isTrimmed(err):
+	case err != nil:
+		return err
+	case len(chunks) > 0:
+		h, batch, _, err := recordbatch.Next(chunks[0].Data)
+		if err != nil {
+			return err
+		}
+		b.addRecords(batch)
+		offset = max(offset, ids.Offset(h.LastOffset()))
+	}
+	b.addMissing(offset + 1)
+	return nil
+}
+
+// addRecords ignores decoding errors, because they are permanent.
+func (b *copyBatch) addRecords(batch []byte) {
+	r, err := recordbatch.NewRecordReader(batch, b.g.m.s.opts.MaxDecodedBytes)
+	if err != nil {
+		return
+	}
+	defer r.Close()
+	for !b.done() && r.Next() {
+		offset := ids.Offset(r.Record.Offset)
+		b.addMissing(offset)
+		if !b.done() && b.letters[b.count].Offset == offset {
+			b.add(&r.Record)
+		}
+	}
+}
+
+// addMissing adds the letters below end, whose records were deleted or cannot be decoded, with only the error headers.
+func (b *copyBatch) addMissing(end ids.Offset) {
+	for !b.done() && b.letters[b.count].Offset < end {
+		b.add(new(recordbatch.Record))
+	}
+}
+
+// add adds r as the copy of the next letter, or ends the batch if it is full.
+func (b *copyBatch) add(r *recordbatch.Record) {
+	const overheadBytes = 2 << 10 // more than the error headers and the batch header
+	size := b.builder.Size() + r.Size() + overheadBytes
+	if b.count > 0 && size > min(maxCopyBytes, int(b.target.Topic.Config.MaxMessageBytes)) {
+		b.letters = b.letters[:b.count]
+		return
+	}
+	var headers []recordbatch.RecordHeader
+	original := r.Headers()
+	for h, ok := original.Next(); ok; h, ok = original.Next() {
+		// The server would act on its own headers again in the dead-letter topic.
+		own := string(h.Key) == recordbatch.DeliverAtHeader || string(h.Key) == recordbatch.CommitHeader
+		if !own && !bytes.HasPrefix(h.Key, []byte(errorHeaders)) {
+			headers = append(headers, h)
+		}
+	}
+	m, l := b.g.m, b.letters[b.count]
+	for _, h := range [][2]string{
+		{"topic", m.topic.FullName()},
+		{"partition", strconv.Itoa(int(m.shard.Partition))},
+		{"offset", strconv.FormatInt(int64(l.Offset), 10)},
+		{"group", b.g.name},
+		{"delivery.count", strconv.Itoa(int(l.Attempts))},
+		{"message", reasons[l.Reason].message},
+	} {
+		headers = append(headers, recordbatch.RecordHeader{Key: []byte(errorHeaders + h[0]), Value: []byte(h[1])})
+	}
+	// With the original timestamp, retention could delete the copy together with the record.
+	b.builder.Append(m.s.nowMs(), r.Key, r.Value, headers...)
+	b.count++
+}

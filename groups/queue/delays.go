@@ -1,0 +1,206 @@
+package queue
+
+import (
+	"bytes"
+	"math"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+const (
+	// maxDeliverAtMs is the end of the year 9999. It rejects times in microseconds or nanoseconds.
+	maxDeliverAtMs = 253_402_300_799_999
+	invalidTime    = -1
+
+	// One read passes over a limited number of withheld records, so that other polls get a turn.
+	maxWithheldRecords = 8192
+	maxWithheldBytes   = 16 << 20
+)
+
+// deliveryTime returns the time in r's last recordbatch.DeliverAtHeader, invalidTime, or 0 if it has no such header.
+func deliveryTime(r *recordbatch.Record) (unixMs int64) {
+	const maxDigits = 20
+	headers := r.Headers()
+	for h, ok := headers.Next(); ok; h, ok = headers.Next() {
+		if string(h.Key) != recordbatch.DeliverAtHeader {
+			continue
+		}
+		unixMs = invalidTime
+		if len(h.Value) > maxDigits {
+			continue
+		}
+		if ms, err := strconv.ParseUint(string(h.Value), 10, 64); err == nil && ms <= maxDeliverAtMs {
+			unixMs = int64(ms)
+		}
+	}
+	return unixMs
+}
+
+// withheldRecord is a record whose delivery time is in the future or is invalidTime.
+type withheldRecord struct {
+	offset         ids.Offset
+	dueMs, delayMs int64
+}
+
+// withholding is the state of Span.Withhold.
+type withholding struct {
+	nowMs           int64
+	maxDecodedBytes int
+	records         []withheldRecord
+	bytes           int
+}
+
+// Withhold reports whether r must not be delivered now. A Reader calls it for each record of the span in order. It
+// passes over a withheld record, which does not count toward its limits. s may be nil, which withholds nothing.
+func (s *Span) Withhold(r *recordbatch.Record) bool {
+	// A job was checked when the cursor passed it. Checking it again would make a redriven invalid one fail again.
+	if s == nil || !s.fresh || r.HeaderCount == 0 {
+		return false
+	}
+	w, dueMs := &s.withheld, deliveryTime(r)
+	if dueMs != invalidTime && dueMs <= w.nowMs {
+		return false
+	}
+	since := w.nowMs
+	if r.Timestamp >= 0 {
+		since = r.Timestamp
+	}
+	w.records = append(w.records, withheldRecord{ids.Offset(r.Offset), dueMs, dueMs - since})
+	w.bytes += r.Size()
+	return true
+}
+
+// Full reports whether so many records were withheld that the Reader must stop.
+func (s *Span) Full() bool {
+	return len(s.withheld.records) >= maxWithheldRecords || s.withheld.bytes >= maxWithheldBytes
+}
+
+// AddBatch adds up to limit records of a batch without their payloads, for a Reader that sends stored batches. s.Next
+// must not be before the batch. The batch is decoded only if it may have a delivery time. Otherwise AddBatch also adds
+// the offsets that compaction has removed from it.
+func (s *Span) AddBatch(h *recordbatch.Header, batch []byte, limit int) (added int) {
+	end, before := min(ids.Offset(h.NextOffset()), s.End), len(s.Records)
+	if s.Next >= end {
+		return 0
+	}
+	decode := s.fresh && (h.Codec() != recordbatch.CodecNone || bytes.Contains(batch, []byte(recordbatch.DeliverAtHeader)))
+	// The consumer decides what happens to the rest of a batch that cannot be decoded.
+	if !decode || s.addDecoded(batch, end, before+limit) != nil {
+		for ; s.Next < end && len(s.Records) < before+limit; s.Next++ {
+			s.Records = append(s.Records, Record{Offset: s.Next})
+		}
+	}
+	return len(s.Records) - before
+}
+
+func (s *Span) addDecoded(batch []byte, end ids.Offset, maxRecords int) error {
+	r, err := recordbatch.NewRecordReader(batch, s.withheld.maxDecodedBytes)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	for r.Next() && ids.Offset(r.Record.Offset) < end {
+		offset := ids.Offset(r.Record.Offset)
+		switch {
+		case offset < s.Next:
+			continue
+		case len(s.Records) >= maxRecords || s.Full():
+			return nil
+		case !s.Withhold(&r.Record):
+			s.Records = append(s.Records, Record{Offset: offset})
+		}
+		s.Next = offset + 1
+	}
+	if r.Err() == nil {
+		s.Next = end
+	}
+	return r.Err()
+}
+
+func toSeconds(ms int64) uint32 { return uint32(min(max(ms/1000, 0), math.MaxUint32)) }
+
+// withhold moves the cursor in memory past the records below end, and returns the others.
+func (g *group) withhold(records []withheldRecord, end ids.Offset) []withheldRecord {
+	for ; len(records) > 0 && records[0].offset < end; records = records[1:] {
+		r := records[0]
+		g.pass(r.offset)
+		if r.dueMs == invalidTime {
+			g.addDeadLetter(r.offset, 0, InvalidDeliveryTime)
+		} else {
+			g.addWaiting(r.offset, waitingJob{dueMs: r.dueMs, delaySeconds: toSeconds(r.delayMs)})
+		}
+	}
+	return records
+}
+
+// delay replaces j by a waiting job.
+func (g *group) delay(j *job, d time.Duration) {
+	g.addWaiting(j.offset, waitingJob{
+		storedJob: j.storedJob, delaySeconds: toSeconds(d.Milliseconds()),
+		dueMs:        g.m.s.opts.ClusterNow().Add(d + time.Millisecond - 1).UnixMilli(), // rounded up
+		deliverySize: uint16(j.deliverySize), nacked: j.nacked, connection: j.holder.Connection,
+	})
+	g.finish(j)
+}
+
+func (g *group) addWaiting(offset ids.Offset, w waitingJob) {
+	if w.dueMs < g.waiting.nextDueMs() {
+		g.changed.Broadcast() // the waiting polls need an earlier timer
+	}
+	g.waiting.set(offset, w)
+	g.chargeJobs()
+	g.putWaiting(offset, &w)
+}
+
+func (g *group) removeWaiting(offset ids.Offset) {
+	g.waiting.remove(offset)
+	g.chargeJobs()
+	g.putWaiting(offset, nil)
+}
+
+// dropWaiting finishes the waiting jobs in [from, end) and returns their number. Those that were redriven and are below
+// deadBelow become dead letters again.
+func (g *group) dropWaiting(from, end, deadBelow ids.Offset) (n int64) {
+	for offset := g.waiting.first(from); offset < end; offset = g.waiting.first(offset) {
+		if w, _ := g.waiting.get(offset); w.redriven && offset < deadBelow {
+			g.addDeadLetter(offset, w.attempts, SkippedBySeek)
+		}
+		g.removeWaiting(offset)
+		g.m.split()
+		n++
+	}
+	return n
+}
+
+// resumeDue makes up to limit due jobs ready, the earliest first, and reports whether there were any.
+func (g *group) resumeDue(limit int) bool {
+	if g.waiting.count == 0 {
+		return false
+	}
+	// One job is allowed even without memory, because finishing jobs is what frees it.
+	limit = min(limit, int(max(g.memory.Available()/jobBytes, 1)))
+	var offsets []ids.Offset
+	for nowMs := g.m.s.nowMs(); len(offsets) < limit && g.waiting.nextDueMs() <= nowMs; {
+		offset := g.waiting.earliest()
+		w, _ := g.waiting.get(offset)
+		j := g.ensureJob(offset)
+		j.storedJob, j.deliverySize, j.nacked = w.storedJob, uint32(w.deliverySize), w.nacked
+		j.holder.Connection = w.connection
+		g.removeWaiting(offset)
+		offsets = append(offsets, offset)
+	}
+	// There is no split in between, so each job is stored in the same batch as the tombstone of its waiting record.
+	slices.Sort(offsets)
+	for _, offset := range offsets {
+		g.saveJob(offset)
+		g.release(g.jobs[offset], 0)
+	}
+	return len(offsets) > 0
+}
+
+// nowMs returns the Unix time that is compared with stored times.
+func (s *Service) nowMs() int64 { return s.opts.ClusterNow().UnixMilli() }

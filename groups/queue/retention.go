@@ -1,0 +1,82 @@
+package queue
+
+import (
+	"math"
+	"time"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/replica/projection"
+)
+
+// removals counts the unfinished records of a group that were deleted from the stream. It is stored.
+type removals struct {
+	count  int64
+	lastMs int64      // Unix time of the latest one
+	end    ids.Offset // the offsets below it are counted, or were deleted before the group was created
+}
+
+func (g *group) countRemoved(n int64) {
+	if n > 0 {
+		g.m.s.metrics.removed.Add(float64(n))
+		g.putRemovals(removals{g.removed.count + n, g.m.s.nowMs(), max(g.removed.end, g.m.trimmed)})
+	}
+}
+
+// trimJobs finishes the jobs below the log start offset.
+func (m *machine) trimJobs() {
+	start := m.bounds().Start
+	if start <= m.trimmed {
+		return
+	}
+	m.trimmed = start
+	for _, g := range m.groups {
+		jobs := g.dropWaiting(0, start, 0)
+		for _, j := range g.jobs {
+			if j.offset < start {
+				g.finish(j)
+				m.split()
+				jobs++
+			}
+		}
+		m.s.metrics.skipped.Add(float64(jobs))
+		g.countRemoved(jobs + int64(max(start-max(g.next, g.removed.end), 0)))
+		if g.dead.Len() > g.dead.uncopied.Len() {
+			// These can no longer be redriven, and the dead-letter topic keeps the record of their failure.
+			g.discardWhere(func(l DeadLetter) bool { return l.Copied && l.Offset < start })
+		}
+	}
+}
+
+// maintain is the periodic check of a shard.
+func (m *machine) maintain(*projection.Tx) {
+	m.trimJobs()
+	for _, g := range m.groups {
+		// A dead letter that has no record, or whose copy is in a dead-letter topic, is kept while there is memory for it.
+		if g.dead.Len() > 0 && m.accountOf(g.user).Low() {
+			n := g.discardWhere(func(l DeadLetter) bool { return l.Copied || l.Offset < m.trimmed })
+			m.s.metrics.evicted.Add(float64(n))
+		}
+		g.scheduleCopy()
+	}
+}
+
+// retentionPercent returns Info.RetentionPercent. It requires OldestUnixMs, and must be called without the lock.
+func (s *status) retentionPercent() int {
+	m := s.g.m
+	t := m.s.opts.Image().TopicByID(m.topic.ID)
+	if t == nil || !t.Config.CleanupDelete {
+		return 0
+	}
+	var used float64
+	if limit := t.Config.RetentionMs; limit >= 0 {
+		ageMs := (time.Duration(s.longestDelay) * time.Second).Milliseconds()
+		if s.OldestUnixMs != 0 {
+			ageMs = max(ageMs, m.s.nowMs()-s.OldestUnixMs)
+		}
+		used = float64(ageMs) / float64(max(limit, 1))
+	}
+	if limit := t.Config.RetentionBytes; limit >= 0 {
+		used = max(used, float64(m.stream.Available(s.oldest, math.MaxInt))/float64(max(limit, 1)))
+	}
+	return int(min(100*used, math.MaxInt32))
+}

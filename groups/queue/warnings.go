@@ -1,0 +1,73 @@
+package queue
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+)
+
+const (
+	retentionWarningPercent = 80
+	removalWarningTime      = time.Hour // how long a warning about removed jobs lasts
+	maxWarnings             = 20        // for one node
+	warningLogInterval      = time.Minute
+	warningCacheTime        = time.Second
+)
+
+// warnings returns Info.Warnings.
+func (s *status) warnings(nowMs int64) (list []string) {
+	if s.RetentionPercent >= retentionWarningPercent {
+		list = append(list, fmt.Sprintf("retention may delete unfinished or waiting jobs, which need %d%% of its limit: "+
+			"raise the topic's retention, add workers, or delete the group if it is unused", s.RetentionPercent))
+	}
+	if s.Removed > 0 && nowMs-s.removedMs < removalWarningTime.Milliseconds() {
+		list = append(list, fmt.Sprintf("retention, compaction or a trim has removed %d unfinished jobs: "+
+			"raise the topic's retention, and publish them again", s.Removed))
+	}
+	if s.copyProblem != nil {
+		list = append(list, fmt.Sprintf("%d dead letters wait for the dead-letter topic: %v", s.Uncopied, s.copyProblem))
+	}
+	return list
+}
+
+// warningCache keeps frequent health checks from scanning all jobs each time.
+type warningCache struct {
+	mu   sync.Mutex
+	list []string
+	at   time.Time
+}
+
+// Warnings returns the Info.Warnings of the queues on this node with their names, summed over the shards. The caller
+// must not modify the result.
+func (s *Service) Warnings(ctx context.Context) []string {
+	c := &s.warnings
+	c.mu.Lock()
+	list, current := c.list, time.Since(c.at) < warningCacheTime
+	c.mu.Unlock()
+	if current {
+		return list
+	}
+	list = nil
+	for _, q := range s.sample(ctx) {
+		for _, w := range q.warnings(s.nowMs()) {
+			list = append(list, fmt.Sprintf("queue %q on %s of tenant %s: %s", q.labels[2], q.labels[1], q.labels[0], w))
+		}
+	}
+	if more := len(list) - maxWarnings; more > 0 {
+		list = append(slices.Clone(list[:maxWarnings]), fmt.Sprintf("%d more queue warnings; see felixctl queue ls", more))
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.list, c.at = list, time.Now()
+	return list
+}
+
+func (s *Service) logWarnings(ctx context.Context) {
+	for _, w := range s.Warnings(ctx) {
+		s.opts.Logger.Warn("a queue needs attention", zap.String("problem", w))
+	}
+}
