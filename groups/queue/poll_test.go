@@ -29,7 +29,6 @@ func TestInFlightLimit(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	run(t, Options{MaxInFlight: 2, Registerer: registry}, 4, func(ctx context.Context, h *harness) {
 		h.wantPoll(upTo(9), "0/1 1/1")
-		h.ok(h.Nack(ctx, 0, 1, time.Minute))
 		h.wantPoll(upTo(9), "")
 		families, err := registry.Gather()
 		h.ok(err)

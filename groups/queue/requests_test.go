@@ -140,9 +140,12 @@ func TestQueueSettingsOverrideDefaults(t *testing.T) {
 		h.image, h.Defaults = b.Build(1), metadata.QueueSettings{MaxAttempts: 1, MaxInFlight: 9, Visibility: time.Hour}
 		h.wantPoll(upTo(9), "0/1")
 		h.ok(h.Nack(ctx, 0, 1, 0))
+		h.wantPoll(upTo(9), "1/1")
+		h.ok(h.Ack(ctx, 1))
 		h.wantAfter(5*time.Second, "0/2")
 		h.wantAfter(12*time.Second, "0/3")
-		h.wantAfter(2*time.Second, "1/1")
+		h.publish(1)
+		h.wantAfter(2*time.Second, "2/1")
 	})
 }
 

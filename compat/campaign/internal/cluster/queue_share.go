@@ -76,6 +76,7 @@ func (s *shareConsumer) OnFetchRecordBuffered(r *kgo.Record) {
 	}
 	s.mu.Unlock()
 	s.w.checkers[r.Partition].delivered(r.Offset, int(r.DeliveryCount()), sent)
+	s.w.checkers[r.Partition].checkDue(r.Offset, r.Value)
 }
 
 func (s *shareConsumer) onAckResults(_ *kgo.Client, results kgo.ShareAckResults) {
