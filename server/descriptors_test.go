@@ -8,12 +8,12 @@ func TestDivideDescriptors(t *testing.T) {
 		nativeTCP                 bool
 		want                      descriptorLimits
 	}{
-		{minDescriptors, 1 << 20, 0, false, descriptorLimits{64, 4, 20, 0}},
-		{1024, 0, 10_000, false, descriptorLimits{256, 32, 544, 0}},
-		{1024, 0, 10_000, true, descriptorLimits{256, 32, 476, 68}},
+		{minDescriptors, 1 << 20, 0, false, descriptorLimits{64, 4, 16, 0}},
+		{1024, 0, 10_000, false, descriptorLimits{256, 32, 512, 0}},
+		{1024, 0, 10_000, true, descriptorLimits{256, 32, 448, 64}},
 		{1024, 100, 50, false, descriptorLimits{100, 32, 50, 0}},
 		{65_536, 0, 10_000, false, descriptorLimits{4096, 1024, 10_000, 0}},
-		{65_536, 0, 10_000, true, descriptorLimits{4096, 1024, 10_000, 40_176}},
+		{65_536, 0, 10_000, true, descriptorLimits{4096, 1024, 10_000, 39_152}},
 	} {
 		if got := divideDescriptors(c.total, c.files, c.connections, c.nativeTCP); got != c.want {
 			t.Errorf("divideDescriptors(%d, %d, %d) = %+v, want %+v", c.total, c.files, c.connections, got, c.want)

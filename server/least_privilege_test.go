@@ -381,7 +381,7 @@ func TestRemovedNodeReturnsOnlyWithANewCertificate(t *testing.T) {
 		maps.Copy(staying, provision.Settings{
 			"node_id": "node-3", "data_dir": t.TempDir(), "peer_bind": "127.0.0.1:7001", "kafka.listen": "127.0.0.1:7002",
 			"kafka.listeners": "MTLS://127.0.0.1:7003", "quic_bind": "", "api_bind": "127.0.0.1:7004",
-			"metrics_bind":  "",
+			"metrics_bind": "", "schema_registry.listen": "",
 			"peer_tls.cert": s["peer_tls.cert"] + "3", "peer_tls.key": s["peer_tls.key"] + "3",
 		})
 		issueBrokerCertificate(t, staying)
