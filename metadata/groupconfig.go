@@ -20,7 +20,7 @@ const maxConfiguredGroupBytes = 1024
 type GroupConfig struct {
 	Tenant, Group string
 	Topic         ids.TopicID       // the stream of a queue; zero for a Kafka group
-	Values        map[string]string // by the names in Settings, in canonical form
+	Values        map[string]string // by the names in Settings, in canonical form; see also deadLetterSources
 
 	Owner string `rpc:"-"` // see Builder.ActAs
 }
@@ -28,11 +28,12 @@ type GroupConfig struct {
 // IsSet reports whether any config is set.
 func (c *GroupConfig) IsSet() bool { return len(c.Values) > 0 }
 
-// Bytes returns the config's size, as counted toward MaxRuleBytes. It allows for every value, so that changing a config
-// never needs more space.
+// Bytes returns the config's size, as counted toward MaxRuleBytes. It allows for every value, so that only a
+// dead-letter topic can need more space.
 func (c *GroupConfig) Bytes() int {
 	const valueBytes = 64
-	return textBytes(c.Tenant, c.Group) + valueBytes*len(c.Settings())
+	deadLetterBytes := len(c.DeadLetterTopic()) + len(c.Values[deadLetterSources])
+	return textBytes(c.Tenant, c.Group) + deadLetterBytes + valueBytes*len(c.Settings())
 }
 
 func (c *GroupConfig) compareKey(o *GroupConfig) int {
@@ -43,7 +44,7 @@ func (c *GroupConfig) change(ch kafkaconfig.ConfigChange) error {
 	s := c.setting(ch.Name)
 	switch {
 	case ch.Op == kafkaconfig.ConfigDelete:
-		delete(c.Values, ch.Name)
+		delete(c.Values, s.Name) // does nothing unless ch names a setting
 		return nil
 	case s.Name == "":
 		return errcode.Newf(errcode.InvalidConfig, "unknown group config %.128q", ch.Name)
@@ -54,7 +55,11 @@ func (c *GroupConfig) change(ch kafkaconfig.ConfigChange) error {
 	if err != nil {
 		return errcode.Newf(errcode.InvalidConfig, "invalid value %.64q for %s: %w", ch.Value, s.Name, err)
 	}
-	c.Values[s.Name] = strings.Clone(value)
+	if value == "" {
+		delete(c.Values, s.Name)
+	} else {
+		c.Values[s.Name] = strings.Clone(value)
+	}
 	return nil
 }
 
@@ -104,12 +109,25 @@ type SetGroupConfig struct {
 	Changes       []kafkaconfig.ConfigChange
 	Replace       bool        // unset the configs that Changes omits
 	Topic         ids.TopicID // see GroupConfig
+
+	Grant DeadLetterGrant // required to set a Kafka group's dead-letter configs; never chosen by a client
 }
 
 func (SetGroupConfig) command() {}
 
 // Resolve validates the command and returns the configs that result from applying it to m.
 func (s SetGroupConfig) Resolve(m *Image) (*GroupConfig, error) {
+	c, err := s.applyChanges(m)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.resolveDeadLetters(m, c); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+func (s SetGroupConfig) applyChanges(m *Image) (*GroupConfig, error) {
 	if s.Group == "" || len(s.Group) > maxConfiguredGroupBytes || !utf8.ValidString(s.Group) {
 		return nil, errcode.Newf(errcode.InvalidRequest, "the group id must be 1 to %d bytes of UTF-8",
 			maxConfiguredGroupBytes)

@@ -19,6 +19,14 @@ const (
 	QueueMaxInFlight  = "max_in_flight"
 	QueueVisibilityMs = "visibility_ms"
 	QueueBackoffMs    = "backoff_ms"
+
+	QueueDeadLetterTopic = "dead_letter_topic"
+)
+
+// Names of the Kafka group configs for a dead-letter topic (KIP-1191).
+const (
+	ShareDeadLetterTopic = "errors.deadletterqueue.topic.name"
+	ShareDeadLetterCopy  = "errors.deadletterqueue.copy.record.enable"
 )
 
 // Names of the Kafka group configs whose defaults are the node's queue settings.
@@ -46,21 +54,31 @@ const (
 type GroupSetting struct {
 	Name, Doc string
 	Type      kafkaconfig.ConfigType
-	Default   string // empty if a setting of the node is the default
+	Default   string // empty if there is none, or if a setting of the node is the default
 
 	parse func(value string) (canonical string, _ error)
 }
 
 var queueSettings = []GroupSetting{
 	intSetting(QueueBackoffMs, "", 1, maxClaimMs, "Delay after a job's first failed delivery. It doubles each time."),
+	{
+		Name: QueueDeadLetterTopic, Type: kafkaconfig.TypeString, parse: parseDeadLetterStream,
+		Doc: "Topic that receives a copy of each dead letter.",
+	},
 	intSetting(QueueMaxAttempts, "", 1, maxQueueAttempts, "Deliveries before a job becomes a dead letter."),
-	intSetting(QueueMaxInFlight, "", 1, maxQueueInFlight, "Claimed and delayed jobs in each shard."),
+	intSetting(QueueMaxInFlight, "", 1, maxQueueInFlight, "Claimed jobs in each shard."),
 	intSetting(QueueVisibilityMs, "", 100, maxClaimMs, "Time after which an unacknowledged job is delivered again."),
 }
 
 var kafkaGroupSettings = []GroupSetting{
 	intSetting(consumerHeartbeatMs, "5000", 100, maxSessionMs, "Interval between a member's heartbeats."),
 	intSetting(consumerSessionMs, "45000", 6000, maxSessionMs, "Time without a heartbeat after which a member is removed."),
+	enumSetting(ShareDeadLetterCopy, kafkaconfig.TypeBoolean,
+		"Whether the dead-letter topic receives the contents of each record.", "false", "true"),
+	{
+		Name: ShareDeadLetterTopic, Type: kafkaconfig.TypeString, parse: parseDeadLetterTopic,
+		Doc: "Topic that receives the share group's dead letters. Blank means none.",
+	},
 	{
 		Name: shareOffsetReset, Type: kafkaconfig.TypeString, Default: "latest",
 		Doc: "Where a share group starts in a new partition: latest, earliest or by_duration:PnDTnHnMn.nS.",
@@ -146,7 +164,7 @@ func (c *GroupConfig) AllowsRenewal() bool { return c.Values[shareRenewEnable] !
 // QueueSettings holds the limits of a queue. Zero fields are unset.
 type QueueSettings struct {
 	MaxAttempts int           // deliveries before a job becomes a dead letter
-	MaxInFlight int           // claimed and delayed jobs in each shard
+	MaxInFlight int           // claimed jobs in each shard
 	Visibility  time.Duration // duration of a claim
 	Backoff     time.Duration // delay after a job's first failed delivery; it doubles with each further one
 }

@@ -15,8 +15,8 @@ const (
 	minuteMs     = 60 * 1000
 )
 
-// topicConfigs defines every topic config that Apache Kafka 4.3.1 reports, plus the felix.* extensions, sorted by
-// name. The defaults match Kafka's, except that segments are 256 MiB and preallocated.
+// topicConfigs defines every topic config that Apache Kafka 4.3.1 reports, that of KIP-1191 and the felix.* extensions,
+// sorted by name. The defaults match Kafka's, except that segments are 256 MiB and preallocated.
 var topicConfigs = []ConfigDef{
 	cleanupPolicyDef(),
 	gzipLevelDef(),
@@ -38,6 +38,8 @@ var topicConfigs = []ConfigDef{
 	longDef("delete.retention.ms", "86400000", 0, func(c *TopicConfig) *int64 { return &c.DeleteRetentionMs },
 		"How long a compacted topic retains a tombstone after compaction, so that consumers can observe the deletion.",
 		Synonym{Name: "log.cleaner.delete.retention.ms"}),
+	boolDef("errors.deadletterqueue.group.enable", "false", func(c *TopicConfig) *bool { return &c.AcceptsDeadLetters },
+		"Whether share groups may use this topic as their dead-letter topic."),
 	consistencyDef(),
 	longDef("file.delete.delay.ms", "60000", 0, func(c *TopicConfig) *int64 { return &c.FileDeleteDelayMs },
 		"How long a deleted segment's file may remain on disk. Ignored.", Synonym{Name: "log.segment.delete.delay.ms"}),

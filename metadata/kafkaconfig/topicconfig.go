@@ -47,6 +47,7 @@ type TopicConfig struct {
 	SegmentJitterMs        int64   // segment.jitter.ms
 	SegmentIndexBytes      int32   // segment.index.bytes
 	UncleanLeaderElection  bool    // unclean.leader.election.enable; ignored
+	AcceptsDeadLetters     bool    // errors.deadletterqueue.group.enable
 
 	LocalRetentionBytes   int64 // local.retention.bytes; ignored
 	LocalRetentionMs      int64 // local.retention.ms; ignored

@@ -35,6 +35,8 @@ var kafkaTopicConfigs = map[string]struct {
 	"segment.index.bytes": {TypeInt, "10485760"},
 	"segment.jitter.ms":   {TypeLong, "0"}, "segment.ms": {TypeLong, "604800000"},
 	"unclean.leader.election.enable": {TypeBoolean, "false"},
+
+	"errors.deadletterqueue.group.enable": {TypeBoolean, "false"}, // since Kafka 4.4
 }
 
 func TestTopicConfigTable(t *testing.T) {

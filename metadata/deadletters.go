@@ -1,0 +1,175 @@
+package metadata
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
+)
+
+const (
+	// deadLetterSources is the key of DeadLetterGrant.Sources in GroupConfig.Values. It is not a setting, so clients
+	// can neither change nor describe it.
+	deadLetterSources = "dead_letter_sources"
+
+	maxDeadLetterSourcesBytes = 16 << 10
+)
+
+// DeadLetterTarget is the topic that receives a queue's dead letters (KIP-1191).
+type DeadLetterTarget struct {
+	Topic      *Topic
+	CopyRecord bool // include the record's contents, and not only the headers that identify it
+}
+
+// DeadLetterTargetOf returns the dead-letter topic of a group's queue on source, or the zero value if it has none. The
+// queue's own setting takes precedence over the Kafka group's config. If the topic is unusable, the error names the
+// cause and the remedy.
+func DeadLetterTargetOf(m *Image, source *Topic, group string) (DeadLetterTarget, error) {
+	if name := QueueConfig(m, source, group).DeadLetterTopic(); name != "" {
+		t, err := usableDeadLetterTopic(m, source, name)
+		return DeadLetterTarget{Topic: t, CopyRecord: err == nil}, err
+	}
+	c := m.GroupConfig(source.Tenant, group)
+	name := c.DeadLetterTopic()
+	if name == "" || ids.TopicName(source.Namespace, source.Name) == "" { // a Kafka group reaches only Kafka topics
+		return DeadLetterTarget{}, nil
+	}
+	if !coversSource(c.Values[deadLetterSources], source) {
+		return DeadLetterTarget{}, errcode.Newf(errcode.UnauthorizedTopic,
+			"the user who set the group's dead-letter topic could not read %s; set %s again as a user who can",
+			source.FullName(), ShareDeadLetterTopic)
+	}
+	t, err := usableDeadLetterTopic(m, source, name)
+	if err != nil {
+		return DeadLetterTarget{}, err
+	}
+	if !t.Config.AcceptsDeadLetters {
+		return DeadLetterTarget{}, errcode.Newf(errcode.InvalidConfig,
+			"dead-letter topic %s is not enabled; set errors.deadletterqueue.group.enable=true on it", name)
+	}
+	return DeadLetterTarget{Topic: t, CopyRecord: c.Values[ShareDeadLetterCopy] == "true"}, nil
+}
+
+func usableDeadLetterTopic(m *Image, source *Topic, name string) (*Topic, error) {
+	namespace, stream := ids.ParseStreamName(name)
+	var problem string
+	switch t := m.Topic(source.Tenant, namespace, stream); {
+	case t == nil:
+		return nil, errcode.Newf(errcode.UnknownShard, "dead-letter topic %s does not exist; create it", name)
+	case t.ID == source.ID:
+		problem = "is the queue's own stream; choose another topic"
+	case t.Internal || !t.Durable:
+		problem = "is not a durable stream; choose another topic"
+	case t.Config.CleanupCompact:
+		problem = "is compacted; set its cleanup.policy to delete"
+	default:
+		return t, nil
+	}
+	return nil, errcode.Newf(errcode.InvalidConfig, "dead-letter topic %s %s", name, problem)
+}
+
+// DeadLetterTopic returns the full name of the dead-letter topic that c sets, or "".
+func (c *GroupConfig) DeadLetterTopic() string {
+	return cmp.Or(c.Values[QueueDeadLetterTopic], c.Values[ShareDeadLetterTopic])
+}
+
+// parseDeadLetterStream accepts the names that ids.ParseStreamName does.
+func parseDeadLetterStream(value string) (string, error) {
+	namespace, stream := ids.ParseStreamName(value)
+	if err := cmp.Or(ValidateName("namespace", namespace), ValidateStreamName(namespace, stream)); err != nil {
+		return "", err
+	}
+	name := ids.StreamName(namespace, stream)
+	if strings.HasPrefix(name, "__") {
+		return "", errors.New(`the name must not start with "__"`)
+	}
+	return name, nil
+}
+
+// parseDeadLetterTopic accepts a Kafka topic name, or "" for none.
+func parseDeadLetterTopic(value string) (string, error) {
+	if value == "" {
+		return "", nil
+	}
+	if err := ValidateTopicName(value); err != nil {
+		return "", err
+	}
+	return parseDeadLetterStream(value)
+}
+
+// DeadLetterGrant records the permissions of the user who sets a Kafka group's dead-letter configs. Those configs name
+// no source, so without it the user could have records copied from a topic that only other members may read.
+type DeadLetterGrant struct {
+	Topic string // the dead-letter topic, which the user may write to
+	// Sources lists patterns of the topics that the user may read, in the syntax of auth.Grants.ReadableTopics.
+	Sources []string
+}
+
+// coversSource reports whether space-separated patterns allow t, which must have a Kafka topic name.
+func coversSource(patterns string, t *Topic) (allowed bool) {
+	topic, stream := t.FullName(), t.Namespace+"/"+t.Name
+	for pattern := range strings.FieldsSeq(patterns) {
+		pattern, deny := strings.CutPrefix(pattern, "!")
+		pattern, prefix := strings.CutSuffix(pattern, "*")
+		name := topic
+		if strings.Contains(pattern, "/") {
+			name = stream
+		}
+		if rest, ok := strings.CutPrefix(name, pattern); !ok || (!prefix && rest != "") {
+			continue
+		}
+		if deny {
+			return false
+		}
+		allowed = true
+	}
+	return allowed
+}
+
+// DeadLetterTopicToAuthorize returns the topic that the caller must be allowed to write to. It returns "" if s sets no
+// dead-letter config or leaves the group without a dead-letter topic.
+func (s SetGroupConfig) DeadLetterTopicToAuthorize(m *Image) (string, error) {
+	if !s.setsDeadLetterConfig() {
+		return "", nil
+	}
+	c, err := s.applyChanges(m)
+	if err != nil {
+		return "", err
+	}
+	return c.DeadLetterTopic(), nil
+}
+
+func (s SetGroupConfig) setsDeadLetterConfig() bool {
+	return slices.ContainsFunc(s.Changes, func(ch kafkaconfig.ConfigChange) bool {
+		named := ch.Name == QueueDeadLetterTopic || ch.Name == ShareDeadLetterTopic || ch.Name == ShareDeadLetterCopy
+		return named && ch.Op == kafkaconfig.ConfigSet
+	})
+}
+
+// resolveDeadLetters validates the dead-letter topic of c, the result of s, and stores the grant's sources in c.
+func (s SetGroupConfig) resolveDeadLetters(m *Image, c *GroupConfig) error {
+	name, sources := c.DeadLetterTopic(), strings.Join(s.Grant.Sources, " ")
+	switch {
+	case name == "":
+		delete(c.Values, deadLetterSources)
+	case !s.setsDeadLetterConfig():
+		// The earlier grant stays in force.
+	case !s.Topic.IsZero():
+		if name == m.TopicByID(s.Topic).FullName() {
+			return errcode.New(errcode.InvalidConfig, "the dead-letter topic must differ from the queue's stream")
+		}
+	case name != s.Grant.Topic:
+		// Another request changed the topic after this one was authorized.
+		return errcode.New(errcode.InvalidConfig, "the group's dead-letter topic has just changed; try again")
+	case len(sources) > maxDeadLetterSourcesBytes:
+		return errcode.New(errcode.InvalidConfig,
+			"your permissions name too many topics; set the dead-letter topic as a user with fewer rules")
+	default:
+		c.Values[deadLetterSources] = sources
+	}
+	return nil
+}
