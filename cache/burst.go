@@ -10,7 +10,7 @@ import (
 
 // Call is a request in a burst, and its outcome.
 type Call struct {
-	Request `rpc:"-"` // another node returns only the outcome
+	Request
 
 	Done   bool // Result and Err are set
 	Result Result
@@ -28,7 +28,7 @@ func (t Table) StartBurst(calls []*Call, pending *sync.WaitGroup) {
 		var skipped []string
 		afterWrite := false
 		for _, c := range calls {
-			afterWrite = afterWrite || !c.Op.IsRead()
+			afterWrite = afterWrite || !c.IsRead()
 			if slices.Contains(skipped, c.Key) || !m.startCall(tx, c, !afterWrite, pending) {
 				skipped = append(skipped, c.Key)
 			}
@@ -43,9 +43,9 @@ func (t Table) StartBurst(calls []*Call, pending *sync.WaitGroup) {
 
 // startCall executes c, or returns false to skip it.
 func (m *machine) startCall(tx *projection.Tx, c *Call, appliedOnly bool, pending *sync.WaitGroup) bool {
-	key, err := m.table.validate(&c.Request)
+	err := m.table.validate(&c.Request)
 	if err == nil {
-		c.Result, err = m.execute(tx, &c.Request, key, appliedOnly, &loadedValue{})
+		c.Result, err = m.execute(tx, &c.Request, appliedOnly, &valueLoader{})
 	}
 	if errors.Is(err, errNeedValue) || errors.Is(err, errNeedWrite) || c.Result.NeedBytes > 0 {
 		return false
@@ -53,7 +53,7 @@ func (m *machine) startCall(tx *projection.Tx, c *Call, appliedOnly bool, pendin
 	pending.Add(1)
 	reply := func(err error) {
 		c.Done, c.Err = true, err
-		m.table.count(c.Op, c.Result, err)
+		m.table.count(&c.Request, &c.Result, err)
 		pending.Done()
 	}
 	if err != nil {

@@ -1,8 +1,7 @@
 package cache
 
 import (
-	"bytes"
-	"time"
+	"unsafe"
 
 	"github.com/tidwall/btree"
 
@@ -19,9 +18,10 @@ const (
 	maxInlineBytes = 4 << 10
 )
 
-// item is the immutable index entry for the latest record of a key. It fills the allocator's 48-byte size class.
+// item is the index entry for the latest record of a key. Only usedAt changes. It fills the allocator's 48-byte size class.
 type item struct {
-	data          []byte // the key, followed by the value if that is in memory
+	data          string // the key, followed by the value if that is in memory
+	usedAt        uint64 // see machine.touch
 	offset        ids.Offset
 	expiry        *expiry // nil for never
 	keySize, size int32   // lengths of the key and the value
@@ -38,25 +38,36 @@ func newItem(r record, inline bool) *item {
 	if !inline {
 		r.value = nil
 	}
-	it.data = append(append(make([]byte, 0, len(r.key)+len(r.value)), r.key...), r.value...)
+	it.data = string(r.key) + string(r.value)
 	if r.expires != 0 {
 		it.expiry = &expiry{at: r.expires}
 	}
 	return it
 }
 
-func (it *item) key() []byte { return it.data[:it.keySize] }
+// bytes returns it.data without copying it. The result must not be modified.
+func (it *item) bytes() []byte { return unsafe.Slice(unsafe.StringData(it.data), len(it.data)) }
+
+func (it *item) key() []byte { return it.bytes()[:it.keySize:it.keySize] }
 
 // value returns nil if the value must be read from the log.
 func (it *item) value() []byte {
-	if value := it.data[it.keySize:]; len(value) == int(it.size) {
+	if value := it.bytes()[it.keySize:]; len(value) == int(it.size) {
 		return value
 	}
 	return nil
 }
 
-func (it *item) liveAt(now time.Time) bool {
-	return it != nil && (it.expiry == nil || now.UnixMilli() < it.expiry.at)
+func (it *item) liveAt(nowMs int64) bool {
+	return it != nil && (it.expiry == nil || nowMs < it.expiry.at)
+}
+
+// expiresMs returns 0 if it never expires.
+func (it *item) expiresMs() int64 {
+	if it.expiry == nil {
+		return 0
+	}
+	return it.expiry.at
 }
 
 // indexBytes returns the memory of it, which may be nil, without its value.
@@ -85,18 +96,20 @@ func indexBytes(key []byte, expires bool) int64 {
 // index holds the items of a cache shard or of an entity state view, ordered by key. Even lookups must not overlap.
 type index struct {
 	*btree.BTreeG[*item]
-	hint  btree.PathHint
-	probe item // reused, because a search key escapes to the heap
+	hint     btree.PathHint
+	probe    item   // reused, because a search key escapes to the heap
+	probeKey []byte // the memory of probe.data
 }
 
 func newIndex() *index {
-	less := func(a, b *item) bool { return bytes.Compare(a.key(), b.key()) < 0 }
+	less := func(a, b *item) bool { return a.data[:a.keySize] < b.data[:b.keySize] }
 	return &index{BTreeG: btree.NewBTreeGOptions(less, btree.Options{NoLocks: true})}
 }
 
 // pivot returns a search key that is valid until the next call.
 func (x *index) pivot(key []byte) *item {
-	x.probe.data, x.probe.keySize = append(x.probe.data[:0], key...), int32(len(key))
+	x.probeKey = append(x.probeKey[:0], key...)
+	x.probe.data, x.probe.keySize = unsafe.String(unsafe.SliceData(x.probeKey), len(key)), int32(len(key))
 	return &x.probe
 }
 

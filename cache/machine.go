@@ -15,8 +15,9 @@ import (
 )
 
 const (
-	expiryInterval     = time.Second
-	backlogInterval    = 10 * time.Millisecond // replaces expiryInterval after a full pass
+	expiryInterval     = 5 * time.Millisecond // least time between two passes, so that deletions share appends
+	expiryRetry        = time.Second          // after a deletion that was not applied
+	evictionSamples    = 8
 	maxExpiriesPerPass = 1024
 )
 
@@ -40,6 +41,13 @@ type machine struct {
 	// Open watches by key, including the key space. Prefix watches are under the empty key.
 	watches   map[string]map[*Watch]struct{}
 	encodings *encodings // nil without watches
+
+	clock uint64 // see touch
+
+	// Scratch space, which saves allocations for small requests.
+	keyBuffer   [128]byte
+	valueBuffer [512]byte
+	writeBuffer [1]record
 }
 
 // versionBase is the number that the records from an offset onward add to their offsets to get their versions. It
@@ -115,6 +123,7 @@ func (m *machine) account(added, removed *item) {
 		}
 	}
 	if added != nil {
+		m.touch(added)
 		if m.charge(added, 1); added.expiry != nil {
 			m.expiries.Set(added, &added.expiry.timer, time.UnixMilli(added.expiry.at))
 		}
@@ -138,10 +147,22 @@ func (m *machine) remove(it *item) {
 	m.account(nil, it)
 }
 
-// evict removes random entries until it has freed n bytes or the shard is empty.
+// touch marks it as the most recently used entry.
+func (m *machine) touch(it *item) {
+	m.clock++
+	it.usedAt = m.clock
+}
+
+// evict removes entries until it has freed n bytes or the shard is empty. It approximates LRU by removing the least
+// recently used entry of a random sample.
 func (m *machine) evict(n int64) {
 	for n > 0 && m.items.Len() > 0 {
-		it, _ := m.items.GetAt(rand.IntN(m.items.Len()))
+		var it *item
+		for range evictionSamples {
+			if sample, _ := m.items.GetAt(rand.IntN(m.items.Len())); it == nil || sample.usedAt < it.usedAt {
+				it = sample
+			}
+		}
 		n -= it.totalBytes()
 		m.remove(it)
 		m.table.store.metrics.evictions.Inc()
@@ -170,19 +191,19 @@ func (m *machine) Deadline() time.Time {
 
 // Tick deletes expired entries.
 func (m *machine) Tick(tx *projection.Tx) {
+	m.nextPass = tx.Now().Add(expiryInterval)
 	if tx.Applied() < m.passEnd && tx.Now().Before(m.retryAt) {
-		m.nextPass = tx.Now().Add(backlogInterval) // a slow or failing log must not get more deletions
-		return
+		return // a slow or failing log must not get more deletions
 	}
-	m.retryAt = tx.Now().Add(expiryInterval)
-	m.nextPass = m.retryAt
+	m.retryAt = tx.Now().Add(expiryRetry)
+	m.passEnd = 0
 	for range maxExpiriesPerPass {
 		it := m.expiries.PopExpired(tx.Now())
 		if it == nil {
 			return
 		}
 		// The entry stays queued until a write to its key is applied, in case that write is rejected.
-		m.expiries.Set(it, &it.expiry.timer, m.nextPass)
+		m.expiries.Set(it, &it.expiry.timer, m.retryAt)
 		if _, pending := tx.Pending(it.key()); pending {
 			continue
 		}
@@ -194,8 +215,7 @@ func (m *machine) Tick(tx *projection.Tx) {
 			m.remove(it)
 		}
 	}
-	// Expired keys hold memory and quota, so they must be deleted as fast as clients can write them.
-	m.nextPass, m.passEnd = tx.Now().Add(backlogInterval), tx.Next()
+	m.passEnd = tx.Next()
 }
 
 // Suspend implements projection.Resumable. It ends the watches, which read through the term.

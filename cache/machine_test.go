@@ -21,7 +21,7 @@ func TestPutReplacesTheExpiry(t *testing.T) {
 			if !c.run(Request{Op: PutIfAbsent, Key: "expired"}).Applied {
 				t.Errorf("durable=%v: an expired key is not absent", durable)
 			}
-			time.Sleep(2 * expiryInterval)
+			time.Sleep(2 * expiryRetry)
 			for _, key := range []string{"renewed", "expired"} {
 				if !c.run(Request{Op: Get, Key: key}).Exists {
 					t.Errorf("durable=%v: key %q kept its old expiry", durable, key)

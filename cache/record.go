@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"slices"
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -29,8 +30,8 @@ const (
 
 var errMalformedRecord = errors.New("cache: unknown or malformed record")
 
-func encodeValue(value []byte, expires int64, base uint64) []byte {
-	b := make([]byte, 0, expiryBytes+baseBytes+len(value))
+func appendValue(dst, value []byte, expires int64, base uint64) []byte {
+	b := slices.Grow(dst, expiryBytes+baseBytes+len(value))
 	if base == 0 {
 		return append(binary.BigEndian.AppendUint64(b, uint64(expires)), value...)
 	}
@@ -54,7 +55,7 @@ func decodeRecord(r *projection.Record) (record, error) {
 		head += baseBytes
 	}
 	switch space := string(r.Key[:min(1, len(r.Key))]); {
-	case space == valueSpace && r.Value == nil:
+	case (space == valueSpace || space == counterSpace) && r.Value == nil:
 		return rec, nil
 	case space == valueSpace && len(r.Value) >= head:
 	case space == counterSpace && len(r.Value) == head+counterBytes:

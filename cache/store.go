@@ -57,8 +57,8 @@ type Store struct {
 }
 
 type metrics struct {
-	hits, misses, writes, failures, logReads, evictions, expirations, lagged prometheus.Counter
-	keys, watches                                                            prometheus.Gauge
+	hits, misses, writes, conflicts, failures, logReads, evictions, expirations, lagged prometheus.Counter
+	keys, watches                                                                       prometheus.Gauge
 }
 
 // NewStore returns an empty Store that is registered with StoreOptions.Host.
@@ -76,6 +76,7 @@ func NewStore(opts StoreOptions) *Store {
 			hits:        counter("felix_cache_hits_total", "Cache and counter reads that found their key."),
 			misses:      counter("felix_cache_misses_total", "Cache and counter reads that did not find their key."),
 			writes:      counter("felix_cache_writes_total", "Cache puts, deletes and counter adds that were applied."),
+			conflicts:   counter("felix_cache_conflicts_total", "Cache transactions whose condition did not hold."),
 			failures:    counter("felix_cache_failures_total", "Requests that a cache shard rejected or failed."),
 			logReads:    counter("felix_cache_log_reads_total", "Cache values that had to be read from the log."),
 			evictions:   counter("felix_cache_evictions_total", "Entries evicted from in-memory caches."),

@@ -278,12 +278,12 @@ func TestSnapshotsHaveTheirOwnLimit(t *testing.T) {
 }
 
 func FuzzDecodeRecord(f *testing.F) {
-	f.Add([]byte(valueSpace+"k"), encodeValue([]byte("v"), 5, 1<<32))
+	f.Add([]byte(valueSpace+"k"), appendValue(nil, []byte("v"), 5, 1<<32))
 	f.Add([]byte(counterSpace), []byte{1})
-	f.Add([]byte(counterSpace+"k"), encodeValue(make([]byte, counterBytes), 0, 0))
+	f.Add([]byte(counterSpace+"k"), appendValue(nil, make([]byte, counterBytes), 0, 0))
 	f.Fuzz(func(t *testing.T, key, value []byte) {
 		it, err := decodeRecord(&projection.Record{Key: key, Value: value})
-		if err == nil && value != nil && !bytes.Equal(encodeValue(it.value, it.expires, it.base), value) {
+		if err == nil && value != nil && !bytes.Equal(appendValue(nil, it.value, it.expires, it.base), value) {
 			t.Errorf("%x decoded to %+v", value, it)
 		}
 	})

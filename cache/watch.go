@@ -100,7 +100,7 @@ func (m *machine) addWatch(tx *projection.Tx, w *Watch, r WatchRequest) error {
 	if r.Retained {
 		m.items.Ascend(m.items.pivot([]byte(w.key)), func(it *item) bool {
 			matches := w.matches(it.key())
-			if matches && it.liveAt(tx.Now()) {
+			if matches && it.liveAt(tx.Now().UnixMilli()) {
 				w.snapshot = append(w.snapshot, it.offset)
 			}
 			return matches

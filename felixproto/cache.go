@@ -23,15 +23,28 @@ const cacheFeatures = wire.FeatureCacheDelete | wire.FeatureCacheConditional | w
 // cacheCall is a cache or counter request in the form common to all of them.
 type cacheCall struct {
 	service.Call
-	scope   wire.CacheScope
-	id, ttl wire.Opt[uint64]
+	tenant string
+	id     wire.Opt[uint64]
+	binary bool
+}
+
+func (c *cacheCall) scope() wire.CacheScope {
+	return wire.CacheScope{TenantID: c.tenant, Namespace: c.Namespace, Cache: c.Name}
+}
+
+// jsonTTL returns an invalid duration for an explicit 0.
+func jsonTTL(ms wire.Opt[uint64]) time.Duration {
+	if ms.Set && ms.Value == 0 {
+		return -1
+	}
+	return clampMillis(ms.Value)
 }
 
 // newCacheCall returns nil if m is not a cache or counter request.
 func newCacheCall(m wire.Message) *cacheCall {
 	var c *cacheCall
 	begin := func(op cache.Op, scope wire.CacheScope, key string, id wire.Opt[uint64]) {
-		c = &cacheCall{scope: scope, id: id}
+		c = &cacheCall{tenant: scope.TenantID, id: id}
 		c.Namespace, c.Name, c.Op, c.Key, c.MaxBytes = scope.Namespace, scope.Cache, op, key, smallResponseBytes
 	}
 	switch m := m.(type) {
@@ -41,10 +54,10 @@ func newCacheCall(m wire.Message) *cacheCall {
 		begin(cache.Delete, m.CacheScope, m.Key, m.RequestID)
 	case *wire.CachePut:
 		begin(cache.Put, m.CacheScope, m.Key, m.RequestID)
-		c.Value, c.ttl = m.Value, m.TTLMillis
+		c.Value, c.TTL = m.Value, jsonTTL(m.TTLMillis)
 	case *wire.CachePutIf:
 		begin(cache.PutIfVersion, m.CacheScope, m.Key, wire.Some(m.RequestID))
-		c.Value, c.ttl, c.Version = m.Value, m.TTLMillis, m.Condition.Version
+		c.Value, c.TTL, c.Version = m.Value, jsonTTL(m.TTLMillis), m.Condition.Version
 		if m.Condition.Absent {
 			c.Op = cache.PutIfAbsent
 		}
@@ -67,7 +80,7 @@ func (st *stream) handleCacheCall(ctx context.Context, c *cacheCall) {
 		caches.Do(ctx, st.sess.identity, &c.Call)
 	}
 	if c.Done {
-		st.send(wire.AppendMessage(make([]byte, 0, c.responseBytes()), st.cacheResponse(c)))
+		st.send(st.appendCacheResponse(make([]byte, 0, c.responseBytes()), c))
 	}
 	for !c.Done {
 		c.MaxBytes = c.Result.NeedBytes
@@ -84,18 +97,13 @@ func (st *stream) handleCacheCall(ctx context.Context, c *cacheCall) {
 	}
 }
 
-// prepareCacheCall authorizes c, converts its TTL and finds its cache.
+// prepareCacheCall authorizes c and finds its cache.
 func (sess *session) prepareCacheCall(ctx context.Context, c *cacheCall) error {
-	action := service.Action(c.Op)
-	if !sess.identity.Grants.AllowedCacheKey(action, c.scope.TenantID, c.Namespace, c.Name, c.Key) {
-		return sess.deny(action.String(), cacheObject(c.scope))
+	if action, ok := service.Authorize(sess.identity.Grants, c.tenant, c.Namespace, c.Name, &c.Request); !ok {
+		return sess.deny(action.String(), cacheObject(c.scope()))
 	}
-	if c.ttl.Set && (c.ttl.Value == 0 || c.ttl.Value > uint64(cache.MaxTTL/time.Millisecond)) {
-		return invalidRequest("the TTL must be between 1 ms and 100 years")
-	}
-	c.TTL = time.Duration(c.ttl.Value) * time.Millisecond
 	var err error
-	c.Topic, err = sess.cacheTopic(ctx, c.scope)
+	c.Topic, err = sess.cacheTopic(ctx, c.scope())
 	if route.Unconfirmed(err) || errcode.Of(err) == errcode.NotController {
 		err = broker.ErrNoLeader // only the cache's placement is in doubt
 	}
@@ -106,12 +114,14 @@ func (st *stream) cacheResponse(c *cacheCall) wire.Message {
 	res, err := &c.Result, c.Err
 	version := wire.Opt[uint64]{Value: res.Version, Set: res.Exists}
 	switch {
-	case err != nil && c.Op.IsRead():
+	case err != nil && c.IsRead():
 		return st.errorResponse(markReadRetryable(err))
 	case err != nil:
 		return st.errorResponse(err)
+	case c.binary:
+		return new(binaryResult(res))
 	case c.Op == cache.Get || c.Op == cache.Delete:
-		m := &wire.CacheValue{CacheScope: c.scope, Key: c.Key, Value: res.Value, RequestID: c.id}
+		m := &wire.CacheValue{CacheScope: c.scope(), Key: c.Key, Value: res.Value, RequestID: c.id}
 		if st.features.Has(wire.FeatureCacheConditional) {
 			m.Version = version
 		}
@@ -172,8 +182,19 @@ func (sess *session) discoverCacheTopic(ctx context.Context, scope wire.CacheSco
 
 var errNoCache = notFound("cache not found")
 
+// resolvedCache is the result of cacheTopic for one version of the metadata.
+type resolvedCache struct {
+	wire.CacheScope
+	version uint64
+	topic   *metadata.Topic
+}
+
 // cacheTopic returns the topic that stores a cache. It does not check permissions.
 func (sess *session) cacheTopic(ctx context.Context, scope wire.CacheScope) (*metadata.Topic, error) {
+	version := sess.c.s.opts.Broker.Image().Version()
+	if last := &sess.lastCache; last.topic != nil && last.version == version && last.CacheScope == scope {
+		return last.topic, nil
+	}
 	c, err := sess.findCache(scope)
 	if err != nil {
 		return nil, err
@@ -181,5 +202,9 @@ func (sess *session) cacheTopic(ctx context.Context, scope wire.CacheScope) (*me
 	if c == nil {
 		return nil, errNoCache
 	}
-	return sess.c.s.opts.Broker.Admin().CacheTopic(ctx, sess.caller, c)
+	topic, err := sess.c.s.opts.Broker.Admin().CacheTopic(ctx, sess.caller, c)
+	if err == nil {
+		sess.lastCache = resolvedCache{scope, version, topic}
+	}
+	return topic, err
 }

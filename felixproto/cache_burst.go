@@ -21,6 +21,9 @@ func (st *stream) handleCacheCalls(ctx context.Context, first *cacheCall) {
 	burst := make([]*service.Call, len(calls))
 	for i, c := range calls {
 		burst[i] = &c.Call
+		if c.Done {
+			continue
+		}
 		if err := st.sess.prepareCacheCall(ctx, c); err != nil {
 			c.Done, c.Err = true, markReadRetryable(err) // nothing was written
 		}
@@ -43,15 +46,15 @@ func (st *stream) handleCacheCalls(ctx context.Context, first *cacheCall) {
 		if frames == nil {
 			frames = make([]byte, 0, min((len(calls)-i)*c.responseBytes(), cacheBurstBytes))
 		}
-		frames = wire.AppendMessage(frames, st.cacheResponse(c))
+		frames = st.appendCacheResponse(frames, c)
 	}
 	st.send(frames)
 }
 
 // responseBytes estimates the size of the response to c.
 func (c *cacheCall) responseBytes() int {
-	if c.Result.Value == nil {
-		return 64
+	if c.Result.Value == nil || c.binary {
+		return 64 + len(c.Result.Value)
 	}
 	return 192 + len(c.Key) + len(c.Result.Value)*4/3
 }
@@ -61,6 +64,11 @@ func (st *stream) readCacheBurst(first *cacheCall) []*cacheCall {
 	calls := []*cacheCall{first}
 	for len(calls) < maxCacheBurst {
 		h, payload, ok := st.frames.peek(st.c.s.opts.MaxFrame)
+		if ok && first.binary && h.Flags == wire.FlagRecords {
+			calls = append(calls, st.parseCacheFrame(payload))
+			st.frames.skip(payload)
+			continue
+		}
 		if !ok || h.Flags != 0 {
 			break
 		}

@@ -27,6 +27,8 @@ type session struct {
 	identity   *auth.Identity
 	caller     *broker.Caller
 	lastLookup cachedLookup
+
+	lastCache resolvedCache
 }
 
 // currentIdentity returns id with its present permissions, or nil if it was revoked. The identities of a deleted tenant

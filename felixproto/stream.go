@@ -149,10 +149,14 @@ func (st *stream) handleNextFrame(ctx context.Context) error {
 			return st.handleTCPPublish(h.Flags, payload)
 		}
 		return st.pub.handleBinaryPublish(h.Flags, payload)
+	case wire.LayoutMessage:
+		return st.handleCacheFrame(ctx, payload)
 	default:
-		return invalidRequest("this frame type is not valid in a request")
+		return errFrameType
 	}
 }
+
+var errFrameType = invalidRequest("this frame type is not valid in a request")
 
 // publishBurstBytes is the size of the read buffer of a TCP stream that pipelines publishes. It holds one TLS record.
 const publishBurstBytes = 16 << 10

@@ -45,18 +45,56 @@ type Call struct {
 	cache.Call
 	Namespace, Name string
 	Topic           *metadata.Topic // stores the cache; see broker.Broker.Admin().CacheTopic
+	Shard           int32           // for a scan
 }
 
-// Action returns the permission that op requires on its key.
-func Action(op cache.Op) auth.Action {
-	if op.IsRead() {
-		return auth.CacheRead
+// Authorize reports whether g allows r on a cache. If not, it also returns a permission that is missing.
+func Authorize(g *auth.Grants, tenant, namespace, name string, r *cache.Request) (missing auth.Action, ok bool) {
+	switch {
+	case r.Op == cache.Transaction && len(r.Steps) > 0:
+		for i := range r.Steps {
+			if missing, ok = Authorize(g, tenant, namespace, name, &r.Steps[i]); !ok {
+				break
+			}
+		}
+		return missing, ok
+	case r.Op.IsScan():
+		return auth.CacheRead, g.AllowedCachePrefix(auth.CacheRead, tenant, namespace, name, r.Key)
+	case r.IsRead():
+		return auth.CacheRead, g.AllowedCacheKey(auth.CacheRead, tenant, namespace, name, r.Key)
+	default:
+		return auth.CacheWrite, g.AllowedCacheKey(auth.CacheWrite, tenant, namespace, name, r.Key)
 	}
-	return auth.CacheWrite
+}
+
+var (
+	errNoShard    = errcode.New(errcode.InvalidRequest, "the cache has no such shard")
+	errCrossShard = errcode.New(errcode.InvalidRequest,
+		"the keys of a transaction must be in one shard: give them the same {tag}, in a cache with hash-tag routing")
+)
+
+// partitionOf returns the shard of t that executes r. A scan names its shard.
+func partitionOf(t *metadata.Topic, r *cache.Request, named int32) (int32, error) {
+	switch {
+	case r.Op.IsScan() && (named < 0 || int(named) >= len(t.Partitions)):
+		return 0, errNoShard
+	case r.Op.IsScan():
+		return named, nil
+	case len(r.Steps) == 0:
+		return broker.Route(t, []byte(r.Key), true), nil
+	}
+	partition := broker.Route(t, []byte(r.Steps[0].Key), true)
+	for i := range r.Steps {
+		if broker.Route(t, []byte(r.Steps[i].Key), true) != partition {
+			return 0, errCrossShard
+		}
+	}
+	return partition, nil
 }
 
 // Do executes the calls that are not Done, at most route.MaxBatch, which the caller must have authorized. Calls for one
 // key take effect in order. Those for one shard share appends, read barriers and one request to another node.
+// Transactions and scans are not ordered with the other calls.
 //
 // A call whose value exceeds its MaxBytes is not Done afterwards, nor are later calls for its key. The caller passes
 // them to Do again. A single call is Done unless its Result has NeedBytes.
@@ -66,7 +104,12 @@ func (s *Caches) Do(ctx context.Context, client *auth.Identity, calls ...*Call) 
 		if c.Done {
 			continue
 		}
-		shard := c.Topic.Shard(broker.Route(c.Topic, []byte(c.Key), true))
+		partition, err := partitionOf(c.Topic, &c.Request, c.Shard)
+		if err != nil {
+			c.Done, c.Err = true, err
+			continue
+		}
+		shard := c.Topic.Shard(partition)
 		i := slices.IndexFunc(batches, func(b *batch) bool { return b.shard == shard })
 		if i < 0 {
 			i, batches = len(batches), append(batches, &batch{
@@ -135,7 +178,7 @@ func (b *batch) fail(err error) {
 
 // repeatable reports whether c has failed without an effect, and may succeed on the shard's next leader.
 func repeatable(c *cache.Call) bool {
-	return c.Err != nil && (route.Misrouted(c.Err) || c.Op.IsRead() && route.Unconfirmed(c.Err))
+	return c.Err != nil && (route.Misrouted(c.Err) || c.IsRead() && route.Unconfirmed(c.Err))
 }
 
 // removeDone removes the calls that have their final outcome. If a call is to be repeated, it returns the reason.
@@ -149,7 +192,7 @@ func (b *batch) removeDone() (misrouted error) {
 		}
 		// After a later write to its key that may have been applied, a repeated call would take effect out of order.
 		overtakes := func(later *cache.Call) bool {
-			return later.Key == c.Key && later.Done && !later.Op.IsRead() && !repeatable(later)
+			return later.Key == c.Key && later.Done && !later.IsRead() && !repeatable(later)
 		}
 		if repeatable(c) && !slices.ContainsFunc(b.calls[i+1:], overtakes) {
 			misrouted, *c = c.Err, cache.Call{Request: c.Request}
@@ -213,26 +256,46 @@ func (b *batch) convertTimeouts() {
 	}
 }
 
-var executeMethod = route.NewMethod[request, cache.Call]("Caches.Execute")
+var executeMethod = route.NewMethod[request, outcome]("Caches.Execute")
 
 // request is a forwarded batch.
 type request struct {
 	Namespace, Name string
-	Calls           []cache.Request
+	Calls           []forwardedCall
+}
+
+// forwardedCall and outcome hold the steps of a transaction apart, because messages between nodes are not recursive.
+type forwardedCall struct {
+	Call  cache.Request
+	Steps []cache.Request
+}
+
+type outcome struct {
+	Done   bool
+	Err    error
+	Result cache.Result
+	Steps  []cache.Result
+}
+
+func (f *forwardedCall) request() cache.Request {
+	r := f.Call
+	r.Steps = f.Steps
+	return r
 }
 
 // Size implements route.Batch.
 func (r request) Size() (requests int, bytes int64) {
 	for i := range r.Calls {
-		bytes += int64(len(r.Calls[i].Key) + len(r.Calls[i].Value))
+		call := r.Calls[i].request()
+		bytes += int64(call.Bytes())
 	}
 	return len(r.Calls), bytes
 }
 
 func (b *batch) forward(ctx context.Context, client *auth.Identity, to *errcode.NotLeaderError) {
-	req := request{b.namespace, b.name, make([]cache.Request, len(b.calls))}
+	req := request{b.namespace, b.name, make([]forwardedCall, len(b.calls))}
 	for i, c := range b.calls {
-		req.Calls[i] = c.Request
+		req.Calls[i] = forwardedCall{c.Request, c.Steps}
 	}
 	outcomes, err := executeMethod.Forward(ctx, b.s.router, client, b.shard, to, req)
 	if err != nil {
@@ -241,23 +304,26 @@ func (b *batch) forward(ctx context.Context, client *auth.Identity, to *errcode.
 	}
 	for i, c := range b.calls {
 		c.Done, c.Err, c.Result = outcomes[i].Done, outcomes[i].Err, outcomes[i].Result
+		c.Result.Steps = outcomes[i].Steps
 	}
 }
 
 // serve executes a batch that another node has forwarded.
 func (s *Caches) serve(
 	ctx context.Context, client *auth.Identity, topic *metadata.Topic, partition int32, req request,
-) ([]cache.Call, error) {
+) ([]outcome, error) {
 	b, calls := &batch{s: s, topic: topic, shard: topic.Shard(partition)}, make([]cache.Call, len(req.Calls))
 	named := s.broker.Image().Cache(client.Tenant, req.Namespace, req.Name)
 	for i := range calls {
 		c := &calls[i]
-		switch c.Request = req.Calls[i]; {
-		case !client.Grants.AllowedCacheKey(Action(c.Op), client.Tenant, req.Namespace, req.Name, c.Key):
+		c.Request = req.Calls[i].request()
+		_, allowed := Authorize(client.Grants, client.Tenant, req.Namespace, req.Name, &c.Request)
+		switch routed, err := partitionOf(topic, &c.Request, partition); {
+		case !allowed:
 			c.Done, c.Err = true, route.ErrForbidden
 		case named == nil || named.ID != topic.ID: // the permission is for the name, so the name must lead to this topic
 			return nil, route.ErrStaleRoute
-		case c.Op > cache.CounterAdd || broker.Route(topic, []byte(c.Key), true) != partition:
+		case err != nil || routed != partition:
 			return nil, route.ErrMalformed
 		default:
 			b.calls = append(b.calls, c)
@@ -272,7 +338,12 @@ func (s *Caches) serve(
 	if ctx.Err() != nil {
 		return nil, broker.ErrUnacknowledged // the errors of the calls may only reflect the cancellation
 	}
-	return calls, nil
+	outcomes := make([]outcome, len(calls))
+	for i := range calls {
+		c := &calls[i]
+		outcomes[i] = outcome{c.Done, c.Err, c.Result, c.Result.Steps}
+	}
+	return outcomes, nil
 }
 
 // MeasureUsage adds the size of the cache shards that this node leads to the tenants in report. It omits the shards

@@ -47,6 +47,8 @@ const (
 	// FeatureRecords enables FlagRecords and StreamShardsView.Partitioner. It is an extension, so its bit is far from
 	// those that upstream has assigned.
 	FeatureRecords Features = 0x1_0000_0000_0000
+	// FeatureCacheFrames enables CacheCall. It is an extension, and requires FeatureRecords.
+	FeatureCacheFrames Features = 0x2_0000_0000_0000
 )
 
 // Has reports whether f includes all bits of other.

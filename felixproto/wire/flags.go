@@ -20,7 +20,7 @@ const (
 	FlagAckOffset        Flags = 0x1000 // successful ack: offset of the first record
 	FlagPublisher        Flags = 0x2000 // events: principal that published the batch
 	FlagTimestamps       Flags = 0x4000 // events: append time before each event
-	// FlagRecords makes each payload of a publish or an event batch an encoded Record. Alone, it selects LayoutReply.
+	// FlagRecords makes each payload of a publish or an event batch an encoded Record. Alone, it selects LayoutMessage.
 	// It is valid only on a stream that has negotiated FeatureRecords.
 	FlagRecords Flags = 0x8000
 
@@ -43,7 +43,7 @@ const (
 	LayoutPublish                  // ParseBinaryPublish
 	LayoutPublishAck               // ParsePublishAck
 	LayoutEvents                   // ParseEventBatch
-	LayoutReply                    // ParseBinaryReply
+	LayoutMessage                  // ParseBinaryReply, or CacheCall.Parse for a request
 )
 
 // Has reports whether f includes all bits of other.
@@ -56,7 +56,7 @@ func (f Flags) Layout() (Layout, bool) {
 	case f == 0:
 		return LayoutJSON, true
 	case f == FlagRecords:
-		return LayoutReply, true
+		return LayoutMessage, true
 	case f.Has(FlagPublishBatch):
 		both := f.Has(FlagKeyed | FlagRecords)
 		idempotent := f.Has(FlagIdempotent) && !f.Has(FlagAcked)

@@ -12,7 +12,7 @@ func TestFlags(t *testing.T) {
 		LayoutPublish:    {0x0001: true, 0x0041: true, 0x0009: true, 0x0049: true, 0x0109: true, 0x0149: true},
 		LayoutPublishAck: {},
 		LayoutEvents:     {},
-		LayoutReply:      {0x8000: true},
+		LayoutMessage:    {0x8000: true},
 	}
 	for _, f := range []Flags{0x8001, 0x8009, 0x8109} {
 		legal[LayoutPublish][f] = true

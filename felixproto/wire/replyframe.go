@@ -5,10 +5,12 @@ import (
 	"slices"
 )
 
-// The first byte of a payload with LayoutReply.
+// The first byte of a payload with LayoutMessage.
 const (
 	replyStreamRecords = 1
 	replyGroupRecords  = 2
+	requestCacheCall   = 3
+	replyCacheResult   = 4
 )
 
 // Sizes of the fields before each record of a reply, and an upper limit for the rest of its frame.
@@ -18,14 +20,17 @@ const (
 	maxReplyOverhead   = HeaderSize + 32
 )
 
-// AppendReply appends a response as a complete frame. It uses LayoutReply for StreamRecords and GroupRecords that have
-// Whole set, and is otherwise like AppendMessage.
+// AppendReply appends a response as a complete frame. It uses LayoutMessage for CacheResult, and for StreamRecords and
+// GroupRecords that have Whole set, and is otherwise like AppendMessage.
 func AppendReply(dst []byte, m Message) []byte {
 	if page, ok := m.(*StreamRecords); ok && page.Whole {
 		return page.appendBinary(dst)
 	}
 	if jobs, ok := m.(*GroupRecords); ok && jobs.Whole {
 		return jobs.appendBinary(dst)
+	}
+	if result, ok := m.(*CacheResult); ok {
+		return result.Append(dst)
 	}
 	return AppendMessage(dst, m)
 }
@@ -67,8 +72,9 @@ func appendUint64s(dst []byte, values ...uint64) []byte {
 	return dst
 }
 
-// ParseBinaryReply parses a payload with LayoutReply into *StreamRecords or *GroupRecords. Their payloads alias b, and
-// are input for a RecordDecoder. Errors are DecodeErrors with the action EndStream.
+// ParseBinaryReply parses a payload with LayoutMessage into *StreamRecords, *GroupRecords or *CacheResult, which
+// alias b. The payloads of records are input for a RecordDecoder.
+// Errors are DecodeErrors with the action EndStream.
 func ParseBinaryReply(b []byte) (Message, error) {
 	var m Message
 	r := reader{b: b}
@@ -90,6 +96,8 @@ func ParseBinaryReply(b []byte) (Message, error) {
 			}
 		}
 		m = jobs
+	case replyCacheResult:
+		m = r.cacheResult()
 	default:
 		r.fail(FaultValue)
 	}

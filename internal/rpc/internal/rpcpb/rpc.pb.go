@@ -10800,6 +10800,8 @@ type CacheRequest_Call struct {
 	Version       *uint64                `protobuf:"varint,5,opt,name=version" json:"version,omitempty"`
 	Delta         *int64                 `protobuf:"varint,6,opt,name=delta" json:"delta,omitempty"`
 	MaxBytes      *int64                 `protobuf:"varint,7,opt,name=max_bytes,json=maxBytes" json:"max_bytes,omitempty"`
+	Limit         *int64                 `protobuf:"varint,8,opt,name=limit" json:"limit,omitempty"`
+	Start         *string                `protobuf:"bytes,9,opt,name=start" json:"start,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10883,18 +10885,84 @@ func (x *CacheRequest_Call) GetMaxBytes() int64 {
 	return 0
 }
 
-type CacheRequest_Body struct {
+func (x *CacheRequest_Call) GetLimit() int64 {
+	if x != nil && x.Limit != nil {
+		return *x.Limit
+	}
+	return 0
+}
+
+func (x *CacheRequest_Call) GetStart() string {
+	if x != nil && x.Start != nil {
+		return *x.Start
+	}
+	return ""
+}
+
+type CacheRequest_CallWithSteps struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Namespace     *string                `protobuf:"bytes,1,opt,name=namespace" json:"namespace,omitempty"`
-	Name          *string                `protobuf:"bytes,2,opt,name=name" json:"name,omitempty"`
-	Calls         []*CacheRequest_Call   `protobuf:"bytes,3,rep,name=calls" json:"calls,omitempty"`
+	Call          *CacheRequest_Call     `protobuf:"bytes,1,opt,name=call" json:"call,omitempty"`
+	Steps         []*CacheRequest_Call   `protobuf:"bytes,2,rep,name=steps" json:"steps,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CacheRequest_CallWithSteps) Reset() {
+	*x = CacheRequest_CallWithSteps{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CacheRequest_CallWithSteps) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CacheRequest_CallWithSteps) ProtoMessage() {}
+
+func (x *CacheRequest_CallWithSteps) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CacheRequest_CallWithSteps.ProtoReflect.Descriptor instead.
+func (*CacheRequest_CallWithSteps) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{38, 1}
+}
+
+func (x *CacheRequest_CallWithSteps) GetCall() *CacheRequest_Call {
+	if x != nil {
+		return x.Call
+	}
+	return nil
+}
+
+func (x *CacheRequest_CallWithSteps) GetSteps() []*CacheRequest_Call {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+type CacheRequest_Body struct {
+	state         protoimpl.MessageState        `protogen:"open.v1"`
+	Namespace     *string                       `protobuf:"bytes,1,opt,name=namespace" json:"namespace,omitempty"`
+	Name          *string                       `protobuf:"bytes,2,opt,name=name" json:"name,omitempty"`
+	Calls         []*CacheRequest_CallWithSteps `protobuf:"bytes,3,rep,name=calls" json:"calls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CacheRequest_Body) Reset() {
 	*x = CacheRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10906,7 +10974,7 @@ func (x *CacheRequest_Body) String() string {
 func (*CacheRequest_Body) ProtoMessage() {}
 
 func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10919,7 +10987,7 @@ func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheRequest_Body.ProtoReflect.Descriptor instead.
 func (*CacheRequest_Body) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{38, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{38, 2}
 }
 
 func (x *CacheRequest_Body) GetNamespace() string {
@@ -10936,7 +11004,7 @@ func (x *CacheRequest_Body) GetName() string {
 	return ""
 }
 
-func (x *CacheRequest_Body) GetCalls() []*CacheRequest_Call {
+func (x *CacheRequest_Body) GetCalls() []*CacheRequest_CallWithSteps {
 	if x != nil {
 		return x.Calls
 	}
@@ -10951,13 +11019,17 @@ type CacheOutcomes_Result struct {
 	Value         []byte                 `protobuf:"bytes,4,opt,name=value" json:"value,omitempty"`
 	Counter       *int64                 `protobuf:"varint,5,opt,name=counter" json:"counter,omitempty"`
 	NeedBytes     *int64                 `protobuf:"varint,6,opt,name=need_bytes,json=needBytes" json:"need_bytes,omitempty"`
+	Ttl           *int64                 `protobuf:"varint,7,opt,name=ttl" json:"ttl,omitempty"` // nanoseconds
+	FailedStep    *int64                 `protobuf:"varint,8,opt,name=failed_step,json=failedStep" json:"failed_step,omitempty"`
+	Keys          []string               `protobuf:"bytes,9,rep,name=keys" json:"keys,omitempty"`
+	Next          *string                `protobuf:"bytes,10,opt,name=next" json:"next,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CacheOutcomes_Result) Reset() {
 	*x = CacheOutcomes_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10969,7 +11041,7 @@ func (x *CacheOutcomes_Result) String() string {
 func (*CacheOutcomes_Result) ProtoMessage() {}
 
 func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11027,18 +11099,47 @@ func (x *CacheOutcomes_Result) GetNeedBytes() int64 {
 	return 0
 }
 
+func (x *CacheOutcomes_Result) GetTtl() int64 {
+	if x != nil && x.Ttl != nil {
+		return *x.Ttl
+	}
+	return 0
+}
+
+func (x *CacheOutcomes_Result) GetFailedStep() int64 {
+	if x != nil && x.FailedStep != nil {
+		return *x.FailedStep
+	}
+	return 0
+}
+
+func (x *CacheOutcomes_Result) GetKeys() []string {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *CacheOutcomes_Result) GetNext() string {
+	if x != nil && x.Next != nil {
+		return *x.Next
+	}
+	return ""
+}
+
 type CacheOutcomes_Outcome struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Done          *bool                  `protobuf:"varint,1,opt,name=done" json:"done,omitempty"`
-	Err           *Error                 `protobuf:"bytes,2,opt,name=err" json:"err,omitempty"`
-	Result        *CacheOutcomes_Result  `protobuf:"bytes,3,opt,name=result" json:"result,omitempty"`
+	state         protoimpl.MessageState  `protogen:"open.v1"`
+	Done          *bool                   `protobuf:"varint,1,opt,name=done" json:"done,omitempty"`
+	Err           *Error                  `protobuf:"bytes,2,opt,name=err" json:"err,omitempty"`
+	Result        *CacheOutcomes_Result   `protobuf:"bytes,3,opt,name=result" json:"result,omitempty"`
+	Steps         []*CacheOutcomes_Result `protobuf:"bytes,4,rep,name=steps" json:"steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CacheOutcomes_Outcome) Reset() {
 	*x = CacheOutcomes_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11050,7 +11151,7 @@ func (x *CacheOutcomes_Outcome) String() string {
 func (*CacheOutcomes_Outcome) ProtoMessage() {}
 
 func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11087,6 +11188,13 @@ func (x *CacheOutcomes_Outcome) GetResult() *CacheOutcomes_Result {
 	return nil
 }
 
+func (x *CacheOutcomes_Outcome) GetSteps() []*CacheOutcomes_Result {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
 type ReleasedItems_Item struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          *string                `protobuf:"bytes,1,opt,name=kind" json:"kind,omitempty"`
@@ -11099,7 +11207,7 @@ type ReleasedItems_Item struct {
 
 func (x *ReleasedItems_Item) Reset() {
 	*x = ReleasedItems_Item{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11111,7 +11219,7 @@ func (x *ReleasedItems_Item) String() string {
 func (*ReleasedItems_Item) ProtoMessage() {}
 
 func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11166,7 +11274,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11178,7 +11286,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11225,7 +11333,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11237,7 +11345,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11282,7 +11390,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11294,7 +11402,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11369,7 +11477,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11381,7 +11489,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11425,7 +11533,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11437,7 +11545,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11505,7 +11613,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11517,7 +11625,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11559,7 +11667,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11571,7 +11679,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11803,10 +11911,10 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\aresults\x18\x01 \x03(\v2 .felix.rpc.PublishResults.ResultR\aresults\x1aD\n" +
 	"\x06Result\x12\"\n" +
 	"\x03err\x18\x01 \x01(\v2\x10.felix.rpc.ErrorR\x03err\x12\x16\n" +
-	"\x06offset\x18\x02 \x01(\x03R\x06offset\"\xf6\x02\n" +
+	"\x06offset\x18\x02 \x01(\x03R\x06offset\"\xa2\x04\n" +
 	"\fCacheRequest\x12&\n" +
 	"\x05route\x18\x01 \x01(\v2\x10.felix.rpc.RouteR\x05route\x120\n" +
-	"\x04body\x18\x02 \x01(\v2\x1c.felix.rpc.CacheRequest.BodyR\x04body\x1a\x9d\x01\n" +
+	"\x04body\x18\x02 \x01(\v2\x1c.felix.rpc.CacheRequest.BodyR\x04body\x1a\xc9\x01\n" +
 	"\x04Call\x12\x0e\n" +
 	"\x02op\x18\x01 \x01(\rR\x02op\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
@@ -11814,13 +11922,18 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x03ttl\x18\x04 \x01(\x03R\x03ttl\x12\x18\n" +
 	"\aversion\x18\x05 \x01(\x04R\aversion\x12\x14\n" +
 	"\x05delta\x18\x06 \x01(\x03R\x05delta\x12\x1b\n" +
-	"\tmax_bytes\x18\a \x01(\x03R\bmaxBytes\x1al\n" +
+	"\tmax_bytes\x18\a \x01(\x03R\bmaxBytes\x12\x14\n" +
+	"\x05limit\x18\b \x01(\x03R\x05limit\x12\x14\n" +
+	"\x05start\x18\t \x01(\tR\x05start\x1au\n" +
+	"\rCallWithSteps\x120\n" +
+	"\x04call\x18\x01 \x01(\v2\x1c.felix.rpc.CacheRequest.CallR\x04call\x122\n" +
+	"\x05steps\x18\x02 \x03(\v2\x1c.felix.rpc.CacheRequest.CallR\x05steps\x1au\n" +
 	"\x04Body\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\x122\n" +
-	"\x05calls\x18\x03 \x03(\v2\x1c.felix.rpc.CacheRequest.CallR\x05calls\"\xef\x02\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12;\n" +
+	"\x05calls\x18\x03 \x03(\v2%.felix.rpc.CacheRequest.CallWithStepsR\x05calls\"\x82\x04\n" +
 	"\rCacheOutcomes\x12<\n" +
-	"\boutcomes\x18\x01 \x03(\v2 .felix.rpc.CacheOutcomes.OutcomeR\boutcomes\x1a\xa3\x01\n" +
+	"\boutcomes\x18\x01 \x03(\v2 .felix.rpc.CacheOutcomes.OutcomeR\boutcomes\x1a\xfe\x01\n" +
 	"\x06Result\x12\x18\n" +
 	"\aapplied\x18\x01 \x01(\bR\aapplied\x12\x16\n" +
 	"\x06exists\x18\x02 \x01(\bR\x06exists\x12\x18\n" +
@@ -11828,11 +11941,18 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x05value\x18\x04 \x01(\fR\x05value\x12\x18\n" +
 	"\acounter\x18\x05 \x01(\x03R\acounter\x12\x1d\n" +
 	"\n" +
-	"need_bytes\x18\x06 \x01(\x03R\tneedBytes\x1az\n" +
+	"need_bytes\x18\x06 \x01(\x03R\tneedBytes\x12\x10\n" +
+	"\x03ttl\x18\a \x01(\x03R\x03ttl\x12\x1f\n" +
+	"\vfailed_step\x18\b \x01(\x03R\n" +
+	"failedStep\x12\x12\n" +
+	"\x04keys\x18\t \x03(\tR\x04keys\x12\x12\n" +
+	"\x04next\x18\n" +
+	" \x01(\tR\x04next\x1a\xb1\x01\n" +
 	"\aOutcome\x12\x12\n" +
 	"\x04done\x18\x01 \x01(\bR\x04done\x12\"\n" +
 	"\x03err\x18\x02 \x01(\v2\x10.felix.rpc.ErrorR\x03err\x127\n" +
-	"\x06result\x18\x03 \x01(\v2\x1f.felix.rpc.CacheOutcomes.ResultR\x06result\"\x95\x01\n" +
+	"\x06result\x18\x03 \x01(\v2\x1f.felix.rpc.CacheOutcomes.ResultR\x06result\x125\n" +
+	"\x05steps\x18\x04 \x03(\v2\x1f.felix.rpc.CacheOutcomes.ResultR\x05steps\"\x95\x01\n" +
 	"\x0eReleaseRequest\x12(\n" +
 	"\x05shard\x18\x01 \x01(\v2\x12.felix.rpc.ShardIDR\x05shard\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x12\n" +
@@ -12627,7 +12747,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 175)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 176)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -12790,20 +12910,21 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*PublishRequest_Body)(nil),        // 158: felix.rpc.PublishRequest.Body
 	(*PublishResults_Result)(nil),      // 159: felix.rpc.PublishResults.Result
 	(*CacheRequest_Call)(nil),          // 160: felix.rpc.CacheRequest.Call
-	(*CacheRequest_Body)(nil),          // 161: felix.rpc.CacheRequest.Body
-	(*CacheOutcomes_Result)(nil),       // 162: felix.rpc.CacheOutcomes.Result
-	(*CacheOutcomes_Outcome)(nil),      // 163: felix.rpc.CacheOutcomes.Outcome
-	(*ReleasedItems_Item)(nil),         // 164: felix.rpc.ReleasedItems.Item
-	(*Enlistment_Key)(nil),             // 165: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 166: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 167: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 168: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 169: felix.rpc.ResolveRequest.Transaction
-	nil,                                // 170: felix.rpc.QueueGroups.GroupsEntry
-	(*NodeActivity_Bucket)(nil),        // 171: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 172: felix.rpc.Proposal.Guard
-	nil,                                // 173: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 174: felix.rpc.Topic.OverridesEntry
+	(*CacheRequest_CallWithSteps)(nil), // 161: felix.rpc.CacheRequest.CallWithSteps
+	(*CacheRequest_Body)(nil),          // 162: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 163: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 164: felix.rpc.CacheOutcomes.Outcome
+	(*ReleasedItems_Item)(nil),         // 165: felix.rpc.ReleasedItems.Item
+	(*Enlistment_Key)(nil),             // 166: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 167: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 168: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 169: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 170: felix.rpc.ResolveRequest.Transaction
+	nil,                                // 171: felix.rpc.QueueGroups.GroupsEntry
+	(*NodeActivity_Bucket)(nil),        // 172: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 173: felix.rpc.Proposal.Guard
+	nil,                                // 174: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 175: felix.rpc.Topic.OverridesEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	10,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
@@ -12823,32 +12944,32 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	158, // 14: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
 	159, // 15: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
 	35,  // 16: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
-	161, // 17: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
-	163, // 18: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	162, // 17: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	164, // 18: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
 	8,   // 19: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
-	164, // 20: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
-	165, // 21: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	166, // 22: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	165, // 20: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
+	166, // 21: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	167, // 22: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
 	8,   // 23: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
 	8,   // 24: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	167, // 25: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	168, // 26: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	168, // 25: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	169, // 26: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
 	9,   // 27: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	169, // 28: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	170, // 28: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
 	8,   // 29: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
 	8,   // 30: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
-	170, // 31: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	171, // 31: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
 	51,  // 32: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
 	8,   // 33: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
 	8,   // 34: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
 	8,   // 35: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
 	8,   // 36: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
 	8,   // 37: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	171, // 38: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	172, // 38: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
 	61,  // 39: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
 	61,  // 40: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
 	65,  // 41: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	172, // 42: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	173, // 42: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
 	64,  // 43: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
 	66,  // 44: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
 	67,  // 45: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
@@ -12946,7 +13067,7 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	141, // 137: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
 	130, // 138: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
 	7,   // 139: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	173, // 140: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	174, // 140: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
 	119, // 141: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
 	7,   // 142: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
 	143, // 143: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
@@ -12962,7 +13083,7 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	148, // 153: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
 	149, // 154: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
 	138, // 155: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	174, // 156: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	175, // 156: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
 	150, // 157: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
 	151, // 158: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
 	152, // 159: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
@@ -12971,91 +13092,94 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	31,  // 162: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
 	32,  // 163: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
 	9,   // 164: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	160, // 165: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.Call
-	9,   // 166: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	162, // 167: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	8,   // 168: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	8,   // 169: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	50,  // 170: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	17,  // 171: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 172: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
-	0,   // 173: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	19,  // 174: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 175: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	21,  // 176: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
-	23,  // 177: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
-	0,   // 178: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	24,  // 179: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
-	0,   // 180: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
-	6,   // 181: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	29,  // 182: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 183: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	36,  // 184: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	38,  // 185: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	40,  // 186: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
-	42,  // 187: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	44,  // 188: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	46,  // 189: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	8,   // 190: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	54,  // 191: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	47,  // 192: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
-	48,  // 193: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
-	47,  // 194: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
-	53,  // 195: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
-	55,  // 196: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	56,  // 197: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 198: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 199: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	63,  // 200: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 201: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	58,  // 202: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 203: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 204: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 205: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 206: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 207: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 208: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 209: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	18,  // 210: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	20,  // 211: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 212: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	22,  // 213: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
-	22,  // 214: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
-	27,  // 215: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	25,  // 216: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
-	2,   // 217: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
-	30,  // 218: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 219: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	33,  // 220: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	37,  // 221: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	39,  // 222: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	41,  // 223: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
-	43,  // 224: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	45,  // 225: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 226: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	49,  // 227: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	52,  // 228: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
-	50,  // 229: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
-	1,   // 230: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
-	0,   // 231: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
-	0,   // 232: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
-	4,   // 233: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 234: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 235: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	57,  // 236: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	142, // 237: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 238: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	59,  // 239: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 240: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	60,  // 241: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 242: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	62,  // 243: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 244: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	208, // [208:245] is the sub-list for method output_type
-	171, // [171:208] is the sub-list for method input_type
-	171, // [171:171] is the sub-list for extension type_name
-	171, // [171:171] is the sub-list for extension extendee
-	0,   // [0:171] is the sub-list for field type_name
+	160, // 165: felix.rpc.CacheRequest.CallWithSteps.call:type_name -> felix.rpc.CacheRequest.Call
+	160, // 166: felix.rpc.CacheRequest.CallWithSteps.steps:type_name -> felix.rpc.CacheRequest.Call
+	161, // 167: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.CallWithSteps
+	9,   // 168: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	163, // 169: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	163, // 170: felix.rpc.CacheOutcomes.Outcome.steps:type_name -> felix.rpc.CacheOutcomes.Result
+	8,   // 171: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	8,   // 172: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	50,  // 173: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	17,  // 174: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 175: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
+	0,   // 176: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	19,  // 177: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 178: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	21,  // 179: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
+	23,  // 180: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
+	0,   // 181: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	24,  // 182: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
+	0,   // 183: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
+	6,   // 184: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	29,  // 185: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 186: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	36,  // 187: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	38,  // 188: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	40,  // 189: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
+	42,  // 190: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	44,  // 191: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	46,  // 192: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	8,   // 193: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	54,  // 194: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	47,  // 195: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
+	48,  // 196: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
+	47,  // 197: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
+	53,  // 198: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
+	55,  // 199: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	56,  // 200: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 201: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 202: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	63,  // 203: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 204: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	58,  // 205: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 206: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 207: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 208: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 209: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 210: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 211: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 212: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	18,  // 213: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	20,  // 214: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 215: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	22,  // 216: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
+	22,  // 217: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
+	27,  // 218: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	25,  // 219: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	2,   // 220: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
+	30,  // 221: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 222: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	33,  // 223: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	37,  // 224: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	39,  // 225: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	41,  // 226: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
+	43,  // 227: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	45,  // 228: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 229: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	49,  // 230: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	52,  // 231: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
+	50,  // 232: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
+	1,   // 233: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
+	0,   // 234: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
+	0,   // 235: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
+	4,   // 236: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 237: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 238: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	57,  // 239: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	142, // 240: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 241: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	59,  // 242: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 243: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	60,  // 244: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 245: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	62,  // 246: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 247: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	211, // [211:248] is the sub-list for method output_type
+	174, // [174:211] is the sub-list for method input_type
+	174, // [174:174] is the sub-list for extension type_name
+	174, // [174:174] is the sub-list for extension extendee
+	0,   // [0:174] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
@@ -13124,7 +13248,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   175,
+			NumMessages:   176,
 			NumExtensions: 0,
 			NumServices:   15,
 		},

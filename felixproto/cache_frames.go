@@ -1,0 +1,68 @@
+package felixproto
+
+import (
+	"bytes"
+	"context"
+	"math"
+
+	"github.com/felixlog/felix/cache"
+	"github.com/felixlog/felix/felixproto/wire"
+)
+
+// handleCacheFrame handles a binary cache call.
+func (st *stream) handleCacheFrame(ctx context.Context, payload []byte) error {
+	if st.out == nil || !st.features.Has(wire.FeatureCacheFrames) {
+		return errFrameType
+	}
+	st.handleCacheCalls(ctx, st.parseCacheFrame(payload))
+	return nil
+}
+
+// parseCacheFrame returns a call that does not alias payload. It has already failed if the payload is malformed.
+func (st *stream) parseCacheFrame(payload []byte) *cacheCall {
+	scope := &st.sess.lastCache
+	m, c := wire.CacheCall{Namespace: scope.Namespace, Cache: scope.Cache}, &cacheCall{binary: true}
+	if err := m.Parse(payload); err != nil {
+		c.Done, c.Err = true, invalidRequest("malformed cache call: "+err.Error())
+		return c
+	}
+	c.tenant, c.Namespace, c.Name = st.sess.identity.Tenant, m.Namespace, m.Cache
+	setRequest(&c.Request, &m.CacheStep)
+	c.Start, c.Shard, c.MaxBytes = m.Start, int32(min(m.Shard, math.MaxInt32)), smallResponseBytes
+	if len(m.Steps) > 0 {
+		c.Steps = make([]cache.Request, len(m.Steps))
+		for i := range m.Steps {
+			setRequest(&c.Steps[i], &m.Steps[i])
+		}
+	}
+	return c
+}
+
+func setRequest(r *cache.Request, s *wire.CacheStep) {
+	r.Op, r.Key, r.Value, r.TTL = cache.Op(s.Op), s.Key, bytes.Clone(s.Value), clampMillis(s.TTLMillis)
+	r.Version, r.Delta, r.Limit = s.Version, s.Delta, s.Limit
+}
+
+func binaryResult(res *cache.Result) wire.CacheResult {
+	m := wire.CacheResult{CacheOutcome: outcomeOf(res), FailedStep: uint32(res.FailedStep), Keys: res.Keys, Next: res.Next}
+	for i := range res.Steps {
+		m.Steps = append(m.Steps, outcomeOf(&res.Steps[i]))
+	}
+	return m
+}
+
+func outcomeOf(res *cache.Result) wire.CacheOutcome {
+	return wire.CacheOutcome{
+		Applied: res.Applied, Exists: res.Exists, Version: res.Version, TTLMillis: uint64(res.TTL.Milliseconds()),
+		Counter: res.Counter, Value: res.Value,
+	}
+}
+
+// appendCacheResponse appends the response to a finished call.
+func (st *stream) appendCacheResponse(dst []byte, c *cacheCall) []byte {
+	if c.binary && c.Err == nil { // saves allocating a message
+		m := binaryResult(&c.Result)
+		return m.Append(dst)
+	}
+	return wire.AppendMessage(dst, st.cacheResponse(c))
+}
