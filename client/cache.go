@@ -6,7 +6,6 @@ import (
 	"errors"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/ids"
@@ -15,7 +14,9 @@ import (
 // ErrCacheMiss means that a key or counter does not exist. An unknown cache yields ErrNotFound instead.
 var ErrCacheMiss = errors.New("felix: cache miss")
 
-var errInvalidKey = &Error{Code: CodeInvalidRequest, Class: ClassFatal, Message: "a cache key must be valid UTF-8"}
+var errInvalidKey = &Error{
+	Code: CodeInvalidRequest, Class: ClassFatal, Message: "a cache key or name must be at most 4,096 bytes of UTF-8",
+}
 
 // Cache is a handle to a cache. It is safe for concurrent use, and concurrent calls are pipelined.
 //
@@ -46,16 +47,22 @@ func (c *Client) CacheIn(namespace, name string) *Cache {
 // NoVersion is the version of a key that does not exist.
 const NoVersion int64 = -1
 
-// keyRequest rejects a key that JSON cannot carry, and otherwise calls cacheRequest.
-func keyRequest[A wire.Message](ctx context.Context, c *Cache, key string, m wire.Message) (a A, err error) {
-	if !utf8.ValidString(key) {
-		return a, errInvalidKey
+// do executes one operation.
+func (c *Cache) do(ctx context.Context, op CacheOp) (CacheEntry, bool, error) {
+	res, err := c.call(ctx, &wire.CacheCall{CacheStep: op.step}, op.isRead)
+	if err != nil {
+		return CacheEntry{Version: NoVersion}, false, err
 	}
-	switch m.(type) {
-	case *wire.CacheGet, *wire.CounterGet:
-		return cacheRequest[A](ctx, c, key, true, m)
+	return newCacheEntry(op.step.Key, &res.CacheOutcome), res.Applied, nil
+}
+
+// doExisting is like do, but returns ErrCacheMiss if the key does not exist afterwards.
+func (c *Cache) doExisting(ctx context.Context, op CacheOp) (CacheEntry, error) {
+	e, _, err := c.do(ctx, op)
+	if err == nil && !e.Exists {
+		err = ErrCacheMiss
 	}
-	return cacheRequest[A](ctx, c, key, false, m)
+	return e, err
 }
 
 // Get returns the value of key, or ErrCacheMiss.
@@ -66,22 +73,13 @@ func (c *Cache) Get(ctx context.Context, key string) ([]byte, error) {
 
 // GetVersioned is like Get, and also returns the version to pass to PutIf or DeleteIf. After a miss it is NoVersion.
 func (c *Cache) GetVersioned(ctx context.Context, key string) (value []byte, version int64, err error) {
-	a, err := keyRequest[*wire.CacheValue](ctx, c, key,
-		&wire.CacheGet{CacheScope: c.scope, Key: key, RequestID: wire.Some(c.c.requestID())})
-	switch {
-	case err != nil:
-		return nil, NoVersion, err
-	case a.Value == nil:
-		return nil, NoVersion, ErrCacheMiss
-	}
-	return a.Value, optionalOffset(a.Version), nil
+	e, err := c.doExisting(ctx, OpGet(key))
+	return e.Value, e.Version, err
 }
 
 // Put replaces the value and TTL of key. A ttl of 0 means no expiry.
 func (c *Cache) Put(ctx context.Context, key string, value []byte, ttl time.Duration) error {
-	_, err := keyRequest[*wire.CacheOK](ctx, c, key, &wire.CachePut{
-		CacheScope: c.scope, Key: key, Value: value, TTLMillis: ttlMillis(ttl), RequestID: wire.Some(c.c.requestID()),
-	})
+	_, _, err := c.do(ctx, OpPut(key, value, ttl))
 	return err
 }
 
@@ -90,60 +88,76 @@ func (c *Cache) Put(ctx context.Context, key string, value []byte, ttl time.Dura
 func (c *Cache) PutIf(
 	ctx context.Context, key string, value []byte, ttl time.Duration, version int64,
 ) (applied bool, current int64, err error) {
-	a, err := keyRequest[*wire.CacheConditionResult](ctx, c, key, &wire.CachePutIf{
-		CacheScope: c.scope, Key: key, Value: value, TTLMillis: ttlMillis(ttl), RequestID: c.c.requestID(),
-		Condition: wire.Condition{Absent: version == NoVersion, Version: uint64(version)},
-	})
-	if err != nil {
-		return false, NoVersion, err
-	}
-	return a.Applied, optionalOffset(a.Version), nil
+	e, applied, err := c.do(ctx, OpPutIf(key, value, ttl, version))
+	return applied, e.Version, err
 }
 
 // Delete removes key and returns its value, or nil if it did not exist.
 func (c *Cache) Delete(ctx context.Context, key string) ([]byte, error) {
-	a, err := keyRequest[*wire.CacheValue](ctx, c, key,
-		&wire.CacheDelete{CacheScope: c.scope, Key: key, RequestID: wire.Some(c.c.requestID())})
-	if err != nil {
-		return nil, err
-	}
-	return a.Value, nil
+	e, _, err := c.do(ctx, OpDelete(key))
+	return e.Value, err
 }
 
 // DeleteIf removes key if it has the given version, and reports whether it did.
 func (c *Cache) DeleteIf(ctx context.Context, key string, version int64) (bool, error) {
-	a, err := keyRequest[*wire.CacheConditionResult](ctx, c, key,
-		&wire.CacheDeleteIf{CacheScope: c.scope, Key: key, Version: uint64(version), RequestID: c.c.requestID()})
-	return err == nil && a.Applied, err
+	_, applied, err := c.do(ctx, OpDeleteIf(key, version))
+	return applied, err
+}
+
+// TTL returns the time until key expires, 0 if it never does, or ErrCacheMiss.
+func (c *Cache) TTL(ctx context.Context, key string) (time.Duration, error) {
+	e, err := c.doExisting(ctx, CacheOp{wire.CacheStep{Op: wire.OpStat, Key: key}, true})
+	return e.TTL, err
+}
+
+// Expire makes key expire after ttl, or never if that is 0. It returns ErrCacheMiss if there is no such key. The server
+// writes the value again, so its version changes and watches see a put.
+func (c *Cache) Expire(ctx context.Context, key string, ttl time.Duration) error {
+	_, err := c.doExisting(ctx, OpExpire(key, ttl))
+	return err
 }
 
 // Add adds delta to a counter and returns the sum. Counters start at 0 and are independent of values with the same
 // key. Repeating a call after ErrOutcomeUnknown may count delta twice.
 func (c *Cache) Add(ctx context.Context, key string, delta int64) (int64, error) {
-	return c.counter(ctx, key, &wire.CounterAdd{CacheScope: c.scope, Key: key, Delta: delta, RequestID: c.c.requestID()})
+	return c.AddExpiring(ctx, key, delta, 0)
 }
 
-// Counter returns the sum of a counter, or ErrCacheMiss if it was never added to.
+// AddExpiring is like Add, but a counter that it creates expires after ttl. An add never changes an existing expiry.
+func (c *Cache) AddExpiring(ctx context.Context, key string, delta int64, ttl time.Duration) (int64, error) {
+	e, _, err := c.do(ctx, OpAdd(key, delta, ttl))
+	return e.Counter, err
+}
+
+// Counter returns the sum of a counter, or ErrCacheMiss if there is none.
 func (c *Cache) Counter(ctx context.Context, key string) (int64, error) {
-	return c.counter(ctx, key, &wire.CounterGet{CacheScope: c.scope, Key: key, RequestID: c.c.requestID()})
+	e, err := c.doExisting(ctx, OpCounter(key))
+	return e.Counter, err
 }
 
-func (c *Cache) counter(ctx context.Context, key string, m wire.Message) (int64, error) {
-	a, err := keyRequest[*wire.CounterValue](ctx, c, key, m)
-	switch {
-	case err != nil:
-		return 0, err
-	case !a.Value.Set:
-		return 0, ErrCacheMiss
-	}
-	return a.Value.Value, nil
+// CounterTTL is like TTL for a counter.
+func (c *Cache) CounterTTL(ctx context.Context, key string) (time.Duration, error) {
+	e, err := c.doExisting(ctx, OpCounter(key))
+	return e.TTL, err
+}
+
+// ExpireCounter is like Expire for a counter.
+func (c *Cache) ExpireCounter(ctx context.Context, key string, ttl time.Duration) error {
+	_, err := c.doExisting(ctx, OpExpireCounter(key, ttl))
+	return err
+}
+
+// DeleteCounter removes a counter, and reports whether it existed.
+func (c *Cache) DeleteCounter(ctx context.Context, key string) (bool, error) {
+	_, applied, err := c.do(ctx, OpDeleteCounter(key))
+	return applied, err
 }
 
 // Shards returns the number of shards in the cache. Unlike the other methods, it returns ErrNotFound immediately
 // instead of waiting for an unknown cache to appear.
 func (c *Cache) Shards(ctx context.Context) (int, error) {
-	a, err := cacheRequest[*wire.CacheShardsView](ctx, c, "", true,
-		&wire.CacheShards{CacheScope: c.scope, RequestID: c.c.requestID()})
+	a, err := cacheRequest[*wire.CacheShardsView](ctx, c, cacheTarget{}, true,
+		wire.AppendMessage(nil, &wire.CacheShards{CacheScope: c.scope, RequestID: c.c.requestID()}))
 	switch {
 	case err != nil:
 		return 0, err
@@ -151,12 +165,4 @@ func (c *Cache) Shards(ctx context.Context) (int, error) {
 		return 0, &Error{Code: CodeNotFound, Class: ClassFatal, Message: "no cache " + c.scope.Cache}
 	}
 	return int(a.Shards), nil
-}
-
-// ttlMillis rounds ttl up to milliseconds. A negative TTL becomes 0, which the server rejects.
-func ttlMillis(ttl time.Duration) wire.Opt[uint64] {
-	if ttl <= 0 {
-		return wire.Opt[uint64]{Set: ttl < 0}
-	}
-	return wire.Some(uint64((ttl-1)/time.Millisecond + 1))
 }

@@ -6,11 +6,12 @@ import (
 	"fmt"
 	"os"
 	"time"
+	"unicode/utf8"
 
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
-var cacheStreamOptions = streamOptions{flags: defaultFlags, features: defaultFeatures | wire.FeatureCacheConditional}
+var cacheStreamOptions = streamOptions{flags: defaultFlags, features: defaultFeatures | wire.FeatureCacheFrames}
 
 // cacheCall is an encoded cache request.
 type cacheCall struct {
@@ -22,19 +23,38 @@ type cacheCall struct {
 // errNotOpen means that an attempt would have to open a stream, but was not allowed to.
 var errNotOpen = errors.New("no open stream")
 
-// cacheRequest sends m to the leader of key's shard and expects a response of type A. A write is retried only if it
+func isCacheText(s string) bool { return len(s) <= wire.MaxCacheKeyBytes && utf8.ValidString(s) }
+
+// call names c in m and sends it.
+func (c *Cache) call(ctx context.Context, m *wire.CacheCall, isRead bool) (*wire.CacheResult, error) {
+	m.Namespace, m.Cache = c.scope.Namespace, c.scope.Cache
+	to := cacheTarget{key: m.Key}
+	if m.Op == wire.OpScan || m.Op == wire.OpCounterScan {
+		to.shard = wire.Some(m.Shard)
+	}
+	valid := isCacheText(m.Key) && isCacheText(m.Namespace) && isCacheText(m.Cache)
+	for i := range m.Steps {
+		to.key, valid = m.Steps[i].Key, valid && isCacheText(m.Steps[i].Key)
+	}
+	if !valid {
+		return nil, errInvalidKey
+	}
+	return cacheRequest[*wire.CacheResult](ctx, c, to, isRead, m.Append(nil))
+}
+
+// cacheRequest sends frame to a shard's leader and expects a response of type A. A write is retried only if it
 // was certainly not applied.
 func cacheRequest[A wire.Message](
-	ctx context.Context, cache *Cache, key string, isRead bool, m wire.Message,
+	ctx context.Context, cache *Cache, to cacheTarget, isRead bool, frame []byte,
 ) (a A, err error) {
-	c, frame := cache.c, wire.AppendMessage(make([]byte, 0, cacheRequestBytes(key, m)), m)
+	c := cache.c
 	if len(frame) > wire.DefaultMaxFrameBytes {
-		return a, fmt.Errorf("%w: a request of %d bytes as JSON", ErrTooLarge, len(frame))
+		return a, fmt.Errorf("%w: a request of %d bytes", ErrTooLarge, len(frame))
 	}
 	call := cacheCall{callClass{scope: cache.scope, isRead: isRead}, frame, time.Now().Add(c.cfg.RequestTimeout)}
 	// A request context costs as much as the rest of a call, so try an open stream without one.
 	var owner string
-	owner, call.shard = cache.ownerOf(ctx, key)
+	owner, call.shard = cache.ownerOf(ctx, to)
 	first := errNotOpen
 	if cn := c.openConnection(owner); cn != nil {
 		if a, first = expect[A](cn.cacheRoundTrip(ctx, &call, false)); first == nil {
@@ -48,7 +68,7 @@ func cacheRequest[A wire.Message](
 			first = errNotOpen
 			return err
 		}
-		owner, call.shard = cache.ownerOf(ctx, key)
+		owner, call.shard = cache.ownerOf(ctx, to)
 		cn, err := c.connectAny(ctx, owner, roleRequests, 0)
 		if err == nil {
 			a, err = expect[A](cn.cacheRoundTrip(ctx, &call, true))
@@ -56,15 +76,6 @@ func cacheRequest[A wire.Message](
 		return err
 	})
 	return a, err
-}
-
-// cacheRequestBytes estimates the encoded size of m.
-func cacheRequestBytes(key string, m wire.Message) int {
-	size := 176 + len(key)
-	if put, ok := m.(*wire.CachePut); ok {
-		size += len(put.Value) * 4 / 3
-	}
-	return size
 }
 
 // openConnection returns the healthy request connection to addr, or to the preferred server if addr is empty. It

@@ -10,12 +10,27 @@ import (
 // cacheRouteTTL is short because a server forwards a misdirected cache request without telling the client.
 const cacheRouteTTL = 2 * time.Second
 
-// ownerOf returns the address of the server that probably leads key's shard, or "" to use any server. One caller
-// refreshes an expired route, while the others continue to use it.
-func (c *Cache) ownerOf(ctx context.Context, key string) (addr string, shard int) {
+// cacheTarget selects a shard by its number or, if that is not set, by a key.
+type cacheTarget struct {
+	key   string
+	shard wire.Opt[uint32]
+}
+
+// ownerOf returns the address of the server that probably leads a shard, or "" to use any server.
+func (c *Cache) ownerOf(ctx context.Context, to cacheTarget) (addr string, shard int) {
 	if !c.c.clustered.Load() {
 		return "", 0
 	}
+	r := c.route(ctx)
+	if shard = int(to.shard.Or(r.shardOf([]byte(to.key)))); shard >= len(r.owners) {
+		return "", 0
+	}
+	return r.owners[shard], shard
+}
+
+// route returns the cache's probable route, which may be empty. One caller refreshes an expired route, while the others
+// continue to use it.
+func (c *Cache) route(ctx context.Context) route {
 	r, expired := c.cachedRoute()
 	if expired {
 		ctx, cancel := context.WithTimeout(ctx, silenceTimeout)
@@ -28,11 +43,7 @@ func (c *Cache) ownerOf(ctx context.Context, key string) (addr string, shard int
 			c.c.mu.Unlock()
 		}
 	}
-	if r.shards == 0 {
-		return "", 0
-	}
-	shard = int(r.shardOf([]byte(key)))
-	return r.owners[shard], shard
+	return r
 }
 
 // cachedRoute returns the cache's last known route, which may be empty. It reports each expiry to one caller.
