@@ -27,14 +27,14 @@ func TestCounterAddMovesToNewStreamOnlyIfNotApplied(t *testing.T) {
 			)
 			f.withLock(func() {
 				f.onRequest = func(st *fakeStream, m wire.Message) bool {
-					if _, ok := m.(*wire.CounterAdd); !ok {
+					if _, ok := m.(*fakeCacheCall); !ok {
 						return false
 					}
 					if first.CompareAndSwap(nil, st); first.Load() == st {
 						failed.Add(1)
 						st.send(&wire.Error{Failure: failure})
 					} else {
-						st.send(&wire.CounterValue{Value: wire.Some[int64](1)})
+						st.send(counterResult(1))
 					}
 					return true
 				}
@@ -52,7 +52,7 @@ func TestStalledCacheDoesNotDelayAnother(t *testing.T) {
 		stalled, release, result := make(chan struct{}), make(chan struct{}), make(chan error)
 		f.withLock(func() {
 			f.onRequest = func(st *fakeStream, m wire.Message) bool {
-				add, ok := m.(*wire.CounterAdd)
+				add, ok := m.(*fakeCacheCall)
 				if !ok {
 					return false
 				}
@@ -60,7 +60,7 @@ func TestStalledCacheDoesNotDelayAnother(t *testing.T) {
 					close(stalled)
 					<-release
 				}
-				st.send(&wire.CounterValue{Value: wire.Some[int64](1)})
+				st.send(counterResult(1))
 				return true
 			}
 		})
@@ -85,13 +85,13 @@ func TestAbandonedCacheCallDoesNotAffectNext(t *testing.T) {
 		release := make(chan struct{})
 		f.withLock(func() {
 			f.onRequest = func(st *fakeStream, m wire.Message) bool {
-				add, ok := m.(*wire.CounterAdd)
+				add, ok := m.(*fakeCacheCall)
 				if ok && add.Delta == 2 {
 					abandon()
 					<-release
 				}
 				if ok {
-					st.send(&wire.CounterValue{Value: wire.Some(add.Delta)})
+					st.send(counterResult(add.Delta))
 				}
 				return ok
 			}

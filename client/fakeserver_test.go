@@ -149,12 +149,22 @@ type fakeStream struct {
 	mu   mutex
 }
 
-func (st *fakeStream) send(m wire.Message) { st.write(wire.AppendMessage(nil, m)) }
+func (st *fakeStream) send(m wire.Message) { st.write(wire.AppendReply(nil, m)) }
 
 func (st *fakeStream) write(b []byte) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	_, _ = st.q.Write(b)
+}
+
+// fakeCacheCall lets a binary cache call reach the onRequest hook.
+type fakeCacheCall struct {
+	wire.Message
+	wire.CacheCall
+}
+
+func counterResult(sum int64) wire.Message {
+	return &wire.CacheResult{CacheOutcome: wire.CacheOutcome{Exists: true, Counter: sum}}
 }
 
 func (st *fakeStream) serve() {
@@ -172,6 +182,10 @@ func (st *fakeStream) serve() {
 				return
 			}
 			st.f.handlePublish(st, &p)
+			continue
+		}
+		if call := (&fakeCacheCall{Message: new(wire.OK)}); h.Flags == wire.FlagRecords && call.Parse(payload) == nil {
+			st.f.handleMessage(st, call)
 			continue
 		}
 		m, err := wire.ParseRequest(payload)
@@ -202,7 +216,7 @@ func (f *fakeServer) handleAuth(st *fakeStream, m *wire.Auth) bool {
 		return false
 	}
 	resp := &wire.AuthOK{ServerFlags: wire.KnownFlags, PublishWindow: wire.Some[uint32](256)}
-	features := wire.Features(0x1_F42FFA23)
+	features := wire.Features(0x1_F42FFA23) | wire.FeatureCacheFrames
 	if f.supportsExplicitShard {
 		features |= wire.FeatureExplicitShard | wire.FeatureRecords
 	}

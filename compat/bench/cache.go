@@ -20,7 +20,7 @@ var (
 	cacheVariant = variant{
 		name: "felix", Config: server.Config{Kind: server.Felix, Env: []string{"FELIX_DURABLE_FSYNC_INTERVAL_MS=1000"}},
 	}
-	cacheTCPVariant  = variant{name: tcpVariant.name, Config: cacheVariant.Config, tcp: true}
+	cacheTCPVariant  = variant{name: tcpVariant.name, Config: cacheVariant.Config, autoTransport: true}
 	redisVariant     = variant{name: "redis", Config: server.Config{Kind: server.Redis}, optional: true}
 	redisTLSVariant  = variant{name: "redis-tls", Config: server.Config{Kind: server.RedisTLS}}
 	pipelinedVariant = variant{name: "redis-tls-pipelined", Config: redisTLSVariant.Config, pipeline: true}
@@ -34,7 +34,7 @@ func (b *bench) keyValueCache(ctx context.Context) {
 			s.Compare(cacheTCPVariant.name, peers[i].name, report.Higher("throughput", "op/s", 1))
 		}
 	}
-	tcp("callers-1", 1, "", redisTLSVariant)
+	tcp("callers-1", 1, " Felix's client has its default transport.", redisTLSVariant)
 	tcp("callers-50", 50, " Felix's client combines concurrent calls on one connection. go-redis uses a connection for "+
 		"each caller, or combines the calls when pipelined.", redisTLSVariant, pipelinedVariant)
 	tcp("pipelined", 800, " Both clients combine concurrent calls.", pipelinedVariant)
@@ -52,6 +52,7 @@ func (b *bench) keyValueCache(ctx context.Context) {
 	}
 	b.forwardedCache(ctx)
 	b.cacheWatchers(ctx)
+	b.cacheExpiry(ctx)
 	b.largeCache(ctx)
 }
 

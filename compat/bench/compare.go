@@ -24,6 +24,8 @@ type variant struct {
 	tcp      bool // native clients use TCP instead of QUIC
 	durable  bool // Felix stores the native stream on disk
 	pipeline bool // the Redis client combines concurrent commands
+
+	autoTransport bool // Felix's Go client chooses the transport
 }
 
 // Felix runs without fsync beside Kafka, which by default also leaves write-back to the kernel.

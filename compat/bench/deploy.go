@@ -21,6 +21,9 @@ type deployment struct {
 	pids     []int
 	get, put operation
 	putEmpty operation
+	// putExpiring stores a key for expiryTTL. watchExpiry calls expired for each such key, on one goroutine.
+	putExpiring operation
+	watchExpiry func(ctx context.Context, expired func(key string)) error
 	// watch opens a connection with n watchers, each of which calls changed after every put.
 	watch func(ctx context.Context, n int, changed func()) error
 	// enqueue publishes n jobs, and work consumes and acknowledges them.
@@ -113,6 +116,8 @@ func (d *deployment) dialFelix(ctx context.Context) (*client.Client, error) {
 	transport := client.TransportQUIC
 	if d.variant.tcp {
 		transport = client.TransportTCP
+	} else if d.variant.autoTransport {
+		transport = client.TransportAuto
 	}
 	c, err := client.Connect(ctx, client.Config{
 		Addrs: []string{d.felix.Native}, Tenant: native.Tenant, Connections: 1, Transport: transport,
@@ -133,6 +138,8 @@ func (d *deployment) connectFelix(ctx context.Context) error {
 	d.get = func(ctx context.Context, key string) error { return errorOf(kv.Get(ctx, key)) }
 	d.put = func(ctx context.Context, key string) error { return kv.Put(ctx, key, payload, 0) }
 	d.putEmpty = func(ctx context.Context, key string) error { return kv.Put(ctx, key, nil, 0) }
+	d.putExpiring = func(ctx context.Context, key string) error { return kv.Put(ctx, key, payload, expiryTTL) }
+	d.watchExpiry = func(ctx context.Context, expired func(string)) error { return watchDeletes(ctx, kv, expired) }
 	d.watch, d.enqueue, d.work = d.watchFelix, q.enqueue, q.work
 	return nil
 }

@@ -40,6 +40,17 @@ func (d *deployment) connectRedis(ctx context.Context, srv *server.Server, caFil
 	}
 	d.get = func(ctx context.Context, key string) error { return commands.Get(ctx, key).Err() }
 	d.put = func(ctx context.Context, key string) error { return commands.Set(ctx, key, payload, 0).Err() }
+	d.putExpiring = func(ctx context.Context, key string) error { return commands.Set(ctx, key, payload, expiryTTL).Err() }
+	d.watchExpiry = func(ctx context.Context, expired func(string)) error {
+		events := c.Subscribe(ctx, "__keyevent@0__:expired")
+		closeAfter(ctx, events)
+		go func() {
+			for m := range events.Channel() {
+				expired(m.Payload)
+			}
+		}()
+		return c.ConfigSet(ctx, "notify-keyspace-events", "Ex").Err()
+	}
 	return nil
 }
 
