@@ -48,6 +48,23 @@ func (s *scope) covers(namespace, name string) bool {
 	return s != nil && (s.all || s.namespaces[namespace] || s.names[scopeName{namespace, name}])
 }
 
+// patterns describes s in the syntax of Grants.ReadableTopics.
+func (s *scope) patterns() (list []string) {
+	if s == nil {
+		return nil
+	}
+	if s.all {
+		return []string{Any}
+	}
+	for namespace := range s.namespaces {
+		list = append(list, namespace+"/"+Any)
+	}
+	for n := range s.names {
+		list = append(list, n.namespace+"/"+n.name)
+	}
+	return list
+}
+
 func (s *scope) add(namespace, name string) {
 	switch {
 	case namespace == Any:

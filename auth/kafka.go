@@ -170,6 +170,42 @@ func (g *Grants) AllowedToWriteAnyTopic() bool {
 	})
 }
 
+// ReadableTopics returns sorted patterns that describe the topics, existing or not, that a Kafka client may read. A
+// pattern is a topic name or "NAMESPACE/STREAM". A trailing "*" makes it a prefix. A leading "!" makes it a denial,
+// which overrides the other patterns.
+func (g *Grants) ReadableTopics() []string {
+	if g == nil {
+		return nil
+	}
+	patterns := append(g.streams[StreamSubscribe].patterns(), g.readPatterns(g.allow)...)
+	if slices.Contains(patterns, Any) {
+		patterns = []string{Any}
+	}
+	for _, p := range g.readPatterns(g.deny) {
+		patterns = append(patterns, "!"+p)
+	}
+	slices.Sort(patterns)
+	return slices.Compact(patterns)
+}
+
+// readPatterns returns the patterns of the ACLs that apply to reading a topic.
+func (g *Grants) readPatterns(indexes []aclIndex) (patterns []string) {
+	for _, x := range indexes {
+		for i := range x {
+			switch e := &x[i]; {
+			case e.kind != KafkaTopicObject || !e.appliesTo(KafkaRead, g.from):
+			case e.name != "" && !ids.ValidNameChars(e.name):
+			// It matches no topic, and its characters could be mistaken for the syntax of a pattern.
+			case e.prefix:
+				patterns = append(patterns, e.name+Any)
+			default:
+				patterns = append(patterns, e.name)
+			}
+		}
+	}
+	return patterns
+}
+
 // MayManageACLs reports whether the holder may add and remove every ACL of its tenant. A denial does not bind a manager
 // of the tenant's rules, who must be able to remove it.
 func (g *Grants) MayManageACLs() bool {

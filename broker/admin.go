@@ -304,7 +304,7 @@ func (o *topicResults) propose(ctx context.Context, a *Admin, caller *Caller, cm
 }
 
 // AlterGroupConfig changes the configs of a Kafka consumer group in the caller's tenant. It requires
-// GroupAlterConfigs.
+// GroupAlterConfigs. Setting a dead-letter config also requires StreamPublish on the dead-letter topic.
 func (a *Admin) AlterGroupConfig(
 	ctx context.Context, caller *Caller, cmd metadata.SetGroupConfig, validateOnly bool,
 ) error {
@@ -312,11 +312,28 @@ func (a *Admin) AlterGroupConfig(
 		return errcode.Newf(errcode.UnauthorizedGroup, "kafka.alter_configs permission is required on the group")
 	}
 	cmd.Tenant, cmd.Topic = caller.Tenant, ids.TopicID{} // the permission does not cover the settings of a queue
+	grant, err := a.authorizeDeadLetters(caller, cmd)
+	if err != nil {
+		return err
+	}
+	cmd.Grant = grant // replaces one that a broker has forwarded
 	if validateOnly {
 		_, err := cmd.Resolve(a.metadata.Image())
 		return err
 	}
 	return a.change(ctx, caller, cmd)
+}
+
+func (a *Admin) authorizeDeadLetters(caller *Caller, cmd metadata.SetGroupConfig) (metadata.DeadLetterGrant, error) {
+	topic, err := cmd.DeadLetterTopicToAuthorize(a.metadata.Image())
+	if err != nil || topic == "" {
+		return metadata.DeadLetterGrant{}, err
+	}
+	if namespace, stream := ids.ParseStreamName(topic); !caller.Allowed(StreamPublish, namespace, stream) {
+		return metadata.DeadLetterGrant{}, errcode.Newf(errcode.UnauthorizedTopic,
+			"permission to write to the dead-letter topic %s is required", topic)
+	}
+	return metadata.DeadLetterGrant{Topic: topic, Sources: caller.readableTopics()}, nil
 }
 
 // ClientQuotas returns the client quotas of the caller's tenant, sorted by entity. It fails with UnauthorizedCluster

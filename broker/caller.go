@@ -134,6 +134,18 @@ func (c *Caller) MayCreateTopic(namespace, stream string) bool {
 // AllowedGroup reports whether the caller may perform action on a Kafka consumer group in its tenant.
 func (c *Caller) AllowedGroup(action Action, group string) bool { return c.Allowed(action, "", group) }
 
+// readableTopics returns the patterns of auth.Grants.ReadableTopics for a Kafka client, and none for other clients.
+func (c *Caller) readableTopics() []string {
+	switch p := c.Permissions.(type) {
+	case nil:
+		return []string{auth.Any}
+	case kafkaPermissions:
+		return p.grants.ReadableTopics()
+	default:
+		return nil
+	}
+}
+
 // guard wraps cmd so that the controller rejects it if the caller's tenant has been deleted or recreated since the
 // caller authenticated, and charges the caller for it.
 func (c *Caller) guard(cmd metadata.Command) metadata.Command {

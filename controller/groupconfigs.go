@@ -13,7 +13,11 @@ func setGroupConfig(b *metadata.Builder, cmd metadata.SetGroupConfig) error {
 	if err != nil {
 		return err
 	}
-	if c.IsSet() && !c.In(m).IsSet() && m.RuleBytes()+c.Bytes() > metadata.MaxRuleBytes {
+	growth := c.Bytes()
+	if old := c.In(m); old.IsSet() {
+		growth -= old.Bytes()
+	}
+	if c.IsSet() && growth > 0 && m.RuleBytes()+growth > metadata.MaxRuleBytes {
 		return errcode.Newf(errcode.LimitExceeded, "no space for more group configs; delete unused ones")
 	}
 	b.PutGroupConfig(c)

@@ -40,7 +40,10 @@ func (d *configDescriber) describeGroup(
 		if !configRequested(requested.ConfigNames, s.Name) {
 			continue
 		}
-		value, def := config.Values[s.Name], cmp.Or(s.Default, strconv.Itoa(nodeDefaults[s.Name]))
+		value, def := config.Values[s.Name], s.Default
+		if n, ok := nodeDefaults[s.Name]; ok {
+			def = strconv.Itoa(n)
+		}
 		synonyms := []configSynonym{
 			{Name: s.Name, Value: &value, Source: configSourceGroup},
 			{Name: "group." + s.Name, Value: &def, Source: kmsg.ConfigSourceDefaultConfig},

@@ -5,6 +5,7 @@ import (
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
@@ -36,13 +37,15 @@ func getQueueSettings(c *call) (response, error) {
 }
 
 func queueSettingsOf(c *call, image *metadata.Image, t *metadata.Topic) apitypes.QueueSettings {
+	config := metadata.QueueConfig(image, t, c.params["group"])
 	limits := func(s metadata.QueueSettings) apitypes.QueueLimits {
 		return apitypes.QueueLimits{
 			MaxAttempts: int64(s.MaxAttempts), MaxInFlight: int64(s.MaxInFlight),
 			VisibilityMs: s.Visibility.Milliseconds(), BackoffMs: s.Backoff.Milliseconds(),
+			DeadLetterTopic: config.DeadLetterTopic(),
 		}
 	}
-	own := metadata.QueueConfig(image, t, c.params["group"]).QueueSettings()
+	own := config.QueueSettings()
 	return apitypes.QueueSettings{Overrides: limits(own), Effective: limits(own.Or(c.server.opts.QueueDefaults))}
 }
 
@@ -69,6 +72,16 @@ func patchQueueSettings(c *call) (response, error) {
 	add(metadata.QueueMaxInFlight, req.MaxInFlight)
 	add(metadata.QueueVisibilityMs, req.VisibilityMs)
 	add(metadata.QueueBackoffMs, req.BackoffMs)
+	if p := req.DeadLetterTopic; p.Present {
+		change := kafkaconfig.ConfigChange{Name: metadata.QueueDeadLetterTopic, Op: kafkaconfig.ConfigDelete}
+		if p.Value != nil {
+			change.Op, change.Value = kafkaconfig.ConfigSet, *p.Value
+		}
+		cmd.Changes = append(cmd.Changes, change)
+	}
+	if err := authorizeDeadLetterTopic(c, t, cmd); err != nil {
+		return response{}, err
+	}
 	if !t.Durable && len(cmd.Changes) > 0 {
 		return response{}, badRequest("the stream is in memory only; a queue requires a durable stream")
 	}
@@ -76,4 +89,23 @@ func patchQueueSettings(c *call) (response, error) {
 		return response{}, err
 	}
 	return ok(queueSettingsOf(c, c.server.opts.Controller.Image(), t)), nil
+}
+
+// authorizeDeadLetterTopic checks that a caller who sets a dead-letter topic could also copy the records by hand.
+func authorizeDeadLetterTopic(c *call, source *metadata.Topic, cmd metadata.SetGroupConfig) error {
+	target, err := cmd.DeadLetterTopicToAuthorize(c.image)
+	if err != nil || target == "" {
+		return err
+	}
+	require := func(a auth.Action, namespace, stream string) error {
+		if c.identity.Grants.Allowed(a, source.Tenant, namespace, stream) {
+			return nil
+		}
+		return c.forbid(a, "stream:"+source.Tenant+"/"+namespace+"/"+stream)
+	}
+	if err := require(auth.StreamSubscribe, source.Namespace, source.Name); err != nil {
+		return err
+	}
+	namespace, stream := ids.ParseStreamName(target)
+	return require(auth.StreamPublish, namespace, stream)
 }

@@ -50,7 +50,8 @@ func queueRoutes() []route {
 		},
 		{
 			method: http.MethodPatch, path: path + "/{group}/settings",
-			auth: authPathTenant, perm: "group.manage on the queue",
+			auth: authPathTenant, perm: "group.manage on the queue; to set a dead-letter topic, also " +
+				"stream.publish on it and stream.subscribe on the queue's stream",
 			summary: "Change a queue's settings; null restores a default", handle: patchQueueSettings,
 			request:     apitypes.QueueSettingsPatch{},
 			responses:   map[int]any{http.StatusOK: apitypes.QueueSettings{}},

@@ -2,6 +2,7 @@ package apitypes
 
 import (
 	"cmp"
+	"encoding/json"
 	"strconv"
 	"time"
 )
@@ -34,6 +35,8 @@ type QueueLimits struct {
 	MaxInFlight  int64 `json:"max_in_flight,omitzero"`
 	VisibilityMs int64 `json:"visibility_ms,omitzero"`
 	BackoffMs    int64 `json:"backoff_ms,omitzero"`
+
+	DeadLetterTopic string `json:"dead_letter_topic,omitzero"`
 }
 
 // QueueSettings holds the settings of one group on one stream.
@@ -59,6 +62,7 @@ func (s QueueSettings) Rows() []SettingRow {
 		row("max attempts", strconv.FormatInt(e.MaxAttempts, 10), own.MaxAttempts),
 		row("max in flight", strconv.FormatInt(e.MaxInFlight, 10)+" per shard", own.MaxInFlight),
 		row("visibility", millis(e.VisibilityMs), own.VisibilityMs), row("backoff", millis(e.BackoffMs), own.BackoffMs),
+		row("dead-letter topic", cmp.Or(e.DeadLetterTopic, "none"), int64(len(own.DeadLetterTopic))),
 	}
 }
 
@@ -68,7 +72,30 @@ type QueueSettingsPatch struct {
 	MaxInFlight  LimitPatch `json:"max_in_flight,omitzero"`
 	VisibilityMs LimitPatch `json:"visibility_ms,omitzero"`
 	BackoffMs    LimitPatch `json:"backoff_ms,omitzero"`
+
+	DeadLetterTopic NamePatch `json:"dead_letter_topic,omitzero" jsonschema_description:"A full topic name."`
 }
+
+// NamePatch distinguishes an absent name, which is left unchanged, from null.
+type NamePatch struct {
+	Present bool
+	Value   *string // nil restores the default
+}
+
+// IsZero reports whether the name is absent.
+func (p NamePatch) IsZero() bool { return !p.Present }
+
+// MarshalJSON implements json.Marshaler.
+func (p NamePatch) MarshalJSON() ([]byte, error) { return json.Marshal(p.Value) }
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (p *NamePatch) UnmarshalJSON(b []byte) error {
+	p.Present = true
+	return json.Unmarshal(b, &p.Value)
+}
+
+// JSONSchemaAlias makes the OpenAPI document describe the name as a string.
+func (NamePatch) JSONSchemaAlias() any { return "" }
 
 // DeadLetter identifies a record that a queue group has stopped delivering.
 type DeadLetter struct {

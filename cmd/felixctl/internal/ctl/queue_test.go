@@ -19,6 +19,8 @@ func TestQueueCommands(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", []string{"queue", "ls", c}, "emails  senders  1")
 	expectRun(t, cli.ExitOK, "", queue("set", "--max-attempts=9", "--visibility=1m"), "9, set on this queue", "1m0s")
 	expectRun(t, cli.ExitOK, "", queue("set", "--max-attempts=default"), "5, node default", "1m0s")
+	expectRun(t, cli.ExitOK, "", queue("set", "--dead-letter-topic=dlq.jobs"), "dlq.jobs, set on this queue")
+	expectRun(t, cli.ExitOK, "", queue("set", "--dead-letter-topic=default"), "none, node default")
 	expectRun(t, cli.ExitUsage, "", queue("set", "--backoff=soon"))
 	expectRun(t, cli.ExitOK, "", queue("nack", "0:0"))
 	expectRun(t, cli.ExitOK, "", queue("poll"), "0:0  2")

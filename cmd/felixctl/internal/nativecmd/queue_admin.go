@@ -152,14 +152,19 @@ func (f limitFlag) Type() string {
 
 func (a *app) queueSetCommand() *cobra.Command {
 	var patch apitypes.QueueSettingsPatch
+	var deadLetterTopic string
 	cmd := a.withControlAPI(&cobra.Command{
 		Use: "set STREAM GROUP", Aliases: []string{"config"}, Short: "Show or change a queue's settings",
 		Long: `Change a queue's settings, or show them if no flag is given. The value "default" removes a setting. The
-settings apply to native workers and Kafka share consumers. Changing them requires group.manage on the queue.`,
+settings apply to native workers and Kafka share consumers. Changing them requires group.manage on the queue.
+Setting a dead-letter topic also requires stream.publish on that topic and stream.subscribe on STREAM.`,
 		Args: cli.ExactArgs(2), Example: "  felixctl queue set emails senders --max-attempts 10 --backoff 30s",
 	}, func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		name, err := a.ResolveStream(ctx, args[0])
 		if err != nil {
+			return err
+		}
+		if patch.DeadLetterTopic, err = a.deadLetterTopicPatch(ctx, c, deadLetterTopic); err != nil {
 			return err
 		}
 		method, body := http.MethodGet, any(nil)
@@ -182,8 +187,24 @@ settings apply to native workers and Kafka share consumers. Changing them requir
 	})
 	f := cmd.Flags()
 	f.Var(limitFlag{patch: &patch.MaxAttempts}, "max-attempts", "deliveries before a job becomes a dead letter")
-	f.Var(limitFlag{patch: &patch.MaxInFlight}, "max-in-flight", "claimed and delayed jobs in each shard")
+	f.Var(limitFlag{patch: &patch.MaxInFlight}, "max-in-flight", "claimed jobs in each shard")
 	f.Var(limitFlag{&patch.VisibilityMs, true}, "visibility", "how long a job stays claimed, such as 90s")
 	f.Var(limitFlag{&patch.BackoffMs, true}, "backoff", "delay after a job's first failure; it doubles with each attempt")
+	f.StringVar(&deadLetterTopic, "dead-letter-topic", "", "`name` of the topic that dead letters are copied to")
 	return cmd
+}
+
+// deadLetterTopicPatch converts the value of --dead-letter-topic, and warns if that topic does not exist.
+func (a *app) deadLetterTopicPatch(ctx context.Context, c *cli.ControlClient, flag string) (apitypes.NamePatch, error) {
+	if flag == "" || flag == "default" {
+		return apitypes.NamePatch{Present: flag != ""}, nil
+	}
+	name, err := a.ResolveStream(ctx, flag)
+	if err != nil {
+		return apitypes.NamePatch{}, err
+	}
+	if _, err := c.Stream(ctx, name); err != nil && cli.ExitStatusOf(err) == cli.ExitNotFound {
+		a.Warnf("topic %s does not exist: dead letters are not copied until you create it", name)
+	}
+	return apitypes.NamePatch{Present: true, Value: new(name.String())}, nil
 }

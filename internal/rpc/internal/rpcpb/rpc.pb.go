@@ -7010,6 +7010,7 @@ type SetGroupConfig struct {
 	Changes       []*ConfigChange        `protobuf:"bytes,3,rep,name=changes" json:"changes,omitempty"`
 	Replace       *bool                  `protobuf:"varint,4,opt,name=replace" json:"replace,omitempty"`
 	Topic         []byte                 `protobuf:"bytes,5,opt,name=topic" json:"topic,omitempty"`
+	Grant         *DeadLetterGrant       `protobuf:"bytes,6,opt,name=grant" json:"grant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7079,6 +7080,65 @@ func (x *SetGroupConfig) GetTopic() []byte {
 	return nil
 }
 
+func (x *SetGroupConfig) GetGrant() *DeadLetterGrant {
+	if x != nil {
+		return x.Grant
+	}
+	return nil
+}
+
+type DeadLetterGrant struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Topic         *string                `protobuf:"bytes,1,opt,name=topic" json:"topic,omitempty"`
+	Sources       []string               `protobuf:"bytes,2,rep,name=sources" json:"sources,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeadLetterGrant) Reset() {
+	*x = DeadLetterGrant{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeadLetterGrant) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeadLetterGrant) ProtoMessage() {}
+
+func (x *DeadLetterGrant) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeadLetterGrant.ProtoReflect.Descriptor instead.
+func (*DeadLetterGrant) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
+}
+
+func (x *DeadLetterGrant) GetTopic() string {
+	if x != nil && x.Topic != nil {
+		return *x.Topic
+	}
+	return ""
+}
+
+func (x *DeadLetterGrant) GetSources() []string {
+	if x != nil {
+		return x.Sources
+	}
+	return nil
+}
+
 type SetNodeSettings struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            *string                `protobuf:"bytes,1,opt,name=id" json:"id,omitempty"`
@@ -7089,7 +7149,7 @@ type SetNodeSettings struct {
 
 func (x *SetNodeSettings) Reset() {
 	*x = SetNodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7101,7 +7161,7 @@ func (x *SetNodeSettings) String() string {
 func (*SetNodeSettings) ProtoMessage() {}
 
 func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7114,7 +7174,7 @@ func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeSettings.ProtoReflect.Descriptor instead.
 func (*SetNodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SetNodeSettings) GetId() string {
@@ -7146,7 +7206,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7158,7 +7218,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7171,7 +7231,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SetQuota) GetScope() *Scope {
@@ -7233,7 +7293,7 @@ type SetTopicConfigs struct {
 
 func (x *SetTopicConfigs) Reset() {
 	*x = SetTopicConfigs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7245,7 +7305,7 @@ func (x *SetTopicConfigs) String() string {
 func (*SetTopicConfigs) ProtoMessage() {}
 
 func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7258,7 +7318,7 @@ func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicConfigs.ProtoReflect.Descriptor instead.
 func (*SetTopicConfigs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *SetTopicConfigs) GetTopics() []*TopicConfigChange {
@@ -7286,7 +7346,7 @@ type SetTopicDefaults struct {
 
 func (x *SetTopicDefaults) Reset() {
 	*x = SetTopicDefaults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7298,7 +7358,7 @@ func (x *SetTopicDefaults) String() string {
 func (*SetTopicDefaults) ProtoMessage() {}
 
 func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7311,7 +7371,7 @@ func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicDefaults.ProtoReflect.Descriptor instead.
 func (*SetTopicDefaults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SetTopicDefaults) GetChanges() []*ConfigChange {
@@ -7344,7 +7404,7 @@ type StartRebalance struct {
 
 func (x *StartRebalance) Reset() {
 	*x = StartRebalance{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7356,7 +7416,7 @@ func (x *StartRebalance) String() string {
 func (*StartRebalance) ProtoMessage() {}
 
 func (x *StartRebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7369,7 +7429,7 @@ func (x *StartRebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRebalance.ProtoReflect.Descriptor instead.
 func (*StartRebalance) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *StartRebalance) GetUnpin() bool {
@@ -7390,7 +7450,7 @@ type StopNode struct {
 
 func (x *StopNode) Reset() {
 	*x = StopNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7402,7 +7462,7 @@ func (x *StopNode) String() string {
 func (*StopNode) ProtoMessage() {}
 
 func (x *StopNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7415,7 +7475,7 @@ func (x *StopNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopNode.ProtoReflect.Descriptor instead.
 func (*StopNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *StopNode) GetBroker() int32 {
@@ -7449,7 +7509,7 @@ type ThrottleMoves struct {
 
 func (x *ThrottleMoves) Reset() {
 	*x = ThrottleMoves{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7461,7 +7521,7 @@ func (x *ThrottleMoves) String() string {
 func (*ThrottleMoves) ProtoMessage() {}
 
 func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7474,7 +7534,7 @@ func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleMoves.ProtoReflect.Descriptor instead.
 func (*ThrottleMoves) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *ThrottleMoves) GetBytesPerSecond() int64 {
@@ -7502,7 +7562,7 @@ type ThrottleNode struct {
 
 func (x *ThrottleNode) Reset() {
 	*x = ThrottleNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7514,7 +7574,7 @@ func (x *ThrottleNode) String() string {
 func (*ThrottleNode) ProtoMessage() {}
 
 func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7527,7 +7587,7 @@ func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleNode.ProtoReflect.Descriptor instead.
 func (*ThrottleNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ThrottleNode) GetBroker() int32 {
@@ -7565,7 +7625,7 @@ type UpdateCache struct {
 
 func (x *UpdateCache) Reset() {
 	*x = UpdateCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7577,7 +7637,7 @@ func (x *UpdateCache) String() string {
 func (*UpdateCache) ProtoMessage() {}
 
 func (x *UpdateCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7590,7 +7650,7 @@ func (x *UpdateCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateCache.ProtoReflect.Descriptor instead.
 func (*UpdateCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *UpdateCache) GetTenant() string {
@@ -7650,7 +7710,7 @@ type UpdateStream struct {
 
 func (x *UpdateStream) Reset() {
 	*x = UpdateStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7662,7 +7722,7 @@ func (x *UpdateStream) String() string {
 func (*UpdateStream) ProtoMessage() {}
 
 func (x *UpdateStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7675,7 +7735,7 @@ func (x *UpdateStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStream.ProtoReflect.Descriptor instead.
 func (*UpdateStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *UpdateStream) GetStream() *TopicRef {
@@ -7742,7 +7802,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7754,7 +7814,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7767,7 +7827,7 @@ func (x *Credential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Credential.ProtoReflect.Descriptor instead.
 func (*Credential) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Credential) GetId() string {
@@ -7838,7 +7898,7 @@ type PartitionChange struct {
 
 func (x *PartitionChange) Reset() {
 	*x = PartitionChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7850,7 +7910,7 @@ func (x *PartitionChange) String() string {
 func (*PartitionChange) ProtoMessage() {}
 
 func (x *PartitionChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7863,7 +7923,7 @@ func (x *PartitionChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionChange.ProtoReflect.Descriptor instead.
 func (*PartitionChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *PartitionChange) GetTopic() []byte {
@@ -7959,7 +8019,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7971,7 +8031,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7984,7 +8044,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Login) GetTenant() string {
@@ -8054,7 +8114,7 @@ type NewPartitions struct {
 
 func (x *NewPartitions) Reset() {
 	*x = NewPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8066,7 +8126,7 @@ func (x *NewPartitions) String() string {
 func (*NewPartitions) ProtoMessage() {}
 
 func (x *NewPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8079,7 +8139,7 @@ func (x *NewPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewPartitions.ProtoReflect.Descriptor instead.
 func (*NewPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *NewPartitions) GetTopic() *TopicRef {
@@ -8121,7 +8181,7 @@ type NewStream struct {
 
 func (x *NewStream) Reset() {
 	*x = NewStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8133,7 +8193,7 @@ func (x *NewStream) String() string {
 func (*NewStream) ProtoMessage() {}
 
 func (x *NewStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8146,7 +8206,7 @@ func (x *NewStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewStream.ProtoReflect.Descriptor instead.
 func (*NewStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *NewStream) GetTopicRef() *TopicRef {
@@ -8233,7 +8293,7 @@ type NewCache struct {
 
 func (x *NewCache) Reset() {
 	*x = NewCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8245,7 +8305,7 @@ func (x *NewCache) String() string {
 func (*NewCache) ProtoMessage() {}
 
 func (x *NewCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8258,7 +8318,7 @@ func (x *NewCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewCache.ProtoReflect.Descriptor instead.
 func (*NewCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *NewCache) GetTopicRef() *TopicRef {
@@ -8313,7 +8373,7 @@ type NewSigningKey struct {
 
 func (x *NewSigningKey) Reset() {
 	*x = NewSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8325,7 +8385,7 @@ func (x *NewSigningKey) String() string {
 func (*NewSigningKey) ProtoMessage() {}
 
 func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8338,7 +8398,7 @@ func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSigningKey.ProtoReflect.Descriptor instead.
 func (*NewSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *NewSigningKey) GetId() string {
@@ -8375,7 +8435,7 @@ type NewTopic struct {
 
 func (x *NewTopic) Reset() {
 	*x = NewTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8387,7 +8447,7 @@ func (x *NewTopic) String() string {
 func (*NewTopic) ProtoMessage() {}
 
 func (x *NewTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8400,7 +8460,7 @@ func (x *NewTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewTopic.ProtoReflect.Descriptor instead.
 func (*NewTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *NewTopic) GetId() []byte {
@@ -8498,7 +8558,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8510,7 +8570,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8523,7 +8583,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *User) GetTenant() string {
@@ -8559,7 +8619,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8571,7 +8631,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8584,7 +8644,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *Policy) GetTenant() string {
@@ -8626,7 +8686,7 @@ type Grouping struct {
 
 func (x *Grouping) Reset() {
 	*x = Grouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8638,7 +8698,7 @@ func (x *Grouping) String() string {
 func (*Grouping) ProtoMessage() {}
 
 func (x *Grouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8651,7 +8711,7 @@ func (x *Grouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grouping.ProtoReflect.Descriptor instead.
 func (*Grouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *Grouping) GetTenant() string {
@@ -8687,7 +8747,7 @@ type TopicRef struct {
 
 func (x *TopicRef) Reset() {
 	*x = TopicRef{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8699,7 +8759,7 @@ func (x *TopicRef) String() string {
 func (*TopicRef) ProtoMessage() {}
 
 func (x *TopicRef) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8712,7 +8772,7 @@ func (x *TopicRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicRef.ProtoReflect.Descriptor instead.
 func (*TopicRef) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *TopicRef) GetId() []byte {
@@ -8759,7 +8819,7 @@ type Issuer struct {
 
 func (x *Issuer) Reset() {
 	*x = Issuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8771,7 +8831,7 @@ func (x *Issuer) String() string {
 func (*Issuer) ProtoMessage() {}
 
 func (x *Issuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8784,7 +8844,7 @@ func (x *Issuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issuer.ProtoReflect.Descriptor instead.
 func (*Issuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *Issuer) GetUrl() string {
@@ -8857,7 +8917,7 @@ type ShardMove struct {
 
 func (x *ShardMove) Reset() {
 	*x = ShardMove{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8869,7 +8929,7 @@ func (x *ShardMove) String() string {
 func (*ShardMove) ProtoMessage() {}
 
 func (x *ShardMove) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8882,7 +8942,7 @@ func (x *ShardMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMove.ProtoReflect.Descriptor instead.
 func (*ShardMove) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *ShardMove) GetTopic() []byte {
@@ -8937,7 +8997,7 @@ type MoveLimits struct {
 
 func (x *MoveLimits) Reset() {
 	*x = MoveLimits{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8949,7 +9009,7 @@ func (x *MoveLimits) String() string {
 func (*MoveLimits) ProtoMessage() {}
 
 func (x *MoveLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8962,7 +9022,7 @@ func (x *MoveLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveLimits.ProtoReflect.Descriptor instead.
 func (*MoveLimits) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *MoveLimits) GetCluster() int64 {
@@ -8990,7 +9050,7 @@ type Reassignment struct {
 
 func (x *Reassignment) Reset() {
 	*x = Reassignment{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9002,7 +9062,7 @@ func (x *Reassignment) String() string {
 func (*Reassignment) ProtoMessage() {}
 
 func (x *Reassignment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9015,7 +9075,7 @@ func (x *Reassignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reassignment.ProtoReflect.Descriptor instead.
 func (*Reassignment) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *Reassignment) GetTopic() []byte {
@@ -9050,7 +9110,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9062,7 +9122,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9075,7 +9135,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *Revocation) GetTenant() string {
@@ -9109,7 +9169,7 @@ type QuotaChange struct {
 
 func (x *QuotaChange) Reset() {
 	*x = QuotaChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9121,7 +9181,7 @@ func (x *QuotaChange) String() string {
 func (*QuotaChange) ProtoMessage() {}
 
 func (x *QuotaChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9134,7 +9194,7 @@ func (x *QuotaChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaChange.ProtoReflect.Descriptor instead.
 func (*QuotaChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *QuotaChange) GetEntity() *QuotaEntity {
@@ -9162,7 +9222,7 @@ type ConfigChange struct {
 
 func (x *ConfigChange) Reset() {
 	*x = ConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9174,7 +9234,7 @@ func (x *ConfigChange) String() string {
 func (*ConfigChange) ProtoMessage() {}
 
 func (x *ConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9187,7 +9247,7 @@ func (x *ConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigChange.ProtoReflect.Descriptor instead.
 func (*ConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *ConfigChange) GetName() string {
@@ -9222,7 +9282,7 @@ type NodeSettings struct {
 
 func (x *NodeSettings) Reset() {
 	*x = NodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9234,7 +9294,7 @@ func (x *NodeSettings) String() string {
 func (*NodeSettings) ProtoMessage() {}
 
 func (x *NodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9247,7 +9307,7 @@ func (x *NodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSettings.ProtoReflect.Descriptor instead.
 func (*NodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *NodeSettings) GetRetentionMs() int64 {
@@ -9281,7 +9341,7 @@ type Scope struct {
 
 func (x *Scope) Reset() {
 	*x = Scope{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9293,7 +9353,7 @@ func (x *Scope) String() string {
 func (*Scope) ProtoMessage() {}
 
 func (x *Scope) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9306,7 +9366,7 @@ func (x *Scope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scope.ProtoReflect.Descriptor instead.
 func (*Scope) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *Scope) GetTenant() string {
@@ -9334,7 +9394,7 @@ type TopicConfigChange struct {
 
 func (x *TopicConfigChange) Reset() {
 	*x = TopicConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9346,7 +9406,7 @@ func (x *TopicConfigChange) String() string {
 func (*TopicConfigChange) ProtoMessage() {}
 
 func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9359,7 +9419,7 @@ func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicConfigChange.ProtoReflect.Descriptor instead.
 func (*TopicConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *TopicConfigChange) GetTopic() *TopicRef {
@@ -9393,7 +9453,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9405,7 +9465,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9418,7 +9478,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *Retention) GetMs() int64 {
@@ -9449,7 +9509,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9461,7 +9521,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9474,7 +9534,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{140}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *Result) GetVersion() uint64 {
@@ -9530,7 +9590,7 @@ type QuotaEntity struct {
 
 func (x *QuotaEntity) Reset() {
 	*x = QuotaEntity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9542,7 +9602,7 @@ func (x *QuotaEntity) String() string {
 func (*QuotaEntity) ProtoMessage() {}
 
 func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9555,7 +9615,7 @@ func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaEntity.ProtoReflect.Descriptor instead.
 func (*QuotaEntity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{141}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *QuotaEntity) GetTenant() string {
@@ -9589,7 +9649,7 @@ type RateChange struct {
 
 func (x *RateChange) Reset() {
 	*x = RateChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9601,7 +9661,7 @@ func (x *RateChange) String() string {
 func (*RateChange) ProtoMessage() {}
 
 func (x *RateChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9614,7 +9674,7 @@ func (x *RateChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateChange.ProtoReflect.Descriptor instead.
 func (*RateChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{142}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *RateChange) GetRate() uint32 {
@@ -9643,7 +9703,7 @@ type ItemResult struct {
 
 func (x *ItemResult) Reset() {
 	*x = ItemResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9655,7 +9715,7 @@ func (x *ItemResult) String() string {
 func (*ItemResult) ProtoMessage() {}
 
 func (x *ItemResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9668,7 +9728,7 @@ func (x *ItemResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ItemResult.ProtoReflect.Descriptor instead.
 func (*ItemResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{143}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *ItemResult) GetErr() *Error {
@@ -9730,7 +9790,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9742,7 +9802,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9755,7 +9815,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{144}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *Node) GetId() string {
@@ -9929,7 +9989,7 @@ type QuotaName struct {
 
 func (x *QuotaName) Reset() {
 	*x = QuotaName{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9941,7 +10001,7 @@ func (x *QuotaName) String() string {
 func (*QuotaName) ProtoMessage() {}
 
 func (x *QuotaName) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9954,7 +10014,7 @@ func (x *QuotaName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaName.ProtoReflect.Descriptor instead.
 func (*QuotaName) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{145}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *QuotaName) GetKind() uint32 {
@@ -9994,7 +10054,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10006,7 +10066,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10019,7 +10079,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{146}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *Topic) GetId() []byte {
@@ -10144,7 +10204,7 @@ type Cache struct {
 
 func (x *Cache) Reset() {
 	*x = Cache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10156,7 +10216,7 @@ func (x *Cache) String() string {
 func (*Cache) ProtoMessage() {}
 
 func (x *Cache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10169,7 +10229,7 @@ func (x *Cache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cache.ProtoReflect.Descriptor instead.
 func (*Cache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{147}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *Cache) GetId() []byte {
@@ -10249,7 +10309,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10261,7 +10321,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10274,7 +10334,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{148}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *Partition) GetLeader() int32 {
@@ -10338,7 +10398,7 @@ type Transient struct {
 
 func (x *Transient) Reset() {
 	*x = Transient{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10350,7 +10410,7 @@ func (x *Transient) String() string {
 func (*Transient) ProtoMessage() {}
 
 func (x *Transient) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10363,7 +10423,7 @@ func (x *Transient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transient.ProtoReflect.Descriptor instead.
 func (*Transient) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{149}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *Transient) GetTarget() []int32 {
@@ -10454,7 +10514,7 @@ type Replacement struct {
 
 func (x *Replacement) Reset() {
 	*x = Replacement{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10466,7 +10526,7 @@ func (x *Replacement) String() string {
 func (*Replacement) ProtoMessage() {}
 
 func (x *Replacement) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10479,7 +10539,7 @@ func (x *Replacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replacement.ProtoReflect.Descriptor instead.
 func (*Replacement) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{150}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *Replacement) GetBroker() int32 {
@@ -10513,7 +10573,7 @@ type PublishRequest_Body struct {
 
 func (x *PublishRequest_Body) Reset() {
 	*x = PublishRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10525,7 +10585,7 @@ func (x *PublishRequest_Body) String() string {
 func (*PublishRequest_Body) ProtoMessage() {}
 
 func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10565,7 +10625,7 @@ type PublishResults_Result struct {
 
 func (x *PublishResults_Result) Reset() {
 	*x = PublishResults_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10577,7 +10637,7 @@ func (x *PublishResults_Result) String() string {
 func (*PublishResults_Result) ProtoMessage() {}
 
 func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10622,7 +10682,7 @@ type CacheRequest_Call struct {
 
 func (x *CacheRequest_Call) Reset() {
 	*x = CacheRequest_Call{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10634,7 +10694,7 @@ func (x *CacheRequest_Call) String() string {
 func (*CacheRequest_Call) ProtoMessage() {}
 
 func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10710,7 +10770,7 @@ type CacheRequest_Body struct {
 
 func (x *CacheRequest_Body) Reset() {
 	*x = CacheRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10722,7 +10782,7 @@ func (x *CacheRequest_Body) String() string {
 func (*CacheRequest_Body) ProtoMessage() {}
 
 func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10773,7 +10833,7 @@ type CacheOutcomes_Result struct {
 
 func (x *CacheOutcomes_Result) Reset() {
 	*x = CacheOutcomes_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10785,7 +10845,7 @@ func (x *CacheOutcomes_Result) String() string {
 func (*CacheOutcomes_Result) ProtoMessage() {}
 
 func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10854,7 +10914,7 @@ type CacheOutcomes_Outcome struct {
 
 func (x *CacheOutcomes_Outcome) Reset() {
 	*x = CacheOutcomes_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10866,7 +10926,7 @@ func (x *CacheOutcomes_Outcome) String() string {
 func (*CacheOutcomes_Outcome) ProtoMessage() {}
 
 func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10915,7 +10975,7 @@ type ReleasedItems_Item struct {
 
 func (x *ReleasedItems_Item) Reset() {
 	*x = ReleasedItems_Item{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10927,7 +10987,7 @@ func (x *ReleasedItems_Item) String() string {
 func (*ReleasedItems_Item) ProtoMessage() {}
 
 func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10982,7 +11042,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10994,7 +11054,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11041,7 +11101,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11053,7 +11113,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11098,7 +11158,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11110,7 +11170,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11185,7 +11245,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11197,7 +11257,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11241,7 +11301,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11253,7 +11313,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11321,7 +11381,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11333,7 +11393,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11375,7 +11435,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11387,7 +11447,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12036,13 +12096,17 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"revocation\"h\n" +
 	"\x0fSetClientQuotas\x120\n" +
 	"\achanges\x18\x01 \x03(\v2\x16.felix.rpc.QuotaChangeR\achanges\x12#\n" +
-	"\rvalidate_only\x18\x02 \x01(\bR\fvalidateOnly\"\xa1\x01\n" +
+	"\rvalidate_only\x18\x02 \x01(\bR\fvalidateOnly\"\xd3\x01\n" +
 	"\x0eSetGroupConfig\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x121\n" +
 	"\achanges\x18\x03 \x03(\v2\x17.felix.rpc.ConfigChangeR\achanges\x12\x18\n" +
 	"\areplace\x18\x04 \x01(\bR\areplace\x12\x14\n" +
-	"\x05topic\x18\x05 \x01(\fR\x05topic\"V\n" +
+	"\x05topic\x18\x05 \x01(\fR\x05topic\x120\n" +
+	"\x05grant\x18\x06 \x01(\v2\x1a.felix.rpc.DeadLetterGrantR\x05grant\"A\n" +
+	"\x0fDeadLetterGrant\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x18\n" +
+	"\asources\x18\x02 \x03(\tR\asources\"V\n" +
 	"\x0fSetNodeSettings\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x123\n" +
 	"\bsettings\x18\x02 \x01(\v2\x17.felix.rpc.NodeSettingsR\bsettings\"\x82\x02\n" +
@@ -12424,7 +12488,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 173)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 174)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -12533,114 +12597,115 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*RevokePrincipal)(nil),            // 104: felix.rpc.RevokePrincipal
 	(*SetClientQuotas)(nil),            // 105: felix.rpc.SetClientQuotas
 	(*SetGroupConfig)(nil),             // 106: felix.rpc.SetGroupConfig
-	(*SetNodeSettings)(nil),            // 107: felix.rpc.SetNodeSettings
-	(*SetQuota)(nil),                   // 108: felix.rpc.SetQuota
-	(*SetTopicConfigs)(nil),            // 109: felix.rpc.SetTopicConfigs
-	(*SetTopicDefaults)(nil),           // 110: felix.rpc.SetTopicDefaults
-	(*StartRebalance)(nil),             // 111: felix.rpc.StartRebalance
-	(*StopNode)(nil),                   // 112: felix.rpc.StopNode
-	(*ThrottleMoves)(nil),              // 113: felix.rpc.ThrottleMoves
-	(*ThrottleNode)(nil),               // 114: felix.rpc.ThrottleNode
-	(*UpdateCache)(nil),                // 115: felix.rpc.UpdateCache
-	(*UpdateStream)(nil),               // 116: felix.rpc.UpdateStream
-	(*Credential)(nil),                 // 117: felix.rpc.Credential
-	(*PartitionChange)(nil),            // 118: felix.rpc.PartitionChange
-	(*Login)(nil),                      // 119: felix.rpc.Login
-	(*NewPartitions)(nil),              // 120: felix.rpc.NewPartitions
-	(*NewStream)(nil),                  // 121: felix.rpc.NewStream
-	(*NewCache)(nil),                   // 122: felix.rpc.NewCache
-	(*NewSigningKey)(nil),              // 123: felix.rpc.NewSigningKey
-	(*NewTopic)(nil),                   // 124: felix.rpc.NewTopic
-	(*User)(nil),                       // 125: felix.rpc.User
-	(*Policy)(nil),                     // 126: felix.rpc.Policy
-	(*Grouping)(nil),                   // 127: felix.rpc.Grouping
-	(*TopicRef)(nil),                   // 128: felix.rpc.TopicRef
-	(*Issuer)(nil),                     // 129: felix.rpc.Issuer
-	(*ShardMove)(nil),                  // 130: felix.rpc.ShardMove
-	(*MoveLimits)(nil),                 // 131: felix.rpc.MoveLimits
-	(*Reassignment)(nil),               // 132: felix.rpc.Reassignment
-	(*Revocation)(nil),                 // 133: felix.rpc.Revocation
-	(*QuotaChange)(nil),                // 134: felix.rpc.QuotaChange
-	(*ConfigChange)(nil),               // 135: felix.rpc.ConfigChange
-	(*NodeSettings)(nil),               // 136: felix.rpc.NodeSettings
-	(*Scope)(nil),                      // 137: felix.rpc.Scope
-	(*TopicConfigChange)(nil),          // 138: felix.rpc.TopicConfigChange
-	(*Retention)(nil),                  // 139: felix.rpc.Retention
-	(*Result)(nil),                     // 140: felix.rpc.Result
-	(*QuotaEntity)(nil),                // 141: felix.rpc.QuotaEntity
-	(*RateChange)(nil),                 // 142: felix.rpc.RateChange
-	(*ItemResult)(nil),                 // 143: felix.rpc.ItemResult
-	(*Node)(nil),                       // 144: felix.rpc.Node
-	(*QuotaName)(nil),                  // 145: felix.rpc.QuotaName
-	(*Topic)(nil),                      // 146: felix.rpc.Topic
-	(*Cache)(nil),                      // 147: felix.rpc.Cache
-	(*Partition)(nil),                  // 148: felix.rpc.Partition
-	(*Transient)(nil),                  // 149: felix.rpc.Transient
-	(*Replacement)(nil),                // 150: felix.rpc.Replacement
-	nil,                                // 151: felix.rpc.RelayRequest.HeaderEntry
-	nil,                                // 152: felix.rpc.UsageTotal.UsageEntry
-	nil,                                // 153: felix.rpc.UsageTotal.OwnEntry
-	nil,                                // 154: felix.rpc.UsageReport.TenantsEntry
-	nil,                                // 155: felix.rpc.TenantUsage.NamespacesEntry
-	(*PublishRequest_Body)(nil),        // 156: felix.rpc.PublishRequest.Body
-	(*PublishResults_Result)(nil),      // 157: felix.rpc.PublishResults.Result
-	(*CacheRequest_Call)(nil),          // 158: felix.rpc.CacheRequest.Call
-	(*CacheRequest_Body)(nil),          // 159: felix.rpc.CacheRequest.Body
-	(*CacheOutcomes_Result)(nil),       // 160: felix.rpc.CacheOutcomes.Result
-	(*CacheOutcomes_Outcome)(nil),      // 161: felix.rpc.CacheOutcomes.Outcome
-	(*ReleasedItems_Item)(nil),         // 162: felix.rpc.ReleasedItems.Item
-	(*Enlistment_Key)(nil),             // 163: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 164: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 165: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 166: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 167: felix.rpc.ResolveRequest.Transaction
-	nil,                                // 168: felix.rpc.QueueGroups.GroupsEntry
-	(*NodeActivity_Bucket)(nil),        // 169: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 170: felix.rpc.Proposal.Guard
-	nil,                                // 171: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 172: felix.rpc.Topic.OverridesEntry
+	(*DeadLetterGrant)(nil),            // 107: felix.rpc.DeadLetterGrant
+	(*SetNodeSettings)(nil),            // 108: felix.rpc.SetNodeSettings
+	(*SetQuota)(nil),                   // 109: felix.rpc.SetQuota
+	(*SetTopicConfigs)(nil),            // 110: felix.rpc.SetTopicConfigs
+	(*SetTopicDefaults)(nil),           // 111: felix.rpc.SetTopicDefaults
+	(*StartRebalance)(nil),             // 112: felix.rpc.StartRebalance
+	(*StopNode)(nil),                   // 113: felix.rpc.StopNode
+	(*ThrottleMoves)(nil),              // 114: felix.rpc.ThrottleMoves
+	(*ThrottleNode)(nil),               // 115: felix.rpc.ThrottleNode
+	(*UpdateCache)(nil),                // 116: felix.rpc.UpdateCache
+	(*UpdateStream)(nil),               // 117: felix.rpc.UpdateStream
+	(*Credential)(nil),                 // 118: felix.rpc.Credential
+	(*PartitionChange)(nil),            // 119: felix.rpc.PartitionChange
+	(*Login)(nil),                      // 120: felix.rpc.Login
+	(*NewPartitions)(nil),              // 121: felix.rpc.NewPartitions
+	(*NewStream)(nil),                  // 122: felix.rpc.NewStream
+	(*NewCache)(nil),                   // 123: felix.rpc.NewCache
+	(*NewSigningKey)(nil),              // 124: felix.rpc.NewSigningKey
+	(*NewTopic)(nil),                   // 125: felix.rpc.NewTopic
+	(*User)(nil),                       // 126: felix.rpc.User
+	(*Policy)(nil),                     // 127: felix.rpc.Policy
+	(*Grouping)(nil),                   // 128: felix.rpc.Grouping
+	(*TopicRef)(nil),                   // 129: felix.rpc.TopicRef
+	(*Issuer)(nil),                     // 130: felix.rpc.Issuer
+	(*ShardMove)(nil),                  // 131: felix.rpc.ShardMove
+	(*MoveLimits)(nil),                 // 132: felix.rpc.MoveLimits
+	(*Reassignment)(nil),               // 133: felix.rpc.Reassignment
+	(*Revocation)(nil),                 // 134: felix.rpc.Revocation
+	(*QuotaChange)(nil),                // 135: felix.rpc.QuotaChange
+	(*ConfigChange)(nil),               // 136: felix.rpc.ConfigChange
+	(*NodeSettings)(nil),               // 137: felix.rpc.NodeSettings
+	(*Scope)(nil),                      // 138: felix.rpc.Scope
+	(*TopicConfigChange)(nil),          // 139: felix.rpc.TopicConfigChange
+	(*Retention)(nil),                  // 140: felix.rpc.Retention
+	(*Result)(nil),                     // 141: felix.rpc.Result
+	(*QuotaEntity)(nil),                // 142: felix.rpc.QuotaEntity
+	(*RateChange)(nil),                 // 143: felix.rpc.RateChange
+	(*ItemResult)(nil),                 // 144: felix.rpc.ItemResult
+	(*Node)(nil),                       // 145: felix.rpc.Node
+	(*QuotaName)(nil),                  // 146: felix.rpc.QuotaName
+	(*Topic)(nil),                      // 147: felix.rpc.Topic
+	(*Cache)(nil),                      // 148: felix.rpc.Cache
+	(*Partition)(nil),                  // 149: felix.rpc.Partition
+	(*Transient)(nil),                  // 150: felix.rpc.Transient
+	(*Replacement)(nil),                // 151: felix.rpc.Replacement
+	nil,                                // 152: felix.rpc.RelayRequest.HeaderEntry
+	nil,                                // 153: felix.rpc.UsageTotal.UsageEntry
+	nil,                                // 154: felix.rpc.UsageTotal.OwnEntry
+	nil,                                // 155: felix.rpc.UsageReport.TenantsEntry
+	nil,                                // 156: felix.rpc.TenantUsage.NamespacesEntry
+	(*PublishRequest_Body)(nil),        // 157: felix.rpc.PublishRequest.Body
+	(*PublishResults_Result)(nil),      // 158: felix.rpc.PublishResults.Result
+	(*CacheRequest_Call)(nil),          // 159: felix.rpc.CacheRequest.Call
+	(*CacheRequest_Body)(nil),          // 160: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 161: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 162: felix.rpc.CacheOutcomes.Outcome
+	(*ReleasedItems_Item)(nil),         // 163: felix.rpc.ReleasedItems.Item
+	(*Enlistment_Key)(nil),             // 164: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 165: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 166: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 167: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 168: felix.rpc.ResolveRequest.Transaction
+	nil,                                // 169: felix.rpc.QueueGroups.GroupsEntry
+	(*NodeActivity_Bucket)(nil),        // 170: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 171: felix.rpc.Proposal.Guard
+	nil,                                // 172: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 173: felix.rpc.Topic.OverridesEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	11,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
-	151, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
+	152, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
 	62,  // 2: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
 	27,  // 3: felix.rpc.AccountList.accounts:type_name -> felix.rpc.Account
 	29,  // 4: felix.rpc.NodeReport.faults:type_name -> felix.rpc.ReplicaReport
 	29,  // 5: felix.rpc.NodeReport.replicas:type_name -> felix.rpc.ReplicaReport
 	9,   // 6: felix.rpc.NodeReport.stalled_moves:type_name -> felix.rpc.ShardID
 	9,   // 7: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
-	152, // 8: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
-	153, // 9: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
-	154, // 10: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
-	155, // 11: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
+	153, // 8: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
+	154, // 9: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
+	155, // 10: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
+	156, // 11: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
 	35,  // 12: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
 	36,  // 13: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
-	156, // 14: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
-	157, // 15: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
+	157, // 14: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
+	158, // 15: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
 	36,  // 16: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
-	159, // 17: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
-	161, // 18: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	160, // 17: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	162, // 18: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
 	9,   // 19: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
-	162, // 20: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
-	163, // 21: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	164, // 22: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	163, // 20: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
+	164, // 21: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	165, // 22: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
 	9,   // 23: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
 	9,   // 24: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	165, // 25: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	166, // 26: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	166, // 25: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	167, // 26: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
 	10,  // 27: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	167, // 28: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	168, // 28: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
 	9,   // 29: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
 	9,   // 30: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
-	168, // 31: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	169, // 31: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
 	9,   // 32: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
 	9,   // 33: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
 	9,   // 34: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	169, // 35: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	170, // 35: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
 	59,  // 36: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
 	59,  // 37: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
 	63,  // 38: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	170, // 39: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	171, // 39: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
 	62,  // 40: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
 	64,  // 41: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
 	65,  // 42: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
@@ -12684,168 +12749,169 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	104, // 80: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
 	105, // 81: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
 	106, // 82: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
-	107, // 83: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
-	108, // 84: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
-	109, // 85: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
-	110, // 86: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
-	111, // 87: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
-	112, // 88: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
-	113, // 89: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
-	114, // 90: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
-	115, // 91: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
-	116, // 92: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
+	108, // 83: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
+	109, // 84: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
+	110, // 85: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
+	111, // 86: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
+	112, // 87: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
+	113, // 88: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
+	114, // 89: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
+	115, // 90: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
+	116, // 91: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
+	117, // 92: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
 	69,  // 93: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
-	117, // 94: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
-	117, // 95: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
-	118, // 96: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
-	126, // 97: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
-	126, // 98: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
-	119, // 99: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
-	120, // 100: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
-	121, // 101: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
-	122, // 102: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
-	121, // 103: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
-	123, // 104: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
-	124, // 105: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
-	125, // 106: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
-	126, // 107: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
-	127, // 108: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
-	126, // 109: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
-	128, // 110: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
-	123, // 111: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
-	126, // 112: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
-	127, // 113: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
-	129, // 114: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
-	130, // 115: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
-	131, // 116: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
-	127, // 117: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
-	129, // 118: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
-	126, // 119: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
-	123, // 120: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
-	132, // 121: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
+	118, // 94: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
+	118, // 95: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
+	119, // 96: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
+	127, // 97: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
+	127, // 98: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
+	120, // 99: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
+	121, // 100: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
+	122, // 101: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
+	123, // 102: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
+	122, // 103: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
+	124, // 104: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
+	125, // 105: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
+	126, // 106: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
+	127, // 107: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
+	128, // 108: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
+	127, // 109: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
+	129, // 110: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
+	124, // 111: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
+	127, // 112: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
+	128, // 113: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
+	130, // 114: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
+	131, // 115: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
+	132, // 116: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
+	128, // 117: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
+	130, // 118: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
+	127, // 119: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
+	124, // 120: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
+	133, // 121: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
 	9,   // 122: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
-	133, // 123: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
-	134, // 124: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
-	135, // 125: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
-	136, // 126: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
-	137, // 127: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
-	138, // 128: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
-	135, // 129: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
-	128, // 130: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
-	128, // 131: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
-	8,   // 132: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
-	128, // 133: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
-	139, // 134: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
-	128, // 135: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
-	8,   // 136: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	171, // 137: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
-	117, // 138: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
-	8,   // 139: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
-	141, // 140: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
-	142, // 141: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
-	128, // 142: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
-	135, // 143: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
-	143, // 144: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
-	144, // 145: felix.rpc.Result.node:type_name -> felix.rpc.Node
-	10,  // 146: felix.rpc.Result.err:type_name -> felix.rpc.Error
-	145, // 147: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
-	145, // 148: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
-	10,  // 149: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
-	146, // 150: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
-	147, // 151: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
-	136, // 152: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	172, // 153: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
-	148, // 154: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
-	149, // 155: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
-	150, // 156: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
-	32,  // 157: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
-	32,  // 158: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
-	32,  // 159: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
-	33,  // 160: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
-	10,  // 161: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	158, // 162: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.Call
-	10,  // 163: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	160, // 164: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	9,   // 165: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	9,   // 166: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	51,  // 167: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	18,  // 168: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 169: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
-	0,   // 170: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	20,  // 171: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 172: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	22,  // 173: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
-	24,  // 174: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
-	0,   // 175: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	25,  // 176: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
-	0,   // 177: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
-	6,   // 178: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	30,  // 179: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 180: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	37,  // 181: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	39,  // 182: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	41,  // 183: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
-	43,  // 184: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	45,  // 185: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	47,  // 186: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	9,   // 187: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	52,  // 188: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	48,  // 189: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
-	49,  // 190: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
-	48,  // 191: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
-	53,  // 192: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	54,  // 193: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 194: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 195: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	61,  // 196: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 197: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	56,  // 198: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 199: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 200: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 201: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 202: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 203: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 204: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 205: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	19,  // 206: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	21,  // 207: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 208: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	23,  // 209: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
-	23,  // 210: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
-	28,  // 211: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	26,  // 212: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
-	2,   // 213: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
-	31,  // 214: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 215: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	34,  // 216: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	38,  // 217: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	40,  // 218: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	42,  // 219: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
-	44,  // 220: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	46,  // 221: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 222: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	50,  // 223: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	7,   // 224: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.Offsets
-	51,  // 225: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
-	1,   // 226: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
-	0,   // 227: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
-	4,   // 228: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 229: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 230: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	55,  // 231: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	140, // 232: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 233: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	57,  // 234: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 235: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	58,  // 236: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 237: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	60,  // 238: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 239: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	204, // [204:240] is the sub-list for method output_type
-	168, // [168:204] is the sub-list for method input_type
-	168, // [168:168] is the sub-list for extension type_name
-	168, // [168:168] is the sub-list for extension extendee
-	0,   // [0:168] is the sub-list for field type_name
+	134, // 123: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
+	135, // 124: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
+	136, // 125: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
+	107, // 126: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
+	137, // 127: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
+	138, // 128: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
+	139, // 129: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
+	136, // 130: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
+	129, // 131: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
+	129, // 132: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
+	8,   // 133: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
+	129, // 134: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
+	140, // 135: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
+	129, // 136: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
+	8,   // 137: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
+	172, // 138: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	118, // 139: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
+	8,   // 140: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
+	142, // 141: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
+	143, // 142: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
+	129, // 143: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
+	136, // 144: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
+	144, // 145: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
+	145, // 146: felix.rpc.Result.node:type_name -> felix.rpc.Node
+	10,  // 147: felix.rpc.Result.err:type_name -> felix.rpc.Error
+	146, // 148: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
+	146, // 149: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
+	10,  // 150: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
+	147, // 151: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
+	148, // 152: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
+	137, // 153: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
+	173, // 154: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	149, // 155: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
+	150, // 156: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
+	151, // 157: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
+	32,  // 158: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
+	32,  // 159: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
+	32,  // 160: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
+	33,  // 161: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
+	10,  // 162: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
+	159, // 163: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.Call
+	10,  // 164: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	161, // 165: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	9,   // 166: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	9,   // 167: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	51,  // 168: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	18,  // 169: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 170: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
+	0,   // 171: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	20,  // 172: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 173: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	22,  // 174: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
+	24,  // 175: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
+	0,   // 176: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	25,  // 177: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
+	0,   // 178: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
+	6,   // 179: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	30,  // 180: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 181: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	37,  // 182: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	39,  // 183: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	41,  // 184: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
+	43,  // 185: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	45,  // 186: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	47,  // 187: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	9,   // 188: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	52,  // 189: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	48,  // 190: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
+	49,  // 191: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
+	48,  // 192: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
+	53,  // 193: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	54,  // 194: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 195: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 196: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	61,  // 197: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 198: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	56,  // 199: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 200: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 201: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 202: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 203: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 204: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 205: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 206: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	19,  // 207: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	21,  // 208: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 209: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	23,  // 210: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
+	23,  // 211: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
+	28,  // 212: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	26,  // 213: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	2,   // 214: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
+	31,  // 215: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 216: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	34,  // 217: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	38,  // 218: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	40,  // 219: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	42,  // 220: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
+	44,  // 221: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	46,  // 222: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 223: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	50,  // 224: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	7,   // 225: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.Offsets
+	51,  // 226: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
+	1,   // 227: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
+	0,   // 228: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
+	4,   // 229: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 230: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 231: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	55,  // 232: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	141, // 233: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 234: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	57,  // 235: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 236: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	58,  // 237: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 238: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	60,  // 239: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 240: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	205, // [205:241] is the sub-list for method output_type
+	169, // [169:205] is the sub-list for method input_type
+	169, // [169:169] is the sub-list for extension type_name
+	169, // [169:169] is the sub-list for extension extendee
+	0,   // [0:169] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
@@ -12914,7 +12980,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   173,
+			NumMessages:   174,
 			NumExtensions: 0,
 			NumServices:   15,
 		},
