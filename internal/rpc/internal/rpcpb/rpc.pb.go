@@ -7194,6 +7194,7 @@ type SetGroupConfig struct {
 	Changes       []*ConfigChange        `protobuf:"bytes,3,rep,name=changes" json:"changes,omitempty"`
 	Replace       *bool                  `protobuf:"varint,4,opt,name=replace" json:"replace,omitempty"`
 	Topic         []byte                 `protobuf:"bytes,5,opt,name=topic" json:"topic,omitempty"`
+	Grant         *DeadLetterGrant       `protobuf:"bytes,6,opt,name=grant" json:"grant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7263,6 +7264,65 @@ func (x *SetGroupConfig) GetTopic() []byte {
 	return nil
 }
 
+func (x *SetGroupConfig) GetGrant() *DeadLetterGrant {
+	if x != nil {
+		return x.Grant
+	}
+	return nil
+}
+
+type DeadLetterGrant struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Topic         *string                `protobuf:"bytes,1,opt,name=topic" json:"topic,omitempty"`
+	Sources       []string               `protobuf:"bytes,2,rep,name=sources" json:"sources,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeadLetterGrant) Reset() {
+	*x = DeadLetterGrant{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeadLetterGrant) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeadLetterGrant) ProtoMessage() {}
+
+func (x *DeadLetterGrant) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeadLetterGrant.ProtoReflect.Descriptor instead.
+func (*DeadLetterGrant) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
+}
+
+func (x *DeadLetterGrant) GetTopic() string {
+	if x != nil && x.Topic != nil {
+		return *x.Topic
+	}
+	return ""
+}
+
+func (x *DeadLetterGrant) GetSources() []string {
+	if x != nil {
+		return x.Sources
+	}
+	return nil
+}
+
 type SetNodeSettings struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            *string                `protobuf:"bytes,1,opt,name=id" json:"id,omitempty"`
@@ -7273,7 +7333,7 @@ type SetNodeSettings struct {
 
 func (x *SetNodeSettings) Reset() {
 	*x = SetNodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7285,7 +7345,7 @@ func (x *SetNodeSettings) String() string {
 func (*SetNodeSettings) ProtoMessage() {}
 
 func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7298,7 +7358,7 @@ func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeSettings.ProtoReflect.Descriptor instead.
 func (*SetNodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *SetNodeSettings) GetId() string {
@@ -7330,7 +7390,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7342,7 +7402,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7355,7 +7415,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SetQuota) GetScope() *Scope {
@@ -7417,7 +7477,7 @@ type SetTopicConfigs struct {
 
 func (x *SetTopicConfigs) Reset() {
 	*x = SetTopicConfigs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7429,7 +7489,7 @@ func (x *SetTopicConfigs) String() string {
 func (*SetTopicConfigs) ProtoMessage() {}
 
 func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7442,7 +7502,7 @@ func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicConfigs.ProtoReflect.Descriptor instead.
 func (*SetTopicConfigs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *SetTopicConfigs) GetTopics() []*TopicConfigChange {
@@ -7470,7 +7530,7 @@ type SetTopicDefaults struct {
 
 func (x *SetTopicDefaults) Reset() {
 	*x = SetTopicDefaults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7482,7 +7542,7 @@ func (x *SetTopicDefaults) String() string {
 func (*SetTopicDefaults) ProtoMessage() {}
 
 func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7495,7 +7555,7 @@ func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicDefaults.ProtoReflect.Descriptor instead.
 func (*SetTopicDefaults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *SetTopicDefaults) GetChanges() []*ConfigChange {
@@ -7528,7 +7588,7 @@ type StartRebalance struct {
 
 func (x *StartRebalance) Reset() {
 	*x = StartRebalance{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7540,7 +7600,7 @@ func (x *StartRebalance) String() string {
 func (*StartRebalance) ProtoMessage() {}
 
 func (x *StartRebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7553,7 +7613,7 @@ func (x *StartRebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRebalance.ProtoReflect.Descriptor instead.
 func (*StartRebalance) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *StartRebalance) GetUnpin() bool {
@@ -7574,7 +7634,7 @@ type StopNode struct {
 
 func (x *StopNode) Reset() {
 	*x = StopNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7586,7 +7646,7 @@ func (x *StopNode) String() string {
 func (*StopNode) ProtoMessage() {}
 
 func (x *StopNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7599,7 +7659,7 @@ func (x *StopNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopNode.ProtoReflect.Descriptor instead.
 func (*StopNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *StopNode) GetBroker() int32 {
@@ -7633,7 +7693,7 @@ type ThrottleMoves struct {
 
 func (x *ThrottleMoves) Reset() {
 	*x = ThrottleMoves{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7645,7 +7705,7 @@ func (x *ThrottleMoves) String() string {
 func (*ThrottleMoves) ProtoMessage() {}
 
 func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7658,7 +7718,7 @@ func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleMoves.ProtoReflect.Descriptor instead.
 func (*ThrottleMoves) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ThrottleMoves) GetBytesPerSecond() int64 {
@@ -7686,7 +7746,7 @@ type ThrottleNode struct {
 
 func (x *ThrottleNode) Reset() {
 	*x = ThrottleNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7698,7 +7758,7 @@ func (x *ThrottleNode) String() string {
 func (*ThrottleNode) ProtoMessage() {}
 
 func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7711,7 +7771,7 @@ func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleNode.ProtoReflect.Descriptor instead.
 func (*ThrottleNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ThrottleNode) GetBroker() int32 {
@@ -7749,7 +7809,7 @@ type UpdateCache struct {
 
 func (x *UpdateCache) Reset() {
 	*x = UpdateCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7761,7 +7821,7 @@ func (x *UpdateCache) String() string {
 func (*UpdateCache) ProtoMessage() {}
 
 func (x *UpdateCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7774,7 +7834,7 @@ func (x *UpdateCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateCache.ProtoReflect.Descriptor instead.
 func (*UpdateCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *UpdateCache) GetTenant() string {
@@ -7834,7 +7894,7 @@ type UpdateStream struct {
 
 func (x *UpdateStream) Reset() {
 	*x = UpdateStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7846,7 +7906,7 @@ func (x *UpdateStream) String() string {
 func (*UpdateStream) ProtoMessage() {}
 
 func (x *UpdateStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7859,7 +7919,7 @@ func (x *UpdateStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStream.ProtoReflect.Descriptor instead.
 func (*UpdateStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *UpdateStream) GetStream() *TopicRef {
@@ -7926,7 +7986,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7938,7 +7998,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7951,7 +8011,7 @@ func (x *Credential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Credential.ProtoReflect.Descriptor instead.
 func (*Credential) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Credential) GetId() string {
@@ -8022,7 +8082,7 @@ type PartitionChange struct {
 
 func (x *PartitionChange) Reset() {
 	*x = PartitionChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8034,7 +8094,7 @@ func (x *PartitionChange) String() string {
 func (*PartitionChange) ProtoMessage() {}
 
 func (x *PartitionChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8047,7 +8107,7 @@ func (x *PartitionChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionChange.ProtoReflect.Descriptor instead.
 func (*PartitionChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *PartitionChange) GetTopic() []byte {
@@ -8143,7 +8203,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8155,7 +8215,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8168,7 +8228,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Login) GetTenant() string {
@@ -8238,7 +8298,7 @@ type NewPartitions struct {
 
 func (x *NewPartitions) Reset() {
 	*x = NewPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8250,7 +8310,7 @@ func (x *NewPartitions) String() string {
 func (*NewPartitions) ProtoMessage() {}
 
 func (x *NewPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8263,7 +8323,7 @@ func (x *NewPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewPartitions.ProtoReflect.Descriptor instead.
 func (*NewPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *NewPartitions) GetTopic() *TopicRef {
@@ -8305,7 +8365,7 @@ type NewStream struct {
 
 func (x *NewStream) Reset() {
 	*x = NewStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8317,7 +8377,7 @@ func (x *NewStream) String() string {
 func (*NewStream) ProtoMessage() {}
 
 func (x *NewStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8330,7 +8390,7 @@ func (x *NewStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewStream.ProtoReflect.Descriptor instead.
 func (*NewStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *NewStream) GetTopicRef() *TopicRef {
@@ -8417,7 +8477,7 @@ type NewCache struct {
 
 func (x *NewCache) Reset() {
 	*x = NewCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8429,7 +8489,7 @@ func (x *NewCache) String() string {
 func (*NewCache) ProtoMessage() {}
 
 func (x *NewCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8442,7 +8502,7 @@ func (x *NewCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewCache.ProtoReflect.Descriptor instead.
 func (*NewCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *NewCache) GetTopicRef() *TopicRef {
@@ -8497,7 +8557,7 @@ type NewSigningKey struct {
 
 func (x *NewSigningKey) Reset() {
 	*x = NewSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8509,7 +8569,7 @@ func (x *NewSigningKey) String() string {
 func (*NewSigningKey) ProtoMessage() {}
 
 func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8522,7 +8582,7 @@ func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSigningKey.ProtoReflect.Descriptor instead.
 func (*NewSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *NewSigningKey) GetId() string {
@@ -8559,7 +8619,7 @@ type NewTopic struct {
 
 func (x *NewTopic) Reset() {
 	*x = NewTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8571,7 +8631,7 @@ func (x *NewTopic) String() string {
 func (*NewTopic) ProtoMessage() {}
 
 func (x *NewTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8584,7 +8644,7 @@ func (x *NewTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewTopic.ProtoReflect.Descriptor instead.
 func (*NewTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *NewTopic) GetId() []byte {
@@ -8682,7 +8742,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8694,7 +8754,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8707,7 +8767,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *User) GetTenant() string {
@@ -8743,7 +8803,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8755,7 +8815,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8768,7 +8828,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *Policy) GetTenant() string {
@@ -8810,7 +8870,7 @@ type Grouping struct {
 
 func (x *Grouping) Reset() {
 	*x = Grouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8822,7 +8882,7 @@ func (x *Grouping) String() string {
 func (*Grouping) ProtoMessage() {}
 
 func (x *Grouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8835,7 +8895,7 @@ func (x *Grouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grouping.ProtoReflect.Descriptor instead.
 func (*Grouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *Grouping) GetTenant() string {
@@ -8871,7 +8931,7 @@ type TopicRef struct {
 
 func (x *TopicRef) Reset() {
 	*x = TopicRef{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8883,7 +8943,7 @@ func (x *TopicRef) String() string {
 func (*TopicRef) ProtoMessage() {}
 
 func (x *TopicRef) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8896,7 +8956,7 @@ func (x *TopicRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicRef.ProtoReflect.Descriptor instead.
 func (*TopicRef) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *TopicRef) GetId() []byte {
@@ -8943,7 +9003,7 @@ type Issuer struct {
 
 func (x *Issuer) Reset() {
 	*x = Issuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8955,7 +9015,7 @@ func (x *Issuer) String() string {
 func (*Issuer) ProtoMessage() {}
 
 func (x *Issuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8968,7 +9028,7 @@ func (x *Issuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issuer.ProtoReflect.Descriptor instead.
 func (*Issuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *Issuer) GetUrl() string {
@@ -9041,7 +9101,7 @@ type ShardMove struct {
 
 func (x *ShardMove) Reset() {
 	*x = ShardMove{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9053,7 +9113,7 @@ func (x *ShardMove) String() string {
 func (*ShardMove) ProtoMessage() {}
 
 func (x *ShardMove) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9066,7 +9126,7 @@ func (x *ShardMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMove.ProtoReflect.Descriptor instead.
 func (*ShardMove) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *ShardMove) GetTopic() []byte {
@@ -9121,7 +9181,7 @@ type MoveLimits struct {
 
 func (x *MoveLimits) Reset() {
 	*x = MoveLimits{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9133,7 +9193,7 @@ func (x *MoveLimits) String() string {
 func (*MoveLimits) ProtoMessage() {}
 
 func (x *MoveLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9146,7 +9206,7 @@ func (x *MoveLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveLimits.ProtoReflect.Descriptor instead.
 func (*MoveLimits) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *MoveLimits) GetCluster() int64 {
@@ -9174,7 +9234,7 @@ type Reassignment struct {
 
 func (x *Reassignment) Reset() {
 	*x = Reassignment{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9186,7 +9246,7 @@ func (x *Reassignment) String() string {
 func (*Reassignment) ProtoMessage() {}
 
 func (x *Reassignment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9199,7 +9259,7 @@ func (x *Reassignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reassignment.ProtoReflect.Descriptor instead.
 func (*Reassignment) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *Reassignment) GetTopic() []byte {
@@ -9234,7 +9294,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9246,7 +9306,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9259,7 +9319,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *Revocation) GetTenant() string {
@@ -9293,7 +9353,7 @@ type QuotaChange struct {
 
 func (x *QuotaChange) Reset() {
 	*x = QuotaChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9305,7 +9365,7 @@ func (x *QuotaChange) String() string {
 func (*QuotaChange) ProtoMessage() {}
 
 func (x *QuotaChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9318,7 +9378,7 @@ func (x *QuotaChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaChange.ProtoReflect.Descriptor instead.
 func (*QuotaChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *QuotaChange) GetEntity() *QuotaEntity {
@@ -9346,7 +9406,7 @@ type ConfigChange struct {
 
 func (x *ConfigChange) Reset() {
 	*x = ConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9358,7 +9418,7 @@ func (x *ConfigChange) String() string {
 func (*ConfigChange) ProtoMessage() {}
 
 func (x *ConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9371,7 +9431,7 @@ func (x *ConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigChange.ProtoReflect.Descriptor instead.
 func (*ConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *ConfigChange) GetName() string {
@@ -9406,7 +9466,7 @@ type NodeSettings struct {
 
 func (x *NodeSettings) Reset() {
 	*x = NodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9418,7 +9478,7 @@ func (x *NodeSettings) String() string {
 func (*NodeSettings) ProtoMessage() {}
 
 func (x *NodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9431,7 +9491,7 @@ func (x *NodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSettings.ProtoReflect.Descriptor instead.
 func (*NodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *NodeSettings) GetRetentionMs() int64 {
@@ -9465,7 +9525,7 @@ type Scope struct {
 
 func (x *Scope) Reset() {
 	*x = Scope{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9477,7 +9537,7 @@ func (x *Scope) String() string {
 func (*Scope) ProtoMessage() {}
 
 func (x *Scope) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9490,7 +9550,7 @@ func (x *Scope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scope.ProtoReflect.Descriptor instead.
 func (*Scope) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *Scope) GetTenant() string {
@@ -9518,7 +9578,7 @@ type TopicConfigChange struct {
 
 func (x *TopicConfigChange) Reset() {
 	*x = TopicConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9530,7 +9590,7 @@ func (x *TopicConfigChange) String() string {
 func (*TopicConfigChange) ProtoMessage() {}
 
 func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9543,7 +9603,7 @@ func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicConfigChange.ProtoReflect.Descriptor instead.
 func (*TopicConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{140}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *TopicConfigChange) GetTopic() *TopicRef {
@@ -9577,7 +9637,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9589,7 +9649,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9602,7 +9662,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{141}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *Retention) GetMs() int64 {
@@ -9633,7 +9693,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9645,7 +9705,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9658,7 +9718,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{142}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *Result) GetVersion() uint64 {
@@ -9714,7 +9774,7 @@ type QuotaEntity struct {
 
 func (x *QuotaEntity) Reset() {
 	*x = QuotaEntity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9726,7 +9786,7 @@ func (x *QuotaEntity) String() string {
 func (*QuotaEntity) ProtoMessage() {}
 
 func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9739,7 +9799,7 @@ func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaEntity.ProtoReflect.Descriptor instead.
 func (*QuotaEntity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{143}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *QuotaEntity) GetTenant() string {
@@ -9773,7 +9833,7 @@ type RateChange struct {
 
 func (x *RateChange) Reset() {
 	*x = RateChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9785,7 +9845,7 @@ func (x *RateChange) String() string {
 func (*RateChange) ProtoMessage() {}
 
 func (x *RateChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9798,7 +9858,7 @@ func (x *RateChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateChange.ProtoReflect.Descriptor instead.
 func (*RateChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{144}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *RateChange) GetRate() uint32 {
@@ -9827,7 +9887,7 @@ type ItemResult struct {
 
 func (x *ItemResult) Reset() {
 	*x = ItemResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9839,7 +9899,7 @@ func (x *ItemResult) String() string {
 func (*ItemResult) ProtoMessage() {}
 
 func (x *ItemResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9852,7 +9912,7 @@ func (x *ItemResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ItemResult.ProtoReflect.Descriptor instead.
 func (*ItemResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{145}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *ItemResult) GetErr() *Error {
@@ -9914,7 +9974,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9926,7 +9986,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9939,7 +9999,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{146}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *Node) GetId() string {
@@ -10113,7 +10173,7 @@ type QuotaName struct {
 
 func (x *QuotaName) Reset() {
 	*x = QuotaName{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10125,7 +10185,7 @@ func (x *QuotaName) String() string {
 func (*QuotaName) ProtoMessage() {}
 
 func (x *QuotaName) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10138,7 +10198,7 @@ func (x *QuotaName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaName.ProtoReflect.Descriptor instead.
 func (*QuotaName) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{147}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *QuotaName) GetKind() uint32 {
@@ -10178,7 +10238,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10190,7 +10250,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10203,7 +10263,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{148}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *Topic) GetId() []byte {
@@ -10328,7 +10388,7 @@ type Cache struct {
 
 func (x *Cache) Reset() {
 	*x = Cache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10340,7 +10400,7 @@ func (x *Cache) String() string {
 func (*Cache) ProtoMessage() {}
 
 func (x *Cache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10353,7 +10413,7 @@ func (x *Cache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cache.ProtoReflect.Descriptor instead.
 func (*Cache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{149}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *Cache) GetId() []byte {
@@ -10433,7 +10493,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10445,7 +10505,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10458,7 +10518,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{150}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *Partition) GetLeader() int32 {
@@ -10522,7 +10582,7 @@ type Transient struct {
 
 func (x *Transient) Reset() {
 	*x = Transient{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10534,7 +10594,7 @@ func (x *Transient) String() string {
 func (*Transient) ProtoMessage() {}
 
 func (x *Transient) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10547,7 +10607,7 @@ func (x *Transient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transient.ProtoReflect.Descriptor instead.
 func (*Transient) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{151}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *Transient) GetTarget() []int32 {
@@ -10638,7 +10698,7 @@ type Replacement struct {
 
 func (x *Replacement) Reset() {
 	*x = Replacement{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10650,7 +10710,7 @@ func (x *Replacement) String() string {
 func (*Replacement) ProtoMessage() {}
 
 func (x *Replacement) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[152]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10663,7 +10723,7 @@ func (x *Replacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replacement.ProtoReflect.Descriptor instead.
 func (*Replacement) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{152}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *Replacement) GetBroker() int32 {
@@ -10697,7 +10757,7 @@ type PublishRequest_Body struct {
 
 func (x *PublishRequest_Body) Reset() {
 	*x = PublishRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10709,7 +10769,7 @@ func (x *PublishRequest_Body) String() string {
 func (*PublishRequest_Body) ProtoMessage() {}
 
 func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10749,7 +10809,7 @@ type PublishResults_Result struct {
 
 func (x *PublishResults_Result) Reset() {
 	*x = PublishResults_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10761,7 +10821,7 @@ func (x *PublishResults_Result) String() string {
 func (*PublishResults_Result) ProtoMessage() {}
 
 func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10806,7 +10866,7 @@ type CacheRequest_Call struct {
 
 func (x *CacheRequest_Call) Reset() {
 	*x = CacheRequest_Call{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10818,7 +10878,7 @@ func (x *CacheRequest_Call) String() string {
 func (*CacheRequest_Call) ProtoMessage() {}
 
 func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10894,7 +10954,7 @@ type CacheRequest_Body struct {
 
 func (x *CacheRequest_Body) Reset() {
 	*x = CacheRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10906,7 +10966,7 @@ func (x *CacheRequest_Body) String() string {
 func (*CacheRequest_Body) ProtoMessage() {}
 
 func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10957,7 +11017,7 @@ type CacheOutcomes_Result struct {
 
 func (x *CacheOutcomes_Result) Reset() {
 	*x = CacheOutcomes_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10969,7 +11029,7 @@ func (x *CacheOutcomes_Result) String() string {
 func (*CacheOutcomes_Result) ProtoMessage() {}
 
 func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11038,7 +11098,7 @@ type CacheOutcomes_Outcome struct {
 
 func (x *CacheOutcomes_Outcome) Reset() {
 	*x = CacheOutcomes_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11050,7 +11110,7 @@ func (x *CacheOutcomes_Outcome) String() string {
 func (*CacheOutcomes_Outcome) ProtoMessage() {}
 
 func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11099,7 +11159,7 @@ type ReleasedItems_Item struct {
 
 func (x *ReleasedItems_Item) Reset() {
 	*x = ReleasedItems_Item{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11111,7 +11171,7 @@ func (x *ReleasedItems_Item) String() string {
 func (*ReleasedItems_Item) ProtoMessage() {}
 
 func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11166,7 +11226,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11178,7 +11238,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11225,7 +11285,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11237,7 +11297,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11282,7 +11342,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11294,7 +11354,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11369,7 +11429,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11381,7 +11441,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11425,7 +11485,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11437,7 +11497,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11505,7 +11565,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11517,7 +11577,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11559,7 +11619,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11571,7 +11631,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[172]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12238,13 +12298,17 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"revocation\"h\n" +
 	"\x0fSetClientQuotas\x120\n" +
 	"\achanges\x18\x01 \x03(\v2\x16.felix.rpc.QuotaChangeR\achanges\x12#\n" +
-	"\rvalidate_only\x18\x02 \x01(\bR\fvalidateOnly\"\xa1\x01\n" +
+	"\rvalidate_only\x18\x02 \x01(\bR\fvalidateOnly\"\xd3\x01\n" +
 	"\x0eSetGroupConfig\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x121\n" +
 	"\achanges\x18\x03 \x03(\v2\x17.felix.rpc.ConfigChangeR\achanges\x12\x18\n" +
 	"\areplace\x18\x04 \x01(\bR\areplace\x12\x14\n" +
-	"\x05topic\x18\x05 \x01(\fR\x05topic\"V\n" +
+	"\x05topic\x18\x05 \x01(\fR\x05topic\x120\n" +
+	"\x05grant\x18\x06 \x01(\v2\x1a.felix.rpc.DeadLetterGrantR\x05grant\"A\n" +
+	"\x0fDeadLetterGrant\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x18\n" +
+	"\asources\x18\x02 \x03(\tR\asources\"V\n" +
 	"\x0fSetNodeSettings\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x123\n" +
 	"\bsettings\x18\x02 \x01(\v2\x17.felix.rpc.NodeSettingsR\bsettings\"\x82\x02\n" +
@@ -12627,7 +12691,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 175)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 176)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -12738,117 +12802,118 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*RevokePrincipal)(nil),            // 106: felix.rpc.RevokePrincipal
 	(*SetClientQuotas)(nil),            // 107: felix.rpc.SetClientQuotas
 	(*SetGroupConfig)(nil),             // 108: felix.rpc.SetGroupConfig
-	(*SetNodeSettings)(nil),            // 109: felix.rpc.SetNodeSettings
-	(*SetQuota)(nil),                   // 110: felix.rpc.SetQuota
-	(*SetTopicConfigs)(nil),            // 111: felix.rpc.SetTopicConfigs
-	(*SetTopicDefaults)(nil),           // 112: felix.rpc.SetTopicDefaults
-	(*StartRebalance)(nil),             // 113: felix.rpc.StartRebalance
-	(*StopNode)(nil),                   // 114: felix.rpc.StopNode
-	(*ThrottleMoves)(nil),              // 115: felix.rpc.ThrottleMoves
-	(*ThrottleNode)(nil),               // 116: felix.rpc.ThrottleNode
-	(*UpdateCache)(nil),                // 117: felix.rpc.UpdateCache
-	(*UpdateStream)(nil),               // 118: felix.rpc.UpdateStream
-	(*Credential)(nil),                 // 119: felix.rpc.Credential
-	(*PartitionChange)(nil),            // 120: felix.rpc.PartitionChange
-	(*Login)(nil),                      // 121: felix.rpc.Login
-	(*NewPartitions)(nil),              // 122: felix.rpc.NewPartitions
-	(*NewStream)(nil),                  // 123: felix.rpc.NewStream
-	(*NewCache)(nil),                   // 124: felix.rpc.NewCache
-	(*NewSigningKey)(nil),              // 125: felix.rpc.NewSigningKey
-	(*NewTopic)(nil),                   // 126: felix.rpc.NewTopic
-	(*User)(nil),                       // 127: felix.rpc.User
-	(*Policy)(nil),                     // 128: felix.rpc.Policy
-	(*Grouping)(nil),                   // 129: felix.rpc.Grouping
-	(*TopicRef)(nil),                   // 130: felix.rpc.TopicRef
-	(*Issuer)(nil),                     // 131: felix.rpc.Issuer
-	(*ShardMove)(nil),                  // 132: felix.rpc.ShardMove
-	(*MoveLimits)(nil),                 // 133: felix.rpc.MoveLimits
-	(*Reassignment)(nil),               // 134: felix.rpc.Reassignment
-	(*Revocation)(nil),                 // 135: felix.rpc.Revocation
-	(*QuotaChange)(nil),                // 136: felix.rpc.QuotaChange
-	(*ConfigChange)(nil),               // 137: felix.rpc.ConfigChange
-	(*NodeSettings)(nil),               // 138: felix.rpc.NodeSettings
-	(*Scope)(nil),                      // 139: felix.rpc.Scope
-	(*TopicConfigChange)(nil),          // 140: felix.rpc.TopicConfigChange
-	(*Retention)(nil),                  // 141: felix.rpc.Retention
-	(*Result)(nil),                     // 142: felix.rpc.Result
-	(*QuotaEntity)(nil),                // 143: felix.rpc.QuotaEntity
-	(*RateChange)(nil),                 // 144: felix.rpc.RateChange
-	(*ItemResult)(nil),                 // 145: felix.rpc.ItemResult
-	(*Node)(nil),                       // 146: felix.rpc.Node
-	(*QuotaName)(nil),                  // 147: felix.rpc.QuotaName
-	(*Topic)(nil),                      // 148: felix.rpc.Topic
-	(*Cache)(nil),                      // 149: felix.rpc.Cache
-	(*Partition)(nil),                  // 150: felix.rpc.Partition
-	(*Transient)(nil),                  // 151: felix.rpc.Transient
-	(*Replacement)(nil),                // 152: felix.rpc.Replacement
-	nil,                                // 153: felix.rpc.RelayRequest.HeaderEntry
-	nil,                                // 154: felix.rpc.UsageTotal.UsageEntry
-	nil,                                // 155: felix.rpc.UsageTotal.OwnEntry
-	nil,                                // 156: felix.rpc.UsageReport.TenantsEntry
-	nil,                                // 157: felix.rpc.TenantUsage.NamespacesEntry
-	(*PublishRequest_Body)(nil),        // 158: felix.rpc.PublishRequest.Body
-	(*PublishResults_Result)(nil),      // 159: felix.rpc.PublishResults.Result
-	(*CacheRequest_Call)(nil),          // 160: felix.rpc.CacheRequest.Call
-	(*CacheRequest_Body)(nil),          // 161: felix.rpc.CacheRequest.Body
-	(*CacheOutcomes_Result)(nil),       // 162: felix.rpc.CacheOutcomes.Result
-	(*CacheOutcomes_Outcome)(nil),      // 163: felix.rpc.CacheOutcomes.Outcome
-	(*ReleasedItems_Item)(nil),         // 164: felix.rpc.ReleasedItems.Item
-	(*Enlistment_Key)(nil),             // 165: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 166: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 167: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 168: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 169: felix.rpc.ResolveRequest.Transaction
-	nil,                                // 170: felix.rpc.QueueGroups.GroupsEntry
-	(*NodeActivity_Bucket)(nil),        // 171: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 172: felix.rpc.Proposal.Guard
-	nil,                                // 173: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 174: felix.rpc.Topic.OverridesEntry
+	(*DeadLetterGrant)(nil),            // 109: felix.rpc.DeadLetterGrant
+	(*SetNodeSettings)(nil),            // 110: felix.rpc.SetNodeSettings
+	(*SetQuota)(nil),                   // 111: felix.rpc.SetQuota
+	(*SetTopicConfigs)(nil),            // 112: felix.rpc.SetTopicConfigs
+	(*SetTopicDefaults)(nil),           // 113: felix.rpc.SetTopicDefaults
+	(*StartRebalance)(nil),             // 114: felix.rpc.StartRebalance
+	(*StopNode)(nil),                   // 115: felix.rpc.StopNode
+	(*ThrottleMoves)(nil),              // 116: felix.rpc.ThrottleMoves
+	(*ThrottleNode)(nil),               // 117: felix.rpc.ThrottleNode
+	(*UpdateCache)(nil),                // 118: felix.rpc.UpdateCache
+	(*UpdateStream)(nil),               // 119: felix.rpc.UpdateStream
+	(*Credential)(nil),                 // 120: felix.rpc.Credential
+	(*PartitionChange)(nil),            // 121: felix.rpc.PartitionChange
+	(*Login)(nil),                      // 122: felix.rpc.Login
+	(*NewPartitions)(nil),              // 123: felix.rpc.NewPartitions
+	(*NewStream)(nil),                  // 124: felix.rpc.NewStream
+	(*NewCache)(nil),                   // 125: felix.rpc.NewCache
+	(*NewSigningKey)(nil),              // 126: felix.rpc.NewSigningKey
+	(*NewTopic)(nil),                   // 127: felix.rpc.NewTopic
+	(*User)(nil),                       // 128: felix.rpc.User
+	(*Policy)(nil),                     // 129: felix.rpc.Policy
+	(*Grouping)(nil),                   // 130: felix.rpc.Grouping
+	(*TopicRef)(nil),                   // 131: felix.rpc.TopicRef
+	(*Issuer)(nil),                     // 132: felix.rpc.Issuer
+	(*ShardMove)(nil),                  // 133: felix.rpc.ShardMove
+	(*MoveLimits)(nil),                 // 134: felix.rpc.MoveLimits
+	(*Reassignment)(nil),               // 135: felix.rpc.Reassignment
+	(*Revocation)(nil),                 // 136: felix.rpc.Revocation
+	(*QuotaChange)(nil),                // 137: felix.rpc.QuotaChange
+	(*ConfigChange)(nil),               // 138: felix.rpc.ConfigChange
+	(*NodeSettings)(nil),               // 139: felix.rpc.NodeSettings
+	(*Scope)(nil),                      // 140: felix.rpc.Scope
+	(*TopicConfigChange)(nil),          // 141: felix.rpc.TopicConfigChange
+	(*Retention)(nil),                  // 142: felix.rpc.Retention
+	(*Result)(nil),                     // 143: felix.rpc.Result
+	(*QuotaEntity)(nil),                // 144: felix.rpc.QuotaEntity
+	(*RateChange)(nil),                 // 145: felix.rpc.RateChange
+	(*ItemResult)(nil),                 // 146: felix.rpc.ItemResult
+	(*Node)(nil),                       // 147: felix.rpc.Node
+	(*QuotaName)(nil),                  // 148: felix.rpc.QuotaName
+	(*Topic)(nil),                      // 149: felix.rpc.Topic
+	(*Cache)(nil),                      // 150: felix.rpc.Cache
+	(*Partition)(nil),                  // 151: felix.rpc.Partition
+	(*Transient)(nil),                  // 152: felix.rpc.Transient
+	(*Replacement)(nil),                // 153: felix.rpc.Replacement
+	nil,                                // 154: felix.rpc.RelayRequest.HeaderEntry
+	nil,                                // 155: felix.rpc.UsageTotal.UsageEntry
+	nil,                                // 156: felix.rpc.UsageTotal.OwnEntry
+	nil,                                // 157: felix.rpc.UsageReport.TenantsEntry
+	nil,                                // 158: felix.rpc.TenantUsage.NamespacesEntry
+	(*PublishRequest_Body)(nil),        // 159: felix.rpc.PublishRequest.Body
+	(*PublishResults_Result)(nil),      // 160: felix.rpc.PublishResults.Result
+	(*CacheRequest_Call)(nil),          // 161: felix.rpc.CacheRequest.Call
+	(*CacheRequest_Body)(nil),          // 162: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 163: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 164: felix.rpc.CacheOutcomes.Outcome
+	(*ReleasedItems_Item)(nil),         // 165: felix.rpc.ReleasedItems.Item
+	(*Enlistment_Key)(nil),             // 166: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 167: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 168: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 169: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 170: felix.rpc.ResolveRequest.Transaction
+	nil,                                // 171: felix.rpc.QueueGroups.GroupsEntry
+	(*NodeActivity_Bucket)(nil),        // 172: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 173: felix.rpc.Proposal.Guard
+	nil,                                // 174: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 175: felix.rpc.Topic.OverridesEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	10,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
-	153, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
+	154, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
 	64,  // 2: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
 	26,  // 3: felix.rpc.AccountList.accounts:type_name -> felix.rpc.Account
 	28,  // 4: felix.rpc.NodeReport.faults:type_name -> felix.rpc.ReplicaReport
 	28,  // 5: felix.rpc.NodeReport.replicas:type_name -> felix.rpc.ReplicaReport
 	8,   // 6: felix.rpc.NodeReport.stalled_moves:type_name -> felix.rpc.ShardID
 	8,   // 7: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
-	154, // 8: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
-	155, // 9: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
-	156, // 10: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
-	157, // 11: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
+	155, // 8: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
+	156, // 9: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
+	157, // 10: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
+	158, // 11: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
 	34,  // 12: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
 	35,  // 13: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
-	158, // 14: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
-	159, // 15: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
+	159, // 14: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
+	160, // 15: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
 	35,  // 16: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
-	161, // 17: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
-	163, // 18: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	162, // 17: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	164, // 18: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
 	8,   // 19: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
-	164, // 20: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
-	165, // 21: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	166, // 22: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	165, // 20: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
+	166, // 21: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	167, // 22: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
 	8,   // 23: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
 	8,   // 24: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	167, // 25: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	168, // 26: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	168, // 25: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	169, // 26: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
 	9,   // 27: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	169, // 28: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	170, // 28: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
 	8,   // 29: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
 	8,   // 30: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
-	170, // 31: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	171, // 31: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
 	51,  // 32: felix.rpc.DeadLetterList.values:type_name -> felix.rpc.DeadLetter
 	8,   // 33: felix.rpc.DeadLetterCopy.source:type_name -> felix.rpc.ShardID
 	8,   // 34: felix.rpc.DeadLetterCopy.target:type_name -> felix.rpc.ShardID
 	8,   // 35: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
 	8,   // 36: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
 	8,   // 37: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	171, // 38: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	172, // 38: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
 	61,  // 39: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
 	61,  // 40: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
 	65,  // 41: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	172, // 42: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	173, // 42: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
 	64,  // 43: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
 	66,  // 44: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
 	67,  // 45: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
@@ -12892,170 +12957,171 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	106, // 83: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
 	107, // 84: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
 	108, // 85: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
-	109, // 86: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
-	110, // 87: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
-	111, // 88: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
-	112, // 89: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
-	113, // 90: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
-	114, // 91: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
-	115, // 92: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
-	116, // 93: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
-	117, // 94: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
-	118, // 95: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
+	110, // 86: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
+	111, // 87: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
+	112, // 88: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
+	113, // 89: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
+	114, // 90: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
+	115, // 91: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
+	116, // 92: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
+	117, // 93: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
+	118, // 94: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
+	119, // 95: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
 	71,  // 96: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
-	119, // 97: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
-	119, // 98: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
-	120, // 99: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
-	128, // 100: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
-	128, // 101: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
-	121, // 102: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
-	122, // 103: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
-	123, // 104: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
-	124, // 105: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
-	123, // 106: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
-	125, // 107: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
-	126, // 108: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
-	127, // 109: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
-	128, // 110: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
-	129, // 111: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
-	128, // 112: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
-	130, // 113: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
-	125, // 114: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
-	128, // 115: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
-	129, // 116: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
-	131, // 117: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
-	132, // 118: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
-	133, // 119: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
-	129, // 120: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
-	131, // 121: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
-	128, // 122: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
-	125, // 123: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
-	134, // 124: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
+	120, // 97: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
+	120, // 98: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
+	121, // 99: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
+	129, // 100: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
+	129, // 101: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
+	122, // 102: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
+	123, // 103: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
+	124, // 104: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
+	125, // 105: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
+	124, // 106: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
+	126, // 107: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
+	127, // 108: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
+	128, // 109: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
+	129, // 110: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
+	130, // 111: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
+	129, // 112: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
+	131, // 113: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
+	126, // 114: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
+	129, // 115: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
+	130, // 116: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
+	132, // 117: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
+	133, // 118: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
+	134, // 119: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
+	130, // 120: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
+	132, // 121: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
+	129, // 122: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
+	126, // 123: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
+	135, // 124: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
 	8,   // 125: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
-	135, // 126: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
-	136, // 127: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
-	137, // 128: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
-	138, // 129: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
-	139, // 130: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
-	140, // 131: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
-	137, // 132: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
-	130, // 133: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
-	130, // 134: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
-	7,   // 135: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
-	130, // 136: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
-	141, // 137: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
-	130, // 138: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
-	7,   // 139: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	173, // 140: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
-	119, // 141: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
-	7,   // 142: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
-	143, // 143: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
-	144, // 144: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
-	130, // 145: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
-	137, // 146: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
-	145, // 147: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
-	146, // 148: felix.rpc.Result.node:type_name -> felix.rpc.Node
-	9,   // 149: felix.rpc.Result.err:type_name -> felix.rpc.Error
-	147, // 150: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
-	147, // 151: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
-	9,   // 152: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
-	148, // 153: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
-	149, // 154: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
-	138, // 155: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	174, // 156: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
-	150, // 157: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
-	151, // 158: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
-	152, // 159: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
-	31,  // 160: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
-	31,  // 161: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
-	31,  // 162: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
-	32,  // 163: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
-	9,   // 164: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	160, // 165: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.Call
-	9,   // 166: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	162, // 167: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	8,   // 168: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	8,   // 169: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	50,  // 170: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	17,  // 171: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 172: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
-	0,   // 173: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	19,  // 174: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 175: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	21,  // 176: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
-	23,  // 177: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
-	0,   // 178: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	24,  // 179: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
-	0,   // 180: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
-	6,   // 181: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	29,  // 182: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 183: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	36,  // 184: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	38,  // 185: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	40,  // 186: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
-	42,  // 187: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	44,  // 188: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	46,  // 189: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	8,   // 190: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	54,  // 191: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	47,  // 192: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
-	48,  // 193: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
-	47,  // 194: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
-	53,  // 195: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
-	55,  // 196: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	56,  // 197: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 198: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 199: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	63,  // 200: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 201: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	58,  // 202: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 203: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 204: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 205: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 206: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 207: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 208: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 209: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	18,  // 210: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	20,  // 211: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 212: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	22,  // 213: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
-	22,  // 214: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
-	27,  // 215: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	25,  // 216: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
-	2,   // 217: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
-	30,  // 218: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 219: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	33,  // 220: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	37,  // 221: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	39,  // 222: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	41,  // 223: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
-	43,  // 224: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	45,  // 225: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 226: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	49,  // 227: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	52,  // 228: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
-	50,  // 229: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
-	1,   // 230: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
-	0,   // 231: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
-	0,   // 232: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
-	4,   // 233: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 234: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 235: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	57,  // 236: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	142, // 237: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 238: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	59,  // 239: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 240: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	60,  // 241: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 242: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	62,  // 243: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 244: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	208, // [208:245] is the sub-list for method output_type
-	171, // [171:208] is the sub-list for method input_type
-	171, // [171:171] is the sub-list for extension type_name
-	171, // [171:171] is the sub-list for extension extendee
-	0,   // [0:171] is the sub-list for field type_name
+	136, // 126: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
+	137, // 127: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
+	138, // 128: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
+	109, // 129: felix.rpc.SetGroupConfig.grant:type_name -> felix.rpc.DeadLetterGrant
+	139, // 130: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
+	140, // 131: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
+	141, // 132: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
+	138, // 133: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
+	131, // 134: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
+	131, // 135: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
+	7,   // 136: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
+	131, // 137: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
+	142, // 138: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
+	131, // 139: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
+	7,   // 140: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
+	174, // 141: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	120, // 142: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
+	7,   // 143: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
+	144, // 144: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
+	145, // 145: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
+	131, // 146: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
+	138, // 147: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
+	146, // 148: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
+	147, // 149: felix.rpc.Result.node:type_name -> felix.rpc.Node
+	9,   // 150: felix.rpc.Result.err:type_name -> felix.rpc.Error
+	148, // 151: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
+	148, // 152: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
+	9,   // 153: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
+	149, // 154: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
+	150, // 155: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
+	139, // 156: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
+	175, // 157: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	151, // 158: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
+	152, // 159: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
+	153, // 160: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
+	31,  // 161: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
+	31,  // 162: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
+	31,  // 163: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
+	32,  // 164: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
+	9,   // 165: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
+	161, // 166: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.Call
+	9,   // 167: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	163, // 168: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	8,   // 169: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	8,   // 170: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	50,  // 171: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	17,  // 172: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 173: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
+	0,   // 174: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	19,  // 175: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 176: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	21,  // 177: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
+	23,  // 178: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
+	0,   // 179: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	24,  // 180: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
+	0,   // 181: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
+	6,   // 182: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	29,  // 183: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 184: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	36,  // 185: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	38,  // 186: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	40,  // 187: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
+	42,  // 188: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	44,  // 189: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	46,  // 190: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	8,   // 191: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	54,  // 192: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	47,  // 193: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
+	48,  // 194: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
+	47,  // 195: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
+	53,  // 196: felix.rpc.Queues.Publish:input_type -> felix.rpc.DeadLetterCopy
+	55,  // 197: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	56,  // 198: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 199: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 200: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	63,  // 201: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 202: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	58,  // 203: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 204: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 205: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 206: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 207: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 208: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 209: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 210: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	18,  // 211: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	20,  // 212: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 213: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	22,  // 214: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
+	22,  // 215: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
+	27,  // 216: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	25,  // 217: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	2,   // 218: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
+	30,  // 219: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 220: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	33,  // 221: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	37,  // 222: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	39,  // 223: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	41,  // 224: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
+	43,  // 225: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	45,  // 226: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 227: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	49,  // 228: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	52,  // 229: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.DeadLetterList
+	50,  // 230: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
+	1,   // 231: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
+	0,   // 232: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
+	0,   // 233: felix.rpc.Queues.Publish:output_type -> felix.rpc.Empty
+	4,   // 234: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 235: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 236: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	57,  // 237: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	143, // 238: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 239: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	59,  // 240: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 241: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	60,  // 242: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 243: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	62,  // 244: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 245: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	209, // [209:246] is the sub-list for method output_type
+	172, // [172:209] is the sub-list for method input_type
+	172, // [172:172] is the sub-list for extension type_name
+	172, // [172:172] is the sub-list for extension extendee
+	0,   // [0:172] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
@@ -13124,7 +13190,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   175,
+			NumMessages:   176,
 			NumExtensions: 0,
 			NumServices:   15,
 		},
