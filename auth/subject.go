@@ -17,3 +17,16 @@ func (g *Grants) AllowedSubject(a Action, tenant, subject string) bool {
 func (g *Grants) AllowedAnySubject(tenant string) bool {
 	return g.appliesTo(tenant, SchemaRead) && (g.onTenant.has(TenantManage) || len(g.subjects) > 0)
 }
+
+// SubjectPermissions returns permissions from which NewGrants reproduces every decision of AllowedSubject and
+// AllowedAnySubject. A list is enough, because only Kafka ACLs can deny or name a host (see Rule).
+func (g *Grants) SubjectPermissions(tenant string) []Permission {
+	switch {
+	case !g.appliesTo(tenant, SchemaRead):
+		return nil
+	case g.onTenant.has(TenantManage):
+		return []Permission{{Action: TenantManage, Object: Object{Kind: TenantObject, Tenant: tenant}}}
+	default:
+		return slices.Clone(g.subjects)
+	}
+}

@@ -1,7 +1,8 @@
 // Package schemas is a schema registry with the REST API of Confluent's. Each tenant has its own subjects and IDs. The
 // state of all tenants is a projection of one internal shard; see FORMAT.md and docs/reference/schema-registry.md.
 //
-// Any node authenticates a request and relays it to that shard's leader, which authenticates it again. The leader runs
+// Any node authenticates a request and relays it to that shard's leader. The leader authenticates it again if the
+// sender has a broker-only certificate. Other nodes send the verified identity and no credential. The leader runs
 // the request on an immutable snapshot of the tenant's registry, so parsing holds no lock. It then commits the
 // resulting records if the registry is unchanged, and otherwise runs the request again.
 //
@@ -14,5 +15,6 @@
 //
 // # Locking
 //
-// A tenant's writer slot is acquired before a worker slot or the projection's lock. Those two are never held together.
+// The order is a tenant's writer slot, its worker turn, and a worker. A request releases the last two before it waits
+// for the writer slot or the projection's lock. It may acquire that lock while it holds the writer slot.
 package schemas

@@ -98,7 +98,7 @@ func (s *Service) serve(r *http.Request, authenticate Authenticator, memory *bud
 	return resp, err
 }
 
-// authenticate identifies the client of r, and sets the tenant and the credential of req.
+// authenticate identifies the client of r, and adds it to req.
 func (s *Service) authenticate(r *http.Request, authenticate Authenticator, req *request) (*auth.Identity, error) {
 	from, _ := netip.ParseAddrPort(r.RemoteAddr) // unknown for a request from this process
 	client, credential, err := authenticate(r, from.Addr().Unmap())
@@ -107,7 +107,7 @@ func (s *Service) authenticate(r *http.Request, authenticate Authenticator, req 
 	}
 	switch {
 	case err == nil:
-		req.Tenant, req.Credential = client.Tenant, credential
+		s.setClient(req, client, credential)
 		return client, nil
 	case errcode.Of(err) == errcode.Overloaded:
 		return nil, newError(codeBusy, "%s", errcode.ClientMessage(err))

@@ -79,7 +79,7 @@ type call struct {
 	ctx     context.Context //nolint:containedctx // request-scoped
 	service *Service
 	client  *auth.Identity
-	worker  slot
+	worker  workerSlot
 
 	subject, version, id string // path parameters; empty if the path lacks them
 	query                url.Values
@@ -92,7 +92,7 @@ type call struct {
 func (s *Service) run(
 	ctx context.Context, client *auth.Identity, req *request, r *registry,
 ) (_ response, _ []change, err error) {
-	c := &call{registry: r, ctx: ctx, service: s, client: client, worker: slot{of: s.workers}, body: req.Body}
+	c := &call{registry: r, ctx: ctx, service: s, client: client, worker: s.workerFor(client.Tenant), body: req.Body}
 	defer c.worker.release()
 	defer func() {
 		if p := recover(); p != nil { // nothing has been changed, so a parser's bug need not stop the node

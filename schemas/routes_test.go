@@ -241,3 +241,14 @@ func FuzzRequests(f *testing.F) {
 		}
 	})
 }
+
+// This is the procedure in docs/guides/backup.md.
+func TestImportReservesLowerIDs(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.script(`
+			POST /subjects/a/versions {$string} => "id":1
+			PUT /mode/reserved-ids {"mode":"IMPORT"} => IMPORT
+			POST /subjects/reserved-ids/versions {"id":100000,"schema":"\"null\""} => "id":100000
+			POST /subjects/b/versions {$int} => "id":100001`)
+	})
+}

@@ -59,8 +59,10 @@ type Service struct {
 	opts    Options
 	store   store
 	workers *semaphore.Weighted
-	// writers makes the changes of a tenant take turns, so that none is repeated without end. Tenants share the slots.
-	writers  [16]*semaphore.Weighted
+	// workerTurns limits a tenant to one of the workers.
+	workerTurns tenantSlots
+	// writers makes the changes of a tenant take turns, so that none is repeated without end.
+	writers  tenantSlots
 	bodies   *budget.Pool
 	requests *prometheus.CounterVec
 	peerLog  *zap.Logger // sampled, for messages that clients can trigger
@@ -77,7 +79,7 @@ func New(opts Options) *Service {
 	}
 	s.requests.WithLabelValues("200")
 	for i := range s.writers {
-		s.writers[i] = semaphore.NewWeighted(1)
+		s.writers[i], s.workerTurns[i] = semaphore.NewWeighted(1), semaphore.NewWeighted(1)
 	}
 	if opts.Host != nil {
 		s.store = newStore(&s.opts)
@@ -90,10 +92,14 @@ var executeMethod = rpc.NewMethod[request, response]("Schemas.Execute", rpc.Sche
 // request is an authenticated HTTP request.
 type request struct {
 	Tenant       string
-	Credential   metadata.ClientCredential
-	ImageVersion uint64 // of the sender
+	Credential   metadata.ClientCredential // from a node with a broker-only certificate
+	Verified     *verifiedClient           // from any other node
+	ImageVersion uint64                    // of the sender
 	Method, URI  string
 	Body         []byte
+
+	// local is never encoded, so only the handler of a local call sees it.
+	local *auth.Identity `rpc:"-"`
 }
 
 type response struct {
@@ -155,8 +161,7 @@ func mayHaveApplied(err error) bool {
 
 // execute runs a request on the leader.
 func (s *Service) execute(ctx context.Context, req *request) (response, error) {
-	// The sender may be a broker, which is not trusted to speak for any user.
-	client, err := s.opts.Identify(ctx, req.Tenant, req.Credential)
+	client, err := s.identify(ctx, req)
 	if errcode.Of(err) == errcode.Overloaded {
 		return response{}, newError(codeBusy, "%s", errcode.ClientMessage(err))
 	} else if err != nil {
@@ -165,7 +170,7 @@ func (s *Service) execute(ctx context.Context, req *request) (response, error) {
 			"check that all nodes have the same Kafka authentication settings")
 	}
 	tenant := tenantID{client.Tenant, client.Incarnation}
-	turn := slot{of: s.writers[crc32.ChecksumIEEE([]byte(tenant.name))%uint32(len(s.writers))]}
+	turn := s.writers.slot(tenant.name)
 	defer turn.release()
 	for {
 		base, err := s.store.read(ctx, tenant)
@@ -224,4 +229,30 @@ func (s *slot) release() {
 	if s.held {
 		s.of.Release(1)
 	}
+}
+
+// tenantSlots is a striped lock: tenants with the same hash share a semaphore.
+type tenantSlots [64]*semaphore.Weighted
+
+func (t *tenantSlots) slot(tenant string) slot {
+	return slot{of: t[crc32.ChecksumIEEE([]byte(tenant))%uint32(len(t))]}
+}
+
+// workerSlot is a request's claim on a worker. The tenant's other requests wait for their turn without holding one.
+type workerSlot struct{ turn, worker slot }
+
+func (s *Service) workerFor(tenant string) workerSlot {
+	return workerSlot{s.workerTurns.slot(tenant), slot{of: s.workers}}
+}
+
+func (w *workerSlot) acquire(ctx context.Context) error {
+	if err := w.turn.acquire(ctx); err != nil {
+		return err
+	}
+	return w.worker.acquire(ctx)
+}
+
+func (w *workerSlot) release() {
+	w.worker.release()
+	w.turn.release()
 }

@@ -152,6 +152,7 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) (err error) {
 	}
 	n.logger.Info("serving", zap.String("node_id", n.config.NodeID), zap.String("kafka", addrs.Kafka),
 		zap.String("native", addrs.Native), zap.String("api", addrs.API), zap.String("metrics", addrs.Metrics),
+		zap.String("schema_registry", addrs.SchemaRegistry),
 		zap.String("data_dir", n.config.DataDir), zap.String("start", n.data.startKind(fresh)))
 	return nil
 }

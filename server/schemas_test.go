@@ -206,3 +206,12 @@ func TestDevelopmentNodeStartsIfTheRegistryPortIsTaken(t *testing.T) {
 		t.Errorf("got %+v and the log %v", s.Addrs(), logs.All())
 	}
 }
+
+func TestNodeLogsTheRegistryAddress(t *testing.T) {
+	core, logs := observer.New(zap.InfoLevel)
+	s := servertest.Start(t, servertest.WithLogger(zap.New(core)))
+	serving := logs.FilterMessage("serving")
+	if serving.FilterField(zap.String("schema_registry", s.Addrs().SchemaRegistry)).Len() != 1 {
+		t.Errorf("got %v", serving.All())
+	}
+}

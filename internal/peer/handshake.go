@@ -180,6 +180,15 @@ func (c *Conn) CheckController() error {
 	return CheckController(c.certificate)
 }
 
+// BrokerOnly reports whether this node's current certificate is known to be restricted to the broker role.
+func (t *Transport) BrokerOnly() bool {
+	if t.opts.Credentials == nil {
+		return false
+	}
+	cert, err := t.opts.Credentials.Certificate()
+	return err == nil && cert.Leaf != nil && CheckController(cert.Leaf) != nil
+}
+
 // ReportDenial logs and counts a request that was denied because of err.
 func (c *Conn) ReportDenial(err error) { c.transport.reportRejection(c, err) }
 

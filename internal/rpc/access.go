@@ -34,8 +34,9 @@ var access = map[string]role{
 	"API.Relay":       broker,
 	"Streams.Publish": broker,
 	"Caches.Execute":  broker,
-	"Schemas.Execute": broker,
 	"console-kafka":   broker,
+	// Likewise for a broker. Only a full certificate may send a verified identity in place of the credential.
+	"Schemas.Execute": broker,
 	// A command concerns the sender, or carries a client's credential. See controller.maySend.
 	"Controller.Propose": broker,
 
@@ -74,9 +75,13 @@ func BrokerMayDial(service string) bool {
 	return access[service] == broker || slices.Contains(lanes, Lane(service))
 }
 
+// BrokerOnly reports whether this node has a broker-only certificate, so that FromBroker is true for its remote calls.
+func (e *Endpoint) BrokerOnly() bool { return e.peers != nil && e.peers.BrokerOnly() }
+
 type brokerOnlyKey struct{}
 
 // FromBroker reports whether the caller of the handler that received ctx has a broker-only certificate.
+// It is false for a local call.
 func FromBroker(ctx context.Context) bool {
 	brokerOnly, _ := ctx.Value(brokerOnlyKey{}).(bool)
 	return brokerOnly

@@ -24,6 +24,13 @@ const (
 	jsonRootURL        = "registry://schemas/.root"
 )
 
+// The compiler copies its index of subschemas, IDs and anchors for each reference target that is outside the keywords
+// of the draft. Any target may be, so the limit applies to the number of targets times the size of the index.
+const (
+	maxIndexCopyCost = 3_000_000
+	identifierCost   = 6 // of an ID or anchor, where a subschema costs 1
+)
+
 type jsonSchema struct{ root *jsonschema.Schema }
 
 func parseJSONSchema(text string, refs []Source) (*Schema, error) {
@@ -35,7 +42,7 @@ func parseJSONSchema(text string, refs []Source) (*Schema, error) {
 		if documents[i], err = readJSON(source.Text, maxDepth); err != nil {
 			return nil, err
 		}
-		if err := counts.add(documents[i], len(source.Name)); err != nil {
+		if err := counts.add(documents[i], len(source.Name), targetSet{}); err != nil {
 			return nil, err
 		}
 	}
@@ -90,15 +97,41 @@ type jsonLoader struct {
 func (l *jsonLoader) Load(location string) (any, error) {
 	if document, ok := l.documents[location]; ok {
 		// A document is compiled once for each of its URLs, so count it each time.
-		l.limitErr = l.counts.add(document, len(location))
+		l.limitErr = l.counts.add(document, len(location), targetSet{})
 		return document, l.limitErr
 	}
 	return nil, errors.New("no reference has this name")
 }
 
-type jsonCounts struct{ objects, booleans, values, schemaPathBytes, valuePathBytes int }
+type jsonCounts struct{ objects, booleans, values, identifiers, targets, schemaPathBytes, valuePathBytes int }
 
-func (c *jsonCounts) add(v any, pathBytes int) error {
+// targetSet holds the references that were counted under one base URL.
+type targetSet map[string]bool
+
+// addReferences counts the identifiers and new reference targets of an object. It returns the set for its members.
+func (c *jsonCounts) addReferences(object map[string]any, seen targetSet) targetSet {
+	for key, item := range object {
+		if _, ok := item.(string); !ok {
+			continue
+		}
+		switch key {
+		case "$id", "id":
+			seen = targetSet{} // the same text has another target under another base
+			c.identifiers++
+		case "$anchor", "$dynamicAnchor":
+			c.identifiers++
+		}
+	}
+	for _, key := range []string{"$ref", "$dynamicRef", "$recursiveRef"} {
+		if ref, ok := object[key].(string); ok && !seen[ref] {
+			seen[ref] = true
+			c.targets++
+		}
+	}
+	return seen
+}
+
+func (c *jsonCounts) add(v any, pathBytes int, seen targetSet) error {
 	c.values++
 	c.valuePathBytes += pathBytes
 	switch v := v.(type) {
@@ -107,16 +140,17 @@ func (c *jsonCounts) add(v any, pathBytes int) error {
 		c.schemaPathBytes += pathBytes
 	case []any:
 		for _, item := range v {
-			if err := c.add(item, pathBytes+1); err != nil {
+			if err := c.add(item, pathBytes+1, seen); err != nil {
 				return err
 			}
 		}
 	case map[string]any:
 		c.objects++
+		seen = c.addReferences(v, seen)
 		c.schemaPathBytes += pathBytes
 		pathBytes += len(as[string](v["$id"])) + len(as[string](v["id"]))
 		for key, item := range v {
-			if err := c.add(item, pathBytes+1+len(key)); err != nil {
+			if err := c.add(item, pathBytes+1+len(key), seen); err != nil {
 				return err
 			}
 		}
@@ -130,6 +164,8 @@ func (c *jsonCounts) add(v any, pathBytes int) error {
 		return tooLarge(maxJSONValues, "values")
 	case c.schemaPathBytes > maxSchemaPathBytes, c.valuePathBytes > maxValuePathBytes:
 		return fmt.Errorf("%w: the schema has too many deeply nested values or long names", ErrTooLarge)
+	case c.targets*(c.objects+c.booleans+identifierCost*c.identifiers) > maxIndexCopyCost:
+		return fmt.Errorf("%w: the schema has too many distinct $ref targets for its size", ErrTooLarge)
 	case pathBytes > maxPathBytes:
 		return tooLarge(maxPathBytes, "bytes in a path")
 	}

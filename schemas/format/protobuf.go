@@ -63,7 +63,7 @@ func parseProtobuf(text string, refs []Source) (*Schema, error) {
 }
 
 func compileProto(text string, refs []Source) (protoreflect.FileDescriptor, error) {
-	var loader protoLoader
+	loader := protoLoader{imports: importGraph{}}
 	sources := map[string]protocompile.SearchResult{}
 	for _, source := range append(slices.Clone(refs), Source{protoFileName, text}) {
 		result, err := loader.load(source)
@@ -71,6 +71,9 @@ func compileProto(text string, refs []Source) (protoreflect.FileDescriptor, erro
 			return nil, err
 		}
 		sources[source.Name] = result
+	}
+	if err := loader.imports.checkPaths(); err != nil {
+		return nil, err
 	}
 	resolve := func(path string) (protocompile.SearchResult, error) {
 		// Built-in files import each other, so a registered copy would define their symbols twice.
@@ -152,6 +155,7 @@ func locateMessage(info *descriptorpb.SourceCodeInfo, m protoreflect.MessageDesc
 
 // protoLoader reads the files of one schema and checks their limits before they are linked.
 type protoLoader struct {
+	imports         importGraph
 	elements        int
 	explicitEntries bool // the current file sets the map_entry option
 }
@@ -171,6 +175,7 @@ func (l *protoLoader) load(source Source) (result protocompile.SearchResult, err
 			return result, fmt.Errorf("invalid file descriptor: %w", err)
 		}
 		file.Name, file.SourceCodeInfo = &source.Name, nil
+		l.imports[source.Name] = file
 		return protocompile.SearchResult{Proto: file}, l.prepare(file.MessageType, len(file.GetPackage()))
 	}
 	if err := l.scan(source.Text); err != nil {
@@ -186,6 +191,7 @@ func (l *protoLoader) load(source Source) (result protocompile.SearchResult, err
 		return result, err
 	}
 	file, l.explicitEntries = parsed.FileDescriptorProto(), false
+	l.imports[source.Name] = file
 	err = l.prepare(file.MessageType, len(file.GetPackage()))
 	if l.explicitEntries {
 		return protocompile.SearchResult{Proto: file}, err

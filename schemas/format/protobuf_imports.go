@@ -2,6 +2,7 @@ package format
 
 import (
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/bufbuild/protocompile"
@@ -23,6 +24,7 @@ import (
 	_ "google.golang.org/genproto/googleapis/type/quaternion"     // built-in import
 	_ "google.golang.org/genproto/googleapis/type/timeofday"      // built-in import
 	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/descriptorpb"
 )
 
 // These declarations match the files in confluent-kafka-go (Copyright Confluent Inc., Apache License 2.0).
@@ -51,4 +53,37 @@ func builtinImport(path string) (result protocompile.SearchResult, err error) {
 		err = errors.New("add a reference named " + path)
 	}
 	return result, err
+}
+
+// maxImportPaths limits, for each file, the paths that consist of one of its imports and any number of public imports.
+// Their number can be exponential. The libraries walk all of them, and the compiler does so for each type reference.
+const maxImportPaths = 256
+
+// maxPackageParts limits the scopes in which the compiler repeats that walk.
+const maxPackageParts = 16
+
+// importGraph holds the files of a schema by name.
+type importGraph map[string]*descriptorpb.FileDescriptorProto
+
+// checkPaths enforces maxImportPaths and maxPackageParts. A cycle of public imports has too many paths.
+func (g importGraph) checkPaths() error {
+	for _, file := range g {
+		if strings.Count(file.GetPackage(), ".") >= maxPackageParts {
+			return tooLarge(maxPackageParts, "parts in a package name")
+		}
+		ends := slices.Clone(file.Dependency) // the last file of each path
+		for i := 0; i < len(ends); i++ {
+			if len(ends) > maxImportPaths {
+				return tooLarge(maxImportPaths, "imports, counting each path through public imports")
+			}
+			imported := g[ends[i]] // nil if it is built in or missing
+			for _, index := range imported.GetPublicDependency() {
+				if index < 0 || int(index) >= len(imported.Dependency) {
+					return errors.New("invalid public import in " + ends[i])
+				}
+				ends = append(ends, imported.Dependency[index])
+			}
+		}
+	}
+	return nil
 }

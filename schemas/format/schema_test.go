@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -249,6 +250,7 @@ func TestHostileSchemas(t *testing.T) {
 		"deep text":       {Protobuf, series(99, `message M{/*}*/ reserved '}"}';`), ErrTooLarge},
 		"deep option":     {Protobuf, "option (a)" + series(99, ".a") + "=1;", ErrTooLarge},
 		"deep descriptor": {Protobuf, descriptor(t, "message_type{"+series(99, "nested_type{")+series(100, "}")), ErrTooLarge},
+		"deep package":    {Protobuf, "package a" + series(16, ".a") + ";", ErrTooLarge},
 		"wide message":    {Protobuf, message(series(maxProtoElements, "M a@=@;")), ErrTooLarge},
 		"deep JSON":       {JSON, series(99, `{"not":`), ErrTooLarge},
 		"wide JSON":       {JSON, `{"anyOf":[{}` + series(5000, ",{}") + "]}", ErrTooLarge},
@@ -262,6 +264,55 @@ func TestHostileSchemas(t *testing.T) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)
 		} else if err == nil && len(s.CanRead(s)) > 0 {
 			t.Errorf("%s: %q", name, s.CanRead(s))
+		}
+	}
+}
+
+func TestPublicImportPathsAreLimited(t *testing.T) {
+	for name, file := range map[string]func(imports int) string{
+		"text": func(n int) string { return proto3 + series(n, `import public "f~";`) },
+		"descriptor": func(n int) string {
+			return descriptor(t, `package:"p"`+series(n, ` dependency:"f~" public_dependency:~`))
+		},
+	} {
+		var dense, plain []Source
+		for i := range 12 {
+			dense = append(dense, Source{fmt.Sprint("f", i), file(i)})
+			plain = append(plain, Source{fmt.Sprint("f", i), file(0)})
+		}
+		for i, c := range []struct {
+			refs []Source
+			want error
+		}{
+			{dense[:6], nil},
+			{slices.Concat(dense, plain), nil},
+			{slices.Concat(plain, dense), ErrTooLarge},
+			{[]Source{{"f0", file(1)}}, ErrTooLarge}, // a cycle
+		} {
+			text := fmt.Sprintf("%s import %q;", proto3, c.refs[len(c.refs)-1].Name)
+			if _, err := Parse(Protobuf, text, c.refs); !errors.Is(err, c.want) {
+				t.Errorf("%s %d: got %v, want %v", name, i, err, c.want)
+			}
+		}
+	}
+}
+
+func TestJSONReferenceTargetsAreLimited(t *testing.T) {
+	for _, c := range []struct {
+		count      int
+		definition string
+		want       error
+	}{
+		{4900, `{"$ref":"#/$defs/d~"}`, ErrTooLarge},
+		{2400, `{"$dynamicRef":"#/$defs/d~"}`, ErrTooLarge},
+		{2400, `{"$recursiveRef":"#/$defs/d~"}`, ErrTooLarge},
+		{800, `{"$id":"d@","not":{"$ref":"#/x"},"x":{}}`, ErrTooLarge},
+		{2400, `{"$ref":"#/$defs/d0"}`, nil},
+		{600, `{"properties":{"id":{},"a":{},"b":{},"c":{},"d":{"$ref":"#/$defs/d~"}}}`, nil},
+	} {
+		text := `{"$ref":"#/$defs/d9","$defs":{"d0":{}` + series(c.count, `,"d@":`+c.definition) + "}}"
+		if _, err := Parse(JSON, text, nil); !errors.Is(err, c.want) {
+			t.Errorf("%d of %s: got %v, want %v", c.count, c.definition, err, c.want)
 		}
 	}
 }

@@ -1286,13 +1286,15 @@ func (x *RelayResponse) GetBody() []byte {
 }
 
 type SchemaRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Tenant        *string                `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
-	Credential    *ClientCredential      `protobuf:"bytes,2,opt,name=credential" json:"credential,omitempty"`
-	Method        *string                `protobuf:"bytes,3,opt,name=method" json:"method,omitempty"`
-	Uri           *string                `protobuf:"bytes,4,opt,name=uri" json:"uri,omitempty"`
-	Body          []byte                 `protobuf:"bytes,5,opt,name=body" json:"body,omitempty"`
-	ImageVersion  *uint64                `protobuf:"varint,6,opt,name=image_version,json=imageVersion" json:"image_version,omitempty"`
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Tenant       *string                `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
+	Credential   *ClientCredential      `protobuf:"bytes,2,opt,name=credential" json:"credential,omitempty"`
+	Method       *string                `protobuf:"bytes,3,opt,name=method" json:"method,omitempty"`
+	Uri          *string                `protobuf:"bytes,4,opt,name=uri" json:"uri,omitempty"`
+	Body         []byte                 `protobuf:"bytes,5,opt,name=body" json:"body,omitempty"`
+	ImageVersion *uint64                `protobuf:"varint,6,opt,name=image_version,json=imageVersion" json:"image_version,omitempty"`
+	// Replaces the credential. It is rejected if the sender has a broker-only certificate.
+	Verified      *SchemaClient `protobuf:"bytes,7,opt,name=verified" json:"verified,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1369,6 +1371,81 @@ func (x *SchemaRequest) GetImageVersion() uint64 {
 	return 0
 }
 
+func (x *SchemaRequest) GetVerified() *SchemaClient {
+	if x != nil {
+		return x.Verified
+	}
+	return nil
+}
+
+type SchemaClient struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Incarnation   *uint64                `protobuf:"varint,1,opt,name=incarnation" json:"incarnation,omitempty"`
+	Principal     *string                `protobuf:"bytes,2,opt,name=principal" json:"principal,omitempty"`
+	Address       *string                `protobuf:"bytes,3,opt,name=address" json:"address,omitempty"`
+	Permissions   []string               `protobuf:"bytes,4,rep,name=permissions" json:"permissions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SchemaClient) Reset() {
+	*x = SchemaClient{}
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SchemaClient) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SchemaClient) ProtoMessage() {}
+
+func (x *SchemaClient) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SchemaClient.ProtoReflect.Descriptor instead.
+func (*SchemaClient) Descriptor() ([]byte, []int) {
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *SchemaClient) GetIncarnation() uint64 {
+	if x != nil && x.Incarnation != nil {
+		return *x.Incarnation
+	}
+	return 0
+}
+
+func (x *SchemaClient) GetPrincipal() string {
+	if x != nil && x.Principal != nil {
+		return *x.Principal
+	}
+	return ""
+}
+
+func (x *SchemaClient) GetAddress() string {
+	if x != nil && x.Address != nil {
+		return *x.Address
+	}
+	return ""
+}
+
+func (x *SchemaClient) GetPermissions() []string {
+	if x != nil {
+		return x.Permissions
+	}
+	return nil
+}
+
 type AccountQuery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Tenant        *string                `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
@@ -1378,7 +1455,7 @@ type AccountQuery struct {
 
 func (x *AccountQuery) Reset() {
 	*x = AccountQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[25]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1390,7 +1467,7 @@ func (x *AccountQuery) String() string {
 func (*AccountQuery) ProtoMessage() {}
 
 func (x *AccountQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[25]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1403,7 +1480,7 @@ func (x *AccountQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccountQuery.ProtoReflect.Descriptor instead.
 func (*AccountQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{25}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *AccountQuery) GetTenant() string {
@@ -1422,7 +1499,7 @@ type AccountList struct {
 
 func (x *AccountList) Reset() {
 	*x = AccountList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[26]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1434,7 +1511,7 @@ func (x *AccountList) String() string {
 func (*AccountList) ProtoMessage() {}
 
 func (x *AccountList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[26]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1447,7 +1524,7 @@ func (x *AccountList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccountList.ProtoReflect.Descriptor instead.
 func (*AccountList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{26}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *AccountList) GetAccounts() []*Account {
@@ -1472,7 +1549,7 @@ type Account struct {
 
 func (x *Account) Reset() {
 	*x = Account{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[27]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1484,7 +1561,7 @@ func (x *Account) String() string {
 func (*Account) ProtoMessage() {}
 
 func (x *Account) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[27]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1497,7 +1574,7 @@ func (x *Account) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Account.ProtoReflect.Descriptor instead.
 func (*Account) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{27}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Account) GetNodeId() string {
@@ -1569,7 +1646,7 @@ type NodeReport struct {
 
 func (x *NodeReport) Reset() {
 	*x = NodeReport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[28]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1581,7 +1658,7 @@ func (x *NodeReport) String() string {
 func (*NodeReport) ProtoMessage() {}
 
 func (x *NodeReport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[28]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1594,7 +1671,7 @@ func (x *NodeReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeReport.ProtoReflect.Descriptor instead.
 func (*NodeReport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{28}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *NodeReport) GetNode() string {
@@ -1693,7 +1770,7 @@ type ReplicaReport struct {
 
 func (x *ReplicaReport) Reset() {
 	*x = ReplicaReport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[29]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1705,7 +1782,7 @@ func (x *ReplicaReport) String() string {
 func (*ReplicaReport) ProtoMessage() {}
 
 func (x *ReplicaReport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[29]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1718,7 +1795,7 @@ func (x *ReplicaReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaReport.ProtoReflect.Descriptor instead.
 func (*ReplicaReport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{29}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ReplicaReport) GetShard() *ShardID {
@@ -1760,7 +1837,7 @@ type UsageTotal struct {
 
 func (x *UsageTotal) Reset() {
 	*x = UsageTotal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[30]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1772,7 +1849,7 @@ func (x *UsageTotal) String() string {
 func (*UsageTotal) ProtoMessage() {}
 
 func (x *UsageTotal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[30]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1785,7 +1862,7 @@ func (x *UsageTotal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageTotal.ProtoReflect.Descriptor instead.
 func (*UsageTotal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{30}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *UsageTotal) GetUsage() map[string]*TenantUsage {
@@ -1818,7 +1895,7 @@ type UsageReport struct {
 
 func (x *UsageReport) Reset() {
 	*x = UsageReport{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[31]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1830,7 +1907,7 @@ func (x *UsageReport) String() string {
 func (*UsageReport) ProtoMessage() {}
 
 func (x *UsageReport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[31]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1843,7 +1920,7 @@ func (x *UsageReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageReport.ProtoReflect.Descriptor instead.
 func (*UsageReport) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{31}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *UsageReport) GetTenants() map[string]*TenantUsage {
@@ -1862,7 +1939,7 @@ type TenantUsage struct {
 
 func (x *TenantUsage) Reset() {
 	*x = TenantUsage{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[32]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1874,7 +1951,7 @@ func (x *TenantUsage) String() string {
 func (*TenantUsage) ProtoMessage() {}
 
 func (x *TenantUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[32]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1887,7 +1964,7 @@ func (x *TenantUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantUsage.ProtoReflect.Descriptor instead.
 func (*TenantUsage) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{32}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *TenantUsage) GetNamespaces() map[string]*Usage {
@@ -1908,7 +1985,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[33]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1920,7 +1997,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[33]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1933,7 +2010,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{33}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Usage) GetSubscriptions() int64 {
@@ -1966,7 +2043,7 @@ type WatermarkList struct {
 
 func (x *WatermarkList) Reset() {
 	*x = WatermarkList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[34]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1978,7 +2055,7 @@ func (x *WatermarkList) String() string {
 func (*WatermarkList) ProtoMessage() {}
 
 func (x *WatermarkList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[34]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1991,7 +2068,7 @@ func (x *WatermarkList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatermarkList.ProtoReflect.Descriptor instead.
 func (*WatermarkList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{34}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *WatermarkList) GetWatermarks() []*Watermark {
@@ -2012,7 +2089,7 @@ type Watermark struct {
 
 func (x *Watermark) Reset() {
 	*x = Watermark{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[35]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2024,7 +2101,7 @@ func (x *Watermark) String() string {
 func (*Watermark) ProtoMessage() {}
 
 func (x *Watermark) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[35]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2037,7 +2114,7 @@ func (x *Watermark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watermark.ProtoReflect.Descriptor instead.
 func (*Watermark) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{35}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Watermark) GetTopic() []byte {
@@ -2075,7 +2152,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[36]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2087,7 +2164,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[36]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2100,7 +2177,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{36}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Route) GetTopic() []byte {
@@ -2155,7 +2232,7 @@ type PublishRequest struct {
 
 func (x *PublishRequest) Reset() {
 	*x = PublishRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[37]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2167,7 +2244,7 @@ func (x *PublishRequest) String() string {
 func (*PublishRequest) ProtoMessage() {}
 
 func (x *PublishRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[37]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2180,7 +2257,7 @@ func (x *PublishRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishRequest.ProtoReflect.Descriptor instead.
 func (*PublishRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{37}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *PublishRequest) GetRoute() *Route {
@@ -2206,7 +2283,7 @@ type PublishResults struct {
 
 func (x *PublishResults) Reset() {
 	*x = PublishResults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[38]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2218,7 +2295,7 @@ func (x *PublishResults) String() string {
 func (*PublishResults) ProtoMessage() {}
 
 func (x *PublishResults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[38]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2231,7 +2308,7 @@ func (x *PublishResults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishResults.ProtoReflect.Descriptor instead.
 func (*PublishResults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{38}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *PublishResults) GetResults() []*PublishResults_Result {
@@ -2251,7 +2328,7 @@ type CacheRequest struct {
 
 func (x *CacheRequest) Reset() {
 	*x = CacheRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[39]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2263,7 +2340,7 @@ func (x *CacheRequest) String() string {
 func (*CacheRequest) ProtoMessage() {}
 
 func (x *CacheRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[39]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2276,7 +2353,7 @@ func (x *CacheRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheRequest.ProtoReflect.Descriptor instead.
 func (*CacheRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{39}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CacheRequest) GetRoute() *Route {
@@ -2302,7 +2379,7 @@ type CacheOutcomes struct {
 
 func (x *CacheOutcomes) Reset() {
 	*x = CacheOutcomes{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[40]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2314,7 +2391,7 @@ func (x *CacheOutcomes) String() string {
 func (*CacheOutcomes) ProtoMessage() {}
 
 func (x *CacheOutcomes) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[40]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2327,7 +2404,7 @@ func (x *CacheOutcomes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheOutcomes.ProtoReflect.Descriptor instead.
 func (*CacheOutcomes) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{40}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CacheOutcomes) GetOutcomes() []*CacheOutcomes_Outcome {
@@ -2350,7 +2427,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[41]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2362,7 +2439,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[41]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2375,7 +2452,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{41}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ReleaseRequest) GetShard() *ShardID {
@@ -2422,7 +2499,7 @@ type ReleasedItems struct {
 
 func (x *ReleasedItems) Reset() {
 	*x = ReleasedItems{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[42]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2434,7 +2511,7 @@ func (x *ReleasedItems) String() string {
 func (*ReleasedItems) ProtoMessage() {}
 
 func (x *ReleasedItems) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[42]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2447,7 +2524,7 @@ func (x *ReleasedItems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleasedItems.ProtoReflect.Descriptor instead.
 func (*ReleasedItems) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{42}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ReleasedItems) GetItems() []*ReleasedItems_Item {
@@ -2469,7 +2546,7 @@ type Enlistment struct {
 
 func (x *Enlistment) Reset() {
 	*x = Enlistment{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[43]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2481,7 +2558,7 @@ func (x *Enlistment) String() string {
 func (*Enlistment) ProtoMessage() {}
 
 func (x *Enlistment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[43]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2494,7 +2571,7 @@ func (x *Enlistment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlistment.ProtoReflect.Descriptor instead.
 func (*Enlistment) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{43}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Enlistment) GetKey() *Enlistment_Key {
@@ -2535,7 +2612,7 @@ type Enlisted struct {
 
 func (x *Enlisted) Reset() {
 	*x = Enlisted{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[44]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2547,7 +2624,7 @@ func (x *Enlisted) String() string {
 func (*Enlisted) ProtoMessage() {}
 
 func (x *Enlisted) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[44]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2560,7 +2637,7 @@ func (x *Enlisted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlisted.ProtoReflect.Descriptor instead.
 func (*Enlisted) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{44}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Enlisted) GetMissing() []*ShardID {
@@ -2587,7 +2664,7 @@ type MarkerRequest struct {
 
 func (x *MarkerRequest) Reset() {
 	*x = MarkerRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[45]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2599,7 +2676,7 @@ func (x *MarkerRequest) String() string {
 func (*MarkerRequest) ProtoMessage() {}
 
 func (x *MarkerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[45]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2612,7 +2689,7 @@ func (x *MarkerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerRequest.ProtoReflect.Descriptor instead.
 func (*MarkerRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{45}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *MarkerRequest) GetMarker() *MarkerRequest_Marker {
@@ -2638,7 +2715,7 @@ type MarkerResults struct {
 
 func (x *MarkerResults) Reset() {
 	*x = MarkerResults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[46]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2650,7 +2727,7 @@ func (x *MarkerResults) String() string {
 func (*MarkerResults) ProtoMessage() {}
 
 func (x *MarkerResults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[46]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2663,7 +2740,7 @@ func (x *MarkerResults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerResults.ProtoReflect.Descriptor instead.
 func (*MarkerResults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{46}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *MarkerResults) GetErrors() []*Error {
@@ -2684,7 +2761,7 @@ type ResolveRequest struct {
 
 func (x *ResolveRequest) Reset() {
 	*x = ResolveRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[47]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2696,7 +2773,7 @@ func (x *ResolveRequest) String() string {
 func (*ResolveRequest) ProtoMessage() {}
 
 func (x *ResolveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[47]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2709,7 +2786,7 @@ func (x *ResolveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveRequest.ProtoReflect.Descriptor instead.
 func (*ResolveRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{47}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ResolveRequest) GetShard() int32 {
@@ -2743,7 +2820,7 @@ type QueueRef struct {
 
 func (x *QueueRef) Reset() {
 	*x = QueueRef{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2755,7 +2832,7 @@ func (x *QueueRef) String() string {
 func (*QueueRef) ProtoMessage() {}
 
 func (x *QueueRef) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[48]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2768,7 +2845,7 @@ func (x *QueueRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueRef.ProtoReflect.Descriptor instead.
 func (*QueueRef) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{48}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *QueueRef) GetShard() *ShardID {
@@ -2797,7 +2874,7 @@ type QueueSeek struct {
 
 func (x *QueueSeek) Reset() {
 	*x = QueueSeek{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2809,7 +2886,7 @@ func (x *QueueSeek) String() string {
 func (*QueueSeek) ProtoMessage() {}
 
 func (x *QueueSeek) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[49]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2822,7 +2899,7 @@ func (x *QueueSeek) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSeek.ProtoReflect.Descriptor instead.
 func (*QueueSeek) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{49}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *QueueSeek) GetShard() *ShardID {
@@ -2862,7 +2939,7 @@ type QueueGroups struct {
 
 func (x *QueueGroups) Reset() {
 	*x = QueueGroups{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2874,7 +2951,7 @@ func (x *QueueGroups) String() string {
 func (*QueueGroups) ProtoMessage() {}
 
 func (x *QueueGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[50]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2887,7 +2964,7 @@ func (x *QueueGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueGroups.ProtoReflect.Descriptor instead.
 func (*QueueGroups) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{50}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *QueueGroups) GetGroups() map[string]*QueueInfo {
@@ -2912,7 +2989,7 @@ type QueueInfo struct {
 
 func (x *QueueInfo) Reset() {
 	*x = QueueInfo{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2924,7 +3001,7 @@ func (x *QueueInfo) String() string {
 func (*QueueInfo) ProtoMessage() {}
 
 func (x *QueueInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[51]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2937,7 +3014,7 @@ func (x *QueueInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueInfo.ProtoReflect.Descriptor instead.
 func (*QueueInfo) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{51}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *QueueInfo) GetPosition() int64 {
@@ -3001,7 +3078,7 @@ type DeadLetterQuery struct {
 
 func (x *DeadLetterQuery) Reset() {
 	*x = DeadLetterQuery{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3013,7 +3090,7 @@ func (x *DeadLetterQuery) String() string {
 func (*DeadLetterQuery) ProtoMessage() {}
 
 func (x *DeadLetterQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[52]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3026,7 +3103,7 @@ func (x *DeadLetterQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterQuery.ProtoReflect.Descriptor instead.
 func (*DeadLetterQuery) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{52}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *DeadLetterQuery) GetShard() *ShardID {
@@ -3068,7 +3145,7 @@ type BackupRead struct {
 
 func (x *BackupRead) Reset() {
 	*x = BackupRead{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3080,7 +3157,7 @@ func (x *BackupRead) String() string {
 func (*BackupRead) ProtoMessage() {}
 
 func (x *BackupRead) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[53]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3093,7 +3170,7 @@ func (x *BackupRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRead.ProtoReflect.Descriptor instead.
 func (*BackupRead) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{53}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *BackupRead) GetLog() *ShardID {
@@ -3127,7 +3204,7 @@ type BackupCut struct {
 
 func (x *BackupCut) Reset() {
 	*x = BackupCut{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3139,7 +3216,7 @@ func (x *BackupCut) String() string {
 func (*BackupCut) ProtoMessage() {}
 
 func (x *BackupCut) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[54]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3152,7 +3229,7 @@ func (x *BackupCut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupCut.ProtoReflect.Descriptor instead.
 func (*BackupCut) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{54}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *BackupCut) GetLog() *ShardID {
@@ -3184,7 +3261,7 @@ type NodeActivity struct {
 
 func (x *NodeActivity) Reset() {
 	*x = NodeActivity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3196,7 +3273,7 @@ func (x *NodeActivity) String() string {
 func (*NodeActivity) ProtoMessage() {}
 
 func (x *NodeActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[55]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3209,7 +3286,7 @@ func (x *NodeActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity.ProtoReflect.Descriptor instead.
 func (*NodeActivity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{55}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *NodeActivity) GetRecordsIn() float64 {
@@ -3272,7 +3349,7 @@ type FeedRequest struct {
 
 func (x *FeedRequest) Reset() {
 	*x = FeedRequest{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3284,7 +3361,7 @@ func (x *FeedRequest) String() string {
 func (*FeedRequest) ProtoMessage() {}
 
 func (x *FeedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[56]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3297,7 +3374,7 @@ func (x *FeedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedRequest.ProtoReflect.Descriptor instead.
 func (*FeedRequest) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{56}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *FeedRequest) GetVersion() uint64 {
@@ -3333,7 +3410,7 @@ type FeedResponse struct {
 
 func (x *FeedResponse) Reset() {
 	*x = FeedResponse{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3345,7 +3422,7 @@ func (x *FeedResponse) String() string {
 func (*FeedResponse) ProtoMessage() {}
 
 func (x *FeedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[57]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3358,7 +3435,7 @@ func (x *FeedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedResponse.ProtoReflect.Descriptor instead.
 func (*FeedResponse) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{57}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *FeedResponse) GetMembers() []*Member {
@@ -3398,7 +3475,7 @@ type MemberList struct {
 
 func (x *MemberList) Reset() {
 	*x = MemberList{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3410,7 +3487,7 @@ func (x *MemberList) String() string {
 func (*MemberList) ProtoMessage() {}
 
 func (x *MemberList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[58]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3423,7 +3500,7 @@ func (x *MemberList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberList.ProtoReflect.Descriptor instead.
 func (*MemberList) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{58}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *MemberList) GetMembers() []*Member {
@@ -3444,7 +3521,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3456,7 +3533,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[59]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3469,7 +3546,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{59}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Member) GetId() string {
@@ -3505,7 +3582,7 @@ type Leadership struct {
 
 func (x *Leadership) Reset() {
 	*x = Leadership{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3517,7 +3594,7 @@ func (x *Leadership) String() string {
 func (*Leadership) ProtoMessage() {}
 
 func (x *Leadership) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[60]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3530,7 +3607,7 @@ func (x *Leadership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leadership.ProtoReflect.Descriptor instead.
 func (*Leadership) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{60}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Leadership) GetLeader() string {
@@ -3574,7 +3651,7 @@ type Proposal struct {
 
 func (x *Proposal) Reset() {
 	*x = Proposal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3586,7 +3663,7 @@ func (x *Proposal) String() string {
 func (*Proposal) ProtoMessage() {}
 
 func (x *Proposal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[61]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3599,7 +3676,7 @@ func (x *Proposal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proposal.ProtoReflect.Descriptor instead.
 func (*Proposal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Proposal) GetRequestId() string {
@@ -3651,7 +3728,7 @@ type ClientCredential struct {
 
 func (x *ClientCredential) Reset() {
 	*x = ClientCredential{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3663,7 +3740,7 @@ func (x *ClientCredential) String() string {
 func (*ClientCredential) ProtoMessage() {}
 
 func (x *ClientCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[62]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3676,7 +3753,7 @@ func (x *ClientCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientCredential.ProtoReflect.Descriptor instead.
 func (*ClientCredential) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{62}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ClientCredential) GetAddress() string {
@@ -3785,7 +3862,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3797,7 +3874,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3810,7 +3887,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{63}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Command) GetCommand() isCommand_Command {
@@ -4629,7 +4706,7 @@ type AbandonShard struct {
 
 func (x *AbandonShard) Reset() {
 	*x = AbandonShard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4641,7 +4718,7 @@ func (x *AbandonShard) String() string {
 func (*AbandonShard) ProtoMessage() {}
 
 func (x *AbandonShard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4654,7 +4731,7 @@ func (x *AbandonShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonShard.ProtoReflect.Descriptor instead.
 func (*AbandonShard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{64}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *AbandonShard) GetTopic() []byte {
@@ -4681,7 +4758,7 @@ type ActivateSigningKey struct {
 
 func (x *ActivateSigningKey) Reset() {
 	*x = ActivateSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4693,7 +4770,7 @@ func (x *ActivateSigningKey) String() string {
 func (*ActivateSigningKey) ProtoMessage() {}
 
 func (x *ActivateSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[65]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4706,7 +4783,7 @@ func (x *ActivateSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateSigningKey.ProtoReflect.Descriptor instead.
 func (*ActivateSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{65}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ActivateSigningKey) GetTenant() string {
@@ -4732,7 +4809,7 @@ type AllocateProducerIDs struct {
 
 func (x *AllocateProducerIDs) Reset() {
 	*x = AllocateProducerIDs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4744,7 +4821,7 @@ func (x *AllocateProducerIDs) String() string {
 func (*AllocateProducerIDs) ProtoMessage() {}
 
 func (x *AllocateProducerIDs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[66]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4757,7 +4834,7 @@ func (x *AllocateProducerIDs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocateProducerIDs.ProtoReflect.Descriptor instead.
 func (*AllocateProducerIDs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{66}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *AllocateProducerIDs) GetCount() int32 {
@@ -4783,7 +4860,7 @@ type AlterCredentials struct {
 
 func (x *AlterCredentials) Reset() {
 	*x = AlterCredentials{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4795,7 +4872,7 @@ func (x *AlterCredentials) String() string {
 func (*AlterCredentials) ProtoMessage() {}
 
 func (x *AlterCredentials) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[67]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4808,7 +4885,7 @@ func (x *AlterCredentials) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterCredentials.ProtoReflect.Descriptor instead.
 func (*AlterCredentials) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{67}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *AlterCredentials) GetTenant() string {
@@ -4877,7 +4954,7 @@ type AlterPartitions struct {
 
 func (x *AlterPartitions) Reset() {
 	*x = AlterPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4889,7 +4966,7 @@ func (x *AlterPartitions) String() string {
 func (*AlterPartitions) ProtoMessage() {}
 
 func (x *AlterPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[68]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4902,7 +4979,7 @@ func (x *AlterPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterPartitions.ProtoReflect.Descriptor instead.
 func (*AlterPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{68}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *AlterPartitions) GetBroker() int32 {
@@ -4929,7 +5006,7 @@ type ChangeACLs struct {
 
 func (x *ChangeACLs) Reset() {
 	*x = ChangeACLs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4941,7 +5018,7 @@ func (x *ChangeACLs) String() string {
 func (*ChangeACLs) ProtoMessage() {}
 
 func (x *ChangeACLs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[69]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4954,7 +5031,7 @@ func (x *ChangeACLs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeACLs.ProtoReflect.Descriptor instead.
 func (*ChangeACLs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{69}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ChangeACLs) GetRemove() []*Policy {
@@ -4982,7 +5059,7 @@ type CreateLogin struct {
 
 func (x *CreateLogin) Reset() {
 	*x = CreateLogin{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4994,7 +5071,7 @@ func (x *CreateLogin) String() string {
 func (*CreateLogin) ProtoMessage() {}
 
 func (x *CreateLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[70]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5007,7 +5084,7 @@ func (x *CreateLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLogin.ProtoReflect.Descriptor instead.
 func (*CreateLogin) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{70}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *CreateLogin) GetLogin() *Login {
@@ -5042,7 +5119,7 @@ type CreateNamespace struct {
 
 func (x *CreateNamespace) Reset() {
 	*x = CreateNamespace{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5054,7 +5131,7 @@ func (x *CreateNamespace) String() string {
 func (*CreateNamespace) ProtoMessage() {}
 
 func (x *CreateNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[71]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5067,7 +5144,7 @@ func (x *CreateNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNamespace.ProtoReflect.Descriptor instead.
 func (*CreateNamespace) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{71}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *CreateNamespace) GetTenant() string {
@@ -5101,7 +5178,7 @@ type CreatePartitions struct {
 
 func (x *CreatePartitions) Reset() {
 	*x = CreatePartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5113,7 +5190,7 @@ func (x *CreatePartitions) String() string {
 func (*CreatePartitions) ProtoMessage() {}
 
 func (x *CreatePartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[72]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5126,7 +5203,7 @@ func (x *CreatePartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePartitions.ProtoReflect.Descriptor instead.
 func (*CreatePartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{72}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *CreatePartitions) GetTopics() []*NewPartitions {
@@ -5153,7 +5230,7 @@ type CreateResources struct {
 
 func (x *CreateResources) Reset() {
 	*x = CreateResources{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5165,7 +5242,7 @@ func (x *CreateResources) String() string {
 func (*CreateResources) ProtoMessage() {}
 
 func (x *CreateResources) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[73]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5178,7 +5255,7 @@ func (x *CreateResources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResources.ProtoReflect.Descriptor instead.
 func (*CreateResources) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{73}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *CreateResources) GetStreams() []*NewStream {
@@ -5204,7 +5281,7 @@ type CreateStreams struct {
 
 func (x *CreateStreams) Reset() {
 	*x = CreateStreams{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5216,7 +5293,7 @@ func (x *CreateStreams) String() string {
 func (*CreateStreams) ProtoMessage() {}
 
 func (x *CreateStreams) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[74]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5229,7 +5306,7 @@ func (x *CreateStreams) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateStreams.ProtoReflect.Descriptor instead.
 func (*CreateStreams) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{74}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *CreateStreams) GetStreams() []*NewStream {
@@ -5250,7 +5327,7 @@ type CreateTenant struct {
 
 func (x *CreateTenant) Reset() {
 	*x = CreateTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5262,7 +5339,7 @@ func (x *CreateTenant) String() string {
 func (*CreateTenant) ProtoMessage() {}
 
 func (x *CreateTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[75]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5275,7 +5352,7 @@ func (x *CreateTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTenant.ProtoReflect.Descriptor instead.
 func (*CreateTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{75}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *CreateTenant) GetName() string {
@@ -5309,7 +5386,7 @@ type CreateTopics struct {
 
 func (x *CreateTopics) Reset() {
 	*x = CreateTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5321,7 +5398,7 @@ func (x *CreateTopics) String() string {
 func (*CreateTopics) ProtoMessage() {}
 
 func (x *CreateTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[76]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5334,7 +5411,7 @@ func (x *CreateTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTopics.ProtoReflect.Descriptor instead.
 func (*CreateTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{76}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *CreateTopics) GetTopics() []*NewTopic {
@@ -5364,7 +5441,7 @@ type CreateUser struct {
 
 func (x *CreateUser) Reset() {
 	*x = CreateUser{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5376,7 +5453,7 @@ func (x *CreateUser) String() string {
 func (*CreateUser) ProtoMessage() {}
 
 func (x *CreateUser) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[77]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5389,7 +5466,7 @@ func (x *CreateUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUser.ProtoReflect.Descriptor instead.
 func (*CreateUser) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{77}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *CreateUser) GetUser() *User {
@@ -5439,7 +5516,7 @@ type DeleteCache struct {
 
 func (x *DeleteCache) Reset() {
 	*x = DeleteCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5451,7 +5528,7 @@ func (x *DeleteCache) String() string {
 func (*DeleteCache) ProtoMessage() {}
 
 func (x *DeleteCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[78]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5464,7 +5541,7 @@ func (x *DeleteCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCache.ProtoReflect.Descriptor instead.
 func (*DeleteCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{78}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *DeleteCache) GetTenant() string {
@@ -5504,7 +5581,7 @@ type DeleteGrouping struct {
 
 func (x *DeleteGrouping) Reset() {
 	*x = DeleteGrouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5516,7 +5593,7 @@ func (x *DeleteGrouping) String() string {
 func (*DeleteGrouping) ProtoMessage() {}
 
 func (x *DeleteGrouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[79]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5529,7 +5606,7 @@ func (x *DeleteGrouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteGrouping.ProtoReflect.Descriptor instead.
 func (*DeleteGrouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{79}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *DeleteGrouping) GetGrouping() *Grouping {
@@ -5549,7 +5626,7 @@ type DeleteIssuer struct {
 
 func (x *DeleteIssuer) Reset() {
 	*x = DeleteIssuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5561,7 +5638,7 @@ func (x *DeleteIssuer) String() string {
 func (*DeleteIssuer) ProtoMessage() {}
 
 func (x *DeleteIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[80]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5574,7 +5651,7 @@ func (x *DeleteIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteIssuer.ProtoReflect.Descriptor instead.
 func (*DeleteIssuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{80}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *DeleteIssuer) GetTenant() string {
@@ -5601,7 +5678,7 @@ type DeleteNamespace struct {
 
 func (x *DeleteNamespace) Reset() {
 	*x = DeleteNamespace{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5613,7 +5690,7 @@ func (x *DeleteNamespace) String() string {
 func (*DeleteNamespace) ProtoMessage() {}
 
 func (x *DeleteNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[81]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5626,7 +5703,7 @@ func (x *DeleteNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNamespace.ProtoReflect.Descriptor instead.
 func (*DeleteNamespace) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{81}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *DeleteNamespace) GetTenant() string {
@@ -5652,7 +5729,7 @@ type DeletePolicy struct {
 
 func (x *DeletePolicy) Reset() {
 	*x = DeletePolicy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5664,7 +5741,7 @@ func (x *DeletePolicy) String() string {
 func (*DeletePolicy) ProtoMessage() {}
 
 func (x *DeletePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[82]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5677,7 +5754,7 @@ func (x *DeletePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePolicy.ProtoReflect.Descriptor instead.
 func (*DeletePolicy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{82}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *DeletePolicy) GetPolicy() *Policy {
@@ -5696,7 +5773,7 @@ type DeleteTenant struct {
 
 func (x *DeleteTenant) Reset() {
 	*x = DeleteTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5708,7 +5785,7 @@ func (x *DeleteTenant) String() string {
 func (*DeleteTenant) ProtoMessage() {}
 
 func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[83]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5721,7 +5798,7 @@ func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenant.ProtoReflect.Descriptor instead.
 func (*DeleteTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{83}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *DeleteTenant) GetName() string {
@@ -5740,7 +5817,7 @@ type DeleteTopics struct {
 
 func (x *DeleteTopics) Reset() {
 	*x = DeleteTopics{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5752,7 +5829,7 @@ func (x *DeleteTopics) String() string {
 func (*DeleteTopics) ProtoMessage() {}
 
 func (x *DeleteTopics) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[84]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5765,7 +5842,7 @@ func (x *DeleteTopics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTopics.ProtoReflect.Descriptor instead.
 func (*DeleteTopics) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{84}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *DeleteTopics) GetTopics() []*TopicRef {
@@ -5785,7 +5862,7 @@ type DeleteUser struct {
 
 func (x *DeleteUser) Reset() {
 	*x = DeleteUser{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5797,7 +5874,7 @@ func (x *DeleteUser) String() string {
 func (*DeleteUser) ProtoMessage() {}
 
 func (x *DeleteUser) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[85]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5810,7 +5887,7 @@ func (x *DeleteUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUser.ProtoReflect.Descriptor instead.
 func (*DeleteUser) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{85}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *DeleteUser) GetTenant() string {
@@ -5837,7 +5914,7 @@ type DrainNode struct {
 
 func (x *DrainNode) Reset() {
 	*x = DrainNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5849,7 +5926,7 @@ func (x *DrainNode) String() string {
 func (*DrainNode) ProtoMessage() {}
 
 func (x *DrainNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[86]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5862,7 +5939,7 @@ func (x *DrainNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNode.ProtoReflect.Descriptor instead.
 func (*DrainNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{86}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *DrainNode) GetId() string {
@@ -5888,7 +5965,7 @@ type FinalizeFeature struct {
 
 func (x *FinalizeFeature) Reset() {
 	*x = FinalizeFeature{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5900,7 +5977,7 @@ func (x *FinalizeFeature) String() string {
 func (*FinalizeFeature) ProtoMessage() {}
 
 func (x *FinalizeFeature) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[87]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5913,7 +5990,7 @@ func (x *FinalizeFeature) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeFeature.ProtoReflect.Descriptor instead.
 func (*FinalizeFeature) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{87}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *FinalizeFeature) GetFeature() uint32 {
@@ -5932,7 +6009,7 @@ type FinalizeMetadataVersion struct {
 
 func (x *FinalizeMetadataVersion) Reset() {
 	*x = FinalizeMetadataVersion{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5944,7 +6021,7 @@ func (x *FinalizeMetadataVersion) String() string {
 func (*FinalizeMetadataVersion) ProtoMessage() {}
 
 func (x *FinalizeMetadataVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[88]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5957,7 +6034,7 @@ func (x *FinalizeMetadataVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeMetadataVersion.ProtoReflect.Descriptor instead.
 func (*FinalizeMetadataVersion) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{88}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *FinalizeMetadataVersion) GetVersion() uint32 {
@@ -5981,7 +6058,7 @@ type InitializeTenant struct {
 
 func (x *InitializeTenant) Reset() {
 	*x = InitializeTenant{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5993,7 +6070,7 @@ func (x *InitializeTenant) String() string {
 func (*InitializeTenant) ProtoMessage() {}
 
 func (x *InitializeTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[89]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6006,7 +6083,7 @@ func (x *InitializeTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitializeTenant.ProtoReflect.Descriptor instead.
 func (*InitializeTenant) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{89}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *InitializeTenant) GetName() string {
@@ -6061,7 +6138,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6073,7 +6150,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[90]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6086,7 +6163,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{90}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *MoveShards) GetMoves() []*ShardMove {
@@ -6112,7 +6189,7 @@ type PausePlacement struct {
 
 func (x *PausePlacement) Reset() {
 	*x = PausePlacement{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6124,7 +6201,7 @@ func (x *PausePlacement) String() string {
 func (*PausePlacement) ProtoMessage() {}
 
 func (x *PausePlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[91]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6137,7 +6214,7 @@ func (x *PausePlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PausePlacement.ProtoReflect.Descriptor instead.
 func (*PausePlacement) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{91}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *PausePlacement) GetPaused() bool {
@@ -6158,7 +6235,7 @@ type PlaceCache struct {
 
 func (x *PlaceCache) Reset() {
 	*x = PlaceCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6170,7 +6247,7 @@ func (x *PlaceCache) String() string {
 func (*PlaceCache) ProtoMessage() {}
 
 func (x *PlaceCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[92]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6183,7 +6260,7 @@ func (x *PlaceCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceCache.ProtoReflect.Descriptor instead.
 func (*PlaceCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{92}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *PlaceCache) GetTenant() string {
@@ -6216,7 +6293,7 @@ type PutGrouping struct {
 
 func (x *PutGrouping) Reset() {
 	*x = PutGrouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6228,7 +6305,7 @@ func (x *PutGrouping) String() string {
 func (*PutGrouping) ProtoMessage() {}
 
 func (x *PutGrouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[93]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6241,7 +6318,7 @@ func (x *PutGrouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutGrouping.ProtoReflect.Descriptor instead.
 func (*PutGrouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{93}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *PutGrouping) GetGrouping() *Grouping {
@@ -6262,7 +6339,7 @@ type PutIssuer struct {
 
 func (x *PutIssuer) Reset() {
 	*x = PutIssuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6274,7 +6351,7 @@ func (x *PutIssuer) String() string {
 func (*PutIssuer) ProtoMessage() {}
 
 func (x *PutIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[94]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6287,7 +6364,7 @@ func (x *PutIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutIssuer.ProtoReflect.Descriptor instead.
 func (*PutIssuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{94}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *PutIssuer) GetTenant() string {
@@ -6320,7 +6397,7 @@ type PutPolicy struct {
 
 func (x *PutPolicy) Reset() {
 	*x = PutPolicy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6332,7 +6409,7 @@ func (x *PutPolicy) String() string {
 func (*PutPolicy) ProtoMessage() {}
 
 func (x *PutPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[95]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6345,7 +6422,7 @@ func (x *PutPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutPolicy.ProtoReflect.Descriptor instead.
 func (*PutPolicy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{95}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *PutPolicy) GetPolicy() *Policy {
@@ -6365,7 +6442,7 @@ type PutSigningKey struct {
 
 func (x *PutSigningKey) Reset() {
 	*x = PutSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6377,7 +6454,7 @@ func (x *PutSigningKey) String() string {
 func (*PutSigningKey) ProtoMessage() {}
 
 func (x *PutSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[96]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6390,7 +6467,7 @@ func (x *PutSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSigningKey.ProtoReflect.Descriptor instead.
 func (*PutSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{96}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *PutSigningKey) GetTenant() string {
@@ -6416,7 +6493,7 @@ type ReassignPartitions struct {
 
 func (x *ReassignPartitions) Reset() {
 	*x = ReassignPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6428,7 +6505,7 @@ func (x *ReassignPartitions) String() string {
 func (*ReassignPartitions) ProtoMessage() {}
 
 func (x *ReassignPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[97]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6441,7 +6518,7 @@ func (x *ReassignPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReassignPartitions.ProtoReflect.Descriptor instead.
 func (*ReassignPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{97}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ReassignPartitions) GetChanges() []*Reassignment {
@@ -6465,7 +6542,7 @@ type RefreshLogin struct {
 
 func (x *RefreshLogin) Reset() {
 	*x = RefreshLogin{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6477,7 +6554,7 @@ func (x *RefreshLogin) String() string {
 func (*RefreshLogin) ProtoMessage() {}
 
 func (x *RefreshLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[98]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6490,7 +6567,7 @@ func (x *RefreshLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshLogin.ProtoReflect.Descriptor instead.
 func (*RefreshLogin) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{98}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *RefreshLogin) GetTenant() string {
@@ -6558,7 +6635,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6570,7 +6647,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[99]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6583,7 +6660,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{99}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *RegisterNode) GetId() string {
@@ -6702,7 +6779,7 @@ type RemoveNode struct {
 
 func (x *RemoveNode) Reset() {
 	*x = RemoveNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6714,7 +6791,7 @@ func (x *RemoveNode) String() string {
 func (*RemoveNode) ProtoMessage() {}
 
 func (x *RemoveNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[100]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6727,7 +6804,7 @@ func (x *RemoveNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNode.ProtoReflect.Descriptor instead.
 func (*RemoveNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{100}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *RemoveNode) GetId() string {
@@ -6761,7 +6838,7 @@ type RevokeNode struct {
 
 func (x *RevokeNode) Reset() {
 	*x = RevokeNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6773,7 +6850,7 @@ func (x *RevokeNode) String() string {
 func (*RevokeNode) ProtoMessage() {}
 
 func (x *RevokeNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[101]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6786,7 +6863,7 @@ func (x *RevokeNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeNode.ProtoReflect.Descriptor instead.
 func (*RevokeNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{101}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *RevokeNode) GetId() string {
@@ -6813,7 +6890,7 @@ type ReportLostReplicas struct {
 
 func (x *ReportLostReplicas) Reset() {
 	*x = ReportLostReplicas{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6825,7 +6902,7 @@ func (x *ReportLostReplicas) String() string {
 func (*ReportLostReplicas) ProtoMessage() {}
 
 func (x *ReportLostReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[102]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6838,7 +6915,7 @@ func (x *ReportLostReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLostReplicas.ProtoReflect.Descriptor instead.
 func (*ReportLostReplicas) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{102}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ReportLostReplicas) GetBroker() int32 {
@@ -6865,7 +6942,7 @@ type RetireSigningKey struct {
 
 func (x *RetireSigningKey) Reset() {
 	*x = RetireSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6877,7 +6954,7 @@ func (x *RetireSigningKey) String() string {
 func (*RetireSigningKey) ProtoMessage() {}
 
 func (x *RetireSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[103]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6890,7 +6967,7 @@ func (x *RetireSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireSigningKey.ProtoReflect.Descriptor instead.
 func (*RetireSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{103}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *RetireSigningKey) GetTenant() string {
@@ -6916,7 +6993,7 @@ type RevokePrincipal struct {
 
 func (x *RevokePrincipal) Reset() {
 	*x = RevokePrincipal{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6928,7 +7005,7 @@ func (x *RevokePrincipal) String() string {
 func (*RevokePrincipal) ProtoMessage() {}
 
 func (x *RevokePrincipal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[104]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6941,7 +7018,7 @@ func (x *RevokePrincipal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokePrincipal.ProtoReflect.Descriptor instead.
 func (*RevokePrincipal) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{104}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *RevokePrincipal) GetRevocation() *Revocation {
@@ -6961,7 +7038,7 @@ type SetClientQuotas struct {
 
 func (x *SetClientQuotas) Reset() {
 	*x = SetClientQuotas{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6973,7 +7050,7 @@ func (x *SetClientQuotas) String() string {
 func (*SetClientQuotas) ProtoMessage() {}
 
 func (x *SetClientQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[105]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6986,7 +7063,7 @@ func (x *SetClientQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClientQuotas.ProtoReflect.Descriptor instead.
 func (*SetClientQuotas) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{105}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *SetClientQuotas) GetChanges() []*QuotaChange {
@@ -7016,7 +7093,7 @@ type SetGroupConfig struct {
 
 func (x *SetGroupConfig) Reset() {
 	*x = SetGroupConfig{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7028,7 +7105,7 @@ func (x *SetGroupConfig) String() string {
 func (*SetGroupConfig) ProtoMessage() {}
 
 func (x *SetGroupConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[106]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7041,7 +7118,7 @@ func (x *SetGroupConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetGroupConfig.ProtoReflect.Descriptor instead.
 func (*SetGroupConfig) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{106}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *SetGroupConfig) GetTenant() string {
@@ -7089,7 +7166,7 @@ type SetNodeSettings struct {
 
 func (x *SetNodeSettings) Reset() {
 	*x = SetNodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7101,7 +7178,7 @@ func (x *SetNodeSettings) String() string {
 func (*SetNodeSettings) ProtoMessage() {}
 
 func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[107]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7114,7 +7191,7 @@ func (x *SetNodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeSettings.ProtoReflect.Descriptor instead.
 func (*SetNodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{107}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SetNodeSettings) GetId() string {
@@ -7146,7 +7223,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7158,7 +7235,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[108]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7171,7 +7248,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{108}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SetQuota) GetScope() *Scope {
@@ -7233,7 +7310,7 @@ type SetTopicConfigs struct {
 
 func (x *SetTopicConfigs) Reset() {
 	*x = SetTopicConfigs{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7245,7 +7322,7 @@ func (x *SetTopicConfigs) String() string {
 func (*SetTopicConfigs) ProtoMessage() {}
 
 func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[109]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7258,7 +7335,7 @@ func (x *SetTopicConfigs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicConfigs.ProtoReflect.Descriptor instead.
 func (*SetTopicConfigs) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{109}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *SetTopicConfigs) GetTopics() []*TopicConfigChange {
@@ -7286,7 +7363,7 @@ type SetTopicDefaults struct {
 
 func (x *SetTopicDefaults) Reset() {
 	*x = SetTopicDefaults{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7298,7 +7375,7 @@ func (x *SetTopicDefaults) String() string {
 func (*SetTopicDefaults) ProtoMessage() {}
 
 func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[110]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7311,7 +7388,7 @@ func (x *SetTopicDefaults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTopicDefaults.ProtoReflect.Descriptor instead.
 func (*SetTopicDefaults) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{110}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SetTopicDefaults) GetChanges() []*ConfigChange {
@@ -7344,7 +7421,7 @@ type StartRebalance struct {
 
 func (x *StartRebalance) Reset() {
 	*x = StartRebalance{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7356,7 +7433,7 @@ func (x *StartRebalance) String() string {
 func (*StartRebalance) ProtoMessage() {}
 
 func (x *StartRebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[111]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7369,7 +7446,7 @@ func (x *StartRebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRebalance.ProtoReflect.Descriptor instead.
 func (*StartRebalance) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{111}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *StartRebalance) GetUnpin() bool {
@@ -7390,7 +7467,7 @@ type StopNode struct {
 
 func (x *StopNode) Reset() {
 	*x = StopNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7402,7 +7479,7 @@ func (x *StopNode) String() string {
 func (*StopNode) ProtoMessage() {}
 
 func (x *StopNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[112]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7415,7 +7492,7 @@ func (x *StopNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopNode.ProtoReflect.Descriptor instead.
 func (*StopNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{112}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *StopNode) GetBroker() int32 {
@@ -7449,7 +7526,7 @@ type ThrottleMoves struct {
 
 func (x *ThrottleMoves) Reset() {
 	*x = ThrottleMoves{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7461,7 +7538,7 @@ func (x *ThrottleMoves) String() string {
 func (*ThrottleMoves) ProtoMessage() {}
 
 func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[113]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7474,7 +7551,7 @@ func (x *ThrottleMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleMoves.ProtoReflect.Descriptor instead.
 func (*ThrottleMoves) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{113}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *ThrottleMoves) GetBytesPerSecond() int64 {
@@ -7502,7 +7579,7 @@ type ThrottleNode struct {
 
 func (x *ThrottleNode) Reset() {
 	*x = ThrottleNode{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7514,7 +7591,7 @@ func (x *ThrottleNode) String() string {
 func (*ThrottleNode) ProtoMessage() {}
 
 func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[114]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7527,7 +7604,7 @@ func (x *ThrottleNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThrottleNode.ProtoReflect.Descriptor instead.
 func (*ThrottleNode) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{114}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ThrottleNode) GetBroker() int32 {
@@ -7565,7 +7642,7 @@ type UpdateCache struct {
 
 func (x *UpdateCache) Reset() {
 	*x = UpdateCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7577,7 +7654,7 @@ func (x *UpdateCache) String() string {
 func (*UpdateCache) ProtoMessage() {}
 
 func (x *UpdateCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[115]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7590,7 +7667,7 @@ func (x *UpdateCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateCache.ProtoReflect.Descriptor instead.
 func (*UpdateCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{115}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *UpdateCache) GetTenant() string {
@@ -7650,7 +7727,7 @@ type UpdateStream struct {
 
 func (x *UpdateStream) Reset() {
 	*x = UpdateStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7662,7 +7739,7 @@ func (x *UpdateStream) String() string {
 func (*UpdateStream) ProtoMessage() {}
 
 func (x *UpdateStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[116]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7675,7 +7752,7 @@ func (x *UpdateStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStream.ProtoReflect.Descriptor instead.
 func (*UpdateStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{116}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *UpdateStream) GetStream() *TopicRef {
@@ -7742,7 +7819,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7754,7 +7831,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[117]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7767,7 +7844,7 @@ func (x *Credential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Credential.ProtoReflect.Descriptor instead.
 func (*Credential) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{117}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Credential) GetId() string {
@@ -7838,7 +7915,7 @@ type PartitionChange struct {
 
 func (x *PartitionChange) Reset() {
 	*x = PartitionChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7850,7 +7927,7 @@ func (x *PartitionChange) String() string {
 func (*PartitionChange) ProtoMessage() {}
 
 func (x *PartitionChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[118]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7863,7 +7940,7 @@ func (x *PartitionChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionChange.ProtoReflect.Descriptor instead.
 func (*PartitionChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{118}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *PartitionChange) GetTopic() []byte {
@@ -7959,7 +8036,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7971,7 +8048,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[119]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7984,7 +8061,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{119}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Login) GetTenant() string {
@@ -8054,7 +8131,7 @@ type NewPartitions struct {
 
 func (x *NewPartitions) Reset() {
 	*x = NewPartitions{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8066,7 +8143,7 @@ func (x *NewPartitions) String() string {
 func (*NewPartitions) ProtoMessage() {}
 
 func (x *NewPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[120]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8079,7 +8156,7 @@ func (x *NewPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewPartitions.ProtoReflect.Descriptor instead.
 func (*NewPartitions) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{120}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *NewPartitions) GetTopic() *TopicRef {
@@ -8121,7 +8198,7 @@ type NewStream struct {
 
 func (x *NewStream) Reset() {
 	*x = NewStream{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8133,7 +8210,7 @@ func (x *NewStream) String() string {
 func (*NewStream) ProtoMessage() {}
 
 func (x *NewStream) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[121]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8146,7 +8223,7 @@ func (x *NewStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewStream.ProtoReflect.Descriptor instead.
 func (*NewStream) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{121}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *NewStream) GetTopicRef() *TopicRef {
@@ -8233,7 +8310,7 @@ type NewCache struct {
 
 func (x *NewCache) Reset() {
 	*x = NewCache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8245,7 +8322,7 @@ func (x *NewCache) String() string {
 func (*NewCache) ProtoMessage() {}
 
 func (x *NewCache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[122]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8258,7 +8335,7 @@ func (x *NewCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewCache.ProtoReflect.Descriptor instead.
 func (*NewCache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{122}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *NewCache) GetTopicRef() *TopicRef {
@@ -8313,7 +8390,7 @@ type NewSigningKey struct {
 
 func (x *NewSigningKey) Reset() {
 	*x = NewSigningKey{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8325,7 +8402,7 @@ func (x *NewSigningKey) String() string {
 func (*NewSigningKey) ProtoMessage() {}
 
 func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[123]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8338,7 +8415,7 @@ func (x *NewSigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSigningKey.ProtoReflect.Descriptor instead.
 func (*NewSigningKey) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{123}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *NewSigningKey) GetId() string {
@@ -8375,7 +8452,7 @@ type NewTopic struct {
 
 func (x *NewTopic) Reset() {
 	*x = NewTopic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8387,7 +8464,7 @@ func (x *NewTopic) String() string {
 func (*NewTopic) ProtoMessage() {}
 
 func (x *NewTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[124]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8400,7 +8477,7 @@ func (x *NewTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewTopic.ProtoReflect.Descriptor instead.
 func (*NewTopic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{124}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *NewTopic) GetId() []byte {
@@ -8498,7 +8575,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8510,7 +8587,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[125]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8523,7 +8600,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{125}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *User) GetTenant() string {
@@ -8559,7 +8636,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8571,7 +8648,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[126]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8584,7 +8661,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{126}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *Policy) GetTenant() string {
@@ -8626,7 +8703,7 @@ type Grouping struct {
 
 func (x *Grouping) Reset() {
 	*x = Grouping{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8638,7 +8715,7 @@ func (x *Grouping) String() string {
 func (*Grouping) ProtoMessage() {}
 
 func (x *Grouping) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[127]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8651,7 +8728,7 @@ func (x *Grouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grouping.ProtoReflect.Descriptor instead.
 func (*Grouping) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{127}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *Grouping) GetTenant() string {
@@ -8687,7 +8764,7 @@ type TopicRef struct {
 
 func (x *TopicRef) Reset() {
 	*x = TopicRef{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8699,7 +8776,7 @@ func (x *TopicRef) String() string {
 func (*TopicRef) ProtoMessage() {}
 
 func (x *TopicRef) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[128]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8712,7 +8789,7 @@ func (x *TopicRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicRef.ProtoReflect.Descriptor instead.
 func (*TopicRef) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{128}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *TopicRef) GetId() []byte {
@@ -8759,7 +8836,7 @@ type Issuer struct {
 
 func (x *Issuer) Reset() {
 	*x = Issuer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8771,7 +8848,7 @@ func (x *Issuer) String() string {
 func (*Issuer) ProtoMessage() {}
 
 func (x *Issuer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[129]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8784,7 +8861,7 @@ func (x *Issuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issuer.ProtoReflect.Descriptor instead.
 func (*Issuer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{129}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *Issuer) GetUrl() string {
@@ -8857,7 +8934,7 @@ type ShardMove struct {
 
 func (x *ShardMove) Reset() {
 	*x = ShardMove{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8869,7 +8946,7 @@ func (x *ShardMove) String() string {
 func (*ShardMove) ProtoMessage() {}
 
 func (x *ShardMove) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[130]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8882,7 +8959,7 @@ func (x *ShardMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMove.ProtoReflect.Descriptor instead.
 func (*ShardMove) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{130}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *ShardMove) GetTopic() []byte {
@@ -8937,7 +9014,7 @@ type MoveLimits struct {
 
 func (x *MoveLimits) Reset() {
 	*x = MoveLimits{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8949,7 +9026,7 @@ func (x *MoveLimits) String() string {
 func (*MoveLimits) ProtoMessage() {}
 
 func (x *MoveLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[131]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8962,7 +9039,7 @@ func (x *MoveLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveLimits.ProtoReflect.Descriptor instead.
 func (*MoveLimits) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{131}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *MoveLimits) GetCluster() int64 {
@@ -8990,7 +9067,7 @@ type Reassignment struct {
 
 func (x *Reassignment) Reset() {
 	*x = Reassignment{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9002,7 +9079,7 @@ func (x *Reassignment) String() string {
 func (*Reassignment) ProtoMessage() {}
 
 func (x *Reassignment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[132]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9015,7 +9092,7 @@ func (x *Reassignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reassignment.ProtoReflect.Descriptor instead.
 func (*Reassignment) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{132}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *Reassignment) GetTopic() []byte {
@@ -9050,7 +9127,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9062,7 +9139,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[133]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9075,7 +9152,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{133}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *Revocation) GetTenant() string {
@@ -9109,7 +9186,7 @@ type QuotaChange struct {
 
 func (x *QuotaChange) Reset() {
 	*x = QuotaChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9121,7 +9198,7 @@ func (x *QuotaChange) String() string {
 func (*QuotaChange) ProtoMessage() {}
 
 func (x *QuotaChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[134]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9134,7 +9211,7 @@ func (x *QuotaChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaChange.ProtoReflect.Descriptor instead.
 func (*QuotaChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{134}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *QuotaChange) GetEntity() *QuotaEntity {
@@ -9162,7 +9239,7 @@ type ConfigChange struct {
 
 func (x *ConfigChange) Reset() {
 	*x = ConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9174,7 +9251,7 @@ func (x *ConfigChange) String() string {
 func (*ConfigChange) ProtoMessage() {}
 
 func (x *ConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[135]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9187,7 +9264,7 @@ func (x *ConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigChange.ProtoReflect.Descriptor instead.
 func (*ConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{135}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *ConfigChange) GetName() string {
@@ -9222,7 +9299,7 @@ type NodeSettings struct {
 
 func (x *NodeSettings) Reset() {
 	*x = NodeSettings{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9234,7 +9311,7 @@ func (x *NodeSettings) String() string {
 func (*NodeSettings) ProtoMessage() {}
 
 func (x *NodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[136]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9247,7 +9324,7 @@ func (x *NodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSettings.ProtoReflect.Descriptor instead.
 func (*NodeSettings) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{136}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *NodeSettings) GetRetentionMs() int64 {
@@ -9281,7 +9358,7 @@ type Scope struct {
 
 func (x *Scope) Reset() {
 	*x = Scope{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9293,7 +9370,7 @@ func (x *Scope) String() string {
 func (*Scope) ProtoMessage() {}
 
 func (x *Scope) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[137]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9306,7 +9383,7 @@ func (x *Scope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scope.ProtoReflect.Descriptor instead.
 func (*Scope) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{137}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *Scope) GetTenant() string {
@@ -9334,7 +9411,7 @@ type TopicConfigChange struct {
 
 func (x *TopicConfigChange) Reset() {
 	*x = TopicConfigChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9346,7 +9423,7 @@ func (x *TopicConfigChange) String() string {
 func (*TopicConfigChange) ProtoMessage() {}
 
 func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[138]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9359,7 +9436,7 @@ func (x *TopicConfigChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicConfigChange.ProtoReflect.Descriptor instead.
 func (*TopicConfigChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{138}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *TopicConfigChange) GetTopic() *TopicRef {
@@ -9393,7 +9470,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9405,7 +9482,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[139]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9418,7 +9495,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{139}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *Retention) GetMs() int64 {
@@ -9449,7 +9526,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9461,7 +9538,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[140]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9474,7 +9551,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{140}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *Result) GetVersion() uint64 {
@@ -9530,7 +9607,7 @@ type QuotaEntity struct {
 
 func (x *QuotaEntity) Reset() {
 	*x = QuotaEntity{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9542,7 +9619,7 @@ func (x *QuotaEntity) String() string {
 func (*QuotaEntity) ProtoMessage() {}
 
 func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[141]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9555,7 +9632,7 @@ func (x *QuotaEntity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaEntity.ProtoReflect.Descriptor instead.
 func (*QuotaEntity) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{141}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *QuotaEntity) GetTenant() string {
@@ -9589,7 +9666,7 @@ type RateChange struct {
 
 func (x *RateChange) Reset() {
 	*x = RateChange{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9601,7 +9678,7 @@ func (x *RateChange) String() string {
 func (*RateChange) ProtoMessage() {}
 
 func (x *RateChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[142]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9614,7 +9691,7 @@ func (x *RateChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateChange.ProtoReflect.Descriptor instead.
 func (*RateChange) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{142}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *RateChange) GetRate() uint32 {
@@ -9643,7 +9720,7 @@ type ItemResult struct {
 
 func (x *ItemResult) Reset() {
 	*x = ItemResult{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9655,7 +9732,7 @@ func (x *ItemResult) String() string {
 func (*ItemResult) ProtoMessage() {}
 
 func (x *ItemResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[143]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9668,7 +9745,7 @@ func (x *ItemResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ItemResult.ProtoReflect.Descriptor instead.
 func (*ItemResult) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{143}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *ItemResult) GetErr() *Error {
@@ -9730,7 +9807,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9742,7 +9819,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[144]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9755,7 +9832,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{144}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *Node) GetId() string {
@@ -9929,7 +10006,7 @@ type QuotaName struct {
 
 func (x *QuotaName) Reset() {
 	*x = QuotaName{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9941,7 +10018,7 @@ func (x *QuotaName) String() string {
 func (*QuotaName) ProtoMessage() {}
 
 func (x *QuotaName) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[145]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9954,7 +10031,7 @@ func (x *QuotaName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaName.ProtoReflect.Descriptor instead.
 func (*QuotaName) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{145}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *QuotaName) GetKind() uint32 {
@@ -9994,7 +10071,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10006,7 +10083,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[146]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10019,7 +10096,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{146}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *Topic) GetId() []byte {
@@ -10144,7 +10221,7 @@ type Cache struct {
 
 func (x *Cache) Reset() {
 	*x = Cache{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10156,7 +10233,7 @@ func (x *Cache) String() string {
 func (*Cache) ProtoMessage() {}
 
 func (x *Cache) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[147]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10169,7 +10246,7 @@ func (x *Cache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cache.ProtoReflect.Descriptor instead.
 func (*Cache) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{147}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *Cache) GetId() []byte {
@@ -10249,7 +10326,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10261,7 +10338,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[148]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10274,7 +10351,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{148}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *Partition) GetLeader() int32 {
@@ -10338,7 +10415,7 @@ type Transient struct {
 
 func (x *Transient) Reset() {
 	*x = Transient{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10350,7 +10427,7 @@ func (x *Transient) String() string {
 func (*Transient) ProtoMessage() {}
 
 func (x *Transient) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[149]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10363,7 +10440,7 @@ func (x *Transient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transient.ProtoReflect.Descriptor instead.
 func (*Transient) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{149}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *Transient) GetTarget() []int32 {
@@ -10454,7 +10531,7 @@ type Replacement struct {
 
 func (x *Replacement) Reset() {
 	*x = Replacement{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10466,7 +10543,7 @@ func (x *Replacement) String() string {
 func (*Replacement) ProtoMessage() {}
 
 func (x *Replacement) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[150]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10479,7 +10556,7 @@ func (x *Replacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replacement.ProtoReflect.Descriptor instead.
 func (*Replacement) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{150}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *Replacement) GetBroker() int32 {
@@ -10513,7 +10590,7 @@ type PublishRequest_Body struct {
 
 func (x *PublishRequest_Body) Reset() {
 	*x = PublishRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10525,7 +10602,7 @@ func (x *PublishRequest_Body) String() string {
 func (*PublishRequest_Body) ProtoMessage() {}
 
 func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[156]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10538,7 +10615,7 @@ func (x *PublishRequest_Body) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishRequest_Body.ProtoReflect.Descriptor instead.
 func (*PublishRequest_Body) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{37, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{38, 0}
 }
 
 func (x *PublishRequest_Body) GetBatches() [][]byte {
@@ -10565,7 +10642,7 @@ type PublishResults_Result struct {
 
 func (x *PublishResults_Result) Reset() {
 	*x = PublishResults_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10577,7 +10654,7 @@ func (x *PublishResults_Result) String() string {
 func (*PublishResults_Result) ProtoMessage() {}
 
 func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[157]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10590,7 +10667,7 @@ func (x *PublishResults_Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishResults_Result.ProtoReflect.Descriptor instead.
 func (*PublishResults_Result) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{38, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{39, 0}
 }
 
 func (x *PublishResults_Result) GetErr() *Error {
@@ -10622,7 +10699,7 @@ type CacheRequest_Call struct {
 
 func (x *CacheRequest_Call) Reset() {
 	*x = CacheRequest_Call{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10634,7 +10711,7 @@ func (x *CacheRequest_Call) String() string {
 func (*CacheRequest_Call) ProtoMessage() {}
 
 func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[158]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10647,7 +10724,7 @@ func (x *CacheRequest_Call) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheRequest_Call.ProtoReflect.Descriptor instead.
 func (*CacheRequest_Call) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{39, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{40, 0}
 }
 
 func (x *CacheRequest_Call) GetOp() uint32 {
@@ -10710,7 +10787,7 @@ type CacheRequest_Body struct {
 
 func (x *CacheRequest_Body) Reset() {
 	*x = CacheRequest_Body{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10722,7 +10799,7 @@ func (x *CacheRequest_Body) String() string {
 func (*CacheRequest_Body) ProtoMessage() {}
 
 func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[159]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10735,7 +10812,7 @@ func (x *CacheRequest_Body) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheRequest_Body.ProtoReflect.Descriptor instead.
 func (*CacheRequest_Body) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{39, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{40, 1}
 }
 
 func (x *CacheRequest_Body) GetNamespace() string {
@@ -10773,7 +10850,7 @@ type CacheOutcomes_Result struct {
 
 func (x *CacheOutcomes_Result) Reset() {
 	*x = CacheOutcomes_Result{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10785,7 +10862,7 @@ func (x *CacheOutcomes_Result) String() string {
 func (*CacheOutcomes_Result) ProtoMessage() {}
 
 func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[160]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10798,7 +10875,7 @@ func (x *CacheOutcomes_Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheOutcomes_Result.ProtoReflect.Descriptor instead.
 func (*CacheOutcomes_Result) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{40, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{41, 0}
 }
 
 func (x *CacheOutcomes_Result) GetApplied() bool {
@@ -10854,7 +10931,7 @@ type CacheOutcomes_Outcome struct {
 
 func (x *CacheOutcomes_Outcome) Reset() {
 	*x = CacheOutcomes_Outcome{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10866,7 +10943,7 @@ func (x *CacheOutcomes_Outcome) String() string {
 func (*CacheOutcomes_Outcome) ProtoMessage() {}
 
 func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[161]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10879,7 +10956,7 @@ func (x *CacheOutcomes_Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheOutcomes_Outcome.ProtoReflect.Descriptor instead.
 func (*CacheOutcomes_Outcome) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{40, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{41, 1}
 }
 
 func (x *CacheOutcomes_Outcome) GetDone() bool {
@@ -10915,7 +10992,7 @@ type ReleasedItems_Item struct {
 
 func (x *ReleasedItems_Item) Reset() {
 	*x = ReleasedItems_Item{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10927,7 +11004,7 @@ func (x *ReleasedItems_Item) String() string {
 func (*ReleasedItems_Item) ProtoMessage() {}
 
 func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[162]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10940,7 +11017,7 @@ func (x *ReleasedItems_Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleasedItems_Item.ProtoReflect.Descriptor instead.
 func (*ReleasedItems_Item) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{42, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{43, 0}
 }
 
 func (x *ReleasedItems_Item) GetKind() string {
@@ -10982,7 +11059,7 @@ type Enlistment_Key struct {
 
 func (x *Enlistment_Key) Reset() {
 	*x = Enlistment_Key{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10994,7 +11071,7 @@ func (x *Enlistment_Key) String() string {
 func (*Enlistment_Key) ProtoMessage() {}
 
 func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[163]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11007,7 +11084,7 @@ func (x *Enlistment_Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlistment_Key.ProtoReflect.Descriptor instead.
 func (*Enlistment_Key) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{43, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{44, 0}
 }
 
 func (x *Enlistment_Key) GetTenant() string {
@@ -11041,7 +11118,7 @@ type Enlistment_Producer struct {
 
 func (x *Enlistment_Producer) Reset() {
 	*x = Enlistment_Producer{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11053,7 +11130,7 @@ func (x *Enlistment_Producer) String() string {
 func (*Enlistment_Producer) ProtoMessage() {}
 
 func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[164]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11066,7 +11143,7 @@ func (x *Enlistment_Producer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enlistment_Producer.ProtoReflect.Descriptor instead.
 func (*Enlistment_Producer) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{43, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{44, 1}
 }
 
 func (x *Enlistment_Producer) GetId() int64 {
@@ -11098,7 +11175,7 @@ type MarkerRequest_Marker struct {
 
 func (x *MarkerRequest_Marker) Reset() {
 	*x = MarkerRequest_Marker{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11110,7 +11187,7 @@ func (x *MarkerRequest_Marker) String() string {
 func (*MarkerRequest_Marker) ProtoMessage() {}
 
 func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[165]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11123,7 +11200,7 @@ func (x *MarkerRequest_Marker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerRequest_Marker.ProtoReflect.Descriptor instead.
 func (*MarkerRequest_Marker) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{45, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{46, 0}
 }
 
 func (x *MarkerRequest_Marker) GetProducerId() int64 {
@@ -11185,7 +11262,7 @@ type MarkerRequest_Target struct {
 
 func (x *MarkerRequest_Target) Reset() {
 	*x = MarkerRequest_Target{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11197,7 +11274,7 @@ func (x *MarkerRequest_Target) String() string {
 func (*MarkerRequest_Target) ProtoMessage() {}
 
 func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[166]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11210,7 +11287,7 @@ func (x *MarkerRequest_Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkerRequest_Target.ProtoReflect.Descriptor instead.
 func (*MarkerRequest_Target) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{45, 1}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{46, 1}
 }
 
 func (x *MarkerRequest_Target) GetShard() *ShardID {
@@ -11241,7 +11318,7 @@ type ResolveRequest_Transaction struct {
 
 func (x *ResolveRequest_Transaction) Reset() {
 	*x = ResolveRequest_Transaction{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11253,7 +11330,7 @@ func (x *ResolveRequest_Transaction) String() string {
 func (*ResolveRequest_Transaction) ProtoMessage() {}
 
 func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[167]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11266,7 +11343,7 @@ func (x *ResolveRequest_Transaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveRequest_Transaction.ProtoReflect.Descriptor instead.
 func (*ResolveRequest_Transaction) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{47, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{48, 0}
 }
 
 func (x *ResolveRequest_Transaction) GetShard() *ShardID {
@@ -11321,7 +11398,7 @@ type NodeActivity_Bucket struct {
 
 func (x *NodeActivity_Bucket) Reset() {
 	*x = NodeActivity_Bucket{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11333,7 +11410,7 @@ func (x *NodeActivity_Bucket) String() string {
 func (*NodeActivity_Bucket) ProtoMessage() {}
 
 func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[169]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11346,7 +11423,7 @@ func (x *NodeActivity_Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity_Bucket.ProtoReflect.Descriptor instead.
 func (*NodeActivity_Bucket) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{55, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{56, 0}
 }
 
 func (x *NodeActivity_Bucket) GetSeconds() float64 {
@@ -11375,7 +11452,7 @@ type Proposal_Guard struct {
 
 func (x *Proposal_Guard) Reset() {
 	*x = Proposal_Guard{}
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11387,7 +11464,7 @@ func (x *Proposal_Guard) String() string {
 func (*Proposal_Guard) ProtoMessage() {}
 
 func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[170]
+	mi := &file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11400,7 +11477,7 @@ func (x *Proposal_Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proposal_Guard.ProtoReflect.Descriptor instead.
 func (*Proposal_Guard) Descriptor() ([]byte, []int) {
-	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{61, 0}
+	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP(), []int{62, 0}
 }
 
 func (x *Proposal_Guard) GetTenant() string {
@@ -11519,7 +11596,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\";\n" +
 	"\rRelayResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\x03R\x06status\x12\x12\n" +
-	"\x04body\x18\x02 \x01(\fR\x04body\"\xc7\x01\n" +
+	"\x04body\x18\x02 \x01(\fR\x04body\"\xfc\x01\n" +
 	"\rSchemaRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12;\n" +
 	"\n" +
@@ -11528,7 +11605,13 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x06method\x18\x03 \x01(\tR\x06method\x12\x10\n" +
 	"\x03uri\x18\x04 \x01(\tR\x03uri\x12\x12\n" +
 	"\x04body\x18\x05 \x01(\fR\x04body\x12#\n" +
-	"\rimage_version\x18\x06 \x01(\x04R\fimageVersion\"&\n" +
+	"\rimage_version\x18\x06 \x01(\x04R\fimageVersion\x123\n" +
+	"\bverified\x18\a \x01(\v2\x17.felix.rpc.SchemaClientR\bverified\"\x8a\x01\n" +
+	"\fSchemaClient\x12 \n" +
+	"\vincarnation\x18\x01 \x01(\x04R\vincarnation\x12\x1c\n" +
+	"\tprincipal\x18\x02 \x01(\tR\tprincipal\x12\x18\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\x12 \n" +
+	"\vpermissions\x18\x04 \x03(\tR\vpermissions\"&\n" +
 	"\fAccountQuery\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\"=\n" +
 	"\vAccountList\x12.\n" +
@@ -12424,7 +12507,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_rawDescGZIP() []byte {
 	return file_internal_rpc_internal_rpcpb_rpc_proto_rawDescData
 }
 
-var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 173)
+var file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes = make([]protoimpl.MessageInfo, 174)
 var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*Empty)(nil),                      // 0: felix.rpc.Empty
 	(*Int64)(nil),                      // 1: felix.rpc.Int64
@@ -12451,401 +12534,403 @@ var file_internal_rpc_internal_rpcpb_rpc_proto_goTypes = []any{
 	(*RelayRequest)(nil),               // 22: felix.rpc.RelayRequest
 	(*RelayResponse)(nil),              // 23: felix.rpc.RelayResponse
 	(*SchemaRequest)(nil),              // 24: felix.rpc.SchemaRequest
-	(*AccountQuery)(nil),               // 25: felix.rpc.AccountQuery
-	(*AccountList)(nil),                // 26: felix.rpc.AccountList
-	(*Account)(nil),                    // 27: felix.rpc.Account
-	(*NodeReport)(nil),                 // 28: felix.rpc.NodeReport
-	(*ReplicaReport)(nil),              // 29: felix.rpc.ReplicaReport
-	(*UsageTotal)(nil),                 // 30: felix.rpc.UsageTotal
-	(*UsageReport)(nil),                // 31: felix.rpc.UsageReport
-	(*TenantUsage)(nil),                // 32: felix.rpc.TenantUsage
-	(*Usage)(nil),                      // 33: felix.rpc.Usage
-	(*WatermarkList)(nil),              // 34: felix.rpc.WatermarkList
-	(*Watermark)(nil),                  // 35: felix.rpc.Watermark
-	(*Route)(nil),                      // 36: felix.rpc.Route
-	(*PublishRequest)(nil),             // 37: felix.rpc.PublishRequest
-	(*PublishResults)(nil),             // 38: felix.rpc.PublishResults
-	(*CacheRequest)(nil),               // 39: felix.rpc.CacheRequest
-	(*CacheOutcomes)(nil),              // 40: felix.rpc.CacheOutcomes
-	(*ReleaseRequest)(nil),             // 41: felix.rpc.ReleaseRequest
-	(*ReleasedItems)(nil),              // 42: felix.rpc.ReleasedItems
-	(*Enlistment)(nil),                 // 43: felix.rpc.Enlistment
-	(*Enlisted)(nil),                   // 44: felix.rpc.Enlisted
-	(*MarkerRequest)(nil),              // 45: felix.rpc.MarkerRequest
-	(*MarkerResults)(nil),              // 46: felix.rpc.MarkerResults
-	(*ResolveRequest)(nil),             // 47: felix.rpc.ResolveRequest
-	(*QueueRef)(nil),                   // 48: felix.rpc.QueueRef
-	(*QueueSeek)(nil),                  // 49: felix.rpc.QueueSeek
-	(*QueueGroups)(nil),                // 50: felix.rpc.QueueGroups
-	(*QueueInfo)(nil),                  // 51: felix.rpc.QueueInfo
-	(*DeadLetterQuery)(nil),            // 52: felix.rpc.DeadLetterQuery
-	(*BackupRead)(nil),                 // 53: felix.rpc.BackupRead
-	(*BackupCut)(nil),                  // 54: felix.rpc.BackupCut
-	(*NodeActivity)(nil),               // 55: felix.rpc.NodeActivity
-	(*FeedRequest)(nil),                // 56: felix.rpc.FeedRequest
-	(*FeedResponse)(nil),               // 57: felix.rpc.FeedResponse
-	(*MemberList)(nil),                 // 58: felix.rpc.MemberList
-	(*Member)(nil),                     // 59: felix.rpc.Member
-	(*Leadership)(nil),                 // 60: felix.rpc.Leadership
-	(*Proposal)(nil),                   // 61: felix.rpc.Proposal
-	(*ClientCredential)(nil),           // 62: felix.rpc.ClientCredential
-	(*Command)(nil),                    // 63: felix.rpc.Command
-	(*AbandonShard)(nil),               // 64: felix.rpc.AbandonShard
-	(*ActivateSigningKey)(nil),         // 65: felix.rpc.ActivateSigningKey
-	(*AllocateProducerIDs)(nil),        // 66: felix.rpc.AllocateProducerIDs
-	(*AlterCredentials)(nil),           // 67: felix.rpc.AlterCredentials
-	(*AlterPartitions)(nil),            // 68: felix.rpc.AlterPartitions
-	(*ChangeACLs)(nil),                 // 69: felix.rpc.ChangeACLs
-	(*CreateLogin)(nil),                // 70: felix.rpc.CreateLogin
-	(*CreateNamespace)(nil),            // 71: felix.rpc.CreateNamespace
-	(*CreatePartitions)(nil),           // 72: felix.rpc.CreatePartitions
-	(*CreateResources)(nil),            // 73: felix.rpc.CreateResources
-	(*CreateStreams)(nil),              // 74: felix.rpc.CreateStreams
-	(*CreateTenant)(nil),               // 75: felix.rpc.CreateTenant
-	(*CreateTopics)(nil),               // 76: felix.rpc.CreateTopics
-	(*CreateUser)(nil),                 // 77: felix.rpc.CreateUser
-	(*DeleteCache)(nil),                // 78: felix.rpc.DeleteCache
-	(*DeleteGrouping)(nil),             // 79: felix.rpc.DeleteGrouping
-	(*DeleteIssuer)(nil),               // 80: felix.rpc.DeleteIssuer
-	(*DeleteNamespace)(nil),            // 81: felix.rpc.DeleteNamespace
-	(*DeletePolicy)(nil),               // 82: felix.rpc.DeletePolicy
-	(*DeleteTenant)(nil),               // 83: felix.rpc.DeleteTenant
-	(*DeleteTopics)(nil),               // 84: felix.rpc.DeleteTopics
-	(*DeleteUser)(nil),                 // 85: felix.rpc.DeleteUser
-	(*DrainNode)(nil),                  // 86: felix.rpc.DrainNode
-	(*FinalizeFeature)(nil),            // 87: felix.rpc.FinalizeFeature
-	(*FinalizeMetadataVersion)(nil),    // 88: felix.rpc.FinalizeMetadataVersion
-	(*InitializeTenant)(nil),           // 89: felix.rpc.InitializeTenant
-	(*MoveShards)(nil),                 // 90: felix.rpc.MoveShards
-	(*PausePlacement)(nil),             // 91: felix.rpc.PausePlacement
-	(*PlaceCache)(nil),                 // 92: felix.rpc.PlaceCache
-	(*PutGrouping)(nil),                // 93: felix.rpc.PutGrouping
-	(*PutIssuer)(nil),                  // 94: felix.rpc.PutIssuer
-	(*PutPolicy)(nil),                  // 95: felix.rpc.PutPolicy
-	(*PutSigningKey)(nil),              // 96: felix.rpc.PutSigningKey
-	(*ReassignPartitions)(nil),         // 97: felix.rpc.ReassignPartitions
-	(*RefreshLogin)(nil),               // 98: felix.rpc.RefreshLogin
-	(*RegisterNode)(nil),               // 99: felix.rpc.RegisterNode
-	(*RemoveNode)(nil),                 // 100: felix.rpc.RemoveNode
-	(*RevokeNode)(nil),                 // 101: felix.rpc.RevokeNode
-	(*ReportLostReplicas)(nil),         // 102: felix.rpc.ReportLostReplicas
-	(*RetireSigningKey)(nil),           // 103: felix.rpc.RetireSigningKey
-	(*RevokePrincipal)(nil),            // 104: felix.rpc.RevokePrincipal
-	(*SetClientQuotas)(nil),            // 105: felix.rpc.SetClientQuotas
-	(*SetGroupConfig)(nil),             // 106: felix.rpc.SetGroupConfig
-	(*SetNodeSettings)(nil),            // 107: felix.rpc.SetNodeSettings
-	(*SetQuota)(nil),                   // 108: felix.rpc.SetQuota
-	(*SetTopicConfigs)(nil),            // 109: felix.rpc.SetTopicConfigs
-	(*SetTopicDefaults)(nil),           // 110: felix.rpc.SetTopicDefaults
-	(*StartRebalance)(nil),             // 111: felix.rpc.StartRebalance
-	(*StopNode)(nil),                   // 112: felix.rpc.StopNode
-	(*ThrottleMoves)(nil),              // 113: felix.rpc.ThrottleMoves
-	(*ThrottleNode)(nil),               // 114: felix.rpc.ThrottleNode
-	(*UpdateCache)(nil),                // 115: felix.rpc.UpdateCache
-	(*UpdateStream)(nil),               // 116: felix.rpc.UpdateStream
-	(*Credential)(nil),                 // 117: felix.rpc.Credential
-	(*PartitionChange)(nil),            // 118: felix.rpc.PartitionChange
-	(*Login)(nil),                      // 119: felix.rpc.Login
-	(*NewPartitions)(nil),              // 120: felix.rpc.NewPartitions
-	(*NewStream)(nil),                  // 121: felix.rpc.NewStream
-	(*NewCache)(nil),                   // 122: felix.rpc.NewCache
-	(*NewSigningKey)(nil),              // 123: felix.rpc.NewSigningKey
-	(*NewTopic)(nil),                   // 124: felix.rpc.NewTopic
-	(*User)(nil),                       // 125: felix.rpc.User
-	(*Policy)(nil),                     // 126: felix.rpc.Policy
-	(*Grouping)(nil),                   // 127: felix.rpc.Grouping
-	(*TopicRef)(nil),                   // 128: felix.rpc.TopicRef
-	(*Issuer)(nil),                     // 129: felix.rpc.Issuer
-	(*ShardMove)(nil),                  // 130: felix.rpc.ShardMove
-	(*MoveLimits)(nil),                 // 131: felix.rpc.MoveLimits
-	(*Reassignment)(nil),               // 132: felix.rpc.Reassignment
-	(*Revocation)(nil),                 // 133: felix.rpc.Revocation
-	(*QuotaChange)(nil),                // 134: felix.rpc.QuotaChange
-	(*ConfigChange)(nil),               // 135: felix.rpc.ConfigChange
-	(*NodeSettings)(nil),               // 136: felix.rpc.NodeSettings
-	(*Scope)(nil),                      // 137: felix.rpc.Scope
-	(*TopicConfigChange)(nil),          // 138: felix.rpc.TopicConfigChange
-	(*Retention)(nil),                  // 139: felix.rpc.Retention
-	(*Result)(nil),                     // 140: felix.rpc.Result
-	(*QuotaEntity)(nil),                // 141: felix.rpc.QuotaEntity
-	(*RateChange)(nil),                 // 142: felix.rpc.RateChange
-	(*ItemResult)(nil),                 // 143: felix.rpc.ItemResult
-	(*Node)(nil),                       // 144: felix.rpc.Node
-	(*QuotaName)(nil),                  // 145: felix.rpc.QuotaName
-	(*Topic)(nil),                      // 146: felix.rpc.Topic
-	(*Cache)(nil),                      // 147: felix.rpc.Cache
-	(*Partition)(nil),                  // 148: felix.rpc.Partition
-	(*Transient)(nil),                  // 149: felix.rpc.Transient
-	(*Replacement)(nil),                // 150: felix.rpc.Replacement
-	nil,                                // 151: felix.rpc.RelayRequest.HeaderEntry
-	nil,                                // 152: felix.rpc.UsageTotal.UsageEntry
-	nil,                                // 153: felix.rpc.UsageTotal.OwnEntry
-	nil,                                // 154: felix.rpc.UsageReport.TenantsEntry
-	nil,                                // 155: felix.rpc.TenantUsage.NamespacesEntry
-	(*PublishRequest_Body)(nil),        // 156: felix.rpc.PublishRequest.Body
-	(*PublishResults_Result)(nil),      // 157: felix.rpc.PublishResults.Result
-	(*CacheRequest_Call)(nil),          // 158: felix.rpc.CacheRequest.Call
-	(*CacheRequest_Body)(nil),          // 159: felix.rpc.CacheRequest.Body
-	(*CacheOutcomes_Result)(nil),       // 160: felix.rpc.CacheOutcomes.Result
-	(*CacheOutcomes_Outcome)(nil),      // 161: felix.rpc.CacheOutcomes.Outcome
-	(*ReleasedItems_Item)(nil),         // 162: felix.rpc.ReleasedItems.Item
-	(*Enlistment_Key)(nil),             // 163: felix.rpc.Enlistment.Key
-	(*Enlistment_Producer)(nil),        // 164: felix.rpc.Enlistment.Producer
-	(*MarkerRequest_Marker)(nil),       // 165: felix.rpc.MarkerRequest.Marker
-	(*MarkerRequest_Target)(nil),       // 166: felix.rpc.MarkerRequest.Target
-	(*ResolveRequest_Transaction)(nil), // 167: felix.rpc.ResolveRequest.Transaction
-	nil,                                // 168: felix.rpc.QueueGroups.GroupsEntry
-	(*NodeActivity_Bucket)(nil),        // 169: felix.rpc.NodeActivity.Bucket
-	(*Proposal_Guard)(nil),             // 170: felix.rpc.Proposal.Guard
-	nil,                                // 171: felix.rpc.NewTopic.OverridesEntry
-	nil,                                // 172: felix.rpc.Topic.OverridesEntry
+	(*SchemaClient)(nil),               // 25: felix.rpc.SchemaClient
+	(*AccountQuery)(nil),               // 26: felix.rpc.AccountQuery
+	(*AccountList)(nil),                // 27: felix.rpc.AccountList
+	(*Account)(nil),                    // 28: felix.rpc.Account
+	(*NodeReport)(nil),                 // 29: felix.rpc.NodeReport
+	(*ReplicaReport)(nil),              // 30: felix.rpc.ReplicaReport
+	(*UsageTotal)(nil),                 // 31: felix.rpc.UsageTotal
+	(*UsageReport)(nil),                // 32: felix.rpc.UsageReport
+	(*TenantUsage)(nil),                // 33: felix.rpc.TenantUsage
+	(*Usage)(nil),                      // 34: felix.rpc.Usage
+	(*WatermarkList)(nil),              // 35: felix.rpc.WatermarkList
+	(*Watermark)(nil),                  // 36: felix.rpc.Watermark
+	(*Route)(nil),                      // 37: felix.rpc.Route
+	(*PublishRequest)(nil),             // 38: felix.rpc.PublishRequest
+	(*PublishResults)(nil),             // 39: felix.rpc.PublishResults
+	(*CacheRequest)(nil),               // 40: felix.rpc.CacheRequest
+	(*CacheOutcomes)(nil),              // 41: felix.rpc.CacheOutcomes
+	(*ReleaseRequest)(nil),             // 42: felix.rpc.ReleaseRequest
+	(*ReleasedItems)(nil),              // 43: felix.rpc.ReleasedItems
+	(*Enlistment)(nil),                 // 44: felix.rpc.Enlistment
+	(*Enlisted)(nil),                   // 45: felix.rpc.Enlisted
+	(*MarkerRequest)(nil),              // 46: felix.rpc.MarkerRequest
+	(*MarkerResults)(nil),              // 47: felix.rpc.MarkerResults
+	(*ResolveRequest)(nil),             // 48: felix.rpc.ResolveRequest
+	(*QueueRef)(nil),                   // 49: felix.rpc.QueueRef
+	(*QueueSeek)(nil),                  // 50: felix.rpc.QueueSeek
+	(*QueueGroups)(nil),                // 51: felix.rpc.QueueGroups
+	(*QueueInfo)(nil),                  // 52: felix.rpc.QueueInfo
+	(*DeadLetterQuery)(nil),            // 53: felix.rpc.DeadLetterQuery
+	(*BackupRead)(nil),                 // 54: felix.rpc.BackupRead
+	(*BackupCut)(nil),                  // 55: felix.rpc.BackupCut
+	(*NodeActivity)(nil),               // 56: felix.rpc.NodeActivity
+	(*FeedRequest)(nil),                // 57: felix.rpc.FeedRequest
+	(*FeedResponse)(nil),               // 58: felix.rpc.FeedResponse
+	(*MemberList)(nil),                 // 59: felix.rpc.MemberList
+	(*Member)(nil),                     // 60: felix.rpc.Member
+	(*Leadership)(nil),                 // 61: felix.rpc.Leadership
+	(*Proposal)(nil),                   // 62: felix.rpc.Proposal
+	(*ClientCredential)(nil),           // 63: felix.rpc.ClientCredential
+	(*Command)(nil),                    // 64: felix.rpc.Command
+	(*AbandonShard)(nil),               // 65: felix.rpc.AbandonShard
+	(*ActivateSigningKey)(nil),         // 66: felix.rpc.ActivateSigningKey
+	(*AllocateProducerIDs)(nil),        // 67: felix.rpc.AllocateProducerIDs
+	(*AlterCredentials)(nil),           // 68: felix.rpc.AlterCredentials
+	(*AlterPartitions)(nil),            // 69: felix.rpc.AlterPartitions
+	(*ChangeACLs)(nil),                 // 70: felix.rpc.ChangeACLs
+	(*CreateLogin)(nil),                // 71: felix.rpc.CreateLogin
+	(*CreateNamespace)(nil),            // 72: felix.rpc.CreateNamespace
+	(*CreatePartitions)(nil),           // 73: felix.rpc.CreatePartitions
+	(*CreateResources)(nil),            // 74: felix.rpc.CreateResources
+	(*CreateStreams)(nil),              // 75: felix.rpc.CreateStreams
+	(*CreateTenant)(nil),               // 76: felix.rpc.CreateTenant
+	(*CreateTopics)(nil),               // 77: felix.rpc.CreateTopics
+	(*CreateUser)(nil),                 // 78: felix.rpc.CreateUser
+	(*DeleteCache)(nil),                // 79: felix.rpc.DeleteCache
+	(*DeleteGrouping)(nil),             // 80: felix.rpc.DeleteGrouping
+	(*DeleteIssuer)(nil),               // 81: felix.rpc.DeleteIssuer
+	(*DeleteNamespace)(nil),            // 82: felix.rpc.DeleteNamespace
+	(*DeletePolicy)(nil),               // 83: felix.rpc.DeletePolicy
+	(*DeleteTenant)(nil),               // 84: felix.rpc.DeleteTenant
+	(*DeleteTopics)(nil),               // 85: felix.rpc.DeleteTopics
+	(*DeleteUser)(nil),                 // 86: felix.rpc.DeleteUser
+	(*DrainNode)(nil),                  // 87: felix.rpc.DrainNode
+	(*FinalizeFeature)(nil),            // 88: felix.rpc.FinalizeFeature
+	(*FinalizeMetadataVersion)(nil),    // 89: felix.rpc.FinalizeMetadataVersion
+	(*InitializeTenant)(nil),           // 90: felix.rpc.InitializeTenant
+	(*MoveShards)(nil),                 // 91: felix.rpc.MoveShards
+	(*PausePlacement)(nil),             // 92: felix.rpc.PausePlacement
+	(*PlaceCache)(nil),                 // 93: felix.rpc.PlaceCache
+	(*PutGrouping)(nil),                // 94: felix.rpc.PutGrouping
+	(*PutIssuer)(nil),                  // 95: felix.rpc.PutIssuer
+	(*PutPolicy)(nil),                  // 96: felix.rpc.PutPolicy
+	(*PutSigningKey)(nil),              // 97: felix.rpc.PutSigningKey
+	(*ReassignPartitions)(nil),         // 98: felix.rpc.ReassignPartitions
+	(*RefreshLogin)(nil),               // 99: felix.rpc.RefreshLogin
+	(*RegisterNode)(nil),               // 100: felix.rpc.RegisterNode
+	(*RemoveNode)(nil),                 // 101: felix.rpc.RemoveNode
+	(*RevokeNode)(nil),                 // 102: felix.rpc.RevokeNode
+	(*ReportLostReplicas)(nil),         // 103: felix.rpc.ReportLostReplicas
+	(*RetireSigningKey)(nil),           // 104: felix.rpc.RetireSigningKey
+	(*RevokePrincipal)(nil),            // 105: felix.rpc.RevokePrincipal
+	(*SetClientQuotas)(nil),            // 106: felix.rpc.SetClientQuotas
+	(*SetGroupConfig)(nil),             // 107: felix.rpc.SetGroupConfig
+	(*SetNodeSettings)(nil),            // 108: felix.rpc.SetNodeSettings
+	(*SetQuota)(nil),                   // 109: felix.rpc.SetQuota
+	(*SetTopicConfigs)(nil),            // 110: felix.rpc.SetTopicConfigs
+	(*SetTopicDefaults)(nil),           // 111: felix.rpc.SetTopicDefaults
+	(*StartRebalance)(nil),             // 112: felix.rpc.StartRebalance
+	(*StopNode)(nil),                   // 113: felix.rpc.StopNode
+	(*ThrottleMoves)(nil),              // 114: felix.rpc.ThrottleMoves
+	(*ThrottleNode)(nil),               // 115: felix.rpc.ThrottleNode
+	(*UpdateCache)(nil),                // 116: felix.rpc.UpdateCache
+	(*UpdateStream)(nil),               // 117: felix.rpc.UpdateStream
+	(*Credential)(nil),                 // 118: felix.rpc.Credential
+	(*PartitionChange)(nil),            // 119: felix.rpc.PartitionChange
+	(*Login)(nil),                      // 120: felix.rpc.Login
+	(*NewPartitions)(nil),              // 121: felix.rpc.NewPartitions
+	(*NewStream)(nil),                  // 122: felix.rpc.NewStream
+	(*NewCache)(nil),                   // 123: felix.rpc.NewCache
+	(*NewSigningKey)(nil),              // 124: felix.rpc.NewSigningKey
+	(*NewTopic)(nil),                   // 125: felix.rpc.NewTopic
+	(*User)(nil),                       // 126: felix.rpc.User
+	(*Policy)(nil),                     // 127: felix.rpc.Policy
+	(*Grouping)(nil),                   // 128: felix.rpc.Grouping
+	(*TopicRef)(nil),                   // 129: felix.rpc.TopicRef
+	(*Issuer)(nil),                     // 130: felix.rpc.Issuer
+	(*ShardMove)(nil),                  // 131: felix.rpc.ShardMove
+	(*MoveLimits)(nil),                 // 132: felix.rpc.MoveLimits
+	(*Reassignment)(nil),               // 133: felix.rpc.Reassignment
+	(*Revocation)(nil),                 // 134: felix.rpc.Revocation
+	(*QuotaChange)(nil),                // 135: felix.rpc.QuotaChange
+	(*ConfigChange)(nil),               // 136: felix.rpc.ConfigChange
+	(*NodeSettings)(nil),               // 137: felix.rpc.NodeSettings
+	(*Scope)(nil),                      // 138: felix.rpc.Scope
+	(*TopicConfigChange)(nil),          // 139: felix.rpc.TopicConfigChange
+	(*Retention)(nil),                  // 140: felix.rpc.Retention
+	(*Result)(nil),                     // 141: felix.rpc.Result
+	(*QuotaEntity)(nil),                // 142: felix.rpc.QuotaEntity
+	(*RateChange)(nil),                 // 143: felix.rpc.RateChange
+	(*ItemResult)(nil),                 // 144: felix.rpc.ItemResult
+	(*Node)(nil),                       // 145: felix.rpc.Node
+	(*QuotaName)(nil),                  // 146: felix.rpc.QuotaName
+	(*Topic)(nil),                      // 147: felix.rpc.Topic
+	(*Cache)(nil),                      // 148: felix.rpc.Cache
+	(*Partition)(nil),                  // 149: felix.rpc.Partition
+	(*Transient)(nil),                  // 150: felix.rpc.Transient
+	(*Replacement)(nil),                // 151: felix.rpc.Replacement
+	nil,                                // 152: felix.rpc.RelayRequest.HeaderEntry
+	nil,                                // 153: felix.rpc.UsageTotal.UsageEntry
+	nil,                                // 154: felix.rpc.UsageTotal.OwnEntry
+	nil,                                // 155: felix.rpc.UsageReport.TenantsEntry
+	nil,                                // 156: felix.rpc.TenantUsage.NamespacesEntry
+	(*PublishRequest_Body)(nil),        // 157: felix.rpc.PublishRequest.Body
+	(*PublishResults_Result)(nil),      // 158: felix.rpc.PublishResults.Result
+	(*CacheRequest_Call)(nil),          // 159: felix.rpc.CacheRequest.Call
+	(*CacheRequest_Body)(nil),          // 160: felix.rpc.CacheRequest.Body
+	(*CacheOutcomes_Result)(nil),       // 161: felix.rpc.CacheOutcomes.Result
+	(*CacheOutcomes_Outcome)(nil),      // 162: felix.rpc.CacheOutcomes.Outcome
+	(*ReleasedItems_Item)(nil),         // 163: felix.rpc.ReleasedItems.Item
+	(*Enlistment_Key)(nil),             // 164: felix.rpc.Enlistment.Key
+	(*Enlistment_Producer)(nil),        // 165: felix.rpc.Enlistment.Producer
+	(*MarkerRequest_Marker)(nil),       // 166: felix.rpc.MarkerRequest.Marker
+	(*MarkerRequest_Target)(nil),       // 167: felix.rpc.MarkerRequest.Target
+	(*ResolveRequest_Transaction)(nil), // 168: felix.rpc.ResolveRequest.Transaction
+	nil,                                // 169: felix.rpc.QueueGroups.GroupsEntry
+	(*NodeActivity_Bucket)(nil),        // 170: felix.rpc.NodeActivity.Bucket
+	(*Proposal_Guard)(nil),             // 171: felix.rpc.Proposal.Guard
+	nil,                                // 172: felix.rpc.NewTopic.OverridesEntry
+	nil,                                // 173: felix.rpc.Topic.OverridesEntry
 }
 var file_internal_rpc_internal_rpcpb_rpc_proto_depIdxs = []int32{
 	11,  // 0: felix.rpc.Error.details:type_name -> felix.rpc.ErrorDetail
-	151, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
-	62,  // 2: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
-	27,  // 3: felix.rpc.AccountList.accounts:type_name -> felix.rpc.Account
-	29,  // 4: felix.rpc.NodeReport.faults:type_name -> felix.rpc.ReplicaReport
-	29,  // 5: felix.rpc.NodeReport.replicas:type_name -> felix.rpc.ReplicaReport
-	9,   // 6: felix.rpc.NodeReport.stalled_moves:type_name -> felix.rpc.ShardID
-	9,   // 7: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
-	152, // 8: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
-	153, // 9: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
-	154, // 10: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
-	155, // 11: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
-	35,  // 12: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
-	36,  // 13: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
-	156, // 14: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
-	157, // 15: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
-	36,  // 16: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
-	159, // 17: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
-	161, // 18: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
-	9,   // 19: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
-	162, // 20: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
-	163, // 21: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
-	164, // 22: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
-	9,   // 23: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
-	9,   // 24: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
-	165, // 25: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
-	166, // 26: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
-	10,  // 27: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
-	167, // 28: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
-	9,   // 29: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
-	9,   // 30: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
-	168, // 31: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
-	9,   // 32: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
-	9,   // 33: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
-	9,   // 34: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
-	169, // 35: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
-	59,  // 36: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
-	59,  // 37: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
-	63,  // 38: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
-	170, // 39: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
-	62,  // 40: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
-	64,  // 41: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
-	65,  // 42: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
-	66,  // 43: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
-	67,  // 44: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
-	68,  // 45: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
-	70,  // 46: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
-	71,  // 47: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
-	72,  // 48: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
-	73,  // 49: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
-	74,  // 50: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
-	75,  // 51: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
-	76,  // 52: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
-	77,  // 53: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
-	78,  // 54: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
-	79,  // 55: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
-	80,  // 56: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
-	81,  // 57: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
-	82,  // 58: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
-	83,  // 59: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
-	84,  // 60: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
-	85,  // 61: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
-	86,  // 62: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
-	87,  // 63: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
-	88,  // 64: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
-	89,  // 65: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
-	90,  // 66: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
-	91,  // 67: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
-	92,  // 68: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
-	93,  // 69: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
-	94,  // 70: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
-	95,  // 71: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
-	96,  // 72: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
-	97,  // 73: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
-	98,  // 74: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
-	99,  // 75: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
-	100, // 76: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
-	102, // 77: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
-	103, // 78: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
-	101, // 79: felix.rpc.Command.revoke_node:type_name -> felix.rpc.RevokeNode
-	104, // 80: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
-	105, // 81: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
-	106, // 82: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
-	107, // 83: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
-	108, // 84: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
-	109, // 85: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
-	110, // 86: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
-	111, // 87: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
-	112, // 88: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
-	113, // 89: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
-	114, // 90: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
-	115, // 91: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
-	116, // 92: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
-	69,  // 93: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
-	117, // 94: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
-	117, // 95: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
-	118, // 96: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
-	126, // 97: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
-	126, // 98: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
-	119, // 99: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
-	120, // 100: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
-	121, // 101: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
-	122, // 102: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
-	121, // 103: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
-	123, // 104: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
-	124, // 105: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
-	125, // 106: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
-	126, // 107: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
-	127, // 108: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
-	126, // 109: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
-	128, // 110: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
-	123, // 111: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
-	126, // 112: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
-	127, // 113: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
-	129, // 114: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
-	130, // 115: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
-	131, // 116: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
-	127, // 117: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
-	129, // 118: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
-	126, // 119: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
-	123, // 120: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
-	132, // 121: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
-	9,   // 122: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
-	133, // 123: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
-	134, // 124: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
-	135, // 125: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
-	136, // 126: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
-	137, // 127: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
-	138, // 128: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
-	135, // 129: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
-	128, // 130: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
-	128, // 131: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
-	8,   // 132: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
-	128, // 133: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
-	139, // 134: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
-	128, // 135: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
-	8,   // 136: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
-	171, // 137: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
-	117, // 138: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
-	8,   // 139: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
-	141, // 140: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
-	142, // 141: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
-	128, // 142: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
-	135, // 143: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
-	143, // 144: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
-	144, // 145: felix.rpc.Result.node:type_name -> felix.rpc.Node
-	10,  // 146: felix.rpc.Result.err:type_name -> felix.rpc.Error
-	145, // 147: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
-	145, // 148: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
-	10,  // 149: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
-	146, // 150: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
-	147, // 151: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
-	136, // 152: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
-	172, // 153: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
-	148, // 154: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
-	149, // 155: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
-	150, // 156: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
-	32,  // 157: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
-	32,  // 158: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
-	32,  // 159: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
-	33,  // 160: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
-	10,  // 161: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
-	158, // 162: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.Call
-	10,  // 163: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
-	160, // 164: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
-	9,   // 165: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
-	9,   // 166: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
-	51,  // 167: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
-	18,  // 168: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
-	0,   // 169: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
-	0,   // 170: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
-	20,  // 171: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
-	0,   // 172: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
-	22,  // 173: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
-	24,  // 174: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
-	0,   // 175: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
-	25,  // 176: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
-	0,   // 177: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
-	6,   // 178: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
-	30,  // 179: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
-	5,   // 180: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
-	37,  // 181: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
-	39,  // 182: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
-	41,  // 183: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
-	43,  // 184: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
-	45,  // 185: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
-	47,  // 186: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
-	9,   // 187: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
-	52,  // 188: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
-	48,  // 189: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
-	49,  // 190: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
-	48,  // 191: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
-	53,  // 192: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
-	54,  // 193: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
-	0,   // 194: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
-	0,   // 195: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
-	61,  // 196: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
-	0,   // 197: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
-	56,  // 198: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
-	2,   // 199: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
-	0,   // 200: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
-	3,   // 201: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
-	0,   // 202: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
-	0,   // 203: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
-	0,   // 204: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
-	1,   // 205: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
-	19,  // 206: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
-	21,  // 207: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
-	0,   // 208: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
-	23,  // 209: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
-	23,  // 210: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
-	28,  // 211: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
-	26,  // 212: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
-	2,   // 213: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
-	31,  // 214: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
-	0,   // 215: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
-	34,  // 216: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
-	38,  // 217: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
-	40,  // 218: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
-	42,  // 219: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
-	44,  // 220: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
-	46,  // 221: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
-	4,   // 222: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
-	50,  // 223: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
-	7,   // 224: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.Offsets
-	51,  // 225: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
-	1,   // 226: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
-	0,   // 227: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
-	4,   // 228: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
-	1,   // 229: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
-	4,   // 230: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
-	55,  // 231: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
-	140, // 232: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
-	2,   // 233: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
-	57,  // 234: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
-	4,   // 235: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
-	58,  // 236: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
-	0,   // 237: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
-	60,  // 238: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
-	2,   // 239: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
-	204, // [204:240] is the sub-list for method output_type
-	168, // [168:204] is the sub-list for method input_type
-	168, // [168:168] is the sub-list for extension type_name
-	168, // [168:168] is the sub-list for extension extendee
-	0,   // [0:168] is the sub-list for field type_name
+	152, // 1: felix.rpc.RelayRequest.header:type_name -> felix.rpc.RelayRequest.HeaderEntry
+	63,  // 2: felix.rpc.SchemaRequest.credential:type_name -> felix.rpc.ClientCredential
+	25,  // 3: felix.rpc.SchemaRequest.verified:type_name -> felix.rpc.SchemaClient
+	28,  // 4: felix.rpc.AccountList.accounts:type_name -> felix.rpc.Account
+	30,  // 5: felix.rpc.NodeReport.faults:type_name -> felix.rpc.ReplicaReport
+	30,  // 6: felix.rpc.NodeReport.replicas:type_name -> felix.rpc.ReplicaReport
+	9,   // 7: felix.rpc.NodeReport.stalled_moves:type_name -> felix.rpc.ShardID
+	9,   // 8: felix.rpc.ReplicaReport.shard:type_name -> felix.rpc.ShardID
+	153, // 9: felix.rpc.UsageTotal.usage:type_name -> felix.rpc.UsageTotal.UsageEntry
+	154, // 10: felix.rpc.UsageTotal.own:type_name -> felix.rpc.UsageTotal.OwnEntry
+	155, // 11: felix.rpc.UsageReport.tenants:type_name -> felix.rpc.UsageReport.TenantsEntry
+	156, // 12: felix.rpc.TenantUsage.namespaces:type_name -> felix.rpc.TenantUsage.NamespacesEntry
+	36,  // 13: felix.rpc.WatermarkList.watermarks:type_name -> felix.rpc.Watermark
+	37,  // 14: felix.rpc.PublishRequest.route:type_name -> felix.rpc.Route
+	157, // 15: felix.rpc.PublishRequest.body:type_name -> felix.rpc.PublishRequest.Body
+	158, // 16: felix.rpc.PublishResults.results:type_name -> felix.rpc.PublishResults.Result
+	37,  // 17: felix.rpc.CacheRequest.route:type_name -> felix.rpc.Route
+	160, // 18: felix.rpc.CacheRequest.body:type_name -> felix.rpc.CacheRequest.Body
+	162, // 19: felix.rpc.CacheOutcomes.outcomes:type_name -> felix.rpc.CacheOutcomes.Outcome
+	9,   // 20: felix.rpc.ReleaseRequest.shard:type_name -> felix.rpc.ShardID
+	163, // 21: felix.rpc.ReleasedItems.items:type_name -> felix.rpc.ReleasedItems.Item
+	164, // 22: felix.rpc.Enlistment.key:type_name -> felix.rpc.Enlistment.Key
+	165, // 23: felix.rpc.Enlistment.producer:type_name -> felix.rpc.Enlistment.Producer
+	9,   // 24: felix.rpc.Enlistment.partitions:type_name -> felix.rpc.ShardID
+	9,   // 25: felix.rpc.Enlisted.missing:type_name -> felix.rpc.ShardID
+	166, // 26: felix.rpc.MarkerRequest.marker:type_name -> felix.rpc.MarkerRequest.Marker
+	167, // 27: felix.rpc.MarkerRequest.targets:type_name -> felix.rpc.MarkerRequest.Target
+	10,  // 28: felix.rpc.MarkerResults.errors:type_name -> felix.rpc.Error
+	168, // 29: felix.rpc.ResolveRequest.open:type_name -> felix.rpc.ResolveRequest.Transaction
+	9,   // 30: felix.rpc.QueueRef.shard:type_name -> felix.rpc.ShardID
+	9,   // 31: felix.rpc.QueueSeek.shard:type_name -> felix.rpc.ShardID
+	169, // 32: felix.rpc.QueueGroups.groups:type_name -> felix.rpc.QueueGroups.GroupsEntry
+	9,   // 33: felix.rpc.DeadLetterQuery.shard:type_name -> felix.rpc.ShardID
+	9,   // 34: felix.rpc.BackupRead.log:type_name -> felix.rpc.ShardID
+	9,   // 35: felix.rpc.BackupCut.log:type_name -> felix.rpc.ShardID
+	170, // 36: felix.rpc.NodeActivity.latency:type_name -> felix.rpc.NodeActivity.Bucket
+	60,  // 37: felix.rpc.FeedResponse.members:type_name -> felix.rpc.Member
+	60,  // 38: felix.rpc.MemberList.members:type_name -> felix.rpc.Member
+	64,  // 39: felix.rpc.Proposal.command:type_name -> felix.rpc.Command
+	171, // 40: felix.rpc.Proposal.guard:type_name -> felix.rpc.Proposal.Guard
+	63,  // 41: felix.rpc.Proposal.credential:type_name -> felix.rpc.ClientCredential
+	65,  // 42: felix.rpc.Command.abandon_shard:type_name -> felix.rpc.AbandonShard
+	66,  // 43: felix.rpc.Command.activate_signing_key:type_name -> felix.rpc.ActivateSigningKey
+	67,  // 44: felix.rpc.Command.allocate_producer_ids:type_name -> felix.rpc.AllocateProducerIDs
+	68,  // 45: felix.rpc.Command.alter_credentials:type_name -> felix.rpc.AlterCredentials
+	69,  // 46: felix.rpc.Command.alter_partitions:type_name -> felix.rpc.AlterPartitions
+	71,  // 47: felix.rpc.Command.create_login:type_name -> felix.rpc.CreateLogin
+	72,  // 48: felix.rpc.Command.create_namespace:type_name -> felix.rpc.CreateNamespace
+	73,  // 49: felix.rpc.Command.create_partitions:type_name -> felix.rpc.CreatePartitions
+	74,  // 50: felix.rpc.Command.create_resources:type_name -> felix.rpc.CreateResources
+	75,  // 51: felix.rpc.Command.create_streams:type_name -> felix.rpc.CreateStreams
+	76,  // 52: felix.rpc.Command.create_tenant:type_name -> felix.rpc.CreateTenant
+	77,  // 53: felix.rpc.Command.create_topics:type_name -> felix.rpc.CreateTopics
+	78,  // 54: felix.rpc.Command.create_user:type_name -> felix.rpc.CreateUser
+	79,  // 55: felix.rpc.Command.delete_cache:type_name -> felix.rpc.DeleteCache
+	80,  // 56: felix.rpc.Command.delete_grouping:type_name -> felix.rpc.DeleteGrouping
+	81,  // 57: felix.rpc.Command.delete_issuer:type_name -> felix.rpc.DeleteIssuer
+	82,  // 58: felix.rpc.Command.delete_namespace:type_name -> felix.rpc.DeleteNamespace
+	83,  // 59: felix.rpc.Command.delete_policy:type_name -> felix.rpc.DeletePolicy
+	84,  // 60: felix.rpc.Command.delete_tenant:type_name -> felix.rpc.DeleteTenant
+	85,  // 61: felix.rpc.Command.delete_topics:type_name -> felix.rpc.DeleteTopics
+	86,  // 62: felix.rpc.Command.delete_user:type_name -> felix.rpc.DeleteUser
+	87,  // 63: felix.rpc.Command.drain_node:type_name -> felix.rpc.DrainNode
+	88,  // 64: felix.rpc.Command.finalize_feature:type_name -> felix.rpc.FinalizeFeature
+	89,  // 65: felix.rpc.Command.finalize_metadata_version:type_name -> felix.rpc.FinalizeMetadataVersion
+	90,  // 66: felix.rpc.Command.initialize_tenant:type_name -> felix.rpc.InitializeTenant
+	91,  // 67: felix.rpc.Command.move_shards:type_name -> felix.rpc.MoveShards
+	92,  // 68: felix.rpc.Command.pause_placement:type_name -> felix.rpc.PausePlacement
+	93,  // 69: felix.rpc.Command.place_cache:type_name -> felix.rpc.PlaceCache
+	94,  // 70: felix.rpc.Command.put_grouping:type_name -> felix.rpc.PutGrouping
+	95,  // 71: felix.rpc.Command.put_issuer:type_name -> felix.rpc.PutIssuer
+	96,  // 72: felix.rpc.Command.put_policy:type_name -> felix.rpc.PutPolicy
+	97,  // 73: felix.rpc.Command.put_signing_key:type_name -> felix.rpc.PutSigningKey
+	98,  // 74: felix.rpc.Command.reassign_partitions:type_name -> felix.rpc.ReassignPartitions
+	99,  // 75: felix.rpc.Command.refresh_login:type_name -> felix.rpc.RefreshLogin
+	100, // 76: felix.rpc.Command.register_node:type_name -> felix.rpc.RegisterNode
+	101, // 77: felix.rpc.Command.remove_node:type_name -> felix.rpc.RemoveNode
+	103, // 78: felix.rpc.Command.report_lost_replicas:type_name -> felix.rpc.ReportLostReplicas
+	104, // 79: felix.rpc.Command.retire_signing_key:type_name -> felix.rpc.RetireSigningKey
+	102, // 80: felix.rpc.Command.revoke_node:type_name -> felix.rpc.RevokeNode
+	105, // 81: felix.rpc.Command.revoke_principal:type_name -> felix.rpc.RevokePrincipal
+	106, // 82: felix.rpc.Command.set_client_quotas:type_name -> felix.rpc.SetClientQuotas
+	107, // 83: felix.rpc.Command.set_group_config:type_name -> felix.rpc.SetGroupConfig
+	108, // 84: felix.rpc.Command.set_node_settings:type_name -> felix.rpc.SetNodeSettings
+	109, // 85: felix.rpc.Command.set_quota:type_name -> felix.rpc.SetQuota
+	110, // 86: felix.rpc.Command.set_topic_configs:type_name -> felix.rpc.SetTopicConfigs
+	111, // 87: felix.rpc.Command.set_topic_defaults:type_name -> felix.rpc.SetTopicDefaults
+	112, // 88: felix.rpc.Command.start_rebalance:type_name -> felix.rpc.StartRebalance
+	113, // 89: felix.rpc.Command.stop_node:type_name -> felix.rpc.StopNode
+	114, // 90: felix.rpc.Command.throttle_moves:type_name -> felix.rpc.ThrottleMoves
+	115, // 91: felix.rpc.Command.throttle_node:type_name -> felix.rpc.ThrottleNode
+	116, // 92: felix.rpc.Command.update_cache:type_name -> felix.rpc.UpdateCache
+	117, // 93: felix.rpc.Command.update_stream:type_name -> felix.rpc.UpdateStream
+	70,  // 94: felix.rpc.Command.change_acls:type_name -> felix.rpc.ChangeACLs
+	118, // 95: felix.rpc.AlterCredentials.set:type_name -> felix.rpc.Credential
+	118, // 96: felix.rpc.AlterCredentials.add:type_name -> felix.rpc.Credential
+	119, // 97: felix.rpc.AlterPartitions.changes:type_name -> felix.rpc.PartitionChange
+	127, // 98: felix.rpc.ChangeACLs.remove:type_name -> felix.rpc.Policy
+	127, // 99: felix.rpc.ChangeACLs.add:type_name -> felix.rpc.Policy
+	120, // 100: felix.rpc.CreateLogin.login:type_name -> felix.rpc.Login
+	121, // 101: felix.rpc.CreatePartitions.topics:type_name -> felix.rpc.NewPartitions
+	122, // 102: felix.rpc.CreateResources.streams:type_name -> felix.rpc.NewStream
+	123, // 103: felix.rpc.CreateResources.caches:type_name -> felix.rpc.NewCache
+	122, // 104: felix.rpc.CreateStreams.streams:type_name -> felix.rpc.NewStream
+	124, // 105: felix.rpc.CreateTenant.key:type_name -> felix.rpc.NewSigningKey
+	125, // 106: felix.rpc.CreateTopics.topics:type_name -> felix.rpc.NewTopic
+	126, // 107: felix.rpc.CreateUser.user:type_name -> felix.rpc.User
+	127, // 108: felix.rpc.CreateUser.policies:type_name -> felix.rpc.Policy
+	128, // 109: felix.rpc.DeleteGrouping.grouping:type_name -> felix.rpc.Grouping
+	127, // 110: felix.rpc.DeletePolicy.policy:type_name -> felix.rpc.Policy
+	129, // 111: felix.rpc.DeleteTopics.topics:type_name -> felix.rpc.TopicRef
+	124, // 112: felix.rpc.InitializeTenant.key:type_name -> felix.rpc.NewSigningKey
+	127, // 113: felix.rpc.InitializeTenant.policies:type_name -> felix.rpc.Policy
+	128, // 114: felix.rpc.InitializeTenant.groupings:type_name -> felix.rpc.Grouping
+	130, // 115: felix.rpc.InitializeTenant.issuers:type_name -> felix.rpc.Issuer
+	131, // 116: felix.rpc.MoveShards.moves:type_name -> felix.rpc.ShardMove
+	132, // 117: felix.rpc.MoveShards.limits:type_name -> felix.rpc.MoveLimits
+	128, // 118: felix.rpc.PutGrouping.grouping:type_name -> felix.rpc.Grouping
+	130, // 119: felix.rpc.PutIssuer.issuer:type_name -> felix.rpc.Issuer
+	127, // 120: felix.rpc.PutPolicy.policy:type_name -> felix.rpc.Policy
+	124, // 121: felix.rpc.PutSigningKey.key:type_name -> felix.rpc.NewSigningKey
+	133, // 122: felix.rpc.ReassignPartitions.changes:type_name -> felix.rpc.Reassignment
+	9,   // 123: felix.rpc.ReportLostReplicas.shards:type_name -> felix.rpc.ShardID
+	134, // 124: felix.rpc.RevokePrincipal.revocation:type_name -> felix.rpc.Revocation
+	135, // 125: felix.rpc.SetClientQuotas.changes:type_name -> felix.rpc.QuotaChange
+	136, // 126: felix.rpc.SetGroupConfig.changes:type_name -> felix.rpc.ConfigChange
+	137, // 127: felix.rpc.SetNodeSettings.settings:type_name -> felix.rpc.NodeSettings
+	138, // 128: felix.rpc.SetQuota.scope:type_name -> felix.rpc.Scope
+	139, // 129: felix.rpc.SetTopicConfigs.topics:type_name -> felix.rpc.TopicConfigChange
+	136, // 130: felix.rpc.SetTopicDefaults.changes:type_name -> felix.rpc.ConfigChange
+	129, // 131: felix.rpc.UpdateStream.stream:type_name -> felix.rpc.TopicRef
+	129, // 132: felix.rpc.NewPartitions.topic:type_name -> felix.rpc.TopicRef
+	8,   // 133: felix.rpc.NewPartitions.assignment:type_name -> felix.rpc.Brokers
+	129, // 134: felix.rpc.NewStream.topic_ref:type_name -> felix.rpc.TopicRef
+	140, // 135: felix.rpc.NewStream.retention:type_name -> felix.rpc.Retention
+	129, // 136: felix.rpc.NewCache.topic_ref:type_name -> felix.rpc.TopicRef
+	8,   // 137: felix.rpc.NewTopic.assignment:type_name -> felix.rpc.Brokers
+	172, // 138: felix.rpc.NewTopic.overrides:type_name -> felix.rpc.NewTopic.OverridesEntry
+	118, // 139: felix.rpc.User.credentials:type_name -> felix.rpc.Credential
+	8,   // 140: felix.rpc.Reassignment.replicas:type_name -> felix.rpc.Brokers
+	142, // 141: felix.rpc.QuotaChange.entity:type_name -> felix.rpc.QuotaEntity
+	143, // 142: felix.rpc.QuotaChange.rates:type_name -> felix.rpc.RateChange
+	129, // 143: felix.rpc.TopicConfigChange.topic:type_name -> felix.rpc.TopicRef
+	136, // 144: felix.rpc.TopicConfigChange.changes:type_name -> felix.rpc.ConfigChange
+	144, // 145: felix.rpc.Result.items:type_name -> felix.rpc.ItemResult
+	145, // 146: felix.rpc.Result.node:type_name -> felix.rpc.Node
+	10,  // 147: felix.rpc.Result.err:type_name -> felix.rpc.Error
+	146, // 148: felix.rpc.QuotaEntity.user:type_name -> felix.rpc.QuotaName
+	146, // 149: felix.rpc.QuotaEntity.client:type_name -> felix.rpc.QuotaName
+	10,  // 150: felix.rpc.ItemResult.err:type_name -> felix.rpc.Error
+	147, // 151: felix.rpc.ItemResult.topic:type_name -> felix.rpc.Topic
+	148, // 152: felix.rpc.ItemResult.cache:type_name -> felix.rpc.Cache
+	137, // 153: felix.rpc.Node.settings:type_name -> felix.rpc.NodeSettings
+	173, // 154: felix.rpc.Topic.overrides:type_name -> felix.rpc.Topic.OverridesEntry
+	149, // 155: felix.rpc.Topic.partitions:type_name -> felix.rpc.Partition
+	150, // 156: felix.rpc.Partition.transient:type_name -> felix.rpc.Transient
+	151, // 157: felix.rpc.Transient.replaced:type_name -> felix.rpc.Replacement
+	33,  // 158: felix.rpc.UsageTotal.UsageEntry.value:type_name -> felix.rpc.TenantUsage
+	33,  // 159: felix.rpc.UsageTotal.OwnEntry.value:type_name -> felix.rpc.TenantUsage
+	33,  // 160: felix.rpc.UsageReport.TenantsEntry.value:type_name -> felix.rpc.TenantUsage
+	34,  // 161: felix.rpc.TenantUsage.NamespacesEntry.value:type_name -> felix.rpc.Usage
+	10,  // 162: felix.rpc.PublishResults.Result.err:type_name -> felix.rpc.Error
+	159, // 163: felix.rpc.CacheRequest.Body.calls:type_name -> felix.rpc.CacheRequest.Call
+	10,  // 164: felix.rpc.CacheOutcomes.Outcome.err:type_name -> felix.rpc.Error
+	161, // 165: felix.rpc.CacheOutcomes.Outcome.result:type_name -> felix.rpc.CacheOutcomes.Result
+	9,   // 166: felix.rpc.MarkerRequest.Target.shard:type_name -> felix.rpc.ShardID
+	9,   // 167: felix.rpc.ResolveRequest.Transaction.shard:type_name -> felix.rpc.ShardID
+	52,  // 168: felix.rpc.QueueGroups.GroupsEntry.value:type_name -> felix.rpc.QueueInfo
+	18,  // 169: felix.rpc.Liveness.Heartbeat:input_type -> felix.rpc.HeartbeatRequest
+	0,   // 170: felix.rpc.Liveness.Clock:input_type -> felix.rpc.Empty
+	0,   // 171: felix.rpc.Raft.Status:input_type -> felix.rpc.Empty
+	20,  // 172: felix.rpc.Raft.Join:input_type -> felix.rpc.JoinRequest
+	0,   // 173: felix.rpc.Postgres.Ping:input_type -> felix.rpc.Empty
+	22,  // 174: felix.rpc.API.Relay:input_type -> felix.rpc.RelayRequest
+	24,  // 175: felix.rpc.Schemas.Execute:input_type -> felix.rpc.SchemaRequest
+	0,   // 176: felix.rpc.Health.Report:input_type -> felix.rpc.Empty
+	26,  // 177: felix.rpc.Health.Accounts:input_type -> felix.rpc.AccountQuery
+	0,   // 178: felix.rpc.Health.ImageVersion:input_type -> felix.rpc.Empty
+	6,   // 179: felix.rpc.Broker.Usage:input_type -> felix.rpc.Strings
+	31,  // 180: felix.rpc.Broker.SetUsage:input_type -> felix.rpc.UsageTotal
+	5,   // 181: felix.rpc.Broker.Watermarks:input_type -> felix.rpc.TopicIDs
+	38,  // 182: felix.rpc.Streams.Publish:input_type -> felix.rpc.PublishRequest
+	40,  // 183: felix.rpc.Caches.Execute:input_type -> felix.rpc.CacheRequest
+	42,  // 184: felix.rpc.Release.Shard:input_type -> felix.rpc.ReleaseRequest
+	44,  // 185: felix.rpc.Transactions.Enlist:input_type -> felix.rpc.Enlistment
+	46,  // 186: felix.rpc.Transactions.WriteMarkers:input_type -> felix.rpc.MarkerRequest
+	48,  // 187: felix.rpc.Transactions.Resolve:input_type -> felix.rpc.ResolveRequest
+	9,   // 188: felix.rpc.Queues.Groups:input_type -> felix.rpc.ShardID
+	53,  // 189: felix.rpc.Queues.DeadLetters:input_type -> felix.rpc.DeadLetterQuery
+	49,  // 190: felix.rpc.Queues.Describe:input_type -> felix.rpc.QueueRef
+	50,  // 191: felix.rpc.Queues.Seek:input_type -> felix.rpc.QueueSeek
+	49,  // 192: felix.rpc.Queues.Delete:input_type -> felix.rpc.QueueRef
+	54,  // 193: felix.rpc.Backup.Read:input_type -> felix.rpc.BackupRead
+	55,  // 194: felix.rpc.Backup.Cut:input_type -> felix.rpc.BackupCut
+	0,   // 195: felix.rpc.Console.Certificate:input_type -> felix.rpc.Empty
+	0,   // 196: felix.rpc.Console.Activity:input_type -> felix.rpc.Empty
+	62,  // 197: felix.rpc.Controller.Propose:input_type -> felix.rpc.Proposal
+	0,   // 198: felix.rpc.Controller.Sync:input_type -> felix.rpc.Empty
+	57,  // 199: felix.rpc.Controller.Feed:input_type -> felix.rpc.FeedRequest
+	2,   // 200: felix.rpc.Controller.Hash:input_type -> felix.rpc.Uint64
+	0,   // 201: felix.rpc.Controller.Members:input_type -> felix.rpc.Empty
+	3,   // 202: felix.rpc.Controller.RemoveMember:input_type -> felix.rpc.String
+	0,   // 203: felix.rpc.Controller.Leader:input_type -> felix.rpc.Empty
+	0,   // 204: felix.rpc.Controller.MaxMetadataVersion:input_type -> felix.rpc.Empty
+	0,   // 205: felix.rpc.Liveness.Heartbeat:output_type -> felix.rpc.Empty
+	1,   // 206: felix.rpc.Liveness.Clock:output_type -> felix.rpc.Int64
+	19,  // 207: felix.rpc.Raft.Status:output_type -> felix.rpc.RaftStatus
+	21,  // 208: felix.rpc.Raft.Join:output_type -> felix.rpc.JoinResponse
+	0,   // 209: felix.rpc.Postgres.Ping:output_type -> felix.rpc.Empty
+	23,  // 210: felix.rpc.API.Relay:output_type -> felix.rpc.RelayResponse
+	23,  // 211: felix.rpc.Schemas.Execute:output_type -> felix.rpc.RelayResponse
+	29,  // 212: felix.rpc.Health.Report:output_type -> felix.rpc.NodeReport
+	27,  // 213: felix.rpc.Health.Accounts:output_type -> felix.rpc.AccountList
+	2,   // 214: felix.rpc.Health.ImageVersion:output_type -> felix.rpc.Uint64
+	32,  // 215: felix.rpc.Broker.Usage:output_type -> felix.rpc.UsageReport
+	0,   // 216: felix.rpc.Broker.SetUsage:output_type -> felix.rpc.Empty
+	35,  // 217: felix.rpc.Broker.Watermarks:output_type -> felix.rpc.WatermarkList
+	39,  // 218: felix.rpc.Streams.Publish:output_type -> felix.rpc.PublishResults
+	41,  // 219: felix.rpc.Caches.Execute:output_type -> felix.rpc.CacheOutcomes
+	43,  // 220: felix.rpc.Release.Shard:output_type -> felix.rpc.ReleasedItems
+	45,  // 221: felix.rpc.Transactions.Enlist:output_type -> felix.rpc.Enlisted
+	47,  // 222: felix.rpc.Transactions.WriteMarkers:output_type -> felix.rpc.MarkerResults
+	4,   // 223: felix.rpc.Transactions.Resolve:output_type -> felix.rpc.Bytes
+	51,  // 224: felix.rpc.Queues.Groups:output_type -> felix.rpc.QueueGroups
+	7,   // 225: felix.rpc.Queues.DeadLetters:output_type -> felix.rpc.Offsets
+	52,  // 226: felix.rpc.Queues.Describe:output_type -> felix.rpc.QueueInfo
+	1,   // 227: felix.rpc.Queues.Seek:output_type -> felix.rpc.Int64
+	0,   // 228: felix.rpc.Queues.Delete:output_type -> felix.rpc.Empty
+	4,   // 229: felix.rpc.Backup.Read:output_type -> felix.rpc.Bytes
+	1,   // 230: felix.rpc.Backup.Cut:output_type -> felix.rpc.Int64
+	4,   // 231: felix.rpc.Console.Certificate:output_type -> felix.rpc.Bytes
+	56,  // 232: felix.rpc.Console.Activity:output_type -> felix.rpc.NodeActivity
+	141, // 233: felix.rpc.Controller.Propose:output_type -> felix.rpc.Result
+	2,   // 234: felix.rpc.Controller.Sync:output_type -> felix.rpc.Uint64
+	58,  // 235: felix.rpc.Controller.Feed:output_type -> felix.rpc.FeedResponse
+	4,   // 236: felix.rpc.Controller.Hash:output_type -> felix.rpc.Bytes
+	59,  // 237: felix.rpc.Controller.Members:output_type -> felix.rpc.MemberList
+	0,   // 238: felix.rpc.Controller.RemoveMember:output_type -> felix.rpc.Empty
+	61,  // 239: felix.rpc.Controller.Leader:output_type -> felix.rpc.Leadership
+	2,   // 240: felix.rpc.Controller.MaxMetadataVersion:output_type -> felix.rpc.Uint64
+	205, // [205:241] is the sub-list for method output_type
+	169, // [169:205] is the sub-list for method input_type
+	169, // [169:169] is the sub-list for extension type_name
+	169, // [169:169] is the sub-list for extension extendee
+	0,   // [0:169] is the sub-list for field type_name
 }
 
 func init() { file_internal_rpc_internal_rpcpb_rpc_proto_init() }
@@ -12853,7 +12938,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 	if File_internal_rpc_internal_rpcpb_rpc_proto != nil {
 		return
 	}
-	file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[63].OneofWrappers = []any{
+	file_internal_rpc_internal_rpcpb_rpc_proto_msgTypes[64].OneofWrappers = []any{
 		(*Command_AbandonShard)(nil),
 		(*Command_ActivateSigningKey)(nil),
 		(*Command_AllocateProducerIds)(nil),
@@ -12914,7 +12999,7 @@ func file_internal_rpc_internal_rpcpb_rpc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc), len(file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   173,
+			NumMessages:   174,
 			NumExtensions: 0,
 			NumServices:   15,
 		},
