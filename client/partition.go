@@ -89,7 +89,8 @@ var errExplicitShardUnsupported = &Error{Code: CodeUnsupported, Class: ClassFata
 
 // errRecordsUnsupported means that a publish needs whole records, which an upstream server lacks.
 var errRecordsUnsupported = &Error{
-	Code: CodeUnsupported, Class: ClassFatal, Message: "the server does not support headers, Record.Shard or Murmur2",
+	Code: CodeUnsupported, Class: ClassFatal,
+	Message: "the server does not support headers, Record.DeliverAt, Record.Shard or Murmur2",
 }
 
 func errNoShard(s Stream) error {

@@ -237,6 +237,9 @@ func (p *Publisher) enqueue(ctx context.Context, r *Record, try bool, done promi
 	if slices.ContainsFunc(r.Headers, isCommitHeader) {
 		r.Headers = slices.DeleteFunc(slices.Clone(r.Headers), isCommitHeader)
 	}
+	if !r.DeliverAt.IsZero() {
+		r.Headers = withDeliveryTime(r.Headers, r.DeliverAt)
+	}
 	c := publishCall{key: r.Key, shard: r.Shard, records: []wire.Record{{Key: r.Key, Value: r.Value, Headers: r.Headers}}}
 	return p.enqueueCall(ctx, &c, try, done)
 }

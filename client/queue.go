@@ -137,17 +137,59 @@ func (q *Queue) DeadLetter(ctx context.Context, j Job) error {
 	})
 }
 
-// DeadLetters returns the offsets of a shard's oldest 100,000 dead letters. Use Client.Read to get their values.
-func (q *Queue) DeadLetters(ctx context.Context, shard uint32) ([]int64, error) {
-	a, err := queueRequest[*wire.GroupDeadLetterList](ctx, q, true, &wire.GroupDeadLetters{GroupScope: q.scope(shard)})
-	if err != nil {
-		return nil, err
+// DeadLetter describes a job that a queue has stopped delivering. An upstream server reports only Shard and Offset.
+type DeadLetter struct {
+	Shard  uint32
+	Offset int64
+	// Reason is "rejected", "attempts_exhausted", "invalid_delivery_time", "undeliverable" or "skipped_by_seek".
+	Reason string
+	// Attempts is the number of deliveries since the latest redrive.
+	Attempts int
+	// Time is when the job became a dead letter, or zero if that is unknown.
+	Time time.Time
+	// Copied means that a dead-letter topic has the record.
+	Copied bool
+}
+
+// DeadLetters returns all dead letters of a shard in offset order. Use Client.Read to get their values.
+func (q *Queue) DeadLetters(ctx context.Context, shard uint32) ([]DeadLetter, error) {
+	return q.DeadLettersFrom(ctx, shard, 0, math.MaxInt)
+}
+
+// DeadLettersFrom is like DeadLetters, but returns only the first limit dead letters at or after the offset from.
+func (q *Queue) DeadLettersFrom(ctx context.Context, shard uint32, from int64, limit int) ([]DeadLetter, error) {
+	var letters []DeadLetter
+	for next := uint64(max(from, 0)); len(letters) < limit; {
+		before := len(letters)
+		a, err := queueRequest[*wire.GroupDeadLetterList](ctx, q, true, &wire.GroupDeadLetters{
+			GroupScope: q.scope(shard), Details: true, From: next, Limit: uint32(min(limit-before, math.MaxInt32)),
+		})
+		if err != nil {
+			return nil, err
+		}
+		for _, offset := range a.Offsets { // an upstream server ignores Details, From and Limit
+			a.Letters = append(a.Letters, wire.DeadLetter{Offset: offset})
+		}
+		for _, l := range a.Letters {
+			if l.Offset >= next && len(letters) < limit {
+				letters, next = append(letters, newDeadLetter(shard, l)), l.Offset+1
+			}
+		}
+		if !a.More || len(letters) == before {
+			break
+		}
 	}
-	offsets := make([]int64, len(a.Offsets))
-	for i, o := range a.Offsets {
-		offsets[i] = clampInt64(o)
+	return letters, nil
+}
+
+func newDeadLetter(shard uint32, l wire.DeadLetter) DeadLetter {
+	letter := DeadLetter{
+		Shard: shard, Offset: clampInt64(l.Offset), Reason: l.Reason, Attempts: int(l.Attempts), Copied: l.Copied,
 	}
-	return offsets, nil
+	if l.UnixMillis != 0 {
+		letter.Time = time.UnixMilli(clampInt64(l.UnixMillis))
+	}
+	return letter
 }
 
 // Redrive returns a dead letter to the queue with its attempts reset.
@@ -158,6 +200,25 @@ func (q *Queue) Redrive(ctx context.Context, shard uint32, offset int64) error {
 // Discard deletes a dead letter. The record stays in the stream.
 func (q *Queue) Discard(ctx context.Context, shard uint32, offset int64) error {
 	return q.update(ctx, false, &wire.GroupDiscard{GroupScope: q.scope(shard), Offset: uint64(offset)})
+}
+
+// RedriveAll redrives a shard's dead letters and returns their number. Those whose records retention has deleted stay
+// dead letters. After an error, some may have been redriven.
+func (q *Queue) RedriveAll(ctx context.Context, shard uint32) (int, error) {
+	return q.updateAll(ctx, &wire.GroupRedriveAll{GroupScope: q.scope(shard)})
+}
+
+// DiscardAll deletes a shard's dead letters and returns their number. After an error, some may have been deleted.
+func (q *Queue) DiscardAll(ctx context.Context, shard uint32) (int, error) {
+	return q.updateAll(ctx, &wire.GroupDiscardAll{GroupScope: q.scope(shard)})
+}
+
+func (q *Queue) updateAll(ctx context.Context, m wire.GroupRequest) (int, error) {
+	a, err := queueRequest[*wire.GroupCount](ctx, q, false, m)
+	if err != nil {
+		return 0, err
+	}
+	return int(min(a.Count, math.MaxInt)), nil
 }
 
 // Seek moves or creates the group on a shard, and returns its new position. It ends all claims and keeps dead letters.
@@ -198,13 +259,21 @@ type QueueInfo struct {
 	Position int64
 	// End is the shard's high watermark.
 	End int64
-	// InFlight counts claimed and delayed jobs, and Ready counts jobs that are waiting for redelivery.
+	// InFlight counts claimed jobs, and Ready counts redeliveries and delayed jobs that are due.
 	InFlight, Ready int64
 	DeadLetters     int64
 	// Lag counts the unfinished records, including those that were never delivered.
 	Lag int64
 	// OldestUnixMs is the timestamp of the first unfinished record, or 0.
 	OldestUnixMs int64
+	// Waiting counts the delayed jobs that a poll has reached and that are not due. Lag includes them.
+	Waiting int64
+	// Removed counts the unfinished records that retention, compaction or a trim has deleted.
+	Removed int64
+	// Uncopied counts the dead letters that have yet to reach the queue's dead-letter topic, if it has one.
+	Uncopied int64
+	// Warnings describe problems with retention or the dead-letter topic.
+	Warnings []string
 }
 
 // Describe returns the group's state on a shard. It does not create the group.
@@ -216,7 +285,8 @@ func (q *Queue) Describe(ctx context.Context, shard uint32) (QueueInfo, error) {
 	return QueueInfo{
 		Position: optionalOffset(a.Committed), End: clampInt64(a.Tail), InFlight: clampInt64(a.InFlight),
 		Ready: clampInt64(a.Owed), DeadLetters: clampInt64(a.DeadLetters),
-		Lag: clampInt64(a.Lag), OldestUnixMs: clampInt64(a.OldestUnixMillis),
+		Lag: clampInt64(a.Lag), OldestUnixMs: clampInt64(a.OldestUnixMillis), Waiting: clampInt64(a.Waiting),
+		Removed: clampInt64(a.Removed), Uncopied: clampInt64(a.Uncopied), Warnings: a.Warnings,
 	}, nil
 }
 

@@ -2,6 +2,8 @@ package client
 
 import (
 	"fmt"
+	"strconv"
+	"time"
 
 	"github.com/felixlog/felix/felixproto/wire"
 )
@@ -18,6 +20,9 @@ type Record struct {
 	Headers []Header
 	// Shard, if set, overrides the partitioner.
 	Shard *uint32
+	// DeliverAt, if set, is the earliest time at which a queue delivers the record. Other readers see it at once. It is
+	// rounded up to a millisecond and sent as the header "felix-deliver-at", which replaces any in Headers.
+	DeliverAt time.Time
 }
 
 // Header is a record header, with a Key string and a Value that is nil if it is null. Headers keep their order, and keys
@@ -25,6 +30,20 @@ type Record struct {
 type Header = wire.RecordHeader
 
 func isCommitHeader(h Header) bool { return h.Key == "felix.commit" }
+
+const deliverAtHeader = "felix-deliver-at"
+
+// withDeliveryTime returns a copy of headers in which t is the only delivery time.
+func withDeliveryTime(headers []Header, t time.Time) []Header {
+	out := make([]Header, 0, len(headers)+1)
+	for _, h := range headers {
+		if h.Key != deliverAtHeader {
+			out = append(out, h)
+		}
+	}
+	ms := max(t.Add(time.Millisecond-1).UnixMilli(), 0) // a negative time would make the job a dead letter
+	return append(out, Header{Key: deliverAtHeader, Value: strconv.AppendInt(nil, ms, 10)})
+}
 
 // RecordTooLargeError reports a record that exceeds the limits of the native protocol. Only Kafka clients can write and
 // read such a record. Reading continues after it. The error matches ErrTooLarge.

@@ -134,7 +134,8 @@ func TestEveryReaderReportsAnOversizedRecordAndContinues(t *testing.T) {
 	q := c.Queue(stream, "g")
 	jobs, err := q.Poll(ctx, 0, client.PollOptions{MaxJobs: 10})
 	must(t, err)
-	if dead, err := q.DeadLetters(ctx, 0); len(jobs) != 2 || !slices.Equal(dead, []int64{1, 3}) {
+	dead, err := q.DeadLetters(ctx, 0)
+	if len(jobs) != 2 || len(dead) != 2 || dead[0].Offset != 1 || dead[1].Offset != 3 {
 		t.Errorf("got %d jobs and the dead letters %v, %v", len(jobs), dead, err)
 	}
 }

@@ -1,6 +1,7 @@
 package felixproto
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -18,8 +19,15 @@ import (
 const queueFeatures = wire.FeatureConsumerGroup | wire.FeatureGroupDeadLetters | wire.FeatureGroupConsumer |
 	wire.FeatureGroupSkipped | wire.FeatureGroupAdmin | wire.FeatureGroupClaimControl
 
-// memoryPerOffset estimates the response memory for one listed dead letter, in bytes.
-const memoryPerOffset = 40
+const (
+	// memoryPerOffset and memoryPerLetter estimate the response memory for one listed dead letter, without and with
+	// details, in bytes. They cover the queue's list, the message and its encoding.
+	memoryPerOffset = 64
+	memoryPerLetter = 384
+
+	// maxLettersPerPage limits a list of dead letters with details.
+	maxLettersPerPage = 1000
+)
 
 // handleQueueRequest responds to a queue group request.
 func (st *stream) handleQueueRequest(ctx context.Context, m wire.GroupRequest) {
@@ -45,7 +53,9 @@ func (st *stream) handleQueueRequest(ctx context.Context, m wire.GroupRequest) {
 		st.respond(response, st.c.s.opts.Router.AwaitRedirect(ctx, shard.ID(), err))
 	default:
 		response, err := st.updateQueue(ctx, q, shard, m)
-		if err == nil && queueAction(m) == auth.GroupManage {
+		count, _ := response.(*wire.GroupCount)
+		changed := err == nil || count != nil && count.Count > 0 // a bulk request can fail after some changes
+		if changed && queueAction(m) == auth.GroupManage {
 			st.c.s.opts.Audit.Changed(st.sess.actor(), wire.TypeOf(m), groupObject(m).String())
 		}
 		err = st.c.s.opts.Router.AwaitRedirect(ctx, shard.ID(), err)
@@ -96,7 +106,7 @@ func (sess *session) openQueue(m wire.GroupRequest) (q queue.Queue, shard *broke
 	return q, shard, err
 }
 
-// updateQueue runs a request that changes a group. The response is valid only if the error is nil.
+// updateQueue runs a request that changes a group. The response may be sent only if the error is nil.
 func (st *stream) updateQueue(
 	ctx context.Context, q queue.Queue, shard *broker.Shard, m wire.GroupRequest,
 ) (wire.Message, error) {
@@ -119,6 +129,12 @@ func (st *stream) updateQueue(
 		return ok, q.Redrive(ctx, clampOffset(m.Offset), &queueReader{st: st, shard: shard, memory: memory})
 	case *wire.GroupDiscard:
 		return ok, q.Discard(ctx, clampOffset(m.Offset))
+	case *wire.GroupRedriveAll:
+		n, err := q.RedriveAll(ctx)
+		return &wire.GroupCount{RequestID: m.RequestID, Count: uint64(n)}, err
+	case *wire.GroupDiscardAll:
+		n, err := q.DiscardAll(ctx)
+		return &wire.GroupCount{RequestID: m.RequestID, Count: uint64(n)}, err
 	case *wire.GroupExtend:
 		granted, err := q.Extend(ctx, clampOffset(m.Offset), m.Attempts, clampMillis(m.ExtendMillis))
 		return &wire.GroupExtended{RequestID: m.RequestID, VisibleMillis: uint64(granted.Milliseconds())}, err
@@ -156,6 +172,8 @@ func describeQueue(ctx context.Context, q queue.Queue, m *wire.GroupDescribe) (w
 	}
 	if m.Details {
 		response.Lag, response.OldestUnixMillis = uint64(info.Lag), uint64(info.OldestUnixMs)
+		response.Waiting, response.Removed = uint64(info.Waiting), uint64(info.Removed)
+		response.Uncopied, response.Warnings = uint64(info.Uncopied), info.Warnings
 	}
 	if info.Position != ids.NoOffset {
 		response.Committed = wire.Some(uint64(info.Position))
@@ -166,6 +184,9 @@ func describeQueue(ctx context.Context, q queue.Queue, m *wire.GroupDescribe) (w
 func (st *stream) listDeadLetters(
 	ctx context.Context, q queue.Queue, m *wire.GroupDeadLetters, memory *budget.Reservation,
 ) (wire.Message, error) {
+	if m.Details {
+		return st.pageDeadLetters(ctx, q, m, memory)
+	}
 	info, err := q.Describe(ctx)
 	if err != nil {
 		return nil, err
@@ -180,4 +201,22 @@ func (st *stream) listDeadLetters(
 		response.Offsets[i] = uint64(l.Offset)
 	}
 	return response, err
+}
+
+func (st *stream) pageDeadLetters(
+	ctx context.Context, q queue.Queue, m *wire.GroupDeadLetters, memory *budget.Reservation,
+) (wire.Message, error) {
+	limit := int(min(cmp.Or(m.Limit, maxLettersPerPage), maxLettersPerPage))
+	if err := st.reserveResponseMemory(memory, memoryPerLetter*int64(limit+1)); err != nil {
+		return nil, err
+	}
+	letters, err := q.DeadLetters(ctx, clampOffset(m.From), limit+1)
+	page := make([]wire.DeadLetter, min(len(letters), limit))
+	for i, l := range letters[:len(page)] {
+		page[i] = wire.DeadLetter{
+			Offset: uint64(l.Offset), Reason: l.Reason.String(), Attempts: l.Attempts, UnixMillis: uint64(l.UnixMs),
+			Copied: l.Copied,
+		}
+	}
+	return &wire.GroupDeadLetterList{RequestID: m.RequestID, Letters: page, More: len(letters) > limit}, err
 }

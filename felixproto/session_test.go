@@ -45,6 +45,7 @@ var isolationTable = map[string]isolationResponses{
 	"group_poll": alwaysForbidden, "group_ack": alwaysForbidden, "group_ack_batch": alwaysForbidden,
 	"group_nack": alwaysForbidden, "group_extend": alwaysForbidden, "group_dead_letter": alwaysForbidden,
 	"group_dead_letters": alwaysForbidden, "group_discard": alwaysForbidden, "group_redrive": alwaysForbidden,
+	"group_discard_all": alwaysForbidden, "group_redrive_all": alwaysForbidden,
 	"group_seek": alwaysForbidden, "group_describe": alwaysForbidden, "group_delete": alwaysForbidden,
 }
 
@@ -140,6 +141,8 @@ func TestRelatedPermissionIsNotEnough(t *testing.T) {
 		message string
 	}{
 		{"reader", anyRequest("group_redrive", "t1", "demo"), ""},
+		{"reader", anyRequest("group_redrive_all", "t1", "demo"), ""},
+		{"reader", anyRequest("group_discard_all", "t1", "demo"), ""},
 		{"worker", anyRequest("group_poll", "t1", "demo"), ""},
 		{"key", wire.AppendMessage(nil, &wire.CacheWatch{CacheScope: cache, Prefix: wire.Some("k")}), ""},
 		{"admin", anyRequest("shard_inspect", "t1", "demo"), "node.view on cluster:*"},

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -14,7 +13,10 @@ import (
 
 const deadLettersPerPage = 20
 
-type deadLetter struct{ row }
+type deadLetter struct {
+	row
+	Failure client.DeadLetter
+}
 
 // ID returns the job's name in felixctl.
 func (d deadLetter) ID() string { return fmt.Sprintf("%d:%d", d.Shard, d.Offset) }
@@ -64,18 +66,18 @@ func loadDeadLetters(r *request) (any, error) {
 		if list.Shards[shard].DeadLetters == 0 {
 			continue
 		}
-		offsets, err := c.Queue(r.queueStream(), list.Group).DeadLetters(r.ctx, shard)
+		limit := deadLettersPerPage - len(list.Letters) + 1 // the extra one starts the next page
+		letters, err := c.Queue(r.queueStream(), list.Group).DeadLettersFrom(r.ctx, shard, from.Offset, limit)
 		if err != nil {
 			return nil, err
 		}
-		first, _ := slices.BinarySearch(offsets, from.Offset)
-		for _, offset := range offsets[first:] {
-			letter := deadLetter{row{Shard: int32(shard), Offset: offset}}
+		for _, l := range letters {
+			letter := deadLetter{row: row{Shard: int32(shard), Offset: l.Offset}, Failure: l}
 			if len(list.Letters) == deadLettersPerPage {
 				list.NextCursor = letter.ID()
 				break
 			}
-			rec, err := r.readJob(c, shard, offset) // one at a time, because a record may be large
+			rec, err := r.readJob(c, shard, l.Offset) // one at a time, because a record may be large
 			if err == nil {
 				err = letter.fill(r, rec)
 			}

@@ -61,7 +61,8 @@ func checkUndeliverable(t *testing.T, f *cluster, batch []byte, wantJobs string,
 		}
 		dead, err := q.DeadLetters(ctx, 0)
 		must(t, err)
-		if fmt.Sprint(delivered) != want || !slices.Equal(dead, wantDead) {
+		hasOffset := func(l client.DeadLetter, offset int64) bool { return l.Offset == offset }
+		if fmt.Sprint(delivered) != want || !slices.EqualFunc(dead, wantDead, hasOffset) {
 			t.Fatalf("got jobs %v and dead letters %v, want %s and %v", delivered, dead, want, wantDead)
 		}
 	}

@@ -145,11 +145,22 @@ func (m *GroupDeadLetter) codeFields(c *coder) {
 // GroupDeadLetters is a request to list the group's dead letters. The response is GroupDeadLetterList.
 type GroupDeadLetters struct {
 	GroupScope
+	// Details asks for one page of Letters instead of Offsets. It is an extension.
+	Details bool
+	// From is the lowest offset to list. It and Limit require Details.
+	From uint64
+	// Limit is the page size, up to the server's maximum. 0 means that maximum.
+	Limit uint32
 }
 
 func (*GroupDeadLetters) wireType() string { return "group_dead_letters" }
 
-func (m *GroupDeadLetters) codeFields(c *coder) { m.codeGroupScope(c) }
+func (m *GroupDeadLetters) codeFields(c *coder) {
+	m.codeGroupScope(c)
+	c.booleanOmitZero("details", &m.Details)
+	numOmitZero(c, "from", &m.From)
+	numOmitZero(c, "limit", &m.Limit)
+}
 
 // GroupDiscard is a request to delete a dead letter. The response is CacheOK.
 type GroupDiscard struct {
@@ -176,6 +187,26 @@ func (m *GroupRedrive) codeFields(c *coder) {
 	m.codeGroupScope(c)
 	num(c, "offset", &m.Offset)
 }
+
+// GroupDiscardAll is like GroupDiscard for all dead letters. The response is GroupCount.
+// It is an extension without a feature bit: other servers respond with Unsupported.
+type GroupDiscardAll struct {
+	GroupScope
+}
+
+func (*GroupDiscardAll) wireType() string { return "group_discard_all" }
+
+func (m *GroupDiscardAll) codeFields(c *coder) { m.codeGroupScope(c) }
+
+// GroupRedriveAll is like GroupRedrive for all dead letters whose records are retained. The response is GroupCount.
+// It is an extension without a feature bit: other servers respond with Unsupported.
+type GroupRedriveAll struct {
+	GroupScope
+}
+
+func (*GroupRedriveAll) wireType() string { return "group_redrive_all" }
+
+func (m *GroupRedriveAll) codeFields(c *coder) { m.codeGroupScope(c) }
 
 // GroupSeek is a request to set the group's position. The response is GroupPosition.
 type GroupSeek struct {
@@ -285,12 +316,48 @@ type GroupDeadLetterList struct {
 	// Offsets are ascending.
 	Offsets   []uint64
 	RequestID uint64
+	// Letters replaces Offsets if the request set Details. More means that another page follows.
+	Letters []DeadLetter
+	More    bool
+}
+
+// DeadLetter describes a record that a group has stopped delivering.
+type DeadLetter struct {
+	Offset   uint64
+	Reason   string
+	Attempts uint32
+	// UnixMillis is when the record became a dead letter.
+	UnixMillis uint64
+	// Copied means that a dead-letter topic has the record.
+	Copied bool
 }
 
 func (*GroupDeadLetterList) wireType() string { return "group_dead_letter_list" }
 
 func (m *GroupDeadLetterList) codeFields(c *coder) {
 	numbers(c, "offsets", &m.Offsets)
+	num(c, "request_id", &m.RequestID)
+	listOmitZero(c, "letters", &m.Letters, func(c *coder, l *DeadLetter) {
+		num(c, "offset", &l.Offset)
+		c.str("reason", &l.Reason)
+		num(c, "attempts", &l.Attempts)
+		num(c, "unix_ms", &l.UnixMillis)
+		c.booleanOmitZero("copied", &l.Copied)
+	})
+	c.booleanOmitZero("more", &m.More)
+}
+
+// GroupCount is the response to GroupRedriveAll and GroupDiscardAll.
+type GroupCount struct {
+	// Count is the number of dead letters that were redriven or discarded.
+	Count     uint64
+	RequestID uint64
+}
+
+func (*GroupCount) wireType() string { return "group_count" }
+
+func (m *GroupCount) codeFields(c *coder) {
+	num(c, "count", &m.Count)
 	num(c, "request_id", &m.RequestID)
 }
 
@@ -322,6 +389,10 @@ type GroupInfo struct {
 	// Lag counts the unfinished records, the first of which has the timestamp OldestUnixMillis. They require
 	// GroupDescribe.Details.
 	Lag, OldestUnixMillis uint64
+	// Waiting counts delayed jobs, Removed counts unfinished records that were deleted, and Uncopied counts dead
+	// letters that have yet to reach the dead-letter topic. They and Warnings require GroupDescribe.Details.
+	Waiting, Removed, Uncopied uint64
+	Warnings                   []string
 }
 
 func (*GroupInfo) wireType() string { return "group_info" }
@@ -335,6 +406,12 @@ func (m *GroupInfo) codeFields(c *coder) {
 	num(c, "request_id", &m.RequestID)
 	numOmitZero(c, "lag", &m.Lag)
 	numOmitZero(c, "oldest_unix_ms", &m.OldestUnixMillis)
+	numOmitZero(c, "waiting", &m.Waiting)
+	numOmitZero(c, "removed", &m.Removed)
+	numOmitZero(c, "uncopied", &m.Uncopied)
+	if hasWarnings := len(m.Warnings) > 0; c.present("warnings", &hasWarnings) {
+		c.strings("warnings", &m.Warnings)
+	}
 }
 
 // GroupDeleted is the response to GroupDelete.

@@ -159,6 +159,10 @@ func newGroupRequest(wireType []byte) Message {
 		return new(GroupDiscard)
 	case "group_redrive":
 		return new(GroupRedrive)
+	case "group_discard_all":
+		return new(GroupDiscardAll)
+	case "group_redrive_all":
+		return new(GroupRedriveAll)
 	case "group_seek":
 		return new(GroupSeek)
 	case "group_describe":
@@ -220,6 +224,8 @@ func newReply(wireType []byte) Message {
 		return new(GroupExtended)
 	case "group_dead_letter_list":
 		return new(GroupDeadLetterList)
+	case "group_count":
+		return new(GroupCount)
 	case "group_position":
 		return new(GroupPosition)
 	case "group_info":

@@ -49,7 +49,7 @@ func TestEveryNodeListsQueues(t *testing.T) {
 		t.Fatal(err)
 	}
 	q := c.Queue(stream, "g")
-	var dead []int64
+	var dead []client.DeadLetter
 	testutil.Eventually(t, "a job is a dead letter", func() bool {
 		_, _ = p.Publish(ctx, client.Record{})
 		if jobs, _ := q.Poll(ctx, 0, client.PollOptions{Wait: time.Second}); len(jobs) > 0 {
@@ -58,12 +58,15 @@ func TestEveryNodeListsQueues(t *testing.T) {
 		dead, _ = q.DeadLetters(ctx, 0)
 		return len(dead) > 0
 	})
+	want := apitypes.DeadLetter{
+		Offset: dead[0].Offset, Reason: "rejected", Attempts: uint32(dead[0].Attempts), UnixMs: dead[0].Time.UnixMilli(),
+	}
 	const path = "/v1/tenants/default/namespaces/default/streams/jobs/queue-groups"
 	for _, s := range nodes.Nodes {
 		groups := listItems[apitypes.QueueGroup](t, s, path)
 		letters := listItems[apitypes.DeadLetter](t, s, path+"/g/dead-letters")
 		if len(groups) != 1 || groups[0].Group != "g" || groups[0].DeadLetters != len(dead) ||
-			!slices.Contains(letters, apitypes.DeadLetter{Offset: dead[0]}) {
+			!slices.Contains(letters, want) {
 			t.Errorf("%s: got %+v and %+v, want dead letters %v", s.ID(), groups, letters, dead)
 		}
 	}

@@ -60,8 +60,8 @@ func run(ctx context.Context, cfg client.Config, out *log.Logger) (err error) {
 		return err
 	}
 	dead, err := queue.DeadLetters(ctx, 0)
-	if err == nil {
-		out.Printf("dead letters at offsets %v", dead)
+	for _, letter := range dead {
+		out.Printf("dead letter at offset %d: %s", letter.Offset, letter.Reason)
 	}
 	return err
 }

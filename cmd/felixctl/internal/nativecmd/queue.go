@@ -128,12 +128,12 @@ func (a *app) queueDeadLettersCommand() *cobra.Command {
 		}
 		list := a.NewListWriter("JOB")
 		for _, shard := range q.shards {
-			offsets, err := q.DeadLetters(ctx, shard)
+			letters, err := q.DeadLetters(ctx, shard)
 			if err != nil {
 				return q.wrapError(ctx, shard, err)
 			}
-			for _, offset := range offsets {
-				row := JobRow{Shard: shard, Offset: offset}
+			for _, l := range letters {
+				row := JobRow{Shard: shard, Offset: l.Offset}
 				if err := list.Add(row, row.id()); err != nil {
 					return err
 				}
