@@ -256,3 +256,34 @@ func TestWorkRetriesOutlastAnOutage(t *testing.T) {
 		})
 	}
 }
+
+func TestDeliverAtReplacesHeaderAndDeadLettersArePaged(t *testing.T) {
+	t.Parallel()
+	const count = 1001 // more than one page
+	s, ctx := startServer(t), testContext(t)
+	c, stream := s.connect(), s.CreateStream("jobs", 1)
+	p, err := c.NewPublisher(stream, client.PublisherOptions{})
+	must(t, err)
+	r := client.Record{Headers: []client.Header{{Key: "felix-deliver-at", Value: []byte("soon")}}}
+	for range count {
+		must(t, p.PublishAsync(ctx, r, func(client.Ack, error) {}))
+	}
+	r.DeliverAt = time.Unix(1, 1)
+	_, err = p.Publish(ctx, r)
+	must(t, errors.Join(err, p.Close(ctx)))
+	if string(r.Headers[0].Value) != "soon" {
+		t.Errorf("the caller's headers became %s", r.Headers)
+	}
+	q := c.Queue(stream, "g")
+	jobs, err := q.Poll(ctx, 0, client.PollOptions{MaxJobs: count, Wait: 10 * time.Second})
+	if len(jobs) != 1 || len(jobs[0].Headers) != 1 || string(jobs[0].Headers[0].Value) != "1001" {
+		t.Fatalf("got %+v, %v, want one job with the rounded time", jobs, err)
+	}
+	all, err := q.DeadLetters(ctx, 0)
+	if len(all) != count || all[0].Reason != "invalid_delivery_time" || all[0].Time.IsZero() {
+		t.Fatalf("got %d dead letters, %v, want %d with details", len(all), err, count)
+	}
+	if page, err := q.DeadLettersFrom(ctx, 0, all[7].Offset, 2); !slices.Equal(page, all[7:9]) {
+		t.Errorf("got %+v, %v, want %+v", page, err, all[7:9])
+	}
+}

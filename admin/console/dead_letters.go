@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"github.com/felixlog/felix/client"
 )
@@ -116,23 +117,97 @@ func downloadJob(r *request) error {
 	return err
 }
 
-func deadLetterAction(
-	name, done string, act func(*client.Queue, context.Context, uint32, int64) error, confirm func(*request) string,
-) action {
-	return action{
-		command: func(r *request) command { return r.queueCommand(name).arg(r.value("job")) },
-		confirm: confirm,
-		run: func(r *request) (outcome, error) {
-			job, err := parseJob(r.value("job"))
-			if err != nil {
-				return outcome{}, err
-			}
-			q, err := r.queue()
-			if err != nil {
-				return outcome{}, err
-			}
-			next := (&view{request: r}).With("dialog", "", "job", "")
-			return outcome{message: fmt.Sprintf(done, r.value("job")), next: next}, act(q, r.ctx, job.Shard, job.Offset)
+func deadLetterActions() map[string]action {
+	const redriven, discarded = "Returned %s to the queue.", "Discarded %s."
+	return map[string]action{
+		"redrive": {
+			command: func(r *request) command { return r.jobsCommand("redrive") },
+			run:     func(r *request) (outcome, error) { return r.updateJobs(redriven, (*client.Queue).Redrive) },
+		},
+		"discard": {
+			command: func(r *request) command { return r.jobsCommand("discard") },
+			confirm: func(r *request) string { return strings.TrimPrefix(describeJobs(r.selectedJobs()), "job ") },
+			run:     func(r *request) (outcome, error) { return r.updateJobs(discarded, (*client.Queue).Discard) },
+		},
+		"redrive-all": {
+			command: func(r *request) command { return r.queueCommand("redrive").on("all", true) },
+			run:     func(r *request) (outcome, error) { return r.updateAllJobs(redriven, (*client.Queue).RedriveAll) },
+		},
+		"discard-all": {
+			command: func(r *request) command { return r.queueCommand("discard").on("all", true).on("yes", true) },
+			confirm: func(r *request) string { return r.path("group") },
+			run:     func(r *request) (outcome, error) { return r.updateAllJobs(discarded, (*client.Queue).DiscardAll) },
 		},
 	}
+}
+
+// selectedJobs returns the jobs of a form. Those in the body override those that a dialog has left in the URL.
+func (r *request) selectedJobs() []string {
+	_ = r.http.ParseForm() // submit reports a malformed form
+	if r.http.PostForm.Has("job") {
+		return r.http.PostForm["job"]
+	}
+	return r.http.Form["job"]
+}
+
+func describeJobs(names []string) string {
+	if len(names) == 1 {
+		return "job " + names[0]
+	}
+	return plural(int64(len(names)), "job")
+}
+
+func (r *request) jobsCommand(name string) command {
+	c := r.queueCommand(name)
+	c.args = append(c.args, r.selectedJobs()...)
+	return c
+}
+
+// updateJobs applies act to the selected dead letters, and stops at the first error.
+func (r *request) updateJobs(
+	done string, act func(*client.Queue, context.Context, uint32, int64) error,
+) (outcome, error) {
+	names := r.selectedJobs()
+	if len(names) == 0 || len(names) > deadLettersPerPage {
+		return outcome{}, invalid("Select between 1 and %d jobs.", deadLettersPerPage)
+	}
+	q, err := r.queue()
+	if err != nil {
+		return outcome{}, err
+	}
+	for i, name := range names {
+		job, err := parseJob(name)
+		if err == nil {
+			err = act(q, r.ctx, job.Shard, job.Offset)
+		}
+		if err != nil && i > 0 {
+			err = invalid(done+" Job %s failed: %s", describeJobs(names[:i]), name, messageOf(err))
+		}
+		if err != nil {
+			return outcome{}, err
+		}
+	}
+	next := (&view{request: r}).With("dialog", "", "job", "")
+	return outcome{message: fmt.Sprintf(done, describeJobs(names)), next: next}, nil
+}
+
+// updateAllJobs applies act to every shard of the queue.
+func (r *request) updateAllJobs(
+	done string, act func(*client.Queue, context.Context, uint32) (int, error),
+) (outcome, error) {
+	q, err := r.describeQueue()
+	if err != nil {
+		return outcome{}, err
+	}
+	handle, err := r.queue()
+	if err != nil {
+		return outcome{}, err
+	}
+	var total atomic.Int64
+	err = tryInParallel(len(q.Shards), func(i int) error {
+		n, err := act(handle, r.ctx, uint32(i))
+		total.Add(int64(n))
+		return err
+	})
+	return outcome{message: fmt.Sprintf(done, plural(total.Load(), "job")), next: q.Link() + "/dead-letters"}, err
 }

@@ -39,11 +39,7 @@ func queueScreens() []screen {
 		{path: path + "/download", section: "queues", serve: download(downloadJob)},
 		{
 			path: path + "/dead-letters", section: "queues", template: "dead-letters", load: loadDeadLetters,
-			actions: map[string]action{
-				"redrive": deadLetterAction("redrive", "Returned job %s to the queue.", (*client.Queue).Redrive, nil),
-				"discard": deadLetterAction("discard", "Discarded job %s.", (*client.Queue).Discard,
-					func(r *request) string { return r.value("job") }),
-			},
+			actions: deadLetterActions(),
 		},
 	}
 }
@@ -87,6 +83,8 @@ type queueTotals struct {
 	Lag                            int64
 	InFlight, ToRetry, DeadLetters int
 	oldestUnixMs                   int64
+	Waiting                        int
+	Removed                        int64
 }
 
 // OldestAge returns the age of the oldest unfinished record.
@@ -103,11 +101,25 @@ func (q queue) Total() (t queueTotals) {
 		if s.Position != client.NoOffset {
 			t = queueTotals{
 				t.Lag + q.Lag(s), t.InFlight + s.InFlight, t.ToRetry + s.ToRetry, t.DeadLetters + s.DeadLetters,
-				s.Older(t.oldestUnixMs),
+				s.Older(t.oldestUnixMs), t.Waiting + s.Waiting, t.Removed + s.Removed,
 			}
 		}
 	}
 	return t
+}
+
+// Warnings returns the first few warnings of the shards. One problem often affects all of them.
+func (q queue) Warnings() (warnings []string) {
+	const limit = 3
+	for _, s := range q.Shards {
+		for _, w := range s.Warnings {
+			warnings = append(warnings, "Shard "+strconv.Itoa(s.Shard)+": "+w)
+		}
+	}
+	if more := len(warnings) - limit; more > 0 {
+		return append(warnings[:limit], "felixctl queue describe shows "+plural(int64(more), "more warning")+".")
+	}
+	return warnings
 }
 
 // Sample returns the current point of the chart.
@@ -218,6 +230,7 @@ func (r *request) describeQueue() (queue, error) {
 		q.Shards[i] = apitypes.QueueGroup{
 			Shard: i, Position: info.Position, End: info.End, Lag: info.Lag, OldestUnixMs: info.OldestUnixMs,
 			InFlight: int(info.InFlight), ToRetry: int(info.Ready), DeadLetters: int(info.DeadLetters),
+			Waiting: int(info.Waiting), Removed: info.Removed, Warnings: info.Warnings,
 		}
 		return err
 	})

@@ -23,7 +23,7 @@ func TestDeadLettersCanBeRedrivenAndDiscarded(t *testing.T) {
 	p.seeRow("0:1", "<img src=x onerror=alert(1)>")
 	p.eval(`document.querySelector("summary").click() ?? true`)
 	p.seeRow("0:0", `"template": "welcome"`)
-	p.seeRow("0:2", "293 KiB")
+	p.seeRow("0:2", "rejected", "1 attempt", "not copied", "293 KiB")
 	p.screenshot("dead-letters")
 	if got := p.fetch("/queues/default/emails/senders/download?job=0:2"); got != "200 "+strings.Repeat("x", 300000) {
 		t.Errorf("downloaded %d bytes: %.100s", len(got), got)
@@ -36,9 +36,29 @@ func TestDeadLettersCanBeRedrivenAndDiscarded(t *testing.T) {
 	p.fill("confirm", "0:1")
 	p.submit()
 	p.see("Discarded job 0:1", "1 dead letter")
-	if got := shared.run(t, "felixctl queue dead-letters emails senders"); got != "JOB\n0:2" {
+	if got := shared.run(t, "felixctl queue dead-letters emails senders | cut -d' ' -f1"); got != "JOB\n0:2" {
 		t.Errorf("got dead letters %q", got)
 	}
+
+	shared.run(t, `felixctl queue poll emails senders --count 5 --visibility 10m >/dev/null
+		for job in 3 4 5 6 7 8; do felixctl queue reject emails senders 0:$job; done`)
+	const path = "/queues/default/emails/senders/dead-letters"
+	const selectTwo = `[...document.querySelectorAll("td [type=checkbox]")].slice(0, 2).every((c) => c.checked = true)`
+	p.open(path)
+	p.eval(selectTwo)
+	p.click("Redrive selected")
+	p.see("felixctl queue redrive emails senders 0:2 0:3", "5 dead letters")
+	p.eval(selectTwo)
+	p.screenshot("dead-letters-selected")
+	p.confirm("Discard selected", "2 jobs")
+	p.see("felixctl queue discard emails senders 0:4 0:5", "3 dead letters")
+	p.click("Redrive all")
+	p.submit()
+	p.see("Returned 3 jobs", "No dead letters")
+	shared.run(t, "felixctl queue reject emails senders 0:0")
+	p.open(path)
+	p.confirm("Discard all", "senders")
+	p.see("Discarded 1 job", "No dead letters")
 }
 
 func TestQueueSeekAppliesThePreview(t *testing.T) {

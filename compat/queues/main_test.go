@@ -232,8 +232,12 @@ func (q *queue) awaitDeliveredOnce() {
 
 func (q *queue) checkDeadLetters(want string) {
 	q.t.Helper()
-	_, got, _ := strings.Cut(q.ctl("dead-letters"), "\n") // after the heading
-	if got != want {
+	_, rows, _ := strings.Cut(q.ctl("dead-letters"), "\n") // after the heading
+	var jobs []string
+	for row := range strings.Lines(rows) {
+		jobs = append(jobs, strings.Fields(row)[0])
+	}
+	if got := strings.Join(jobs, "\n"); got != want {
 		q.t.Fatalf("got dead letters %q, want %q", got, want)
 	}
 }

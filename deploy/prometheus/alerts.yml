@@ -86,3 +86,20 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A tenant or namespace has used over 90% of a quota. Run felixctl quota ls."
+      - alert: FelixQueueNearRetention
+        expr: felix_queue_retention_used_ratio >= 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Queue {{ $labels.group }} of {{ $labels.topic }} may lose jobs. Add workers or raise the retention."
+      - alert: FelixQueueJobsRemoved
+        expr: increase(felix_group_jobs_removed_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Unfinished jobs were deleted on {{ $labels.instance }}. Run felixctl queue ls -o json."
+      - alert: FelixDeadLettersNotCopied
+        expr: felix_queue_dead_letters_uncopied > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Queue {{ $labels.group }} of {{ $labels.topic }} cannot copy dead letters. Run felixctl queue ls."

@@ -123,3 +123,27 @@ tests:
       - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{alertname="FelixQuotaNearlyFull",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_queue_retention_used_ratio{job="felix",cluster="good"}', values: '0.5x60'}
+      - {series: 'felix_queue_retention_used_ratio{job="felix",cluster="bad"}', values: '0.8x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixQueueNearRetention",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_group_jobs_removed_total{job="felix",cluster="good"}', values: '1x60'}
+      - {series: 'felix_group_jobs_removed_total{job="felix",cluster="bad"}', values: '0+1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixQueueJobsRemoved",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_queue_dead_letters_uncopied{job="felix",cluster="good"}', values: '0+0x60'}
+      - {series: 'felix_queue_dead_letters_uncopied{job="felix",cluster="bad"}', values: '1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixDeadLettersNotCopied",cluster="bad"}', value: 1}]

@@ -15,7 +15,7 @@ func TestRun(t *testing.T) {
 	if err := run(t.Context(), s.ClientConfig(), log.New(&out, "", 0)); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"easy: attempt 1", "flaky: attempt 2", "dead letters at offsets [2]"} {
+	for _, want := range []string{"easy: attempt 1", "flaky: attempt 2", "dead letter at offset 2: rejected"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("the output lacks %q:\n%s", want, &out)
 		}

@@ -46,7 +46,7 @@ func queueSettings() []setting {
 		{
 			Key: "group_max_in_flight", Env: "FELIX_GROUP_MAX_IN_FLIGHT", Kind: "n",
 			Default: strconv.Itoa(queueDefaults.MaxInFlight),
-			Doc:     "Maximum number of claimed or delayed records per queue group and shard.",
+			Doc:     "Maximum number of claimed records per queue group and shard.",
 			bind:    func(c *Config) binding { return bindInt(&c.Queues.MaxInFlight, 1, 1_000_000) },
 		},
 	}

@@ -49,3 +49,36 @@ func TestFirstPollCreatesQueueOnEveryShard(t *testing.T) {
 	run(cli.ExitOK, "queue poll jobs workers")
 	run(cli.ExitOK, "queue ls", "workers  2")
 }
+
+func TestDelayedJobsWaitInQueue(t *testing.T) {
+	t.Parallel()
+	run := runner(t, newServer(t).configFlag())
+	run(cli.ExitOK, "topic create jobs --partitions 1")
+	for _, protocol := range []string{"kafka", "native"} {
+		run(cli.ExitOK, "produce jobs later --delay 1h --protocol "+protocol)
+		run(cli.ExitOK, "produce jobs due --deliver-at 1970-01-01T00:00:01.0001Z --protocol "+protocol)
+		run(cli.ExitOK, "queue poll jobs workers", "felix-deliver-at=1001")
+	}
+	run(cli.ExitOK, "queue describe jobs workers -o json", `"waiting": 2`)
+	run(cli.ExitOK, "queue ls -o json", `"waiting": 2`)
+	run(cli.ExitUsage, "produce jobs a --delay -1s")
+	run(cli.ExitUsage, "produce jobs a --deliver-at noon")
+	run(cli.ExitUsage, "produce jobs a --delay 1s --deliver-at 2030-01-31T09:00:00Z")
+}
+
+func TestQueueRedrivesAndDiscardsMany(t *testing.T) {
+	t.Parallel()
+	run := runner(t, newServer(t).configFlag())
+	run(cli.ExitOK, "topic create jobs --partitions 1")
+	run(cli.ExitOK, "produce jobs a --count 5 -H felix-deliver-at=soon")
+	run(cli.ExitOK, "queue poll jobs workers --count 5")
+	run(cli.ExitOK, "queue dead-letters jobs workers", "0:4  invalid_delivery_time  0")
+	run(cli.ExitUsage, "queue redrive jobs workers")
+	run(cli.ExitUsage, "queue redrive jobs workers 0:0 --all")
+	run(cli.ExitUsage, "queue discard jobs workers --all")
+	run(cli.ExitNotFound, "queue redrive jobs unknown --all")
+	run(cli.ExitOK, "queue discard jobs workers 0:0 0:1 0:1", "discarded 2 jobs")
+	run(cli.ExitOK, "queue redrive jobs workers --all", "requeued 3 jobs")
+	run(cli.ExitOK, "queue reject jobs workers 0:2")
+	run(cli.ExitOK, "queue discard jobs workers --all --yes", "discarded 1 job")
+}

@@ -1,7 +1,6 @@
 package nativecmd
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -55,7 +54,7 @@ func (q *queueTarget) notFound() error {
 func (a *app) queueCommand() *cobra.Command {
 	commands := append(a.queueJobCommands(), a.queuePollCommand(), a.queueDescribeCommand(),
 		a.queueDeadLettersCommand(), a.queueSeekCommand(), a.queueDeleteCommand(), a.queueListCommand(),
-		a.queueSetCommand())
+		a.queueSetCommand(), a.queueRedriveCommand(), a.queueDiscardCommand())
 	return cli.ParentCommand("queue", "Consume a stream as a work queue and manage dead letters", nil, commands...)
 }
 
@@ -78,14 +77,18 @@ func (a *app) withQueue(cmd *cobra.Command, work func(context.Context, *queueTar
 
 // QueueRow describes a queue group on one shard. Position is -1 if the group has not used the shard.
 type QueueRow struct {
-	Shard        uint32 `json:"partition"`
-	Position     int64  `json:"position"`
-	End          int64  `json:"end"`
-	InFlight     int64  `json:"in_flight"`
-	Ready        int64  `json:"ready"`
-	DeadLetters  int64  `json:"dead_letters"`
-	Lag          int64  `json:"lag"`
-	OldestUnixMs int64  `json:"oldest_unix_ms,omitempty"`
+	Shard        uint32   `json:"partition"`
+	Position     int64    `json:"position"`
+	End          int64    `json:"end"`
+	InFlight     int64    `json:"in_flight"`
+	Ready        int64    `json:"ready"`
+	DeadLetters  int64    `json:"dead_letters"`
+	Lag          int64    `json:"lag"`
+	OldestUnixMs int64    `json:"oldest_unix_ms,omitempty"`
+	Waiting      int64    `json:"waiting"`
+	Removed      int64    `json:"removed"`
+	Uncopied     int64    `json:"uncopied"`
+	Warnings     []string `json:"warnings,omitempty"`
 }
 
 func (a *app) queueDescribeCommand() *cobra.Command {
@@ -105,42 +108,21 @@ func (a *app) printQueue(ctx context.Context, q *queueTarget) error {
 		exists = exists || info.Position != client.NoOffset
 		view[i] = QueueRow{
 			shard, info.Position, info.End, info.InFlight, info.Ready, info.DeadLetters, info.Lag, info.OldestUnixMs,
+			info.Waiting, info.Removed, info.Uncopied, info.Warnings,
 		}
 		for _, n := range []int64{int64(shard), info.Position, info.End, info.InFlight, info.Ready, info.DeadLetters} {
 			rows[i] = append(rows[i], cli.IntOrDash(n))
 		}
-		rows[i] = append(rows[i], cli.IntOrDash(info.Lag), formatAge(info.OldestUnixMs))
+		rows[i] = append(rows[i], cli.IntOrDash(info.Lag), formatAge(info.OldestUnixMs), cli.IntOrDash(info.Waiting))
+		for _, warning := range info.Warnings {
+			a.Warnf("shard %d: %s", shard, cli.EscapeUnprintable(warning))
+		}
 	}
 	if !exists {
 		return q.notFound()
 	}
 	return a.PrintResult(view,
-		[]string{"SHARD", "POSITION", "END", "IN-FLIGHT", "TO-RETRY", "DEAD-LETTERS", "LAG", "OLDEST"}, rows)
-}
-
-func (a *app) queueDeadLettersCommand() *cobra.Command {
-	return a.withQueue(&cobra.Command{
-		Use: "dead-letters STREAM GROUP", Short: "List a queue group's dead letters as SHARD:OFFSET",
-		Args: cli.ExactArgs(2), Example: "  felixctl queue dead-letters emails senders",
-	}, func(ctx context.Context, q *queueTarget, _ []string) error {
-		if exists, err := q.exists(ctx); !exists {
-			return cmp.Or(err, q.notFound())
-		}
-		list := a.NewListWriter("JOB")
-		for _, shard := range q.shards {
-			letters, err := q.DeadLetters(ctx, shard)
-			if err != nil {
-				return q.wrapError(ctx, shard, err)
-			}
-			for _, l := range letters {
-				row := JobRow{Shard: shard, Offset: l.Offset}
-				if err := list.Add(row, row.id()); err != nil {
-					return err
-				}
-			}
-		}
-		return list.Finish()
-	})
+		[]string{"SHARD", "POSITION", "END", "IN-FLIGHT", "TO-RETRY", "DEAD-LETTERS", "LAG", "OLDEST", "WAITING"}, rows)
 }
 
 func (a *app) queueSeekCommand() *cobra.Command {

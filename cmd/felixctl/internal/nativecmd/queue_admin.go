@@ -36,12 +36,15 @@ func (a *app) withControlAPI(
 
 // QueueSummary is one entry in the output of "queue ls".
 type QueueSummary struct {
-	Topic        string `json:"topic"`
-	Group        string `json:"group"`
-	Lag          int64  `json:"lag"`
-	OldestUnixMs int64  `json:"oldest_unix_ms,omitempty"`
-	InFlight     int    `json:"in_flight"`
-	DeadLetters  int    `json:"dead_letters"`
+	Topic        string   `json:"topic"`
+	Group        string   `json:"group"`
+	Lag          int64    `json:"lag"`
+	OldestUnixMs int64    `json:"oldest_unix_ms,omitempty"`
+	InFlight     int      `json:"in_flight"`
+	DeadLetters  int      `json:"dead_letters"`
+	Waiting      int      `json:"waiting"`
+	Removed      int64    `json:"removed"`
+	Warnings     []string `json:"warnings,omitempty"`
 }
 
 // formatAge formats the age of a timestamp, which is 0 if there is none.
@@ -60,9 +63,13 @@ func queuesOf(ctx context.Context, c *cli.ControlClient, name cli.StreamName) (m
 			return nil, cli.WithOp("list the queues of "+name.String(), err)
 		}
 		q := queues[g.Group]
+		for _, warning := range g.Warnings {
+			q.Warnings = append(q.Warnings, fmt.Sprintf("shard %d: %s", g.Shard, warning))
+		}
 		queues[g.Group] = QueueSummary{
 			Topic: name.String(), Group: g.Group, Lag: q.Lag + g.Lag, OldestUnixMs: g.Older(q.OldestUnixMs),
 			InFlight: q.InFlight + g.InFlight, DeadLetters: q.DeadLetters + g.DeadLetters,
+			Waiting: q.Waiting + g.Waiting, Removed: q.Removed + g.Removed, Warnings: q.Warnings,
 		}
 	}
 	return queues, nil
@@ -96,7 +103,8 @@ dead letters. It uses the control API and requires stream.manage.`,
 		if failed != nil {
 			return failed
 		}
-		list, lastProgress := a.NewListWriter("TOPIC", "GROUP", "LAG", "OLDEST", "IN-FLIGHT", "DEAD-LETTERS"), time.Now()
+		list := a.NewListWriter("TOPIC", "GROUP", "LAG", "OLDEST", "IN-FLIGHT", "DEAD-LETTERS", "WAITING")
+		lastProgress := time.Now()
 		for i, name := range names {
 			queues, err := queuesOf(ctx, c, name)
 			if ctx.Err() != nil {
@@ -104,9 +112,7 @@ dead letters. It uses the control API and requires stream.manage.`,
 			}
 			failed = cmp.Or(failed, err) // list the other streams, and fail at the end
 			for _, group := range slices.Sorted(maps.Keys(queues)) {
-				q := queues[group]
-				if err := list.Add(q, q.Topic, cli.EscapeUnprintable(group), cli.IntOrDash(q.Lag),
-					formatAge(q.OldestUnixMs), strconv.Itoa(q.InFlight), strconv.Itoa(q.DeadLetters)); err != nil {
+				if err := a.listQueue(list, queues[group]); err != nil {
 					return err
 				}
 			}
@@ -114,6 +120,14 @@ dead letters. It uses the control API and requires stream.manage.`,
 		}
 		return cmp.Or(list.Finish(), failed)
 	})
+}
+
+func (a *app) listQueue(list *cli.ListWriter, q QueueSummary) error {
+	for _, warning := range q.Warnings {
+		a.Warnf("queue group %q of %s, %s", q.Group, q.Topic, cli.EscapeUnprintable(warning))
+	}
+	return list.Add(q, q.Topic, cli.EscapeUnprintable(q.Group), cli.IntOrDash(q.Lag), formatAge(q.OldestUnixMs),
+		strconv.Itoa(q.InFlight), strconv.Itoa(q.DeadLetters), strconv.Itoa(q.Waiting))
 }
 
 // limitFlag is a pflag.Value for a queue's setting: a number or duration, or "default".
@@ -182,7 +196,7 @@ settings apply to native workers and Kafka share consumers. Changing them requir
 	})
 	f := cmd.Flags()
 	f.Var(limitFlag{patch: &patch.MaxAttempts}, "max-attempts", "deliveries before a job becomes a dead letter")
-	f.Var(limitFlag{patch: &patch.MaxInFlight}, "max-in-flight", "claimed and delayed jobs in each shard")
+	f.Var(limitFlag{patch: &patch.MaxInFlight}, "max-in-flight", "claimed jobs in each shard")
 	f.Var(limitFlag{&patch.VisibilityMs, true}, "visibility", "how long a job stays claimed, such as 90s")
 	f.Var(limitFlag{&patch.BackoffMs, true}, "backoff", "delay after a job's first failure; it doubles with each attempt")
 	return cmd

@@ -123,13 +123,5 @@ func (a *app) queueJobCommands() []*cobra.Command {
 		nack, reject,
 		command("ack", "Finish a job", "acknowledged",
 			func(ctx context.Context, q *queueTarget, j client.Job) error { return q.Ack(ctx, j) }),
-		command("redrive", "Return a dead letter to the queue with its attempts reset", "requeued",
-			func(ctx context.Context, q *queueTarget, j client.Job) error {
-				return q.Redrive(ctx, j.Shard, j.Offset)
-			}),
-		command("discard", "Remove a job from the dead-letter list", "discarded",
-			func(ctx context.Context, q *queueTarget, j client.Job) error {
-				return q.Discard(ctx, j.Shard, j.Offset)
-			}),
 	}
 }

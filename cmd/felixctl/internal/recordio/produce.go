@@ -35,6 +35,7 @@ type ProduceFlags struct {
 	Partition         int32
 	Idempotent        bool
 	headers           []string
+	delivery          deliveryFlags
 
 	keySchema, valueSchema fieldEncoder
 }
@@ -60,6 +61,7 @@ may or may not have been written.`,
 	}
 	fl := produce.Flags()
 	f.Register(fl)
+	f.delivery.register(fl)
 	f.valueSchema.register(fl, "schema", "value")
 	f.keySchema.register(fl, "key-schema", "key")
 	fl.StringArrayVarP(&f.headers, "header", "H", nil, "add a `name=value` header to every record (repeatable)")
@@ -99,6 +101,9 @@ func (f *ProduceFlags) parse(cmd *cobra.Command, hasMessage bool) error {
 		return cli.UsageErrorf("invalid --acks %q: must be one of all, 1, 0", f.Acks)
 	case f.Acks != "all" && f.Idempotent && cmd.Flags().Changed("idempotent"):
 		return cli.UsageErrorf("--idempotent requires acknowledgements from all replicas: use --acks all")
+	}
+	if err := f.delivery.parse(cmd.Flags()); err != nil {
+		return err
 	}
 	return f.Validate(hasMessage)
 }
@@ -239,6 +244,7 @@ func (w *producer) send(readCtx, sendCtx context.Context, line []byte, null bool
 	if line, err = w.flags.valueSchema.encode(line); err != nil {
 		return err
 	}
+	headers := w.flags.delivery.apply(w.headers)
 	for range w.flags.Count {
 		switch {
 		case readCtx.Err() != nil:
@@ -247,7 +253,7 @@ func (w *producer) send(readCtx, sendCtx context.Context, line []byte, null bool
 			return nil //nolint:nilerr // the failure is reported once, by supervise
 		}
 		w.acks.AddPending()
-		w.writer.Write(sendCtx, &kgo.Record{Key: key, Value: line, Headers: w.headers, Partition: w.flags.Partition})
+		w.writer.Write(sendCtx, &kgo.Record{Key: key, Value: line, Headers: headers, Partition: w.flags.Partition})
 	}
 	n, _ := w.acks.Counts()
 	w.app.Progressf(&w.lastProgress, "%d record%s acknowledged", n, cli.Plural(n))

@@ -1,0 +1,172 @@
+package nativecmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+)
+
+// DeadLetterRow is one entry in the output of "queue dead-letters".
+type DeadLetterRow struct {
+	Shard    uint32 `json:"partition"`
+	Offset   int64  `json:"offset"`
+	Reason   string `json:"reason"`
+	Attempts int    `json:"attempts"`
+	UnixMs   int64  `json:"unix_ms,omitempty"`
+	Copied   bool   `json:"copied"`
+}
+
+func (a *app) queueDeadLettersCommand() *cobra.Command {
+	return a.withQueue(&cobra.Command{
+		Use: "dead-letters STREAM GROUP", Short: "List a queue group's dead letters with their reasons",
+		Long: `List a queue group's dead letters as SHARD:OFFSET, with the reason, the number of attempts and the time of
+the failure. COPIED shows whether a dead-letter topic has the record.`,
+		Args: cli.ExactArgs(2), Example: "  felixctl queue dead-letters emails senders",
+	}, func(ctx context.Context, q *queueTarget, _ []string) error {
+		if exists, err := q.exists(ctx); !exists {
+			return cmp.Or(err, q.notFound())
+		}
+		list := a.NewListWriter("JOB", "REASON", "ATTEMPTS", "TIME", "COPIED")
+		for _, shard := range q.shards {
+			letters, err := q.DeadLetters(ctx, shard)
+			if err != nil {
+				return q.wrapError(ctx, shard, err)
+			}
+			for _, l := range letters {
+				if err := listDeadLetter(list, l); err != nil {
+					return err
+				}
+			}
+		}
+		return list.Finish()
+	})
+}
+
+func listDeadLetter(list *cli.ListWriter, l client.DeadLetter) error {
+	row := DeadLetterRow{Shard: l.Shard, Offset: l.Offset, Reason: l.Reason, Attempts: l.Attempts, Copied: l.Copied}
+	when := "-"
+	if !l.Time.IsZero() {
+		row.UnixMs, when = l.Time.UnixMilli(), l.Time.UTC().Format(time.RFC3339)
+	}
+	return list.Add(row, JobRow{Shard: l.Shard, Offset: l.Offset}.id(), cli.OrDash(cli.EscapeUnprintable(l.Reason)),
+		strconv.Itoa(l.Attempts), when, cli.YesNo(l.Copied))
+}
+
+// deadLetterAction describes a command that changes dead letters.
+type deadLetterAction struct {
+	name, short, done string
+	one               func(*client.Queue, context.Context, uint32, int64) error
+	all               func(context.Context, *queueTarget) error
+}
+
+func (a *app) queueRedriveCommand() *cobra.Command {
+	return a.deadLetterCommand(deadLetterAction{
+		name: "redrive", short: "Return dead letters to the queue with their attempts reset", done: "requeued",
+		one: (*client.Queue).Redrive, all: a.redriveAll,
+	})
+}
+
+func (a *app) queueDiscardCommand() *cobra.Command {
+	return a.deadLetterCommand(deadLetterAction{
+		name: "discard", short: "Remove jobs from the dead-letter list", done: "discarded",
+		one: (*client.Queue).Discard, all: a.discardAll,
+	})
+}
+
+func (a *app) deadLetterCommand(action deadLetterAction) *cobra.Command {
+	var all bool
+	cmd := a.withQueue(&cobra.Command{
+		Use: action.name + " STREAM GROUP [SHARD:OFFSET...]", Short: action.short, Args: cli.MinArgs(2),
+		Long:    action.short + ". Name the jobs or pass --all.\nThe command stops at the first error.",
+		Example: "  felixctl queue " + action.name + " emails senders 0:42 1:7",
+	}, func(ctx context.Context, q *queueTarget, args []string) error {
+		if all == (len(args) > 0) {
+			return cli.UsageErrorf("pass either jobs as SHARD:OFFSET or --all")
+		}
+		if !all {
+			return a.updateDeadLetters(ctx, q, action, args)
+		}
+		if exists, err := q.exists(ctx); !exists {
+			return cmp.Or(err, q.notFound())
+		}
+		return action.all(ctx, q)
+	})
+	cmd.Flags().BoolVar(&all, "all", false, action.name+" all dead letters of the group")
+	return cmd
+}
+
+func (a *app) updateDeadLetters(ctx context.Context, q *queueTarget, action deadLetterAction, args []string) error {
+	var jobs []JobRow
+	for _, arg := range args {
+		j, err := parseJob(arg)
+		if err != nil {
+			return err
+		}
+		if row := (JobRow{Shard: j.Shard, Offset: j.Offset}); !slices.Contains(jobs, row) {
+			jobs = append(jobs, row)
+		}
+	}
+	for i, j := range jobs {
+		if err := action.one(q.Queue, ctx, j.Shard, j.Offset); err != nil {
+			a.warnIfPartial(action.done, i)
+			return q.conn.WrapError(ctx, q.name+", job "+j.id(), err)
+		}
+	}
+	if len(args) == 1 {
+		return a.PrintDone(jobs[0], "%s job %s", action.done, jobs[0].id())
+	}
+	return a.PrintDone(jobs, "%s %s", action.done, cli.CountNoun(len(jobs), "job"))
+}
+
+func (a *app) warnIfPartial(done string, n int) {
+	if n > 0 {
+		a.Warnf("%s %s before the error", done, cli.CountNoun(n, "job"))
+	}
+}
+
+func (a *app) redriveAll(ctx context.Context, q *queueTarget) error {
+	var requeued, remaining int
+	for _, shard := range q.shards {
+		// Count first, because a redriven job can fail again at once.
+		before, err := q.Describe(ctx, shard)
+		var n int
+		if err == nil {
+			n, err = q.RedriveAll(ctx, shard)
+		}
+		if err != nil {
+			a.warnIfPartial("requeued", requeued)
+			return q.wrapError(ctx, shard, err)
+		}
+		requeued += n
+		remaining += max(int(before.DeadLetters)-n, 0)
+	}
+	text := "requeued " + cli.CountNoun(requeued, "job")
+	if remaining > 0 {
+		text += fmt.Sprintf("; kept %s whose records were deleted", cli.CountNoun(remaining, "dead letter"))
+	}
+	return a.PrintDone(map[string]int{"requeued": requeued, "remaining": remaining}, "%s", text)
+}
+
+func (a *app) discardAll(ctx context.Context, q *queueTarget) error {
+	if err := a.Confirm("discard all dead letters of " + q.name); err != nil {
+		return err
+	}
+	total := 0
+	for _, shard := range q.shards {
+		n, err := q.DiscardAll(ctx, shard)
+		if err != nil {
+			a.warnIfPartial("discarded", total)
+			return q.wrapError(ctx, shard, err)
+		}
+		total += n
+	}
+	return a.PrintDone(map[string]int{"discarded": total}, "discarded %s", cli.CountNoun(total, "job"))
+}
