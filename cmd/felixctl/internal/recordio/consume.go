@@ -22,7 +22,7 @@ type Reader interface {
 	Close()
 }
 
-// Values of --isolation.
+// ReadCommitted is a value of --isolation.
 const ReadCommitted, readUncommitted = "read_committed", "read_uncommitted"
 
 // Printer holds the flags of the consume command, and filters, counts and prints its records.
