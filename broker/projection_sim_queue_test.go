@@ -116,7 +116,7 @@ func (h *jobHistory) finish() {
 		if info, err := q.Describe(s.t.Context()); err != nil || info.Position < info.HighWatermark {
 			return false
 		}
-		dead, err = q.DeadLetters(s.t.Context())
+		dead, err = deadOffsets(s.t, q)
 		return err == nil
 	})
 	for offset, j := range h.jobs {
@@ -169,7 +169,7 @@ func TestQueueStateSurvivesFailover(t *testing.T) {
 			t.Error("a replaced leader confirmed an ack")
 		}
 		q := open()
-		if dead, err := q.DeadLetters(ctx); !slices.Equal(dead, []ids.Offset{2}) {
+		if dead, err := deadOffsets(t, q); !slices.Equal(dead, []ids.Offset{2}) {
 			t.Errorf("got dead letters %v, %v, want offset 2", dead, err)
 		}
 		s.must(q.Ack(ctx, 0))
@@ -214,4 +214,12 @@ func TestQueueRequiresLeadershipAndLease(t *testing.T) {
 			return err == nil && info.Position == 0 && info.DeadLetters == 1 && info.InFlight+info.Ready == 1
 		})
 	})
+}
+
+func deadOffsets(tb testing.TB, q queue.Queue) (offsets []ids.Offset, _ error) {
+	letters, err := q.DeadLetters(tb.Context(), 0, queue.MaxListedDeadLetters)
+	for _, l := range letters {
+		offsets = append(offsets, l.Offset)
+	}
+	return offsets, err
 }

@@ -43,7 +43,7 @@ func withBothProtocols(t *testing.T, nodes int, test func(ctx context.Context, f
 					f.Cluster = servertest.StartCluster(t, nodes, retention)
 				}
 				var err error
-				f.native, err = client.Connect(t.Context(), f.ClientConfig())
+				f.native, err = client.Connect(memnet.Context(t), f.ClientConfig())
 				f.must(nil, err)
 				t.Cleanup(func() { _ = f.native.Close() })
 				f.kafka, f.queue = f.dial(), f.native.Queue(f.Nodes[0].CreateStream("jobs", 1), "g")
