@@ -235,6 +235,8 @@ func Route(t *metadata.Topic, key []byte, hasKey bool) int32 {
 		return 0
 	case t.Routing == metadata.RoutingJumpHash:
 		return int32(routing.Jump(key, uint32(n)))
+	case t.Routing == metadata.RoutingHashTag:
+		return int32(routing.HashTag(key, uint32(n)))
 	default:
 		return int32(routing.Modulo(key, uint32(n)))
 	}

@@ -99,6 +99,8 @@ type CacheInfo struct {
 	// Consistency is "Leader" or "Quorum".
 	Consistency string
 	InMemory    bool
+	// Routing is "hash_tag" if keys with the same {tag} share a shard, as after CreateCache, and otherwise "modulo".
+	Routing string
 }
 
 // apiResource is a stream or cache in a request or response of the REST API.
@@ -108,6 +110,7 @@ type apiResource struct {
 	Shards      int               `json:"shards,omitempty"`
 	Replicas    int               `json:"replication_factor,omitempty"`
 	Consistency string            `json:"consistency,omitempty"`
+	Routing     string            `json:"routing,omitempty"`
 	Durable     *bool             `json:"durable,omitempty"`
 	Configs     map[string]string `json:"configs,omitempty"`
 }
@@ -165,7 +168,10 @@ func (a *Admin) CreateCache(ctx context.Context, name string, o CacheOptions) er
 	namespace, cache := parseCacheName(name)
 	return a.do(ctx, apiCall{
 		method: http.MethodPost, path: []string{namespace, "caches"},
-		in: &apiResource{Cache: cache, Shards: o.Shards, Replicas: o.Replicas, Consistency: "Auto", Durable: new(!o.InMemory)},
+		in: &apiResource{
+			Cache: cache, Shards: o.Shards, Replicas: o.Replicas, Consistency: "Auto", Durable: new(!o.InMemory),
+			Routing: "hash_tag",
+		},
 	})
 }
 
@@ -182,6 +188,7 @@ func (a *Admin) DescribeCache(ctx context.Context, name string) (CacheInfo, erro
 	}
 	return CacheInfo{
 		Name: name, Shards: r.Shards, Replicas: r.Replicas, Consistency: r.Consistency, InMemory: r.inMemory(),
+		Routing: cmp.Or(r.Routing, "modulo"),
 	}, nil
 }
 

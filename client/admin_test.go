@@ -75,7 +75,9 @@ func TestAdminManagesCache(t *testing.T) {
 	must(t, a.CreateCache(ctx, "web.sessions", options))
 	expectError(t, a.CreateCache(ctx, "web.sessions", options), client.ErrExists)
 	expectError(t, a.CreateCache(ctx, "default/web.sessions", client.CacheOptions{}), client.ErrExists)
-	want := client.CacheInfo{Name: "web.sessions", Shards: 2, Replicas: 1, Consistency: "Leader", InMemory: true}
+	want := client.CacheInfo{
+		Name: "web.sessions", Shards: 2, Replicas: 1, Consistency: "Leader", InMemory: true, Routing: "hash_tag",
+	}
 	if got, err := a.DescribeCache(ctx, want.Name); err != nil || got != want {
 		t.Errorf("got %+v, %v", got, err)
 	}

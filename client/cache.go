@@ -156,13 +156,9 @@ func (c *Cache) DeleteCounter(ctx context.Context, key string) (bool, error) {
 // Shards returns the number of shards in the cache. Unlike the other methods, it returns ErrNotFound immediately
 // instead of waiting for an unknown cache to appear.
 func (c *Cache) Shards(ctx context.Context) (int, error) {
-	a, err := cacheRequest[*wire.CacheShardsView](ctx, c, cacheTarget{}, true,
-		wire.AppendMessage(nil, &wire.CacheShards{CacheScope: c.scope, RequestID: c.c.requestID()}))
-	switch {
-	case err != nil:
+	view, err := c.shardsView(ctx)
+	if err != nil {
 		return 0, err
-	case a.Shards == 0:
-		return 0, &Error{Code: CodeNotFound, Class: ClassFatal, Message: "no cache " + c.scope.Cache}
 	}
-	return int(a.Shards), nil
+	return int(view.Shards), nil
 }

@@ -11,8 +11,6 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
-var cacheStreamOptions = streamOptions{flags: defaultFlags, features: defaultFeatures | wire.FeatureCacheFrames}
-
 // cacheCall is an encoded cache request.
 type cacheCall struct {
 	callClass
@@ -57,7 +55,7 @@ func cacheRequest[A wire.Message](
 	owner, call.shard = cache.ownerOf(ctx, to)
 	first := errNotOpen
 	if cn := c.openConnection(owner); cn != nil {
-		if a, first = expect[A](cn.cacheRoundTrip(ctx, &call, false)); first == nil {
+		if a, first = expect[A](cn.forCacheCalls(ctx).cacheRoundTrip(ctx, &call, false)); first == nil {
 			return a, nil
 		}
 	}
@@ -71,7 +69,7 @@ func cacheRequest[A wire.Message](
 		owner, call.shard = cache.ownerOf(ctx, to)
 		cn, err := c.connectAny(ctx, owner, roleRequests, 0)
 		if err == nil {
-			a, err = expect[A](cn.cacheRoundTrip(ctx, &call, true))
+			a, err = expect[A](cn.forCacheCalls(ctx).cacheRoundTrip(ctx, &call, true))
 		}
 		return err
 	})
@@ -90,7 +88,7 @@ func (c *Client) openConnection(addr string) *conn {
 	if s == nil || closed {
 		return nil
 	}
-	if cn := s.cn.Load(); cn != nil && cn.alive() && !cn.silent.Load() && !cn.draining.Load() {
+	if cn := s.cn.Load(); cn != nil && cn.healthy() {
 		return cn
 	}
 	return nil
@@ -139,7 +137,7 @@ func (cn *conn) soloRoundTrip(ctx context.Context, call *cacheCall, mayOpen bool
 		return nil, errNotOpen
 	}
 	if rs == nil {
-		if rs, err = cn.openStream(ctx, cacheStreamOptions); err != nil {
+		if rs, err = cn.openCacheStream(ctx); err != nil {
 			return nil, err
 		}
 	}

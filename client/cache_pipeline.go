@@ -98,7 +98,7 @@ func (l *cacheLane) open(ctx context.Context, cn *conn) (*pipeline, error) {
 	if p := l.pipeline.Load(); p.usable() {
 		return p, nil
 	}
-	rs, err := cn.openStream(ctx, cacheStreamOptions)
+	rs, err := cn.openCacheStream(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -35,9 +35,10 @@ func (c *Cache) route(ctx context.Context) route {
 	if expired {
 		ctx, cancel := context.WithTimeout(ctx, silenceTimeout)
 		defer cancel()
-		owners, err := c.c.owners(ctx, wire.KindCache, Stream{Namespace: c.scope.Namespace, Name: c.scope.Cache})
+		name := Stream{Namespace: c.scope.Namespace, Name: c.scope.Cache}
+		owners, mapping, err := c.c.owners(ctx, wire.KindCache, name)
 		if err == nil { // otherwise the request itself reports the error or is forwarded
-			r = *newRoute(uint32(len(owners)), wire.MappingModulo, owners)
+			r = *newRoute(uint32(len(owners)), mapping, owners)
 			c.c.mu.Lock()
 			c.c.cacheRoutes[c.scope] = r
 			c.c.mu.Unlock()
@@ -60,4 +61,22 @@ func (c *Cache) cachedRoute() (r route, expired bool) {
 	r.fetchedAt = time.Now()
 	routes[c.scope] = r
 	return r, true
+}
+
+// shardsView requests the cache's current shard count and mapping.
+func (c *Cache) shardsView(ctx context.Context) (view *wire.CacheShardsView, err error) {
+	ctx, cancel := c.c.requestContext(ctx)
+	defer cancel()
+	request := &wire.CacheShards{CacheScope: c.scope, RequestID: c.c.requestID()}
+	err = c.c.retry(ctx, true, func() error {
+		cn, err := c.c.connectAny(ctx, "", roleRequests, 0)
+		if err == nil {
+			view, err = query[*wire.CacheShardsView](ctx, cn, request)
+		}
+		return err
+	})
+	if err == nil && view.Shards == 0 {
+		return nil, &Error{Code: CodeNotFound, Class: ClassFatal, Message: "no cache " + c.scope.Cache}
+	}
+	return view, err
 }

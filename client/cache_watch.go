@@ -93,16 +93,16 @@ func (c *Cache) watchRequests(ctx context.Context, key string, opts WatchOptions
 	if !utf8.ValidString(key) {
 		return nil, errInvalidKey
 	}
-	shards, err := c.Shards(ctx)
+	view, err := c.shardsView(ctx)
 	if err != nil {
 		return nil, err
 	}
 	m := wire.CacheWatch{CacheScope: c.scope, Retained: opts.Current, History: wire.Some("")}
 	if !opts.Prefix {
-		m.Key, m.Shard = wire.Some(key), wire.Some(wire.ShardOf([]byte(key), uint32(shards), wire.MappingModulo))
+		m.Key, m.Shard = wire.Some(key), wire.Some(wire.ShardOf([]byte(key), view.Shards, view.Routing))
 		return []wire.CacheWatch{m}, nil
 	}
-	requests := make([]wire.CacheWatch, shards)
+	requests := make([]wire.CacheWatch, view.Shards)
 	for i := range requests {
 		m.Prefix, m.Shard = wire.Some(key), wire.Some(uint32(i))
 		requests[i] = m

@@ -92,6 +92,7 @@ type connRole uint8
 const (
 	roleRequests connRole = iota
 	roleEvents
+	roleCache // see conn.forCacheCalls
 )
 
 // slotKey identifies a slot in the connection pool.
@@ -256,7 +257,7 @@ func (c *Client) connection(ctx context.Context, k slotKey) (*conn, error) {
 		// A dial failed while we waited for the lock. Share its error so that waiters do not time out one by one.
 		return nil, s.err
 	}
-	cn, err := c.dial(ctx, k.addr)
+	cn, err := c.dial(ctx, k.addr, k.role)
 	s.cn.Store(cn)
 	if err != nil && ctx.Err() == nil {
 		s.err = err

@@ -20,7 +20,7 @@ const (
 		wire.FeatureErrorCodes | wire.FeatureShardMoved | wire.FeatureUnsupported | wire.FeatureSequenceReused | wire.FeatureAtomicCommit |
 		wire.FeatureStreamPublishWindow | wire.FeatureShardOwners | wire.FeatureSubscriptionLagged | wire.FeatureRecordTimestamps |
 		wire.FeaturePublishConditional | wire.FeatureStreamRead | wire.FeatureSubscribeQueue | wire.FeatureInspect |
-		wire.FeatureExplicitShard | wire.FeatureGroupSkipped | wire.FeatureRecords
+		wire.FeatureExplicitShard | wire.FeatureGroupSkipped | wire.FeatureRecords | wire.FeatureCacheFrames
 )
 
 // noError is the QUIC error code for canceling streams and closing connections. The server ignores it.
@@ -33,6 +33,7 @@ const helloTimeout = 10 * time.Second
 type conn struct {
 	c    *Client
 	addr string
+	role connRole
 	wg   sync.WaitGroup // monitor, acceptEventStreams and the goroutines it starts
 
 	link
@@ -44,8 +45,9 @@ type conn struct {
 	isolated      atomic.Bool  // the server has reported that it has lost contact with its cluster
 
 	lanes      [cacheLanes]cacheLane
-	cacheCalls atomic.Int32                  // in progress
-	soloStream atomic.Pointer[requestStream] // see soloRoundTrip; nil while it is in use
+	cacheCalls atomic.Int32                   // in progress
+	soloStream atomic.Pointer[requestStream]  // see soloRoundTrip; nil while it is in use
+	cacheDial  atomic.Pointer[backgroundDial] // the latest dial of forCacheCalls
 
 	mu      sync.Mutex
 	waiting map[uint64]chan transport.ReceiveStream // guarded by mu: subscriptions awaiting their event stream
@@ -53,30 +55,33 @@ type conn struct {
 }
 
 // dial opens a connection. Authentication happens later, on each stream.
-func (c *Client) dial(ctx context.Context, addr string) (*conn, error) {
+func (c *Client) dial(ctx context.Context, addr string, role connRole) (*conn, error) {
 	caller := ctx
 	ctx, cancel := context.WithTimeoutCause(ctx, c.cfg.DialTimeout, errDialTimeout)
 	defer cancel()
-	cn := &conn{c: c, addr: addr, waiting: map[uint64]chan transport.ReceiveStream{}}
+	cn := &conn{c: c, addr: addr, role: role, waiting: map[uint64]chan transport.ReceiveStream{}}
 	var err error
-	if cn.link, err = c.openLink(ctx, addr); err != nil {
+	if cn.link, err = c.openLink(ctx, addr, role); err != nil {
 		if caller.Err() == nil { // a canceled dial says nothing about the server
-			c.notifyConnection(addr, err)
+			cn.notify(err)
 		}
 		return nil, &ConnectionError{Addr: addr, Err: err}
 	}
-	c.mu.Lock()
-	c.newest[addr] = cn
-	c.mu.Unlock()
-	c.notifyConnection(addr, nil)
+	if role != roleCache {
+		c.mu.Lock()
+		c.newest[addr] = cn
+		c.mu.Unlock()
+	}
+	cn.notify(nil)
 	cn.wg.Go(cn.acceptEventStreams)
 	cn.wg.Go(cn.monitor)
 	return cn, nil
 }
 
-func (c *Client) notifyConnection(addr string, err error) {
-	if c.cfg.OnConnection != nil {
-		c.cfg.OnConnection(addr, err)
+// notify calls OnConnection. A cache connection is optional, so its state does not show whether a server is reachable.
+func (cn *conn) notify(err error) {
+	if f := cn.c.cfg.OnConnection; f != nil && cn.role != roleCache {
+		f(cn.addr, err)
 	}
 }
 
@@ -93,7 +98,7 @@ func (cn *conn) reportClosed() {
 	c.mu.Unlock()
 	var closed *transport.CloseError
 	if closedLocally := errors.As(cause, &closed) && !closed.Remote; newest && !closedLocally {
-		c.notifyConnection(cn.addr, cause)
+		cn.notify(cause)
 	}
 }
 
@@ -115,6 +120,8 @@ func (cn *conn) close() {
 }
 
 func (cn *conn) alive() bool { return cn.q.Context().Err() == nil }
+
+func (cn *conn) healthy() bool { return cn.alive() && !cn.silent.Load() && !cn.draining.Load() }
 
 // acceptEventStreams accepts server-initiated streams until the connection closes, and then releases the socket.
 func (cn *conn) acceptEventStreams() {

@@ -10,13 +10,14 @@ func (c *Client) Dial(ctx context.Context, addr string) error {
 
 // Constants that tests on fake time wait for.
 const (
-	RouteTTL           = routeTTL
-	AckNoneRouteTTL    = ackNoneRouteTTL
-	FallbackDelay      = fallbackDelay
-	FirstExtension     = firstExtension
-	NotFoundGrace      = notFoundGrace
-	ProbeInterval      = probeInterval
-	ShardCheckInterval = shardCheckInterval
+	RouteTTL            = routeTTL
+	AckNoneRouteTTL     = ackNoneRouteTTL
+	CacheRedialInterval = cacheRedialInterval
+	FallbackDelay       = fallbackDelay
+	FirstExtension      = firstExtension
+	NotFoundGrace       = notFoundGrace
+	ProbeInterval       = probeInterval
+	ShardCheckInterval  = shardCheckInterval
 )
 
 // HasWaiters reports whether any call is blocked waiting for buffer space.
@@ -39,3 +40,9 @@ func (c *Client) IdleStreams() (n int) {
 
 // IsUnreachable reports whether a QUIC error allows a fallback.
 var IsUnreachable = isUnreachable
+
+// ShardOf returns the shard to which the client sends calls for key.
+func (c *Cache) ShardOf(ctx context.Context, key string) uint32 {
+	r := c.route(ctx)
+	return r.shardOf([]byte(key))
+}

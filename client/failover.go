@@ -89,7 +89,7 @@ func (c *Client) leaveIsolated(ctx context.Context) (remaining bool) {
 			remaining = true
 			continue
 		}
-		c.notifyConnection(cn.addr, errServerIsolated)
+		cn.notify(errServerIsolated)
 		c.mu.Lock()
 		clear(c.routes)
 		clear(c.cacheRoutes)
@@ -142,6 +142,22 @@ type backgroundDial struct {
 	err       error
 }
 
+// await returns the connection, or nil if the dial has failed or is still in progress at waitUntil.
+func (d *backgroundDial) await(ctx context.Context) *conn {
+	select {
+	case <-d.done: // much cheaper than the full select
+		return d.cn
+	default:
+	}
+	select {
+	case <-d.done:
+		return d.cn
+	case <-time.After(time.Until(d.waitUntil)):
+	case <-ctx.Done():
+	}
+	return nil
+}
+
 // responsiveConnection is like connection, but in a cluster it fails quickly if the server is silent or draining.
 func (c *Client) responsiveConnection(ctx context.Context, k slotKey) (*conn, error) {
 	if !c.clustered.Load() {
@@ -178,9 +194,12 @@ func (c *Client) startDial(k slotKey, s *connSlot) *backgroundDial {
 	if s.dial != nil || c.closed {
 		return s.dial
 	}
-	wait := silenceTimeout
+	wait, redialWait := silenceTimeout, redialTimeout
+	if k.role == roleCache {
+		wait, redialWait = fallbackDelay, 0 // the caller already has a connection to this server
+	}
 	if s.cn.Load() != nil || s.failures.Load() > 0 {
-		wait = redialTimeout
+		wait = redialWait
 	}
 	d := &backgroundDial{waitUntil: time.Now().Add(wait), done: make(chan struct{})}
 	s.dial = d
@@ -220,7 +239,7 @@ func (cn *conn) monitor() {
 		}
 		cn.silent.Store(silence >= silenceTimeout)
 		if cn.silent.Load() && cn.isReportedDown(ctx) && cn.q.Received() == received {
-			cn.c.notifyConnection(cn.addr, errServerLost)
+			cn.notify(errServerLost)
 			_ = cn.q.CloseWithError(noError, errServerLost.Error())
 		}
 	}

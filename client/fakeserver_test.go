@@ -34,6 +34,7 @@ type fakeServer struct {
 	tokens map[string]bool // accepted tokens; nil accepts all
 	// supportsExplicitShard also enables publishes of whole records. Set it before connecting.
 	supportsExplicitShard bool
+	missingFeatures       wire.Features
 	shards                uint32
 	owners                []wire.ShardOwner
 	conns                 map[transport.Conn]struct{}
@@ -220,7 +221,7 @@ func (f *fakeServer) handleAuth(st *fakeStream, m *wire.Auth) bool {
 	if f.supportsExplicitShard {
 		features |= wire.FeatureExplicitShard | wire.FeatureRecords
 	}
-	resp.SetFeatures(features, m.Features())
+	resp.SetFeatures(features&^f.missingFeatures, m.Features())
 	st.send(resp)
 	return true
 }

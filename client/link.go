@@ -19,7 +19,7 @@ type Transport string
 
 // Transports.
 const (
-	// TransportAuto uses QUIC, and falls back to TCP if QUIC gets no response.
+	// TransportAuto uses QUIC, and falls back to TCP if QUIC gets no response. Cache calls prefer TCP.
 	TransportAuto Transport = "auto"
 	// TransportQUIC uses only QUIC, with one UDP socket for each connection.
 	TransportQUIC Transport = "quic"
@@ -43,7 +43,7 @@ type link struct {
 }
 
 // openLink connects to addr with the configured transport. ctx must have a deadline.
-func (c *Client) openLink(ctx context.Context, addr string) (link, error) {
+func (c *Client) openLink(ctx context.Context, addr string, role connRole) (link, error) {
 	ctx = network.With(ctx, network.From(c.ctx))
 	remotes, err := resolveAddrs(ctx, addr)
 	if err != nil {
@@ -51,6 +51,9 @@ func (c *Client) openLink(ctx context.Context, addr string) (link, error) {
 			err = context.Cause(ctx)
 		}
 		return link{}, err
+	}
+	if role == roleCache {
+		return c.dialEach(ctx, remotes, true)
 	}
 	if c.cfg.Transport != TransportAuto {
 		return c.dialEach(ctx, remotes, c.cfg.Transport == TransportTCP)

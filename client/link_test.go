@@ -3,6 +3,7 @@ package client_test
 import (
 	"crypto/x509"
 	"errors"
+	"net/http"
 	"testing"
 	"time"
 
@@ -75,6 +76,8 @@ func TestAutoTransportUsesQUICWhenTCPIsDisabled(t *testing.T) {
 	if c.PrefersTCP() {
 		t.Error("the client prefers TCP")
 	}
+	s.CallAPI(http.MethodPost, cachesPath, map[string]any{"cache": "kv"})
+	must(t, c.Cache("kv").Put(testContext(t), "k", nil, 0))
 	cfg := s.ClientConfig()
 	cfg.Transport = client.TransportTCP
 	if _, err := client.Connect(testContext(t), cfg); !errors.As(err, new(*client.ConnectionError)) {

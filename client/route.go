@@ -105,32 +105,33 @@ func (c *Client) Owners(ctx context.Context, s Stream) ([]Owner, error) {
 	s = s.withDefaults()
 	var out []Owner
 	err := c.retry(ctx, true, func() (err error) {
-		out, err = c.owners(ctx, wire.KindStream, s)
+		out, _, err = c.owners(ctx, wire.KindStream, s)
 		return err
 	})
 	return out, err
 }
 
-func (c *Client) owners(ctx context.Context, kind wire.ObjectKind, s Stream) ([]Owner, error) {
+// owners returns the leader of each shard and, for a cache, its mapping.
+func (c *Client) owners(ctx context.Context, kind wire.ObjectKind, s Stream) ([]Owner, wire.Mapping, error) {
 	cn, err := c.connectAny(ctx, "", roleRequests, 0)
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	view, err := query[*wire.ShardOwnersView](ctx, cn, &wire.ShardOwners{
 		TenantID: c.cfg.Tenant, Namespace: s.Namespace, Name: s.Name, Kind: kind, RequestID: c.requestID(),
 	})
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	if len(view.Owners) == 0 {
-		return nil, errNoStream(s)
+		return nil, 0, errNoStream(s)
 	}
 	out := make([]Owner, len(view.Owners))
 	for i, o := range view.Owners {
 		out[i] = Owner{Shard: o.Shard, NodeID: o.NodeID, Addr: o.Addr, Generation: o.Generation, Unavailable: o.Unavailable}
 		c.noteServer(o.NodeID, o.Addr)
 	}
-	return out, nil
+	return out, view.Routing, nil
 }
 
 func errNoStream(s Stream) error {
@@ -208,7 +209,7 @@ func (c *Client) fetchRoute(ctx context.Context, s Stream) (*route, error) {
 	case view.Shards > maxShards:
 		return nil, ErrProtocol
 	}
-	owners, err := c.owners(ctx, wire.KindStream, s)
+	owners, _, err := c.owners(ctx, wire.KindStream, s)
 	if err != nil && !errors.Is(err, ErrUnsupported) {
 		return nil, err
 	}

@@ -58,10 +58,13 @@ func createCache(b *metadata.Builder, n *metadata.NewCache) metadata.ItemResult 
 	next := &metadata.Cache{
 		ID: n.ID, Tenant: n.Tenant, Namespace: n.Namespace, Name: n.Name, DisplayName: n.DisplayName,
 		Shards: n.Shards, ReplicationFactor: n.ReplicationFactor, Consistency: streamConsistency(n.Consistency),
-		Ephemeral: n.Ephemeral,
+		Ephemeral: n.Ephemeral, Routing: n.Routing,
 	}
 	if existing := m.Cache(n.Tenant, n.Namespace, n.Name); existing != nil {
 		next.ID, next.Owner = existing.ID, existing.Owner
+		if n.AnyRouting {
+			next.Routing = existing.Routing
+		}
 		if *next != *existing {
 			return metadata.ItemResult{
 				Err: metadata.Conflictf(metadata.ConflictExists, "cache %s already exists with a different configuration",
@@ -111,6 +114,8 @@ func checkNewCache(n *metadata.NewCache) error {
 		return errcode.Newf(errcode.InvalidReplicationFactor, "an in-memory cache cannot be replicated")
 	case n.Consistency > metadata.ConsistencyQuorum:
 		return errcode.Newf(errcode.Internal, "cache %.64q has an invalid consistency level", n.Name)
+	case n.Routing != metadata.RoutingModulo && n.Routing != metadata.RoutingHashTag:
+		return errcode.Newf(errcode.Internal, "cache %.64q has an invalid routing", n.Name)
 	}
 	return checkCacheDisplayName(n.DisplayName)
 }

@@ -167,7 +167,7 @@ func (a *deltaApplier) topic(t *metadatapb.Topic) *metadata.Topic {
 		Consistency:       decodeEnum(a, t.Consistency, metadata.ConsistencyQuorum),
 		Kind:              decodeEnum(a, t.Kind, metadata.KindQueue),
 		Delivery:          decodeEnum(a, t.Delivery, metadata.AtMostOnce),
-		Routing:           decodeEnum(a, t.Routing, metadata.RoutingMurmur2),
+		Routing:           decodeEnum(a, t.Routing, metadata.RoutingHashTag),
 		Reported:          t.Reported,
 		Overrides:         t.Overrides,
 		Owner:             t.Owner,
@@ -206,7 +206,7 @@ func (a *deltaApplier) cache(c *metadatapb.Cache) *metadata.Cache {
 		ID: a.id(c.Id), Tenant: c.Tenant, Namespace: c.Namespace, Name: c.Name, DisplayName: c.DisplayName,
 		Shards: c.Shards, ReplicationFactor: int16(c.ReplicationFactor),
 		Consistency: decodeEnum(a, c.Consistency, metadata.ConsistencyQuorum),
-		Ephemeral:   c.Ephemeral, Owner: c.Owner,
+		Ephemeral:   c.Ephemeral, Owner: c.Owner, Routing: decodeEnum(a, c.Routing, metadata.RoutingHashTag),
 	}
 }
 

@@ -159,7 +159,7 @@ func encodeCache(c *metadata.Cache) *metadatapb.Cache {
 	return &metadatapb.Cache{
 		Id: c.ID[:], Tenant: c.Tenant, Namespace: c.Namespace, Name: c.Name, DisplayName: c.DisplayName,
 		Shards: c.Shards, ReplicationFactor: int32(c.ReplicationFactor), Consistency: uint32(c.Consistency),
-		Ephemeral: c.Ephemeral, Owner: c.Owner,
+		Ephemeral: c.Ephemeral, Owner: c.Owner, Routing: uint32(c.Routing),
 	}
 }
 

@@ -25,7 +25,7 @@ func sampleResourceCommands() []metadata.Command {
 				},
 				{
 					TopicRef:    metadata.TopicRef{ID: topicID(62), Tenant: "t", Namespace: "n", Name: "full"},
-					DisplayName: title, Shards: 7, ReplicationFactor: 1,
+					DisplayName: title, Shards: 7, ReplicationFactor: 1, Routing: metadata.RoutingHashTag,
 					Consistency: metadata.ConsistencyQuorum,
 				},
 			},

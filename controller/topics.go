@@ -31,7 +31,7 @@ func (s *state) createTopic(b *metadata.Builder, n *metadata.NewTopic) (*metadat
 		return nil, err
 	}
 	t := &metadata.Topic{
-		ID: n.ID, Tenant: n.Tenant, Namespace: n.Namespace, Name: n.Name,
+		ID: n.ID, Tenant: n.Tenant, Namespace: n.Namespace, Name: n.Name, Routing: n.Routing,
 		Durable: n.Durable, KafkaSemantics: n.KafkaSemantics, Internal: n.Internal, Overrides: overrides,
 	}
 	if n.KafkaSemantics {

@@ -84,14 +84,23 @@ func (sess *session) handleStreamShards(m *wire.StreamShards, features wire.Feat
 	return view, nil
 }
 
-func (sess *session) handleCacheShards(m *wire.CacheShards) (wire.Message, error) {
+// cacheMapping returns the routing to report for a cache. Clients without FeatureCacheFrames assume modulo, and rely on
+// forwarding and redirects.
+func cacheMapping(r metadata.Routing, features wire.Features) wire.Mapping {
+	if r == metadata.RoutingHashTag && features.Has(wire.FeatureCacheFrames) {
+		return wire.MappingHashTag
+	}
+	return wire.MappingModulo
+}
+
+func (sess *session) handleCacheShards(m *wire.CacheShards, features wire.Features) (wire.Message, error) {
 	c, err := sess.discoverCache(m.CacheScope)
 	if err != nil {
 		return nil, err
 	}
 	view := &wire.CacheShardsView{RequestID: m.RequestID}
 	if c != nil {
-		view.Shards = uint32(c.Shards)
+		view.Shards, view.Routing = uint32(c.Shards), cacheMapping(c.Routing, features)
 	}
 	return view, nil
 }
@@ -115,19 +124,20 @@ func (st *stream) handleShardOwners(ctx context.Context, m *wire.ShardOwners) {
 	case err != nil || topic == nil:
 		st.respond(&wire.ShardOwnersView{RequestID: m.RequestID}, err) // an empty list means that the name is unknown
 	case memoryPerOwner*len(topic.Partitions) <= smallFrameBytes:
-		st.reply(sess.shardOwners(m, topic))
+		st.reply(sess.shardOwners(m, topic, st.features))
 	default:
 		st.respondLarge(func(memory *budget.Reservation) (wire.Message, error) {
 			if err := st.reserveResponseMemory(memory, memoryPerOwner*int64(len(topic.Partitions))); err != nil {
 				return nil, err
 			}
-			return sess.shardOwners(m, topic), nil
+			return sess.shardOwners(m, topic, st.features), nil
 		})
 	}
 }
 
-func (sess *session) shardOwners(m *wire.ShardOwners, topic *metadata.Topic) wire.Message {
+func (sess *session) shardOwners(m *wire.ShardOwners, topic *metadata.Topic, features wire.Features) wire.Message {
 	view := &wire.ShardOwnersView{RequestID: m.RequestID, Owners: make([]wire.ShardOwner, 0, len(topic.Partitions))}
+	view.Routing = cacheMapping(topic.Routing, features)
 	for i, p := range topic.Partitions {
 		o := wire.ShardOwner{Shard: uint32(i), Generation: uint64(max(p.Epoch, 0))}
 		switch {

@@ -42,7 +42,7 @@ func (st *stream) handleMessage(ctx context.Context, payload []byte) error {
 	case *wire.ShardOwners:
 		st.handleShardOwners(ctx, m)
 	case *wire.CacheShards:
-		st.respond(st.sess.handleCacheShards(m))
+		st.respond(st.sess.handleCacheShards(m, st.features))
 	case *wire.CacheGet, *wire.CachePut, *wire.CacheDelete, *wire.CachePutIf, *wire.CacheDeleteIf,
 		*wire.CounterGet, *wire.CounterAdd:
 		st.handleCacheCalls(ctx, newCacheCall(m))

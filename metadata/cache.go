@@ -27,6 +27,7 @@ type Cache struct {
 	ReplicationFactor int16
 	Consistency       Consistency // for puts, deletes and counter updates; never ConsistencyDefault
 	Ephemeral         bool        // held in memory only
+	Routing           Routing     // RoutingModulo or RoutingHashTag
 
 	Owner string `rpc:"-"` // see Builder.ActAs
 }
@@ -125,6 +126,8 @@ type NewCache struct {
 	ReplicationFactor int16       // 1 to MaxStreamReplicas, including the leader
 	Consistency       Consistency // ConsistencyDefault means ConsistencyLeader
 	Ephemeral         bool
+	Routing           Routing // RoutingModulo or RoutingHashTag; immutable
+	AnyRouting        bool    // Routing was not specified, so ignore it when comparing with an existing cache
 }
 
 // CreateResources creates streams and caches atomically, like CreateStreams. The result has one item per stream

@@ -100,6 +100,7 @@ type NewTopic struct {
 	KafkaSemantics bool
 	Internal       bool
 	Overrides      map[string]string // topic configs as supplied; canonicalized in the result
+	Routing        Routing           // ignored with KafkaSemantics, which implies RoutingMurmur2
 }
 
 // CreateTopics creates topics. Each succeeds or fails independently. If a name appears twice, the second fails with

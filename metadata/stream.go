@@ -57,15 +57,31 @@ const (
 	// RoutingMurmur2 is Kafka's default partitioner, which clients apply. Where the server routes a key, it uses
 	// RoutingModulo, because upstream's clients group and number their batches by that hash.
 	RoutingMurmur2 Routing = 2
+	// RoutingHashTag is RoutingModulo applied to a key's {tag}, if it has one. It is valid only for caches.
+	RoutingHashTag Routing = 3
 )
 
 // String returns the name used by the control API.
 func (r Routing) String() string { return enumName(routings, r) }
 
-var routings = []string{RoutingModulo: "modulo", RoutingJumpHash: "jump_hash", RoutingMurmur2: "murmur2"}
+var routings = []string{
+	RoutingModulo: "modulo", RoutingJumpHash: "jump_hash", RoutingMurmur2: "murmur2", RoutingHashTag: "hash_tag",
+}
 
-// ParseRouting is the inverse of Routing.String.
-func ParseRouting(s string) (Routing, error) { return parseEnum[Routing]("routing", routings, s) }
+// ParseRouting is the inverse of Routing.String for the routings of streams.
+func ParseRouting(s string) (Routing, error) {
+	return parseEnum[Routing]("routing", routings[:RoutingHashTag], s)
+}
+
+// ParseCacheRouting is the inverse of Routing.String for the routings of caches.
+func ParseCacheRouting(s string) (Routing, error) {
+	for _, r := range []Routing{RoutingModulo, RoutingHashTag} {
+		if s == r.String() {
+			return r, nil
+		}
+	}
+	return 0, fmt.Errorf("unknown routing %.64q: use modulo or hash_tag", s)
+}
 
 func enumName[T ~uint8](names []string, v T) string {
 	if int(v) < len(names) {

@@ -103,7 +103,7 @@ func (m *Image) CoordinatorTopics() (list []*Topic) {
 func CacheTopic(c *Cache) NewTopic {
 	t := GroupsTopic() // for its compaction settings
 	t.ID, t.Name, t.Durable = c.ID, "cache-"+c.ID.String(), !c.Ephemeral
-	t.Partitions, t.ReplicationFactor = c.Shards, c.ReplicationFactor
+	t.Partitions, t.ReplicationFactor, t.Routing = c.Shards, c.ReplicationFactor, c.Routing
 	t.Overrides["segment.bytes"] = "8388608"
 	t.Overrides[ConfigConsistency] = c.Consistency.String()
 	return t

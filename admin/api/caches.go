@@ -10,10 +10,14 @@ import (
 
 // cacheOf returns the API representation of c.
 func cacheOf(c *metadata.Cache) apitypes.Cache {
-	return apitypes.Cache{
+	out := apitypes.Cache{
 		TenantID: c.Tenant, Namespace: c.Namespace, Cache: c.Name, DisplayName: c.DisplayName, Shards: int(c.Shards),
 		ReplicationFactor: int(c.ReplicationFactor), Consistency: consistencyName(c.Consistency), Durable: !c.Ephemeral,
 	}
+	if c.Routing != metadata.RoutingModulo {
+		out.Routing = c.Routing.String()
+	}
+	return out
 }
 
 // authorizeCache checks that the caller may manage the cache.
@@ -99,12 +103,14 @@ func (c *call) newCache(req *apitypes.CacheRequest) (metadata.NewCache, error) {
 		ReplicationFactor: c.replicationFactor(req.ReplicationFactor, valueOr(req.Durable, true)),
 		DisplayName:       req.DisplayName,
 		Ephemeral:         !valueOr(req.Durable, true),
+		AnyRouting:        req.Routing == nil,
 	}
 	err := cmp.Or(
 		metadata.ValidateName("cache", n.Name),
 		checkRange("shards", req.Shards, metadata.MaxStreamShards),
 		checkRange("replication_factor", req.ReplicationFactor, metadata.MaxStreamReplicas),
 		parseEnum(&n.Consistency, req.Consistency, initialConsistency(n.ReplicationFactor)),
+		parseEnum(&n.Routing, req.Routing, metadata.ParseCacheRouting),
 		checkDisplayName(req.DisplayName),
 	)
 	return n, err
@@ -116,8 +122,9 @@ func patchCache(c *call) (response, error) {
 	}
 	var req struct {
 		apitypes.CachePatch
-		Cache  any `json:"cache"`
-		Shards any `json:"shards"`
+		Cache   any `json:"cache"`
+		Shards  any `json:"shards"`
+		Routing any `json:"routing"`
 	}
 	if err := c.readBody(&req); err != nil {
 		return response{}, err
@@ -126,6 +133,7 @@ func patchCache(c *call) (response, error) {
 	err := cmp.Or(
 		immutable("cache", req.Cache),
 		immutable("shards", req.Shards),
+		immutable("routing", req.Routing),
 		checkRange("replication_factor", req.ReplicationFactor, metadata.MaxStreamReplicas),
 		parseEnum(&level, req.Consistency, parseConsistency),
 		checkDisplayName(valueOr(req.DisplayName, "")),

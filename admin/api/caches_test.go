@@ -38,3 +38,16 @@ func TestCreateCacheValidation(t *testing.T) {
 		}
 	}
 }
+
+func TestCacheRoutingIsFixedAtCreation(t *testing.T) {
+	r := newFixture(t)
+	admin, path := r.adminToken(acme), nsPath+"/caches"
+	r.expect(400, "POST", nsPath+"/streams", admin, `{"stream":"s","routing":"hash_tag"}`)
+	r.expect(400, "POST", path, admin, `{"cache":"c","routing":"jump_hash"}`)
+	r.expect(201, "POST", path, admin, `{"cache":"c","routing":"hash_tag"}`)
+	r.expect(200, "POST", path, admin, `{"cache":"c"}`)
+	r.expect(409, "POST", path, admin, `{"cache":"c","routing":"modulo"}`)
+	r.expect(400, "PATCH", path+"/c", admin, `{"routing":"modulo"}`)
+	r.expect(201, "POST", path, admin, `{"cache":"plain"}`)
+	r.expect(200, "POST", path, admin, `{"cache":"plain","routing":"modulo"}`)
+}

@@ -37,8 +37,9 @@ func loadEntry(r *request) (_ any, err error) {
 	if err != nil {
 		return nil, err
 	}
-	e, err := currentEntry(r.ctx, cache, page.Key, page.Cache.Durable)
+	e, err := currentEntry(r.ctx, cache, page.Key)
 	if err == nil {
+		e.Shard = page.Cache.shardOf(page.Key)
 		page.cacheEntry = newCacheEntry(&e, maxEditBytes)
 		page.Editable = !page.Value.Truncated && page.Value.View != viewHex && !bytes.ContainsRune(e.Value, '\r')
 		if page.Editable {
@@ -56,21 +57,21 @@ func loadEntry(r *request) (_ any, err error) {
 	return page, nil
 }
 
-// currentEntry reads a key. Only a watch reports the expiry time, and only a durable cache supports watches.
-func currentEntry(ctx context.Context, c *client.Cache, key string, durable bool) (e client.CacheEvent, err error) {
-	if !durable {
-		e.Key = key
-		e.Value, e.Version, err = c.GetVersioned(ctx, key)
+// currentEntry reads a key with its expiry time.
+func currentEntry(ctx context.Context, c *client.Cache, key string) (e client.CacheEvent, err error) {
+	entries, err := c.GetMany(ctx, key)
+	if err != nil {
 		return e, err
 	}
-	for e, err := range c.Watch(ctx, key, client.WatchOptions{Current: true}) {
-		if err != nil || e.Kind == client.CachePut {
-			return e, err
-		} else if e.Kind == client.CacheReady {
-			break
-		}
+	found := entries[0]
+	if !found.Exists {
+		return e, client.ErrCacheMiss
 	}
-	return e, client.ErrCacheMiss
+	e = client.CacheEvent{Key: key, Value: found.Value, Version: found.Version}
+	if found.TTL > 0 {
+		e.Expires = time.Now().Add(found.TTL)
+	}
+	return e, nil
 }
 
 // textArea returns a field with the line endings that the user saw. Browsers submit them as CRLF.

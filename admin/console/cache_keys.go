@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -16,8 +15,8 @@ import (
 
 const (
 	keysPerPage = 50
-	// maxScanTime limits the listing of a cache. The protocol has no sorted listing, so each page reads every entry that
-	// has the prefix.
+	// maxScanTime limits the listing of a cache. A scan is sorted only within a shard, so each page scans every key
+	// that has the prefix.
 	maxScanTime = 5 * time.Second
 	// A watch sends its newest watchRows changes once per watchInterval, so that a busy cache cannot flood the browser.
 	watchRows     = 50
@@ -45,62 +44,72 @@ func (e cacheEntry) TTL() time.Duration {
 	return max(time.Until(e.Expires), 0).Truncate(time.Second) + time.Second
 }
 
-// keyPage selects the first keys at or after a cursor from events that arrive in any order.
+// keyPage selects the first keys at or after a cursor from keys that arrive in any order.
 type keyPage struct {
 	cacheInfo
 	Entries    []cacheEntry // sorted by key
 	NextCursor string       // the first key that did not fit
 	Scanned    int
-	Bytes      int
 	Partial    bool   // the scan ran out of time
 	Error      string // why the keys could not be listed
 
 	cursor string
+	keys   []string // sorted
 }
 
-func (p *keyPage) apply(e *client.CacheEvent) {
-	i, found := slices.BinarySearchFunc(p.Entries, e.Key,
-		func(entry cacheEntry, key string) int { return strings.Compare(entry.Key, key) })
-	if e.Kind == client.CacheReset {
-		p.Entries = slices.DeleteFunc(p.Entries, func(entry cacheEntry) bool { return entry.Shard == e.Shard })
+func (p *keyPage) add(key string) {
+	p.Scanned++
+	if key < p.cursor || p.NextCursor != "" && key >= p.NextCursor {
 		return
 	}
-	if found {
-		p.Entries = slices.Delete(p.Entries, i, i+1)
+	i, _ := slices.BinarySearch(p.keys, key)
+	if p.keys = slices.Insert(p.keys, i, key); len(p.keys) > keysPerPage {
+		p.keys, p.NextCursor = p.keys[:keysPerPage], p.keys[keysPerPage]
 	}
-	if e.Kind != client.CachePut {
-		return
+}
+
+func (p *keyPage) scan(ctx context.Context, cache *client.Cache, prefix string) error {
+	ctx, cancel := context.WithTimeout(ctx, maxScanTime)
+	defer cancel()
+	for e, err := range cache.Scan(ctx, prefix, client.ScanOptions{KeysOnly: true}) {
+		switch {
+		case err == nil:
+			p.add(e.Key)
+		case ctx.Err() != nil && p.Scanned > 0:
+			p.Partial = true
+		default:
+			return err
+		}
 	}
-	p.Scanned, p.Bytes = p.Scanned+1, p.Bytes+len(e.Key)+len(e.Value)
-	if e.Key < p.cursor || p.NextCursor != "" && e.Key >= p.NextCursor {
-		return
+	return nil
+}
+
+// readValues reads the selected keys one by one, so that only one whole value is in memory.
+func (p *keyPage) readValues(ctx context.Context, cache *client.Cache) error {
+	for _, key := range p.keys {
+		switch e, err := currentEntry(ctx, cache, key); {
+		case err == nil:
+			p.Entries = append(p.Entries, newCacheEntry(&e, previewBytes))
+		case !errors.Is(err, client.ErrCacheMiss):
+			return err
+		}
 	}
-	if p.Entries = slices.Insert(p.Entries, i, newCacheEntry(e, previewBytes)); len(p.Entries) > keysPerPage {
-		p.Entries, p.NextCursor = p.Entries[:keysPerPage], p.Entries[keysPerPage].Key
-	}
+	return nil
 }
 
 func loadCacheKeys(r *request) (_ any, err error) {
 	page := &keyPage{cursor: r.raw("cursor")}
-	if page.cacheInfo, err = r.describeCache(); err != nil || !page.Durable {
+	if page.cacheInfo, err = r.describeCache(); err != nil {
 		return page, err
 	}
 	cache, err := r.cache()
-	if err != nil {
-		page.Error = messageOf(err)
-		return page, nil
+	if err == nil {
+		err = page.scan(r.ctx, cache, r.raw("prefix"))
 	}
-	ctx, cancel := context.WithTimeout(r.ctx, maxScanTime)
-	defer cancel()
-	for e, err := range cache.Watch(ctx, r.raw("prefix"), client.WatchOptions{Prefix: true, Current: true}) {
-		if page.Partial = err != nil && ctx.Err() != nil && page.Scanned > 0; !page.Partial {
-			page.Error = messageOf(err)
-		}
-		if err != nil || e.Kind == client.CacheReady {
-			break
-		}
-		page.apply(&e)
+	if err == nil {
+		err = page.readValues(r.ctx, cache)
 	}
+	page.Error = messageOf(err)
 	return page, nil
 }
 

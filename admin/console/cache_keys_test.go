@@ -1,25 +1,10 @@
 package console
 
 import (
-	"fmt"
 	"testing"
 
 	"github.com/felixlog/felix/client"
 )
-
-func TestKeyPageSkipsNoKeyAfterADeletion(t *testing.T) {
-	var p keyPage
-	for i := range keysPerPage + 1 {
-		p.apply(&client.CacheEvent{Kind: client.CachePut, Key: fmt.Sprintf("k%03d", i)})
-	}
-	omitted := p.NextCursor
-	p.apply(&client.CacheEvent{Kind: client.CacheDelete, Key: "k000"})
-	p.apply(&client.CacheEvent{Kind: client.CachePut, Key: "z"})
-	last := p.Entries[len(p.Entries)-1].Key
-	if len(p.Entries) != keysPerPage-1 || last >= omitted || p.NextCursor != omitted {
-		t.Errorf("got %d keys up to %s, and the cursor %s, want the cursor %s", len(p.Entries), last, p.NextCursor, omitted)
-	}
-}
 
 func TestChangeBufferKeepsTheNewestChanges(t *testing.T) {
 	var b changeBuffer

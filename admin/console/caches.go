@@ -10,6 +10,7 @@ import (
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/routing"
 )
 
 func cacheScreens() []screen {
@@ -78,6 +79,11 @@ func createCache(r *request) (outcome, error) {
 	in := apitypes.CacheRequest{
 		Cache: r.value("name"), Shards: &shards, Durable: new(r.value("memory") == ""),
 		Consistency: new(cmp.Or(r.value("consistency"), apitypes.ConsistencyAuto)),
+		Routing:     new(apitypes.RoutingHashTag),
+	}
+	var existing apitypes.Cache
+	if in.Cache != "" && r.get(r.namespacePath("caches", in.Cache), &existing) == nil {
+		in.Routing = new(existing.RoutingName()) // the form has no routing, so that must not cause a conflict
 	}
 	if r.value("replication") != "" {
 		in.ReplicationFactor = &factor
@@ -104,6 +110,13 @@ func (c cacheInfo) Name() string { return c.Cache.Cache }
 
 // Link returns the cache's page.
 func (c cacheInfo) Link() string { return link("caches", c.Namespace, c.Name()) }
+
+func (c cacheInfo) shardOf(key string) uint32 {
+	if c.Routing == apitypes.RoutingHashTag {
+		return routing.HashTag([]byte(key), uint32(c.Shards))
+	}
+	return routing.Modulo([]byte(key), uint32(c.Shards))
+}
 
 func (r *request) describeCache() (c cacheInfo, err error) {
 	err = r.get(r.namespacePath("caches", r.path("cache"))+"?visible=true", &c.Cache)

@@ -83,10 +83,11 @@ func TestCaches(t *testing.T) {
 		}
 		b.get("/caches/default/c/download?key=missing").want(http.StatusNotFound)
 	})
-	t.Run("a cache in memory is opened by key", func(*testing.T) {
-		b.post("/caches", "action", "create", "name", "m", "memory", "on").want(http.StatusOK, "Open a key by name")
+	t.Run("a cache in memory lists its keys", func(*testing.T) {
+		b.post("/caches", "action", "create", "name", "m", "memory", "on").want(http.StatusOK, "hash_tag routing")
 		b.post("/caches/default/m", "action", "put", "key", "k", "value", "hello", "ttl", "soon").
 			want(http.StatusUnprocessableEntity, "Enter a TTL")
 		b.post("/caches/default/m", "action", "put", "key", "k", "value", "hello").want(http.StatusOK, "hello</pre>")
+		b.get("/caches/default/m").want(http.StatusOK, "entry?key=k", "hello")
 	})
 }

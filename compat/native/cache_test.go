@@ -3,6 +3,7 @@ package native
 import (
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/felixlog/felix/compat/harness"
@@ -16,4 +17,26 @@ func TestCache(t *testing.T) {
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
+}
+
+// The Python client hashes whole keys, so the server must correct its choice of shard.
+func TestHashTagKeys(t *testing.T) {
+	t.Parallel()
+	const create = "cache create tagged --shards 6 --routing hash-tag"
+	t.Run("one node", func(t *testing.T) {
+		s, script := suite.server, filepath.Join(harness.ModuleDir(), "native", "python", "hashtag.py")
+		for _, args := range [][]string{
+			append([]string{felixctlPath(), "--config", s.devFile("felixctl.toml")}, strings.Fields(create)...),
+			{python(), script, s.ListenerAddr("native"), s.token, s.devFile("ca.pem")},
+		} {
+			if out, err := exec.CommandContext(t.Context(), args[0], args[1:]...).CombinedOutput(); err != nil {
+				t.Fatalf("%v\n%s", err, out)
+			}
+		}
+	})
+	t.Run("three nodes", func(t *testing.T) {
+		c := startCluster(t)
+		c.felixctl(create)
+		c.runScript("hashtag.py", c.NodeAt(c.conf.Addrs[0]), func() {})
+	})
 }

@@ -65,14 +65,7 @@ func (*StreamShardsView) wireType() string { return "stream_shards_view" }
 func (m *StreamShardsView) codeFields(c *coder) {
 	num(c, "shards", &m.Shards)
 	num(c, "request_id", &m.RequestID)
-	var name string
-	if c.encoding && m.Routing != MappingModulo {
-		name = m.Routing.String()
-	}
-	enumOmitZero(c, "routing", &name, mappingNames[:]...)
-	if !c.encoding && name == mappingNames[MappingJumpHash] {
-		m.Routing = MappingJumpHash
-	}
+	codeRouting(c, &m.Routing)
 	c.strOmitZero("partitioner", &m.Partitioner)
 }
 
@@ -94,6 +87,8 @@ type CacheShardsView struct {
 	// Shards is 0 if the cache does not exist.
 	Shards    uint32
 	RequestID uint64
+	// Routing is a cache's mapping. It is set only if FeatureCacheFrames was negotiated.
+	Routing Mapping
 }
 
 func (*CacheShardsView) wireType() string { return "cache_shards_view" }
@@ -101,6 +96,7 @@ func (*CacheShardsView) wireType() string { return "cache_shards_view" }
 func (m *CacheShardsView) codeFields(c *coder) {
 	num(c, "shards", &m.Shards)
 	num(c, "request_id", &m.RequestID)
+	codeRouting(c, &m.Routing)
 }
 
 // ObjectKind distinguishes streams from caches in requests that apply to both.
@@ -136,6 +132,8 @@ type ShardOwnersView struct {
 	// Owners has one entry per shard, in shard order. It is empty if the stream or cache does not exist.
 	Owners    []ShardOwner
 	RequestID uint64
+	// Routing is a cache's mapping. It is set only if FeatureCacheFrames was negotiated.
+	Routing Mapping
 }
 
 // ShardOwner identifies the leader of one shard.
@@ -162,6 +160,7 @@ func (m *ShardOwnersView) codeFields(c *coder) {
 		c.strOmitZero("unavailable", &o.Unavailable)
 	})
 	num(c, "request_id", &m.RequestID)
+	codeRouting(c, &m.Routing)
 }
 
 // NotLeader is a response that redirects the client to the shard's leader. It requires FeatureRedirect and carries no

@@ -1,5 +1,7 @@
 package routing
 
+import "bytes"
+
 // Hash returns the routing hash of key: 64-bit FNV-1a followed by the SplitMix64 finalizer. The finalizer is needed
 // because the low bits of FNV-1a, which Modulo uses, depend too little on the start of the key.
 func Hash(key []byte) uint64 {
@@ -14,6 +16,17 @@ func Hash(key []byte) uint64 {
 
 // Modulo maps key to one of n shards by taking its hash modulo n. n must be positive.
 func Modulo(key []byte, n uint32) uint32 { return uint32(Hash(key) % uint64(n)) }
+
+// HashTag is like Modulo, but if key has a non-empty text between its first '{' and the next '}', it hashes only that
+// text. This is the rule of Redis Cluster.
+func HashTag(key []byte, n uint32) uint32 {
+	if start := bytes.IndexByte(key, '{') + 1; start > 0 {
+		if length := bytes.IndexByte(key[start:], '}'); length > 0 {
+			key = key[start : start+length]
+		}
+	}
+	return Modulo(key, n)
+}
 
 // Jump maps key to one of n shards with Lamping and Veach's jump consistent hash. n must be positive.
 func Jump(key []byte, n uint32) uint32 {

@@ -112,7 +112,22 @@ type Cache struct {
 	Shards            int    `json:"shards"`
 	ReplicationFactor int    `json:"replication_factor"`
 	Consistency       string `json:"consistency" jsonschema:"enum=Leader,enum=Quorum" jsonschema_description:"Applies to puts, deletes and counter updates."`
+	Routing           string `json:"routing,omitempty" jsonschema:"enum=modulo,enum=hash_tag" jsonschema_description:"Omitted for modulo."`
 	Durable           bool   `json:"durable"`
+}
+
+// The routings of a cache.
+const (
+	RoutingModulo  = "modulo"
+	RoutingHashTag = "hash_tag"
+)
+
+// RoutingName returns the cache's routing, even if the response omitted it.
+func (c Cache) RoutingName() string {
+	if c.Routing == "" {
+		return RoutingModulo
+	}
+	return c.Routing
 }
 
 // CacheRequest is a request to create a cache.
@@ -123,6 +138,7 @@ type CacheRequest struct {
 	ReplicationFactor *int64  `json:"replication_factor,omitempty" jsonschema:"minimum=1,maximum=7" jsonschema_description:"Includes the leader. Defaults to default_replication_factor if durable, and must otherwise be 1."`
 	Consistency       *string `json:"consistency,omitempty" jsonschema:"enum=Leader,enum=Quorum,enum=Auto" jsonschema_description:"Defaults to Leader. Auto selects Quorum with three or more replicas, and otherwise Leader. Quorum requires durable."`
 	Durable           *bool   `json:"durable,omitempty" jsonschema_description:"False keeps the cache in memory only. Immutable. Defaults to true."`
+	Routing           *string `json:"routing,omitempty" jsonschema:"enum=modulo,enum=hash_tag" jsonschema_description:"With hash_tag, keys with the same {tag} share a shard. Immutable. Defaults to modulo."`
 }
 
 // CachePatch is a request to update a cache. Nil fields are left unchanged.

@@ -1452,7 +1452,7 @@ type Topic struct {
 	Consistency       uint32                 `protobuf:"varint,9,opt,name=consistency" json:"consistency,omitempty"` // 1 leader, 2 quorum
 	Kind              uint32                 `protobuf:"varint,10,opt,name=kind" json:"kind,omitempty"`              // 0 stream, 1 queue
 	Delivery          uint32                 `protobuf:"varint,11,opt,name=delivery" json:"delivery,omitempty"`      // 0 at least once, 1 at most once
-	Routing           uint32                 `protobuf:"varint,12,opt,name=routing" json:"routing,omitempty"`        // 0 modulo, 1 jump hash
+	Routing           uint32                 `protobuf:"varint,12,opt,name=routing" json:"routing,omitempty"`        // 0 modulo, 1 jump hash, 2 murmur2, 3 hash tag
 	Overrides         map[string]string      `protobuf:"bytes,14,rep,name=overrides" json:"overrides,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Partitions        []*Partition           `protobuf:"bytes,15,rep,name=partitions" json:"partitions,omitempty"`
 	Reported          bool                   `protobuf:"varint,105,opt,name=reported" json:"reported,omitempty"` // Quorum commits wait for a report
@@ -1898,6 +1898,7 @@ type Cache struct {
 	ReplicationFactor int32                  `protobuf:"varint,7,opt,name=replication_factor,json=replicationFactor" json:"replication_factor,omitempty"`
 	Consistency       uint32                 `protobuf:"varint,8,opt,name=consistency" json:"consistency,omitempty"` // as in Topic
 	Ephemeral         bool                   `protobuf:"varint,9,opt,name=ephemeral" json:"ephemeral,omitempty"`
+	Routing           uint32                 `protobuf:"varint,10,opt,name=routing" json:"routing,omitempty"` // as in Topic
 	Owner             string                 `protobuf:"bytes,140,opt,name=owner" json:"owner,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -1994,6 +1995,13 @@ func (x *Cache) GetEphemeral() bool {
 		return x.Ephemeral
 	}
 	return false
+}
+
+func (x *Cache) GetRouting() uint32 {
+	if x != nil {
+		return x.Routing
+	}
+	return 0
 }
 
 func (x *Cache) GetOwner() string {
@@ -2538,7 +2546,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x0fPartitionUpdate\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x05R\x05index\x127\n" +
-	"\tpartition\x18\x03 \x01(\v2\x19.felix.metadata.PartitionR\tpartition\"\xa2\x02\n" +
+	"\tpartition\x18\x03 \x01(\v2\x19.felix.metadata.PartitionR\tpartition\"\xbc\x02\n" +
 	"\x05Cache\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1c\n" +
@@ -2548,7 +2556,9 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x06shards\x18\x06 \x01(\x05R\x06shards\x12-\n" +
 	"\x12replication_factor\x18\a \x01(\x05R\x11replicationFactor\x12 \n" +
 	"\vconsistency\x18\b \x01(\rR\vconsistency\x12\x1c\n" +
-	"\tephemeral\x18\t \x01(\bR\tephemeral\x12\x15\n" +
+	"\tephemeral\x18\t \x01(\bR\tephemeral\x12\x18\n" +
+	"\arouting\x18\n" +
+	" \x01(\rR\arouting\x12\x15\n" +
 	"\x05owner\x18\x8c\x01 \x01(\tR\x05owner\"\xfc\x01\n" +
 	"\x05Quota\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1b\n" +

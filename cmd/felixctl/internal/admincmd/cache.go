@@ -57,6 +57,7 @@ func (a *app) cacheInfoCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			r.Routing = r.RoutingName()
 			return a.PrintObject(r, [][]string{
 				{"cache", r.Cache},
 				{"namespace", r.Namespace},
@@ -66,6 +67,7 @@ func (a *app) cacheInfoCommand() *cobra.Command {
 				{"replicas", strconv.Itoa(r.ReplicationFactor)},
 				{"consistency", strings.ToLower(r.Consistency)},
 				{"durable", strconv.FormatBool(r.Durable)},
+				{"routing", r.Routing},
 			})
 		}),
 	}
@@ -86,6 +88,9 @@ func (a *app) cacheCreateCommand() *cobra.Command {
 		"number of replicas, chosen by the server if unset")
 	fl.BoolVar(&in.Durable, "durable", true, "store the cache on disk; false keeps it in memory, with eviction")
 	fl.StringVar(&in.DisplayName, "display-name", "", "human-readable name")
+	fl.StringVar(&in.Routing, "routing", "",
+		"hash-tag (the default) keeps keys with the same {tag} in one shard; modulo hashes whole keys")
+	cacheRoutings.RegisterCompletion(create, "routing")
 	cli.RegisterInitialLevel(create, &consistency)
 	create.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		var err error
@@ -93,13 +98,16 @@ func (a *app) cacheCreateCommand() *cobra.Command {
 			return err
 		}
 		in.Cache = args[0]
+		if in.Routing, err = chooseCacheRouting(ctx, c, in.Cache, in.Routing); err != nil {
+			return err
+		}
 		var result struct {
 			apitypes.Cache
 			Result string `json:"result"`
 		}
 		req := apitypes.CacheRequest{
 			Cache: in.Cache, DisplayName: in.DisplayName, Consistency: &in.Consistency, Durable: &in.Durable,
-			Shards: new(int64(in.Shards)),
+			Shards: new(int64(in.Shards)), Routing: &in.Routing,
 		}
 		if fl.Changed("replication") {
 			req.ReplicationFactor = new(int64(in.ReplicationFactor))
@@ -116,6 +124,19 @@ func (a *app) cacheCreateCommand() *cobra.Command {
 		return a.PrintDone(result, text, in.Cache, cli.CountNoun(result.Shards, "shard"))
 	})
 	return create
+}
+
+var cacheRoutings = cli.Enum{apitypes.RoutingHashTag, apitypes.RoutingModulo}
+
+// chooseCacheRouting parses --routing. Without it, an existing cache keeps its routing instead of causing a conflict.
+func chooseCacheRouting(ctx context.Context, c *cli.ControlClient, name, flag string) (string, error) {
+	if flag != "" {
+		return cacheRoutings.Parse("routing", flag)
+	}
+	if existing, err := getCache(ctx, c, name); err == nil {
+		return existing.RoutingName(), nil
+	}
+	return apitypes.RoutingHashTag, nil
 }
 
 // explainCacheConflict extends an HTTP 409 error with the settings in which the existing cache differs from the
@@ -135,6 +156,7 @@ func explainCacheConflict(ctx context.Context, c *cli.ControlClient, err error, 
 			{"replicas", strconv.Itoa(r.ReplicationFactor)},
 			{"consistency", strings.ToLower(r.Consistency)},
 			{"durable", strconv.FormatBool(r.Durable)},
+			{"routing", r.RoutingName()},
 			{"display name", cli.OrDash(r.DisplayName)},
 		}
 	}

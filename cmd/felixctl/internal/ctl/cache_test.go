@@ -27,6 +27,21 @@ func TestCacheDataCommands(t *testing.T) {
 	run(cli.ExitOK, "counter get c n", "-5")
 	run(cli.ExitOK, "cache create m --durable=false")
 	run(cli.ExitRejected, "counter add m n 1", "durable")
+	run(cli.ExitOK, "cache put m volatile v")
+	run(cli.ExitOK, "cache keys m", "volatile")
+	run(cli.ExitOK, "cache expire c room1/a never")
+	run(cli.ExitUsage, "cache expire c room1/a 0")
+	run(cli.ExitOK, "cache ttl c room1/a", "never")
+	run(cli.ExitOK, "cache scan c room", "piped")
+	run(cli.ExitNotFound, "cache get c room1/a gone", "gone")
+	run(cli.ExitOK, "counter add c brief 7 --ttl 90m30s")
+	run(cli.ExitOK, "counter ls c b", "1h30m")
+	run(cli.ExitOK, "counter del c brief", "deleted")
+	run(cli.ExitNotFound, "counter ttl c brief")
+	run(cli.ExitOK, "cache info c", "hash_tag")
+	run(cli.ExitOK, "cache create plain --routing modulo")
+	run(cli.ExitOK, "cache create plain", "already exists")
+	run(cli.ExitRejected, "cache create plain --routing hash-tag", "routing is modulo")
 
 	limited := " --token " + mintToken(t, dev, func(c *auth.Claims) { c.Audience = auth.AudienceBroker },
 		"cache.read:cache:default/default/c/room1/*",
@@ -44,4 +59,17 @@ func TestCacheDataCommands(t *testing.T) {
 	}
 	run(cli.ExitOK, "cache del c other", "deleted")
 	run(cli.ExitOK, "cache del c other", "did not exist")
+}
+
+func TestCacheTransaction(t *testing.T) {
+	config, _ := startDevNode(t)
+	expectRun(t, cli.ExitOK, "", []string{config, "cache", "create", "c", "--shards", "8"})
+	txn := []string{config, "cache", "txn", "c", "--json"}
+	const script = "add {a}n 5 1h\ncheck {a}x absent\n\nput {a}x \"two words\"\nexpire {a}x 1h\ndel {a}y\nget {a}x\n"
+	expectRun(t, cli.ExitOK, script, txn, `"value": 5`, `"value": "two words"`)
+	expectRun(t, cli.ExitRejected, script, txn, "check {a}x absent")
+	for _, bad := range []string{"get", "set k v", "put k two words", `put k "v`, "check k -1", "add k x"} {
+		expectRun(t, cli.ExitUsage, "add {a}n 1\n"+bad, txn, "line 2")
+	}
+	expectRun(t, cli.ExitOK, "add {a}n 0", txn, `"value": 5`)
 }

@@ -28,8 +28,10 @@ var allCommandsScript = []string{
 	"namespace create n#", "namespace ls", "namespace rm n# --yes",
 	"stream create s#", "stream ls", "stream info s# --shards", "stream set s# --retention-secs 90",
 	"cache create c#", "cache ls", "cache info c#", "cache set c# --display-name C",
-	"cache put c# k v", "cache get c# k", "cache keys c#", "cache watch c# --current --count 1", "cache del c# k",
-	"counter add c# k 1", "counter get c# k", "cache rm c# --yes",
+	"cache put c# k v", "cache get c# k", "cache keys c#", "cache watch c# --current --count 1",
+	"cache get c# k k", "cache expire c# k 1h", "cache ttl c# k", "cache scan c#", "cache txn c#", "cache del c# k",
+	"counter add c# k 1 --ttl 1h", "counter get c# k", "counter ttl c# k", "counter expire c# k never",
+	"counter ls c#", "counter del c# k", "cache rm c# --yes",
 	"pub s# hello", "sub s# --from earliest --exit", "topology s#", "inspect shard s#", "inspect subs",
 	"queue poll s# q", "queue nack s# q 0:0", "queue reject s# q 0:0", "queue dead-letters s# q",
 	"queue redrive s# q 0:0", "queue reject s# q 0:0", "queue discard s# q 0:0", "queue ack s# q 0:0",
@@ -97,6 +99,9 @@ func TestEveryCommandInEveryOutputMode(t *testing.T) {
 				called = append(called, strings.TrimPrefix(found.CommandPath(), "felixctl "))
 				var out, errs strings.Builder
 				p := cli.Process{Args: append(args, config), In: strings.NewReader(""), Out: &out, Err: &errs}
+				if strings.HasPrefix(line, "cache txn") {
+					p.In = strings.NewReader("get k")
+				}
 				status := cli.ExitOK
 				switch form {
 				case "json":

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"strconv"
 	"time"
@@ -23,12 +22,17 @@ func AddCacheCommands(shared *cli.App, root *cobra.Command) {
 	parent, _, err := root.Find([]string{"cache"})
 	cli.Must(err)
 	for _, cmd := range cli.ForServer(cli.NativeServer,
-		a.cacheGetCommand(), a.cachePutCommand(), a.cacheDelCommand(), a.cacheKeysCommand(), a.cacheWatchCommand()) {
+		a.cacheGetCommand(), a.cachePutCommand(), a.cacheDelCommand(), a.cacheKeysCommand(), a.cacheScanCommand(),
+		a.ttlCommand("cache", "key", (*client.Cache).TTL), a.expireCommand("cache", "key", (*client.Cache).Expire),
+		a.cacheTxnCommand(), a.cacheWatchCommand()) {
 		cmd.GroupID = "" // only the root command has help groups
 		parent.AddCommand(cmd)
 	}
 	root.AddCommand(cli.ForServer(cli.NativeServer, a.WithNamespaceFlag(cli.ParentCommand("counter",
-		"Add to and read the counters of a cache", nil, a.counterAddCommand(), a.counterGetCommand()))...)...)
+		"Read and change the counters of a cache", nil,
+		a.counterAddCommand(), a.counterGetCommand(), a.counterDelCommand(), a.counterListCommand(),
+		a.ttlCommand("counter", "counter", (*client.Cache).CounterTTL),
+		a.expireCommand("counter", "counter", (*client.Cache).ExpireCounter)))...)...)
 }
 
 // cacheJSON is the JSON form of an entry or change. A value that is not valid UTF-8 goes in ValueBase64.
@@ -85,9 +89,15 @@ func (a *app) withCache(run func(context.Context, *cacheRun) error) func(*cobra.
 func (a *app) cacheGetCommand() *cobra.Command {
 	var raw bool
 	cmd := &cobra.Command{
-		Use: "get CACHE KEY", Short: "Print the value of a key", Args: cli.ExactArgs(2),
+		Use: "get CACHE KEY...", Short: "Print the values of keys", Args: cli.MinArgs(2),
+		Long:    "Print the value of a key, or a table of several keys. The command fails if a key does not exist.",
 		Example: "  felixctl cache get sessions anna",
 		RunE: a.withCache(func(ctx context.Context, r *cacheRun) error {
+			if len(r.args) > 0 && raw {
+				return cli.UsageErrorf("--raw requires a single key")
+			} else if len(r.args) > 0 {
+				return a.printMany(ctx, r)
+			}
 			value, version, err := r.GetVersioned(ctx, r.key)
 			switch {
 			case err != nil:
@@ -103,6 +113,49 @@ func (a *app) cacheGetCommand() *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&raw, "raw", false, "do not append a newline")
 	return cmd
+}
+
+// printMany prints the requested keys that exist, and then reports the others.
+func (a *app) printMany(ctx context.Context, r *cacheRun) error {
+	entries, err := r.GetMany(ctx, append([]string{r.key}, r.args...)...)
+	if err != nil {
+		return r.wrap(ctx, err)
+	}
+	var missing []string
+	list := a.NewListWriter(entryHeader...)
+	for _, e := range entries {
+		if !e.Exists {
+			missing = append(missing, e.Key)
+		} else if err := addEntry(list, &e, false); err != nil {
+			return err
+		}
+	}
+	if err := list.Finish(); err != nil || len(missing) == 0 {
+		return err
+	}
+	return cli.NotFoundErrorf("keys that do not exist in cache %s: %q", r.name, missing)
+}
+
+var entryHeader = []string{"KEY", "VERSION", "TTL", "VALUE"}
+
+// addEntry adds a value or a counter to a list that has entryHeader.
+func addEntry(list *cli.ListWriter, e *client.CacheEntry, isCounter bool) error {
+	out, text := map[string]any{"key": e.Key, "exists": e.Exists}, string(e.Value)
+	if !e.Exists {
+		return list.Add(out, e.Key, "absent", "-", "-")
+	}
+	out["version"], out["ttl_ms"] = e.Version, e.TTL.Milliseconds()
+	switch value, encoded := recordio.TextOrBase64(e.Value); {
+	case isCounter:
+		out["value"], text = e.Counter, strconv.FormatInt(e.Counter, 10)
+	case e.Value == nil: // the result of a write or check
+		text = "-"
+	case value != nil:
+		out["value"] = value
+	default:
+		out["value_base64"] = encoded
+	}
+	return list.Add(out, e.Key, strconv.FormatInt(e.Version, 10), formatTTL(e.TTL), text)
 }
 
 func (a *app) cachePutCommand() *cobra.Command {
@@ -133,31 +186,38 @@ func (a *app) cacheDelCommand() *cobra.Command {
 		Example: "  felixctl cache del sessions anna",
 		RunE: a.withCache(func(ctx context.Context, r *cacheRun) error {
 			old, err := r.Delete(ctx, r.key)
-			if err != nil {
-				return r.wrap(ctx, err)
-			}
-			text := "deleted %q"
-			if old == nil {
-				text = "%q did not exist"
-			}
-			return a.PrintDone(map[string]any{"key": r.key, "deleted": old != nil}, text, r.key)
+			return a.printDeleted(r.key, old != nil, r.wrap(ctx, err))
 		}),
 	}
 }
 
+func (a *app) printDeleted(key string, existed bool, err error) error {
+	if err != nil {
+		return err
+	}
+	text := "deleted %q"
+	if !existed {
+		text = "%q did not exist"
+	}
+	return a.PrintDone(map[string]any{"key": key, "deleted": existed}, text, key)
+}
+
 func (a *app) cacheKeysCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "keys CACHE [PREFIX]", Short: "List the keys of a durable cache", Args: cli.OneToNArgs(2),
-		Long:    "List the keys of a durable cache. This also transfers their values, so use a prefix on a large cache.",
+		Use: "keys CACHE [PREFIX]", Short: "List the keys of a cache in order", Args: cli.OneToNArgs(2),
 		Example: "  felixctl cache keys sessions user:",
 		RunE: a.withCache(func(ctx context.Context, r *cacheRun) error {
-			shards, err := r.listKeys(ctx)
-			if err != nil {
-				return r.wrap(ctx, err)
+			var keys []string
+			for e, err := range r.Scan(ctx, r.key, client.ScanOptions{KeysOnly: true}) {
+				if err != nil {
+					return r.wrap(ctx, err)
+				}
+				keys = append(keys, e.Key)
 			}
+			slices.Sort(keys)
 			list := a.NewListWriter("KEY")
-			for _, key := range slices.Sorted(maps.Keys(shards)) {
-				if err := list.Add(cacheJSON{Key: key, Shard: new(shards[key])}, key); err != nil {
+			for _, key := range keys {
+				if err := list.Add(cacheJSON{Key: key}, key); err != nil {
 					return err
 				}
 			}
@@ -166,22 +226,26 @@ func (a *app) cacheKeysCommand() *cobra.Command {
 	}
 }
 
-// listKeys returns the shard of each key that starts with r.key.
-func (r *cacheRun) listKeys(ctx context.Context) (map[string]uint32, error) {
-	keys := map[string]uint32{}
-	for e, err := range r.Watch(ctx, r.key, client.WatchOptions{Prefix: true, Current: true}) {
-		switch {
-		case err != nil || e.Kind == client.CacheReady:
-			return keys, err
-		case e.Kind == client.CachePut:
-			keys[e.Key] = e.Shard
-		case e.Kind == client.CacheDelete:
-			delete(keys, e.Key)
-		default:
-			maps.DeleteFunc(keys, func(_ string, shard uint32) bool { return shard == e.Shard })
-		}
+func (a *app) cacheScanCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "scan CACHE [PREFIX]", Short: "List keys with their values, shard by shard", Args: cli.OneToNArgs(2),
+		Example: "  felixctl cache scan sessions user:", RunE: a.runScan(client.ScanOptions{}),
 	}
-	return keys, nil
+}
+
+func (a *app) runScan(opts client.ScanOptions) func(*cobra.Command, []string) error {
+	return a.withCache(func(ctx context.Context, r *cacheRun) error {
+		list := a.NewListWriter(entryHeader...)
+		for e, err := range r.Scan(ctx, r.key, opts) {
+			if err != nil {
+				return r.wrap(ctx, err)
+			}
+			if err := addEntry(list, &e, opts.Counters); err != nil {
+				return err
+			}
+		}
+		return list.Finish()
+	})
 }
 
 func (a *app) cacheWatchCommand() *cobra.Command {
@@ -230,17 +294,39 @@ func (a *app) formatCacheEvent(e *client.CacheEvent) []byte {
 }
 
 func (a *app) counterAddCommand() *cobra.Command {
-	return &cobra.Command{
+	var ttl time.Duration
+	cmd := &cobra.Command{
 		Use: "add CACHE KEY DELTA", Short: "Add to a counter and print the sum", Args: cli.ExactArgs(3),
 		Example: "  felixctl counter add stats visits 1\n  felixctl counter add stats stock -- -5",
 		RunE: a.withCache(func(ctx context.Context, r *cacheRun) error {
-			delta, err := strconv.ParseInt(r.args[0], 10, 64)
+			delta, err := parseDelta(r.args[0])
 			if err != nil {
-				return cli.UsageErrorf("DELTA must be a 64-bit integer, got %q", r.args[0])
+				return err
 			}
-			sum, err := r.Add(ctx, r.key, delta)
+			sum, err := r.AddExpiring(ctx, r.key, delta, ttl)
 			return a.printCounter(r.key, sum, r.wrap(ctx, err))
 		}),
+	}
+	cmd.Flags().DurationVar(&ttl, "ttl", 0, "time after which the counter expires, if this creates it; 0 means never")
+	return cmd
+}
+
+func (a *app) counterDelCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "del CACHE KEY", Short: "Delete a counter", Args: cli.ExactArgs(2),
+		Example: "  felixctl counter del stats visits",
+		RunE: a.withCache(func(ctx context.Context, r *cacheRun) error {
+			existed, err := r.DeleteCounter(ctx, r.key)
+			return a.printDeleted(r.key, existed, r.wrap(ctx, err))
+		}),
+	}
+}
+
+func (a *app) counterListCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "ls CACHE [PREFIX]", Aliases: []string{"list"}, Short: "List counters with their sums, shard by shard",
+		Args: cli.OneToNArgs(2), Example: "  felixctl counter ls stats",
+		RunE: a.runScan(client.ScanOptions{Counters: true}),
 	}
 }
 
@@ -260,4 +346,12 @@ func (a *app) printCounter(key string, sum int64, err error) error {
 		return err
 	}
 	return a.PrintDone(map[string]any{"key": key, "value": sum}, "%d", sum)
+}
+
+func parseDelta(s string) (int64, error) {
+	delta, err := strconv.ParseInt(s, 10, 64)
+	if err != nil {
+		return 0, cli.UsageErrorf("DELTA must be a 64-bit integer, got %q", s)
+	}
+	return delta, nil
 }

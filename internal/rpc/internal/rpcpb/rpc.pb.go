@@ -8548,6 +8548,8 @@ type NewCache struct {
 	ReplicationFactor *int32                 `protobuf:"varint,4,opt,name=replication_factor,json=replicationFactor" json:"replication_factor,omitempty"`
 	Consistency       *uint32                `protobuf:"varint,5,opt,name=consistency" json:"consistency,omitempty"`
 	Ephemeral         *bool                  `protobuf:"varint,6,opt,name=ephemeral" json:"ephemeral,omitempty"`
+	Routing           *uint32                `protobuf:"varint,7,opt,name=routing" json:"routing,omitempty"`
+	AnyRouting        *bool                  `protobuf:"varint,8,opt,name=any_routing,json=anyRouting" json:"any_routing,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -8624,6 +8626,20 @@ func (x *NewCache) GetEphemeral() bool {
 	return false
 }
 
+func (x *NewCache) GetRouting() uint32 {
+	if x != nil && x.Routing != nil {
+		return *x.Routing
+	}
+	return 0
+}
+
+func (x *NewCache) GetAnyRouting() bool {
+	if x != nil && x.AnyRouting != nil {
+		return *x.AnyRouting
+	}
+	return false
+}
+
 type NewSigningKey struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            *string                `protobuf:"bytes,1,opt,name=id" json:"id,omitempty"`
@@ -8690,6 +8706,7 @@ type NewTopic struct {
 	KafkaSemantics    *bool                  `protobuf:"varint,10,opt,name=kafka_semantics,json=kafkaSemantics" json:"kafka_semantics,omitempty"`
 	Internal          *bool                  `protobuf:"varint,11,opt,name=internal" json:"internal,omitempty"`
 	Overrides         map[string]string      `protobuf:"bytes,12,rep,name=overrides" json:"overrides,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Routing           *uint32                `protobuf:"varint,13,opt,name=routing" json:"routing,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -8806,6 +8823,13 @@ func (x *NewTopic) GetOverrides() map[string]string {
 		return x.Overrides
 	}
 	return nil
+}
+
+func (x *NewTopic) GetRouting() uint32 {
+	if x != nil && x.Routing != nil {
+		return *x.Routing
+	}
+	return 0
 }
 
 type User struct {
@@ -10459,6 +10483,7 @@ type Cache struct {
 	ReplicationFactor *int32                 `protobuf:"varint,7,opt,name=replication_factor,json=replicationFactor" json:"replication_factor,omitempty"`
 	Consistency       *uint32                `protobuf:"varint,8,opt,name=consistency" json:"consistency,omitempty"`
 	Ephemeral         *bool                  `protobuf:"varint,9,opt,name=ephemeral" json:"ephemeral,omitempty"`
+	Routing           *uint32                `protobuf:"varint,10,opt,name=routing" json:"routing,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -10554,6 +10579,13 @@ func (x *Cache) GetEphemeral() bool {
 		return *x.Ephemeral
 	}
 	return false
+}
+
+func (x *Cache) GetRouting() uint32 {
+	if x != nil && x.Routing != nil {
+		return *x.Routing
+	}
+	return 0
 }
 
 type Partition struct {
@@ -12614,17 +12646,20 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\arouting\x18\n" +
 	" \x01(\rR\arouting\x12\x1f\n" +
 	"\vany_routing\x18\v \x01(\bR\n" +
-	"anyRouting\"\xe6\x01\n" +
+	"anyRouting\"\xa1\x02\n" +
 	"\bNewCache\x120\n" +
 	"\ttopic_ref\x18\x01 \x01(\v2\x13.felix.rpc.TopicRefR\btopicRef\x12!\n" +
 	"\fdisplay_name\x18\x02 \x01(\tR\vdisplayName\x12\x16\n" +
 	"\x06shards\x18\x03 \x01(\x05R\x06shards\x12-\n" +
 	"\x12replication_factor\x18\x04 \x01(\x05R\x11replicationFactor\x12 \n" +
 	"\vconsistency\x18\x05 \x01(\rR\vconsistency\x12\x1c\n" +
-	"\tephemeral\x18\x06 \x01(\bR\tephemeral\"3\n" +
+	"\tephemeral\x18\x06 \x01(\bR\tephemeral\x12\x18\n" +
+	"\arouting\x18\a \x01(\rR\arouting\x12\x1f\n" +
+	"\vany_routing\x18\b \x01(\bR\n" +
+	"anyRouting\"3\n" +
 	"\rNewSigningKey\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
-	"\x04seed\x18\x02 \x01(\fR\x04seed\"\xf1\x03\n" +
+	"\x04seed\x18\x02 \x01(\fR\x04seed\"\x8b\x04\n" +
 	"\bNewTopic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1c\n" +
@@ -12642,7 +12677,8 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x0fkafka_semantics\x18\n" +
 	" \x01(\bR\x0ekafkaSemantics\x12\x1a\n" +
 	"\binternal\x18\v \x01(\bR\binternal\x12@\n" +
-	"\toverrides\x18\f \x03(\v2\".felix.rpc.NewTopic.OverridesEntryR\toverrides\x1a<\n" +
+	"\toverrides\x18\f \x03(\v2\".felix.rpc.NewTopic.OverridesEntryR\toverrides\x12\x18\n" +
+	"\arouting\x18\r \x01(\rR\arouting\x1a<\n" +
 	"\x0eOverridesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"k\n" +
@@ -12789,7 +12825,7 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"partitions\x1a<\n" +
 	"\x0eOverridesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8b\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa5\x02\n" +
 	"\x05Cache\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1c\n" +
@@ -12799,7 +12835,9 @@ const file_internal_rpc_internal_rpcpb_rpc_proto_rawDesc = "" +
 	"\x06shards\x18\x06 \x01(\x05R\x06shards\x12-\n" +
 	"\x12replication_factor\x18\a \x01(\x05R\x11replicationFactor\x12 \n" +
 	"\vconsistency\x18\b \x01(\rR\vconsistency\x12\x1c\n" +
-	"\tephemeral\x18\t \x01(\bR\tephemeral\"\xc2\x01\n" +
+	"\tephemeral\x18\t \x01(\bR\tephemeral\x12\x18\n" +
+	"\arouting\x18\n" +
+	" \x01(\rR\arouting\"\xc2\x01\n" +
 	"\tPartition\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\x05R\x06leader\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x05R\x05epoch\x12\x1d\n" +

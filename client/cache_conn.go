@@ -1,0 +1,61 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"github.com/felixlog/felix/felixproto/wire"
+)
+
+// cacheRedialInterval is the minimum time between two attempts to move a connection's cache calls to TCP.
+const cacheRedialInterval = 30 * time.Second
+
+var errCacheFramesUnsupported = &Error{
+	Code: CodeUnsupported, Class: ClassFatal,
+	Message: "the server does not support binary cache calls, which this client requires: upgrade the server",
+}
+
+// forCacheCalls returns the connection that carries cache calls to the server of the request connection cn. With
+// TransportAuto it is a separate TCP connection, which has a much shorter round trip, or cn while that is unavailable.
+//
+// Servers are selected by their request connections alone, so a blocked TCP port cannot make one appear to be down.
+func (cn *conn) forCacheCalls(ctx context.Context) *conn {
+	if cn.tcp || cn.c.cfg.Transport != TransportAuto {
+		return cn
+	}
+	d := cn.cacheDial.Load()
+	if d == nil {
+		if d = cn.startCacheDial(); d == nil {
+			return cn
+		}
+	}
+	if tcp := d.await(ctx); tcp != nil && tcp.healthy() {
+		return tcp
+	}
+	if time.Since(d.waitUntil) >= cacheRedialInterval {
+		cn.startCacheDial()
+	}
+	return cn
+}
+
+// startCacheDial returns nil if the client is closed.
+func (cn *conn) startCacheDial() *backgroundDial {
+	k := slotKey{cn.addr, roleCache, 0}
+	s, err := cn.c.slot(k)
+	if err != nil {
+		return nil
+	}
+	d := cn.c.startDial(k, s)
+	cn.cacheDial.Store(d)
+	return d
+}
+
+// openCacheStream opens a stream for binary cache calls.
+func (cn *conn) openCacheStream(ctx context.Context) (*requestStream, error) {
+	rs, err := cn.openStream(ctx, streamOptions{flags: defaultFlags, features: defaultFeatures})
+	if err == nil && !rs.auth.Features().Has(wire.FeatureCacheFrames) {
+		rs.finish()
+		return nil, errCacheFramesUnsupported
+	}
+	return rs, err
+}
