@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,11 +14,11 @@ import (
 )
 
 const (
-	// Clients write to a window of activeKeys keys, which advances every writesPerKey writes. Short histories keep the
-	// linearizability check fast.
-	activeKeys   = 3
-	writesPerKey = 30
-	maxTTL       = time.Second
+	// Clients write to a window of activeGroups groups of keys, which advances every writesPerGroup writes. Short
+	// histories keep the linearizability check fast.
+	activeGroups   = 3
+	writesPerGroup = 40
+	maxTTL         = time.Second
 	// fillersPerSegment values of fillerBytes fill a segment of the cache's log.
 	fillerBytes       = 48 << 10
 	fillersPerSegment = 180
@@ -36,7 +37,9 @@ type cacheWorkload struct {
 
 	d                  *deployment
 	started            time.Time
-	writes             atomic.Int64 // also the source of unique values
+	writes             atomic.Int64
+	values             atomic.Int64 // the source of unique values
+	transactions       atomic.Int64 // with a known outcome
 	succeeded, unknown atomic.Int64
 }
 
@@ -52,6 +55,13 @@ func (w *cacheWorkload) start(ctx context.Context, d *deployment) error {
 	}
 	if err != nil {
 		return err
+	}
+	// Without {tag} routing, the clients would still make progress with single keys.
+	for group := range int64(activeGroups) {
+		read := func(ctx context.Context) error { return w.call(ctx, clients[0].Cache(w.name), group, new(readGroup())) }
+		if err := await(ctx, "a transaction", read); err != nil {
+			return err
+		}
 	}
 	for i, c := range clients {
 		cache := c.Cache(w.name)
@@ -81,89 +91,194 @@ func (w *cacheWorkload) start(ctx context.Context, d *deployment) error {
 	return nil
 }
 
-// keyCount returns the number of keys that may have been written.
-func (w *cacheWorkload) keyCount() int64 { return w.writes.Load()/writesPerKey + activeKeys }
+// groupCount returns the number of groups that may have been written.
+func (w *cacheWorkload) groupCount() int64 { return w.writes.Load()/writesPerGroup + activeGroups }
+
+// readGroup returns a transaction that reads every key of a group.
+func readGroup() cacheOp {
+	steps := []cacheOp{{kind: opGet}, {kind: opGet, key: 1}, {kind: opSum, key: counterKey}}
+	return cacheOp{kind: opTransact, steps: steps}
+}
 
 func (w *cacheWorkload) read(ctx context.Context, cache *client.Cache, random *rand.Rand) bool {
-	key := w.keyCount() - 1 - random.Int64N(activeKeys)
+	group := w.groupCount() - 1 - random.Int64N(activeGroups)
 	if random.IntN(4) == 0 {
-		key = random.Int64N(w.keyCount())
+		group = random.Int64N(w.groupCount())
 	}
-	return w.call(ctx, cache, key, &cacheOp{kind: []opKind{opGet, opGet, opSum}[random.IntN(3)]}, new(int64)) == nil
+	o := readGroup()
+	if random.IntN(2) == 0 {
+		o = o.steps[random.IntN(groupKeys)]
+	}
+	return w.call(ctx, cache, group, &o) == nil
 }
 
 func (w *cacheWorkload) write(ctx context.Context, cache *client.Cache, random *rand.Rand) bool {
-	kinds := []opKind{opPut, opPut, opPutIf, opDelete, opDeleteIf, opAdd}
-	key := w.keyCount() - 1 - random.Int64N(activeKeys)
-	o := cacheOp{kind: kinds[random.IntN(len(kinds))], value: w.writes.Add(1)}
-	if o.kind == opDelete || o.kind == opDeleteIf {
-		o.value = 0
-	} else if o.kind != opAdd && random.IntN(3) == 0 {
+	group := w.groupCount() - 1 - random.Int64N(activeGroups)
+	w.writes.Add(1)
+	o, read := w.randomWrite(random), readGroup()
+	if o.contains(cacheOp.needsVersion) && w.call(ctx, cache, group, &read) != nil {
+		return false
+	}
+	o.expectVersions(read.steps)
+	return w.call(ctx, cache, group, &o) == nil
+}
+
+// randomWrite returns a single write or a transaction. A transaction may have a condition on a key that it has already
+// written, so some fail after a write even without contention.
+func (w *cacheWorkload) randomWrite(random *rand.Rand) cacheOp {
+	if random.IntN(2) == 0 {
+		return w.randomOp(random, []opKind{opPut, opPut, opPutIf, opDelete, opDeleteIf, opExpire},
+			[]opKind{opAdd, opAdd, opAdd, opRemove, opExpire})
+	}
+	o := cacheOp{kind: opTransact, steps: make([]cacheOp, 2+random.IntN(3))}
+	for i := range o.steps {
+		o.steps[i] = w.randomOp(random, []opKind{opGet, opCheck, opPut, opPut, opPutIf, opRemove, opDeleteIf, opExpire},
+			[]opKind{opSum, opAdd, opAddUpTo, opAddUpTo, opRemove, opExpire})
+	}
+	return o
+}
+
+func (w *cacheWorkload) randomOp(random *rand.Rand, valueKinds, counterKinds []opKind) cacheOp {
+	o, kinds := cacheOp{key: random.IntN(groupKeys), value: w.values.Add(1)}, valueKinds
+	if o.key == counterKey {
+		o.expected, kinds = 2*o.value, counterKinds
+	}
+	o.kind = kinds[random.IntN(len(kinds))]
+	if random.IntN(3) == 0 {
 		o.ttl = maxTTL - time.Duration(random.IntN(950))*time.Millisecond
 	}
-	var version int64
-	if o.kind == opPutIf || o.kind == opDeleteIf {
-		get := cacheOp{kind: opGet}
-		if w.call(ctx, cache, key, &get, &version) != nil || o.kind == opDeleteIf && get.result == 0 {
-			return false
-		}
-		o.expected = get.result
+	return o
+}
+
+// expectVersions sets o's conditions from one read of each key.
+func (o *cacheOp) expectVersions(reads []cacheOp) {
+	if o.needsVersion() {
+		o.expected = reads[o.key].version
 	}
-	return w.call(ctx, cache, key, &o, &version) == nil
+	for i := range o.steps {
+		o.steps[i].expectVersions(reads)
+	}
 }
 
 // call executes o and records it in the history.
-func (w *cacheWorkload) call(ctx context.Context, cache *client.Cache, n int64, o *cacheOp, version *int64) error {
+func (w *cacheWorkload) call(ctx context.Context, cache *client.Cache, group int64, o *cacheOp) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	key := fmt.Sprint("key-", n)
-	if o.kind == opAdd || o.kind == opSum {
-		key = fmt.Sprint("counter-", n)
-	}
+	tag := fmt.Sprintf("{%d}", group)
 	o.start = time.Since(w.started)
-	complete := w.begin(key, *o)
-	err := o.execute(ctx, cache, key, version)
+	complete := w.begin(tag, *o)
+	err := o.execute(ctx, cache, tag)
 	o.end = time.Since(w.started)
 	switch {
 	case err == nil || errors.Is(err, client.ErrCacheMiss):
 		w.succeeded.Add(1)
+		if o.kind == opTransact {
+			w.transactions.Add(1)
+		}
 		complete(o)
 		return nil
-	case errors.Is(err, client.ErrOutcomeUnknown) && o.kind != opGet && o.kind != opSum:
+	case errors.Is(err, client.ErrOutcomeUnknown) && o.contains(cacheOp.isWrite):
 		w.unknown.Add(1)
-		w.writes.Add(writesPerKey / 4) // each unknown outcome doubles the cost of checking a key
+		w.writes.Add(writesPerGroup / 2) // each unknown outcome doubles the cost of checking a group
 	default:
 		complete(nil)
 	}
 	return err
 }
 
-// execute sends o and stores its result. A get sets version, and a conditional write uses it.
-func (o *cacheOp) execute(ctx context.Context, cache *client.Cache, key string, version *int64) (err error) {
-	var got []byte
-	value := strconv.AppendInt(nil, o.value, 10)
+func (o *cacheOp) arguments(tag string) (key string, value []byte, version int64) {
+	return fmt.Sprint(tag, o.key), strconv.AppendInt(nil, o.value, 10), cmp.Or(o.expected, client.NoVersion)
+}
+
+// execute sends o and stores its result.
+func (o *cacheOp) execute(ctx context.Context, cache *client.Cache, tag string) (err error) {
+	var e client.CacheEntry
+	key, value, version := o.arguments(tag)
 	switch o.kind {
 	case opGet:
-		got, *version, err = cache.GetVersioned(ctx, key)
+		e.Value, e.Version, err = cache.GetVersioned(ctx, key)
 	case opPut:
 		err = cache.Put(ctx, key, value, o.ttl)
 	case opDelete:
-		got, err = cache.Delete(ctx, key)
+		e.Value, err = cache.Delete(ctx, key)
 	case opPutIf:
-		o.applied, _, err = cache.PutIf(ctx, key, value, o.ttl, *version)
+		o.applied, _, err = cache.PutIf(ctx, key, value, o.ttl, version)
 	case opDeleteIf:
-		o.applied, err = cache.DeleteIf(ctx, key, *version)
+		o.applied, err = cache.DeleteIf(ctx, key, version)
 	case opAdd:
-		o.result, err = cache.Add(ctx, key, o.value)
+		e.Counter, err = cache.AddExpiring(ctx, key, o.value, o.ttl)
 	case opSum:
-		o.result, err = cache.Counter(ctx, key)
+		e.Counter, err = cache.Counter(ctx, key)
+	case opRemove:
+		_, err = cache.DeleteCounter(ctx, key)
+	case opExpire:
+		expire := cache.Expire
+		if o.key == counterKey {
+			expire = cache.ExpireCounter
+		}
+		err = expire(ctx, key, o.ttl)
+		o.applied = err == nil
+	default:
+		return o.transact(ctx, cache, tag)
 	}
-	if got != nil {
-		if _, err := fmt.Sscan(string(got), &o.result); err != nil {
+	o.setResult(e)
+	return err
+}
+
+func (o *cacheOp) setResult(e client.CacheEntry) {
+	o.result = e.Counter
+	if o.kind == opGet && e.Version != client.NoVersion {
+		o.version = e.Version
+	}
+	if e.Value != nil {
+		if _, err := fmt.Sscan(string(e.Value), &o.result); err != nil {
 			o.result = -1 // never written, so the check fails
 		}
 	}
+}
+
+func (o *cacheOp) transact(ctx context.Context, cache *client.Cache, tag string) error {
+	ops := make([]client.CacheOp, len(o.steps))
+	for i := range ops {
+		ops[i] = o.steps[i].clientOp(tag)
+	}
+	res, err := cache.Transact(ctx, ops...)
+	o.applied, o.result = res.Applied, int64(res.Failed)
+	for i, e := range res.Entries {
+		step := &o.steps[i]
+		step.applied = step.kind != opExpire || e.Exists
+		step.setResult(e)
+	}
 	return err
+}
+
+// clientOp converts a step of a transaction.
+func (o *cacheOp) clientOp(tag string) client.CacheOp {
+	key, value, version := o.arguments(tag)
+	get, remove, expire := client.OpGet, client.OpDelete, client.OpExpire
+	if o.key == counterKey {
+		get, remove, expire = client.OpCounter, client.OpDeleteCounter, client.OpExpireCounter
+	}
+	switch o.kind {
+	case opCheck:
+		return client.OpCheck(key, version)
+	case opPut:
+		return client.OpPut(key, value, o.ttl)
+	case opPutIf:
+		return client.OpPutIf(key, value, o.ttl, version)
+	case opDeleteIf:
+		return client.OpDeleteIf(key, version)
+	case opAdd:
+		return client.OpAdd(key, o.value, o.ttl)
+	case opAddUpTo:
+		return client.OpAddUpTo(key, o.value, o.expected, o.ttl)
+	case opRemove:
+		return remove(key)
+	case opExpire:
+		return expire(key, o.ttl)
+	default:
+		return get(key)
+	}
 }
 
 func (w *cacheWorkload) finish(ctx context.Context) (string, error) {
@@ -173,11 +288,11 @@ func (w *cacheWorkload) finish(ctx context.Context) (string, error) {
 	}
 	w.stop()
 	cache := w.d.clients[0].Cache(w.name)
-	for key := int64(0); key < w.keyCount() && err == nil; key++ {
+	for group := int64(0); group < w.groupCount() && err == nil; group++ {
 		err = await(ctx, "the final reads", func(ctx context.Context) error {
-			return errors.Join(w.call(ctx, cache, key, &cacheOp{kind: opGet}, new(int64)),
-				w.call(ctx, cache, key, &cacheOp{kind: opSum}, nil))
+			return w.call(ctx, cache, group, new(readGroup()))
 		})
 	}
-	return fmt.Sprintf("%d operations and %d with unknown outcome", w.succeeded.Load(), w.unknown.Load()), err
+	return fmt.Sprintf("%d operations (%d transactions) and %d with unknown outcome",
+		w.succeeded.Load(), w.transactions.Load(), w.unknown.Load()), err
 }

@@ -352,6 +352,16 @@ var mutants = []mutant{
 		pkg: brokerPackage, test: cacheTest,
 	},
 	{
+		name: "cache keeps a transaction's writes after a failed condition", file: "cache/execute.go",
+		correct: "e.writes, e.resultBytes, e.loader.wanted = nil, 0, nil", faulty: "e.resultBytes, e.loader.wanted = 0, nil",
+		pkg: brokerPackage, test: cacheTest,
+	},
+	{
+		name: "cache versions decrease after a failover", file: "cache/machine.go",
+		correct: "uint64(m.term.FirstEpoch())<<32", faulty: "uint64(1<<20-m.term.FirstEpoch())<<32",
+		pkg: brokerPackage, test: cacheTest,
+	},
+	{
 		name: "queue responds before the commit", file: "groups/queue/service.go",
 		correct: "m.tx.Reply(func(err error) { result <- err })", faulty: "result <- nil",
 		pkg: brokerPackage, test: cacheTest,
