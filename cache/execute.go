@@ -122,6 +122,10 @@ func (e *execution) find(key []byte, reveal bool) (*item, error) {
 	if it == nil || it.liveAt(e.nowMs) {
 		return it, nil
 	}
+	if e.appliedOnly && e.hasPendingPut(key) {
+		// That put may have renewed the entry in time. After a miss, the same value would then return.
+		return nil, errNeedWrite
+	}
 	// A shard that does not rely on clocks commits an expiry before revealing it. Otherwise the entry would return
 	// under a leader with a slower clock.
 	if reveal && m.table.durable && !m.term.Confirmed() {
@@ -132,6 +136,11 @@ func (e *execution) find(key []byte, reveal bool) (*item, error) {
 		m.table.store.metrics.expirations.Inc()
 	}
 	return nil, nil
+}
+
+func (e *execution) hasPendingPut(key []byte) bool {
+	r, ok := e.tx.Pending(key)
+	return ok && r.Value != nil
 }
 
 // step executes an operation on one key, sets res and reports whether the operation's condition held.
@@ -285,7 +294,7 @@ func (e *execution) scan(r *Request) (res Result) {
 			res.Next = key
 			return false
 		}
-		if left--; it.liveAt(e.nowMs) {
+		if left--; it.liveAt(e.nowMs) || e.hasPendingPut(it.key()) {
 			res.Keys = append(res.Keys, key)
 		}
 		return true

@@ -138,3 +138,21 @@ func TestEvictionSparesRecentlyUsedEntries(t *testing.T) {
 		}
 	}
 }
+
+func TestReadWaitsForARenewalThatPrecededTheExpiry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := projectiontest.NewLog()
+		c, found := newTable(t, l, true, 1<<20), make(chan bool, 1)
+		c.run(Request{Op: Put, TTL: time.Second})
+		l.Pause()
+		go c.run(Request{Op: Expire, TTL: time.Hour})
+		time.Sleep(2 * time.Second)
+		go func() { found <- c.run(Request{Op: Get}).Exists }()
+		synctest.Wait()
+		early, scanned := len(found) > 0, c.run(Request{Op: Scan}).Keys
+		l.Resume()
+		if exists := <-found; early || !exists || len(scanned) != 1 {
+			t.Errorf("responded before the commit: %t; found: %t; scanned: %q", early, exists, scanned)
+		}
+	})
+}

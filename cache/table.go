@@ -24,7 +24,7 @@ var (
 	errValueLost = errcode.New(errcode.StorageFailed, "cache: an indexed record is missing from the log")
 	// errNeedValue interrupts a request that needs a value from the log.
 	errNeedValue = errors.New("cache: value is not in memory")
-	// errNeedWrite interrupts a read that has to delete an expired entry.
+	// errNeedWrite interrupts a read that has to delete an expired entry, or to wait for its renewal.
 	errNeedWrite = errors.New("cache: the expiry is not in the log")
 )
 

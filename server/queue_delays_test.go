@@ -75,7 +75,9 @@ func (f *queueFixture) dial(opts ...kgo.Opt) *kgo.Client {
 }
 
 // at returns the delivery time that is so many seconds after the start.
-func (f *queueFixture) at(seconds int64) string { return fmt.Sprint(f.start.UnixMilli() + 1000*seconds) }
+func (f *queueFixture) at(seconds int64) string {
+	return fmt.Sprint(f.start.UnixMilli() + 1000*seconds)
+}
 
 func scheduled(value, at string) *kgo.Record {
 	return &kgo.Record{Key: []byte("key"), Value: []byte(value), Headers: []kgo.RecordHeader{

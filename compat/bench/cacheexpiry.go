@@ -66,8 +66,8 @@ func (d *deployment) expireKeys(ctx context.Context, keys int, f report.Figures)
 	}
 	for third := 1; third <= 3 && err == nil; third++ {
 		err = forEachKey(ctx, 200, keys/3, put)
-		rss, rssErr := harness.ResidentBytes(d.pids[0])
-		f[fmt.Sprintf("MiB %d/3", third)], err = float64(rss)/(1<<20), errors.Join(err, rssErr)
+		memory, rssErr := harness.ReadMemory(d.pids[0])
+		f[fmt.Sprintf("MiB %d/3", third)], err = float64(memory.RSS)/(1<<20), errors.Join(err, rssErr)
 	}
 	if err != nil {
 		return err

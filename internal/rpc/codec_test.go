@@ -16,6 +16,7 @@ type testResult struct {
 	Done   *bool
 	Err    error
 	Result testValue
+	Steps  []testValue
 	Local  string `rpc:"-"`
 }
 
@@ -25,6 +26,9 @@ type testValue struct {
 	Counter         int8
 	NeedBytes       int
 	Value           []byte
+	TTL, FailedStep int64
+	Keys            []string
+	Next            string
 }
 
 type testUsage struct{ Subscriptions, CacheBytes, StorageBytes int64 }
