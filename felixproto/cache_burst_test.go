@@ -65,8 +65,8 @@ func TestBurstIsForwardedOnceAndOnlyMisroutedCallsAreRepeated(t *testing.T) {
 		func(_ context.Context, _ ids.NodeID, req forwardedCacheCalls) (out []cacheOutcome, _ error) {
 			sizes <- len(req.Body.Calls)
 			for _, c := range req.Body.Calls {
-				o := cacheOutcome{Done: true, Result: cache.Result{Exists: true, Counter: c.Delta}}
-				if c.Key == "misrouted" && len(sizes) == 1 {
+				o := cacheOutcome{Done: true, Result: cache.Result{Exists: true, Counter: c.Call.Delta}}
+				if c.Call.Key == "misrouted" && len(sizes) == 1 {
 					o.Err = broker.ErrNotReady
 				}
 				out = append(out, o)

@@ -44,14 +44,14 @@ func setRequest(r *cache.Request, s *wire.CacheStep) {
 }
 
 func binaryResult(res *cache.Result) wire.CacheResult {
-	m := wire.CacheResult{CacheOutcome: cacheOutcome(res), FailedStep: uint32(res.FailedStep), Keys: res.Keys, Next: res.Next}
+	m := wire.CacheResult{CacheOutcome: binaryOutcome(res), FailedStep: uint32(res.FailedStep), Keys: res.Keys, Next: res.Next}
 	for i := range res.Steps {
-		m.Steps = append(m.Steps, cacheOutcome(&res.Steps[i]))
+		m.Steps = append(m.Steps, binaryOutcome(&res.Steps[i]))
 	}
 	return m
 }
 
-func cacheOutcome(res *cache.Result) wire.CacheOutcome {
+func binaryOutcome(res *cache.Result) wire.CacheOutcome {
 	return wire.CacheOutcome{
 		Applied: res.Applied, Exists: res.Exists, Version: res.Version, TTLMillis: uint64(res.TTL.Milliseconds()),
 		Counter: res.Counter, Value: res.Value,

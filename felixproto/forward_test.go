@@ -129,13 +129,18 @@ type (
 		Route forwardedRoute
 		Body  struct {
 			Namespace, Name string
-			Calls           []cache.Request
+			Calls           []forwardedCacheCall
 		}
+	}
+	forwardedCacheCall struct {
+		Call  cache.Request
+		Steps []cache.Request
 	}
 	cacheOutcome struct {
 		Done   bool
 		Err    error
 		Result cache.Result
+		Steps  []cache.Result
 	}
 )
 
@@ -176,10 +181,10 @@ func TestLeaderValidatesForwardedRequests(t *testing.T) {
 		"stream as cache":   {func(r *forwardedCacheCalls) { r.Route.Topic = demoID }, errcode.NotReady},
 		"other tenant":      {func(r *forwardedCacheCalls) { r.Route.Tenant = "t2" }, errcode.NotReady},
 		"no permission":     {func(r *forwardedCacheCalls) { r.Route.Token = "writer" }, errcode.UnauthorizedTopic},
-		"unknown operation": {func(r *forwardedCacheCalls) { r.Body.Calls[0].Op = 99 }, errcode.InvalidRequest},
+		"unknown operation": {func(r *forwardedCacheCalls) { r.Body.Calls[0].Call.Op = 99 }, errcode.InvalidRequest},
 	} {
 		req := forwardedCacheCalls{Route: forwardedRoute{Topic: kvID, Epoch: 1, Tenant: "t1", Token: "admin"}}
-		req.Body.Namespace, req.Body.Name, req.Body.Calls = "default", "kv", []cache.Request{{Key: "k"}}
+		req.Body.Namespace, req.Body.Name, req.Body.Calls = "default", "kv", []forwardedCacheCall{{Call: cache.Request{Key: "k"}}}
 		tc.change(&req)
 		outcomes, err := cacheMethod.Call(t.Context(), from, ownerTarget, req)
 		if err == nil {

@@ -180,7 +180,7 @@ func (n *Node) serveCalls(ctx context.Context) {
 	h := &health.Node{
 		ID: n.rpc.Self().ID, Version: Version, IsController: n.config.HasRole(config.RoleController),
 		Controller: n.controller, Agreement: n.agreement, Heartbeats: n.liveness.options.Metrics,
-		Broker: n.broker, Agent: n.liveness.agent, Memory: n.memory, Queues: n.services.queues,
+		Broker: n.broker, Agent: n.liveness.agent, Memory: n.memory, QueueWarnings: n.services.queues.Warnings,
 	}
 	if n.admin != nil {
 		n.admin.faults, n.admin.diskFull, n.admin.problem = h.Faults, n.data.reserve.Full, h.Problem

@@ -12,7 +12,6 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/agreement"
 	"github.com/felixlog/felix/controller/liveness"
-	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
@@ -33,8 +32,9 @@ type Node struct {
 	Agreement    *agreement.Checker
 	Heartbeats   *liveness.Metrics
 	Broker       *broker.Broker  // nil without the broker role
-	Queues       *queue.Service  // likewise
 	Agent        *liveness.Agent // nil on a standalone node and without the broker role
+
+	QueueWarnings func(context.Context) []string // called only with a Broker
 }
 
 // Serve lets every node ask about this node's health.
@@ -117,7 +117,7 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 	if n.Broker == nil {
 		return r
 	}
-	r.Notices = append(r.Notices, n.Queues.Warnings(ctx)...)
+	r.Notices = append(r.Notices, n.QueueWarnings(ctx)...)
 	r.HeartbeatAge = n.Heartbeats.HeartbeatAge()
 	r.DiskFull = n.Broker.Health().DiskFull()
 	if problem := n.diskProblem(); problem != "" {

@@ -189,7 +189,7 @@ func (b *copyBatch) send(ctx context.Context) error {
 	limit := int(topic.Config.MaxMessageBytes)
 	if err == nil && len(batch) > limit { // the original may have fit only because it was compressed
 		batch, err = recordbatch.Recompress(nil, batch,
-			recordbatch.RecompressOptions{Codec: recordbatch.CodecZstd, MaxDecodedBytes: len(batch)})
+			recordbatch.RecompressOptions{Codec: recordbatch.CodecGzip, MaxDecodedBytes: len(batch)})
 	}
 	switch {
 	case err != nil:

@@ -24,9 +24,11 @@ func (s *Service) Release(ctx context.Context, shard ids.ShardID, r *budget.Rele
 		switch {
 		case !owned(g):
 			return
-		case g.inFlight()+g.waiting.count > 0 || tx.Now().Sub(g.usedAt) < s.opts.MaxWait+s.opts.Visibility:
+		case g.waiting.count > 0:
+			inUse = "has delayed jobs"
+		case g.inFlight() > 0 || tx.Now().Sub(g.usedAt) < s.opts.MaxWait+s.opts.Visibility:
 			// A worker's next poll would create the group again, and repeat every job in the stream.
-			inUse = "has jobs in flight or waiting, or was polled recently"
+			inUse = "has jobs in flight or was polled recently"
 		}
 		if r.Approve(m.topic.FullName()+"/"+name, inUse) {
 			g.delete()

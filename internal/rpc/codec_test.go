@@ -72,7 +72,7 @@ func TestMessageWithTooManyElementsIsRejectedBeforeDecoding(t *testing.T) {
 
 func TestLongPackedListIsRejected(t *testing.T) {
 	flood := protowire.AppendBytes([]byte{0x0a}, make([]byte, 17*maxElements))
-	if _, err := NewCodec[[]int64]("Offsets").Decode(flood); err == nil {
+	if _, err := NewCodec[[]int32]("Brokers").Decode(flood); err == nil {
 		t.Error("the list was decoded")
 	}
 }
