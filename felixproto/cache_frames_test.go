@@ -24,7 +24,7 @@ func TestRejectedBinaryCacheCallsChangeNothingAndKeepTheStream(t *testing.T) {
 	}
 	wantError := func(code string) {
 		t.Helper()
-		if got := expect[*wire.Error](s); string(got.Code) != code {
+		if got := expect[*wire.Error](s); got.Code != code {
 			t.Errorf("got %+v, want %s", got, code)
 		}
 	}
