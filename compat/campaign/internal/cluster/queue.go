@@ -160,7 +160,11 @@ func (w *queueWorkload) finish(ctx context.Context) (string, error) {
 			if err != nil {
 				return err
 			}
-			n, err := w.checkers[shard].finished(deadLetters)
+			var offsets []int64
+			for _, l := range deadLetters {
+				offsets = append(offsets, l.Offset)
+			}
+			n, err := w.checkers[shard].finished(offsets)
 			if err != nil {
 				return fmt.Errorf("shard %d: %w", shard, err)
 			}
