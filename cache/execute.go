@@ -28,9 +28,10 @@ type execution struct {
 	appliedOnly bool // the request neither writes nor reads pending records
 	loader      *valueLoader
 
-	writes      []record
-	resultBytes int // of the values to return
-	writeBytes  int
+	writes       []record
+	resultBytes  int // of the values to return
+	writeBytes   int
+	rewriteBytes int // of the values that get another TTL, which take memory like those that are returned
 }
 
 // execute decides a valid request and queues its records, which are committed in one batch.
@@ -49,8 +50,8 @@ func (m *machine) execute(tx *projection.Tx, r *Request, appliedOnly bool, loade
 	switch {
 	case err != nil:
 		return Result{}, err
-	case r.MaxBytes > 0 && e.resultBytes > r.MaxBytes:
-		return Result{NeedBytes: e.resultBytes}, nil
+	case r.MaxBytes > 0 && e.resultBytes+e.rewriteBytes > r.MaxBytes:
+		return Result{NeedBytes: e.resultBytes + e.rewriteBytes}, nil
 	case len(loader.wanted) > 0:
 		if appliedOnly {
 			loader.pin(m.items, r, e.nowMs)
@@ -215,6 +216,7 @@ func (e *execution) change(effect effect, r *Request, key []byte, it *item, res 
 		return nil
 	case effect == setsExpiry:
 		w.value, err = e.loader.valueOf(it)
+		e.rewriteBytes += int(it.size)
 		e.writeBytes += int(it.size) - len(w.value) // the size limit applies before the value is loaded
 	}
 	if effect == deletes {

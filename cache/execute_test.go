@@ -32,6 +32,9 @@ func TestTTLsOfValuesAndCountersCanBeReadAndChanged(t *testing.T) {
 		c := newTable(t, l, true, 1<<20)
 		c.want(Request{Op: Expire, TTL: time.Hour}, "false false 0 0s")
 		c.want(Request{Op: Put, Value: large}, "true true 0 0s")
+		if res := c.run(Request{Op: Expire, MaxBytes: 1}); res.NeedBytes != len(large) {
+			t.Errorf("got %+v, want a request for the memory to rewrite the value", res)
+		}
 		c.want(Request{Op: Expire, TTL: 3 * time.Second}, "true true 0 3s")
 		add := Request{Op: CounterAddUpTo, Delta: 2, Limit: 4, TTL: 2 * time.Second}
 		c.want(add, "true true 2 2s")

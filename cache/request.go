@@ -105,7 +105,7 @@ type Request struct {
 	Delta   int64  // for adds
 	Limit   int64  // the highest sum of CounterAddUpTo, or the most keys of a scan if it is positive
 	Start   string // the first key of a scan
-	// MaxBytes, if positive, limits the size of the result. See Result.NeedBytes.
+	// MaxBytes, if positive, limits the size of the result and of rewritten values. See Result.NeedBytes.
 	MaxBytes int
 	// Steps are the operations of a Transaction, each on one key. A Delete among them returns no value.
 	Steps []Request `rpc:"-"`

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"math/rand/v2"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/felixlog/felix/internal/await"
@@ -47,8 +46,8 @@ type Lock struct {
 	ctx    context.Context //nolint:containedctx // lasts as long as the lock
 	cancel context.CancelCauseFunc
 
-	mu      sync.Mutex // held by renew until it returns, and then by Unlock
-	version int64      // the latest that is known
+	turn    chan struct{} // holds a token once renew has returned, except during an Unlock; guards version
+	version int64         // the latest that is known
 }
 
 // TryLock acquires the lock that is stored under key, or returns ErrLocked. The cache should be durable, because an
@@ -61,7 +60,11 @@ func (c *Cache) TryLock(ctx context.Context, key string, o LockOptions) (*Lock, 
 	}
 	sent := time.Now()
 	applied, version, err := c.PutIf(ctx, key, l.value, l.ttl, NoVersion)
+	l.token, l.version = version, version
 	switch {
+	case errors.Is(err, ErrOutcomeUnknown):
+		_ = l.release(ctx) // if this fails too, the lock expires
+		return nil, err
 	case err != nil:
 		return nil, err
 	case !applied:
@@ -69,12 +72,12 @@ func (c *Cache) TryLock(ctx context.Context, key string, o LockOptions) (*Lock, 
 	case l.timeLeft(sent) <= 0:
 		return nil, ErrLockLost
 	}
-	l.token, l.version = version, version
 	c.c.mu.Lock()
 	defer c.c.mu.Unlock()
 	if c.c.closed {
 		return nil, ErrClosed
 	}
+	l.turn = make(chan struct{}, 1)
 	l.ctx, l.cancel = context.WithCancelCause(c.c.ctx)
 	c.c.wg.Go(func() { l.renew(sent) })
 	return l, nil
@@ -84,9 +87,12 @@ func (c *Cache) TryLock(ctx context.Context, key string, o LockOptions) (*Lock, 
 func (c *Cache) Lock(ctx context.Context, key string, o LockOptions) (*Lock, error) {
 	const minPause, maxPause = 2 * time.Millisecond, 100 * time.Millisecond
 	for pause := minPause; ; pause = min(2*pause, maxPause) {
-		// Each attempt has its own ID, so one with an unknown outcome is like a holder that has crashed.
+		// Each attempt has its own ID, so one that is applied late is like a holder that has crashed.
 		l, err := c.TryLock(ctx, key, o)
-		if !errors.Is(err, ErrLocked) && !errors.Is(err, ErrLockLost) && !errors.Is(err, ErrOutcomeUnknown) {
+		busy := errors.Is(err, ErrLocked) || errors.Is(err, ErrLockLost)
+		transient := err != nil && (shouldRetry(err, true) || errors.Is(err, context.DeadlineExceeded))
+		unavailable := transient && !errors.Is(err, ErrNotFound)
+		if !busy && !unavailable && !errors.Is(err, ErrOutcomeUnknown) {
 			return l, err
 		}
 		if err := await.Sleep(ctx, pause+rand.N(pause)); err != nil {
@@ -115,8 +121,7 @@ func (l *Lock) Context() context.Context { return l.ctx }
 func (l *Lock) timeLeft(sent time.Time) time.Duration { return l.ttl - l.ttl/10 - time.Since(sent) }
 
 func (l *Lock) renew(sent time.Time) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	defer func() { l.turn <- struct{}{} }()
 	expiry := time.AfterFunc(l.timeLeft(sent), func() { l.cancel(ErrLockLost) })
 	defer expiry.Stop()
 	for pause := l.ttl / 4; await.Sleep(l.ctx, pause-time.Since(sent)) == nil; {
@@ -160,13 +165,27 @@ func (l *Lock) ifHeld(ctx context.Context, op func() CacheOp) error {
 // expired or was deleted. After any other error, the lock expires within its TTL. A repeated call does nothing. Unlock
 // works even if ctx has ended, so that it can be deferred, and takes at most the TTL or Config.RequestTimeout.
 func (l *Lock) Unlock(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(l.ttl, l.cache.c.cfg.RequestTimeout))
-	defer cancel()
 	l.cancel(nil)
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	<-l.turn
+	defer func() { l.turn <- struct{}{} }()
 	if l.version == NoVersion {
 		return nil
 	}
-	return l.ifHeld(ctx, func() CacheOp { return OpDeleteIf(l.key, l.version) })
+	return l.release(context.WithoutCancel(ctx))
+}
+
+// release deletes the key if it has this holder's ID. The condition makes that safe to repeat.
+func (l *Lock) release(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, min(l.ttl, l.cache.c.cfg.RequestTimeout))
+	defer cancel()
+	for repeated := false; ; repeated = true {
+		err := l.ifHeld(ctx, func() CacheOp { return OpDeleteIf(l.key, l.version) })
+		if repeated && errors.Is(err, ErrLockLost) { // the earlier attempt was applied
+			l.version = NoVersion
+			return nil
+		}
+		if !errors.Is(err, ErrOutcomeUnknown) || await.Sleep(ctx, 10*time.Millisecond) != nil {
+			return err
+		}
+	}
 }

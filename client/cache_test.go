@@ -141,11 +141,53 @@ func TestLockIsRenewedUntilItIsLostAndThenReleasesNoOther(t *testing.T) {
 		killed := time.Now()
 		<-first.Context().Done()
 		printed(t, "true")(time.Since(killed) < o.TTL)
-		s.Restart()
+		var restart sync.WaitGroup
+		defer restart.Wait()
+		restart.Go(func() {
+			time.Sleep(time.Minute) // longer than a request waits
+			s.Restart()
+		})
 		second, err := c.Lock(ctx, "k", o)
 		must(t, err)
 		printed(t, "true felix: the lock was lost")(second.Token() > first.Token(), first.Unlock(ctx))
 		printed(t, "<nil> <nil>")(second.Unlock(second.Context()), second.Unlock(ctx))
+		printed(t, " felix: cache miss")(c.LockOwner(ctx, "k"))
+	})
+}
+
+func TestLostResponsesLeaveNoLockBehind(t *testing.T) {
+	memnet.Test(t, func(t *testing.T) {
+		f, lose := newFakeServer(t, "a"), map[int]bool{1: true, 6: true} // the first acquisition, and the unlock
+		var mu sync.Mutex
+		var stored wire.CacheOutcome
+		calls := 0
+		f.withLock(func() {
+			f.onRequest = func(st *fakeStream, m wire.Message) bool {
+				call, ok := m.(*fakeCacheCall)
+				if !ok {
+					return false
+				}
+				mu.Lock()
+				defer mu.Unlock()
+				calls++
+				stored.Applied = false
+				if call.Op == wire.OpPutIfAbsent && !stored.Exists {
+					stored = wire.CacheOutcome{Applied: true, Exists: true, Version: uint64(calls), Value: call.Value}
+				} else if call.Op == wire.OpDeleteIfVersion && call.Version == stored.Version && !lose[calls] {
+					stored = wire.CacheOutcome{Applied: true}
+				}
+				if lose[calls] {
+					st.send(&wire.Error{Failure: wire.Failure{Code: "leadership_lost", Retry: "outcome_unknown"}})
+				} else {
+					st.send(&wire.CacheResult{CacheOutcome: stored})
+				}
+				return true
+			}
+		})
+		ctx, c := testContext(t), f.connect().Cache("c")
+		l, err := c.Lock(ctx, "k", client.LockOptions{})
+		must(t, err)
+		must(t, l.Unlock(ctx))
 		printed(t, " felix: cache miss")(c.LockOwner(ctx, "k"))
 	})
 }

@@ -74,42 +74,63 @@ func (r *queueReader) Read(spans []queue.Span, maxRecords int) error {
 		return err
 	}
 	p.out = make([]wire.StreamRecord, 0, min(ids.Offset(maxRecords), spans[0].End-spans[0].From))
-	for i := range spans {
-		if err := r.readSpan(&p, &spans[i]); err != nil || p.next < p.end {
+	for p.following = spans; len(p.following) > 0; {
+		if err := r.readSpan(&p); err != nil || p.next < p.end {
 			return err
 		}
 	}
 	return nil
 }
 
-func (r *queueReader) readSpan(p *page, span *queue.Span) error {
-	first := len(p.out)
-	p.span = span
-	for p.next, p.end = span.From, span.End; ; p.reservedBytes = p.neededBytes {
+// readSpan reads the next span, and those after it that share a batch with it.
+func (r *queueReader) readSpan(p *page) error {
+	for p.beginSpan(); ; p.reservedBytes = p.neededBytes {
 		p.neededBytes, p.full, p.undecodableEnd = 0, false, 0
-		if err := r.st.readPage(p, r.shard); err != nil && p.undecodableEnd <= span.From {
+		if err := r.st.readPage(p, r.shard); err != nil && p.undecodableEnd <= p.span.From {
 			return err
 		}
 		if p.neededBytes == 0 {
-			break
+			p.endSpan()
+			return nil
 		}
 		if err := r.st.reserveResponseMemory(r.memory, memoryPerPayloadByte*int64(p.neededBytes)); err != nil {
 			return err
 		}
 	}
-	span.Records = make([]queue.Record, len(p.out)-first)
-	for i, rec := range p.out[first:] {
-		span.Records[i] = queue.Record{
+}
+
+func (p *page) beginSpan() {
+	p.span, p.following = &p.following[0], p.following[1:]
+	p.next, p.end, p.spanStart = p.span.From, p.span.End, len(p.out)
+}
+
+func (p *page) endSpan() {
+	records := make([]queue.Record, len(p.out)-p.spanStart)
+	for i, rec := range p.out[p.spanStart:] {
+		records[i] = queue.Record{
 			Offset: ids.Offset(rec.Offset), Payload: rec.Payload, TimestampMicros: rec.TimestampMicros,
 			Undeliverable: rec.Payload == nil,
 		}
 	}
 	for ; p.next < min(p.undecodableEnd, p.end) && p.recordsLeft > 0; p.next++ {
-		span.Records = append(span.Records, queue.Record{Offset: p.next, Undeliverable: true})
+		records = append(records, queue.Record{Offset: p.next, Undeliverable: true})
 		p.recordsLeft--
 	}
-	span.Next = p.next
-	return nil
+	p.span.Records, p.span.Next = records, p.next
+}
+
+// followSpans ends the spans below offset, as long as the next one starts later in the same batch. Jobs that are
+// scattered over a batch therefore decode it only once.
+func (p *page) followSpans(offset, batchEnd ids.Offset) {
+	for offset >= p.end && len(p.following) > 0 {
+		// A span before this one may have records that the batch's reader has already passed.
+		if from := p.following[0].From; from < p.end || from >= batchEnd {
+			return
+		}
+		p.next = p.end
+		p.endSpan()
+		p.beginSpan()
+	}
 }
 
 // Discard implements queue.Reader.

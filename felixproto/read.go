@@ -71,10 +71,9 @@ func (st *stream) handleStreamRead(m *wire.StreamRead, memory *budget.Reservatio
 type page struct {
 	s           *Server
 	shard       ids.ShardID
-	span        *queue.Span // nil unless the page is for a poll
-	whole       bool        // payloads are encoded records instead of values
-	next        ids.Offset  // next offset to read
-	end         ids.Offset  // exclusive
+	whole       bool       // payloads are encoded records instead of values
+	next        ids.Offset // next offset to read
+	end         ids.Offset // exclusive
 	recordsLeft int
 	bytesLeft   int // the first record may exceed this
 	// If the first record is larger than reservedBytes, reading stops and neededBytes is set to its size.
@@ -84,6 +83,11 @@ type page struct {
 	full          bool
 	// If reading fails because a batch cannot be decoded, undecodableEnd is the offset after that batch.
 	undecodableEnd ids.Offset
+
+	// For a poll: the span that next and end belong to, the spans after it, and the start of its records in out.
+	span      *queue.Span
+	following []queue.Span
+	spanStart int
 }
 
 // readPage fills p with records from shard. It first waits on the semaphore that limits the server's concurrent range
@@ -143,7 +147,7 @@ func (p *page) addChunk(data []byte) error {
 			p.next = min(ids.Offset(h.NextOffset()), p.end)
 			continue
 		}
-		if err := p.addBatch(batch); err != nil {
+		if err := p.addBatch(batch, ids.Offset(h.NextOffset())); err != nil {
 			p.undecodableEnd = ids.Offset(h.NextOffset())
 			return err
 		}
@@ -156,7 +160,7 @@ func (p *page) addChunk(data []byte) error {
 
 // addBatch adds a batch's records until the page is full. It copies the payloads, because the response outlives the
 // read buffer.
-func (p *page) addBatch(batch []byte) error {
+func (p *page) addBatch(batch []byte, end ids.Offset) error {
 	r, err := recordbatch.NewRecordReader(batch, p.s.opts.MaxDecodedBytes)
 	if err != nil {
 		return err
@@ -164,6 +168,7 @@ func (p *page) addBatch(batch []byte) error {
 	defer r.Close()
 	for r.Next() {
 		offset := ids.Offset(r.Record.Offset)
+		p.followSpans(offset, end)
 		if offset < p.next {
 			continue
 		}

@@ -200,6 +200,31 @@ func TestDelaysSurviveAFailoverAndASeek(t *testing.T) {
 	})
 }
 
+func TestOnePollGetsDueJobsThatAreScatteredOverBatches(t *testing.T) {
+	withBothProtocols(t, 1, func(ctx context.Context, f *queueFixture) {
+		for batch := range int64(2) {
+			var records []*kgo.Record
+			for i := 7 * batch; i < 7*batch+7; i++ {
+				records = append(records, scheduled(fmt.Sprint(i), f.at(20+i%3*1000)))
+			}
+			f.must(f.kafka.ProduceSync(ctx, records...).First())
+		}
+		var got []string
+		if f.share != nil {
+			f.share.PollFetches(ctx).EachRecord(func(r *kgo.Record) { got = append(got, fmt.Sprintf("%d=%s", r.Offset, r.Value)) })
+		} else {
+			jobs, err := f.queue.Poll(ctx, 0, client.PollOptions{MaxJobs: 99, Wait: time.Minute})
+			f.must(jobs, err)
+			for _, j := range jobs {
+				got = append(got, fmt.Sprintf("%d=%s", j.Offset, j.Value))
+			}
+		}
+		if fmt.Sprint(got) != "[0=0 3=3 6=6 9=9 12=12]" {
+			f.t.Errorf("got %v", got)
+		}
+	})
+}
+
 func TestRetentionIsReportedBeforeAndAfterItRemovesJobs(t *testing.T) {
 	withBothProtocols(t, 1, func(_ context.Context, f *queueFixture) {
 		const status = "/v1/placement/replication"
@@ -239,11 +264,14 @@ func TestDeadLettersWaitForTheirTopicAndOutliveTheirRecords(t *testing.T) {
 		f.wantAPI(queuePath, "1 dead letters wait for the dead-letter topic: dead letter 0:0 is too large")
 		f.setTopic("failed", "max.message.bytes", "100000")
 		f.wantAPI(queuePath, `"removed":0}`)
+		f.Nodes[0].CreateStream("replacement", 1)
+		f.setQueue(map[string]any{"dead_letter_topic": "replacement"})
+		time.Sleep(6 * time.Second)
 		f.must(f.admin.DeleteRecords(ctx, kadm.OffsetsList{{Topic: "jobs", At: 3}}.Offsets()))
 		f.wantAPI(queuePath, `"dead_letters":0`)
 
 		var got strings.Builder
-		for r, err := range f.native.Records(ctx, client.Stream{Name: "failed"}, 0, client.ReadOptions{}) {
+		for r, err := range f.native.Records(ctx, client.Stream{Name: "replacement"}, 0, client.ReadOptions{}) {
 			f.must(r, err)
 			fmt.Fprintf(&got, "%s %s %s\n", r.Key, r.Value, r.Headers)
 		}

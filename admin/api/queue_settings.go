@@ -46,7 +46,11 @@ func queueSettingsOf(c *call, image *metadata.Image, t *metadata.Topic) apitypes
 		}
 	}
 	own := config.QueueSettings()
-	return apitypes.QueueSettings{Overrides: limits(own), Effective: limits(own.Or(c.server.opts.QueueDefaults))}
+	s := apitypes.QueueSettings{Overrides: limits(own), Effective: limits(own.Or(c.server.opts.QueueDefaults))}
+	if s.Effective.DeadLetterTopic == "" { // unlike the group's limits, this applies to native workers too
+		s.Effective.DeadLetterTopic = image.GroupConfig(t.Tenant, config.Group).DeadLetterTopic()
+	}
+	return s
 }
 
 func patchQueueSettings(c *call) (response, error) {

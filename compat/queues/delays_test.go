@@ -26,6 +26,7 @@ func TestJavaGetsDelayedJobAfterFailoverAndItsRejectionIsCopied(t *testing.T) {
 	_, err = q.admin.CreateTopic(ctx, 1, -1, enable, "dlq.jobs")
 	must(t, err)
 	q.configureGroup("errors.deadletterqueue.topic.name=dlq.jobs", "errors.deadletterqueue.copy.record.enable=true")
+	q.await("the config in the queue's settings", func() bool { return strings.Contains(q.ctl("set"), "dlq.jobs") })
 	q.startWorker(java, "reject")
 	q.await("the consumer", func() bool {
 		info, err := q.native.Describe(ctx, 0)

@@ -39,6 +39,30 @@ func (g *group) target() (metadata.DeadLetterTarget, error) {
 	return metadata.DeadLetterTargetOf(g.m.s.opts.Image(), g.m.topic, g.name)
 }
 
+func encodeTarget(t metadata.DeadLetterTarget) string {
+	return string(appendBool(bytes.Clone(t.Topic.ID[:]), t.CopyRecord))
+}
+
+// updateTarget returns g's dead-letter topic. If that has changed or was created again, it lacks the earlier copies, so
+// all dead letters have to be copied again.
+func (g *group) updateTarget() metadata.DeadLetterTarget {
+	target, _ := g.target() // status reports the error
+	if target.Topic == nil || encodeTarget(target) == g.dead.target {
+		return target
+	}
+	g.dead.Copy().Scan(func(_ ids.Offset, l DeadLetter) bool {
+		if l.Copied {
+			l.Copied = false
+			g.putDeadLetter(l)
+			g.m.split()
+		}
+		return true
+	})
+	g.dead.target = encodeTarget(target) // last, so that the next leader repeats an interrupted change
+	g.put(copyTargetRecord, 0, []byte(g.dead.target))
+	return target
+}
+
 // targetShard returns the shard of a dead-letter topic that receives the copies from source, as Kafka chooses it.
 func targetShard(t *metadata.Topic, source ids.ShardID) ids.ShardID {
 	return t.Shard(source.Partition % int32(len(t.Partitions)))
@@ -102,8 +126,7 @@ func (p *copyPass) run(ctx context.Context) {
 // step reports whether the pass should continue.
 func (p *copyPass) step(ctx context.Context) bool {
 	g, s := p.g, p.g.m.s
-	letters, err := p.pending()
-	target, _ := g.target()
+	target, letters, err := p.pending()
 	if err != nil {
 		p.problem = err
 	}
@@ -115,7 +138,7 @@ func (p *copyPass) step(ctx context.Context) bool {
 	letters = letters[:b.count]
 	if err == nil {
 		s.metrics.copied.Add(float64(len(letters)))
-		err = g.update(func() { g.markCopied(letters) })
+		err = g.update(func() { g.markCopied(target, letters) })
 	}
 	switch name := target.Topic.FullName(); {
 	case errcode.Of(err) == errcode.BatchTooLarge && len(letters) > 0:
@@ -131,9 +154,10 @@ func (p *copyPass) step(ctx context.Context) bool {
 }
 
 // pending returns the next dead letters to copy, once they are committed.
-func (p *copyPass) pending() (letters []DeadLetter, _ error) {
+func (p *copyPass) pending() (target metadata.DeadLetterTarget, letters []DeadLetter, _ error) {
 	var committed <-chan error
 	err := p.g.update(func() {
+		target = p.g.updateTarget()
 		p.g.dead.uncopied.Ascend(p.next, func(offset ids.Offset) bool {
 			l, _ := p.g.dead.Get(offset)
 			letters = append(letters, l)
@@ -145,12 +169,15 @@ func (p *copyPass) pending() (letters []DeadLetter, _ error) {
 		err = <-committed
 	}
 	if err != nil {
-		return nil, errors.New(errcode.ClientMessage(err))
+		return target, nil, errors.New(errcode.ClientMessage(err))
 	}
-	return letters, nil
+	return target, letters, nil
 }
 
-func (g *group) markCopied(letters []DeadLetter) {
+func (g *group) markCopied(target metadata.DeadLetterTarget, letters []DeadLetter) {
+	if encodeTarget(target) != g.dead.target {
+		return // changed during the copy
+	}
 	for _, l := range letters {
 		// It may have been discarded, or have failed again after a redrive, which needs a copy of its own.
 		if current, ok := g.dead.Get(l.Offset); ok && current == l {

@@ -54,7 +54,8 @@ type deadLetters struct {
 	uncopied btree.Set[ids.Offset]
 
 	// See copier.go.
-	copying     bool // the group is in Service.copies, or a worker has it
+	target      string // the encodeTarget of the copied dead letters; stored
+	copying     bool   // the group is in Service.copies, or a worker has it
 	copyProblem error
 }
 

@@ -225,6 +225,9 @@ func (g *group) seek(to ids.Offset) {
 func (g *group) delete() {
 	g.seek(0)
 	g.discardWhere(func(DeadLetter) bool { return true })
+	if g.dead.target != "" {
+		g.put(copyTargetRecord, 0, nil)
+	}
 	if g.removed != (removals{}) {
 		g.put(removalsRecord, 0, nil)
 	}

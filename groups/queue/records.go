@@ -18,11 +18,14 @@ const (
 	userRecord
 	waitingRecord
 	removalsRecord
+	copyTargetRecord
 )
 
 const keyPrefixBytes = 9
 
-var valueBytes = map[recordType]int{cursorRecord: 12, deadLetterRecord: 14, waitingRecord: 19, removalsRecord: 24}
+var valueBytes = map[recordType]int{
+	cursorRecord: 12, deadLetterRecord: 14, waitingRecord: 19, removalsRecord: 24, copyTargetRecord: 17,
+}
 
 // put writes a record for a change that the caller makes in memory.
 func (g *group) put(t recordType, offset ids.Offset, value []byte) {
@@ -123,6 +126,8 @@ func (g *group) apply(t recordType, offset ids.Offset, v []byte) error {
 		g.chargeJobs()
 	case removalsRecord:
 		g.removed = removals{decodeInt64(v), decodeInt64(v[8:]), ids.Offset(decodeInt64(v[16:]))}
+	case copyTargetRecord:
+		g.dead.target = string(v)
 	}
 	return nil
 }
@@ -140,6 +145,8 @@ func (g *group) applyTombstone(t recordType, offset ids.Offset) error {
 		g.chargeJobs()
 	case removalsRecord:
 		g.removed = removals{}
+	case copyTargetRecord:
+		g.dead.target = ""
 	case userRecord:
 		g.setUser("")
 	}

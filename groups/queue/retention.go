@@ -41,6 +41,7 @@ func (m *machine) trimJobs() {
 		m.s.metrics.skipped.Add(float64(jobs))
 		g.countRemoved(jobs + int64(max(start-max(g.next, g.removed.end), 0)))
 		if g.dead.Len() > g.dead.uncopied.Len() {
+			g.updateTarget()
 			// These can no longer be redriven, and the dead-letter topic keeps the record of their failure.
 			g.discardWhere(func(l DeadLetter) bool { return l.Copied && l.Offset < start })
 		}
@@ -51,6 +52,9 @@ func (m *machine) trimJobs() {
 func (m *machine) maintain(*projection.Tx) {
 	m.trimJobs()
 	for _, g := range m.groups {
+		if g.dead.Len() > 0 {
+			g.updateTarget()
+		}
 		// A dead letter that has no record, or whose copy is in a dead-letter topic, is kept while there is memory for it.
 		if g.dead.Len() > 0 && m.accountOf(g.user).Low() {
 			n := g.discardWhere(func(l DeadLetter) bool { return l.Copied || l.Offset < m.trimmed })

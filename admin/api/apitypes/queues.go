@@ -47,7 +47,7 @@ type QueueLimits struct {
 
 // QueueSettings holds the settings of one group on one stream.
 type QueueSettings struct {
-	Effective QueueLimits `json:"effective" jsonschema_description:"Includes the node's defaults, but not Kafka group configs."`
+	Effective QueueLimits `json:"effective" jsonschema_description:"Includes the node's defaults, but not a Kafka group's limits."`
 	Overrides QueueLimits `json:"overrides" jsonschema_description:"The settings that the queue has of its own."`
 }
 
@@ -64,11 +64,15 @@ func (s QueueSettings) Rows() []SettingRow {
 	}
 	millis := func(ms int64) string { return (time.Duration(ms) * time.Millisecond).String() }
 	e, own := s.Effective, s.Overrides
+	topic := row("dead-letter topic", cmp.Or(e.DeadLetterTopic, "none"), int64(len(own.DeadLetterTopic)))
+	if e.DeadLetterTopic != own.DeadLetterTopic {
+		topic.Source = "Kafka group config"
+	}
 	return []SettingRow{
 		row("max attempts", strconv.FormatInt(e.MaxAttempts, 10), own.MaxAttempts),
 		row("max in flight", strconv.FormatInt(e.MaxInFlight, 10)+" per shard", own.MaxInFlight),
 		row("visibility", millis(e.VisibilityMs), own.VisibilityMs), row("backoff", millis(e.BackoffMs), own.BackoffMs),
-		row("dead-letter topic", cmp.Or(e.DeadLetterTopic, "none"), int64(len(own.DeadLetterTopic))),
+		topic,
 	}
 }
 
