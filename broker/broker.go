@@ -80,7 +80,8 @@ func New(opts Options) (*Broker, error) {
 	}
 	b.applied.Store(opts.Metadata.Image())
 	b.host = projection.NewHost(projection.HostOptions{
-		Self: opts.Self, Term: b.Term, Topic: func(id ids.TopicID) *metadata.Topic { return b.Image().TopicByID(id) },
+		Self: opts.Self, Term: b.Term, Following: b.registry.following,
+		Topic: func(id ids.TopicID) *metadata.Topic { return b.Image().TopicByID(id) },
 	})
 	b.initReplication()
 	b.faults = Faults{registry: b.registry, manager: b.manager, pending: make(trigger, 1)}

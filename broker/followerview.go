@@ -5,7 +5,33 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/replica"
 )
+
+// InSyncFollower returns a read-only Shard for the committed records of a partition that this node follows. See
+// replica.Replica.FollowingInSync for its lifetime and errors.
+func (b *Broker) InSyncFollower(t *metadata.Topic, partition int32) (*Shard, error) {
+	if partition < 0 || int(partition) >= len(t.Partitions) {
+		return nil, ErrUnknownShard
+	}
+	if p := &t.Partitions[partition]; !t.Durable || p.Leader == b.opts.Self || !p.HasCopy(b.opts.Self) {
+		return nil, replica.ErrNotFollowing
+	}
+	s, err := b.localShard(t.Shard(partition))
+	if err != nil {
+		return nil, err
+	}
+	return s.inTerm((*replica.Replica).FollowingInSync)
+}
+
+// following implements projection.HostOptions.Following.
+func (r *registry) following(id ids.ShardID) (*replica.Term, error) {
+	s := r.get(id)
+	if s == nil {
+		return nil, replica.ErrClosed
+	}
+	return s.replica.Following()
+}
 
 // FollowerView describes this node's copy of a shard that it does not lead, for diagnostic tools. It belongs to no
 // term, so its results may be outdated and its offsets may be truncated later. It therefore returns no records.

@@ -79,10 +79,13 @@ type localShard struct {
 }
 
 // serving returns the Shard of the current term, or the reason why this node does not accept writes.
-func (s *localShard) serving() (*Shard, error) {
+func (s *localShard) serving() (*Shard, error) { return s.inTerm((*replica.Replica).Serving) }
+
+// inTerm returns the Shard of the term that lookUp returns.
+func (s *localShard) inTerm(lookUp func(*replica.Replica) (*replica.Term, error)) (*Shard, error) {
 	for {
 		current := s.current.Load()
-		term, err := s.replica.Serving()
+		term, err := lookUp(s.replica)
 		if err != nil {
 			return nil, err
 		}

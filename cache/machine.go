@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/deadline"
 	"github.com/felixlog/felix/internal/ids"
@@ -25,7 +27,7 @@ const (
 // shard depends on the latter, because its ring buffer holds only the latest writes.
 type machine struct {
 	table    Table
-	term     *replica.Term
+	term     *replica.Term // nil in a standby
 	bases    []versionBase // ascending; the last one applies to new records
 	items    *index
 	expiries deadline.Queue[item]
@@ -34,9 +36,10 @@ type machine struct {
 	passEnd ids.Offset
 	retryAt time.Time
 
-	index, values *budget.Budget
-	sizeBytes     int64         // of the keys and values
-	largestValue  *atomic.Int64 // among all records applied so far
+	accounts
+	indexBytes, valueBytes int64         // charged to accounts
+	sizeBytes              int64         // of the keys and values
+	largestValue           *atomic.Int64 // among all records applied so far
 
 	// Open watches by key, including the key space. Prefix watches are under the empty key.
 	watches   map[string]map[*Watch]struct{}
@@ -48,6 +51,12 @@ type machine struct {
 	keyBuffer   [128]byte
 	valueBuffer [512]byte
 	writeBuffer [1]record
+}
+
+// accounts are charged for a machine's entries.
+type accounts struct {
+	index, values *budget.Budget
+	keys          prometheus.Gauge
 }
 
 // versionBase is the number that the records from an offset onward add to their offsets to get their versions. It
@@ -63,10 +72,13 @@ func (s *Store) newMachine(r *projection.Runtime[*machine], t *metadata.Topic, t
 		items: newIndex(), bases: []versionBase{{}}, largestValue: new(atomic.Int64),
 	}
 	if t.Durable {
-		m.index, m.values = s.opts.Memory.For(s.opts.Owner(t.ID)), s.values
+		m.accounts = s.standby
+		if term != nil {
+			m.Resume(term)
+		}
 	} else {
 		m.index = s.ephemeral.Child(budget.Unlimited)
-		m.values = m.index
+		m.values, m.keys = m.index, s.metrics.keys
 		m.bases[0].base = uint64(s.opts.Now().UnixMicro()) // the offsets restart at zero
 	}
 	return m, nil
@@ -74,10 +86,38 @@ func (s *Store) newMachine(r *projection.Runtime[*machine], t *metadata.Topic, t
 
 // charge accounts for adding (sign 1) or removing (sign -1) an item.
 func (m *machine) charge(it *item, sign int64) {
-	m.index.Charge(sign * it.indexBytes())
-	m.values.Charge(sign * int64(len(it.value())))
+	index, value := sign*it.indexBytes(), sign*int64(len(it.value()))
+	m.indexBytes += index
+	m.valueBytes += value
 	m.sizeBytes += sign * int64(it.keySize+it.size)
-	m.table.store.metrics.keys.Add(float64(sign))
+	m.add(index, value, sign)
+}
+
+func (a *accounts) add(indexBytes, valueBytes, keys int64) {
+	a.index.Charge(indexBytes)
+	a.values.Charge(valueBytes)
+	a.keys.Add(float64(keys))
+}
+
+// chargeAll is like charge for all items.
+func (m *machine) chargeAll(sign int64) {
+	m.add(sign*m.indexBytes, sign*m.valueBytes, sign*int64(m.items.Len()))
+}
+
+func (m *machine) moveTo(to accounts) {
+	m.chargeAll(-1)
+	m.accounts = to
+	m.chargeAll(1)
+}
+
+// valueCapacity returns how many more bytes of values a durable shard may keep in memory.
+func (m *machine) valueCapacity() int64 {
+	s := m.table.store
+	if m.term != nil {
+		return s.values.Available()
+	}
+	// After a takeover, the values must not occupy memory that a replay would have left for keys.
+	return s.values.Available() - s.standby.values.Used() - s.standby.index.Used()*valuePercent/100
 }
 
 func (m *machine) lastBase() uint64 { return m.bases[len(m.bases)-1].base }
@@ -94,12 +134,15 @@ func (m *machine) Apply(_ *projection.Tx, r *projection.Record) error {
 	if err != nil {
 		return err
 	}
+	if m.term == nil && m.table.store.ephemeral.Low() {
+		return errNoStandbyMemory // early, so that no in-memory cache is evicted for it
+	}
 	size := int64(len(rec.value))
 	if rec.value != nil && rec.base != m.lastBase() {
 		m.bases = append(m.bases, versionBase{rec.offset, rec.base})
 	}
 	// Counters always stay in memory.
-	inline := !m.table.durable || size <= counterBytes || size <= maxInlineBytes && size <= m.values.Available()
+	inline := !m.table.durable || size <= counterBytes || size <= maxInlineBytes && size <= m.valueCapacity()
 	added, removed := m.items.apply(rec, inline)
 	m.account(added, removed)
 	if size > m.largestValue.Load() {
@@ -218,8 +261,17 @@ func (m *machine) Tick(tx *projection.Tx) {
 	m.passEnd = tx.Next()
 }
 
-// Suspend implements projection.Resumable. It ends the watches, which read through the term.
+// Suspend implements projection.Resumable. A durable shard becomes a standby.
 func (m *machine) Suspend(tx *projection.Tx, cause error) {
+	m.endWatches(tx, cause)
+	if m.table.durable {
+		m.term = nil
+		m.moveTo(m.table.store.standby)
+	}
+}
+
+// endWatches ends the watches, which read through the term.
+func (m *machine) endWatches(tx *projection.Tx, cause error) {
 	m.encodings.close()
 	for _, set := range m.watches {
 		for w := range set {
@@ -231,13 +283,15 @@ func (m *machine) Suspend(tx *projection.Tx, cause error) {
 }
 
 // Resume implements projection.Resumable.
-func (m *machine) Resume(term *replica.Term) { m.term = term }
+func (m *machine) Resume(term *replica.Term) {
+	m.term = term
+	if s := m.table.store; m.table.durable {
+		m.moveTo(accounts{s.opts.Memory.For(s.opts.Owner(m.table.runtime.ID().Topic)), s.values, s.metrics.keys})
+	}
+}
 
 // Stop implements projection.Machine.
 func (m *machine) Stop(tx *projection.Tx, cause error) {
-	m.items.Scan(func(it *item) bool {
-		m.charge(it, -1)
-		return true
-	})
-	m.Suspend(tx, cause)
+	m.chargeAll(-1)
+	m.endWatches(tx, cause)
 }

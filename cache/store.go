@@ -33,7 +33,7 @@ type StoreOptions struct {
 	Quotas   Quotas
 	// Memory is charged for durable caches, watches and pending writes. Values can use a quarter of what is free in it.
 	Memory *budget.Budget
-	// EvictableMemory is charged for the entries of in-memory caches.
+	// EvictableMemory is charged for the entries of in-memory caches. Followers' indexes use what those leave free.
 	EvictableMemory *budget.Budget
 
 	MaxValueBytes int
@@ -44,13 +44,18 @@ type StoreOptions struct {
 	Now        func() time.Time
 }
 
-// Store holds the cache shards that this node leads. It is safe for concurrent use.
+// valuePercent is the part of the free StoreOptions.Memory that values can use.
+const valuePercent = 25
+
+// Store holds the cache shards that this node leads, and a standby of the durable ones that it follows.
+// It is safe for concurrent use.
 type Store struct {
 	opts                 StoreOptions
 	metrics              metrics
 	runID                uint32 // random, from 1 to 2^31; part of the version base
 	values, ephemeral    *budget.Budget
 	snapshots, encodings *budget.Budget
+	standby              accounts
 	scanSlots            chan struct{} // semaphore for reads of a whole log
 
 	shards *projection.Shards[*machine]
@@ -70,7 +75,7 @@ func NewStore(opts StoreOptions) *Store {
 	tenth := opts.Memory.Guarantee() / 10
 	s := &Store{
 		opts: opts, runID: 1 + rand.Uint32N(1<<31), scanSlots: make(chan struct{}, 4),
-		values: opts.Memory.Fraction(25), ephemeral: opts.EvictableMemory,
+		values: opts.Memory.Fraction(valuePercent), ephemeral: opts.EvictableMemory,
 		snapshots: opts.Memory.Child(tenth), encodings: opts.Memory.Child(tenth / 2),
 		metrics: metrics{
 			hits:        counter("felix_cache_hits_total", "Cache and counter reads that found their key."),
@@ -87,9 +92,15 @@ func NewStore(opts StoreOptions) *Store {
 			watches: f.NewGauge(prometheus.GaugeOpts{Name: "felix_cache_watches", Help: "Open cache watches."}),
 		},
 	}
+	s.standby = accounts{
+		index: s.ephemeral.Child(budget.Unlimited), values: s.ephemeral.Child(budget.Unlimited),
+		keys: f.NewGauge(prometheus.GaugeOpts{
+			Name: "felix_cache_standby_keys", Help: "Keys that this node has indexed as a follower, ready for a takeover.",
+		}),
+	}
 	s.shards = projection.Register(opts.Host, projection.Options[*machine]{
 		Selects: func(t *metadata.Topic, kind ids.LogKind) bool { return t.StoresCache() && kind == ids.RecordLog },
-		Model:   projection.ApplyAfterCommit, New: s.newMachine,
+		Model:   projection.ApplyAfterCommit, New: s.newMachine, Standby: true,
 		LoadTimeout: loadTimeout, CommitTimeout: opts.CommitTimeout, BatchBytes: pageBytes, Memory: opts.Memory,
 		LoadSlots: s.scanSlots, Logger: opts.Logger, Now: opts.Now,
 	})
@@ -125,9 +136,21 @@ func (s *Store) admitSnapshot(n int64) bool {
 // maxEvictionBytes limits how much one eviction frees, because it blocks the shard.
 const maxEvictionBytes = 256 << 10
 
-// reclaim evicts from the largest in-memory shards until all of them fit in their budget.
+// checkStandbys returns an error if a standby should be dropped.
+func (s *Store) checkStandbys() error {
+	if s.standby.index.Used() > 0 && s.ephemeral.Available() < 0 {
+		return errNoStandbyMemory
+	}
+	return nil
+}
+
+// reclaim drops standbys and then evicts from the largest in-memory shards until all of them fit in their budget.
 func (s *Store) reclaim() {
-	for s.ephemeral.Available() < 0 {
+	if s.checkStandbys() != nil {
+		s.shards.DropStandbys(s.checkStandbys)
+	}
+	// A standby that remains is being updated, and will be dropped too.
+	for s.ephemeral.Available()+s.standby.index.Used()+s.standby.values.Used() < 0 {
 		var largest *machine
 		s.shards.EachLoaded(func(m *machine, _ *projection.Tx) {
 			if !m.table.durable && (largest == nil || m.index.Used() > largest.index.Used()) {

@@ -21,7 +21,8 @@ var (
 		"cache: its creator's share of durable_caches memory is full: delete keys or raise memory_budget_bytes")
 	errNoSnapshotMemory = errcode.New(errcode.Overloaded,
 		"cache: the durable_caches memory for watch snapshots is full: retry later or raise memory_budget_bytes")
-	errValueLost = errcode.New(errcode.StorageFailed, "cache: an indexed record is missing from the log")
+	errNoStandbyMemory = errors.New("cache: too little idle memory for a follower's index: raise memory_budget_bytes")
+	errValueLost       = errcode.New(errcode.StorageFailed, "cache: an indexed record is missing from the log")
 	// errNeedValue interrupts a request that needs a value from the log.
 	errNeedValue = errors.New("cache: value is not in memory")
 	// errNeedWrite interrupts a read that has to delete an expired entry, or to wait for its renewal.

@@ -51,6 +51,8 @@ type backend interface {
 	LeadershipChanged() <-chan struct{}
 	// Shard returns the open shard of a partition that this node leads.
 	Shard(t *metadata.Topic, partition int32) (shard, error)
+	// InSyncFollower returns a read-only shard of a partition that this node follows.
+	InSyncFollower(t *metadata.Topic, partition int32) (shard, error)
 	// AwaitShard is like Shard, but waits during a change of leadership. See broker.Leaders.AwaitShard.
 	AwaitShard(ctx context.Context, id ids.ShardID, arrived time.Time) (shard, error)
 	// AwaitFailover waits briefly while a failed leader is being replaced.
@@ -145,6 +147,11 @@ var (
 // Shard implements backend.
 func (b brokerAdapter) Shard(t *metadata.Topic, partition int32) (shard, error) {
 	return recordView(b.Broker.Shard(t, partition))
+}
+
+// InSyncFollower implements backend.
+func (b brokerAdapter) InSyncFollower(t *metadata.Topic, partition int32) (shard, error) {
+	return recordView(b.Broker.InSyncFollower(t, partition))
 }
 
 // AwaitShard implements backend.

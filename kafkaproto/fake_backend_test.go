@@ -451,3 +451,5 @@ func recordLength(r kmsg.Record) int32 {
 func (*fakeShard) BeginVerification(int64, int16) (v broker.Verification, needed bool) {
 	return v, true
 }
+
+func (*fakeBackend) InSyncFollower(*metadata.Topic, int32) (shard, error) { return nil, errAskLeader }

@@ -21,7 +21,7 @@ import (
 //	5       log start offset
 //	7       sessions, top-level error
 //	9       current leader epoch in the request
-//	11      rack id; a preferred read replica is never returned
+//	11      rack id, preferred read replica; see fetch_follower.go
 //	12      flexible; last fetched epoch, diverging epoch
 //	13      topic ids
 //	15      replica id in a tagged field
@@ -52,8 +52,10 @@ type fetchOp struct {
 	minBytes      int
 	maxBytes      int
 	readCommitted bool
-	sendfile      bool // the response may contain regions
-	full          bool // the response includes every partition, not only the changed ones
+	zone          string // of the consumer, or ""
+	sameZone      bool   // this node is in zone
+	sendfile      bool   // the response may contain regions
+	full          bool   // the response includes every partition, not only the changed ones
 	session       *fetchSession
 	sessionID     int32
 	topError      error
@@ -92,17 +94,20 @@ type fetchPart struct {
 	lastEpoch ids.LeaderEpoch
 	session   *sessionPart
 
-	topic   *metadata.Topic
-	shard   shard
-	stable  bool  // shard is a broker.StableView
-	err     error // guarded by fetchOp.mu while the fetch waits
-	waiting bool  // guarded by fetchOp.mu
-	waiter  broker.Waiter
+	topic    *metadata.Topic
+	shard    shard
+	follower bool  // shard is not the leader
+	stable   bool  // shard is a broker.StableView
+	err      error // guarded by fetchOp.mu while the fetch waits
+	waiting  bool  // guarded by fetchOp.mu
+	waiter   broker.Waiter
 
 	// Response fields.
 	aborted              []broker.AbortedTransaction
 	bounds               broker.Bounds
 	diverges, omitted    bool
+	redirected           bool // to readReplica
+	readReplica          ids.BrokerID
 	divergeEpoch         ids.LeaderEpoch
 	divergeEnd           ids.Offset
 	firstChunk, endChunk int
@@ -126,6 +131,7 @@ func handleFetch(c *call) {
 		f.maxBytes = min(f.maxBytes, req.maxBytes)
 	}
 	f.readCommitted = req.readCommitted
+	f.setZone(req.rack)
 	// A region keeps its file open, so its response must not wait in the queue for another request.
 	f.sendfile = c.conn.raw != nil && c.conn.hasSingleRequest()
 	f.openSession(c.caller(), &req)
@@ -231,6 +237,9 @@ func (f *fetchOp) respond() {
 		f.findAborted()
 	}
 	f.postponeLeadershipErrors()
+	if f.sameZone {
+		f.returnToLeader()
+	}
 	if f.session != nil {
 		f.session.omitUnchanged(f.parts, f.full)
 	}
@@ -287,7 +296,7 @@ func (f *fetchOp) read() int {
 			continue
 		}
 		p.bounds = p.shard.Bounds()
-		if p.diverges || left <= 0 || p.offset >= p.end(p.bounds) {
+		if p.diverges || p.redirected || left <= 0 || p.offset >= p.end(p.bounds) {
 			continue
 		}
 		if seen != nil && seen.markHandled(p.topic.Shard(p.index)) {
@@ -377,6 +386,9 @@ func (f *fetchOp) recordMetrics(read int) {
 				n, p.next = scanChunk(chunk)
 				records += n
 				p.shard.CountDelivered(chunk.Len())
+			}
+			if p.follower {
+				m.followerBytes.Add(float64(p.bytes))
 			}
 		}
 		m.fetchRecords.Add(float64(records))

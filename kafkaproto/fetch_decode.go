@@ -25,6 +25,7 @@ type fetchRequest struct {
 	readCommitted bool
 	session       int32
 	epoch         int32
+	rack          []byte // points into the request
 	forgotten     []partKey
 }
 
@@ -59,7 +60,7 @@ func (f *fetchOp) decode(body []byte) (req fetchRequest, ok bool) {
 		}
 	}
 	if f.version >= 11 {
-		r.StringBytes(flexible) // rack
+		req.rack, _ = r.StringBytes(flexible)
 	}
 	if flexible {
 		r.Tags(func(tag uint32, content []byte) {

@@ -107,7 +107,11 @@ func (f *fetchOp) encodePart(dst []byte, p *fetchPart, flexible bool) []byte {
 		dst = wire.AppendInt32(dst, -1)
 	}
 	if f.version >= 11 {
-		dst = wire.AppendInt32(dst, -1) // preferred_read_replica
+		preferred := ids.NoBroker
+		if p.redirected {
+			preferred = p.readReplica
+		}
+		dst = wire.AppendInt32(dst, int32(preferred))
 	}
 	// The records field is never null, because the Java consumer and other clients dereference it.
 	if flexible {

@@ -76,12 +76,13 @@ func (f *fetchOp) openPartition(c *call, p *fetchPart) (err error) {
 	if p.topic.Internal {
 		sh, err = f.openOffsetsView(c, p)
 	} else {
-		sh, err = c.openShard(p.topic, p.index, p.epoch)
+		sh, err = f.openReplica(c, p)
 	}
 	if err != nil {
 		return err
 	}
-	if view, ok := sh.(broker.RecordView); ok {
+	view, isLog := sh.(broker.RecordView)
+	if isLog {
 		view.TrustCache, view.Regions = true, f.sendfile
 		if sh = view; f.readCommitted {
 			sh, p.stable = broker.StableView{RecordView: view}, true
@@ -95,12 +96,18 @@ func (f *fetchOp) openPartition(c *call, p *fetchPart) (err error) {
 			return outOfRange(c, p)
 		}
 		if epoch < p.lastEpoch || end < p.offset {
+			if p.follower {
+				return errAskLeader // this log may only be shorter
+			}
 			p.diverges, p.divergeEpoch, p.divergeEnd = true, epoch, end
 			return nil
 		}
 	}
 	if p.offset < p.bounds.Start && !p.inDeletedGap() || p.offset > p.bounds.End {
 		return outOfRange(c, p)
+	}
+	if isLog && f.zone != "" && !f.sameZone {
+		f.chooseReadReplica(p, view.Shard)
 	}
 	return nil
 }
@@ -141,6 +148,9 @@ func (f *fetchOp) findAborted() {
 // outOfRange confirms the leadership first. The client may have read further on this node's successor, and the error
 // would make it reset its position.
 func outOfRange(c *call, p *fetchPart) error {
+	if p.follower {
+		return errAskLeader
+	}
 	if err := c.confirm(p.shard); err != nil {
 		return err
 	}

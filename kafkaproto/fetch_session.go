@@ -347,8 +347,8 @@ func (f *fetchSession) omitUnchanged(parts []fetchPart, full bool) {
 		if p.bytes > 0 {
 			served = i
 		}
-		p.omitted = !full && p.err == nil && p.bytes == 0 && !p.diverges && hw == part.highWatermark &&
-			start == part.start
+		p.omitted = !full && p.err == nil && p.bytes == 0 && !p.diverges && !p.redirected &&
+			hw == part.highWatermark && start == part.start
 		part.highWatermark, part.start = hw, start
 	}
 	if n := len(f.parts); served >= 0 && n > 0 && n == len(parts) {

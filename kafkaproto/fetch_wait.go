@@ -87,7 +87,7 @@ func (f *fetchOp) claimLocked(final bool) bool {
 	for i := range f.parts {
 		p := &f.parts[i]
 		switch {
-		case p.err != nil || p.diverges:
+		case p.err != nil || p.diverges || p.redirected:
 			ready = true
 		case available < f.maxBytes:
 			available += p.available()
@@ -137,7 +137,7 @@ func (f *fetchOp) watchLocked(p *fetchPart) bool {
 // registerLocked registers p's waiter with its shard. It returns true if the fetch needs another completion check,
 // because the high watermark advanced or leadership was lost.
 func (f *fetchOp) registerLocked(p *fetchPart) (needsCheck bool) {
-	if p.err != nil || p.diverges || p.waiting {
+	if p.err != nil || p.diverges || p.redirected || p.waiting {
 		return false
 	}
 	before := p.end(p.bounds)

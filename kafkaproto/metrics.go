@@ -48,6 +48,7 @@ type metrics struct {
 	// combinations never occur.
 	byAPI []*[kindSlots]atomic.Pointer[prometheus.Counter]
 
+	followerBytes                    prometheus.Counter
 	fetchRecords, fetchBytes         prometheus.Counter
 	fetchData, fetchTimeout          prometheus.Counter
 	fetchWait                        prometheus.Histogram
@@ -101,6 +102,8 @@ func newMetrics(reg prometheus.Registerer, apis *apiTable, sessions func() int) 
 		byAPI: make([]*[kindSlots]atomic.Pointer[prometheus.Counter], len(apis.byKey)),
 		fetchRecords: counter("felix_kafka_fetch_records_total",
 			"Records sent to Kafka consumers, including records in a batch that precede the fetch offset."),
+		followerBytes: counter("felix_kafka_follower_fetch_bytes_total",
+			"The part of felix_kafka_fetch_bytes_total that this node sent as a follower in the consumer's zone."),
 		fetchBytes:     counter("felix_kafka_fetch_bytes_total", "Bytes of batches sent to Kafka consumers."),
 		fetchData:      waits.WithLabelValues("data"),
 		fetchTimeout:   waits.WithLabelValues("timeout"),

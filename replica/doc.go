@@ -4,7 +4,7 @@
 // A [Manager] holds all replicas of a node. It has no goroutines, timers or sockets. Its caller supplies metadata,
 // messages and ticks, and pulls messages, proposals and disk jobs, so a simulation can drive the production code
 // deterministically. Clients append and wait through a [Term] and read through its [Reader]. Both fail permanently
-// when this node stops leading.
+// when this node stops leading. A follower offers its committed records through [Replica.Following].
 //
 // # Protocol
 //

@@ -11,6 +11,8 @@ var (
 	ErrStopped = errcode.New(errcode.StorageFailed, "replica: stopped after a failed sync")
 	// ErrNotReady means that this node is the assigned leader, but has not established its term yet.
 	ErrNotReady = errcode.New(errcode.NotReady, "replica: the leader is not ready yet")
+	// ErrNotFollowing ends the Term of a follower, or means that it cannot have one now.
+	ErrNotFollowing = errcode.New(errcode.NotLeader, "replica: not a readable follower")
 	// ErrHandover rejects an append while the leadership moves to another node. The term has not necessarily ended.
 	ErrHandover = errcode.New(errcode.NotReady, "replica: the leadership is being handed over")
 	// ErrLeaseExpired means that the shard requires the node's lease, which has expired.

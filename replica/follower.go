@@ -16,6 +16,11 @@ type followerState struct {
 	received  int64    // Message.Seq of the leader's last message
 	processed int64    // the value of received when the logs were last at rest
 	fetch     *Message // a MsgFetch that awaits its response
+
+	// See follower_reads.go.
+	readable      bool
+	consumers     ConsumerState
+	consumedUntil int64 // the Manager's tick at which ConsumersActive ends
 }
 
 // becomeFollower accepts another node's leader epoch.
@@ -71,6 +76,7 @@ func (s *shard) stateMessage() Message {
 		msg.Health = Unavailable // a log that is not open looks empty, and must not count toward a fence
 	}
 	msg.Logs, msg.NoFailback = s.logStates(), s.m.failback.active.Load()
+	msg.Consumers, msg.Loading = s.follow.consumers, s.logs[ids.RecordLog].loading
 	measured := s.disk.files == unloaded && s.disk.unopened != nil
 	extentKnown := s.disk.files == loaded || measured
 	if s.disk.damaged && extentKnown {
@@ -153,6 +159,9 @@ func (s *shard) repairLog() {
 	msg := s.disk.write
 	r := s.logs[msg.Shard.Kind]
 	committed, preserve := r.highWatermark, s.disk.preserve
+	if msg.Type == MsgReset {
+		r.resets++
+	}
 	// A leader's marker may reveal the feature before the metadata does.
 	dense := s.dense || r.wantMarker.Epoch > 0
 	err := s.changeLog(r, func() error {

@@ -85,7 +85,7 @@ func (s *shard) chooseSuccessor() *link {
 		return s.moveSuccessor()
 	}
 	l := s.link(p.Replicas[0])
-	if l == nil || l.lag.steady < steadyTicks || l.lag.behind > 0 || !l.mayLead() || l.noFailback {
+	if l == nil || l.lag.steady < steadyTicks || l.lag.behind > 0 || !l.mayLead() || l.noFailback || l.loading {
 		return nil
 	}
 	if s.m.image.Load().PlacementPaused() && !p.Pinned() {
@@ -98,7 +98,7 @@ func (s *shard) chooseSuccessor() *link {
 // leader to respond in a new epoch, because choosing another follower would lead to a second handover.
 func (s *shard) moveSuccessor() *link {
 	switch l := s.link(s.assignment.Target()[0]); {
-	case l.mayLead():
+	case l.mayLead() && !l.loading:
 		return l
 	case !l.lag.lagging && l.health == Healthy && l.nodeAvailable():
 		return nil

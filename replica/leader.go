@@ -98,7 +98,7 @@ func (s *shard) handleState(l *link, msg *Message) {
 		l.probe = true
 	}
 	l.acked, l.health, l.heard = msg.Seq, msg.Health, msg.Health < Unavailable
-	l.noFailback = msg.NoFailback
+	l.noFailback, l.loading, l.consumers = msg.NoFailback, msg.Loading, msg.Consumers
 	l.lost = nil
 	if l.health == Lost {
 		l.lost = new(msg.Logs)

@@ -65,8 +65,11 @@ type session struct {
 	logs   [LogsPerShard]progress
 	lost   *[LogsPerShard]LogState // from the latest MsgState, if its health was Lost
 
-	noFailback bool       // from the latest MsgState
-	delivery   stallTimer // see tickDelivery
+	// From the latest MsgState.
+	noFailback, loading bool
+	consumers           ConsumerState
+
+	delivery stallTimer // see tickDelivery
 }
 
 // progress is a leader's view of one log of a follower.
@@ -84,6 +87,7 @@ type progress struct {
 	inflightBytes int
 
 	update     bool             // a MsgAppend should be sent even if there are no records
+	commit     ids.Offset       // as last sent
 	purgeFloor ids.Offset       // as last sent
 	compaction CompactionLimits // as last sent
 }
@@ -226,7 +230,7 @@ func (l *link) tick() (active bool) {
 	}
 	// The follower announces the end of these conditions only once, and that message may be lost or outdated.
 	declinesFailback := l.noFailback && l.broker == s.assignment.Replicas[0]
-	awaitsRecovery := l.health != Healthy || declinesFailback
+	awaitsRecovery := l.health != Healthy || declinesFailback || l.loading
 	active = l.acked < l.sent || !l.heard || l.fetching || l.paused || awaitsRecovery
 	if s.phase > fencing {
 		for k, r := range s.logs {

@@ -84,28 +84,6 @@ func release(chunks []log.Chunk) {
 	clear(chunks)
 }
 
-// scanBytes is the read size used by Scan. A larger batch is read whole.
-const scanBytes = 1 << 20
-
-// Scan calls yield, in order, for every batch that is committed at the time of the call. The batch is valid only
-// until yield returns. Scan stops at the first error from yield or Reader.Read.
-func (t *Term) Scan(ctx context.Context, yield func(batch []byte) error) error {
-	b := t.Bounds()
-	var chunks []log.Chunk
-	for from := b.Start; from < b.HighWatermark; {
-		var n int
-		var err error
-		if chunks, n, err = t.Reader(ReadOptions{}).Read(ctx, from, scanBytes, true, chunks[:0]); err == nil {
-			from, err = yieldBatches(chunks, from, yield)
-		}
-		release(chunks)
-		if err != nil || n == 0 { // n is 0 if compaction removed the remaining records
-			return err
-		}
-	}
-	return t.Ended()
-}
-
 // yieldBatches calls yield for each batch in chunks that ends after from, and returns the next offset to read.
 func yieldBatches(chunks []log.Chunk, from ids.Offset, yield func([]byte) error) (ids.Offset, error) {
 	for i := range chunks {

@@ -50,6 +50,10 @@ type Replica struct {
 	stopped     bool  // a sync has failed
 	closeErr    error // ErrClosed or ErrDeleted; nil while open
 
+	followerTerm *Term // nil unless one has been requested and has not ended
+	loading      bool  // see Term.SetLoading
+	resets       int   // how often the committed records were replaced
+
 	repair *repairState // nil unless the log is damaged
 
 	waiters waitList    // at level Committed
@@ -245,20 +249,27 @@ func (r *Replica) updateTerm() {
 	if r.store == nil {
 		return
 	}
+	r.endFollowerTerm()
 	switch t := r.Term(); {
 	case r.closeErr != nil || s.phase < serving:
 		cause := cmp.Or(r.closeErr, s.notLeader())
 		t.setRole(cmp.Or(t.Ended(), cause), cmp.Or(r.closeErr, s.servingError())) // an ended term keeps its cause
 		r.failWaiters(cause)
 	case t.Ended() != nil:
-		t = &Term{r: r, firstEpoch: s.epoch}
-		t.view.store(view{readLimit: r.readLimit(), lastStable: r.lastStable()})
+		t = r.newTerm()
 		t.setRole(nil, s.servingError())
 		r.term.Store(t)
 	default:
 		t.setRole(nil, s.servingError())
 	}
 	s.changed[r.kind] = true
+}
+
+// newTerm returns a term without a role.
+func (r *Replica) newTerm() *Term {
+	t := &Term{r: r, firstEpoch: r.shard.epoch, follower: r.shard.phase == following, resets: r.resets}
+	t.view.store(view{readLimit: r.readLimit(), lastStable: r.lastStable()})
+	return t
 }
 
 func (r *Replica) failWaiters(err error) {
@@ -293,7 +304,7 @@ func (r *Replica) publish() {
 	if r.shard.disk.write == nil {
 		r.store.SetFloor(r.highWatermark)
 	}
-	t := r.Term()
+	t := cmp.Or(r.followerTerm, r.Term())
 	v := t.view.load()
 	if v.ended != nil {
 		return

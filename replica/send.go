@@ -94,7 +94,8 @@ func (l *link) wantsChange(r *Replica) bool {
 	if full || !l.heard || l.paused || l.halted(r.kind) || l.throttled() {
 		return false
 	}
-	return !p.matches || p.update || p.next.End < r.position.End
+	consumersWait := l.consumers == ConsumersActive && r.kind == ids.RecordLog && p.commit < r.highWatermark
+	return !p.matches || p.update || p.next.End < r.position.End || consumersWait
 }
 
 func (l *link) windowBytes() int { return windowTransfers * l.shard.m.opts.TransferBytes }
@@ -170,7 +171,7 @@ func (l *link) pullChange(lane Lane, r *Replica, dst []Message) []Message {
 		l.chargeCopy(sent.bytes)
 		p.next.Position = Position{max(p.next.Epoch, r.log.EpochAt(t.End-1)), t.End}
 		p.next.PurgedEnd, p.purgeFloor = max(p.next.PurgedEnd, t.PurgedEnd), msg.PurgeFloor
-		p.compaction = msg.Compaction
+		p.commit, p.compaction = msg.Commit, msg.Compaction
 	}
 	p.inflight, p.inflightBytes = append(p.inflight, sent), p.inflightBytes+sent.bytes
 	return append(dst, msg)

@@ -40,6 +40,7 @@ type shard struct {
 	rule            commitRule
 	held            bool // this node is a replica or a learner
 	awaitsDirectory bool // see metadata.Topic.AwaitsDirectory
+	hasZone         bool // this node has one
 	inMemory        bool // the shard is ephemeral
 	readsNeedLease  bool // reads fail without the lease
 	readsOnLease    bool // while the lease is held, it confirms reads even if they do not need it
@@ -121,7 +122,7 @@ func (s *shard) assign(t *metadata.Topic, p *metadata.Partition) {
 	s.rule, s.awaitsDirectory = commitRuleOf(t, p), t.AwaitsDirectory(p)
 	s.dense = s.hasFeature(metadata.DenseOffsets) && s.rule != commitReported
 	self, _ := s.m.image.Load().Node(s.self())
-	s.readsOnLease = self.ReadsOnLease(t)
+	s.readsOnLease, s.hasZone = self.ReadsOnLease(t), self.Rack != ""
 	s.readsNeedLease = !s.rule.needsMajority() || !s.hasFeature(metadata.LeaseFreeReads)
 
 	var peers []ids.BrokerID
@@ -277,6 +278,7 @@ func (s *shard) advance() {
 		r.publish()
 	}
 	if s.phase == following {
+		s.logs[ids.RecordLog].advanceFollower()
 		return
 	}
 	if s.rule.replicated() {

@@ -31,6 +31,7 @@ type logModel struct {
 	// minRank is that of the latest committed marker. Every possible election must have a winner of at least this rank.
 	minRank   Position
 	leaders   map[ids.LeaderEpoch]*simProcess
+	cursors   map[*simProcess]Cursor
 	producers [3]simProducer
 	open      map[int64][]ids.Offset // the committed records of open transactions
 }
@@ -56,7 +57,7 @@ func newLogModel(s *simulation, id ids.ShardID) *logModel {
 	return &logModel{
 		sim: s, id: id, written: map[Position]simRecord{}, latest: map[string]ids.Offset{},
 		minRank: Position{Epoch: ids.NoEpoch}, dense: s.image.Features().Has(metadata.DenseOffsets),
-		leaders: map[ids.LeaderEpoch]*simProcess{}, open: map[int64][]ids.Offset{},
+		leaders: map[ids.LeaderEpoch]*simProcess{}, open: map[int64][]ids.Offset{}, cursors: map[*simProcess]Cursor{},
 	}
 }
 
@@ -97,8 +98,49 @@ func (s *simulation) clientRequest() {
 					request(p, t)
 				}
 			})
+		} else if r != nil && s.chance(10) {
+			s.after(0, p, func() { m.readOnFollower(p) })
 		}
 	}
+}
+
+// readOnFollower reads as a consumer and as a standby. Both must see only the committed history.
+func (m *logModel) readOnFollower(p *simProcess) {
+	r := p.replica(m.id)
+	if r == nil || r.log == nil {
+		return
+	}
+	m.checkReplica(p)
+	if t, err := r.Following(); err == nil {
+		m.follow(p, t)
+	}
+	if t, err := r.FollowingInSync(); err == nil {
+		m.sim.counts["follower read"]++
+		m.readCommitted(p, t)
+		next := t.ReadLimit() + 1
+		m.await(p, t.Await, &Waiter{Until: next}, func() {
+			m.require(next <= m.end(), p, "NoUncommittedRead: a follower announced an uncommitted record")
+		})
+	}
+}
+
+// follow advances p's cursor, which it keeps across terms.
+func (m *logModel) follow(p *simProcess, t *Term) {
+	c := m.cursors[p]
+	next := max(c.Next, t.Bounds().Start)
+	m.sim.countIf(c.Next > 0, "cursor resumed")
+	err := t.ScanFrom(m.sim.t.Context(), &c, func(batch []byte) error {
+		h, err := recordbatch.ParseHeader(batch)
+		m.require(ids.Offset(h.BaseOffset) <= next, p, "AckedKept: a follower's reader skipped records")
+		next = ids.Offset(h.NextOffset())
+		committed := next <= m.end() && m.committed[next-1].epoch == ids.LeaderEpoch(h.LeaderEpoch)
+		m.require(committed, p, "NoUncommittedRead: a follower served an uncommitted record")
+		return err
+	})
+	if err != nil { // a disk fault, a reset or retention
+		c = Cursor{}
+	}
+	m.cursors[p] = c
 }
 
 // term opens the log and returns p's term, or nil if it has none.

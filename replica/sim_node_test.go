@@ -72,6 +72,7 @@ func (n *simNode) registration(fate diskFate) metadata.RegisterNode {
 	}
 	return metadata.RegisterNode{
 		ID: n.name, PeerAddr: string(n.name), Directory: strconv.Itoa(directory), PreviousIncarnation: n.incarnation,
+		Rack:     string(n.name),
 		Rebooted: fate == loseUnsynced && !n.sim.commitOnSync, MaxMetadataVersion: metadata.MetadataLatest,
 	}
 }

@@ -73,7 +73,7 @@ func TestSimReplication(t *testing.T) {
 		"acknowledged", "duplicate", "confirmed", "deleted", "compacted away", "term", "handover", "fetch",
 		"truncation", "reset", "retransmission", "set change", "level change", "amnesia", "lease expired",
 		"reported", "finalized", "aborted and hidden", "marker committed", "remount", "bit flip", "repair",
-		"retention",
+		"retention", "follower read", "cursor resumed",
 	} {
 		if total[name] == 0 && steps >= 16*stepsPerRound {
 			t.Errorf("the simulation never reached %q", name)

@@ -14,9 +14,13 @@ import (
 // A term is not a Raft term. It survives a new leader epoch if no other node can have led in between, and it can end
 // within an epoch, as when the lease expires. Once it has ended, appends, waits and reads fail with the error from
 // Ended, even if this node leads the shard again. A Term is safe for concurrent use.
+//
+// A follower has read-only terms; see Replica.Following.
 type Term struct {
 	r          *Replica
 	firstEpoch ids.LeaderEpoch
+	follower   bool
+	resets     int           // see Replica.resets
 	id         atomic.Uint64 // 0 until ID is called
 
 	view    sharedView
@@ -56,6 +60,8 @@ func (t *Term) checkAppend() error {
 	switch s := t.r.shard; {
 	case t.Ended() != nil:
 		return t.Ended()
+	case t.follower:
+		return s.notLeader()
 	case s.phase == draining:
 		return ErrHandover
 	case t.r.stopped:

@@ -23,7 +23,7 @@
 //   - A reply reports success only after every record that the request could have seen is committed and applied.
 //   - A rejected append discards that batch and all later ones, because they may depend on it.
 //   - A machine is discarded when its replica.Term ends or the log fails. Only a [Resumable] machine serves a later
-//     term, and only if no other node can have led in between.
+//     term, and only if no other node can have led in between, or if it has applied that node's records as a standby.
 //   - The host creates no log except those of an Options.Topic, and no runtime for a log that no service uses.
 //   - The runtime is the only writer of its log. Another writer's record causes a reload.
 //   - An idle runtime has no goroutine, and no timer unless its machine has a deadline.

@@ -10,7 +10,7 @@ import (
 	"github.com/felixlog/felix/replica"
 )
 
-// HostOptions connects a Host to the node's shards. All fields are required.
+// HostOptions connects a Host to the node's shards. Only Options.Standby requires Following.
 type HostOptions struct {
 	Self ids.BrokerID
 	// Topic returns a topic from the node's latest metadata, or nil. It must not block.
@@ -18,6 +18,8 @@ type HostOptions struct {
 	// Term returns this node's leadership of a log, and opens or creates the log if necessary. After a NotLeader,
 	// NoLeader, NotReady or UnknownShard error a runtime waits for TermChanged. Other errors are retried with backoff.
 	Term func(ids.ShardID) (*replica.Term, error)
+	// Following returns the result of replica.Replica.Following, or replica.ErrClosed if the log is not open.
+	Following func(ids.ShardID) (*replica.Term, error)
 }
 
 // Host holds the runtimes and views of all services on a node, at most one for each log. The broker owns it and reports
@@ -37,6 +39,7 @@ type service struct {
 	host       *Host
 	topic      ids.TopicID                             // see Options.Topic
 	selects    func(*metadata.Topic, ids.LogKind) bool // see Options.Selects
+	standby    bool                                    // see Options.Standby
 	newRuntime func(ids.ShardID) hosted                // nil for views
 }
 
@@ -75,15 +78,15 @@ func (h *Host) eagerServices() []*service {
 }
 
 // TermChanged reports that a log has been opened, or that a term of an open log has started or ended. If this node
-// leads the log and a service stores state in it, loading starts in the background. TermChanged waits only for a
-// request that is running on that log.
+// leads the log and a service stores state in it, loading starts in the background, and likewise for a follower's
+// standby. TermChanged waits only for a request that is running on that log.
 func (h *Host) TermChanged(id ids.ShardID) {
 	t := h.opts.Topic(id.Topic)
 	led := t != nil && int(id.Partition) < len(t.Partitions) && t.Partitions[id.Partition].Leader == h.opts.Self
 	state := h.lookUp(id).state
-	if state == nil && led {
+	if state == nil && t != nil {
 		for _, s := range h.eagerServices() {
-			if s.stores(t, id.Kind) {
+			if wanted := led || s.standby && t.Durable; wanted && s.stores(t, id.Kind) {
 				state, _ = s.open(id, s.newRuntime) // fails only if the service or the topic has just gone
 				break
 			}

@@ -28,9 +28,11 @@ func (r *Runtime[M]) termChanged(led bool) {
 	defer r.mu.Unlock()
 	// An attempt to load would briefly make a follower look like the leader. It is needed only to find out that a
 	// suspended machine is obsolete.
-	if led || r.state != stateUnloaded || r.suspended != nil {
+	mayBeObsolete := r.suspended != nil && r.follower == nil
+	if led || r.state != stateUnloaded || mayBeObsolete {
 		r.requestLoadLocked()
 	}
+	r.wakeFollowerLocked()
 }
 
 // awaitLoad requests a load and waits for it. It returns nil if a machine is loaded, and otherwise the error of Do.
@@ -102,7 +104,7 @@ func (r *Runtime[M]) build() (*session[M], error) {
 		err = errUnknownTopic
 	}
 	if err != nil {
-		if errcode.Of(err) != errcode.NotReady { // otherwise this node is still the assigned leader
+		if stillAssigned := errcode.Of(err) == errcode.NotReady; !stillAssigned && r.follower == nil {
 			r.discardSuspended(err)
 		}
 		return nil, err
@@ -129,6 +131,9 @@ func (r *Runtime[M]) build() (*session[M], error) {
 // resume moves the suspended machine into term, whose log is committed up to end. It returns nil if there is no such
 // machine or it may not match the log. This node has been the assigned leader since the epoch ledSince.
 func (r *Runtime[M]) resume(term *replica.Term, ledSince ids.LeaderEpoch, end ids.Offset) (*session[M], error) {
+	if r.follower != nil {
+		return r.promote(term, end)
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	old := r.suspended
@@ -161,11 +166,17 @@ func (r *Runtime[M]) resume(term *replica.Term, ledSince ids.LeaderEpoch, end id
 func (r *Runtime[M]) discardSuspended(cause error) {
 	r.mu.Lock()
 	s := r.suspended
-	if s != nil {
+	r.discardSuspendedLocked(cause)
+	r.unlock(s)
+}
+
+// discardSuspendedLocked is discardSuspended for a caller that then passes the session to unlock.
+func (r *Runtime[M]) discardSuspendedLocked(cause error) {
+	if s := r.suspended; s != nil {
 		r.suspended = nil
 		s.machine.Stop(&s.Tx, cause)
+		s.Defer(s.standby.release)
 	}
-	r.unlock(s)
 }
 
 // newSession returns a session whose first record will have the offset end.
@@ -234,8 +245,13 @@ func awaitCommit(ctx context.Context, term *replica.Term, end ids.Offset) error 
 
 // Replay applies the committed records of a log to m. It stops at the first record that m rejects.
 func Replay(ctx context.Context, term *replica.Term, m Machine) error {
+	return term.Scan(ctx, applier(m))
+}
+
+// applier returns a function that applies the records of a batch to m.
+func applier(m Machine) func(batch []byte) error {
 	var rec Record
-	return term.Scan(ctx, func(batch []byte) error {
+	return func(batch []byte) error {
 		h, err := recordbatch.ParseHeader(batch)
 		if err != nil || h.IsControl() || h.RecordCount == 0 {
 			return err
@@ -253,7 +269,7 @@ func Replay(ctx context.Context, term *replica.Term, m Machine) error {
 			}
 		}
 		return it.Err()
-	})
+	}
 }
 
 // loadFailedLocked discards s, which may be nil, and decides when to load again.
@@ -273,6 +289,7 @@ func (r *Runtime[M]) loadFailedLocked(s *session[M], err error) {
 	default:
 		r.failures = 0
 		r.setStateLocked(stateUnloaded, err)
+		r.wakeFollowerLocked()
 	}
 }
 
@@ -338,7 +355,7 @@ func (r *Runtime[M]) stopLocked(s *session[M], cause error) {
 	s.batches, s.sent, s.overlay = nil, 0, nil
 	if suspend {
 		m.Suspend(&s.Tx, cause)
-		r.suspended = s
+		r.suspended, s.standby.cursor = s, s.term.CursorAt(s.applied)
 	} else {
 		s.machine.Stop(&s.Tx, cause)
 	}

@@ -43,7 +43,7 @@ type Machine interface {
 // node remains the assigned leader, as it does during a lease expiry, and uses it again if no other node can have led.
 type Resumable interface {
 	// Suspend is called in place of Stop when the term ends. It fails parked requests, under the same rules as Stop.
-	// The next call is Resume or Stop.
+	// The next call is Resume or Stop, or Apply with Options.Standby.
 	Suspend(tx *Tx, cause error)
 	// Resume provides the new term. Apply then receives the records that were in flight, as in a replay, and Start
 	// follows.
@@ -70,6 +70,9 @@ type Options[M Machine] struct {
 	// exist; Runtime.LoadAndDo creates the others. Selects is called at every change of leadership and must be cheap.
 	Selects func(t *metadata.Topic, kind ids.LogKind) bool
 	Model   Model
+	// Standby makes the followers of a durable log keep a suspended machine current, so that they can take over without a
+	// replay. M must be Resumable. New then gets a nil term, and an error from Apply only drops that machine.
+	Standby bool
 	// New returns an empty machine for r's log, which belongs to t. It is called without locks and may block. The
 	// machine may keep term to read committed records, outside the runtime's lock. Errors are handled like those of
 	// HostOptions.Term.
@@ -89,8 +92,9 @@ type Options[M Machine] struct {
 	Logger *zap.Logger
 	Now    func() time.Time // defaults to time.Now
 
-	accounts   *budget.Budget // see Tx.Admit
-	rejections *zap.Logger
+	accounts    *budget.Budget // see Tx.Admit
+	rejections  *zap.Logger
+	standbySlot chan struct{} // limits the long replays of followers to one core
 }
 
 const defaultPendingBytes = 64 << 20
@@ -100,6 +104,7 @@ func (o Options[M]) withDefaults() Options[M] {
 	o.BatchBytes = cmp.Or(o.BatchBytes, 1<<20)
 	o.MaxPendingBytes = cmp.Or(o.MaxPendingBytes, defaultPendingBytes)
 	o.accounts = budget.New(o.MaxPendingBytes / 2) // so that no tenant can fill a shard's queue
+	o.standbySlot = make(chan struct{}, 1)
 	if o.OnLoad == nil {
 		o.OnLoad = func(time.Duration, error) {}
 	}

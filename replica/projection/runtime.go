@@ -40,6 +40,7 @@ type Runtime[M Machine] struct {
 	err       error        // returned to requests; nil in stateReady
 	session   *session[M]  // nil unless a machine is loaded
 	suspended *session[M]  // holds a Resumable machine between terms, or nil
+	follower  *follower    // nil unless the runtime keeps a standby; set once
 	changed   await.Signal // broadcast by setStateLocked
 	loadAgain bool         // the term may have changed during the current load
 	failures  int          // since the last successful write
@@ -60,6 +61,7 @@ type session[M Machine] struct {
 	replayed bool
 	// inFlight holds the records that were appended but not applied when the machine was suspended.
 	inFlight []Record
+	standby  standbyPosition
 
 	writing   bool           // the write loop is running
 	head      replica.Waiter // for batches[0]
@@ -71,6 +73,9 @@ type session[M Machine] struct {
 func newRuntime[M Machine](host *HostOptions, opts *Options[M], id ids.ShardID) *Runtime[M] {
 	r := &Runtime[M]{host: host, opts: opts, id: id, err: ErrNotLoaded}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
+	if t := host.Topic(id.Topic); opts.Standby && t != nil && t.Durable {
+		r.follower = &follower{cancel: func() {}}
+	}
 	return r
 }
 
@@ -127,6 +132,9 @@ func (r *Runtime[M]) drain(last func(m M, tx *Tx)) {
 	}
 	r.setStateLocked(stateClosed, ErrClosed)
 	r.cancel()
+	if f := r.follower; f != nil && f.retry != nil {
+		f.retry.Stop()
+	}
 	r.flushAndUnlock(s)
 }
 

@@ -16,7 +16,7 @@ type Shards[M Machine] struct{ service service }
 func Register[M Machine](h *Host, opts Options[M]) *Shards[M] {
 	opts = opts.withDefaults()
 	s := &Shards[M]{service{
-		topic: opts.Topic, selects: opts.Selects,
+		topic: opts.Topic, selects: opts.Selects, standby: opts.Standby,
 		newRuntime: func(id ids.ShardID) hosted { return newRuntime(&h.opts, &opts, id) },
 	}}
 	h.register(&s.service)

@@ -16,6 +16,7 @@ func NewHost(shards int, durable bool, term func(ids.ShardID) (*replica.Term, er
 	partitions := slices.Repeat([]metadata.Partition{{Leader: Self, TermStart: math.MaxInt32}}, shards)
 	return projection.NewHost(projection.HostOptions{
 		Self: Self, Term: term,
+		Following: func(ids.ShardID) (*replica.Term, error) { return nil, replica.ErrClosed },
 		Topic: func(id ids.TopicID) *metadata.Topic {
 			return &metadata.Topic{ID: id, Durable: durable, Partitions: partitions}
 		},

@@ -20,6 +20,10 @@ var mutants = []mutant{
 		test: "InheritedRecordsCommitOnlyWithTheGenerationStart",
 	},
 	{
+		name: "a follower serves records above its commit offset", file: "replica/replica.go",
+		correct: "limit := r.readLimit()", faulty: "limit := r.readLimit(); if t.follower { limit = r.position.End }",
+	},
+	{
 		name: "marker: a follower counts without it", file: "replica/link.go",
 		correct: "p.state.Marker))", faulty: "r.shard.epoch))",
 	},

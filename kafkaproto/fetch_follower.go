@@ -1,0 +1,68 @@
+package kafkaproto
+
+import (
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// Fetching from followers (KIP-392). A leader sends a consumer whose rack is another zone to an in-sync follower there.
+// The follower serves what it knows to be committed, and sends the consumer back for everything else.
+
+var errAskLeader = errcode.New(errcode.NotLeader, "only the leader can serve this fetch")
+
+// setZone records the consumer's rack, if it is the zone of any node.
+func (f *fetchOp) setZone(rack []byte) {
+	f.zone, f.sameZone = "", false
+	if len(rack) == 0 {
+		return
+	}
+	nodes := f.image.Nodes()
+	for i := range nodes {
+		if n := &nodes[i]; n.Rack == string(rack) {
+			f.zone, f.sameZone = n.Rack, f.sameZone || n.Broker == f.srv.backend.Self()
+		}
+	}
+}
+
+// openReplica is like call.openShard, but also returns a follower in the consumer's zone.
+func (f *fetchOp) openReplica(c *call, p *fetchPart) (shard, error) {
+	if f.sameZone {
+		if sh, err := f.srv.backend.InSyncFollower(p.topic, p.index); err == nil {
+			// In an epoch that this node has not seen yet, it may be the leader. openShard waits for the metadata.
+			if err = sh.CheckEpoch(p.epoch); err == nil || errcode.Of(err) == errcode.FencedEpoch {
+				p.follower = err == nil
+				return sh, err
+			}
+		}
+	}
+	return c.openShard(p.topic, p.index, p.epoch)
+}
+
+// chooseReadReplica redirects p, which this node leads, if a follower in the consumer's zone can serve it.
+func (f *fetchOp) chooseReadReplica(p *fetchPart, s *broker.Shard) {
+	p.readReplica = s.Term().ReadReplica(p.offset, func(b ids.BrokerID) bool {
+		n, ok := f.conn.listener.node(f.image, b)
+		return ok && n.Rack == f.zone && n.Available() && advertised(f.image, &n)
+	})
+	p.redirected = p.readReplica != ids.NoBroker
+}
+
+// returnToLeader sends the consumer to the leader for each partition that this node cannot serve as a follower.
+func (f *fetchOp) returnToLeader() {
+	h := leaderHints{srv: f.srv, conn: f.conn}
+	for i := range f.parts {
+		p := &f.parts[i]
+		if p.err == nil {
+			continue
+		}
+		if p.follower {
+			// The leader may have the records. OFFSET_OUT_OF_RANGE in particular could reset the consumer's position.
+			p.err = errAskLeader
+		}
+		// After the error alone, librdkafka would stay with this node for as long as the leader does not change.
+		if hint := h.find(p.topic, p.index, p.err); hint.leader != ids.NoBroker && errcode.Of(p.err) == errcode.NotLeader {
+			p.readReplica, p.redirected = hint.leader, true
+		}
+	}
+}
