@@ -191,3 +191,21 @@ func TestLeaseReadsDelayCacheFailover(t *testing.T) {
 	f.update(nil, 1)
 	f.expect("leader 2 of [1 2 3], epoch 1 since 1")
 }
+
+func TestLossOfFollowerWithZoneRaisesEpochOnce(t *testing.T) {
+	for zone, want := range map[string]string{"": "epoch 0 since 0", "b": "epoch 1 since 0"} {
+		for _, lose := range []func(testFleet){
+			func(f testFleet) { f.update(nil, 2) },
+			func(f testFleet) { f.run(errcode.OK, metadata.StopNode{Broker: 2, Incarnation: 2}) },
+		} {
+			f := newTestFleet(t, 3, "", brokerSet{1, 2, 3})
+			cmd := f.registration(2)
+			cmd.Rack, cmd.Clean = zone, true
+			f.run(errcode.OK, cmd)
+			for range 2 {
+				lose(f)
+				f.expect("leader 1 of [1 2 3], " + want)
+			}
+		}
+	}
+}

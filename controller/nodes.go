@@ -189,10 +189,12 @@ func stopNode(b *metadata.Builder, c metadata.StopNode) error {
 	if !ok || n.Incarnation != c.Incarnation {
 		return errcode.Newf(errcode.FencedEpoch, "broker %d has registered again", c.Broker)
 	}
+	e := newPartitionEditor(b)
+	readable := e.availableWithZone()
 	n.Stopping, n.Unreachable, n.Live = true, true, n.Live && !c.Surrender
 	b.PutNode(n)
-	e := newPartitionEditor(b)
 	e.editAll(e.replaceDownLeader)
+	e.recallConsumers(readable)
 	return nil
 }
 

@@ -51,8 +51,8 @@ func (s *shard) becomeLeader(epoch ids.LeaderEpoch) {
 }
 
 // continueTerm enters a new epoch in which no other node can have led, so it needs no fence. The controller issues one
-// when the replica set or the level changes, or when a follower may have lost records. In each case the followers must
-// acknowledge their logs again.
+// when the replica set or the level changes, when a follower may have lost records, or when one with a zone becomes
+// unavailable. In each case the followers must acknowledge their logs again.
 func (s *shard) continueTerm(epoch ids.LeaderEpoch) {
 	forgetful := slices.DeleteFunc(slices.Clone(s.links), func(l *link) bool { return !l.forgetful() })
 	s.enterEpoch(epoch, s.self())

@@ -119,7 +119,7 @@ func (m Method[B, Result]) Handle(r *Router, h Handler[B, Result]) {
 			return nil, ErrMalformed
 		case to.Epoch > p.Epoch:
 			return nil, ErrStaleRoute
-		case to.Epoch < p.TermStart: // later epochs changed only the replica set
+		case to.Epoch < p.TermStart: // later epochs continue the same term
 			return nil, &errcode.NotLeaderError{Leader: int32(p.Leader), Epoch: int32(p.Epoch)}
 		}
 		client, err := r.Verify(ctx, to.Tenant, to.Token)
