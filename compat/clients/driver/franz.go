@@ -303,6 +303,10 @@ func (f franz) Tail(ctx context.Context, req agent.Request, emit func(agent.Even
 		assign[p] = kgo.NewOffset().At(next)
 	}
 	opts := []kgo.Opt{kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{req.Topic: assign})}
+	opts = append(opts, kgo.Rack(req.Config["client.rack"]))
+	if req.Config["isolation.level"] == "read_committed" {
+		opts = append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	}
 	if wait := req.Config["fetch.wait.max.ms"]; wait != "" {
 		d, err := time.ParseDuration(wait + "ms")
 		if err != nil {

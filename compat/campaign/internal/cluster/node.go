@@ -40,6 +40,9 @@ type node struct {
 func (n *node) path(suffix string) string { return filepath.Join(n.dir, n.name+suffix) }
 func (n *node) dataDir() string           { return filepath.Join(n.path(""), "data") }
 
+// zone differs for every node, so it does not restrict placement.
+func (n *node) zone() string { return "zone-of-" + n.name }
+
 // create sets up the node's host, volume and clock.
 func (n *node) create() error {
 	n.volume.mountPoint, n.clock.path = n.path(""), n.path(".clock")
@@ -52,7 +55,7 @@ func (n *node) reboot() error { return os.WriteFile(n.path(".boot"), []byte(rand
 // configure writes the node's configuration file. A sole controller runs standalone.
 func (n *node) configure(controllers []*node, fsyncMode string) error {
 	settings := map[string]any{
-		"node_id": n.name, "data_dir": n.dataDir(), "development_dir": filepath.Join(n.dir, "dev"),
+		"node_id": n.name, "zone": n.zone(), "data_dir": n.dataDir(), "development_dir": filepath.Join(n.dir, "dev"),
 		"quic_bind": n.ip + nativePort, "api_bind": n.ip + apiPort, "metrics_bind": n.ip + metricsPort,
 		"group_max_attempts": maxAttempts, "node_expiry_timeout_ms": nodeExpiry.Milliseconds(),
 		"kafka":   map[string]any{"listen": n.ip + kafkaPort},

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -16,11 +17,12 @@ const (
 	copyTopic     = "transfer-copies"
 	copyGroup     = "copiers"
 	copyReader    = "reader of the copies"
+	zoneReader    = "reader with a rack"
 	// lastValue is the final record of each partition.
 	lastValue = "end"
 )
 
-var transferReaders = []string{kafkaReader, nativeReader, copyReader, finalReader}
+var transferReaders = []string{kafkaReader, nativeReader, zoneReader, copyReader, finalReader}
 
 // transferWorkload writes each transfer to all partitions of a topic in one Kafka transaction. A consumer group copies
 // the records to a second topic, also in transactions. Every reader must receive exactly the committed transfers.
@@ -30,6 +32,7 @@ type transferWorkload struct {
 	checker                     *transferChecker
 	finished                    counters // by reader, the partitions in which it has reached lastValue
 	producers, copiers, readers loops
+	followerServed              atomic.Bool
 }
 
 func (w *transferWorkload) start(ctx context.Context, d *deployment) error {
@@ -49,11 +52,13 @@ func (w *transferWorkload) start(ctx context.Context, d *deployment) error {
 		w.copiers.repeat(ctx, transferPause, func(ctx context.Context) { w.copy(ctx, flow) })
 	}
 	for _, n := range d.all {
-		w.readers.repeat(ctx, time.Second, func(ctx context.Context) { w.checkOrphans(ctx, n) })
+		w.readers.repeat(ctx, time.Second, func(ctx context.Context) { w.checkMetrics(ctx, n) })
 	}
 	committed := kgo.FetchIsolationLevel(kgo.ReadCommitted())
 	w.add(copyReader+" shard 0", 0)
+	w.add(zoneReader+" shard 0", 0)
 	return errors.Join(w.reader(transferTopic).readKafka(ctx, kafkaReader, committed),
+		w.reader(transferTopic).readKafka(ctx, zoneReader, committed, kgo.Rack(d.all[1].zone())),
 		w.reader(transferTopic).readNative(ctx), w.reader(copyTopic).readKafka(ctx, copyReader, committed))
 }
 
@@ -70,11 +75,19 @@ func (w *transferWorkload) observe(reader string, shard int32, _ int64, value []
 	w.add(fmt.Sprint(reader, " shard ", shard), 1)
 }
 
-var orphansEnded = regexp.MustCompile(`\nfelix_transactions_orphans_total\S* [1-9]`)
+var (
+	orphansEnded    = regexp.MustCompile(`\nfelix_transactions_orphans_total\S* [1-9]`)
+	followerFetched = regexp.MustCompile(`\nfelix_kafka_follower_fetch_bytes_total\S* [1-9]`)
+)
 
-// checkOrphans detects a lost marker that the server has replaced, which would otherwise conceal a hanging transaction.
-func (w *transferWorkload) checkOrphans(ctx context.Context, n *node) {
-	if metrics, err := w.d.get(ctx, n.ip+metricsPort, "/metrics"); err == nil && orphansEnded.Match(metrics) {
+// checkMetrics runs throughout the campaign, because a restart resets the counters.
+func (w *transferWorkload) checkMetrics(ctx context.Context, n *node) {
+	metrics, _ := w.d.get(ctx, n.ip+metricsPort, "/metrics") // the node may be down
+	if followerFetched.Match(metrics) {
+		w.followerServed.Store(true)
+	}
+	// The server replaces a lost marker, which would otherwise conceal a hanging transaction.
+	if orphansEnded.Match(metrics) {
 		w.checker.Failf("%s ended a transaction that received no marker from its coordinator", n.name)
 	}
 }
@@ -96,6 +109,9 @@ func (w *transferWorkload) finish(ctx context.Context) (string, error) {
 	}
 	if err := w.readToEnd(ctx, cl); err != nil {
 		return "", errors.Join(err, ended(ctx))
+	}
+	if !w.followerServed.Load() {
+		w.checker.Failf("no follower served the %s", zoneReader)
 	}
 	w.copiers.stop()
 	err = await(ctx, "the copiers' transactions to end", ended)
