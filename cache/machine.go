@@ -75,6 +75,9 @@ func (s *Store) newMachine(r *projection.Runtime[*machine], t *metadata.Topic, t
 		m.accounts = s.standby
 		if term != nil {
 			m.Resume(term)
+			if term.ReadLimit() > 0 {
+				s.metrics.replays.Inc()
+			}
 		}
 	} else {
 		m.index = s.ephemeral.Child(budget.Unlimited)

@@ -62,8 +62,8 @@ type Store struct {
 }
 
 type metrics struct {
-	hits, misses, writes, conflicts, failures, logReads, evictions, expirations, lagged prometheus.Counter
-	keys, watches                                                                       prometheus.Gauge
+	hits, misses, writes, conflicts, failures, logReads, evictions, expirations, lagged, replays prometheus.Counter
+	keys, watches                                                                                prometheus.Gauge
 }
 
 // NewStore returns an empty Store that is registered with StoreOptions.Host.
@@ -87,6 +87,7 @@ func NewStore(opts StoreOptions) *Store {
 			evictions:   counter("felix_cache_evictions_total", "Entries evicted from in-memory caches."),
 			expirations: counter("felix_cache_expirations_total", "Cache entries deleted because their TTL passed."),
 			lagged:      counter("felix_cache_watches_lagged_total", "Cache watches that compaction overtook."),
+			replays:     counter("felix_cache_replays_total", "Times that a leader had no index and read a shard's whole log."),
 
 			keys:    f.NewGauge(prometheus.GaugeOpts{Name: "felix_cache_keys", Help: "Keys in the loaded cache shards."}),
 			watches: f.NewGauge(prometheus.GaugeOpts{Name: "felix_cache_watches", Help: "Open cache watches."}),

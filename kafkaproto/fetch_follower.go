@@ -1,6 +1,8 @@
 package kafkaproto
 
 import (
+	"cmp"
+
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -27,16 +29,20 @@ func (f *fetchOp) setZone(rack []byte) {
 
 // openReplica is like call.openShard, but also returns a follower in the consumer's zone.
 func (f *fetchOp) openReplica(c *call, p *fetchPart) (shard, error) {
-	if f.sameZone {
-		if sh, err := f.srv.backend.InSyncFollower(p.topic, p.index); err == nil {
-			// In an epoch that this node has not seen yet, it may be the leader. openShard waits for the metadata.
-			if err = sh.CheckEpoch(p.epoch); err == nil || errcode.Of(err) == errcode.FencedEpoch {
-				p.follower = err == nil
-				return sh, err
-			}
-		}
+	if !f.sameZone {
+		return c.openShard(p.topic, p.index, p.epoch)
 	}
-	return c.openShard(p.topic, p.index, p.epoch)
+	sh, err := f.srv.backend.InSyncFollower(p.topic, p.index)
+	// In an epoch that this node has not seen yet, it may be the leader.
+	if err == nil && mayBeStale(sh.CheckEpoch(p.epoch)) && c.syncMetadata() {
+		sh, err = f.srv.backend.InSyncFollower(cmp.Or(c.image().TopicByID(p.topic.ID), p.topic), p.index)
+	}
+	if err != nil {
+		return c.openShard(p.topic, p.index, p.epoch)
+	}
+	err = sh.CheckEpoch(p.epoch)
+	p.follower = err == nil
+	return sh, err
 }
 
 // chooseReadReplica redirects p, which this node leads, if a follower in the consumer's zone can serve it.

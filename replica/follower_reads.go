@@ -30,7 +30,7 @@ const consumerTicks = 600
 func (r *Replica) Following() (*Term, error) {
 	r.shard.mu.Lock()
 	defer r.shard.mu.Unlock()
-	return r.following()
+	return followerTermOf(r)
 }
 
 // FollowingInSync is like Following for a consumer's fetch. It fails, and the Term ends, if the follower may be outdated.
@@ -47,15 +47,15 @@ func (r *Replica) FollowingInSync() (*Term, error) {
 		s.scheduleState()
 		s.schedule()
 	}
-	return r.following()
+	return followerTermOf(r)
 }
 
-func (r *Replica) following() (*Term, error) {
+func followerTermOf(r *Replica) (*Term, error) {
 	if r.closeErr != nil || r.kind != ids.RecordLog || !r.shard.follow.readable {
 		return nil, cmp.Or[error](r.closeErr, ErrNotFollowing)
 	}
 	if r.followerTerm == nil {
-		r.followerTerm = r.newTerm()
+		r.followerTerm = newTerm(r)
 		r.followerTerm.setRole(nil, ErrNotFollowing)
 	}
 	return r.followerTerm, nil

@@ -256,7 +256,7 @@ func (r *Replica) updateTerm() {
 		t.setRole(cmp.Or(t.Ended(), cause), cmp.Or(r.closeErr, s.servingError())) // an ended term keeps its cause
 		r.failWaiters(cause)
 	case t.Ended() != nil:
-		t = r.newTerm()
+		t = newTerm(r)
 		t.setRole(nil, s.servingError())
 		r.term.Store(t)
 	default:
@@ -266,7 +266,7 @@ func (r *Replica) updateTerm() {
 }
 
 // newTerm returns a term without a role.
-func (r *Replica) newTerm() *Term {
+func newTerm(r *Replica) *Term {
 	t := &Term{r: r, firstEpoch: r.shard.epoch, follower: r.shard.phase == following, resets: r.resets}
 	t.view.store(view{readLimit: r.readLimit(), lastStable: r.lastStable()})
 	return t
