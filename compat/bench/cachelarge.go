@@ -56,16 +56,16 @@ func (b *bench) largeCache(ctx context.Context) {
 const compactionColumn = "put p99 ratio during compaction"
 
 // scatter returns an operation that ignores its key, and instead visits all keys in an order without locality.
-func (b *bench) scatter(op operation) operation {
+func scatter(keys int, op operation) operation {
 	const stride = 618_033 // coprime with the number of keys
 	var calls atomic.Int64
 	return func(ctx context.Context, _ string) error {
-		return op(ctx, cacheKey(int(calls.Add(stride)%int64(b.largeCacheKeys()))))
+		return op(ctx, cacheKey(int(calls.Add(stride)%int64(keys))))
 	}
 }
 
-func (b *bench) fillCache(ctx context.Context, put operation) error {
-	return forEachKey(ctx, 800, b.largeCacheKeys(), b.scatter(put))
+func fillCache(ctx context.Context, keys int, put operation) error {
+	return forEachKey(ctx, 800, keys, scatter(keys, put))
 }
 
 // afterRestart kills Felix, restarts it with the given compaction interval, and calls f once it serves the cache.
@@ -93,7 +93,7 @@ func (b *bench) afterRestart(ctx context.Context, d *deployment, intervalSeconds
 // measureIndex stores empty values, and restarts the server to empty its write buffers.
 func (b *bench) measureIndex(ctx context.Context, d *deployment, f report.Figures) error {
 	empty, err := liveHeap(ctx, &d.felix)
-	if err = errors.Join(err, b.fillCache(ctx, d.putEmpty)); err != nil {
+	if err = errors.Join(err, fillCache(ctx, b.largeCacheKeys(), d.putEmpty)); err != nil {
 		return err
 	}
 	return b.afterRestart(ctx, d, "3600", func() error {
@@ -104,7 +104,7 @@ func (b *bench) measureIndex(ctx context.Context, d *deployment, f report.Figure
 }
 
 func (b *bench) restartCache(ctx context.Context, d *deployment, f report.Figures) error {
-	if err := b.fillCache(ctx, d.put); err != nil {
+	if err := fillCache(ctx, b.largeCacheKeys(), d.put); err != nil {
 		return err
 	}
 	start := time.Now()
@@ -120,7 +120,7 @@ func (b *bench) measureCompaction(ctx context.Context, d *deployment, f report.F
 	const progress, interval = "felix_log_compaction_read_bytes_total", 250 * time.Millisecond
 	var idle, compacting hist.Hist
 	var idleTime, compactingTime time.Duration
-	put := b.scatter(d.put)
+	put := scatter(b.largeCacheKeys(), d.put)
 	for done := false; !done; {
 		before, beforeErr := metric(ctx, &d.felix, progress)
 		h, putErr := closedLoop(ctx, 50, b.largeCacheKeys(), put, during(interval))
@@ -146,25 +146,30 @@ func (b *bench) measureCompaction(ctx context.Context, d *deployment, f report.F
 
 func (b *bench) failOverCache(ctx context.Context, d *deployment, f report.Figures) error {
 	keys := b.largeCacheKeys()
-	if err := b.fillCache(ctx, d.put); err != nil {
+	if err := fillCache(ctx, keys, d.put); err != nil {
 		return err
 	}
-	if err := d.awaitKey(ctx, 0); err != nil {
+	leader, err := d.cacheLeader(ctx)
+	if err != nil {
 		return err
 	}
+	start := time.Now()
+	err = errors.Join(leader.Kill(), d.awaitKey(ctx, keys-1))
+	f["failover s"] = time.Since(start).Seconds()
+	return err
+}
+
+// cacheLeader returns the node that serves reads of the first key.
+func (d *deployment) cacheLeader(ctx context.Context) (*harness.Node, error) {
 	for _, n := range d.cluster.Nodes {
-		hits, err := metric(ctx, &server.Server{Metrics: n.ListenerAddr("metrics")}, "felix_cache_hits_total")
-		if err != nil {
-			return err
-		}
-		if hits > 0 { // only the leader serves reads
-			start := time.Now()
-			err := errors.Join(n.Kill(), d.awaitKey(ctx, keys-1))
-			f["failover s"] = time.Since(start).Seconds()
-			return err
+		before, beforeErr := nodeMetric(ctx, n, cacheHits)
+		getErr := d.awaitKey(ctx, 0)
+		after, err := nodeMetric(ctx, n, cacheHits)
+		if err := errors.Join(beforeErr, getErr, err); err != nil || after > before {
+			return n, err
 		}
 	}
-	return errors.New("no node leads the cache")
+	return nil, errors.New("no node leads the cache")
 }
 
 func (d *deployment) awaitKey(ctx context.Context, i int) error {

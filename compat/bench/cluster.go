@@ -128,6 +128,11 @@ func (b *bench) startCluster(ctx context.Context, v variant, nodes int) (*cluste
 		return nil, err
 	}
 	c := &cluster{Cluster: h, dir: dir, brokerIDs: make([]int32, nodes)}
+	if v.zoned {
+		if err := c.assignZones(ctx); err != nil {
+			return nil, errors.Join(err, c.stop())
+		}
+	}
 	err = c.await(ctx, "all brokers to register", func(m kadm.Metadata) bool {
 		for _, broker := range m.Brokers {
 			addr := net.JoinHostPort(broker.Host, strconv.Itoa(int(broker.Port)))
@@ -139,6 +144,21 @@ func (b *bench) startCluster(ctx context.Context, v variant, nodes int) (*cluste
 		return nil, errors.Join(err, c.stop())
 	}
 	return c, nil
+}
+
+// assignZones restarts each Felix node in a zone that is named by its ID.
+func (c *cluster) assignZones(ctx context.Context) error {
+	for _, n := range c.Nodes {
+		config, err := os.ReadFile(n.Config)
+		if err != nil {
+			return err
+		}
+		config = fmt.Appendf(config, "\nzone: %s\n", n.ID)
+		if err := errors.Join(os.WriteFile(n.Config, config, 0o600), n.Restart(ctx)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (c *cluster) stop() error { return errors.Join(c.Stop(), os.RemoveAll(c.dir)) }

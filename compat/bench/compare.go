@@ -24,8 +24,10 @@ type variant struct {
 	tcp      bool // native clients use TCP instead of QUIC
 	durable  bool // Felix stores the native stream on disk
 	pipeline bool // the Redis client combines concurrent commands
+	zoned    bool // each Felix node is in its own zone, named by its ID
 
-	autoTransport bool // Felix's Go client chooses the transport
+	autoTransport bool          // Felix's Go client chooses the transport
+	backoff       time.Duration // the longest retry delay of Felix's Go client; zero for the default
 }
 
 // Felix runs without fsync beside Kafka, which by default also leaves write-back to the kernel.

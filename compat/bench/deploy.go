@@ -122,6 +122,7 @@ func (d *deployment) dialFelix(ctx context.Context) (*client.Client, error) {
 	c, err := client.Connect(ctx, client.Config{
 		Addrs: []string{d.felix.Native}, Tenant: native.Tenant, Connections: 1, Transport: transport,
 		CAFile: filepath.Join(dev, "ca.pem"), Token: client.TokenFile(filepath.Join(dev, "token")),
+		BackoffMin: d.variant.backoff, BackoffMax: d.variant.backoff,
 	})
 	if err == nil {
 		closeAfter(ctx, c)

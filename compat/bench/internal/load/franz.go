@@ -89,7 +89,7 @@ func consumerOpts(spec *Spec, topic string, partitions []int32, at kgo.Offset, w
 	}
 	return []kgo.Opt{
 		kgo.SeedBrokers(spec.Broker), kgo.WithHooks(w),
-		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: m}),
+		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: m}), kgo.Rack(spec.Rack),
 		kgo.FetchMaxWait(500 * time.Millisecond), kgo.FetchMinBytes(1), kgo.FetchIsolationLevel(isolation),
 	}
 }

@@ -86,6 +86,8 @@ type Spec struct {
 	AbortEvery         int `json:"abort_every,omitempty"`
 	// ReadCommitted selects the isolation level of franz-go consumers.
 	ReadCommitted bool `json:"read_committed,omitempty"`
+	// Rack is the zone of franz-go consumers.
+	Rack string `json:"rack,omitempty"`
 	// Env is added to the client's environment.
 	Env []string `json:"-"`
 	// PubSub configures native protocol and NATS clients.
