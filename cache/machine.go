@@ -137,7 +137,7 @@ func (m *machine) Apply(_ *projection.Tx, r *projection.Record) error {
 	if err != nil {
 		return err
 	}
-	if m.term == nil && m.table.store.ephemeral.Low() {
+	if s := m.table.store; m.term == nil && s.ephemeral.Low() && s.standbyExcess() > 0 {
 		return errNoStandbyMemory // early, so that no in-memory cache is evicted for it
 	}
 	size := int64(len(rec.value))
@@ -264,17 +264,8 @@ func (m *machine) Tick(tx *projection.Tx) {
 	m.passEnd = tx.Next()
 }
 
-// Suspend implements projection.Resumable. A durable shard becomes a standby.
+// Suspend implements projection.Resumable. It ends the watches, which read through the term.
 func (m *machine) Suspend(tx *projection.Tx, cause error) {
-	m.endWatches(tx, cause)
-	if m.table.durable {
-		m.term = nil
-		m.moveTo(m.table.store.standby)
-	}
-}
-
-// endWatches ends the watches, which read through the term.
-func (m *machine) endWatches(tx *projection.Tx, cause error) {
 	m.encodings.close()
 	for _, set := range m.watches {
 		for w := range set {
@@ -288,7 +279,9 @@ func (m *machine) endWatches(tx *projection.Tx, cause error) {
 // Resume implements projection.Resumable.
 func (m *machine) Resume(term *replica.Term) {
 	m.term = term
-	if s := m.table.store; m.table.durable {
+	if s := m.table.store; term == nil {
+		m.moveTo(s.standby)
+	} else if m.table.durable {
 		m.moveTo(accounts{s.opts.Memory.For(s.opts.Owner(m.table.runtime.ID().Topic)), s.values, s.metrics.keys})
 	}
 }
@@ -296,5 +289,5 @@ func (m *machine) Resume(term *replica.Term) {
 // Stop implements projection.Machine.
 func (m *machine) Stop(tx *projection.Tx, cause error) {
 	m.chargeAll(-1)
-	m.endWatches(tx, cause)
+	m.Suspend(tx, cause)
 }

@@ -33,7 +33,7 @@ type StoreOptions struct {
 	Quotas   Quotas
 	// Memory is charged for durable caches, watches and pending writes. Values can use a quarter of what is free in it.
 	Memory *budget.Budget
-	// EvictableMemory is charged for the entries of in-memory caches. Followers' indexes use what those leave free.
+	// EvictableMemory is charged for the entries of in-memory caches, and for followers' indexes.
 	EvictableMemory *budget.Budget
 
 	MaxValueBytes int
@@ -137,9 +137,15 @@ func (s *Store) admitSnapshot(n int64) bool {
 // maxEvictionBytes limits how much one eviction frees, because it blocks the shard.
 const maxEvictionBytes = 256 << 10
 
+// standbyExcess returns the bytes that standbys have borrowed from in-memory caches. A quarter of the memory is their
+// own, because an in-memory cache is normally full.
+func (s *Store) standbyExcess() int64 {
+	return max(0, s.standby.index.Used()+s.standby.values.Used()-s.ephemeral.Limit()/4)
+}
+
 // checkStandbys returns an error if a standby should be dropped.
 func (s *Store) checkStandbys() error {
-	if s.standby.index.Used() > 0 && s.ephemeral.Available() < 0 {
+	if s.ephemeral.Available() < 0 && s.standbyExcess() > 0 {
 		return errNoStandbyMemory
 	}
 	return nil
@@ -150,8 +156,8 @@ func (s *Store) reclaim() {
 	if s.checkStandbys() != nil {
 		s.shards.DropStandbys(s.checkStandbys)
 	}
-	// A standby that remains is being updated, and will be dropped too.
-	for s.ephemeral.Available()+s.standby.index.Used()+s.standby.values.Used() < 0 {
+	// Any remaining excess belongs to a standby that is being updated, and will be dropped too.
+	for s.ephemeral.Available()+s.standbyExcess() < 0 {
 		var largest *machine
 		s.shards.EachLoaded(func(m *machine, _ *projection.Tx) {
 			if !m.table.durable && (largest == nil || m.index.Used() > largest.index.Used()) {

@@ -85,7 +85,7 @@ func (f *fetchOp) encodePart(dst []byte, p *fetchPart, flexible bool) []byte {
 	var code int16
 	if p.err == nil {
 		hw, stable, start = int64(p.bounds.HighWatermark), int64(p.bounds.LastStable), int64(p.bounds.Start)
-	} else {
+	} else if !p.redirected {
 		code = wireCode(errcode.Of(p.err), keyFetch, f.version)
 	}
 	dst = wire.AppendInt16(dst, code)

@@ -66,7 +66,7 @@ func (f *fetchOp) returnToLeader() {
 			// The leader may have the records. OFFSET_OUT_OF_RANGE in particular could reset the consumer's position.
 			p.err = errAskLeader
 		}
-		// After the error alone, librdkafka would stay with this node for as long as the leader does not change.
+		// The redirect replaces the error code, after which kafka-python and librdkafka 1.x would stay with this node.
 		if hint := h.find(p.topic, p.index, p.err); hint.leader != ids.NoBroker && errcode.Of(p.err) == errcode.NotLeader {
 			p.readReplica, p.redirected = hint.leader, true
 		}

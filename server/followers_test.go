@@ -119,8 +119,8 @@ func TestFetchFromFollower(t *testing.T) {
 			"leader, beyond the end":   {fetch(leader, near, 9, epoch), kerr.OffsetOutOfRange, -1, false},
 			"follower":                 {fetch(follower, near, 1, epoch), nil, -1, true},
 			"follower, at the end":     {fetch(follower, near, 3, epoch), nil, -1, false},
-			"follower, beyond the end": {fetch(follower, near, 9, epoch), kerr.NotLeaderForPartition, leader, false},
-			"follower, deleted offset": {fetch(follower, near, 0, epoch), kerr.NotLeaderForPartition, leader, false},
+			"follower, beyond the end": {fetch(follower, near, 9, epoch), nil, leader, false},
+			"follower, deleted offset": {fetch(follower, near, 0, epoch), nil, leader, false},
 			"follower, no rack":        {fetch(follower, "", 1, epoch), kerr.NotLeaderForPartition, -1, false},
 			"follower, stale epoch":    {fetch(follower, near, 1, epoch-1), kerr.FencedLeaderEpoch, -1, false},
 			"follower, future epoch":   {fetch(follower, near, 1, epoch+1), kerr.UnknownLeaderEpoch, -1, false},
@@ -181,22 +181,21 @@ func TestFollowerTakesOverACacheWithoutAReplay(t *testing.T) {
 	})
 }
 
-func TestFollowersDropACacheIndexWhileMemoryIsShort(t *testing.T) {
+func TestFollowersDropOnlyALargeCacheIndexWhileMemoryIsShort(t *testing.T) {
 	withZones(t, func(c *zonedCluster) {
 		ctx, cache, filler := c.t.Context(), c.createCache("c", 1, true), c.createCache("filler", 6, false)
 		putKey(c.t, cache, "key", []byte("v"), 0)
-		c.wantMetric("felix_cache_standby_keys", 0, 1, 1)
 		leader, value := c.cacheLeader(), make([]byte, 256<<10)
-		for i := 0; slices.ContainsFunc(c.Nodes, func(s *servertest.Server) bool {
-			return c.metric(s, "felix_cache_standby_keys") > 0
-		}); i++ {
-			if i == 40 {
-				c.t.Fatal("a follower kept its index")
-			}
-			for j := range 50 {
-				c.must(nil, filler.Put(ctx, fmt.Sprint(i, j), value, 0))
-			}
+		for i := range 800 {
+			c.must(nil, filler.Put(ctx, fmt.Sprint(i), value, 0))
 		}
+		c.wantMetric("felix_cache_standby_keys", 0, 1, 1)
+
+		const keys = 11_000
+		for i := range keys - 1 {
+			c.must(nil, cache.Put(ctx, fmt.Sprintf("%1000d", i), []byte("v"), 0))
+		}
+		c.wantMetric("felix_cache_standby_keys", 0, 0, 0)
 		leader.Kill()
 		time.Sleep(10 * time.Second)
 		c.must(cache.Get(ctx, "key"))
@@ -204,6 +203,22 @@ func TestFollowersDropACacheIndexWhileMemoryIsShort(t *testing.T) {
 		c.wantMetric("felix_cache_replays_total", 0, 0, 1)
 		c.Nodes[0].CallAPI(http.MethodDelete, cachesPath+"/filler", nil)
 		time.Sleep(time.Minute)
-		c.wantMetric("felix_cache_standby_keys", 0, 1, 1)
+		c.wantMetric("felix_cache_standby_keys", 0, keys, keys)
 	}, servertest.WithSetting("memory_budget_bytes", "64MiB"))
+}
+
+func TestCacheIndexOfALeaderWithoutATermIsNotEvictable(t *testing.T) {
+	withZones(t, func(c *zonedCluster) {
+		putKey(c.t, c.createCache("c", 1, true), "key", []byte("v"), 0)
+		leader := c.cacheLeader()
+		for _, s := range c.Nodes {
+			if s != leader {
+				s.Kill()
+			}
+		}
+		time.Sleep(time.Minute)
+		if n := c.metric(leader, "felix_cache_standby_keys"); n != 0 {
+			c.t.Errorf("the leader has %d standby keys", n)
+		}
+	})
 }

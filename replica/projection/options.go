@@ -43,7 +43,7 @@ type Machine interface {
 // node remains the assigned leader, as it does during a lease expiry, and uses it again if no other node can have led.
 type Resumable interface {
 	// Suspend is called in place of Stop when the term ends. It fails parked requests, under the same rules as Stop.
-	// The next call is Resume or Stop, or Apply with Options.Standby.
+	// The next call is Resume or Stop.
 	Suspend(tx *Tx, cause error)
 	// Resume provides the new term. Apply then receives the records that were in flight, as in a replay, and Start
 	// follows.
@@ -71,7 +71,7 @@ type Options[M Machine] struct {
 	Selects func(t *metadata.Topic, kind ids.LogKind) bool
 	Model   Model
 	// Standby makes the followers of a durable log keep a suspended machine current, so that they can take over without a
-	// replay. M must be Resumable. New then gets a nil term, and an error from Apply only drops that machine.
+	// replay. M must be Resumable. For a standby, New and Resume get a nil term, and an error from Apply only drops it.
 	Standby bool
 	// New returns an empty machine for r's log, which belongs to t. It is called without locks and may block. The
 	// machine may keep term to read committed records, outside the runtime's lock. Errors are handled like those of

@@ -132,8 +132,8 @@ func (r *Runtime[M]) drain(last func(m M, tx *Tx)) {
 	}
 	r.setStateLocked(stateClosed, ErrClosed)
 	r.cancel()
-	if f := r.follower; f != nil && f.retry != nil {
-		f.retry.Stop()
+	if r.follower != nil {
+		r.follower.resetBackoff()
 	}
 	r.flushAndUnlock(s)
 }

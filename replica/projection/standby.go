@@ -35,6 +35,13 @@ type follower struct {
 	retry    *time.Timer // not nil during the backoff
 }
 
+func (f *follower) resetBackoff() {
+	if f.retry != nil {
+		f.retry.Stop()
+	}
+	f.backoff, f.retry = 0, nil
+}
+
 // wakeFollowerLocked schedules an update of the standby, if the runtime keeps one.
 func (r *Runtime[M]) wakeFollowerLocked() {
 	f := r.follower
@@ -90,6 +97,9 @@ func (r *Runtime[M]) updateStandby(ctx context.Context, s *session[M]) (*session
 		}
 		s = r.newSession(m, term, 0)
 	}
+	if m, ok := any(s.machine).(Resumable); ok && s.standby.term == nil {
+		m.Resume(nil)
+	}
 	s.standby.cancelWait()
 	s.standby.term = term
 	if term.ReadLimit()-s.standby.cursor.Next > loadingOffsets {
@@ -139,13 +149,14 @@ func (r *Runtime[M]) finishUpdate(s *session[M], err error) {
 // dropStandbyLocked discards the standby and delays the next one.
 func (r *Runtime[M]) dropStandbyLocked(cause error) {
 	r.discardSuspendedLocked(cause)
-	f := r.follower
-	if f.retry != nil || r.state == stateClosed {
+	f, t := r.follower, r.host.Topic(r.id.Topic)
+	if t == nil || f.retry != nil || r.state == stateClosed {
 		return
 	}
 	f.backoff = min(max(2*f.backoff, minStandbyBackoff), maxStandbyBackoff)
 	r.opts.Logger.Warn("dropped a follower's standby state; a failover to this node would replay the log",
-		zap.Stringer("shard", r.id), zap.Duration("retry_after", f.backoff), zap.Error(cause))
+		zap.String("tenant", t.Tenant), zap.String("stream", t.FullName()), zap.Stringer("shard", r.id),
+		zap.Duration("retry_after", f.backoff), zap.Error(cause))
 	f.retry = time.AfterFunc(f.backoff, func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -164,11 +175,11 @@ func (s *Shards[M]) DropStandbys(check func() error) {
 		}
 		r, _ := state.(*Runtime[M])
 		r.mu.Lock()
-		standby := r.suspended
-		if r.follower != nil && standby != nil {
+		suspended := r.suspended
+		if suspended != nil && suspended.standby.term != nil { // otherwise this node may still be the assigned leader
 			r.dropStandbyLocked(cause)
 		}
-		r.unlock(standby)
+		r.unlock(suspended)
 	}
 }
 
@@ -181,6 +192,7 @@ func (r *Runtime[M]) promote(term *replica.Term, end ids.Offset) (*session[M], e
 	r.mu.Lock()
 	old := r.suspended
 	r.suspended = nil
+	r.follower.resetBackoff()
 	r.mu.Unlock()
 	if old == nil {
 		return nil, nil
