@@ -27,6 +27,7 @@ func (franz) Load(ctx context.Context, req agent.Request, emit func(agent.Event)
 		return nil, errors.New("load: missing or invalid parameters")
 	}
 	opts := []kgo.Opt{
+		kgo.AlwaysRetryEOF(), // a broker may be killed during the first request of a connection
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DefaultProduceTopic(req.Topic),
 		kgo.ProducerLinger(2 * time.Millisecond), kgo.UnknownTopicRetries(-1), kgo.MaxBufferedRecords(load.MaxInFlight + 1),
 		kgo.MetadataMinAge(100 * time.Millisecond), kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond }),
