@@ -17,6 +17,8 @@ const (
 	failoverColumn = "failover ms"
 	failbackColumn = "failback pause ms"
 	standbyColumn  = "standby keys"
+	// exitColumn is the part of the failover in which the kernel frees the memory. It closes the sockets afterwards.
+	exitColumn = "process exit ms"
 	// cacheHits identifies the leader of a cache, because followers serve no reads.
 	cacheHits = "felix_cache_hits_total"
 )
@@ -91,7 +93,7 @@ func (b *bench) standbyFailover(ctx context.Context) {
 	s := b.newScenario("followers", "cache-failover", fmt.Sprintf("A durable Quorum cache with one shard, 3 replicas, "+
 		"keys of 12 B and empty values. The full cache has %d keys, and the empty one only the key that is read. Time "+
 		"from SIGKILL of the leader until a get succeeds, and the longest get from its restart until it leads again.",
-		fullKeys), failoverColumn, failbackColumn, standbyColumn)
+		fullKeys), failoverColumn, exitColumn, failbackColumn, standbyColumn)
 	if s == nil {
 		return
 	}
@@ -133,7 +135,9 @@ func (d *deployment) failOverAndBack(ctx context.Context, keys int, f report.Fig
 		}
 	}
 	start := time.Now()
-	if err := errors.Join(leader.Kill(), d.awaitKey(ctx, 0)); err != nil {
+	err = leader.Kill()
+	f[exitColumn] = 1000 * time.Since(start).Seconds()
+	if err := errors.Join(err, d.awaitKey(ctx, 0)); err != nil {
 		return err
 	}
 	f[failoverColumn] = 1000 * time.Since(start).Seconds()
