@@ -70,6 +70,7 @@ var benchmarks = []benchmark{
 	{"cluster-idle", (*bench).idleCluster, false},
 	{"cluster-scale", (*bench).clusterScale, false},
 	{"cluster-saturated", (*bench).saturatedCluster, false},
+	{"cluster-partitions", (*bench).manyReplicatedPartitions, false},
 	{"followers", (*bench).followers, false},
 	{"transactions", (*bench).transactions, false},
 	{"native-latency", (*bench).nativeLatency, false},

@@ -254,13 +254,15 @@ func (c *cluster) withTopic(ctx context.Context, partitions, leaders int, f func
 
 // produceToAll writes one record to every partition with a new client.
 func (c *cluster) produceToAll(ctx context.Context, topic string, partitions int) error {
+	return c.withClient(ctx, func(ctx context.Context, cl *kgo.Client) error { return writeToAll(ctx, cl, topic, partitions) })
+}
+
+func writeToAll(ctx context.Context, cl *kgo.Client, topic string, partitions int) error {
 	records := make([]*kgo.Record, partitions)
 	for p := range records {
 		records[p] = &kgo.Record{Topic: topic, Partition: int32(p), Value: make([]byte, 256)}
 	}
-	return c.withClient(ctx, func(ctx context.Context, cl *kgo.Client) error {
-		return cl.ProduceSync(ctx, records...).FirstErr()
-	})
+	return cl.ProduceSync(ctx, records...).FirstErr()
 }
 
 // whilePaused calls f while a node is stopped with SIGSTOP.
