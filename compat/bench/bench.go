@@ -31,15 +31,16 @@ type bench struct {
 	servers  []string // nil selects all that are not optional
 	baseline string   // a second Felix binary
 	trials   int
+	repeats  int // of a trial with too much steal time
 	window   time.Duration
 	quick    bool
-	profiles string  // directory for CPU profiles; empty for none
-	seconds  float64 // duration of the sustained benchmark
+	profiles string // directory for CPU profiles; empty for none
 	run      report.Run
 
 	scenarios []*report.Scenario
 	saved     int                       // number of scenarios that are complete
 	shared    map[string]*server.Server // by configuration; see sharedServer
+	clusters  clusters                  // see sharedClusters
 	warmUps   map[warmKey]report.WarmUp
 	cleanups  []func() error
 	topics    int // number of topic names used
@@ -56,30 +57,18 @@ var benchmarks = []benchmark{
 	{"produce", (*bench).produceThroughput, true},
 	{"consume", (*bench).consumeThroughput, true},
 	{"latency", (*bench).endToEndLatency, true},
-	{"connections", (*bench).manyConnections, true},
-	{"sync-produce", (*bench).syncProduce, true},
-	{"groups", (*bench).consumerGroups, true},
-	{"partitions", (*bench).manyPartitions, true},
+	{"share", (*bench).shareGroup, true},
+	{"applications", (*bench).applications, true},
+	{"cluster", (*bench).replicatedCluster, true},
 	{"neighbour", (*bench).noisyNeighbour, false},
 	{"startup", (*bench).startupTime, false},
 	{"footprint", (*bench).idleFootprint, false},
-	{"offset-recovery", (*bench).offsetRecovery, false},
-	{"sustained", (*bench).sustainedLoad, false},
-	{"cluster", (*bench).replicatedCluster, false},
-	{"cluster-moves", (*bench).shardMoves, false},
-	{"cluster-idle", (*bench).idleCluster, false},
-	{"cluster-scale", (*bench).clusterScale, false},
-	{"cluster-saturated", (*bench).saturatedCluster, false},
 	{"followers", (*bench).followers, false},
 	{"transactions", (*bench).transactions, false},
 	{"native-latency", (*bench).nativeLatency, false},
-	{"native-ingest", (*bench).nativeIngest, false},
 	{"native-fanout", (*bench).nativeFanout, false},
 	{"native-durable", (*bench).nativeDurablePublish, false},
-	{"native-idle", (*bench).nativeIdle, false},
 	{"cache", (*bench).keyValueCache, false},
-	{"queue", (*bench).workQueue, false},
-	{"share", (*bench).shareGroup, true},
 }
 
 // flags returns the command-line flags, which set the options of b.
@@ -94,10 +83,10 @@ func (b *bench) flags(root string) *flag.FlagSet {
 	list("bench", &b.patterns, "benchmarks or scenarios, such as produce,consume/tls,cache/tcp/*-1 (default all)")
 	list("servers", &b.servers, "servers, such as kafka,felix (default all but the optional ones)")
 	fs.IntVar(&b.trials, "trials", 5, "trials per server")
-	fs.DurationVar(&b.window, "window", 10*time.Second, "duration of a trial")
+	fs.IntVar(&b.repeats, "repeats", 2, "maximum repetitions of a trial with more than 3% steal time")
+	fs.DurationVar(&b.window, "window", 5*time.Second, "duration of a trial")
 	fs.BoolVar(&b.quick, "quick", false, "smoke test: one short trial per server and no warm-up; implies -no-docs")
 	fs.StringVar(&b.profiles, "cpuprofile", "", "directory for CPU profiles of Felix, taken in one extra trial")
-	fs.Float64Var(&b.seconds, "sustained-seconds", 1800, "duration of the sustained and cluster-saturated benchmarks")
 	fs.StringVar(&b.in.FelixBinary, "felix", filepath.Join(root, "bin", "felix"), "Felix's binary")
 	fs.StringVar(&b.baseline, "baseline", "", "a second Felix binary to compare with, in alternating trials")
 	fs.StringVar(&b.results, "results", "", "save results in this directory instead; implies -no-docs")
@@ -121,7 +110,7 @@ func runBench(ctx context.Context, args []string) error {
 		return err
 	}
 	if b.quick {
-		b.trials, b.window, b.seconds = 1, 500*time.Millisecond, min(b.seconds, 6)
+		b.trials, b.window, b.repeats = 1, 500*time.Millisecond, 0
 	}
 	publish := !*noDocs && !b.quick && b.results == ""
 	if publish {

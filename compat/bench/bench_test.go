@@ -1,21 +1,27 @@
 package main
 
 import (
+	"flag"
 	"fmt"
+	"net"
 	"os"
+	"os/signal"
 	"path/filepath"
-	"slices"
+	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kfake"
 
 	"github.com/felixlog/felix/compat/bench/internal/report"
 	"github.com/felixlog/felix/compat/bench/internal/server"
 )
 
-// TestMain lets the test binary act as each child process: the client, the null server, the relay and a fake Felix.
+// TestMain lets the test binary act as each child process: the client and a fake Felix.
 func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && slices.Contains([]string{"load", "null", "relay"}, os.Args[1]) {
+	if len(os.Args) > 1 && os.Args[1] == "load" {
 		main()
 		return
 	}
@@ -53,7 +59,8 @@ func runSelected(t *testing.T, b *bench) error {
 }
 
 func TestFailureKeepsOtherServersAndScenarios(t *testing.T) {
-	b := testBench(t, "produce/batch-*", "felix", "null")
+	b := testBench(t, "produce/batch-*", "felix")
+	b.baseline, b.in.TLS = b.in.Self, ""
 	b.in.FelixBinary, b.results = filepath.Join(b.work, "no-such-binary"), t.TempDir()
 	if err := runSelected(t, b); err == nil || !strings.Contains(err.Error(), "produce/batch-1MB failed") {
 		t.Errorf("error %v", err)
@@ -63,7 +70,7 @@ func TestFailureKeepsOtherServersAndScenarios(t *testing.T) {
 		t.Fatalf("%d results, error %v", len(results), err)
 	}
 	for _, s := range results {
-		if s.Median("null", "MB/s") <= 0 || len(s.Checks) != 0 || !strings.Contains(s.Table(), "no Felix binary") {
+		if s.Median("baseline", "MB/s") <= 0 || len(s.Checks) != 0 || !strings.Contains(s.Table(), "no Felix binary") {
 			t.Errorf("%s:\n%s", s.ID(), s.Table())
 		}
 	}
@@ -73,9 +80,43 @@ func TestSelectionWithoutResultsIsRejected(t *testing.T) {
 	if _, err := selectBenchmarks([]string{"produce", "juggle"}); err == nil {
 		t.Error("an unknown benchmark was accepted")
 	}
-	for _, b := range []*bench{testBench(t, "produce/juggle", "null"), testBench(t, "produce/batch-1MB", "juggler")} {
+	for _, b := range []*bench{testBench(t, "produce/juggle", "felix"), testBench(t, "produce/batch-1MB", "juggler")} {
 		if err := runSelected(t, b); err == nil {
 			t.Errorf("%v on %v: no error", b.patterns, b.servers)
 		}
 	}
+}
+
+// serveFake imitates `felix serve` with a kfake cluster.
+func serveFake(args []string) error {
+	fs := flag.NewFlagSet("serve", flag.ContinueOnError)
+	fs.String("data-dir", "", "")
+	listen := fs.String("kafka-listen", "", "")
+	ready := fs.String("ready-file", "", "")
+	fs.String("metrics-listen", "", "")
+	fs.String("native-listen", "", "")
+	fs.String("api-listen", "", "")
+	if err := fs.Parse(args); err != nil {
+		return err
+	}
+	_, text, err := net.SplitHostPort(*listen)
+	if err != nil {
+		return err
+	}
+	port, err := strconv.Atoi(text)
+	if err != nil {
+		return err
+	}
+	c, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.Ports(port))
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	if err := os.WriteFile(*ready, []byte(`{"metrics": ""}`), 0o600); err != nil {
+		return err
+	}
+	stop := make(chan os.Signal, 1)
+	signal.Notify(stop, syscall.SIGTERM)
+	<-stop
+	return nil
 }

@@ -3,11 +3,16 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"fmt"
+	"os"
 	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/redis/go-redis/v9"
 
 	"github.com/felixlog/felix/compat/bench/internal/hist"
 	"github.com/felixlog/felix/compat/bench/internal/load"
@@ -29,7 +34,7 @@ var (
 func (b *bench) keyValueCache(ctx context.Context) {
 	const oneNode = " Felix and Redis log every write and sync once per second."
 	tcp := func(name string, callers int, text string, peers ...variant) {
-		s := b.cacheCalls(ctx, "tcp/"+name, 1, callers, text+oneNode, append(peers, cacheTCPVariant, redisVariant)...)
+		s := b.cacheCalls(ctx, "tcp/"+name, callers, text+oneNode, append(peers, cacheTCPVariant, redisVariant)...)
 		for i := 0; s != nil && i < len(peers); i++ {
 			s.Compare(cacheTCPVariant.name, peers[i].name, report.Higher("throughput", "op/s", 1))
 		}
@@ -38,27 +43,11 @@ func (b *bench) keyValueCache(ctx context.Context) {
 	tcp("callers-50", 50, " Felix's client combines concurrent calls on one connection. go-redis uses a connection for "+
 		"each caller, or combines the calls when pipelined.", redisTLSVariant, pipelinedVariant)
 	tcp("pipelined", 800, " Both clients combine concurrent calls.", pipelinedVariant)
-	if s := b.cacheCalls(ctx, "quic/callers-1", 1, 1, oneNode, relayVariant, cacheVariant, redisTLSVariant); s != nil {
-		s.Compare("felix", relayVariant.name,
-			report.Lower("get p50", "get p50 ms", 1.2), report.Lower("put p50", "put p50 ms", 1.2))
-		s.Compare("felix", redisTLSVariant.name, report.Higher("throughput", "op/s", 0))
-	}
-	for _, callers := range []int{50, 800} {
-		s := b.cacheCalls(ctx, fmt.Sprintf("replicas-3/callers-%d", callers), clusterNodes, callers,
-			" Three replicas. Felix uses QUIC and syncs once per second.", jetStreamVariant, cacheVariant)
-		if s != nil {
-			s.Compare("felix", jetStreamVariant.name, report.Higher("throughput", "op/s", 2))
-		}
-	}
-	b.forwardedCache(ctx)
-	b.cacheWatchers(ctx)
-	b.cacheExpiry(ctx)
-	b.largeCache(ctx)
 }
 
 // cacheCalls runs a scenario in which each caller alternates between put and get. It returns nil if it is not selected.
 func (b *bench) cacheCalls(
-	ctx context.Context, name string, nodes, callers int, text string, all ...variant,
+	ctx context.Context, name string, callers int, text string, all ...variant,
 ) *report.Scenario {
 	const keys = 1000
 	s := b.newScenario("cache", name, fmt.Sprintf("A closed loop of alternating puts and gets over 1,000 keys with "+
@@ -86,51 +75,8 @@ func (b *bench) cacheCalls(
 			return 2 * h.Count(), err
 		})
 	}
-	// Without the fill, a JetStream follower could serve a get before it has the key.
-	fill := func(ctx context.Context, d *deployment) error { return forEachKey(ctx, callers, keys, d.put) }
-	b.compare(ctx, s, comparison{variants: all, cost: "server µs/op", setUp: b.deploymentTrials(nodes, fill, run)})
+	b.compare(ctx, s, comparison{variants: all, cost: "server µs/op", setUp: b.deploymentTrials(1, nil, run)})
 	return s
-}
-
-func (b *bench) cacheWatchers(ctx context.Context) {
-	const connections, perConnection = 100, 10
-	s := b.newScenario("cache", "watchers",
-		"1,000 watchers of one key on 100 connections. Time from a put until the last watcher has it, one put at a time.",
-		"change p50 ms", "change p99 ms", "server µs/change")
-	if s == nil {
-		return
-	}
-	seen := map[*deployment]chan struct{}{}
-	watch := func(ctx context.Context, d *deployment) (err error) {
-		changes := make(chan struct{}, connections*perConnection)
-		seen[d] = changes
-		for i := 0; i < connections && err == nil; i++ {
-			err = d.watch(ctx, perConnection, func() { changes <- struct{}{} })
-		}
-		return err
-	}
-	run := func(ctx context.Context, d *deployment, window time.Duration, f report.Figures) error {
-		change := func(ctx context.Context, key string) error {
-			err := d.put(ctx, key)
-			for i := 0; i < connections*perConnection && err == nil; i++ {
-				select {
-				case <-seen[d]:
-				case <-ctx.Done():
-					err = ctx.Err()
-				}
-			}
-			return err
-		}
-		return d.meter(f, "change", func() (int64, error) {
-			h, err := closedLoop(ctx, 1, 1, change, during(window))
-			quantiles(f, "change ", new(load.QuantilesOf(h)))
-			return h.Count(), err
-		})
-	}
-	b.compare(ctx, s, comparison{
-		variants: []variant{relayVariant, cacheVariant}, cost: "server µs/change", setUp: b.deploymentTrials(1, watch, run),
-	})
-	s.Compare("felix", relayVariant.name, report.Lower("p99", "change p99 ms", 1.5))
 }
 
 // cacheKey returns a key of 12 bytes.
@@ -169,4 +115,29 @@ func closedLoop(ctx context.Context, callers, keys int, op operation, more func(
 	}
 	wg.Wait()
 	return &h, cmp.Or(errs...)
+}
+
+// connectRedis connects go-redis. With pipeline, it combines concurrent commands, as Felix's client does.
+func (d *deployment) connectRedis(ctx context.Context, srv *server.Server, caFile string, pipeline bool) error {
+	o := &redis.Options{Addr: srv.Addr, PoolSize: 50}
+	if srv.Kind == server.RedisTLS {
+		ca, err := os.ReadFile(caFile)
+		if err != nil {
+			return err
+		}
+		o.TLSConfig = &tls.Config{RootCAs: x509.NewCertPool(), MinVersion: tls.VersionTLS13}
+		o.TLSConfig.RootCAs.AppendCertsFromPEM(ca)
+	}
+	c := redis.NewClient(o)
+	closeAfter(ctx, c)
+	var commands redis.StringCmdable = c
+	if pipeline {
+		var err error
+		if commands, err = c.AutoPipeline(); err != nil {
+			return err
+		}
+	}
+	d.get = func(ctx context.Context, key string) error { return commands.Get(ctx, key).Err() }
+	d.put = func(ctx context.Context, key string) error { return commands.Set(ctx, key, payload, 0).Err() }
+	return nil
 }

@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -29,15 +28,16 @@ const (
 	clusterNodes = 3
 	// clusterTimeout limits each wait for a cluster to recover.
 	clusterTimeout = 3 * time.Minute
+	// clusterWarmUp is the minimum warm-up of three Kafka brokers, whose compilers share the CPUs.
+	clusterWarmUp = 4 * time.Minute
 )
 
 // cluster is a long-lived Felix or Kafka cluster. It is not safe for concurrent use.
 type cluster struct {
 	*harness.Cluster
-	dir        string
-	brokerIDs  []int32 // in the order of Nodes
-	topics     int     // number of topics created so far
-	pausedAddr string  // Kafka address of the paused node, if any
+	dir       string
+	brokerIDs []int32 // in the order of Nodes
+	topics    int     // number of topics created so far
 }
 
 // clusters holds the clusters under comparison, and starts each on first use.
@@ -50,26 +50,36 @@ type clusters struct {
 // replicatedCluster compares three Felix nodes with three Kafka brokers. The scenarios that restart nodes run last,
 // because a restarted JVM is no longer warm.
 func (b *bench) replicatedCluster(ctx context.Context) {
-	all := b.newClusters(clusterNodes, kafkaVariant, felixVariant)
+	all := b.sharedClusters()
 	b.replicatedThroughput(ctx, all)
-	b.pausedFollower(ctx, all)
-	b.replicatedLatency(ctx, all)
-	b.coldCatchUp(ctx, all)
 	b.failover(ctx, all)
-	b.reconnectStorm(ctx, all)
+	b.stopSharedServers()
 }
 
 // newClusters returns clusters that last until the end of the current scope.
 func (b *bench) newClusters(nodes int, variants ...variant) clusters {
 	all := clusters{nodes, variants, map[string]*cluster{}}
-	b.cleanup(func() (err error) {
-		for _, c := range all.running {
-			err = errors.Join(err, c.stop())
-		}
+	b.cleanup(func() error {
 		clear(b.warmUps)
-		return err
+		return all.stop()
 	})
 	return all
+}
+
+// sharedClusters returns Kafka and Felix clusters that stay warm for later benchmarks. They replace the shared servers.
+func (b *bench) sharedClusters() clusters {
+	if b.clusters.running == nil {
+		b.stopSharedServers()
+		b.clusters = clusters{clusterNodes, []variant{kafkaVariant, felixVariant}, map[string]*cluster{}}
+	}
+	return b.clusters
+}
+
+func (all clusters) stop() (err error) {
+	for _, c := range all.running {
+		err = errors.Join(err, c.stop())
+	}
+	return err
 }
 
 // clusterComparison returns a comparison that passes each cluster to setUp. Variants whose names differ only after a
@@ -168,7 +178,7 @@ func (c *cluster) withClient(ctx context.Context, f func(context.Context, *kgo.C
 	const backoff = 100 * time.Millisecond
 	ctx, cancel := context.WithTimeout(ctx, clusterTimeout)
 	defer cancel()
-	cl, err := kgo.NewClient(kgo.SeedBrokers(c.Addrs("kafka")...), load.DialExcept(c.pausedAddr),
+	cl, err := kgo.NewClient(kgo.SeedBrokers(c.Addrs("kafka")...),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0), kgo.MaxBufferedRecords(1<<20),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.UnknownTopicRetries(-1),
 		kgo.MetadataMinAge(backoff), kgo.RetryBackoffFn(func(int) time.Duration { return backoff }))
@@ -263,19 +273,9 @@ func (c *cluster) produceToAll(ctx context.Context, topic string, partitions int
 	})
 }
 
-// whilePaused calls f while a node is stopped with SIGSTOP.
-func (c *cluster) whilePaused(n *harness.Node, f func() error) error {
-	if err := n.Signal(syscall.SIGSTOP); err != nil {
-		return err
-	}
-	c.pausedAddr = n.Addr()
-	defer func() { c.pausedAddr = "" }()
-	return errors.Join(f(), n.Signal(syscall.SIGCONT))
-}
-
 // loadCluster runs a client process and measures the CPU time of all nodes.
 func (b *bench) loadCluster(ctx context.Context, c *cluster, spec load.Spec) (*load.Result, error) {
-	spec.Broker, spec.ServerPID, spec.Unreachable = c.Nodes[0].Addr(), c.Nodes[0].PID(), c.pausedAddr
+	spec.Broker, spec.ServerPID = c.Nodes[0].Addr(), c.Nodes[0].PID()
 	for _, n := range c.Nodes[1:] {
 		spec.PeerPIDs = append(spec.PeerPIDs, n.PID())
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -35,8 +36,6 @@ var (
 	kafkaVariant  = variant{name: "kafka", Config: server.Config{Kind: server.Kafka}}
 	felixVariant  = variant{name: "felix", Config: server.Config{Kind: server.Felix}}
 	noSyncVariant = felixVariant.withFsync("none")
-	periodic      = variant{name: "felix-periodic", Config: felixVariant.Config, optional: true}
-	nullVariant   = variant{name: "null", Config: server.Config{Kind: server.Null, Partitions: 4}, optional: true}
 )
 
 func (v variant) withFsync(mode string) variant {
@@ -62,19 +61,13 @@ type comparison struct {
 	setUp    setUpFunc
 	// cost names the column that must be stable before the trials begin. If it is empty, there is no warm-up.
 	cost string
-	// family groups scenarios that run the same server code. The default is the benchmark. The first warm-up of Kafka
-	// in each family lasts at least jvmWarmUp, which defaults to two minutes. Later ones last at least 30 s.
+	// family groups scenarios that run the same server code. The default is the benchmark. See minJVMWarmUp.
 	family    string
 	jvmWarmUp time.Duration
 	// reuseWarmUp skips the warm-up of a server that has had one in this family.
 	reuseWarmUp bool
-	maxTrials   int // zero for no limit
-}
-
-// sweep marks c as a point of a chart without a target, which gets one trial and no warm-up of its own.
-func (c comparison) sweep() comparison {
-	c.reuseWarmUp, c.maxTrials = true, 1
-	return c
+	noProfile   bool // -cpuprofile skips the scenario
+	maxTrials   int  // zero for no limit
 }
 
 // warmKey identifies the latest warm-up of a running server.
@@ -112,11 +105,9 @@ func (b *bench) compare(ctx context.Context, s *report.Scenario, c comparison) {
 			return err
 		})
 		each(func(one *contender) error { return b.warmUp(ctx, s, c, one) })
-		before, _ := harness.ReadMachineCPU() // an error was reported when the run started
 		for range min(b.trials, cmp.Or(c.maxTrials, b.trials)) {
 			each(func(one *contender) error {
-				syncDisks()
-				f, err := one.run(ctx, b.window)
+				f, err := b.quietTrial(ctx, one, harness.ReadMachineCPU)
 				if err == nil {
 					b.record(s, one.name, f)
 				}
@@ -124,13 +115,39 @@ func (b *bench) compare(ctx context.Context, s *report.Scenario, c comparison) {
 			})
 			slices.Reverse(all)
 		}
-		if after, err := harness.ReadMachineCPU(); err == nil && after.Total > before.Total {
-			used := after.Sub(before)
-			s.StealPercent = int(100 * used.Steal / used.Total)
+		if !c.noProfile {
+			each(func(one *contender) error { return b.profile(ctx, s, one) })
 		}
-		each(func(one *contender) error { return b.profile(ctx, s, one) })
 	})
 	compareWithBaseline(s, c)
+}
+
+const stealColumn = "steal %"
+
+// quietTrial runs a trial, and repeats it up to b.repeats times while its steal time is too high. It returns the
+// attempt with the least steal time, regardless of its result.
+func (b *bench) quietTrial(
+	ctx context.Context, one *contender, readCPU func() (harness.MachineCPU, error),
+) (best report.Figures, _ error) {
+	for range 1 + b.repeats {
+		syncDisks()
+		before, beforeErr := readCPU()
+		f, runErr := one.run(ctx, b.window)
+		after, err := readCPU()
+		if err := errors.Join(beforeErr, runErr, err); err != nil {
+			return nil, err
+		}
+		used := after.Sub(before)
+		f[stealColumn] = 100 * float64(used.Steal) / float64(max(used.Total, 1))
+		if best == nil || f[stealColumn] < best[stealColumn] {
+			best = f
+		}
+		if f[stealColumn] <= report.MaxStealPercent {
+			break
+		}
+		b.logf("%s: %.1f%% steal time", one.name, f[stealColumn])
+	}
+	return best, nil
 }
 
 // selectVariants returns the variants that -servers enables. With -baseline, it adds a copy of each Felix variant.
@@ -181,12 +198,9 @@ func (b *bench) warmUp(ctx context.Context, s *report.Scenario, c comparison, on
 	if c.cost == "" || b.quick {
 		return nil
 	}
-	window, least := b.window/5, time.Duration(0)
+	window, least := 2*time.Second, time.Duration(0)
 	if one.Kind == server.Kafka {
-		window, least = b.window/2, 30*time.Second // compilation changes the cost slowly
-		if !warmed {
-			least = cmp.Or(c.jvmWarmUp, 2*time.Minute)
-		}
+		window, least = 5*time.Second, b.minJVMWarmUp(key, c)
 	}
 	w = report.WarmUp{Scenario: s.ID(), Column: c.cost}
 	start := time.Now()
@@ -206,9 +220,24 @@ func (b *bench) warmUp(ctx context.Context, s *report.Scenario, c comparison, on
 	return nil
 }
 
+// minJVMWarmUp returns c.jvmWarmUp, by default two minutes, for a new process. It returns half of that if another
+// family has warmed up the network and log code, and 30 s if the same family has.
+func (b *bench) minJVMWarmUp(key warmKey, c comparison) time.Duration {
+	if _, ok := b.warmUps[key]; ok {
+		return 30 * time.Second
+	}
+	full := cmp.Or(c.jvmWarmUp, 2*time.Minute)
+	for other := range b.warmUps {
+		if other.server == key.server {
+			return full / 2
+		}
+	}
+	return full
+}
+
 // profile runs an extra trial with a CPU profile, if -cpuprofile is set and the server supports it.
 func (b *bench) profile(ctx context.Context, s *report.Scenario, one *contender) error {
-	if b.profiles == "" || one.Kind != server.Felix && one.Kind != server.Relay {
+	if b.profiles == "" || one.Kind != server.Felix {
 		return nil
 	}
 	path := filepath.Join(b.profiles, s.FileName()+"_"+strings.NewReplacer(",", "", " ", "-").Replace(one.name)+".pprof")
@@ -218,6 +247,7 @@ func (b *bench) profile(ctx context.Context, s *report.Scenario, one *contender)
 // record adds a trial to s.
 func (b *bench) record(s *report.Scenario, name string, f report.Figures) {
 	s.Add(name, f)
+	s.StealPercent = max(s.StealPercent, int(math.Ceil(f[stealColumn])))
 	b.logf("%s %s: %s", s.ID(), name, formatFigures(s.Columns, f))
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/compat/bench/internal/report"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // scripted runs comparisons whose trials only pass time. cost returns the cost of a server's nth window.
@@ -45,29 +46,37 @@ func (b *scripted) run(t *testing.T, name string, c comparison) *report.Scenario
 func TestWarmUpEndsAtSteadyState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newScripted(func(server string, n int) float64 {
-			if server == "relay" {
+			if server == "nats-tls" {
 				return float64(1 + n%2)
 			}
 			return float64(max(3-n, 1))
 		})
-		c := comparison{variants: []variant{kafkaVariant, felixVariant, relayVariant, nullVariant}}
-		first, second, point := b.run(t, "first", c), b.run(t, "second", c), b.run(t, "point", c.sweep())
+		c := comparison{variants: []variant{kafkaVariant, felixVariant, natsTLSVariant, natsVariant}}
+		first, second := b.run(t, "first", c), b.run(t, "second", c)
+		c.reuseWarmUp, c.maxTrials = true, 1
+		reused := b.run(t, "reused", c)
+		c.family = "other"
+		other := b.run(t, "other", c)
 		for _, tt := range []struct {
 			s       *report.Scenario
 			server  string
 			seconds float64
 			steady  bool
 		}{
-			{first, "kafka", 120, true}, {first, "felix", 8, true}, {first, "relay", 12, false}, {second, "kafka", 30, true},
+			{first, "kafka", 120, true},
+			{first, "felix", 8, true},
+			{first, "nats-tls", 12, false},
+			{second, "kafka", 30, true},
+			{other, "kafka", 60, true},
 		} {
 			if w := tt.s.WarmUps[tt.server]; w.Seconds != tt.seconds || w.Steady() != tt.steady {
 				t.Errorf("%s of %s: %+v", tt.s.Name, tt.server, w)
 			}
 		}
-		if w := point.WarmUps["kafka"]; w.Scenario != second.ID() || len(point.Trials["kafka"]) != 1 {
-			t.Errorf("a point of a chart has warm-up %+v and trials %v", w, point.Trials)
+		if w := reused.WarmUps["kafka"]; w.Scenario != second.ID() || len(reused.Trials["kafka"]) != 1 {
+			t.Errorf("the third scenario has warm-up %+v and trials %v", w, reused.Trials)
 		}
-		if len(first.Trials["null"]) != 0 {
+		if len(first.Trials["nats"]) != 0 {
 			t.Error("an optional server ran without being selected")
 		}
 	})
@@ -85,4 +94,18 @@ func TestBaselineAlternatesAndDetectsRegression(t *testing.T) {
 			t.Errorf("no regression in\n%s", s.Table())
 		}
 	})
+}
+
+func TestTrialWithStealTimeIsRepeated(t *testing.T) {
+	for want, steals := range map[float64][]time.Duration{3: {3}, 1: {9, 1}, 5: {9, 5, 7}} {
+		var cpu harness.MachineCPU
+		one := &contender{run: func(context.Context, time.Duration) (report.Figures, error) {
+			cpu.Total, cpu.Steal, steals = cpu.Total+100, cpu.Steal+steals[0], steals[1:]
+			return report.Figures{}, nil
+		}}
+		f, err := (&bench{repeats: 2}).quietTrial(t.Context(), one, func() (harness.MachineCPU, error) { return cpu, nil })
+		if err != nil || f[stealColumn] != want || len(steals) > 0 {
+			t.Errorf("got %v, want %v; %d attempts left, error %v", f, want, len(steals), err)
+		}
+	}
 }

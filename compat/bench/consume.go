@@ -2,6 +2,8 @@ package main
 
 import (
 	"context"
+	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -49,8 +51,9 @@ func (b *bench) consumeThroughput(ctx context.Context) {
 		b.compare(ctx, s, c)
 		s.Compare("felix", "kafka", throughputTargets(1, 0.8)...)
 	}
-	b.consumerPerformance(ctx, all)
-	b.coldConsume(ctx, all)
+	b.firstFetch(ctx, all, "old", "The files are in the page cache. Their modification time is advanced, so that Felix "+
+		"must verify them, as it does with data that is older than five minutes.", ageFiles)
+	b.firstFetch(ctx, all, "evicted", "The files are evicted from the page cache.", evictFiles)
 }
 
 // consumeComparison calls run with the dataset of each server, which it creates on first use.
@@ -64,7 +67,7 @@ func (b *bench) consumeComparison(
 		}
 		d := all[v.name]
 		if d == nil || d.srv != srv {
-			if d, err = b.fill(ctx, srv, 4, pick[int64](b, 100e6, 4<<30)); err != nil {
+			if d, err = b.fill(ctx, srv, 4, pick[int64](b, 100e6, 2<<30)); err != nil {
 				return nil, err
 			}
 			all[v.name] = d
@@ -84,7 +87,7 @@ func (b *bench) fill(ctx context.Context, srv *server.Server, partitions int, by
 	}
 	spec := rawProduceSpec(64 << 10)
 	spec.Topic, spec.Partitions, spec.Producers, spec.Bytes = b.newTopicName(), partitions, partitions, bytes
-	if err := createTopics(ctx, srv, spec.TopicNames(), partitions, topicConfigs(variant{}, -1)); err != nil {
+	if err := createTopics(ctx, srv, spec.TopicNames(), partitions, topicConfigs(-1)); err != nil {
 		return nil, err
 	}
 	res, err := b.load(ctx, srv, spec)
@@ -104,46 +107,46 @@ func (b *bench) fill(ctx context.Context, srv *server.Server, partitions int, by
 	return &dataset{srv, spec, res.Records, files}, checkRecords(ctx, srv, res.Records, spec.Topic)
 }
 
-// coldConsume compares consuming uncached data through the server with reading its files directly.
-func (b *bench) coldConsume(ctx context.Context, all datasets) {
-	s := b.newScenario("consume", "cold", "One connection fetches uncached data from 4 partitions, without decoding "+
-		"records. Meanwhile franz-go produces 5,000 records of 1 KiB per second with idempotent acks=all and no linger. "+
-		"The baselines are a sequential read of the same uncached files, and the producer alone."+noSyncText,
-		"MB/s", "file read MB/s", "core-s/GB", "alone p50 ms", "alone p99 ms", "contended p50 ms", "contended p99 ms",
-		"resident", "other cores")
+// firstFetch measures a single pass over the dataset. It calls prepare before each pass.
+func (b *bench) firstFetch(ctx context.Context, all datasets, name, text string, prepare func([]disk.File) error) {
+	s := b.newScenario("consume", name, "One pass over 2 GiB with the fetches of `consume/plaintext`. "+text,
+		throughputColumns...)
 	if s == nil {
 		return
 	}
-	c := b.consumeComparison(all, b.coldTrial)
+	c := b.consumeComparison(all, func(ctx context.Context, d *dataset, _ time.Duration) (report.Figures, error) {
+		if err := prepare(d.files); err != nil {
+			return nil, err
+		}
+		spec := d.spec
+		spec.Consumers, spec.Once, spec.Seconds = 4, true, loadTimeout.Seconds()
+		res, err := b.load(ctx, d.srv, spec)
+		if err == nil && res.Records != d.records {
+			err = fmt.Errorf("fetched %d of %d records", res.Records, d.records)
+		}
+		return throughput(res), err
+	})
 	c.reuseWarmUp = true
 	b.compare(ctx, s, c)
-	m := func(column string) float64 { return s.Median("felix", column) }
-	s.Check(report.Check{
-		Name: "throughput", Server: "felix", Peer: "a file read", Got: m("MB/s") / m("file read MB/s"), Want: 0.7,
-	})
-	s.Check(report.Check{
-		Name: "producer p99", Server: "felix", Peer: "the producer alone",
-		Got: m("contended p99 ms") / m("alone p99 ms"), Want: 2, Upper: true,
-	})
-	s.Compare("felix", "kafka", append(throughputTargets(0, 0), report.Lower("producer p99", "contended p99 ms", 0))...)
+	s.Compare("felix", "kafka", throughputTargets(0, 1.2)...)
 }
 
-func (b *bench) coldTrial(ctx context.Context, d *dataset, window time.Duration) (f report.Figures, err error) {
-	b.scoped(ctx, func(ctx context.Context) {
-		side := load.Spec{Partitions: 1}
-		if err = b.newTopics(ctx, d.srv, &side, nil); err != nil {
-			return
+// ageFiles makes the files appear modified by another process. It also reads them, because some hosts evict idle pages.
+func ageFiles(files []disk.File) error {
+	modified := time.Now().Add(time.Second) // Felix attributes a time shortly after its last write to that write
+	for _, f := range files {
+		if err := os.Chtimes(f.Path, time.Time{}, modified); err != nil {
+			return err
 		}
-		spec := timed(d.spec, window)
-		spec.Kind, spec.Files, spec.SideTopic = load.Cold, d.files, side.Topic
-		spec.Rate, spec.Acks, spec.Idempotent = 5000, -1, true
-		var res *load.Result
-		if res, err = b.load(ctx, d.srv, spec); err == nil {
-			f = throughput(res)
-			f["file read MB/s"], f["resident"] = res.FileReadRate/1e6, res.Resident
-			quantiles(f, "alone ", res.Base)
-			quantiles(f, "contended ", res.Ack)
-		}
-	})
-	return f, err
+	}
+	_, _, err := disk.Read(files)
+	return err
+}
+
+func evictFiles(files []disk.File) error {
+	resident, err := disk.Evict(files)
+	if resident > 0.1 {
+		return fmt.Errorf("%.0f%% of the logs stay in the page cache: put -work on a disk", 100*resident)
+	}
+	return err
 }

@@ -21,13 +21,6 @@ type deployment struct {
 	pids     []int
 	get, put operation
 	putEmpty operation
-	// putExpiring stores a key for expiryTTL. watchExpiry calls expired for each such key, on one goroutine.
-	putExpiring operation
-	watchExpiry func(ctx context.Context, expired func(key string)) error
-	// watch opens a connection with n watchers, each of which calls changed after every put.
-	watch func(ctx context.Context, n int, changed func()) error
-	// enqueue publishes n jobs, and work consumes and acknowledges them.
-	enqueue, work func(ctx context.Context, n int) error
 
 	felix   server.Server // the first Felix node
 	cluster *cluster      // nil unless Felix is replicated
@@ -61,10 +54,7 @@ func (b *bench) deploymentTrials(
 // deploy starts servers for the rest of the current scope. Their clients are closed when ctx ends.
 func (b *bench) deploy(ctx context.Context, v variant, nodes int) (*deployment, error) {
 	d := &deployment{variant: v}
-	switch {
-	case v.Kind == server.NATSTLS:
-		return d, b.deployJetStream(ctx, d, nodes)
-	case nodes > 1:
+	if nodes > 1 {
 		return d, b.deployFelixCluster(ctx, d)
 	}
 	srv, err := b.startNative(ctx, v.Config)
@@ -72,15 +62,11 @@ func (b *bench) deploy(ctx context.Context, v variant, nodes int) (*deployment, 
 		return nil, err
 	}
 	d.pids = []int{srv.PID()}
-	switch v.Kind {
-	case server.Felix:
-		d.felix = *srv
-		return d, d.setUpFelix(ctx, "Leader")
-	case server.Relay:
-		return d, d.connectRelay(ctx, native.Target{Addr: srv.Native, CAFile: b.in.TLS.CA()})
-	default:
+	if v.Kind != server.Felix {
 		return d, d.connectRedis(ctx, srv, b.in.TLS.CA(), v.pipeline)
 	}
+	d.felix = *srv
+	return d, d.setUpFelix(ctx, "Leader")
 }
 
 func (b *bench) deployFelixCluster(ctx context.Context, d *deployment) (err error) {
@@ -98,15 +84,13 @@ func (b *bench) deployFelixCluster(ctx context.Context, d *deployment) (err erro
 	return d.setUpFelix(ctx, "Quorum")
 }
 
-// setUpFelix creates a cache and a stream, each with one shard and a replica on every node.
+// setUpFelix creates a cache with one shard and a replica on every node.
 func (d *deployment) setUpFelix(ctx context.Context, consistency string) error {
-	for _, kind := range []string{"cache", "stream"} {
-		err := createResource(ctx, &d.felix, kind, map[string]any{
-			kind: streamName, "durable": true, "shards": 1, "replication_factor": len(d.pids), "consistency": consistency,
-		})
-		if err != nil {
-			return err
-		}
+	err := createResource(ctx, &d.felix, "cache", map[string]any{
+		"cache": streamName, "durable": true, "shards": 1, "replication_factor": len(d.pids), "consistency": consistency,
+	})
+	if err != nil {
+		return err
 	}
 	return d.connectFelix(ctx)
 }
@@ -135,49 +119,16 @@ func (d *deployment) connectFelix(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	kv, q := c.Cache(streamName), &felixQueue{c: c}
+	kv := c.Cache(streamName)
 	d.get = func(ctx context.Context, key string) error { return errorOf(kv.Get(ctx, key)) }
 	d.put = func(ctx context.Context, key string) error { return kv.Put(ctx, key, payload, 0) }
 	d.putEmpty = func(ctx context.Context, key string) error { return kv.Put(ctx, key, nil, 0) }
-	d.putExpiring = func(ctx context.Context, key string) error { return kv.Put(ctx, key, payload, expiryTTL) }
-	d.watchExpiry = func(ctx context.Context, expired func(string)) error { return watchDeletes(ctx, kv, expired) }
-	d.watch, d.enqueue, d.work = d.watchFelix, q.enqueue, q.work
 	return nil
-}
-
-func (d *deployment) watchFelix(ctx context.Context, n int, changed func()) error {
-	c, err := d.dialFelix(ctx)
-	for i := 0; i < n && err == nil; i++ {
-		ready := make(chan error, 2) // the ready event and the final error
-		go func() {
-			for e, err := range c.Cache(streamName).Watch(ctx, cacheKey(0), client.WatchOptions{}) {
-				if err != nil || e.Kind == client.CacheReady {
-					ready <- err
-				} else {
-					changed()
-				}
-			}
-		}()
-		err = <-ready
-	}
-	return err
 }
 
 func closeAfter(ctx context.Context, c io.Closer) { context.AfterFunc(ctx, func() { _ = c.Close() }) }
 
 func errorOf[T any](_ T, err error) error { return err }
-
-// retry calls f until it succeeds or ctx ends. Each attempt has one second.
-func retry(ctx context.Context, f func(context.Context) error) error {
-	for {
-		attempt, cancel := context.WithTimeout(ctx, time.Second)
-		err := f(attempt)
-		cancel()
-		if err == nil || harness.Sleep(ctx, 10*time.Millisecond) != nil {
-			return err
-		}
-	}
-}
 
 // meter adds the rate and CPU cost of run, which returns its number of operations, to f.
 func (d *deployment) meter(f report.Figures, name string, run func() (int64, error)) error {

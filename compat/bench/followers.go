@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -30,7 +31,6 @@ func (b *bench) followers(ctx context.Context) {
 	b.scoped(ctx, func(ctx context.Context) {
 		all := b.newClusters(clusterNodes, zonedVariant)
 		b.followerLatency(ctx, all)
-		b.produceWithoutReaders(ctx, all)
 	})
 	b.standbyFailover(ctx)
 }
@@ -45,7 +45,7 @@ func (b *bench) followerLatency(ctx context.Context, all clusters) {
 	all.variants = []variant{leader, follower}
 	setUp := func(ctx context.Context, v variant, c *cluster) (trial, error) {
 		spec := load.Spec{
-			Kind: load.Latency, Partitions: 1, RecordBytes: 1024, Acks: -1, Idempotent: true, Consumers: 1, Rate: 1000,
+			Kind: load.Latency, Partitions: 1, RecordBytes: 1024, Consumers: 1, Rate: 1000,
 			Rack: c.Nodes[0].ID, // the first node leads the first partition
 		}
 		if v.name == leader.name || v.name == baselineName(leader.name) {
@@ -74,18 +74,6 @@ func requireFollowerFetches(n *harness.Node, run trial) trial {
 		}
 		return f, nil
 	}
-}
-
-// produceWithoutReaders measures the CPU cost of replicating small batches, for comparison with -baseline. The rate is
-// low enough that each batch is usually committed separately, which exposes any added cost per commit.
-func (b *bench) produceWithoutReaders(ctx context.Context, all clusters) {
-	s := b.newScenario("followers", "produce", "franz-go, idempotent acks=all, 3 replicas, 6 partitions, 1 KiB records at "+
-		"1,000/s, linger 0, no consumers. CPU time is the sum of all nodes.",
-		"core-s/Mrec", "ack p50 ms", "ack p99 ms", "other cores")
-	b.compare(ctx, s, b.clusterComparison(all, "core-s/Mrec", b.loadTrials(load.Spec{
-		Kind: load.Latency, Partitions: replicatedPartitions, RecordBytes: 1024, Acks: -1, Idempotent: true,
-		Spread: "each", Rate: 1000,
-	}, loadFigures)))
 }
 
 func (b *bench) standbyFailover(ctx context.Context) {
@@ -179,4 +167,38 @@ func (d *deployment) failBack(ctx context.Context, leader *harness.Node) (pause 
 	stop()
 	err = errors.Join(err, reader.Wait())
 	return pause, err
+}
+
+// scatter returns an operation that ignores its key, and instead visits all keys in an order without locality.
+func scatter(keys int, op operation) operation {
+	const stride = 618_033 // coprime with the number of keys
+	var calls atomic.Int64
+	return func(ctx context.Context, _ string) error {
+		return op(ctx, cacheKey(int(calls.Add(stride)%int64(keys))))
+	}
+}
+
+func fillCache(ctx context.Context, keys int, put operation) error {
+	return forEachKey(ctx, 800, keys, scatter(keys, put))
+}
+
+// cacheLeader returns the node that serves reads of the first key.
+func (d *deployment) cacheLeader(ctx context.Context) (*harness.Node, error) {
+	for _, n := range d.cluster.Nodes {
+		before, beforeErr := nodeMetric(ctx, n, cacheHits)
+		getErr := d.awaitKey(ctx, 0)
+		after, err := nodeMetric(ctx, n, cacheHits)
+		if err := errors.Join(beforeErr, getErr, err); err != nil || after > before {
+			return n, err
+		}
+	}
+	return nil, errors.New("no node leads the cache")
+}
+
+func (d *deployment) awaitKey(ctx context.Context, i int) error {
+	for {
+		if err := d.get(ctx, cacheKey(i)); err == nil || harness.Sleep(ctx, 10*time.Millisecond) != nil {
+			return err
+		}
+	}
 }

@@ -18,8 +18,7 @@ func (b *bench) idleFootprint(ctx context.Context) {
 	n := pick(b, 1000, 5000)
 	s := b.newScenario("footprint", "idle",
 		fmt.Sprintf("RSS shortly after start-up, extra RSS for each of %d idle connections, "+
-			"and the size of the stripped binary.", n), "idle RSS MiB", "file-backed MiB", "KiB/connection", "idle %",
-		"binary MiB")
+			"and the size of the stripped binary.", n), "idle RSS MiB", "file-backed MiB", "KiB/connection", "binary MiB")
 	if s == nil {
 		return
 	}
@@ -30,7 +29,6 @@ func (b *bench) idleFootprint(ctx context.Context) {
 		}
 		f, err := b.footprintTrial(ctx, srv, n)
 		if err != nil || v.Kind == server.Kafka {
-			delete(f, "idle %") // would include JIT compilation
 			return f, err
 		}
 		info, err := os.Stat(cmp.Or(v.Binary, b.in.FelixBinary))
@@ -45,15 +43,12 @@ func (b *bench) idleFootprint(ctx context.Context) {
 		s.AtMost("KiB per connection", s.Median("felix", "KiB/connection"), 8)
 		s.AtMost("stripped binary MiB", s.Median("felix", "binary MiB"), 50)
 	}
-	s.Compare("felix", "kafka", report.Lower("memory per idle connection", "KiB/connection", 0))
+	s.Compare("felix", "kafka", report.Lower("RSS", "idle RSS MiB", 0),
+		report.Lower("memory per idle connection", "KiB/connection", 0))
 }
 
 func (b *bench) footprintTrial(ctx context.Context, srv *server.Server, connections int) (report.Figures, error) {
-	if err := harness.Sleep(ctx, time.Second); err != nil {
-		return nil, err
-	}
-	share, err := b.idleCPUPercent(ctx, srv)
-	if err != nil {
+	if err := harness.Sleep(ctx, 3*time.Second); err != nil {
 		return nil, err
 	}
 	before, err := harness.ReadMemory(srv.PID())
@@ -85,7 +80,6 @@ func (b *bench) footprintTrial(ctx context.Context, srv *server.Server, connecti
 	}
 	return report.Figures{
 		"idle RSS MiB": float64(before.RSS) / (1 << 20), "file-backed MiB": float64(before.File) / (1 << 20),
-		"idle %":         share,
 		"KiB/connection": float64(after.RSS-before.RSS) / 1024 / float64(connections),
 	}, nil
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"net"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/felixlog/felix/compat/bench/internal/load"
 	"github.com/felixlog/felix/compat/bench/internal/report"
-	"github.com/felixlog/felix/compat/bench/null"
 )
 
 func main() {
@@ -24,10 +22,6 @@ func main() {
 	switch {
 	case len(args) > 0 && args[0] == "load":
 		err = load.Run(ctx, os.Stdin, os.Stdout)
-	case len(args) > 0 && args[0] == "null":
-		err = runNull(ctx, args[1:])
-	case len(args) > 0 && args[0] == "relay":
-		err = runRelay(ctx, args[1:])
 	case len(args) == 1 && args[0] == "report":
 		err = rewriteDocs(resultsDir(repoRoot()), repoRoot())
 	case len(args) == 3 && args[0] == "report":
@@ -40,29 +34,6 @@ func main() {
 		stop()
 		os.Exit(1) //nolint:gocritic // the deferred stop has run
 	}
-}
-
-// runNull runs the null server until ctx is done.
-func runNull(ctx context.Context, args []string) error {
-	var opts null.Options
-	fs := flag.NewFlagSet("null", flag.ContinueOnError)
-	listen := fs.String("listen", "127.0.0.1:0", "address")
-	fs.IntVar(&opts.Partitions, "partitions", 4, "partitions of every topic")
-	fs.IntVar(&opts.RecordBytes, "record-bytes", 1024, "value size of the records served")
-	fs.IntVar(&opts.BatchBytes, "batch-bytes", 64<<10, "size of the batches served")
-	fs.StringVar(&opts.Codec, "codec", "none", "codec of the batches served: none or lz4")
-	if err := fs.Parse(args); err != nil {
-		return err
-	}
-	s, err := null.New(opts)
-	if err != nil {
-		return err
-	}
-	ln, err := (&net.ListenConfig{}).Listen(ctx, "tcp", *listen)
-	if err != nil {
-		return err
-	}
-	return s.Serve(ctx, ln)
 }
 
 // repoRoot returns the repository root. The working directory must be the root or compat/bench.

@@ -20,23 +20,11 @@ import (
 )
 
 var (
-	relayVariant     = variant{name: "relay", Config: server.Config{Kind: server.Relay}}
-	relayTCPVariant  = variant{name: "relay-tcp", Config: relayVariant.Config, tcp: true, optional: true}
 	natsVariant      = variant{name: "nats", Config: server.Config{Kind: server.NATS}, optional: true}
 	natsTLSVariant   = variant{name: "nats-tls", Config: server.Config{Kind: server.NATSTLS}}
 	jetStreamVariant = variant{name: "jetstream", Config: server.Config{Kind: server.NATSTLS, JetStreamName: "0"}}
 	tcpVariant       = variant{name: "felix-tcp", Config: felixVariant.Config, tcp: true}
-	durableVariant   = variant{name: "felix, durable", Config: felixVariant.Config, durable: true}
 )
-
-// transports lists the servers that are compared on each native transport.
-var transports = []struct {
-	name     string
-	variants []variant
-}{
-	{"tcp", []variant{natsTLSVariant, tcpVariant, natsVariant, relayTCPVariant}},
-	{"quic", []variant{relayVariant, felixVariant, natsTLSVariant}},
-}
 
 // streamName is the stream used by all native benchmarks.
 const streamName = "bench"
@@ -55,7 +43,7 @@ type pubSubLoad func(ctx context.Context, window time.Duration) (*load.Result, e
 // pubSubTrials returns a setUp function whose trials run spec on one server and stream.
 func (b *bench) pubSubTrials(spec load.Spec, figures func(*load.Result) report.Figures) setUpFunc {
 	return func(ctx context.Context, v variant) (trial, error) {
-		_, run, err := b.startPubSub(ctx, v, spec)
+		run, err := b.startPubSub(ctx, v, spec)
 		return func(ctx context.Context, window time.Duration) (report.Figures, error) {
 			res, err := run(ctx, window)
 			if err != nil {
@@ -66,32 +54,22 @@ func (b *bench) pubSubTrials(spec load.Spec, figures func(*load.Result) report.F
 	}
 }
 
-func (b *bench) startPubSub(ctx context.Context, v variant, spec load.Spec) (*server.Server, pubSubLoad, error) {
+func (b *bench) startPubSub(ctx context.Context, v variant, spec load.Spec) (pubSubLoad, error) {
 	v.Env = append([]string{"FELIX_DURABLE_RETENTION_BYTES=1GiB"}, v.Env...)
 	srv, err := b.startNative(ctx, v.Config)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	run, err := b.connectPubSub(ctx, srv, v, streamName, spec)
-	return srv, run, err
-}
-
-// connectPubSub creates a stream on srv, and returns a function that runs spec on it.
-func (b *bench) connectPubSub(
-	ctx context.Context, srv *server.Server, v variant, stream string, spec load.Spec,
-) (_ pubSubLoad, err error) {
 	bus := *spec.PubSub
-	bus.Stream, bus.JetStream = stream, v.JetStreamName != ""
-	spec.PubSub, spec.Client, spec.Metrics, spec.Env = &bus, "pubsub", srv.Metrics, v.Env
+	bus.Stream, bus.JetStream = streamName, v.JetStreamName != ""
+	spec.PubSub, spec.Client, spec.Env = &bus, "pubsub", v.Env
 	switch v.Kind {
 	case server.Felix:
 		dev := filepath.Join(srv.DataDir, "dev")
 		bus.Native = &native.Target{
 			Addr: srv.Native, CAFile: filepath.Join(dev, "ca.pem"), TokenFile: filepath.Join(dev, "token"), TCP: v.tcp,
 		}
-		err = createResource(ctx, srv, "stream", map[string]any{"stream": stream, "durable": v.durable})
-	case server.Relay:
-		bus.Native = &native.Target{Addr: srv.Native, CAFile: b.in.TLS.CA(), TCP: v.tcp}
+		err = createResource(ctx, srv, "stream", map[string]any{"stream": streamName, "durable": v.durable})
 	case server.NATSTLS:
 		bus.NATS, bus.CAFile = "tls://"+srv.Addr, b.in.TLS.CA()
 	default:

@@ -11,27 +11,23 @@ import (
 // nativeLatency measures publish-to-subscriber latency with 1, 10 and 100 subscribers. The rate falls at high fan-out,
 // so that the CPUs are not saturated.
 func (b *bench) nativeLatency(ctx context.Context) {
-	for _, t := range transports {
-		for _, fanout := range []int{1, 10, 100} {
-			rate := min(2000, 20_000/fanout)
-			s := b.newScenario("native-latency", fmt.Sprintf("%s/fanout-%d", t.name, fanout),
-				fmt.Sprintf("Time from scheduled send to delivery at fan-out %d. Single records at %d/s alternate between "+
-					"256 B and 1 KiB. Streams are in memory, and publishes are not acknowledged.", fanout, rate),
-				"256 B p50 ms", "256 B p99 ms", "1024 B p50 ms", "1024 B p99 ms", deliveryCost, "other cores")
-			if s == nil {
-				continue
-			}
-			b.compare(ctx, s, comparison{variants: t.variants, cost: deliveryCost, setUp: b.pubSubTrials(load.Spec{
-				Kind: load.Deliver, RecordBytes: 256, Rate: float64(rate),
-				PubSub: &load.PubSubSpec{Fanout: fanout, Batch: 1, OtherRecordBytes: 1024},
-			}, deliveryFigures)})
-			for _, size := range []string{"256 B", "1024 B"} {
-				p50, p99 := size+" p50 ms", size+" p99 ms"
-				s.Compare(tcpVariant.name, natsTLSVariant.name, report.Lower("p50", p50, 1), report.Lower("p99", p99, 1))
-				s.Compare("felix", natsTLSVariant.name, report.Lower("p50", p50, 0), report.Lower("p99", p99, 0))
-				s.Compare("felix", relayVariant.name, report.Lower("p50", p50, 1.15))
-			}
-			s.Compare("felix", relayVariant.name, report.Lower("CPU", deliveryCost, 1.15))
+	variants := []variant{natsTLSVariant, tcpVariant, natsVariant}
+	for _, fanout := range []int{1, 10, 100} {
+		rate := min(2000, 20_000/fanout)
+		s := b.newScenario("native-latency", fmt.Sprintf("tcp/fanout-%d", fanout),
+			fmt.Sprintf("Time from scheduled send to delivery at fan-out %d. Single records at %d/s alternate between "+
+				"256 B and 1 KiB. Streams are in memory, and publishes are not acknowledged.", fanout, rate),
+			"256 B p50 ms", "256 B p99 ms", "1024 B p50 ms", "1024 B p99 ms", deliveryCost, "other cores")
+		if s == nil {
+			continue
+		}
+		b.compare(ctx, s, comparison{variants: variants, cost: deliveryCost, setUp: b.pubSubTrials(load.Spec{
+			Kind: load.Deliver, RecordBytes: 256, Rate: float64(rate),
+			PubSub: &load.PubSubSpec{Fanout: fanout, Batch: 1, OtherRecordBytes: 1024},
+		}, deliveryFigures)})
+		for _, size := range []string{"256 B", "1024 B"} {
+			p50, p99 := size+" p50 ms", size+" p99 ms"
+			s.Compare(tcpVariant.name, natsTLSVariant.name, report.Lower("p50", p50, 1), report.Lower("p99", p99, 1))
 		}
 	}
 }

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strconv"
 	"time"
 
@@ -27,51 +26,36 @@ const (
 func (b *bench) noisyNeighbour(ctx context.Context) {
 	alone, beside := felixVariant.named("felix, alone"), felixVariant.named("felix, with neighbour")
 	control := felixVariant.named("felix, neighbour on another server")
-	for _, n := range []struct {
-		name, text              string
-		connections, batchBytes int
-		fetch                   bool
-	}{
-		{"large-batches", "produces batches of 1 MB, 5 at a time,", 4, 1_000_000, false},
-		{"many-connections", "produces batches of 16 KiB, 5 at a time,", 100, 16 << 10, false},
-		{"fetches", "fetches 1 MiB at a time from the page cache", 4, 64 << 10, true},
-	} {
-		s := b.newScenario("neighbour", n.name, fmt.Sprintf("franz-go, 256 B records at 1000/s, open loop, no linger, "+
-			"idempotent acks=all, 1 partition, plaintext. The neighbour is another tenant without a quota. It has 4 "+
-			"partitions, and %s on each of %d connections.", n.text, n.connections),
-			"ack p99 ms", "ack p50 ms", "ack p99.9 ms", "neighbour MB/s")
-		if s == nil {
-			continue
+	s := b.newScenario("neighbour", "many-connections", "franz-go, 256 B records at 1000/s, open loop, no linger, "+
+		"idempotent acks=all, 1 partition, plaintext. The neighbour is another tenant without a quota. It has 4 "+
+		"partitions, and produces batches of 16 KiB, 5 at a time, on each of 100 connections.",
+		"ack p99 ms", "ack p50 ms", "ack p99.9 ms", "neighbour MB/s")
+	if s == nil {
+		return
+	}
+	noisy := rawProduceSpec(16 << 10)
+	noisy.Producers, noisy.User, noisy.Password = 100, noisyTenant, server.Password
+	setUp := func(ctx context.Context, v variant) (trial, error) {
+		srv, err := b.startWithTenants(ctx, v)
+		if err != nil {
+			return nil, err
 		}
-		noisy := rawProduceSpec(n.batchBytes)
-		noisy.Producers, noisy.User, noisy.Password = n.connections, noisyTenant, server.Password
-		setUp := func(ctx context.Context, v variant) (trial, error) {
-			srv, err := b.startWithTenants(ctx, v)
-			if err != nil {
+		quiet, err := b.quietTrials(ctx, srv)
+		if err != nil || v.name == alone.name || v.name == baselineName(alone.name) {
+			return quiet, err
+		}
+		if v.name == control.name || v.name == baselineName(control.name) {
+			if srv, err = b.startWithTenants(ctx, v); err != nil {
 				return nil, err
 			}
-			quiet, err := b.quietTrials(ctx, srv)
-			if err != nil || v.name == alone.name || v.name == baselineName(alone.name) {
-				return quiet, err
-			}
-			if v.name == control.name || v.name == baselineName(control.name) {
-				if srv, err = b.startWithTenants(ctx, v); err != nil {
-					return nil, err
-				}
-			}
-			spec := noisy
-			spec.Broker, spec.ServerPID, spec.Topic = srv.Addr, srv.PID(), b.newTopicName()
-			if err = createTopicAs(ctx, spec); err == nil && n.fetch {
-				spec.Bytes = 100e6 // below the retention limit
-				_, err = b.load(ctx, srv, spec)
-				spec.Kind, spec.Consumers, spec.Bytes = load.Consume, n.connections, 0
-			}
-			return b.besideLoad(spec, quiet), err
 		}
-		b.compare(ctx, s, comparison{variants: []variant{alone, control, beside}, setUp: setUp})
-		s.Compare(beside.name, alone.name, report.Lower("p99", "ack p99 ms", 2))
-		s.Compare(beside.name, control.name, report.Lower("p99", "ack p99 ms", 2))
+		spec := noisy
+		spec.Broker, spec.ServerPID, spec.Topic = srv.Addr, srv.PID(), b.newTopicName()
+		return b.besideLoad(spec, quiet), createTopicAs(ctx, spec)
 	}
+	b.compare(ctx, s, comparison{variants: []variant{alone, control, beside}, setUp: setUp})
+	s.Compare(beside.name, alone.name, report.Lower("p99", "ack p99 ms", 0))
+	s.Compare(beside.name, control.name, report.Lower("p99", "ack p99 ms", 0))
 }
 
 // startWithTenants starts a server that has noisyTenant, and another tenant for anonymous clients.
@@ -85,7 +69,7 @@ func (b *bench) startWithTenants(ctx context.Context, v variant) (*server.Server
 
 // quietTrials returns a trial that measures the latency of an anonymous client.
 func (b *bench) quietTrials(ctx context.Context, srv *server.Server) (trial, error) {
-	spec := load.Spec{Kind: load.Latency, Partitions: 1, RecordBytes: 256, Acks: -1, Idempotent: true, Rate: 1000}
+	spec := load.Spec{Kind: load.Latency, Partitions: 1, RecordBytes: 256, Rate: 1000}
 	err := b.newTopics(ctx, srv, &spec, nil)
 	return func(ctx context.Context, window time.Duration) (report.Figures, error) {
 		res, err := b.load(ctx, srv, timed(spec, window))

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"strconv"
 	"time"
 
 	"github.com/felixlog/felix/compat/bench/internal/load"
@@ -14,7 +13,7 @@ import (
 const noSyncText = " Neither server syncs on a timer or before acknowledging."
 
 // kafkaVariants holds the servers of most single-node comparisons with Kafka.
-var kafkaVariants = []variant{kafkaVariant, noSyncVariant, periodic}
+var kafkaVariants = []variant{kafkaVariant, noSyncVariant}
 
 // rawProduceSpec returns a load of pre-encoded batches of 1 KiB records, on four connections and partitions.
 func rawProduceSpec(batchBytes int) load.Spec {
@@ -37,49 +36,29 @@ func (b *bench) produceThroughput(ctx context.Context) {
 			"with 1 KiB records, in plaintext. 4 partitions with one connection and 5 requests in flight each.%s",
 			batch.name, noSyncText), throughputColumns...)
 		if s != nil {
-			c := b.produceComparison(rawProduceSpec(batch.bytes))
-			c.variants = append(c.variants, nullVariant)
-			b.compare(ctx, s, c)
+			setUp := b.sameTopicTrials(rawProduceSpec(batch.bytes), throughput)
+			b.compare(ctx, s, comparison{variants: kafkaVariants, setUp: setUp, cost: "core-s/GB"})
 			s.Compare("felix", "kafka", throughputTargets(2, 0.4)...)
 		}
 	}
-	b.producerPerformance(ctx)
 }
 
-// manyConnections measures produce throughput with a growing number of connections.
-func (b *bench) manyConnections(ctx context.Context) {
-	for _, n := range []int{1, 10, 100, 1000} {
-		s := b.newScenario("connections", strconv.Itoa(n), fmt.Sprintf("Pre-encoded idempotent acks=all batches of 16 KiB "+
-			"to 4 partitions in plaintext, with 5 requests in flight on each of %d connections.%s", n, noSyncText),
-			throughputColumns...)
-		if s != nil {
-			spec := rawProduceSpec(16 << 10)
-			s.X, spec.Producers = float64(n), n
-			b.compare(ctx, s, b.produceComparison(spec).sweep())
-			s.Compare("felix", "kafka", throughputTargets(0, 0)...)
-		}
-	}
-}
-
-// produceComparison runs all trials of a server on one topic, whose size is limited by retention.
-func (b *bench) produceComparison(spec load.Spec) comparison {
-	setUp := func(ctx context.Context, v variant) (trial, error) {
+// sameTopicTrials returns a setUp function whose trials all run spec on the same topics. Retention limits their size.
+func (b *bench) sameTopicTrials(spec load.Spec, figures func(*load.Result) report.Figures) setUpFunc {
+	return func(ctx context.Context, v variant) (trial, error) {
 		srv, err := b.sharedServer(ctx, v)
 		if err != nil {
 			return nil, err
 		}
 		spec, acknowledged := spec, int64(0)
-		err = b.newTopics(ctx, srv, &spec, topicConfigs(v, segmentBytes))
+		err = b.newTopics(ctx, srv, &spec, topicConfigs(segmentBytes))
 		return func(ctx context.Context, window time.Duration) (report.Figures, error) {
 			res, err := b.load(ctx, srv, timed(spec, window))
 			if err != nil {
 				return nil, err
 			}
 			acknowledged += res.AllRecords
-			f := throughput(res)
-			quantiles(f, "", res.Ack)
-			return f, checkRecords(ctx, srv, acknowledged, spec.Topic)
+			return figures(res), checkRecords(ctx, srv, acknowledged, spec.TopicNames()...)
 		}, err
 	}
-	return comparison{variants: kafkaVariants, setUp: setUp, cost: "core-s/GB", family: "produce"}
 }

@@ -19,6 +19,7 @@ import (
 
 const (
 	sharePartitions = 16
+	shareConsumers  = 64
 	// shareBacklog is large enough that the consumers prefetch only a few percent of it before a measurement starts.
 	shareBacklog = 2_000_000
 )
@@ -27,7 +28,7 @@ const (
 func (b *bench) shareGroup(ctx context.Context) {
 	s := b.newScenario("share", "consumers-64",
 		fmt.Sprintf("%d franz-go share consumers with default settings drain backlogs of 256 B jobs from %d partitions, "+
-			"in batches of 16 KiB. One node allows 4,000 record locks per partition.", queueWorkers, sharePartitions)+
+			"in batches of 16 KiB. One node allows 4,000 record locks per partition.", shareConsumers, sharePartitions)+
 			noSyncText, "job/s", "server µs/job", "client µs/job", report.ClientShare)
 	if s == nil {
 		return
@@ -70,7 +71,7 @@ func (b *bench) setUpShareGroup(ctx context.Context, v variant) (_ trial, err er
 	if err := l.configureGroup(ctx, topic); err != nil {
 		return nil, err
 	}
-	for range queueWorkers {
+	for range shareConsumers {
 		c, err := kgo.NewClient(seed, kgo.ShareGroup(topic), kgo.ConsumeTopics(topic),
 			kgo.ShareAckCallback(func(_ *kgo.Client, r kgo.ShareAckResults) { l.failIf(r.Error()) }))
 		if err != nil {

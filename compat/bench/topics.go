@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"time"
 
@@ -75,11 +74,8 @@ func (b *bench) newTopics(ctx context.Context, s *server.Server, spec *load.Spec
 	return createTopics(ctx, s, names, spec.Partitions, configs)
 }
 
-// withAdmin calls f with an admin client. It does nothing on the null server, which has no topics.
+// withAdmin calls f with an admin client.
 func withAdmin(ctx context.Context, s *server.Server, f func(context.Context, *kadm.Client) error) error {
-	if s.Kind == server.Null {
-		return nil
-	}
 	if err := s.CheckAlive(); err != nil {
 		return err
 	}
@@ -112,9 +108,6 @@ func deleteTopics(s *server.Server, topics ...string) error {
 	})
 }
 
-// maxPartitionsPerCreate limits one CreateTopics request, because Kafka rejects 10,000 partitions.
-const maxPartitionsPerCreate = 5000
-
 // createTopics creates topics and waits for their partition leaders.
 func createTopics(
 	ctx context.Context, s *server.Server, topics []string, partitions int, configs map[string]string,
@@ -124,11 +117,9 @@ func createTopics(
 		values[k] = &v
 	}
 	return withAdmin(ctx, s, func(ctx context.Context, admin *kadm.Client) error {
-		for some := range slices.Chunk(topics, max(1, maxPartitionsPerCreate/partitions)) {
-			resp, err := admin.CreateTopics(ctx, int32(partitions), 1, values, some...)
-			if err := errors.Join(err, resp.Error()); err != nil {
-				return fmt.Errorf("create topics: %w", err)
-			}
+		resp, err := admin.CreateTopics(ctx, int32(partitions), 1, values, topics...)
+		if err := errors.Join(err, resp.Error()); err != nil {
+			return fmt.Errorf("create topics: %w", err)
 		}
 		if err := waitForLeaders(ctx, s.Addr, topics, len(topics)*partitions); err != nil {
 			return err
@@ -161,10 +152,6 @@ func checkRecords(ctx context.Context, s *server.Server, want int64, topics ...s
 const segmentBytes = 256 << 20
 
 // topicConfigs returns a topic's configuration. A retentionBytes of -1 retains everything.
-func topicConfigs(v variant, retentionBytes int) map[string]string {
-	m := map[string]string{"segment.bytes": strconv.Itoa(segmentBytes), "retention.bytes": strconv.Itoa(retentionBytes)}
-	if v.Kind == server.Kafka && v.Fsync == "on_commit" {
-		m["flush.messages"] = "1"
-	}
-	return m
+func topicConfigs(retentionBytes int) map[string]string {
+	return map[string]string{"segment.bytes": strconv.Itoa(segmentBytes), "retention.bytes": strconv.Itoa(retentionBytes)}
 }

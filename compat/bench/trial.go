@@ -77,10 +77,10 @@ func (b *bench) scratchDir(k server.Kind) (string, error) {
 
 // sharedServer returns a Kafka protocol server that keeps running for later scenarios, so that it stays warm.
 func (b *bench) sharedServer(ctx context.Context, v variant) (srv *server.Server, err error) {
-	cfg := v.Config
-	if cfg.Kind == server.Kafka {
-		cfg.Fsync = "" // a setting of each topic
+	if b.clusters.running != nil {
+		b.stopSharedServers()
 	}
+	cfg := v.Config
 	cfg.TLS, cfg.Env = b.in.TLS != "", []string{noDelay, retentionEverySecond}
 	key := fmt.Sprint(cfg)
 	if srv := b.shared[key]; srv != nil && srv.CheckAlive() == nil {
@@ -102,6 +102,10 @@ func (b *bench) stopSharedServers() {
 			b.logf("stop %s: %v", srv.Kind, err)
 		}
 	}
+	if err := b.clusters.stop(); err != nil {
+		b.logf("stop the clusters: %v", err)
+	}
+	b.clusters = clusters{}
 	clear(b.shared)
 	clear(b.warmUps)
 }
@@ -135,18 +139,11 @@ func lastLogError(path string) string {
 
 // load runs a client process against s and returns its measurements, which are empty after an error.
 func (b *bench) load(ctx context.Context, s *server.Server, spec load.Spec) (*load.Result, error) {
-	return b.loadWithCallback(ctx, s, spec, func() {})
-}
-
-// loadWithCallback is like load, but calls began when the measurement starts.
-func (b *bench) loadWithCallback(
-	ctx context.Context, s *server.Server, spec load.Spec, began func(),
-) (*load.Result, error) {
 	spec.Broker, spec.ServerPID = s.Addr, s.PID()
 	if spec.CAFile != "" {
 		spec.Broker, spec.User, spec.Password = s.TLSAddr, server.User, server.Password
 	}
-	res, err := b.runClient(ctx, s.Metrics, spec, began)
+	res, err := b.runClient(ctx, s.Metrics, spec, func() {})
 	if err != nil {
 		return &load.Result{}, fmt.Errorf("%w%s", err, lastLogError(s.LogPath))
 	}

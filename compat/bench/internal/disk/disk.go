@@ -1,4 +1,4 @@
-// Package disk measures raw disk performance as a baseline for the servers, and evicts files from the page cache.
+// Package disk moves files into and out of the page cache.
 package disk
 
 import (
@@ -11,8 +11,6 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/felixlog/felix/compat/bench/internal/hist"
 )
 
 // File is a file and the size it had when it was listed.
@@ -47,22 +45,6 @@ func List(dir string, minBytes int64) ([]File, int64, error) {
 		return nil
 	})
 	return out, total, err
-}
-
-// Used returns the disk space allocated to the files under dir, in bytes.
-func Used(dir string) int64 {
-	var total int64
-	_ = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || !d.Type().IsRegular() {
-			return nil //nolint:nilerr // a file that vanishes meanwhile takes no space
-		}
-		var st unix.Stat_t
-		if unix.Lstat(path, &st) == nil {
-			total += st.Blocks * 512
-		}
-		return nil
-	})
-	return total
 }
 
 // Evict syncs the files and drops them from the page cache. It returns the fraction that stayed resident, for example
@@ -147,37 +129,4 @@ func Read(files []File) (int64, time.Duration, error) {
 		_ = f.Close()
 	}
 	return total, time.Since(start), nil
-}
-
-// SyncProbe holds the latencies of a small write followed by fdatasync.
-type SyncProbe struct {
-	Append    *hist.Hist // writes that extend the file
-	Overwrite *hist.Hist // writes to already allocated blocks
-}
-
-// ProbeSync appends n blocks of size bytes to a file in dir and then overwrites them, syncing after each write.
-func ProbeSync(dir string, size, n int) (SyncProbe, error) {
-	p := SyncProbe{Append: &hist.Hist{}, Overwrite: &hist.Hist{}}
-	path := filepath.Join(dir, "fdatasync-probe")
-	f, err := os.Create(path)
-	if err != nil {
-		return p, err
-	}
-	defer func() { _ = os.Remove(path) }()
-	defer func() { _ = f.Close() }()
-	block := make([]byte, size)
-	for _, h := range []*hist.Hist{p.Append, p.Overwrite} {
-		for i := range n {
-			block[0] = byte(i)
-			start := time.Now()
-			if _, err := f.WriteAt(block, int64(i)*int64(size)); err != nil {
-				return p, err
-			}
-			if err := unix.Fdatasync(int(f.Fd())); err != nil {
-				return p, err
-			}
-			h.Add(time.Since(start))
-		}
-	}
-	return p, nil
 }

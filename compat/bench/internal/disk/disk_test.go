@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestListReadEvictProbe(t *testing.T) {
+func TestListReadEvict(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "a"), make([]byte, 3<<20), 0o600); err != nil {
 		t.Fatal(err)
@@ -23,12 +23,5 @@ func TestListReadEvictProbe(t *testing.T) {
 	}
 	if n, _, err := Read(files); err != nil || n != 3<<20 {
 		t.Fatalf("read %d bytes, error %v", n, err)
-	}
-	p, err := ProbeSync(dir, 1024, 5)
-	if err != nil || p.Append.Count() != 5 || p.Overwrite.Count() != 5 {
-		t.Fatalf("probe %+v, error %v", p, err)
-	}
-	if Used(dir) < 3<<20 {
-		t.Errorf("used %d bytes", Used(dir))
 	}
 }

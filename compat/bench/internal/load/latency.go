@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -31,65 +32,58 @@ func stampOf(value []byte) time.Time {
 	return epoch.Add(time.Duration(binary.BigEndian.Uint64(value)))
 }
 
-// openLoop produces records at a fixed rate and measures acknowledgement and end-to-end latency.
+// openLoop produces records at a fixed rate and measures acknowledgement and end-to-end latency. Every consumer reads
+// every record.
 type openLoop struct {
 	spec      *Spec
 	producers []*kgo.Client
 	consumers []*kgo.Client
-	w         *wireStats
 	values    [][]byte
-	choose    []func(int64) int32
 
-	// measureFrom is the start of the measurement, in nanoseconds since epoch.
-	measureFrom atomic.Int64
-	mu          sync.Mutex // guards ack
-	ack         hist.Hist
-	end         []hist.Hist // end-to-end latency, by consumer
-	sent        int64
-	acked       atomic.Int64
-	received    atomic.Int64
-	failed      atomic.Pointer[error]
-	wg          sync.WaitGroup
+	mu       sync.Mutex // guards ack and end
+	ack, end hist.Hist
+	sent     int64
+	acked    atomic.Int64
+	received atomic.Int64
+	failed   atomic.Pointer[error]
+	wg       sync.WaitGroup
 }
 
-// newOpenLoop connects the clients and divides the partitions among the consumers. They start at the earliest offset,
-// because looking up the log end would race with the first records.
-func newOpenLoop(ctx context.Context, spec *Spec) (*openLoop, error) {
-	f := &openLoop{
-		spec: spec, w: &wireStats{}, values: gen.Values(spec.RecordBytes),
-		end: make([]hist.Hist, spec.Consumers),
+func newOpenLoop(spec *Spec) *openLoop {
+	return &openLoop{spec: spec, values: gen.Values(spec.RecordBytes)}
+}
+
+func (f *openLoop) addProducer(ctx context.Context, opts ...kgo.Opt) error {
+	cl, err := kgo.NewClient(opts...)
+	if err != nil {
+		return err
 	}
-	f.measureFrom.Store(1 << 62)
-	for i := range spec.Consumers {
-		var mine []int32
-		for p := i; p < spec.Partitions; p += spec.Consumers {
-			mine = append(mine, int32(p))
-		}
-		cl, err := kgo.NewClient(consumerOpts(spec, spec.Topic, mine, kgo.NewOffset().AtStart(), f.w)...)
-		if err != nil {
-			return f, err
-		}
-		f.consumers = append(f.consumers, cl)
-		if err := ping(ctx, cl); err != nil {
-			return f, err
-		}
+	f.producers = append(f.producers, cl)
+	return ping(ctx, cl)
+}
+
+// addConsumer starts a consumer, which runs until its client is closed or ctx ends.
+func (f *openLoop) addConsumer(ctx context.Context, opts ...kgo.Opt) error {
+	cl, err := kgo.NewClient(opts...)
+	if err != nil {
+		return err
 	}
-	for i := range max(spec.Producers, 1) {
-		opts, err := producerOpts(spec, f.w)
-		if err != nil {
-			return f, err
+	f.consumers = append(f.consumers, cl)
+	f.wg.Go(func() {
+		for {
+			fetches := cl.PollFetches(ctx)
+			if err := fetches.Err(); err != nil {
+				f.failed.CompareAndSwap(nil, new(fmt.Errorf("fetch: %w", err)))
+				return
+			}
+			now := time.Now()
+			f.mu.Lock()
+			fetches.EachRecord(func(r *kgo.Record) { f.end.Add(now.Sub(stampOf(r.Value))) })
+			f.mu.Unlock()
+			f.received.Add(int64(fetches.NumRecords()))
 		}
-		cl, err := kgo.NewClient(opts...)
-		if err != nil {
-			return f, err
-		}
-		f.producers = append(f.producers, cl)
-		f.choose = append(f.choose, partitioner(spec, i))
-		if err := ping(ctx, cl); err != nil {
-			return f, err
-		}
-	}
-	return f, nil
+	})
+	return ping(ctx, cl)
 }
 
 // close closes the clients and waits for the consumers.
@@ -103,59 +97,33 @@ func (f *openLoop) close() {
 	f.wg.Wait()
 }
 
-// consume starts a goroutine for each consumer, which ends when its client is closed or ctx ends.
-func (f *openLoop) consume(ctx context.Context) {
-	for i, cl := range f.consumers {
-		f.wg.Go(func() {
-			for {
-				fetches := cl.PollFetches(ctx)
-				if fetches.IsClientClosed() || ctx.Err() != nil {
-					return
-				}
-				for _, e := range fetches.Errors() {
-					err := fmt.Errorf("fetch of %s %d: %w", e.Topic, e.Partition, e.Err)
-					f.failed.CompareAndSwap(nil, &err)
-					return
-				}
-				now := time.Now()
-				measureFrom := epoch.Add(time.Duration(f.measureFrom.Load()))
-				fetches.EachRecord(func(r *kgo.Record) {
-					if t := stampOf(r.Value); !t.Before(measureFrom) {
-						f.end[i].Add(now.Sub(t))
-					}
-				})
-				f.received.Add(int64(fetches.NumRecords()))
-			}
-		})
-	}
-}
-
-// send returns a pace callback that uses the producers round-robin.
+// send returns a pace callback that uses the producers round-robin. It sends one record, or RecordsPerKey with a key.
 func (f *openLoop) send(ctx context.Context) func(int64, time.Time) {
+	done := f.done
 	return func(i int64, intended time.Time) {
-		k := int(i % int64(len(f.producers)))
-		r := &kgo.Record{Topic: f.spec.Topic, Value: stamped(f.values[int(i)%len(f.values)], intended)}
-		if f.choose[k] != nil {
-			r.Partition = f.choose[k](i)
+		var key []byte
+		if f.spec.RecordsPerKey > 0 {
+			key = strconv.AppendInt(nil, f.sent, 10)
 		}
-		f.sent++
-		f.producers[k].Produce(ctx, r, f.done)
+		for range max(f.spec.RecordsPerKey, 1) {
+			r := &kgo.Record{Key: key, Value: stamped(f.values[int(f.sent)%len(f.values)], intended)}
+			f.sent++
+			f.producers[int(i)%len(f.producers)].Produce(ctx, r, done)
+		}
 	}
 }
 
 // done is the produce callback. It records the acknowledgement latency or the first error.
 func (f *openLoop) done(r *kgo.Record, err error) {
 	if err != nil {
-		f.failed.CompareAndSwap(nil, &err)
+		f.failed.CompareAndSwap(nil, new(err))
 		return
 	}
+	latency := time.Since(stampOf(r.Value))
+	f.mu.Lock()
+	f.ack.Add(latency)
+	f.mu.Unlock()
 	f.acked.Add(1)
-	now := time.Now()
-	if t := stampOf(r.Value); int64(t.Sub(epoch)) >= f.measureFrom.Load() {
-		f.mu.Lock()
-		f.ack.Add(now.Sub(t))
-		f.mu.Unlock()
-	}
 }
 
 // drain waits until everything sent is acknowledged and received.
@@ -169,7 +137,8 @@ func (f *openLoop) drain(ctx context.Context) error {
 	}
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
-	for len(f.consumers) > 0 && f.received.Load() < f.sent {
+	deliveries := f.sent * int64(len(f.consumers))
+	for f.received.Load() < deliveries {
 		if f.failed.Load() != nil {
 			break
 		}
@@ -182,54 +151,45 @@ func (f *openLoop) drain(ctx context.Context) error {
 	if err := f.failed.Load(); err != nil {
 		return *err
 	}
-	if f.acked.Load() != f.sent || (len(f.consumers) > 0 && f.received.Load() != f.sent) {
+	if f.acked.Load() != f.sent || f.received.Load() != deliveries {
 		return fmt.Errorf("%d records sent, %d acknowledged, %d received", f.sent, f.acked.Load(), f.received.Load())
 	}
 	return nil
 }
 
-// runOpenLoop runs the Latency or Sustain load, after a warm-up at the same rate.
-func runOpenLoop(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
-	if spec.Rate <= 0 || spec.RecordBytes < 16 {
-		return nil, errors.New("an open loop needs a rate and records of at least 16 bytes")
-	}
-	f, err := newOpenLoop(ctx, spec)
-	defer f.close()
+// step measures a constant rate of records. No record is in flight when it returns.
+func (f *openLoop) step(ctx context.Context, rate float64, d time.Duration, out io.Writer) (*Result, error) {
+	m, err := startMeter(out, f.spec)
 	if err != nil {
 		return nil, err
 	}
-	f.consume(ctx)
-	exact := spec.Kind == Latency && spec.Rate <= maxExactRate
-	// Always warm up briefly, so that connections are open and consumers are long-polling.
-	pace(ctx, exact, spec.Rate, time.Duration(max(spec.WarmSeconds, 0.1)*float64(time.Second)), f.send(ctx))
-	if err := f.drain(ctx); err != nil {
+	exact := f.spec.Kind == Latency && rate <= maxExactRate
+	before := f.sent
+	pace(ctx, exact, rate/float64(max(f.spec.RecordsPerKey, 1)), d, f.send(ctx))
+	res := &Result{Records: f.sent - before, AllRecords: f.sent, senderLag: time.Since(m.start) - d}
+	res.Bytes = res.Records * int64(f.spec.RecordBytes)
+	err = errors.Join(f.drain(ctx), m.end(res))
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	res.Ack, res.EndToEnd = new(QuantilesOf(&f.ack)), new(QuantilesOf(&f.end))
+	f.ack, f.end = hist.Hist{}, hist.Hist{}
+	return res, err
+}
+
+// runLatency runs the Latency load, after a warm-up at the same rate.
+func runLatency(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
+	f := newOpenLoop(spec)
+	defer f.close()
+	for range spec.Consumers {
+		if err := f.addConsumer(ctx, consumerOpts(spec)...); err != nil {
+			return nil, err
+		}
+	}
+	if err := f.addProducer(ctx, producerOpts(spec)...); err != nil {
+		return nil, err
+	}
+	if _, err := f.step(ctx, spec.Rate, seconds(spec.WarmSeconds), io.Discard); err != nil {
 		return nil, fmt.Errorf("warm-up: %w", err)
 	}
-	res := &Result{}
-	stop := func() []int64 { return nil }
-	if spec.Kind == Sustain {
-		stop = sampleRSS(spec.ServerPID)
-	}
-	m, err := startMeter(out, spec)
-	if err != nil {
-		return nil, err
-	}
-	wireBefore := f.w.written.Load() + f.w.read.Load()
-	f.measureFrom.Store(int64(time.Since(epoch)))
-	res.Records = pace(ctx, exact, spec.Rate, time.Duration(spec.Seconds*float64(time.Second)), f.send(ctx))
-	err = f.drain(ctx)
-	if err := errors.Join(err, m.end(res)); err != nil {
-		return nil, err
-	}
-	res.RSS = stop()
-	res.Bytes = res.Records * int64(spec.RecordBytes)
-	res.WireBytes = f.w.written.Load() + f.w.read.Load() - wireBefore
-	res.AllRecords = f.sent
-	end := &hist.Hist{}
-	for i := range f.end {
-		end.Merge(&f.end[i])
-	}
-	ack, e2e := QuantilesOf(&f.ack), QuantilesOf(end)
-	res.Ack, res.EndToEnd = &ack, &e2e
-	return res, nil
+	return f.step(ctx, spec.Rate, seconds(spec.Seconds), out)
 }

@@ -4,43 +4,29 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"net"
 	"os"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/compat/bench/null"
+	"github.com/twmb/franz-go/pkg/kfake"
 )
 
-// run runs spec against a new null server.
+// run runs spec against a new fake server.
 func run(t *testing.T, spec Spec) (*Result, error) {
 	t.Helper()
-	s, err := null.New(null.Options{Partitions: 4, RecordBytes: 100, BatchBytes: 10_000})
+	c, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(4, "t"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	ln, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	done := make(chan error, 1)
-	go func() { done <- s.Serve(ctx, ln) }()
-	defer func() {
-		cancel()
-		if err := <-done; err != nil {
-			t.Error(err)
-		}
-	}()
-	spec.Broker, spec.ServerPID, spec.Topic = ln.Addr().String(), os.Getpid(), "t"
+	defer c.Close()
+	spec.Broker, spec.ServerPID, spec.Topic = c.ListenAddrs()[0], os.Getpid(), "t"
 	in, err := json.Marshal(spec)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var out bytes.Buffer
-	if err := Run(ctx, bytes.NewReader(in), &out); err != nil {
+	if err := Run(t.Context(), bytes.NewReader(in), &out); err != nil {
 		return nil, err
 	}
 	begin, rest, ok := strings.Cut(out.String(), "\n")
@@ -55,16 +41,16 @@ func TestLoadsReportRecordCounts(t *testing.T) {
 	const size = 100
 	for name, spec := range map[string]Spec{
 		"produce": {
-			Kind: Produce, Client: "franz", Acks: 1, LingerMS: 1, Bytes: 2_000_000,
+			Kind: Produce, Client: "franz", LingerMS: 1, Bytes: 2_000_000,
 			WarmBytes: 200_000,
 		},
 		"produce round-robin": {
-			Kind: Produce, Client: "franz", Acks: 1, LingerMS: 1, Bytes: 2_000_000, Spread: "turn",
+			Kind: Produce, Client: "franz", LingerMS: 1, Bytes: 2_000_000,
 			BatchBytes: 4096,
 		},
 		"raw produce": {Kind: Produce, Client: "raw", Producers: 2, BatchBytes: 4096, Bytes: 2_000_000, WarmBytes: 200_000},
-		"consume":     {Kind: Consume, Client: "franz", PassBytes: 2_000_000},
-		"raw consume": {Kind: Consume, Client: "raw", Consumers: 2, Bytes: 2_000_000},
+		"latency":     {Kind: Latency, Client: "franz", Consumers: 2, Rate: 40_000, Seconds: 0.5},
+		"fixed rate":  {Kind: FixedRate, Client: "franz", Producers: 3, RecordsPerKey: 10, Rate: 40_000, Seconds: 0.5},
 	} {
 		t.Run(name, func(t *testing.T) {
 			spec.Partitions, spec.RecordBytes = 4, size
@@ -79,20 +65,6 @@ func TestLoadsReportRecordCounts(t *testing.T) {
 				t.Errorf("%d records in all, %d measured", res.AllRecords, res.Records)
 			}
 		})
-	}
-}
-
-func TestSyncWorkersStopAtByteLimit(t *testing.T) {
-	res, err := run(t, Spec{
-		Kind: Sync, Client: "franz", Acks: -1, Idempotent: true, Partitions: 4, RecordBytes: 100, Producers: 2,
-		InFlight: 2, Spread: "own",
-		Seconds: 30, Bytes: 40_000,
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if res.Records != 400 || res.Ack == nil || res.Ack.Count != 400 || res.Ack.P50 <= 0 {
-		t.Errorf("result %+v, latencies %+v", res, res.Ack)
 	}
 }
 

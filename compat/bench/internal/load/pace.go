@@ -53,3 +53,5 @@ func pace(ctx context.Context, exact bool, rate float64, d time.Duration, send f
 	}
 	return total
 }
+
+func seconds(s float64) time.Duration { return time.Duration(s * float64(time.Second)) }

@@ -20,7 +20,6 @@ const recordsPerAlloc = 512
 // franzProducer is a franz-go producer with its record counts.
 type franzProducer struct {
 	cl     *kgo.Client
-	choose func(n int64) int32
 	n      int64 // records sent
 	acked  atomic.Int64
 	failed atomic.Pointer[error]
@@ -37,18 +36,15 @@ func (p *franzProducer) done(_ *kgo.Record, err error) {
 
 // send produces values until limit bytes are sent or until is past, then waits for the acknowledgements.
 func (p *franzProducer) send(
-	ctx context.Context, topics []string, partitions int, values [][]byte, limit int64, until time.Time,
+	ctx context.Context, spec *Spec, values [][]byte, limit int64, until time.Time,
 ) (records int64, err error) {
+	perBatch := int64(max(1, spec.BatchBytes/(spec.RecordBytes+12))) // fill one partition's batch at a time
 	size := int64(len(values[0]))
 	for records*size < limit && (until.IsZero() || time.Now().Before(until)) {
 		recs := make([]kgo.Record, recordsPerAlloc)
 		for i := range recs {
 			r := &recs[i]
-			r.Topic, r.Value = topics[0], values[int(p.n)%len(values)]
-			if p.choose != nil {
-				at := int(p.choose(p.n))
-				r.Topic, r.Partition = topics[at/partitions], int32(at%partitions)
-			}
+			r.Partition, r.Value = int32(p.n/perBatch%int64(spec.Partitions)), values[int(p.n)%len(values)]
 			p.n++
 			p.cl.Produce(ctx, r, p.done)
 		}
@@ -69,14 +65,9 @@ func (p *franzProducer) send(
 // runProduce runs the Produce load with franz-go.
 func runProduce(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 	values := gen.Values(spec.RecordBytes)
-	w := &wireStats{}
 	producers := make([]*franzProducer, max(spec.Producers, 1))
 	for i := range producers {
-		opts, err := producerOpts(spec, w)
-		if err != nil {
-			return nil, err
-		}
-		cl, err := kgo.NewClient(opts...)
+		cl, err := kgo.NewClient(producerOpts(spec)...)
 		if err != nil {
 			return nil, err
 		}
@@ -84,12 +75,11 @@ func runProduce(ctx context.Context, spec *Spec, out io.Writer) (*Result, error)
 		if err := ping(ctx, cl); err != nil {
 			return nil, err
 		}
-		producers[i] = &franzProducer{cl: cl, choose: partitioner(spec, i)}
+		producers[i] = &franzProducer{cl: cl}
 	}
-	topics := spec.TopicNames()
 	phase := func(bytes int64, seconds float64) (int64, error) {
 		return eachProducer(producers, func(p *franzProducer) (int64, error) {
-			return p.send(ctx, topics, spec.Partitions, values, bytes/int64(len(producers)), deadline(seconds))
+			return p.send(ctx, spec, values, bytes/int64(len(producers)), deadline(seconds))
 		})
 	}
 	if spec.WarmBytes > 0 {
@@ -102,7 +92,6 @@ func runProduce(ctx context.Context, spec *Spec, out io.Writer) (*Result, error)
 	if err != nil {
 		return nil, err
 	}
-	wireBefore := w.written.Load()
 	if res.Records, err = phase(spec.Bytes, spec.Seconds); err != nil {
 		return nil, err
 	}
@@ -110,7 +99,6 @@ func runProduce(ctx context.Context, spec *Spec, out io.Writer) (*Result, error)
 		return nil, err
 	}
 	res.Bytes = res.Records * int64(spec.RecordBytes)
-	res.WireBytes = w.written.Load() - wireBefore
 	for _, p := range producers {
 		if p.acked.Load() != p.n {
 			return nil, fmt.Errorf("%d records sent, %d acknowledged", p.n, p.acked.Load())

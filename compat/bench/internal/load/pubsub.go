@@ -34,10 +34,6 @@ type PubSubSpec struct {
 	JetStream bool `json:"jetstream,omitempty"`
 	// Window limits the publishes that are unacknowledged or not yet delivered to every subscriber.
 	Window int `json:"window,omitempty"`
-	// The Idle load opens this many connections, and this many streams and subscriptions on each.
-	Connections   int `json:"connections,omitempty"`
-	Streams       int `json:"streams,omitempty"`
-	Subscriptions int `json:"subscriptions,omitempty"`
 }
 
 // pubSub is one publisher and any number of subscribers connected to a server.
@@ -82,7 +78,7 @@ func newNativePubSub(ctx context.Context, spec *PubSubSpec, failed func(error)) 
 		return b, err
 	}
 	// Always read acks, to detect rejected publishes.
-	b.wg.Go(func() { failed(b.out.Acks(func(int, int64) {})) })
+	b.wg.Go(func() { failed(b.out.Acks()) })
 	return b, nil
 }
 

@@ -1,7 +1,6 @@
 package load
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -170,7 +169,7 @@ func runRawProduce(ctx context.Context, spec *Spec, out io.Writer) (*Result, err
 	}
 	const idempotentWindow = 5
 	return clients.measure(spec, out, func(c *rawClient, l limit) (int64, error) {
-		return c.produce(ctx, cmp.Or(spec.InFlight, idempotentWindow), l)
+		return c.produce(ctx, idempotentWindow, l)
 	})
 }
 
@@ -181,5 +180,7 @@ func runRawConsume(ctx context.Context, spec *Spec, out io.Writer) (*Result, err
 	if err != nil {
 		return nil, err
 	}
-	return clients.measure(spec, out, func(c *rawClient, l limit) (int64, error) { return c.fetch(ctx, true, l) })
+	return clients.measure(spec, out, func(c *rawClient, l limit) (int64, error) {
+		return c.fetch(ctx, !spec.Once, l)
+	})
 }

@@ -15,12 +15,9 @@ func Run(ctx context.Context, in io.Reader, out io.Writer) error {
 	}
 	run := map[string]func(context.Context, *Spec, io.Writer) (*Result, error){
 		Produce + "/franz": runProduce, Produce + "/raw": runRawProduce,
-		Consume + "/franz": runConsume, Consume + "/raw": runRawConsume,
-		Sync + "/franz": runSync, Latency + "/franz": runOpenLoop, Sustain + "/franz": runOpenLoop,
-		Cold + "/raw": runCold, Transact + "/franz": runTransact,
-		Rebalance + "/franz": runRebalance, Commit + "/raw": runCommit,
-		Deliver + "/pubsub": runDeliver, Fanout + "/pubsub": runFanout, Ingest + "/pubsub": runIngest,
-		Singles + "/pubsub": runIngest, Idle + "/pubsub": runIdle,
+		Consume + "/raw": runRawConsume, Latency + "/franz": runLatency, Transact + "/franz": runTransact,
+		FixedRate + "/franz": runApplication, MaxRate + "/franz": runApplication,
+		Deliver + "/pubsub": runDeliver, Fanout + "/pubsub": runFanout,
 	}[spec.Kind+"/"+spec.Client]
 	if run == nil {
 		return fmt.Errorf("no load %q with client %q", spec.Kind, spec.Client)

@@ -7,27 +7,20 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/felixlog/felix/compat/bench/internal/disk"
 	"github.com/felixlog/felix/compat/bench/internal/hist"
 )
 
 // Kinds of load.
 const (
-	Produce   = "produce"   // produce asynchronously at maximum rate
-	Consume   = "consume"   // consume from offset 0 at maximum rate
-	Sync      = "sync"      // produce and wait for each acknowledgement
-	Latency   = "latency"   // measure end-to-end latency at a fixed rate
-	Sustain   = "sustain"   // produce and consume at a fixed rate, sampling memory
-	Cold      = "cold"      // consume uncached data while another client produces
-	Rebalance = "rebalance" // time a new group until its assignment is balanced
-	Commit    = "commit"    // commit offsets for many groups at a fixed rate
-	Transact  = "transact"  // run consecutive transactions beside a consumer
+	Produce   = "produce"    // produce asynchronously at maximum rate
+	Consume   = "consume"    // consume from offset 0 at maximum rate
+	Latency   = "latency"    // measure end-to-end latency at a fixed rate
+	FixedRate = "fixed-rate" // run clients with default settings at a fixed rate
+	MaxRate   = "max-rate"   // search for the highest rate at which those clients meet MaxP99
+	Transact  = "transact"   // run consecutive transactions beside a consumer
 	// The remaining kinds use Spec.PubSub.
 	Deliver = "deliver" // measure publish-to-subscriber latency at a fixed rate
 	Fanout  = "fanout"  // publish batches as fast as the slowest subscriber reads
-	Ingest  = "ingest"  // publish batches at maximum rate without subscribers
-	Singles = "singles" // publish single acknowledged records, pipelined
-	Idle    = "idle"    // open idle connections, streams and subscriptions
 )
 
 // Spec describes a load. Kind determines which fields apply. Zero values generally select the client's defaults.
@@ -42,48 +35,32 @@ type Spec struct {
 	// ServerPID identifies the process whose CPU time is measured.
 	ServerPID int `json:"server_pid"`
 	// PeerPIDs identifies the other nodes of a cluster. Their CPU time counts as the server's.
-	PeerPIDs []int `json:"peer_pids,omitempty"`
-	// Unreachable is the address of a paused node, to which producers must not connect.
-	Unreachable string `json:"unreachable,omitempty"`
-	// Metrics is the server's pprof address, if it has one.
-	Metrics string `json:"metrics,omitempty"`
-	Topic   string `json:"topic"`
-	// Topics is the number of topics for a Produce load. See TopicNames.
+	PeerPIDs []int  `json:"peer_pids,omitempty"`
+	Topic    string `json:"topic"`
+	// Topics is the number of topics. See TopicNames.
 	Topics int `json:"topics,omitempty"`
 	// Partitions of each topic.
-	Partitions  int  `json:"partitions"`
-	RecordBytes int  `json:"record_bytes"`
-	Acks        int  `json:"acks"` // 0, 1, -1
-	Idempotent  bool `json:"idempotent"`
-	LingerMS    int  `json:"linger_ms"`
-	BatchBytes  int  `json:"batch_bytes"`
-	InFlight    int  `json:"in_flight"` // requests per connection; for Sync, workers per producer
-	Producers   int  `json:"producers"` // client objects; default 1
-	Consumers   int  `json:"consumers"` // client objects; default 1
-	// Spread selects the partitioner: "" is the client's default, "own" sends producer i to partition i, "turn" is
-	// round-robin by batch, and "each" is round-robin by record.
-	Spread string `json:"spread"`
+	Partitions  int `json:"partitions"`
+	RecordBytes int `json:"record_bytes"`
+	LingerMS    int `json:"linger_ms"`
+	BatchBytes  int `json:"batch_bytes"`
+	Producers   int `json:"producers"` // client objects; default 1
+	Consumers   int `json:"consumers"` // client objects; default 1
 	// WarmBytes and Bytes limit the record bytes of the warm-up and the measurement.
 	WarmBytes int64 `json:"warm_bytes"`
 	Bytes     int64 `json:"bytes"`
 	// WarmSeconds and Seconds limit the same phases by time. Zero means no limit.
 	WarmSeconds float64 `json:"warm_seconds"`
 	Seconds     float64 `json:"seconds"`
-	// PassBytes is the size of the topic. A franz-go consumer restarts at offset 0 after reading that much.
-	PassBytes int64   `json:"pass_bytes"`
-	Rate      float64 `json:"rate"` // total records per second
-	// The Cold load evicts Files from the page cache and produces to SideTopic.
-	Files     []disk.File `json:"files,omitempty"`
-	SideTopic string      `json:"side_topic"`
-	// Members is the group size for Rebalance. Groups is the number of groups for Commit.
-	Members int `json:"members,omitempty"`
-	Groups  int `json:"groups,omitempty"`
-	// Balancer is the assignor for Rebalance: "range" or "cooperative-sticky".
-	Balancer    string `json:"balancer,omitempty"`
-	HeartbeatMS int    `json:"heartbeat_ms,omitempty"`
-	// TransactionRecords is the size of a transaction. If AbortEvery is set, one in that many is aborted.
+	// Once makes Consume stop at the end of the topic, instead of starting again.
+	Once bool    `json:"once,omitempty"`
+	Rate float64 `json:"rate"` // total records per second
+	// Groups is the number of consumer groups of FixedRate and MaxRate.
+	Groups int `json:"groups,omitempty"`
+	// RecordsPerKey makes an open loop send that many records at once, with the same key.
+	RecordsPerKey int `json:"records_per_key,omitempty"`
+	// TransactionRecords is the size of a transaction.
 	TransactionRecords int `json:"transaction_records,omitempty"`
-	AbortEvery         int `json:"abort_every,omitempty"`
 	// ReadCommitted selects the isolation level of franz-go consumers.
 	ReadCommitted bool `json:"read_committed,omitempty"`
 	// Rack is the zone of franz-go consumers.
@@ -127,7 +104,6 @@ type Result struct {
 	Bytes   int64 `json:"bytes"` // uncompressed value bytes; for Deliver and Fanout, bytes received
 	// Deliveries is the total number of records received by all subscribers.
 	Deliveries int64   `json:"deliveries,omitempty"`
-	WireBytes  int64   `json:"wire_bytes"` // client network bytes, or 0 if unavailable
 	Seconds    float64 `json:"seconds"`
 	ServerCPU  float64 `json:"server_cpu_s"`
 	ClientCPU  float64 `json:"client_cpu_s"`
@@ -135,20 +111,12 @@ type Result struct {
 	OtherCPU float64 `json:"other_cpu_s"`
 	// AllRecords counts acknowledged records including the warm-up, for comparison with the log end offsets.
 	AllRecords int64      `json:"all_records"`
-	Ack        *Quantiles `json:"ack,omitempty"`  // from the intended send time to the acknowledgement
-	EndToEnd   *Quantiles `json:"end,omitempty"`  // from the intended send time to the consumer
-	Base       *Quantiles `json:"base,omitempty"` // for Cold: Ack before the consumer starts
+	Ack        *Quantiles `json:"ack,omitempty"` // from the intended send time to the acknowledgement
+	EndToEnd   *Quantiles `json:"end,omitempty"` // from the intended send time to the consumer
 	// BySize holds the latencies of Deliver by record size.
 	BySize map[int]Quantiles `json:"by_size,omitempty"`
-	// FileReadRate is the rate at which Cold read the evicted files directly, in bytes per second.
-	FileReadRate float64 `json:"file_read_rate,omitempty"`
-	// Resident is the fraction of the evicted files that stayed in the page cache.
-	Resident float64 `json:"resident,omitempty"`
-	// RSS holds the server's resident bytes, sampled once per second.
-	RSS []int64 `json:"rss,omitempty"`
-	// RoundMS and Generations hold the duration and final generation of each Rebalance round.
-	RoundMS     []float64 `json:"round_ms,omitempty"`
-	Generations []int32   `json:"generations,omitempty"`
-	// Memory holds one sample per step of the Idle load.
-	Memory []MemorySample `json:"memory,omitempty"`
+	// MaxRate is the result of the MaxRate load, in records per second. The other fields describe that step.
+	MaxRate float64 `json:"max_rate,omitempty"`
+
+	senderLag time.Duration // how long after its schedule an open loop finished sending
 }

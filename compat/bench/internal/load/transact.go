@@ -23,11 +23,11 @@ type transactor struct {
 	ack     hist.Hist
 }
 
-// run repeats transactions until the deadline, or until it has committed spec.Bytes if the deadline is zero.
+// run repeats transactions until the deadline.
 func (t *transactor) run(ctx context.Context, spec *Spec, values [][]byte, until time.Time) error {
 	t.ack = hist.Hist{}
 	records := make([]*kgo.Record, spec.TransactionRecords)
-	for n := 0; time.Now().Before(until) || t.ack.Count()*int64(len(records)*spec.RecordBytes) < spec.Bytes; n++ {
+	for n := 0; time.Now().Before(until); n++ {
 		for i := range records {
 			records[i] = &kgo.Record{
 				Topic: spec.Topic, Partition: int32(i % spec.Partitions), Key: t.key, Value: values[(n+i)%len(values)],
@@ -36,14 +36,12 @@ func (t *transactor) run(ctx context.Context, spec *Spec, values [][]byte, until
 		if err := errors.Join(t.cl.BeginTransaction(), t.cl.ProduceSync(ctx, records...).FirstErr()); err != nil {
 			return err
 		}
-		commit, start := spec.AbortEvery == 0 || n%spec.AbortEvery != 0, time.Now()
-		if err := t.cl.EndTransaction(ctx, kgo.TransactionEndTry(commit)); err != nil {
+		start := time.Now()
+		if err := t.cl.EndTransaction(ctx, kgo.TryCommit); err != nil {
 			return err
 		}
-		if commit {
-			t.commits = append(t.commits, start)
-			t.ack.Add(time.Since(start))
-		}
+		t.commits = append(t.commits, start)
+		t.ack.Add(time.Since(start))
 	}
 	return nil
 }
@@ -53,14 +51,10 @@ func (t *transactor) run(ctx context.Context, spec *Spec, values [][]byte, until
 func runTransact(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
-	opts, err := producerOpts(spec, &wireStats{})
-	if err != nil {
-		return nil, err
-	}
 	producers := make([]transactor, max(spec.Producers, 1))
 	for i := range producers {
 		// Kafka rejects a transaction until the previous one is complete. The default backoff of 20 ms would dominate.
-		cl, err := kgo.NewClient(append(opts, kgo.TransactionalID(fmt.Sprint(spec.Topic, "-", i)),
+		cl, err := kgo.NewClient(append(producerOpts(spec), kgo.TransactionalID(fmt.Sprint(spec.Topic, "-", i)),
 			kgo.ConcurrentTransactionsBackoff(time.Millisecond),
 			// By default, a retriable Produce error stalls the producer for up to 5 s, until the next metadata refresh.
 			kgo.MetadataMinAge(10*time.Millisecond),
@@ -131,8 +125,7 @@ func (v *visibility) consume(ctx context.Context, spec *Spec) {
 
 // poll consumes until an error occurs. A transaction is complete when each partition has delivered its share.
 func (v *visibility) poll(ctx context.Context, spec *Spec) error {
-	opts := consumerOpts(spec, spec.Topic, allPartitions(spec.Partitions), kgo.NewOffset().AtStart(), &wireStats{})
-	cl, err := kgo.NewClient(opts...)
+	cl, err := kgo.NewClient(consumerOpts(spec)...)
 	if err != nil {
 		return err
 	}

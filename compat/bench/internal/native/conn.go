@@ -1,5 +1,4 @@
-// Package native is a minimal native protocol client for QUIC and TCP. The benchmarks use it for
-// both Felix and the relay.
+// Package native is a minimal native protocol client for QUIC and TCP.
 package native
 
 import (
@@ -27,8 +26,6 @@ const (
 	Tenant = "default"
 	// Namespace is the namespace of a server in development mode.
 	Namespace = "default"
-	// HeaderBytes is the size of a frame header. In an acknowledged publish, the request ID follows it.
-	HeaderBytes = wire.HeaderSize
 	// socketBytes is the requested size of the socket's send and receive buffers.
 	socketBytes = 8 << 20
 	// setupTimeout limits connecting, authenticating and subscribing.
@@ -42,8 +39,8 @@ const (
 type Target struct {
 	Addr      string `json:"addr"`
 	CAFile    string `json:"ca_file"`
-	TokenFile string `json:"token_file,omitempty"` // empty if the server requires no token
-	TCP       bool   `json:"tcp,omitempty"`        // use TCP instead of QUIC
+	TokenFile string `json:"token_file"`
+	TCP       bool   `json:"tcp,omitempty"` // use TCP instead of QUIC
 }
 
 // Conn is a connection with its own sockets.
@@ -63,11 +60,9 @@ func (t Target) Dial(ctx context.Context) (*Conn, error) {
 	if !roots.AppendCertsFromPEM(pem) {
 		return nil, fmt.Errorf("no certificate in %s", t.CAFile)
 	}
-	token := []byte("none")
-	if t.TokenFile != "" {
-		if token, err = os.ReadFile(t.TokenFile); err != nil {
-			return nil, err
-		}
+	token, err := os.ReadFile(t.TokenFile)
+	if err != nil {
+		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, setupTimeout)
 	defer cancel()
@@ -166,59 +161,20 @@ func (s *Stream) Write(b []byte) error {
 	return err
 }
 
-// Pipeline sends frames with n JSON requests and reads their responses. It fails if one is an error.
-func (s *Stream) Pipeline(frames []byte, n int) error {
-	_ = s.q.SetReadDeadline(time.Now().Add(setupTimeout))
-	err := s.Write(frames)
-	for ; err == nil && n > 0; n-- {
-		var m wire.Message
-		m, err = s.in.message()
-		if failed, ok := m.(*wire.Error); ok {
-			return fmt.Errorf("request rejected: %s", failed.Message)
-		}
-	}
-	return err
-}
-
-// CacheOwner returns the address of the node that leads the first shard of a cache.
-func (c *Conn) CacheOwner(ctx context.Context, cache string) (string, error) {
-	s, err := c.Open(ctx)
-	if err != nil {
-		return "", err
-	}
-	m, err := s.roundTrip(&wire.ShardOwners{TenantID: Tenant, Namespace: Namespace, Name: cache, Kind: wire.KindCache})
-	if view, ok := m.(*wire.ShardOwnersView); ok && len(view.Owners) > 0 {
-		return view.Owners[0].Addr, nil
-	}
-	return "", errors.Join(err, fmt.Errorf("unexpected shard_owners response %T %+v", m, m))
-}
-
-// Acks reads acknowledgements until the stream fails or a publish is rejected. For each burst it calls got with the
-// count and the last offset, or -1 if there is none.
-func (s *Stream) Acks(got func(n int, offset int64)) error {
+// Acks reads acknowledgements until the stream fails or a publish is rejected.
+func (s *Stream) Acks() error {
 	for {
-		n, offset := 0, int64(-1)
-		for {
-			h, payload, err := s.in.next()
-			if err != nil {
-				return err
-			}
-			a, err := wire.ParsePublishAck(h.Flags, payload)
-			if err != nil {
-				return err
-			}
-			if a.Failed {
-				return fmt.Errorf("publish rejected: %s %s", a.Message, a.Reason)
-			}
-			if a.Offset.Set {
-				offset = int64(a.Offset.Value)
-			}
-			n++
-			if !s.in.hasFrame() {
-				break
-			}
+		h, payload, err := s.in.next()
+		if err != nil {
+			return err
 		}
-		got(n, offset)
+		a, err := wire.ParsePublishAck(h.Flags, payload)
+		if err != nil {
+			return err
+		}
+		if a.Failed {
+			return fmt.Errorf("publish rejected: %s %s", a.Message, a.Reason)
+		}
 	}
 }
 

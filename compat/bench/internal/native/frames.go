@@ -42,12 +42,6 @@ func (f *frameReader) next() (wire.Header, []byte, error) {
 	return h, payload, nil
 }
 
-// hasFrame reports whether a complete frame is buffered.
-func (f *frameReader) hasFrame() bool {
-	h, err := wire.ParseHeader(f.buf[f.start:f.end], wire.DefaultMaxFrameBytes)
-	return err == nil && f.end-f.start >= wire.HeaderSize+int(h.Length)
-}
-
 // fill reads until at least n bytes are buffered.
 func (f *frameReader) fill(n int) error {
 	if f.start == f.end {
@@ -84,14 +78,3 @@ func (f *frameReader) message() (wire.Message, error) {
 	}
 	return wire.ParseReply(payload)
 }
-
-// Reader reads frames on the server side of a stream.
-type Reader struct{ frameReader }
-
-// NewReader returns a Reader for a client's stream.
-func NewReader(from io.Reader) *Reader {
-	return &Reader{frameReader{from: from, buf: make([]byte, initialBufferBytes)}}
-}
-
-// Next returns the next frame. The payload is valid until the next call.
-func (r *Reader) Next() (wire.Header, []byte, error) { return r.next() }

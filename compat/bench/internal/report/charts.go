@@ -2,12 +2,10 @@ package report
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"image/color"
 	"io/fs"
-	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -34,17 +32,7 @@ type chart struct {
 
 var charts = []chart{
 	{"cpu-per-gb", "Server CPU time per GB (lower is better)", drawCPU},
-	{"latency", "End-to-end latency against throughput", curves{
-		benchmark: "latency", x: "records per second", y: " ms", logY: true,
-		columns: []column{{"e2e p99 ms", " p99"}, {"e2e p50 ms", " p50"}},
-	}.draw},
 	{"failover", "Failover, one timeline per trial", drawFailover},
-	{"partitions", "Produce throughput by partitions", curves{
-		benchmark: "partitions", x: "active partitions", y: "MB/s (higher is better)", columns: []column{{"MB/s", ""}},
-	}.draw},
-	{"connections", "Produce throughput by connections", curves{
-		benchmark: "connections", x: "connections", y: "MB/s (higher is better)", columns: []column{{"MB/s", ""}},
-	}.draw},
 }
 
 // series lists the servers in the charts. The colours stay distinct with colour blindness.
@@ -96,75 +84,6 @@ func (c chart) render(r Results) ([]byte, error) {
 	_, err := svg.WriteTo(&b)
 	// Arial has the same metrics.
 	return bytes.ReplaceAll(b.Bytes(), []byte("Liberation Sans"), []byte("Liberation Sans,Arial,sans-serif")), err
-}
-
-// curves plots the medians of a benchmark's scenarios against their X, on a logarithmic horizontal axis.
-type curves struct {
-	benchmark, x, y string
-	logY            bool     // y is then the unit of the ticks, because plot misplaces the label of a logarithmic axis
-	columns         []column // all but the first are dashed
-}
-
-type column struct{ name, suffix string }
-
-func (c curves) draw(p *plot.Plot, r Results) (bool, error) {
-	r = slices.DeleteFunc(r.matching(c.benchmark), func(s *Scenario) bool { return s.X == 0 })
-	slices.SortFunc(r, func(a, b *Scenario) int { return cmp.Compare(a.X, b.X) })
-	if len(r) < 2 {
-		return false, nil
-	}
-	grid := plotter.NewGrid()
-	grid.Vertical.Color, grid.Horizontal.Color = nil, color.Gray{0xbb}
-	p.Add(grid)
-	for _, server := range series {
-		for i, column := range c.columns {
-			var xys plotter.XYs
-			for _, s := range r {
-				if y := s.Median(server.server, column.name); y > 0 {
-					xys = append(xys, plotter.XY{X: s.X, Y: y})
-				}
-			}
-			line, points, err := plotter.NewLinePoints(xys)
-			if err != nil {
-				return false, err
-			}
-			line.Color, line.Width, points.Color, points.Shape = server.color, 1.5, server.color, draw.CircleGlyph{}
-			if i > 0 {
-				line.Dashes = []vg.Length{3, 2}
-			}
-			if len(xys) > 0 {
-				p.Add(line, points)
-				p.Legend.Add(server.label+column.suffix, line)
-			}
-		}
-	}
-	c.setAxes(p, r)
-	return finite(p.Y.Max), nil
-}
-
-// setAxes labels the axes, and leaves space for the legend above the data.
-func (c curves) setAxes(p *plot.Plot, r Results) {
-	var xs, ys plot.ConstantTicks
-	for _, s := range r {
-		label := fmt.Sprint(s.X)
-		if s.X >= 1000 {
-			label = fmt.Sprint(s.X/1000, "k")
-		}
-		xs = append(xs, plot.Tick{Value: s.X, Label: label})
-	}
-	p.X.Label.Text, p.X.Scale, p.X.Tick.Marker = c.x, plot.LogScale{}, xs
-	if !c.logY {
-		p.Y.Label.Text, p.Y.Min, p.Y.Max = c.y, 0, 1.3*p.Y.Max
-		return
-	}
-	for e := -3; e <= 5; e++ {
-		for _, v := range []float64{math.Pow10(e), round(3 * math.Pow10(e))} {
-			ys = append(ys, plot.Tick{Value: v, Label: fmt.Sprint(v, c.y)})
-		}
-	}
-	p.Y.Min, p.Y.Max = p.Y.Min/1.5, p.Y.Max*math.Cbrt(3*p.Y.Max/p.Y.Min)
-	p.Y.Scale, p.Legend.Left = plot.LogScale{}, true
-	p.Y.Tick.Marker = slices.DeleteFunc(ys, func(t plot.Tick) bool { return t.Value < p.Y.Min || t.Value > p.Y.Max })
 }
 
 // bars is a horizontal bar chart with groups of bars from top to bottom.
@@ -258,20 +177,16 @@ func drawFailover(p *plot.Plot, r Results) (bool, error) {
 			end = max(end, 1.2*worst/1000)
 		}
 	}
-	for _, fault := range [][2]string{
-		{"killed-leader", "kill -9"}, {"paused-leader", "paused"}, {"rolling-restart", "restart"},
-	} {
-		for _, s := range r.matching("cluster/failover/" + fault[0]) {
-			for _, server := range slices.Backward(series) {
-				b.group(server.label+", "+fault[1], func() {
-					for _, f := range s.Trials[server.server] {
-						stall := f[column] / 1000
-						b.add(-end/10, end, color.Gray{0xe4})
-						b.add(0, stall, server.color)
-						b.next(stall, number(stall)+" s")
-					}
-				})
-			}
+	for _, s := range r.matching("cluster/failover") {
+		for _, server := range slices.Backward(series) {
+			b.group(server.label+", kill -9", func() {
+				for _, f := range s.Trials[server.server] {
+					stall := f[column] / 1000
+					b.add(-end/10, end, color.Gray{0xe4})
+					b.add(0, stall, server.color)
+					b.next(stall, number(stall)+" s")
+				}
+			})
 		}
 	}
 	return b.finish("seconds after the fault (colour: writes stall)")

@@ -27,8 +27,8 @@ const (
 	noiseCores = 0.1
 )
 
-// noisyStealPercent is the CPU steal time from which the summary marks a result.
-const noisyStealPercent = 10
+// MaxStealPercent is the CPU steal time above which a trial is repeated, or else marked.
+const MaxStealPercent = 3
 
 // UpdateDocs regenerates the summary, the charts and the full tables in the repository at root.
 func (r Results) UpdateDocs(root string) error {
@@ -124,7 +124,7 @@ func (s *Scenario) conditions() string {
 			"write-back, used up to %s cores.", 100*r.BusyShare, number(noise))
 	}
 	if s.StealPercent > 0 {
-		text += fmt.Sprintf(" CPU steal time was %d%% during the trials.", s.StealPercent)
+		text += fmt.Sprintf(" CPU steal time reached %d%% during the trials.", s.StealPercent)
 	}
 	if r.Quick {
 		text += " **This is a smoke test.**"

@@ -78,19 +78,17 @@ type Run struct {
 
 // Scenario holds the results of one workload on each server.
 type Scenario struct {
-	Benchmark string `json:"benchmark"`
-	Name      string `json:"name"`
-	Workload  string `json:"workload"`
-	Run       Run    `json:"run"`
-	// X is the position of the scenario on the horizontal axis of its benchmark's chart, or zero.
-	X       float64              `json:"x,omitempty"`
-	Columns []string             `json:"columns"`            // in the order of the table
-	WarmUps map[string]WarmUp    `json:"warm_ups,omitempty"` // by server
-	Trials  map[string][]Figures `json:"trials"`             // by server, in the order run
-	Checks  []Check              `json:"checks,omitempty"`
-	Notes   []string             `json:"notes,omitempty"`
-	Failed  bool                 `json:"failed,omitempty"`
-	// StealPercent is the share of all CPU time that the hypervisor withheld from the machine during the trials.
+	Benchmark string               `json:"benchmark"`
+	Name      string               `json:"name"`
+	Workload  string               `json:"workload"`
+	Run       Run                  `json:"run"`
+	Columns   []string             `json:"columns"`            // in the order of the table
+	WarmUps   map[string]WarmUp    `json:"warm_ups,omitempty"` // by server
+	Trials    map[string][]Figures `json:"trials"`             // by server, in the order run
+	Checks    []Check              `json:"checks,omitempty"`
+	Notes     []string             `json:"notes,omitempty"`
+	Failed    bool                 `json:"failed,omitempty"`
+	// StealPercent is the largest share of all CPU time that the hypervisor withheld during a recorded trial.
 	StealPercent int `json:"steal_percent,omitempty"`
 }
 
@@ -177,11 +175,6 @@ func (s *Scenario) values(server, column string) []float64 {
 // AtMost adds a check with an upper limit.
 func (s *Scenario) AtMost(name string, got, want float64) {
 	s.Check(Check{Name: name, Got: got, Want: want, Upper: true})
-}
-
-// AtLeast adds a check with a lower limit.
-func (s *Scenario) AtLeast(name string, got, want float64) {
-	s.Check(Check{Name: name, Got: got, Want: want})
 }
 
 // Check adds c unless its result is undefined.

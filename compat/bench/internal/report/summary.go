@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,24 +11,30 @@ import (
 type headline struct{ workload, pattern, peer string }
 
 var headlines = []headline{
+	{"500 producers, 1,000 partitions", "applications/producers-500", "kafka"},
+	{"50 consumer groups", "applications/groups-50", "kafka"},
+	{"Small batches with three replicas", "applications/replicas-3", "kafka"},
 	{"Produce, 64 KiB and 1 MB batches", "produce/batch-*", "kafka"},
 	{"Consume from the page cache", "consume/plaintext", "kafka"},
 	{"Consume with TLS", "consume/tls", "kafka"},
-	{"Consume from disk beside a producer", "consume/cold", ""},
-	{"End-to-end latency, 1,000/s and 10,000/s", "latency/rate-*", "kafka"},
-	{"Produce to 10,000 partitions", "partitions/10000", ""},
+	{"First fetch of old cached data", "consume/old", "kafka"},
+	{"Fetch of evicted data", "consume/evicted", "kafka"},
+	{"End-to-end latency at 10,000/s", "latency/rate-*", "kafka"},
 	{"Produce with three replicas", "cluster/throughput", "kafka"},
 	{"Failover after `kill -9`", "cluster/failover/killed-leader", "kafka"},
+	{"Failover and restart with 5,000 partitions", "cluster-partitions/5000", "baseline"},
+	{"Consume from a follower", "followers/latency", ""},
+	{"Failover of a cache with two million keys", "followers/cache-failover", ""},
+	{"A quiet tenant beside one that saturates the node", "neighbour", "felix, alone"},
+	{"Share group with 64 consumers", "share", "kafka"},
 	{"Transactions", "transactions/*/producers-*", "kafka"},
-	{"Consume with `read_committed`", "transactions/*/read-committed", ""},
 	{"Native fan-out over TCP, in batches", "native-fanout/tcp", "nats-tls"},
 	{"Native latency over TCP", "native-latency/tcp", "nats-tls"},
-	{"Native fan-out and latency over QUIC", "native-*/quic", "relay"},
+	{"Native fan-out over QUIC, in batches", "native-fanout/quic", "nats-tls"},
 	{"Durable publish to delivery", "native-durable/delivery", "jetstream"},
 	{"Cache over TCP", "cache/tcp", "redis-tls*"},
-	{"Memory under a sustained mixed load", "sustained", ""},
 	{"Start-up with no data", "startup/empty", "kafka"},
-	{"Start-up after a crash", "startup/crash", "kafka"},
+	{"Idle memory", "footprint", "kafka"},
 }
 
 // products holds the display names of the peers that are other systems rather than reference points.
@@ -49,8 +56,8 @@ func (r Results) summary(images []string) string {
 	}
 	fmt.Fprintf(&b, "\n**Bold** ratios miss their target. A range covers several scenarios.\n"+
 		"† A client used more CPU time than its server, so the client limits throughput.\n"+
-		"‡ The hypervisor withheld at least %d%% of the CPU time (steal time), which distorts latencies most.\n",
-		noisyStealPercent)
+		"‡ The hypervisor withheld more than %d%% of the CPU time (steal time), which distorts latencies most.\n",
+		MaxStealPercent)
 	if len(missing) > 0 {
 		fmt.Fprintf(&b, "\nNot measured yet: %s.\n", strings.Join(missing, "; "))
 	}
@@ -60,38 +67,54 @@ func (r Results) summary(images []string) string {
 
 // row returns a line of the summary table, or "" if there are no results.
 func (h headline) row(r Results) string {
-	var names, peers []string
+	var names, peers, notes []string
 	var clientBound, noisy string
 	byName := map[string][]Check{}
 	met, targets := 0, 0
 	for _, s := range r.matching(h.pattern) {
-		for _, c := range s.Checks {
-			if c.Peer == "" || !c.hasTarget() || !h.includes(c.Peer) {
-				continue
-			}
+		if !s.Failed && len(h.checks(s)) == 0 { // the notes explain why there is no ratio
+			notes = append(notes, s.Notes...)
+		}
+		for _, c := range h.checks(s) {
 			if byName[c.Name] = append(byName[c.Name], c); len(byName[c.Name]) == 1 {
 				names = append(names, c.Name)
 			}
 			peers = append(peers, displayName(strings.TrimSuffix(c.Peer, "-pipelined")))
-			if targets++; !c.missed() {
+			if c.hasTarget() {
+				targets++
+			}
+			if c.hasTarget() && !c.missed() {
 				met++
 			}
 			if s.ClientBound(c.Server) || s.ClientBound(c.Peer) {
 				clientBound = " †"
 			}
-			if s.StealPercent >= noisyStealPercent {
+			if s.StealPercent > MaxStealPercent {
 				noisy = " ‡"
 			}
 		}
 	}
-	if targets == 0 {
+	if len(names)+len(notes) == 0 {
 		return ""
 	}
 	for i, name := range names {
 		names[i] = name + " " + ratios(byName[name])
 	}
-	return fmt.Sprintf("| %s | %s | %s | %d of %d |\n", h.workload+clientBound+noisy,
-		strings.Join(slices.Compact(peers), "; "), strings.Join(names, ", "), met, targets)
+	outcome := "no target"
+	if targets > 0 {
+		outcome = fmt.Sprintf("%d of %d", met, targets)
+	}
+	return fmt.Sprintf("| %s | %s | %s | %s |\n", h.workload+clientBound+noisy,
+		strings.Join(slices.Compact(peers), "; "), strings.Join(append(names, notes...), ", "), outcome)
+}
+
+// checks returns the ratios of s that the row shows: those with a target, or all if none has one.
+func (h headline) checks(s *Scenario) []Check {
+	checks := slices.DeleteFunc(slices.Clone(s.Checks), func(c Check) bool { return c.Peer == "" || !h.includes(c.Peer) })
+	if !slices.ContainsFunc(checks, Check.hasTarget) {
+		return checks
+	}
+	return slices.DeleteFunc(checks, func(c Check) bool { return !c.hasTarget() })
 }
 
 // includes reports whether the row shows comparisons with peer. By default it shows all but those with other systems
@@ -103,12 +126,13 @@ func (h headline) includes(peer string) bool {
 	return peer == h.peer || h.peer == "" && products[peer] == "" && !strings.HasPrefix(peer, "baseline")
 }
 
-func displayName(peer string) string {
-	if name, ok := products[peer]; ok {
-		return name
-	}
-	return strings.NewReplacer("felix, ", "Felix with ", "relay", "a bare QUIC relay").Replace(peer)
+// references holds the display names of the peers that are Felix itself.
+var references = map[string]string{
+	"baseline": "an earlier build of Felix", "felix, alone": "the tenant alone", "felix, leader": "the leader",
+	"felix, empty": "a cache with one key",
 }
+
+func displayName(peer string) string { return cmp.Or(products[peer], references[peer], peer) }
 
 // ratios formats the range of the results of checks, and their targets.
 func ratios(checks []Check) string {
@@ -118,6 +142,9 @@ func ratios(checks []Check) string {
 		got, targets = append(got, c.Got), append(targets, c.target())
 	}
 	text := strings.Join(slices.Compact([]string{number(slices.Min(got)), number(slices.Max(got))}), "–")
+	if !checks[0].hasTarget() {
+		return text
+	}
 	if slices.ContainsFunc(checks, Check.missed) {
 		text = "**" + text + "**"
 	}

@@ -38,14 +38,6 @@ func (in *Installation) natsArgs(ctx context.Context, cfg Config, s *Server) ([]
 	if cfg.JetStreamName != "" {
 		conf += fmt.Sprintf("server_name: %q\njetstream { store_dir: %q }\n", cfg.JetStreamName, cfg.DataDir)
 	}
-	if len(cfg.RoutePorts) > 1 {
-		conf += fmt.Sprintf("cluster {\nname: bench\nlisten: \"127.0.0.1:%d\"\nroutes: [\n", cfg.RoutePorts[0])
-		for _, port := range cfg.RoutePorts[1:] {
-			conf += fmt.Sprintf("\"nats://127.0.0.1:%d\"\n", port)
-		}
-		conf += fmt.Sprintf("]\ntls { cert_file: %q, key_file: %q, ca_file: %q }\n}\n",
-			in.TLS.Cert(), in.TLS.Key(), in.TLS.CA())
-	}
 	path := filepath.Clean(cfg.DataDir) + ".conf"
 	return []string{binary, "-c", path}, os.WriteFile(path, []byte(conf), 0o600)
 }

@@ -26,9 +26,7 @@ type Kind string
 const (
 	Kafka Kind = "kafka"
 	Felix Kind = "felix"
-	Null  Kind = "null"
 	// Baselines for the native protocol benchmarks.
-	Relay    Kind = "relay"
 	NATS     Kind = "nats"
 	NATSTLS  Kind = "nats-tls"
 	Redis    Kind = "redis"
@@ -44,25 +42,20 @@ const (
 // Config configures one server process.
 type Config struct {
 	Kind    Kind
-	DataDir string // created if missing; optional for Null
+	DataDir string // created if missing
 	Binary  string // Felix only: overrides Installation.FelixBinary
 	Fsync   string // none, periodic (default) or on_commit; only Felix applies it
 	TLS     bool   // adds a Kafka listener with TLS and SASL
-	NoFile  int    // open file limit; 0 inherits the caller's
 	Env     []string
 	Args    []string // extra command-line arguments
-	// Partitions is the number of partitions per topic that the null server reports.
-	Partitions int
 	// JetStreamName enables JetStream and names the NATS server.
 	JetStreamName string
-	// RoutePorts holds the route ports of a NATS cluster, starting with this server's.
-	RoutePorts []int
 }
 
 // Installation holds the paths of the server programs.
 type Installation struct {
 	FelixBinary string // bin/felix
-	Self        string // this executable, which also runs the null server and the relay
+	Self        string // this executable, which also runs the clients
 	CompatDir   string // the repository's compat directory
 	TLS         TLSDir
 	WorkDir     string // directory for server logs and the NATS server
@@ -73,7 +66,7 @@ type Server struct {
 	Kind    Kind
 	Addr    string // Kafka listener
 	TLSAddr string // Kafka listener with TLS, if enabled
-	Metrics string // metrics and profiles of Felix and the relay; empty for the others
+	Metrics string // metrics and profiles of Felix; empty for the others
 	Native  string // native protocol address, if enabled
 	API     string // Felix's REST API address, if enabled
 	DataDir string
@@ -119,22 +112,15 @@ func (in *Installation) Launch(ctx context.Context, cfg Config) (*Server, error)
 	case Felix:
 		argv, err = in.felixArgs(cfg, s)
 		cfg.Env = append(in.felixEnv(cfg, s), cfg.Env...)
-	case Relay:
-		argv = append(in.relayArgs(cfg), cfg.Args...)
 	case NATS, NATSTLS:
 		argv, err = in.natsArgs(ctx, cfg, s)
 	case Redis, RedisTLS:
 		argv = in.redisArgs(cfg, ports[0])
-	case Null:
-		argv = []string{in.Self, "null", "-listen", s.Addr, "-partitions", strconv.Itoa(max(cfg.Partitions, 1))}
 	default:
 		err = fmt.Errorf("unknown server %q", cfg.Kind)
 	}
 	if err != nil {
 		return nil, err
-	}
-	if cfg.NoFile > 0 {
-		argv = append([]string{"sh", "-c", fmt.Sprintf(`ulimit -n %d && exec "$@"`, cfg.NoFile), "sh"}, argv...)
 	}
 	s.Process, err = harness.Command{
 		Argv: argv, Env: cfg.Env, NewSession: true,
@@ -179,7 +165,7 @@ func readyFile(dataDir string) string { return filepath.Clean(dataDir) + ".ready
 func (s *Server) WaitReady(ctx context.Context) error {
 	err := s.Process.WaitReady(ctx, func() bool { return s.probe(ctx) == nil })
 	s.StartupTime = time.Since(s.StartedAt)
-	if err != nil || s.Kind != Felix && s.Kind != Relay {
+	if err != nil || s.Kind != Felix {
 		return err
 	}
 	return s.Process.WaitReady(ctx, func() bool {
@@ -191,7 +177,7 @@ func (s *Server) WaitReady(ctx context.Context) error {
 
 // probe returns nil if the server is ready. A Kafka listener must list a broker in its Metadata response.
 func (s *Server) probe(ctx context.Context) error {
-	if slices.Contains([]Kind{Relay, NATS, NATSTLS, Redis, RedisTLS}, s.Kind) {
+	if slices.Contains([]Kind{NATS, NATSTLS, Redis, RedisTLS}, s.Kind) {
 		return s.probeBaseline(ctx)
 	}
 	c, err := rawkafka.Dial(s.Addr, time.Second)
@@ -209,26 +195,8 @@ func (s *Server) probe(ctx context.Context) error {
 	return nil
 }
 
-// Stop shuts the server down gracefully and waits for it to exit.
-func (s *Server) Stop() error {
-	_, err := s.Process.Stop()
-	return err
-}
-
-func (in *Installation) relayArgs(cfg Config) []string {
-	return []string{
-		in.Self, "relay", "-listen", "127.0.0.1:0", "-cert", in.TLS.Cert(), "-key", in.TLS.Key(), "-ready-file",
-		readyFile(cfg.DataDir),
-		"-metrics", "127.0.0.1:0",
-	}
-}
-
-// probeBaseline returns nil if the relay, NATS or Redis server is ready.
+// probeBaseline returns nil if the NATS or Redis server is ready.
 func (s *Server) probeBaseline(ctx context.Context) error {
-	if s.Kind == Relay {
-		_, err := os.Stat(readyFile(s.DataDir))
-		return err
-	}
 	var d net.Dialer
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()

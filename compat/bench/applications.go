@@ -1,0 +1,80 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/felixlog/felix/compat/bench/internal/load"
+	"github.com/felixlog/felix/compat/bench/internal/report"
+)
+
+const (
+	recordCost = "server µs/record"
+	rateColumn = "records/s"
+)
+
+// applications measures workloads of many small requests, with the default settings of franz-go and Felix.
+func (b *bench) applications(ctx context.Context) {
+	variants := []variant{kafkaVariant, felixVariant}
+	b.application(ctx, "producers-500", "500 producers write to 100 topics of 10 partitions, five to each topic. They "+
+		"take turns to send ten records with a new key, which form one batch. Latency ends at the acknowledgement.",
+		load.Spec{Producers: 500, Topics: 100, Partitions: 10, RecordsPerKey: 10, Rate: 20_000},
+		func(spec load.Spec) comparison {
+			return comparison{variants: variants, setUp: b.sameTopicTrials(spec, applicationFigures)}
+		})
+	b.application(ctx, "groups-50", "One producer writes records without keys to 4 partitions. 50 groups of one "+
+		"consumer each read all of them, and commit every 5 s at evenly spread times. Latency ends at each delivery. A "+
+		"record counts once, although it is delivered 50 times.",
+		load.Spec{Producers: 1, Groups: 50, Partitions: 4, Rate: 2000},
+		func(spec load.Spec) comparison {
+			return comparison{variants: variants, setUp: b.newTopicTrials(spec, applicationFigures)}
+		})
+	b.application(ctx, "replicas-3", "Five producers write records without keys to 6 partitions with 3 replicas. "+
+		"Latency ends at the acknowledgement. CPU time is the sum of all nodes.",
+		load.Spec{Producers: 5, Partitions: replicatedPartitions, Rate: 10_000},
+		func(spec load.Spec) comparison {
+			c := b.clusterComparison(b.sharedClusters(), recordCost, b.loadTrials(spec, applicationFigures))
+			c.jvmWarmUp = clusterWarmUp
+			return c
+		})
+}
+
+// application runs two scenarios that share a warm-up: the cost at spec.Rate, and the search for the highest rate.
+func (b *bench) application(ctx context.Context, name, text string, spec load.Spec, build func(load.Spec) comparison) {
+	text += " Records have 256 B and are sent in an open loop. franz-go has its defaults: idempotent acks=all, Snappy, " +
+		"and a linger of 10 ms, which is part of the latency." + unequalSyncText
+	// Unlike real applications, all clients share one heap, so each garbage collection delays all of them.
+	spec.RecordBytes, spec.Env = 256, []string{"GOGC=400"}
+	run := func(s *report.Scenario, kind string, target report.Target) {
+		spec.Kind = kind
+		c := build(spec)
+		c.cost, c.family, c.reuseWarmUp, c.noProfile = recordCost, name, true, kind == load.MaxRate
+		b.compare(ctx, s, c)
+		s.Compare("felix", "kafka", target)
+	}
+	s := b.newScenario("applications", name+"/cost", fmt.Sprintf("Server CPU time at %.0f records/s. %s", spec.Rate, text),
+		recordCost, "p50 ms", "p99 ms", "krec/s", "other cores")
+	if s != nil {
+		run(s, load.FixedRate, report.Lower("CPU per record", recordCost, 1.0/3))
+	}
+	s = b.newScenario("applications", name+"/rate", fmt.Sprintf("The highest rate that keeps p99 below %d ms for a "+
+		"fifth of the window in one of two attempts, or 0 if none does. %s", load.MaxP99/time.Millisecond, text),
+		rateColumn, "p50 ms", "p99 ms", recordCost, report.ClientShare, "other cores")
+	if s == nil {
+		return
+	}
+	run(s, load.MaxRate, report.Higher("rate", rateColumn, 2))
+	for _, name := range []string{"felix", "kafka"} {
+		if s.Has(name, rateColumn) && s.Median(name, rateColumn) == 0 {
+			s.Notes = append(s.Notes, "no rate met the latency limit on "+name)
+		}
+	}
+}
+
+func applicationFigures(res *load.Result) report.Figures {
+	f := throughput(res)
+	f[recordCost], f[rateColumn] = f["core-s/Mrec"], res.MaxRate
+	quantiles(f, "", res.Latency())
+	return f
+}
