@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the clients and the Apache Kafka 4.3.1 jars that the compatibility tests need.
+# Installs the clients and the Apache Kafka 4.4.0 jars that the compatibility tests need.
 # "install.sh clients" installs only the client libraries, and "install.sh flink" also installs Flink.
 # Steps that are up to date are skipped. Downloads go to compat/.cache and built programs to compat/bin.
 set -euo pipefail
@@ -14,13 +14,13 @@ apt() {
   DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$1" >/dev/null
 }
 
-# --- raw: kcat, Apache Kafka (broker, tools, Streams, Connect) ---
+# --- raw: kcat, Apache Kafka (broker, tools, Streams) ---
 apt kcat kcat
 apt default-jre-headless java
 apt maven mvn
-jars=.cache/kafka-4.3.1/lib
-needed=(kafka-clients kafka-tools kafka_2.13 kafka-streams connect-runtime connect-file)
-if ! (cd "$jars" && ls "${needed[@]/%/-4.3.1.jar}") >/dev/null 2>&1; then
+jars=.cache/kafka-4.4.0/lib
+needed=(kafka-clients kafka-tools kafka_2.13 kafka-streams)
+if ! (cd "$jars" && ls "${needed[@]/%/-4.4.0.jar}") >/dev/null 2>&1; then
   mvn -q -B -f harness/pom.xml dependency:copy-dependencies -DoutputDirectory="$PWD/$jars"
 fi
 
@@ -105,7 +105,7 @@ if [ ! -x "$weed/bin/weed" ]; then
   micromamba create -q -y -p "$PWD/$weed" --override-channels -c conda-forge seaweedfs=4.18
 fi
 
-# --- connect: MirrorMaker 2, Debezium and PostgreSQL ---
+# --- connect: Kafka Connect, MirrorMaker 2, Debezium and PostgreSQL ---
 compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || apt postgresql initdb
 install_jars() { # install_jars DIRECTORY POM
   if cmp -s "$2" "$1/pom.xml"; then return; fi
@@ -113,6 +113,7 @@ install_jars() { # install_jars DIRECTORY POM
   mvn -q -B -f "$2" dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$PWD/$1"
   cp "$2" "$1/pom.xml"
 }
+install_jars .cache/connect connect/runtime.pom.xml
 install_jars .cache/connectors connect/pom.xml
 
 # --- schemas: clients of the schema registry ---

@@ -37,7 +37,7 @@ func countThrottles(t *testing.T, topic, clientID string) int64 {
 // TestQuotaTools sets, describes and deletes client quotas with kafka-configs, and checks that they survive a
 // restart.
 func TestQuotaTools(t *testing.T) {
-	const configCommand = "kafka.admin.ConfigCommand"
+	const configCommand = "org.apache.kafka.tools.ConfigCommand"
 	topic := newTopic(t, 1, nil)
 	slow, free := topic+"-slow", topic+"-free"
 	step := func(name string, f func(t *testing.T)) {

@@ -137,7 +137,7 @@ func (s *securedServer) runTool(t *testing.T, class, args string) string {
 
 // TestSecurity creates a least-privilege user with Kafka's tools, and uses it with every mechanism.
 func TestSecurity(t *testing.T) {
-	const acls, configs = "org.apache.kafka.tools.AclCommand", "kafka.admin.ConfigCommand"
+	const acls, configs = "org.apache.kafka.tools.AclCommand", "org.apache.kafka.tools.ConfigCommand"
 	s := startSecured(t)
 	t.Cleanup(func() { suite.results.Record("security-tools", report.Tools, !t.Failed()) })
 	for _, mechanism := range []string{"SCRAM-SHA-256", "SCRAM-SHA-512"} {

@@ -114,11 +114,11 @@ func TestJavaTools(t *testing.T) {
 		runTool(t, "", topicCommand, "--alter", "--topic", topic, "--partitions", "3")
 	})
 	step("configs-alter", func(t *testing.T) {
-		out := runTool(t, "", "kafka.admin.ConfigCommand", "--alter", "--entity-type", "topics", "--entity-name", topic, "--add-config", "max.message.bytes=200000,cleanup.policy=[compact,delete]")
+		out := runTool(t, "", "org.apache.kafka.tools.ConfigCommand", "--alter", "--entity-type", "topics", "--entity-name", topic, "--add-config", "max.message.bytes=200000,cleanup.policy=[compact,delete]")
 		wantOutput(t, out, "Completed updating config for topic "+topic)
 	})
 	step("configs-describe", func(t *testing.T) {
-		out := runTool(t, "", "kafka.admin.ConfigCommand", "--describe", "--entity-type", "topics", "--entity-name", topic)
+		out := runTool(t, "", "org.apache.kafka.tools.ConfigCommand", "--describe", "--entity-type", "topics", "--entity-name", topic)
 		wantOutput(t, out, "max.message.bytes=200000", "cleanup.policy=compact,delete", "retention.ms=1000000")
 	})
 	step("topics-describe", func(t *testing.T) {

@@ -14,7 +14,7 @@
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
   </properties>
   <dependencies>
-    <!-- harness/pom.xml provides MirrorMaker's dependencies. -->
+    <!-- runtime.pom.xml provides MirrorMaker's dependencies. -->
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>connect-mirror</artifactId>

@@ -90,7 +90,7 @@ func properties(settings map[string]string) []byte {
 }
 
 // kafkaClasspath returns a class path with Kafka Connect and its file connectors.
-func kafkaClasspath() string { return filepath.Join(harness.KafkaJars(), "*") }
+func kafkaClasspath() string { return filepath.Join(harness.ModuleDir(), ".cache", "connect", "*") }
 
 // javaCommand returns the command line that runs a Kafka Connect main class.
 func javaCommand(classpath, class string, args ...string) []string {

@@ -13,7 +13,7 @@ import (
 )
 
 // kafkaVersion must match the version in pom.xml.
-const kafkaVersion = "4.3.1"
+const kafkaVersion = "4.4.0"
 
 // kafkaServer runs one KRaft node of Apache Kafka.
 type kafkaServer struct {

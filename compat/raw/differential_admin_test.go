@@ -94,8 +94,13 @@ var configValues = map[kmsg.ConfigType][]string{
 	},
 }
 
-// knownConfigDifference reports whether ch appends an empty value, which only Kafka rejects.
+// knownConfigDifference reports whether ch appends an empty value, which only Kafka rejects, or names a config
+// of Kafka 4.4 that Felix does not know.
 func knownConfigDifference(ch configChange) bool {
+	switch ch.key {
+	case "max.decompressed.message.bytes", "remote.copy.lag.bytes", "remote.copy.lag.ms":
+		return true
+	}
 	return ch.op == 2 && ch.value == ""
 }
 

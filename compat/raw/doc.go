@@ -2,7 +2,7 @@
 // hand or with kmsg and sends them over TCP.
 //
 // The tests cover normal requests, edge cases that clients depend on, malformed input, and every supported version of
-// every API. They run against both Felix and Apache Kafka 4.3.1; PEER selects the server (see package harness).
+// every API. They run against both Felix and Apache Kafka 4.4.0; PEER selects the server (see package harness).
 //
 // To add a case, register a Case next to its test. The test summarizes the server's behaviour as a short string and
 // passes it to expect. If Felix intentionally differs from Kafka, set WantKafka and give the reason in Why. If the

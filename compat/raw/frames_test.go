@@ -42,12 +42,9 @@ var _ = register(
 		Want: "closed, no bytes; low CPU use",
 	},
 	Case{
-		ID:        "malformed.body-tags",
-		What:      "tag count 2^32-1 in the body of ApiVersions v3",
-		Want:      "closed, no bytes; low CPU use",
-		WantKafka: "served",
-		Why: "Felix closes the connection on any malformed body; " +
-			"Kafka reads the count as -1 and treats it as no tags",
+		ID:   "malformed.body-tags",
+		What: "tag count 2^32-1 in the body of ApiVersions v3",
+		Want: "closed, no bytes; low CPU use",
 	},
 	Case{
 		ID:        "malformed.elements",
@@ -261,30 +258,7 @@ func TestOversizedCountsAreRejectedCheaply(t *testing.T) {
 	expect(t, "malformed.header-tags", sendAndMeasureCPU(t, raw.Frame(append(header, manyTags...))))
 	// ApiVersions is served before authentication, so any client can reach its decoder.
 	body := rawRequest(18, 3, true, append([]byte{2, 'a', 2, 'b'}, manyTags...))
-	if server.Kind() == harness.Kafka {
-		code := apiVersionsErrorCode(t, body)
-		if code == 0 {
-			expect(t, "malformed.body-tags", "served")
-		} else {
-			expect(t, "malformed.body-tags", codeName(code))
-		}
-		return
-	}
 	expect(t, "malformed.body-tags", sendAndMeasureCPU(t, body))
-}
-
-// apiVersionsErrorCode sends an encoded ApiVersions request and returns the response's error code.
-func apiVersionsErrorCode(t *testing.T, frame []byte) int16 {
-	t.Helper()
-	c := dial(t)
-	if err := c.SendBytes(frame); err != nil {
-		t.Fatal(err)
-	}
-	b, err := c.ReadFrame()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return int16(binary.BigEndian.Uint16(b[4:]))
 }
 
 func TestOversizedTagCountsAreRejectedCheaply(t *testing.T) {

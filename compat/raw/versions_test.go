@@ -30,16 +30,24 @@ var _ = register(
 	Case{ID: "api-versions.v2", What: "ApiVersions v2", Want: "0, layout of v2"},
 	Case{ID: "api-versions.v3", What: "ApiVersions v3", Want: "0, layout of v3"},
 	Case{ID: "api-versions.v4", What: "ApiVersions v4", Want: "0, layout of v4"},
-	Case{ID: "api-versions.ranges", What: "version ranges advertised by ApiVersions v4", Want: "same as Kafka 4.3"},
+	Case{
+		ID:        "api-versions.ranges",
+		What:      "version ranges advertised by ApiVersions v4",
+		Want:      "same as Kafka 4.3",
+		WantKafka: "ApiVersions 0-5 instead of 0-4; DeleteGroups 0-3 instead of 0-2",
+		Why:       "Felix does not support the versions that Kafka 4.4 added; clients negotiate the previous ones",
+	},
 	Case{
 		ID:   "api-versions.same",
 		What: "advertised ranges in v0 and v4, with and without TLS, before and after SASL",
 		Want: "identical",
 	},
 	Case{
-		ID:   "api-versions.v99",
-		What: "ApiVersions v99 with a random body",
-		Want: "UNSUPPORTED_VERSION (35), v0 layout, only key 18, range 0-4; a v4 on the same connection: 0",
+		ID:        "api-versions.v99",
+		What:      "ApiVersions v99 with a random body",
+		Want:      "UNSUPPORTED_VERSION (35), v0 layout, only key 18, range 0-4; a v4 on the same connection: 0",
+		WantKafka: "UNSUPPORTED_VERSION (35), v0 layout, only key 18, range 0-5; a v4 on the same connection: 0",
+		Why:       "Felix does not support ApiVersions v5, which Kafka 4.4 added",
 	},
 	Case{
 		ID:   "api-versions.empty-name",
@@ -143,7 +151,7 @@ func TestApiVersions(t *testing.T) {
 			got.min = want.min
 		}
 		if !ok || got != want {
-			wrong = append(wrong, fmt.Sprintf("%s %v, want %v", key.Name(), got, want))
+			wrong = append(wrong, fmt.Sprintf("%s %v instead of %v", key.Name(), got, want))
 		}
 	}
 	slices.Sort(wrong)

@@ -54,10 +54,10 @@ func caseNames() []string {
 	return slices.Sorted(maps.Keys(descriptions))
 }
 
-// serverName returns the display name of a server.
-func serverName(kind harness.Kind) string {
-	if kind == harness.Kafka {
-		return "Apache Kafka 4.3.1"
+// serverName returns the display name of the server. Kafka's broker has the version of the tools in the same run.
+func (r *Results) serverName() string {
+	if r.Peer == harness.Kafka {
+		return "Apache Kafka " + strings.TrimPrefix(r.Versions[Tools], "kafka-tools ")
 	}
 	return "Felix"
 }
@@ -122,7 +122,7 @@ and distinguishes null from empty.
 // writeCases writes the table of test results for one server, with its footnotes.
 func (r *Results) writeCases(b *strings.Builder) {
 	clients := r.clients()
-	fmt.Fprintf(b, "\n### %s, %s\n\n| case | description | %s |\n|---|---|%s\n", serverName(r.Peer), r.Date, strings.Join(clients, " | "), strings.Repeat("---|", len(clients)))
+	fmt.Fprintf(b, "\n### %s, %s\n\n| case | description | %s |\n|---|---|%s\n", r.serverName(), r.Date, strings.Join(clients, " | "), strings.Repeat("---|", len(clients)))
 	var notes []string
 	for _, n := range caseNames() {
 		fmt.Fprintf(b, "| %s | %s |", n, descriptions[n])
@@ -158,7 +158,7 @@ func (r *Results) cell(caseName, client string) string {
 // writeMatrix writes the producer-by-consumer table for one server.
 func (r *Results) writeMatrix(b *strings.Builder) {
 	clients := slices.DeleteFunc(r.clients(), func(name string) bool { return name == Tools })
-	fmt.Fprintf(b, "\n### %s\n\n| producer | %s |\n|---|%s\n", serverName(r.Peer), strings.Join(clients, " | "), strings.Repeat("---|", len(clients)))
+	fmt.Fprintf(b, "\n### %s\n\n| producer | %s |\n|---|%s\n", r.serverName(), strings.Join(clients, " | "), strings.Repeat("---|", len(clients)))
 	for _, w := range clients {
 		fmt.Fprintf(b, "| %s |", w)
 		for _, reader := range clients {
@@ -173,7 +173,7 @@ func Table(all []*Results) string {
 	var b strings.Builder
 	b.WriteString("| client | version |")
 	for _, r := range all {
-		fmt.Fprintf(&b, " %s |", serverName(r.Peer))
+		fmt.Fprintf(&b, " %s |", r.serverName())
 	}
 	fmt.Fprintf(&b, " library limitations |\n|---|---|%s---|\n", strings.Repeat("---|", len(all)))
 	first := all[0]

@@ -69,10 +69,10 @@ func TestPages(t *testing.T) {
 		r.RecordLimitation("group-static", "one", "no static members")
 		r.RecordCodecRead("one", "one")
 	}
-	table := `| client | version | Felix | Apache Kafka 4.3.1 | library limitations |
+	table := `| client | version | Felix | Apache Kafka 4.4.0 | library limitations |
 |---|---|---|---|---|
 | one | one 1.0 | 1 pass, **fail: topics** | 2 of 2 pass | group-static: no static members; topics: no admin client |
-| java tools | kafka-tools 4.3.1 | 0 of 0 pass | 0 of 0 pass |  |
+| java tools | kafka-tools 4.4.0 | 0 of 0 pass | 0 of 0 pass |  |
 `
 	if got := Table([]*Results{felix, kafka}); got != table {
 		t.Errorf("table\n%s\nwant\n%s", got, table)

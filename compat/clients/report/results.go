@@ -30,7 +30,7 @@ type Results struct {
 // New returns empty Results dated today.
 func New(kind harness.Kind) *Results {
 	return &Results{
-		Peer: kind, Date: time.Now().UTC().Format(time.DateOnly), Versions: map[string]string{Tools: "kafka-tools 4.3.1"},
+		Peer: kind, Date: time.Now().UTC().Format(time.DateOnly), Versions: map[string]string{Tools: "kafka-tools 4.4.0"},
 		Cases: map[string]map[string]bool{}, Limitations: map[string]map[string]string{}, Matrix: map[string]map[string]int{},
 	}
 }
