@@ -13,9 +13,10 @@ GO          ?= go
 export GOFLAGS += -trimpath
 export CGO_ENABLED := 0
 BIN         := bin
-VERSION     ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
+VERSION     := $(shell sed -n 's/^const Release = "\(.*\)"/\1/p' internal/version/version.go)
+COMMIT      ?= $(shell git describe --always --dirty --exclude '*' 2>/dev/null)
 PKG         := github.com/felixlog/felix
-LDFLAGS     := -s -w -X $(PKG)/server.Version=$(VERSION) -X $(PKG)/cmd/felixctl/internal/cli.Version=$(VERSION)
+LDFLAGS     := -s -w -X $(PKG)/internal/version.commit=$(COMMIT)
 
 # The seed of the test order, or "on" for a random order.
 SHUFFLE     ?= 1

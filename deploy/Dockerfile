@@ -5,8 +5,8 @@ COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
 ARG TARGETARCH
-ARG VERSION=unknown
-RUN GOARCH=$TARGETARCH make release VERSION=$VERSION && mkdir /empty
+ARG COMMIT
+RUN GOARCH=$TARGETARCH make release COMMIT=$COMMIT && mkdir /empty
 
 FROM gcr.io/distroless/static-debian12:nonroot
 COPY --from=build /src/bin/felix /src/bin/felixctl /usr/local/bin/

@@ -6,12 +6,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"github.com/felixlog/felix/internal/version"
 )
 
 //go:generate go test -count=1 -run ^TestMetricsDocument$ . -rewrite
 
-// Version is the release version. The Makefile sets it at link time.
-var Version = "unknown"
+// Version is the release version, followed by "+" and the commit if that is known.
+var Version = version.String()
 
 // metrics holds the node's lifecycle metrics.
 type metrics struct {

@@ -20,6 +20,8 @@ jobs:
         with: {persist-credentials: false}
       - uses: actions/setup-go@v6
         with: {go-version-file: go.mod, cache: false}
+      - name: Check that the tag matches the source
+        run: grep -Fx "const Release = \"${VERSION#v}\"" internal/version/version.go
       - run: make test
       - run: make dist
       - uses: actions/upload-artifact@v4
@@ -37,7 +39,7 @@ jobs:
       - run: docker buildx create --use
       - name: Check that the image starts
         run: |
-          docker buildx build -f deploy/Dockerfile --build-arg VERSION --tag felix --load .
+          docker buildx build -f deploy/Dockerfile --build-arg COMMIT="${GITHUB_SHA::8}" --tag felix --load .
           docker compose -f deploy/compose/dev.yml up --wait
           docker compose -f deploy/compose/dev.yml exec -T felix felixctl topic create check
       - name: Push the image
@@ -45,7 +47,7 @@ jobs:
           TOKEN: ${{ github.token }}
         run: |
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
-          docker buildx build -f deploy/Dockerfile --build-arg VERSION --platform linux/amd64,linux/arm64 \
+          docker buildx build -f deploy/Dockerfile --build-arg COMMIT="${GITHUB_SHA::8}" --platform linux/amd64,linux/arm64 \
             --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" \
             --tag "ghcr.io/${GITHUB_REPOSITORY,,}:${VERSION#v}" --push .
 

@@ -3,4 +3,5 @@ name: felix
 description: A log server that speaks the Kafka protocol
 type: application
 version: 0.1.0
+appVersion: "0.1.0"
 kubeVersion: ">=1.25.0-0"

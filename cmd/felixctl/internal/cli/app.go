@@ -7,10 +7,12 @@ import (
 	"io"
 	"strings"
 	"sync"
+
+	"github.com/felixlog/felix/internal/version"
 )
 
-// Version is the release version. The Makefile sets it at link time.
-var Version = "unknown"
+// Version is the release version, followed by "+" and the commit if that is known.
+var Version = version.String()
 
 // Process holds the arguments (without the program name), environment and standard streams of one invocation.
 type Process struct {

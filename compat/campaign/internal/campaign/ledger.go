@@ -27,7 +27,11 @@ func ServerVersion() (string, error) {
 	if len(words) == 0 {
 		return "", errors.New("felix --version printed nothing")
 	}
-	return words[len(words)-1], nil
+	version := words[len(words)-1]
+	if _, commit, ok := strings.Cut(version, "+"); ok {
+		return commit, nil
+	}
+	return version, nil
 }
 
 // AppendLedger appends the result of a run to the Markdown table in o.Ledger.

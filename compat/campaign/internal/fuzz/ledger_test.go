@@ -69,7 +69,7 @@ func TestFuzzLedgerRoundTrip(t *testing.T) {
 func fakeFelix(t *testing.T) string {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "felix")
-	if err := os.WriteFile(name, []byte("#!/bin/sh\necho felix version abc1234\n"), 0o755); err != nil {
+	if err := os.WriteFile(name, []byte("#!/bin/sh\necho felix version 0.1.0+abc1234\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
 	return name

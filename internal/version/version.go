@@ -1,0 +1,15 @@
+package version
+
+// Release is the version of this source tree. The Makefile reads it from this file.
+const Release = "0.1.0"
+
+// commit is set by the Makefile at link time.
+var commit string
+
+// String returns Release, followed by the commit if it is known, as in "1.2.3+1a2b3c4d".
+func String() string {
+	if commit == "" {
+		return Release
+	}
+	return Release + "+" + commit
+}
