@@ -114,7 +114,7 @@ func (l *Log) readFile(s *segment, f vfs.File, b []byte, pos int64) error {
 				l.shared.diskReads <- struct{}{}
 				defer func() { <-l.shared.diskReads }()
 			}
-			defer l.readAhead(s, cache, pos+int64(len(b)), int64(len(b)))
+			defer l.noticeReadAhead(s, cache, pos+int64(len(b)), int64(len(b)))
 		}
 		if n == len(b) {
 			return nil
@@ -132,15 +132,14 @@ func (l *Log) readFile(s *segment, f vfs.File, b []byte, pos int64) error {
 	return err
 }
 
-// readAhead prefetches the data after a read of n bytes that ended at end, unless it is already cached. The window is
-// proportional to n, so that a consumer of many partitions does not fill the page cache.
-func (l *Log) readAhead(s *segment, cache vfs.PageCache, end, n int64) {
+// noticeReadAhead distrusts s if the data after a read of n bytes that ended at end is not cached, because the kernel
+// may fetch it without a further miss. The log leaves that to the kernel, which uses larger pages than it would for
+// POSIX_FADV_WILLNEED.
+func (l *Log) noticeReadAhead(s *segment, cache vfs.PageCache, end, n int64) {
 	window := min(min(n, maxReadBytes)*readAheadFactor, s.size.Load()-end)
-	if window <= 0 || cache.Contains(end+window-1, 1) {
-		return
+	if window > 0 && !cache.Contains(end+window-1, 1) {
+		l.distrustCache(s)
 	}
-	l.distrustCache(s)
-	cache.ReadAhead(end, window)
 }
 
 // chooseEnd returns the file position at which a read of about want bytes should stop, and sets b.end to match. It

@@ -14,7 +14,7 @@ import (
 
 const (
 	// DefaultMaxFiles is the default limit on open segment files.
-	DefaultMaxFiles = 4096
+	DefaultMaxFiles = 16384
 	// minMaxFiles is the smallest allowed limit. A smaller cache would thrash.
 	minMaxFiles = 16
 	// overflowFactor is the ratio of the hard limit on open files to the soft limit. Files in use cannot be evicted,

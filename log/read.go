@@ -13,9 +13,9 @@ import (
 const (
 	// maxReadBytes limits the size of one file read, unless a single index block is larger.
 	maxReadBytes = 1 << 20
-	// largeReadBytes is the size from which a read starts a read-ahead and counts toward maxDiskReads.
+	// largeReadBytes is the size from which a read may cause a read-ahead and counts toward maxDiskReads.
 	largeReadBytes = 128 << 10
-	// readAheadFactor is the size of a read-ahead relative to the read that starts it.
+	// readAheadFactor is the assumed size of a read-ahead relative to the read that starts it.
 	readAheadFactor = 4
 	// maxDiskReads limits the large reads of a node that wait for the disk, so that syncs do not queue after the reads
 	// of every lagging consumer.

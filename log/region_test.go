@@ -24,7 +24,6 @@ type cachingFS struct {
 	fastDisk bool
 	// uncachedFrom, if positive, is the position from which files are not cached.
 	uncachedFrom int64
-	readAhead    [2]int64 // the last arguments of ReadAhead
 	modTime      time.Time
 }
 
@@ -43,7 +42,6 @@ func (c *cachingFS) OpenFile(name string, flag int, perm os.FileMode) (vfs.File,
 
 func (f cachingFile) PageCache() vfs.PageCache { return f }
 func (f cachingFile) ModTime() time.Time       { return f.fs.modTime }
-func (f cachingFile) ReadAhead(off, n int64)   { f.fs.readAhead = [2]int64{off, n} }
 
 func (f cachingFile) Contains(off, n int64) bool {
 	return !f.fs.evicted && (f.fs.uncachedFrom == 0 || off+n <= f.fs.uncachedFrom)
@@ -310,22 +308,12 @@ func TestUnreleasedRegionsAreLimited(t *testing.T) {
 	f.region(true).Ref.Release()
 }
 
-func TestLargeReadStartsReadAheadOfUncachedData(t *testing.T) {
+func TestDataThatAReadAheadMayHaveFetchedIsVerified(t *testing.T) {
 	f := newRegionFixture(t)
-	batch := int64(len(f.m.batches[0].bytes))
-	for _, c := range []struct {
-		batches, uncachedFrom int64
-		want                  [2]int64
-	}{
-		{batches: 3},
-		{batches: 1, uncachedFrom: 100_000},
-		{batches: 3, uncachedFrom: 200_000, want: [2]int64{segmentHeaderBytes + 3*batch, 3 * batch * readAheadFactor}},
-	} {
-		f.fs.uncachedFrom = c.uncachedFrom
-		chunks, _, err := f.log.Read(0, f.m.end, int(c.batches*batch), true, nil)
-		if releaseChunks(chunks); err != nil || f.fs.readAhead != c.want {
-			t.Errorf("%+v: read ahead %v, %v", c, f.fs.readAhead, err)
-		}
+	f.fs.uncachedFrom = 200_000
+	chunks, _, err := f.log.Read(0, f.m.end, 3*len(f.m.batches[0].bytes), true, nil)
+	if releaseChunks(chunks); err != nil {
+		t.Fatal(err)
 	}
 	f.fs.uncachedFrom = 0
 	f.corrupt()

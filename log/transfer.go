@@ -157,7 +157,7 @@ func (l *Log) AppendTransfer(t *Transfer) error {
 	if err == nil {
 		err = l.fillGap(t.End, t.Inherited)
 	}
-	if err != nil {
+	if err != nil || t.Start == 0 {
 		return err
 	}
 	return l.AdvanceStart(min(t.Start, t.End))

@@ -221,16 +221,19 @@ func (b *Builder) replace(old, t *Topic) {
 	} else {
 		b.m.sorted.put(b.owner, t)
 	}
+	var before, after []Partition
 	if old != nil {
-		b.addLoad(old, -1)
+		before = old.Partitions
 		b.m.partitions -= len(old.Partitions)
 		b.m.overrides -= OverrideBytes(old.Overrides)
 	}
 	if t != nil {
-		b.addLoad(t, 1)
+		after = t.Partitions
 		b.m.partitions += len(t.Partitions)
 		b.m.overrides += OverrideBytes(t.Overrides)
 	}
+	b.addLoad(before, after, -1)
+	b.addLoad(after, before, 1)
 }
 
 // OverrideBytes returns the size of a topic's config overrides, as counted toward MaxOverrideBytes.

@@ -93,8 +93,7 @@ func (r *Replica) SetSyncRecords(n int64) {
 // OnDurable records that the log is synced up to end, or that a sync failed. Use it as log.Options.OnDurable.
 func (r *Replica) OnDurable(end ids.Offset, err error) {
 	r.shard.mu.Lock()
-	defer r.shard.unlock()
-	before := r.storedEnd()
+	before, awaited := r.storedEnd(), r.awaitsSync()
 	if err != nil {
 		r.stop()
 	} else {
@@ -102,7 +101,11 @@ func (r *Replica) OnDurable(end ids.Offset, err error) {
 	}
 	if err != nil || r.storedEnd() != before {
 		r.shard.scheduleState()
+	} else if !awaited {
+		r.shard.mu.Unlock() // nothing depends on a periodic sync, which may cover thousands of shards
+		return
 	}
+	r.shard.unlock()
 }
 
 // Epoch returns the highest leader epoch that the replica has accepted.

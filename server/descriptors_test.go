@@ -12,8 +12,8 @@ func TestDivideDescriptors(t *testing.T) {
 		{1024, 0, 10_000, false, descriptorLimits{256, 32, 512, 0}},
 		{1024, 0, 10_000, true, descriptorLimits{256, 32, 448, 64}},
 		{1024, 100, 50, false, descriptorLimits{100, 32, 50, 0}},
-		{65_536, 0, 10_000, false, descriptorLimits{4096, 1024, 10_000, 0}},
-		{65_536, 0, 10_000, true, descriptorLimits{4096, 1024, 10_000, 39_152}},
+		{65_536, 0, 10_000, false, descriptorLimits{16_384, 1024, 10_000, 0}},
+		{65_536, 0, 10_000, true, descriptorLimits{16_384, 1024, 10_000, 26_864}},
 	} {
 		if got := divideDescriptors(c.total, c.files, c.connections, c.nativeTCP); got != c.want {
 			t.Errorf("divideDescriptors(%d, %d, %d) = %+v, want %+v", c.total, c.files, c.connections, got, c.want)

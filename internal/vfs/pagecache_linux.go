@@ -83,11 +83,6 @@ func (f *osFile) ReadCached(p []byte, off int64) int {
 	return n
 }
 
-// ReadAhead implements PageCache. It may wait for a slot in the device's queue, so it uses an ordinary system call.
-func (f *osFile) ReadAhead(off, n int64) {
-	_ = unix.Fadvise(int(f.fd.Load()), off, n, unix.FADV_WILLNEED)
-}
-
 // SendTo implements PageCache.
 func (f *osFile) SendTo(socket int, off int64, n int) (int, error) {
 	m, _, errno := unix.RawSyscall6(unix.SYS_SENDFILE, uintptr(socket), uintptr(f.fd.Load()),

@@ -61,8 +61,6 @@ type PageCache interface {
 	ModTime() time.Time
 	// ReadCached copies the leading cached bytes of [off, off+len(p)) to p and returns their number.
 	ReadCached(p []byte, off int64) int
-	// ReadAhead starts reading [off, off+n) into the page cache. It is only a hint.
-	ReadAhead(off, n int64)
 	// SendTo writes up to n bytes at off to a non-blocking socket with sendfile(2), and returns the number written.
 	// The range must be cached. The kernel refers to the pages until the peer has received them, so they must not be
 	// overwritten or truncated. The error is a bare errno, such as EAGAIN.

@@ -104,7 +104,7 @@ func storageSettings() []setting {
 		{
 			Key: "storage.max_open_files", Env: "FELIX_MAX_OPEN_FILES", Kind: "n", Default: "0",
 			Doc: "Maximum number of open segment files, capped at half of the process's open file limit. " +
-				"0 uses a quarter of that limit, up to 4,096.",
+				"0 uses a quarter of that limit, up to 16,384.",
 			bind: func(c *Config) binding { return bindInt(&c.Storage.MaxOpenFiles, 0, 1<<20) },
 		},
 	}
