@@ -2,6 +2,7 @@ package delivery
 
 import (
 	"context"
+	"runtime"
 	"slices"
 	"sync"
 
@@ -26,9 +27,10 @@ func (s *Subscription) hubKey() hubKey { return hubKey{s.Shard, s.Flags & format
 // watermark advances it reads the log from its own position, so a delayed hub loses nothing.
 type hub struct {
 	hubKey
-	m     *Manager
-	id    ids.ShardID
-	topic *metadata.Topic
+	m       *Manager
+	id      ids.ShardID
+	topic   *metadata.Topic
+	writers int // see offerToAll
 
 	waiter  broker.Waiter // registered only by run
 	encoder frameEncoder  // owned by run while running is true, otherwise guarded by mu
@@ -84,6 +86,7 @@ func (m *Manager) getOrCreateHub(s *Subscription) *hub {
 		m.tenantMemory[s.Topic.Tenant] = m.opts.QueueMemory.Child(budget.Unlimited)
 	}
 	h := &hub{m: m, hubKey: s.hubKey(), id: s.ShardID, topic: s.Topic, next: s.Shard.Bounds().HighWatermark}
+	h.writers = runtime.GOMAXPROCS(0)
 	h.encoder = m.newEncoder(h.id, h.next)
 	h.encoder.format = h.format
 	h.encoder.decompressSlots = m.decompressSlots
@@ -201,7 +204,7 @@ func (h *hub) deliver(frames []*frame) (more bool, err error) {
 	h.mu.Lock()
 	inBurst := len(frames) > 1 || h.m.bursts.Load() > 0
 	for _, f := range frames {
-		h.subs = slices.DeleteFunc(h.subs, func(s *Subscription) bool { return !s.offer(f, inBurst) })
+		h.subs = offerToAll(h.subs, f, inBurst, h.writers)
 		f.release()
 	}
 	h.next = h.encoder.next
@@ -219,6 +222,24 @@ func (h *hub) deliver(frames []*frame) (more bool, err error) {
 	h.waiting, err = h.shard.Wait(&h.waiter)
 	h.running = !h.waiting && err == nil
 	return h.running, err
+}
+
+// minWritesPerCore is the number of socket writes that repays waking another core.
+const minWritesPerCore = 16
+
+// offerToAll offers f to subs, and returns those that remain live. Outside a burst each offer is a socket write, so it
+// divides a large fan-out among up to the given number of goroutines.
+func offerToAll(subs []*Subscription, f *frame, inBurst bool, writers int) []*Subscription {
+	half := len(subs) / 2
+	if inBurst || writers < 2 || half < minWritesPerCore {
+		return slices.DeleteFunc(subs, func(s *Subscription) bool { return !s.offer(f, inBurst) })
+	}
+	second := make(chan []*Subscription, 1)
+	go func() { second <- offerToAll(subs[half:], f, false, writers/2) }()
+	live := offerToAll(subs[:half], f, false, writers/2)
+	live = append(live, <-second...)
+	clear(subs[len(live):])
+	return live
 }
 
 // fail retires the hub and ends all its subscriptions because the shard can no longer be read.

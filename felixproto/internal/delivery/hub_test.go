@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/felixlog/felix/internal/network/memnet"
@@ -28,4 +29,19 @@ func TestWakeDoesNotReviveRetiredHub(t *testing.T) {
 			t.Error("the retired hub registered itself again")
 		}
 	})
+}
+
+func TestDividedFanOutOffersAFrameOnceAndRemovesClosedSubscriptions(t *testing.T) {
+	var all, want []*Subscription
+	for i := range 10 * minWritesPerCore {
+		s := &Subscription{state: Closed}
+		if i%3 > 0 {
+			s.state, want = CatchingUp, append(want, s)
+		}
+		all = append(all, s)
+	}
+	live := offerToAll(all, &frame{count: 1}, false, 8)
+	if !slices.Equal(live, want) || slices.ContainsFunc(live, func(s *Subscription) bool { return s.backlog.records != 1 }) {
+		t.Errorf("%d subscriptions remain, want %d with one record each", len(live), len(want))
+	}
 }
