@@ -66,6 +66,16 @@ func addReleaseData(t *testing.T) {
 			for _, state := range storedStates {
 				state.write(f, t.Context())
 			}
+			// After this many metadata changes, the controllers store a snapshot.
+			f.Nodes[0].CreateStream("changed", 1)
+			for i := range 500 {
+				f.setTopic("changed", "max.message.bytes", fmt.Sprint(100_000+i))
+			}
+			time.Sleep(30 * time.Second)
+			f.setTopic("changed", "max.message.bytes", "100000")
+			if nodes > 1 {
+				f.Nodes[0].Kill()
+			}
 			for _, s := range f.Nodes {
 				s.Stop()
 				f.must(nil, os.RemoveAll(filepath.Join(s.DataDir(), "dev"))) // a TLS key and local paths
@@ -245,7 +255,7 @@ func (f releaseFixture) writeTopics(ctx context.Context) {
 
 func (f releaseFixture) checkTopics(ctx context.Context) {
 	topics, err := f.admin.ListTopics(ctx)
-	f.want("[compacted events idempotent jobs payments] 2 <nil>", topics.Names(), len(topics["events"].Partitions), err)
+	f.want("[changed compacted events idempotent jobs payments] 2 <nil>", topics.Names(), len(topics["events"].Partitions), err)
 	f.want(fmt.Sprint(len(f.Nodes)), topics["events"].Partitions.NumReplicas())
 	described, err := f.admin.DescribeTopicConfigs(ctx, "compacted")
 	f.must(nil, err)

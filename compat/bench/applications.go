@@ -17,11 +17,15 @@ const (
 // applications measures workloads of many small requests, with the default settings of franz-go and Felix.
 func (b *bench) applications(ctx context.Context) {
 	variants := []variant{kafkaVariant, felixVariant}
+	for i := range variants {
+		variants[i].DefaultRetention = true // a check of 1,000 logs in every second would count as CPU time per record
+	}
+	b.stopSharedServers()
 	b.application(ctx, "producers-500", "500 producers write to 100 topics of 10 partitions, five to each topic. They "+
 		"take turns to send ten records with a new key, which form one batch. Latency ends at the acknowledgement.",
 		load.Spec{Producers: 500, Topics: 100, Partitions: 10, RecordsPerKey: 10, Rate: 20_000},
 		func(spec load.Spec) comparison {
-			return comparison{variants: variants, setUp: b.sameTopicTrials(spec, applicationFigures)}
+			return comparison{variants: variants, jvmWarmUp: 3 * time.Minute, setUp: b.sameTopicTrials(spec, applicationFigures)}
 		})
 	b.application(ctx, "groups-50", "One producer writes records without keys to 4 partitions. 50 groups of one "+
 		"consumer each read all of them, and commit every 5 s at evenly spread times. Latency ends at each delivery. A "+
@@ -50,6 +54,7 @@ func (b *bench) application(ctx context.Context, name, text string, spec load.Sp
 		spec.Kind = kind
 		c := build(spec)
 		c.cost, c.family, c.reuseWarmUp, c.noProfile = recordCost, name, true, kind == load.MaxRate
+		c.discardFirst = kind == load.MaxRate
 		b.compare(ctx, s, c)
 		s.Compare("felix", "kafka", target)
 	}

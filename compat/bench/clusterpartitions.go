@@ -46,7 +46,8 @@ func (b *bench) manyReplicatedPartitions(ctx context.Context) {
 			}, err
 		}))
 		s.Checks = nil // the usual check against -baseline only rules out a regression
-		s.Compare("felix", "baseline", report.Lower("failover", writableColumn, 0.25), report.Lower("restart", readyColumn, 0.25))
+		s.Compare("felix", "baseline", report.Lower("failover", writableColumn, 0.25),
+			report.Lower("restart", readyColumn, 0.25), report.Lower("restart until in sync", inSyncColumn, 0.25))
 	}
 }
 

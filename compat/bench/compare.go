@@ -66,8 +66,10 @@ type comparison struct {
 	jvmWarmUp time.Duration
 	// reuseWarmUp skips the warm-up of a server that has had one in this family.
 	reuseWarmUp bool
-	noProfile   bool // -cpuprofile skips the scenario
-	maxTrials   int  // zero for no limit
+	// discardFirst adds one trial to a reused warm-up, which may not have reached all of its code.
+	discardFirst bool
+	noProfile    bool // -cpuprofile skips the scenario
+	maxTrials    int  // zero for no limit
 }
 
 // warmKey identifies the latest warm-up of a running server.
@@ -193,6 +195,9 @@ func (b *bench) warmUp(ctx context.Context, s *report.Scenario, c comparison, on
 	w, warmed := b.warmUps[key]
 	if warmed && c.reuseWarmUp {
 		s.WarmUps[one.name] = w
+		if c.discardFirst {
+			return errorOf(one.run(ctx, b.window))
+		}
 		return nil
 	}
 	if c.cost == "" || b.quick {

@@ -126,7 +126,7 @@ func (b *bench) firstFetch(ctx context.Context, all datasets, name, text string,
 		}
 		return throughput(res), err
 	})
-	c.reuseWarmUp = true
+	c.reuseWarmUp, c.discardFirst = true, true
 	b.compare(ctx, s, c)
 	s.Compare("felix", "kafka", throughputTargets(0, 1.2)...)
 }

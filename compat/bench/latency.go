@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/felixlog/felix/compat/bench/internal/load"
@@ -14,16 +15,21 @@ var latencyColumns = []string{
 
 // endToEndLatency measures the latency from scheduled send to consumption, with one producer and one consumer.
 func (b *bench) endToEndLatency(ctx context.Context) {
-	s := b.newScenario("latency", "rate-10000", "franz-go, 256 B records at 10,000/s, open loop, no linger, idempotent "+
-		"acks=all, 1 partition, plaintext."+noSyncText, latencyColumns...)
+	b.latencyAt(ctx, 10_000, 0.2) // first, because many requests warm up Kafka sooner
+	b.latencyAt(ctx, 1000, 0.25)
+}
+
+func (b *bench) latencyAt(ctx context.Context, rate, target float64) {
+	s := b.newScenario("latency", fmt.Sprint("rate-", rate), fmt.Sprint("franz-go, 256 B records at ", rate,
+		"/s, open loop, no linger, idempotent acks=all, 1 partition, plaintext.", noSyncText), latencyColumns...)
 	if s == nil {
 		return
 	}
-	spec := load.Spec{Kind: load.Latency, Partitions: 1, RecordBytes: 256, Consumers: 1, Rate: 10_000}
+	spec := load.Spec{Kind: load.Latency, Partitions: 1, RecordBytes: 256, Consumers: 1, Rate: rate}
 	b.compare(ctx, s, comparison{
 		variants: kafkaVariants, cost: "core-s/Mrec", jvmWarmUp: 3 * time.Minute, setUp: b.newTopicTrials(spec, loadFigures),
 	})
-	s.Compare("felix", "kafka", report.Lower("p99", "e2e p99 ms", 0.2), report.Lower("p50", "e2e p50 ms", 0))
+	s.Compare("felix", "kafka", report.Lower("p99", "e2e p99 ms", target), report.Lower("p50", "e2e p50 ms", 0))
 }
 
 // newTopicTrials returns a setUp function whose trials each run spec on new topics of a shared server.

@@ -20,7 +20,11 @@ func (b *bench) nativeFanout(ctx context.Context) {
 		size    int
 		fanouts []int
 		target  float64
-	}{{"tcp", tcpVariant, 256, []int{1, 10, 100}, 1.5}, {"quic", felixVariant, 1024, []int{10}, 0}} {
+	}{
+		{"tcp", tcpVariant, 256, []int{1, 10, 100}, 1.5},
+		{"tcp", tcpVariant, 1024, []int{1, 10, 100}, 1.5},
+		{"quic", felixVariant, 1024, []int{10}, 0},
+	} {
 		variants := []variant{natsTLSVariant, t.felix, natsVariant}
 		for _, fanout := range t.fanouts {
 			s := b.newScenario("native-fanout", fmt.Sprintf("%s/%dB/fanout-%d", t.name, t.size, fanout),

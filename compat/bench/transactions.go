@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/felixlog/felix/compat/bench/internal/load"
@@ -10,18 +11,28 @@ import (
 
 // transactions compares Felix with Kafka on one node.
 func (b *bench) transactions(ctx context.Context) {
-	s := b.newScenario("transactions", "nodes-1/producers-16",
+	all := b.newClusters(1, kafkaVariant, noSyncVariant, felixVariant.named(syncedName))
+	b.transactionsOf(ctx, all, 16)
+	b.transactionsOf(ctx, all, 1)
+}
+
+// syncedName labels Felix with its default settings, which sync each step of a transaction.
+const syncedName = "felix-synced"
+
+func (b *bench) transactionsOf(ctx context.Context, all clusters, producers int) {
+	s := b.newScenario("transactions", fmt.Sprint("nodes-1/producers-", producers),
 		"franz-go, KIP-890, consecutive transactions of ten 1 KiB records over 4 partitions. ack is the duration of the "+
-			"commit. e2e lasts from its start until a read_committed consumer has all ten records."+noSyncText,
+			"commit. e2e lasts from its start until a read_committed consumer has all ten records."+noSyncText+
+			" The exception is "+syncedName+", which has Felix's defaults.",
 		"txn/s", "e2e p50 ms", "e2e p99 ms", "ack p99 ms", "core-s/Mrec", report.ClientShare, "other cores")
 	if s == nil {
 		return
 	}
 	spec := load.Spec{
-		Kind: load.Transact, Producers: 16, Partitions: 4, RecordBytes: 1024, TransactionRecords: 10, ReadCommitted: true,
-		LingerMS: 5, // ends as soon as all records of the transaction are buffered
+		Kind: load.Transact, Producers: producers, Partitions: 4, RecordBytes: 1024, TransactionRecords: 10,
+		ReadCommitted: true,
+		LingerMS:      5, // ends as soon as all records of the transaction are buffered
 	}
-	all := b.newClusters(1, kafkaVariants...)
 	c := b.clusterComparison(all, "core-s/Mrec", b.loadTrials(spec, func(res *load.Result) report.Figures {
 		f := loadFigures(res)
 		f["txn/s"] = 1000 * f["krec/s"] / float64(spec.TransactionRecords)
@@ -31,4 +42,5 @@ func (b *bench) transactions(ctx context.Context) {
 	b.compare(ctx, s, c)
 	s.Compare("felix", "kafka",
 		report.Higher("rate", "txn/s", 2), report.Lower("commit-to-visible p99", "e2e p99 ms", 0.5))
+	s.Compare(syncedName, "kafka", report.Higher("rate with default syncing", "txn/s", 1))
 }

@@ -81,7 +81,10 @@ func (b *bench) sharedServer(ctx context.Context, v variant) (srv *server.Server
 		b.stopSharedServers()
 	}
 	cfg := v.Config
-	cfg.TLS, cfg.Env = b.in.TLS != "", []string{noDelay, retentionEverySecond}
+	cfg.TLS, cfg.Env = b.in.TLS != "", []string{noDelay}
+	if !cfg.DefaultRetention {
+		cfg.Env = append(cfg.Env, retentionEverySecond)
+	}
 	key := fmt.Sprint(cfg)
 	if srv := b.shared[key]; srv != nil && srv.CheckAlive() == nil {
 		return srv, nil

@@ -29,18 +29,21 @@ func (in *Installation) FetchKafka(ctx context.Context) error {
 // buffers as it does for Felix, and select the cipher that Felix uses.
 func KafkaTuning() map[string]string {
 	return map[string]string{
-		"log.retention.check.interval.ms": "1000", "log.segment.delete.delay.ms": "100", "log.initial.task.delay.ms": "100",
+		"log.segment.delete.delay.ms": "100", "log.initial.task.delay.ms": "100",
 		"socket.send.buffer.bytes": "-1", "socket.receive.buffer.bytes": "-1",
 		"ssl.cipher.suites": "TLS_AES_128_GCM_SHA256",
 	}
 }
 
 // kafkaArgs writes the broker's configuration, formats its data directory and returns its command line.
-func (in *Installation) kafkaArgs(ctx context.Context, s *Server, controller string) ([]string, error) {
+func (in *Installation) kafkaArgs(ctx context.Context, s *Server, cfg Config, controller string) ([]string, error) {
 	if err := in.FetchKafka(ctx); err != nil {
 		return nil, err
 	}
 	settings, listeners := KafkaTuning(), "PLAINTEXT://"+s.Addr+",CONTROLLER://"+controller
+	if !cfg.DefaultRetention {
+		settings["log.retention.check.interval.ms"] = "1000"
+	}
 	if s.TLSAddr != "" {
 		listeners += ",SASL_SSL://" + s.TLSAddr
 		settings["ssl.keystore.type"], settings["ssl.keystore.location"] = "PEM", in.TLS.keystore()

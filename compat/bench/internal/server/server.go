@@ -48,6 +48,8 @@ type Config struct {
 	TLS     bool   // adds a Kafka listener with TLS and SASL
 	Env     []string
 	Args    []string // extra command-line arguments
+	// DefaultRetention keeps the default interval between retention checks, instead of one second.
+	DefaultRetention bool
 	// JetStreamName enables JetStream and names the NATS server.
 	JetStreamName string
 }
@@ -108,7 +110,7 @@ func (in *Installation) Launch(ctx context.Context, cfg Config) (*Server, error)
 	var argv []string
 	switch cfg.Kind {
 	case Kafka:
-		argv, err = in.kafkaArgs(ctx, s, loopback(ports[2]))
+		argv, err = in.kafkaArgs(ctx, s, cfg, loopback(ports[2]))
 	case Felix:
 		argv, err = in.felixArgs(cfg, s)
 		cfg.Env = append(in.felixEnv(cfg, s), cfg.Env...)
