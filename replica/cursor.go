@@ -31,7 +31,7 @@ func (t *Term) ScanFrom(ctx context.Context, c *Cursor, yield func(batch []byte)
 	b := t.Bounds()
 	if c.r == nil {
 		*c = t.CursorAt(b.Start)
-		c.purgedEnd = t.r.log.PurgedEnd()
+		c.purgedEnd = t.purgedEnd()
 	}
 	// Committed records are never truncated, so only a reset or a new copy of the log can replace them.
 	if c.r != t.r || c.resets != t.resets || c.Next < b.Start || c.Next > b.HighWatermark {
@@ -39,11 +39,19 @@ func (t *Term) ScanFrom(ctx context.Context, c *Cursor, yield func(batch []byte)
 	}
 	return t.scan(ctx, &c.Next, yield, func() error {
 		// The reader may hold a value whose tombstone it will never see. An earlier purge has removed the value too.
-		if t.r.log.PurgedEnd() > max(c.Next, c.purgedEnd) {
+		if t.purgedEnd() > max(c.Next, c.purgedEnd) {
 			return ErrCursorLost
 		}
 		return nil
 	})
+}
+
+// purgedEnd is log.Log.PurgedEnd for any Store. Only a log on disk is compacted.
+func (t *Term) purgedEnd() ids.Offset {
+	if t.r.log == nil {
+		return 0
+	}
+	return t.r.log.PurgedEnd()
 }
 
 // scanBytes is the read size used by Scan. A larger batch is read whole.

@@ -227,17 +227,19 @@ func (h *hub) deliver(frames []*frame) (more bool, err error) {
 // minWritesPerCore is the number of socket writes that repays waking another core.
 const minWritesPerCore = 16
 
-// offerToAll offers f to subs, and returns those that remain live. Outside a burst each offer is a socket write, so it
-// divides a large fan-out among up to the given number of goroutines.
+// offerToAll offers f to subs, and returns those that remain live. Outside a burst a small frame is written at once, so
+// it divides a large fan-out among up to the given number of goroutines.
 func offerToAll(subs []*Subscription, f *frame, inBurst bool, writers int) []*Subscription {
 	half := len(subs) / 2
 	if inBurst || writers < 2 || half < minWritesPerCore {
 		return slices.DeleteFunc(subs, func(s *Subscription) bool { return !s.offer(f, inBurst) })
 	}
-	second := make(chan []*Subscription, 1)
-	go func() { second <- offerToAll(subs[half:], f, false, writers/2) }()
+	var second []*Subscription
+	var wg sync.WaitGroup
+	wg.Go(func() { second = offerToAll(subs[half:], f, false, writers/2) })
 	live := offerToAll(subs[:half], f, false, writers/2)
-	live = append(live, <-second...)
+	wg.Wait()
+	live = append(live, second...)
 	clear(subs[len(live):])
 	return live
 }
