@@ -182,6 +182,9 @@ func TestFollowerTakesOverACacheWithoutAReplay(t *testing.T) {
 }
 
 func TestFollowersDropOnlyALargeCacheIndexWhileMemoryIsShort(t *testing.T) {
+	if testing.Short() {
+		t.Skip("fills the memory of three nodes")
+	}
 	withZones(t, func(c *zonedCluster) {
 		ctx, cache, filler := c.t.Context(), c.createCache("c", 1, true), c.createCache("filler", 6, false)
 		putKey(c.t, cache, "key", []byte("v"), 0)
