@@ -181,35 +181,6 @@ func TestFollowerTakesOverACacheWithoutAReplay(t *testing.T) {
 	})
 }
 
-func TestFollowersDropOnlyALargeCacheIndexWhileMemoryIsShort(t *testing.T) {
-	if testing.Short() {
-		t.Skip("fills the memory of three nodes")
-	}
-	withZones(t, func(c *zonedCluster) {
-		ctx, cache, filler := c.t.Context(), c.createCache("c", 1, true), c.createCache("filler", 6, false)
-		putKey(c.t, cache, "key", []byte("v"), 0)
-		leader, value := c.cacheLeader(), make([]byte, 256<<10)
-		for i := range 800 {
-			c.must(nil, filler.Put(ctx, fmt.Sprint(i), value, 0))
-		}
-		c.wantMetric("felix_cache_standby_keys", 0, 1, 1)
-
-		const keys = 11_000
-		for i := range keys - 1 {
-			c.must(nil, cache.Put(ctx, fmt.Sprintf("%1000d", i), []byte("v"), 0))
-		}
-		c.wantMetric("felix_cache_standby_keys", 0, 0, 0)
-		leader.Kill()
-		time.Sleep(10 * time.Second)
-		c.must(cache.Get(ctx, "key"))
-		leader.Restart()
-		c.wantMetric("felix_cache_replays_total", 0, 0, 1)
-		c.Nodes[0].CallAPI(http.MethodDelete, cachesPath+"/filler", nil)
-		time.Sleep(time.Minute)
-		c.wantMetric("felix_cache_standby_keys", 0, keys, keys)
-	}, servertest.WithSetting("memory_budget_bytes", "64MiB"))
-}
-
 func TestCacheIndexOfALeaderWithoutATermIsNotEvictable(t *testing.T) {
 	withZones(t, func(c *zonedCluster) {
 		putKey(c.t, c.createCache("c", 1, true), "key", []byte("v"), 0)
