@@ -170,7 +170,7 @@ func (d *documentBuilder) operation(rt *route) object {
 	default:
 		op["security"] = []any{object{"token": []string{}}}
 	}
-	if rt.perm != "" {
+	if rt.needsPermission() {
 		op["description"] = "Requires permission " + rt.perm + "."
 	}
 	var list []any
@@ -212,7 +212,7 @@ func (rt *route) errorStatuses() []int {
 	if rt.auth != authNone {
 		list = append([]int{http.StatusUnauthorized}, list...)
 	}
-	if rt.perm != "" {
+	if rt.needsPermission() {
 		list = append([]int{http.StatusForbidden}, list...)
 	}
 	if rt.request != nil {

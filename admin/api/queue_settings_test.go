@@ -4,6 +4,9 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/metadata"
 )
 
 func TestDeadLetterTopicRequiresPublishAndSubscribe(t *testing.T) {
@@ -33,5 +36,19 @@ func TestDeadLetterTopicRequiresPublishAndSubscribe(t *testing.T) {
 	}
 	if got := patch(http.StatusOK, "null", manage); strings.Contains(got, "dead") {
 		t.Errorf("after removing the topic: %s", got)
+	}
+}
+
+func TestQueueSettingsConflictWhenMetadataIsFull(t *testing.T) {
+	const streams = "/v1/tenants/acme/namespaces/ns/streams"
+	r := newFixture(t)
+	r.expect(http.StatusCreated, http.MethodPost, streams, r.adminToken(acme), `{"stream":"s","durable":true}`)
+	r.s.opts.Controller = stubController{r.c, func(metadata.Command) (metadata.Result, error) {
+		return metadata.Result{Err: errcode.New(errcode.LimitExceeded, "no space")}, nil
+	}}
+	res := r.expect(http.StatusConflict, http.MethodPatch, streams+"/s/queue-groups/g/settings", r.adminToken(acme),
+		`{"max_attempts":3}`)
+	if res.code() != codeLimitExceeded {
+		t.Errorf("got %s, want code %s", res, codeLimitExceeded)
 	}
 }

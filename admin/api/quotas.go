@@ -20,23 +20,23 @@ func quotaRoutes() []route {
 			method: http.MethodPatch, path: tenant, auth: authOperator, perm: "tenant.manage on cluster:*",
 			summary: "Change a tenant's limits (0 removes one)", handle: patchTenantQuota,
 			request:   apitypes.QuotaLimits{},
-			responses: done, extraErrors: []int{http.StatusConflict},
+			responses: done,
 		},
 		{
 			method: http.MethodDelete, path: tenant, auth: authOperator, perm: "tenant.manage on cluster:*",
 			summary: "Remove a tenant's limits", handle: deleteTenantQuota,
-			responses: done, extraErrors: []int{http.StatusConflict},
+			responses: done,
 		},
 		{
 			method: http.MethodPatch, path: namespace, auth: authTenantOrOperator, perm: manageTenant,
 			summary: "Change a namespace's limits (0 removes one)", handle: patchNamespaceQuota,
 			request:   apitypes.QuotaLimits{},
-			responses: done, extraErrors: []int{http.StatusNotFound, http.StatusConflict},
+			responses: done, extraErrors: []int{http.StatusNotFound},
 		},
 		{
 			method: http.MethodDelete, path: namespace, auth: authTenantOrOperator, perm: manageTenant,
 			summary: "Remove a namespace's limits", handle: deleteNamespaceQuota,
-			responses: done, extraErrors: []int{http.StatusNotFound, http.StatusConflict},
+			responses: done, extraErrors: []int{http.StatusNotFound},
 		},
 	}
 }

@@ -28,6 +28,11 @@ type route struct {
 	segments []string
 }
 
+// noPermission is the perm of a route that accepts any valid token and returns only what the caller may see.
+const noPermission = "none"
+
+func (rt *route) needsPermission() bool { return rt.perm != "" && rt.perm != noPermission }
+
 // router matches requests to routes. It is immutable.
 type router struct {
 	routes []route

@@ -221,7 +221,7 @@ func newAPIRoutes() []route {
 
 		{
 			method: http.MethodGet, path: "/v1/tenants/{tenant}/streams",
-			auth: authPathTenant, perm: "stream.publish, stream.subscribe or stream.manage",
+			auth: authPathTenant, perm: noPermission,
 			summary: "List the streams in all namespaces that the caller may use or manage", handle: listTenantStreams,
 			query:     append(paging, searchParameter),
 			responses: map[int]any{http.StatusOK: apitypes.Page[apitypes.Stream]{}},
