@@ -5,11 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
+	"os"
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/felixlog/felix/compat/clients/agent"
 )
@@ -45,7 +49,13 @@ func (kcat) Member(ctx context.Context, req agent.Request, emit func(agent.Event
 	}
 	req.Config = settings
 	cmd := kcatCommand(ctx, req, "-G", g.ID, "-u", "-f", groupFormat, req.Topic)
-	tracker := agent.NewAssignmentTracker(emit)
+	pipeReader, pipeWriter, err := os.Pipe()
+	if err != nil {
+		return err
+	}
+	defer pipeReader.Close()
+	out := &timedPipe{file: pipeReader}
+	tracker := agent.NewAssignmentTracker(func(e agent.Event) { emit(out.date(e)) })
 	stopping := make(chan struct{})
 	cmd.Cancel = func() error {
 		close(stopping)
@@ -53,28 +63,61 @@ func (kcat) Member(ctx context.Context, req agent.Request, emit func(agent.Event
 		return cmd.Process.Signal(syscall.SIGTERM)
 	}
 	cmd.WaitDelay = exitGrace
-	out, pipeWriter := io.Pipe()
 	cmd.Stdout, cmd.Stderr = pipeWriter, pipeWriter
-	if err := cmd.Start(); err != nil {
+	if err := errors.Join(cmd.Start(), pipeWriter.Close()); err != nil {
 		return err
 	}
-	ended := make(chan error, 1)
-	go func() {
-		err := cmd.Wait()
-		_ = pipeWriter.CloseWithError(io.EOF) // never fails
-		ended <- err
-	}()
 	r := bufio.NewReader(out)
 	var failed error
 	for failed == nil {
 		failed = readGroupOutput(r, tracker, stopping)
 	}
-	_ = out.CloseWithError(failed) // never fails
-	err := <-ended
+	_ = pipeReader.Close() // kcat must not block on a full pipe
+	err = cmd.Wait()
 	if ctx.Err() != nil {
 		return nil //nolint:nilerr // the exit status is irrelevant after a requested stop
 	}
 	return errors.Join(fmt.Errorf("kcat exited unexpectedly: %w", failed), err)
+}
+
+// timedPipe reads kcat's output, which has no timestamps. kcat does not wait for its reader, so a revocation can be
+// read after another member has reported the assignment that followed it.
+type timedPipe struct {
+	file *os.File
+
+	mu        sync.Mutex
+	notBefore int64 // Unix microseconds of the last assignment, or when the pipe was last seen empty
+}
+
+func (p *timedPipe) Read(b []byte) (int, error) {
+	const pollMillis = 5
+	for {
+		now := time.Now().UnixMicro()
+		ready, err := unix.Poll([]unix.PollFd{{Fd: int32(p.file.Fd()), Events: unix.POLLIN}}, pollMillis)
+		switch {
+		case errors.Is(err, unix.EINTR):
+		case err != nil:
+			return 0, err
+		case ready > 0:
+			return p.file.Read(b)
+		default:
+			p.mu.Lock()
+			p.notBefore = now
+			p.mu.Unlock()
+		}
+	}
+}
+
+// date gives an assignment its latest possible time and any other event its earliest, so that an overlap between two
+// members is real.
+func (p *timedPipe) date(e agent.Event) agent.Event {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if e.Owned != nil && len(e.Owned.Assigned) > 0 {
+		p.notBefore = e.At
+	}
+	e.At = p.notBefore
+	return e
 }
 
 // readGroupOutput reads one record or log line of `kcat -G` and reports records and assignment changes to tracker.
