@@ -84,7 +84,7 @@ func (b *bench) flags(root string) *flag.FlagSet {
 	list("bench", &b.patterns, "benchmarks or scenarios, such as produce,consume/tls,cache/tcp/*-1 (default all)")
 	list("servers", &b.servers, "servers, such as kafka,felix (default all but the optional ones)")
 	fs.IntVar(&b.trials, "trials", 5, "trials per server")
-	fs.IntVar(&b.repeats, "repeats", 2, "maximum repetitions of a trial with more than 3% steal time")
+	fs.IntVar(&b.repeats, "repeats", 2, "maximum repetitions of a trial with too much steal time")
 	fs.DurationVar(&b.window, "window", 5*time.Second, "duration of a trial")
 	fs.BoolVar(&b.quick, "quick", false, "smoke test: one short trial per server and no warm-up; implies -no-docs")
 	fs.StringVar(&b.profiles, "cpuprofile", "", "directory for CPU profiles of Felix, taken in one extra trial")

@@ -109,7 +109,7 @@ func (b *bench) compare(ctx context.Context, s *report.Scenario, c comparison) {
 		each(func(one *contender) error { return b.warmUp(ctx, s, c, one) })
 		for range min(b.trials, cmp.Or(c.maxTrials, b.trials)) {
 			each(func(one *contender) error {
-				f, err := b.quietTrial(ctx, one, harness.ReadMachineCPU)
+				f, err := b.quietTrial(ctx, one, maxSteal(s), harness.ReadMachineCPU)
 				if err == nil {
 					b.record(s, one.name, f)
 				}
@@ -126,10 +126,18 @@ func (b *bench) compare(ctx context.Context, s *report.Scenario, c comparison) {
 
 const stealColumn = "steal %"
 
+// maxSteal returns the percentage of steal time above which a trial of s is repeated.
+func maxSteal(s *report.Scenario) float64 {
+	if first := s.Columns[0]; strings.Contains(first, "p50") || strings.Contains(first, "p99") {
+		return 0.5 // one of two cores pausing for 1% of the trial is enough to determine the p99
+	}
+	return report.MaxStealPercent
+}
+
 // quietTrial runs a trial, and repeats it up to b.repeats times while its steal time is too high. It returns the
 // attempt with the least steal time, regardless of its result.
 func (b *bench) quietTrial(
-	ctx context.Context, one *contender, readCPU func() (harness.MachineCPU, error),
+	ctx context.Context, one *contender, maxPercent float64, readCPU func() (harness.MachineCPU, error),
 ) (best report.Figures, _ error) {
 	for range 1 + b.repeats {
 		syncDisks()
@@ -144,7 +152,7 @@ func (b *bench) quietTrial(
 		if best == nil || f[stealColumn] < best[stealColumn] {
 			best = f
 		}
-		if f[stealColumn] <= report.MaxStealPercent {
+		if f[stealColumn] <= maxPercent {
 			break
 		}
 		b.logf("%s: %.1f%% steal time", one.name, f[stealColumn])

@@ -103,9 +103,17 @@ func TestTrialWithStealTimeIsRepeated(t *testing.T) {
 			cpu.Total, cpu.Steal, steals = cpu.Total+100, cpu.Steal+steals[0], steals[1:]
 			return report.Figures{}, nil
 		}}
-		f, err := (&bench{repeats: 2}).quietTrial(t.Context(), one, func() (harness.MachineCPU, error) { return cpu, nil })
+		f, err := (&bench{repeats: 2}).quietTrial(t.Context(), one, 3, func() (harness.MachineCPU, error) { return cpu, nil })
 		if err != nil || f[stealColumn] != want || len(steals) > 0 {
 			t.Errorf("got %v, want %v; %d attempts left, error %v", f, want, len(steals), err)
+		}
+	}
+}
+
+func TestLatencyScenariosTolerateLessStealTime(t *testing.T) {
+	for want, columns := range map[float64][]string{0.5: latencyColumns, 3: throughputColumns} {
+		if got := maxSteal(&report.Scenario{Columns: columns}); got != want {
+			t.Errorf("%s: %v%%, want %v%%", columns[0], got, want)
 		}
 	}
 }
