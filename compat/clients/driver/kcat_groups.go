@@ -53,7 +53,7 @@ func (kcat) Member(ctx context.Context, req agent.Request, emit func(agent.Event
 	if err != nil {
 		return err
 	}
-	defer pipeReader.Close()
+	defer func() { _ = pipeReader.Close() }()
 	out := &timedPipe{file: pipeReader}
 	tracker := agent.NewAssignmentTracker(func(e agent.Event) { emit(out.date(e)) })
 	stopping := make(chan struct{})
@@ -75,7 +75,7 @@ func (kcat) Member(ctx context.Context, req agent.Request, emit func(agent.Event
 	_ = pipeReader.Close() // kcat must not block on a full pipe
 	err = cmd.Wait()
 	if ctx.Err() != nil {
-		return nil //nolint:nilerr // the exit status is irrelevant after a requested stop
+		return nil // the exit status is irrelevant after a requested stop
 	}
 	return errors.Join(fmt.Errorf("kcat exited unexpectedly: %w", failed), err)
 }
