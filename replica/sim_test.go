@@ -69,6 +69,9 @@ func TestSimReplication(t *testing.T) {
 		})
 	}
 	t.Logf("%d steps: %v", steps, total)
+	if os.Getenv("FELIX_SIM_SEED") != "" {
+		return // only the fixed seeds are known to reach every case
+	}
 	for _, name := range []string{
 		"acknowledged", "duplicate", "confirmed", "deleted", "compacted away", "term", "handover", "fetch",
 		"truncation", "reset", "retransmission", "set change", "level change", "amnesia", "lease expired",

@@ -85,17 +85,19 @@ func scheduled(value, at string) *kgo.Record {
 	}}
 }
 
-func (f *queueFixture) publish(value, at string) {
+func (f *queueFixture) publish(value, at string) (offset int64) {
 	ctx, r := f.t.Context(), scheduled(value, at)
 	if f.share != nil {
 		f.must(f.kafka.ProduceSync(ctx, r).First())
-		return
+		return r.Offset
 	}
 	p, err := f.native.NewPublisher(client.Stream{Name: "jobs"}, client.PublisherOptions{})
 	f.must(p, err)
 	headers := []client.Header{client.Header(r.Headers[0]), client.Header(r.Headers[1])}
-	f.must(p.Publish(ctx, client.Record{Key: r.Key, Value: r.Value, Headers: headers}))
+	ack, err := p.Publish(ctx, client.Record{Key: r.Key, Value: r.Value, Headers: headers})
+	f.must(ack, err)
 	f.must(nil, p.Close(ctx))
+	return ack.Offset
 }
 
 // work expects the next job, responds to it and returns the whole seconds since the start.
@@ -181,8 +183,9 @@ func TestDelaysSurviveAFailoverAndASeek(t *testing.T) {
 		f.must(nil, txn.BeginTransaction())
 		f.must(txn.ProduceSync(ctx, scheduled("aborted", f.at(1)), scheduled("aborted", "invalid")).First())
 		f.must(nil, txn.EndTransaction(ctx, kgo.TryAbort))
-		f.publish("skipped", f.at(31)) // offset 3
-		f.publish("last", f.at(33))
+		f.publish("skipped", f.at(31))
+		// The abort marker is written after EndTransaction returns, so the offsets vary.
+		last := f.publish("last", f.at(33))
 		f.publish("second", f.at(28))
 		f.publish("retried", "0")
 		failed := f.work("retried", kgo.AckRelease)
@@ -192,7 +195,7 @@ func TestDelaysSurviveAFailoverAndASeek(t *testing.T) {
 			f.t.Errorf("the retry came after %d s", waited)
 		}
 		f.acceptAt(28, "second")
-		f.must(f.queue.Seek(ctx, 0, client.FromOffset(4)))
+		f.must(f.queue.Seek(ctx, 0, client.FromOffset(last)))
 		f.work("second", kgo.AckAccept)
 		f.work("retried", kgo.AckAccept)
 		f.acceptAt(33, "last")
