@@ -42,7 +42,7 @@
 // the server has lost records, it reports a [TruncatedError] and continues where the histories diverge. An ephemeral
 // stream has no offsets, so its subscription reports a [GapError] and continues with new records.
 //
-// Blocking calls take a context, and every enqueued record completes within PublisherOptions.DeliveryTimeout. The
+// Blocking calls take a context, and PublisherOptions.DeliveryTimeout limits the wait of every enqueued record. The
 // client detects a dead server within Config.IdleTimeout and reconnects with exponential backoff. In a cluster,
 // it sends requests to each shard's leader and turns to another server after 500 ms of silence.
 //

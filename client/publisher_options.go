@@ -51,6 +51,8 @@ type PublisherOptions struct {
 	// DeliveryTimeout limits the time from enqueueing a record to its acknowledgement, including retries; see
 	// ErrDeliveryTimeout. If an idempotent record times out with an unknown outcome, the other records in flight to
 	// its shard fail too. A connection attempt can delay the timeout by up to a second. Default: 2 min.
+	//
+	// A reconnect or write that starts just before the deadline can delay the failure by up to a second.
 	DeliveryTimeout time.Duration
 	// AckTimeout is how long to wait for an acknowledgement before treating the QUIC stream as lost. Default: 30 s.
 	AckTimeout time.Duration

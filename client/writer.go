@@ -222,7 +222,8 @@ const writersPerConnection = 256
 // openTimeout limits one attempt to open a QUIC stream to the shard's leader.
 const openTimeout = 15 * time.Second
 
-// minAttemptTimeout is the time an attempt gets even if the oldest batch is about to expire.
+// minAttemptTimeout is the time an attempt gets even if the oldest batch is about to expire. After a long outage, a
+// busy writer always has such a batch, and could otherwise never finish a handshake.
 const minAttemptTimeout = time.Second
 
 // attemptTimeout returns limit, shortened to the delivery deadline of the oldest batch.

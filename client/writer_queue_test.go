@@ -235,7 +235,13 @@ func TestDeliveryTimeoutInterruptsEveryWait(t *testing.T) {
 				for range 2 {
 					start := time.Now()
 					_, err = p.Publish(ctx, client.Record{Value: []byte("1")})
-					testutil.ExpectElapsed(t, start, deliveryTimeout)
+					var grace time.Duration
+					if tc.serverDown {
+						grace = time.Second // the random backoff can start a reconnect just before the deadline
+					}
+					if late := time.Since(start) - deliveryTimeout; late < 0 || late > grace {
+						t.Errorf("failed %v after the deadline, want 0 to %v", late, grace)
+					}
 					if !errors.Is(err, client.ErrDeliveryTimeout) ||
 						errors.Is(err, client.ErrOutcomeUnknown) != tc.unknown || client.Retryable(err) == tc.unknown {
 						t.Errorf("got %v", err)
