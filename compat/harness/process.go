@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -150,16 +152,29 @@ func (p *Process) LogTail() string {
 	return string(b)
 }
 
-// FreePorts returns n distinct loopback TCP ports that were free at the time of the call.
+// FreePorts stays below the kernel's ephemeral range, so that no other socket gets a port before its server binds it.
+const firstPort, portCount = 10000, 32768 - 10000
+
+var (
+	portOffset = rand.Int64N(portCount) // separates test processes that run at the same time
+	portsTried atomic.Int64
+)
+
+// FreePorts returns n distinct loopback TCP ports that were free at the time of the call. Concurrent calls return
+// different ports.
 func FreePorts(n int) ([]int, error) {
 	ports := make([]int, 0, n)
-	for range n {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
+	for tried := 1; len(ports) < n; tried++ {
+		port := firstPort + int((portOffset+portsTried.Add(1))%portCount)
+		l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port))
+		if errors.Is(err, syscall.EADDRINUSE) && tried < portCount {
+			continue
+		}
 		if err != nil {
 			return nil, err
 		}
-		defer func() { _ = l.Close() }() // keep all listeners open so that the ports are distinct
-		ports = append(ports, l.Addr().(*net.TCPAddr).Port)
+		_ = l.Close()
+		ports = append(ports, port)
 	}
 	return ports, nil
 }

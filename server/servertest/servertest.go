@@ -21,6 +21,7 @@ import (
 	"github.com/felixlog/felix/server"
 	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/devmode"
+	"github.com/felixlog/felix/server/internal/provision"
 )
 
 // An Option configures the node that Start creates.
@@ -51,11 +52,10 @@ type Server struct {
 // Start starts a node and returns when it is ready for clients. The node is stopped when the test ends.
 func Start(t testing.TB, options ...Option) *Server {
 	t.Helper()
-	const freePort = "127.0.0.1:0"
-	s := &Server{t: t, opts: server.Options{DataDir: t.TempDir(), Settings: map[string]string{}}}
-	s.setListeners(server.Addresses{
-		Kafka: freePort, Native: freePort, API: freePort, Metrics: freePort, SchemaRegistry: freePort,
-	})
+	s := &Server{t: t, opts: server.Options{DataDir: t.TempDir()}}
+	var err error
+	s.opts.Settings, err = provision.FreeListeners(t.Context())
+	s.check(err)
 	s.Configure(options...)
 	s.Restart()
 	t.Cleanup(s.Stop)

@@ -89,6 +89,20 @@ func (l Local) Settings(ctx context.Context) ([]Settings, error) {
 	return nodes, nil
 }
 
+// FreeListeners returns listen addresses for a standalone node in a test. Unlike those that the kernel chooses for
+// port 0, they stay free while the node is stopped.
+func FreeListeners(ctx context.Context) (s Settings, err error) {
+	l, taken := Local{Host: PrivateLoopback(), FreePorts: true}, map[int]bool{}
+	s = Settings{}
+	for key, first := range firstPorts {
+		if s[key], err = l.chooseAddr(ctx, key, first, taken); err != nil {
+			return nil, err
+		}
+	}
+	delete(s, "peer_bind")
+	return s, nil
+}
+
 // chooseAddr returns an unused address for a listener. Free ports are chosen below the kernel's ephemeral range, so
 // that no outgoing connection takes one while its node is down.
 func (l Local) chooseAddr(ctx context.Context, key string, port int, taken map[int]bool) (addr string, err error) {

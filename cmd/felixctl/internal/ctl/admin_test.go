@@ -69,7 +69,7 @@ func TestSigningKeys(t *testing.T) {
 
 // TestAdminUsageErrors checks that invalid arguments are rejected before any request is sent.
 func TestAdminUsageErrors(t *testing.T) {
-	settings := []string{"--controlplane-url=http://" + unusedAddr(t), "--controlplane-token=x", "--tenant=t"}
+	settings := []string{"--controlplane-url=http://" + unusedAddr, "--controlplane-token=x", "--tenant=t"}
 	for name, tt := range map[string]struct {
 		args []string
 		want string

@@ -78,7 +78,7 @@ func TestResourceCompletion(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", []string{"__complete", "rbac", "policy", "add", c, "role:x", "stream:a/b/c", ""},
 		"stream.publish\n")
 	// Completion fails silently if the server is unreachable.
-	if got := expectRun(t, cli.ExitOK, "", []string{"__complete", "stream", "info", "--controlplane-url=http://" + unusedAddr(t), "--controlplane-token=x", "--tenant=t", ""}); strings.Contains(got.out, "refused") {
+	if got := expectRun(t, cli.ExitOK, "", []string{"__complete", "stream", "info", "--controlplane-url=http://" + unusedAddr, "--controlplane-token=x", "--tenant=t", ""}); strings.Contains(got.out, "refused") {
 		t.Errorf("got %+v", got)
 	}
 }

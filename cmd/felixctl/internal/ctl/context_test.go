@@ -113,7 +113,7 @@ func TestContextValidate(t *testing.T) {
 		t.Errorf("got %+v", rows)
 	}
 	expectRun(t, cli.ExitUnreachable, "",
-		[]string{"context", "validate", "--controlplane-url", "http://" + unusedAddr(t), c}, "FAILED",
+		[]string{"context", "validate", "--controlplane-url", "http://" + unusedAddr, c}, "FAILED",
 		"cannot reach the control API")
 	expectRun(t, cli.ExitNotFound, "", []string{"context", "validate", "none", c}, "no context \"none\"")
 

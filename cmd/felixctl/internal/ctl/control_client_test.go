@@ -63,7 +63,7 @@ func TestControlAPIConnectionErrors(t *testing.T) {
 		},
 		{"token_with_space", []string{"--controlplane-token", "a b"}, cli.ExitUsage, "contains invalid characters"},
 		{"not_a_url", []string{"--controlplane-url", "127.0.0.1:8443"}, cli.ExitUsage, "expected http(s)://host:port"},
-		{"unreachable", []string{"--controlplane-url", "http://" + unusedAddr(t)}, cli.ExitUnreachable, "felix serve"},
+		{"unreachable", []string{"--controlplane-url", "http://" + unusedAddr}, cli.ExitUnreachable, "felix serve"},
 		{"cert_without_key", []string{"--client-cert-file", "x"}, cli.ExitUsage, "--client-key-file"},
 		{
 			"invalid_ca_file",
@@ -89,7 +89,7 @@ func TestControlAPIConnectionErrors(t *testing.T) {
 				tt.status)
 		})
 	}
-	expectRun(t, cli.ExitUsage, "", []string{"stream", "ls", "--controlplane-url", "http://" + unusedAddr(t)},
+	expectRun(t, cli.ExitUsage, "", []string{"stream", "ls", "--controlplane-url", "http://" + unusedAddr},
 		"no control API token", "data/dev/felixctl.toml")
 }
 

@@ -456,7 +456,7 @@ func TestGroupUsageErrors(t *testing.T) {
 }
 
 func TestGroupCommandsWithUnreachableServer(t *testing.T) {
-	flag := "--brokers=" + unusedAddr(t)
+	flag := "--brokers=" + unusedAddr
 	for _, args := range [][]string{
 		{"list"},
 		{"describe", "g"},

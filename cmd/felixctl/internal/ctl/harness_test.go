@@ -35,20 +35,8 @@ func runCtl(t *testing.T, in string, env []string, args ...string) runResult {
 	return runResult{status: status, out: out.String(), err: errs.String()}
 }
 
-// unusedAddr returns a loopback address on which nothing is listening.
-func unusedAddr(t *testing.T) string {
-	t.Helper()
-	var lc net.ListenConfig
-	ln, err := lc.Listen(t.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	addr := ln.Addr().String()
-	if err := ln.Close(); err != nil {
-		t.Fatal(err)
-	}
-	return addr
-}
+// unusedAddr is a loopback address on which nothing listens. A port that was merely free could go to another test.
+const unusedAddr = "127.0.0.1:1"
 
 // expectRun runs felixctl with args and standard input in. It checks the exit status and that the combined output
 // contains each of parts.

@@ -87,7 +87,7 @@ func TestNativeConnectionErrors(t *testing.T) {
 		{"other_name", []string{"--server-name", "felix.example"}, cli.ExitUnreachable, "--server-name"},
 		{"other_name_tcp", []string{"--server-name=a.example", "--transport=tcp"}, cli.ExitUnreachable, "--server-name"},
 		{"unknown_transport", []string{"--transport", "udp"}, cli.ExitUsage, "auto, quic or tcp"},
-		{"unreachable", []string{"--brokers", unusedAddr(t), "--timeout", "500ms"}, cli.ExitUnreachable, "felix serve"},
+		{"unreachable", []string{"--brokers", unusedAddr, "--timeout", "500ms"}, cli.ExitUnreachable, "felix serve"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -110,7 +110,7 @@ func TestNativeConnectionErrors(t *testing.T) {
 
 // TestNativeUsageErrors checks that invalid arguments are rejected before connecting.
 func TestNativeUsageErrors(t *testing.T) {
-	settings := []string{"--brokers=" + unusedAddr(t), "--token=x", "--tenant=t"}
+	settings := []string{"--brokers=" + unusedAddr, "--token=x", "--tenant=t"}
 	for name, tt := range map[string]struct {
 		args []string
 		want string

@@ -60,7 +60,7 @@ func TestUsageErrors(t *testing.T) {
 }
 
 func TestUnreachableServer(t *testing.T) {
-	addr := unusedAddr(t)
+	addr := unusedAddr
 	for _, args := range [][]string{{"topic", "list"}, {"produce", "t", "m"}, {"consume", "t"}, {"topic", "delete", "t", "--yes"}} {
 		t.Run(args[0], func(t *testing.T) {
 			got := runCtl(t, "", []string{"FELIX_BROKERS=" + addr}, args...)

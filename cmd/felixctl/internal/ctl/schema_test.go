@@ -135,7 +135,7 @@ func TestRecordsWithSchemas(t *testing.T) {
 		return 0
 	})
 	run(cli.ExitOK, "consume t -c 1"+unused)
-	for _, flags := range []string{"--no-decode" + unused, s.brokersFlag(), "--schema-registry http://" + unusedAddr(t)} {
+	for _, flags := range []string{"--no-decode" + unused, s.brokersFlag(), "--schema-registry http://" + unusedAddr} {
 		run(cli.ExitOK, "consume t -c 2 "+flags, "\x00\x00\x00\x00\x01\x0e")
 	}
 	run(cli.ExitUsage, "schema rm a --yes "+s.brokersFlag(), "--schema-registry")
@@ -148,7 +148,7 @@ func TestRegistryCredentials(t *testing.T) {
 	register := "schema register a:b/c " + schemaFile(t, "s.avsc", `"int"`)
 	secret := strings.TrimSpace(run(cli.ExitOK, "user create u --schema-reader *").out)
 	token := run(cli.ExitOK, "token mint --allow schema.read:subject:default/a* --key "+s.devDir()+"/signing-key.pem").out
-	inURL := " --schema-registry http://" + unusedAddr(t) + ",http://default%2Fu:" + secret + "@" + s.Addrs().SchemaRegistry
+	inURL := " --schema-registry http://" + unusedAddr + ",http://default%2Fu:" + secret + "@" + s.Addrs().SchemaRegistry
 	for _, flags := range []string{" --user u --secret " + secret, " --token " + token, inURL} {
 		run(cli.ExitRejected, register+flags, "schema.write")
 	}

@@ -13,7 +13,7 @@ import (
 // TestContextPrecedence checks which broker is dialed for each way of selecting a context file, context or address.
 func TestContextPrecedence(t *testing.T) {
 	dir := t.TempDir()
-	a, b, c := unusedAddr(t), unusedAddr(t), unusedAddr(t)
+	a, b, c := unusedAddr, "127.0.0.1:2", "127.0.0.1:3"
 	file := filepath.Join(dir, "felixctl", "config.toml")
 	if err := os.Mkdir(filepath.Dir(file), 0o700); err != nil {
 		t.Fatal(err)

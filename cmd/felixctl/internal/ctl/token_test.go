@@ -200,7 +200,7 @@ func TestTokenMintForOtherTenant(t *testing.T) {
 	}
 
 	// Simulate files left by a stopped node.
-	text := fmt.Sprintf(`{"url":"http://%s","token":"x"}`, unusedAddr(t))
+	text := fmt.Sprintf(`{"url":"http://%s","token":"x"}`, unusedAddr)
 	if err := os.WriteFile(filepath.Join(dev, developmentBootstrapFile), []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}

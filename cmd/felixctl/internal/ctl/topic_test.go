@@ -142,7 +142,7 @@ func TestTopicCommandsAgreeAcrossEndpoints(t *testing.T) {
 	}
 	for name, flags := range map[string][]string{
 		"kafka": {"-b", s.Addrs().Kafka}, "control": control, "both": {s.configFlag()},
-		"no_listener": append([]string{"-b", unusedAddr(t)}, control...),
+		"no_listener": append([]string{"-b", unusedAddr}, control...),
 	} {
 		t.Run(name, func(t *testing.T) {
 			run := runner(t, append(flags, "-n", name)...)
