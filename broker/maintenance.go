@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"go.uber.org/zap"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
@@ -19,30 +18,20 @@ func (b *Broker) MaintainOnce(ctx context.Context) {
 	b.compact(ctx, false)
 }
 
-// retentionWorkers is the number of logs that delete segments at once. Each deletion waits in the disk's queue, so a
-// single worker cannot keep up with writes to several logs on a saturated disk.
-const retentionWorkers = 8
-
 // enforceRetention deletes expired segments. It also retries failed opens and the removal of deleted topics.
 func (b *Broker) enforceRetention(ctx context.Context) {
 	b.retryFailedOpens()
 	b.files.retryRemovals()
 	b.issueCleanups(ctx)
-	var workers errgroup.Group
-	workers.SetLimit(retentionWorkers)
 	for _, s := range b.registry.all() {
 		if s.ring != nil {
 			s.ring.ExpireProducers()
 		}
 		if s.log != nil && ctx.Err() == nil {
-			workers.Go(func() error {
-				_, err := s.log.EnforceRetention(ctx)
-				b.reportMaintenance(ctx, s, err)
-				return nil
-			})
+			_, err := s.log.EnforceRetention(ctx)
+			b.reportMaintenance(ctx, s, err)
 		}
 	}
-	_ = workers.Wait()
 }
 
 // issueCleanups decides what retention and compaction may remove from the logs that this node leads.

@@ -34,32 +34,6 @@ func TestRetentionRunsDuringSlowCompaction(t *testing.T) {
 	}, func(o *Options) { o.MaintenanceInterval, o.Shared.CompactionBytesPerSecond = time.Second, 1000 })
 }
 
-func TestRetentionDeletesFromSeveralLogsAtOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const shards = 3
-		disk := vfstest.NewFault(vfstest.NewMem())
-		tb := newTestBroker(t, newStubMetadata(), disk, log.SyncNone, func(o *Options) {
-			o.MaintenanceInterval = time.Second
-		})
-		topic := tb.meta.addTopic(t, "t", shards, map[string]string{"segment.bytes": "1048576", "retention.bytes": "1"})
-		for i := range int32(2 * shards) {
-			batch := internalBatch(t, "key", strings.Repeat("x", 600_000))
-			if _, err := appendInternal(tb.shard(t, topic, i%shards), batch); err != nil {
-				t.Fatal(err)
-			}
-		}
-		gate := make(chan struct{})
-		defer close(gate)
-		disk.Add(vfstest.Rule{Block: gate, Match: func(op vfstest.Op) bool {
-			return op.Kind == vfstest.OpRemove && strings.HasSuffix(op.Path, ".log")
-		}})
-		time.Sleep(3 * time.Second)
-		if blocked := disk.Fired(); len(blocked) != shards {
-			t.Errorf("deletions in progress: %v, want one for each shard", blocked)
-		}
-	})
-}
-
 func TestInternalLogsAreCompactedWhileATopicsCompactionIsStuck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := vfstest.NewFault(vfstest.NewMem())
