@@ -57,7 +57,7 @@ help: ## List the targets.
 .PHONY: build
 build: ## Build bin/felix and bin/felixctl: static and stripped.
 	@mkdir -p $(BIN)
-	@echo 'building felix and felixctl: the first build takes about a minute' >&2
+	@echo 'building felix and felixctl: the first build takes about three minutes on two cores' >&2
 	$(GO) build -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/felix ./cmd/felixctl
 
 .PHONY: release

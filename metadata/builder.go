@@ -217,9 +217,9 @@ func (b *Builder) replace(old, t *Topic) {
 	b.m.byID.replace(b.owner, hashID(key.ID), old, t)
 	b.m.byName.replace(b.owner, hashName(key.Tenant, key.Namespace, key.Name), old, t)
 	if t == nil {
-		b.m.sorted.remove(b.owner, old)
+		b.m.sorted = b.m.sorted.remove(b.owner, old)
 	} else {
-		b.m.sorted.put(b.owner, t)
+		b.m.sorted = b.m.sorted.put(b.owner, t)
 	}
 	var before, after []Partition
 	if old != nil {

@@ -57,7 +57,7 @@ func (m *Image) Cache(tenant, namespace, name string) *Cache {
 
 // CachesAfter iterates, in name order, over the caches in a namespace that sort after name.
 func (m *Image) CachesAfter(tenant, namespace, name string) iter.Seq[*Cache] {
-	return takeWhile(m.caches.from(&Cache{Tenant: tenant, Namespace: namespace, Name: name}, false),
+	return takeWhile(ascend(m.caches, &Cache{Tenant: tenant, Namespace: namespace, Name: name}, false),
 		func(c *Cache) bool {
 			return c.Tenant == tenant && c.Namespace == namespace
 		})
@@ -108,7 +108,7 @@ func (b *Builder) DeleteCache(c *Cache) { deleteRule(b, &b.m.caches, c) }
 
 // deleteCaches removes all caches in a namespace, or in the whole tenant if namespace is empty.
 func (b *Builder) deleteCaches(tenant, namespace string) {
-	deleted := slices.Collect(takeWhile(b.m.caches.from(&Cache{Tenant: tenant, Namespace: namespace}, true),
+	deleted := slices.Collect(takeWhile(ascend(b.m.caches, &Cache{Tenant: tenant, Namespace: namespace}, true),
 		func(c *Cache) bool {
 			return c.Tenant == tenant && (namespace == "" || c.Namespace == namespace)
 		}))

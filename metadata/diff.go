@@ -125,40 +125,14 @@ func DiffResources(from, to *Image) (put, removed Resources) {
 					compareQuotaNames(a.Entity.User, b.Entity.User), compareQuotaNames(a.Entity.Client, b.Entity.Client))
 			})
 	}
-	put.Caches, removed.Caches = from.caches.diff(&to.caches)
-	put.Users, removed.Users = from.users.diff(&to.users)
-	put.Logins, removed.Logins = from.logins.diff(&to.logins)
-	put.Revocations, removed.Revocations = from.revocations.diff(&to.revocations)
-	put.GroupConfigs, removed.GroupConfigs = from.groupConfigs.diff(&to.groupConfigs)
-	put.Policies, removed.Policies = from.policies.diff(&to.policies)
-	put.Groupings, removed.Groupings = from.groupings.diff(&to.groupings)
+	put.Caches, removed.Caches = from.caches.diff(to.caches)
+	put.Users, removed.Users = from.users.diff(to.users)
+	put.Logins, removed.Logins = from.logins.diff(to.logins)
+	put.Revocations, removed.Revocations = from.revocations.diff(to.revocations)
+	put.GroupConfigs, removed.GroupConfigs = from.groupConfigs.diff(to.groupConfigs)
+	put.Policies, removed.Policies = from.policies.diff(to.policies)
+	put.Groupings, removed.Groupings = from.groupings.diff(to.groupings)
 	return put, removed
-}
-
-func (s *sortedSet[T]) diff(to *sortedSet[T]) (put, removed []T) {
-	if s.tree == to.tree {
-		return nil, nil
-	}
-	var keys []T
-	for w := to.last; w != nil; w = w.previous {
-		if w == s.last {
-			slices.SortFunc(keys, T.compareKey)
-			return diffSorted(s.getAll(keys), to.getAll(keys), T.compareKey)
-		}
-		keys = append(keys, w.key)
-	}
-	// The history does not reach back to s.
-	return diffSorted(slices.Collect(s.each()), slices.Collect(to.each()), T.compareKey)
-}
-
-// getAll returns the distinct elements with the given keys, which must be sorted.
-func (s *sortedSet[T]) getAll(keys []T) (out []T) {
-	for _, key := range keys {
-		if v, ok := s.get(key); ok {
-			out = append(out, v)
-		}
-	}
-	return slices.Compact(out)
 }
 
 // diffSorted compares two lists that are sorted by compareKey.

@@ -68,7 +68,7 @@ func (m *Image) FootprintOf(tenant, user string) Footprint {
 
 // DiffHoldings returns the holdings that are new or changed in to, and those that only from has. In both lists, a tenant's
 // total precedes the holdings of its users.
-func DiffHoldings(from, to *Image) (put, removed []*Holding) { return from.holdings.diff(&to.holdings) }
+func DiffHoldings(from, to *Image) (put, removed []*Holding) { return from.holdings.diff(to.holdings) }
 
 // ActAs makes user the owner of each resource that is created or enlarged from now on. Other resources keep their
 // owners. A builder on which it was not called stores the owners that it is given.
@@ -124,9 +124,9 @@ func (b *Builder) charge(h *Holding, n int64) {
 	add := func(user string) {
 		next := &Holding{h.Tenant, user, b.m.FootprintOf(h.Tenant, user).Plus(n, h.Used)}
 		if next.Used == (Footprint{}) {
-			b.m.holdings.remove(b.owner, next)
+			b.m.holdings = b.m.holdings.remove(b.owner, next)
 		} else {
-			b.m.holdings.put(b.owner, next)
+			b.m.holdings = b.m.holdings.put(b.owner, next)
 		}
 	}
 	b.m.footprint = b.m.footprint.Plus(n, h.Used)

@@ -83,12 +83,12 @@ func (c *GroupConfig) In(m *Image) *GroupConfig {
 
 // GroupConfigs iterates over the tenant's Kafka groups and queues that have a config set.
 func (m *Image) GroupConfigs(tenant string) iter.Seq[*GroupConfig] {
-	from := m.groupConfigs.from(&GroupConfig{Tenant: tenant}, true)
+	from := ascend(m.groupConfigs, &GroupConfig{Tenant: tenant}, true)
 	return takeWhile(from, func(c *GroupConfig) bool { return c.Tenant == tenant })
 }
 
 func (b *Builder) deleteQueueConfigs(t *Topic) {
-	from := b.m.groupConfigs.from(&GroupConfig{Tenant: t.Tenant, Topic: t.ID}, true)
+	from := ascend(b.m.groupConfigs, &GroupConfig{Tenant: t.Tenant, Topic: t.ID}, true)
 	for _, c := range slices.Collect(takeWhile(from, func(c *GroupConfig) bool { return c.Topic == t.ID })) {
 		deleteRule(b, &b.m.groupConfigs, c)
 	}

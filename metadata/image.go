@@ -65,7 +65,19 @@ func NewImage(defaults *kafkaconfig.TopicConfig) *Image {
 	if defaults == nil {
 		defaults = kafkaconfig.DefaultTopicConfig()
 	}
-	return &Image{nextBroker: FirstBroker, nodeDefaults: defaults, defaults: defaults, features: AllFeatures}
+	return &Image{
+		nextBroker: FirstBroker, nodeDefaults: defaults, defaults: defaults, features: AllFeatures,
+
+		sorted:       newSortedSet[*Topic](),
+		caches:       newSortedSet[*Cache](),
+		policies:     newSortedSet[*Policy](),
+		groupings:    newSortedSet[*Grouping](),
+		users:        newSortedSet[*User](),
+		logins:       newSortedSet[*Login](),
+		revocations:  newSortedSet[*Revocation](),
+		groupConfigs: newSortedSet[*GroupConfig](),
+		holdings:     newSortedSet[*Holding](),
+	}
 }
 
 // Version returns the log position of the last applied command. It increases monotonically.
@@ -210,13 +222,13 @@ func (m *Image) EachTopic(yield func(*Topic) bool) { m.byID.each(yield) }
 
 // TopicsOf calls yield for every topic of a tenant, sorted by (namespace, name), until it returns false.
 func (m *Image) TopicsOf(tenant string, yield func(*Topic) bool) {
-	m.sorted.from(&Topic{Tenant: tenant}, true)(func(t *Topic) bool { return t.Tenant == tenant && yield(t) })
+	ascend(m.sorted, &Topic{Tenant: tenant}, true)(func(t *Topic) bool { return t.Tenant == tenant && yield(t) })
 }
 
 // TopicsAfter calls yield, in order, for each topic that sorts after (tenant, namespace, name), until yield returns
 // false. The key need not exist. Seeking takes logarithmic time.
 func (m *Image) TopicsAfter(tenant, namespace, name string, yield func(*Topic) bool) {
-	m.sorted.from(&Topic{Tenant: tenant, Namespace: namespace, Name: name}, false)(yield)
+	ascend(m.sorted, &Topic{Tenant: tenant, Namespace: namespace, Name: name}, false)(yield)
 }
 
 // SortedTopics returns a new slice of all topics, sorted by tenant, namespace and name.

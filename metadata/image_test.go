@@ -283,3 +283,30 @@ func BenchmarkPutTopicAmongMany(b *testing.B) {
 		})
 	}
 }
+
+// BenchmarkLookups measures the lookups that use a sortedSet, among 10,000 resources of each type.
+func BenchmarkLookups(b *testing.B) {
+	builder := NewBuilder(NewImage(nil))
+	for i := range 10_000 {
+		name := fmt.Sprintf("%05d", i)
+		builder.PutCache(&Cache{Tenant: "t", Namespace: "n", Name: name})
+		builder.PutUser(&User{Tenant: "t", Name: name})
+		builder.PutPolicy(Policy{Tenant: "t", Subject: name})
+		putTestTopic(b, builder, i)
+	}
+	m := builder.Build(1)
+	for name, lookUp := range map[string]func() bool{
+		"cache":    func() bool { return m.Cache("t", "n", "05000") != nil },
+		"user":     func() bool { return m.User("t", "05000") != nil },
+		"topic":    func() bool { return m.Topic("default", "default", "t005000") != nil },
+		"policies": func() bool { return len(slices.Collect(m.PoliciesOf("t", "05000"))) == 1 },
+	} {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				if !lookUp() {
+					b.Fatal("not found")
+				}
+			}
+		})
+	}
+}

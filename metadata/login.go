@@ -92,7 +92,7 @@ func (m *Image) Login(tenant, principal, id string) *Login {
 
 // Logins iterates over a tenant's logins.
 func (m *Image) Logins(tenant string) iter.Seq[*Login] {
-	return takeWhile(m.logins.from(&Login{Tenant: tenant}, true), func(l *Login) bool { return l.Tenant == tenant })
+	return takeWhile(ascend(m.logins, &Login{Tenant: tenant}, true), func(l *Login) bool { return l.Tenant == tenant })
 }
 
 // PutLogin adds or replaces a login.
@@ -127,7 +127,7 @@ func (m *Image) RevokedAt(tenant, principal string) int64 {
 
 // Revocations iterates over a tenant's revocations.
 func (m *Image) Revocations(tenant string) iter.Seq[*Revocation] {
-	from := m.revocations.from(&Revocation{Tenant: tenant}, true)
+	from := ascend(m.revocations, &Revocation{Tenant: tenant}, true)
 	return takeWhile(from, func(r *Revocation) bool { return r.Tenant == tenant })
 }
 

@@ -57,12 +57,12 @@ func (m *Image) HasPolicy(p Policy) bool {
 // PoliciesAfter iterates over the policies of p.Tenant that sort after p by subject, object and action. An empty
 // subject starts at the beginning.
 func (m *Image) PoliciesAfter(p Policy) iter.Seq[*Policy] {
-	return takeWhile(m.policies.from(&p, false), func(q *Policy) bool { return q.Tenant == p.Tenant })
+	return takeWhile(ascend(m.policies, &p, false), func(q *Policy) bool { return q.Tenant == p.Tenant })
 }
 
 // PoliciesOf iterates over the policies of one subject.
 func (m *Image) PoliciesOf(tenant, subject string) iter.Seq[*Policy] {
-	return takeWhile(m.policies.from(&Policy{Tenant: tenant, Subject: subject}, true), func(q *Policy) bool {
+	return takeWhile(ascend(m.policies, &Policy{Tenant: tenant, Subject: subject}, true), func(q *Policy) bool {
 		return q.Tenant == tenant && q.Subject == subject
 	})
 }
@@ -76,12 +76,12 @@ func (m *Image) HasGrouping(g Grouping) bool {
 // GroupingsAfter iterates over the groupings of g.Tenant that sort after g by user and role. An empty user starts at
 // the beginning.
 func (m *Image) GroupingsAfter(g Grouping) iter.Seq[*Grouping] {
-	return takeWhile(m.groupings.from(&g, false), func(h *Grouping) bool { return h.Tenant == g.Tenant })
+	return takeWhile(ascend(m.groupings, &g, false), func(h *Grouping) bool { return h.Tenant == g.Tenant })
 }
 
 // RolesOf iterates over a user's direct role assignments.
 func (m *Image) RolesOf(tenant, user string) iter.Seq[*Grouping] {
-	return takeWhile(m.groupings.from(&Grouping{Tenant: tenant, User: user}, true), func(h *Grouping) bool {
+	return takeWhile(ascend(m.groupings, &Grouping{Tenant: tenant, User: user}, true), func(h *Grouping) bool {
 		return h.Tenant == tenant && h.User == user
 	})
 }
@@ -137,23 +137,23 @@ type rule[T any] interface {
 }
 
 func putRule[T rule[T]](b *Builder, to *sortedSet[T], r T) {
-	if _, exists := to.get(r); !exists {
+	if _, exists := (*to).get(r); !exists {
 		replaceRule(b, to, r)
 	}
 }
 
 func deleteRule[T rule[T]](b *Builder, from *sortedSet[T], r T) {
-	if stored, exists := from.get(r); exists {
-		from.remove(b.owner, r)
+	if stored, exists := (*from).get(r); exists {
+		*from = (*from).remove(b.owner, r)
 		var none T
 		recharge(b, stored, none)
 	}
 }
 
 func replaceRule[T rule[T]](b *Builder, in *sortedSet[T], r T) {
-	old, _ := in.get(r)
+	old, _ := (*in).get(r)
 	recharge(b, old, r)
-	in.put(b.owner, r)
+	*in = (*in).put(b.owner, r)
 }
 
 // deleteRules removes the access rules, users, logins, revocations and group configs of a tenant.

@@ -2,16 +2,42 @@ package metadata
 
 import (
 	"iter"
+	"slices"
 
 	"github.com/tidwall/btree"
 )
 
-// sortedSet is a copy-on-write B-tree. The zero value is empty. A copy of a sortedSet shares its tree until a
-// different owner writes to it, so published versions can be read without locks.
-type sortedSet[T keyed[T]] struct {
-	owner *owner // the builder that may modify tree in place
+// sortedSet is one version of a copy-on-write set. A version changes only when its own owner writes to it, so published
+// versions can be read without locks.
+//
+// It is an interface to keep the B-tree out of the type Image. The compiler instantiates every method of a generic type
+// again in each package that can reach the type through a struct field, which made some of them 30 times
+// slower to compile.
+type sortedSet[T any] interface {
+	// put returns the set with v, which replaces any element with the same key.
+	put(o *owner, v T) sortedSet[T]
+	// remove returns the set without the element that has the given key.
+	remove(o *owner, key T) sortedSet[T]
+
+	len() int
+	// get returns the element with the given key.
+	get(key T) (v T, found bool)
+	// each iterates over all elements in order.
+	each() iter.Seq[T]
+	// diff returns the elements that are new or replaced in a later version, and those that it lacks.
+	diff(to sortedSet[T]) (put, removed []T)
+}
+
+// treeSet implements sortedSet with a B-tree.
+type treeSet[T keyed[T]] struct {
+	owner *owner // the builder that may modify this version in place
 	tree  *btree.BTreeG[T]
 	last  *write[T]
+}
+
+func newSortedSet[T keyed[T]]() sortedSet[T] {
+	less := func(a, b T) bool { return a.compareKey(b) < 0 }
+	return &treeSet[T]{tree: btree.NewBTreeGOptions(less, btree.Options{NoLocks: true})}
 }
 
 // write is an element of an immutable list of recently written keys, which lets diff avoid scanning the set.
@@ -25,7 +51,7 @@ type write[T any] struct {
 const maxWriteHistory = 4096
 
 // recordWrite adds key to the list of recently written keys that diff uses.
-func (s *sortedSet[T]) recordWrite(key T) {
+func (s *treeSet[T]) recordWrite(key T) {
 	w := &write[T]{key: key}
 	if s.last != nil && s.last.depth < maxWriteHistory {
 		w.previous, w.depth = s.last, s.last.depth+1
@@ -39,54 +65,40 @@ type keyed[T any] interface {
 	compareKey(other T) int
 }
 
-// mutable returns a tree that o may modify without affecting other versions.
-func (s *sortedSet[T]) mutable(o *owner) *btree.BTreeG[T] {
-	switch {
-	case s.tree == nil:
-		s.tree = btree.NewBTreeGOptions(func(a, b T) bool { return a.compareKey(b) < 0 }, btree.Options{NoLocks: true})
-	case s.owner != o:
-		// Copy writes to its receiver, which readers and other builders may be using, so call it on a private copy
-		// of the tree header. The original needs no new isolation ID because it is never modified again.
-		header := *s.tree
-		s.tree = header.Copy()
+// mutable returns a version that o may modify without affecting others.
+func (s *treeSet[T]) mutable(o *owner) *treeSet[T] {
+	if s.owner == o {
+		return s
 	}
-	s.owner = o
-	return s.tree
+	// Copy writes to its receiver, which readers and other builders may be using, so call it on a private copy of the
+	// tree header. The original needs no new isolation ID because it is never modified again.
+	header := *s.tree
+	return &treeSet[T]{owner: o, tree: header.Copy(), last: s.last}
 }
 
-// put inserts v, replacing any element with the same key.
-func (s *sortedSet[T]) put(o *owner, v T) {
-	s.mutable(o).Set(v)
-	s.recordWrite(v)
+func (s *treeSet[T]) put(o *owner, v T) sortedSet[T] {
+	next := s.mutable(o)
+	next.tree.Set(v)
+	next.recordWrite(v)
+	return next
 }
 
-// remove deletes the element with the given key, if it exists.
-func (s *sortedSet[T]) remove(o *owner, key T) {
-	s.mutable(o).Delete(key)
-	s.recordWrite(key)
+func (s *treeSet[T]) remove(o *owner, key T) sortedSet[T] {
+	next := s.mutable(o)
+	next.tree.Delete(key)
+	next.recordWrite(key)
+	return next
 }
 
-func (s *sortedSet[T]) len() int {
-	if s.tree == nil {
-		return 0
-	}
-	return s.tree.Len()
-}
+func (s *treeSet[T]) len() int { return s.tree.Len() }
 
-// get returns the element with the given key.
-func (s *sortedSet[T]) get(key T) (v T, found bool) {
-	if s.tree == nil {
-		return v, false
-	}
-	return s.tree.Get(key)
-}
+func (s *treeSet[T]) get(key T) (v T, found bool) { return s.tree.Get(key) }
 
-// from iterates in order over the elements after key, and over key itself if inclusive is set.
-func (s *sortedSet[T]) from(key T, inclusive bool) iter.Seq[T] {
+// ascend iterates in order over the elements of set after key, and over key itself if inclusive is set. As a method of
+// the interface, it would make the body of each loop escape to the heap.
+func ascend[T keyed[T]](set sortedSet[T], key T, inclusive bool) iter.Seq[T] {
 	return func(yield func(T) bool) {
-		if s.tree == nil {
-			return
-		}
+		s, _ := set.(*treeSet[T])
 		skipKey := !inclusive
 		s.tree.Ascend(key, func(v T) bool {
 			skip := skipKey && v.compareKey(key) == 0
@@ -96,12 +108,33 @@ func (s *sortedSet[T]) from(key T, inclusive bool) iter.Seq[T] {
 	}
 }
 
-// each iterates over all elements in order.
-func (s *sortedSet[T]) each() iter.Seq[T] {
-	if s.tree == nil {
-		return func(func(T) bool) {}
+func (s *treeSet[T]) each() iter.Seq[T] { return s.tree.Scan }
+
+func (s *treeSet[T]) diff(later sortedSet[T]) (put, removed []T) {
+	to, _ := later.(*treeSet[T])
+	if s == to {
+		return nil, nil
 	}
-	return s.tree.Scan
+	var keys []T
+	for w := to.last; w != nil; w = w.previous {
+		if w == s.last {
+			slices.SortFunc(keys, T.compareKey)
+			return diffSorted(s.getAll(keys), to.getAll(keys), T.compareKey)
+		}
+		keys = append(keys, w.key)
+	}
+	// The history does not reach back to s.
+	return diffSorted(slices.Collect(s.each()), slices.Collect(to.each()), T.compareKey)
+}
+
+// getAll returns the distinct elements with the given keys, which must be sorted.
+func (s *treeSet[T]) getAll(keys []T) (out []T) {
+	for _, key := range keys {
+		if v, ok := s.get(key); ok {
+			out = append(out, v)
+		}
+	}
+	return slices.Compact(out)
 }
 
 // takeWhile yields the values of seq up to, but not including, the first for which keep returns false.

@@ -36,7 +36,7 @@ func TestSortedSetAgainstModel(t *testing.T) {
 				want = want[1:]
 			}
 			got = nil
-			for c := range v.list.from(key, inclusive) {
+			for c := range ascend(v.list, key, inclusive) {
 				got = append(got, c.Name)
 			}
 			if !slices.Equal(got, want) {
@@ -45,7 +45,7 @@ func TestSortedSetAgainstModel(t *testing.T) {
 		}
 	}
 	var kept []version
-	var now version
+	now := version{list: newSortedSet[*Cache]()}
 	for round := range 300 {
 		o := new(owner)
 		now.names = slices.Clone(now.names)
@@ -63,9 +63,9 @@ func TestSortedSetAgainstModel(t *testing.T) {
 				now.names = slices.Insert(now.names, i, name)
 			}
 			if remove {
-				now.list.remove(o, &Cache{Name: name})
+				now.list = now.list.remove(o, &Cache{Name: name})
 			} else {
-				now.list.put(o, &Cache{Name: name})
+				now.list = now.list.put(o, &Cache{Name: name})
 			}
 		}
 		check(now)
@@ -78,7 +78,7 @@ func TestSortedSetAgainstModel(t *testing.T) {
 	}
 	o := new(owner)
 	for _, name := range slices.Clone(now.names) {
-		now.list.remove(o, &Cache{Name: name})
+		now.list = now.list.remove(o, &Cache{Name: name})
 	}
 	if n := now.list.len(); n != 0 {
 		t.Errorf("%d entries remain after removing all", n)
@@ -86,35 +86,34 @@ func TestSortedSetAgainstModel(t *testing.T) {
 }
 
 func BenchmarkSortedSetPut(b *testing.B) {
-	var list sortedSet[*Cache]
+	list := newSortedSet[*Cache]()
+	o := new(owner)
 	for i := range 100_000 {
-		list.put(nil, &Cache{Name: fmt.Sprintf("%06d", i)})
+		list = list.put(o, &Cache{Name: fmt.Sprintf("%06d", i)})
 	}
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
-		l := list
-		l.put(new(owner), &Cache{Name: fmt.Sprintf("%06dx", i%100_000)})
+		list.put(new(owner), &Cache{Name: fmt.Sprintf("%06dx", i%100_000)})
 	}
 }
 
 // Writing to a copy of a set must not modify the original, because dry runs copy the published image while other
 // goroutines read it.
 func TestSortedSetWriteLeavesSourceUntouched(t *testing.T) {
-	var base sortedSet[*Cache]
-	base.put(new(owner), &Cache{Name: "a"})
-	before := fmt.Sprintf("%+v", *base.tree) // includes the unexported isolation ID
+	base := newSortedSet[*Cache]()
+	base = base.put(new(owner), &Cache{Name: "a"})
+	before := fmt.Sprintf("%+v", *base.(*treeSet[*Cache]).tree) // includes the unexported isolation ID
 	var wg sync.WaitGroup
 	for range 4 {
 		wg.Go(func() {
-			next := base
-			next.put(new(owner), &Cache{Name: "b"})
+			next := base.put(new(owner), &Cache{Name: "b"})
 			if _, found := base.get(&Cache{Name: "b"}); found || next.len() != 2 {
 				t.Errorf("write visible in the source: %t; copy has %d entries, want 2", found, next.len())
 			}
 		})
 	}
 	wg.Wait()
-	if after := fmt.Sprintf("%+v", *base.tree); after != before {
+	if after := fmt.Sprintf("%+v", *base.(*treeSet[*Cache]).tree); after != before {
 		t.Errorf("source tree changed from %s to %s", before, after)
 	}
 }

@@ -125,7 +125,7 @@ func (m *Image) User(tenant, name string) *User {
 
 // UsersAfter iterates over a tenant's users whose names sort after name.
 func (m *Image) UsersAfter(tenant, name string) iter.Seq[*User] {
-	from := m.users.from(&User{Tenant: tenant, Name: name}, false)
+	from := ascend(m.users, &User{Tenant: tenant, Name: name}, false)
 	return takeWhile(from, func(u *User) bool { return u.Tenant == tenant })
 }
 

@@ -71,7 +71,7 @@ func buildWithAdjustableClock(ctx context.Context, dir string) (path string, err
 	if err := errors.Join(err, jsonErr, pathErr, os.WriteFile(overlay, mapping, 0o600)); err != nil {
 		return "", err
 	}
-	logf("building a server with an adjustable clock; the first build takes about a minute")
+	logf("building a server with an adjustable clock; the first build takes a few minutes")
 	build := exec.CommandContext(ctx, "go", "build", "-trimpath", "-overlay", overlay, "-o", path, "./cmd/felix")
 	build.Dir, build.Env = filepath.Dir(harness.ModuleDir()), append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
