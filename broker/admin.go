@@ -179,7 +179,7 @@ func (a *Admin) AlterTopicConfigs(
 			continue
 		}
 		cmd.Topics = append(cmd.Topics, metadata.TopicConfigChange{
-			Topic: ref, Replace: topics[i].Replace, Changes: withoutUnknownDeletes(topics[i].Changes),
+			Topic: ref, Replace: topics[i].Replace, Changes: a.withoutUnknownDeletes(topics[i].Changes),
 		})
 	}
 	return out.propose(ctx, a, caller, cmd)
@@ -187,9 +187,13 @@ func (a *Admin) AlterTopicConfigs(
 
 // withoutUnknownDeletes drops deletions of unknown configs, which succeed in Kafka. MirrorMaker deletes every config
 // that has its default value on the source cluster, including those that only older Kafka releases know.
-func withoutUnknownDeletes(changes []kafkaconfig.ConfigChange) []kafkaconfig.ConfigChange {
+func (a *Admin) withoutUnknownDeletes(changes []kafkaconfig.ConfigChange) []kafkaconfig.ConfigChange {
+	finalized := a.metadata.Image().MetadataVersion()
 	return slices.DeleteFunc(slices.Clone(changes), func(ch kafkaconfig.ConfigChange) bool {
-		return ch.Op == kafkaconfig.ConfigDelete && kafkaconfig.TopicConfigByName(ch.Name) == nil
+		d := kafkaconfig.TopicConfigByName(ch.Name)
+		// A controller of the previous release does not know the configs above the finalized version.
+		unknown := d == nil || metadata.MetadataVersion(d.Since) > finalized
+		return ch.Op == kafkaconfig.ConfigDelete && unknown
 	})
 }
 

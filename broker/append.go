@@ -209,7 +209,10 @@ func (s *Shard) validate(batch []byte, options recordbatch.ValidateOptions) (res
 	}
 	// Time lookups, compaction and native reads could not decompress a batch above the limit.
 	hint := recordbatch.DecodedSizeHint(h.Codec(), batch[recordbatch.HeaderSize:])
-	options.Decompress = options.RequireKeys || options.NeedsRecordTimestamps(&h) || hint > int64(options.MaxDecodedBytes)
+	tooLarge := hint > int64(options.MaxDecodedBytes)
+	// The hint comes from the producer, so it cannot prove that every record is within the topic's limit.
+	limitsRecords := options.MaxRecordBytes < kafkaconfig.UnlimitedRecordBytes
+	options.Decompress = options.RequireKeys || options.NeedsRecordTimestamps(&h) || tooLarge || limitsRecords
 	if !options.Decompress {
 		return recordbatch.Validate(batch, options)
 	}
@@ -225,6 +228,7 @@ func (s *Shard) validateOptions(cfg *kafkaconfig.TopicConfig, in AppendInput, no
 	return recordbatch.ValidateOptions{
 		MaxBatchBytes:      int(cfg.MaxMessageBytes),
 		MaxDecodedBytes:    s.maxDecodedBytes(cfg),
+		MaxRecordBytes:     int(cfg.MaxDecompressedRecordBytes),
 		ZstdAllowed:        in.ZstdAllowed,
 		LogAppendTime:      cfg.LogAppendTime,
 		BoundTimestamps:    !cfg.LogAppendTime,

@@ -139,3 +139,31 @@ func TestAppendAcceptsOnlyBatchesThatReadersCanDecompress(t *testing.T) {
 		}
 	}
 }
+
+func TestAppendLimitsEachDecompressedRecord(t *testing.T) {
+	f := newFixture(t, log.SyncPeriodic)
+	s := f.shard(t, f.meta.addTopic(t, "limited", 1, map[string]string{"max.decompressed.message.bytes": "1000"}), 0)
+	const framingBytes = 7
+	for _, c := range []struct {
+		codec recordbatch.Codec
+		size  int
+		want  errcode.Kind
+	}{
+		{recordbatch.CodecGzip, 1000, errcode.OK},
+		{recordbatch.CodecGzip, 1001, errcode.InvalidRecord},
+		{recordbatch.CodecSnappy, 1001, errcode.InvalidRecord},
+		{recordbatch.CodecNone, 1001, errcode.OK},
+	} {
+		b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{Codec: c.codec})
+		for range 2 {
+			b.Append(f.now.UnixMilli(), nil, make([]byte, c.size-framingBytes))
+		}
+		batch, err := b.Build()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := s.Append(AppendInput{Records: batch}); errcode.Of(err) != c.want {
+			t.Errorf("%v with records of %d bytes: got %v, want %v", c.codec, c.size, err, c.want)
+		}
+	}
+}

@@ -34,15 +34,18 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // limits allow; TestLargestSnapshotIsReadable checks this.
 const maxSnapshotBytes = 2 << 30
 
-// encodeEntry encodes a log entry that turns from into to.
-func encodeEntry(from, to *metadata.Image, receipts ...*metadatapb.Receipt) []byte {
+// encodeEntry encodes a log entry that turns from into to. It fails if that needs a version above the one of to.
+func encodeEntry(from, to *metadata.Image, receipts ...*metadatapb.Receipt) ([]byte, error) {
 	base := from
 	if from.MetadataVersion() == metadata.MetadataNone {
 		base = nil // the first entry holds the whole image
 	}
 	d := newDelta(base, to)
 	d.ImageVersion, d.Receipts = from.Version(), receipts
-	return appendDelta([]byte{entryFormat}, d)
+	if err := checkVersion(d); err != nil {
+		return nil, err
+	}
+	return appendDelta([]byte{entryFormat}, d), nil
 }
 
 // EncodeSnapshot encodes an image deterministically.

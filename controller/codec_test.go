@@ -82,7 +82,7 @@ func TestSimApplyIsDeterministic(t *testing.T) {
 		if !endsBatch(cmd) && i%4 == 1 {
 			continue // share an entry with the next command
 		}
-		if err := two.applyEntry(uint64(i+1), encodeEntry(base, one.image)); err != nil {
+		if err := two.applyEntry(uint64(i+1), mustEncodeEntry(base, one.image)); err != nil {
 			t.Fatalf("step %d: %v", i, err)
 		}
 		base = one.image
@@ -186,9 +186,10 @@ func TestOtherFormatsAreRejectedWithARemedy(t *testing.T) {
 func FuzzEntry(f *testing.F) {
 	empty := metadata.NewImage(nil)
 	s := newState(empty)
+	s.apply(0, metadata.FinalizeMetadataVersion{Version: metadata.MetadataLatest})
 	for _, cmd := range sampleCommands() {
 		s.applyNext(cmd)
-		b := encodeEntry(empty, s.image)
+		b := mustEncodeEntry(empty, s.image)
 		f.Add(b[:len(b)-4])
 	}
 	for _, cmd := range sampleCommands() {
@@ -222,7 +223,7 @@ func TestEntriesPreserveEveryField(t *testing.T) {
 	for _, cmd := range commands {
 		base := leader.image
 		res := leader.applyNext(cmd)
-		if err := follower.applyEntry(res.Version, encodeEntry(base, leader.image)); err != nil {
+		if err := follower.applyEntry(res.Version, mustEncodeEntry(base, leader.image)); err != nil {
 			t.Fatal(err)
 		}
 		want, _ := metadata.DiffResources(metadata.NewImage(nil), leader.image)
@@ -254,4 +255,12 @@ func TestInvalidEntryChangesNothing(t *testing.T) {
 			t.Errorf("got %v, want an error containing %q and no change", err, want)
 		}
 	}
+}
+
+func mustEncodeEntry(from, to *metadata.Image) []byte {
+	entry, err := encodeEntry(from, to)
+	if err != nil {
+		panic(err)
+	}
+	return entry
 }

@@ -203,7 +203,7 @@ func bootstrapEntry(opts Options) ([]byte, error) {
 	if err := applyBootstrap(b, cmd); err != nil {
 		return nil, err
 	}
-	return encodeEntry(empty, b.Build(1)), nil
+	return encodeEntry(empty, b.Build(1))
 }
 
 // newClusterID returns a random cluster ID in Kafka's 22-character format. It never starts with a dash, which would

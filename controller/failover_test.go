@@ -47,7 +47,7 @@ func (f testFleet) run(want errcode.Kind, cmd metadata.Command) {
 	if errcode.Of(res.Err) != want {
 		f.t.Fatalf("%+v: got %v, want %v", cmd, res.Err, want)
 	}
-	err := f.applyEntry(next.Version(), encodeEntry(f.image, next))
+	err := f.applyEntry(next.Version(), mustEncodeEntry(f.image, next))
 	if err != nil || !reflect.DeepEqual(f.image.SortedTopics(), next.SortedTopics()) ||
 		!reflect.DeepEqual(f.image.Nodes(), next.Nodes()) {
 		f.t.Fatalf("%+v: the log entry does not reproduce the image: %v", cmd, err)

@@ -30,6 +30,7 @@ func (c *Controller) forward(ctx context.Context, cmd metadata.Command) (res met
 	}
 	switch {
 	case err == nil:
+		c.explainRejections(cmd, &res)
 		return res, nil
 	case uncertain:
 		// Do not wrap err: it may match ErrNotController, which promises that nothing was applied.

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/felixlog/felix/controller/internal/metadatapb"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/stall"
@@ -205,9 +207,14 @@ func (c *Controller) commit(batch []*proposal) error {
 	if len(executed) == 0 {
 		return nil
 	}
+	entry, err := encodeEntry(base, scratch.image, receipts...)
+	if err != nil {
+		c.logger.Error("rejected a metadata change that older nodes cannot read; please report this", zap.Error(err))
+		return err
+	}
 	ctx, cancel := context.WithTimeout(c.lifetime, commitTimeout)
 	defer cancel()
-	res, err := c.store.Propose(ctx, encodeEntry(base, scratch.image, receipts...))
+	res, err := c.store.Propose(ctx, entry)
 	if err != nil {
 		return err
 	}

@@ -34,7 +34,7 @@ func TestProposalsAreBatchedAndRetriedWhenStale(t *testing.T) {
 		// An entry from an earlier leader commits first and takes ID 0.
 		other := newState(c.Image())
 		other.applyNext(cmd)
-		if _, err := store.Store.Propose(t.Context(), encodeEntry(c.Image(), other.image)); err != nil {
+		if _, err := store.Store.Propose(t.Context(), mustEncodeEntry(c.Image(), other.image)); err != nil {
 			t.Fatal(err)
 		}
 		close(store.gate)

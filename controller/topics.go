@@ -124,6 +124,9 @@ func putTopic(b *metadata.Builder, t *metadata.Topic) (*metadata.Topic, error) {
 	if err != nil {
 		return nil, errcode.Newf(errcode.InvalidConfig, "%w", err)
 	}
+	if err := b.Current().MetadataVersion().RequireConfigs(t.Overrides); err != nil {
+		return nil, err
+	}
 	var existing map[string]string
 	if old := b.Current().TopicByID(t.ID); old != nil {
 		existing = old.Overrides
@@ -270,6 +273,9 @@ func setTopicConfig(b *metadata.Builder, c *metadata.TopicConfigChange) (*metada
 func setTopicDefaults(b *metadata.Builder, c metadata.SetTopicDefaults) error {
 	next, err := c.Apply(b.Current().TopicDefaults())
 	if err != nil {
+		return err
+	}
+	if err := b.Current().MetadataVersion().RequireConfigs(next); err != nil {
 		return err
 	}
 	return b.SetTopicDefaults(next)

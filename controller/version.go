@@ -1,9 +1,14 @@
 package controller
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"time"
 
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/felixlog/felix/controller/internal/metadatapb"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/metadata"
@@ -11,6 +16,63 @@ import (
 
 // versionTimeout limits the wait for the controllers to report their metadata version.
 const versionTimeout = 3 * time.Second
+
+// fieldNumbersPerVersion assigns the fields of metadata.proto to metadata versions: version 2 uses the numbers 200 to
+// 299, and version 1 all lower ones.
+const fieldNumbersPerVersion = 100
+
+// checkVersion returns an error if d uses anything above its own metadata version. Commands check the version
+// themselves, so this reveals a bug. Logging d would stop every node of the previous release, and prevent a rollback.
+func checkVersion(d *metadatapb.Delta) error {
+	finalized := metadata.MetadataVersion(d.MetadataVersion)
+	if finalized == metadata.MetadataLatest {
+		return nil
+	}
+	err := cmp.Or(checkFields(d.ProtoReflect(), finalized), finalized.RequireConfigs(d.TopicDefaults))
+	for _, t := range d.Topics {
+		err = cmp.Or(err, finalized.RequireConfigs(t.Overrides))
+	}
+	return err
+}
+
+// checkFields returns an error if m, or a message in it, sets a field that is above the finalized version.
+func checkFields(m protoreflect.Message, finalized metadata.MetadataVersion) (err error) {
+	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
+		since := metadata.MetadataVersion(f.Number() / fieldNumbersPerVersion)
+		switch {
+		case since > finalized:
+			err = finalized.Require(since, "the field "+string(f.FullName()))
+		case f.Kind() != protoreflect.MessageKind || f.IsMap():
+		case f.IsList():
+			for i := 0; i < v.List().Len() && err == nil; i++ {
+				err = checkFields(v.List().Get(i).Message(), finalized)
+			}
+		default:
+			err = checkFields(v.Message(), finalized)
+		}
+		return err == nil
+	})
+	return err
+}
+
+// explainRejections replaces the errors in res that are due to the metadata version. A leader of the previous release
+// rejects a new config as unknown, whereas this release can name the command that enables it.
+func (c *Controller) explainRejections(cmd metadata.Command, res *metadata.Result) {
+	m := c.Image()
+	rejected := res.Err != nil || slices.ContainsFunc(res.Items, func(i metadata.ItemResult) bool { return i.Err != nil })
+	if !rejected || m.MetadataVersion() == metadata.MetadataLatest {
+		return
+	}
+	_, own := Execute(m, cmd)
+	if res.Err != nil && metadata.IsNotFinalized(own.Err) {
+		res.Err = own.Err
+	}
+	for i := range min(len(res.Items), len(own.Items)) {
+		if res.Items[i].Err != nil && metadata.IsNotFinalized(own.Items[i].Err) {
+			res.Items[i].Err = own.Items[i].Err
+		}
+	}
+}
 
 // finalizeMetadataVersion applies c to b.
 func finalizeMetadataVersion(b *metadata.Builder, c metadata.FinalizeMetadataVersion) metadata.Result {

@@ -1,10 +1,13 @@
 package controller
 
 import (
+	"strings"
 	"testing"
 
+	"github.com/felixlog/felix/controller/internal/metadatapb"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 func TestMetadataVersionRisesOnlyToASupportedOne(t *testing.T) {
@@ -25,5 +28,90 @@ func TestMetadataVersionRisesOnlyToASupportedOne(t *testing.T) {
 	b.SetMetadataVersion(metadata.MetadataLatest + 1)
 	if applyRegisterNode(b, metadata.RegisterNode{ID: "old", MaxMetadataVersion: metadata.MetadataLatest}).Err == nil {
 		t.Error("a node registered without supporting the finalized version")
+	}
+}
+
+// newVersion1State is like newTestState, with the topic "old", at metadata version 1.
+func newVersion1State(t *testing.T) *state {
+	t.Helper()
+	s := newTestState(t)
+	s.applyNext(createWithOverrides("old", nil))
+	b := metadata.NewBuilder(s.image)
+	b.SetMetadataVersion(metadata.MetadataV1)
+	return newState(b.Build(s.image.Version()))
+}
+
+func createWithOverrides(name string, overrides map[string]string) metadata.Command {
+	return metadata.CreateTopics{Topics: []metadata.NewTopic{{
+		ID: topicID(int(name[0])), Tenant: "default", Namespace: "default", Name: name, Partitions: 1, ReplicationFactor: 1,
+		Overrides: overrides,
+	}}}
+}
+
+func firstError(res metadata.Result) error {
+	if res.Err == nil && len(res.Items) > 0 {
+		return res.Items[0].Err
+	}
+	return res.Err
+}
+
+func TestNewConfigsAreRejectedUntilTheirVersionIsFinalized(t *testing.T) {
+	for _, name := range []string{"max.decompressed.message.bytes", "remote.copy.lag.bytes", "remote.copy.lag.ms"} {
+		synonym := kafkaconfig.TopicConfigByName(name).Synonyms[0].Name
+		for _, cmd := range []metadata.Command{
+			createWithOverrides("new", map[string]string{name: "5"}),
+			metadata.SetTopicConfigs{Topics: []metadata.TopicConfigChange{{
+				Topic:   metadata.TopicRef{Tenant: "default", Namespace: "default", Name: "old"},
+				Changes: []kafkaconfig.ConfigChange{{Name: name, Value: "5"}},
+			}}},
+			metadata.SetTopicDefaults{Changes: []kafkaconfig.ConfigChange{{Name: synonym, Value: "5"}}},
+		} {
+			s := newVersion1State(t)
+			err := firstError(s.applyNext(cmd))
+			if err == nil || !strings.Contains(err.Error(), "felixctl features finalize metadata_v2") {
+				t.Errorf("%T with %s: got %v, want an error that names the command", cmd, name, err)
+			}
+			s.applyNext(metadata.FinalizeMetadataVersion{Version: metadata.MetadataV2})
+			if err := firstError(s.applyNext(cmd)); err != nil {
+				t.Errorf("%T with %s after finalizing: %v", cmd, name, err)
+			}
+		}
+	}
+}
+
+func TestRejectionByAnOlderLeaderNamesTheCommand(t *testing.T) {
+	c := new(Controller)
+	c.image.Store(newVersion1State(t).image)
+	res := metadata.Result{Items: []metadata.ItemResult{{Err: errcode.New(errcode.InvalidConfig, "unknown topic config")}}}
+	c.explainRejections(createWithOverrides("new", map[string]string{"remote.copy.lag.ms": "5"}), &res)
+	if !metadata.IsNotFinalized(res.Items[0].Err) {
+		t.Errorf("got %v, want the error of the version check", res.Items[0].Err)
+	}
+}
+
+func TestChangeAboveTheFinalizedVersionIsNotLogged(t *testing.T) {
+	from := newVersion1State(t).image
+	for name, change := range map[string]func(*metadata.Builder) error{
+		"topic config": func(b *metadata.Builder) error {
+			topic := from.Topic("default", "default", "old").Clone()
+			topic.Overrides = map[string]string{"remote.copy.lag.ms": "5"}
+			return b.PutTopic(topic)
+		},
+		"topic default": func(b *metadata.Builder) error {
+			return b.SetTopicDefaults(map[string]string{"log.remote.copy.lag.ms": "5"})
+		},
+	} {
+		b := metadata.NewBuilder(from)
+		if err := change(b); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := encodeEntry(from, b.Build(from.Version()+1)); !metadata.IsNotFinalized(err) {
+			t.Errorf("%s: got %v, want the error of the version check", name, err)
+		}
+	}
+	// The owner has a field number of version 1.
+	nested := &metadatapb.Delta{Caches: []*metadatapb.Cache{{}, {Owner: "a"}}}
+	if checkFields(nested.ProtoReflect(), metadata.MetadataNone) == nil || checkFields(nested.ProtoReflect(), 1) != nil {
+		t.Error("a nested field was not compared with the finalized version")
 	}
 }

@@ -35,6 +35,6 @@
 //   - The topic index uses a per-process hash seed, so nothing may depend on its iteration order. Listings and
 //     snapshots are sorted.
 //
-// Config names, types, defaults and ranges follow Apache Kafka 4.3.1. See also KIP-516 (topic IDs) and KIP-1161
+// Config names, types, defaults and ranges follow Apache Kafka 4.4. See also KIP-516 (topic IDs) and KIP-1161
 // (empty cleanup.policy).
 package metadata

@@ -11,8 +11,8 @@ import (
 // versions can be read without locks.
 //
 // It is an interface to keep the B-tree out of the type Image. The compiler instantiates every method of a generic type
-// again in each package that can reach the type through a struct field, which made some of them 30 times
-// slower to compile.
+// again in each package that can reach the type through a struct field. That added about a minute of CPU time to
+// the build.
 type sortedSet[T any] interface {
 	// put returns the set with v, which replaces any element with the same key.
 	put(o *owner, v T) sortedSet[T]

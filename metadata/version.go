@@ -1,5 +1,14 @@
 package metadata
 
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/felixlog/felix/metadata/kafkaconfig"
+)
+
 // MetadataVersion selects the commands, rules and stored fields that a cluster may use, like Kafka's metadata.version
 // (KIP-778). It is raised only when every node supports the new version, and is never lowered.
 type MetadataVersion uint32
@@ -7,10 +16,58 @@ type MetadataVersion uint32
 // Metadata versions. See controller/FORMAT.md before adding one.
 const (
 	MetadataNone MetadataVersion = 0 // an empty image
-	MetadataV1   MetadataVersion = 1
+	MetadataV1   MetadataVersion = 1 // Felix 0.1.0
+	MetadataV2   MetadataVersion = 2 // Felix 0.2.0
 
-	MetadataLatest = MetadataV1
+	MetadataLatest = MetadataV2
+	// MetadataReleased is the version of the last release. A later one may still change incompatibly.
+	MetadataReleased = MetadataV1
 )
+
+// conflictNotFinalized is the ConflictError code of Require.
+const conflictNotFinalized = "not_finalized"
+
+// FeatureName returns the name under which the API and felixctl present v as a feature.
+func (v MetadataVersion) FeatureName() string { return fmt.Sprint("metadata_v", uint32(v)) }
+
+// FinalizeCommand returns the command with which an operator finalizes v.
+func (v MetadataVersion) FinalizeCommand() string {
+	return "felixctl features finalize " + v.FeatureName()
+}
+
+// Require returns nil if a cluster at version v may use a feature that was added in version since. Otherwise it returns
+// a ConflictError that names the feature and the command that enables it. Call it once, where the feature is switched
+// on. A fix that keeps its earlier behaviour instead of failing compares the versions.
+func (v MetadataVersion) Require(since MetadataVersion, feature string) error {
+	if v >= since {
+		return nil
+	}
+	return Conflictf(conflictNotFinalized, "%s requires metadata version %d: upgrade every node, and then run %s",
+		feature, since, since.FinalizeCommand())
+}
+
+// RequireConfigs calls Require for each topic config, or broker config that is the default of one.
+func (v MetadataVersion) RequireConfigs(configs map[string]string) error {
+	for _, name := range slices.Sorted(maps.Keys(configs)) {
+		d := kafkaconfig.TopicConfigByName(name)
+		if d == nil {
+			d, _ = kafkaconfig.TopicConfigBySynonym(name)
+		}
+		if d == nil {
+			continue
+		}
+		if err := v.Require(MetadataVersion(d.Since), name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// IsNotFinalized reports whether err is an error of Require.
+func IsNotFinalized(err error) bool {
+	conflict, ok := errors.AsType[*ConflictError](err)
+	return ok && conflict.Code == conflictNotFinalized
+}
 
 // MetadataVersion returns the cluster's finalized metadata version.
 func (m *Image) MetadataVersion() MetadataVersion { return m.metadataVersion }

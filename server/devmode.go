@@ -5,7 +5,10 @@ import (
 	"fmt"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/felixlog/felix/internal/devlink"
+	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/devmode"
 )
@@ -21,6 +24,11 @@ func (n *Node) startDevMode(ctx context.Context, now func() time.Time) error {
 	}
 	if err := issuer.WriteFiles(ctx, addrs, n.config.API.BootstrapToken); err != nil {
 		return fmt.Errorf("write development credentials: %w", err)
+	}
+	if v := n.controller.Image().MetadataVersion(); v < metadata.MetadataLatest {
+		// Developers rarely run cluster status, and would otherwise meet this only as a rejected request.
+		n.logger.Warn("an earlier release created this data; new features are off until you run the command",
+			zap.Uint32("metadata_version", uint32(v)), zap.String("command", metadata.MetadataLatest.FinalizeCommand()))
 	}
 	n.services.stopTokenRenewal = n.tasks.start(ctx, func(ctx context.Context) { issuer.Renew(ctx, n.logger) })
 	return nil

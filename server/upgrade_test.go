@@ -93,7 +93,7 @@ func TestServerStartsOnTheDataOfEveryRelease(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := os.Stat(filepath.Join(releasesDir, version.Release)); err != nil {
+	if _, err := os.Stat(filepath.Join(releasesDir, version.Release)); err != nil && !strings.HasSuffix(version.Release, "-dev") {
 		t.Errorf("%v: run this test with -write-release-data", err)
 	}
 	for _, release := range releases {
@@ -108,9 +108,29 @@ func TestServerStartsOnTheDataOfEveryRelease(t *testing.T) {
 				for _, state := range storedStates {
 					state.check(f, ctx)
 				}
+				if release.Name() == "0.1.0" {
+					f.finalizeVersion2(ctx)
+				}
 			})
 		}
 	}
+}
+
+// finalizeVersion2 checks that a new feature is off, with the remedy in its error and in the status, until an operator
+// finalizes the version.
+func (f releaseFixture) finalizeVersion2(ctx context.Context) {
+	const command, status = "felixctl features finalize metadata_v2", "/v1/placement/replication?limit=1"
+	create := func() kadm.CreateTopicResponse {
+		res, _ := f.admin.CreateTopic(ctx, 1, -1, map[string]*string{"max.decompressed.message.bytes": new("100")}, "limited")
+		return res
+	}
+	rejected := create()
+	f.want("true true", errors.Is(rejected.Err, kerr.PolicyViolation), strings.Contains(rejected.ErrMessage, command))
+	f.wantAPI(status, "is ready to finalize")
+	finalized := f.Nodes[0].CallAPI(http.MethodPost, "/v1/fleet/features/metadata_v2/finalize", nil)
+	f.want("true", bytes.Contains(finalized, []byte("has not been released")))
+	f.must(nil, create().Err)
+	f.want("false", bytes.Contains(f.Nodes[0].CallAPI(http.MethodGet, status, nil), []byte(`"upgrade"`)))
 }
 
 // releaseFixture runs nodes whose data directories are in dir.

@@ -2,6 +2,7 @@ package api
 
 import (
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -11,14 +12,11 @@ import (
 	"github.com/felixlog/felix/metadata"
 )
 
-// metadataFeature returns the name under which the API presents a metadata version as a feature.
-func metadataFeature(v metadata.MetadataVersion) string { return fmt.Sprint("metadata_v", uint32(v)) }
-
 // featureNames returns the sorted names of features and of the metadata versions up to v.
 func featureNames(features metadata.Features, v metadata.MetadataVersion) []string {
 	names := features.Names()
 	for v = min(v, metadata.MetadataLatest); v > metadata.MetadataNone; v-- {
-		names = append(names, metadataFeature(v))
+		names = append(names, v.FeatureName())
 	}
 	slices.Sort(names)
 	return names
@@ -44,6 +42,36 @@ func nodesLacking(m *metadata.Image, v metadata.MetadataVersion) []string {
 	return lacking
 }
 
+// upgradeNotice describes the state of an upgrade and its next step. It returns "" if no upgrade is in progress.
+func upgradeNotice(m *metadata.Image, reports []NodeReport) string {
+	byVersion := map[string][]string{}
+	waitingFor := nodesLacking(m, metadata.MetadataLatest)
+	for _, r := range reports {
+		if r.Responding {
+			byVersion[r.Version] = append(byVersion[r.Version], string(r.Node))
+		} else {
+			waitingFor = append(waitingFor, string(r.Node))
+		}
+	}
+	switch latest := metadata.MetadataLatest; {
+	case len(byVersion) > 1:
+		var versions []string
+		for _, version := range slices.Sorted(maps.Keys(byVersion)) {
+			versions = append(versions, fmt.Sprintf("%s (%s)", version, strings.Join(byVersion[version], ", ")))
+		}
+		return "the nodes run different versions: " + strings.Join(versions, ", ") + "; finish the upgrade or roll it back"
+	case m.MetadataVersion() == latest:
+		return ""
+	case len(waitingFor) > 0:
+		slices.Sort(waitingFor)
+		return fmt.Sprintf("metadata version %d can be finalized once these nodes run this version: %s",
+			latest, strings.Join(slices.Compact(waitingFor), ", "))
+	default:
+		return fmt.Sprintf("metadata version %d is ready to finalize, which enables its features and rules out a "+
+			"rollback: run %s", latest, latest.FinalizeCommand())
+	}
+}
+
 func getFeatures(c *call) (response, error) {
 	if err := c.authorizeCluster(auth.NodeView); err != nil {
 		return response{}, err
@@ -62,7 +90,7 @@ func getFeatures(c *call) (response, error) {
 // finalizeCommand returns the command that finalizes the named feature, and the nodes that do not support the feature.
 func finalizeCommand(m *metadata.Image, name string) (_ metadata.Command, lacking []string, _ error) {
 	for v := metadata.MetadataV1; v <= metadata.MetadataLatest; v++ {
-		if name == metadataFeature(v) {
+		if name == v.FeatureName() {
 			return metadata.FinalizeMetadataVersion{Version: v}, nodesLacking(m, v), nil
 		}
 	}
@@ -89,6 +117,10 @@ func finalizeFeature(c *call) (response, error) {
 		return response{}, err
 	}
 	out := apitypes.Finalized{Feature: name, DryRun: dryRun, Lacking: lacking, ServingNodes: servingNodes(c.image)}
+	if f, isVersion := cmd.(metadata.FinalizeMetadataVersion); isVersion && f.Version > metadata.MetadataReleased {
+		out.Warning = fmt.Sprintf("metadata version %d has not been released, so later builds may be unable to read "+
+			"this cluster's data", f.Version)
+	}
 	switch {
 	case slices.Contains(featureNames(c.image.Features(), c.image.MetadataVersion()), name):
 		out.Enabled = true

@@ -2,6 +2,7 @@ package api
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/felixlog/felix/metadata"
@@ -15,5 +16,26 @@ func TestMetadataVersionRequiresStoppedNodesButNotRemovedOnes(t *testing.T) {
 	lacking := nodesLacking(b.Build(1), 2)
 	if !slices.Equal(lacking, []string{"stopped"}) {
 		t.Errorf("got %q", lacking)
+	}
+}
+
+func TestUpgradeNoticeNamesTheNextStep(t *testing.T) {
+	upgraded := NodeReport{Node: "a", Responding: true, Version: "0.2.0"}
+	for _, c := range []struct {
+		finalized metadata.MetadataVersion
+		other     NodeReport
+		want      string
+	}{
+		{1, NodeReport{Node: "b", Responding: true, Version: "0.1.0"}, "different versions: 0.1.0 (b), 0.2.0 (a)"},
+		{1, NodeReport{Node: "b"}, "once these nodes run this version: b"},
+		{1, NodeReport{Node: "b", Responding: true, Version: "0.2.0"}, "run felixctl features finalize metadata_v2"},
+		{metadata.MetadataLatest, NodeReport{Node: "b"}, ""},
+	} {
+		b := metadata.NewBuilder(metadata.NewImage(nil))
+		b.SetMetadataVersion(c.finalized)
+		got := upgradeNotice(b.Build(1), []NodeReport{upgraded, c.other})
+		if !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
+			t.Errorf("got %q, want %q", got, c.want)
+		}
 	}
 }

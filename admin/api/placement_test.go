@@ -53,8 +53,9 @@ func TestPlacementReportsDownNode(t *testing.T) {
 		r.expect(400, "GET", "/v1/placement/replication"+query, operator, "")
 	}
 	checkJSON(t, r.expect(200, "GET", "/v1/fleet/features", operator, ""),
-		`{"supported":["dense_offsets","fenced_caches","generation_start","lease_free_reads","majority_ack","metadata_v1"],
-		"enabled":["generation_start","metadata_v1"],"serving_nodes":2}`)
+		`{"supported":["dense_offsets","fenced_caches","generation_start","lease_free_reads","majority_ack","metadata_v1",
+		"metadata_v2"],
+		"enabled":["generation_start","metadata_v1","metadata_v2"],"serving_nodes":2}`)
 }
 
 func TestShardMoveErrorCodes(t *testing.T) {

@@ -118,6 +118,7 @@ func getReplication(c *call) (response, error) {
 		out.Internal += len(t.Partitions)
 	}
 	out.Faults, out.Faulty = h.faults()
+	out.Upgrade = upgradeNotice(c.image, h.reports)
 	return ok(out), nil
 }
 

@@ -70,6 +70,9 @@ func loadOverview(r *request) (any, error) {
 	o.Rates, activity = r.console.rates.sample(r.ctx, &r.console.opts)
 	o.checkNodes(activity, r.console.opts.Now())
 	o.checkShards(&report)
+	if report.Upgrade != "" {
+		o.add(levelInfo, "An upgrade is in progress.", sentence(report.Upgrade))
+	}
 	if slices.ContainsFunc(o.Nodes, func(n apitypes.NodeHealth) bool { return n.ControllerLeader }) {
 		o.checkMoves(r)
 	} else {

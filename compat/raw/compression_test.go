@@ -19,6 +19,11 @@ var _ = register(
 		Why:       "compaction and native reads could not decompress it; raise max_batch_decoded_bytes to accept it",
 	},
 	Case{
+		ID:   "compression.record-limit",
+		What: "max.decompressed.message.bytes=1000: gzip with two records of 1000 bytes; with one of 1001; 1001 uncompressed",
+		Want: "0; INVALID_RECORD (87); 0",
+	},
+	Case{
 		ID:        "compression-bomb.gzip",
 		What:      "gzip batch that expands from 1 MiB to 1 GiB, sent to a compacted topic (which decompresses batches)",
 		Want:      "MESSAGE_TOO_LARGE (10) quickly",
@@ -77,6 +82,20 @@ func TestProduceRejectsBatchAboveDecodedLimit(t *testing.T) {
 	b := raw.NewBatch(now(), raw.Values(strings.Repeat("x", 20_000_000))...)
 	b.Codec = raw.Gzip
 	expect(t, "compression.oversized", codeName(c.produce(c.newTopic(1), 0, b.Encode()).ErrorCode))
+}
+
+func TestProduceLimitsEachDecompressedRecord(t *testing.T) {
+	c := dial(t)
+	topic := c.newTopic(1, "max.decompressed.message.bytes=1000")
+	produce := func(codec raw.Codec, values ...string) int16 {
+		b := raw.NewBatch(now(), raw.Values(values...)...)
+		b.Codec = codec
+		return c.produce(topic, 0, b.Encode()).ErrorCode
+	}
+	const framingBytes = 7
+	largest := strings.Repeat("x", 1000-framingBytes)
+	expect(t, "compression.record-limit",
+		codeNames(produce(raw.Gzip, largest, largest), produce(raw.Gzip, "a", largest+"x"), produce(0, largest+"x")))
 }
 
 func TestSnappyFramings(t *testing.T) {

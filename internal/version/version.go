@@ -1,7 +1,7 @@
 package version
 
-// Release is the version of this source tree. The Makefile reads it from this file.
-const Release = "0.1.0"
+// Release is the version of this source tree, which ends in "-dev" between releases. The Makefile reads it from this file.
+const Release = "0.2.0-dev"
 
 // commit is set by the Makefile at link time.
 var commit string

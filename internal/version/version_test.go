@@ -2,14 +2,21 @@ package version
 
 import (
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/felixlog/felix/internal/testutil"
 )
 
 func TestChangelogAndChartNameTheRelease(t *testing.T) {
+	heading := Release
+	if strings.HasSuffix(Release, "-dev") {
+		heading = "Unreleased"
+	}
+	if _, sections, _ := strings.Cut(testutil.ReadFile(t, "../../CHANGELOG.md"), "\n## "); !strings.HasPrefix(sections, heading+"\n") {
+		t.Errorf("the changelog does not start with the section %s", heading)
+	}
 	for _, c := range []struct{ file, pattern string }{
-		{"CHANGELOG.md", `(?m)^## (\d\S*)`},
 		{"deploy/helm/felix/Chart.yaml", `(?m)^version: (.*)`},
 		{"deploy/helm/felix/Chart.yaml", `(?m)^appVersion: "(.*)"`},
 		{"deploy/helm/felix/values.yaml", `/felix:(\S*\w)`},

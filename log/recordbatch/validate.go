@@ -1,6 +1,7 @@
 package recordbatch
 
 import (
+	"encoding/binary"
 	"fmt"
 	"math"
 
@@ -17,6 +18,9 @@ type ValidateOptions struct {
 	MaxBatchBytes int
 	// MaxDecodedBytes limits the decompressed size, and therefore the record count. 0 means DefaultMaxDecodedBytes.
 	MaxDecodedBytes int
+	// MaxRecordBytes, if positive, limits each decompressed record of a compressed batch, without its length prefix
+	// (max.decompressed.message.bytes). It is checked only if the batch is decompressed.
+	MaxRecordBytes int
 	// DecodeBytes, if positive, is a lower limit for the decompression step only. Other checks still use
 	// MaxDecodedBytes.
 	DecodeBytes int
@@ -80,6 +84,7 @@ func Validate(b []byte, o ValidateOptions) (Result, error) {
 	case h.Codec() == CodecNone:
 		err = w.checkRecords(b[HeaderSize:])
 	case o.Decompress || o.RequireKeys:
+		w.maxRecordBytes = o.MaxRecordBytes
 		err = w.checkCompressed(b, o.decodeBytes())
 	default:
 		return r, w.checkHeaderTimestamp(&r, &o)
@@ -182,6 +187,8 @@ type recordValidator struct {
 
 	max  int64 // largest timestamp so far
 	gaps bool  // offset deltas are not 0, 1, 2, …
+
+	maxRecordBytes int // 0 means no limit
 }
 
 // setBounds computes the allowed timestamp range. A limit that is math.MaxInt64 or overflows leaves that side open.
@@ -225,6 +232,12 @@ func (w *recordValidator) checkRecords(records []byte) error {
 	for i := range int(w.h.RecordCount) {
 		if f := s.parse(records, pos); f != parseOK {
 			return rejectRecord(errcode.InvalidRecord, i, "%s", parseMessages[f])
+		}
+		if w.maxRecordBytes > 0 {
+			if size, _ := binary.Varint(records[pos:]); size > int64(w.maxRecordBytes) {
+				return rejectRecord(errcode.InvalidRecord, i,
+					"the record decompresses to %d bytes, but max.decompressed.message.bytes is %d", size, w.maxRecordBytes)
+			}
 		}
 		pos = s.end
 		if int(s.offsetDelta) != i {

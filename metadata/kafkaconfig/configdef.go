@@ -39,6 +39,8 @@ type ConfigDef struct {
 	Doc     string
 	// Synonyms lists the equivalent broker settings, highest precedence first, for DescribeConfigs.
 	Synonyms []Synonym
+	// Since is the metadata version that a cluster needs to store the config. It is 0 for those of version 1.
+	Since uint32
 
 	// set parses value into c and returns the canonical text.
 	set func(c *TopicConfig, value string) (string, error)
@@ -48,6 +50,12 @@ type ConfigDef struct {
 
 // Value returns this config's value in c as canonical text.
 func (d *ConfigDef) Value(c *TopicConfig) string { return d.get(c) }
+
+// sinceVersion returns d with its metadata version.
+func sinceVersion(version uint32, d ConfigDef) ConfigDef {
+	d.Since = version
+	return d
+}
 
 // Check parses a value and returns its canonical text.
 func (d *ConfigDef) Check(value string) (string, error) { return d.set(new(TopicConfig), value) }
@@ -219,7 +227,7 @@ func (d *ConfigDef) Inapplicable() string {
 	case "follower.replication.throttled.replicas", "leader.replication.throttled.replicas":
 		return "throttles apply to all new replicas, and never to other followers"
 	case "local.retention.bytes", "local.retention.ms", "remote.log.copy.disable", "remote.log.delete.on.disable",
-		"remote.storage.enable":
+		"remote.copy.lag.bytes", "remote.copy.lag.ms", "remote.storage.enable":
 		return "tiered storage is not supported"
 	case "segment.index.bytes":
 		return "index files are written once and never preallocated"

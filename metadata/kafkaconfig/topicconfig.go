@@ -15,6 +15,9 @@ const (
 	MaxOverrideLength = 8 << 10 // bytes per value
 )
 
+// UnlimitedRecordBytes is the default and highest value of max.decompressed.message.bytes.
+const UnlimitedRecordBytes = math.MaxInt32 - 8
+
 // TopicConfig holds a topic's parsed configs. It is immutable once it is part of an Image. Durations are in
 // milliseconds. As in Kafka, some configs use -1 or math.MaxInt64 for unlimited.
 type TopicConfig struct {
@@ -25,6 +28,8 @@ type TopicConfig struct {
 	CompressionGzipLevel int32  // compression.gzip.level
 	CompressionLZ4Level  int32  // compression.lz4.level
 	CompressionZstdLevel int32  // compression.zstd.level
+
+	MaxDecompressedRecordBytes int32 // max.decompressed.message.bytes
 
 	DeleteRetentionMs      int64   // delete.retention.ms
 	MinCompactionLagMs     int64   // min.compaction.lag.ms
@@ -52,6 +57,8 @@ type TopicConfig struct {
 	LocalRetentionBytes   int64 // local.retention.bytes; ignored
 	LocalRetentionMs      int64 // local.retention.ms; ignored
 	RemoteStorage         bool  // remote.storage.enable; always false
+	RemoteCopyLagBytes    int64 // remote.copy.lag.bytes; ignored
+	RemoteCopyLagMs       int64 // remote.copy.lag.ms; ignored
 	RemoteCopyDisable     bool  // remote.log.copy.disable; ignored
 	RemoteDeleteOnDisable bool  // remote.log.delete.on.disable; ignored
 

@@ -37,6 +37,9 @@ var kafkaTopicConfigs = map[string]struct {
 	"unclean.leader.election.enable": {TypeBoolean, "false"},
 
 	"errors.deadletterqueue.group.enable": {TypeBoolean, "false"}, // since Kafka 4.4
+	"max.decompressed.message.bytes":      {TypeInt, "2147483639"},
+	"remote.copy.lag.bytes":               {TypeLong, "-1"},
+	"remote.copy.lag.ms":                  {TypeLong, "0"},
 }
 
 func TestTopicConfigTable(t *testing.T) {

@@ -54,6 +54,7 @@ type Finalized struct {
 	WouldEnable  bool     `json:"would_enable"`
 	Lacking      []string `json:"lacking" jsonschema_description:"Nodes that do not support the feature."`
 	ServingNodes int      `json:"serving_nodes"`
+	Warning      string   `json:"warning,omitempty" jsonschema_description:"A risk to consider before finalizing."`
 }
 
 // NodeHealth summarizes a broker or controller.

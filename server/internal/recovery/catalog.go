@@ -76,6 +76,8 @@ func AffectsBroker(node ids.NodeID, from, to *metadata.Image) bool {
 	before, _ := from.NodeByID(node)
 	self, _ := to.NodeByID(node)
 	affected := self != before || from.ClusterID() != to.ClusterID()
+	// An older release refuses the directory only if the catalog shows the new version.
+	affected = affected || from.MetadataVersion() != to.MetadataVersion()
 	metadata.Diff(from, to, func(old, now *metadata.Topic) {
 		affected = affected || now == nil || !reflect.DeepEqual(localPart(old, self.Broker), localPart(now, self.Broker))
 	})

@@ -42,6 +42,8 @@ type ClusterStatus struct {
 	Problems []string `json:"problems,omitempty"`
 	// Notices do not affect Healthy. A user at its limit is an example.
 	Notices []string `json:"notices,omitempty"`
+	// Upgrade is the next step of an upgrade that is in progress. It does not affect Healthy.
+	Upgrade string `json:"upgrade,omitempty"`
 }
 
 // NodeRow describes one node in ClusterStatus.
@@ -57,7 +59,7 @@ func (a *app) clusterCommand() *cobra.Command {
 	status := &cobra.Command{
 		Use: "status", Short: "Show a summary of cluster health", Args: cli.NoArgs,
 		Example: "  felixctl cluster status -o json",
-		Long: `Show the role, zone, state and replication lag of each node, and the offline and under-replicated shards
+		Long: `Show the role, zone, state, replication lag and version of each node, and the offline and under-replicated shards
 with reasons and remedies. It also works while the controllers have no majority.
 
 The exit status is 0 even if the cluster is unhealthy. Check the first line of the output, or the
@@ -109,7 +111,7 @@ func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus
 		return nil, cli.WithOp("shards", err)
 	}
 	s.Shards.Faulty, s.Shards.Faults = report.Faulty, report.Faults
-	s.Shards.Internal = report.Internal
+	s.Shards.Internal, s.Upgrade = report.Internal, report.Upgrade
 	s.addNodes(report.Nodes, states)
 	moves, err := listMoves(ctx, c)
 	if err != nil {
@@ -234,6 +236,9 @@ func (a *app) printStatus(s *ClusterStatus) error {
 		{"storage faults", strconv.Itoa(s.Shards.Faulty)},
 		{"moves", moves},
 	}
+	if s.Upgrade != "" {
+		fields = append(fields, []string{"upgrade", s.Upgrade})
+	}
 	for _, problem := range s.Problems {
 		fields = append(fields, []string{"problem", problem})
 	}
@@ -270,10 +275,10 @@ func (a *app) printNodes(nodes []NodeRow) error {
 		}
 		rows[i] = []string{
 			n.NodeID, n.State, roles, cli.OrDash(n.Zone), strconv.Itoa(n.Leaders), strconv.Itoa(n.Replicas),
-			strconv.FormatInt(n.LagRecords, 10),
+			strconv.FormatInt(n.LagRecords, 10), cli.OrDash(n.Version),
 		}
 	}
-	return a.printSection([]string{"NODE", "STATE", "ROLES", "ZONE", "LEADERS", "REPLICAS", "LAG"}, rows)
+	return a.printSection([]string{"NODE", "STATE", "ROLES", "ZONE", "LEADERS", "REPLICAS", "LAG", "VERSION"}, rows)
 }
 
 // printUnhealthy prints examples of the total unhealthy shards, followed by the remedy for each distinct problem.

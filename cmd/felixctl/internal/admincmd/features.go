@@ -35,16 +35,20 @@ func (a *app) finalizeCommand() *cobra.Command {
 	var dryRun bool
 	cmd := &cobra.Command{
 		Use: "finalize FEATURE", Short: "Enable a feature or metadata version permanently", Args: cli.ExactArgs(1),
-		Example: "  felixctl features finalize dense_offsets --dry-run",
+		Example: "  felixctl features finalize metadata_v2 --dry-run",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 			var res apitypes.Finalized
 			name, path := cli.EscapeUnprintable(args[0]), cli.JoinPath("v1", "fleet", "features", args[0], "finalize")
-			switch err := c.Do(ctx, http.MethodPost, path+"?dry_run=true", nil, &res); {
-			case err != nil:
+			if err := c.Do(ctx, http.MethodPost, path+"?dry_run=true", nil, &res); err != nil {
 				return cli.WithOp("finalize "+name, err)
-			case res.Enabled:
+			}
+			if res.Enabled {
 				return a.PrintDone(res, "%s is already finalized", name)
-			case dryRun:
+			}
+			if res.Warning != "" {
+				a.Warnf("%s", cli.EscapeUnprintable(res.Warning))
+			}
+			if dryRun {
 				return a.PrintDone(res, "%s can be finalized; nothing was changed", name)
 			}
 			if err := a.Confirm("permanently enable " + name); err != nil {

@@ -1,0 +1,32 @@
+package rpc
+
+import (
+	"maps"
+	"testing"
+
+	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/metadata"
+)
+
+// addedCalls holds the metadata version of each method and byte stream that was added after the last release. Callers
+// must check that version, because an older node rejects the call.
+var addedCalls = testutil.Schema{}
+
+func TestCallsAreCompatibleWithTheLastRelease(t *testing.T) {
+	s := testutil.Schema{}
+	s.AddProto(schema())
+	methods := map[string]bool{}
+	for i := range schema().Services().Len() {
+		service := schema().Services().Get(i)
+		for j := range service.Methods().Len() {
+			methods[string(service.Name()+"."+service.Methods().Get(j).Name())] = true
+		}
+	}
+	for name := range access {
+		if !methods[name] {
+			s["stream "+name] = 0
+		}
+	}
+	maps.Copy(s, addedCalls)
+	s.CheckAgainstRelease(t, int(metadata.MetadataLatest))
+}
