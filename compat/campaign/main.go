@@ -57,7 +57,8 @@ func main() {
 			"cluster: by any of these comma-separated substrings; neighbours: filter resources by regular expression")
 	flag.IntVar(&o.Nodes, "nodes", 3, "cluster: number of nodes, 3 or 5")
 	flag.StringVar(&o.Workloads, "workloads", "", "cluster: run only the workloads that match this regular expression")
-	flag.StringVar(&o.Previous, "previous", "", "upgrade: felix binary to start from; by default the current build")
+	flag.StringVar(&o.Previous, "previous", "",
+		"upgrade: felix binary to start from, with felixctl beside it; by default the previous release is built from git")
 	flag.Parse()
 	os.Exit(run(o))
 }

@@ -29,8 +29,6 @@ type Checker struct {
 	// Replicated permits a new leader to acknowledge a batch while the producer still awaits the old leader's response
 	// to an earlier one.
 	Replicated bool
-	// Gaps permits offsets without a record, which a leader change causes unless dense_offsets is finalized.
-	Gaps bool
 
 	mu         sync.Mutex
 	sequences  map[sequenceKey]*sequenceState
@@ -102,7 +100,7 @@ func (c *Checker) Record(partition int32, offset int64, value []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.records++
-	if want := c.checkpoint[partition]; offset < want || offset > want && !c.Gaps {
+	if want := c.checkpoint[partition]; offset != want {
 		c.Failf("partition %d: offset %d follows %d", partition, offset, want-1)
 	}
 	c.checkpoint[partition] = offset + 1

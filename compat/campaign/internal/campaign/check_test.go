@@ -88,16 +88,16 @@ func TestCheckCompleteDetectsMissingRecords(t *testing.T) {
 }
 
 func TestEarlyAcknowledgementIsStillComparedWithTheLog(t *testing.T) {
-	for storedAt, violations := range map[int64]int{1: 0, 2: 1} {
+	for ackedAt, violations := range map[int64]int{1: 0, 2: 1} {
 		c := NewChecker()
-		c.Replicated, c.Gaps = true, true
-		c.Ack("p", agent.Ack{Sequence: 1, Offset: 1})
+		c.Replicated = true
+		c.Ack("p", agent.Ack{Sequence: 1, Offset: ackedAt})
 		c.Record(0, 0, agent.LoadValue("p", 0, 0, 40))
-		c.Record(0, storedAt, agent.LoadValue("p", 0, 1, 40))
+		c.Record(0, 1, agent.LoadValue("p", 0, 1, 40))
 		c.Ack("p", agent.Ack{})
 		c.CheckComplete("p", []int64{2})
 		if got := c.Failures(); len(got) != violations {
-			t.Errorf("stored at offset %d: got violations %q, want %d", storedAt, got, violations)
+			t.Errorf("acknowledged at offset %d: got violations %q, want %d", ackedAt, got, violations)
 		}
 	}
 }

@@ -43,13 +43,13 @@ type deployment struct {
 	o        campaign.Options
 	dir      string
 	binary   string           // the server that the nodes start with
+	ctl      string           // the felixctl binary
 	all      []*node          // one for each host
 	nodes    []*node          // the current members, a prefix of all
 	clients  []*client.Client // at least three; each has one node as its only seed
 	replicas replicaChecker
 	// idleLeaderStreams pauses writes to Leader streams, whose followers then become promotable.
 	idleLeaderStreams atomic.Bool
-	offsetGaps        bool // the cluster starts without dense_offsets
 	retention         retentionPolicy
 }
 
@@ -65,11 +65,7 @@ func (d *deployment) open(ctx context.Context) error {
 		return err
 	}
 	for i := range max(len(d.nodes), 3) {
-		n := d.nodes[i%len(d.nodes)]
-		c, err := client.Connect(ctx, client.Config{
-			Addrs: []string{n.ip + nativePort}, CAFile: d.credential("ca.pem"), Token: client.TokenFile(d.credential("token")),
-			IdleTimeout: callTimeout, DialTimeout: callTimeout, BackoffMax: 250 * time.Millisecond,
-		})
+		c, err := d.dialNative(ctx, d.nodes[i%len(d.nodes)])
 		if err != nil {
 			return err
 		}
@@ -89,7 +85,6 @@ func (d *deployment) createNodes(ctx context.Context) (err error) {
 	certs := exec.CommandContext(ctx, d.binary, "init", "--dir", filepath.Join(d.dir, "certs"))
 	for i := range d.hosts {
 		n := &node{host: host{name: fmt.Sprint("node-", i+1), ip: fmt.Sprint(subnet, i+1)}, dir: d.dir, binary: d.binary}
-		n.offsetGaps = d.offsetGaps
 		d.all, d.replicas.dataDirs = append(d.all, n), append(d.replicas.dataDirs, n.dataDir())
 		certs.Args = append(certs.Args, n.name+"@"+n.ip)
 	}
@@ -148,6 +143,13 @@ func (d *deployment) close() (err error) {
 	return err
 }
 
+func (d *deployment) dialNative(ctx context.Context, seed *node) (*client.Client, error) {
+	return client.Connect(ctx, client.Config{
+		Addrs: []string{seed.ip + nativePort}, CAFile: d.credential("ca.pem"), Token: client.TokenFile(d.credential("token")),
+		IdleTimeout: callTimeout, DialTimeout: callTimeout, BackoffMax: 250 * time.Millisecond,
+	})
+}
+
 func (d *deployment) dialKafka(opts ...kgo.Opt) (*kgo.Client, error) {
 	return kgo.NewClient(d.kafkaOptions(opts...)...)
 }
@@ -194,7 +196,7 @@ func (d *deployment) felixctl(ctx context.Context, format string, args ...any) e
 
 // felixctlOn runs a command once against n's API and returns its output.
 func (d *deployment) felixctlOn(ctx context.Context, n *node, line string) (string, error) {
-	out, err := exec.CommandContext(ctx, campaign.FelixBinary()+"ctl", append(strings.Fields(line),
+	out, err := exec.CommandContext(ctx, d.ctl, append(strings.Fields(line),
 		"--controlplane-url", "http://"+n.ip+apiPort, "--controlplane-token-file", d.credential("api-token"),
 		"--brokers", n.ip+kafkaPort, // for the topic commands
 	)...).CombinedOutput()

@@ -134,7 +134,7 @@ func (r *moveScenario) round(ctx context.Context, random *rand.Rand, f moveFault
 		return err
 	}
 	for _, m := range moves {
-		err := await(ctx, "move "+m.String(), func(ctx context.Context) error { return r.start(ctx, controller, m) })
+		err := await(ctx, "move "+m.String(), func(ctx context.Context) error { return r.startMove(ctx, controller, m) })
 		if err != nil {
 			return err
 		}
@@ -171,14 +171,14 @@ func (r *moveScenario) chooseMoves(ctx context.Context, random *rand.Rand) (move
 	return moves[:min(count, len(moves))], err
 }
 
-func (r *moveScenario) start(ctx context.Context, via *node, m move) error {
+func (d *deployment) startMove(ctx context.Context, via *node, m move) error {
 	s := m.shard
 	payload, err := json.Marshal(apitypes.MoveRequest{
 		TenantID: s.TenantID, Namespace: s.Namespace, Stream: s.Stream, Shard: new(int64(s.Shard)), Kind: &s.Kind,
 		Destination: m.destination.name,
 	})
 	if err == nil {
-		_, err = r.request(ctx, http.MethodPost, via.ip+apiPort, "/v1/shard-moves", payload)
+		_, err = d.request(ctx, http.MethodPost, via.ip+apiPort, "/v1/shard-moves", payload)
 	}
 	if err != nil && strings.Contains(err.Error(), "already_") {
 		return nil // an earlier attempt succeeded

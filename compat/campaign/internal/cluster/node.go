@@ -17,10 +17,12 @@ import (
 
 const (
 	kafkaPort   = ":9092"
+	saslPort    = ":9093"
 	nativePort  = ":5000"
 	peerPort    = ":5001"
 	apiPort     = ":8443"
 	metricsPort = ":8080"
+	schemaPort  = ":8081"
 
 	nodeExpiry = 2 * time.Second
 )
@@ -28,13 +30,12 @@ const (
 // node is a server on its own host. Its methods must not be called concurrently.
 type node struct {
 	host
-	dir        string           // of the run
-	binary     string           // used by the next start
-	offsetGaps bool             // see deployment
-	process    *harness.Process // nil while the node is stopped
-	nextEnv    []string         // settings for the next start only
-	volume     volume
-	clock      wallClock
+	dir     string           // of the run
+	binary  string           // used by the next start
+	process *harness.Process // nil while the node is stopped
+	nextEnv []string         // settings for the next start only
+	volume  volume
+	clock   wallClock
 }
 
 func (n *node) path(suffix string) string { return filepath.Join(n.dir, n.name+suffix) }
@@ -58,8 +59,9 @@ func (n *node) configure(controllers []*node, fsyncMode string) error {
 		"node_id": n.name, "zone": n.zone(), "data_dir": n.dataDir(), "development_dir": filepath.Join(n.dir, "dev"),
 		"quic_bind": n.ip + nativePort, "api_bind": n.ip + apiPort, "metrics_bind": n.ip + metricsPort,
 		"group_max_attempts": maxAttempts, "node_expiry_timeout_ms": nodeExpiry.Milliseconds(),
-		"kafka":   map[string]any{"listen": n.ip + kafkaPort},
-		"storage": map[string]any{"retention_interval_seconds": 1, "preallocate": false, "fsync_mode": fsyncMode},
+		"kafka":           map[string]any{"listen": n.ip + kafkaPort, "listeners": "SASL_PLAINTEXT://" + n.ip + saslPort},
+		"schema_registry": map[string]any{"listen": n.ip + schemaPort},
+		"storage":         map[string]any{"retention_interval_seconds": 1, "preallocate": false, "fsync_mode": fsyncMode},
 	}
 	if len(controllers) > 1 {
 		var entries []string
@@ -72,9 +74,6 @@ func (n *node) configure(controllers []*node, fsyncMode string) error {
 		settings["peer_tls"] = map[string]any{
 			"cert": certs + "/peer.pem", "key": certs + "/peer.key", "ca": certs + "/peer-ca.pem",
 		}
-	}
-	if n.offsetGaps {
-		settings["cluster_initial_features"] = "generation_start,majority_ack,lease_free_reads,fenced_caches"
 	}
 	if !slices.Contains(controllers, n) {
 		settings["roles"] = "broker"

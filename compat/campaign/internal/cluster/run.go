@@ -32,7 +32,7 @@ type scenario interface {
 }
 
 func newRunner(o campaign.Options, l layout) *runner {
-	d := &deployment{o: o, layout: l, binary: campaign.FelixBinary()}
+	d := &deployment{o: o, layout: l, binary: campaign.FelixBinary(), ctl: campaign.FelixBinary() + "ctl"}
 	return &runner{deployment: d, workloads: map[string]workload{}}
 }
 

@@ -50,7 +50,7 @@ type streamWorkload struct {
 
 func (w *streamWorkload) start(ctx context.Context, d *deployment) (err error) {
 	w.d, w.checker = d, newStreamChecker(kafkaReader, nativeReader, finalReader)
-	w.checker.Gaps, w.published = d.offsetGaps, make([]int64, streamShards)
+	w.published = make([]int64, streamShards)
 	switch {
 	case w.defaults != "":
 		err, w.published = d.felixctl(ctx, "%s create %s", w.defaults, w.name), w.published[:1]

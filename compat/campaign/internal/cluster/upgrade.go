@@ -1,57 +1,85 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 
-	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/compat/campaign/internal/campaign"
 )
 
-const finalizeDenseCommand = "features finalize dense_offsets --yes"
+// The metadata versions of the two releases, and a topic config that requires the newer one.
+const (
+	previousVersion = "metadata_v1"
+	currentVersion  = "metadata_v2"
+	finalizeCommand = "features finalize " + currentVersion
+
+	limitedTopic     = "limited"
+	newConfigCommand = "topic set " + limitedTopic + " --set max.decompressed.message.bytes=1000"
+)
+
+// maxElections limits the restarts after which a given release must lead the controllers. Each has an even chance.
+const maxElections = 15
 
 // upgradeScenario follows docs/guides/upgrade.md.
 type upgradeScenario struct {
 	*runner
 	previous, current string // server binaries
+	state, backedUp   idleState
 	restarts          int
 	passed            []string
 }
 
-// RunUpgrade upgrades three nodes from o.Previous, or else from the current build to itself. It rolls them back on the
-// way, and finalizes a feature.
+// RunUpgrade upgrades three controllers and a broker from the previous release, one node at a time. It rolls them
+// back, upgrades them again and finalizes the metadata version.
 func RunUpgrade(ctx context.Context, o campaign.Options) (campaign.Result, error) {
-	previous, err := filepath.Abs(cmp.Or(o.Previous, campaign.FelixBinary()))
+	previous, err := filepath.Abs(o.Previous)
+	if o.Previous == "" {
+		previous, err = buildPreviousRelease(ctx)
+	}
 	if err != nil {
 		return campaign.Result{}, err
 	}
-	r := &upgradeScenario{runner: newRunner(o, layout{hosts: 3, initial: 3, controllers: 3})}
-	r.previous, r.current, r.binary = previous, campaign.FelixBinary(), previous
-	r.replicas.factors, r.offsetGaps = []int{1, 3}, true
-	return r.execute(ctx, r, newMoveWorkloads())
+	r := &upgradeScenario{runner: newRunner(o, layout{hosts: 4, initial: 4, controllers: 3})}
+	r.previous, r.current = previous, campaign.FelixBinary()
+	r.binary, r.ctl, r.replicas.factors = previous, previous+"ctl", []int{1, 3}
+	workloads := newMoveWorkloads()
+	workloads["queue"] = &queueWorkload{shareConsumers: 2}
+	return r.execute(ctx, r, workloads)
 }
 
 func (r *upgradeScenario) play(ctx context.Context) error {
+	if err := errors.Join(r.state.create(ctx, r.deployment), r.createTopic(ctx, limitedTopic, 1, 3)); err != nil {
+		return fmt.Errorf("create the idle state: %w", err)
+	}
 	for _, stage := range []struct {
 		name string
 		run  func(context.Context) error
 	}{
-		{"upgraded", func(ctx context.Context) error { return r.restartAll(ctx, (*node).terminate, r.current) }},
-		{"rollback after a kill", func(ctx context.Context) error { return r.restartAll(ctx, (*node).kill, r.previous) }},
-		{"upgraded again", func(ctx context.Context) error { return r.restartAll(ctx, (*node).terminate, r.current) }},
-		{"dense offsets", r.finalizeDenseOffsets},
-		{"shard move", r.moveOldShard},
+		{"backup", r.backUp},
+		{"upgrade", r.upgrade},
+		{"rollback", r.rollBack},
+		{"second upgrade", r.upgrade},
+		{"finalize", r.finalize},
+		{"downgrade rejected", r.rejectDowngrades},
+		{"commit", r.state.commit},
+		{"restore", r.restore},
 	} {
 		err := stage.run(ctx)
 		if err == nil {
-			err = r.awaitRecovery(ctx)
+			err = r.checkClients(ctx)
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", stage.name, err)
@@ -62,136 +90,304 @@ func (r *upgradeScenario) play(ctx context.Context) error {
 	return nil
 }
 
-// restart stops n if it runs, starts it with binary and waits for the guide's health checks.
-func (r *upgradeScenario) restart(ctx context.Context, n *node, binary string) error {
-	if n.process != nil {
-		if err := n.terminate(); err != nil {
-			return err
-		}
-	}
-	return r.startAll(ctx, binary, n)
-}
-
-// launch starts a stopped node with binary.
-func (r *upgradeScenario) launch(n *node, binary string) error {
-	logf("starting %s with %s", n.name, binary)
-	n.binary = binary
-	r.restarts++
-	return n.start()
-}
-
-// startAll starts stopped nodes with binary and waits for the guide's health checks.
-func (r *upgradeScenario) startAll(ctx context.Context, binary string, nodes ...*node) error {
-	for _, n := range nodes {
-		if err := r.launch(n, binary); err != nil {
-			return err
-		}
-	}
-	for _, n := range nodes {
-		if err := r.awaitReady(ctx, n); err != nil {
-			return err
-		}
-	}
-	err := await(ctx, "a healthy status", func(ctx context.Context) error {
-		out, err := r.felixctlOn(ctx, nodes[0], "cluster status")
-		if err == nil && !strings.Contains(strings.Join(strings.Fields(out), " "), "cluster healthy") {
-			return errors.New(out)
-		}
-		return err
-	})
-	if err != nil {
+// checkClients requires progress of all workloads, and the idle state.
+func (r *upgradeScenario) checkClients(ctx context.Context) error {
+	if err := r.awaitRecovery(ctx); err != nil {
 		return err
 	}
-	return r.awaitRecovery(ctx)
+	return r.state.check(ctx, r.deployment)
 }
 
-// restartAll stops the whole cluster and starts it with binary. It then changes the metadata through each node.
-func (r *upgradeScenario) restartAll(ctx context.Context, stop func(*node) error, binary string) error {
-	for _, n := range r.nodes {
-		if err := stop(n); err != nil {
-			return err
-		}
-	}
-	if err := r.startAll(ctx, binary, r.nodes...); err != nil {
-		return err
-	}
-	for _, n := range r.nodes {
-		for _, kind := range []string{"stream", "cache"} {
-			line := fmt.Sprintf("%s create %s-%d --durable --replication 3 --consistency Quorum", kind, n.name, r.restarts)
-			err := await(ctx, line, func(ctx context.Context) error {
-				_, err := r.felixctlOn(ctx, n, line)
-				return err
-			})
-			if err != nil {
-				return err
+func (r *upgradeScenario) backupDir() string { return filepath.Join(r.dir, "backup") }
+
+func (r *upgradeScenario) backUp(ctx context.Context) error {
+	r.backedUp = r.state
+	r.backedUp.transaction = transferAborted // by the restore
+	return r.felixctl(ctx, "backup create %s", r.backupDir())
+}
+
+func (r *upgradeScenario) upgrade(ctx context.Context) error {
+	r.ctl = r.current + "ctl"
+	return r.roll(ctx, r.current, (*node).terminate, (*node).terminate)
+}
+
+// rollBack kills every second node, so that the previous release also recovers from a crash of the current one.
+func (r *upgradeScenario) rollBack(ctx context.Context) error {
+	return r.roll(ctx, r.previous, (*node).terminate, (*node).kill)
+}
+
+// roll restarts each node with binary, and stops them in the two given ways alternately. It tests the mixed cluster
+// halfway, when every set of three replicas has both releases.
+func (r *upgradeScenario) roll(ctx context.Context, binary string, stops ...func(*node) error) error {
+	for i, n := range r.nodes {
+		if i == len(r.nodes)/2 {
+			for _, leader := range []string{r.current, r.previous} {
+				if err := r.leadWith(ctx, leader); err != nil {
+					return fmt.Errorf("led by the %s release: %w", r.release(leader), err)
+				}
 			}
 		}
-	}
-	return r.createTopic(ctx, fmt.Sprint("topic-", r.restarts), 1, 3)
-}
-
-// finalizeDenseOffsets requires that leader changes no longer use offsets of a topic that the previous release wrote.
-func (r *upgradeScenario) finalizeDenseOffsets(ctx context.Context) error {
-	if err := errors.Join(r.felixctl(ctx, finalizeDenseCommand), r.probe(ctx, nil)); err != nil {
-		return err
-	}
-	before, err := r.sumProbeOffsets(ctx)
-	if err != nil {
-		return err
-	}
-	for _, n := range r.nodes {
-		if err := errors.Join(n.kill(), r.restart(ctx, n, r.current)); err != nil {
-			return err
-		}
-	}
-	after, err := r.sumProbeOffsets(ctx)
-	if err == nil && after != before {
-		err = fmt.Errorf("the end offsets of an idle topic changed by %d", after-before)
-	}
-	return err
-}
-
-// sumProbeOffsets returns the sum of the end offsets of probeTopic.
-func (r *upgradeScenario) sumProbeOffsets(ctx context.Context) (sum int64, err error) {
-	cl, err := r.dialKafka()
-	if err != nil {
-		return 0, err
-	}
-	defer cl.Close()
-	var ends kadm.ListedOffsets
-	err = await(ctx, "the end offsets", func(ctx context.Context) (err error) {
-		ends, err = kadm.NewClient(cl).ListEndOffsets(ctx, probeTopic)
-		return errors.Join(err, ends.Error())
-	})
-	ends.Each(func(end kadm.ListedOffset) { sum += end.Offset })
-	return sum, err
-}
-
-// moveOldShard moves a shard that the previous release created.
-func (r *upgradeScenario) moveOldShard(ctx context.Context) error {
-	if r.workloads[unreplicated] == nil {
-		return nil
-	}
-	for _, n := range r.nodes[:2] { // the shard may already be on one of them
-		if err := await(ctx, "a move", func(ctx context.Context) error { return r.moveTo(ctx, n) }); err != nil {
+		if err := r.restart(ctx, n, stops[i%len(stops)], binary); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// moveTo returns nil if n leads the first unreplicated shard, and otherwise requests its move.
-func (r *upgradeScenario) moveTo(ctx context.Context, n *node) error {
-	all, err := r.assignments(ctx, n)
-	if slices.ContainsFunc(all, func(a apitypes.Assignment) bool {
-		return a.Stream == unreplicated && a.Shard == 0 && a.Leader == n.name
-	}) {
-		return r.checkSettled(ctx)
+func (r *upgradeScenario) release(binary string) string {
+	if binary == r.current {
+		return "current"
 	}
-	out, moveErr := r.felixctlOn(ctx, n, "placement move default default "+unreplicated+" 0 "+n.name)
-	return errors.Join(err, moveErr, fmt.Errorf("%s does not lead the shard yet: %s", n.name, out))
+	return "previous"
+}
+
+// running returns the nodes that run binary.
+func (r *upgradeScenario) running(binary string) []*node {
+	return slices.DeleteFunc(slices.Clone(r.nodes), func(n *node) bool { return n.binary != binary })
+}
+
+// restart stops n, starts it with binary and waits for a healthy status. The guide asks for no other wait, so the next
+// restart does not wait for the clients either.
+func (r *upgradeScenario) restart(ctx context.Context, n *node, stop func(*node) error, binary string) error {
+	logf("restarting %s with the %s release", n.name, r.release(binary))
+	if err := stop(n); err != nil {
+		return err
+	}
+	n.binary = binary
+	r.restarts++
+	if err := n.start(); err != nil {
+		return err
+	}
+	return await(ctx, "a healthy status", func(ctx context.Context) error {
+		if err := r.checkAlive(); err != nil {
+			return permanentError{err}
+		}
+		out, err := r.felixctlOn(ctx, n, "cluster status -o json")
+		if !strings.Contains(out, `"healthy": true`) {
+			return errors.Join(err, errors.New(out))
+		}
+		return nil
+	})
+}
+
+// leadWith makes nodes that run binary lead the controllers and all shards, and uses the cluster in that state.
+func (r *upgradeScenario) leadWith(ctx context.Context, binary string) error {
+	if err := r.electController(ctx, binary); err != nil {
+		return err
+	}
+	if binary == r.current {
+		if err := r.checkGates(ctx); err != nil {
+			return err
+		}
+	}
+	moved := func(ctx context.Context) error { return r.moveLeaders(ctx, binary) }
+	if err := await(ctx, "the leaders", moved); err != nil {
+		return err
+	}
+	logf("the %s release leads the controllers and all shards", r.release(binary))
+	for _, n := range r.nodes {
+		_, err := r.felixctlOn(ctx, n, fmt.Sprintf("topic create topic-%d --replicas 3", len(r.state.users)))
+		if err := errors.Join(err, r.state.addUser(ctx, r.deployment, n)); err != nil {
+			return fmt.Errorf("change the metadata through %s: %w", n.name, err)
+		}
+	}
+	if err := r.state.addSchema(ctx, r.deployment); err != nil {
+		return err
+	}
+	return r.checkClients(ctx)
+}
+
+// electController restarts the controllers' leader until its successor runs binary. No command selects the leader.
+func (r *upgradeScenario) electController(ctx context.Context, binary string) error {
+	for range maxElections {
+		var leader *node
+		err := await(ctx, "a controller", func(ctx context.Context) (err error) {
+			leader, err = r.controllerLeader(ctx)
+			return err
+		})
+		if err != nil || leader.binary == binary {
+			return err
+		}
+		if err := r.restart(ctx, leader, (*node).terminate, leader.binary); err != nil {
+			return err
+		}
+	}
+	return fmt.Errorf("the other release won %d elections", maxElections)
+}
+
+// moveLeaders returns nil if every shard has a leader that runs binary, and otherwise requests the moves.
+func (r *upgradeScenario) moveLeaders(ctx context.Context, binary string) error {
+	all, err := r.assignments(ctx, r.nodes[0])
+	candidates := r.running(binary)
+	for _, a := range all {
+		if leader := r.node(a.Leader); slices.Contains(candidates, leader) && len(a.Target) == 0 {
+			continue
+		}
+		// Prefer a node that has a replica. An unreplicated shard is copied from one release to the other.
+		i := slices.IndexFunc(candidates, func(n *node) bool { return slices.Contains(a.Replicas, n.name) })
+		m := move{shard: a.ShardName, destination: candidates[max(i, 0)]}
+		err = errors.Join(err, fmt.Errorf("not moved yet: %+v", a), r.startMove(ctx, r.nodes[0], m))
+	}
+	return err
+}
+
+// checkGates requires a mixed cluster to reject what the previous release cannot read.
+func (r *upgradeScenario) checkGates(ctx context.Context) error {
+	for _, n := range r.running(r.current) {
+		if err := r.expectRejection(ctx, n, newConfigCommand, "felixctl "+finalizeCommand); err != nil {
+			return err
+		}
+		if err := r.expectRejection(ctx, n, finalizeCommand+" --yes", r.running(r.previous)[0].name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// expectRejection requires a felixctl command to fail with a message that contains reason.
+func (r *upgradeScenario) expectRejection(ctx context.Context, n *node, line, reason string) error {
+	return await(ctx, "the rejection of "+line, func(ctx context.Context) error {
+		out, err := r.felixctlOn(ctx, n, line)
+		if err == nil {
+			return permanentError{fmt.Errorf("felixctl %s succeeded on %s: %s", line, n.name, out)}
+		}
+		if !strings.Contains(out, reason) {
+			return err
+		}
+		logf("  %s: %s", n.name, lastLine(out))
+		return nil
+	})
+}
+
+func lastLine(text string) string {
+	text = strings.TrimSpace(text)
+	return text[strings.LastIndex(text, "\n")+1:]
+}
+
+// finalize requires that the new config works once the operator has finalized its version, and not earlier.
+func (r *upgradeScenario) finalize(ctx context.Context) error {
+	if err := r.expectRejection(ctx, r.nodes[0], newConfigCommand, "felixctl "+finalizeCommand); err != nil {
+		return err
+	}
+	if err := errors.Join(r.felixctl(ctx, finalizeCommand+" --yes"), r.felixctl(ctx, newConfigCommand)); err != nil {
+		return err
+	}
+	return await(ctx, "the new config to take effect", func(ctx context.Context) error {
+		cl, err := r.dialKafka(kgo.DefaultProduceTopic(limitedTopic), kgo.ProducerBatchCompression(kgo.GzipCompression()))
+		if err != nil {
+			return err
+		}
+		defer cl.Close()
+		if err := cl.ProduceSync(ctx, kgo.SliceRecord(make([]byte, 500))).FirstErr(); err != nil {
+			return err
+		}
+		if err := cl.ProduceSync(ctx, kgo.SliceRecord(make([]byte, 5000))).FirstErr(); !errors.Is(err, kerr.InvalidRecord) {
+			return errors.Join(errors.New("want INVALID_RECORD for a record above the limit"), err)
+		}
+		return nil
+	})
+}
+
+// rejectDowngrades tries the previous release on the broker, which stores no metadata log, and on a controller.
+func (r *upgradeScenario) rejectDowngrades(ctx context.Context) error {
+	for _, n := range []*node{r.nodes[r.controllers], r.nodes[0]} {
+		for _, stop := range []func(*node) error{(*node).kill, (*node).terminate} {
+			stopAndDowngrade := func(n *node) error {
+				if err := stop(n); err != nil {
+					return err
+				}
+				return r.rejectDowngrade(ctx, n)
+			}
+			if err := r.restart(ctx, n, stopAndDowngrade, r.current); err != nil {
+				return fmt.Errorf("%s: %w", n.name, err)
+			}
+		}
+	}
+	return nil
+}
+
+// rejectDowngrade requires the previous release to exit on the directory of a stopped node, and to change no file.
+func (r *upgradeScenario) rejectDowngrade(ctx context.Context, n *node) error {
+	before, err := hashFiles(n.dataDir())
+	n.binary = r.previous
+	if err := errors.Join(err, n.start()); err != nil {
+		return err
+	}
+	err = await(ctx, "the previous release to exit", func(context.Context) error {
+		if n.process.CheckAlive() == nil {
+			return fmt.Errorf("it is still running:\n%s", n.process.LogTail())
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	message := lastLine(n.process.LogTail())
+	n.process = nil
+	logf("  %s", message)
+	if !strings.Contains(message, "version") && !strings.Contains(message, "format") {
+		return fmt.Errorf("the previous release exited without naming a version or format: %s", message)
+	}
+	after, err := hashFiles(n.dataDir())
+	if changed := changedFiles(before, after); len(changed) > 0 {
+		return errors.Join(err, fmt.Errorf("the previous release changed %d files: %q", len(changed), changed))
+	}
+	return err
+}
+
+// fileHashes maps paths to the hashes of their contents.
+type fileHashes map[string][sha256.Size]byte
+
+func hashFiles(dir string) (fileHashes, error) {
+	hashes, root := fileHashes{}, os.DirFS(dir)
+	return hashes, fs.WalkDir(root, ".", func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		content, err := fs.ReadFile(root, path)
+		hashes[path] = sha256.Sum256(content)
+		return err
+	})
+}
+
+// changedFiles returns the paths that were created, changed or deleted.
+func changedFiles(before, after fileHashes) []string {
+	all := maps.Clone(before)
+	maps.Copy(all, after)
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(path string) bool { return before[path] == after[path] })
+}
+
+// restore restores the previous release's backup to a standalone node with the current release.
+func (r *upgradeScenario) restore(ctx context.Context) (err error) {
+	n := &node{host: host{name: "restored", ip: subnet + "9"}, dir: filepath.Join(r.dir, "restored"), binary: r.current}
+	d := &deployment{dir: n.dir, ctl: r.ctl, all: []*node{n}, nodes: []*node{n}}
+	if err := errors.Join(os.Mkdir(n.dir, 0o700), n.create(), n.configure(d.nodes, r.o.FsyncMode())); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, d.close()) }()
+	cmd := exec.CommandContext(ctx, r.current, "restore", r.backupDir(), "--config", n.path(".yaml"), "--allow-insecure")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("felix restore: %w: %s", err, out)
+	}
+	if err := n.start(); err != nil {
+		return err
+	}
+	if err := d.awaitReady(ctx, n); err != nil {
+		return err
+	}
+	var features apitypes.Features
+	err = d.getJSON(ctx, n, "/v1/fleet/features", &features)
+	if !slices.Contains(features.Enabled, previousVersion) || slices.Contains(features.Enabled, currentVersion) {
+		return errors.Join(err, fmt.Errorf("want the backup's %s, got %q", previousVersion, features.Enabled))
+	}
+	c, err := d.dialNative(ctx, n)
+	if err != nil {
+		return err
+	}
+	d.clients = append(d.clients, c)
+	return errors.Join(r.backedUp.check(ctx, d), c.Close())
 }
 
 func (r *upgradeScenario) summary() string {
-	return fmt.Sprintf("%d restarts; passed: %s", r.restarts, strings.Join(r.passed, "; "))
+	return fmt.Sprintf("%d restarts; passed: %s", r.restarts, strings.Join(r.passed, ", "))
 }
