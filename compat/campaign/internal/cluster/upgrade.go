@@ -175,10 +175,8 @@ func (r *upgradeScenario) leadWith(ctx context.Context, binary string) error {
 	if err := r.electController(ctx, binary); err != nil {
 		return err
 	}
-	if binary == r.current {
-		if err := r.checkGates(ctx); err != nil {
-			return err
-		}
+	if err := r.checkGates(ctx); err != nil {
+		return err
 	}
 	moved := func(ctx context.Context) error { return r.moveLeaders(ctx, binary) }
 	if err := await(ctx, "the leaders", moved); err != nil {
@@ -338,10 +336,11 @@ func (r *upgradeScenario) rejectDowngrade(ctx context.Context, n *node) error {
 // fileHashes maps paths to the hashes of their contents.
 type fileHashes map[string][sha256.Size]byte
 
+// hashFiles omits the lock file, in which every start records its process ID.
 func hashFiles(dir string) (fileHashes, error) {
 	hashes, root := fileHashes{}, os.DirFS(dir)
 	return hashes, fs.WalkDir(root, ".", func(path string, entry fs.DirEntry, err error) error {
-		if err != nil || entry.IsDir() {
+		if err != nil || entry.IsDir() || path == "LOCK" {
 			return err
 		}
 		content, err := fs.ReadFile(root, path)
