@@ -235,11 +235,10 @@ func (r *upgradeScenario) checkGates(ctx context.Context) error {
 		if err := r.expectRejection(ctx, n, newConfigCommand, "felixctl "+finalizeCommand); err != nil {
 			return err
 		}
-		if err := r.expectRejection(ctx, n, finalizeCommand+" --yes", r.running(r.previous)[0].name); err != nil {
-			return err
-		}
 	}
-	return nil
+	// A controller of the previous release does not know the new version, and the broker may relay the request to one.
+	controller := r.running(r.current)[0]
+	return r.expectRejection(ctx, controller, finalizeCommand+" --yes", r.running(r.previous)[0].name)
 }
 
 // expectRejection requires a felixctl command to fail with a message that contains reason.
