@@ -236,7 +236,7 @@ func (r *upgradeScenario) checkGates(ctx context.Context) error {
 			return err
 		}
 	}
-	// A controller of the previous release does not know the new version, and the broker may relay the request to one.
+	// The broker would relay this request to the leader, which may not know the new version.
 	controller := r.running(r.current)[0]
 	return r.expectRejection(ctx, controller, finalizeCommand+" --yes", r.running(r.previous)[0].name)
 }
