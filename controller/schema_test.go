@@ -2,6 +2,7 @@ package controller
 
 import (
 	"fmt"
+	"maps"
 	"strings"
 	"testing"
 
@@ -13,11 +14,23 @@ import (
 	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
+// addedElements holds the metadata version of each addition whose definition cannot name one, such as a new value of a
+// config. checkVersion does not see these, so the commands that store them must check the version.
+var addedElements = testutil.Schema{}
+
+// probeValues reveal a change of the values that a topic config accepts, which an older node could not parse or obey.
+var probeValues = []string{"", "true", "false", "-3", "-2", "-1", "0", "1", "23", "1048576", "2147483648", "other"}
+
 func TestMetadataIsCompatibleWithTheLastRelease(t *testing.T) {
 	s := testutil.Schema{fmt.Sprintf("entry format %d, snapshot format %d", entryFormat, snapshotFormat): 0}
 	s.AddProto(new(metadatapb.Delta).ProtoReflect().Descriptor().ParentFile())
 	for _, d := range kafkaconfig.TopicConfigs() {
 		s["topic config "+d.Name] = int(d.Since)
+		for _, value := range probeValues {
+			if _, err := kafkaconfig.CanonicalOverrides(map[string]string{d.Name: value}); err == nil {
+				s[fmt.Sprintf("topic config %s: accepts %q", d.Name, value)] = 0
+			}
+		}
 		for _, synonym := range d.Synonyms {
 			s["topic default "+synonym.Name] = int(d.Since)
 		}
@@ -32,6 +45,7 @@ func TestMetadataIsCompatibleWithTheLastRelease(t *testing.T) {
 		s[fmt.Sprintf("feature %s = %d", name, bit)] = 0
 	}
 	addEnumerations(s)
+	maps.Copy(s, addedElements)
 	s.CheckAgainstRelease(t, int(metadata.MetadataLatest))
 }
 

@@ -82,9 +82,14 @@ func finalizeMetadataVersion(b *metadata.Builder, c metadata.FinalizeMetadataVer
 			current, metadata.MetadataLatest, v)
 	}
 	for _, n := range b.Current().Nodes() {
-		if !n.Removed && !n.Supports(v) {
+		switch {
+		case n.Removed:
+		case !n.Supports(v):
 			return errorResult(errcode.PolicyViolation, "node %s does not support metadata version %d: upgrade it",
 				n.ID, v)
+		case !n.Live && v > current:
+			// Its registration does not show whether an operator is putting the old binary back.
+			return errorResult(errcode.PolicyViolation, "node %s is down: start or remove it first", n.ID)
 		}
 	}
 	b.SetMetadataVersion(v)

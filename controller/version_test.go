@@ -115,3 +115,12 @@ func TestChangeAboveTheFinalizedVersionIsNotLogged(t *testing.T) {
 		t.Error("a nested field was not compared with the finalized version")
 	}
 }
+
+func TestVersionIsNotFinalizedWhileANodeIsDown(t *testing.T) {
+	s := newVersion1State(t)
+	s.applyNext(metadata.StopNode{Broker: 2, Incarnation: 1, Surrender: true})
+	err := s.applyNext(metadata.FinalizeMetadataVersion{Version: metadata.MetadataV2}).Err
+	if err == nil || !strings.Contains(err.Error(), "node b is down") {
+		t.Errorf("got %v, want an error that names the node", err)
+	}
+}

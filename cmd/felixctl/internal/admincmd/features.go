@@ -2,13 +2,17 @@ package admincmd
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/felixlog/felix/admin/api/apitypes"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/version"
 )
 
 func (a *app) featuresCommand() *cobra.Command {
@@ -40,7 +44,7 @@ func (a *app) finalizeCommand() *cobra.Command {
 			var res apitypes.Finalized
 			name, path := cli.EscapeUnprintable(args[0]), cli.JoinPath("v1", "fleet", "features", args[0], "finalize")
 			if err := c.Do(ctx, http.MethodPost, path+"?dry_run=true", nil, &res); err != nil {
-				return cli.WithOp("finalize "+name, err)
+				return cli.WithOp("finalize "+name, nameOldNodes(ctx, c, args[0], err))
 			}
 			if res.Enabled {
 				return a.PrintDone(res, "%s is already finalized", name)
@@ -63,4 +67,27 @@ func (a *app) finalizeCommand() *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "check that the feature can be finalized, and change nothing")
 	return cmd
+}
+
+// nameOldNodes explains err if a node of an earlier release has rejected a metadata version as unknown.
+func nameOldNodes(ctx context.Context, c *cli.ControlClient, feature string, err error) error {
+	rejection, ok := errors.AsType[*cli.APIError](err)
+	if !ok || rejection.Code != "unknown_feature" || !strings.HasPrefix(feature, "metadata_v") {
+		return err
+	}
+	var report apitypes.ReplicationPage
+	reportErr := c.Do(ctx, http.MethodGet, "/v1/placement/replication?limit=1", nil, &report)
+	var old []string
+	for _, n := range report.Nodes {
+		if release, _, _ := strings.Cut(n.Version, "+"); n.Responding && release != version.Release {
+			old = append(old, fmt.Sprintf("%s (%s)", n.NodeID, n.Version))
+		}
+	}
+	if reportErr != nil || len(old) == 0 {
+		return err
+	}
+	return &cli.APIError{
+		Status: http.StatusConflict, Code: "feature_unsupported",
+		Message: fmt.Sprintf("%s is not supported by these nodes: %s; upgrade or remove them", feature, cli.JoinCommas(old)),
+	}
 }

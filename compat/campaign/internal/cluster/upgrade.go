@@ -236,9 +236,12 @@ func (r *upgradeScenario) checkGates(ctx context.Context) error {
 			return err
 		}
 	}
-	// The broker would relay this request to the leader, which may not know the new version.
-	controller := r.running(r.current)[0]
-	return r.expectRejection(ctx, controller, finalizeCommand+" --yes", r.running(r.previous)[0].name)
+	for _, n := range r.nodes {
+		if err := r.expectRejection(ctx, n, finalizeCommand+" --yes", r.running(r.previous)[0].name); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // expectRejection requires a felixctl command to fail with a message that contains reason.

@@ -45,7 +45,7 @@ func buildPreviousRelease(ctx context.Context) (binary string, err error) {
 		return "", err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(source)) }()
-	logf("building the previous release from commit %s; the first build takes about a minute", commit)
+	logf("building the previous release from commit %s; the first build takes a few minutes", commit)
 	for _, argv := range [][]string{
 		{"git", "-C", repository, "archive", "-o", filepath.Join(source, "source.tar"), commit},
 		{"tar", "-xf", "source.tar"},
