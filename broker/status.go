@@ -71,6 +71,9 @@ func (st *Status) Replicas() []ReplicaStatus {
 	return slices.SortedFunc(maps.Values(replicas), func(a, b ReplicaStatus) int { return a.Shard.Compare(b.Shard) })
 }
 
+// Starting returns the replicas that have not been in sync since this node started, each with its reason.
+func (st *Status) Starting() map[ids.ShardID]replica.Reason { return st.manager.Starting() }
+
 // ReplicationSummary aggregates the status of the shards that this node leads.
 type ReplicationSummary struct {
 	NotServing   int64 // shards that are fencing, are being handed over, or lack a majority or the lease

@@ -95,7 +95,11 @@ func (b *Broker) dropIfUnassigned(id ids.ShardID) {
 			return nil
 		}
 		b.logger.Info("removing a replica that has moved to another node", zap.Stringer("shard", id))
-		return errors.Join(log.RemoveSetAside((*storage)(b).LogOptions(id)), b.drop(id))
+		clearSetAside := log.RemoveSetAside
+		if b.abandoned(id) {
+			clearSetAside = log.PreserveSetAside
+		}
+		return errors.Join(clearSetAside((*storage)(b).LogOptions(id)), b.drop(id))
 	})
 	if err != nil {
 		b.logger.Error("failed to remove a replica", zap.Stringer("shard", id), zap.Error(err))

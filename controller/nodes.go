@@ -15,13 +15,16 @@ type dataLoss uint8
 
 const (
 	lostNothing   dataLoss = iota
-	lostTail               // a power failure, or an outdated copy of the data directory
-	lostDirectory          // a different data directory
+	lostTail               // unsynced records, as in a power failure
+	lostDirectory          // synced records too: the data directory is a different one, or an outdated copy
 )
 
 func lossSince(old metadata.Node, c metadata.RegisterNode) dataLoss {
+	wasMember := old.Directory != "" && old.PeerAddr != ""
+	// Incarnation 0 means that the directory has its logs, but cannot vouch for them, as after a repair.
+	missedRun := c.PreviousIncarnation != 0 && c.PreviousIncarnation < old.Incarnation
 	switch {
-	case old.Directory != "" && old.PeerAddr != "" && old.Directory != c.Directory:
+	case wasMember && (old.Directory != c.Directory || missedRun):
 		return lostDirectory
 	case c.Rebooted, old.Directory != "" && c.PeerAddr != "" && c.PreviousIncarnation != old.Incarnation:
 		return lostTail
@@ -165,6 +168,12 @@ func reportLostReplicas(b *metadata.Builder, c metadata.ReportLostReplicas) []me
 			}
 			if p.Leader == ids.NoBroker || t.UsesQuorum(p) && len(lost) > len(p.Replicas)/2 ||
 				!e.markRecovering(t, p, c.Broker) {
+				return errOnlyCopy
+			}
+			// The broker empties its replica next, so its log stops being evidence now.
+			markReplaced(p, c.Broker)
+			p.SetLagging(intersect(with(p.Lagging(), c.Broker), without(p.Replicas, p.Leader)))
+			if t.AwaitsDirectory(p) {
 				return errOnlyCopy
 			}
 			return nil

@@ -181,8 +181,15 @@ func applyChange(t *metadata.Topic, p *metadata.Partition, c *metadata.Partition
 	finishTarget(p)
 	p.SetLagging(intersect(c.Lagging, p.Replicas))
 	p.SetWithdrawn(intersect(c.Withdrawn, p.Replicas))
+	// The leader has found that these lack records which they had acknowledged. It cannot tell whether those were synced.
+	forgetful := without(c.Recovering, p.Recovering()...)
 	p.SetRecovering(intersect(c.Recovering, p.Replicas))
 	keepReplaced(p, p.Recovering())
+	markReplaced(p, forgetful...)
+	if newEpoch && len(p.Replicas) == 2 && t.UsesQuorum(p) {
+		// The former set may have committed records without the remaining follower.
+		markReplaced(p, without(p.Replicas, c.Leader)...)
+	}
 	if c.AdoptConsistency && !c.NewTerm && p.Former() != metadata.ConsistencyDefault {
 		// The leader commits under the former level until it sees this change. No follower can take over before the
 		// leader has seen it and has vouched for that follower.
@@ -190,6 +197,7 @@ func applyChange(t *metadata.Topic, p *metadata.Partition, c *metadata.Partition
 		newEpoch = true
 		if followers := without(p.Replicas, p.Leader); t.CommitRule() == metadata.ConsistencyQuorum {
 			p.SetRecovering(followers)
+			markReplaced(p, p.Withdrawn()...) // commits under the former level did not wait for them
 			p.SetWithdrawn(nil)
 		} else {
 			p.SetWithdrawn(followers)

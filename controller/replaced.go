@@ -8,7 +8,7 @@ import (
 )
 
 // changeDirectory updates a durable partition after a member of its replica set has registered with another data
-// directory. old is the node's former registration. See "Replaced disks" in docs/design/failover.md.
+// directory, or an outdated copy of its own. old is the node's former registration. See docs/design/failover.md.
 func (e *partitionEditor) changeDirectory(
 	t *metadata.Topic, p *metadata.Partition, old metadata.Node, c metadata.RegisterNode,
 ) {
@@ -28,6 +28,9 @@ func (e *partitionEditor) changeDirectory(
 		if p.Leader == b && !t.AwaitsDirectory(p) {
 			p.SetLeaderComplete(false) // the shard continues without that log
 		}
+	}
+	if !returned {
+		p.SetLagging(with(p.Lagging(), b))
 	}
 	switch {
 	case p.Leader == ids.NoBroker && returned:
@@ -54,6 +57,16 @@ func isAwaited(p *metadata.Partition, b ids.BrokerID, c metadata.RegisterNode) b
 	// An older copy of that directory has the same ID, but an earlier incarnation.
 	return c.Directory != "" && slices.Contains(p.Replaced(),
 		metadata.Replacement{Broker: b, Directory: c.Directory, Incarnation: c.PreviousIncarnation})
+}
+
+// markReplaced records that recovering replicas may lack even synced records, and that no data directory can bring those
+// back.
+func markReplaced(p *metadata.Partition, brokers ...ids.BrokerID) {
+	for _, b := range intersect(brokers, p.Recovering()) {
+		if !p.IsReplaced(b) {
+			p.SetReplaced(append(slices.Clip(p.Replaced()), metadata.Replacement{Broker: b}))
+		}
+	}
 }
 
 // keepReplaced removes all but the given brokers from p's replaced replicas.

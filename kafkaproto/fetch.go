@@ -236,10 +236,9 @@ func (f *fetchOp) respond() {
 	if f.readCommitted {
 		f.findAborted()
 	}
+	f.recheckEpochs()
 	f.postponeLeadershipErrors()
-	if f.sameZone {
-		f.returnToLeader()
-	}
+	f.returnToLeader()
 	if f.session != nil {
 		f.session.omitUnchanged(f.parts, f.full)
 	}
@@ -250,6 +249,30 @@ func (f *fetchOp) respond() {
 	r.memory, r.charge, f.charge = f.accounts.responses, f.charge, 0
 	f.conn.completeEncoded(f.api, f.slot, r) // must precede release, because the slot refers to f until then
 	f.release()
+}
+
+// recheckEpochs fails each partition whose leader epoch has risen since the request arrived, which can happen within a
+// term. librdkafka takes a batch of a later epoch than it asked for as a truncation. The check follows the read, because
+// an epoch is visible before its first batch.
+func (f *fetchOp) recheckEpochs() {
+	for i := range f.parts {
+		p := &f.parts[i]
+		if p.err != nil || p.shard == nil {
+			continue
+		}
+		if err := p.shard.CheckEpoch(p.epoch); errcode.Of(err) == errcode.FencedEpoch {
+			f.fail(p, err)
+			p.diverges, p.redirected = false, false
+		}
+	}
+}
+
+// fail replaces the records that were read for p with an error.
+func (f *fetchOp) fail(p *fetchPart, err error) {
+	for _, c := range f.chunks[p.firstChunk:p.endChunk] {
+		c.Ref.Release()
+	}
+	p.err, p.endChunk, p.bytes, p.aborted = err, p.firstChunk, 0, nil
 }
 
 // postponeLeadershipErrors reports a partition as empty if its term ended during the fetch and the successor is not

@@ -10,6 +10,12 @@ import (
 
 // Fetching from followers (KIP-392). A leader sends a consumer whose rack is another zone to an in-sync follower there.
 // The follower serves what it knows to be committed, and sends the consumer back for everything else.
+//
+// As in Kafka, a follower serves a consumer of any rack, or of none. librdkafka relies on that: when the leadership moves
+// to the follower that it was reading from, it switches to the former leader and stays there.
+
+// firstFollowerFetchVersion is the Fetch version from which clients expect a follower to serve them.
+const firstFollowerFetchVersion = 11
 
 var errAskLeader = errcode.New(errcode.NotLeader, "only the leader can serve this fetch")
 
@@ -27,9 +33,9 @@ func (f *fetchOp) setZone(rack []byte) {
 	}
 }
 
-// openReplica is like call.openShard, but also returns a follower in the consumer's zone.
+// openReplica is like call.openShard, but also returns a follower that is in sync.
 func (f *fetchOp) openReplica(c *call, p *fetchPart) (shard, error) {
-	if !f.sameZone {
+	if f.version < firstFollowerFetchVersion {
 		return c.openShard(p.topic, p.index, p.epoch)
 	}
 	sh, err := f.srv.backend.InSyncFollower(p.topic, p.index)
@@ -65,6 +71,9 @@ func (f *fetchOp) returnToLeader() {
 		if p.follower {
 			// The leader may have the records. OFFSET_OUT_OF_RANGE in particular could reset the consumer's position.
 			p.err = errAskLeader
+		}
+		if f.zone == "" {
+			continue // no leader has redirected this consumer, and its client may not know redirects
 		}
 		// The redirect replaces the error code, after which kafka-python and librdkafka 1.x would stay with this node.
 		if hint := h.find(p.topic, p.index, p.err); hint.leader != ids.NoBroker && errcode.Of(p.err) == errcode.NotLeader {

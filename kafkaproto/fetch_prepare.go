@@ -135,12 +135,9 @@ func (f *fetchOp) findAborted() {
 		if !ok || p.bytes == 0 {
 			continue
 		}
-		chunks := f.chunks[p.firstChunk:p.endChunk]
-		if p.aborted, p.err = view.Aborted(p.offset, chunks); p.err != nil {
-			for _, c := range chunks {
-				c.Ref.Release()
-			}
-			p.endChunk, p.bytes, p.aborted = p.firstChunk, 0, nil
+		var err error
+		if p.aborted, err = view.Aborted(p.offset, f.chunks[p.firstChunk:p.endChunk]); err != nil {
+			f.fail(p, err)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"path"
 	"strconv"
+	"strings"
 
 	"go.uber.org/zap"
 
@@ -81,7 +82,7 @@ func (l *Log) reset(st StartState, preserve bool) error {
 	return l.rewriteFiles("reset", func() error {
 		if preserve {
 			// This must precede the drop, after which recovery would delete the files.
-			if err := l.preserve(); err != nil {
+			if err := l.preserve(l.dir); err != nil {
 				return err
 			}
 		}
@@ -103,11 +104,15 @@ func (l *Log) reset(st StartState, preserve bool) error {
 
 // Preserve renames the directory of a log with committed records that its shard has lost, and logs the new name. The
 // files are never read again, and are deleted only with their topic. The caller must drop the log next.
-func Preserve(opts Options) error { return detached(opts).preserve() }
+func Preserve(opts Options) error { return detached(opts).preserve(opts.Dir) }
 
-func (l *Log) preserve() error {
-	to := l.dir + preservedInfix + strconv.FormatInt(l.shared.nowMs(), 10)
-	switch err := l.shared.FS.Rename(l.dir, to); {
+// PreserveSetAside is like Preserve for the result of SetAside, if it exists.
+func PreserveSetAside(opts Options) error { return detached(opts).preserve(opts.Dir + discardedSuffix) }
+
+func (l *Log) preserve(dir string) error {
+	// The suffix of a directory that was set aside keeps it distinct from the log's own in the same millisecond.
+	to := l.dir + preservedInfix + strconv.FormatInt(l.shared.nowMs(), 10) + strings.TrimPrefix(dir, l.dir)
+	switch err := l.shared.FS.Rename(dir, to); {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	case err != nil:

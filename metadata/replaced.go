@@ -9,8 +9,9 @@ import (
 // RestoredPeerAddr is the PeerAddr of a node of a restored cluster until it first registers.
 const RestoredPeerAddr = "0.0.0.0:0"
 
-// Replacement describes a replica whose node has started on another data directory. Until it has caught up, its log is
-// no evidence of which records were committed. See "Replaced disks" in docs/design/failover.md.
+// Replacement describes a recovering replica that may lack even the records that it had synced, for example because its
+// node has started on another data directory. Until it has caught up, its log is no evidence of which records were
+// committed. See "Replicas that may have lost records" in docs/design/failover.md.
 type Replacement struct {
 	Broker ids.BrokerID
 	// Directory and Incarnation identify the previous data directory and its last run. They are set only while the
@@ -24,20 +25,25 @@ func (p *Partition) IsReplaced(b ids.BrokerID) bool {
 	return slices.ContainsFunc(p.Replaced(), func(r Replacement) bool { return r.Broker == b })
 }
 
-// AwaitsDirectory reports whether partition p of t is offline because replaced data directories may have held the only
-// copies of a committed record. It stays offline until they return or an operator abandons them.
+// AwaitsDirectory reports whether partition p of t is offline because replaced replicas may have held the only copies
+// of a committed record. It stays offline until their data directories return or an operator abandons them.
 func (t *Topic) AwaitsDirectory(p *Partition) bool {
 	switch {
 	case p.Leader == ids.NoBroker:
 		// Only a complete replica may lead a shard that relies on the lease, and none was left.
 		return true
-	case len(p.Replaced()) <= len(p.Replicas)/2 || !t.UsesQuorum(p):
-		// Each majority that committed a record still has a member with its directory.
+	case !t.UsesQuorum(p) || len(p.Replaced()) < minCopies(len(p.Replicas)):
+		// Each committed record is still on a replica that has kept its synced records.
 		return false
 	default:
 		return !p.LeaderComplete() || p.IsReplaced(p.Leader)
 	}
 }
+
+// minCopies returns the lowest number of a Quorum shard's replicas that have a committed record or are listed as
+// replaced. That is a majority, except that a change to an even number of replicas can leave a record on only half of
+// them. A pair lists its follower as replaced until it has caught up, so that it survives the loss of either disk.
+func minCopies(replicas int) int { return max(2, (replicas+1)/2) }
 
 // AwaitedBrokers returns the brokers whose previous data directories together bring p back, if it awaits a directory.
 func (p *Partition) AwaitedBrokers() (brokers []ids.BrokerID) {
@@ -53,15 +59,15 @@ func (p *Partition) AwaitedBrokers() (brokers []ids.BrokerID) {
 	return brokers
 }
 
-// PendingCopies returns the number of b's replicas that have not caught up since its data directory was replaced. It
-// omits the shards that await a directory, which have nothing to copy from. It visits every partition.
-func (m *Image) PendingCopies(b ids.BrokerID) (n int) {
+// PendingCopies returns the shards in which b's replica is replaced. It omits those that await a directory, which have
+// nothing to copy from. It visits every partition.
+func (m *Image) PendingCopies(b ids.BrokerID) (shards []ids.ShardID) {
 	for t := range m.EachTopic {
 		for i := range t.Partitions {
 			if p := &t.Partitions[i]; p.IsReplaced(b) && !t.AwaitsDirectory(p) {
-				n++
+				shards = append(shards, t.Shard(int32(i)))
 			}
 		}
 	}
-	return n
+	return shards
 }

@@ -26,7 +26,7 @@ type Transient struct {
 	// Recovering lists the replicas that may have lost records that they had acknowledged, for example in a power
 	// failure. They do not count toward a new leader's fence until they have caught up.
 	Recovering []ids.BrokerID
-	// Replaced lists the recovering replicas that have lost their whole data directory.
+	// Replaced lists the recovering replicas that may lack even synced records. The others have kept those.
 	Replaced []Replacement
 	// LeaderComplete reports that the leader is known to have every committed record, which a new leader of a Quorum
 	// shard need not. If the leader is replaced, it refers to its previous directory. It is cleared with Replaced.

@@ -74,6 +74,8 @@ func (s *shard) nextJob() func(*shard) {
 		return (*shard).loadFiles
 	case s.held && slices.ContainsFunc(s.logs[:], (*Replica).needsMarker):
 		return (*shard).storeMarkers
+	case d.setAside && s.awaitsDirectory:
+		return (*shard).preserveSetAside
 	case d.setAside && !s.recovering():
 		return (*shard).removeSetAside
 	default:
@@ -135,6 +137,8 @@ func (s *shard) deleteFiles() {
 	storage, prepare := s.m.opts.Storage, log.RemoveSetAside
 	if s.disk.damaged && slices.Contains(s.assignment.Replicas, s.self()) {
 		prepare = log.SetAside
+	} else if slices.Contains(s.assignment.Abandoned(), s.self()) {
+		prepare = log.PreserveSetAside
 	}
 	err := s.eachLogID(func(id ids.ShardID) error {
 		if err := prepare(storage.LogOptions(id)); err != nil {
@@ -150,6 +154,17 @@ func (s *shard) deleteFiles() {
 	for k := range s.changed {
 		s.changed[k] = s.phase != following // the shard has returned, and its requests are waiting to open the logs
 	}
+}
+
+// preserveSetAside runs if the shard goes offline during a rebuild. The old files may then hold the only copy of a
+// record, so they must outlast the rebuild even if an operator accepts the loss.
+func (s *shard) preserveSetAside() {
+	err := s.eachLogID(func(id ids.ShardID) error { return log.PreserveSetAside(s.m.opts.Storage.LogOptions(id)) })
+	if err != nil {
+		s.diskFailed("preserve discarded files", err)
+		return
+	}
+	s.disk.setAside = false
 }
 
 // removeSetAside runs once the rebuilt replica has received and verified a copy of every record.

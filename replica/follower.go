@@ -16,6 +16,7 @@ type followerState struct {
 	received  int64    // Message.Seq of the leader's last message
 	processed int64    // the value of received when the logs were last at rest
 	fetch     *Message // a MsgFetch that awaits its response
+	committed offsets  // the highest high watermarks that the leader has sent
 
 	// See follower_reads.go.
 	readable      bool
@@ -44,6 +45,7 @@ func (s *shard) stepFollower(l *link, msg *Message) (mustAppend bool) {
 		s.follow.fetch = &Message{Shard: msg.Shard, Logs: msg.Logs}
 	}
 	s.compared = true
+	s.follow.committed[msg.Shard.Kind] = max(s.follow.committed[msg.Shard.Kind], msg.Commit)
 	s.learnMarkers(msg)
 	for k, r := range s.logs {
 		if msg.Type == MsgProbe && r.lostHead > 0 && msg.Logs[k].LostHead == r.lostHead {

@@ -11,7 +11,7 @@ import (
 type ConsumerState uint8
 
 const (
-	// ConsumersRejected means that the follower has no zone or may be outdated.
+	// ConsumersRejected means that the follower may be outdated.
 	ConsumersRejected ConsumerState = iota
 	// ConsumersAccepted means that the leader may send consumers to the follower.
 	ConsumersAccepted
@@ -100,7 +100,7 @@ func (r *Replica) advanceFollower() {
 // it, because a follower serves only committed records.
 func (r *Replica) servesConsumers() bool {
 	s := r.shard
-	if !s.hasZone || s.assignment.Epoch != s.epoch || !slices.Contains(s.assignment.Replicas, s.self()) {
+	if s.assignment.Epoch != s.epoch || !slices.Contains(s.assignment.Replicas, s.self()) {
 		return false
 	}
 	// After a restart or a truncation, the last stable offset may be too low for a while, and consumers would take it

@@ -43,7 +43,7 @@ func (s *shard) becomeLeader(epoch ids.LeaderEpoch) {
 	s.lead = leaderState{}
 	for _, l := range s.links {
 		l.lag = lagTracker{lagging: l.recorded.lagging || !l.member}
-		if l.replaced {
+		if l.replaced && l.recorded.lagging {
 			l.lag = outOfSync
 		}
 	}

@@ -19,7 +19,7 @@ type link struct {
 
 	// From the latest metadata.
 	member   bool     // in the replica set, and not a learner
-	replaced bool     // on a new data directory and not caught up; see metadata.Replacement
+	replaced bool     // may lack even synced records; see metadata.Replacement
 	recorded standing // as stored by the controller; link.standing returns what the leader wants it to be
 
 	// pinned is set while an unresolved proposal may make the follower promotable.
@@ -156,7 +156,7 @@ func (s *shard) setLinks(brokers []ids.BrokerID) {
 	for _, l := range s.links {
 		l.member, l.recorded = slices.Contains(s.assignment.Replicas, l.broker), standingOf(&s.assignment, l.broker)
 		replaced := s.assignment.IsReplaced(l.broker)
-		if replaced && !l.replaced {
+		if replaced && !l.replaced && l.recorded.lagging {
 			l.lag = outOfSync // however briefly the node was away
 		}
 		l.replaced = replaced

@@ -91,6 +91,9 @@ func (m *Manager) ApplyImage(img *metadata.Image) {
 			m.applyTopic(c.from, c.to)
 		}
 	}
+	if old == nil {
+		m.updateAll(func(s *shard) { s.starting.Store(true) })
+	}
 	if old != nil && (!slices.Equal(old.Nodes(), img.Nodes()) || old.PlacementPaused() != img.PlacementPaused()) {
 		m.advanceAll() // a handover may have become possible
 	}

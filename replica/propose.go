@@ -205,8 +205,22 @@ func (l *link) hasDeletions() bool {
 	return true
 }
 
+// wantsNewLevel reports whether the leader should adopt the topic's consistency level now.
 func (s *shard) wantsNewLevel() bool {
-	return s.assignment.Former() != metadata.ConsistencyDefault && s.mayReconfigure()
+	p := &s.assignment
+	switch {
+	case p.Former() == metadata.ConsistencyDefault || !s.mayReconfigure():
+		return false
+	case s.topicLevel == metadata.ConsistencyLeader:
+		return true
+	case len(p.Replicas) == 2 && len(p.Target()) > 2:
+		// A pair would stop if either member did, and could then not even add the third one.
+		return false
+	default:
+		// Without a majority in sync, the new level would stop a shard that is serving.
+		inSync := func(l *link) bool { return l.replicating() && !l.lag.lagging }
+		return 1+s.countFollowers(inSync) >= s.majority()
+	}
 }
 
 func (s *shard) mayReconfigure() bool {
@@ -239,10 +253,11 @@ func (s *shard) nextReplicas() []ids.BrokerID {
 		return nil
 	}
 	inSync := func(l *link) bool { return !l.lag.lagging && l.has(s.lead.epochStart) }
-	for _, l := range s.links {
-		if !l.member && inSync(l) {
-			return append(slices.Clone(p.Replicas), l.broker)
-		}
+	ready := slices.DeleteFunc(slices.Clone(s.links), func(l *link) bool { return l.member || !inSync(l) })
+	// A Quorum pair stops if either member does, so a single replica grows only when the third can follow at once.
+	wouldStayPair := len(p.Replicas) == 1 && s.level != metadata.ConsistencyLeader && len(p.Target()) > 2 && len(ready) < 2
+	if len(ready) > 0 && !wouldStayPair {
+		return append(slices.Clone(p.Replicas), ready[0].broker)
 	}
 	if s.hasLearner() {
 		return nil

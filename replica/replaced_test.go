@@ -9,7 +9,10 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // replaceDisk restarts broker b on an empty disk. putBack restarts it on the previous one.
@@ -24,6 +27,32 @@ func (s *simulation) replaceDisk(b ids.BrokerID) (putBack func()) {
 		n.disk, n.directory, n.incarnation = disk, directory, incarnation
 		n.start(keepDisk)
 	}
+}
+
+// copyDisk restarts broker b, and returns a function that is like replaceDisk for a copy of its disk from before.
+func (s *simulation) copyDisk(b ids.BrokerID) (restore func() (putBack func())) {
+	n := s.node(b)
+	n.process.kill()
+	copied, copiedDirectory, copiedIncarnation := n.disk.ProcessKillImage(), n.directory, n.incarnation
+	n.start(keepDisk)
+	return func() func() {
+		n.process.kill()
+		disk, directory, incarnation := n.disk, n.directory, n.incarnation
+		n.disk, n.directory, n.incarnation = copied, copiedDirectory, copiedIncarnation
+		n.start(keepDisk)
+		return func() {
+			n.process.kill()
+			n.disk, n.directory, n.incarnation = disk, directory, incarnation
+			n.start(keepDisk)
+		}
+	}
+}
+
+func (m *logModel) setLevel(level string) {
+	m.sim.must(m.sim.execute(metadata.SetTopicConfigs{Topics: []metadata.TopicConfigChange{{
+		Topic:   metadata.TopicRef{ID: m.id.Topic},
+		Changes: []kafkaconfig.ConfigChange{{Name: metadata.ConfigConsistency, Value: level}},
+	}}}).Items[0].Err)
 }
 
 func (m *logModel) awaitsDirectory() bool { return m.topic().AwaitsDirectory(m.partition()) }
@@ -59,10 +88,10 @@ func TestDisksReplacedAfterEachCopyKeepTheShardOnline(t *testing.T) {
 		for _, b := range s.brokers() {
 			m.writeCommitted()
 			s.replaceDisk(b)
-			s.require(s.image.PendingCopies(b) == 1, "the empty replica counts as caught up")
+			s.require(len(s.image.PendingCopies(b)) == 1, "the empty replica counts as caught up")
 			s.runUntil("the copy", time.Minute, func() bool {
 				s.require(s.image.Offline(m.topic(), m.partition()) == metadata.Online, "the shard is offline")
-				return s.image.PendingCopies(b) == 0
+				return len(s.image.PendingCopies(b)) == 0
 			})
 		}
 		s.converge()
@@ -71,7 +100,7 @@ func TestDisksReplacedAfterEachCopyKeepTheShardOnline(t *testing.T) {
 
 func TestOnlyTheCompleteDirectoryBringsAShardBack(t *testing.T) {
 	s, m, putBack1, putBack2 := newLossScenario(t)
-	s.require(s.image.PendingCopies(1)+s.image.PendingCopies(2) == 0, "an offline shard counts as being copied")
+	s.require(len(s.image.PendingCopies(1))+len(s.image.PendingCopies(2)) == 0, "an offline shard counts as being copied")
 	putBack2()
 	m.requireOfflineFor(1)
 	s.replaceDisk(3)
@@ -102,7 +131,7 @@ func TestDirectoryThatReturnsAfterAbandonIsSetAside(t *testing.T) {
 		}
 		s.runFor(time.Minute)
 		putBack1()
-		s.runUntil("the copy", time.Minute, func() bool { return s.image.PendingCopies(1) == 0 })
+		s.runUntil("the copy", time.Minute, func() bool { return len(s.image.PendingCopies(1)) == 0 })
 
 		disk, topicDir := s.node(1).disk, "data/shards/"+m.id.Topic.String()
 		dirs, err := disk.ReadDir(topicDir)
@@ -144,42 +173,204 @@ func TestPowerFailureOfAllNodesNeedsNoOperator(t *testing.T) {
 	}
 }
 
-// Disks are replaced at any moment. The operator only ever puts back the directories that an offline shard names.
+// In each case only broker 1 has the last records when its disk is replaced, although no other disk was replaced.
+func TestReplicaWithoutItsSyncedRecordsIsNoEvidence(t *testing.T) {
+	for name, prepare := range map[string]func(*testing.T) (*simulation, *logModel){
+		"rebuild": newRebuildScenario,
+		"outdated copy": func(t *testing.T) (*simulation, *logModel) {
+			s, m, _ := newScenario(t, metadata.ConsistencyQuorum, true)
+			restore := s.copyDisk(2)
+			s.converge()
+			s.isolateOnly(3)
+			m.writeCommitted()
+			s.dropRecordsFrom(1)
+			restore()
+			return s, m
+		},
+		"change of level": func(t *testing.T) (*simulation, *logModel) {
+			s, m, _ := newScenario(t, metadata.ConsistencyLeader, false)
+			s.dropRecordsFrom(1)
+			m.writeCommitted()
+			m.setLevel("quorum")
+			s.runUntil("the new level", time.Minute, func() bool { return m.topic().UsesQuorum(m.partition()) })
+			return s, m
+		},
+		"shrinking to a pair": func(t *testing.T) (*simulation, *logModel) {
+			s, m, _ := newScenario(t, metadata.ConsistencyQuorum, true)
+			s.converge()
+			s.network.narrow[route{1, 2}] = true
+			m.writeCommitted()
+			m.reassign(1, 2)
+			s.runUntil("the pair", time.Minute, func() bool { return len(m.partition().Replicas) == 2 })
+			return s, m
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, m := prepare(t)
+			s.runFor(200 * time.Millisecond)
+			putBack := s.replaceDisk(1)
+			clear(s.network.cut)
+			clear(s.network.narrow)
+			m.requireOfflineFor(1)
+			putBack()
+			m.writeCommitted()
+			s.converge()
+		})
+	}
+}
+
+// newRebuildScenario empties the replica of broker 2, which had records that broker 3 lacks.
+func newRebuildScenario(t *testing.T) (*simulation, *logModel) {
+	s, m, _ := newScenario(t, metadata.ConsistencyQuorum, true)
+	s.isolateOnly(3)
+	m.writeCommitted()
+	s.dropRecordsFrom(1)
+	s.node(2).process.manager.MarkDamaged(m.id)
+	s.runUntil("the rebuild", time.Minute, func() bool { return log.HasSetAside(s.node(2).process.LogOptions(m.id)) })
+	return s, m
+}
+
+func TestHalfOfASetThatHasJustGrownToFourCanHoldTheOnlyCopies(t *testing.T) {
+	s := newSimulation(t, 1, 4, false)
+	m := s.createTopic(metadata.ConsistencyQuorum, 3, true)
+	s.converge()
+	m.reassign(1, 2, 3, 4)
+	s.network.cut[route{1, ids.NoBroker}] = true // so that a record commits while the proposal is in flight
+	s.runUntil("the proposal", time.Minute, func() bool { return m.leader().replica(m.id).shard.nextReplicas() != nil })
+	s.network.narrow[route{1, 3}], s.network.narrow[route{1, 4}] = true, true
+	m.writeCommitted()
+	clear(s.network.cut)
+	s.runUntil("the fourth replica", time.Minute, func() bool { return len(m.partition().Replicas) == 4 })
+	s.isolate(1, 2)
+	s.replaceDisk(2)
+	s.runFor(200 * time.Millisecond)
+	s.replaceDisk(1)
+	clear(s.network.cut)
+	clear(s.network.narrow)
+	m.requireOfflineFor(1)
+}
+
+func TestFilesFromBeforeARebuildOutlastAbandon(t *testing.T) {
+	s, m := newRebuildScenario(t)
+	s.replaceDisk(1)
+	clear(s.network.cut)
+	clear(s.network.narrow)
+	m.requireOfflineFor(1)
+	s.models = nil // they would report the loss
+	s.must(s.execute(metadata.AbandonShard{Topic: m.id.Topic}).Err)
+	s.runUntil("the copy", time.Minute, func() bool { return len(m.partition().Recovering()) == 0 })
+	s.runFor(time.Minute)
+	dirs, err := s.node(2).disk.ReadDir("data/shards/" + m.id.Topic.String())
+	s.must(err)
+	kept := slices.ContainsFunc(dirs, func(d vfs.DirEntry) bool { return strings.HasPrefix(d.Name, "0.lost-") })
+	s.require(kept, fmt.Sprint("the directories are ", dirs))
+}
+
+func TestStricterLevelWaitsUntilTheReplicasCanSatisfyIt(t *testing.T) {
+	s := newSimulation(t, 1, 3, false)
+	m := s.createTopic(metadata.ConsistencyLeader, 2, true)
+	m.writeCommitted()
+	s.node(2).process.kill()
+	m.writeCommitted()
+	m.setLevel("quorum")
+	s.runFor(time.Minute)
+	m.writeCommitted()
+	s.require(!m.topic().UsesQuorum(m.partition()), "the level applies without a majority")
+
+	m.reassign(1, 2, 3)
+	s.runUntil("the new level", time.Minute, func() bool { return m.topic().UsesQuorum(m.partition()) })
+	m.writeCommitted()
+	s.node(2).start(keepDisk)
+	s.converge()
+}
+
+func TestSingleQuorumReplicaDoesNotDependOnItsFirstNewMember(t *testing.T) {
+	s := newSimulation(t, 1, 3, false)
+	m := s.createTopic(metadata.ConsistencyQuorum, 1, true)
+	m.writeCommitted()
+	s.network.narrow[route{1, 3}] = true
+	m.reassign(1, 2, 3)
+	s.runFor(20 * time.Second)
+	s.node(2).process.kill()
+	m.writeCommitted()
+	clear(s.network.narrow)
+	s.node(2).start(keepDisk)
+	s.converge()
+}
+
+func TestStartingReplicaIsReportedUntilItHasBeenInSyncOnce(t *testing.T) {
+	s, m, _ := newScenario(t, metadata.ConsistencyQuorum, true)
+	starting := func() Reason { return s.node(3).process.manager.Starting()[m.id] }
+	s.converge()
+	s.network.narrow[route{1, 3}] = true
+	m.writeCommitted()
+	s.node(3).process.kill()
+	s.node(3).start(keepDisk) // before the leader has reported it as lagging
+	s.runFor(500 * time.Millisecond)
+	s.require(starting() == ReasonCatchingUp, "a replica that is behind is reported as "+string(starting()))
+
+	clear(s.network.narrow)
+	s.converge()
+	s.network.narrow[route{1, 3}] = true
+	m.writeCommitted()
+	s.runFor(20 * time.Second)
+	s.require(starting() == "", "a replica that lags later is reported")
+}
+
+// Disks are replaced or rolled back at any moment, replicas are emptied, and the level and the replica set change. The
+// operator only ever puts back the directories that an offline shard names.
 func TestSimReplacedDisksLoseNoRecord(t *testing.T) {
-	for _, seed := range testutil.SimSeeds(t, 40, 4) {
+	for _, seed := range testutil.SimSeeds(t, 80, 8) {
 		t.Log("seed", seed)
 		nodes := 3 + 2*int(seed%2)
 		s := newSimulation(t, seed, nodes, false)
 		m := s.createTopic(metadata.ConsistencyQuorum, nodes, true)
-		putBack := map[ids.BrokerID]func(){}
+		putBack, restore := map[ids.BrokerID]func(){}, map[ids.BrokerID]func() func(){}
+		putBackAwaited := func() {
+			for _, b := range m.partition().AwaitedBrokers() {
+				putBack[b]()
+			}
+			s.require(!m.awaitsDirectory(), "the named directories did not bring the shard back")
+		}
+		replaceDisk := func(b ids.BrokerID) {
+			wasReplaced, replace := m.partition().IsReplaced(b), restore[b]
+			if replace == nil || s.chance(70) {
+				replace = func() func() { return s.replaceDisk(b) }
+			}
+			delete(restore, b)
+			if undo := replace(); !wasReplaced {
+				putBack[b] = undo
+			}
+		}
 		for range 100 {
-			switch b, action := pick(s, s.brokers()), s.rnd.IntN(10); {
-			case action < 3 && m.partition().IsReplaced(b):
-				s.replaceDisk(b)
-			case action < 3:
-				putBack[b] = s.replaceDisk(b)
-			case action == 3:
+			switch b, action := pick(s, s.brokers()), s.rnd.IntN(20); {
+			case action < 4:
+				replaceDisk(b)
+			case action < 6:
 				s.partition(b)
-			case action == 4:
-				s.node(b).process.kill()
-				s.node(b).start(keepDisk)
-			case action == 5:
-				m.leader().manager.SetHealth(Draining)
+			case action == 6:
+				restore[b] = s.copyDisk(b)
+			case m.awaitsDirectory():
+				putBackAwaited()
+			case action == 7:
 				p := m.leader()
+				p.manager.SetHealth(Draining)
 				s.after(time.Second, p, func() { p.manager.SetHealth(Healthy) })
+			case action == 8:
+				s.network.narrow[route{m.leader().broker, b}] = true
+				s.after(s.upTo(5*time.Second), nil, func() { clear(s.network.narrow) })
+			case action < 11:
+				s.node(b).process.manager.MarkDamaged(m.id)
+			case action == 11:
+				m.setLevel(pick(s, []string{"leader", "quorum", "quorum"}))
+			case action == 12:
+				m.reassignAtRandom()
 			case m.term(m.leader()) != nil:
 				m.produce(m.leader(), m.term(m.leader()))
-			default:
-				for _, b := range m.partition().AwaitedBrokers() {
-					putBack[b]()
-				}
-				s.require(!m.awaitsDirectory(), "the named directories did not bring the shard back")
 			}
 			s.runFor(s.upTo(pick(s, []time.Duration{20 * time.Millisecond, time.Second})))
 		}
-		for _, b := range m.partition().AwaitedBrokers() {
-			putBack[b]()
-		}
+		putBackAwaited()
 		s.heal()
 		s.converge()
 	}

@@ -132,7 +132,7 @@ func (l *link) pull(lane Lane, dst []Message) []Message {
 	}
 	if s.phase != following && l.wantsProbe() && l.wantsToSend(lane) {
 		msg := s.message(MsgProbe, ids.RecordLog)
-		msg.Seq = l.nextSeq(lane)
+		msg.Seq, msg.Commit = l.nextSeq(lane), s.logs[ids.RecordLog].highWatermark
 		for k, r := range s.logs {
 			if l == r.followerWithLostHead() {
 				msg.Logs[k].LostHead = l.logs[k].state.LostHead

@@ -31,16 +31,17 @@ type shard struct {
 	id ids.ShardID
 
 	deferrals atomic.Int32 // see Term.DeferHandover
+	starting  atomic.Bool  // the replica existed when the process started, and has not been in sync since
 
 	mu sync.Mutex
 
 	// From the latest metadata.
 	assignment      metadata.Partition
-	level           metadata.Consistency
+	level           metadata.Consistency // in effect
+	topicLevel      metadata.Consistency // differs from level until the leader has adopted it
 	rule            commitRule
 	held            bool // this node is a replica or a learner
 	awaitsDirectory bool // see metadata.Topic.AwaitsDirectory
-	hasZone         bool // this node has one
 	inMemory        bool // the shard is ephemeral
 	readsNeedLease  bool // reads fail without the lease
 	readsOnLease    bool // while the lease is held, it confirms reads even if they do not need it
@@ -119,10 +120,11 @@ func (s *shard) assign(t *metadata.Topic, p *metadata.Partition) {
 	recordsReplaced := !t.Durable && p.TermStart > s.epoch
 	s.inMemory = !t.Durable
 	s.assignment, s.level, s.held = *p, t.ConsistencyOf(p), holds(t, p, s.self())
+	s.topicLevel = t.CommitRule()
 	s.rule, s.awaitsDirectory = commitRuleOf(t, p), t.AwaitsDirectory(p)
 	s.dense = s.hasFeature(metadata.DenseOffsets) && s.rule != commitReported
 	self, _ := s.m.image.Load().Node(s.self())
-	s.readsOnLease, s.hasZone = self.ReadsOnLease(t), self.Rack != ""
+	s.readsOnLease = self.ReadsOnLease(t)
 	s.readsNeedLease = !s.rule.needsMajority() || !s.hasFeature(metadata.LeaseFreeReads)
 
 	var peers []ids.BrokerID
@@ -276,6 +278,9 @@ func (s *shard) advance() {
 			r.maybeCommit()
 		}
 		r.publish()
+	}
+	if s.starting.Load() && s.syncProblem() == "" {
+		s.starting.Store(false)
 	}
 	if s.phase == following {
 		s.logs[ids.RecordLog].advanceFollower()

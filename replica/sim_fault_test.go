@@ -11,7 +11,6 @@ import (
 	"github.com/felixlog/felix/internal/vfs/vfstest"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/metadata"
-	"github.com/felixlog/felix/metadata/kafkaconfig"
 )
 
 // route is one direction between two brokers. NoBroker stands for the controller.
@@ -118,16 +117,16 @@ func (s *simulation) injectFault() {
 		s.electController()
 	case s.damaged: // see flipBits
 	case fault < 92:
-		brokers := s.brokers()
-		s.rnd.Shuffle(len(brokers), func(i, j int) { brokers[i], brokers[j] = brokers[j], brokers[i] })
-		m.reassign(brokers[:min(len(brokers), pick(s, []int{1, 2, 3, 3, 3, 4, 5, 5}))]...)
+		m.reassignAtRandom()
 	default:
-		level := pick(s, []string{"leader", "quorum"})
-		s.must(s.execute(metadata.SetTopicConfigs{Topics: []metadata.TopicConfigChange{{
-			Topic:   metadata.TopicRef{ID: m.id.Topic},
-			Changes: []kafkaconfig.ConfigChange{{Name: metadata.ConfigConsistency, Value: level}},
-		}}}).Items[0].Err)
+		m.setLevel(pick(s, []string{"leader", "quorum"}))
 	}
+}
+
+func (m *logModel) reassignAtRandom() {
+	s, brokers := m.sim, m.sim.brokers()
+	s.rnd.Shuffle(len(brokers), func(i, j int) { brokers[i], brokers[j] = brokers[j], brokers[i] })
+	m.reassign(brokers[:min(len(brokers), pick(s, []int{1, 2, 3, 3, 3, 4, 5, 5}))]...)
 }
 
 // partition temporarily cuts all routes of b, or a random half of them.

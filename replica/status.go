@@ -1,6 +1,11 @@
 package replica
 
-import "github.com/felixlog/felix/internal/ids"
+import (
+	"slices"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/metadata"
+)
 
 // Reason explains why a shard does not serve or a follower is not in sync. It is empty if nothing is wrong.
 type Reason string
@@ -18,6 +23,7 @@ const (
 // Reasons for a follower.
 const (
 	ReasonUnreachable Reason = "unreachable"
+	ReasonNoLeader    Reason = "waiting_for_leader" // as the follower sees it
 	ReasonUnavailable Reason = "log_unavailable"
 	ReasonDiskFailing Reason = "disk_failing"
 	ReasonDiverged    Reason = "diverged" // halted, because its committed records differ from the leader's
@@ -83,6 +89,54 @@ func (m *Manager) LacksMajority(id ids.ShardID) bool {
 	defer s.mu.Unlock()
 	settled := s.phase > fencing || s.lead.fencing >= graceTicks
 	return settled && s.reason() == ReasonNoQuorum
+}
+
+// Starting returns the replicas that this node had when it started and that have not been in sync since, each with its
+// reason. It omits the shards that are offline, which have nothing to copy from.
+func (m *Manager) Starting() map[ids.ShardID]Reason {
+	img, waiting := m.image.Load(), map[ids.ShardID]Reason{}
+	for _, s := range m.sortedShards() {
+		if !s.starting.Load() {
+			continue
+		}
+		s.mu.Lock()
+		reason, p := s.syncProblem(), s.assignment
+		s.mu.Unlock()
+		if t := img.TopicByID(s.id.Topic); reason != "" && t != nil && img.Offline(t, &p) == metadata.Online {
+			waiting[s.id] = reason
+		}
+	}
+	return waiting
+}
+
+// syncProblem returns the reason why this node's replica is not in sync, or "" if it is or has nothing to copy.
+func (s *shard) syncProblem() Reason {
+	own := standingOf(&s.assignment, s.self())
+	switch {
+	case !s.rule.replicated() || !slices.Contains(s.assignment.Replicas, s.self()):
+		return ""
+	case s.disk.damaged:
+		return ReasonUnavailable
+	case s.disk.files != loaded:
+		return ReasonOpening
+	case own.recovering:
+		return ReasonRecovering
+	case s.phase >= serving:
+		return ""
+	case s.phase != following:
+		return s.reason()
+	case s.follow.received == 0 || s.assignment.Epoch != s.epoch:
+		return ReasonNoLeader
+	case own.lagging:
+		return ReasonCatchingUp
+	}
+	// The metadata does not show a replica as lagging after a brief absence.
+	for k, end := range s.ends() {
+		if end < s.follow.committed[k] {
+			return ReasonCatchingUp
+		}
+	}
+	return ""
 }
 
 func (s *shard) status() Status {

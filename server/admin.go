@@ -40,7 +40,7 @@ type adminServer struct {
 	faults   func() int    // called only while serving
 	diskFull func() bool   // called only while serving
 	problem  func() string // any other reason to be unhealthy; called only while serving
-	copying  func() string // what the node has yet to copy to a new data directory; called only while serving
+	behind   func() string // why the node has not caught up; called only while serving
 	server   *http.Server
 	addr     string
 	wg       sync.WaitGroup
@@ -147,12 +147,12 @@ func (a *adminServer) close() error {
 	return err
 }
 
-// serveCaughtUp is like the readiness probe, but also fails until a replaced data directory has been filled. It
+// serveCaughtUp is like the readiness probe, but also fails until the node's replicas have caught up. It
 // succeeds when a rolling update may stop the next node.
 func (a *adminServer) serveCaughtUp(w http.ResponseWriter, _ *http.Request) {
 	if state := readiness(a.state.Load()); state != serving {
 		writeText(w, http.StatusServiceUnavailable, state.String())
-	} else if pending := a.copying(); pending != "" {
+	} else if pending := a.behind(); pending != "" {
 		writeText(w, http.StatusServiceUnavailable, pending)
 	} else {
 		writeText(w, http.StatusOK, "caught up")

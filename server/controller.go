@@ -36,7 +36,8 @@ func (n *Node) register(ctx context.Context) (ids.BrokerID, error) {
 	n.listeners.advertiseKafka(&cmd)
 	if n.peers != nil {
 		cmd.PeerAddr = n.peers.Addr()
-		n.data.member.Describe(&cmd, n.data.clean)
+		last, _ := n.controller.Image().NodeByID(cmd.ID)
+		n.data.member.Describe(&cmd, last, n.data.clean)
 	}
 	res, err := n.seeder.Propose(ctx, cmd)
 	if err != nil {

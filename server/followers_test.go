@@ -95,10 +95,11 @@ func TestFetchFromFollower(t *testing.T) {
 			zones[b.NodeID] = *b.Rack
 		}
 		leader, follower := p.Leader, p.Replicas[1]
+		maxWait := 500 * time.Millisecond
 		fetch := func(from int32, rack string, offset int64, epoch int32) kmsg.FetchResponseTopicPartition {
 			req, part := kmsg.NewPtrFetchRequest(), kmsg.NewFetchRequestTopicPartition()
 			part.FetchOffset, part.CurrentLeaderEpoch, part.PartitionMaxBytes = offset, epoch, 1000
-			req.Rack, req.MinBytes, req.MaxWaitMillis = rack, 1, 500
+			req.Rack, req.MinBytes, req.MaxWaitMillis = rack, 1, int32(maxWait.Milliseconds())
 			req.Topics = []kmsg.FetchRequestTopic{{TopicID: m.Topics["jobs"].ID}}
 			req.Topics[0].Partitions = append(req.Topics[0].Partitions, part)
 			res, err := req.RequestWith(ctx, kafka.Broker(int(from)))
@@ -121,7 +122,10 @@ func TestFetchFromFollower(t *testing.T) {
 			"follower, at the end":     {fetch(follower, near, 3, epoch), nil, -1, false},
 			"follower, beyond the end": {fetch(follower, near, 9, epoch), nil, leader, false},
 			"follower, deleted offset": {fetch(follower, near, 0, epoch), nil, leader, false},
-			"follower, no rack":        {fetch(follower, "", 1, epoch), kerr.NotLeaderForPartition, -1, false},
+			"follower, no rack":        {fetch(follower, "", 1, epoch), nil, -1, true},
+			"follower, another zone":   {fetch(follower, zones[leader], 1, epoch), nil, -1, true},
+			"no rack, beyond the end":  {fetch(follower, "", 9, epoch), kerr.NotLeaderForPartition, -1, false},
+			"other zone, beyond end":   {fetch(follower, zones[leader], 9, epoch), nil, leader, false},
 			"follower, stale epoch":    {fetch(follower, near, 1, epoch-1), kerr.FencedLeaderEpoch, -1, false},
 			"follower, future epoch":   {fetch(follower, near, 1, epoch+1), kerr.UnknownLeaderEpoch, -1, false},
 		} {
@@ -139,6 +143,17 @@ func TestFetchFromFollower(t *testing.T) {
 		}
 		if c.metric(c.Node(near), "felix_kafka_follower_fetch_bytes_total") == 0 {
 			t.Error("the follower counted no bytes")
+		}
+
+		// The loss of a follower raises the epoch, but the term and the waiting fetch continue.
+		maxWait = time.Minute
+		waiting := make(chan kmsg.FetchResponseTopicPartition)
+		go func() { waiting <- fetch(leader, "", 4, epoch) }()
+		time.Sleep(time.Second)
+		c.Node(near).Stop()
+		c.must(kafka.ProduceSync(ctx, kgo.StringRecord("c")).First())
+		if got := <-waiting; got.ErrorCode != kerr.FencedLeaderEpoch.Code || len(got.RecordBatches) > 0 {
+			t.Errorf("a fetch that waited into a new epoch got %+v", got)
 		}
 	})
 }

@@ -194,20 +194,20 @@ func TestRegistrationReportsOnlyUncleanReboots(t *testing.T) {
 			{boot: "earlier", want: true},
 			{want: true},
 		} {
-			next := datadir.Member{Config: &n.config, Membership: stored}
+			next := datadir.Member{Config: &n.config, Membership: stored, Logger: n.logger}
 			next.BootID, next.Synced = tc.boot, tc.synced
 			var got metadata.RegisterNode
-			next.Describe(&got, tc.clean)
+			next.Describe(&got, metadata.Node{}, tc.clean)
 			if got.Rebooted != tc.want || got.PreviousIncarnation != 1 || got.Directory == "" {
 				t.Errorf("%+v: got %+v", tc, got)
 			}
 		}
-		restored := datadir.Member{Config: &config.Config{DataDir: t.TempDir()}, Membership: stored}
+		restored := datadir.Member{Config: &config.Config{DataDir: t.TempDir(), NodeID: n.config.NodeID}, Membership: stored}
 		if err := datadir.Claim(restored.Config.DataDir, n.config.NodeID, stored); err != nil {
 			t.Fatal(err)
 		}
 		var got metadata.RegisterNode
-		if restored.Describe(&got, false); stored.Origin != "" && !got.Rebooted {
+		if restored.Describe(&got, metadata.Node{}, false); stored.Origin != "" && !got.Rebooted {
 			t.Error("a copy of a running node's directory was not reported")
 		}
 	})

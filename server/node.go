@@ -184,7 +184,7 @@ func (n *Node) serveCalls(ctx context.Context) {
 	}
 	if n.admin != nil {
 		n.admin.faults, n.admin.diskFull, n.admin.problem = h.Faults, n.data.reserve.Full, h.Problem
-		n.admin.copying = h.Copying
+		n.admin.behind = h.CatchingUp
 	}
 	n.tasks.onStop(h.Serve(n.rpc), n.brokers().ServeUsage(n.measureUsage))
 	if n.broker == nil {

@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -69,6 +70,33 @@ func TestReplacedNodeIsReadyBeforeItHasCaughtUp(t *testing.T) {
 			t.Errorf("during the copy, /ready returned %d and /caught-up %d", ready, caughtUp)
 		}
 		produce(t, producer, "orders", 10)
+		mustPropose(t, first, metadata.ThrottleMoves{BytesPerSecond: new(int64(0))})
+		testutil.EventuallyWithin(t, time.Minute, "the node has caught up", func() bool {
+			return probeStatus(third, "/caught-up") == http.StatusOK
+		})
+	})
+}
+
+func TestNodeWithAnEmptyShardsVolumeHasNotCaughtUp(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		plan := planMembers(t, 3, 1)
+		first, second, third := startMember(t, plan[0]), startMember(t, plan[1]), startMember(t, plan[2])
+		createOrders(t, first, second, third)
+		produce(t, newKafkaClient(t, first.Addrs().Kafka), "orders", 10)
+		awaitReplicas(t, first, 3)
+		mustPropose(t, first, metadata.ThrottleMoves{BytesPerSecond: new(int64(1))})
+		if err := errors.Join(third.Close(t.Context()), os.RemoveAll(third.data.path("shards"))); err != nil {
+			t.Fatal(err)
+		}
+
+		third = startMember(t, plan[2])
+		if got := probeStatus(third, "/caught-up"); got != http.StatusServiceUnavailable {
+			t.Errorf("at the start, /caught-up returned %d", got)
+		}
+		testutil.EventuallyWithin(t, time.Minute, "the probe names the partition", func() bool {
+			return strings.Contains(third.admin.behind(), "partition 0 of orders (copying its records)")
+		})
 		mustPropose(t, first, metadata.ThrottleMoves{BytesPerSecond: new(int64(0))})
 		testutil.EventuallyWithin(t, time.Minute, "the node has caught up", func() bool {
 			return probeStatus(third, "/caught-up") == http.StatusOK

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/felixlog/felix/admin/api"
@@ -59,13 +61,24 @@ func (n *Node) Faults() int {
 	return len(n.Broker.Faults().List())
 }
 
-// Copying describes the replicas that this node has yet to copy since its data directory was replaced, or returns "".
-func (n *Node) Copying() string {
+// CatchingUp describes why another node must not be stopped yet, or returns "". That is while a replica of this node
+// may lack synced records, or has not been in sync since the node started.
+func (n *Node) CatchingUp() string {
 	if n.Broker == nil {
 		return ""
 	}
-	if pending := n.Controller.Image().PendingCopies(n.Broker.Self()); pending > 0 {
-		return fmt.Sprintf("shards still to copy to the new data directory: %d; do not stop another node", pending)
+	image, waiting := n.Controller.Image(), map[ids.ShardID]string{}
+	for _, id := range image.PendingCopies(n.Broker.Self()) {
+		waiting[id] = "copying its records"
+	}
+	for id, reason := range n.Broker.Status().Starting() {
+		waiting[id] = cmp.Or(waiting[id], strings.ReplaceAll(string(reason), "_", " "))
+	}
+	for _, id := range slices.SortedFunc(maps.Keys(waiting), ids.ShardID.Compare) {
+		if t := image.TopicByID(id.Topic); t != nil {
+			return fmt.Sprintf("replicas that have not caught up: %d, such as partition %d of %s (%s); do not stop another node",
+				len(waiting), id.Partition, t.FullName(), waiting[id])
+		}
 	}
 	return ""
 }
@@ -123,7 +136,7 @@ func (n *Node) report(ctx context.Context) api.NodeReport {
 	if problem := n.diskProblem(); problem != "" {
 		r.Problems = append(r.Problems, problem)
 	}
-	if pending := n.Copying(); pending != "" {
+	if pending := n.CatchingUp(); pending != "" {
 		r.Problems = append(r.Problems, pending)
 	}
 	self, _ := n.Controller.Image().NodeByID(r.Node)

@@ -43,16 +43,22 @@ type node struct {
 
 func (n *node) addr() string { return n.ip + ":9092" }
 
-// startCluster starts three controllers and a fourth node that is only a broker.
-func startCluster(t *testing.T) (nodes []*node) {
+// hosts holds the names of the hosts that exist. Tests use them one after the other.
+var hosts = map[string]bool{}
+
+// startCluster starts three controllers. Any further nodes are only brokers.
+func startCluster(t *testing.T, count int) (nodes []*node) {
 	felix, err := harness.FelixBinary()
 	check(t, err)
 	dir := t.TempDir()
 	certs := exec.CommandContext(t.Context(), felix, "init", "--dir", dir)
 	var peers []string
-	for i := range 4 {
+	for i := range count {
 		n := &node{name: fmt.Sprint("node-", i+1), ip: fmt.Sprint(netns.Subnet, i+1)}
-		check(t, netns.AddHost(n.name, n.ip))
+		if !hosts[n.name] {
+			check(t, netns.AddHost(n.name, n.ip))
+			hosts[n.name] = true
+		}
 		nodes, peers = append(nodes, n), append(peers, n.name+"@"+n.ip+":5001")
 		certs.Args = append(certs.Args, n.name+"@"+n.ip)
 	}
@@ -62,7 +68,7 @@ func startCluster(t *testing.T) (nodes []*node) {
 		argv := harness.FelixArgv(felix, home+"/data", home+"/ready.json",
 			map[string]string{"kafka": n.addr(), "peer": n.ip + ":5001", "metrics": n.ip + ":8080"})
 		argv = append(argv, "--node-id", n.name, "--zone", n.name, "--controllers", strings.Join(peers[:3], ","))
-		if i == 3 {
+		if i >= 3 {
 			argv = append(argv, "--roles", "broker")
 		}
 		n.Process, err = harness.Command{
@@ -85,6 +91,19 @@ func startCluster(t *testing.T) (nodes []*node) {
 		check(t, n.WaitReady(t.Context(), func() bool { return harness.ReadReadyFile(readyFile) != nil }))
 	}
 	return nodes
+}
+
+// restart stops and starts n, and waits until it has caught up.
+func (n *node) restart(t *testing.T) {
+	_, err := n.Stop()
+	check(t, err)
+	restarted, err := n.Start()
+	check(t, err)
+	n.Process = restarted
+	check(t, n.WaitReady(t.Context(), func() bool {
+		resp, err := http.Get("http://" + n.ip + ":8080/caught-up")
+		return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK
+	}))
 }
 
 // dropTo silently loses the packets that n sends to peer until the test ends, by means of a wrong MAC address.

@@ -23,7 +23,7 @@ const (
 )
 
 func TestConsumersSurviveTheLossOfTheirFollower(t *testing.T) {
-	nodes := startCluster(t)
+	nodes := startCluster(t, 4)
 	leader, other, spare, follower := nodes[0], nodes[1], nodes[2], nodes[3]
 	run := func(name string, fault func(*testing.T, *topic)) {
 		t.Run(name, func(t *testing.T) {

@@ -15,13 +15,15 @@ import (
 )
 
 // Membership is the part of meta/node.json that only members of a cluster have. The controller compares it with the
-// node's last registration. Missing or outdated values are safe: the node's replicas are then verified against peers.
+// node's last registration. Missing or outdated values are safe: the node's replicas are then compared with others.
 type Membership struct {
 	ClusterID string `json:"cluster_id,omitempty"`
 	// DirectoryID is random. It distinguishes a wiped or foreign directory from the one that registered.
 	DirectoryID string `json:"directory_id,omitempty"`
 	// Incarnation counts the node's registrations. It reveals a directory that was restored from an older copy.
 	Incarnation uint64 `json:"incarnation,omitempty"`
+	// Process identifies a registration that was started after Incarnation, and whose outcome was not recorded.
+	Process uint64 `json:"process,omitempty"`
 	// BootID identifies the boot of the machine whose page cache may hold unsynced records.
 	BootID string `json:"boot_id,omitempty"`
 	// Synced is set if the node syncs every record before it acknowledges it, so that a reboot loses none.
@@ -106,7 +108,7 @@ func (d *Member) RecordCluster(id string) error {
 }
 
 // RecordIncarnation records that the controller knows of any data that was lost before the current boot. A failure,
-// such as a full disk, only makes the next start look like one after a power failure.
+// such as a full disk, only makes the next start look like one after a power failure; see Describe.
 func (d *Member) RecordIncarnation(incarnation uint64, clean bool) {
 	m := d.Membership
 	if m.ClusterID == "" {
@@ -115,6 +117,9 @@ func (d *Member) RecordIncarnation(incarnation uint64, clean bool) {
 	// A killed predecessor that did not sync its records may have left some in the page cache.
 	inheritsUnsynced := !clean && !m.Synced && m.BootID != "" && m.BootID == BootID()
 	m.Synced = d.Config.Storage.SyncMode == "on_commit" && !inheritsUnsynced
+	if incarnation != m.Incarnation {
+		m.Process = 0
+	}
 	m.Incarnation, m.BootID, m.Origin = incarnation, BootID(), Origin(d.Config.DataDir)
 	if err := d.save(m); err != nil {
 		d.Logger.Warn("the next start will verify all replicas", zap.Error(err))
@@ -122,10 +127,21 @@ func (d *Member) RecordIncarnation(incarnation uint64, clean bool) {
 }
 
 // Describe adds the state of the directory to a registration. clean reports that the previous shutdown was clean.
-func (d *Member) Describe(r *metadata.RegisterNode, clean bool) {
+// last is the node's last registration in the metadata.
+//
+// The controller takes a directory that has missed an incarnation for an outdated copy, which can take shards offline.
+// Describe therefore records the attempt, so that a crash before RecordIncarnation does not look like that.
+func (d *Member) Describe(r *metadata.RegisterNode, last metadata.Node, clean bool) {
 	m := d.Membership
-	r.Directory, r.PreviousIncarnation = m.DirectoryID, m.Incarnation
-	r.Process = mathrand.Uint64() | 1
+	interrupted := m.Process != 0 && m.Process == last.Process
+	if interrupted && m.Incarnation != 0 {
+		m.Incarnation = last.Incarnation
+	}
+	m.Process = mathrand.Uint64() | 1
+	if err := d.save(m); err != nil {
+		d.Logger.Warn("the next start may take the data directory for an outdated copy", zap.Error(err))
+	}
+	r.Directory, r.PreviousIncarnation, r.Process = m.DirectoryID, m.Incarnation, m.Process
 	copied := m.Origin != "" && m.Origin != Origin(d.Config.DataDir)
 	rebooted := m.BootID == "" || m.BootID != BootID()
 	r.Rebooted = !clean && (rebooted && !m.Synced || copied)

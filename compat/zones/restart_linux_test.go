@@ -1,0 +1,143 @@
+package zones
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/felixlog/felix/compat/clients/agent"
+	"github.com/felixlog/felix/compat/clients/driver"
+	"github.com/felixlog/felix/internal/testutil"
+)
+
+func TestConsumersInEachZoneReadEveryRecordOnceThroughRollingRestarts(t *testing.T) {
+	const name, partitions, restarts = "restarts", 12, 20
+	nodes := startCluster(t, 3)
+	producer := dial(t, nodes[0], kgo.DefaultProduceTopic(name), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	admin := kadm.NewClient(producer)
+	testutil.Eventually(t, "the topic is created", func() bool {
+		_, err := admin.CreateTopic(t.Context(), partitions, 3, nil, name)
+		return err == nil
+	})
+	var readers []*reader
+	for _, n := range nodes {
+		readers = append(readers, startReader(t, n, name, partitions))
+	}
+	written := produceContinuously(t, producer, partitions)
+	for i := range restarts {
+		nodes[i%len(nodes)].restart(t)
+		// Consumers change their replica again when the leadership returns.
+		testutil.Eventually(t, "the preferred replicas lead", func() bool {
+			topics, _ := admin.ListTopics(t.Context(), name)
+			all := topics[name].Partitions.Sorted()
+			return len(all) == partitions && !slices.ContainsFunc(all, func(p kadm.PartitionDetail) bool {
+				return len(p.ISR) < 3 || p.Leader != p.Replicas[0]
+			})
+		})
+		end := written() + 1 // so that each partition must deliver a record from after the restart
+		for _, r := range readers {
+			goal := fmt.Sprintf("the consumer in %s reaches offset %d after restart %d", r.rack, end, i+1)
+			testutil.Eventually(t, goal, func() bool { return r.reached(t, end) })
+		}
+	}
+	for _, n := range nodes {
+		testutil.Eventually(t, n.name+" serves consumers as a follower", func() bool { return n.followerBytes(t) > 0 })
+	}
+	t.Logf("each consumer read at least %d records of each partition", written())
+}
+
+// produceContinuously writes to all partitions until the test ends. written returns the records in each partition.
+func produceContinuously(t *testing.T, producer *kgo.Client, partitions int32) (written func() int64) {
+	var mu sync.Mutex
+	var rounds int64
+	var wg sync.WaitGroup
+	t.Cleanup(wg.Wait)
+	wg.Go(func() {
+		ticker := time.NewTicker(20 * time.Millisecond)
+		defer ticker.Stop()
+		for range ticker.C {
+			var records []*kgo.Record
+			for p := range partitions {
+				records = append(records, &kgo.Record{Partition: p, Value: []byte("value")})
+			}
+			if err := producer.ProduceSync(t.Context(), records...).FirstErr(); err != nil || t.Context().Err() != nil {
+				if t.Context().Err() == nil {
+					t.Error(err)
+				}
+				return
+			}
+			mu.Lock()
+			rounds++
+			mu.Unlock()
+		}
+	})
+	return func() int64 {
+		mu.Lock()
+		defer mu.Unlock()
+		return rounds
+	}
+}
+
+// reader is a librdkafka consumer that must receive the offsets of each partition in order and without gaps.
+type reader struct {
+	rack string
+
+	mu       sync.Mutex
+	ready    bool
+	next     map[int32]int64
+	problems []string
+}
+
+func startReader(t *testing.T, near *node, topic string, partitions int32) *reader {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
+	t.Cleanup(cancel)
+	client, err := driver.Rdkafka2(ctx)
+	check(t, err)
+	t.Cleanup(func() { check(t, client.Close()) })
+	r := &reader{rack: near.name, next: map[int32]int64{}}
+	for p := range partitions {
+		r.next[p] = 0
+	}
+	stop, err := client.Stream(ctx, agent.Request{
+		Op: agent.OpTail, Bootstrap: near.addr(), Topic: topic, Assign: slices.Sorted(maps.Keys(r.next)),
+		Config: map[string]string{"client.rack": r.rack, "fetch.wait.max.ms": "500"}, // the library's default wait
+	}, r.handleEvent)
+	check(t, err)
+	t.Cleanup(func() {
+		if _, err := stop(); err != nil || t.Failed() {
+			t.Errorf("the consumer in %s stopped at %v (%v):\n%s", r.rack, r.next, err, client.Log())
+		}
+	})
+	testutil.Eventually(t, "the consumer is ready", func() bool { return r.reached(t, 0) })
+	return r
+}
+
+func (r *reader) handleEvent(e agent.Event) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.ready = r.ready || e.Ready
+	if got := e.Record; got != nil {
+		if want := r.next[got.Partition]; got.Offset != want {
+			r.problems = append(r.problems, fmt.Sprintf("partition %d: got offset %d, want %d", got.Partition, got.Offset, want))
+		}
+		r.next[got.Partition] = got.Offset + 1
+	}
+}
+
+// reached reports whether all partitions were read up to end. It fails the test if a record was repeated or missed.
+func (r *reader) reached(t *testing.T, end int64) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.problems) > 0 {
+		t.Fatalf("the consumer in %s:\n%s", r.rack, strings.Join(r.problems, "\n"))
+	}
+	return r.ready && slices.Min(slices.Collect(maps.Values(r.next))) >= end
+}
