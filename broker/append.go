@@ -115,7 +115,7 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 		return AppendResult{}, err
 	}
 	cfg := s.Topic().Config
-	now := s.b.opts.ClusterNow().UnixMilli()
+	now := s.b.opts.LatestNow().UnixMilli()
 	batch, err := recordbatch.SplitProduce(in.Records)
 	if err != nil {
 		return AppendResult{}, err

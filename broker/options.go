@@ -84,8 +84,11 @@ type Options struct {
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer // nil disables metrics
 	Now        func() time.Time      // defaults to time.Now
-	// ClusterNow is the clock for record timestamps and retention. Default Now.
+	// ClusterNow is the clock for retention. Default Now.
 	ClusterNow func() time.Time
+	// LatestNow is the clock for record timestamps. It is ahead of ClusterNow while the time is uncertain, so that new
+	// records do not expire early. Default ClusterNow.
+	LatestNow func() time.Time
 
 	// Tests lower these to reach the limits quickly.
 	publishBytes int64 // the limit of the publish queue if Memory is nil
@@ -123,6 +126,9 @@ func (o Options) WithDefaults() Options {
 	}
 	if o.ClusterNow == nil {
 		o.ClusterNow = o.Now
+	}
+	if o.LatestNow == nil {
+		o.LatestNow = o.ClusterNow
 	}
 	return o
 }

@@ -201,7 +201,9 @@ func (e *execution) holds(c condition, r *Request, it *item, before *Result) boo
 func (e *execution) change(effect effect, r *Request, key []byte, it *item, res *Result) (err error) {
 	w := record{key: key, offset: e.tx.Next() + ids.Offset(len(e.writes))}
 	if r.TTL > 0 {
-		w.expires = e.nowMs + max(r.TTL.Milliseconds(), 1)
+		// Counted from a clock that is behind, the TTL would end early, and a lock would get a second holder.
+		from := max(e.nowMs, e.m.table.store.opts.LatestNow().UnixMilli())
+		w.expires = from + max(r.TTL.Milliseconds(), 1)
 	}
 	switch {
 	case effect == puts:
@@ -223,6 +225,9 @@ func (e *execution) change(effect effect, r *Request, key []byte, it *item, res 
 		res.Exists, res.Version, res.TTL = false, 0, 0
 	} else {
 		e.describe(res, w.offset, w.expires)
+		if w.expires != 0 && (effect != adds || it == nil) {
+			res.TTL = min(res.TTL, max(r.TTL, time.Millisecond)) // the writer may rely only on the TTL that it set
+		}
 		if w.value == nil {
 			w.value = []byte{}
 		}

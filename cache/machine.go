@@ -82,7 +82,7 @@ func (s *Store) newMachine(r *projection.Runtime[*machine], t *metadata.Topic, t
 	} else {
 		m.index = s.ephemeral.Child(budget.Unlimited)
 		m.values, m.keys = m.index, s.metrics.keys
-		m.bases[0].base = uint64(s.opts.Now().UnixMicro()) // the offsets restart at zero
+		m.bases[0].base = uint64(s.opts.LatestNow().UnixMicro()) // the offsets restart at zero
 	}
 	return m, nil
 }

@@ -23,7 +23,7 @@ type Quotas interface {
 	CheckCache(ids.TopicID) error
 }
 
-// StoreOptions configures a Store. Only Quotas, CommitTimeout and Registerer are optional.
+// StoreOptions configures a Store. Only Quotas, CommitTimeout, Registerer and LatestNow are optional.
 type StoreOptions struct {
 	Host *projection.Host // runs the shards
 	// Owner returns the account for the keys of the cache that a topic stores.
@@ -41,7 +41,9 @@ type StoreOptions struct {
 
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer
-	Now        func() time.Time
+	Now        func() time.Time // the clock by which entries expire
+	// LatestNow is the clock from which a new TTL counts. It is ahead of Now while the time is uncertain. Default Now.
+	LatestNow func() time.Time
 }
 
 // valuePercent is the part of the free StoreOptions.Memory that values can use.
@@ -68,6 +70,9 @@ type metrics struct {
 
 // NewStore returns an empty Store that is registered with StoreOptions.Host.
 func NewStore(opts StoreOptions) *Store {
+	if opts.LatestNow == nil {
+		opts.LatestNow = opts.Now
+	}
 	f := promauto.With(opts.Registerer)
 	counter := func(name, help string) prometheus.Counter {
 		return f.NewCounter(prometheus.CounterOpts{Name: name, Help: help})

@@ -218,6 +218,22 @@ func TestExpiryIsRetriedAndCatchesUp(t *testing.T) {
 	})
 }
 
+func TestTTLCountsFromTheLatestClock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTable(t, projectiontest.NewLog(), true, 1<<20)
+		c.store.opts.LatestNow = func() time.Time { return time.Now().Add(time.Hour) }
+		if res := c.run(Request{Op: Put, Key: "lock", TTL: time.Minute}); res.TTL != time.Minute {
+			t.Errorf("the writer got the TTL %v", res.TTL)
+		}
+		for _, want := range []bool{true, false} {
+			time.Sleep(time.Hour)
+			if got := c.run(Request{Op: Get, Key: "lock"}).Exists; got != want {
+				t.Errorf("the key exists: %v, want %v", got, want)
+			}
+		}
+	})
+}
+
 func TestMemoryPressure(t *testing.T) {
 	const limit, keys = 100_000, 300
 	value := func(i int) []byte { return fmt.Appendf(nil, "%1000d", i) }

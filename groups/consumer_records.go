@@ -29,6 +29,9 @@ func (s *shard) queueConsumerChangesLocked(e *groupEntry) {
 	header, members := g.TakeChanges()
 	if header {
 		s.queueUserLocked(e)
+		if e.empty() {
+			g.ChangedAt = s.c.opts.stampMs() // the retention of its offsets starts now
+		}
 		s.queueMemberLocked(e, "", appendConsumerHeader(nil, g.Header))
 		if g.AssignmentEpoch == g.Epoch {
 			s.c.metrics.assignments.Inc()

@@ -215,6 +215,21 @@ func TestFastClockExpiresNoOffsets(t *testing.T) {
 	})
 }
 
+func TestSlowClockDoesNotShortenOffsetRetention(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHarness(t, func(o *Options) {
+			o.OffsetRetention, o.LatestNow = time.Minute, func() time.Time { return time.Now().Add(time.Hour) }
+		})
+		h.mustCommit(testKey, 1)
+		time.Sleep(time.Hour)
+		h.c.ExpireOnce()
+		synctest.Wait()
+		if got := h.offsetOf(testKey, 0); got != 1 {
+			t.Errorf("the committed offset is %d", got)
+		}
+	})
+}
+
 func TestOffsetsExpireAfterRetention(t *testing.T) {
 	const week = 7 * 24 * time.Hour
 	simple, live, empty, short := Key{Tenant: "t", Group: "simple"}, Key{Tenant: "t", Group: "live"},

@@ -202,7 +202,7 @@ func (s *shard) groupForCommitLocked(r *CommitRequest) (*groupEntry, error) {
 
 // queueCommitLocked queues the log record for o, one of the offsets in r.
 func (s *shard) queueCommitLocked(e *groupEntry, r *CommitRequest, o *OffsetCommit) {
-	ms := s.tx.Now().UnixMilli()
+	ms := s.c.opts.stampMs()
 	to := offset{offset: o.Offset, committedAt: ms, leaderEpoch: o.LeaderEpoch}
 	switch {
 	case r.RetentionMs >= 0:

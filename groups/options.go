@@ -48,6 +48,9 @@ type Options struct {
 	Now        func() time.Time      // defaults to time.Now
 	// ClusterNow is a second clock that must also have passed an offset's expiry. Default Now.
 	ClusterNow func() time.Time
+	// LatestNow is the clock from which the retention of offsets counts. It is ahead of ClusterNow while the time is
+	// uncertain. Default Now.
+	LatestNow func() time.Time
 }
 
 // WithDefaults returns o with a default in each option that is zero and has one.
@@ -67,6 +70,9 @@ func (o Options) WithDefaults() Options {
 	}
 	if o.Now == nil {
 		o.Now = time.Now
+	}
+	if o.LatestNow == nil {
+		o.LatestNow = o.Now
 	}
 	if o.ClusterNow == nil {
 		o.ClusterNow = o.Now
@@ -97,3 +103,7 @@ func (o *Options) limits() limits {
 		maxSize:               o.MaxGroupSize, maxBytes: maxGroupMemberBytes,
 	}
 }
+
+// stampMs returns the Unix time to store as the start of a retention period. This node's wall clock would shorten the
+// period if it were behind.
+func (o *Options) stampMs() int64 { return o.LatestNow().UnixMilli() }

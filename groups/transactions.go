@@ -127,7 +127,7 @@ func (s *shard) queueTxnCommitLocked(r *TxnCommitRequest, coordinatorEpoch int32
 		if itemErrs[i] != nil {
 			continue
 		}
-		o := offset{offset: in.Offset, committedAt: s.tx.Now().UnixMilli(), leaderEpoch: in.LeaderEpoch}
+		o := offset{offset: in.Offset, committedAt: s.c.opts.stampMs(), leaderEpoch: in.LeaderEpoch}
 		o.setExtra([]byte(in.Metadata), -1)
 		tp := TopicPartition{Topic: in.Topic, Partition: in.Partition}
 		s.value = appendTxnOffsetValue(s.value[:0], p, &o)

@@ -14,6 +14,9 @@ const maxScratchBytes = 1 << 20
 // queueGroupLocked queues a record with the group's current state, and reports the result to its state machine.
 func (s *shard) queueGroupLocked(e *groupEntry) {
 	s.queueUserLocked(e)
+	if e.g.state == stateEmpty {
+		e.g.changedAt = s.c.opts.stampMs() // the retention of its offsets starts now
+	}
 	rec := e.g.record()
 	s.key = appendGroupKey(s.key[:0], e.key)
 	s.value = appendGroupValue(s.value[:0], rec)

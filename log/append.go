@@ -187,7 +187,7 @@ func (l *Log) recordAppendLocked(in *AppendInput, pos int64, next ids.Offset, ep
 		atomic.StoreUint32(&list[len(list)-1].verifiedAt, l.shared.cacheTime())
 	}
 	if h.MaxTimestamp < 0 {
-		s.lastWrite.Store(l.shared.nowMs())
+		s.lastWrite.Store(l.shared.stampMs())
 	}
 	if in.Epoch > epochs.latest() {
 		l.publishLocked(l.view.Load().segments, epochs.with(in.Epoch, base))
@@ -196,9 +196,9 @@ func (l *Log) recordAppendLocked(in *AppendInput, pos int64, next ids.Offset, ep
 	if h.HasProducer() {
 		before := l.producers.evicted
 		if in.Origin == OriginClient && IsNativeProducer(h.ProducerID) {
-			l.producers.appendNative(h, in.Sequence, base, l.shared.nowMs())
+			l.producers.appendNative(h, in.Sequence, base, l.shared.stampMs())
 		} else {
-			l.producers.apply(h, in.Batch, l.shared.nowMs())
+			l.producers.apply(h, in.Batch, l.shared.stampMs())
 		}
 		l.producers.chargeUser(in)
 		if h.IsTransactional() {
@@ -290,7 +290,7 @@ func (l *Log) newSegmentLocked(end ids.Offset) error {
 	if err := l.shared.Files.ensureCapacity(); err != nil {
 		return err
 	}
-	s, f, err := createSegment(l.shared.FS, l.dir, end, l.shared.nowMs())
+	s, f, err := createSegment(l.shared.FS, l.dir, end, l.shared.stampMs())
 	if err != nil {
 		// The active segment may still grow, so a power loss must not restore the removed file.
 		l.dirtyDir = true

@@ -282,13 +282,19 @@ func (c *cleaner) markUndecodable(h *recordbatch.Header, cause error) {
 	}
 }
 
+// newHorizon returns the delete horizon for a batch that gets one in this pass.
+func (c *cleaner) newHorizon() int64 {
+	// The horizon is stored, so a clock that is behind would shorten the retention once it is corrected.
+	return max(c.now, c.l.shared.stampMs()) + c.cfg.DeleteRetention.Milliseconds()
+}
+
 // deleteHorizon returns the time at which the tombstones in h may be dropped, or -1 for never. A tombstone that an
 // earlier pass left without a horizon gets none, because the records that it deletes may still be in the log.
 func (c *cleaner) deleteHorizon(h *recordbatch.Header) int64 {
 	if next := ids.Offset(h.NextOffset()); next <= c.dirtyStart || next > c.undecodable {
 		return -1
 	}
-	return c.now + c.cfg.DeleteRetention.Milliseconds()
+	return c.newHorizon()
 }
 
 // rewrite compacts the segments that start below c.mapEnd, merging adjacent small ones.

@@ -214,6 +214,23 @@ func TestTombstonesExpireAfterDeleteRetention(t *testing.T) {
 	}
 }
 
+func TestDeleteHorizonCountsFromTheLatestClock(t *testing.T) {
+	e := newEnv(t, vfstest.NewMem(), withConfig(enableCompaction))
+	e.shared.LatestNow = func() time.Time { return e.now.Add(time.Hour) }
+	l := e.open()
+	for _, key := range []string{"a", "b"} {
+		if _, err := l.Append(keyedBatch(t, recordbatch.BuilderOptions{}, 100, key, "")); err != nil {
+			t.Fatal(err)
+		}
+		rollAndSeal(t, l)
+		e.syncAndMaintain(l)
+		e.now = e.now.Add(61 * time.Minute)
+	}
+	if got := mustReadRecords(t, l, 0); len(got) != 2 {
+		t.Errorf("got %v, want both tombstones", got)
+	}
+}
+
 func TestCompactionRespectsLagRatioAndHighWatermark(t *testing.T) {
 	tests := []struct {
 		name   string

@@ -34,7 +34,7 @@ func (c *cleaner) appendControlBatch(dst []byte, h *recordbatch.Header, batch []
 	case drop:
 		c.purgedEnd = max(c.purgedEnd, ids.Offset(h.NextOffset()))
 	case setHorizon:
-		horizon := c.now + c.cfg.DeleteRetention.Milliseconds()
+		horizon := c.newHorizon()
 		dst, _, err = recordbatch.Rebuild(dst, batch, recordbatch.RebuildOptions{DeleteHorizon: horizon})
 	default:
 		dst = append(dst, batch...)

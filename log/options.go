@@ -43,6 +43,9 @@ type Shared struct {
 	Now func() time.Time
 	// ClusterNow is the clock by which segments, tombstones and producers age. Default Now.
 	ClusterNow func() time.Time
+	// LatestNow is the clock for the times from which they age. It is ahead of ClusterNow while the time is uncertain.
+	// Default ClusterNow.
+	LatestNow func() time.Time
 
 	// MaxProducers limits the idempotent producers tracked per shard (default 100,000). ProducerBatches is the number
 	// of recent batches tracked per producer (default 64).
@@ -127,6 +130,15 @@ func (s *Shared) Init() error {
 	return s.initErr
 }
 
+// stampMs returns the time to store with something that ages.
+func (s *Shared) stampMs() int64 {
+	if s.LatestNow != nil {
+		return s.LatestNow().UnixMilli()
+	}
+	return s.nowMs()
+}
+
+// nowMs returns the time to compare with stored times.
 func (s *Shared) nowMs() int64 {
 	if s.ClusterNow != nil {
 		return s.ClusterNow().UnixMilli()

@@ -17,7 +17,7 @@ func (l *Log) recoveryInput() recoveryInput {
 	return recoveryInput{
 		fs: s.FS, dir: l.dir, name: l.name, entry: s.Journal.Get(l.shard), verifyAll: s.VerifyAllOnOpen,
 		interval: int64(l.cfg.IndexIntervalBytes), producers: s.MaxProducers,
-		batches: s.ProducerBatches, now: s.nowMs(),
+		batches: s.ProducerBatches, now: s.stampMs(),
 	}
 }
 
@@ -37,7 +37,7 @@ func (l *Log) applyRecovery(r *recoveredState, sync func() error) error {
 	l.producers.setMemory(nil, l.owner)
 	l.producers = r.producers
 	l.unstable.Store(l.producers.unstable())
-	l.producers.loadedAt = l.shared.nowMs()
+	l.producers.loadedAt = l.shared.stampMs()
 	l.producers.setMemory(l.shared.producerMemory, l.owner)
 	if r.producersRebuilt {
 		l.shared.Metrics.ProducersRebuilt.Inc()

@@ -183,7 +183,7 @@ func planClosedRepair(l *Log) (*SegmentRepair, error) {
 	}
 	r.header = f.header
 	if f.headerErr != nil {
-		r.header = segmentHeader{base: f.base, created: l.shared.nowMs()}
+		r.header = segmentHeader{base: f.base, created: l.shared.stampMs()}
 	}
 	// An index is outdated if the segment became active again, after a crash had lost the one after it.
 	head, err = readIndexHeader(rec.fs, rec.path(f.base, indexSuffix))

@@ -124,7 +124,7 @@ func (l *Log) createAt(st StartState) error {
 	if err := fsys.MkdirAll(l.dir, 0o700); err != nil {
 		return err
 	}
-	header := appendSegmentHeader(nil, segmentHeader{base: st.Base, created: l.shared.nowMs()})
+	header := appendSegmentHeader(nil, segmentHeader{base: st.Base, created: l.shared.stampMs()})
 	if _, err := writeFile(fsys, offsetName(l.dir, st.Base, segmentSuffix), header, true); err != nil {
 		return err
 	}

@@ -133,11 +133,11 @@ func (l *Log) newestTime(s *segment, now int64) int64 {
 	if newest := s.maxTimestamp.Load(); newest >= 0 {
 		return newest
 	}
-	v := l.view.Load()
+	v, written := l.view.Load(), max(now, l.shared.stampMs())
 	if i := v.find(s.base) + 1; i < len(v.segments) {
-		now = v.segments[i].created
+		written = v.segments[i].created
 	}
-	s.lastWrite.CompareAndSwap(0, now)
+	s.lastWrite.CompareAndSwap(0, written)
 	return s.lastWrite.Load()
 }
 

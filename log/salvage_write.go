@@ -32,7 +32,7 @@ func (s *Salvage) Apply(j *journal.Journal, preserve func(file string) error) er
 		if !seg.rewrite {
 			continue
 		}
-		if err := s.replace(seg, shared.nowMs(), preserve); err != nil {
+		if err := s.replace(seg, shared.stampMs(), preserve); err != nil {
 			return err
 		}
 	}

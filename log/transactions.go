@@ -138,7 +138,7 @@ func (l *Log) buildMarkerLocked(in *AppendInput) error {
 	if err != nil {
 		return err
 	}
-	if in.Batch, err = m.Build(l.shared.nowMs()); err != nil {
+	if in.Batch, err = m.Build(l.shared.stampMs()); err != nil {
 		return err
 	}
 	in.Origin = OriginCoordinator

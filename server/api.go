@@ -64,7 +64,7 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 			APIURL:    n.listeners.apiURL(),
 			Developer: developer, DeveloperPermissions: devmode.TenantPermissions,
 		},
-		Logger: n.rootLogger, Registerer: n.registry, Now: now,
+		Logger: n.rootLogger, Registerer: n.registry, Now: now, ClusterNow: n.clock.Now,
 	}
 	if isController {
 		opts.Backup = &archive.Source{Controller: n.controller, RPC: n.rpc}

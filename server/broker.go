@@ -41,7 +41,8 @@ func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
 		MaxDecompressions:        max(1, int(n.config.MemoryBudgetBytes/budgetBytesPerDecompression)),
 		PublishQueueWait:         n.config.Native.EnqueueTimeout,
 		QuorumTimeout:            n.config.QuorumTimeout,
-		Logger:                   n.rootLogger, Registerer: n.registry, Now: now, ClusterNow: n.clock.Now,
+		Logger:                   n.rootLogger, Registerer: n.registry, Now: now,
+		ClusterNow: n.clock.Now, LatestNow: n.clock.Latest,
 	})
 	if err != nil {
 		return fmt.Errorf("create broker: %w", err)
@@ -56,7 +57,7 @@ func (n *Node) newLogResources(now func() time.Time) *log.Shared {
 	tail := log.NewTailCache(n.memory.Share(budget.TailCache), cmp.Or(s.HotTailBytes, -1), n.pool, metrics)
 	return &log.Shared{
 		FS: vfs.OS{}, Pool: n.pool, Journal: n.data.journal, Reserve: n.data.reserve, Logger: n.rootLogger, Now: now,
-		ClusterNow:      n.clock.Now,
+		ClusterNow: n.clock.Now, LatestNow: n.clock.Latest,
 		VerifyAllOnOpen: s.VerifyAllOnOpen, AfterCleanShutdown: n.data.recovered,
 		MaxDecodedBytes:          n.maxStoredDecodedBytes(),
 		SyncTransactions:         mode == log.SyncPeriodic && s.SyncTransactions,

@@ -11,15 +11,20 @@ import (
 	"github.com/felixlog/felix/controller/agreement"
 	"github.com/felixlog/felix/controller/liveness"
 	"github.com/felixlog/felix/controller/raftstore"
+	"github.com/felixlog/felix/internal/await"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
+	"github.com/felixlog/felix/server/internal/datadir"
 	"github.com/felixlog/felix/server/internal/seed"
 )
 
 // resignTimeout is short because the other controllers may be stopping too.
 const resignTimeout = time.Second
+
+// storeTimeInterval limits how late data expires, beyond the downtime, on a node that restarts alone.
+const storeTimeInterval = time.Minute
 
 // register creates the configured tenants, registers this node and creates the internal topics. It returns the node's
 // broker ID. A node without the broker role does not register.
@@ -99,11 +104,34 @@ func (n *Node) startAgreement(ctx context.Context) error {
 			OffsetRetentionMs: n.config.Groups.OffsetsRetention.Milliseconds(),
 		}
 	}
+	clustered := len(n.agreement.Seeds) > 0
+	if passed, ok := datadir.LoadTime(n.config.DataDir); ok && clustered {
+		n.clock.Resume(passed)
+	}
 	if err := n.agreement.Init(ctx, n.registry, n.seeder.Propose); err != nil {
 		return err
 	}
 	n.tasks.run(ctx, n.agreement.Run)
+	if clustered {
+		n.tasks.run(ctx, func(ctx context.Context) { storeTime(ctx, &n.clock, n.config.DataDir, n.logger) })
+	}
 	return nil
+}
+
+// storeTime records the cluster's time in the data directory until ctx is done, so that the next run can check its
+// clock even if it finds no other node.
+func storeTime(ctx context.Context, clock *agreement.Clock, dataDir string, logger *zap.Logger) {
+	store := func() {
+		now, ok := clock.Checked()
+		if !ok {
+			return // the next run would take a wrong clock for evidence
+		}
+		if err := datadir.StoreTime(dataDir, now); err != nil {
+			logger.Debug("cannot store the time", zap.Error(err)) // an older time only delays expiries
+		}
+	}
+	store()
+	await.Every(ctx, storeTimeInterval, store)
 }
 
 // resignController transfers the leadership of the controllers, so that they need no election when this node stops.

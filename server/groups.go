@@ -27,7 +27,8 @@ func (n *Node) openGroups(ctx context.Context, now func() time.Time) error {
 		OffsetRetention: g.OffsetsRetention, OffsetMetadataMax: g.OffsetMetadataMax,
 		CommitTimeout: g.OffsetsCommitTimeout, ExpiryInterval: g.OffsetsRetentionCheck,
 		MaxLagSeries: cmp.Or(g.MaxLagSeries, -1),
-		Logger:       n.rootLogger, Registerer: n.registry, Now: now, ClusterNow: n.clock.Now,
+		Logger:       n.rootLogger, Registerer: n.registry,
+		Now: now, ClusterNow: n.clock.Now, LatestNow: n.clock.Latest,
 	})
 	if err != nil {
 		return fmt.Errorf("create group coordinator: %w", err)
@@ -48,7 +49,7 @@ func (n *Node) openTransactions(ctx context.Context) {
 			MaxTimeout: n.config.Groups.TransactionMaxTimeout, IDExpiry: n.config.Groups.TransactionalIDExpiry,
 			Memory: n.memory.Share(budget.CommittedOffsets), Logger: n.rootLogger, Registerer: n.registry,
 			// Timeouts are stored as wall-clock times, so a step of this node's clock would delay or hasten them.
-			Now: n.clock.Now,
+			Now: n.clock.Now, LatestNow: n.clock.Latest,
 		},
 		Self: n.broker.Self(), Image: n.controller.Image, Sync: n.controller.Sync,
 		EnsureTopic: n.seeder.EnsureTransactionsTopic, Records: n.broker, RPC: n.rpc,

@@ -212,3 +212,37 @@ func TestRegistrationReportsOnlyUncleanReboots(t *testing.T) {
 		}
 	})
 }
+
+func TestFirstNodeToRestartDoesNotTrustItsClock(t *testing.T) {
+	t.Parallel()
+	memnet.Test(t, func(t *testing.T) {
+		plan := planMembers(t, 2, 1)
+		first, second := startMember(t, plan[0]), startMember(t, plan[1])
+		if err := errors.Join(second.Close(t.Context()), first.Close(t.Context())); err != nil {
+			t.Fatal(err)
+		}
+		l, err := config.Load(config.Sources{Overrides: plan[0], ReadFile: noFile})
+		if err != nil {
+			t.Fatal(err)
+		}
+		ahead := func() time.Time { return time.Now().Add(time.Hour) }
+		first, err = openNode(memnet.Context(t), l.Config, nodeOptions{Logger: zap.NewNop(), Now: ahead})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(first.Abort)
+		check := func(n *Node, problem string) {
+			t.Helper()
+			testutil.Eventually(t, "the node reports: "+problem, func() bool {
+				return strings.Contains(n.agreement.Problem(), problem)
+			})
+			if earliest, latest := time.Until(n.clock.Now()), time.Until(n.clock.Latest()); earliest > time.Second ||
+				latest < 59*time.Minute {
+				t.Errorf("the clocks are ahead by %v and %v", earliest, latest)
+			}
+		}
+		check(first, "no other node has confirmed")
+		check(startMember(t, plan[1]), "no majority confirms")
+		check(first, "no majority confirms")
+	})
+}

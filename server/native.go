@@ -40,7 +40,7 @@ func (n *Node) serveNative(ctx context.Context, now func() time.Time) error {
 	n.services.caches = service.New(n.broker, n.services.router, cache.StoreOptions{
 		Memory: n.memory.Share(budget.DurableCaches), EvictableMemory: n.memory.Share(budget.MemoryCaches),
 		MaxValueBytes: felixproto.MaxRecordBytes, CommitTimeout: commitTimeout,
-		Logger: n.rootLogger.Named("cache"), Registerer: n.registry, Now: n.clock.Now,
+		Logger: n.rootLogger.Named("cache"), Registerer: n.registry, Now: n.clock.Now, LatestNow: n.clock.Latest,
 	})
 	server, err := felixproto.New(felixproto.Options{
 		Memory:   n.memory,

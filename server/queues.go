@@ -24,7 +24,7 @@ func (n *Node) newQueueService(now func() time.Time) *queue.Service {
 		Visibility: c.Visibility, MaxVisibility: c.MaxVisibility, MaxWait: c.MaxWait,
 		MaxAttempts: c.MaxAttempts, MaxInFlight: c.MaxInFlight, MaxDecodedBytes: n.maxStoredDecodedBytes(),
 		Memory: n.memory.Share(budget.Queues), Logger: n.rootLogger, Registerer: n.registry,
-		Now: now, ClusterNow: n.clock.Now,
+		Now: now, ClusterNow: n.clock.Now, LatestNow: n.clock.Latest,
 	})
 }
 

@@ -117,7 +117,7 @@ func TestOrphanedTransactionsAreAborted(t *testing.T) {
 func TestTransactionTimeoutsFollowTheClustersTime(t *testing.T) {
 	ctx, n, _ := startJobs(t)
 	agreed := time.Now().Add(time.Hour) // this node's clock has stepped back
-	n.clock.Update(slices.Repeat([]agreement.Reading{{Wall: agreed, At: time.Now()}}, 2))
+	n.clock.Update(slices.Repeat([]agreement.Reading{{Wall: agreed, At: time.Now()}}, 2), 3)
 	producer, err := kgo.NewClient(kgo.SeedBrokers(n.Addrs().Kafka), kgo.TransactionalID("pay-1"))
 	noError(t, err)
 	defer producer.Close()

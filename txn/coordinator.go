@@ -44,6 +44,8 @@ type Options struct {
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer // nil disables metrics
 	Now        func() time.Time      // defaults to time.Now
+	// LatestNow is the clock from which timeouts count. It is ahead of Now while the time is uncertain. Default Now.
+	LatestNow func() time.Time
 }
 
 // Coordinator manages the transactional IDs in the shards that this node leads. It is safe for concurrent use. Requests
@@ -61,6 +63,9 @@ func New(opts Options) *Coordinator {
 	opts.MaxTimeout, opts.IDExpiry = cmp.Or(opts.MaxTimeout, DefaultMaxTimeout), cmp.Or(opts.IDExpiry, DefaultIDExpiry)
 	if opts.Now == nil {
 		opts.Now = time.Now
+	}
+	if opts.LatestNow == nil {
+		opts.LatestNow = opts.Now
 	}
 	// Clients decide how often transactions time out.
 	logger := logsample.New(cmp.Or(opts.Logger, zap.NewNop()).Named("transactions"), 20, time.Second)
@@ -100,7 +105,9 @@ func (c *Coordinator) Init(ctx context.Context, k Key, user string, current Prod
 
 // Add adds partitions to p's transaction, and starts one if necessary. Offsets belong to a shard of the groups topic.
 func (c *Coordinator) Add(ctx context.Context, k Key, p Producer, partitions []ids.ShardID) error {
-	_, err := c.do(ctx, k, func(t *Transaction, _ int64) error { return t.add(p, partitions, c.opts.Now().UnixMilli()) })
+	_, err := c.do(ctx, k, func(t *Transaction, _ int64) error {
+		return t.add(p, partitions, c.opts.LatestNow().UnixMilli())
+	})
 	return err
 }
 

@@ -160,6 +160,18 @@ func TestTimeoutAndExpirySurviveFailover(t *testing.T) {
 	})
 }
 
+func TestTimeoutCountsFromTheLatestClock(t *testing.T) {
+	run(t, func(ctx context.Context, f *fixture) {
+		synctest.Wait()
+		start := time.Now()
+		f.opts.LatestNow = func() time.Time { return time.Now().Add(time.Second) }
+		f.want(f.Add(ctx, key, f.producer, partitions), nil)
+		if f.wantMarker(bumped(f.producer), false); time.Since(start) != timeoutMs*time.Millisecond+time.Second {
+			t.Errorf("aborted after %v", time.Since(start))
+		}
+	})
+}
+
 func TestMarkersWaitForTheCommittedDecision(t *testing.T) {
 	run(t, func(ctx context.Context, f *fixture) {
 		f.want(f.Add(ctx, key, f.producer, partitions), nil)

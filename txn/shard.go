@@ -106,7 +106,7 @@ func (s *shard) set(k Key, t Transaction) *entry {
 		s.deadlines.Remove(&e.deadline)
 	case t.State == Ongoing:
 		// The previous coordinator's clock may have been ahead.
-		started := min(t.StartedAt, s.c.opts.Now().UnixMilli())
+		started := min(t.StartedAt, s.c.opts.LatestNow().UnixMilli())
 		s.deadlines.Set(e, &e.deadline, time.UnixMilli(started+int64(t.TimeoutMs)))
 	default:
 		s.deadlines.Set(e, &e.deadline, time.UnixMilli(t.UpdatedAt).Add(s.c.opts.IDExpiry))
@@ -128,7 +128,7 @@ func (s *shard) delete(tx *projection.Tx, e *entry) {
 
 // put changes the state of k and queues its record.
 func (s *shard) put(tx *projection.Tx, k Key, t Transaction) {
-	t.UpdatedAt = tx.Now().UnixMilli()
+	t.UpdatedAt = s.c.opts.LatestNow().UnixMilli()
 	e, offset := s.set(k, t), tx.Put(encodeKey(k), encodeValue(&t))
 	// The partitions sync their records and markers, so the state behind them must survive a power failure too.
 	// If a Complete record is lost, the markers are only written again. The next transaction's record syncs it.

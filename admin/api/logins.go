@@ -40,7 +40,9 @@ func (c *call) startLogin(req *apitypes.TokenRequest) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	cmd := guard(id, metadata.CreateLogin{Login: l, Now: c.server.opts.Now().Unix(), Authenticated: subject.Issued})
+	// The command deletes the logins that have expired by this time, so it must not come from one wrong clock.
+	now := c.server.opts.ClusterNow().Unix()
+	cmd := guard(id, metadata.CreateLogin{Login: l, Now: now, Authenticated: subject.Issued})
 	cmd.Incarnation = t.Incarnation // of the tenant that trusts the issuer; id may come from a later image
 	actor := c.actor()
 	actor.Principal = l.Principal

@@ -110,6 +110,7 @@ type Options struct {
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer // nil disables metrics
 	Now        func() time.Time      // defaults to time.Now
+	ClusterNow func() time.Time      // the time by which expired logins are deleted; defaults to Now
 }
 
 // BootstrapOptions configures the bootstrap listener.
@@ -160,6 +161,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.Now == nil {
 		o.Now = time.Now
+	}
+	if o.ClusterNow == nil {
+		o.ClusterNow = o.Now
 	}
 	if o.Access == nil {
 		o.Access = access.New(o.Controller, o.Now)

@@ -111,7 +111,8 @@ func settingsProblem(m *metadata.Image, id ids.NodeID) string {
 
 // ConfirmCleanup implements broker.ClusterOptions.ConfirmCleanup.
 func (c *Checker) ConfirmCleanup(ctx context.Context, now time.Time) error {
-	if a := c.Clock.anchor.Load(); a == nil || now.Sub(a.now()) > clockTolerance {
+	// now may be from before the first comparison, or from before the one that exposed a wrong clock.
+	if checked, ok := c.Clock.Checked(); !ok || now.Round(0).Sub(checked) > clockTolerance {
 		return errClockUnchecked
 	}
 	return c.Controller.Sync(ctx)

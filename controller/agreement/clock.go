@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/metadata"
@@ -27,75 +28,175 @@ const (
 
 var errClockUnchecked = errors.New("no other node has confirmed this node's clock; check the peer network")
 
-// Clock is the time by which data expires: the median of the nodes' wall clocks, advanced with the monotonic
-// clock between comparisons. One wall clock that is wrong or steps therefore deletes nothing. It is safe for concurrent
-// use, except that calls to Update must not overlap.
+// Clock is the time by which data expires. It is derived from the nodes' wall clocks, and advanced with the monotonic
+// clock between comparisons.
+//
+// The time is confirmed once a majority of the nodes agree on it. Until then, it is only known to lie between the
+// earliest and the latest clock. Callers therefore compare expiries with Now and compute new ones from Latest, so one
+// wrong clock can delay an expiry but cannot hasten it.
+//
+// It is safe for concurrent use, except that calls to Resume and Update must not overlap.
 type Clock struct {
-	Wall   func() time.Time
-	anchor atomic.Pointer[Reading] // nil until the first Update, and on a standalone node
+	Wall     func() time.Time
+	estimate atomic.Pointer[estimate] // nil on a standalone node, and until there is something to compare with
 }
 
-// Reading is the value of some wall clock at the monotonic time at.
-type Reading struct{ Wall, At time.Time }
+// Reading is the value of a node's wall clock at the monotonic time At.
+type Reading struct {
+	Node     ids.NodeID // empty for this node
+	Wall, At time.Time
+}
 
 func (r Reading) now() time.Time { return r.Wall.Round(0).Add(time.Since(r.At)) }
 
-// Now returns the wall clock's time, or the cluster's if they differ by more than clockTolerance.
-func (c *Clock) Now() time.Time {
-	now := c.Wall()
-	if a := c.anchor.Load(); a != nil {
-		if agreed := a.now(); now.Sub(agreed).Abs() > clockTolerance {
-			return agreed
-		}
-	}
-	return now
+func (r Reading) agrees(other Reading) bool { return r.now().Sub(other.now()).Abs() <= clockTolerance }
+
+// basis is the evidence for an estimate.
+type basis uint8
+
+const (
+	previousRun basis = iota // no other clock has been read since the node started
+	minority                 // other clocks were read, but too few of them agree
+	onlyNode                 // the cluster has no other node
+	majority
+)
+
+// estimate is the range that contains the cluster's time. If it is confirmed, both ends are equal. It is immutable.
+type estimate struct {
+	earliest, latest Reading
+	basis            basis
 }
 
-// offset returns how far the wall clock is ahead of the cluster's time.
+func (e *estimate) confirmed() bool { return e.basis == onlyNode || e.basis == majority }
+
+// bounds returns the earliest and the latest time that it may be. Each is the wall clock's if that is close enough.
+func (c *Clock) bounds() (earliest, latest time.Time) {
+	wall, e := c.Wall(), c.estimate.Load()
+	if e == nil {
+		return wall, wall
+	}
+	earliest, latest = e.earliest.now(), e.latest.now()
+	// The wall clock may have been corrected since the comparison, so an unconfirmed range always includes it.
+	open := !e.confirmed()
+	if wall.Sub(earliest).Abs() <= clockTolerance || (open && wall.Before(earliest)) {
+		earliest = wall
+	}
+	if wall.Sub(latest).Abs() <= clockTolerance || (open && wall.After(latest)) {
+		latest = wall
+	}
+	return earliest, latest
+}
+
+// Now returns the time by which to expire, delete and release: the cluster's time, or the earliest that it may be.
+func (c *Clock) Now() time.Time {
+	earliest, _ := c.bounds()
+	return earliest
+}
+
+// Latest returns the time from which a new expiry counts: the cluster's time, or the latest that it may be.
+func (c *Clock) Latest() time.Time {
+	_, latest := c.bounds()
+	return latest
+}
+
+// Checked returns the result of Now, and whether it rests on more than this node's unconfirmed wall clock.
+func (c *Clock) Checked() (now time.Time, ok bool) {
+	ok = c.estimate.Load() != nil // first, so that now is not from before the first estimate
+	return c.Now(), ok
+}
+
+// Resume gives the clock a result of Checked from the node's previous run. That time has certainly passed, so it takes
+// the place of a second clock until one can be read. Call it before the first Update.
+func (c *Clock) Resume(passed time.Time) {
+	r := Reading{Wall: passed, At: time.Now()}
+	c.estimate.Store(&estimate{r, r, previousRun})
+}
+
+// Update estimates the cluster's time from the wall clock and those of other nodes. nodes is the number of clocks of
+// which a majority must agree, including this node's and those that could not be read.
+func (c *Clock) Update(others []Reading, nodes int) {
+	all := append([]Reading{{Wall: c.Wall(), At: time.Now()}}, others...)
+	slices.SortFunc(all, func(a, b Reading) int { return a.now().Compare(b.now()) })
+	// If a majority agrees, the median is one of its clocks.
+	median, agreeing := all[(len(all)-1)/2], 0
+	for _, r := range all {
+		if r.agrees(median) {
+			agreeing++
+		}
+	}
+	switch previous := c.estimate.Load(); {
+	case nodes == 1:
+		c.estimate.Store(&estimate{median, median, onlyNode})
+	case 2*agreeing > nodes:
+		c.estimate.Store(&estimate{median, median, majority})
+	case len(others) == 0:
+		// An isolated node has learned nothing, and its own clock may be the wrong one.
+	case previous != nil && previous.basis == majority && slices.ContainsFunc(all, previous.earliest.agrees):
+		// A confirmed time breaks the tie against a clock that has stepped since. No other estimate may do so, because
+		// it could have come from the wrong clock.
+	default:
+		// If only one of these clocks is wrong, the range contains the right time.
+		c.estimate.Store(&estimate{all[0], all[len(all)-1], minority})
+	}
+}
+
+// offset returns how far the wall clock is ahead of the time by which data expires.
 func (c *Clock) offset() time.Duration {
-	if a := c.anchor.Load(); a != nil {
-		return c.Wall().Sub(a.now())
+	if e := c.estimate.Load(); e != nil {
+		return c.Wall().Sub(e.earliest.now())
 	}
 	return 0
 }
 
-// Update sets the cluster's time from the wall clock and those of other nodes.
-func (c *Clock) Update(others []Reading) {
-	times := []time.Time{c.Wall().Round(0)}
-	for _, r := range others {
-		times = append(times, r.now())
-	}
-	// The previous result breaks a tie against the clock that has stepped. Without one, the earlier time deletes less.
-	if a := c.anchor.Load(); a != nil && len(times)%2 == 0 {
-		times = append(times, a.now())
-	}
-	slices.SortFunc(times, time.Time.Compare)
-	c.anchor.Store(&Reading{times[(len(times)-1)/2], time.Now()})
-}
-
-// problem describes a wrong wall clock, or returns "".
+// problem describes a wrong wall clock or a disagreement, or returns "".
 func (c *Clock) problem() string {
-	offset := c.offset()
-	if offset.Abs() <= clockTolerance {
+	const remedy = "for example with NTP"
+	e, offset := c.estimate.Load(), c.offset()
+	switch {
+	case e == nil:
 		return ""
+	case e.basis == minority && !e.earliest.agrees(e.latest):
+		return fmt.Sprintf("the clock of %s is %v ahead of that of %s, and no majority confirms either, so data may "+
+			"expire late; start the other nodes and synchronize the clocks, %s", cmp.Or(e.latest.Node, "this node"),
+			e.latest.now().Sub(e.earliest.now()).Round(time.Second), cmp.Or(e.earliest.Node, "this node"), remedy)
+	case offset.Abs() <= clockTolerance:
+		return ""
+	case e.basis == previousRun:
+		return fmt.Sprintf("no other node has confirmed the clock since this node started, so data may expire %v late; "+
+			"start the other nodes or remove them", offset.Abs().Round(time.Second))
+	default:
+		return fmt.Sprintf("the clock differs from the cluster's by %v; synchronize it, %s",
+			offset.Round(time.Second), remedy)
 	}
-	return fmt.Sprintf("the clock differs from the cluster's by %v; synchronize it, for example with NTP",
-		offset.Round(time.Second))
 }
 
-// clockWitnesses returns the addresses of the other nodes that should be running.
-func (c *Checker) clockWitnesses(m *metadata.Image) map[ids.NodeID]string {
+// clockWitnesses returns the addresses of the other nodes to read, and the number of clocks of which a majority must
+// agree. In a large cluster, a sample stands for all nodes.
+func clockWitnesses(self ids.NodeID, seeds []controller.Member, m *metadata.Image) (map[ids.NodeID]string, int) {
 	addrs := map[ids.NodeID]string{}
-	for _, seed := range c.Seeds {
+	for _, seed := range seeds {
 		addrs[seed.ID] = seed.Addr
 	}
 	for _, node := range m.Nodes() {
-		if addrs[node.ID] = node.PeerAddr; !node.Live {
+		switch {
+		case node.Removed:
 			delete(addrs, node.ID)
+		case node.PeerAddr != metadata.RestoredPeerAddr || addrs[node.ID] == "":
+			addrs[node.ID] = node.PeerAddr
 		}
 	}
-	delete(addrs, c.RPC.Self().ID)
-	return addrs
+	delete(addrs, self)
+	// Nodes that are down count too, or the first node to return would be a majority by itself.
+	nodes := 1 + min(len(addrs), maxClockWitnesses)
+	// Such a node may be starting, so it is read unless it could take the place of a running one.
+	if len(addrs) > maxClockWitnesses {
+		for _, node := range m.Nodes() {
+			if !node.Live {
+				delete(addrs, node.ID)
+			}
+		}
+	}
+	return addrs, nodes
 }
 
 // chooseWitnesses returns the nodes that follow self on a hash ring, so each node also serves only maxClockWitnesses
@@ -116,7 +217,9 @@ func chooseWitnesses(self ids.NodeID, addrs map[ids.NodeID]string) (witnesses []
 func (c *Checker) compareClocks(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, clockTimeout)
 	defer cancel()
-	witnesses := chooseWitnesses(c.RPC.Self().ID, c.clockWitnesses(c.Controller.Image()))
+	self := c.RPC.Self().ID
+	addrs, nodes := clockWitnesses(self, c.Seeds, c.Controller.Image())
+	witnesses := chooseWitnesses(self, addrs)
 	var readings []Reading
 	sent, agreeing := time.Now(), 1
 	for response := range clockMethod.Broadcast(ctx, c.RPC, witnesses, rpc.Empty{}) {
@@ -126,19 +229,16 @@ func (c *Checker) compareClocks(ctx context.Context) {
 		if time.Since(sent) > clockTimeout {
 			break // this process was paused during the call, so the reading is outdated
 		}
-		r := Reading{time.UnixMilli(response.Value), sent}
+		r := Reading{response.From.ID, time.UnixMilli(response.Value), sent}
 		readings = append(readings, r)
 		if c.Clock.Wall().Sub(r.now()).Abs() <= clockTolerance {
 			agreeing++
 		}
-		if 2*agreeing > 1+len(witnesses) {
+		if 2*agreeing > nodes {
 			break
 		}
 	}
-	// An isolated node keeps the previous result.
-	if len(readings) > 0 || len(witnesses) == 0 {
-		c.Clock.Update(readings)
-	}
+	c.Clock.Update(readings, nodes)
 }
 
 var clockMethod = rpc.NewMethod[rpc.Empty, int64]("Liveness.Clock", rpc.Control)

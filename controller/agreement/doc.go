@@ -1,4 +1,4 @@
 // Package agreement keeps one node's wrong clock or retention settings from deleting data early. A Clock follows the
-// median of the nodes' wall clocks. A Checker updates it, publishes the node's settings, and reports any disagreement.
-// The package has no locks.
+// majority of the nodes' wall clocks. A Checker updates it, publishes the node's settings, and reports any
+// disagreement. The package has no locks.
 package agreement

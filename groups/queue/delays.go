@@ -141,7 +141,7 @@ func (g *group) withhold(records []withheldRecord, end ids.Offset) []withheldRec
 func (g *group) delay(j *job, d time.Duration) {
 	g.addWaiting(j.offset, waitingJob{
 		storedJob: j.storedJob, delaySeconds: toSeconds(d.Milliseconds()),
-		dueMs:        g.m.s.opts.ClusterNow().Add(d + time.Millisecond - 1).UnixMilli(), // rounded up
+		dueMs:        g.m.s.opts.LatestNow().Add(d + time.Millisecond - 1).UnixMilli(), // rounded up
 		deliverySize: uint16(j.deliverySize), nacked: j.nacked, connection: j.holder.Connection,
 	})
 	g.finish(j)

@@ -58,6 +58,15 @@ func TestNackWakesAPollThatWaitsForALaterJob(t *testing.T) {
 	})
 }
 
+func TestNackDelayCountsFromTheLatestClock(t *testing.T) {
+	latest := func() time.Time { return time.Now().Add(5 * time.Millisecond) }
+	run(t, Options{LatestNow: latest}, 1, func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(9), "0/1")
+		h.ok(h.Nack(ctx, 0, 1, time.Millisecond))
+		h.wantAfter(6*time.Millisecond, "0/2")
+	})
+}
+
 func TestBacklogOfDelayedJobsStaysSmallWhenItIsDue(t *testing.T) {
 	const jobs = maxWithheldRecords + 100
 	run(t, Options{Memory: budget.New(1 << 30)}, 0, func(ctx context.Context, h *harness) {

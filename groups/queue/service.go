@@ -61,6 +61,9 @@ type Options struct {
 	Registerer prometheus.Registerer
 	Now        func() time.Time
 	ClusterNow func() time.Time // for delays, which other nodes continue; the default is Now
+	// LatestNow is the clock from which a new delay counts. It is ahead of ClusterNow while the time is uncertain. The
+	// default is ClusterNow.
+	LatestNow func() time.Time
 }
 
 // WithDefaults returns o with a default in each limit that is zero.
@@ -95,6 +98,9 @@ func New(opts Options) *Service {
 	}
 	if opts.ClusterNow == nil {
 		opts.ClusterNow = opts.Now
+	}
+	if opts.LatestNow == nil {
+		opts.LatestNow = opts.ClusterNow
 	}
 	s := &Service{opts: opts, suspects: suspectTable{deliveries: map[suspectKey]*suspectDelivery{}}}
 	s.copies = make(chan *copyPass, maxQueuedCopies)

@@ -93,8 +93,9 @@ func (e *entry) memoryBytes() int64 { return int64(e.ref.Cap()) + entryOverhead 
 // Ring is an in-memory circular buffer of a shard's most recent batches. Calls to Append, AdvanceStart and Reset must
 // not overlap. All other methods are safe for concurrent use.
 type Ring struct {
-	opts Options
-	node list.Node[Ring] // guarded by Evictor.mu
+	opts    Options
+	created time.Time
+	node    list.Node[Ring] // guarded by Evictor.mu
 
 	mu              sync.Mutex // guards the fields below
 	entries         []entry    // circular buffer; its length is 0 or a power of two
@@ -112,9 +113,13 @@ type Ring struct {
 // New returns an empty ring.
 func New(opts Options) *Ring {
 	r := &Ring{opts: opts.withDefaults(), epoch: ids.NoEpoch}
+	r.created = r.opts.Now()
 	r.opts.Evictor.add(r)
 	return r
 }
+
+// now returns the time by which producers age. It ignores steps of the wall clock, which would expire them early.
+func (r *Ring) now() time.Time { return r.created.Add(r.opts.Now().Sub(r.created)) }
 
 // Append appends one batch and makes it visible to readers. It sets the offset and leader epoch in place, then
 // retains in.Owner, or copies the batch if that buffer is much larger. Only native producers write to rings, so only
@@ -148,7 +153,7 @@ func (r *Ring) Append(in log.AppendInput) (log.AppendResult, error) {
 	h.BaseOffset, h.LeaderEpoch = int64(base), int32(in.Epoch)
 	next := ids.Offset(h.NextOffset())
 	if native {
-		r.producersLocked().Append(&in, base, r.opts.Now().UnixMilli())
+		r.producersLocked().Append(&in, base, r.now().UnixMilli())
 	}
 	r.epoch = in.Epoch
 	r.pushLocked(entry{base: base, next: next, timestamp: h.MaxTimestamp}, in.Batch, in.Owner)
@@ -163,7 +168,7 @@ func (r *Ring) producersLocked() *log.ProducerTable {
 		r.producers.SetMemory(r.opts.ProducerMemory, r.opts.Owner)
 	}
 	if r.opts.ProducerExpiry > 0 {
-		if now := r.opts.Now(); now.Sub(r.lastExpiryCheck) >= expiryCheckInterval {
+		if now := r.now(); now.Sub(r.lastExpiryCheck) >= expiryCheckInterval {
 			r.lastExpiryCheck = now
 			r.producers.Expire(now, r.opts.ProducerExpiry)
 		}
