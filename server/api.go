@@ -67,7 +67,7 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 		Logger: n.rootLogger, Registerer: n.registry, Now: now, ClusterNow: n.clock.Now,
 	}
 	if isController {
-		opts.Backup = &archive.Source{Controller: n.controller, RPC: n.rpc}
+		opts.Backup = &archive.Source{Controller: n.controller, RPC: n.rpc, Development: n.config.Development}
 	} else {
 		opts.CallLeader = n.controller.CallLeader
 	}

@@ -1,7 +1,9 @@
 package server_test
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"os"
@@ -225,5 +227,32 @@ func TestIncrementalBackupAfterRollback(t *testing.T) {
 	value, err := f.cache(servertest.Start(t, servertest.WithDataDir(dir))).Get(t.Context(), "key")
 	if err != nil || string(value) != "new" {
 		t.Errorf("got %q, %v after the restore", value, err)
+	}
+}
+
+// unmarkedSource omits the mode from the catalog, as a production node and release 0.1.0 do.
+type unmarkedSource struct{ *backupFixture }
+
+func (s unmarkedSource) Metadata(ctx context.Context) ([]byte, error) {
+	sealed, err := s.backupFixture.Metadata(ctx)
+	s.must(err)
+	parts := bytes.SplitN(sealed, []byte("\n"), 3)
+	var catalog map[string]any
+	s.must(json.Unmarshal(parts[1], &catalog))
+	delete(catalog, "development")
+	return backup.Seal(catalog, parts[2])
+}
+
+func TestRestoredProductionDataDoesNotStartInDevMode(t *testing.T) {
+	f, dir := newBackupFixture(t), filepath.Join(t.TempDir(), "data")
+	f.location = t.TempDir()
+	store, err := objectstore.Open(f.location, nil)
+	f.must(err)
+	_, err = (&backup.Repository{Store: store}).Create(t.Context(), unmarkedSource{f}, time.Now(), false)
+	f.must(err)
+	f.restore(dir, 0, "does not start in development mode")
+	_, err = server.Start(t.Context(), server.Options{DataDir: dir})
+	if !strings.Contains(fmt.Sprint(err), "was used outside development mode") {
+		t.Errorf("got %v from a start in development mode", err)
 	}
 }

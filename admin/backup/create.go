@@ -143,7 +143,7 @@ func (c *creation) copyCluster(ctx context.Context, first Catalog) (*Manifest, e
 	if last.ClusterID != first.ClusterID {
 		return nil, errors.New("the control API addresses belong to different clusters")
 	}
-	m := &Manifest{Version: FormatVersion, ID: c.id, ClusterID: last.ClusterID}
+	m := &Manifest{Version: FormatVersion, ID: c.id, ClusterID: last.ClusterID, Development: last.Development}
 	for _, id := range slices.Concat(last.State, last.Records, last.Transactions, last.Schemas) {
 		if l, listed := copies[id]; listed && l == nil {
 			return nil, fmt.Errorf("log %s was reported as deleted, but it exists", id)

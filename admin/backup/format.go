@@ -89,6 +89,9 @@ type Manifest struct {
 	ClusterID string `json:"cluster_id"`
 	Metadata  Object `json:"metadata"`
 	Logs      []Log  `json:"logs"` // without the logs that were never written
+	// Development is set if the source ran in development mode. Release 0.1.0 never sets it, so its absence must mean
+	// that the data needs protection.
+	Development bool `json:"development,omitempty"`
 }
 
 // Object refers to stored bytes. Its name ends with their SHA-256 checksum.

@@ -21,6 +21,8 @@ type Source interface {
 type Catalog struct {
 	Version   int    `json:"version"` // the server's FormatVersion
 	ClusterID string `json:"cluster_id"`
+	// Development is set if the server runs in development mode.
+	Development bool `json:"development,omitempty"`
 	// State lists the logs that may refer to offsets in other logs: consumer groups, queues and caches.
 	State   []LogID `json:"state"`
 	Records []LogID `json:"records"`

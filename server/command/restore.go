@@ -16,7 +16,6 @@ import (
 	"github.com/felixlog/felix/internal/objectstore"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
-	"github.com/felixlog/felix/server/internal/datadir"
 	"github.com/felixlog/felix/server/internal/recovery"
 )
 
@@ -53,8 +52,11 @@ the same settings as felix serve. For a cluster, run it on every node with the s
 		}
 		progress := backup.NewProgress(func(line string) { _, _ = fmt.Fprintln(p.Err, line) })
 		r.Repository = &backup.Repository{Store: store, Progress: progress}
-		if err = runRestore(cmd.Context(), r, *id, p); err == nil && !l.Config.Development {
-			err = datadir.MarkProduction(r.Dir)
+		err = runRestore(cmd.Context(), r, *id, p)
+		if err == nil && !r.Production && !r.Manifest.Development {
+			_, err = fmt.Fprintln(p.Out, "The backup is not marked as that of a development node, so this "+
+				"directory does not start in development mode. Start it with a configuration; "+
+				"see docs/guides/backup.md.")
 		}
 		if err == nil && l.Config.Postgres.Enabled() {
 			_, err = fmt.Fprintf(p.Out, "Before you start the nodes, run felix postgres import on %s with an empty database.\n",
@@ -67,7 +69,9 @@ the same settings as felix serve. For a cluster, run it on every node with the s
 
 // newRestore checks the description of the new cluster against this node's settings.
 func newRestore(c *config.Config, name string, brokers []string) (*recovery.Restore, error) {
-	r := &recovery.Restore{Dir: c.DataDir, Node: ids.NodeID(c.NodeID), Defaults: c.TopicDefaults(), Name: name}
+	r := &recovery.Restore{
+		Dir: c.DataDir, Node: ids.NodeID(c.NodeID), Defaults: c.TopicDefaults(), Production: !c.Development, Name: name,
+	}
 	switch {
 	case c.Open:
 		return nil, errors.New("without a configuration, the image would serve the restored records to anyone: mount " +

@@ -30,8 +30,9 @@ type readRequest struct {
 
 // Source implements backup.Source on a controller. It sends each read to the shard's leader, which may be this node.
 type Source struct {
-	Controller *controller.Controller
-	RPC        *rpc.Endpoint
+	Controller  *controller.Controller
+	RPC         *rpc.Endpoint
+	Development bool // the node runs in development mode
 }
 
 // logServer serves the logs that this node leads.
@@ -57,7 +58,9 @@ func (s *Source) Metadata(ctx context.Context) ([]byte, error) {
 		return nil, err
 	}
 	img := s.Controller.Image()
-	return backup.Seal(backupCatalog(img), controller.EncodeSnapshot(img))
+	catalog := backupCatalog(img)
+	catalog.Development = s.Development
+	return backup.Seal(catalog, controller.EncodeSnapshot(img))
 }
 
 func backupCatalog(img *metadata.Image) backup.Catalog {

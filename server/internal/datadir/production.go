@@ -30,7 +30,8 @@ func CheckDevelopment(dataDir string) error {
 	case err != nil:
 		return fmt.Errorf("data directory: %w", err)
 	}
-	return fmt.Errorf("data directory %s was used outside development mode, which would serve its records without "+
-		"authentication: start the node with its configuration (see docs/guides/production.md), or use an empty "+
-		"directory. If the data needs no protection, delete %s", dataDir, path)
+	return fmt.Errorf("data directory %s, or the source of its backup, was used outside development mode, which "+
+		"would serve its records without authentication: start the node with its configuration (see "+
+		"docs/guides/production.md), or use an empty directory. If the data needs no protection, delete %s",
+		dataDir, path)
 }

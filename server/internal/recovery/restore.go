@@ -42,6 +42,7 @@ type Restore struct {
 	Dir        string
 	Node       ids.NodeID
 	Defaults   *kafkaconfig.TopicConfig
+	Production bool // the node's settings turn development mode off
 
 	// These fields must be equal on all nodes.
 	Name        string          // distinguishes this cluster from others that are restored from the same backup
@@ -185,6 +186,13 @@ func (r *Restore) share(img *metadata.Image) *backup.Manifest {
 func (r *Restore) write(ctx context.Context, img *metadata.Image, logs []backup.Log) error {
 	if err := r.clear(); err != nil {
 		return err
+	}
+	// A restore without a configuration must not make protected records readable in development mode. The mark precedes
+	// the records, so that no interruption leaves them without it.
+	if r.Production || !r.Manifest.Development {
+		if err := datadir.MarkProduction(r.Dir); err != nil {
+			return err
+		}
 	}
 	if err := r.writeLogs(ctx, img, logs); err != nil {
 		return err
