@@ -132,7 +132,10 @@ SIGHUP reloads certificates and log levels.`,
 	serve.Flags().BoolVar(&printConfig, "print-config", false, "print every setting with its origin and exit")
 	config.AddFlags(serve.Flags())
 	serve.RunE = func(cmd *cobra.Command, _ []string) error {
-		src := config.Sources{Flags: config.FlagValues(cmd.Flags()), ConfigFile: configFile, Environ: p.Environ}
+		src := config.Sources{
+			Flags: config.FlagValues(cmd.Flags()), Environ: p.Environ,
+			ConfigFile: configFile, ConfigFlagGiven: cmd.Flags().Changed("config"),
+		}
 		l, err := config.Load(src)
 		if printConfig && l != nil { // print even if validation failed, to help find the conflict
 			for _, w := range l.Warnings {

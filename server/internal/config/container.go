@@ -38,6 +38,26 @@ func mountedConfig(dir string) string {
 	return filepath.Join(dir, "felix.yml")
 }
 
+// checkOpenIntended returns an error if a node that would be open was given something that it cannot use. That may be
+// an attempt to secure it, and a warning in the log of a healthy container is easily missed.
+func checkOpenIntended(src Sources, env map[string]string, table []setting) error {
+	causes := unknownVariableWarnings(env, table)
+	// An empty path usually comes from a shell or template variable that was not set.
+	if src.ConfigFlagGiven {
+		causes = append(causes, "--config has an empty path")
+	}
+	for _, name := range []string{FileEnv, legacyFileEnv} {
+		if _, given := env[name]; given {
+			causes = append(causes, name+" has an empty path")
+		}
+	}
+	if len(causes) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%s; the container would run without authentication: correct or remove that, or see %s",
+		strings.Join(causes, "; "), productionGuide)
+}
+
 // kafkaEquivalents maps Kafka's broker configs to settings. Those that are defaults of topic configs are not listed.
 var kafkaEquivalents = map[string]string{
 	"auto.create.topics.enable":           "kafka.auto_create_topics",

@@ -93,6 +93,33 @@ func TestOpenModeRejectsSecurityAndBadValues(t *testing.T) {
 	}
 }
 
+func TestOpenModeRejectsUnknownVariablesAndEmptyPaths(t *testing.T) {
+	for _, variable := range []string{
+		"FELIX_CONFIG_FILE=/felix.yml", "FELIX_KAFKA_SASL_USERS=a:b", "FELIX_CONFIG=", "FELIX_BROKER_CONFIG=",
+		"FELIX_PORT=9092", "FELIX_ENV_FILE=/felix.env", "FELIX_CONFIG_NAME=/etc/felix.yml",
+	} {
+		name, _, _ := strings.Cut(variable, "=")
+		if _, err := loadInImage(t.TempDir(), variable); err == nil || !strings.Contains(err.Error(), name) {
+			t.Errorf("%s: got %v", variable, err)
+		}
+	}
+	_, err := Load(Sources{ConfigFlagGiven: true, Environ: []string{imageEnv + "=" + t.TempDir()}})
+	if err == nil || !strings.Contains(err.Error(), "--config has an empty path") {
+		t.Errorf("got %v for an empty flag", err)
+	}
+}
+
+func TestOpenModeIgnoresVariablesOfClientsAndLinks(t *testing.T) {
+	l, err := loadInImage(t.TempDir(), `FELIX_BROKERS=felix:5000 FELIX_TRANSPORT=tcp
+		FELIX_SERVICE_HOST=10.0.0.1 FELIX_SERVICE_PORT=9092 FELIX_SERVICE_PORT_KAFKA_TLS=9093
+		FELIX_PORT=tcp://10.0.0.1:9092
+		FELIX_PORT_5000_UDP=udp://10.0.0.1:5000 FELIX_PORT_9092_TCP_ADDR=10.0.0.1 FELIX_ADMIN_SERVICE_HOST=10.0.0.2
+		FELIX_NAME=/app/felix FELIX_ENV_HOME=/root FELIX_NODE_1_NAME=/app/felix-node-1 FELIX_NODE_1_ENV_A=b`)
+	if err != nil || !l.Config.Open || len(l.Warnings) != 1 {
+		t.Errorf("got %+v, %v", l, err)
+	}
+}
+
 func TestOpenModeRejectsMountedServerProperties(t *testing.T) {
 	_, err := Load(Sources{Environ: []string{imageEnv + "=" + t.TempDir()}, ReadFile: func(path string) ([]byte, error) {
 		if path == kafkaConfigFiles[0] {

@@ -32,6 +32,8 @@ type Sources struct {
 	Flags map[string]string
 	// ConfigFile is the value of --config; empty when it was not given.
 	ConfigFile string
+	// ConfigFlagGiven reports that --config was given, even if its value is empty.
+	ConfigFlagGiven bool
 	// Environ is the environment in the format of os.Environ.
 	Environ []string
 	// ReadFile reads the configuration file and secret files. The default is os.ReadFile.
@@ -85,6 +87,9 @@ func Load(src Sources) (*Loaded, error) {
 	l.Config.Open = env[imageEnv] != "" && path == "" && l.Config.Development && !sharesDevDir(table, src, env, values)
 	var open openDefaults
 	if l.Config.Open {
+		if err := checkOpenIntended(src, env, table); err != nil {
+			return nil, err
+		}
 		if open, err = newOpenDefaults(src.Environ); err != nil {
 			return nil, err
 		}
@@ -195,7 +200,8 @@ func devModeDisabledBy(table []setting, src Sources, env, file map[string]string
 	for _, name := range slices.Sorted(maps.Keys(env)) {
 		controlsAccess := slices.ContainsFunc(accessEnvPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 		known := slices.ContainsFunc(table, func(s setting) bool { return slices.Contains(s.variables(), name) })
-		if controlsAccess && !known && !isClientVariable(name) && env[name] != "" {
+		foreign := isClientVariable(name) || isLinkVariable(name, env)
+		if controlsAccess && !known && !foreign && env[name] != "" {
 			return "environment " + name
 		}
 	}

@@ -2,6 +2,8 @@ package config
 
 import (
 	"fmt"
+	"path"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -14,7 +16,7 @@ func unknownVariableWarnings(env map[string]string, table []setting) []string {
 	}
 	var out []string
 	for name := range env {
-		if slices.Contains(known, name) || isClientVariable(name) {
+		if slices.Contains(known, name) || isClientVariable(name) || isLinkVariable(name, env) {
 			continue
 		}
 		w := fmt.Sprintf("%s is not a setting of this release and has no effect", name)
@@ -44,7 +46,26 @@ func isClientVariable(name string) bool {
 		"FELIX_CLIENT_SUB_QUEUE_POLICY",
 		"FELIX_CLIENT_CONFIG", "FELIX_KAFKA_BROKERS", "FELIX_USER", "FELIX_SECRET", "FELIX_SECRET_FILE",
 		"FELIX_TENANT", "FELIX_TOKEN_FILE", "FELIX_CONTROLPLANE_CA_FILE", "FELIX_SCHEMA_REGISTRY_URL",
+		"FELIX_TRANSPORT",
 	}, name)
+}
+
+// linkAddress matches the names under which Kubernetes and Docker links publish the address of another container.
+var linkAddress = regexp.MustCompile(`_(SERVICE_(HOST|PORT(_\w+)?)|PORT_\d+_(TCP|UDP|SCTP)(_\w+)?)$`)
+
+// isLinkVariable reports whether Kubernetes or Docker added name for a service or link whose name begins with "felix".
+func isLinkVariable(name string, env map[string]string) bool {
+	// A user could mean the remaining names as settings, so their values must have the generated form too.
+	isLinkName := func(name string) bool {
+		alias := strings.ToUpper(strings.ReplaceAll(path.Base(env[name]), "-", "_")) // of /CONTAINER/ALIAS
+		return strings.HasPrefix(env[name], "/") && name == alias+"_NAME"
+	}
+	if alias, _, ok := strings.Cut(name, "_ENV_"); ok && isLinkName(alias+"_NAME") {
+		return true
+	}
+	protocol, _, _ := strings.Cut(env[name], "://")
+	isLinkPort := strings.HasSuffix(name, "_PORT") && slices.Contains([]string{"tcp", "udp", "sctp"}, protocol)
+	return isLinkPort || isLinkName(name) || linkAddress.MatchString(name)
 }
 
 // maxSuggestions limits the names in a "did you mean" hint.
