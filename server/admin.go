@@ -7,9 +7,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/pprof"
-	"net/netip"
-	"net/url"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,6 +14,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/httphost"
 )
 
 // readiness is the node state that the /ready probe reports.
@@ -76,7 +75,7 @@ func newAdminServer(reg *prometheus.Registry, m *metrics, logger *zap.Logger, lo
 	mux.HandleFunc("GET /health", a.serveHealth)
 	handler := http.Handler(mux)
 	if loopback {
-		handler = requireLocalHost(mux)
+		handler = httphost.Allowlist{}.Protect(mux)
 		// Enabled only on loopback, because profiles expose internals and cost CPU time.
 		mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 		mux.HandleFunc("GET /debug/pprof/cmdline", pprof.Cmdline)
@@ -91,19 +90,6 @@ func newAdminServer(reg *prometheus.Registry, m *metrics, logger *zap.Logger, lo
 		ErrorLog:       zap.NewStdLog(logger.WithOptions(zap.IncreaseLevel(zap.ErrorLevel))),
 	}
 	return a
-}
-
-// requireLocalHost rejects requests for a host name other than localhost. A web page could otherwise read a loopback
-// listener through its visitor's browser, by pointing its own name at 127.0.0.1 (DNS rebinding).
-func requireLocalHost(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		host := (&url.URL{Host: r.Host}).Hostname()
-		if _, err := netip.ParseAddr(host); err != nil && host != "" && !strings.EqualFold(host, "localhost") {
-			writeText(w, http.StatusMisdirectedRequest, "use localhost or an IP address as the host name")
-			return
-		}
-		next.ServeHTTP(w, r)
-	})
 }
 
 // scrapeLog adapts the node's logger to promhttp.Logger.

@@ -66,6 +66,9 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 		},
 		Logger: n.rootLogger, Registerer: n.registry, Now: now, ClusterNow: n.clock.Now,
 	}
+	if n.config.Development {
+		opts.Hosts = new(n.listeners.allowedHosts())
+	}
 	if isController {
 		opts.Backup = &archive.Source{Controller: n.controller, RPC: n.rpc, Development: n.config.Development}
 	} else {

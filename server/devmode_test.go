@@ -16,6 +16,7 @@ import (
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/metadata"
+	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/devmode"
 )
 
@@ -381,5 +382,39 @@ func TestKafkaVariablesDoNotApplyToInternalTopics(t *testing.T) {
 	user, internal := image.Defaults(), image.DefaultsFor(&metadata.Topic{Internal: true})
 	if user.MaxMessageBytes != 100 || internal.MaxMessageBytes == 100 {
 		t.Errorf("the limit is %d for topics and %d for internal topics", user.MaxMessageBytes, internal.MaxMessageBytes)
+	}
+}
+
+func TestOpenNodeRejectsForeignHosts(t *testing.T) {
+	l, err := config.Load(config.Sources{ReadFile: noFile, Environ: []string{
+		"FELIX_IMAGE_CONFIG_DIR=" + t.TempDir(), "FELIX_DATA_DIR=" + t.TempDir(), "FELIX_METRICS_LISTEN=0.0.0.0:0",
+		"FELIX_NATIVE_LISTEN=127.0.0.1:0", "FELIX_API_LISTEN=127.0.0.1:0", "FELIX_SCHEMA_REGISTRY_LISTEN=127.0.0.1:0",
+		"KAFKA_LISTENERS=PLAINTEXT://127.0.0.1:0", "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://kafka.example.com:9092",
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	n, err := openNode(t.Context(), l.Config, nodeOptions{Logger: zap.NewNop()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Abort()
+	addrs := n.Addrs()
+	for _, target := range []string{
+		addrs.SchemaRegistry + "/config", addrs.API + "/v1/system/health", config.Dialable(addrs.Metrics) + "/metrics",
+	} {
+		for _, host := range []string{"attacker.example", "felix:80", "kafka.example.com"} {
+			rejected := host == "attacker.example"
+			req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+target, nil)
+			req.Host, req.Close = host, true
+			resp, err := http.DefaultClient.Do(req)
+			if err != nil {
+				t.Fatal(err)
+			}
+			_ = resp.Body.Close()
+			if (resp.StatusCode == http.StatusMisdirectedRequest) != rejected {
+				t.Errorf("%s as %s: got status %d", target, host, resp.StatusCode)
+			}
+		}
 	}
 }

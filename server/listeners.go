@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"net/url"
 	"strings"
 
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/felixproto"
+	"github.com/felixlog/felix/internal/httphost"
 	"github.com/felixlog/felix/metadata"
 	"github.com/felixlog/felix/server/internal/config"
 )
@@ -168,4 +170,20 @@ func closeListener(ln net.Listener) error {
 		return err
 	}
 	return nil
+}
+
+// allowedHosts returns the names under which the HTTP listeners of a development node may be reached.
+func (ls *listeners) allowedHosts() httphost.Allowlist {
+	c, hosts := ls.config, httphost.Allowlist{Private: true}
+	addrs := []string{c.Native.Advertise, c.Cluster.Advertise, c.APIListen, c.SchemaRegistryListen, c.MetricsListen}
+	for _, l := range c.Kafka.Listeners() {
+		addrs = append(addrs, l.Advertise, l.Listen)
+	}
+	if console, err := url.Parse(c.Console.URL); err == nil {
+		addrs = append(addrs, console.Host)
+	}
+	for _, addr := range addrs {
+		hosts.Names = append(hosts.Names, (&url.URL{Host: addr}).Hostname())
+	}
+	return hosts
 }

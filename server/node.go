@@ -228,6 +228,9 @@ func (n *Node) openAdmin(ctx context.Context) error {
 		return listenError("metrics", "metrics-listen", err)
 	}
 	n.admin = newAdminServer(n.registry, n.metrics, n.logger, config.IsLoopback(ln.Addr().String()))
+	if n.config.Development {
+		n.admin.server.Handler = n.listeners.allowedHosts().Protect(n.admin.server.Handler)
+	}
 	limited := connlimit.Listen(ln, connlimit.Options{Max: n.descriptors.httpConnections})
 	n.admin.serve(context.WithoutCancel(ctx), limited, n.logger)
 	n.listeners.addrs.Metrics = ln.Addr().String()

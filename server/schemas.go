@@ -13,6 +13,7 @@ import (
 	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/schemas"
+	"github.com/felixlog/felix/server/internal/config"
 )
 
 // bindSchemas binds the schema registry's listener, if it is enabled.
@@ -62,6 +63,12 @@ func openSchemas(n *Node, now func() time.Time) error {
 		return err
 	}
 	server := service.NewServer(kafkaproto.NewHTTPAuthenticator(users, security).Authenticate, security.TLSConfig)
+	// An anonymous registry relies on the network to keep others out, and a browser is inside that network. One that
+	// an operator has opened to other machines may have any name.
+	local := n.config.Development || config.IsLoopback(n.listeners.addrs.SchemaRegistry)
+	if local && n.config.SchemaRegistrySecurity().Anonymous {
+		server.Handler = n.listeners.allowedHosts().Protect(server.Handler)
+	}
 	ln := connlimit.Listen(n.listeners.schemas, connlimit.Options{Max: n.descriptors.httpConnections})
 	n.services.schemas = server
 	n.tasks.serve("the schema registry", http.ErrServerClosed, func() error {

@@ -18,6 +18,7 @@ import (
 	"github.com/felixlog/felix/auth/idp"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/audit"
+	"github.com/felixlog/felix/internal/httphost"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/metadata"
@@ -106,6 +107,9 @@ type Options struct {
 	WriteTimeout time.Duration
 	// readyTimeout limits a call to Ready. Tests lower it.
 	readyTimeout time.Duration
+
+	// Hosts restricts the host names of requests to the listeners. If it is nil, all are allowed.
+	Hosts *httphost.Allowlist
 
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer // nil disables metrics

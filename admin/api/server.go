@@ -83,7 +83,7 @@ func New(opts Options) (*Server, error) {
 		workerSlots:  make(chan struct{}, maxWorkers),
 	}
 	s.httpAPI = s.newHTTP(s.api)
-	s.httpAPI.Handler = s
+	s.httpAPI.Handler = s.withConsole(s.httpAPI.Handler)
 	s.httpBootstrap = s.newHTTP(s.bootstrap)
 	for h, conf := range map[*http.Server]*tls.Config{s.httpAPI: opts.TLS, s.httpBootstrap: opts.Bootstrap.TLS} {
 		if conf != nil {
@@ -98,8 +98,12 @@ func New(opts Options) (*Server, error) {
 func (s *Server) newHTTP(t *router) *http.Server {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
+	handler := s.handler(t)
+	if s.opts.Hosts != nil {
+		handler = s.opts.Hosts.Protect(handler)
+	}
 	return &http.Server{
-		Handler:           http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.serve(t, w, r) }),
+		Handler:           handler,
 		ReadHeaderTimeout: headerTimeout, ReadTimeout: readTimeout, WriteTimeout: responseTimeout,
 		IdleTimeout: idleTimeout, ConnContext: connlimit.ConnContext,
 		MaxHeaderBytes: maxHeaderBytes, Protocols: protocols, DisableGeneralOptionsHandler: true,
@@ -107,14 +111,25 @@ func (s *Server) newHTTP(t *router) *http.Server {
 	}
 }
 
-// ServeHTTP handles one request to the API listener.
+func (s *Server) handler(t *router) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.serve(t, w, r) })
+}
+
+// withConsole passes the console's paths to the console, which checks host names itself, and the others to next.
+func (s *Server) withConsole(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		first, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
+		if s.opts.Console != nil && (r.URL.Path == "/" || first == "console") {
+			s.opts.Console.ServeHTTP(w, r)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// ServeHTTP handles a request from this process as the API listener would, but for any host name.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	first, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
-	if s.opts.Console != nil && (r.URL.Path == "/" || first == "console") {
-		s.opts.Console.ServeHTTP(w, r)
-		return
-	}
-	s.serve(s.api, w, r)
+	s.withConsole(s.handler(s.api)).ServeHTTP(w, r)
 }
 
 // Serve serves the API on ln, using TLS if configured. It returns ErrServerClosed after Close.

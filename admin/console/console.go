@@ -20,6 +20,7 @@ import (
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/httphost"
 	"github.com/felixlog/felix/internal/logsample"
 )
 
@@ -151,12 +152,9 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// allowsHost prevents DNS rebinding, which requires a host name that the attacker controls. With TLS, the browser
-// has already checked the name against the certificate.
+// allowsHost prevents DNS rebinding.
 func (c *Console) allowsHost(r *http.Request) bool {
-	host := (&url.URL{Host: r.Host}).Hostname()
-	_, err := netip.ParseAddr(host)
-	return r.TLS != nil || err == nil || host == "localhost" || host != "" && strings.EqualFold(host, c.url.Hostname())
+	return httphost.Allowlist{Names: []string{c.url.Hostname()}}.Allows(r)
 }
 
 // isCrossSite reports whether another origin caused r, unless the user followed a link.
