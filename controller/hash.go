@@ -50,8 +50,10 @@ func (c *Controller) compareHash(ctx context.Context, m *metadata.Image) bool {
 	}
 	if !bytes.Equal(hashImage(m), want) {
 		c.metrics.hashMismatches.Inc()
-		c.logger.Error("this node's metadata differs from the leader's: stop the node, move its raft directory aside "+
-			"and start it again", zap.Uint64("version", m.Version()))
+		// This node may be the one that is right: controllers with old directories can elect a leader among themselves.
+		c.logger.Error("this node's metadata differs from the leader's, and either may be the newer copy: "+
+			"keep the data directories of all controllers, and see \"Metadata differs\" in docs/guides/recovery.md",
+			zap.Uint64("version", m.Version()))
 	}
 	return true
 }

@@ -20,4 +20,7 @@ func TestDivergedImageIsReported(t *testing.T) {
 			t.Errorf("%d mismatches, want %d", logs.Len(), want)
 		}
 	}
+	if logs.FilterMessageSnippet("keep the data directories").Len() != 1 {
+		t.Errorf("the message may cost the newer copy: %v", logs.All())
+	}
 }

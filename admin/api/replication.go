@@ -193,7 +193,7 @@ func (h *healthView) replicationOf(s shard) apitypes.Replication {
 	out.Remedy = remedyFor(&out, len(p.Replicas))
 	if s.topic.AwaitsDirectory(p) {
 		out.Remedy = "put the previous data directory of " + strings.Join(nodeNames(m, p.AwaitedBrokers()), " and ") +
-			" back, or accept the loss of records with felixctl placement abandon"
+			" back, one node at a time, or accept the loss of records with felixctl placement abandon"
 	}
 	if out.Offline == "" && slices.ContainsFunc(p.Replicas, h.cutOff) {
 		out.Remedy = "check that the unavailable node is running, and check its network and MTU"

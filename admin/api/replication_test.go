@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -93,5 +94,16 @@ func TestRaisedFactorAndRemovedNodeAppearInPlan(t *testing.T) {
 	}
 	if fmt.Sprint(got) != "[cache z restoring stream s0 restoring stream s2 waiting]" {
 		t.Errorf("got %v", got)
+	}
+}
+
+func TestDirectoriesArePutBackOneAtATime(t *testing.T) {
+	r := newFixtureWithDownNode(t)
+	for _, directory := range []string{"old", "new"} {
+		r.propose(metadata.RegisterNode{ID: "node-2", PeerAddr: "10.0.0.2:5001", Directory: directory})
+	}
+	res := r.expect(200, "GET", "/v1/placement/replication", r.operatorToken(), "")
+	if !strings.Contains(fmt.Sprint(res.body), "back, one node at a time") {
+		t.Errorf("got %s", res)
 	}
 }
