@@ -64,10 +64,13 @@ func (n *Node) serveAPI(b *brokers.Client, now func() time.Time) error {
 			APIURL:    n.listeners.apiURL(),
 			Developer: developer, DeveloperPermissions: devmode.TenantPermissions,
 		},
-		Logger: n.rootLogger, Registerer: n.registry, Now: now,
+		Logger: n.rootLogger, Registerer: n.registry, Now: now, ClusterNow: n.clock.Now,
+	}
+	if n.config.Development {
+		opts.Hosts = new(n.listeners.allowedHosts())
 	}
 	if isController {
-		opts.Backup = &archive.Source{Controller: n.controller, RPC: n.rpc}
+		opts.Backup = &archive.Source{Controller: n.controller, RPC: n.rpc, Development: n.config.Development}
 	} else {
 		opts.CallLeader = n.controller.CallLeader
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/felixlog/felix/auth/idp"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/audit"
+	"github.com/felixlog/felix/internal/httphost"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/rpc"
 	"github.com/felixlog/felix/metadata"
@@ -107,9 +108,13 @@ type Options struct {
 	// readyTimeout limits a call to Ready. Tests lower it.
 	readyTimeout time.Duration
 
+	// Hosts restricts the host names of requests to the listeners. If it is nil, all are allowed.
+	Hosts *httphost.Allowlist
+
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer // nil disables metrics
 	Now        func() time.Time      // defaults to time.Now
+	ClusterNow func() time.Time      // the time by which expired logins are deleted; defaults to Now
 }
 
 // BootstrapOptions configures the bootstrap listener.
@@ -160,6 +165,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.Now == nil {
 		o.Now = time.Now
+	}
+	if o.ClusterNow == nil {
+		o.ClusterNow = o.Now
 	}
 	if o.Access == nil {
 		o.Access = access.New(o.Controller, o.Now)
