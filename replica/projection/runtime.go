@@ -11,8 +11,12 @@ import (
 	"github.com/felixlog/felix/replica"
 )
 
-// minTimerDelay prevents a busy loop if a deadline stays in the past.
-const minTimerDelay = time.Millisecond
+const (
+	// minTimerDelay prevents a busy loop if a deadline stays in the past.
+	minTimerDelay = time.Millisecond
+	// maxTimerDelay limits how late a deadline is noticed after Options.Now has jumped, as when the nodes confirm the time.
+	maxTimerDelay = 30 * time.Second
+)
 
 // state is the lifecycle state of a Runtime.
 type state uint8
@@ -212,11 +216,15 @@ func (r *Runtime[M]) resetTimerLocked() {
 	case !r.timerAt.IsZero() && !next.Before(r.timerAt):
 		return // firing early is harmless, and cheaper than resetting the timer after every request
 	case r.timer == nil:
-		r.timer = time.AfterFunc(max(next.Sub(r.opts.Now()), minTimerDelay), r.onTimer)
+		r.timer = time.AfterFunc(r.delayUntil(next), r.onTimer)
 	default:
-		r.timer.Reset(max(next.Sub(r.opts.Now()), minTimerDelay))
+		r.timer.Reset(r.delayUntil(next))
 	}
 	r.timerAt = next
+}
+
+func (r *Runtime[M]) delayUntil(deadline time.Time) time.Duration {
+	return min(max(deadline.Sub(r.opts.Now()), minTimerDelay), maxTimerDelay)
 }
 
 // earlier returns the earlier of a and b, ignoring a zero time.

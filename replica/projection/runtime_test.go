@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -69,6 +70,7 @@ type fixture struct {
 	t    *testing.T
 	log  *projectiontest.Log
 	host *projection.Host
+	skew atomic.Int64 // of the runtime's clock, in nanoseconds
 }
 
 // open returns a runtime with a counters machine loaded from l. It is closed when the test ends.
@@ -79,6 +81,7 @@ func open(t *testing.T, l *projectiontest.Log) *fixture {
 	f.host = projectiontest.NewHost(1, true, func(ids.ShardID) (*replica.Term, error) { return l.Term() })
 	var err error
 	f.Runtime, err = projection.Register(f.host, projection.Options[*counters]{
+		Now:    func() time.Time { return time.Now().Add(time.Duration(f.skew.Load())) },
 		Memory: memory, MaxPendingBytes: 64 << 10, BatchBytes: 8 << 10,
 		New: func(*projection.Runtime[*counters], *metadata.Topic, *replica.Term) (*counters, error) {
 			return &counters{values: map[string]int{}}, nil
@@ -278,6 +281,17 @@ func TestTickRunsAtTheDeadline(t *testing.T) {
 		time.Sleep(time.Minute - 1)
 		f.wantValue(1)
 		time.Sleep(time.Nanosecond)
+		f.wantValue(0)
+	})
+}
+
+func TestTickRunsSoonAfterTheClockJumpsPastTheDeadline(t *testing.T) {
+	run(t, func(_ *testing.T, f *fixture) {
+		f.add(1)
+		f.submit(func(m *counters, tx *projection.Tx) { m.resetAt = tx.Now().Add(time.Hour) })
+		time.Sleep(time.Minute)
+		f.skew.Store(int64(time.Hour))
+		time.Sleep(time.Minute)
 		f.wantValue(0)
 	})
 }
