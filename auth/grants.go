@@ -211,43 +211,6 @@ func (g *Grants) anyKey(a Action, tenant, namespace, cache string, match func(Ob
 	return false
 }
 
-// impliedBy returns the stream action that implies the group action a, or 0 if there is none.
-func impliedBy(a Action) Action {
-	switch a {
-	case GroupConsume:
-		return StreamSubscribe
-	case GroupManage:
-		return StreamManage
-	default:
-		return 0
-	}
-}
-
-// AllowedGroup reports whether a (GroupConsume or GroupManage) is allowed on a group of a stream. If a is granted on
-// any group of that stream, one of those grants must match. Otherwise it is enough to have a, or the action that
-// implies it, on the stream.
-func (g *Grants) AllowedGroup(a Action, tenant, namespace, stream, group string) bool {
-	if !g.appliesTo(tenant, a) || stream == "" {
-		return false
-	}
-	// In Kafka, consuming requires Read on the topic and the group, and deleting offsets requires Delete on the group.
-	if g.DeniedTopic(KafkaRead, namespace, stream) || g.Denied(KafkaRead, KafkaGroupObject, group) ||
-		a == GroupManage && g.Denied(KafkaDelete, KafkaGroupObject, group) {
-		return false
-	}
-	narrowed := false
-	for _, o := range g.groups[a] {
-		if o.Namespace != namespace || o.Name != stream && o.Name != Any {
-			continue
-		}
-		if o.Leaf == group || o.Leaf == Any {
-			return true
-		}
-		narrowed = true
-	}
-	return !narrowed && (g.streams[a].covers(namespace, stream) || g.streams[impliedBy(a)].covers(namespace, stream))
-}
-
 // AllowedCluster reports whether a is granted on cluster:*.
 func (g *Grants) AllowedCluster(a Action) bool { return g != nil && g.onCluster.has(a) }
 
@@ -257,8 +220,12 @@ func (g *Grants) AllowedNode(a Action, node string) bool {
 }
 
 // MayDescribeStream reports whether a native client may learn that a stream exists and where its shards are. Any
-// permission on the stream or on one of its queue groups is enough.
+// permission on the stream or on one of its queue groups is enough. So is an ACL for Read, with which a worker may
+// consume a queue.
 func (g *Grants) MayDescribeStream(tenant, namespace, stream string) bool {
+	if g.appliesTo(tenant, KafkaRead) && g.AllowedTopic(KafkaRead, namespace, stream) {
+		return !g.DeniedTopic(KafkaDescribe, namespace, stream)
+	}
 	onStream := func(o Object) bool { return o.Namespace == namespace && (o.Name == stream || o.Name == Any) }
 	for _, a := range [...]Action{StreamPublish, StreamSubscribe, StreamManage, GroupConsume, GroupManage} {
 		if g.appliesTo(tenant, a) && (g.streams[a].covers(namespace, stream) || slices.ContainsFunc(g.groups[a], onStream)) {

@@ -67,6 +67,7 @@ func TestGrantsNeverCrossTenants(t *testing.T) {
 
 func TestAllowedGroup(t *testing.T) {
 	const sub, manage = "stream.subscribe:stream:t1/ns/orders", "stream.manage:stream:t1/ns/orders"
+	const join = "kafka.read:kafka-group:t1/billing"
 	tests := []struct {
 		name          string
 		granted       []string
@@ -75,7 +76,13 @@ func TestAllowedGroup(t *testing.T) {
 		want          bool
 	}{
 		{"nothing", nil, GroupConsume, "orders", "billing", false},
-		{"implied_by_subscribe", []string{sub}, GroupConsume, "orders", "billing", true},
+		{"subscribe_does_not_consume", []string{sub}, GroupConsume, "orders", "billing", false},
+		{"subscribe_and_manage", []string{sub, manage}, GroupConsume, "orders", "billing", true},
+		{"kafka_group_alone", []string{join}, GroupConsume, "orders", "billing", false},
+		{"topic_and_kafka_group", []string{sub, join}, GroupConsume, "orders", "billing", true},
+		{"topic_and_other_kafka_group", []string{sub, join}, GroupConsume, "orders", "workers", false},
+		{"topic_acl", []string{"kafka.read:kafka-topic:t1/ns.ord*", join}, GroupConsume, "orders", "billing", true},
+		{"kafka_group_does_not_manage", []string{sub, join}, GroupManage, "orders", "billing", false},
 		{"implied_by_manage", []string{manage}, GroupManage, "orders", "billing", true},
 		{"subscribe_does_not_manage", []string{sub}, GroupManage, "orders", "billing", false},
 		{"manage_does_not_consume", []string{manage}, GroupConsume, "orders", "billing", false},
@@ -102,7 +109,7 @@ func TestAllowedGroup(t *testing.T) {
 		},
 		{
 			"other_stream_not_narrowed", []string{
-				"group.consume:group:t1/ns/orders/workers", "stream.subscribe:stream:t1/ns/*",
+				"group.consume:group:t1/ns/orders/workers", "group.consume:stream:t1/ns/*",
 			}, GroupConsume, "bills", "billing", true,
 		},
 		{
@@ -136,7 +143,7 @@ func TestAllowedGroup(t *testing.T) {
 		},
 		{
 			"group_grant_of_another_namespace_does_not_narrow",
-			[]string{"group.consume:group:t1/other/orders/workers", sub},
+			[]string{"group.consume:group:t1/other/orders/workers", sub, manage},
 			GroupConsume, "orders", "billing", true,
 		},
 		{"no_stream", []string{"group.consume:group:t1/ns/*/*"}, GroupConsume, "", "billing", false},

@@ -78,18 +78,20 @@ func Restrict(held, limit []Permission) []Permission {
 		}
 	}
 	for _, h := range held {
-		if h.Object.Kind == GroupObject && slices.ContainsFunc(out, h.narrows) {
+		if h.Object.Kind == GroupObject && h.narrows(out) {
 			add(h)
 		}
 	}
 	return out
 }
 
-// narrows reports whether the group permission p limits the groups that s gives access to.
-func (p Permission) narrows(s Permission) bool {
-	implied := impliedBy(p.Action)
-	return implied != 0 && (s.Action == p.Action || s.Action == implied) && s.Object.Kind == StreamObject &&
-		(s.Object.Name == Any || s.Object.Contains(p.Object))
+// narrows reports whether the group permission p limits the groups that the stream permissions in list give access to.
+func (p Permission) narrows(list []Permission) bool {
+	return coversEveryGroup(p.Action, func(a Action) bool {
+		return slices.ContainsFunc(list, func(s Permission) bool {
+			return s.Action == a && s.Object.Kind == StreamObject && s.Object.Contains(p.Object)
+		})
+	})
 }
 
 // Holds reports whether one of the grants allows p's action on all of p's object.

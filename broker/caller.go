@@ -134,6 +134,17 @@ func (c *Caller) MayCreateTopic(namespace, stream string) bool {
 // AllowedGroup reports whether the caller may perform action on a Kafka consumer group in its tenant.
 func (c *Caller) AllowedGroup(action Action, group string) bool { return c.Allowed(action, "", group) }
 
+// MayConsumeQueue reports whether a Kafka client's share requests may use a group's queue on t.
+func (c *Caller) MayConsumeQueue(t *metadata.Topic, group string) bool {
+	if !c.Authenticated() || t.Internal {
+		return false
+	}
+	if p, ok := c.Permissions.(kafkaPermissions); ok {
+		return p.grants.MayConsumeQueue(auth.ShareProtocol, t.Tenant, t.Namespace, t.Name, group)
+	}
+	return c.Permissions == nil
+}
+
 // readableTopics returns the patterns of auth.Grants.ReadableTopics for a Kafka client, and none for other clients.
 func (c *Caller) readableTopics() []string {
 	switch p := c.Permissions.(type) {

@@ -12,6 +12,7 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -87,7 +88,9 @@ func (sess *session) openQueue(m wire.GroupRequest) (q queue.Queue, shard *broke
 		return q, nil, err
 	}
 	if !id.Grants.AllowedGroup(action, id.Tenant, scope.Namespace, scope.Stream, scope.Group) {
-		return q, nil, sess.deny(action.String(), groupObject(m))
+		object := groupObject(m)
+		return q, nil, errcode.Newf(errcode.UnauthorizedTopic, "%w: %s",
+			sess.deny(action.String(), object), id.Grants.QueueRequirement(action, object))
 	}
 	topic, err := sess.lookupTopic(opts.Broker.Image(), scope.Namespace, scope.Stream)
 	switch {

@@ -55,14 +55,12 @@ func (c *call) logDir() string {
 	return "/felix"
 }
 
-// errForbiddenGroup is returned for a group that the caller may not access, whether or not it exists.
-var errForbiddenGroup = errcode.New(errcode.UnauthorizedGroup, "the principal is not authorized to access this group")
-
-// authorizeGroup returns the key of the named group, or errForbiddenGroup if the caller may not perform action.
+// authorizeGroup returns the key of the named group. If the caller may not perform action, the error is the same
+// whether or not the group exists.
 func (c *call) authorizeGroup(name string, action broker.Action) (groups.Key, error) {
 	c.group = name
 	if !c.caller().AllowedGroup(action, name) {
-		return groups.Key{}, errForbiddenGroup
+		return groups.Key{}, errcode.Newf(errcode.UnauthorizedGroup, "%s permission is required on the group", action)
 	}
 	return groups.Key{Tenant: c.caller().Tenant, Incarnation: c.caller().Incarnation, Group: name}, nil
 }

@@ -27,6 +27,8 @@ import (
 var (
 	errShareIDs = errcode.Newf(errcode.InvalidRequest, "the group ID must have 1 to %d bytes, and the member ID 1 to %d",
 		queue.MaxGroupNameBytes, share.MaxMemberIDBytes)
+	errForbiddenQueue = errcode.New(errcode.UnauthorizedTopic,
+		"stream.subscribe permission, or kafka.read on the topic, is required")
 	errUndeclaredRenewal = errcode.New(errcode.InvalidRequest, "a renewal requires IsRenewAck")
 	errRenewalDisabled   = errcode.New(errcode.InvalidRecordState, "share.renew.acknowledge.enable is false for the group")
 )
@@ -165,9 +167,9 @@ func (r *shareRequest) findQueue(p *sharePart) error {
 	switch {
 	case t == nil:
 		return errNoTopicID
-	case t.Internal || !c.conn.lastAllowed.allowed(caller, broker.StreamSubscribe, t.Namespace, t.Name):
+	case !caller.MayConsumeQueue(t, r.key.group):
 		c.auditTopicDenial(errForbidden, "", t.ID)
-		return errForbidden
+		return errForbiddenQueue
 	}
 	p.topic = t
 	opened, err := c.openShard(t, p.id.Partition, ids.NoEpoch)

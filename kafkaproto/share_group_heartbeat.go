@@ -7,7 +7,6 @@ import (
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/groups/share"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/metadata"
 )
 
 // ShareGroupHeartbeat (KIP-932), version 1, flexible.
@@ -37,16 +36,11 @@ func handleShareGroupHeartbeat(c *call) {
 	}
 	r.MayRead = func(id ids.TopicID) bool {
 		t := c.srv.topicByID(c.image(), key.Tenant, id)
-		return t != nil && mayUseQueues(c.caller(), t)
+		return t != nil && c.caller().MayConsumeQueue(t, key.Group)
 	}
 	done := deferResponse(c, groups.ConsumerHeartbeatResult{Err: groups.ErrNotCoordinator},
 		func(c *call, res groups.ConsumerHeartbeatResult) { replyShareHeartbeat(c, resp, res) })
 	c.srv.opts.Groups.ShareHeartbeat(r, done)
-}
-
-// mayUseQueues reports whether the caller's share groups may create, move and delete queues on t.
-func mayUseQueues(caller *Caller, t *metadata.Topic) bool {
-	return !t.Internal && caller.Allowed(broker.StreamSubscribe, t.Namespace, t.Name)
 }
 
 func replyShareHeartbeat(c *call, resp *kmsg.ShareGroupHeartbeatResponse, res groups.ConsumerHeartbeatResult) {

@@ -201,6 +201,9 @@ func parseSeeks(
 		out := kmsg.AlterShareGroupOffsetsResponseTopic{Topic: named.Topic}
 		out.Partitions = make([]kmsg.AlterShareGroupOffsetsResponseTopicPartition, len(named.Partitions))
 		t, topicErr := authorizeQueueTopic(c, named.Topic, broker.StreamSubscribe)
+		if topicErr == nil && !c.caller().MayConsumeQueue(t, req.GroupID) {
+			topicErr = errForbiddenQueue
+		}
 		if topicErr == nil {
 			out.TopicID = t.ID
 		}
@@ -296,7 +299,7 @@ func deleteQueues(c *call, r *groups.ShareChange) (map[ids.TopicID]*metadata.Top
 	image, deleted := c.image(), map[ids.TopicID]*metadata.Topic{}
 	r.MayRead = func(id ids.TopicID) bool {
 		t := c.srv.topicByID(image, r.Tenant, id)
-		return t == nil || mayUseQueues(c.caller(), t)
+		return t == nil || !t.Internal && c.caller().Allowed(broker.StreamSubscribe, t.Namespace, t.Name)
 	}
 	r.Apply = func(topics []ids.TopicID) error {
 		calls := newLeaderCalls(c)

@@ -128,7 +128,8 @@ func TestQueuePermissions(t *testing.T) {
 		group           string
 		consume, manage bool
 	}{
-		{[]string{read}, "a", true, false},
+		{[]string{read}, "a", false, false},
+		{[]string{read, "stream.manage:stream:acme/default/jobs"}, "a", true, true},
 		{[]string{onlyA}, "a", true, false},
 		{[]string{read, onlyA}, "b", false, false},
 		{[]string{"stream.publish:stream:acme/default/jobs"}, "a", false, false},

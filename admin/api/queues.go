@@ -45,7 +45,7 @@ func queueRoutes() []route {
 		},
 		{
 			method: http.MethodGet, path: path + "/{group}/settings",
-			auth: authPathTenant, perm: "group.consume or group.manage on the queue",
+			auth: authPathTenant, perm: "group.consume or group.manage on the queue, or Read on its topic and Kafka group",
 			summary: "Get a queue's settings", handle: getQueueSettings,
 			responses:   map[int]any{http.StatusOK: apitypes.QueueSettings{}},
 			extraErrors: []int{http.StatusNotFound},

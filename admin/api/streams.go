@@ -173,7 +173,7 @@ func getStream(c *call) (response, error) {
 	namespace, name := c.params["namespace"], c.params["stream"]
 	if visible, err := c.boolQuery("visible"); err != nil {
 		return response{}, err
-	} else if visible && c.mayUseStream(namespace, name) {
+	} else if visible && c.identity.Grants.MayDescribeStream(c.params["tenant"], namespace, name) {
 		if t := c.image.Topic(c.params["tenant"], namespace, name); isUserStream(t) {
 			return ok(streamOf(t)), nil
 		}

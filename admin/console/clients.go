@@ -210,13 +210,18 @@ func (r *request) nativeFor(op auth.Action, s client.Stream) (*client.Client, er
 	return r.native()
 }
 
-// nativeForQueue is like nativeFor, but for the queue group in the path. Every form on its pages manages the group.
-func (r *request) nativeForQueue() (*client.Client, error) {
-	denied := func(op auth.Action) bool { return r.grants().Denied(op, auth.KafkaGroupObject, r.path("group")) }
-	if denied(auth.KafkaRead) || r.http.Method == http.MethodPost && denied(auth.KafkaDelete) {
-		return nil, errDeniedByACL
+// nativeForQueue is like nativeFor, but for a on the queue in the path. It repeats the whole decision of the native
+// listener, because an ACL may also allow a only from the address of this node.
+func (r *request) nativeForQueue(a auth.Action) (*client.Client, error) {
+	id, err := r.identity.Current()
+	if err != nil {
+		return nil, errSessionEnded
 	}
-	return r.nativeFor(auth.KafkaRead, r.queueStream())
+	o := auth.Object{Tenant: r.tenant(), Namespace: r.namespace(), Name: r.path("stream"), Leaf: r.path("group")}
+	if !id.Grants.AllowedGroup(a, o.Tenant, o.Namespace, o.Name, o.Leaf) {
+		return nil, &problem{http.StatusForbidden, "This " + id.Grants.QueueRequirement(a, o) + "."}
+	}
+	return r.native()
 }
 
 // native returns the session's client for the native protocol. The caller must not close it.

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
 )
 
@@ -59,7 +60,7 @@ func loadDeadLetters(r *request) (any, error) {
 	if list.queue, err = r.describeQueue(); err != nil {
 		return nil, err
 	}
-	c, err := r.nativeForQueue()
+	c, err := r.nativeForQueue(auth.GroupConsume)
 	if err != nil {
 		return nil, err
 	}
@@ -106,7 +107,7 @@ func downloadJob(r *request) error {
 	if err != nil {
 		return err
 	}
-	c, err := r.nativeForQueue()
+	c, err := r.nativeForQueue(auth.GroupConsume)
 	if err != nil {
 		return err
 	}
@@ -171,7 +172,7 @@ func updateJobs(
 	if len(names) == 0 || len(names) > deadLettersPerPage {
 		return outcome{}, invalid("Select between 1 and %d jobs.", deadLettersPerPage)
 	}
-	q, err := r.queue()
+	q, err := r.queue(auth.GroupManage)
 	if err != nil {
 		return outcome{}, err
 	}
@@ -199,7 +200,7 @@ func updateAllJobs(
 	if err != nil {
 		return outcome{}, err
 	}
-	handle, err := r.queue()
+	handle, err := r.queue(auth.GroupManage)
 	if err != nil {
 		return outcome{}, err
 	}

@@ -204,8 +204,8 @@ func (r *request) queueCommand(name string) command {
 	return felixctl("queue", name).arg(streamName(r)).arg(r.path("group"))
 }
 
-func (r *request) queue() (*client.Queue, error) {
-	c, err := r.nativeForQueue()
+func (r *request) queue(a auth.Action) (*client.Queue, error) {
+	c, err := r.nativeForQueue(a)
 	if err != nil {
 		return nil, err
 	}
@@ -216,12 +216,12 @@ func (r *request) queue() (*client.Queue, error) {
 func (r *request) describeQueue() (queue, error) {
 	q := queue{Namespace: r.namespace(), Stream: r.path("stream"), Group: r.path("group")}
 	q.MayManage = r.grants().AllowedGroup(auth.GroupManage, r.tenant(), q.Namespace, q.Stream, q.Group)
-	var stream apitypes.Stream
-	if err := r.get(r.namespacePath("streams", q.Stream)+"?visible=true", &stream); err != nil {
+	handle, err := r.queue(auth.GroupConsume)
+	if err != nil {
 		return q, err
 	}
-	handle, err := r.queue()
-	if err != nil {
+	var stream apitypes.Stream
+	if err := r.get(r.namespacePath("streams", q.Stream)+"?visible=true", &stream); err != nil {
 		return q, err
 	}
 	q.Shards = make([]apitypes.QueueGroup, stream.Shards)
@@ -254,7 +254,7 @@ func deleteQueue(r *request) (outcome, error) {
 	if err != nil {
 		return outcome{}, err
 	}
-	handle, err := r.queue()
+	handle, err := r.queue(auth.GroupManage)
 	if err != nil {
 		return outcome{}, err
 	}

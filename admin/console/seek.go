@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/admin/kafka"
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/logpos"
 )
@@ -208,7 +209,7 @@ func planQueueSeek(r *request, q queue) ([]*kafka.ResetRow, error) {
 	if len(rows) < len(shards) {
 		return nil, invalid("The stream has only shards 0 to %d.", len(q.Shards)-1)
 	}
-	c, err := r.nativeForQueue()
+	c, err := r.nativeForQueue(auth.GroupConsume)
 	if err != nil {
 		return nil, err
 	}
@@ -260,7 +261,7 @@ func seekQueue(r *request) (outcome, error) {
 	if len(jobs) == 0 {
 		return outcome{}, invalid("Preview the new positions first.")
 	}
-	q, err := r.queue()
+	q, err := r.queue(auth.GroupManage)
 	if err != nil {
 		return outcome{}, err
 	}

@@ -63,7 +63,7 @@ func TestReadOnlyUserSeesDataAndChangesNothing(t *testing.T) {
 	// Unlike kafka.read, Kafka's describe permission does not allow committing offsets.
 	secret := shared.createUser(t, "viewer", `--grant stream.subscribe:tickets \
 		--grant cache.read:prices --grant 'node.view:cluster:*' --grant rbac.view:tenant:default \
-		--grant kafka.describe:kafka-group:default/support`)
+		--grant kafka.describe:kafka-group:default/support --grant group.consume:default/tickets/agents`)
 	p := signIn(t, shared.url(0), "viewer", secret)
 
 	for path, want := range map[string]string{

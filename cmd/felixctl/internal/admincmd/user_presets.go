@@ -13,7 +13,7 @@ import (
 const presetHelp = `These flags stand for the permissions that common applications need. A name that ends in * is a prefix.
 
   --producer TOPIC                  write to a topic
-  --consumer TOPIC --group GROUP    read a topic in a Kafka consumer group
+  --consumer TOPIC --group GROUP    read a topic in a consumer group, or consume the queue of that name
   --transactional-id ID             run transactions
   --schema-reader SUBJECT           read the schemas of a subject, such as orders-value
   --schema-writer SUBJECT           read and register them
@@ -30,7 +30,7 @@ func addPresetFlags(cmd *cobra.Command) *presets {
 	p, f := new(presets), cmd.Flags()
 	f.StringArrayVar(&p.producer, "producer", nil, "topic to write to (repeatable)")
 	f.StringArrayVar(&p.consumer, "consumer", nil, "topic to read (repeatable)")
-	f.StringArrayVar(&p.groups, "group", nil, "Kafka consumer group to join (repeatable)")
+	f.StringArrayVar(&p.groups, "group", nil, "consumer group to join, or queue to consume (repeatable)")
 	f.StringArrayVar(&p.transactionalIDs, "transactional-id", nil, "transactional ID to use (repeatable)")
 	f.StringArrayVar(&p.streams, "streams", nil, "application.id of a Kafka Streams application (repeatable)")
 	f.StringArrayVar(&p.schemaReader, "schema-reader", nil, "subject whose schemas to read (repeatable)")
@@ -80,6 +80,6 @@ func (p *presets) grants() (list []string) {
 // warnIfNoGroup points out the usual mistake. A consumer that assigns itself partitions needs no group.
 func (p *presets) warnIfNoGroup(a *cli.App) {
 	if len(p.consumer) > 0 && len(p.groups)+len(p.streams) == 0 {
-		a.Warnf("--consumer does not allow joining a Kafka consumer group; add --group GROUP for that")
+		a.Warnf("--consumer does not allow joining a Kafka consumer group or consuming a queue; add --group GROUP for that")
 	}
 }
